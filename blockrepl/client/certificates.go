@@ -165,6 +165,11 @@ type SignedCertificate struct {
 	CA []byte `json:"ca"`
 }
 
+// LimitedDoors returns the ids of the doors that may open only some volumes. The status lists only those that run.
+func (c *Client) LimitedDoors(ctx context.Context) ([]string, error) {
+	return get[[]string](ctx, c, "/v1/certificates/doors")
+}
+
 // RequestCertificate asks a server of the cluster for a signing request.
 func (c *Client) RequestCertificate(ctx context.Context, server string) (SigningRequest, error) {
 	return post[SigningRequest](ctx, c, "/v1/certificates/"+url.PathEscape(server)+"/request", struct{}{})

@@ -181,10 +181,16 @@ func (n *renewal) choose(ctx context.Context, names []string) error {
 			Next: "upgrade it, or make certificates with `blockrepl cert` and install them"}
 	}
 	n.cluster = st.Cluster
-	var all []string
+	all, err := n.admin.LimitedDoors(ctx)
+	if err != nil {
+		return err
+	}
 	for i := range st.Servers {
-		id := st.Servers[i].Server
-		if all = append(all, id); len(names) == 0 || slices.Contains(names, id) {
+		all = append(all, st.Servers[i].Server)
+	}
+	slices.SortFunc(all, client.ByNumber)
+	for _, id := range slices.Compact(slices.Clone(all)) {
+		if len(names) == 0 || slices.Contains(names, id) {
 			n.report.Servers = append(n.report.Servers, renewOutcome{Server: id})
 		}
 	}

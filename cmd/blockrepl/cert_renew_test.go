@@ -217,6 +217,18 @@ func TestEndedCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {
 	runUntil(t, "2 servers", "status", "--admin", c.servers["a"].admin)
 }
 
+func TestRenewalNamesALimitedDoorThatIsOff(t *testing.T) {
+	c := newCertified(t, "a", setupValid)
+	c.start("a")
+	line := strings.Fields(c.do("a", "invite w 127.0.0.1:1 --volumes web-* --dir "+c.pki, term.ExitOK))
+	if code, _, errs := runHere(t, "join", c.addrs["a"], line[len(line)-1], "--dir", t.TempDir()); code != term.ExitOK {
+		t.Fatal(errs)
+	}
+	c.do("a", "cert renew --dir "+c.pki, term.ExitError, "server w is not renewed", "start it")
+	c.do("a", "cert revoke w --dir "+c.pki, term.ExitOK, "server w")
+	c.do("a", "cert renew --dir "+c.pki, term.ExitOK)
+}
+
 func TestDueCertificateFailsTheStatusButNoWaitForVolumes(t *testing.T) {
 	s := statusView{}
 	s.Servers = []client.ServerStatus{{Server: "a", Certificates: []client.CertificateStatus{{Uses: []string{"peers"}, State: client.CertificateDue}}}}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"slices"
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -39,4 +40,16 @@ func (g *Guard) JoinDoor(ctx context.Context, id record.ServerID, c *x509.Certif
 func (g *Guard) IsDoor(id record.ServerID) bool {
 	_, certified := g.opt.Directory.Table().Credential(id)
 	return certified && g.CheckDoor(id) == nil
+}
+
+// Doors returns the limited doors that have joined and are not revoked, whether or not they run.
+func (g *Guard) Doors() []string {
+	t, ids := g.opt.Directory.Table(), []string{}
+	for e := range t.All() {
+		if c := e.Credential; c != nil && g.IsDoor(c.Server) && t.Revokes(c.Certificate()) == nil {
+			ids = append(ids, c.Server.String())
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }

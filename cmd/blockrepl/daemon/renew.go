@@ -47,6 +47,7 @@ type renewals struct {
 
 func (n *renewals) register(api *admin.API) {
 	api.Handle("POST "+requestPath, n.step(func(*http.Request, []byte) (any, error) { return n.keys.request() }))
+	api.Handle("GET /v1/certificates/doors", func(w http.ResponseWriter, _ *http.Request) { reply(w, n.server.Trust().Doors()) })
 	api.Handle("POST "+installPath, n.step(n.install))
 	api.Handle("POST /v1/certificates/{server}/request", n.step(n.carry(requestPath)))
 	api.Handle("POST /v1/certificates/{server}/install", n.step(n.carry(installPath)))
@@ -99,6 +100,9 @@ func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
 		to, err := record.ParseServerID(r.PathValue("server"))
 		if err != nil {
 			return nil, err
+		}
+		if n.server.Trust().IsDoor(to) && n.limitedDoor(to) == "" {
+			return nil, &client.CommandError{Text: "the door does not answer", Next: fmt.Sprintf("start it, then type: blockrepl cert renew %s; if it runs, invite it again with --volumes; if it is gone for good: blockrepl retire %[1]s", to)}
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), renewWait)
 		defer cancel()
