@@ -30,6 +30,7 @@ type server struct {
 	keys    string            // more lines for the top of the configuration
 	routes  map[string]string // other addresses for its peers, by their id
 	wrapper []string          // a command that runs the server
+	program string            // instead of -binary
 	guest   bool              // it is no member of the volumes at first
 	async   bool              // it may become an asynchronous copy
 }
@@ -102,7 +103,7 @@ func (c cluster) up(volumes ...volume) {
 
 func (c cluster) start() {
 	for _, s := range c {
-		s.proc, s.killed = s.b.spawn(s.id, slices.Concat(s.wrapper, []string{*binary, "serve", "--config", s.config})...), false
+		s.proc, s.killed = s.b.spawn(s.id, slices.Concat(s.wrapper, []string{cmp.Or(s.program, *binary), "serve", "--config", s.config})...), false
 	}
 }
 

@@ -9,7 +9,7 @@
 //
 // `make deps` installs fio and the peers. The exit status is 1 if a measurement or a check has failed.
 //
-// A job (jobs.go) runs on all peers (peers.go). A scenario (away.go, pairs.go, scale.go, fleet.go) has its own
+// A job (jobs.go) runs on all peers (peers.go). A scenario (away.go, pairs.go, scale.go, sums.go, fleet.go) has its own
 // cluster (cluster.go). Both end in samples (result.go), which report.go compares with each other and with targets.go.
 //
 // A measurement is written like a test: check and must abort it at the first error, deferred calls
@@ -69,6 +69,7 @@ var scenarios = []struct {
 	{"far", "blockrepl-3", (*bench).far},
 	{"past", "blockrepl-1", func(b *bench) { b.past(1) }},
 	{"past", "blockrepl-2", func(b *bench) { b.past(2) }},
+	{"sums", "blockrepl-1", (*bench).sums},
 	{"scale", "blockrepl-1", (*bench).scale},
 }
 
@@ -80,7 +81,7 @@ func main() {
 	for _, k := range kinds {
 		peerNames += " " + k.name
 	}
-	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away door far past scale")
+	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away door far past sums scale")
 	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "only peers that match `REGEX`:"+peerNames)
 	flag.Parse()
 	if flag.NArg() > 0 || *rounds < 1 || *seconds <= 0 || *sizeMiB < 1 {
@@ -105,8 +106,7 @@ func (b *bench) run() {
 	b.logs = b.tmp
 	defer os.RemoveAll(b.tmp)
 	if *binary == "" {
-		*binary = b.tmp + "/blockrepl"
-		b.exec("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", *binary, "github.com/blockrepl/blockrepl/cmd/blockrepl")
+		*binary = b.build("blockrepl", "")
 	}
 	b.problem(catch(func() { b.withPlace(b.measure) }))
 	if len(b.res.Samples) == 0 {
@@ -117,6 +117,13 @@ func (b *bench) run() {
 	if len(b.res.Problems) > 0 {
 		failf("%s; RESULTS.md lists all failures", b.res.Problems[0])
 	}
+}
+
+// build builds the program from this source tree, and returns its path.
+func (b *bench) build(name, ldflags string) string {
+	path := b.tmp + "/" + name
+	b.exec("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-ldflags="+ldflags, "-o", path, "github.com/blockrepl/blockrepl/cmd/blockrepl")
+	return path
 }
 
 func (b *bench) measure() {

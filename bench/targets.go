@@ -31,6 +31,11 @@ var targets = []target{
 	{"far copy", "", latencyRatio, "≤", 1.05, ""},
 	{"fresh bookmark, servers: 2", "", rateRatio, "≥", 0.8, ""},
 	{"fresh bookmark, servers: 1", "", rateRatio, "≥", 0.5, ""},
+	{"checksums, 1 GiB: 4 KiB writes", "", rateRatio, "≥", 0.9, ""},
+	{"checksums, 1 GiB: 4 KiB reads", "", rateRatio, "≥", 0.95, ""},
+	{"checksums, 1 GiB: 1 MiB reads", "", rateRatio, "≥", 0.95, ""},
+	{"checksums, thin 1 TiB: 4 KiB writes", "", rateRatio, "≥", 0.9, ""},
+	{"checksums, thin 1 TiB: 4 KiB reads", "", rateRatio, "≥", 0.95, ""},
 	{"1 TiB volume", "", peakMemory, "≤", 400, ""},
 }
 

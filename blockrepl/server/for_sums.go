@@ -16,6 +16,9 @@ import (
 // Comes from: the opening, creation and removal of a volume. Does: gives its image the checksums that belong to
 // it. They have the id and the lifetime of the volume's journal. Goes to: package sums.
 
+// withoutSums is set only by the linker, for the program that bench compares this one with.
+var withoutSums string
+
 // dropOutdatedSums removes the sums of an image that an older version has changed. That must precede this run's
 // first store, which erases the evidence.
 func (v *Volume) dropOutdatedSums(log *journal.Log) error {
@@ -31,8 +34,9 @@ func (v *Volume) dropOutdatedSums(log *journal.Log) error {
 
 // openSums gives the image its sums.
 func (v *Volume) openSums(start *saved.Start) {
-	if v.s.opt.WithoutSums {
-		_ = v.s.data.Sums.Remove(v.log.Load().Volume()) // a benchmark has no later run
+	if withoutSums != "" {
+		v.logr.Warn("this program was linked for a benchmark, and keeps no checksums")
+		_ = v.s.data.Sums.Remove(v.log.Load().Volume()) // they would be outdated
 		return
 	}
 	unused := start.Hard.State.Epoch.IsZero() || v.img.Blank() && start.Last.Seq == 0

@@ -82,9 +82,6 @@ type Options struct {
 	Net         Net
 	OpenJournal func(journal.Options) (*journal.Journal, error)
 	OpenImage   func(image.Options) (*image.Image, error)
-	// WithoutSums turns the images' checksums off, so that a benchmark can measure their cost. No configuration
-	// sets it.
-	WithoutSums bool
 	// AfterStep, if not nil, inspects a volume's state machine after each event. Simulators check its invariants.
 	AfterStep func(*replica.Replica)
 }

@@ -1,0 +1,58 @@
+package main
+
+import "fmt"
+
+// sums measures the cost of checksums, beside the same source linked without them. One server is the worst case,
+// since no replication dilutes the cost.
+func (b *bench) sums() {
+	programs := map[bool]string{
+		true:  b.build("with-sums", "-s"),
+		false: b.build("without-sums", "-s -X github.com/blockrepl/blockrepl/blockrepl/server.withoutSums=yes"),
+	}
+	b.sumsOf("1 GiB", 1<<30, programs)
+	b.sumsOf("thin 1 TiB", 1<<40, programs)
+}
+
+func (b *bench) sumsOf(name string, size int64, programs map[bool]string) {
+	const small = "--bs=4k --iodepth=32 "
+	full, pairs := size <= 1<<30, 2**rounds
+	servers := map[bool]cluster{}
+	for with, program := range programs {
+		c := b.newCluster(1)
+		defer c.remove()
+		servers[with], c[0].program = c, program
+		if c.up(volume{sizeBytes: size}); full {
+			b.fio(nbdEngine(c[0].uri()), "--rw=write --bs=1m --iodepth=4 --time_based=0 --runtime=0")
+		}
+	}
+	load := func(what string, options func(with bool, turn int) string) (last map[bool]figures) {
+		turns := map[bool]int{}
+		last = map[bool]figures{}
+		b.pairs("checksums, "+name+": "+what, pairs, func(_, with bool) figures {
+			for _, c := range servers {
+				c.settle()
+			}
+			b.diskBytes()
+			turns[with]++
+			defer b.startProfiles(fmt.Sprint("sums-", size, "-", what, "-", with), servers[with])()
+			last[with] = b.fio(nbdEngine(servers[with][0].uri()), options(with, turns[with]))
+			return last[with]
+		})
+		return last
+	}
+	// Each turn writes other blocks, so that the sums of the thin volume keep growing.
+	wrote := load("4 KiB writes", func(_ bool, turn int) string {
+		return fmt.Sprint(small, "--rw=randwrite --randseed=", turn)
+	})
+	load("4 KiB reads", func(bool, int) string {
+		if full {
+			return small + "--rw=randread"
+		}
+		// Random reads would find only holes, so they repeat the offsets of the last writes.
+		n := int64(min(wrote[true][requests], wrote[false][requests]))
+		return fmt.Sprint(small, "--rw=randread --time_based=0 --loops=1000 --randseed=", pairs, " --io_size=", n*blockSize)
+	})
+	if full {
+		load("1 MiB reads", func(bool, int) string { return "--rw=read --bs=1m --iodepth=4" })
+	}
+}
