@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -106,8 +107,10 @@ func (s *Sampler) Begin(samples []saved.Sample) {
 }
 
 // Unlike describes how the image differs from the samples, or returns "". An unreadable block does not count
-// as a difference.
+// as a difference, and neither does rot.
 func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
+	var differing []int64
+	equal, zeroed := 0, false
 	for _, x := range samples {
 		if x.Len <= 0 || x.Len > sampleBytes || x.Off < 0 || x.Off > s.img.Size()-x.Len {
 			continue
@@ -117,9 +120,31 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 			s.log.Warn("block of the image not compared with what it held", "offset", x.Off, "err", err)
 			continue
 		}
-		if xxh3.Hash(p) != x.Sum {
-			return fmt.Sprintf("the image %s is not what it was at number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, x.Off)
+		if xxh3.Hash(p) == x.Sum {
+			equal++
+		} else {
+			differing, zeroed = append(differing, x.Off), zeroed || record.IsZero(p)
 		}
 	}
-	return ""
+	if len(differing) == 0 {
+		return ""
+	}
+	// Another disk differs in most samples, and an old copy usually has zeroes in some. If one passes for rot, that
+	// is safe too, since each of its outdated blocks fails its sum.
+	if len(differing) <= equal && !zeroed && s.sumsExpose(differing) {
+		s.log.Warn("the image was damaged while the server was down", "offset", differing[0])
+		return ""
+	}
+	return fmt.Sprintf("the image %s is not what it was at number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, differing[0])
+}
+
+// sumsExpose reports whether every block has a sum, and those at offs fail theirs.
+func (s *Sampler) sumsExpose(offs []int64) bool {
+	for _, off := range offs {
+		if _, damaged := errors.AsType[*image.DamageError](s.img.ReadAt(make([]byte, 1), off)); !damaged {
+			return false
+		}
+	}
+	d, err := s.img.Digest(0, s.img.Size())
+	return err == nil && d.None == 0
 }
