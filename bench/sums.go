@@ -6,8 +6,8 @@ import "fmt"
 // since no replication dilutes the cost.
 func (b *bench) sums() {
 	programs := map[bool]string{
-		true:  b.build("with-sums", "-s"),
-		false: b.build("without-sums", "-s -X github.com/blockrepl/blockrepl/blockrepl/server.withoutSums=yes"),
+		true:  b.build("with-sums", ""),
+		false: b.build("without-sums", "-X github.com/blockrepl/blockrepl/blockrepl/server.withoutSums=yes"),
 	}
 	b.sumsOf("1 GiB", 1<<30, programs)
 	b.sumsOf("thin 1 TiB", 1<<40, programs)
@@ -25,26 +25,30 @@ func (b *bench) sumsOf(name string, size int64, programs map[bool]string) {
 			b.fio(nbdEngine(c[0].uri()), "--rw=write --bs=1m --iodepth=4 --time_based=0 --runtime=0")
 		}
 	}
-	load := func(what string, options func(with bool, turn int) string) (last map[bool]figures) {
-		turns := map[bool]int{}
+	load := func(what string, options func(turn int) string) (last map[bool]figures) {
+		step, turns := "checksums, "+name+": "+what, map[bool]int{}
 		last = map[bool]figures{}
-		b.pairs("checksums, "+name+": "+what, pairs, func(_, with bool) figures {
+		b.pairs(step, pairs, func(_, with bool) figures {
 			for _, c := range servers {
 				c.settle()
 			}
 			b.diskBytes()
 			turns[with]++
 			defer b.startProfiles(fmt.Sprint("sums-", size, "-", what, "-", with), servers[with])()
-			last[with] = b.fio(nbdEngine(servers[with][0].uri()), options(with, turns[with]))
+			s := servers[with][0]
+			cpu := cpuSeconds(s.proc)
+			last[with] = b.fio(nbdEngine(s.uri()), options(turns[with]))
+			b.record(fmt.Sprint(step, map[bool]string{true: ", with", false: ", without"}[with]),
+				figures{iops: last[with][iops], cpuPerRequest: (cpuSeconds(s.proc) - cpu) * 1e6 / last[with][requests]})
 			return last[with]
 		})
 		return last
 	}
 	// Each turn writes other blocks, so that the sums of the thin volume keep growing.
-	wrote := load("4 KiB writes", func(_ bool, turn int) string {
+	wrote := load("4 KiB writes", func(turn int) string {
 		return fmt.Sprint(small, "--rw=randwrite --randseed=", turn)
 	})
-	load("4 KiB reads", func(bool, int) string {
+	load("4 KiB reads", func(int) string {
 		if full {
 			return small + "--rw=randread"
 		}
@@ -53,6 +57,6 @@ func (b *bench) sumsOf(name string, size int64, programs map[bool]string) {
 		return fmt.Sprint(small, "--rw=randread --time_based=0 --loops=1000 --randseed=", pairs, " --io_size=", n*blockSize)
 	})
 	if full {
-		load("1 MiB reads", func(bool, int) string { return "--rw=read --bs=1m --iodepth=4" })
+		load("1 MiB reads", func(int) string { return "--rw=read --bs=1m --iodepth=4" })
 	}
 }

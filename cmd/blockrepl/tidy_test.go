@@ -82,6 +82,7 @@ var layers = map[string][]string{
 	"blockrepl/cluster/trust":             {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/base/logmerge":             {},
 	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
+	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},
 	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
 	"blockrepl/cluster/travel":            {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past"},

@@ -83,3 +83,23 @@ func BenchmarkApply32x4KiB(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkSums compares reads from the page cache with and without sums.
+func BenchmarkSums(b *testing.B) {
+	plain, checked := warm(b), summed(warm(b))
+	succeed(b, checked.Forget(0, checked.Size()), checked.Adopt(0, checked.Size()), checked.ReadAt(make([]byte, checked.Size()), 0))
+	for _, n := range []int64{4 << 10, 1 << 20} {
+		for name, im := range map[string]*Image{"without": plain, "with": checked} {
+			b.Run(fmt.Sprint(n, " ", name), func(b *testing.B) {
+				rnd, p := rand.New(rand.NewPCG(1, 1)), make([]byte, n)
+				b.SetBytes(n)
+				b.ReportAllocs()
+				for b.Loop() {
+					if err := im.ReadAt(p, rnd.Int64N(im.Size()/n)*n); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
+		}
+	}
+}

@@ -130,17 +130,21 @@ func (t *Table) fold() {
 // writePages makes the changes of the first n regions durable in the table's file.
 func (t *Table) writePages(n int64) error {
 	f := t.files
-	var w pageWriter
+	w := pageWriter{files: f}
 	for i := range n {
 		if err := t.foldRegion(i, &w); err != nil {
 			return fmt.Errorf("write %s: %w", f.path(pagesSuffix), err)
 		}
-		if f.store.evict(); w.unsynced >= foldSyncBytes || i == n-1 && w.unsynced > 0 {
-			if err := w.file.Sync(); err != nil {
+		if f.store.evict(); f.unsynced >= foldSyncBytes || i == n-1 && f.unsynced > 0 {
+			file, err := f.pagesFile(true)
+			if err == nil {
+				err = file.Sync()
+			}
+			if err != nil {
 				// The kernel may drop the pages. Their checksums then turn their sums into None.
 				return fmt.Errorf("sync %s: %w", f.path(pagesSuffix), err)
 			}
-			w.unsynced = 0
+			f.unsynced = 0
 		}
 	}
 	return nil
@@ -150,19 +154,19 @@ func (t *Table) writePages(n int64) error {
 func (t *Table) foldRegion(i int64, w *pageWriter) error {
 	t.mu.RLock()
 	old := t.regions[i]
-	next := new(cachedRegion)
-	if old.cached != nil {
-		next.refs = old.cached.refs
-	}
 	t.mu.RUnlock()
-	switch {
-	case old.changed == nil:
+	if old.changed == nil {
 		return nil
+	}
+	next := new(cachedRegion)
+	switch {
 	case old.ref.leaf() != nil:
 		for j := range next.refs {
 			next.refs[j] = old.ref
 		}
-	case old.cached == nil:
+	case old.cached != nil:
+		next.refs = old.cached.refs
+	default:
 		next.refs = t.loadRegion(i, old.ref)
 	}
 	var all [leafBlocks]Sum
@@ -180,7 +184,7 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 			binary.LittleEndian.PutUint32(page[4*at:], uint32(s))
 		}
 		next.refs[j] = next.refs[j].next(page[:])
-		w.add(t.files, page[:], next.refs[j].offset(i, j))
+		w.add(page[:], next.refs[j].offset(i, j))
 	}
 	at := next.refs[0]
 	if at.leaf() == nil || slices.ContainsFunc(next.refs[:], func(r ref) bool { return r != at }) {
@@ -188,7 +192,7 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 			appendRef(page[:j*refBytes], r)
 		}
 		at = old.ref.next(page[:])
-		w.add(t.files, page[:], at.offset(i, regionPage))
+		w.add(page[:], at.offset(i, regionPage))
 	}
 	if w.flush(); w.err == nil {
 		t.install(i, old.changed, at, next)
@@ -241,17 +245,13 @@ func (t *Table) install(i int64, changed *[regionLeaves]*leaf, at ref, next *cac
 
 // pageWriter writes adjacent pages with one call. It keeps the first error.
 type pageWriter struct {
-	file     File
-	run      []byte
-	off      int64 // of run
-	unsynced int64 // bytes
-	err      error
+	files *files
+	run   []byte
+	off   int64 // of run
+	err   error
 }
 
-func (w *pageWriter) add(f *files, page []byte, off int64) {
-	if w.file == nil && w.err == nil {
-		w.file, w.err = f.pagesFile(true)
-	}
+func (w *pageWriter) add(page []byte, off int64) {
 	if off != w.off+int64(len(w.run)) {
 		w.flush()
 		w.off = off
@@ -261,8 +261,11 @@ func (w *pageWriter) add(f *files, page []byte, off int64) {
 
 func (w *pageWriter) flush() {
 	if len(w.run) > 0 && w.err == nil {
-		_, w.err = w.file.WriteAt(w.run, w.off)
-		w.unsynced += int64(len(w.run))
+		var file File
+		if file, w.err = w.files.pagesFile(true); w.err == nil {
+			_, w.err = file.WriteAt(w.run, w.off)
+			w.files.unsynced += int64(len(w.run))
+		}
 	}
 	w.run = w.run[:0]
 }

@@ -67,6 +67,16 @@ func (l *leaf) find(at int) int {
 	return lo
 }
 
+func (l *leaf) get(at int) Sum {
+	if l.all != nil {
+		return l.all[at]
+	}
+	if i := l.find(at); i < len(l.few) && int(l.few[i].at) == at {
+		return l.few[i].sum
+	}
+	return l.rest
+}
+
 func (l *leaf) set(at int, s Sum) {
 	l.folded = false
 	if l.all != nil {

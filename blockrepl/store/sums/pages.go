@@ -80,7 +80,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(seed uint32, b []byte) uint32 { return crc32.Update(seed, castagnoli, b) }
 
-// cachedRegion is a region's page, and those of its leaves that were read. The leaves are never modified.
+// cachedRegion is a region's page, and those of its leaves that were read. The refs, and each leaf, are never
+// modified.
 type cachedRegion struct {
 	refs   [regionLeaves]ref
 	leaves [regionLeaves]*leaf

@@ -68,10 +68,11 @@ type files struct {
 	base   atomic.Pointer[string] // the files' path without a suffix
 	logger *slog.Logger
 
-	// folding is held through a fold, and guards closed. It is taken before logging.
-	folding sync.Mutex
-	closed  bool
-	folds   atomic.Int64
+	// folding is held through a fold, and guards closed and unsynced. It is taken before logging.
+	folding  sync.Mutex
+	closed   bool
+	unsynced int64 // bytes of pages; a fold that failed may leave some
+	folds    atomic.Int64
 
 	// logging guards log and end, and is held over their I/O. It is taken before Table.mu.
 	logging  sync.Mutex
@@ -177,9 +178,9 @@ func (t *Table) Rename(id record.VolumeID) {
 	f.opening.Lock()
 	defer f.opening.Unlock()
 	old := *f.base.Swap(s.baseOf(id))
-	var err error
-	if f.pages != nil {
-		err = s.files.Rename(old+pagesSuffix, f.path(pagesSuffix))
+	err := s.files.Rename(old+pagesSuffix, f.path(pagesSuffix))
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
 	}
 	if f.log != nil {
 		err = errors.Join(err, s.files.Rename(old+logSuffix, f.path(logSuffix)), s.files.SyncDir(s.dir))

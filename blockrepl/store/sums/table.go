@@ -104,8 +104,10 @@ func (t *Table) setLocked(u *Update) (grown int64) {
 // set applies the part [lo, hi) of u, which lies within one leaf, and returns the growth of memory.
 func (r *region) set(u *Update, lo, hi int64) (grown int64) {
 	j := int(lo / leafBlocks % regionLeaves)
-	if s, ok := r.uniform(j); ok && u.Sums == nil && s == u.Fill {
-		return 0
+	if u.Sums == nil {
+		if s, ok := r.uniform(j); ok && s == u.Fill {
+			return 0
+		}
 	}
 	if r.changed == nil {
 		r.changed = new([regionLeaves]*leaf)
@@ -173,6 +175,11 @@ func (t *Table) Get(dst []Sum, first int64) { t.get(dst, first, true) }
 func (t *Table) GetNow(dst []Sum, first int64) bool { return t.get(dst, first, false) }
 
 func (t *Table) get(dst []Sum, first int64, wait bool) bool {
+	if len(dst) == 1 {
+		if dst[0] = t.one(first); dst[0] != unchanged {
+			return true
+		}
+	}
 	for len(dst) > 0 {
 		part := dst[:min(int64(len(dst)), leafBlocks-first%leafBlocks)]
 		if !t.fromMemory(part, first) {
@@ -184,6 +191,26 @@ func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 		dst, first = dst[len(part):], first+int64(len(part))
 	}
 	return true
+}
+
+// one is the short way of fromMemory for the most common read. It returns unchanged if it does not find the sum.
+func (t *Table) one(block int64) Sum {
+	i, j, at := block/regionBlocks, int(block/leafBlocks%regionLeaves), int(block%leafBlocks)
+	s := unchanged
+	t.mu.RLock()
+	if i < int64(len(t.regions)) {
+		r := &t.regions[i]
+		if r.changed != nil && r.changed[j] != nil {
+			s = r.changed[j].get(at)
+		}
+		if s == unchanged {
+			if l := r.stored(j); l != nil {
+				s = l.get(at)
+			}
+		}
+	}
+	t.mu.RUnlock()
+	return s
 }
 
 // fromMemory fills dst, which lies within one leaf. If it returns false, some sums are left unchanged.
