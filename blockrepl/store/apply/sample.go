@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -110,7 +109,7 @@ func (s *Sampler) Begin(samples []saved.Sample) {
 // as a difference, and neither does rot.
 func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	var differing []int64
-	equal, zeroed := 0, false
+	equal, rot := 0, true
 	for _, x := range samples {
 		if x.Len <= 0 || x.Len > sampleBytes || x.Off < 0 || x.Off > s.img.Size()-x.Len {
 			continue
@@ -123,7 +122,7 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 		if xxh3.Hash(p) == x.Sum {
 			equal++
 		} else {
-			differing, zeroed = append(differing, x.Off), zeroed || record.IsZero(p)
+			differing, rot = append(differing, x.Off), rot && !record.IsZero(p) && !s.passes(p, x.Off)
 		}
 	}
 	if len(differing) == 0 {
@@ -131,20 +130,21 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	}
 	// Another disk differs in most samples, and an old copy usually has zeroes in some. If one passes for rot, that
 	// is safe too, since each of its outdated blocks fails its sum.
-	if len(differing) <= equal && !zeroed && s.sumsExpose(differing) {
+	if rot && len(differing) <= equal && s.allSummed() {
 		s.log.Warn("the image was damaged while the server was down", "offset", differing[0])
 		return ""
 	}
 	return fmt.Sprintf("the image %s is not what it was at number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, differing[0])
 }
 
-// sumsExpose reports whether every block has a sum, and those at offs fail theirs.
-func (s *Sampler) sumsExpose(offs []int64) bool {
-	for _, off := range offs {
-		if _, damaged := errors.AsType[*image.DamageError](s.img.ReadAt(make([]byte, 1), off)); !damaged {
-			return false
-		}
-	}
+// allSummed reports whether every block has a sum.
+func (s *Sampler) allSummed() bool {
 	d, err := s.img.Digest(0, s.img.Size())
 	return err == nil && d.None == 0
+}
+
+// passes reports whether p may be the block at off, as far as its sum shows.
+func (s *Sampler) passes(p []byte, off int64) bool {
+	stored, err := s.img.Sums(nil, off, 1)
+	return err != nil || stored[0].Passes(off/image.BlockBytes, p)
 }

@@ -192,7 +192,9 @@ func (p *Past) readPiece(x record.Extent, fn func(*record.Record) error) error {
 		return err
 	}
 	if x.Len() <= blockBytes {
-		p.o.Logger.Warn("old content cannot be read, and is missing from the bookmarks", "err", err)
+		if !p.o.Image.Redoing() { // a block that is ahead of its sum was saved before the restart
+			p.o.Logger.Warn("old content cannot be read, and is missing from the bookmarks", "err", err)
+		}
 		return fn(record.NewTrim(x.Lo, x.Len()))
 	}
 	for x.Lo < x.Hi {
