@@ -23,6 +23,13 @@ type CloneRequest struct {
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
 	Force     bool     `json:"force,omitempty"` // skip the free-space check
+	// Copies, Tags and Apart have the servers chosen anew, as in CreateRequest. Those left out are the source's.
+	// Older servers reject them.
+	Copies int      `json:"copies,omitempty"`
+	Tags   []string `json:"tags,omitempty"`
+	Apart  string   `json:"apart,omitempty"`
+	// Local is set by the server that runs the clone, if the source's servers may copy it locally.
+	Local bool `json:"local,omitempty"`
 	// HistorySeconds is as in CreateRequest; nil selects the source's.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
 	// DryRun runs the checks and changes nothing. Older servers reject the request.
@@ -93,13 +100,13 @@ type CloneUpdate struct {
 // Clone creates a volume with the content of a bookmark, and returns when it is ready for use. Until
 // then its name is To plus PartialSuffix. progress, if not nil, is called every few seconds.
 // Canceling ctx stops the copy. Clone is refused while another one to that name runs, or if the partial volume
-// holds other content.
+// holds other content. The clone need not have the UUID of its partial volume.
 func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progress func(WorkStatus)) (r CloneReport, err error) {
 	request, err := json.Marshal(q)
 	if err != nil {
 		return r, fmt.Errorf("encode request: %w", err)
 	}
-	body, err := c.open(ctx, http.MethodPost, volumePath(volume, "clone?wait"), bytes.NewReader(request))
+	body, err := c.open(ctx, http.MethodPost, volumePath(volume, "clone?wait&replace"), bytes.NewReader(request))
 	if err != nil {
 		return r, err
 	}

@@ -55,7 +55,7 @@ type CreateReport struct {
 // Degraded describes a new volume that lacks some of its members. It is zero if all have the volume.
 type Degraded struct {
 	State VolumeState `json:"state,omitempty"` // StateDegraded
-	// Absent lists the members that did not answer. Each catches up when it returns, or is healed.
+	// Absent lists the members that did not answer, or could not copy a clone locally. Each catches up, or is healed.
 	Absent []string `json:"absent,omitempty"`
 }
 

@@ -45,7 +45,7 @@ func (s *Server) newHealer() *heal.Healer {
 func (s *Server) place(ctx context.Context, o *VolumeOptions, e datadir.Entry, force bool) error {
 	byDefault := o.Placement.HealAfter == 0
 	o.Placement.HealAfter = max(0, o.Placement.HealAfter)
-	if len(o.Servers) > 0 {
+	if len(o.Servers) > 0 && !o.Near {
 		return s.CheckPlacement(o.Placement, o.all())
 	}
 	servers := s.healer.Survey(ctx)
@@ -55,8 +55,14 @@ func (s *Server) place(ctx context.Context, o *VolumeOptions, e datadir.Entry, f
 			servers[i].Unfit = ""
 		}
 	}
-	e.Placement = o.Placement
-	if err := s.lifecycle.Place(ctx, &e, o.Copies, force, servers, rand.New(rand.NewPCG(s.opt.Rand(), 0))); err != nil {
+	e.Placement, e.Heritage = o.Placement, o.Heritage
+	var err error
+	if rng := rand.New(rand.NewPCG(s.opt.Rand(), 0)); o.Near {
+		err = s.lifecycle.PlaceNear(ctx, &e, force, servers, rng)
+	} else {
+		err = s.lifecycle.Place(ctx, &e, o.Copies, force, servers, rng)
+	}
+	if err != nil {
 		return err
 	}
 	o.Servers, o.Witnesses = e.Servers, e.Witnesses
@@ -149,13 +155,18 @@ func (h healHost) Load(volume record.VolumeID) (load placement.Load, unfit strin
 		free = min(free, imageFree)
 	}
 	load.FreeBytes = max(0, imageFree-space.ImageReserve(load.TotalBytes))
+	var unallocated int64
 	for _, v := range s.all() {
 		if load.Volumes++; (healVolume{v}).Leads() {
 			load.Masters++
 		}
 		if v.Exported() && filepath.Dir(v.opt.Image) == dir && v.pool == s.opt.Pool {
-			load.SizeBytes += max(v.Size(), v.opt.Size)
+			size := max(v.Size(), v.opt.Size)
+			load.SizeBytes, unallocated = load.SizeBytes+size, unallocated+v.freeSpace.Left(size)
 		}
+	}
+	if load.TotalBytes > imageFree { // the disk counts blocks that clones share once
+		load.SizeBytes = min(load.SizeBytes, load.TotalBytes-imageFree+unallocated)
 	}
 	switch {
 	case load.Volumes >= datadir.VolumesMax:

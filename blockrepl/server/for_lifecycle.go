@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -63,7 +64,9 @@ func (s *Server) PlanVolume(ctx context.Context, o VolumeOptions, force bool) (V
 
 // newVolume validates and completes o, and passes the resulting entry to finish.
 func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, finish func(context.Context, datadir.Entry, bool) error) (VolumeOptions, error) {
-	o.UUID = record.VolumeID(draw16(s.opt.Rand))
+	if !wire.Prefilled(o.UUID) {
+		o.UUID = record.VolumeID(draw16(s.opt.Rand))
+	}
 	s.awaitFirstLinks(ctx)
 	if err := s.lifecycle.Free(o.Name, record.VolumeID{}); err != nil {
 		return o, err
@@ -86,7 +89,7 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 	}
 	o = s.opt.withDefaults([]VolumeOptions{o})[0]
 	e := s.entryOf(&o)
-	e.Placement = o.Placement
+	e.Placement, e.Absent, e.Heritage = o.Placement, o.Absent, o.Heritage
 	if err := s.lifecycle.Muster(ctx, &e); err != nil {
 		return o, err
 	}
@@ -248,13 +251,17 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 	if lifecycle.IsDevice(path) || slices.Contains(e.Witnesses, s.opt.ID) {
 		return free, nil
 	}
+	need, err := s.needsSpace(e, path)
+	if err != nil {
+		return free, err
+	}
 	if s.lvm.Holds(path) && !s.opt.Pool.IsZero() {
-		return s.poolSpace(e.Size)
+		return s.poolSpace(need)
 	}
 	if err := image.CanHold(path, e.Size); err != nil {
 		return free, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
-	if missing := image.SpaceNeedOf(path, e.Size).Left - free; missing > 0 {
+	if missing := min(need, image.SpaceNeedOf(path, e.Size).Left) - free; missing > 0 {
 		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, path, missing>>20+1)
 	}
 	return free, nil
@@ -283,12 +290,13 @@ func (h lifecycleServer) Start(e *datadir.Entry) error {
 	if err != nil {
 		return err
 	}
+	notTaken := h.s.takeDraft(&o) // the volume then starts without it, so that it can be undone
 	v, err := newVolume(h.s, o)
 	if !h.s.insert(v) {
 		v.stop(false)
 		return ErrStopped
 	}
-	return err
+	return cmp.Or(notTaken, err)
 }
 
 // GiveWay stops a volume that has not been created yet, and so has only a name.

@@ -119,6 +119,9 @@ func (v *Volume) BeginWork(what string, total int64) *resync.Work { return v.wor
 // Warn logs a rate-limited warning.
 func (v *Volume) Warn(text string, args ...any) { v.logLimited(slog.LevelWarn, text, args...) }
 
+// Logger returns the server's log.
+func (s *Server) Logger() *slog.Logger { return s.opt.Logger }
+
 // Wall returns the server's wall-clock time.
 func (s *Server) Wall() time.Time { return s.opt.Wall() }
 

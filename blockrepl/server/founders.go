@@ -32,6 +32,9 @@ func (s *Server) awaitFirstLinks(ctx context.Context) {
 }
 
 func (h lifecycleServer) Incarnation(id record.ServerID) record.Incarnation {
+	if id == h.s.opt.ID {
+		return h.s.data.Identity.Incarnation
+	}
 	known, _ := h.s.directory.Table().Server(id)
 	return cmp.Or(h.s.links.Incarnation(id), known.Incarnation)
 }

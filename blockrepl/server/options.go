@@ -103,7 +103,8 @@ type VolumeOptions struct {
 	// History is the initial length of the history; SetHistory overrides it.
 	History time.Duration
 	Image   string // a device or file; "": DataDir/images/NAME.img
-	// UUID is set for a volume created by command. If zero, it is generated at creation.
+	// UUID is set for a volume created by command. If zero, it is generated at creation. CreateVolume keeps only
+	// one that is wire.Prefilled.
 	UUID  record.VolumeID
 	table bool // created by a [[volume]] table, although UUID is set
 	// former and also are earlier names, as in datadir.Entry.
@@ -112,8 +113,12 @@ type VolumeOptions struct {
 	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
 	Copies    int
 	Placement roster.Placement
-	// Absent is set by CreateVolume: the members that the volume is created without.
-	Absent []roster.Server
+	// Near makes Servers and Witnesses a preference: CreateVolume replaces those that are unfit, and picks the first.
+	Near bool
+	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
+	Absent   []roster.Server
+	Heritage datadir.Heritage
+	drafted  bool // this run has made the image from a draft
 }
 
 // Net opens the links between servers.
@@ -343,5 +348,8 @@ func (v *VolumeOptions) members() []roster.Member {
 func draw16(rand func() uint64) (b [16]byte) {
 	binary.LittleEndian.PutUint64(b[:], rand())
 	binary.LittleEndian.PutUint64(b[8:], rand()|1)
+	if wire.Prefilled(b) {
+		b[15]++
+	}
 	return b
 }

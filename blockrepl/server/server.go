@@ -24,6 +24,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -59,6 +60,7 @@ type Server struct {
 	trust      *trust.Guard
 	healer     *heal.Healer
 	lvm        *lvm.Store
+	drafts     *draft.Drafts
 	logs       atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
 	tables     atomic.Pointer[tables]
 	set        atomic.Pointer[volumeSet] // changed by links.Exchange only
@@ -70,6 +72,7 @@ type Server struct {
 	travelTurns  travel.Turns
 	archiveSlots *archiver.Slots
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
+	onPartial    atomic.Pointer[PartialFunc]  // nil until OnPartial
 
 	background  sync.WaitGroup // marks, the space watcher and image reopening
 	quit        context.CancelFunc
@@ -130,6 +133,7 @@ func (s *Server) start(ctx context.Context) error {
 		return err
 	}
 	s.trust = s.newTrust()
+	s.drafts = draft.New(draftServer{s}, s.opt.imageDir(), s.data.Sums)
 	s.links = s.newLinks()
 	s.healer = s.newHealer()
 	run, cancel := context.WithCancel(context.Background())
@@ -147,6 +151,7 @@ func (s *Server) start(ctx context.Context) error {
 	s.directory.Start()
 	s.Go(s.trust.Run)
 	s.lifecycle.Start()
+	s.Go(s.runDrafts)
 	s.background.Go(func() { s.healer.Run(s.running) })
 	s.Go(s.membership.Run)
 	s.Go(s.membership.RunOlder)

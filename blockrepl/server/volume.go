@@ -161,11 +161,11 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
 	cfg := replica.Config{
 		Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, PeerTimeout: s.opt.PeerTimeout,
-		First: opt.Servers[0], Absent: opt.Absent, OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, KeepsBookmarks: true, Say: explain.Detail,
+		First: opt.Servers[0], Absent: opt.Absent, Drafted: opt.drafted, OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, KeepsBookmarks: true, Say: explain.Detail,
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),
-				Options: roster.Options{OnDegraded: opt.OnDegraded, Keep: opt.Keep},
+				Options: roster.Options{OnDegraded: opt.OnDegraded, Keep: opt.Keep, Settings: opt.Heritage.Settings},
 				Healing: roster.Healing{Placement: opt.Placement},
 			},
 			Size: opt.Size, Shared: opt.Shared, Name: v.names.Load().first, UUID: cmp.Or(opt.UUID, record.VolumeID(draw16(s.opt.Rand))),
@@ -187,6 +187,9 @@ func (v *Volume) assemble(saved saved.Start) {
 func (v *Volume) start() {
 	for _, run := range []func(){v.writer.Run, v.applier.Run, v.checkpointer.Run, v.runSweep} {
 		v.wg.Go(run)
+	}
+	if v.opt.drafted {
+		v.checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
 	}
 	if v.scanning.Load() {
 		v.wg.Go(v.scanBlank)

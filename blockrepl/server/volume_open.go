@@ -150,7 +150,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	case o.OnCreate != nil && img.Created(): // emptied has set the reason
 	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
 		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
-	case !known && !img.Blank() && start.DistrustReason == "":
+	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.drafted:
 		start.ImageMismatch = unseen(v.opt.Image)
 		v.scanning.Store(true)
 		return nil

@@ -35,6 +35,7 @@ var layers = map[string][]string{
 	"blockrepl/report/explain":  {"journal/record", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
 	"blockrepl/core/roster":     {"journal/record"},
 	"blockrepl/store/image":     {"journal/record", "blockrepl/store/sums"},
+	"blockrepl/store/draft":     {"journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
 	"blockrepl/store/sums":      {"journal/record"},
 	"blockrepl/core/wire":       {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/base/clock":      {"blockrepl/core/replica"},

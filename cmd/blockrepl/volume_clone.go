@@ -20,20 +20,28 @@ func volumeCloneCommand() *cli.Command {
 		Usage:     "create a volume with what another one held at a bookmark",
 		UsageText: "blockrepl volume clone VOLUME@BOOKMARK NAME [options]",
 		Description: `Creates the volume NAME with what VOLUME held at BOOKMARK, and copies it while VOLUME stays in
-use. The two have nothing in common afterwards. The new volume can be used when the command
-ends. It is on the servers of VOLUME, unless you name others, and has its settings: policy, keep,
-shared, and a history of the same length, which begins now.
+use. Afterwards neither depends on the other. The new volume can be used when the command
+ends. It has the options and the healing of VOLUME, but not its schedule of bookmarks, and a
+history of the same length, which begins now.
 
-While it is copied it is called NAME.partial. If that is interrupted, the same command goes
-on; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of anything
+It is on the servers of VOLUME, except any that is draining, full or down and can be replaced.
+Each copies it locally; on XFS, btrfs and thin LVM the two volumes share their blocks. With
+--servers, --copies, --tag or --apart it may go elsewhere, and is then copied over the network.
+
+While it is copied it is called NAME.partial. If that is interrupted, the same command
+continues it; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of anything
 else to NAME is refused.
 
 EXAMPLES:
    blockrepl bookmark vol0 monday && blockrepl volume clone vol0@monday test
    blockrepl volume clone vol0@monday test --servers d,e
+   blockrepl volume clone vol0@monday test --copies 2 --tag ssd
    blockrepl volume clone vol0@-15m test
 ` + volumeExits,
 		Flags: withTimeout(adminFlags(
+			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness (default: as VOLUME)"},
+			&cli.StringSliceFlag{Name: "tag", Usage: "choose servers with `TAG` (repeat for more)"},
+			&cli.StringFlag{Name: "apart", Usage: "choose servers that differ in this `LABEL` of place, such as zone or rack"},
 			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: the servers of VOLUME)"},
 			&cli.StringFlag{Name: "witness", Usage: "beside --servers: these `IDS` vote and hold no data"},
 			&cli.StringFlag{Name: "async", Usage: "beside --servers: a copy on these `IDS`, too, for which no write waits"},
@@ -61,6 +69,11 @@ func volumeClone(c *cli.Context) error {
 	if err := checkWord(q.To); err != nil {
 		return term.Usagef("volume clone: %w", err)
 	}
+	placed := client.CreateRequest{Servers: q.Servers}
+	if err := placementFlags(c, &placed); err != nil {
+		return term.Usagef("volume clone: %w", err)
+	}
+	q.Copies, q.Tags, q.Apart = placed.Copies, placed.Tags, placed.Apart
 	if text := c.String("history"); text != "" {
 		history, err := config.ParseHistory(text)
 		if err != nil {
@@ -97,7 +110,7 @@ func volumeClone(c *cli.Context) error {
 		return err
 	}
 	f := asFailure(half.Err)
-	next := fmt.Sprintf("type the same command again to go on, or give it up: blockrepl volume remove %s", half.Partial)
+	next := fmt.Sprintf("type the same command again to continue, or give it up: blockrepl volume remove %s", half.Partial)
 	if half.Copied {
 		next = fmt.Sprintf("once that is fixed: blockrepl volume rename %s %s", half.Partial, q.To)
 	}

@@ -129,7 +129,7 @@ func warnDegraded(w io.Writer, volume string, d client.Degraded, dryRun bool) {
 	if dryRun {
 		is = "would be"
 	}
-	fmt.Fprintf(w, "warning: %s %s degraded: no answer from %s; an absent member catches up when it returns\n", volume, is, strings.Join(d.Absent, " "))
+	fmt.Fprintf(w, "warning: %s %s degraded until it has reached %s\n", volume, is, strings.Join(d.Absent, " and "))
 }
 
 // placementFlags copies the flags for automatic placement to q.

@@ -17,8 +17,8 @@ import (
 //  1. run looks for the volume. If an earlier attempt has made it, only step 4 is left.
 //  2. Without a source, createEmpty asks the servers for the volume, with its master near the pod.
 //  3. With one, clone does the work. A snapshot is a bookmark of its volume, and a source volume gets a temporary one
-//     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content into it, and rename
-//     it to NAME when it is complete: see "The walk of a command" in ARCHITECTURE.md.
+//     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content, and NAME takes its
+//     place when that is complete: see "The walk of a command" in ARCHITECTURE.md.
 //  4. finish grows the volume to the requested size, and sets the rules for placing its copies.
 //
 // A pod then gets the volume through grant.go, stage.go and publish.go.
@@ -72,7 +72,7 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	switch {
 	case v != nil || err != nil:
 	case source == nil:
-		v, err = c.createEmpty(ctx, s, c.name, c.size, c.settings.HistorySeconds)
+		v, err = c.createEmpty(ctx, s, c.name, c.size, c.settings.HistorySeconds, nil)
 	default:
 		v, err = c.clone(ctx, s)
 	}
@@ -100,13 +100,17 @@ func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) 
 	return v, nil
 }
 
-// createEmpty makes an empty volume, with its master at the preferred place if possible.
-func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64) (*client.ClusterVolume, error) {
+// createEmpty makes an empty volume, with its master at the preferred place if possible. If it is to become a clone of
+// source, it goes to that volume's servers where the class allows it, since they can copy it locally.
+func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64, source *client.ClusterVolume) (*client.ClusterVolume, error) {
 	q := client.CreateRequest{SizeBytes: size, Shared: c.shared, HistorySeconds: *cmp.Or(history, new(int64)),
 		HealAfterSeconds: cmp.Or(c.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))}
 	placed := q
 	placed.Copies, placed.Tags, placed.Apart = c.copies, c.tags(), c.apart()
-	if q.Servers, q.Witnesses = c.membersNearPod(ctx, s, name, placed); q.Servers == nil {
+	if q.Servers, q.Witnesses = c.membersOfSource(ctx, s, name, size, source); q.Servers == nil {
+		q.Servers, q.Witnesses = c.membersNearPod(ctx, s, name, placed)
+	}
+	if q.Servers == nil {
 		q = placed
 	}
 	r, err := c.admin.Create(ctx, name, q)
@@ -115,6 +119,22 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 		refused = codes.ResourceExhausted
 	}
 	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: c.shared}, rpcError(err, refused)
+}
+
+// membersOfSource returns the members of source if they can have a new volume of this class, or nil.
+func (c *creation) membersOfSource(ctx context.Context, s *clusterState, name string, size int64, source *client.ClusterVolume) (servers, witnesses []string) {
+	if source == nil {
+		return nil, nil
+	}
+	q := client.CreateRequest{SizeBytes: size, DryRun: true}
+	place := preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements())
+	if q.Servers, q.Witnesses = stayWith(source, s, &c.parameters, place); q.Servers == nil {
+		return nil, nil
+	}
+	if _, err := c.admin.Create(ctx, name, q); err != nil {
+		return nil, nil
+	}
+	return q.Servers, q.Witnesses
 }
 
 // membersNearPod returns the members for a volume near the pod, or nil to leave the choice to the servers.
@@ -160,13 +180,13 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 		return nil, err
 	}
 	if partial == nil {
-		if partial, err = c.createEmpty(ctx, s, c.name+client.PartialSuffix, at.SizeBytes, nil); err != nil {
+		if partial, err = c.createEmpty(ctx, s, c.name+client.PartialSuffix, at.SizeBytes, nil, source); err != nil {
 			return nil, err
 		}
 	}
 	q := client.CloneRequest{At: at.Name, To: c.name, HistorySeconds: cmp.Or(c.settings.HistorySeconds, new(int64))}
-	_, err = c.admin.ByID(source.UUID).Clone(ctx, source.Name, q, func(w client.WorkStatus) { c.progress(100 * w.DoneBytes / max(1, w.TotalBytes)) })
-	partial.Name = c.name
+	r, err := c.admin.ByID(source.UUID).Clone(ctx, source.Name, q, func(w client.WorkStatus) { c.progress(100 * w.DoneBytes / max(1, w.TotalBytes)) })
+	partial.Name, partial.UUID = c.name, cmp.Or(r.UUID, partial.UUID)
 	return partial, rpcError(err, codes.Unavailable)
 }
 

@@ -165,6 +165,31 @@ func TestMoveNearKeepsTheSpread(t *testing.T) {
 	}
 }
 
+func TestCloneStaysWithItsSourceIfTheClassAllowsIt(t *testing.T) {
+	s := fleet("a north r1 9", "b south r1 9", "c south r2 9", "d west r1 9")
+	s.ClusterVolumes = []client.ClusterVolume{{Master: "a"}, {Master: "a"}, {Master: "c"}}
+	source := &client.ClusterVolume{Roster: []client.MemberStatus{{Server: "a"}, {Server: "b"}, {Server: "c"}}}
+	for _, test := range []struct {
+		p          parameters
+		zone, want string
+	}{
+		{want: "b c a"},
+		{zone: "north", want: "a b c"},
+		{zone: "west"},
+		{p: parameters{copies: 2}},
+		{p: parameters{settings: client.SetRequest{Apart: new("zone")}}},
+		{p: parameters{settings: client.SetRequest{Tags: &[]string{"tape"}}}},
+	} {
+		var place map[string]string
+		if test.zone != "" {
+			place = map[string]string{topologyPrefix + "zone": test.zone}
+		}
+		if got, _ := stayWith(source, s, &test.p, place); strings.Join(got, " ") != test.want {
+			t.Errorf("%+v: got %v", test, got)
+		}
+	}
+}
+
 func TestCapacity(t *testing.T) {
 	s := fleet("a north r1 100", "b north r2 20", "c south r1 10", "d south r1 30", "e west r1 500 door")
 	for _, test := range []struct {

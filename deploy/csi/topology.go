@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"strings"
 
@@ -100,6 +101,49 @@ func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place m
 		witnesses[w] = plan.Servers[at]
 	}
 	return replace(plan.Servers, at, best.Server), witnesses
+}
+
+// stayWith returns the members of source for a clone, or nil unless all of them suit the class. If a place is preferred, a
+// copy must be there, and leads. Otherwise the copy that leads the fewest volumes does.
+func stayWith(source *client.ClusterVolume, s *clusterState, p *parameters, place map[string]string) (servers, witnesses []string) {
+	var labels []string
+	for _, m := range source.Roster {
+		server := s.server(m.Server)
+		label := server.Place[p.apart()]
+		switch {
+		case m.Role == client.RoleAsync:
+			continue
+		case !server.Answers || server.Draining || p.apart() != "" && (label == "" || slices.Contains(labels, label)):
+			return nil, nil
+		case m.Role == client.RoleWitness:
+			witnesses = append(witnesses, m.Server)
+		case !takesCopies(&server, p):
+			return nil, nil
+		default:
+			servers = append(servers, m.Server)
+		}
+		labels = append(labels, label)
+	}
+	if len(servers) != cmp.Or(p.copies, 3) || (len(witnesses) == 1) != (len(servers) == 2) {
+		return nil, nil
+	}
+	rank := func(id string) (n int) {
+		if place != nil && contains(topologyOf(s.Cluster, s.server(id).Place).Segments, place) {
+			return -1
+		}
+		for i := range s.ClusterVolumes {
+			if s.ClusterVolumes[i].Master == id {
+				n++
+			}
+		}
+		return n
+	}
+	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] }) // claims come in bursts
+	slices.SortStableFunc(servers, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
+	if place != nil && rank(servers[0]) >= 0 {
+		return nil, nil
+	}
+	return servers, witnesses
 }
 
 func contains(all, some map[string]string) bool {

@@ -26,14 +26,14 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if kept, ok := l.Entry(e.UUID); ok && kept.State == datadir.EntryRemoved && kept.Left > nothingKept {
 		return l.reuseCopy(&kept, &e)
 	}
-	file, absent, born := e.Image, e.Absent, again && e.State == datadir.EntryLiving
+	file, absent, heritage, born := e.Image, e.Absent, e.Heritage, again && e.State == datadir.EntryLiving
 	if e = asCreated(&e); again || !e.Table {
 		e.Image = file // the creator may have chosen a file name
 	}
 	if err := l.mayAdd(&e, again); err != nil {
 		return err
 	}
-	e.State, e.Absent, e.OwnImage = datadir.EntryNew, absent, !l.IsThere(e.Path(l.Data))
+	e.State, e.Absent, e.Heritage, e.OwnImage = datadir.EntryNew, absent, heritage, !l.IsThere(e.Path(l.Data))
 	if e.OwnImage && !again && l.Server.Had(e.UUID) { // the records belong to a lost image, and the new image lacks their data
 		if err := l.Server.DropRecords(e.UUID); err != nil {
 			return err

@@ -23,7 +23,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 		return err
 	}
 	defer release()
-	q := Request{Do: partCheck, Entry: e, Force: force}
+	q := Request{Do: partCheck, Entry: e, Force: force, Heritage: e.Heritage}
 	all := founders(&e)
 	if _, err := l.askAll(ctx, all, q); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 
 // CheckCreate asks the founders of a new volume whether they could add it.
 func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, force bool) error {
-	_, err := l.askAll(ctx, founders(&e), Request{Do: partCheck, Entry: e, Force: force})
+	_, err := l.askAll(ctx, founders(&e), Request{Do: partCheck, Entry: e, Force: force, Heritage: e.Heritage})
 	return err
 }
 

@@ -15,10 +15,10 @@ import (
 // Comes from: volume create, once the members are chosen. Does: decides which of them found the volume, and which
 // are absent. Goes to: create.go. An absent member learns of the volume from any other when it returns (rejoin.go).
 
-// Muster sets e.Absent to the members that do not answer, and makes a running copy the first server. It returns
+// Muster adds the members that do not answer to e.Absent, and makes a running copy the first server. It returns
 // an error unless the others may create the volume.
 func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
-	silent := l.silent(ctx, e)
+	silent := append(roster.IDs(e.Absent), l.silent(ctx, e)...)
 	if len(silent) == 0 || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -39,17 +39,18 @@ func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
 	}
 	first := withoutAll(e.Servers, silent)[0]
 	e.Servers = append([]record.ServerID{first}, without(e.Servers, first)...)
+	e.Absent = nil
 	for _, id := range silent {
 		e.Absent = append(e.Absent, roster.Server{ID: id, Incarnation: l.Server.Incarnation(id)})
 	}
 	return nil
 }
 
-// silent returns the servers of e that have no link, or hang. A refusal is an answer.
+// silent returns the founders of e that have no link, or hang. A refusal is an answer.
 func (l *Volumes) silent(ctx context.Context, e *datadir.Entry) (list []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	ids := without(serversOf(e), l.ID)
+	ids := without(founders(e), l.ID)
 	silent := make([]bool, len(ids))
 	var all sync.WaitGroup
 	for i, id := range ids {

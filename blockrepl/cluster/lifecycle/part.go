@@ -22,8 +22,9 @@ type Request struct {
 	Entry datadir.Entry `json:"entry"`
 	Force bool          `json:"force,omitempty"`
 	To    string        `json:"to,omitempty"` // another name for the volume
-	// Absent is Entry.Absent of a creation. Servers of 0.2.0 reject it.
-	Absent []roster.Server `json:"absent,omitempty"`
+	// Absent and Heritage are those of a new volume's Entry. Servers of 0.2.0 reject them.
+	Absent   []roster.Server  `json:"absent,omitempty"`
+	Heritage datadir.Heritage `json:"heritage,omitzero"`
 }
 
 // Values of Request.Do.
@@ -95,7 +96,7 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 	case e.Name != name || e.UUID.IsZero():
 		return a, fmt.Errorf("%w: part of volume %q for %q", ErrBadRequest, e.Name, name)
 	}
-	switch q.Do {
+	switch e.Absent, e.Heritage = q.Absent, q.Heritage; q.Do {
 	case partCheck:
 		l.clearLeftover(ctx, name)
 		a.Leads = l.Server.Leads()
@@ -107,7 +108,6 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 			err = why
 		}
 	case partAdd:
-		e.Absent = q.Absent
 		err = l.add(ctx, *e, false)
 	case partAwait:
 		if err = l.awaitUse(ctx, name); err == nil && len(q.Absent) > 0 {

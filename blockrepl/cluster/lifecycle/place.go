@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -26,7 +27,18 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 	if copies == 2 && len(servers) > 2 {
 		witnesses = 1
 	}
-	q := placement.Request{Tags: placement.Split(e.Placement.Tags), Apart: e.Placement.Apart}
+	return l.place(ctx, e, placement.Request{}, copies, witnesses, force, servers, rng)
+}
+
+// PlaceNear is like Place, but keeps as many of e's servers and witnesses as it can.
+func (l *Volumes) PlaceNear(ctx context.Context, e *datadir.Entry, force bool, servers []placement.Server, rng *rand.Rand) error {
+	servers = slices.DeleteFunc(servers, func(s placement.Server) bool { return slices.Contains(e.Async, record.MustServerID(s.ID)) })
+	q := placement.Request{NearCopies: strings.Fields(roster.Names(e.Servers)), NearWitnesses: strings.Fields(roster.Names(e.Witnesses))}
+	return l.place(ctx, e, q, len(e.Servers), len(e.Witnesses), force, servers, rng)
+}
+
+func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Request, copies, witnesses int, force bool, servers []placement.Server, rng *rand.Rand) error {
+	q.Tags, q.Apart = placement.Split(e.Placement.Tags), e.Placement.Apart
 	var refusal error // of the server with the lowest id; the others are usually alike
 	var refuser string
 	for { // each round rules out at least one server
@@ -71,12 +83,14 @@ func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, aw
 	ctx, cancel := context.WithTimeout(ctx, 2*l.PeerTimeout)
 	defer cancel()
 	e.Placement = roster.Placement{} // older versions reject the field
-	ids := serversOf(&e)
+	ids := slices.Concat(e.Servers, e.Witnesses)
 	errs := make([]error, len(ids))
 	var all sync.WaitGroup
 	for i, id := range ids {
 		if !away(i) {
-			all.Go(func() { _, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force}) })
+			all.Go(func() {
+				_, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force, Heritage: datadir.Heritage{Source: e.Heritage.Source}})
+			})
 		}
 	}
 	all.Wait()

@@ -57,7 +57,7 @@ type Server struct {
 type Load struct {
 	TotalBytes int64 `json:"total_bytes"` // of the file system for images; 0: unknown, which ranks as full
 	FreeBytes  int64 `json:"free_bytes"`  // less the reserve and the room promised to incoming copies
-	SizeBytes  int64 `json:"size_bytes"`  // the full sizes of its copies
+	SizeBytes  int64 `json:"size_bytes"`  // the full sizes of its copies, with shared blocks counted once
 	Volumes    int   `json:"volumes"`
 	Masters    int   `json:"masters"`
 	Busy       bool  `json:"busy,omitempty"` // it accepts no further incoming copy for now
@@ -83,6 +83,8 @@ type Request struct {
 	// Members are the volume's servers. Leaving is the one being replaced, whose place does not count.
 	Members []string
 	Leaving string
+	// NearCopies and NearWitnesses are the servers that Initial takes first, if they are eligible.
+	NearCopies, NearWitnesses []string
 }
 
 // Choose returns the server for one more member. The error explains in one sentence why there is none.
@@ -118,9 +120,9 @@ func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand)
 	mayBeAway := (copies + witnesses - 1) / 2
 	for i := range copies + witnesses {
 		q.Witness = i >= copies
-		id, err := Choose(servers, q, rng)
+		id, err := chooseNear(servers, q, rng)
 		if err != nil && i > 0 && mayBeAway > 0 {
-			if other, none := Choose(returned(servers), q, rng); none == nil {
+			if other, none := chooseNear(returned(servers), q, rng); none == nil {
 				id, err, mayBeAway = other, nil, mayBeAway-1
 			}
 		}
@@ -137,6 +139,21 @@ func Initial(servers []Server, q Request, copies, witnesses int, rng *rand.Rand)
 	}
 	slices.SortFunc(q.Members[:copies], func(a, b string) int { return cmp.Or(cmp.Compare(masters(a), masters(b)), cmp.Compare(a, b)) })
 	return q.Members, nil
+}
+
+// chooseNear is Choose, but takes one of the request's near servers if it can.
+func chooseNear(servers []Server, q Request, rng *rand.Rand) (string, error) {
+	near := q.NearCopies
+	if q.Witness {
+		near = q.NearWitnesses
+	}
+	if len(near) > 0 {
+		others := func(s Server) bool { return !slices.Contains(near, s.ID) && !slices.Contains(q.Members, s.ID) }
+		if id, err := Choose(slices.DeleteFunc(slices.Clone(servers), others), q, rng); err == nil {
+			return id, nil
+		}
+	}
+	return Choose(servers, q, rng)
 }
 
 // returned returns a copy of servers in which those that are away are fit.

@@ -26,6 +26,8 @@ type Config struct {
 	// none. Only the run that is asked to create a volume of a fresh UUID may have any: in a later run they may
 	// hold all that is left of it.
 	Absent []roster.Server
+	// Drafted: the image has the content that a wire.Prefilled volume has before its first record.
+	Drafted bool
 	// Outside lists the cluster's servers that Create does not name. Membership changes, so they may hold the
 	// volume, and First checks with them before creating it.
 	Outside []record.ServerID

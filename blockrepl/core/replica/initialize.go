@@ -15,7 +15,7 @@ import (
 // a creation that one of them has abandoned can never commit.
 func (r *Replica) mayCreate() {
 	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.distrustReason != "" ||
-		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self {
+		!r.hard.Promised.IsZero() && r.hard.Promised.Server != r.cfg.Self || r.lacksContent(r.cfg.Create.UUID) {
 		return
 	}
 	for _, p := range r.peers {
@@ -31,6 +31,11 @@ func (r *Replica) mayCreate() {
 		return
 	}
 	r.beginCandidacy(&candidate{why: creating})
+}
+
+// lacksContent reports whether a volume has content before its first record, and this server has neither.
+func (r *Replica) lacksContent(id record.VolumeID) bool {
+	return wire.Prefilled(id) && !r.cfg.Drafted && r.last.Seq == 0 && len(r.hard.Epochs) == 0
 }
 
 // absent reports whether the volume is created without a member. That requires a majority of founders.

@@ -68,6 +68,9 @@ func (r *Replica) join(p *peer) {
 	case fresh && (r.first > 1 || !m.Votes || m.Server != p.server()):
 		r.joinResync(p, health.Fact(health.WhyIsBlank))
 		return
+	case fresh && wire.Prefilled(r.hard.State.UUID) && !r.waited(p.id): // a server of 0.2.0 would not ask for it
+		r.joinResync(p, health.Fact(health.WhyIsBlank))
+		return
 	case fresh && g.Size != r.hard.State.Size: // it promised the creation with another configuration
 		r.joinResync(p, health.Fact(health.WhyOtherSize, r.hard.State.Size, g.Size))
 		return

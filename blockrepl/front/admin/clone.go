@@ -36,6 +36,8 @@ func (d *API) cloneCommands() {
 		d.named(w, r)
 	})
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.ReserveStep.Route, stepHandler(d, refill.ReserveStep))
+	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.DraftStep.Route, stepHandler(d, refill.DraftStep))
+	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.FoundStep.Route, stepHandler(d, refill.FoundStep))
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.FillStep.Route, stepHandler(d, refill.FillStep))
 	d.mux.HandleFunc("GET "+refill.JobsPath+"{id}", func(w http.ResponseWriter, r *http.Request) {
 		answer(w, d.refill.Runs(r.PathValue("id")))
@@ -62,7 +64,7 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	t := targetOf(r)
-	from := refill.CloneSource{Name: t.name, ID: t.id, Server: r.PathValue("server")}
+	from := refill.CloneSource{Name: t.name, ID: t.id, Server: r.PathValue("server"), Replace: r.URL.Query().Has("replace")}
 	report, err := d.refill.Clone(r.Context(), from, q, func(report client.CloneReport, work client.WorkStatus) {
 		answer(w, client.CloneUpdate{CloneReport: report, Work: &work})
 		_ = http.NewResponseController(w).Flush() // if the client has gone, the context ends

@@ -13,13 +13,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume clone command. Does: creates NAME.partial, reserves it, copies the bookmark into it,
-// turns its history on, and renames it to NAME. Goes to: clone_steps.go, on the servers of both volumes.
+// Comes from: the volume clone command. Does: creates NAME.partial and reserves it. If its servers cannot copy
+// the bookmark locally (clone_local.go), copies the bookmark into it, turns its history on, and renames it to NAME.
+// Goes to: clone_steps.go, on the servers of both volumes.
 //
 // Only the first step goes by name. After any interruption the same command resumes the clone, and removing the
 // partial volume abandons it.
@@ -34,10 +36,12 @@ type Step[Request, Report any] struct {
 	Run   func(*Service, context.Context, *server.Volume, Request) (Report, error)
 }
 
-// The steps, in order. The first is about the source, the others about the partial volume.
+// The steps. The first is about the source, the others about the partial volume.
 var (
 	CreatePartialStep = Step[client.CloneRequest, client.CloneReport]{"clone", (*Service).CreatePartial}
 	ReserveStep       = Step[ReserveRequest, ReserveReport]{"reserve", (*Service).Reserve}
+	DraftStep         = Step[DraftRequest, client.FillReport]{"draft", (*Service).Draft}
+	FoundStep         = Step[FoundRequest, FoundReport]{"found", (*Service).Found}
 	FillStep          = Step[client.FillRequest, client.FillReport]{"fill", (*Service).Fill}
 )
 
@@ -51,7 +55,7 @@ func postPartial[Report any](ctx context.Context, c *clone, server, route string
 	if err != nil {
 		return none, err
 	}
-	return relay.PostLong[Report](ctx, c.s.server.Relay, to, relay.VolumePath(c.Partial, c.partialID, route), request)
+	return relay.PostLong[Report](ctx, c.s.server.Relay, to, relay.VolumePath(cmp.Or(c.Partial, c.Volume), c.partialID, route), request)
 }
 
 // CloneSource names the volume to clone.
@@ -59,6 +63,8 @@ type CloneSource struct {
 	Name   string
 	ID     record.VolumeID // zero: go by the name
 	Server string          // creates the partial volume; "": any
+	// Replace is set if the caller does not expect the clone to have the uuid of an existing partial volume.
+	Replace bool
 }
 
 // clone is one run of Clone.
@@ -67,6 +73,7 @@ type clone struct {
 	s                   *Service
 	sourceID, partialID record.VolumeID
 	members             []record.ServerID // of the partial volume
+	roster              []roster.Member   // the same with their roles; nil if its servers cannot draft
 	job                 string            // its id; "" if the servers cannot record one
 }
 
@@ -75,18 +82,37 @@ type clone struct {
 // *client.CloneError.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
+	q.Local = s.server.CanDraft() && (from.Replace || !s.exists(ctx, q.To+client.PartialSuffix))
 	if err := c.createPartial(ctx, from, q); err != nil || q.DryRun {
 		return c.CloneReport, err
 	}
-	job, end := s.startJob(ctx, kindClone, c.sourceID, c.Bookmark.Seq, q.At)
+	for try := 1; ; try++ {
+		r, err := c.run(ctx, &q, progress)
+		if _, again := errors.AsType[notFounded](err); !again || try == foundTries || ctx.Err() != nil || c.Partial == "" || s.exists(ctx, c.Volume) {
+			return r, err
+		}
+	}
+}
+
+// run reserves the partial volume for a new job, and carries that out.
+func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
+	job, end := c.s.startJob(ctx, kindClone, c.sourceID, c.Bookmark.Seq, q.At)
 	defer end()
 	copied, err := c.reserve(ctx, job)
 	if err != nil {
 		return c.CloneReport, err
 	}
 	progress(c.CloneReport, client.WorkStatus{What: "clone", TotalBytes: c.Bookmark.SizeBytes})
-	if !copied {
-		err = c.fill(ctx, func(w client.WorkStatus) { progress(c.CloneReport, w) })
+	report := func(w client.WorkStatus) { progress(c.CloneReport, w) }
+	// Only a server with a draft can be the first master, and the operator may have chosen that one.
+	if !copied && q.Local && c.roster != nil && slices.Contains(c.Bookmark.Servers, c.Servers[0]) {
+		var made bool
+		if made, err = c.fromDrafts(ctx, report); made {
+			return c.CloneReport, c.finishDrafted(ctx)
+		}
+	}
+	if !copied && err == nil {
+		err = c.fill(ctx, report)
 	}
 	if err == nil {
 		err = c.startHistory(ctx)
@@ -139,7 +165,8 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 		_, unsupported := errors.AsType[*relay.UnsupportedError](err)
 		switch {
 		case err == nil:
-			if c.job = job.ID; len(r.Servers) > len(c.Servers) {
+			c.roster, c.Degraded = r.Members, client.DegradedBy(slices.Compact(slices.Sorted(slices.Values(append(r.Absent, c.Absent...)))))
+			if c.job = job.ID; len(r.Servers) > len(c.Servers) || c.roster != nil {
 				c.Servers = r.Servers
 			}
 			return r.Copied, nil
@@ -217,6 +244,21 @@ func (c *clone) startHistory(ctx context.Context) (err error) {
 	return fmt.Errorf("start its history: %w", err)
 }
 
+// finishDrafted starts the history of a clone that is complete and has its name.
+func (c *clone) finishDrafted(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), foundTimeout)
+	defer cancel()
+	err := c.startHistory(ctx)
+	for err != nil && clock.Sleep(ctx, retryDelay) { // the same command could not make up for it
+		err = c.startHistory(ctx)
+	}
+	if err != nil {
+		return &client.CloneError{Err: fmt.Errorf("volume %s is complete, but keeps no history: %w; try again: blockrepl set %[1]s history=%[3]v",
+			c.Volume, err, time.Duration(c.HistorySeconds)*time.Second)}
+	}
+	return nil
+}
+
 func (c *clone) rename(ctx context.Context) error {
 	_, err := postPartial[client.RenameReport](ctx, c, c.s.server.ID().String(), "rename", client.RenameRequest{To: c.Volume})
 	return err
@@ -231,6 +273,11 @@ func (s *Service) locate(ctx context.Context, name, uuid string) (lifecycle.Loca
 		}
 	}
 	return s.server.Lifecycle().Locate(ctx, name, id)
+}
+
+func (s *Service) exists(ctx context.Context, name string) bool {
+	_, err := s.locate(ctx, name, "")
+	return err == nil
 }
 
 // namePassed reports whether a volume other than id has the name.

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -17,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -88,36 +85,6 @@ func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *
 	return s.admit(ctx, p, table, job)
 }
 
-// newPartial creates the partial volume with the settings of v, and adds it to r. o holds the requested servers,
-// if any.
-func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.CloneRequest, o server.VolumeOptions, r *client.CloneReport) error {
-	view, err := v.ViewSoon(ctx)
-	if err != nil {
-		return err
-	}
-	if len(o.Servers) == 0 {
-		view.Config.Roster = view.Config.Appoint(view.Config.Move.To, 0) // a move adds a member only for a while
-		o.Placement = view.Config.Placement
-		placeLike(&o, &view, r.Bookmark.Servers)
-	}
-	o.Keep, o.Shared = view.Config.Keep, view.Config.Shared
-	if o.OnDegraded = view.Config.OnDegraded; o.OnDegraded == roster.Majority {
-		o.OnDegraded = 0 // the default, which is majority if there are enough servers
-	}
-	o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes
-	o.Image = filepath.Base(datadir.ImageFile("", q.To)) // the rename does not move the file
-	create := s.server.CreateVolume
-	if q.DryRun {
-		create = s.server.PlanVolume
-	}
-	o, err = create(ctx, o, q.Force)
-	r.UUID, r.Degraded = o.UUID.String(), client.DegradedBy(strings.Fields(roster.Names(roster.IDs(o.Absent))))
-	for _, id := range slices.Concat(o.Servers, o.Async) {
-		r.Servers = append(r.Servers, id.String())
-	}
-	return err
-}
-
 // copiesOf returns the servers that have a copy of a volume, master first.
 func copiesOf(view *replica.View) (names []string) {
 	for _, m := range view.Config.Members {
@@ -129,31 +96,6 @@ func copiesOf(view *replica.View) (names []string) {
 		}
 	}
 	return names
-}
-
-// placeLike places a clone on the servers of its source. The first server leads and copies, so it should have
-// the old content and preferably not be the source's busy master.
-func placeLike(o *server.VolumeOptions, view *replica.View, have []string) {
-	for _, m := range view.Config.Members {
-		switch m.Role {
-		case roster.Witness:
-			o.Witnesses = append(o.Witnesses, m.ID)
-		case roster.Async:
-			o.Async = append(o.Async, m.ID)
-		default:
-			o.Servers = append(o.Servers, m.ID)
-		}
-	}
-	after := func(id record.ServerID) int {
-		switch {
-		case !slices.Contains(have, id.String()):
-			return 2
-		case id == view.Config.Master():
-			return 1
-		}
-		return 0
-	}
-	slices.SortStableFunc(o.Servers, func(a, b record.ServerID) int { return cmp.Compare(after(a), after(b)) })
 }
 
 // historyOf returns the length of the clone's history, which defaults to the source's.
@@ -182,6 +124,9 @@ type ReserveRequest struct {
 type ReserveReport struct {
 	Servers []string `json:"servers"` // those with a copy, master first
 	Copied  bool     `json:"copied"`  // an earlier run has copied everything
+	// Members and Absent, those out of sync, are omitted by servers that cannot draft.
+	Members []roster.Member `json:"members,omitempty"`
+	Absent  []string        `json:"absent,omitempty"`
 }
 
 // Reserve makes a job the owner of the partial volume v.
@@ -199,7 +144,7 @@ func (s *Service) Reserve(ctx context.Context, v *server.Volume, q ReserveReques
 		return r, err
 	}
 	view, err := v.ViewSoon(ctx)
-	r.Servers = copiesOf(&view)
+	r.Servers, r.Members, r.Absent = copiesOf(&view), view.Config.Members, words(view.Config.OutOfSync())
 	return r, err
 }
 

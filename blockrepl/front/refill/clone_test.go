@@ -162,7 +162,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 				next := servertest.APIOf(c.Servers[i])
 				defer c.Servers[i].SetHandler(next)
 				c.Servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if strings.HasSuffix(r.URL.Path, broken) {
+					if strings.HasSuffix(r.URL.Path, broken) || strings.HasSuffix(r.URL.Path, "/draft") {
 						http.Error(w, `{"error":"broken"}`, http.StatusConflict)
 						return
 					}
@@ -183,7 +183,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		if u := clone("/fill", 1, 2); u.Failure == nil || u.Copied || u.Partial != "test.partial" || c.Servers[1].Volume("test") != nil {
 			t.Errorf("no server can copy: %+v", u)
 		}
-		if u := clone("/rename", 0); u.Failure == nil || !u.Copied {
+		if u := clone("/rename", 0, 1); u.Failure == nil || !u.Copied {
 			t.Errorf("the rename fails: %+v", u)
 		}
 		if _, err := c.Servers[1].Lifecycle().Remove(t.Context(), "test.partial", true); err != nil {

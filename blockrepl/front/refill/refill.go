@@ -3,7 +3,8 @@
 //
 // It connects to the volume as an ordinary client (writer.go), so its writes are numbered,
 // replicated and fenced like any others. The exception is a volume that has not been created
-// yet: init and restore write its image directly. Old content is read through
+// yet: init and restore write its image directly, and the servers of a clone's source copy it
+// locally (clone_local.go). Old content is read through
 // [timeline.LookBack], on whichever server has it.
 //
 // A volume records which clone or restore fills it (job.go, reserve.go), so that two commands never
@@ -26,13 +27,16 @@ import (
 type Service struct {
 	server  *server.Server
 	limiter *rate.Limiter // shared by all clones and restores
+	placing chan struct{} // held while a clone is placed
 	running sync.Map      // id of a job, or name of a drill → its context.Context
 }
 
 // New returns the Service of a server, and registers it to carry out the server's rollbacks.
 func New(server *server.Server) *Service {
 	server.OnRollback(runRollback)
-	return &Service{server: server, limiter: rate.NewLimiter(busyRate, chunkBytes)}
+	s := &Service{server: server, limiter: rate.NewLimiter(busyRate, chunkBytes), placing: make(chan struct{}, 1)}
+	server.OnPartial(s.sweepPartial)
+	return s
 }
 
 const (

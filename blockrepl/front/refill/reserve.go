@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -65,6 +66,9 @@ func (s *Service) runsAt(ctx context.Context, at record.ServerID, id string) boo
 // admit returns why j may not take v over, or nil.
 func (s *Service) admit(ctx context.Context, v *server.Volume, table writerTable, j *Job) error {
 	switch owner := table.owner(); {
+	case wire.Prefilled(v.UUID()) && table.client() == "":
+		return fmt.Errorf("%w: volume %s holds a complete clone; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
+			replica.ErrRefused, v.Name())
 	case owner == nil || owner.ID == j.ID || table.client() != "":
 		return table.checkUnused(v.Name())
 	case s.runsAt(ctx, owner.Server, owner.ID):

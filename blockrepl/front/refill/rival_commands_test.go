@@ -29,6 +29,14 @@ func wantRefusal(c *servertest.Cluster, err error, text string) {
 	}
 }
 
+// before is Cluster.Before. For a step of the copy through the journal, it makes the servers unable to draft.
+func before(c *servertest.Cluster, step string, do func(), hidden ...string) {
+	if step == "fill" || step == "rename" {
+		hidden = append(hidden, "/draft")
+	}
+	c.Before(step, do, hidden...)
+}
+
 func cloneDay(c *servertest.Cluster, ctx context.Context, i int, at string) (client.CloneReport, error) {
 	return c.Operator(i).Clone(ctx, "vol0", client.CloneRequest{At: at, To: "test"}, nil)
 }
@@ -45,10 +53,11 @@ func withTwoDays(t *testing.T, shared bool, change func(*server.Options), f func
 }
 
 func TestOneOfTwoClonesToOneNameIsRefused(t *testing.T) {
-	for _, race := range []struct{ step, second string }{{"reserve", "friday"}, {"fill", "friday"}, {"fill", "monday"}, {"rename", "friday"}} {
+	for _, race := range []struct{ step, second string }{{"reserve", "friday"}, {"fill", "friday"}, {"fill", "monday"}, {"rename", "friday"},
+		{"draft", "friday"}, {"draft", "monday"}, {"found", "friday"}} {
 		withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
 			var second error
-			c.Before(race.step, func() { _, second = cloneDay(c, t.Context(), 1, race.second) })
+			before(c, race.step, func() { _, second = cloneDay(c, t.Context(), 1, race.second) })
 			_, first := cloneDay(c, t.Context(), 0, "monday")
 			if (first == nil) == (second == nil) {
 				t.Fatalf("%+v: the clones end with %v and %v", race, first, second)
@@ -64,7 +73,7 @@ func TestOneOfTwoClonesToOneNameIsRefused(t *testing.T) {
 func TestInterruptedCloneIsResumedOnlyWithItsOwnContent(t *testing.T) {
 	withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
 		ctx, cancel := context.WithCancel(t.Context())
-		c.Before("fill", cancel)
+		c.Before("draft", cancel)
 		if _, err := cloneDay(c, ctx, 0, "monday"); err == nil {
 			t.Fatal("the clone was not interrupted")
 		}
@@ -85,15 +94,22 @@ func TestInterruptedCloneIsResumedOnlyWithItsOwnContent(t *testing.T) {
 
 // The server of the first run seems dead, and the bookmark's name has passed to another moment.
 func TestCloneThatWasTakenOverStops(t *testing.T) {
-	for _, shared := range []bool{false, true} {
-		withTwoDays(t, shared, nil, func(t *testing.T, c *servertest.Cluster) {
-			c.Before("fill", func() {
+	for _, race := range []struct {
+		step   string
+		shared bool
+	}{{"fill", false}, {"fill", true}, {"found", false}} {
+		withTwoDays(t, race.shared, nil, func(t *testing.T, c *servertest.Cluster) {
+			before(c, race.step, func() {
 				c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "monday", Remove: true}))
 				c.PutDay("vol0", "sunday", "monday")
 				c.Must(cloneDay(c, t.Context(), 1, "monday"))
 			}, "/jobs/")
 			_, err := cloneDay(c, t.Context(), 0, "monday")
-			wantRefusal(c, err, "another command has taken over")
+			if race.step == "fill" {
+				wantRefusal(c, err, "another command has taken over")
+			} else if err == nil { // its partial volume is gone
+				t.Error("both clones have succeeded")
+			}
 			c.WantDay(0, "test", "sunday")
 		})
 	}
@@ -106,7 +122,7 @@ func TestCloneFollowsItsSourceWhenTheNameIsReused(t *testing.T) {
 			c.Start(0, 1, 2)
 			c.Must(c.Operator(0).Create(t.Context(), "src", client.CreateRequest{SizeBytes: c.Volume.Size, Servers: []string{"a", "b"}}))
 			c.PutDay("src", "monday", "x")
-			step := map[string]string{"a": "fill", "c": "past"}[servers[0]]
+			step := map[string]string{"a": "draft", "c": "past"}[servers[0]]
 			c.Before(step, func() {
 				c.PassName("src", "a", "b")
 				c.PutDay("src", "friday", "x")
@@ -118,16 +134,16 @@ func TestCloneFollowsItsSourceWhenTheNameIsReused(t *testing.T) {
 }
 
 func TestCloneLeavesANewVolumeOfItsPartialNameAlone(t *testing.T) {
-	for _, step := range []string{"fill", "rename"} {
+	for _, step := range []string{"fill", "rename", "found"} {
 		withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
-			c.Before(step, func() { c.PassName("test.partial", "a", "b", "c") })
+			before(c, step, func() { c.PassName("test.partial", "a", "b", "c") })
 			c.Must(cloneDay(c, t.Context(), 0, "monday"))
 			c.WantDay(0, "test", "monday")
 			c.WantDay(0, "test.partial", noDay)
 		})
 	}
 	withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
-		c.Before("fill", func() {
+		before(c, "fill", func() {
 			c.Must(c.Operator(0).Remove(t.Context(), "test.partial", client.RemoveRequest{}))
 			c.Must(c.Operator(0).Create(t.Context(), "test.partial", client.CreateRequest{SizeBytes: c.Volume.Size}))
 		})
@@ -183,7 +199,7 @@ func TestRestoreReplacesNoRunningRestoreAndNoClone(t *testing.T) {
 		c.Must(restore(t.Context(), 2, "old", "")) // and so may a finished one
 		c.WantDay(0, "old", "easter")
 
-		c.Before("fill", func() {
+		c.Before("draft", func() {
 			_, err := restore(t.Context(), 1, "test.partial", "")
 			wantRefusal(c, err, "is filling volume test.partial with a clone")
 		})

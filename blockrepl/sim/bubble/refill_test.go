@@ -76,7 +76,9 @@ func (s *schedule) crashWriter() {
 	for began := time.Now(); time.Since(began) < commandTimeout; time.Sleep(5 * time.Millisecond) {
 		for _, m := range s.w.machines {
 			p := m.process()
-			if v := p.srv.Volume(name); v != nil && slices.ContainsFunc(v.Local().Clients, func(c client.ClientStatus) bool { return c.Writes > 0 }) {
+			writes := func(c client.ClientStatus) bool { return c.Writes > 0 }
+			drafts := name != volumeName && s.rng.IntN(8) == 0 // a local copy writes as no client
+			if v := p.srv.Volume(name); v != nil && (drafts || slices.ContainsFunc(v.Local().Clients, writes)) {
 				s.hit("crashes while writing "+name, 1)
 				s.back(m)
 				p.die(s.rng.IntN(100), true)

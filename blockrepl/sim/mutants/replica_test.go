@@ -6,6 +6,12 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"create a volume with a minority", test("TestMinorityCreatesNothing"), edits{
 		{"if i < 0 || !roster.CanFound(r.cfg.Create.Members, roster.IDs(r.cfg.Absent)) {", "if i < 0 {"},
 	}},
+	{"create a clone from an empty image", test("TestServerWithoutItsDraftCreatesNoClone"), edits{
+		{" || r.lacksContent(r.cfg.Create.UUID) {", " {"},
+	}},
+	{"follow a clone from its first record without its content", test("TestFounderWithoutItsDraftDoesNotCatchUpFromTheFirstRecord"), edits{
+		{"case r.lacksContent(j.State.UUID):", "case false:"},
+	}},
 	{"give an absent member a vote in any incarnation", test("TestAbsentMemberVotesOnlyInAKnownIncarnation"), edits{
 		{"m.Role != roster.Async && !s.Incarnation.IsZero()", "m.Role != roster.Async"},
 	}},

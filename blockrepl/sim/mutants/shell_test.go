@@ -7,6 +7,12 @@ var shell = area{"blockrepl", []mutation{
 	{"revive a creation that was undone", test("TestUndoneCreationIsNotRevivedByTheAbsentMember"), edits{
 		{" || m.Unproven && !m.provesBirth(from, a.Entry) {", " {"},
 	}},
+	{"put no old contents back into a draft", test("TestServersCloneFromTheirOwnCopies"), edits{
+		{"err = c.putBack(ctx, record.Extent{Lo: d.done, Hi: to})", "err = nil"},
+	}},
+	{"give a draft the sums of its own bytes", test("TestRotOfTheSourceStaysVisibleInTheClone"), edits{
+		{"return to, c.takeSums(off, to)", "return to, nil"},
+	}},
 	{"overwrite a file of a member that missed the creation", test("TestAbsentMemberKeepsAFileAtTheImagesPath"), edits{
 		{"m.Newcomer && e.Image", "false && e.Image"},
 	}},

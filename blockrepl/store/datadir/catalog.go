@@ -43,6 +43,8 @@ type Entry struct {
 	// Absent lists the members that the volume is created without. It is neither stored nor sent with the entry;
 	// see replica.Config.Absent.
 	Absent []roster.Server `json:"-"`
+	// Heritage is what a new clone has from its source. Like Absent, it is neither stored nor sent with the entry.
+	Heritage Heritage `json:"-"`
 	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
 	// Table is set if a table in the configuration created the volume. Servers identify such volumes by name,
@@ -69,6 +71,12 @@ type Entry struct {
 	// Unacked lists the members that have not acknowledged that change.
 	Unacked []record.ServerID `json:"tell,omitempty"`
 	Sum     string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
+}
+
+// Heritage is what a clone has from its source beyond the options of an Entry.
+type Heritage struct {
+	Source   record.VolumeID `json:"source,omitzero"` // set if the servers copy it locally
+	Settings roster.Settings `json:"settings,omitempty"`
 }
 
 // EntryState is a volume's lifecycle state.

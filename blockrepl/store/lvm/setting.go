@@ -56,7 +56,8 @@ const nameChars = 24
 
 // nameFor returns the name of a new logical volume for the image at path.
 func nameFor(path string, random uint64) string {
-	name := foreign.ReplaceAllString(strings.TrimSuffix(filepath.Base(path), ".img"), ".")
+	name, _, _ := strings.Cut(filepath.Base(path), ".img~") // the rest of a draft's name is temporary
+	name = foreign.ReplaceAllString(strings.TrimSuffix(name, ".img"), ".")
 	return fmt.Sprintf("blockrepl-%s-%012x", name[:min(len(name), nameChars)], random>>16)
 }
 

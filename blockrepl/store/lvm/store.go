@@ -131,6 +131,34 @@ func (s *Store) create(o *image.Options, old Name) (lv Name, v *volume, err erro
 	return lv, &volume{Pool: s.pool.LV, Bytes: fmt.Sprint(o.Size)}, err
 }
 
+// CanSnapshot reports whether the image at path is a logical volume in the pool for new images.
+func (s *Store) CanSnapshot(path string) bool {
+	lv, linked := Linked(path)
+	if !linked {
+		return false
+	}
+	s.commands.Lock()
+	defer s.commands.Unlock()
+	v, _ := s.findOwn(lv, listKept) // without a snapshot it is copied
+	return v != nil && (Name{lv.VG, v.Pool}) == s.pool
+}
+
+// Snapshot makes a new image at path that shares all chunks with the image at from. Each of the two can be changed
+// and removed without the other.
+func (s *Store) Snapshot(from, path string) error {
+	origin, linked := Linked(from)
+	if !linked {
+		return fmt.Errorf("%s is no longer a logical volume", from)
+	}
+	s.commands.Lock()
+	defer s.commands.Unlock()
+	lv := Name{origin.VG, nameFor(path, rand.Uint64())}
+	if err := link(path, lv); err != nil {
+		return err
+	}
+	return s.change(lv.VG, "lvcreate", "--snapshot", "--name", lv.LV, "--addtag", s.tag, "--setactivationskip", "n", origin.String())
+}
+
 func lost(lv Name, path string) error {
 	return fmt.Errorf("%w: logical volume %s is missing; if it is lost, have it filled from another server by typing, as the server's user: rm %s && touch %[3]s", fs.ErrNotExist, lv, path)
 }

@@ -62,6 +62,9 @@ func (h *host) run(args ...string) (out []byte, err error) {
 	case "lvcreate":
 		lv.LV = option("--name")
 		h.volumes[lv.LV] = &volume{Name: lv.LV, Type: "thin", Pool: "thin", Tags: option("--addtag"), Bytes: strings.TrimSuffix(option("--virtualsize"), "b")}
+		if origin := h.volumes[filepath.Base(args[len(args)-1])]; slices.Contains(args, "--snapshot") {
+			h.volumes[lv.LV].Origin, h.volumes[lv.LV].Bytes = origin.Name, origin.Bytes
+		}
 		h.active[lv.mapped()] = true
 	case "lvchange":
 		h.active[lv.mapped()] = true
@@ -314,5 +317,25 @@ func TestLinkThatIsReplacedDuringAnOpenIsRestored(t *testing.T) {
 	}
 	if h.open(s, o) == nil || len(h.volumes) != 2 {
 		t.Errorf("the path leads to no logical volume, or there are too many: %v", h.volumes)
+	}
+}
+
+func TestSnapshotIsAnImageOfItsOwn(t *testing.T) {
+	h := newHost(t)
+	s, o := h.start(thinPool), h.options()
+	origin := h.open(s, o)
+	if !s.CanSnapshot(o.Path) || h.start(Name{"vg0", "other"}).CanSnapshot(o.Path) {
+		t.Error("a snapshot must be in the pool for new images")
+	}
+	from := o.Path
+	o.Path, o.Create = filepath.Join(h.dir, "copy.img~1234.draft"), false
+	if err := s.Snapshot(from, o.Path); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Discard(from); err != nil {
+		t.Fatal(err)
+	}
+	if v := h.open(s, o); v.Origin != origin.Name || !strings.HasPrefix(v.Name, "blockrepl-copy-") {
+		t.Errorf("the snapshot is %+v", v)
 	}
 }

@@ -2,6 +2,7 @@ package past
 
 import (
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -56,14 +57,22 @@ func (v *View) ChangesFrom(lo int64, until *Bookmark, limit int) (list []record.
 
 // Changed yields the extents written since the view's state, in ascending order. Their data may be unchanged.
 func (v *View) Changed() iter.Seq2[record.Extent, error] {
+	return v.ChangedWithin(record.Extent{Hi: math.MaxInt64})
+}
+
+// ChangedWithin is Changed for the bytes of x. It includes every change that had reached the image before the call.
+func (v *View) ChangedWithin(x record.Extent) iter.Seq2[record.Extent, error] {
 	return func(yield func(record.Extent, error) bool) {
 		var run record.Extent
-		for e, err := range ascending(layers{&v.where, &v.written}, 0) {
-			switch {
+		for e, err := range ascending(layers{&v.where, &v.written}, x.Lo) {
+			if err == nil && e.Lo >= x.Hi {
+				break
+			}
+			switch e.Lo, e.Hi = max(e.Lo, x.Lo), min(e.Hi, x.Hi); {
 			case err != nil:
 				yield(run, v.goneOr(err))
 				return
-			case run.Hi == e.Lo:
+			case run.Len() > 0 && run.Hi == e.Lo:
 				run.Hi = e.Hi
 				continue
 			case run.Len() > 0 && !yield(run, nil):

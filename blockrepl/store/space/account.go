@@ -104,6 +104,16 @@ func (r *Account) refresh() {
 	}
 }
 
+// Left returns how much the image can still grow as of the last check, or size if that is unknown.
+func (r *Account) Left(size int64) int64 {
+	r.w.mu.Lock()
+	defer r.w.mu.Unlock()
+	if r.still == nil {
+		return size
+	}
+	return r.still.Left
+}
+
 // Full reports whether a part waits for space.
 func (r *Account) Full(p Part) bool { return r.full[p].Load() }
 

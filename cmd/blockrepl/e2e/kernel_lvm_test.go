@@ -35,8 +35,9 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 		{"Grow", `blockrepl resize db 49MiB
 			io db -c 'read -P 0 32M 17M' -c 'write -P 3 48M 1M'
 			await uses db 9; blockrepl verify db --server b`},
-		{"Clone", `blockrepl bookmark db monday; blockrepl volume clone db@monday copy
-			has copy db; await uses copy 9; io copy -c 'read -P 3 48M 1M'`},
+		{"Clone", `blockrepl bookmark db monday; io db -c 'write -P 9 48M 64k'; blockrepl volume clone db@monday copy
+			has copy db; await uses copy 9; io copy -c 'read -P 3 48M 1M'; io db -c 'write -P 3 48M 64k'
+			says blockrepl-db- lvm lvs -o origin; blockrepl verify copy --server b`},
 		{"RenameRemoveAndRestore", `blockrepl volume rename copy old
 			blockrepl volume remove --yes old; has copy db
 			blockrepl volume restore old; healthy old; io old -c 'read -P 3 48M 1M'

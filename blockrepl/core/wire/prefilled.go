@@ -1,0 +1,19 @@
+package wire
+
+import "github.com/blockrepl/blockrepl/journal/record"
+
+// A prefilled volume has content before its first record: it is a clone that its founders copied locally. A server
+// without that content cannot catch up from record 1. The mark is in the uuid, because that is the only field
+// which every version stores and passes on, and which no command changes. An older uuid that has the mark by chance
+// costs at most a needless resync.
+
+var prefilledMark = [4]byte{0xc1, 0x04, 0xed, 0x01}
+
+// Prefilled reports whether a volume has content before its first record.
+func Prefilled(id record.VolumeID) bool { return [4]byte(id[12:]) == prefilledMark }
+
+// MarkPrefilled returns id with the mark of a prefilled volume.
+func MarkPrefilled(id record.VolumeID) record.VolumeID {
+	copy(id[12:], prefilledMark[:])
+	return id
+}

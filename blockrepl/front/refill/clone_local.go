@@ -1,0 +1,341 @@
+package refill
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: clone.go, once NAME.partial is reserved. Does: has each member draft its image from its own copy of
+// the source. Once a majority has one, it creates NAME on those drafts, and deletes NAME.partial. Goes to: package
+// draft, and package lifecycle.
+//
+// The partial volume stays empty. It only holds the name, the members and the job. NAME is a new volume whose first
+// record already finds it whole, so no image ever changes behind the log's back.
+
+const (
+	// stragglerWait is the least time for which the slower servers may continue once a majority is done. They
+	// get as long as the majority took: a resync would cost them more, and share no blocks.
+	stragglerWait = 2 * time.Second
+	// foundTimeout bounds the creation of the clone and the removal of its partial volume.
+	foundTimeout = 2 * lifecycle.BirthTimeout
+	// foundTries bounds the attempts at that creation, each with a job of its own.
+	foundTries = 3
+)
+
+// DraftRequest is the request of DraftStep.
+type DraftRequest struct {
+	Job  string `json:"job"`
+	Name string `json:"name"`           // of the clone
+	Drop bool   `json:"drop,omitempty"` // delete the draft instead
+}
+
+// FoundRequest is the request of FoundStep.
+type FoundRequest struct {
+	Job      string            `json:"job"`
+	Name     string            `json:"name"`     // of the clone
+	Founders []record.ServerID `json:"founders"` // the members that have a whole draft, or need none
+
+	HistorySeconds int64 `json:"history_seconds,omitempty"`
+}
+
+// FoundReport is the answer to a FoundRequest.
+type FoundReport struct {
+	Servers []string `json:"servers"` // those that have or get a copy, master first
+	Absent  []string `json:"absent"`
+}
+
+// cloneID returns the uuid of the volume that a job makes from drafts. A job tries that once, so the uuid is
+// fresh (rule M1).
+func cloneID(partial record.VolumeID, job string) record.VolumeID {
+	sum := sha256.Sum256(append(partial[:], job...))
+	return wire.MarkPrefilled(record.VolumeID(sum[:16]))
+}
+
+// fromDrafts makes the clone from local copies. It returns false and no error if too few members can, and the
+// partial volume must be filled instead.
+func (c *clone) fromDrafts(ctx context.Context, progress func(client.WorkStatus)) (made bool, err error) {
+	founders, err := c.draftAll(ctx, progress)
+	if ctx.Err() != nil {
+		return false, ctx.Err()
+	}
+	if err != nil {
+		c.s.server.Logger().Info("a clone is copied through the journal", "volume", c.Volume, "reason", err)
+		c.dropDrafts(ctx)
+		return false, nil
+	}
+	id, first := cloneID(c.partialID, c.job), ""
+	for _, server := range c.Servers {
+		if slices.Contains(founders, record.MustServerID(server)) {
+			first = cmp.Or(first, server)
+		}
+	}
+	r, err := FoundStep.call(ctx, c, first, FoundRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds})
+	if err != nil {
+		if !c.awaitOutcome(ctx, id) {
+			return false, notFounded{err}
+		}
+		r.Servers = c.Servers // only the answer was lost
+	}
+	c.UUID, c.Servers, c.Degraded = id.String(), r.Servers, client.DegradedBy(r.Absent)
+	c.Partial, c.partialID = "", id
+	return true, nil
+}
+
+// notFounded is the error of a creation from drafts. Another job may try again.
+type notFounded struct{ error }
+
+func (e notFounded) Unwrap() error { return e.error }
+
+// awaitOutcome waits until a creation whose server gave no answer has committed, or is undone.
+func (c *clone) awaitOutcome(ctx context.Context, id record.VolumeID) (committed bool) {
+	ctx, cancel := context.WithTimeout(ctx, foundTimeout)
+	defer cancel()
+	for clock.Sleep(ctx, retryDelay) {
+		if at, err := c.s.server.Lifecycle().Locate(ctx, c.Volume, id); err != nil || at.Usable {
+			return err == nil
+		}
+	}
+	return false
+}
+
+// drafted is one server's progress.
+type drafted struct {
+	server record.ServerID
+	done   int64
+	err    error
+}
+
+// draftAll has every member with a copy make a draft, and returns the founders.
+func (c *clone) draftAll(ctx context.Context, progress func(client.WorkStatus)) ([]record.ServerID, error) {
+	var all sync.WaitGroup
+	defer all.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	t, news := newTally(c.roster, c.Bookmark.SizeBytes), make(chan drafted)
+	for _, m := range c.roster {
+		switch {
+		case m.ID != c.s.server.ID() && !slices.Contains(c.s.server.Linked(), m.ID):
+			t.note(drafted{server: m.ID, err: fmt.Errorf("no link to server %s", m.ID)})
+		case m.Role == roster.Witness:
+		case !slices.Contains(c.Bookmark.Servers, m.ID.String()): // it may differ, or have that number on another side of a fork
+			t.note(drafted{server: m.ID, err: fmt.Errorf("server %s lacks the bookmark", m.ID)})
+		default:
+			all.Go(func() { c.draftAt(ctx, m.ID, news) })
+		}
+	}
+	var late <-chan time.Time
+	for began := time.Now(); t.possible() && t.working(); {
+		select {
+		case n := <-news:
+			t.note(n)
+		case <-late:
+			return t.founders(), nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if done := t.progress(); done == t.size && late == nil {
+			late = time.After(max(stragglerWait, time.Since(began)))
+		} else if done > 0 && done < t.size {
+			left := time.Since(began).Seconds() / float64(done) * float64(t.size-done)
+			progress(client.WorkStatus{What: "clone", DoneBytes: done, TotalBytes: t.size, LeftSeconds: left})
+		}
+	}
+	if !t.possible() {
+		return nil, t.failure
+	}
+	return t.founders(), nil
+}
+
+// draftAt advances one server's draft until it is whole or has failed.
+func (c *clone) draftAt(ctx context.Context, id record.ServerID, news chan<- drafted) {
+	for n := (drafted{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
+		r, err := DraftStep.call(ctx, c, id.String(), DraftRequest{Job: c.job, Name: c.Volume})
+		n.done, n.err = r.Next, err
+		select {
+		case news <- n:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// dropDrafts frees the space of the drafts. One that it misses goes when the partial volume is renamed.
+func (c *clone) dropDrafts(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, runningWait)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, server := range c.Servers {
+		all.Go(func() { _, _ = DraftStep.call(ctx, c, server, DraftRequest{Job: c.job, Name: c.Volume, Drop: true}) })
+	}
+	all.Wait()
+}
+
+// tally decides, without I/O, when enough drafts are whole.
+type tally struct {
+	members []roster.Member
+	size    int64
+	done    map[record.ServerID]int64 // bytes; a member that has failed is missing
+	failure error                     // the first
+}
+
+func newTally(members []roster.Member, size int64) *tally {
+	t := &tally{members: members, size: size, done: map[record.ServerID]int64{}}
+	for _, m := range members {
+		if t.done[m.ID] = 0; m.Role == roster.Witness {
+			t.done[m.ID] = size
+		}
+	}
+	return t
+}
+
+func (t *tally) note(n drafted) {
+	if t.done[n.server] = n.done; n.err != nil {
+		delete(t.done, n.server)
+		t.failure = cmp.Or(t.failure, n.err)
+	}
+}
+
+// reach reports whether the members that have come so far could found the clone.
+func (t *tally) reach(bytes int64) bool {
+	var behind []record.ServerID
+	for _, m := range t.members {
+		if done, ok := t.done[m.ID]; !ok || done < bytes {
+			behind = append(behind, m.ID)
+		}
+	}
+	return roster.CanFound(t.members, behind)
+}
+
+func (t *tally) possible() bool { return t.reach(0) }
+
+func (t *tally) working() bool { return len(t.founders()) < len(t.done) }
+
+// progress returns how far a majority has come.
+func (t *tally) progress() (bytes int64) {
+	for _, done := range t.done {
+		if t.reach(done) {
+			bytes = max(bytes, done)
+		}
+	}
+	return bytes
+}
+
+func (t *tally) founders() (list []record.ServerID) {
+	for _, m := range t.members {
+		if t.done[m.ID] == t.size {
+			list = append(list, m.ID)
+		}
+	}
+	return list
+}
+
+// owningJob returns the job with that id, provided that it owns the partial volume v.
+func owningJob(ctx context.Context, v *server.Volume, id, name string) (*Job, error) {
+	if !client.ValidName(name) {
+		return nil, fmt.Errorf("%w: name %q: %w", server.ErrBadRequest, name, server.ErrName)
+	}
+	table, err := v.CurrentWriters(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return ownedBy(v, table, id)
+}
+
+// Draft advances this server's draft for the partial volume v, for partTime.
+func (s *Service) Draft(ctx context.Context, v *server.Volume, q DraftRequest) (r client.FillReport, err error) {
+	job, err := owningJob(ctx, v, q.Job, q.Name)
+	if err != nil {
+		return r, err
+	}
+	if q.Drop {
+		return r, s.server.DropDraft(ctx, v.UUID())
+	}
+	o := draft.Order{Key: v.UUID(), Volume: cloneID(v.UUID(), job.ID), Name: q.Name, Source: job.Source}
+	r.Next, err = s.server.AdvanceDraft(ctx, o, record.Seq(job.Seq), partTime)
+	return r, err
+}
+
+// Found creates the clone from the drafts, with the members and options of the partial volume v, and deletes v.
+// It continues if the caller goes away.
+func (s *Service) Found(ctx context.Context, v *server.Volume, q FoundRequest) (r FoundReport, err error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), foundTimeout)
+	defer cancel()
+	job, err := owningJob(ctx, v, q.Job, q.Name)
+	if err != nil {
+		return r, err
+	}
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return r, err
+	}
+	st := &view.Config
+	o := server.VolumeOptions{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: view.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
+		Shared: st.Shared, Placement: st.Placement, Heritage: datadir.Heritage{Source: job.Source, Settings: st.Settings}}
+	takeMembers(&o, &st.Roster)
+	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
+		if !slices.Contains(q.Founders, id) {
+			o.Absent = append(o.Absent, roster.Server{ID: id})
+		}
+	}
+	if o, err = s.server.CreateVolume(ctx, o, false); err != nil {
+		return r, err
+	}
+	if q.HistorySeconds != 0 { // the caller makes sure of it, unless it has died
+		_, _ = relay.Post[client.SetReport](ctx, s.server.Relay, o.Servers[0], relay.VolumePath(o.Name, o.UUID, "set"), client.SetRequest{HistorySeconds: &q.HistorySeconds})
+	}
+	s.deletePartial(ctx, v)
+	return FoundReport{Servers: words(slices.Concat(o.Servers, o.Async)), Absent: words(roster.IDs(o.Absent))}, nil
+}
+
+func words(ids []record.ServerID) []string { return strings.Fields(roster.Names(ids)) }
+
+// deletePartial removes a partial volume for good. If that fails, sweepPartial tries again.
+func (s *Service) deletePartial(ctx context.Context, v *server.Volume) {
+	remove := func(name string, id record.VolumeID) error {
+		_, err := relay.PostLong[client.RemoveReport](ctx, s.server.Relay, s.server.ID(), relay.VolumePath(name, id, "remove"), client.RemoveRequest{Force: true})
+		return err
+	}
+	e := datadir.Entry{Name: v.Name(), UUID: v.UUID()}
+	err := remove(e.Name, e.UUID)
+	if err == nil {
+		err = remove(e.Aside(e.Name), record.VolumeID{})
+	}
+	if refusal, ok := errors.AsType[*client.CommandError](err); err != nil && !(ok && refusal.Code == client.CodeNotFound) {
+		v.Warn("the partial volume of a complete clone is not deleted yet", "err", err)
+	}
+}
+
+// sweepPartial deletes a partial volume that a crash has left beside its complete clone.
+func (s *Service) sweepPartial(ctx context.Context, v *server.Volume) {
+	ctx, cancel := context.WithTimeout(ctx, foundTimeout)
+	defer cancel()
+	table, _ := v.Writers(ctx) // without it there is no owner
+	job := writerTable(table).owner()
+	if job == nil || writerTable(table).client() != "" {
+		return
+	}
+	if e, _ := s.server.Lifecycle().Entry(cloneID(v.UUID(), job.ID)); e.State != datadir.EntryLiving {
+		return
+	}
+	if view, err := v.ViewSoon(ctx); err == nil && view.Serving && !s.runsAt(ctx, job.Server, job.ID) {
+		s.deletePartial(ctx, v)
+	}
+}

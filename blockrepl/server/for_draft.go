@@ -1,0 +1,161 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package refill, which clones a volume. Does: gives package draft the source's image and old contents,
+// and makes a draft the image of a new volume. Goes to: package draft, and the volume's opening.
+
+const (
+	// draftSweepEvery is the interval at which a server looks for the remains of clones.
+	draftSweepEvery = time.Second
+	// draftTimeouts is how long a whole draft outlives its partial volume, in peer timeouts. A master tells a member
+	// that missed the creation within two.
+	draftTimeouts = 5
+	// sourceWait bounds the wait for a copy that lags behind the bookmark.
+	sourceWait = 10 * time.Second
+)
+
+// PartialFunc examines a volume whose name is that of a partial clone.
+type PartialFunc func(context.Context, *Volume)
+
+// OnPartial registers the function that the server calls for each such volume, again and again.
+func (s *Server) OnPartial(f PartialFunc) { s.onPartial.Store(&f) }
+
+// CanDraft reports whether all linked servers can make a clone from their own copies.
+func (s *Server) CanDraft() bool {
+	for _, l := range s.links.Up() {
+		if l.Version() < wire.FoundersSince {
+			return false
+		}
+	}
+	return true
+}
+
+// AdvanceDraft is draft.Drafts.Advance for this server's copy of the source at seq.
+func (s *Server) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Seq, limit time.Duration) (done int64, err error) {
+	v := s.byID(o.Source)
+	if v == nil || v.img == nil {
+		return 0, fmt.Errorf("%w: server %s has no copy of the source", ErrNotFound, s.opt.ID)
+	}
+	if v.finding.Suspect() {
+		return 0, fmt.Errorf("verify has found a difference in the copy of %s on server %s", v.Name(), s.opt.ID)
+	}
+	wait, cancel := context.WithTimeout(ctx, sourceWait)
+	defer cancel()
+	view, err := v.timeline.LookAt(wait, seq)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", ErrNotFound, err)
+	}
+	defer view.Close()
+	if done, err = s.drafts.Advance(ctx, o, draft.Source{Image: v.img, View: view}, limit); err == nil && done < view.Size {
+		_, _ = v.timeline.BorrowBookmark(ctx, client.Bookmark{Seq: uint64(seq), Servers: []string{s.opt.ID.String()}}) // keeps the view open for the next call
+	}
+	return done, err
+}
+
+// DropDraft deletes this server's draft for a partial volume.
+func (s *Server) DropDraft(ctx context.Context, partial record.VolumeID) error {
+	return s.drafts.Drop(ctx, partial)
+}
+
+// runDrafts deletes the remains of clones until ctx ends.
+func (s *Server) runDrafts(ctx context.Context) {
+	warn := func(err error) {
+		if err != nil && !errors.Is(err, context.Canceled) {
+			s.opt.Logger.Warn("an unfinished copy of a clone cannot be deleted; the next start tries again", "err", err)
+		}
+	}
+	isPartial := func(v *Volume) bool { return v != nil && strings.HasSuffix(v.Name(), client.PartialSuffix) }
+	warn(s.drafts.Tidy())
+	for clock.Sleep(ctx, draftSweepEvery) {
+		warn(s.drafts.Sweep(ctx, func(id record.VolumeID) bool { return isPartial(s.byID(id)) }, draftTimeouts*s.opt.PeerTimeout))
+		for _, v := range s.all() {
+			if f := s.onPartial.Load(); f != nil && isPartial(v) {
+				(*f)(ctx, v)
+			}
+		}
+	}
+	warn(s.drafts.Close())
+}
+
+// takeDraft moves the draft of a new clone to its image's path, if this server has a whole one.
+func (s *Server) takeDraft(o *VolumeOptions) (err error) {
+	if wire.Prefilled(o.UUID) && !s.lifecycle.IsThere(o.Image) {
+		o.drafted, err = s.drafts.Take(context.Background(), o.UUID, o.Image) // a call of Advance is short
+	}
+	return err
+}
+
+// needsSpace returns the free space that a new image must find, in bytes. A clone needs none for the blocks that it
+// shares with its source, and a draft has taken its space already.
+func (s *Server) needsSpace(e *datadir.Entry, path string) (bytes int64, err error) {
+	switch source := s.byID(e.Heritage.Source); {
+	case e.Heritage.Source.IsZero():
+	case wire.Prefilled(e.UUID) && !s.drafts.Whole(e.UUID):
+		return 0, lifecycle.Errorf("server %s has lost its copy of %s", s.opt.ID, e.Name)
+	case wire.Prefilled(e.UUID):
+		return 0, nil
+	case source != nil && source.img != nil && s.shares(source, path):
+		if u, err := source.img.Usage(); err == nil {
+			return max(0, e.Size-u.Allocated), nil
+		}
+	}
+	return e.Size, nil
+}
+
+// shares reports whether a new image at path could share the blocks of v's.
+func (s *Server) shares(v *Volume, path string) bool {
+	if !s.opt.Pool.IsZero() || !v.pool.IsZero() {
+		return v.pool == s.opt.Pool
+	}
+	return image.CanClone(v.opt.Image, filepath.Dir(path)) == nil
+}
+
+// draftServer implements draft.Server.
+type draftServer struct{ s *Server }
+
+func (h draftServer) List(dir string) ([]string, error) { return h.s.opt.Files.List(dir) }
+func (h draftServer) Move(from, to string) error        { return h.s.lifecycle.MoveImage(from, to) }
+func (h draftServer) Remove(path string) error          { return h.s.lifecycle.RemoveImage(path) }
+func (h draftServer) Has(id record.VolumeID) bool       { return h.s.lifecycle.Has(id) }
+
+func (h draftServer) Open(path string, size int64, from *image.Image) (img *image.Image, snapshot bool, err error) {
+	if h.s.lvm.CanSnapshot(from.Path()) {
+		if err := from.Sync(); err != nil { // a snapshot does not see the page cache
+			return nil, false, err
+		}
+		if err := h.s.lvm.Snapshot(from.Path(), path); err != nil {
+			return nil, false, err
+		}
+		snapshot = true
+	}
+	img, _, err = h.s.openImage(image.Options{Path: path, Size: size, Create: !snapshot})
+	return img, snapshot, err
+}
+
+// CheckSpace leaves the reserve to the volumes that have clients.
+func (h draftServer) CheckSpace(img *image.Image) error {
+	if need, ok := img.SpaceNeed(); ok && need.Total > 0 {
+		if u, err := img.Usage(); err == nil && u.Free < space.ImageReserve(need.Total) {
+			return fmt.Errorf("%w: %d MiB are free", image.ErrNoSpace, u.Free>>20)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,149 @@
+package draft
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: Drafts.Advance. Does: copies the source range by range, and puts the old contents back after each.
+// Goes to: the draft's image.
+
+const (
+	// windowBytes bounds one read of old contents. Changes that lie within it are read together.
+	windowBytes = 1 << 20
+	// redoPoll is the pause while the source is redone after a restart.
+	redoPoll = 50 * time.Millisecond
+)
+
+// copying is one call of Advance.
+type copying struct {
+	*Drafts
+	*draft
+	from   Source
+	copier *image.Copier
+	buf    []byte
+}
+
+// copy advances d for about limit.
+func (ds *Drafts) copy(ctx context.Context, d *draft, from Source, limit time.Duration) error {
+	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.snapshot), make([]byte, windowBytes)}
+	defer c.copier.Close()
+	size := from.View.Size
+	blocks := size &^ (image.BlockBytes - 1)
+	for began := time.Now(); d.done < blocks; {
+		if time.Since(began) > limit {
+			return nil
+		}
+		to, err := c.next(ctx, blocks)
+		if errors.Is(err, image.ErrRedo) {
+			clock.Sleep(ctx, redoPoll)
+			continue
+		}
+		if err == nil {
+			err = c.putBack(ctx, record.Extent{Lo: d.done, Hi: to})
+		}
+		if err != nil {
+			return err
+		}
+		d.done = to
+	}
+	// The source may have grown, and then its sum of a short last block covers more bytes.
+	err := c.restore(ctx, []record.Extent{{Lo: d.done, Hi: size}})
+	if err == nil {
+		d.done = size
+	}
+	return err
+}
+
+// next copies the next range in this draft's turn, and returns its end.
+func (c *copying) next(ctx context.Context, end int64) (to int64, err error) {
+	if err := ctx.Err(); err != nil {
+		return 0, err
+	}
+	select {
+	case c.turn <- struct{}{}:
+		defer func() { <-c.turn }()
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	if err := c.server.CheckSpace(c.img); err != nil {
+		return 0, err
+	}
+	to, err = c.copier.Next(c.done, end)
+	// A client's request may need the source's lock several times, and must not lose it to a reflink each time.
+	clock.Sleep(ctx, c.copier.Locked())
+	return to, err
+}
+
+// putBack restores the blocks of x that have changed since the bookmark. It must follow their copy.
+func (c *copying) putBack(ctx context.Context, x record.Extent) error {
+	var window []record.Extent
+	for e, err := range c.from.View.ChangedWithin(x) {
+		if err != nil {
+			return err
+		}
+		e.Lo, e.Hi = e.Lo&^(image.BlockBytes-1), (e.Hi+image.BlockBytes-1)&^(image.BlockBytes-1)
+		if len(window) > 0 && e.Hi-window[0].Lo > windowBytes {
+			if err := c.restore(ctx, window); err != nil {
+				return err
+			}
+			window = window[:0]
+		}
+		window = append(window, e)
+	}
+	return c.restore(ctx, window)
+}
+
+// restore writes the old contents of one extent, or of several within windowBytes.
+func (c *copying) restore(ctx context.Context, list []record.Extent) error {
+	if len(list) == 0 {
+		return nil
+	}
+	if err := errors.Join(ctx.Err(), c.server.CheckSpace(c.img)); err != nil {
+		return err
+	}
+	lo, hi := list[0].Lo, list[len(list)-1].Hi
+	if len(list) > 1 && c.from.View.ReadAt(c.buf[:hi-lo], lo) == nil { // an error may concern a block in between
+		var changes []image.Change
+		for _, x := range list {
+			changes = append(changes, image.Writes(c.buf[x.Lo-lo:x.Hi-lo], x.Lo, true)...)
+		}
+		return c.img.Apply(changes)
+	}
+	for _, x := range list {
+		if err := c.restoreOne(ctx, x); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restoreOne writes the old contents of x. It reads no long run of zeroes.
+func (c *copying) restoreOne(ctx context.Context, x record.Extent) error {
+	for off := x.Lo; off < x.Hi; {
+		to, zero, err := c.from.View.Segment(off, x.Hi)
+		if err = errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+		var changes []image.Change
+		if to &^= image.BlockBytes - 1; zero && to > off {
+			changes = []image.Change{{Kind: record.KindTrim, Off: off, Len: to - off}}
+		} else {
+			to = min(x.Hi, off+windowBytes)
+			if err := errors.Join(c.from.View.ReadAt(c.buf[:to-off], off), c.server.CheckSpace(c.img)); err != nil {
+				return err
+			}
+			changes = image.Writes(c.buf[:to-off], off, true)
+		}
+		if err := c.img.Apply(changes); err != nil {
+			return err
+		}
+		off = to
+	}
+	return nil
+}

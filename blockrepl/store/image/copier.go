@@ -1,0 +1,242 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a clone that is made on the server of its source. Does: gives an empty image the blocks and sums of
+// one that is in use, a short range at a time. Goes to: the file system.
+//
+// Bytes are never checked on the way, and sums never computed, so the source's damage shows in the copy too.
+
+const (
+	// shareMax bounds the range of one reflink, in bytes, and so the dirty pages that it may have to write.
+	shareMax = 256 << 20
+	// A reflink locks the source for a time that grows with its extents, about 20 µs each on XFS. Their number
+	// is adjusted between these bounds so that a call takes about shareTime.
+	extentsLeast = 16
+	extentsMost  = 1024
+	shareTime    = 10 * time.Millisecond
+	// copyStep is the range of one plain copy, in bytes. Two are in flight at most, so that the fsyncs of
+	// journals on the same disk never queue behind more.
+	copyStep = 4 << 20
+	// readStep is how much of the source is locked for one read, in bytes.
+	readStep = 1 << 20
+)
+
+// Copier copies an image that is in use. A block that changes meanwhile is undefined in the copy, and so is its
+// sum, until the caller writes it. A Copier is not safe for concurrent use.
+type Copier struct {
+	to, from *Image
+	// source is a second descriptor of a plain file, or nil. The kernel reports a lost write to each descriptor
+	// once, and the source's own fsync must still see it.
+	source   *os.File
+	snapshot bool // the bytes are there already
+	shares   bool
+	extents  int
+	locked   time.Duration // by the last call of Next
+	buf      []byte
+	writing  record.Extent // copied, and perhaps not yet on the disk
+}
+
+// NewCopier returns a Copier. With snapshot, to is a snapshot of from, and lacks only the sums.
+func NewCopier(to, from *Image, snapshot bool) *Copier {
+	c := &Copier{to: to, from: from, snapshot: snapshot, extents: extentsMost / 4}
+	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods do
+		if d, ok := from.disk.(*file); ok && !d.device && d.holes == nil {
+			c.source, _ = os.Open(fmt.Sprintf("/proc/self/fd/%d", d.fd))
+		}
+		return nil
+	})
+	c.shares = c.source != nil && to.disk.reflinksFrom(filepath.Dir(from.path)) == nil
+	return c
+}
+
+// Close releases the Copier, and neither image.
+func (c *Copier) Close() {
+	if c.source != nil {
+		_ = c.source.Close() // it was only read
+	}
+}
+
+// Locked returns for how long the last call of Next had the whole source locked.
+func (c *Copier) Locked() time.Duration { return c.locked }
+
+// Next copies a range that begins at off, and returns its end, at most end. Both must be multiples of BlockBytes.
+// It returns ErrRedo while the source is being redone.
+func (c *Copier) Next(off, end int64) (to int64, err error) {
+	if c.locked = 0; c.from.Redoing() {
+		return off, ErrRedo
+	}
+	if c.snapshot {
+		to = min(end, off+16*shareMax)
+	} else if to, err = c.skipHole(off, end); err == nil && to == off {
+		to, err = c.data(off, end)
+	}
+	if err != nil {
+		return off, err
+	}
+	return to, c.takeSums(off, to)
+}
+
+// skipHole returns the start of the first block from off on that may hold data, at most end. It never asks where
+// that data ends, since the answer may take a walk over all extents.
+func (c *Copier) skipHole(off, end int64) (int64, error) {
+	if c.source == nil {
+		to, hole, err := c.from.segmentLocked(off, end)
+		if !hole {
+			return off, err
+		}
+		return to &^ (BlockBytes - 1), err
+	}
+	switch data, err := unix.Seek(int(c.source.Fd()), off, unix.SEEK_DATA); {
+	case errors.Is(err, unix.ENXIO):
+		return end, nil
+	case err != nil:
+		return off, nil // reading is always right
+	default:
+		return min(data&^(BlockBytes-1), end), nil
+	}
+}
+
+func (c *Copier) data(off, end int64) (to int64, err error) {
+	if c.shares {
+		if to, err = c.share(off, min(end, off+shareMax)); err == nil || isNoSpace(err) {
+			return to, err
+		}
+		c.shares = false
+	}
+	to = min(end, off+copyStep)
+	return to, c.copy(off, to)
+}
+
+// share reflinks a range that has few extents. It writes the dirty pages first, since the reflink would do that
+// with the source locked.
+func (c *Copier) share(off, end int64) (to int64, err error) {
+	fd := int(c.source.Fd())
+	if to, err = extentsEnd(fd, off, end, c.extents); err == nil {
+		err = writeOut(fd, record.Extent{Lo: off, Hi: to})
+	}
+	if err == nil {
+		to, err = extentsEnd(fd, off, to, c.extents) // the writing may have split them
+	}
+	if err != nil {
+		return off, err
+	}
+	began := time.Now()
+	err = c.to.altering("share", off, to-off, func(_, _ int64) error {
+		return c.to.disk.reflink(&Origin{File: c.source, Off: off}, off, to-off)
+	})
+	switch c.locked = time.Since(began); {
+	case c.locked > shareTime:
+		c.extents = max(c.extents/2, extentsLeast)
+	case c.locked < shareTime/2 && to < end:
+		c.extents = min(c.extents*2, extentsMost)
+	}
+	return to, err
+}
+
+// copy writes the blocks of a range that are not zero, and waits for the range before it.
+func (c *Copier) copy(off, end int64) error {
+	if c.buf == nil {
+		c.buf = make([]byte, readStep)
+	}
+	for at := off; at < end; at += readStep {
+		p := c.buf[:min(readStep, end-at)]
+		if err := c.from.ReadUnchecked(p, at); err != nil {
+			return err
+		}
+		if err := c.to.Apply(Writes(p, at, false)); err != nil {
+			return err
+		}
+	}
+	before := c.writing
+	if d := c.to.osFile(); d != nil {
+		c.writing = record.Extent{Lo: off, Hi: end}
+		_ = unix.SyncFileRange(d.fd, off, end-off, unix.SYNC_FILE_RANGE_WRITE) // the wait reports its failure
+		return writeOut(d.fd, before)
+	}
+	return nil
+}
+
+// Writes returns the changes that put p at off, which is a multiple of BlockBytes. Blocks of zeroes become trims,
+// or are left out.
+func Writes(p []byte, off int64, trims bool) (list []Change) {
+	for lo := 0; lo < len(p); {
+		block := func(at int) []byte { return p[at:min(at+BlockBytes, len(p))] }
+		zero, hi := record.IsZero(block(lo)), lo+len(block(lo))
+		for hi < len(p) && record.IsZero(block(hi)) == zero {
+			hi += len(block(hi))
+		}
+		if !zero {
+			list = append(list, Change{Kind: record.KindWrite, Off: off + int64(lo), Len: int64(hi - lo), Data: p[lo:hi]})
+		} else if trims {
+			list = append(list, Change{Kind: record.KindTrim, Off: off + int64(lo), Len: int64(hi - lo)})
+		}
+		lo = hi
+	}
+	return list
+}
+
+// takeSums is TakeSums without the source's stripes, which its clients need.
+func (c *Copier) takeSums(off, end int64) error {
+	c.from.syncing.Lock() // keeps its table open
+	defer c.from.syncing.Unlock()
+	if h := c.from.halt.Load(); h != nil && h.final {
+		return h.err
+	}
+	return c.to.altering("take sums for", off, end-off, func(lo, hi int64) error {
+		if c.to.sums != nil && c.from.sums != nil {
+			c.to.sums.CopyFrom(c.from.sums, lo, hi)
+		} else {
+			c.to.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.None})
+		}
+		return nil
+	})
+}
+
+// writeOut writes the dirty pages of x to the disk, and waits for them.
+func writeOut(fd int, x record.Extent) error {
+	if x.Len() == 0 {
+		return nil // to the kernel that would mean all
+	}
+	_, err := ignoringEINTR(func() (int, error) {
+		return 0, unix.SyncFileRange(fd, x.Lo, x.Len(), unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
+	})
+	return err
+}
+
+// fiemap is struct fiemap of linux/fiemap.h, with its array of extents.
+type fiemap struct {
+	start, length           uint64
+	flags, mapped, count, _ uint32
+	extents                 [extentsMost]struct {
+		logical, physical, length uint64
+		_                         [32]byte
+	}
+}
+
+const fsIocFiemap = 0xc020660b
+
+// extentsEnd returns where the first n extents from off on end, at most end.
+func extentsEnd(fd int, off, end int64, n int) (int64, error) {
+	m := &fiemap{start: uint64(off), length: uint64(end - off), count: uint32(n)}
+	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), fsIocFiemap, uintptr(unsafe.Pointer(m))); errno != 0 {
+		return off, fmt.Errorf("map extents: %w", errno)
+	}
+	if int(m.mapped) < n {
+		return end, nil
+	}
+	last := &m.extents[n-1]
+	return min(max(int64(last.logical+last.length)&^(BlockBytes-1), off+BlockBytes), end), nil
+}

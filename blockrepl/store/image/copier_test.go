@@ -1,0 +1,65 @@
+package image
+
+import (
+	"bytes"
+	"path/filepath"
+	"testing"
+)
+
+// copyAll returns the number of ranges that it took.
+func copyAll(t testing.TB, to, from *Image) (ranges int) {
+	t.Helper()
+	c := NewCopier(to, from, false)
+	defer c.Close()
+	for off := int64(0); off < from.Size(); ranges++ {
+		var err error
+		if off, err = c.Next(off, from.Size()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	succeed(t, to.Sync())
+	return ranges
+}
+
+func TestCopyKeepsHolesSumsAndDamage(t *testing.T) {
+	const size, far = 1 << 40, 1 << 39
+	from, to := summed(sparse(t, size)), summed(sparse(t, size))
+	applyAll(t, from, write(block, fill(3*block, 1)), write(4*block, fill(1<<20, 0)), write(far, fill(block, 2)))
+	rot(t, from, 2*block)
+	if n := copyAll(t, to, from); n > 10 {
+		t.Errorf("it took %d ranges", n)
+	}
+	p := make([]byte, 4*block)
+	wantDamage(t, to.ReadAt(p, 0), blocks(2, 3))
+	if err := to.ReadAt(p[:block], far); err != nil || !bytes.Equal(p[:block], fill(block, 2)) {
+		t.Errorf("the last block differs: %v", err)
+	}
+	if u, err := to.Usage(); err != nil || u.Allocated > 64*block {
+		t.Errorf("the copy takes %d bytes: %v", u.Allocated, err)
+	}
+}
+
+func TestCopyOnXFSSharesFewExtentsAtATime(t *testing.T) {
+	const size, extents = 64 << 20, 3 * extentsMost
+	dir := xfs(t)
+	open := func(name string) *Image {
+		return summed(at(t, Options{Path: filepath.Join(dir, name), Size: size, Create: true}))
+	}
+	from, to, model := open("from"), open("to"), make([]byte, size)
+	changes := []Change{write(size/2, fill(size/2, 7))}
+	for i := range int64(extents) {
+		changes = append(changes, write(2*i*block, fill(block, byte(1+i%200))))
+	}
+	applyAll(t, from, changes...)
+	replay(model, changes)
+	succeed(t, from.Sync())
+	before, _ := from.Usage()
+	if n := copyAll(t, to, from); n < extents/extentsMost {
+		t.Errorf("%d extents were shared in %d calls", extents, n)
+	}
+	if after, _ := from.Usage(); before.Free-after.Free > size/16 {
+		t.Errorf("the copy takes %d bytes", before.Free-after.Free)
+	}
+	applyAll(t, from, write(0, fill(size, 9)))
+	wantWhole(t, to, model)
+}
