@@ -80,6 +80,7 @@ type ClusterVolume struct {
 	Slowest     *ServerWait        `json:"slowest,omitempty"` // nil while nothing is written
 	Lags        []ServerLag        `json:"lags,omitempty"`    // connected servers that lack records
 	Resyncs     []ServerResync     `json:"resyncs,omitempty"`
+	Scrubs      []ServerScrub      `json:"scrubs,omitempty"` // of each copy that answers
 	Quarantines []ServerQuarantine `json:"quarantines,omitempty"`
 	Served      []ServedStatus     `json:"served"` // by each server that answers and holds a copy
 	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.

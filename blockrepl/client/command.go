@@ -236,35 +236,39 @@ func (c *Client) Init(ctx context.Context, volume string, q InitRequest) (InitRe
 	return command[InitReport](ctx, c, volume, "init", q)
 }
 
-// VerifyRequest is the body of POST /v1/volumes/{name}/verify. A slave compares its image with the master's, and
-// the master with a slave's; the other copies vote on each difference. A server without a copy has every slave
-// verify itself.
+// VerifyRequest is the body of POST /v1/volumes/{name}/verify. All copies check their blocks against their checksums
+// and compare them. They repair whatever a checksum or a majority shows to be wrong.
 type VerifyRequest struct {
-	// Repair corrects the blocks in which the server is outvoted. The slave of a volume with only two copies
-	// takes the master's.
+	// Repair also overwrites blocks that have no majority: with those of From or, on the slave of a volume with only
+	// two copies, with the master's. A server of 0.2.0 repairs nothing without it.
 	Repair bool `json:"repair"`
-	// From names the copy to compare with. With Repair its bytes win, whatever the other copies hold.
+	// From names the copy that is right where the copies cannot decide. It needs Repair.
 	From string `json:"from,omitempty"`
+	// Accept names a server whose image was changed on purpose. The changes are written to the volume.
+	Accept string `json:"accept,omitempty"`
 }
 
 // VerifyReport is the answer to a VerifyRequest.
 type VerifyReport struct {
 	Volume         string `json:"volume"`
-	Server         string `json:"server,omitempty"` // whose image was verified
-	Source         string `json:"source"`           // whose image it was compared with
+	Server         string `json:"server,omitempty"` // that led the verify
+	Source         string `json:"source"`           // the master
 	ComparedBytes  int64  `json:"compared_bytes"`
 	DifferentBytes int64  `json:"different_bytes"`
 	Repaired       bool   `json:"repaired"` // all differing blocks were corrected
-	// Different lists the first 64 differing extents in ascending order, at a granularity of 64 KiB.
+	// Different lists the first 64 differing extents in ascending order, of all copies.
 	Different     []DifferentExtent `json:"different"`
 	RepairedBytes int64             `json:"repaired_bytes,omitempty"`
 	// Left describes the differences that remain, or is nil. Reason and Next explain it.
 	Left   *VerifyFinding `json:"left,omitempty"`
 	Reason string         `json:"reason,omitempty"`
 	Next   string         `json:"next,omitempty"`
-	// Others holds the reports of the remaining slaves if a server without a copy was asked. The outer report is
-	// then the worst.
+	// Copies holds the result of each copy. It is nil in the report of a server of 0.2.0, which compares only its own
+	// image with the master's. Others then holds the reports of further such servers, and the outer report is the worst.
+	Copies []VerifiedCopy `json:"copies,omitempty"`
 	Others []VerifyReport `json:"others,omitempty"`
+	// AcceptedBytes counts the changed bytes that Accept has written to the volume.
+	AcceptedBytes int64 `json:"accepted_bytes,omitempty"`
 }
 
 // DifferentExtent is a range of bytes of the volume.
@@ -273,7 +277,7 @@ type DifferentExtent struct {
 	Length int64 `json:"length"`
 }
 
-// Verify compares the server's image with another copy. It reads the whole image.
+// Verify checks, compares and repairs all copies of a volume. Each reads all its data.
 func (c *Client) Verify(ctx context.Context, volume string, q VerifyRequest) (VerifyReport, error) {
 	return command[VerifyReport](ctx, c, volume, "verify", q)
 }

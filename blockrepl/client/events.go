@@ -63,7 +63,10 @@ const (
 	EventSplitOver  EventKind = "split-over"  // a side was chosen
 	EventSetAside   EventKind = "set-aside"   // records that the master lacks went into a quarantine
 	EventDistrusted EventKind = "distrusted"  // the server lost records that it had acknowledged
-	EventDiffers    EventKind = "differs"     // verify found that the image differs from another copy (bytes, first, repaired)
+	EventDiffers    EventKind = "differs"     // the image differs from another copy, and no vote could repair it (bytes, first, repaired)
+	EventRepaired   EventKind = "repaired"    // damaged blocks were fetched from another copy (blocks, bytes, first)
+	EventBlocksLost EventKind = "blocks-lost" // no copy in sync has some damaged blocks (blocks, bytes, first)
+	EventRotting    EventKind = "rotting"     // the server's disk keeps damaging blocks (blocks)
 	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet: the volume takes no part on the server (what, err)
 	EventRecovered  EventKind = "recovered"   // the image opened on a retry
 	EventTakeover   EventKind = "takeover"    // a client took the volume from another (client, holder, server)
@@ -100,7 +103,7 @@ var EventKinds = []EventKind{
 	EventStarted, EventStopped, EventDiskFull, EventDiskRoom,
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
-	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkLost, EventArchiveGap,
+	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkLost, EventArchiveGap,
 	EventSettings,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,

@@ -37,7 +37,7 @@ type VolumeState string
 // The volume states, from best to worst.
 const (
 	StateHealthy    VolumeState = "healthy"     // every member is in sync
-	StateDegraded   VolumeState = "degraded"    // serving, but a member is missing or verify found that this image differs
+	StateDegraded   VolumeState = "degraded"    // serving, but a member is missing, or this image has lost, differing or rotting blocks
 	StateCatchingUp VolumeState = "catching-up" // this server lacks records
 	StateResyncing  VolumeState = "resyncing"   // this server's image is being copied
 	StateSuspended  VolumeState = "suspended"   // writes are blocked; see Reason and Next
@@ -96,8 +96,9 @@ type VolumeStatus struct {
 	// Work is nil unless a verify, an init, or the zeroing of a device's new part is
 	// under way here.
 	Work *WorkStatus `json:"work,omitempty"`
-	// Verify is set if a verify found that this image differs, until a later verify or a resync repairs it.
-	// It survives a restart.
+	// Scrub is nil on a server without a copy, and on one of 0.2.0.
+	Scrub *ScrubStatus `json:"scrub,omitempty"`
+	// Verify is set while this image differs from another copy and no scrub could repair that. It survives a restart.
 	Verify      *VerifyFinding     `json:"verify,omitempty"`
 	Quarantines []QuarantineStatus `json:"quarantines,omitempty"`
 	// Archive is nil unless this server archives the volume or is a standby for that.
@@ -198,27 +199,16 @@ type VerifyFinding struct {
 	DifferentBytes int64             `json:"different_bytes"`
 	Different      []DifferentExtent `json:"different"` // as in VerifyReport
 
-	// The vote of the copies. A block with damage in several places may count more than once. All are zero if no
-	// vote was taken.
-	DamagedBytes       int64 `json:"damaged_bytes,omitempty"`        // this server is outvoted
-	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // Source is outvoted
+	// The vote of the copies. Both are zero on a server of 0.2.0, which takes none.
+	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // Source is outvoted, but runs 0.2.0
 	UndecidedBytes     int64 `json:"undecided_bytes,omitempty"`      // there is no majority
-	// Damaged lists the first 64 extents in which this server is outvoted. It loses a later tie in them.
-	Damaged []DifferentExtent `json:"damaged,omitempty"`
-	// Voters lists the copies that existed when the difference was found. A later one may have been copied from
-	// the damaged side, so it has no vote while the finding stands. Absent lists those that did not vote, and
-	// Silent those among them that were up.
-	Voters []string `json:"voters,omitempty"`
+	// Absent lists the copies that did not vote.
 	Absent []string `json:"absent,omitempty"`
-	Silent []string `json:"silent,omitempty"`
 }
-
-// Outvoted reports whether the server's own image is known to be damaged. It is false for a nil finding.
-func (f *VerifyFinding) Outvoted() bool { return f != nil && f.DamagedBytes > 0 }
 
 // Suspect reports whether the server's own image may be the damaged one. It is false for a nil finding.
 func (f *VerifyFinding) Suspect() bool {
-	return f != nil && (f.DamagedBytes > 0 || f.UndecidedBytes > 0 || f.SourceDamagedBytes == 0)
+	return f != nil && (f.UndecidedBytes > 0 || f.SourceDamagedBytes == 0)
 }
 
 // QuarantineStatus is a diverged tail that was set aside.

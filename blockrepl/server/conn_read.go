@@ -126,24 +126,39 @@ func (c *Conn) tryRead(see func() error) (bool, error) {
 		return false, nil
 	}
 	err := see()
-	if errors.Is(err, image.ErrNoSpace) {
-		return false, nil // a change is half applied until space is freed
+	if v := c.v; errors.Is(err, image.ErrNoSpace) || v.awaitsRepair(err) {
+		return false, nil // a change is half applied until space is freed, or a copy has not answered yet
 	}
 	err = c.v.readError(err)
 	return c.wasCurrent(imageGen, c.v.s.opt.Clock()), err
 }
 
-// readError turns an image error into ErrAborted and fails the volume on this server, as a write error
-// would. An error reply would abort the client's file system although a peer has the same data. The last
-// in-sync server does return the error: no peer can answer, and the rest of the image is still readable.
+// awaitsRepair reports whether a read has met damage that a copy which has not answered may still repair. A copy of
+// 0.2.0 never will, so then the client must move to it.
+func (v *Volume) awaitsRepair(err error) bool {
+	if err == nil {
+		return false // before damage is allocated
+	}
+	damage, ok := errors.AsType[*image.DamageError](err)
+	return ok && !v.scrubber.Lost(damage.Extents()) && !v.scrubber.OldInSync()
+}
+
+// readError returns the error of blocks that no copy has, since the rest of the image is still readable. It turns
+// any other image error into ErrAborted and fails the volume on this server, as a write error would: an error reply
+// would abort the client's file system although a peer has the same data. The last in-sync server returns those too.
 func (v *Volume) readError(err error) error {
 	if err == nil {
 		return nil // before e is allocated
 	}
 	var e *image.Error
+	damage, damaged := errors.AsType[*image.DamageError](err)
 	switch {
 	case !errors.As(err, &e):
 		return err
+	case damaged && v.scrubber.Lost(damage.Extents()):
+		v.readErrors.lost.Add(1)
+		return err
+	case damaged && !v.scrubber.OldInSync(): // it was lost until a moment ago, so the client should try again
 	case errors.Is(err, image.ErrClosed), errors.Is(err, image.ErrRange):
 	case v.published.alone.Load() && !errors.Is(err, image.ErrFailed):
 		v.readErrors.note(v, e)
@@ -207,7 +222,7 @@ func (c *Conn) readInTurn(ctx context.Context, see func() error) (bool, error) {
 	select {
 	case imageGen := <-w.turn:
 		err := see()
-		if errors.Is(err, image.ErrNoSpace) {
+		if errors.Is(err, image.ErrNoSpace) || v.awaitsRepair(err) {
 			return false, c.waitStale(ctx)
 		}
 		err = v.readError(err)

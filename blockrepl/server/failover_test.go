@@ -14,7 +14,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 )
 
 func (c *cluster) promote(i int, p replica.Promote) (client.PromoteReport, error) {
@@ -296,15 +295,12 @@ func TestVerifyFindsAndRepairsRotUnderLoad(t *testing.T) {
 	if rep := c.verify(1, false); rep.DifferentBytes != 0 || rep.ComparedBytes != testSize {
 		t.Errorf("equal images: %+v", rep)
 	}
-	rot(t, c, 1, 5<<20+77)
-	rot(t, c, 1, 9<<20)
-	rot(t, c, 1, 9<<20+resync.Block)
-	where := []client.DifferentExtent{{Offset: 5 << 20, Length: resync.Block}, {Offset: 9 << 20, Length: 2 * resync.Block}}
-	if rep := c.verify(1, false); rep.DifferentBytes != 3*resync.Block || rep.Repaired || !slices.Equal(rep.Different, where) {
+	c.flip(1, 5<<20+77)
+	c.flip(0, 9<<20)
+	rot(t, c, 1, 9<<20+4096)
+	where := []client.DifferentExtent{{Offset: 5 << 20, Length: 4096}, {Offset: 9 << 20, Length: 8192}}
+	if rep := c.verify(1, false); rep.DifferentBytes != 3*4096 || !rep.Repaired || !slices.Equal(rep.Different, where) || rep.Copies[0].WrongBytes != 4096 {
 		t.Errorf("three rotten blocks: %+v", rep)
-	}
-	if rep := c.verify(1, true); rep.DifferentBytes != 3*resync.Block || !rep.Repaired || !slices.Equal(rep.Different, where) {
-		t.Errorf("repair: %+v", rep)
 	}
 	if rep := c.verify(1, true); rep.DifferentBytes != 0 {
 		t.Errorf("after repair: %+v", rep)
@@ -320,6 +316,13 @@ func rot(t *testing.T, c *cluster, i int, off int64) {
 	if err := c.vol(i).img.Forget(off, 1); err != nil {
 		t.Fatal(err)
 	}
+	c.flip(i, off)
+}
+
+// flip flips a bit of a server's image behind its back.
+func (c *cluster) flip(i int, off int64) {
+	t := c.t
+	t.Helper()
 	f, err := os.OpenFile(c.vol(i).opt.Image, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -509,7 +509,7 @@ func TestLastInSyncServerSurvivesAnUnreadableSector(t *testing.T) {
 	cl.wantRead(0, one)
 	cl.write(4096, one)
 	st := c.status(0)
-	if st.State != StateDegraded || st.Counters["image_reads_failed"] != 1 || !strings.Contains(st.Reason, "reads of this server's image failed") {
+	if st.State != StateDegraded || st.Counters["image_reads_failed"] != 1 || !strings.Contains(st.Reason, "reads of 4096 bytes at 0 fail") {
 		t.Errorf("status is %s (%s), counters %v", st.State, st.Reason, st.Counters)
 	}
 }

@@ -75,3 +75,12 @@ func (v *Volume) wouldClone(off, n int64) bool {
 func (v *Volume) records(dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
 	return v.ring.Read(v.log.Load(), dst, from, to, recordsMax, bytesMax)
 }
+
+// syncImage takes a checkpoint now. If that fails, so does the volume.
+func (v *Volume) syncImage() error {
+	err := v.checkpointer.Sync()
+	if err != nil {
+		v.fail("image", err)
+	}
+	return err
+}

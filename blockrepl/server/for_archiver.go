@@ -64,7 +64,7 @@ func (v *Volume) sweepArchiver() {
 type archiverAdapter struct{ *Volume }
 
 func (v archiverAdapter) Busy() bool                { return v.busy() }
-func (v archiverAdapter) Suspect() bool             { return v.finding.Suspect() }
+func (v archiverAdapter) Suspect() bool             { return v.scrubber.Finding().Suspect() }
 func (v archiverAdapter) Epochs() []wire.EpochStart { return *v.published.epochs.Load() }
 
 func (v archiverAdapter) State() archiver.State {

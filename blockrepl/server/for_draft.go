@@ -54,7 +54,7 @@ func (s *Server) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Seq
 	if v == nil || v.img == nil {
 		return 0, fmt.Errorf("%w: server %s has no copy of the source", ErrNotFound, s.opt.ID)
 	}
-	if v.finding.Suspect() {
+	if v.scrubber.Finding().Suspect() {
 		return 0, fmt.Errorf("verify has found a difference in the copy of %s on server %s", v.Name(), s.opt.ID)
 	}
 	wait, cancel := context.WithTimeout(ctx, sourceWait)

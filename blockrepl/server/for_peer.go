@@ -72,6 +72,9 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 		return
 	}
 	switch m := msg.(type) {
+	case *wire.Scrub:
+		v.scrubber.Receive(from, m)
+		return
 	case *wire.SizeQuery:
 		v.examine(from, m)
 		return

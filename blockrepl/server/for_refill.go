@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -76,6 +77,9 @@ func (v *Volume) AwaitRelease(ctx context.Context) {
 func (c *Conn) IsZero(ctx context.Context) (zero bool, err error) {
 	err = c.whenCurrent(ctx, func() (err error) {
 		zero, err = c.v.img.IsZero(0, c.v.img.Size())
+		if _, damaged := errors.AsType[*image.DamageError](err); damaged {
+			return nil // zero is false
+		}
 		return err
 	})
 	return zero, err

@@ -7,24 +7,24 @@ import (
 	"log/slog"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
-	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// transfers moves blocks and records between servers outside the replicated log: for a resync, a verify or the
+// transfers moves blocks and records between servers outside the replicated log: for a resync or the
 // repair of the journal. Its messages bypass the loop.
 type transfers struct {
 	copier   *resync.Copier   // resyncs the local image
-	answerer *resync.Answerer // serves the resyncs and verifications of peers
+	answerer *resync.Answerer // serves the resyncs of peers
 	mender   *resync.Mender
-	extents  resync.Answers // replies to the copier and to verify
+	extents  resync.Answers // replies to the copier, and from a master of 0.2.0 to the scrubber
 }
 
 func (t *transfers) init(v *Volume) {
@@ -92,13 +92,14 @@ func (r resyncAdapter) Say(level slog.Level, text string, args ...any) {
 	r.v.logLimited(level, text, args...)
 }
 
-// The answering side of a resync or verification.
+// The answering side of a resync.
 
-func (r resyncAdapter) Serves(epoch record.Epoch) bool {
-	return r.v.img != nil && *r.v.published.epoch.Load() == epoch && r.v.published.consistent.Load()
+func (r resyncAdapter) Leads(epoch record.Epoch) bool {
+	return r.v.img != nil && epoch.Server == r.v.s.opt.ID && *r.v.published.epoch.Load() == epoch && r.v.published.consistent.Load()
 }
 
-func (r resyncAdapter) Leads(epoch record.Epoch) bool { return epoch.Server == r.v.s.opt.ID }
+func (r resyncAdapter) Gone(damaged repair.Set) bool      { return r.v.scrubber.Lost(damaged) }
+func (r resyncAdapter) Doubts(x record.Extent) repair.Set { return r.v.scrubber.Doubts(x) }
 
 func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
 	return r.v.applier.Reach(ctx, r.v.published.committed())
@@ -118,8 +119,11 @@ func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
 	return r.v.freeSpace.Await(ctx, do)
 }
 
+func (r resyncAdapter) Unchecked(source record.ServerID) { r.v.scrubber.Copying(source) }
+func (r resyncAdapter) Lost(x record.Extent)             { r.v.scrubber.Carried(x) }
+
 func (r resyncAdapter) Copied() []saved.Sample {
-	r.v.copiedFrom(r.Epoch().Server)
+	r.v.scrubber.Copied()
 	return r.v.sampler.Take()
 }
 
@@ -133,6 +137,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 	v.transfers.copier.Order(resync.Order{
 		ResyncOrder: *o,
 		Holes:       l != nil && l.Version() >= wire.HolesSince,
+		Flaws:       l != nil && l.Version() >= wire.SumsSince,
 		Ask:         func(q *wire.HashQuery) { v.s.links.Send(o.To, o.Session, v.tag, q) },
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(gen, p) },
 		Failed: func(err error) {
@@ -162,38 +167,4 @@ func (v *Volume) working() *client.WorkStatus {
 		return nil
 	}
 	return &client.WorkStatus{What: p.What, DoneBytes: p.Done, TotalBytes: p.Total, LeftSeconds: p.Left.Seconds(), Waits: p.Waits}
-}
-
-// The side of the server whose image is compared.
-
-func (r resyncAdapter) Epoch() record.Epoch { return *r.v.published.epoch.Load() }
-
-func (r resyncAdapter) ImageVersion() resync.ImageVersion {
-	return resync.ImageVersion(r.v.applier.ImageVersion())
-}
-
-func (r resyncAdapter) Hold() resync.ImageVersion { return resync.ImageVersion(r.v.applier.Hold()) }
-
-func (r resyncAdapter) Release() { r.v.applier.Release() }
-
-func (r resyncAdapter) Reach(ctx context.Context, seq record.Seq) error {
-	return r.v.applier.Reach(ctx, seq)
-}
-
-func (r resyncAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
-	return r.v.records(nil, from, to, apply.RecordsMax, apply.BytesMax)
-}
-
-func (r resyncAdapter) Overwrite(c image.Change) error {
-	defer r.v.checkpointer.Dirtied(c.Len)
-	r.v.imageGen.Add(1) // invalidates reads in flight
-	return r.v.img.Apply([]image.Change{c})
-}
-
-func (r resyncAdapter) Sync() error {
-	err := r.v.checkpointer.Sync()
-	if err != nil {
-		r.v.fail("image", err)
-	}
-	return err
 }

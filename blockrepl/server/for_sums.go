@@ -51,6 +51,7 @@ func (v *Volume) forgetSums() error {
 	if v.img == nil {
 		return nil
 	}
+	v.scrubber.Forgot()
 	return v.img.Forget(0, v.img.Size())
 }
 

@@ -129,7 +129,7 @@ func (v timelineAdapter) Pause(ctx context.Context) error {
 
 func (v timelineAdapter) Describe(list *client.BookmarkList) {
 	self := v.s.opt.ID.String()
-	if v.finding.Suspect() {
+	if v.scrubber.Finding().Suspect() {
 		list.Differing = []string{self}
 	}
 	if names := v.clients.names(); len(names) > 0 {

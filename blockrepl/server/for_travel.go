@@ -49,7 +49,7 @@ type travelAdapter struct{ *Volume }
 
 func (v travelAdapter) Post(ev replica.Event)     { v.in.post(ev) }
 func (v travelAdapter) Consistent() bool          { return v.published.consistent.Load() }
-func (v travelAdapter) Checkpoint() error         { return resyncAdapter{v.Volume}.Sync() }
+func (v travelAdapter) Checkpoint() error         { return v.Volume.syncImage() }
 func (v travelAdapter) Busy() bool                { return v.s.BusyBeside(nil) }
 func (v travelAdapter) Others() []record.ServerID { return v.s.links.Others() }
 func (v travelAdapter) Restream()                 { v.s.links.Restream(peerAdapter{v.Volume}) }

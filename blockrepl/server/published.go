@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -32,6 +33,7 @@ type published struct {
 	epoch      atomic.Pointer[record.Epoch]
 	vow        atomic.Pointer[record.Epoch]     // sent to peers at a graceful stop
 	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
+	roster     atomic.Pointer[roster.Roster]
 	circle     atomic.Pointer[circle]
 
 	// These change with the journal batch that stores them.
@@ -52,6 +54,9 @@ func (p *published) update(rep *replica.Replica) {
 	p.floor.Store(uint64(rep.Floor()))
 	if e := rep.Vow(); p.vow.Load() == nil || *p.vow.Load() != e {
 		p.vow.Store(new(e))
+	}
+	if r, old := rep.Roster(), p.roster.Load(); old == nil || old.Epoch != r.Epoch || old.Number != r.Number {
+		p.roster.Store(new(*r))
 	}
 	p.consistent.Store(rep.StaleReadable())
 	p.alone.Store(rep.Alone())

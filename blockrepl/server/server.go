@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -70,6 +71,7 @@ type Server struct {
 	// resyncSlots limits concurrent resyncs.
 	resyncSlots  resync.Turns
 	travelTurns  travel.Turns
+	scrubTurns   *scrub.Turns
 	archiveSlots *archiver.Slots
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
 	onPartial    atomic.Pointer[PartialFunc]  // nil until OnPartial
@@ -93,7 +95,7 @@ func NewServer(o Options) (*Server, error) {
 	if err := o.Check(); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
-	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns()}
+	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall})
 	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
 	s.archiveSlots = archiver.NewSlots()

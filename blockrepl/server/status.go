@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -56,7 +57,8 @@ type Local struct {
 	Kept          string                // the largest removed volume that this server keeps; "": none
 	Hangs         time.Duration         // how long the image has been hanging, or 0
 	Unreadable    Unreadable            // read errors of the image
-	Verify        *client.VerifyFinding // differences found by verify, or nil
+	Verify        *client.VerifyFinding // differences between copies that no scrub could repair, or nil
+	Scrub         *client.ScrubStatus   // nil without an image
 
 	Bookmarks        *client.BookmarkStatus // nil unless this server lacks a named bookmark
 	BookmarkFindings []travel.Finding
@@ -85,13 +87,13 @@ func (v *Volume) unreadable() Unreadable {
 func (v *Volume) Local() Local {
 	l := Local{
 		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.s.opt.journalHome(), SizeBytes: v.published.size.Load(), Clients: v.clients.status(), Work: v.working(),
-		JournalFull: v.freeSpace.Full(space.InJournal), ImageFull: v.freeSpace.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.finding.Now(),
+		JournalFull: v.freeSpace.Full(space.InJournal), ImageFull: v.freeSpace.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.scrubber.Finding(), Scrub: v.scrubber.Status(),
 		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.transfers.answerer.Sent(), "records_mended": v.transfers.mender.Count(),
 			"resync_queries_dropped": v.transfers.answerer.Dropped()},
 	}
 	l.Bookmarks, l.BookmarkFindings = v.travels.Status()
 	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
-	l.Counters["image_reads_failed"] = l.Unreadable.Reads
+	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil {
 		l.Late = *why
 	}
@@ -224,6 +226,8 @@ type unreadable struct {
 	mu   sync.Mutex
 	n    uint64
 	last string
+
+	lost atomic.Uint64 // further reads, of blocks that the Scrubber reports as lost
 }
 
 func (u *unreadable) note(v *Volume, err *image.Error) {

@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"errors"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -37,8 +36,8 @@ func (f *badSector) WriteAt(p []byte, off int64) (int, error) {
 	return n, err
 }
 
-// The resync from a disk with one bad sector stood still, and status did not say why.
-func TestResyncStuckAtABadSectorGivesAdvice(t *testing.T) {
+// The resync from a disk with one bad sector stood still.
+func TestResyncPassesABadSector(t *testing.T) {
 	for _, servers := range []int{2, 3} {
 		synctest.Test(t, func(t *testing.T) { passBadSector(t, servers) })
 	}
@@ -88,26 +87,21 @@ func passBadSector(t *testing.T, servers int) {
 	}
 	disks[last] = vfs.NewCrashableMem()
 	c.start(last)
-	st := c.await(0, "name what stops the resync", func(s VolumeStatus) bool { return strings.Contains(s.Reason, "cannot pass") })
-	if !strings.Contains(st.Reason, "[40960,45056)") || !strings.Contains(st.Reason, syscall.EIO.Error()) {
-		t.Errorf("the reason does not name the 4096 bytes at %d and why: %s", lo, st.Reason)
-	}
+	c.await(last, "in sync", func(s VolumeStatus) bool { return len(s.InSync) == servers })
 	if servers == 3 {
-		if !strings.Contains(st.Next, "(b), which has these bytes: blockrepl promote vol0") {
-			t.Errorf("next is %q, want b to be promoted", st.Next)
-		}
+		c.awaitHealthy(0, 1, 2)
+		c.equalImages(0, 1, 2)
 		return
 	}
-	if !strings.Contains(st.Next, "write over") {
-		t.Errorf("next is %q", st.Next)
+	for i := range servers {
+		if st := c.status(i); !strings.Contains(st.Reason, "4096 bytes at 40960") {
+			t.Errorf("server %d does not name the lost block: %s", i, st.Reason)
+		}
 	}
 	if err := cl.ReadAt(t.Context(), make([]byte, 4096), lo); !errors.Is(err, syscall.EIO) {
 		t.Errorf("read of the bad sector: %v", err)
 	}
 	cl.write(lo, bytes.Repeat([]byte("2"), 4096))
-	st = c.await(0, "the resync to end", func(s VolumeStatus) bool { return slices.Contains(s.InSync, "b") })
-	if strings.Contains(st.Reason, "cannot pass") {
-		t.Errorf("it has passed, and the reason is %q", st.Reason)
-	}
+	c.awaitHealthy(0, 1)
 	c.equalImages(0, 1)
 }

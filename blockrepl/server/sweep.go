@@ -32,6 +32,7 @@ func (v *Volume) runSweep() {
 			v.timeline.Sweep()
 			v.travels.Sweep()
 			v.sweepArchiver()
+			v.scrubber.Tick()
 		}
 	}
 }

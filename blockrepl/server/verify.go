@@ -1,111 +1,108 @@
 package server
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/url"
 	"slices"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: POST …/verify on a copy. Does: chooses the source and the voters, and compares the image using
-// package resync. Goes to: the VerifyReport and the status (verify_finding.go).
+// Comes from: POST …/verify on a copy. Does: checks the request, and has the Scrubber scrub all copies. It also
+// collects what scrubs have found on the other copies. Goes to: the VerifyReport; moves and member changes.
 
-// Verify compares the whole image with that of another copy.
-func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (client.VerifyReport, error) {
+// acceptIdentity is the client that writes the blocks of an image which was changed on purpose.
+const acceptIdentity = InitIdentity
+
+// Verify scrubs all copies now.
+func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report client.VerifyReport, err error) {
 	view, err := v.ViewSoon(ctx)
 	switch {
 	case err != nil:
-		return client.VerifyReport{}, err
+		return report, err
 	case v.img == nil:
-		return client.VerifyReport{}, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
+		return report, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
 	case !view.Serving && (view.Role != wire.RoleSlave || view.Resync != nil || view.Committed == 0 || view.Config.Master() == view.Self):
 		why, _ := explain.View(&view, nil)
-		return client.VerifyReport{}, fmt.Errorf("%w: this server does not follow a master now: %s", replica.ErrRefused, why)
+		return report, fmt.Errorf("%w: this server does not follow a master now: %s", replica.ErrRefused, why)
 	}
-	end := v.finding.Begin()
-	standing, unheard := v.Findings(ctx, &view.Config.Roster) // the vote does not depend on a peer's admin API
-	r := &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Self: view.Self, Answers: &v.transfers.extents, Epoch: view.Epoch,
-		Voters: votersOf(&view.Config.Roster, standing), Outvoted: outvotedIn(standing, copiesOf(&view.Config.Roster)),
-		LinkTo: v.linkTo, Repair: q.Repair, Log: v.logr}
-	if err := v.chooseSource(ctx, r, &view, q.From); err != nil {
-		return client.VerifyReport{}, err
-	}
-	source := r.Source.Peer()
-	// Two copies cannot vote, so --repair on the slave is the operator's choice of the master's side, unless
-	// the master was outvoted or cannot say.
-	pair := source == view.Config.Master() && !slices.ContainsFunc(r.Voters, func(id record.ServerID) bool { return id != view.Self && id != source })
-	r.Trust = q.From != "" || pair && unheard == nil && !standing[source].Outvoted() && len(r.Outvoted[source]) == 0
-
-	found, err := v.compare(ctx, r)
-	left := v.findingOf(r, &found)
-	report := client.VerifyReport{Volume: v.Name(), Server: view.Self.String(), Source: source.String(), ComparedBytes: found.Compared,
-		DifferentBytes: found.Bytes, Different: extentsOf(&found.Blocks), RepairedBytes: found.Repaired, Repaired: found.Repaired > 0 && left == nil, Left: left}
-	theirs := sourceFinding(view.Self, left, &found)
-	if theirs != nil {
-		// If the source cannot store its damage, the finding stays here and names it.
-		if v.sendVerdict(ctx, source, theirs) == nil && !left.Suspect() {
-			left = nil
-		}
-	}
-	intact := report.Left == nil && err == nil
-	if x := standing[view.Self]; intact && found.Bytes == 0 && provesNothing(x, &view, source) {
-		intact, left = false, x
-	}
-	for id, x := range standing { // a suspect peer is cleared only by a comparison with it
-		if x.Source == report.Server && (intact && !x.Suspect() || id == source && x.Suspect() && theirs == nil && err == nil) {
-			_ = v.sendVerdict(ctx, id, nil) // otherwise its own verify clears it
-		}
-	}
-	if intact {
-		left = v.stillOpen(standing[view.Self], &view, source)
-	}
-	end(left, err)
-	if found.Bytes > 0 {
-		v.noteDifference(source, found.Bytes, found.Extents[0].Lo, report.Repaired)
-	}
+	choice, err := choiceOf(q, &view)
 	if err != nil {
-		return report, fmt.Errorf("verify volume %q against server %s: %w", v.Name(), source, err)
+		return report, err
 	}
+	var accepted int64
+	if choice.Always {
+		if accepted, err = v.accept(ctx); err != nil {
+			return report, fmt.Errorf("accept the image of volume %q: %w", v.Name(), err)
+		}
+	}
+	work := v.works.Begin("verify", v.img.Size())
+	defer work.End()
+	if report, err = v.scrubber.Verify(ctx, scrub.Order{Choice: choice, Repair: q.Repair || choice.Always, Reach: work.Reach}); err != nil {
+		return report, fmt.Errorf("verify volume %q: %w", v.Name(), err)
+	}
+	report.Volume, report.AcceptedBytes = v.Name(), accepted
 	return report, nil
 }
 
-// blamesSource reports whether a finding's source may be the damaged side. Only a comparison with that server
-// settles it, even if another one leads by now.
-func blamesSource(x *client.VerifyFinding) bool {
-	return x != nil && (x.DamagedBytes == 0 || x.SourceDamagedBytes > 0 || x.UndecidedBytes > 0)
+// choiceOf returns the copy that the operator has chosen as the right one, if any.
+func choiceOf(q client.VerifyRequest, view *replica.View) (repair.Choice, error) {
+	copies, name := copiesOf(&view.Config.Roster), cmp.Or(q.Accept, q.From)
+	i := slices.IndexFunc(copies, func(id record.ServerID) bool { return id.String() == name })
+	switch {
+	case q.Accept != "" && q.From != "":
+		return repair.Choice{}, fmt.Errorf("%w: use either --accept or --from", ErrBadRequest)
+	case name != "" && i < 0:
+		return repair.Choice{}, fmt.Errorf("%w: server %s has no copy of volume %s; the copies are on %s", ErrBadRequest, name, view.Name, roster.Names(copies))
+	case q.Accept != "" && copies[i] != view.Self:
+		return repair.Choice{}, fmt.Errorf("%w: only server %s can accept its image: add --server %[2]s", ErrBadRequest, name)
+	case q.Accept != "":
+		return repair.Choice{Server: view.Self, Always: true}, nil
+	case q.From != "" && !q.Repair:
+		return repair.Choice{}, fmt.Errorf("%w: --from overwrites other copies, so it needs --repair", ErrBadRequest)
+	case q.From != "":
+		return repair.Choice{Server: copies[i]}, nil
+	case q.Repair && len(copies) == 2 && !view.Serving: // two copies have no majority, and this chooses the master
+		return repair.Choice{Server: view.Config.Master()}, nil
+	}
+	return repair.Choice{}, nil
 }
 
-// provesNothing reports whether the outvoted image of x may equal that of source merely because source was copied
-// from it, while a copy that could tell is still a member.
-func provesNothing(x *client.VerifyFinding, view *replica.View, source record.ServerID) bool {
-	voted := func(id record.ServerID) bool { return id != view.Self && slices.Contains(x.Voters, id.String()) }
-	return x.Outvoted() && !voted(source) && slices.ContainsFunc(copiesOf(&view.Config.Roster), voted)
-}
-
-// stillOpen returns what remains of the finding x after the local image has proved intact against equal. If the
-// source of x is away, the doubt falls on it; dropping x would let it return as healthy.
-func (v *Volume) stillOpen(x *client.VerifyFinding, view *replica.View, equal record.ServerID) *client.VerifyFinding {
-	away := func(p replica.PeerView) bool {
-		return p.Server.String() == x.Source && p.Server != equal && p.Role != roster.Witness && p.State == health.Down
+// accept writes the blocks that were changed behind the server's back to the volume, and returns their bytes.
+func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
+	c, err := v.ConnectSelf(ctx, acceptIdentity)
+	if err != nil {
+		return 0, err
 	}
-	if !blamesSource(x) || !slices.ContainsFunc(view.Peers, away) {
-		return nil
+	defer func() {
+		err = errors.Join(err, c.Close())
+		v.AwaitRelease(ctx)
+	}()
+	if c.readOnly {
+		return 0, fmt.Errorf("%w: a client holds the volume; detach it first", replica.ErrRefused)
 	}
-	rest := *x
-	rest.DamagedBytes, rest.UndecidedBytes, rest.SourceDamagedBytes = 0, 0, x.DifferentBytes
-	rest.Damaged, rest.Absent, rest.Silent = nil, nil, nil
-	if len(x.Voters) > 0 && !slices.Contains(x.Voters, equal.String()) {
-		return x // equal may have been copied from here
-	}
-	return &rest
+	return v.scrubber.Accept(ctx, func(p []byte, off int64) error {
+		done := make(chan error, 1)
+		w := &Write{Kind: OpWrite, Off: off, Len: int64(len(p)), Data: c.Alloc(len(p)), Done: func(err error) { done <- err }}
+		copy(w.Data, p)
+		c.Submit(ctx, w)
+		if err := <-done; err != nil {
+			return err
+		}
+		return v.applier.Reach(ctx, v.published.committed())
+	})
 }
 
 // copiesOf returns the members that hold data.
@@ -118,76 +115,57 @@ func copiesOf(r *roster.Roster) (ids []record.ServerID) {
 	return ids
 }
 
-// votersOf returns the copies whose bytes count in a vote. One that is being made, or was made after a standing
-// finding, only repeats the bytes of its master.
-func votersOf(r *roster.Roster, standing map[record.ServerID]*client.VerifyFinding) []record.ServerID {
-	return slices.DeleteFunc(copiesOf(r), func(id record.ServerID) bool {
-		for _, x := range standing {
-			if len(x.Voters) > 0 && !slices.Contains(x.Voters, id.String()) {
-				return true
-			}
+// Findings returns the differences that stand on the volume's copies. Copies that cannot be reached are left out. If
+// a reachable one does not answer, Findings returns an error along with the findings of the rest.
+func (v *Volume) Findings(ctx context.Context, r *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error) {
+	all, err := v.conditions(ctx, copiesOf(r))
+	found := map[record.ServerID]*client.VerifyFinding{}
+	for id, st := range all {
+		if st.Verify != nil {
+			found[id] = st.Verify
 		}
-		return id == r.Move.To
+	}
+	return found, err
+}
+
+// RepairedLately returns those of the servers whose copy needed a repair a short while ago, as far as they answer.
+func (v *Volume) RepairedLately(ctx context.Context, ids []record.ServerID) []record.ServerID {
+	all, _ := v.conditions(ctx, ids)
+	return slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool {
+		return all[id] == nil || all[id].Scrub == nil || !all[id].Scrub.RepairedLately
 	})
 }
 
-// linkTo returns the link to a peer, or nil.
-func (v *Volume) linkTo(id record.ServerID) resync.Transport {
-	if l := v.s.links.To(id); l != nil {
-		return l
-	}
-	return nil
-}
+// Rotting returns the copies whose disks keep damaging blocks. Only the master knows them.
+func (v *Volume) Rotting() []record.ServerID { return v.scrubber.Rotting() }
 
-// chooseSource sets the copy that r compares with: the one named by from, else the master. The master itself
-// takes an in-sync slave. A server that an open finding names goes first, then those that outvoted this one.
-func (v *Volume) chooseSource(ctx context.Context, r *resync.Verification, view *replica.View, from string) error {
-	master := view.Config.Master()
-	choice := []record.ServerID{master}
-	switch {
-	case from != "":
-		choice = slices.DeleteFunc(copiesOf(&view.Config.Roster), func(id record.ServerID) bool { return id.String() != from || id == view.Self })
-		if len(choice) == 0 {
-			return fmt.Errorf("%w: --from %s: name another server that has a copy of volume %s", ErrBadRequest, from, v.Name())
-		}
-	case view.Serving:
-		choice = slices.DeleteFunc(roster.IDs(view.Config.InSync), func(id record.ServerID) bool { return id == master })
-		if len(choice) == 0 {
-			return fmt.Errorf("%w: no other copy is in sync, so there is nothing to compare with", replica.ErrRefused)
-		}
-	}
-	x, inSync := v.finding.Now(), roster.IDs(view.Config.InSync)
-	if from == "" && provesNothing(x, view, choice[0]) {
-		voters := slices.DeleteFunc(slices.Clone(inSync), func(id record.ServerID) bool { return id == view.Self || provesNothing(x, view, id) })
-		choice = append(voters, slices.DeleteFunc(choice, func(id record.ServerID) bool { return slices.Contains(voters, id) })...)
-	}
-	if from == "" && (blamesSource(x) || x != nil && view.Serving) {
-		if i := slices.Index(idNames(inSync), x.Source); i >= 0 {
-			choice = append([]record.ServerID{inSync[i]}, slices.DeleteFunc(choice, func(id record.ServerID) bool { return id == inSync[i] })...)
-		}
-	}
-	for _, id := range choice {
-		if l := v.s.links.To(id); l != nil && (id == master || r.Probe(ctx, l)) {
-			r.Source, r.Holes = l, l.Version() >= wire.HolesSince
-			return nil
-		}
-	}
-	if slices.Contains(choice, master) {
-		return fmt.Errorf("%w: no link to the master %s", replica.ErrRefused, master)
-	}
-	return fmt.Errorf("%w: no answer from %s to compare with; verify that server against the master instead", replica.ErrRefused, roster.Names(choice))
-}
+// Vetted reports whether a planned move may copy this image. If not, it starts the scrub that allows it.
+func (v *Volume) Vetted() bool { return v.scrubber.Vetted() }
 
-// compare runs a verification and shows its progress.
-func (v *Volume) compare(ctx context.Context, r *resync.Verification) (resync.Difference, error) {
-	r.Work = v.works.Begin("verify", v.img.Size())
-	defer r.Work.End()
-	return r.Run(ctx)
-}
-
-// noteDifference logs that the image differs from a peer's. The key "master" is part of the released event.
-func (v *Volume) noteDifference(peer record.ServerID, bytes, first int64, repaired bool) {
-	n := &replica.Note{Text: "image differs from another copy", Warn: true, Args: []any{
-		"master", peer.String(), "bytes", bytes, "first", first, "repaired", repaired}}
-	v.in.call(func() { v.reporter.note(n) }) // dropped if the volume is stopping
+// conditions reads the results of scrubs from the status of the reachable servers, which every release serves.
+func (v *Volume) conditions(ctx context.Context, ids []record.ServerID) (map[record.ServerID]*client.VolumeStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, findingsWait)
+	defer cancel()
+	list, errs := make([]*client.VolumeStatus, len(ids)), make([]error, len(ids))
+	var all sync.WaitGroup
+	for i, id := range ids {
+		if id == v.s.opt.ID {
+			list[i] = &client.VolumeStatus{Verify: v.scrubber.Finding(), Scrub: v.scrubber.Status()}
+		} else if v.s.Passes(id) {
+			all.Go(func() {
+				st, err := relay.Get[client.Status](ctx, v.s.Relay, id, "/v1/status?volume="+url.QueryEscape(v.Name()))
+				if list[i] = st.Volume(v.Name()); err != nil {
+					errs[i] = fmt.Errorf("ask server %s for its verify result: %w", id, err)
+				}
+			})
+		}
+	}
+	all.Wait()
+	found := map[record.ServerID]*client.VolumeStatus{}
+	for i, st := range list {
+		if st != nil {
+			found[ids[i]] = st
+		}
+	}
+	return found, cmp.Or(errs...)
 }

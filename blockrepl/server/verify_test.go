@@ -2,19 +2,70 @@ package server
 
 import (
 	"bytes"
-	"errors"
 	"os"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/journal"
 )
+
+func TestVerifyNamesAndRepairsTheWrongCopyAtAnyServer(t *testing.T) {
+	for _, witness := range []bool{false, true} {
+		withLab(t, 4, 3, witness, func(t *testing.T, l *lab) {
+			for at := range 4 {
+				wrong := (at + 1) % 3
+				l.flip(wrong, 70000)
+				rep := l.verifyAt(at, "")
+				if c := rep.Copies[wrong]; !rep.Repaired || rep.DifferentBytes != 4096 || c.RepairedBytes != 4096 || c.Wrong[0].Offset != 69632 {
+					t.Errorf("at server %d: %+v", at, rep)
+				}
+				l.wantIntact(0, 1, 2)
+			}
+			if v := l.survey(3); v.State != client.StateHealthy || len(v.Scrubs) != 3 || v.Scrubs[1].RepairedBlocks != 2 || v.Scrubs[0].Checked.IsZero() {
+				t.Errorf("%s: %+v", v.State, v.Scrubs)
+			}
+		})
+	}
+}
+
+// The block and its sum are both outdated, so only the other copies can tell.
+func TestVerifyFindsALostWrite(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		if err := l.vol(0).img.Repair(8192, make([]byte, 4096)); err != nil {
+			t.Fatal(err)
+		}
+		if rep := l.verify(1, false); !rep.Repaired || rep.Copies[0].WrongBytes != 4096 {
+			t.Errorf("%+v", rep)
+		}
+		l.wantIntact(0, 1, 2)
+	})
+}
+
+func TestVerifySkipsOnlyTheHolesOfAllCopies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newDiskCluster(t, 3, nil)
+		c.volume.Size = 1 << 40
+		c.start(0, 1, 2)
+		cl := c.connect(0, "client")
+		cl.write(5<<30, []byte("data"))
+		c.awaitHealthy(0, 1, 2)
+		c.verify(0, false)
+		c.flip(2, 700<<30)
+		if rep := c.verify(0, false); !rep.Repaired || !slices.Equal(rep.Different, []client.DifferentExtent{{Offset: 700 << 30, Length: 4096}}) {
+			t.Errorf("%+v", rep)
+		}
+	})
+}
 
 // Repaired was said of bytes that a power cut could still take back.
 func TestVerifyReportsOnlyDurableRepairs(t *testing.T) {
@@ -34,13 +85,10 @@ func TestVerifyReportsOnlyDurableRepairs(t *testing.T) {
 			}
 		}
 		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, bytes.Repeat([]byte("1"), 1<<20))
+		c.connect(0, "client").write(0, bytes.Repeat([]byte("1"), 1<<20))
 		c.awaitHealthy(0, 1)
 		c.equalImages(0, 1)
-		if err := c.vol(1).img.Apply([]image.Change{{Kind: record.KindTrim, Off: 4096, Len: 4096}}); err != nil {
-			t.Fatal(err)
-		}
+		c.flip(1, 4096)
 		on.Store(true)
 		rep, err := c.vol(1).Verify(t.Context(), client.VerifyRequest{Repair: true})
 		if err == nil || rep.Repaired {
@@ -50,46 +98,237 @@ func TestVerifyReportsOnlyDurableRepairs(t *testing.T) {
 	})
 }
 
-// fakeMaster is a link to a master with scripted answers.
-type fakeMaster struct {
-	v      *Volume
-	answer func(*wire.HashQuery) *wire.ExtentData
-}
-
-func (fakeMaster) Peer() record.ServerID { return mustID("a") }
-func (fakeMaster) Close(string)          {}
-func (fakeMaster) Done() <-chan struct{} { return nil }
-
-func (l fakeMaster) Send(_ uint64, msg wire.Message) {
-	m := l.answer(msg.(*wire.HashQuery))
-	l.v.transfers.extents.Deliver(m.ID, m)
-}
-
-// A master's answer was written into an image that followed another one by then,
-// which had given up the record that these bytes were of: nothing said so any more.
-func TestVerifyRepairsNothingAcrossAnAcceptedLoss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, []byte("ours"))
-		c.awaitHealthy(0, 1)
-		v := c.vol(1)
-		c.await(1, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		l := fakeMaster{v, func(q *wire.HashQuery) *wire.ExtentData {
-			lost := record.Seq(c.status(1).Last + 1) // the master continued without this server, and dies
-			c.kill(0)
-			if _, err := c.promote(1, replica.Promote{OldMasterDead: true, AcceptLoss: true}); err != nil {
-				t.Error(err)
-			}
-			c.connect(1, "client").write(1<<20, []byte("new"))
-			return &wire.ExtentData{ID: q.ID, Offset: q.Offset, Length: q.Length, Applied: lost, Chunks: []wire.Chunk{{Offset: 0, Length: resync.Block, Zero: true}}}
-		}}
-		found, err := v.compare(t.Context(), &resync.Verification{Volume: resyncAdapter{v}, Image: v.img, Tag: v.tag, Answers: &v.transfers.extents, Log: v.logr,
-			Source: l, Trust: true, Epoch: *v.published.epoch.Load(), Repair: true})
-		if !errors.Is(err, replica.ErrRefused) || found.Bytes != 0 {
-			t.Errorf("verify across an accepted loss: %+v, %v", found, err)
+func TestBlocksWithoutSumsGetThemByVote(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		l.withoutSums(0, 1, 2)
+		l.flip(0, 70000)
+		l.flip(1, 500000)
+		if rep := l.verify(2, false); !rep.Repaired || rep.DifferentBytes != 8192 {
+			t.Errorf("%+v", rep)
 		}
-		c.connect(1, "client").wantRead(0, []byte("ours"))
+		l.wantIntact(0, 1, 2)
+		l.flip(0, 900000)
+		l.connect(0, "client").wantRead(0, l.data)
+		for _, s := range l.survey(0).Scrubs {
+			if s.Unchecked {
+				t.Errorf("%+v", s)
+			}
+		}
+	})
+}
+
+// tie leaves two copies that differ in a block without a sum, and a finding on both.
+func (l *lab) tie(damaged int) {
+	l.t.Helper()
+	l.withoutSums(0, 1)
+	l.flip(damaged, 70000)
+	if rep := l.verifyAt(0, ""); rep.Repaired || rep.Left == nil || rep.Left.UndecidedBytes != 4096 || l.intact(damaged) || !l.intact(1-damaged) {
+		l.t.Fatalf("a tie must overwrite nothing: %+v", rep)
+	}
+}
+
+func TestTieStandsUntilAPersonChooses(t *testing.T) {
+	for damaged, body := range []string{`{"repair":true,"from":"b"}`, `{"repair":true}`} {
+		withLab(t, 3, 2, true, func(t *testing.T, l *lab) {
+			l.tie(damaged)
+			l.kill(1)
+			l.start(1)
+			time.Sleep(5 * time.Minute)
+			for i := range 2 {
+				if st := l.status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632 differ") || !strings.Contains(st.Next, "--repair --from") {
+					t.Errorf("server %d is %s: %s; next: %s", i, st.State, st.Reason, st.Next)
+				}
+			}
+			if want := `blockrepl_volume_verify_different_bytes{cluster="lab",volume="vol0"} 4096`; !strings.Contains(l.metrics(1), want) {
+				t.Errorf("metrics lack %s", want)
+			}
+			if rep := call[client.PromoteReport](l, 1, "POST", "/v1/volumes/vol0/promote", ""); rep.Allowed || rep.Needs != "--accept-damage" {
+				t.Errorf("promote of b: %+v", rep)
+			}
+			if rep := l.verifyAt(1, body); !rep.Repaired {
+				t.Errorf("%s: %+v", body, rep)
+			}
+			l.wantIntact(0, 1)
+			l.awaitHealthy(0, 1)
+		})
+	}
+}
+
+func TestLateVoteEndsATieByItself(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		l.withoutSums(2)
+		l.stop(2, true)
+		l.tie(0)
+		if next := l.survey(0).Next; !strings.Contains(next, "start c") {
+			t.Errorf("next: %s", next)
+		}
+		l.start(2)
+		time.Sleep(3 * time.Minute)
+		l.awaitHealthy(0, 1, 2)
+		l.wantIntact(0, 1, 2)
+	})
+}
+
+// A copy that is made from a damaged master would outvote the intact slave.
+func TestCopyOfUncheckedBlocksAddsNoVote(t *testing.T) {
+	withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
+		l.withoutSums(0, 1)
+		l.flip(0, 70000)
+		l.lose(2)
+		l.replaceC()
+		if rep := l.verifyAt(0, ""); rep.Left == nil || !l.intact(1) {
+			t.Fatalf("b is intact: %v; %+v", l.intact(1), rep)
+		}
+		l.verifyAt(0, `{"repair":true,"from":"b"}`)
+		l.wantIntact(0, 1, 3)
+		l.awaitHealthy(0, 1, 3)
+	})
+}
+
+func TestDrainComparesUncheckedCopiesFirst(t *testing.T) {
+	withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
+		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":0}`)
+		l.withoutSums(0, 1, 2)
+		l.flip(0, 70000)
+		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"c"}`)
+		time.Sleep(time.Minute)
+		if v := l.survey(1); strings.Join(v.InSync, "") != "abd" {
+			t.Fatalf("%+v, move %+v", v, v.Move)
+		}
+		l.wantIntact(0, 1, 3)
+	})
+}
+
+func TestTieHoldsUpADrainAndARemoval(t *testing.T) {
+	withLab(t, 3, 2, false, func(t *testing.T, l *lab) {
+		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"continue"}`)
+		l.tie(1)
+		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`)
+		time.Sleep(time.Minute)
+		if v := l.survey(1); v.Master != "a" || len(v.Roster) != 2 {
+			t.Fatalf("%+v, move %+v", v, v.Move)
+		}
+		if _, err := command[client.MemberReport](t.Context(), l.vol(0), "member", `{"server":"b","yes":true}`); err == nil || !strings.Contains(err.Error(), "--accept-damage") {
+			t.Fatalf("removal of b: %v", err)
+		}
+		call[client.MemberReport](l, 0, "POST", "/v1/volumes/vol0/member", `{"server":"b","yes":true,"accept_damage":true}`)
+		l.await(0, "without a finding", func(s VolumeStatus) bool { return s.Verify == nil }) // no verify could end it
+	})
+}
+
+func TestStopAfterATieLeavesTheVolumeAvailable(t *testing.T) {
+	for policy, servers := range map[string]int{"majority": 3, "continue": 2} {
+		withLab(t, servers, 2, true, func(t *testing.T, l *lab) {
+			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"`+policy+`"}`)
+			l.tie(1)
+			l.stop(0, true)
+			l.await(1, "master", func(s VolumeStatus) bool { return s.Role == "master" })
+			l.connect(1, "client").write(0, []byte("x"))
+		})
+	}
+}
+
+func TestResyncEndsAFinding(t *testing.T) {
+	withLab(t, 3, 2, true, func(t *testing.T, l *lab) {
+		l.tie(1)
+		l.stop(1, true)
+		if err := os.Truncate(l.imagePath(1), 0); err != nil {
+			t.Fatal(err)
+		}
+		l.start(1)
+		time.Sleep(3 * time.Minute)
+		l.awaitHealthy(0, 1)
+		l.wantIntact(0, 1)
+	})
+}
+
+func TestAcceptWritesAChangedImageToAllCopies(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		l.bookmark(0, "before")
+		l.equalImages(0, 1, 2)
+		before := bytes.Clone(l.data)
+		l.flip(1, 70000)
+		l.data[70000] ^= 4
+		if rep := l.verifyAt(2, `{"accept":"b"}`); rep.AcceptedBytes != 4096 || rep.DifferentBytes != 0 {
+			t.Errorf("%+v", rep)
+		}
+		l.wantIntact(0, 1, 2)
+		l.wantPast(1, before)
+		if s := l.status(1).Scrub; s.RepairedBlocks != 0 {
+			t.Errorf("the change counts as rot: %+v", s)
+		}
+	})
+}
+
+// inheritFinding restarts a server with the finding of a verify of 0.2.0, too large to be examined again soon.
+func (c *cluster) inheritFinding(i int) {
+	c.t.Helper()
+	call := func(err error) {
+		if err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	op := datadir.ScrubOps(&client.VerifyFinding{Source: "a", DifferentBytes: 1 << 30, Different: []client.DifferentExtent{{Length: 1 << 30}}})
+	op[1].Value, op[0].Value = op[0].Value, nil
+	time.Sleep(3 * time.Second) // the first state is stored
+	p, err := c.vol(i).log.Load().Write(journal.Batch{Meta: op, Urgent: true})
+	call(err)
+	call(p.Wait())
+	c.kill(i)
+	c.start(i)
+	c.await(i, "in sync with a finding", func(s VolumeStatus) bool {
+		return s.State == StateDegraded && s.Verify.Suspect() && slices.Contains(s.InSync, c.addrs[i].ID.String())
+	})
+}
+
+func TestVerifyDecidesTheFindingOfARelease(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		l.inheritFinding(1)
+		l.verify(0, false)
+		for range 2 {
+			l.awaitHealthy(0, 1, 2)
+			l.kill(1)
+			l.start(1)
+		}
+	})
+}
+
+func TestDamagedStateOfScrubbingIsHarmless(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		l.verify(0, false)
+		uuid := l.vol(1).UUID()
+		l.stop(1, true)
+		l.spoilMeta(1, append(append([]byte{'m'}, uuid[:]...), "scrub"...))
+		l.start(1)
+		l.awaitHealthy(1)
+		time.Sleep(20 * time.Minute)
+		if s := l.status(1).Scrub; s.Checked.IsZero() || s.Unchecked {
+			t.Errorf("no scrub has followed: %+v", s)
+		}
+	})
+}
+
+// A verify has found that b's image differs: c goes before it, wherever one server is enough.
+func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	inBubble(t, 3, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
+		c.volume.OnDegraded = roster.Majority
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		c.inheritFinding(1)
+		c.connect(0, "db1").write(0, []byte("1"))
+		c.bookmark(0, "monday")
+		for i := range 3 {
+			list, _ := c.vol(i).timeline.AllBookmarks(t.Context())
+			if b, err := list.Find("monday", time.Now()); err != nil || !slices.Equal(b.Servers, []string{"a", "c"}) {
+				t.Errorf("server %d: %+v, %v", i, b, err)
+			}
+		}
+		time.Sleep(30 * time.Second) // c is the first standby
+		if st := c.awaitArchive(2); !st.Sends {
+			t.Errorf("c does not send: %+v", st)
+		}
+		c.kill(0)
+		c.await(2, "master", func(st VolumeStatus) bool { return st.Role == "master" })
 	})
 }

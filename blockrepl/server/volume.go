@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
@@ -87,6 +88,7 @@ type Volume struct {
 	sizing         sizing
 	identityChecks identityChecks
 	transfers      transfers
+	scrubber       *scrub.Scrubber
 	timeline       *timeline.Timeline
 	travels        travels
 	archiver       *archiver.Archiver // nil: there is no archive
@@ -96,7 +98,6 @@ type Volume struct {
 	reporter      reporter
 	times         *timing.Times
 	works         resync.Works
-	finding       finding
 	ages          ages
 	readErrors    unreadable
 	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
@@ -139,7 +140,6 @@ func bareVolume(s *Server, opt VolumeOptions) *Volume {
 	v.times = timing.New()
 	v.names.Store(namesOf(&opt))
 	v.logr = s.logMerger.Logger(s.opt.Logger.Handler(), v.Name)
-	v.finding.Keep = v.keepFinding
 	v.reporter.init(v)
 	return v
 }
@@ -178,6 +178,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.rep = replica.New(cfg, saved, s.opt.Clock())
 	v.reporter.story = events.NewStory(s.opt.ID, &saved.Hard.State)
 	v.activity.catchUp = peer.NewCatchUpLimit()
+	v.scrubber = v.newScrubber()
 	v.transfers.init(v)
 	v.publish()
 	v.published.updateCircle(v.rep)
@@ -185,6 +186,7 @@ func (v *Volume) assemble(saved saved.Start) {
 
 // start starts the goroutines.
 func (v *Volume) start() {
+	v.scrubber.Start(!v.UUID().IsZero())
 	for _, run := range []func(){v.writer.Run, v.applier.Run, v.checkpointer.Run, v.runSweep} {
 		v.wg.Go(run)
 	}
@@ -203,9 +205,6 @@ func (v *Volume) start() {
 	}
 	v.travels.Start()
 	travelAdapter{v}.Go(v.travels.Run)
-	if v.finding.Suspect() {
-		v.in.post(replica.Compared{Differs: true})
-	}
 	go func() {
 		defer close(v.loopDone)
 		v.runLoop()
@@ -350,6 +349,7 @@ func (v *Volume) drain(ctx context.Context) {
 // The links must already be closed. running reports whether start was called.
 func (v *Volume) stop(running bool) {
 	v.clients.abortAll("the server stops")
+	v.scrubber.Stop() // first: a resync may be waiting for a repair
 	v.transfers.stop()
 	v.in.close()
 	if running {

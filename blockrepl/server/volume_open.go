@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"slices"
 
@@ -44,13 +43,6 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	log, err := v.findLog(logs)
 	if err == nil {
 		start, expect, err = v.load(log)
-	}
-	if err == nil {
-		logr := v.logr
-		if v.retried {
-			logr = slog.New(slog.DiscardHandler) // the first attempt logged it
-		}
-		err = v.finding.load(v.log.Load(), logr)
 	}
 	if err != nil {
 		return saved.Start{}, &failure{"journal", fmt.Errorf("%w; put the data directory back, or start with an empty one", err)}
@@ -124,7 +116,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 				"bytes", size, "configured", v.opt.Size)
 		}
 	}
-	o := image.Options{Path: v.opt.Image, Size: size, Create: true, Grow: expect.Grow}
+	o := image.Options{Path: v.opt.Image, Size: size, Create: true, Grow: expect.Grow, Mend: v.mendRead, OnDamage: v.onDamage}
 	if !v.s.opt.WriteTwice {
 		o.CloneFrom = v.s.opt.recordsDir()
 		o.OnCloneRefused = func(err error) {

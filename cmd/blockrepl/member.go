@@ -62,8 +62,7 @@ over by themselves. With --async it gets a copy that no write waits for, as far 
 like. That one does not vote, and may lack the newest writes.
 
 Without an option, a witness or an asynchronous copy becomes a full copy. If the change
-would leave a single full copy, the command asks for --yes. It refuses to copy from a
-master that verify has found damaged, unless you add --accept-damage.
+would leave a single full copy, the command asks for --yes.
 
 EXAMPLES:
    blockrepl member add vol0 d

@@ -57,6 +57,11 @@ func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume st
 	}
 	if v := s.Volume(volume); v != nil && v.Work != nil {
 		fmt.Fprint(w, eraseLine+workText(v.Work))
+	} else if v == nil || v.Scrub == nil { // a server with a copy does the work
+		cluster, _ := a.ClusterStatus(ctx, volume)
+		if v := cluster.ClusterVolume(volume); v != nil && v.Detail != nil && v.Detail.Work != nil {
+			fmt.Fprint(w, eraseLine+workText(v.Detail.Work))
+		}
 	}
 }
 

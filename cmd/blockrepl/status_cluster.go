@@ -338,6 +338,9 @@ func (s *statusView) detail(p *page) []string {
 	for _, text := range extras(v) {
 		lines = append(lines, p.note("  ", text, "")...)
 	}
+	for i := range v.Scrubs {
+		lines = append(lines, p.note("  ", "copy on "+v.Scrubs[i].Server+": "+scrubText(&v.Scrubs[i].ScrubStatus, v.SizeBytes, time.Now()), "")...)
+	}
 	for _, c := range v.Served {
 		if c.Clients > 0 {
 			lines = append(lines, fmt.Sprintf("  %s at %s", term.Count(uint64(c.Clients), "connection"), c.Server))

@@ -40,7 +40,7 @@ var layers = map[string][]string{
 	"blockrepl/core/wire":       {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/base/clock":      {"blockrepl/core/replica"},
 	"blockrepl/base/pending":    {},
-	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire"},
+	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units"},
 	"blockrepl/base/serial":     {},
@@ -74,6 +74,8 @@ var layers = map[string][]string{
 	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/directory":         {"journal/record", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/core/directory", "blockrepl/store/datadir"},
 	"blockrepl/cluster/membership":        {"journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/cluster/directory", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
+	"blockrepl/core/repair":               {"journal/record"},
+	"blockrepl/link/scrub":                {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image"},
 	"blockrepl/core/placement":            {},
 	"blockrepl/base/atomicfile":           {},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
@@ -150,7 +152,7 @@ func TestTidyPackages(t *testing.T) {
 				t.Errorf("%s imports %s from a higher floor", name, ours)
 			case strings.HasPrefix(imported, "github.com/cockroachdb/") && !pebbleUsers[name]:
 				t.Errorf("%s imports %s: only the journal knows pebble", name, imported)
-			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
+			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/repair" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
 				t.Errorf("%s imports %s: decisions are pure", name, imported)
 			}
 		}

@@ -44,6 +44,7 @@ func (s *stage) Volumes() []Volume                                            { 
 func (s *stage) Leads() bool                                                  { return s.view.Serving }
 func (s *stage) ViewSoon(context.Context) (replica.View, error)               { return s.view, nil }
 func (s *stage) Pinned() string                                               { return "" }
+func (s *stage) Rotting() []record.ServerID                                   { return nil }
 func (s *stage) UnreadableFor() (none record.ServerID)                        { return none }
 func (s *stage) Ask(context.Context, record.ServerID, Request) (Reply, error) { return s.reply, nil }
 

@@ -22,6 +22,7 @@ type Facts struct {
 	MinGrace time.Duration                       // the minimum of every grace period
 	Pinned   string                              // why its copies must not move automatically, or ""
 	Suspect  bool                                // a verify has cast doubt on the master's image
+	Rotting  []record.ServerID                   // the copies whose disks keep damaging blocks
 	Balance  record.ServerID                     // the member that the operator asked to move, or zero
 	// Awaited says which bookmarks the new member of a move lacks, and AwaitedNext what the operator must do about it.
 	Awaited, AwaitedNext string
@@ -175,6 +176,9 @@ func (f *Facts) due(m roster.Member) Decision {
 	case d.Action == Start:
 	case f.Members[m.ID].Draining:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: m.ID.String() + " is being drained"}
+	case d.Action == Rest && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID):
+		// A drain keeps it in sync until the new copy is complete, because it may have blocks that the others have lost.
+		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankDegraded, Why: "the disk of " + m.ID.String() + " keeps damaging blocks"}
 	case f.Balance == m.ID:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Balance}, Rank: RankPlanned, Why: "copies are being balanced"}
 	}
@@ -263,7 +267,7 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Why = move.To.String() + " is being drained"
 	case move.Cause == roster.Heal && from.Trouble == "" && !from.Draining && (target.Role == roster.Witness || f.Roster.HasInSync(move.From)):
 		d.Why = move.From.String() + " is back"
-	case move.Cause == roster.Drain && from.Trouble == "" && !from.Draining:
+	case move.Cause == roster.Drain && from.Trouble == "" && !from.Draining && !slices.Contains(f.Rotting, move.From):
 		d.Why = move.From.String() + " is no longer being drained"
 	case from.Trouble.votes() && other.Action == Start && !f.Members[other.Move.From].Trouble.votes():
 		d.Why = other.Move.From.String() + " must be replaced first"

@@ -2,10 +2,12 @@ package heal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -13,8 +15,8 @@ import (
 // Comes from: a move that is about to start. Does: checks it against the differences that verify has found. Goes
 // to: start.go and the plans of report.go.
 //
-// A new copy gets the master's bytes unchecked. A move could therefore spread damage, or remove the copy whose
-// vote is needed to repair it.
+// Where the copies disagree or have no sums, a move could spread damage, or remove the copy whose vote is
+// needed to repair it.
 
 // unsettled returns why no planned move may start, or "". A sole copy cannot be compared again, so its finding
 // does not count.
@@ -34,14 +36,23 @@ func (o *observed) unsettled(ctx context.Context) string {
 	return ""
 }
 
-// yieldIfOutvoted hands the volume to another copy if the local image is outvoted, so that healing copies from an
-// intact one. It reports whether it did. After a tie the other copy may be the damaged one, so the master stays.
-// If none takes over, a damaged copy is still better than a missing one.
-func (h *Healer) yieldIfOutvoted(ctx context.Context, l *ledVolume) bool {
-	if !l.view.Suspect {
-		return false
+// errVetting delays a move until a scrub has compared the blocks without sums, while the leaving copy can still vote.
+var errVetting error = vetting{}
+
+type vetting struct{}
+
+func (vetting) Error() string {
+	return "the copies are being compared first, because some blocks have no checksum yet"
+}
+func (vetting) Unwrap() error { return placement.ErrBusy }
+
+// mayPlan returns why a member in good order cannot be replaced yet, or nil.
+func (o *observed) mayPlan(ctx context.Context) error {
+	if why := o.unsettled(ctx); why != "" {
+		return errors.New(why)
 	}
-	found, _ := l.Findings(ctx, &l.view.Config.Roster) // the local one is always included
-	others := slices.DeleteFunc(roster.IDs(l.view.Config.InSync), func(id record.ServerID) bool { return id == h.ID || id == l.decision.Move.From })
-	return found[h.ID].Outvoted() && len(others) > 0 && h.handOverTo(ctx, l, others) == nil
+	if !o.Vetted() {
+		return errVetting
+	}
+	return nil
 }

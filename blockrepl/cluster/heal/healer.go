@@ -266,6 +266,7 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	if f.Roster.Move.Planned() {
 		f.Awaited, f.AwaitedNext = l.MoveWaits()
 	}
+	f.Rotting = l.Rotting()
 	h.conditionsLocked(now, l, f)
 	return f
 }

@@ -106,6 +106,12 @@ type Volume interface {
 	MoveWaits() (why, next string)
 	// Findings returns the differences that verify has found on the reachable copies of a roster.
 	Findings(context.Context, *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error)
+	// RepairedLately returns those of the servers whose copy needed a repair a short while ago.
+	RepairedLately(context.Context, []record.ServerID) []record.ServerID
+	// Rotting returns, without blocking, the copies whose disks keep damaging blocks.
+	Rotting() []record.ServerID
+	// Vetted reports whether a planned move may copy the local image. If not, it starts the scrub that allows it.
+	Vetted() bool
 
 	Invite(context.Context, record.ServerID, roster.Role) error
 	Move(context.Context, replica.Move) error

@@ -85,6 +85,8 @@ func (l *ledVolume) status() *client.CopyMove {
 		if none := new(placement.NoServerError); errors.As(l.failure, &none) && none.Kept != "" {
 			m.Next = fmt.Sprintf("add space; or, if you will never restore %s: blockrepl volume remove %[1]s", none.Kept)
 		}
+	case errors.Is(l.failure, errVetting):
+		m.Reason = l.failure.Error()
 	case d.Action == Wait:
 		m.Reason, m.LeftSeconds = d.Why, int64(math.Ceil(d.Left.Seconds()))
 	case !d.Move.To.IsZero():

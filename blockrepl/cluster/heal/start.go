@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -53,11 +54,9 @@ func (h *Healer) goLocked(ctx context.Context, l *ledVolume, task func(context.C
 func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 	move := l.decision.Move
 	if move.Cause != roster.Heal {
-		if why := l.unsettled(ctx); why != "" {
-			return errors.New(why)
+		if err := l.mayPlan(ctx); err != nil {
+			return err
 		}
-	} else if h.yieldIfOutvoted(ctx, l) {
-		return nil
 	}
 	servers, err := h.candidates(ctx, l)
 	if err != nil {
@@ -182,12 +181,12 @@ func (h *Healer) handOver(ctx context.Context, l *ledVolume) error {
 }
 
 // handOverTo promotes one of the servers. It begins at a random one, so that a server's masterships spread, and
-// skips those that refuse, as one with a suspect image does.
+// skips those that refuse, as one with a suspect image does. Those that were repaired lately go last.
 func (h *Healer) handOverTo(ctx context.Context, l *ledVolume, servers []record.ServerID) error {
 	var refusal error
-	first := h.rng().IntN(len(servers))
-	for i := range servers {
-		to := servers[(first+i)%len(servers)]
+	first, last := h.rng().IntN(len(servers)), l.RepairedLately(ctx, servers)
+	order := slices.DeleteFunc(slices.Concat(servers[first:], servers[:first]), func(id record.ServerID) bool { return slices.Contains(last, id) })
+	for _, to := range append(order, last...) {
 		report, err := h.Host.Promote(ctx, to, l.Name(), l.ID())
 		if err != nil {
 			return fmt.Errorf("hand over to %s: %w", to, err)

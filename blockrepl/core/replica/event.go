@@ -130,8 +130,8 @@ type Space struct {
 	Disk  wire.Disk
 }
 
-// Compared reports whether the last full comparison found this image to differ from a peer's.
-type Compared struct{ Differs bool }
+// Compared reports whether this image differs from a peer's, and whether it needed a repair lately.
+type Compared struct{ Differs, Repaired bool }
 
 // ResyncProgress: every extent below Offset is copied and fsynced, and none reflects a record above Applied.
 // Image holds samples taken at the end of the copy.
@@ -286,4 +286,4 @@ func (InitEnd) take(r *Replica)           { r.initEnd() }
 func (ev Await) take(r *Replica)          { r.onAwait(ev) }
 func (Blank) take(r *Replica)             { r.foundBlank() }
 func (ev Stop) take(r *Replica)           { r.onStop(ev) }
-func (ev Compared) take(r *Replica)       { r.imageDiffers = ev.Differs }
+func (ev Compared) take(r *Replica)       { r.imageDiffers, r.imageRepaired = ev.Differs, ev.Repaired }

@@ -58,10 +58,11 @@ func (r *Replica) handOver() {
 	r.send(p, &wire.HandoverReady{Epoch: r.epoch(), OK: true, Last: r.last, State: r.hard.State})
 }
 
-// onHandoverReady continues the promotion. On the master it is a slave's refusal to take over.
+// onHandoverReady continues the promotion. On the master it is a slave's refusal to take over; one
+// with a position comes from an intact copy, which takes over if no other does.
 func (r *Replica) onHandoverReady(p *peer, m *wire.HandoverReady) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && !m.OK {
-		p.declinedAt = r.now
+		p.declinedAt, p.reluctant = r.now, m.Last.Seq != 0
 		r.passOver(p)
 		return
 	}
@@ -94,7 +95,7 @@ func (r *Replica) notHandedOver() {
 }
 
 // onTakeOver handles a stopping peer. From the master the message acts as a Promote command, which a
-// server with a suspect image declines unless it is repeated at once. From a slave it is a request to be excluded.
+// server with a suspect or repaired image declines unless it is repeated at once. From a slave it is a request to be excluded.
 func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() == wire.RoleMaster && m.Epoch == r.epoch() && p.joined {
 		p.probation.Stops = true
@@ -104,9 +105,12 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || r.slave.master != p.id || m.Epoch != r.hard.Following || r.survey.open {
 		return
 	}
-	if repeated := p.turnedDownAt != 0 && r.now.Sub(p.turnedDownAt) < r.cfg.PeerTimeout/2; r.imageDiffers && !repeated {
-		p.turnedDownAt = r.now
-		r.send(p, &wire.HandoverReady{Epoch: m.Epoch})
+	if repeated := p.turnedDownAt != 0 && r.now.Sub(p.turnedDownAt) < r.cfg.PeerTimeout/2; (r.imageDiffers || r.imageRepaired) && !repeated {
+		refusal := &wire.HandoverReady{Epoch: m.Epoch}
+		if p.turnedDownAt = r.now; !r.imageDiffers {
+			refusal.Last = r.last
+		}
+		r.send(p, refusal)
 		return
 	}
 	if p.disk.Short() {
@@ -140,7 +144,7 @@ func (r *Replica) nextSuccessor() (last *peer) {
 		case !p.joined || p.state != health.Live || !inSync(r.state(), p.id):
 		case p.declinedAt == 0:
 			return p
-		case !p.urged && r.imageDiffers && r.state().OnDegraded != roster.Majority:
+		case !p.urged && (p.reluctant || last == nil && r.imageDiffers && r.state().OnDegraded != roster.Majority):
 			last = p
 		}
 	}

@@ -90,7 +90,8 @@ type linkState struct {
 	// declinedAt is when it last refused to take over from this master; 0: it did not.
 	declinedAt Time
 	// urged: this stopping master has asked it again after that refusal.
-	urged bool
+	urged     bool
+	reluctant bool // it has declined only because its image was repaired lately
 	// turnedDownAt is when this server last refused to take over from it; 0: it did not.
 	turnedDownAt Time
 	tableSent    record.Seq // in a split brain: AsOf of the last writer table sent to it

@@ -64,6 +64,8 @@ type Replica struct {
 	// imageDiffers: this image is known to differ from a peer's. Either may be correct, so this only makes the
 	// server the last choice in a takeover.
 	imageDiffers bool
+	// imageRepaired: this image is right, but its disk has damaged it lately, so the server leads only if no other does.
+	imageRepaired bool
 	// The shell's latest reports about bookmarks.
 	carried   Carried
 	spared    Spare

@@ -105,10 +105,10 @@ func (r *Replica) takeOver() {
 
 // turn returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A
 // server that believes itself out of sync still tries, but last, because it may have been admitted just
-// before the master died. A server that is full or whose image differs from a peer's also goes last.
+// before the master died. A server that is full, or whose image is in doubt or was repaired, also goes last.
 func (r *Replica) turn() int {
 	n, st := 0, &r.hard.State
-	if r.imageDiffers {
+	if r.imageDiffers || r.imageRepaired {
 		return 2 * len(st.InSync) // one turn would let it overtake an intact server on a busy host
 	}
 	if !inSync(st, r.cfg.Self) || r.short(nil, SpaceReserve) {

@@ -196,3 +196,6 @@ func (r *Replica) silence(p *peer) time.Duration {
 	}
 	return r.now.Sub(p.lastHeard)
 }
+
+// Roster returns the newest roster that this server has accepted. The caller must not modify it.
+func (r *Replica) Roster() *roster.Roster { return &r.hard.State.Roster }

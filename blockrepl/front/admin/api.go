@@ -75,7 +75,6 @@ func New(s *server.Server, o Options) *API {
 	command(d, "bookmark", d.bookmark)
 	command(d, "rollback", d.refill.RollBack)
 	command(d, "verify", d.verify)
-	command(d, "verdict", verdict)
 	command(d, "init", d.init)
 	command(d, "drop", d.drop)
 	command(d, "fence", d.fence)

@@ -119,9 +119,6 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 			out.Note += "; warning: " + warning
 		}
 	}
-	if out.Done {
-		endTie(v, id, out.Roster)
-	}
 	return out, nil
 }
 

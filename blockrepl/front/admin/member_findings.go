@@ -17,7 +17,7 @@ import (
 // Comes from: member add and member remove. Does: checks the change against the differences that verify has found.
 // Goes to: a refusal, or a warning in the report.
 
-// checkFindings refuses a change that may spread damage or lose an intact copy. With accept it returns a warning
+// checkFindings refuses a change that may lose the only intact copy. With accept it returns a warning
 // instead. Role 0 removes the server.
 func checkFindings(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	view, err := v.ViewSoon(ctx)
@@ -27,10 +27,7 @@ func checkFindings(ctx context.Context, v *server.Volume, id record.ServerID, ro
 	m, member := view.Config.Member(id)
 	has, gets := member && m.Role != roster.Witness, role != 0 && role != roster.Witness
 	live := slices.ContainsFunc(view.Peers, func(p replica.PeerView) bool { return p.Server == id && p.State != health.Down })
-	switch {
-	case !has && gets && v.Local().Verify.Outvoted():
-		warning = fmt.Sprintf("verify found damage on the master %s, which %s would copy", view.Self, id)
-	case has && !gets && live:
+	if has && !gets && live {
 		found, _ := v.Findings(ctx, &view.Config.Roster) // a server that hangs must remain removable
 		if at := outlasting(found, id); len(at) > 0 {
 			warning = fmt.Sprintf("verify found a difference on %s, whose repair may need the copy on %s", roster.Names(at), id)
@@ -46,16 +43,6 @@ func checkFindings(ctx context.Context, v *server.Volume, id record.ServerID, ro
 func outlasting(found map[record.ServerID]*client.VerifyFinding, leaver record.ServerID) []record.ServerID {
 	return slices.DeleteFunc(slices.SortedFunc(maps.Keys(found), record.ServerID.Compare), func(id record.ServerID) bool {
 		x := found[id]
-		if id == leaver {
-			return x.Outvoted() && x.UndecidedBytes == 0 && x.SourceDamagedBytes == 0
-		}
 		return x.Source == leaver.String() && !x.Suspect()
 	})
-}
-
-// endTie clears the master's undecided finding once its only other copy has left, since no verify could.
-func endTie(v *server.Volume, left record.ServerID, members []client.MemberStatus) {
-	if len(copies(members)) == 1 {
-		_ = v.TakeVerdict(&server.Verdict{By: left}) // fails only without an image
-	}
 }

@@ -35,7 +35,11 @@ var (
 	descCounter   = metric("volume_events_total", "What happened to the volume here, by kind.", "volume", "kind")
 	descClientOps = metric("volume_client_requests", "Requests of the present connections.", "volume", "kind")
 	descResync    = metric("volume_resync_done_bytes", "Bytes of the image compared by the resync that runs.", "volume")
-	descDiffer    = metric("volume_verify_different_bytes", "Bytes that the last verify found to differ here; 0 once they were mended.", "volume")
+	descDiffer    = metric("volume_verify_different_bytes", "Bytes that differ from another copy, and that no scrub could repair.", "volume")
+	descChecked   = metric("volume_scrubbed_timestamp_seconds", "When the last scrub of this copy ended; 0: never.", "volume")
+	descRepaired  = metric("volume_repaired_blocks_total", "Blocks of this copy that were damaged, and fetched from another.", "volume")
+	descLostBytes = metric("volume_lost_bytes", "Damaged bytes that no copy in sync has.", "volume")
+	descRotting   = metric("volume_rotting", "1 while this copy's disk keeps damaging blocks.", "volume")
 	descPeerUp    = metric("peer_live", "1 where the peer is live, as this server sees it.", "volume", "peer", "state")
 	descPeerLag   = metric("peer_lag_records", "Records that the peer lacks; the master knows.", "volume", "peer")
 	descPeerLagB  = metric("peer_lag_bytes", "Their bytes.", "volume", "peer")
@@ -160,6 +164,12 @@ func (m metrics) volume(v *client.VolumeStatus, gauge func(*prometheus.Desc, flo
 		differ = v.Verify.DifferentBytes
 	}
 	gauge(descDiffer, float64(differ), v.Name)
+	if s := v.Scrub; s != nil {
+		gauge(descChecked, float64(max(0, s.Checked.Unix())), v.Name)
+		gauge(descLostBytes, float64(s.LostBytes), v.Name)
+		gauge(descRotting, truth(s.Rotting), v.Name)
+		ch <- prometheus.MustNewConstMetric(descRepaired, prometheus.CounterValue, float64(s.RepairedBlocks), v.Name)
+	}
 	for _, p := range v.Peers {
 		gauge(descPeerUp, truth(p.State == "live"), v.Name, p.Server, p.State)
 		if v.Role != "master" || p.Role == client.RoleWitness { // only the master knows the lag, and a witness gets no records

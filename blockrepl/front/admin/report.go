@@ -252,7 +252,7 @@ func (d *API) promoteReport(v *server.Volume, res *replica.Result) client.Promot
 	if res.Err == nil {
 		out.Warning = say.Reasons(res.Why)
 	}
-	out.Warning = warnOf(here.Verify, out.Warning)
+	out.Warning = warnOf(&here, v.Name(), out.Warning)
 	if r == nil {
 		return out
 	}

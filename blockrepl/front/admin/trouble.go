@@ -67,7 +67,7 @@ func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, s
 	t.unseen(here, view.Reasons)
 	t.hang(here)
 	t.unreadable(&here.Unreadable)
-	t.finding(here.Verify)
+	t.scrubbed(here)
 	t.bookmarks(here.BookmarkFindings)
 	if here.Clash != "" {
 		t.add(say.Text("{at}%s", here.Clash), "")

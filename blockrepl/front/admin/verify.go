@@ -10,31 +10,30 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the verify command, and the findings that it leaves. Does: runs it here or on the volume's slaves,
-// and explains a finding. Goes to: the report, the status, and the refusal of a promotion.
+// Comes from: the verify command, and the results of scrubs. Does: runs it here or on a server with a copy, and
+// explains the results. Goes to: the report, the status, and the refusal of a promotion.
 
 func (d *API) verify(ctx context.Context, v *server.Volume, q client.VerifyRequest) (client.VerifyReport, error) {
 	r, err := v.Verify(ctx, q)
-	if x := r.Left; x != nil && err == nil {
-		t := d.diagnosisForAll(ctx, v)
-		r.Reason, r.Next = t.verdict(x), t.remedy(x)
-		if !x.Suspect() && v.Local().Verify == nil { // the source has stored its damage, and can repair it
-			r.Next = t.typeAt(x.Source, "verify %s --repair")
-		}
+	if err != nil {
+		return r, err
 	}
-	return r, err
-}
-
-func verdict(_ context.Context, v *server.Volume, q server.Verdict) (struct{}, error) {
-	return struct{}{}, v.TakeVerdict(&q)
+	if i := slices.IndexFunc(r.Copies, func(c client.VerifiedCopy) bool { return c.LostBytes > 0 }); i >= 0 {
+		r.Reason, r.Next = fmt.Sprintf("%s of server %s are damaged, and no other copy could supply them", units.Bytes(r.Copies[i].LostBytes), r.Copies[i].Server), lostAdvice
+	}
+	if x := r.Left; x != nil {
+		t := d.diagnosisForAll(ctx, v)
+		r.Reason, r.Next = verdict(x), t.remedy(x)
+	}
+	return r, nil
 }
 
 // diagnosisForAll returns a diagnosis whose texts can be read on any server.
@@ -43,71 +42,64 @@ func (d *API) diagnosisForAll(ctx context.Context, v *server.Volume) *diagnosis 
 	return &diagnosis{VolumeStatus: &st, say: explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes, Away: true}}
 }
 
-// verifyElsewhere serves a verify on a server that has no copy of the volume, and reports whether it did. A
-// request that names this server or a uuid is left to fail here.
+// verifyElsewhere serves a verify that another server must run, because this one has no copy or is not the one to
+// accept, and reports whether it did. A request that names this server is left to fail here.
 func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byte) bool {
-	t := targetOf(r)
-	name := t.name
-	if r.URL.Query().Has(passed) || !t.id.IsZero() {
+	t, self := targetOf(r), d.server.ID().String()
+	var q client.VerifyRequest
+	if r.URL.Query().Has(passed) || readBody(bytes.NewReader(body), &q) != nil {
 		return false
 	}
-	if st, ok := d.Volume(r.Context(), name); ok && (len(st.Roster) == 0 || slices.Contains(copies(st.Roster), d.server.ID().String())) {
+	if st, ok := d.Volume(r.Context(), t.name); ok && (len(st.Roster) == 0 || slices.Contains(copies(st.Roster), self) && cmp.Or(q.Accept, self) == self) {
 		return false
 	}
 	survey := d.Survey(r.Context(), "")
-	v := survey.ClusterVolume(name)
-	if v == nil {
+	v := survey.ClusterVolume(t.name)
+	if v == nil || !t.id.IsZero() && t.id.String() != v.UUID {
 		return false
 	}
-	var q client.VerifyRequest
-	var report client.VerifyReport
-	err := readBody(bytes.NewReader(body), &q)
-	if err == nil {
-		report, err = d.verifySlaves(r.Context(), v, q)
-	}
+	report, err := d.verifyAtCopy(r.Context(), v, q)
 	answerOrRefuse(w, report, err)
 	return true
 }
 
-// verifySlaves has each slave verify itself, since any one would leave the others unchecked.
-func (d *API) verifySlaves(ctx context.Context, v *client.ClusterVolume, q client.VerifyRequest) (out client.VerifyReport, err error) {
-	slaves := slices.DeleteFunc(copies(v.Roster), func(id string) bool { return id == v.Master })
-	switch {
-	case q.From != "":
-		return out, fmt.Errorf("%w: --from needs --server, because server %s has no copy of volume %s", server.ErrBadRequest, d.server.ID(), v.Name)
-	case len(slaves) == 0:
-		return out, fmt.Errorf("volume %s has no slave, so there is nothing to compare", v.Name)
+// verifyAtCopy has the first able copy lead the verify, normally the master. A slave of 0.2.0 checks only itself, so
+// the next one is asked too.
+func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q client.VerifyRequest) (out client.VerifyReport, err error) {
+	order := copies(v.Roster)
+	for _, first := range []string{v.Master, q.Accept} {
+		if i := slices.Index(order, first); i >= 0 {
+			order = slices.Insert(slices.Delete(order, i, i+1), 0, first)
+		}
+	}
+	if q.Accept != "" {
+		order = order[:min(1, len(order))]
 	}
 	var reports []client.VerifyReport
-	var failures []string
+	var failure error
 	t := target{name: v.Name}
 	_ = t.id.UnmarshalText([]byte(v.UUID)) // without one, the name must do
-	for _, name := range slaves {
+	for _, name := range order {
 		var r client.VerifyReport
 		id, err := record.ParseServerID(name)
 		if err == nil {
 			r, err = relay.PostLong[client.VerifyReport](ctx, d.server.Relay, id, d.forwardedPath(t, "verify"), q)
 		}
-		if r.Server = name; err != nil {
-			failures = append(failures, fmt.Sprintf("server %s was not verified: %v", name, err))
-		} else {
+		switch r.Server = name; {
+		case err != nil:
+			failure = cmp.Or(failure, err)
+		case r.Copies != nil:
+			return r, nil
+		default:
 			reports = append(reports, r)
 		}
 	}
-	left := func(r client.VerifyReport) bool { return r.DifferentBytes > 0 && !r.Repaired }
-	worst := slices.IndexFunc(reports, left)
-	if worst < 0 && len(failures) > 0 {
-		for i := range reports {
-			failures = append(failures, fmt.Sprintf("%s equals %s", reports[i].Server, reports[i].Source))
-		}
-		return out, errors.New(strings.Join(failures, "; "))
+	if len(reports) == 0 {
+		return out, cmp.Or(failure, errors.New("no server has a copy of volume "+v.Name))
 	}
-	worst = max(worst, 0)
+	worst := max(0, slices.IndexFunc(reports, func(r client.VerifyReport) bool { return r.DifferentBytes > 0 && !r.Repaired }))
 	out = reports[worst]
 	out.Others = slices.Delete(reports, worst, worst+1)
-	if len(failures) > 0 {
-		out.Reason = cmp.Or(out.Reason, "the images differ") + "; " + strings.Join(failures, "; ")
-	}
 	return out, nil
 }
 
@@ -121,85 +113,73 @@ func copies(roster []client.MemberStatus) (ids []string) {
 	return ids
 }
 
-// finding adds the differences that verify found to the status.
-func (t *diagnosis) finding(x *client.VerifyFinding) {
-	t.Verify = x
-	if x == nil || t.State != client.StateHealthy && t.State != client.StateDegraded {
+const lostAdvice = "start any copy that is down; otherwise write these bytes again, for example by restoring their files"
+
+// scrubbed adds the results of scrubs and repairs to the status.
+func (t *diagnosis) scrubbed(here *server.Local) {
+	t.Verify, t.Scrub = here.Verify, here.Scrub
+	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
 	}
-	t.State = client.StateDegraded
-	t.add(t.say.Text("{at}%s: %s", found(x), t.verdict(x)), t.remedy(x))
+	degraded := func(why, next string) {
+		t.State = client.StateDegraded
+		t.add(t.say.Text("{at}%s", why), next)
+	}
+	if s := t.Scrub; s != nil && s.LostBytes > 0 {
+		degraded(fmt.Sprintf("reads of %s fail, because no copy in sync has them intact", rangesText(s.Lost, s.LostBytes)), lostAdvice)
+	}
+	if x := t.Verify; x != nil {
+		degraded(found(x)+": "+verdict(x), t.remedy(x))
+	}
+	if s := t.Scrub; s != nil && s.Rotting {
+		degraded(fmt.Sprintf("the disk keeps damaging blocks; %d were repaired", s.RepairedBlocks), "replace the disk: blockrepl server drain "+t.say.Self.String())
+	}
+}
+
+// rangesText names the first extents of a list that covers total bytes.
+func rangesText(list []client.DifferentExtent, total int64) string {
+	var parts []string
+	for _, x := range list[:min(len(list), 3)] {
+		parts, total = append(parts, fmt.Sprintf("%d bytes at %d", x.Length, x.Offset)), total-x.Length
+	}
+	if total > 0 {
+		parts = append(parts, units.Bytes(total)+" elsewhere")
+	}
+	return strings.Join(parts, " and ")
 }
 
 func found(x *client.VerifyFinding) string {
-	many := ""
-	if len(x.Different) >= resync.ExtentsMax {
-		many = "at least "
-	}
-	return fmt.Sprintf("verify found %s%d differing extents at number %d, %d bytes unlike server %s's, the first at %d",
-		many, len(x.Different), x.Number, x.DifferentBytes, x.Source, x.Different[0].Offset)
+	return fmt.Sprintf("verify found that %s differ from server %s's", rangesText(x.Different, x.DifferentBytes), x.Source)
 }
 
-// verdict names the damaged side.
-func (t *diagnosis) verdict(x *client.VerifyFinding) string {
-	var parts []string
-	if x.DamagedBytes > 0 {
-		parts = append(parts, fmt.Sprintf("the image of %s is outvoted and damaged", t.say.Self))
-	}
-	if x.SourceDamagedBytes > 0 {
-		parts = append(parts, fmt.Sprintf("the image of %s is outvoted and damaged", x.Source))
-	}
+// verdict explains why a difference was not repaired.
+func verdict(x *client.VerifyFinding) string {
 	switch {
+	case !x.Suspect():
+		return fmt.Sprintf("the image of %s is damaged, and %[1]s runs 0.2.0, which cannot be repaired from here", x.Source)
 	case len(x.Absent) > 0:
-		parts = append(parts, "either image may be the damaged one, because "+strings.Join(x.Absent, " and ")+" did not vote")
-	case x.UndecidedBytes > 0 || parts == nil:
-		parts = append(parts, "no majority shows which image is damaged")
+		return "either image may be the damaged one, because " + strings.Join(x.Absent, " and ") + " did not vote"
 	}
-	return strings.Join(parts, "; ")
+	return "no majority shows which image is damaged"
 }
 
-// remedy returns the next step for a finding of this server. It advises a plain repair only on an outvoted side.
+// remedy returns the next step for a finding of this server.
 func (t *diagnosis) remedy(x *client.VerifyFinding) string {
-	self := t.say.Self.String()
-	again := t.typeAt(self, "verify %s")
-	down := slices.DeleteFunc(slices.Clone(x.Absent), func(id string) bool {
+	again := "blockrepl verify " + t.Name
+	byHand := fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; then name the intact one: %s --repair --from SERVER", t.say.Self, x.Source, again)
+	absent := slices.DeleteFunc(slices.Clone(x.Absent), func(id string) bool { return !slices.Contains(t.Members, id) })
+	down := slices.DeleteFunc(slices.Clone(absent), func(id string) bool {
 		return !slices.ContainsFunc(t.Peers, func(p client.PeerStatus) bool { return p.Server == id && p.State == "down" })
 	})
 	switch {
-	case x.DamagedBytes > 0 && x.UndecidedBytes < x.DifferentBytes: // otherwise a repair would meet the same tie
-		return t.typeAt(self, "verify %s --repair")
+	case !x.Suspect():
+		return fmt.Sprintf("upgrade %s; then %s", x.Source, again)
 	case len(down) > 0:
 		return fmt.Sprintf("start %s, whose vote is missing; then %s", strings.Join(down, " and "), again)
-	case len(x.Absent) > len(x.Silent), len(x.Voters) == 0, !slices.Contains(t.Members, x.Source):
-		return again
-	case len(x.Silent) > 0:
-		return fmt.Sprintf("a copy votes only if it is in sync and runs this release: upgrade %s or let it catch up, then %s; or %s",
-			strings.Join(x.Silent, " and "), again, t.byHand(x))
-	case x.UndecidedBytes > 0:
-		return t.byHand(x)
+	case len(absent) > 0:
+		return fmt.Sprintf("upgrade %s or let it catch up, then %s; or %s", strings.Join(absent, " and "), again, byHand)
 	}
-	// The source could not store its damage. It may be of a release in which only slaves can be repaired.
-	repair := t.typeAt(x.Source, "verify %s --repair") + "; then " + again
-	if t.Master == x.Source && slices.Contains(t.InSync, self) {
-		return t.typeAt(self, "promote %s") + "; then " + repair
-	}
-	return repair
-}
-
-// byHand returns the advice for a difference that no vote decides.
-func (t *diagnosis) byHand(x *client.VerifyFinding) string {
-	self := t.say.Self.String()
-	return fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; if those of %[1]s are damaged, %[3]s; if those of %[2]s are, %[4]s",
-		self, x.Source, t.typeAt(self, "verify %s --repair --from "+x.Source), t.typeAt(x.Source, "verify %s --repair --from "+self))
-}
-
-// typeAt returns a command for the volume, with the server that must run it.
-func (t *diagnosis) typeAt(server, format string) string {
-	command := "blockrepl " + fmt.Sprintf(format, t.Name)
-	if server == t.say.Self.String() {
-		return t.say.Text("{on}%s", command)
-	}
-	return "on " + server + ": " + command
+	return byHand
 }
 
 // barPromotion turns the report of a possible promotion into a refusal, because the image is suspect.
@@ -207,18 +187,24 @@ func (d *API) barPromotion(ctx context.Context, v *server.Volume, r *client.Prom
 	r.Allowed, r.Needs, r.Warning = false, "--accept-damage", ""
 	r.Reason = "verify found a difference in its image, which clients and new copies would get"
 	if t := d.diagnosisForAll(ctx, v); t.Verify != nil {
-		r.Reason = fmt.Sprintf("%s: %s; better: promote another server, or %s", found(t.Verify), t.verdict(t.Verify), t.remedy(t.Verify))
+		r.Reason = fmt.Sprintf("%s: %s; better: %s", found(t.Verify), verdict(t.Verify), t.remedy(t.Verify))
 	}
 }
 
-// warnOf appends a verify finding to the warning of a promotion or its dry run, because this image would
+// warnOf appends doubts about the local image to the warning of a promotion or its dry run, because this image would
 // become the reference for the others.
-func warnOf(x *client.VerifyFinding, warning string) string {
-	if !x.Suspect() {
+func warnOf(here *server.Local, volume, warning string) string {
+	var doubt string
+	switch {
+	case here.Verify.Suspect():
+		doubt = "in the image of this server " + found(here.Verify)
+	case here.Scrub != nil && here.Scrub.RepairedLately:
+		doubt = "this server's disk damaged blocks within the last day, which were repaired; check it again: blockrepl verify " + volume
+	default:
 		return warning
 	}
 	if warning != "" {
 		warning += "; "
 	}
-	return warning + "in the image of this server " + found(x)
+	return warning + doubt
 }

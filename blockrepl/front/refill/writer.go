@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -98,7 +100,10 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 	if err := old.ReadAt(ctx, want, off); err != nil {
 		return c, err
 	}
-	if err := w.conn.ReadAt(ctx, have, off); err != nil {
+	err = w.conn.ReadAt(ctx, have, off)
+	if _, lost := errors.AsType[*image.DamageError](err); lost && !errors.Is(err, server.ErrAborted) { // the write heals it
+		return copied{bytes: n, differed: true}, w.submit(ctx, server.OpWrite, off, n, want)
+	} else if err != nil {
 		return c, err
 	}
 	for c.bytes < n && err == nil {

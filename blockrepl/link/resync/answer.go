@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -15,12 +16,8 @@ import (
 
 // Source is an Answerer's view of its volume.
 type Source interface {
-	// Serves reports whether this server leads or follows the epoch and its image is consistent.
-	Serves(record.Epoch) bool
-	// Leads reports whether this server is the master of the epoch.
+	// Leads reports whether this server is the master of the epoch, and its image is consistent.
 	Leads(record.Epoch) bool
-	Hold() ImageVersion // keeps the image as it is until Release, which must come soon
-	Release()
 	// AwaitCommitted waits until the image holds all that is committed now.
 	AwaitCommitted(context.Context) error
 	// Applying returns an upper bound on the number of any data in the image. It is raised before the image
@@ -28,6 +25,10 @@ type Source interface {
 	Applying() record.Seq
 	// Busy reports whether clients write.
 	Busy() bool
+	// Gone reports whether no copy in sync has the blocks, so that waiting for their repair is pointless.
+	Gone(repair.Set) bool
+	// Doubts returns the bytes of an extent on which the copies disagree.
+	Doubts(record.Extent) repair.Set
 }
 
 // Answerer serves the hash queries of peers that resync or verify against this image. It handles one at a
@@ -36,9 +37,8 @@ type Source interface {
 // Comes from: a peer's HashQuery. Does: compares the hashes with
 // its own image and reads the blocks that differ. Goes to: the peer, as ExtentData.
 //
-// A master's image keeps changing meanwhile. Each byte of its response is at least as new as the query, and no
-// newer than the response's Applied, which is sampled after the last read. A slave cannot promise the former, so
-// it pauses its applier and answers from the image at exactly Applied.
+// The image keeps changing meanwhile. Each byte of a response is at least as new as the query, and no newer than the
+// response's Applied, which is sampled after the last read.
 type Answerer struct {
 	v      Source
 	img    *image.Image
@@ -114,7 +114,7 @@ func (a *Answerer) run() {
 }
 
 func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
-	if !a.v.Serves(m.Epoch) {
+	if !a.v.Leads(m.Epoch) {
 		return nil // the peer retries
 	}
 	holes := m.Block == 0 && len(m.Hashes) == 0
@@ -122,7 +122,7 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		l.Close("hash query of an unknown shape")
 		return nil
 	}
-	// The peer has applied only records that are committed here, so after this wait a master's image is at
+	// The peer has applied only records that are committed here, so after this wait the image is at
 	// least as new as the query.
 	if err := a.v.AwaitCommitted(a.ctx); err != nil {
 		return err
@@ -130,11 +130,13 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
 	if holes {
 		a.listHoles(m, out)
+		a.remark(l, out, nil, extentsOf(out.Chunks)...)
 		out.Applied = a.v.Applying()
 		a.send(l, out, 0)
 		return nil
 	}
-	read, err := a.compareAt(m, out)
+	c := comparing{Answerer: a, carries: l.Version() >= wire.SumsSince}
+	read, err := c.compare(m, out)
 	if errors.Is(err, image.ErrNoSpace) {
 		return nil // the peer retries, and succeeds once the image is whole
 	}
@@ -143,25 +145,15 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		return nil // the peer retries
 	}
 	a.unstick(l.Peer(), m.Offset)
+	a.remark(l, out, c.lost, record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length})
+	out.Applied = a.v.Applying()
 	a.send(l, out, read)
 	return nil
 }
 
-// compareAt is compare, and also sets out.Applied.
-func (a *Answerer) compareAt(m *wire.HashQuery, out *wire.ExtentData) (read int64, err error) {
-	if !a.v.Leads(m.Epoch) {
-		out.Applied = a.v.Hold().Seq
-		defer a.v.Release()
-		return a.compare(m, out)
-	}
-	read, err = a.compare(m, out)
-	out.Applied = a.v.Applying()
-	return read, err
-}
-
 // send sends an answer for which read bytes were read.
 func (a *Answerer) send(l Transport, out *wire.ExtentData, read int64) {
-	if !a.v.Serves(out.Epoch) {
+	if !a.v.Leads(out.Epoch) {
 		return // the loop publishes this before touching the image, so the data may be from another history
 	}
 	if a.pause(read) == nil {
@@ -200,7 +192,7 @@ func (a *Answerer) Stuck() (peer record.ServerID, why string) {
 // necessary.
 func (a *Answerer) narrow(err error) error {
 	var e *image.Error
-	if !errors.As(err, &e) {
+	if _, narrowed := errors.AsType[*image.DamageError](err); narrowed || !errors.As(err, &e) {
 		return err
 	}
 	block := make([]byte, narrowBlock)
@@ -220,9 +212,16 @@ func (a *Answerer) pause(n int64) error {
 	return a.limit.WaitN(a.ctx, int(n))
 }
 
+// comparing is the answer to one query in the making.
+type comparing struct {
+	*Answerer
+	carries bool       // the peer can mark blocks as lost
+	lost    repair.Set // so far
+}
+
 // compare adds the differing blocks to out and returns the number of bytes read. If the volume has shrunk,
 // the range past its end is sent as zeroes; the peer will receive the resize record later.
-func (a *Answerer) compare(m *wire.HashQuery, out *wire.ExtentData) (read int64, err error) {
+func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) (read int64, err error) {
 	end := m.Offset + min(m.Length, max(0, a.img.Size()-m.Offset))
 	for off := m.Offset; off < end; off += chunkBytes {
 		n, err := a.piece(m, out, off, min(chunkBytes, end-off))
@@ -238,7 +237,7 @@ func (a *Answerer) compare(m *wire.HashQuery, out *wire.ExtentData) (read int64,
 }
 
 // piece compares n bytes at off. It reads them once, so it sends exactly the data that it hashed.
-func (a *Answerer) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) (read int64, err error) {
+func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) (read int64, err error) {
 	data, taken := record.Alloc(int(n)), false
 	defer func() {
 		if !taken {
@@ -246,6 +245,9 @@ func (a *Answerer) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) 
 		}
 	}()
 	hole, err := a.img.ReadUnlessHole(data, off)
+	if damage, ok := errors.AsType[*image.DamageError](err); ok && a.carries && a.v.Gone(damage.Extents()) {
+		a.lost, err = a.lost.With(damage.Extents()...), nil
+	}
 	if err != nil {
 		return 0, err
 	}

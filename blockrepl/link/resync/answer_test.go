@@ -28,7 +28,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 		}
 		a := newAnswerer(t, &source{}, ours)
 		out := &wire.ExtentData{Length: size}
-		if _, err := a.compare(queryOf(t, theirs, size), out); err != nil {
+		if _, err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), out); err != nil {
 			t.Fatal(err)
 		}
 		for i := range out.Chunks {
@@ -46,7 +46,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 			t.Fatalf("%d bytes differ after the answer", size)
 		}
 		again := &wire.ExtentData{Length: size}
-		if _, err := a.compare(queryOf(t, theirs, size), again); err != nil {
+		if _, err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), again); err != nil {
 			t.Fatal(err)
 		}
 		for _, k := range again.Chunks {
@@ -62,7 +62,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 func TestResyncTransfersNoHoles(t *testing.T) {
 	im := openImage(t, windowBytes)
 	apply(t, im, image.Change{Kind: record.KindWrite, Off: chunkBytes, Len: 512, Data: make([]byte, 512)})
-	read, err := newAnswerer(t, &source{}, im).compare(queryOf(t, im, windowBytes), &wire.ExtentData{})
+	read, err := (&comparing{Answerer: newAnswerer(t, &source{}, im)}).compare(queryOf(t, im, windowBytes), &wire.ExtentData{})
 	if err != nil || read != chunkBytes {
 		t.Errorf("%d bytes were read, %v; want %d", read, err, chunkBytes)
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Answers matches the master's responses to HashQueries. Each volume has one, which a Copier and a
-// Verification may share.
+// Answers matches the master's responses to HashQueries. Each volume has one.
 type Answers = pending.Answers[*wire.ExtentData]
 
 // Turns bounds how many volumes of a server are copied at once.
@@ -27,6 +27,9 @@ type Target interface {
 	Wrote(off int64)         // to the image
 	// Await retries do until the image's file system has room for it, or ctx ends.
 	Await(ctx context.Context, do func() error) error
+	// Unchecked is called before blocks from source are left without sums, and Lost after blocks were marked as bad.
+	Unchecked(source record.ServerID)
+	Lost(record.Extent)
 	// Copied is called once the copy is complete and durable. It returns the image's new samples.
 	Copied() []saved.Sample
 }
@@ -35,6 +38,7 @@ type Target interface {
 type Order struct {
 	replica.ResyncOrder
 	Holes  bool                  // the source answers hole queries
+	Flaws  bool                  // the source has sums, and names the blocks that lack them
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
 	// Failed is called if the copy fails, but not if it is cancelled. An *image.Error concerns the local

@@ -114,9 +114,12 @@ func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
 	if !c.order.Holes {
 		return plan{Extent: record.Extent{Lo: off, Hi: c.order.Size}}, nil
 	}
-	theirs, err := c.askHoles(ctx, off)
+	theirs, flaws, err := c.askHoles(ctx, off)
 	for i := 0; err == nil && c.img.FastZero() && i < len(theirs.holes); i++ {
 		err = c.clear(ctx, theirs.holes[i])
+	}
+	if err == nil {
+		err = c.mark(flaws, theirs.Extent)
 	}
 	if err != nil {
 		return p, err
@@ -124,8 +127,8 @@ func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
 	return theirs.shared(c.img)
 }
 
-// askHoles returns the master's holes from off on.
-func (c *copying) askHoles(ctx context.Context, off int64) (plan, error) {
+// askHoles returns the master's holes from off on, and their flaws.
+func (c *copying) askHoles(ctx context.Context, off int64) (p plan, flaws []wire.Chunk, err error) {
 	id, answer := c.answers.Ask()
 	defer c.answers.Drop(id)
 	again := time.NewTicker(askAgain)
@@ -135,10 +138,12 @@ func (c *copying) askHoles(ctx context.Context, off int64) (plan, error) {
 		select {
 		case m := <-answer:
 			c.high = max(c.high, m.Applied)
-			return planOf(q, m)
+			m.Chunks, flaws = splitFlaws(m.Chunks)
+			p, err = planOf(q, m)
+			return p, flaws, err
 		case <-again.C:
 		case <-ctx.Done():
-			return plan{}, ctx.Err()
+			return plan{}, nil, ctx.Err()
 		}
 	}
 }
@@ -255,8 +260,9 @@ func (c *copying) take(m *wire.ExtentData) error {
 	if m.Epoch != c.order.Epoch || m.Offset != w.off || m.Length != w.len {
 		return fmt.Errorf("answer %d covers %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, w.len, w.off, c.order.Epoch)
 	}
-	for i := range m.Chunks {
-		ch, plain, err := changeOf(&m.Chunks[i], w.off, w.len, c.plain)
+	chunks, flaws := splitFlaws(m.Chunks)
+	for i := range chunks {
+		ch, plain, err := changeOf(&chunks[i], w.off, w.len, c.plain)
 		if err != nil {
 			return fmt.Errorf("answer %d: %w", m.ID, err)
 		}
@@ -264,6 +270,12 @@ func (c *copying) take(m *wire.ExtentData) error {
 		if err := c.write(ch); err != nil {
 			return err
 		}
+	}
+	if !c.order.Flaws {
+		flaws = allUnchecked(chunks)
+	}
+	if err := c.mark(flaws, record.Extent{Lo: w.off, Hi: w.off + w.len}); err != nil {
+		return err
 	}
 	w.done, w.hashes = true, nil
 	c.high = max(c.high, m.Applied)

@@ -40,6 +40,9 @@ func (v *target) Wrote(int64) {
 	}
 }
 
+func (v *target) Unchecked(record.ServerID) {}
+func (v *target) Lost(record.Extent)        {}
+
 func (v *target) Copied() []saved.Sample { return []saved.Sample{{Len: 512}} }
 
 func (v *target) report(p replica.ResyncProgress) {

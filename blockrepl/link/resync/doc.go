@@ -1,12 +1,12 @@
 // Package resync repairs one server's copy of a volume from its peers.
 //
-//	Copier        replaces the image by the master's, window by window, when it is ordered
-//	Verification  compares the image with another while clients write, and repairs it by the copies' vote
-//	Answerer      the other side of both
-//	Mender        fetches damaged journal records from any server
+//	Copier    replaces the image by the master's, window by window, when it is ordered
+//	Answerer  the master's side of that; it also serves the verify of a slave of 0.2.0
+//	Mender    fetches damaged journal records from any server
 //
 // Images are compared by block hashes, so only differing blocks are transferred. Holes that both images
-// have are skipped, whatever their length.
+// have are skipped, whatever their length. Blocks that the master has lost or cannot vouch for
+// arrive marked as such (flaws.go).
 //
 // The package sees a volume through small interfaces, declared next to their users, and a peer through Link.
 // It makes no decisions about numbers, epochs or the in-sync set: package replica orders a copy and is
@@ -21,6 +21,7 @@ import (
 // Transport is a connection to one peer.
 type Transport interface {
 	Peer() record.ServerID
+	Version() uint16                   // of the protocol
 	Send(tag uint64, msg wire.Message) // about the volume of that tag; never waits
 	Close(reason string)
 	Done() <-chan struct{} // closed when the link has ended

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -36,6 +37,7 @@ func newLink(peer string, hear func(wire.Message)) *fakeTransport {
 }
 
 func (l *fakeTransport) Peer() record.ServerID           { return l.peer }
+func (l *fakeTransport) Version() uint16                 { return wire.HolesSince }
 func (l *fakeTransport) Send(_ uint64, msg wire.Message) { l.hear(msg) }
 func (l *fakeTransport) Done() <-chan struct{}           { return l.done }
 
@@ -133,12 +135,11 @@ type source struct {
 
 var masters = record.Epoch{Counter: 5, Server: record.MustServerID("a")}
 
-func (s *source) Leads(record.Epoch) bool    { return true }
-func (s *source) Serves(e record.Epoch) bool { return e == masters && !s.over.Load() }
-func (s *source) Hold() ImageVersion         { panic("a master does not pause its applier") }
-func (s *source) Release()                   {}
-func (s *source) Applying() record.Seq       { return 42 }
-func (s *source) Busy() bool                 { return s.busy != nil && s.busy() }
+func (s *source) Leads(e record.Epoch) bool       { return e == masters && !s.over.Load() }
+func (s *source) Gone(repair.Set) bool            { return false }
+func (s *source) Doubts(record.Extent) repair.Set { return nil }
+func (s *source) Applying() record.Seq            { return 42 }
+func (s *source) Busy() bool                      { return s.busy != nil && s.busy() }
 
 func (s *source) AwaitCommitted(context.Context) error {
 	if s.committed != nil {

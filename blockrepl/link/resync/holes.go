@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the start of a copy or a verification. Does: obtains the master's holes, and plans to compare all
-// but the holes of both images. Goes to: copying.go and verify.go.
+// Comes from: the start of a copy. Does: obtains the master's holes, and plans to compare all
+// but the holes of both images. Goes to: copying.go.
 //
 // The master's map is an answer like any other: each hole is at least as new as the query, and no newer than
 // Applied. A later write into a hole reaches this server as a record.

@@ -169,25 +169,6 @@ func TestWrongMapIsRefused(t *testing.T) {
 	}
 }
 
-func TestVerifySkipsOnlyCommonHoles(t *testing.T) {
-	master, s := thinImage(t, "data", 1<<40, 2<<40), newSlave(thinImage(t, "data", 1<<40, 3<<40))
-	s.holes = true
-	asked, answer := 0, by(t, newAnswerer(t, &source{}, master))
-	d, err := s.verify(t, true, func(q *wire.HashQuery) *wire.ExtentData {
-		if asked++; asked > 4 {
-			t.Fatal("holes are compared")
-		}
-		return answer(q)
-	})
-	want := []record.Extent{{Lo: 2 << 40, Hi: 2<<40 + Block}, {Lo: 3 << 40, Hi: 3<<40 + Block}}
-	if err != nil || d.Compared != thinSize || !slices.Equal(d.Extents, want) {
-		t.Errorf("got %+v, %v, want %v", d, err, want)
-	}
-	if textAt(t, s.img, 2<<40) != "data" || textAt(t, s.img, 3<<40) != "" {
-		t.Error("the image was not repaired")
-	}
-}
-
 func TestMapIsBounded(t *testing.T) {
 	im := thinImage(t, "")
 	p := plan{Extent: record.Extent{Hi: thinSize}}

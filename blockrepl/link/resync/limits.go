@@ -28,6 +28,9 @@ const (
 	segmentsAtOnce = 64
 	// clearStep bounds the bytes that one change turns into a hole, so that a copy can be cancelled.
 	clearStep = 256 << 20
+	// uncheckedMax bounds the unchecked extents of one answer, since each costs the peer an fsync. Beyond it, the gaps
+	// between them count as unchecked too.
+	uncheckedMax = 4
 	// narrowBlock is the granularity of reported read errors, in bytes. It is a page, because a smaller write
 	// would have to read the rest.
 	narrowBlock = 4096
@@ -42,25 +45,6 @@ const (
 
 	// blankStep is the number of bytes that LookBlank reads at a time.
 	blankStep = 4 << 20
-
-	// ExtentsMax bounds the extents that a verification lists. The byte count is not limited.
-	ExtentsMax = 64
-	// verifyTries is how often a verification asks again for one block that was written
-	// meanwhile, before it gives up.
-	verifyTries = 100
-	// verifyAsks is how often a verification sends an unanswered query, askAgain apart, before it fails.
-	// verifyPoll is how often it checks meanwhile for a new epoch.
-	verifyAsks = 6
-	verifyPoll = time.Second
-	// voteBytes is the unit of a vote. It is a sector, so that damage on two copies rarely meets in one.
-	voteBytes = 512
-	// voteWait bounds the wait for a slave's answer; after that the verification continues without its vote.
-	voteWait = 10 * time.Second
-	// A slave's answer is outdated if it lacks a write to the block, or more than lagMax records: they are read
-	// while the applier is paused. The slave is asked again after lagPause, and a voter up to votePolls times.
-	lagMax    = 4096
-	lagPause  = 20 * time.Millisecond
-	votePolls = 10
 
 	// repairTries bounds the rounds of asking all peers for a damaged record, repairPause apart; after that
 	// the volume fails on this server. fetchTimeout bounds one peer's response.

@@ -55,8 +55,6 @@ type Work struct {
 	began replica.Time
 	done  atomic.Int64
 	waits atomic.Pointer[string]
-
-	effort effort // of a Verification, which skips holes
 }
 
 // Begin registers an operation on total bytes, until End.
@@ -89,9 +87,6 @@ func (s *Works) Progress() (Progress, bool) {
 	}
 	done := w.done.Load()
 	p := Progress{What: w.what, Done: done, Total: w.total, Left: left(s.Clock().Sub(w.began), done, w.total-done)}
-	if w.effort.spent.Load() > 0 {
-		p.Left = w.effort.left(s.Clock().Sub(w.began))
-	}
 	if why := w.waits.Load(); why != nil {
 		p.Waits = *why
 	}

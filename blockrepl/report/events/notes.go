@@ -45,6 +45,9 @@ var notes = map[string]noted{
 	replica.NoteOursSetAside: {client.EventSetAside, "records {first} to {last}, which the master lacks, are set aside"},
 	replica.NoteDistrusted:   {client.EventDistrusted, "this server lost records that it had acknowledged: {reason}"},
 
+	"damaged blocks were repaired":    {client.EventRepaired, "{bytes} damaged bytes of the image here, the first at {first}, were repaired from another copy"},
+	"damaged blocks are on no copy":   {client.EventBlocksLost, "{bytes} bytes, the first at {first}, are damaged, and no copy in sync has them; reads there fail"},
+	"the disk keeps damaging blocks":  {client.EventRotting, "the disk of the image here keeps damaging blocks; {blocks} were repaired so far"},
 	"image differs from another copy": {client.EventDiffers, "verify: {bytes} bytes of the image here differ from that of {master}"},
 	replica.NoteFailed:                {client.EventFailed, "the {what} failed; the volume takes no part here until a restart: {err}"},
 	replica.NoteNoImage:               {client.EventFailed, "the {what} cannot be opened yet: {err}"},

@@ -18,7 +18,7 @@ import (
 func TestEveryNoteHasAKindOrIsExempt(t *testing.T) {
 	found := map[string]bool{}
 	var sources strings.Builder
-	for _, dir := range []string{"../../core/replica", "../../front/refill", "../../server", "../../cluster/archiver", "../../cluster/timeline"} {
+	for _, dir := range []string{"../../core/replica", "../../front/refill", "../../server", "../../cluster/archiver", "../../cluster/timeline", "../../link/scrub"} {
 		paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)

@@ -111,6 +111,9 @@ func merge(all []view) client.ClusterVolume {
 		if w.Resync != nil {
 			v.Resyncs = append(v.Resyncs, client.ServerResync{Server: w.by, ResyncStatus: *w.Resync})
 		}
+		if w.Scrub != nil && w.member() != "" && w.member() != client.RoleWitness {
+			v.Scrubs = append(v.Scrubs, client.ServerScrub{Server: w.by, ScrubStatus: *w.Scrub})
+		}
 		for _, q := range w.Quarantines {
 			v.Quarantines = append(v.Quarantines, client.ServerQuarantine{Server: w.by, QuarantineStatus: q})
 		}
@@ -122,6 +125,7 @@ func merge(all []view) client.ClusterVolume {
 		}
 	}
 	v.Reason, v.Next = words.Reason(), words.Next
+	slices.SortFunc(v.Scrubs, func(a, b client.ServerScrub) int { return strings.Compare(a.Server, b.Server) })
 	slices.SortFunc(v.Served, func(a, b client.ServedStatus) int { return strings.Compare(a.Server, b.Server) })
 	return v
 }

@@ -45,6 +45,7 @@ type Word struct {
 	Slowest     *client.ServerWait        `json:"slowest,omitempty"`
 	Lags        []client.ServerLag        `json:"lags,omitempty"`
 	Resync      *client.ResyncStatus      `json:"resync,omitempty"`
+	Scrub       *client.ScrubStatus       `json:"scrub,omitempty"`
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
 	ArchiveLate bool                      `json:"archive_late,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
@@ -79,7 +80,7 @@ func word(v *client.VolumeStatus, server string) Word {
 	return Word{
 		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next, Local: v.LocalReason,
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder,
-		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
+		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move,
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -192,7 +193,7 @@ func (s *schedule) rotImage(m *machine, r *rand.Rand) {
 		if ok && st.Role == "slave" && (st.State == client.StateHealthy || st.State == client.StateDegraded) {
 			err := m.command("verify", client.VerifyRequest{Repair: true}, &rep)
 			w.tracef("operator: verify at %s: %v, %d bytes differ", m.name, err, rep.DifferentBytes)
-			if err == nil && rep.Left == nil { // a repair waits for the votes of the other copies
+			if err == nil && rep.Left == nil && !slices.ContainsFunc(rep.Copies, func(c client.VerifiedCopy) bool { return c.Skipped != "" }) { // a repair waits for the votes of the other copies
 				return true
 			}
 		}

@@ -75,7 +75,7 @@ func (s *Sampler) Take() []saved.Sample {
 			continue // the volume has shrunk
 		}
 		p := buf[:min(sampleBytes, size-off)]
-		if err := s.img.ReadAt(p, off); err != nil {
+		if found, err := s.img.Inspect(p, off, false); err != nil || found.Damage != nil { // a read would wait for its repair
 			s.log.Debug("block not sampled", "offset", off, "err", err)
 			continue
 		}

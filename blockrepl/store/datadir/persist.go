@@ -31,7 +31,8 @@ const (
 	keyHard   = "hard"
 	keyTable  = "table"
 	keyMemory = "memory"
-	keyVerify = "verify" // the last verify finding; for status only, unknown to the state machine
+	keyVerify = "verify" // the finding of a verify of 0.2.0
+	keyScrub  = "scrub"  // the state of scrubbing; unknown to the state machine
 	keySeal   = "seal"   // the sum of "hard" as this program wrote it (Sealed)
 	keySummed = "summed" // the same, but unknown to 0.2.0 (Summed)
 )
@@ -134,16 +135,15 @@ func LoadHard(l *journal.Log) (saved.Hard, bool, error) {
 	return h, ok, err
 }
 
-// LoadFinding reads the last verify finding into v. It returns false if there is none.
+// LoadFinding reads the finding of a verify of 0.2.0 into v. It returns false if there is none.
 func LoadFinding(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyVerify, v) }
 
-// FindingOp returns the operation that stores a verify finding, or deletes it if v is nil.
-func FindingOp[T any](v *T) journal.MetaOp {
-	op := journal.MetaOp{Key: keyVerify}
-	if v != nil {
-		op.Value = encodeMeta(keyVerify, v)
-	}
-	return op
+// LoadScrub reads the state of scrubbing into v. It returns false if there is none.
+func LoadScrub(l *journal.Log, v any) (bool, error) { return loadMeta(l, keyScrub, v) }
+
+// ScrubOps returns the operations that store the state of scrubbing, which replaces any finding of 0.2.0.
+func ScrubOps(v any) []journal.MetaOp {
+	return []journal.MetaOp{{Key: keyScrub, Value: encodeMeta(keyScrub, v)}, {Key: keyVerify}}
 }
 
 // Image describes the image that a volume's journal expects.

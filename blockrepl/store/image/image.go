@@ -38,6 +38,7 @@ type Image struct {
 	sums     *sums.Table // nil without UseSums; a block's sum changes under its stripe
 	redoing  atomic.Bool
 	onDamage func(*DamageError, bool) // may be nil
+	repair   func(*DamageError) bool  // Options.Mend; may be nil
 
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes

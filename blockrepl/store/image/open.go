@@ -49,6 +49,9 @@ type Options struct {
 	// read is then tried once more. Without, a write of a part has left blocks known bad, and the function should
 	// return at once.
 	OnDamage func(damage *DamageError, waiting bool)
+	// Mend, when set, is called by a ReadAt or ReadUnlessHole that has met damage, without the image's locks. If it returns true, the
+	// read is tried again.
+	Mend func(damage *DamageError) bool
 
 	asOnZFS bool // for tests
 }
@@ -57,7 +60,7 @@ type Options struct {
 // is too small; and fs.ErrNotExist if it is missing and Create is not set. Nothing is written before all checks
 // have passed.
 func Open(o Options) (*Image, error) {
-	im := &Image{path: o.Path, onDamage: o.OnDamage}
+	im := &Image{path: o.Path, onDamage: o.OnDamage, repair: o.Mend}
 	if o.Size < 0 || o.Size > record.MaxSize || o.Size%sector != 0 || o.Size == 0 && (o.Create || o.OpenFile != nil) {
 		return nil, im.wrap("open", record.Extent{}, fmt.Errorf("%w: size %d: must be a multiple of %d, from %d to %d",
 			ErrRange, o.Size, sector, sector, int64(record.MaxSize)))

@@ -14,8 +14,12 @@ import (
 // memory under its locks, and a page may turn out unreadable when half the reply is sent.
 
 // ReadAt fills p from off. It waits for a group of changes that is being applied
-// to the same stripes, and for the disk.
+// to the same stripes, for the disk, and for Options.Mend.
 func (im *Image) ReadAt(p []byte, off int64) error {
+	return im.mending(func() error { return im.readOnce(p, off) })
+}
+
+func (im *Image) readOnce(p []byte, off int64) error {
 	s := stripesOf(off, int64(len(p)))
 	im.locks.rlock(s)
 	defer im.locks.runlock(s)
@@ -30,7 +34,11 @@ func (im *Image) ReadAt(p []byte, off int64) error {
 
 // ReadUnlessHole is like ReadAt, but returns true and leaves p untouched if the whole extent is a hole.
 func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
-	return im.readPiece("read", p, off)
+	err = im.mending(func() (err error) {
+		hole, err = im.readPiece("read", p, off)
+		return err
+	})
+	return hole, err
 }
 
 // ReadNow is ReadAt for callers that must not block. It returns false if it would have to wait for a lock or the

@@ -17,8 +17,7 @@ import (
 )
 
 // TestVerifyFindsAndRepairsBitRot changes bytes of a stopped slave's image behind
-// the server's back: verify finds them at a fixed number, while clients write, and
-// --repair copies the master's.
+// the server's back: verify finds them while clients write, names the copy, and repairs it.
 func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 	t.Parallel()
 	rng := newRand(t)
@@ -31,9 +30,6 @@ func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 	l.awaitWrites(c, 50, soon)
 	c.awaitExit(s, "verify "+volumeName, 0)
 	s.stop(syscall.SIGTERM)
-	if err := os.RemoveAll(s.dir + "/sums"); err != nil {
-		t.Fatal(err)
-	}
 	f, err := os.OpenFile(s.image(), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -46,9 +42,9 @@ func TestVerifyFindsAndRepairsBitRot(t *testing.T) {
 	}
 	s.start()
 	c.awaitInSync(m, s.id, soon)
-	c.awaitExit(s, "verify "+volumeName, 4, "differ")
-	c.awaitExit(s, "verify "+volumeName+" --repair", 0, "copied")
-	c.awaitExit(s, "verify "+volumeName, 0)
+	c.awaitExit(s, "verify "+volumeName, 4, s.id+": 4 KiB were wrong, and are repaired")
+	c.awaitExit(m, "verify --all", 0, s.id+": intact")
+	c.awaitExit(m, "status "+volumeName, 0, "copy on "+s.id+": checked", "1 block repaired")
 	c.ended(l)
 }
 

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -101,6 +102,17 @@ func TestDataOfReleasedVersionsOpensIntact(t *testing.T) {
 			}
 			copy(want[4096:8192], want[:4096])
 			for _, s := range c.servers {
+				readsAs(t, s, want)
+			}
+			c.awaitExit(c.master(), "verify "+volumeName, 0)
+			for _, s := range c.servers { // each has sums now, so a read notices rot
+				f, err := os.OpenFile(s.image(), os.O_WRONLY, 0)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if _, err := f.WriteAt([]byte("rotten"), 1<<20+5000); errors.Join(err, f.Close()) != nil {
+					t.Fatal(err)
+				}
 				readsAs(t, s, want)
 			}
 			c.finish()

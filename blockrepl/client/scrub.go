@@ -1,0 +1,43 @@
+package client
+
+import "time"
+
+// ScrubStatus is the result of checking and repairing one copy of a volume.
+type ScrubStatus struct {
+	// Checked is when the copy's last scrub ended, or zero. DoneBytes is the position of one that is under way.
+	Checked   time.Time `json:"checked,omitzero"`
+	DoneBytes int64     `json:"done_bytes,omitempty"`
+	// Unchecked means that some blocks have no checksum yet. A scrub gives them one.
+	Unchecked bool `json:"unchecked,omitempty"`
+	// RepairedBlocks counts the blocks of 4 KiB that were fetched from other copies, the last one at Repaired. It
+	// survives a restart.
+	RepairedBlocks uint64    `json:"repaired_blocks"`
+	Repaired       time.Time `json:"repaired,omitzero"`
+	// RepairedLately makes the copy the last choice as a master, for a day or until a scrub finds it intact.
+	RepairedLately bool `json:"repaired_lately,omitempty"`
+	// Rotting means that the disk keeps damaging blocks. Healing replaces such a copy.
+	Rotting bool `json:"rotting,omitempty"`
+	// LostBytes counts the damaged bytes that no copy in sync has, and Lost lists their first 64 extents. Reads there
+	// fail until they are written again.
+	LostBytes int64             `json:"lost_bytes,omitempty"`
+	Lost      []DifferentExtent `json:"lost,omitempty"`
+}
+
+// ServerScrub is the ScrubStatus of a server's copy.
+type ServerScrub struct {
+	Server string `json:"server"`
+	ScrubStatus
+}
+
+// VerifiedCopy is one copy's part in a VerifyReport.
+type VerifiedCopy struct {
+	Server string `json:"server"`
+	// Skipped says why the copy was not checked to the end, or is "".
+	Skipped string `json:"skipped,omitempty"`
+	// WrongBytes counts the bytes that were damaged, unreadable or outvoted, and Wrong lists their first 64 extents.
+	WrongBytes int64             `json:"wrong_bytes"`
+	Wrong      []DifferentExtent `json:"wrong,omitempty"`
+	// RepairedBytes is the part that was repaired, and LostBytes the part that no other copy could supply.
+	RepairedBytes int64 `json:"repaired_bytes"`
+	LostBytes     int64 `json:"lost_bytes,omitempty"`
+}

@@ -1,0 +1,78 @@
+package repair
+
+import (
+	"bytes"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Redo applies a record to p, which holds the bytes at off.
+//
+// A peer reads a block while its applier runs, so the bytes include all records through some number and perhaps a few
+// later ones. Redoing every record after that number gives the content at any later number, as it does after a crash.
+// The peer therefore never has to pause or to wait for us.
+func Redo(p []byte, off int64, rec *record.Record) error {
+	x := Touches(rec)
+	lo, hi := max(x.Lo, off), min(x.Hi, off+int64(len(p)))
+	if lo >= hi {
+		return nil
+	}
+	if rec.Kind != record.KindWrite {
+		clear(p[lo-off : hi-off])
+		return nil
+	}
+	data, err := rec.Payload(nil)
+	if err == nil {
+		copy(p[lo-off:hi-off], data[lo-x.Lo:])
+	}
+	return err
+}
+
+// Touches returns the bytes that a record may change. A resize discards those beyond the new size.
+func Touches(rec *record.Record) record.Extent {
+	switch {
+	case rec.Kind == record.KindResize:
+		return record.Extent{Lo: rec.Length, Hi: record.MaxSize}
+	case rec.Kind.ChangesImage():
+		return rec.Extent()
+	}
+	return record.Extent{}
+}
+
+// Offer is another copy's version of a block that is damaged here, brought to the number of our image.
+type Offer struct {
+	Data      []byte
+	Condition Condition // on that copy
+}
+
+// Choose returns the index of the offer that may replace a damaged block although none matches our sum, or -1. ours
+// holds the local bytes if they could be read. If checked is false, nothing vouches for the offer, so the block must
+// not get a sum from it.
+func Choose(ours []byte, hasSum bool, offers []Offer) (index int, checked bool) {
+	good, n := unanimous(offers, Good)
+	switch {
+	case n > 0 && !hasSum:
+		return good, true
+	case n > 1, n == 1 && bytes.Equal(ours, offers[good].Data): // two witnesses against our sum
+		return good, true
+	case n == 0 && !hasSum:
+		i, _ := unanimous(offers, Unchecked)
+		return i, false
+	}
+	return -1, false
+}
+
+// unanimous returns one of the offers in a condition, and their number. It returns -1 twice if they differ.
+func unanimous(offers []Offer, c Condition) (index, n int) {
+	index = -1
+	for i, o := range offers {
+		switch {
+		case o.Condition != c:
+		case n > 0 && !bytes.Equal(o.Data, offers[index].Data):
+			return -1, -1
+		default:
+			index, n = i, n+1
+		}
+	}
+	return index, n
+}

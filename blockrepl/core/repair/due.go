@@ -1,0 +1,36 @@
+package repair
+
+import "time"
+
+const (
+	// masterPause is how long a master waits after its start or after the last step of any scrub. slavePause is
+	// longer, so that the master normally scrubs all copies at once.
+	masterPause = time.Minute
+	slavePause  = 10 * time.Minute
+	// uncheckedEvery replaces a longer interval while a scrub has left blocks without sums.
+	uncheckedEvery = 3 * 24 * time.Hour
+)
+
+// Schedule holds the facts that decide when a copy begins a scrub.
+type Schedule struct {
+	Every     time.Duration // 0: never
+	Age       time.Duration // since the last scrub ended or, without one, since the copy was first seen
+	Quiet     time.Duration // since the server started, or last took part in a scrub of the volume
+	Master    bool
+	Begun     bool // a scrub was interrupted
+	Unchecked bool // some blocks have no sum
+	Tried     bool // the last scrub left such blocks too
+}
+
+// Due reports whether the copy should begin or resume a scrub.
+func (s Schedule) Due() bool {
+	every, pause := s.Every, min(masterPause, s.Every/2)
+	if s.Unchecked {
+		every = min(every, uncheckedEvery)
+	}
+	if !s.Master {
+		pause = min(slavePause, 2*s.Every)
+		every += pause
+	}
+	return s.Every > 0 && s.Quiet >= pause && (s.Begun || s.Unchecked && !s.Tried || s.Age >= every)
+}

@@ -1,0 +1,87 @@
+package repair
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Ballot is one copy's version of a block.
+type Ballot struct {
+	Server    record.ServerID
+	Condition Condition // Missing for a copy that did not answer
+	Hash      uint64    // of the bytes
+	// Origin is the server from which this copy took its unchecked blocks, or zero.
+	Origin record.ServerID
+}
+
+// Choice is the operator's part in a vote. The zero value is none.
+type Choice struct {
+	Server record.ServerID // wins where the copies cannot decide
+	Always bool            // and also where they can
+}
+
+// Outcome is the result of a vote.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Open      Outcome = iota // no two copies differ, but too few have voted
+	Decided                  // the winner's content is right
+	Undecided                // the copies differ, and a person must choose
+)
+
+// Vote decides on one block, given a ballot for each copy. The winner is an index into ballots.
+func Vote(ballots []Ballot, choice Choice) (outcome Outcome, winner int) {
+	chosen := slices.IndexFunc(ballots, func(b Ballot) bool { return b.Server == choice.Server && !b.Condition.Damaged() })
+	if chosen >= 0 && choice.Always {
+		return Decided, chosen
+	}
+	first, most, good := -1, -1, -1
+	differ, sumsDiffer := false, false
+	for i, b := range ballots {
+		if b.Condition.Damaged() {
+			continue
+		}
+		if first < 0 {
+			first = i
+		}
+		differ = differ || b.Hash != ballots[first].Hash
+		if most < 0 && hasMajority(ballots, b.Hash) {
+			most = i
+		}
+		if b.Condition == Good {
+			sumsDiffer = sumsDiffer || good >= 0 && b.Hash != ballots[good].Hash
+			good = i
+		}
+	}
+	switch vouched := good >= 0 && !sumsDiffer; {
+	case vouched && (most < 0 || ballots[most].Hash == ballots[good].Hash):
+		return Decided, good
+	case !vouched && most >= 0:
+		return Decided, most
+	case chosen >= 0:
+		return Decided, chosen
+	case differ: // also a majority without sums against a sum
+		return Undecided, -1
+	}
+	return Open, -1
+}
+
+// hasMajority reports whether more than half of the copies have the content. A copy that merely repeats the
+// unchecked bytes of its origin is left out, unless all its opponents were made from that origin too.
+func hasMajority(ballots []Ballot, hash uint64) bool {
+	agrees := func(b Ballot) bool { return !b.Condition.Damaged() && b.Hash == hash }
+	pro, contra := 0, 0
+	for _, b := range ballots {
+		if !agrees(b) {
+			contra++
+			continue
+		}
+		repeats := b.Condition == Unchecked && slices.ContainsFunc(ballots, func(o Ballot) bool { return o.Server == b.Origin && agrees(o) })
+		if !repeats || !slices.ContainsFunc(ballots, func(o Ballot) bool { return !agrees(o) && o.Origin != b.Origin }) {
+			pro++
+		}
+	}
+	return pro > contra || contra == 0
+}

@@ -1,0 +1,209 @@
+package scrub
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume's sweep, once a second. Does: starts whatever background work is due. Goes to: pass.go, mend.go,
+// the event log and the master.
+
+// chores is the state of the background work.
+type chores struct {
+	scrubbing, vetting, retrying, saving bool  // a goroutine is at it
+	verified                             int64 // the position of a verify that this copy leads
+
+	retryAt, soonAt, revisitAt, toldAt time.Time
+	seen                               landscape // at the last retry
+
+	repaired, lost, differs news
+	told                    record.Epoch // whose master last heard of the rot
+	rotting                 bool         // the event was emitted
+}
+
+// landscape changes whenever a retry of lost blocks has a new chance.
+type landscape struct {
+	applied record.Seq
+	links   int
+}
+
+// news gathers blocks for one event.
+type news struct {
+	bytes, first int64
+	at           time.Time // of the last event
+}
+
+func (n *news) add(s repair.Set) {
+	if n.bytes == 0 && len(s) > 0 {
+		n.first = s[0].Lo
+	}
+	n.bytes += s.Bytes()
+}
+
+// due returns the arguments of an event, and starts the next. It returns nil if none is due.
+func (n *news) due() []any {
+	if n.bytes == 0 || !n.at.IsZero() && time.Since(n.at) < noteEvery {
+		return nil
+	}
+	args := []any{"blocks", (n.bytes + repair.Block - 1) / repair.Block, "bytes", n.bytes, "first", n.first}
+	*n = news{at: time.Now()}
+	return args
+}
+
+// Tick starts the work that is due. It does not block.
+func (s *Scrubber) Tick() {
+	p := s.v.Position()
+	if s.img == nil || !p.Whole || !slices.Contains(copiesOf(p.Roster), s.self) {
+		return
+	}
+	now := s.v.Wall()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st, c := &s.state, &s.chores
+	if st.Since.IsZero() || st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) { // the clock was set back
+		st.Since, st.Checked, s.dirty = now.UTC(), time.Time{}, true
+	}
+	if len(st.Dispute.extents()) > 0 && len(s.othersOf(p.Roster)) == 0 { // no other copy is left to differ
+		st.Dispute, s.dirty = Dispute{}, true
+	}
+	s.standLocked(p)
+	s.reportLocked(p, now)
+	if s.dirty {
+		s.startLocked(&c.saving, s.save)
+	}
+	if s.retryDueLocked(p) {
+		s.startLocked(&c.retrying, s.retry)
+	}
+	if s.scheduleLocked(p, now).Due() {
+		s.startLocked(&c.scrubbing, s.scrub)
+	}
+}
+
+// startLocked runs f in the background unless it is running already.
+func (s *Scrubber) startLocked(running *bool, f func()) {
+	if *running {
+		return
+	}
+	*running = true
+	s.goLocked(func() {
+		f()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		*running = false
+	})
+}
+
+// reportLocked emits the events that are due, and keeps the master informed of a rotting disk.
+func (s *Scrubber) reportLocked(p Position, now time.Time) {
+	c := &s.chores
+	note := func(text string, args []any, more ...any) {
+		if args != nil {
+			s.v.Note(&replica.Note{Text: text, Warn: true, Args: append(args, more...)})
+		}
+	}
+	note("damaged blocks were repaired", c.repaired.due())
+	note("damaged blocks are on no copy", c.lost.due())
+	if args := c.differs.due(); args != nil { // the key "master" is part of the released event
+		note("image differs from another copy", args, "master", s.state.Dispute.Rival.String(), "repaired", false)
+	}
+	rotting := s.state.Wear.Rotting(now)
+	if rotting && !c.rotting {
+		note("the disk keeps damaging blocks", []any{"blocks", s.state.Wear.Blocks})
+	}
+	if c.rotting = rotting; rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
+		c.toldAt, c.told = time.Now(), p.Epoch
+		s.goLocked(func() { _, _ = s.ask(s.ctx, p.Epoch.Server, &request{Do: doRotting}, fetchWait) }) // it is repeated
+	}
+}
+
+// Rotting returns the copies whose disks keep damaging blocks. Only the master hears of them.
+func (s *Scrubber) Rotting() []record.ServerID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.rotting, func(_ record.ServerID, at time.Time) bool { return time.Since(at) > toldFor })
+	return slices.Collect(maps.Keys(s.rotting))
+}
+
+func (s *Scrubber) retryDueLocked(p Position) bool {
+	st, c := &s.state, &s.chores
+	damaged := len(st.Lost)+len(st.Waiting) > 0
+	if c.retrying || !damaged && len(st.Dispute.extents()) == 0 {
+		return false
+	}
+	now, seen := time.Now(), landscape{applied: p.Applied}
+	for _, id := range s.othersOf(p.Roster) {
+		if s.v.Link(id) != nil {
+			seen.links++
+		}
+	}
+	if now.Before(c.retryAt) && (!damaged || seen == c.seen && len(st.Waiting) == 0 || now.Before(c.soonAt)) {
+		return false
+	}
+	c.seen, c.retryAt = seen, now.Add(retryEvery)
+	return true
+}
+
+// retry examines the damaged and the disputed blocks again. Reading a bad sector can take seconds, so it rests
+// ten times as long as it worked.
+func (s *Scrubber) retry() {
+	st, began := s.now(), time.Now()
+	s.mend(s.ctx, st.Lost.With(st.Waiting...), forChores)
+	s.mu.Lock()
+	c := &s.chores
+	c.soonAt = time.Now().Add(max(retrySoon, 10*time.Since(began)))
+	disputed := st.Dispute.extents()
+	revisits := disputed.Bytes() <= retryBytes && !began.Before(c.revisitAt)
+	if revisits {
+		c.revisitAt = began.Add(retryEvery / 2)
+	}
+	s.mu.Unlock()
+	if revisits {
+		_ = s.newPass().revisit(s.ctx, disputed) // the next retry tries again
+	}
+}
+
+func (s *Scrubber) scheduleLocked(p Position, now time.Time) repair.Schedule {
+	st := &s.state
+	since := st.Checked
+	if since.IsZero() {
+		since = st.Since
+	}
+	return repair.Schedule{Every: p.Roster.Settings.ScrubEvery(), Age: now.Sub(since), Quiet: time.Since(s.heard), Master: p.Epoch.Server == s.self,
+		Begun: st.Next > 0, Unchecked: st.Unchecked, Tried: st.Tried}
+}
+
+var errOff = errors.New("scrubbing was turned off")
+
+// scrub leads a scheduled scrub, when it is this volume's turn.
+func (s *Scrubber) scrub() {
+	select {
+	case s.turns.leading <- struct{}{}:
+		defer func() { <-s.turns.leading }()
+	case <-s.ctx.Done():
+		return
+	}
+	at := s.v.Position()
+	s.mu.Lock()
+	due, from := s.scheduleLocked(at, s.v.Wall()).Due(), s.state.Next/pieceBytes*pieceBytes
+	s.mu.Unlock()
+	if !due { // another copy has led one meanwhile
+		return
+	}
+	p := s.newPass()
+	p.progress = func(int64) error {
+		if s.v.Position().Roster.Settings.ScrubEvery() == 0 {
+			return errOff
+		}
+		return nil
+	}
+	if err := p.run(s.ctx, min(from, s.img.Size())); err != nil && s.ctx.Err() == nil {
+		s.log.Info("scrub interrupted; it resumes later", "err", err)
+	}
+	s.update(func(*State) { s.heard = time.Now() })
+}

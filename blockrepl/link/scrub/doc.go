@@ -1,0 +1,89 @@
+// Package scrub keeps the blocks of one copy right, with the help of the other copies.
+//
+//	mend.go    fetches a damaged block from another copy and writes it again, while the reader waits
+//	pass.go    a scrub: every copy reads and repairs a window, then they compare digests
+//	verify.go  a scrub on request, and its report
+//	settle.go  the vote where digests differ or sums are missing
+//	answer.go  this copy's side of all three
+//	chores.go  starts scrubs when they are due, retries lost blocks, reports repairs
+//	disk.go    the image, in the terms of package repair
+//	old.go     copies of 0.2.0
+//
+// Package repair makes the decisions. Any copy can lead a scrub, normally the master. Each keeps its own
+// position and findings (state.go), so another one can resume.
+//
+// # No copy waits for another
+//
+// A copy answers a fetch at once with the bytes that it has, damaged or not, and the numbers between which it read
+// them. It never repairs or pauses first. The asking copy redoes its own records on those bytes (repair.Redo). Two
+// copies that need each other therefore cannot deadlock, and a block that clients rewrite all the time is repaired
+// like any other.
+//
+// The applier is the exception, because it needs content that a faster peer may have overwritten. That peer has saved
+// the content for the newest bookmark, and answers from there. Only bytes that match our sum count.
+package scrub
+
+import (
+	"context"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volume is a Scrubber's view of its volume.
+type Volume interface {
+	// Position and Link do not block.
+	Position() Position
+	Link(record.ServerID) Link // nil if it is down
+
+	Hold() // keeps the image as it is until Release, which must come soon
+	Release()
+	Reach(context.Context, record.Seq) error // waits until the image holds all through a number
+	// Records returns a non-empty prefix of the records from..to, or an error if they are not kept.
+	Records(from, to record.Seq) ([]*record.Record, error)
+	// Bookmark returns the number of the newest local bookmark, or 0. PastAt reads the content at a bookmark.
+	Bookmark() record.Seq
+	PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error
+
+	// Changed reports bytes that were written outside the log. altered means that readers may have seen others.
+	Changed(bytes int64, altered bool)
+	Sync() error  // makes the image and its sums durable
+	Failed(error) // a write to the image has failed
+	Save(*State) error
+	Stand(replica.Compared) // tells the state machine how fit this copy is to lead
+	Note(*replica.Note)
+	// Busy reports whether clients use this server's disks.
+	Busy() bool
+	Wall() time.Time
+
+	// Compare and VerifyAt serve copies of 0.2.0: the first sends a query to a master, the second runs verify on a slave.
+	Compare(context.Context, Link, *wire.HashQuery) (*wire.ExtentData, error)
+	VerifyAt(ctx context.Context, id record.ServerID, repair bool) (client.VerifyReport, error)
+}
+
+// Position is the state of the local copy at one moment.
+type Position struct {
+	Roster *roster.Roster
+	Epoch  record.Epoch // changes before the journal or the image does
+	Whole  bool         // the image is the state after some record
+	Resets int          // changes whenever the journal is dropped
+	// Applied is the last number in the image. Applying is an upper bound on the number of any data in it.
+	Applied, Applying record.Seq
+}
+
+// continues reports whether the image went from p to next by records of one epoch alone.
+func (p Position) continues(next Position) bool {
+	return p.Whole && next.Whole && p.Epoch == next.Epoch && p.Resets == next.Resets
+}
+
+// Link is a connection to one peer.
+type Link interface {
+	Peer() record.ServerID
+	Version() uint16
+	Send(tag uint64, msg wire.Message) // never waits
+	Done() <-chan struct{}             // closed when the link has ended
+}

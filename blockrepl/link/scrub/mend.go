@@ -1,0 +1,443 @@
+package scrub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: any read of the image that meets damage. Does: fetches the blocks from all other copies, brings them to
+// our number, and writes those that repair.Choose accepts. Goes to: the reader, which tries again.
+
+// patience describes the caller of a repair.
+type patience struct {
+	wait    time.Duration // for copies in sync that do not answer
+	applier bool          // the caller is the applier, so the image stands still and cannot be held
+}
+
+var (
+	forReader  = patience{wait: readerWait}
+	forApplier = patience{wait: applierWait, applier: true}
+	forChores  = patience{}
+)
+
+// Mend repairs damaged blocks for a reader, and reports whether all are readable again. It waits a bounded time.
+func (s *Scrubber) Mend(damaged repair.Set) bool {
+	return len(s.mend(s.ctx, damaged, forReader)) == 0
+}
+
+// forgone holds the blocks that the applier has given up at one number. It reads them again one by one, and must not
+// wait for each.
+type forgone struct {
+	at     record.Seq
+	blocks repair.Set
+	silent bool // a copy did not answer
+}
+
+// MendForApplier is Mend for the applier, which needs the content at its own number.
+func (s *Scrubber) MendForApplier(damaged repair.Set) bool {
+	at := s.v.Position().Applied
+	s.mu.Lock()
+	if s.forgone.at != at {
+		s.forgone = forgone{at: at}
+	}
+	known, how := s.forgone.blocks, forApplier
+	if s.forgone.silent {
+		how.wait = 0
+	}
+	s.mu.Unlock()
+	fresh, began := damaged.Without(known...), time.Now()
+	left := s.mend(s.ctx, fresh, how)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forgone.blocks, s.forgone.silent = known.With(left...), s.forgone.silent || time.Since(began) >= applierWait
+	return len(left) == 0 && fresh.Bytes() == damaged.Bytes()
+}
+
+// Lost reports whether all the blocks are known to be on no copy in sync. Otherwise a later repair may succeed.
+func (s *Scrubber) Lost(damaged repair.Set) bool { return len(damaged.Without(s.now().Lost...)) == 0 }
+
+// MendLater queues damaged blocks for a repair in the background.
+func (s *Scrubber) MendLater(damaged repair.Set) {
+	if st := s.now(); len(damaged.Without(st.Lost...).Without(st.Waiting...)) > 0 {
+		s.update(func(st *State) {
+			st.Waiting, s.chores.retryAt = st.Waiting.With(damaged.Without(st.Lost...)...), time.Time{}
+		})
+	}
+}
+
+// mend returns the blocks that are still damaged.
+func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how patience) (left repair.Set) {
+	if len(damaged) == 0 {
+		return nil
+	}
+	if !how.applier { // readers wait for the applier, so it must not wait for them
+		select {
+		case s.mends <- struct{}{}:
+			defer func() { <-s.mends }()
+		case <-ctx.Done():
+			return damaged
+		}
+	}
+	until, span := time.Now().Add(how.wait), damaged.Span()
+	for lo := span.Lo; lo < span.Hi; {
+		x := damaged.Within(record.Extent{Lo: lo, Hi: lo + pieceBytes}).Span()
+		if ctx.Err() == nil && (len(left) == 0 || how.wait == 0 || time.Now().Before(until)) {
+			left = left.With(s.mendPiece(ctx, x, how, until)...)
+		} else {
+			left = left.With(damaged.Within(x)...)
+			s.MendLater(damaged.Within(x))
+		}
+		rest := damaged.Within(record.Extent{Lo: x.Hi, Hi: span.Hi})
+		if len(rest) == 0 {
+			break
+		}
+		lo = rest[0].Lo
+	}
+	return left
+}
+
+// mendPiece repairs the damaged blocks of x, and records those that are left.
+func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how patience, until time.Time) repair.Set {
+	for relapses := 0; ; {
+		left, sure, err := s.attempt(ctx, x, how)
+		if errors.Is(err, errRelapse) && relapses < relapsesMax {
+			relapses++
+			continue
+		}
+		if errors.Is(err, image.ErrFailed) || errors.Is(err, errRelapse) {
+			s.v.Failed(err) // the copy still lends its other blocks, until healing has replaced it
+			return left
+		} else if err != nil {
+			s.log.Debug("blocks were not repaired", "extent", x.String(), "err", err)
+		}
+		if len(left) > 0 && !sure && !s.Lost(left) && time.Now().Before(until) && s.v.Position().Whole && !s.OldInSync() && clock.Sleep(ctx, retryPause) {
+			continue
+		}
+		s.record(x, left, sure && !how.applier)
+		return left
+	}
+}
+
+// record notes which blocks of x are still damaged, and whether they are lost.
+func (s *Scrubber) record(x record.Extent, left repair.Set, lost bool) {
+	st := s.now()
+	nowLost := left.Without(left.Without(st.Lost...)...)
+	if lost {
+		nowLost = left
+	}
+	waiting := left.Without(nowLost...)
+	if slices.Equal(nowLost, st.Lost.Within(x)) && slices.Equal(waiting, st.Waiting.Within(x)) {
+		return
+	}
+	s.update(func(st *State) {
+		s.chores.lost.add(nowLost.Without(st.Lost...))
+		if len(waiting.Without(st.Waiting...)) > 0 {
+			s.chores.retryAt = time.Time{}
+		}
+		st.Lost, st.Waiting = st.Lost.Without(x).With(nowLost...), st.Waiting.Without(x).With(waiting...)
+	})
+}
+
+// source is one copy's answer to a fetch.
+type source struct {
+	id record.ServerID
+	*reply
+}
+
+// attempt asks all other copies once. sure means that every copy in sync has shown what it holds.
+func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (left repair.Set, sure bool, err error) {
+	before := s.v.Position()
+	if x.Hi = min(x.Hi, s.img.Size()); x.Len() <= 0 {
+		return nil, true, nil
+	}
+	own, err := s.examine(x)
+	if err != nil {
+		return repair.Set{x}, false, err
+	}
+	if left = damagedIn(x, own.Conditions); len(left) == 0 {
+		return nil, true, nil // another reader or a write was faster
+	}
+	m := mending{Scrubber: s, x: left.Span(), before: before, how: how, left: left}
+	if err := m.restore(part(own.Data, x, m.x), part(own.Past, x, m.x)); err != nil {
+		return m.left, false, err
+	}
+	if len(m.left) == 0 { // the page cache or the disk still had them
+		if m.left, _, _ = m.readBack(nil); len(m.left) == 0 {
+			return nil, true, nil
+		}
+	}
+	q := &request{Do: doFetch, Range: m.x, Number: before.Applied}
+	if how.applier {
+		q.Bookmark = s.v.Bookmark()
+	}
+	others := s.othersOf(before.Roster)
+	answers := make(chan source, len(others))
+	var all sync.WaitGroup
+	defer all.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for _, id := range others {
+		all.Go(func() {
+			r, _ := s.ask(ctx, id, q, fetchWait) // any failure counts as silence
+			answers <- source{id, r}
+		})
+	}
+	for i := range others {
+		if a := <-answers; a.reply != nil {
+			m.sources = append(m.sources, a)
+			if err := m.restore(a.Data, a.Past); err != nil || len(m.left) == 0 {
+				return m.readBack(err)
+			}
+		} else if i < len(others)-1 {
+			continue
+		}
+		if err := m.write(ctx, i == len(others)-1); err != nil || len(m.left) == 0 {
+			return m.readBack(err)
+		}
+	}
+	return m.left, before.Whole && !slices.ContainsFunc(others, func(id record.ServerID) bool {
+		return before.Roster.HasInSync(id) && !slices.Contains(m.heard, id)
+	}), nil
+}
+
+// mending is one attempt to repair the damaged blocks of an extent.
+type mending struct {
+	*Scrubber
+	x       record.Extent
+	before  Position
+	how     patience
+	sources []source
+	left    repair.Set
+	heard   []record.ServerID // the sources whose bytes could be brought to our number
+}
+
+var errRelapse = errors.New("the disk does not keep the blocks that are written to repair it")
+
+// readBack ends an attempt that has written all blocks, unless it failed with err.
+func (m *mending) readBack(err error) (left repair.Set, sure bool, _ error) {
+	if err != nil {
+		return m.left, false, err
+	}
+	own, err := m.examine(m.x)
+	if err != nil {
+		return nil, false, err
+	}
+	if left = damagedIn(m.x, own.Conditions); len(left) > 0 && m.before.Whole {
+		return left, false, fmt.Errorf("%w: %s", errRelapse, left[0])
+	}
+	return left, false, nil
+}
+
+// write repairs what the answers so far allow. Until all are in, only bytes that match our sum count.
+func (m *mending) write(ctx context.Context, all bool) error {
+	if !m.before.Whole || len(m.sources) == 0 {
+		return nil
+	}
+	if !m.how.applier {
+		for _, src := range m.sources {
+			if src.Epoch == m.before.Epoch {
+				m.catchUp(ctx, src.High)
+			}
+		}
+		m.v.Hold()
+		defer m.v.Release()
+	}
+	now := m.v.Position()
+	if !m.before.continues(now) {
+		return errNotWhole
+	}
+	versions, current := make([][]byte, len(m.sources)), make([]bool, len(m.sources))
+	m.heard = nil
+	for i, src := range m.sources {
+		var err error
+		if versions[i], err = m.redone(src.reply, m.x, now); err != nil || !m.how.applier && src.High > now.Applied {
+			continue
+		}
+		// A copy of 0.2.0 would also return damaged bytes, so those count only if they match our sum.
+		old := isOld(m.v.Link(src.id))
+		if current[i] = all && !m.how.applier && !old; !old || m.haveSums() {
+			m.heard = append(m.heard, src.id)
+		}
+	}
+	return m.choose(versions, current)
+}
+
+// haveSums reports whether all blocks that are left have a sum.
+func (m *mending) haveSums() bool {
+	for i := range blocksIn(m.x) {
+		if b := blockOf(m.x, i); m.left.Overlaps(b) && !m.img.HasSum(b.Lo) {
+			return false
+		}
+	}
+	return true
+}
+
+// restore writes the blocks of which a version matches our sum. It needs no numbers.
+func (m *mending) restore(versions ...[]byte) error {
+	for _, p := range versions {
+		var done repair.Set
+		var err error
+		for i := 0; p != nil && err == nil && i < blocksIn(m.x); i++ {
+			ok, b := false, blockOf(m.x, i)
+			if m.left.Overlaps(b) {
+				ok, err = m.img.Restore(part(p, m.x, b), b.Lo)
+			}
+			if ok {
+				done.Append(b)
+			}
+		}
+		if m.count(done); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// choose writes the best version of each block that is still damaged. The image stands still.
+func (m *mending) choose(versions [][]byte, current []bool) error {
+	own, err := m.examine(m.x)
+	if err != nil {
+		return err
+	}
+	m.left = damagedIn(m.x, own.Conditions)
+	if err := m.restore(versions...); err != nil {
+		return err
+	}
+	chosen := map[bool]repair.Set{} // by whether they are checked
+	for i, c := range own.Conditions {
+		b := blockOf(m.x, i)
+		if !m.left.Overlaps(b) {
+			continue
+		}
+		var offers []repair.Offer
+		var from []record.ServerID
+		for j, src := range m.sources {
+			if current[j] {
+				offers, from = append(offers, repair.Offer{Data: part(versions[j], m.x, b), Condition: src.Conditions[i]}), append(from, src.id)
+			}
+		}
+		var ours []byte
+		if c == repair.Wrong {
+			ours = part(own.Data, m.x, b)
+		}
+		k, checked := repair.Choose(ours, m.img.HasSum(b.Lo), offers)
+		if k < 0 {
+			continue
+		}
+		if !checked {
+			m.Copying(from[k])
+		}
+		copy(part(own.Data, m.x, b), offers[k].Data)
+		chosen[checked] = chosen[checked].With(b)
+	}
+	for checked, set := range chosen {
+		for _, b := range set {
+			if err := m.overwrite(part(own.Data, m.x, b), b.Lo, checked); err != nil {
+				return err
+			}
+			m.count(repair.Set{b})
+		}
+	}
+	return nil
+}
+
+func (m *mending) count(done repair.Set) {
+	m.left = m.left.Without(done...)
+	m.repaired(done, m.before.Whole)
+}
+
+// repaired records a repair. wear is false if the damage says nothing about the disk.
+func (s *Scrubber) repaired(done repair.Set, wear bool) {
+	if len(done) == 0 {
+		return
+	}
+	s.v.Changed(done.Bytes(), false)
+	s.update(func(st *State) {
+		if wear && s.accepting == 0 {
+			st.Wear = st.Wear.After(s.v.Wall().UTC(), done)
+			s.chores.repaired.add(done)
+		}
+		st.Lost, st.Waiting = st.Lost.Without(done...), st.Waiting.Without(done...)
+	})
+}
+
+// redone returns the bytes of a fetch with our records through now.Applied redone on them. Unless r.High is above that
+// number, they are the content at it.
+func (s *Scrubber) redone(r *reply, x record.Extent, now Position) ([]byte, error) {
+	if r.Epoch != now.Epoch {
+		return nil, errNotWhole
+	}
+	p := slices.Clone(r.Data)
+	err := s.eachRecord(r.Low+1, now.Applied, func(rec *record.Record) error { return repair.Redo(p, x.Lo, rec) })
+	if err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+// eachRecord calls f with the records first..last.
+func (s *Scrubber) eachRecord(first, last record.Seq, f func(*record.Record) error) error {
+	if first <= last && last-first >= lagMax {
+		return fmt.Errorf("it is %d records behind", last-first+1)
+	}
+	for first <= last {
+		recs, err := s.v.Records(first, last)
+		if err != nil {
+			return fmt.Errorf("read records %d..%d: %w", first, last, err)
+		}
+		for _, rec := range recs {
+			if err := f(rec); err != nil {
+				return err
+			}
+		}
+		first = recs[len(recs)-1].Seq + 1
+	}
+	return nil
+}
+
+// take overwrites x with the content of the copy that won a vote, whatever our sums say.
+func (s *Scrubber) take(ctx context.Context, from record.ServerID, x record.Extent) (err error) {
+	for try := range stepTries {
+		if try > 0 && !clock.Sleep(ctx, stepPause) {
+			break
+		}
+		if err = s.takeOnce(ctx, from, x); err == nil {
+			s.repaired(repair.Set{x}, true)
+			break
+		}
+	}
+	return err
+}
+
+func (s *Scrubber) takeOnce(ctx context.Context, from record.ServerID, x record.Extent) error {
+	before := s.v.Position()
+	r, err := s.ask(ctx, from, &request{Do: doFetch, Range: x}, fetchWait)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(r.Conditions, repair.Condition.Damaged) {
+		return errors.New("its blocks are damaged")
+	}
+	s.catchUp(ctx, r.High)
+	return s.holding(func() error {
+		now := s.v.Position()
+		if !before.continues(now) || now.Applied < r.High {
+			return errNotWhole
+		}
+		p, err := s.redone(r, x, now)
+		if err != nil {
+			return err
+		}
+		s.v.Changed(0, true)
+		return s.overwrite(p, x.Lo, true)
+	})
+}

@@ -1,0 +1,157 @@
+package scrub
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the schedule (chores.go) or the operator (verify.go). Does: walks the volume in windows, past the holes
+// that all copies share, and has every copy read and repair each window. Goes to: settle.go where their digests differ.
+
+// pass is one scrub that this copy leads.
+type pass struct {
+	*Scrubber
+	hurry    bool
+	partial  bool // it examines only some extents
+	choice   repair.Choice
+	progress func(off int64) error // is called before each window; an error ends the pass
+
+	copies  []*voter // this one first
+	dispute Dispute  // all that was left
+}
+
+// voter is one copy in a pass.
+type voter struct {
+	id  record.ServerID
+	out error // why it takes no further part, or nil
+
+	wrong, repaired, lost tally
+}
+
+// tally counts blocks, and lists the first extents.
+type tally struct {
+	bytes int64
+	first repair.Set
+}
+
+func (t *tally) add(s repair.Set) {
+	t.bytes += s.Bytes()
+	if len(s) > 0 && len(t.first) < listMax {
+		t.first = t.first.With(s...)
+	}
+}
+
+// newPass returns a pass over the present copies. The new member of a move has nothing to add until it is in sync.
+func (s *Scrubber) newPass() *pass {
+	p := &pass{Scrubber: s, copies: []*voter{{id: s.self}}, progress: func(int64) error { return nil }}
+	r := s.v.Position().Roster
+	for _, id := range s.othersOf(r) {
+		if id != r.Move.To || r.HasInSync(id) {
+			p.copies = append(p.copies, &voter{id: id})
+		}
+	}
+	return p
+}
+
+// run scrubs from off to the end.
+func (p *pass) run(ctx context.Context, off int64) error {
+	skipped := off
+	for x := (record.Extent{Lo: off, Hi: min(off+pieceBytes, p.img.Size())}); ; {
+		if err := p.progress(x.Lo); err != nil {
+			return err
+		}
+		next, err := p.window(ctx, skipped, x)
+		if err != nil || x.Len() == 0 {
+			return err
+		}
+		skipped, x = x.Hi, nextWindow(x.Hi, p.img.Size(), next)
+	}
+}
+
+// revisit scrubs some extents only.
+func (p *pass) revisit(ctx context.Context, where repair.Set) error {
+	p.partial = true
+	for _, x := range where.Within(record.Extent{Hi: p.img.Size()}) {
+		for _, piece := range pieces(x) {
+			if _, err := p.window(ctx, piece.Lo, piece); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// nextWindow returns the window after off, given the next data of each copy. It is empty at the end.
+func nextWindow(off, size int64, next []record.Extent) record.Extent {
+	next = slices.DeleteFunc(next, func(x record.Extent) bool { return x.Len() <= 0 || x.Hi <= off || x.Lo >= size })
+	if len(next) == 0 || off%repair.Block != 0 { // the latter: the volume has grown past a short last block
+		return record.Extent{Lo: size, Hi: size}
+	}
+	first := slices.MinFunc(next, func(a, b record.Extent) int { return cmp.Or(cmp.Compare(a.Lo, b.Lo), cmp.Compare(b.Hi, a.Hi)) })
+	lo := max(off, first.Lo/pieceBytes*pieceBytes)
+	return record.Extent{Lo: lo, Hi: min((min(first.Hi, size)+pieceBytes-1)/pieceBytes*pieceBytes, lo+windowBytes, size)}
+}
+
+// window scrubs x, and returns the next data of each copy.
+func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next []record.Extent, err error) {
+	agreed := !slices.ContainsFunc(p.copies, func(c *voter) bool { return c.out != nil })
+	replies, err := p.askAll(ctx, &request{Do: doRead, Range: x, Skipped: skipped, Agreed: agreed, Partial: p.partial, Hurry: p.hurry})
+	if err != nil {
+		return nil, err
+	}
+	equal := true
+	for i, r := range replies {
+		if r == nil {
+			continue
+		}
+		c := p.copies[i]
+		c.wrong.add(r.Repaired.With(r.Damaged...))
+		c.repaired.add(r.Repaired)
+		c.lost.add(r.Damaged)
+		next, equal = append(next, r.Next), equal && !r.Doubtful && r.Digest == replies[0].Digest
+	}
+	if equal || x.Len() == 0 {
+		return next, nil
+	}
+	return next, p.vote(ctx, x, replies)
+}
+
+// askAll sends q to every copy that still takes part. One that keeps failing drops out, and has no reply. It returns an
+// error if that is this copy.
+func (p *pass) askAll(ctx context.Context, q *request) ([]*reply, error) {
+	q.Number = p.v.Position().Applied
+	replies := make([]*reply, len(p.copies))
+	var all sync.WaitGroup
+	for i, c := range p.copies {
+		if c.out == nil {
+			all.Go(func() { replies[i], c.out = p.insist(ctx, c.id, q) })
+		}
+	}
+	all.Wait()
+	if err := cmp.Or(ctx.Err(), p.copies[0].out); errors.Is(err, errNotWhole) {
+		return nil, fmt.Errorf("%w: this server does not follow a master now", replica.ErrRefused)
+	} else if err != nil {
+		return nil, fmt.Errorf("at offset %d: %w", q.Range.Lo, err)
+	}
+	return replies, nil
+}
+
+// insist repeats a request that fails at once, as it does for a moment after a failover or a resize.
+func (p *pass) insist(ctx context.Context, id record.ServerID, q *request) (r *reply, err error) {
+	for range stepTries {
+		r, err = p.ask(ctx, id, q, stepWait)
+		if err == nil || errors.Is(err, errNoLink) || errors.Is(err, errOldSlave) || errors.Is(err, context.DeadlineExceeded) || !clock.Sleep(ctx, stepPause) {
+			break
+		}
+	}
+	return r, err
+}

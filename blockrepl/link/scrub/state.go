@@ -1,0 +1,273 @@
+package scrub
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// State is the part of a Scrubber that survives a restart.
+type State struct {
+	Since   time.Time `json:"since"`            // when the copy was first seen
+	Checked time.Time `json:"checked,omitzero"` // when its last scrub ended
+	// Unchecked means that some blocks lack sums, Tried that the last scrub has left them so, and Probed that all sums
+	// were looked up once.
+	Unchecked bool `json:"unchecked,omitempty"`
+	Tried     bool `json:"tried,omitempty"`
+	Probed    bool `json:"probed,omitempty"`
+	// Next is the offset below which the current scrub has read everything, and Before is Wear.Blocks at its start.
+	Next   int64       `json:"next,omitempty"`
+	Before uint64      `json:"before,omitempty"`
+	Wear   repair.Wear `json:"wear,omitzero"`
+	// Origin is the server from which unchecked blocks were last copied; see repair.Ballot.
+	Origin record.ServerID `json:"origin,omitzero"`
+
+	Lost    repair.Set `json:"lost,omitempty"`    // damaged here, and no copy in sync has them
+	Waiting repair.Set `json:"waiting,omitempty"` // damaged here, and not all of those copies have answered
+	Dispute Dispute    `json:"dispute,omitzero"`
+}
+
+// Dispute holds the differences between copies that a scrub could not repair.
+type Dispute struct {
+	Undecided repair.Set        `json:"undecided,omitempty"` // there is no majority
+	Outvoted  repair.Set        `json:"outvoted,omitempty"`  // Rival is wrong, but runs 0.2.0
+	Rival     record.ServerID   `json:"rival,omitzero"`      // a copy that differs from this one
+	Absent    []record.ServerID `json:"absent,omitempty"`    // did not vote
+	Number    record.Seq        `json:"number,omitempty"`
+	Time      time.Time         `json:"time,omitzero"`
+}
+
+func (d *Dispute) extents() repair.Set { return d.Undecided.With(d.Outvoted...) }
+
+// finding returns the dispute as the status shows it, or nil if there is none.
+func (d *Dispute) finding() *client.VerifyFinding {
+	all := d.extents()
+	if len(all) == 0 {
+		return nil
+	}
+	f := &client.VerifyFinding{Source: d.Rival.String(), Number: uint64(d.Number), Time: d.Time, DifferentBytes: all.Bytes(), Different: listOf(all),
+		UndecidedBytes: d.Undecided.Bytes(), SourceDamagedBytes: d.Outvoted.Bytes()}
+	for _, id := range d.Absent {
+		f.Absent = append(f.Absent, id.String())
+	}
+	return f
+}
+
+func listOf(s repair.Set) []client.DifferentExtent {
+	list := make([]client.DifferentExtent, 0, min(len(s), listMax))
+	for _, x := range s[:min(len(s), listMax)] {
+		list = append(list, client.DifferentExtent{Offset: x.Lo, Length: x.Len()})
+	}
+	return list
+}
+
+// Turns makes the scheduled scrubs of a server's volumes take turns.
+type Turns struct {
+	leading chan struct{} // held through a scrub that this server leads
+	reading chan struct{} // held through one window of any scrub, and the pause after it
+}
+
+// NewTurns returns the Turns for one server.
+func NewTurns() *Turns { return &Turns{make(chan struct{}, 1), make(chan struct{}, 1)} }
+
+// Options configures a Scrubber.
+type Options struct {
+	Self   record.ServerID
+	Tag    uint64
+	Volume Volume
+	Image  *image.Image // nil on a server without a copy
+	Turns  *Turns
+	Saved  State
+	Logger *slog.Logger
+}
+
+// Scrubber repairs and scrubs one copy of a volume. It is safe for concurrent use. It runs goroutines only while
+// there is work, and Stop ends them.
+type Scrubber struct {
+	self  record.ServerID
+	tag   uint64
+	v     Volume
+	img   *image.Image
+	turns *Turns
+	log   *slog.Logger
+
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+
+	replies               pending.Answers[[]byte]
+	mends, fetches, steps chan struct{} // semaphores
+	saving                chan struct{} // held while the state is stored
+
+	mu     sync.Mutex // guards the fields below; never held while blocking
+	state  State
+	dirty  bool // state has changes that are not stored
+	stands replica.Compared
+	chores chores
+	// heard is the last step of any scrub, or the start.
+	heard, savedAt, vettedAt time.Time
+	rotting                  map[record.ServerID]time.Time // the peers that reported it, and when
+	forgone                  forgone
+	accepting                int // Accepts under way, whose repairs are no sign of rot
+}
+
+// New returns the Scrubber of a copy.
+func New(o Options) *Scrubber {
+	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, turns: o.Turns, log: o.Logger, state: o.Saved, heard: time.Now(),
+		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
+		rotting: map[record.ServerID]time.Time{}}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Start looks for missing sums if the volume exists, and tells the state machine what the saved state implies.
+func (s *Scrubber) Start(exists bool) {
+	if exists && s.img != nil {
+		s.probe()
+	}
+	p := s.v.Position()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.standLocked(p)
+}
+
+// Stop cancels all work, waits for it, and stores the state.
+func (s *Scrubber) Stop() {
+	s.mu.Lock()
+	s.cancel() // under mu: goLocked starts nothing while Wait is under way
+	s.mu.Unlock()
+	s.wg.Wait()
+	s.mu.Lock()
+	s.dirty = s.dirty || s.state.Next > 0 // a graceful stop has synced the image
+	s.mu.Unlock()
+	s.save()
+}
+
+// goLocked runs f in a goroutine, unless the Scrubber has stopped.
+func (s *Scrubber) goLocked(f func()) {
+	if s.ctx.Err() == nil {
+		s.wg.Go(f)
+	}
+}
+
+// within returns a context that also ends when the Scrubber stops.
+func (s *Scrubber) within(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(s.ctx, cancel)
+	return ctx, func() { stop(); cancel() }
+}
+
+// now returns the current state.
+func (s *Scrubber) now() State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.state
+}
+
+// update changes the state. The next Tick stores it.
+func (s *Scrubber) update(change func(*State)) {
+	p := s.v.Position()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := &s.state
+	change(st)
+	st.Lost, st.Waiting = st.Lost.Coarse(extentsMax), st.Waiting.Coarse(extentsMax)
+	st.Dispute.Undecided, st.Dispute.Outvoted = st.Dispute.Undecided.Coarse(extentsMax), st.Dispute.Outvoted.Coarse(extentsMax)
+	if len(st.Dispute.Undecided)+len(st.Dispute.Outvoted) == 0 {
+		st.Dispute = Dispute{}
+	}
+	s.dirty = true
+	s.standLocked(p)
+}
+
+// standLocked tells the state machine if this copy's fitness to lead has changed. A master of 0.2.0 would not
+// understand a repaired copy's reluctance.
+func (s *Scrubber) standLocked(p Position) {
+	next := replica.Compared{Differs: len(s.state.Dispute.Undecided) > 0}
+	next.Repaired = p.Whole && s.state.Wear.Lately(s.v.Wall()) && !isOld(s.v.Link(p.Epoch.Server))
+	if next != s.stands {
+		s.stands = next
+		s.v.Stand(next)
+	}
+}
+
+// save stores the state if it has changed. If that fails, it is remembered only until the next restart.
+func (s *Scrubber) save() {
+	s.saving <- struct{}{}
+	defer func() { <-s.saving }()
+	s.mu.Lock()
+	st, dirty := s.state, s.dirty
+	s.dirty, s.savedAt = false, time.Now()
+	s.mu.Unlock()
+	if !dirty {
+		return
+	}
+	if err := s.v.Save(&st); err != nil {
+		s.log.Warn("the state of scrubbing was not stored", "err", err)
+	}
+}
+
+// Finding returns the differences that scrubs have left unrepaired, or nil.
+func (s *Scrubber) Finding() *client.VerifyFinding {
+	st := s.now()
+	return st.Dispute.finding()
+}
+
+// Status describes this copy, or returns nil on a server without one.
+func (s *Scrubber) Status() *client.ScrubStatus {
+	if s.img == nil {
+		return nil
+	}
+	s.mu.Lock()
+	st, verifying := s.state, s.chores.verified
+	s.mu.Unlock()
+	now := s.v.Wall()
+	return &client.ScrubStatus{Checked: st.Checked, DoneBytes: cmp.Or(verifying, st.Next), Unchecked: st.Unchecked,
+		RepairedBlocks: st.Wear.Blocks, Repaired: st.Wear.Last, RepairedLately: st.Wear.Lately(now), Rotting: st.Wear.Rotting(now),
+		LostBytes: st.Lost.Bytes(), Lost: listOf(st.Lost)}
+}
+
+// Doubts returns the bytes of x on which the copies disagree.
+func (s *Scrubber) Doubts(x record.Extent) repair.Set { return s.now().Dispute.Undecided.Within(x) }
+
+// Copying records that a resync is taking unchecked blocks from source. It returns once that is durable.
+func (s *Scrubber) Copying(source record.ServerID) {
+	if st := s.now(); st.Origin != source || st.Tried || !st.Unchecked {
+		s.update(func(st *State) { st.Origin, st.Unchecked, st.Tried = source, true, false })
+		s.save()
+	}
+}
+
+// Carried records blocks that a resync has marked as bad, because its source lacks them too.
+func (s *Scrubber) Carried(x record.Extent) { s.update(func(st *State) { st.Lost = st.Lost.With(x) }) }
+
+// Copied records the end of a resync, after which the image equals the master's.
+func (s *Scrubber) Copied() {
+	lacks := s.lacksSums()
+	s.update(func(st *State) { st.Dispute, st.Next, st.Unchecked, st.Tried = Dispute{}, 0, lacks, false })
+	s.save()
+}
+
+// Forgot records that the image was accepted as it is, and has no sums. It does not block.
+func (s *Scrubber) Forgot() {
+	s.update(func(st *State) { st.Unchecked, st.Tried, st.Lost, st.Waiting = true, false, nil, nil })
+}
+
+// Inherit takes over the finding of a verify of 0.2.0, which took no vote. The next scrub decides it.
+func (st *State) Inherit(f *client.VerifyFinding) {
+	d := &st.Dispute
+	for _, x := range f.Different {
+		d.Undecided = d.Undecided.With(record.Extent{Lo: x.Offset, Hi: x.Offset + x.Length})
+	}
+	d.Rival, _ = record.ParseServerID(f.Source) // it is only displayed
+	d.Number, d.Time = record.Seq(f.Number), f.Time
+}

@@ -1,0 +1,145 @@
+package scrub
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the operator's verify, and planned moves. Does: scrubs all copies now. Goes to: the report.
+
+// Order is the operator's part in a Verify.
+type Order struct {
+	Choice repair.Choice
+	Repair bool            // also repair the slaves of 0.2.0
+	Reach  func(off int64) // receives the progress
+}
+
+// Verify scrubs all copies at full speed. The report lacks the volume's name and the advice.
+func (s *Scrubber) Verify(ctx context.Context, o Order) (client.VerifyReport, error) {
+	ctx, cancel := s.within(ctx)
+	defer cancel()
+	show := func(off int64) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.chores.verified = off
+	}
+	defer show(0)
+	p := s.newPass()
+	p.hurry, p.choice = true, o.Choice
+	p.progress = func(off int64) error {
+		show(off)
+		o.Reach(off)
+		return nil
+	}
+	if err := p.run(ctx, 0); err != nil {
+		return client.VerifyReport{}, err
+	}
+	others := p.verifyOld(ctx, o.Repair)
+	s.mu.Lock()
+	s.vettedAt = time.Now()
+	s.mu.Unlock()
+	r := p.report()
+	if i := slices.IndexFunc(others, func(o client.VerifyReport) bool { return o.Reason != "" }); i >= 0 {
+		r.Reason, r.Next = others[i].Reason, others[i].Next
+	}
+	return r, nil
+}
+
+func (p *pass) report() client.VerifyReport {
+	r := client.VerifyReport{Server: p.self.String(), Source: p.v.Position().Epoch.Server.String(), ComparedBytes: p.img.Size(), Left: p.dispute.finding()}
+	different := p.dispute.Undecided
+	r.DifferentBytes = different.Bytes()
+	for _, c := range slices.SortedFunc(slices.Values(p.copies), func(a, b *voter) int { return a.id.Compare(b.id) }) {
+		line := client.VerifiedCopy{Server: c.id.String(), WrongBytes: c.wrong.bytes, Wrong: listOf(c.wrong.first), RepairedBytes: c.repaired.bytes, LostBytes: c.lost.bytes}
+		if c.out != nil {
+			line.Skipped = c.out.Error()
+		}
+		r.Copies, different = append(r.Copies, line), different.With(c.wrong.first...)
+		r.DifferentBytes, r.RepairedBytes = r.DifferentBytes+c.wrong.bytes, r.RepairedBytes+c.repaired.bytes
+	}
+	r.Different, r.Repaired = listOf(different), r.DifferentBytes > 0 && r.RepairedBytes == r.DifferentBytes
+	return r
+}
+
+// Vetted reports whether this copy may be the source of a planned move. While it has unchecked blocks, a recent scrub
+// must have compared them with the other copies, the leaving one included. If none has, Vetted starts one.
+func (s *Scrubber) Vetted() bool {
+	if s.img == nil || !s.lacksSums() {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.vettedAt.IsZero() && time.Since(s.vettedAt) < vettedFor {
+		return true
+	}
+	if !s.chores.vetting {
+		s.chores.vetting = true
+		s.goLocked(s.runVetting)
+	}
+	return false
+}
+
+func (s *Scrubber) runVetting() {
+	r, err := s.Verify(s.ctx, Order{Reach: func(int64) {}})
+	if err != nil && s.ctx.Err() == nil {
+		s.log.Warn("the scrub before a move failed", "err", err)
+	}
+	inSync := s.v.Position().Roster.HasInSync
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.ContainsFunc(r.Copies, func(c client.VerifiedCopy) bool {
+		return c.Skipped != "" && inSync(record.MustServerID(c.Server)) && !isOld(s.v.Link(record.MustServerID(c.Server)))
+	}) {
+		s.vettedAt = time.Time{}
+	}
+	s.chores.vetting = false
+}
+
+// Accept passes the blocks that differ from their sums to write, which must write them as a client and
+// return once they are applied. So the change
+// reaches all copies and the archive like any other, and bookmarks keep the earlier content.
+func (s *Scrubber) Accept(ctx context.Context, write func(p []byte, off int64) error) (bytes int64, err error) {
+	ctx, cancel := s.within(ctx)
+	defer cancel()
+	accepting := func(n int) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.accepting += n
+	}
+	accepting(1)
+	defer accepting(-1)
+	buf := make([]byte, pieceBytes)
+	for off := int64(0); ctx.Err() == nil; {
+		next, err := s.nextData(off)
+		if err != nil {
+			return bytes, err
+		}
+		x := nextWindow(off, s.img.Size(), []record.Extent{next})
+		if x.Hi = min(x.Hi, x.Lo+pieceBytes); x.Len() == 0 {
+			return bytes, nil
+		}
+		conditions, err := s.inspect(buf[:x.Len()], x.Lo, true)
+		if err != nil {
+			return bytes, err
+		}
+		var changed repair.Set
+		for i, c := range conditions {
+			if c == repair.Wrong {
+				changed.Append(blockOf(x, i))
+			}
+		}
+		for _, b := range changed {
+			if err := write(part(buf, x, b), b.Lo); err != nil {
+				return bytes, fmt.Errorf("write %s: %w", b, err)
+			}
+		}
+		off, bytes = x.Hi, bytes+changed.Bytes()
+	}
+	return bytes, ctx.Err()
+}

@@ -1,0 +1,330 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+)
+
+// wantPast expects content at the oldest bookmark of server i.
+func (l *lab) wantPast(i int, want []byte) {
+	l.t.Helper()
+	got, t := make([]byte, len(want)), l.vol(i).timeline
+	if err := t.PastAt(l.t.Context(), t.Bookmarks()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
+		l.t.Errorf("the bookmark of server %d has other content: %v", i, err)
+	}
+}
+
+// put writes to the volume, and to the expected data.
+func (l *lab) put(c *testConn, off int64, p []byte) {
+	c.write(off, p)
+	copy(l.data[off:], p)
+}
+
+func TestReadsRepairRotInDifferentBlocksOfAllCopies(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		var readers sync.WaitGroup
+		for i := range 3 {
+			l.flip(i, 70000+int64(i)*4096)
+			l.flip(i, 500000+int64(i)*4096)
+		}
+		for i := range 3 {
+			c := l.connectAs(i, ClientInfo{Identity: "reader", ReadOnly: true})
+			readers.Go(func() { c.wantRead(0, l.data) })
+		}
+		readers.Wait()
+		l.wantIntact(0, 1, 2)
+		l.awaitHealthy(0, 1, 2)
+		l.awaitEvent(1, client.EventRepaired, "")
+		l.stop(1, true)
+		l.start(1)
+		if want := `blockrepl_volume_repaired_blocks_total{cluster="lab",volume="vol0"} 2`; !strings.Contains(l.metrics(1), want) {
+			t.Errorf("metrics lack %s", want)
+		}
+	})
+}
+
+// Each partial write makes the copies differ in number, and the first leaves the block without a sum to check against.
+func TestBlockThatIsWrittenAllTheTimeIsRepaired(t *testing.T) {
+	for damaged := range 2 {
+		withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+			l.flip(damaged, 8192+3000)
+			ctx, stop := context.WithCancel(t.Context())
+			w := l.connect(0, "writer")
+			var writer sync.WaitGroup
+			writer.Go(func() {
+				for n := 0; ctx.Err() == nil; n++ {
+					l.put(w, 8192, bytes.Repeat([]byte{byte(n)}, 512))
+					time.Sleep(time.Millisecond)
+				}
+			})
+			want := bytes.Clone(l.data[8192+512:][:3584])
+			time.Sleep(100 * time.Millisecond)
+			l.connectAs(damaged, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(8192+512, want)
+			stop()
+			writer.Wait()
+			l.equalImages(0, 1)
+			l.wantIntact(0, 1)
+		})
+	}
+}
+
+func TestRepairRedoesTheWritesThatAPeerLacks(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		l.flip(0, 8192+3000)
+		l.vol(1).applier.Hold()
+		c := l.connect(0, "client")
+		l.put(c, 8192, []byte("new"))
+		c.wantRead(0, l.data)
+		l.vol(1).applier.Release()
+	})
+}
+
+func TestRepairWaitsForTheWritesThatAPeerHasApplied(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		if err := l.vol(1).img.MarkBad(8192, 4096); err != nil {
+			t.Fatal(err)
+		}
+		before := bytes.Clone(l.data)
+		l.vol(1).applier.Hold()
+		c := l.connect(0, "client")
+		l.put(c, 8192, []byte("new"))
+		c.wantRead(0, l.data)
+		if l.vol(1).img.ReadAt(make([]byte, 4096), 8192) == nil {
+			t.Errorf("b took a block from its future; the old one was %q", before[8192:][:3])
+		}
+		l.vol(1).applier.Release()
+		l.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
+	})
+}
+
+func TestBookmarkStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		l.bookmark(0, "monday")
+		l.equalImages(0, 1)
+		before := bytes.Clone(l.data)
+		l.flip(0, 70000)
+		l.flip(1, 80000)
+		l.flip(1, 900000)
+		l.vol(1).applier.Hold() // so a has overwritten the block that b needs
+		c := l.connect(0, "client")
+		l.put(c, 65536, make([]byte, 65536))
+		c.wantRead(0, l.data)
+		l.vol(1).applier.Release()
+		l.equalUpTo(1, 0)
+		l.wantPast(0, before)
+		l.wantPast(1, before)
+	})
+}
+
+// equalUpTo waits until server i has applied all that another has.
+func (l *lab) equalUpTo(i, other int) {
+	l.t.Helper()
+	l.await(i, "applied", func(s VolumeStatus) bool { return s.Applied >= l.status(other).Applied })
+}
+
+func TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite(t *testing.T) {
+	withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
+		for i := range 3 {
+			l.flip(i, 70000)
+		}
+		wantLost := func(i int) {
+			t.Helper()
+			c := l.connectAs(i, ClientInfo{Identity: "reader", ReadOnly: true})
+			defer c.Close()
+			err := c.ReadAt(t.Context(), make([]byte, 512), 69632)
+			if _, ok := errors.AsType[*image.DamageError](err); !ok || errors.Is(err, ErrAborted) {
+				t.Errorf("read at server %d: %v", i, err)
+			}
+			c.wantRead(0, l.data[:69632])
+			c.wantRead(73728, l.data[73728:])
+			if st := l.status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632") {
+				t.Errorf("server %d is %s: %s", i, st.State, st.Reason)
+			}
+		}
+		wantLost(0)
+		if rep := l.verifyAt(1, `{"repair":true}`); rep.Repaired || rep.Copies[2].LostBytes != 4096 || rep.Next == "" {
+			t.Errorf("%+v", rep)
+		}
+		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"c"}`)
+		time.Sleep(time.Minute)
+		wantLost(3)
+		l.put(l.connect(0, "client"), 69632, bytes.Repeat([]byte("x"), 4096))
+		l.awaitHealthy(0, 1, 3)
+		l.wantIntact(0, 1, 3)
+	})
+}
+
+func TestRollbackOverwritesALostBlock(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		l.bookmark(0, "monday")
+		c := l.connect(0, "client")
+		c.write(69632, make([]byte, 4096))
+		c.Close()
+		l.equalImages(0, 1)
+		l.flip(0, 70000)
+		l.flip(1, 70000)
+		if _, err := l.rollback(0, `{"to":"monday","force":true}`); err != nil {
+			t.Fatal(err)
+		}
+		l.connect(0, "client").wantRead(0, l.data)
+	})
+}
+
+func TestReadWaitsForTheOnlyCopyThatHasTheBlock(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		l.flip(0, 70000)
+		l.flip(1, 70000)
+		l.lose(2)
+		c := l.connect(0, "client")
+		if err := c.ReadAt(t.Context(), make([]byte, 512), 69632); err == nil {
+			t.Fatal("a block was read that only the dead c has")
+		}
+		l.start(2)
+		l.awaitHealthy(0, 1, 2)
+		l.wantIntact(0, 1, 2)
+	})
+}
+
+func TestNewCopyGetsTheBlocksThatRottedOnTheMaster(t *testing.T) {
+	withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
+		l.flip(0, 70000)
+		l.lose(2)
+		l.replaceC()
+		l.wantIntact(0, 1, 3)
+	})
+}
+
+func TestRotInASampledBlockKeepsTheImageTrusted(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		c := l.connect(0, "client")
+		for i := range int64(4) {
+			l.put(c, i<<16, []byte("sampled"))
+			l.equalImages(0, 1)
+		}
+		path := l.imagePath(1)
+		l.stop(1, true)
+		f, err := os.OpenFile(path, os.O_WRONLY, 0)
+		if err == nil {
+			_, err = f.WriteAt([]byte("rot"), 0)
+			f.Close()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.start(1)
+		l.awaitHealthy(0, 1)
+		l.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
+		if s := l.status(1).Scrub; s.RepairedBlocks != 1 {
+			t.Errorf("b was resynced instead of repaired: %+v", s)
+		}
+	})
+}
+
+func TestRepairedCopyLeadsOnlyIfNoOtherDoes(t *testing.T) {
+	for how, leave := range map[string]func(*lab){
+		"stop":  func(l *lab) { l.stop(0, true) },
+		"kill":  func(l *lab) { l.kill(0) },
+		"drain": func(l *lab) { call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`) },
+	} {
+		withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+			l.flip(1, 70000)
+			l.verify(1, false)
+			leave(l)
+			time.Sleep(10 * time.Second)
+			if master := l.status(1).Master; master != "c" {
+				t.Errorf("%s: the master is %s, want c", how, master)
+			}
+		})
+	}
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"continue"}`)
+		l.flip(1, 70000)
+		l.verify(1, false)
+		l.stop(0, true)
+		if st := l.status(1); st.Role != "master" {
+			t.Errorf("the only successor did not take over: %s", st.Reason)
+		}
+	})
+}
+
+func TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks(t *testing.T) {
+	for rotting := range 2 {
+		withLab(t, 4, 3, false, func(t *testing.T, l *lab) {
+			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"heal_after_seconds":600}`)
+			l.flip(1-rotting, 900000) // only the rotting disk has this block
+			l.flip(2, 900000)
+			c := l.connectAs(rotting, ClientInfo{Identity: "reader", ReadOnly: true})
+			for range 10 {
+				l.flip(rotting, 70000)
+				c.wantRead(65536, l.data[65536:][:8192])
+			}
+			if st := l.status(rotting); st.State != StateDegraded || !st.Scrub.Rotting {
+				t.Errorf("%s, %+v", st.State, st.Scrub)
+			}
+			time.Sleep(time.Minute)
+			if v := l.survey(2); len(v.InSync) != 3 || strings.Contains(strings.Join(v.InSync, ""), l.addrs[rotting].ID.String()) {
+				t.Fatalf("in sync: %v; move %+v", v.InSync, v.Move)
+			}
+			l.wantIntact(3)
+		})
+	}
+}
+
+func TestScrubRunsByItselfUnlessItIsOff(t *testing.T) {
+	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
+		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":0}`)
+		l.flip(2, 70000)
+		l.withoutSums(1)
+		time.Sleep(3 * time.Minute)
+		if l.intact(2) {
+			t.Error("a scrub ran although it is off")
+		}
+		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":60}`)
+		for range 2 {
+			time.Sleep(70 * time.Second)
+			l.wantIntact(2)
+			l.flip(2, 500000)
+		}
+	})
+}
+
+func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 1, nil)
+		c.volume.Size = 64 << 20
+		c.start(0)
+		cl := c.connect(0, "client")
+		if _, err := command[client.SetReport](t.Context(), c.vol(0), "set", `{"scrub_every_seconds":20}`); err != nil {
+			t.Fatal(err)
+		}
+		var began time.Time
+		for done := int64(0); done < 32<<20; time.Sleep(200 * time.Millisecond) {
+			cl.write(0, []byte("busy"))
+			if done = c.status(0).Scrub.DoneBytes; done == 0 {
+				began = time.Now()
+			}
+		}
+		if took := time.Since(began); took < 3*time.Second {
+			t.Errorf("32 MiB took %v beside a client", took)
+		}
+		cl.Close()
+		c.stop(0, false)
+		c.start(0)
+		for st := c.status(0).Scrub; st.Checked.IsZero(); st = c.status(0).Scrub {
+			if st.DoneBytes < 32<<20 {
+				t.Fatalf("the scrub began anew: %+v", st)
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+	})
+}

@@ -1,0 +1,112 @@
+package image
+
+import (
+	"errors"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// comes from: self-repair and the vote of a scrub
+// does:       shows blocks together with their condition, and writes back those that match their sums
+// goes to:    package scrub
+
+const (
+	// mendsMax bounds the repairs within one read; then the reader gets the damage.
+	mendsMax = 3
+	// unsummedStep is how many bytes Unsummed looks up while changes wait.
+	unsummedStep = 1 << 30
+)
+
+// mending runs read, and again after each repair of the damage that it met.
+func (im *Image) mending(read func() error) error {
+	for try := 0; ; try++ {
+		err := read()
+		if err == nil || im.repair == nil || try == mendsMax {
+			return err
+		}
+		if damage, ok := errors.AsType[*DamageError](err); !ok || !im.repair(damage) {
+			return err
+		}
+	}
+}
+
+// Inspect reads whole blocks into p, and judges them at the same instant. Wrong blocks are returned as they are, and
+// unreadable ones as zeroes. With fromDisk it reads past the page cache.
+func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, err error) {
+	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
+	buf, readAt := p, im.disk.readAt
+	if fromDisk && im.osFile() != nil {
+		r := uncached{im: im}
+		defer r.close()
+		buf, readAt = pageAligned(x.Len()), r.readAt
+		defer func() { copy(p, buf) }()
+	}
+	err = im.looking("inspect", off, x.Len(), func() error {
+		if x != im.extentOf(blocksOf(off, x.Len())) {
+			return ErrRange
+		}
+		if found.Unsummed, found.ReadBytes = im.unsummed(x), x.Len(); im.sums == nil {
+			return readAt(buf, off)
+		}
+		found.Damage = im.readBlocks(buf, off, readAt)
+		return nil
+	})
+	return found, err
+}
+
+// Unsummed returns the blocks without a sum among the n bytes at off. Once it has about countMax extents, a last one
+// covers all the rest.
+func (im *Image) Unsummed(off, n int64, countMax int) (list []record.Extent, err error) {
+	for end := off + n; off < end && err == nil; off += unsummedStep {
+		if len(list) >= countMax {
+			return joined(list, record.Extent{Lo: off, Hi: end}), nil
+		}
+		x := record.Extent{Lo: off, Hi: min(off+unsummedStep, end)}
+		err = im.looking("look up", x.Lo, x.Len(), func() error {
+			for _, r := range im.unsummed(x) {
+				list = joined(list, r)
+			}
+			return nil
+		})
+	}
+	return list, err
+}
+
+// HasSum reports whether the block at off has a sum that some content matches.
+func (im *Image) HasSum(off int64) bool {
+	list, err := im.Sums(nil, off, 1)
+	return err != nil || list[0] != sums.None && list[0] != sums.Bad
+}
+
+// Restore writes the block at off if p matches its sum, and reports whether it did. Since the sum stays, that is safe
+// beside Apply. It is durable with the next Sync.
+func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
+	err = im.altering("restore", off, int64(len(p)), func(lo, hi int64) error {
+		x := im.extentOf(lo, hi)
+		if im.sums == nil || im.unsettled() || x.Lo != off || x.Len() != int64(len(p)) || hi != lo+1 || im.sumOf(lo) != sums.Of(lo, p) {
+			return nil
+		}
+		err := im.disk.writev([][]byte{p}, off)
+		if d := im.osFile(); d != nil {
+			d.holes.record([]Change{{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: p}}, d.size, err == nil)
+		}
+		switch done = err == nil; {
+		case done:
+			return nil
+		case isNoSpace(err):
+			return im.wrap("restore", x, err)
+		}
+		return im.fail("restore", x, err)
+	})
+	return done, err
+}
+
+// Vouch gives sums to whole blocks that have none, and are known to hold p. The caller must keep Apply away from them.
+// It is durable with the next Sync.
+func (im *Image) Vouch(p []byte, off int64) error {
+	return im.altering("adopt", off, int64(len(p)), func(lo, hi int64) error {
+		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p)})
+		return nil
+	})
+}
