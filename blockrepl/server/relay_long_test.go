@@ -3,11 +3,13 @@ package server
 import (
 	"context"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 )
 
 // longDoor is a server's door of commands that last.
@@ -17,7 +19,7 @@ type longDoor struct {
 }
 
 func (d *longDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == heal.Path { // a peer announces itself
+	if r.URL.Path == heal.Path || strings.HasSuffix(r.URL.Path, travel.ReportRoute) { // a peer announces itself, or asks for bookmarks
 		_, _ = w.Write([]byte("{}"))
 		return
 	}

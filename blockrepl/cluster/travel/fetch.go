@@ -67,7 +67,7 @@ func (k *Keeper) startFetch(ctx context.Context, fetches *sync.WaitGroup, wants 
 	fetches.Go(func() { k.endFetch(k.fetchAll(ctx, wants)) })
 }
 
-// endFetch notes the outcome of an attempt. An error with failures above 0 may pass by itself.
+// endFetch notes the outcome of an attempt. An error without failures is a lack of space.
 func (k *Keeper) endFetch(failures int, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -76,7 +76,9 @@ func (k *Keeper) endFetch(failures int, err error) {
 		k.poke()
 		return
 	}
-	k.retryAt = time.Now().Add(min(retryMin<<min(failures, 16), retryMax))
+	if k.retryAt = time.Now().Add(min(retryMin<<min(failures, 16), retryMax)); failures == 0 {
+		k.retryAt = time.Now().Add(spaceRetry)
+	}
 	if failures == 0 || failures >= skipAfter {
 		k.progress.obstacle = err
 	}
@@ -89,8 +91,12 @@ func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, firs
 		return 1, err
 	}
 	defer k.o.Turns.fetches.release()
-	k.fetcher.forgetUnknown(k.o.Store.Inventory())
+	own := &Report{Inventory: k.o.Store.Inventory()}
+	k.fetcher.forgetUnknown(own.Inventory)
 	for _, w := range wants {
+		if own.has(w.Bookmark, true) {
+			continue // it arrived during the survey
+		}
 		t := k.fetcher.of(w.Seq)
 		err := k.fetch(ctx, &w, t)
 		if space, ok := errors.AsType[*spaceError](err); ok {
@@ -101,7 +107,7 @@ func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, firs
 		case err == nil:
 			*t = tries{fetched: t.fetched + 1, at: time.Now()}
 		case errors.Is(err, past.ErrGone): // removed or dropped meanwhile
-			if own := k.o.Store.Inventory(); slices.ContainsFunc(slices.Concat(own.Have, own.Missing), w.Same) {
+			if now := (&Report{Inventory: k.o.Store.Inventory()}); now.lists(w.Bookmark) {
 				t.fetched, t.at = t.fetched+1, time.Now()
 				return 1, err
 			}

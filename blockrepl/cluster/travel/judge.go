@@ -160,7 +160,8 @@ func (s *survey) moveEnds() bool {
 // moveWait says why a move does not end yet. next is set if the operator must act.
 type moveWait struct{ why, next string }
 
-// moveWait returns the zero value once the new member has every bookmark that another copy has.
+// moveWait returns the zero value once the new member has every bookmark that another copy has. Those that cannot
+// arrive count only if the old member alone has them.
 func (s *survey) moveWait() moveWait {
 	from, to := s.roster.Move.From, s.roster.Move.To
 	for _, id := range []record.ServerID{to, from} {
@@ -172,22 +173,25 @@ func (s *survey) moveWait() moveWait {
 	lacked := s.lackedBy(r)
 	// A move in progress keeps other members from being healed, so it must not wait in vain then.
 	urgent := r.Stuck != "" && slices.ContainsFunc(s.roster.OutOfSync(), func(id record.ServerID) bool { return id != from })
-	if r.old || urgent {
-		lacked = slices.DeleteFunc(lacked, func(b past.Bookmark) bool { return !s.onlyOn(from, b) })
-	}
+	lacked = slices.DeleteFunc(lacked, func(b past.Bookmark) bool { return (r.old || urgent || !s.canBeSent(b)) && !s.onlyOn(from, b) })
 	if len(lacked) == 0 {
 		return moveWait{}
 	}
-	what, holders := names(lacked), s.holders(lacked[0])
+	what := names(lacked)
 	switch {
 	case r.old:
 		return moveWait{fmt.Sprintf("only %s has %s, and %s runs a version that cannot fetch bookmarks", from, what, to), "upgrade " + to.String()}
-	case !slices.ContainsFunc(holders, func(id record.ServerID) bool { return !s.reports[id].old }):
-		return moveWait{fmt.Sprintf("%s lacks %s, and %s runs a version that cannot send bookmarks", to, what, holders[0]), "upgrade " + holders[0].String()}
+	case !s.canBeSent(lacked[0]):
+		return moveWait{fmt.Sprintf("%s lacks %s, and %s runs a version that cannot send bookmarks", to, what, from), "upgrade " + from.String()}
 	case r.Stuck != "":
 		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair that on %s, or remove bookmarks that you no longer need", to)}
 	}
 	return moveWait{why: fmt.Sprintf("%s is still fetching %s", to, what)}
+}
+
+// canBeSent reports whether a server that has b runs a version that sends bookmarks.
+func (s *survey) canBeSent(b past.Bookmark) bool {
+	return slices.ContainsFunc(s.holders(b), func(id record.ServerID) bool { return !s.reports[id].old })
 }
 
 // lackedBy returns the bookmarks of which another copy has a better content than r, oldest first. It omits those

@@ -46,6 +46,7 @@ func TestMoveWaitsForEveryBookmarkThatCanArrive(t *testing.T) {
 		"has has has":             {},
 		"lacks lacks lacks":       {},
 		"damaged damaged damaged": {},
+		"has,old has,old lacks":   {},
 		"has has lacks,old":       {},
 		"has has lacks":           {why: "c is still fetching bookmark monday"},
 		"has has damaged":         {why: "c is still fetching bookmark monday"},

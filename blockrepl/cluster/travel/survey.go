@@ -123,7 +123,7 @@ func (k *Keeper) newSurvey(own *Report, view *replica.View) *survey {
 
 // ask adds the reports of those servers that the survey lacks, in parallel.
 func (k *Keeper) ask(ctx context.Context, s *survey, servers []record.ServerID) {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
+	ctx, cancel := context.WithTimeout(ctx, queueWait)
 	defer cancel()
 	var (
 		all sync.WaitGroup
@@ -147,6 +147,13 @@ func (k *Keeper) ask(ctx context.Context, s *survey, servers []record.ServerID) 
 }
 
 func (k *Keeper) reportOf(ctx context.Context, id record.ServerID, reach record.Seq) (*Report, error) {
+	release, err := k.o.Turns.ask(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
 	if k.v.Link(id) == LinkOld {
 		return k.reportOfOld(ctx, id, reach)
 	}

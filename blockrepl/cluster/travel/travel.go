@@ -10,6 +10,7 @@
 //	serve.go   answers a server that fetches
 //	page.go    the messages of those two
 //	leave.go   tells a copy that leaves whether the others still need it
+//	turns.go   the limits that a server's volumes share
 //	status.go  progress and obstacles
 //	records.go borrows records that the master lacks, which spares a returning server its resync
 //	old.go     servers of 0.2.0
@@ -40,6 +41,9 @@ const (
 	// askWait bounds a survey's wait for one server, and reachWait that server's wait for the asker's number.
 	askWait   = 4 * time.Second
 	reachWait = time.Second
+	// asksMax bounds a server's open questions to one other. A further one waits for up to queueWait.
+	asksMax   = 4
+	queueWait = 20 * time.Second
 	// lostAfter is how long no copy must have a bookmark before it counts as lost. A command that no server could
 	// carry out removes its bookmark meanwhile.
 	lostAfter = time.Second
@@ -61,6 +65,8 @@ const (
 	retryMax     = 30 * time.Second
 	compareAfter = 2
 	skipAfter    = 5
+	// spaceRetry is the interval between two looks for free space.
+	spaceRetry = 5 * time.Second
 	// A bookmark that was fetched and then dropped waits for an interval that doubles from againMin to againMax.
 	againMin = 10 * time.Second
 	againMax = 6 * time.Hour
@@ -205,46 +211,5 @@ func (k *Keeper) poke() {
 	select {
 	case k.wake <- struct{}{}:
 	default:
-	}
-}
-
-// Turns rations a server's fetches and answers among its volumes. The zero value is ready for use.
-type Turns struct{ fetches, answers turns }
-
-type turns struct {
-	mu    sync.Mutex
-	taken int
-	freed chan struct{} // closed at the next release
-}
-
-// take waits for one of limit turns. The caller must call release unless it gets an error.
-func (t *turns) take(ctx context.Context, limit func() int) error {
-	for {
-		most := limit()
-		t.mu.Lock()
-		if t.taken < most {
-			t.taken++
-			t.mu.Unlock()
-			return nil
-		}
-		if t.freed == nil {
-			t.freed = make(chan struct{})
-		}
-		freed := t.freed
-		t.mu.Unlock()
-		select {
-		case <-freed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-func (t *turns) release() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.taken--; t.freed != nil {
-		close(t.freed)
-		t.freed = nil
 	}
 }

@@ -390,3 +390,27 @@ func TestBookmarkDroppedForSpaceReturnsOnlyWhenThereIsSpace(t *testing.T) {
 		l.wantAll(2)
 	})
 }
+
+func TestEachOfAThousandBookmarksCostsOneSmallPage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes a thousand bookmarks")
+	}
+	inLab(t, func(c *servertest.Cluster) { c.Volume.Size = 4 << 20 }, func(l *lab) {
+		const count = 1000
+		l.write(0, 4<<20)
+		l.exclude(2)
+		l.exclude(1)
+		for i := range count {
+			l.Bookmark(0, fmt.Sprint("m", i))
+			l.write(int64(i)*4096, 4096)
+		}
+		l.servePages(0, 2*count)
+		l.Must(nil, os.RemoveAll(l.Options(1).DataDir))
+		l.Start(1)
+		l.Await(1, "with all bookmarks", func(client.VolumeStatus) bool { return len(l.Vol(1).Timeline().Bookmarks()) == count })
+		time.Sleep(time.Minute)
+		if bytes := l.Vol(1).Keeper().Received(); l.pages.Load() != count || bytes > count*4500 {
+			l.T.Errorf("%d pages had %d bytes", l.pages.Load(), bytes)
+		}
+	})
+}
