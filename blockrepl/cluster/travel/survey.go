@@ -51,7 +51,9 @@ func (k *Keeper) Report(ctx context.Context, reach record.Seq) (*Report, error) 
 		return &Report{Epoch: r.Epoch, Copies: r.Copies, Resyncing: true}, err
 	}
 	r.Stuck = k.obstacle()
-	return r, k.o.Store.Sync()
+	ctx, cancel = context.WithTimeout(ctx, askWait) // a disk that hangs must not collect requests
+	defer cancel()
+	return r, k.o.Store.SyncWithin(ctx)
 }
 
 // ownReport reads the number first and the lists last, so that the lists are at least as new as the number.

@@ -1,6 +1,7 @@
 package past
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -157,6 +158,7 @@ func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) 
 		p.change(func() { *p.marks.Arrival = to })
 		return to, nil
 	}
+	p.unsynced.Store(true)
 	p.change(func() { p.marks.complete(&to) })
 	if b.Partial {
 		return to, nil
@@ -235,13 +237,24 @@ func (s *bookmarks) complete(a *Arrival) {
 // Sync returns once every bookmark that Inventory has shown is durable. Put leaves that to Sync and Tidy, because
 // the state of a thousand bookmarks is too large to be written for each.
 func (p *Past) Sync() error {
-	if p.idle.Load() {
+	return p.SyncWithin(context.Background())
+}
+
+// SyncWithin is Sync, but waits for other users of the disk only until ctx ends.
+func (p *Past) SyncWithin(ctx context.Context) error {
+	if !p.unsynced.Load() {
 		return nil
 	}
-	p.turn <- struct{}{}
+	select {
+	case p.turn <- struct{}{}:
+	case <-ctx.Done():
+		return fmt.Errorf("store the list of bookmarks: %w", ctx.Err())
+	}
 	defer p.leave()
 	p.owed = p.owed || p.unstored
-	return p.settle()
+	err := p.settle()
+	p.unsynced.Store(err != nil)
+	return err
 }
 
 // LookBelow opens the state that the arrival rests on. The checkpoint must have reached a.Through: a redo would

@@ -81,7 +81,7 @@ func (from *machine) follower() *machine {
 	page := func() bool {
 		more, err := fetchPage(from.past, m.past, 1+m.rng.Int64N(40<<10), func() (record.Seq, bool) { return m.applied, true })
 		if m.must(err); m.rng.IntN(2) == 0 {
-			m.must(m.past.Sync())
+			m.past.Tidy(0) // stores the progress
 		}
 		return more
 	}

@@ -54,6 +54,8 @@ type Past struct {
 	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
 	// fetched is the log of the layers. It is set under turn, before there is one.
 	fetched atomic.Pointer[journal.Log]
+	// unsynced is set under turn from the arrival of a bookmark until Sync.
+	unsynced atomic.Bool
 	// thinned is set when Compact may have work, and compacting while it copies.
 	thinned, compacting atomic.Bool
 	pinned              atomic.Bool // a view reads contents that a compaction has replaced
