@@ -23,7 +23,7 @@ type CreateRequest struct {
 	HistorySeconds int64  `json:"history_seconds,omitempty"`
 	Shared         bool   `json:"shared,omitempty"`
 	Image          string `json:"image,omitempty"` // the same path on every server; "": below its data directory
-	// Force proceeds even if a server lacks the disk space for the full size.
+	// Force proceeds even if a server lacks the disk space for the full size, or without a majority of the cluster's servers.
 	Force bool `json:"force,omitempty"`
 	// Copies, Tags and Apart guide the choice of servers if Servers is empty; see Placement. The default is three
 	// copies. Two copies get a witness.
@@ -75,6 +75,8 @@ func (c *Client) Create(ctx context.Context, volume string, q CreateRequest) (Cr
 // RenameRequest is the body of POST /v1/volumes/{name}/rename.
 type RenameRequest struct {
 	To string `json:"to"`
+	// Force proceeds without a majority of the cluster's servers. Servers of 0.2.0 reject it.
+	Force bool `json:"force,omitempty"`
 }
 
 // RenameReport is the response to a RenameRequest.
@@ -91,7 +93,8 @@ func (c *Client) Rename(ctx context.Context, volume string, q RenameRequest) (Re
 
 // RemoveRequest is the body of POST /v1/volumes/{name}/remove.
 type RemoveRequest struct {
-	// Force disconnects attached clients instead of refusing.
+	// Force disconnects attached clients instead of refusing. It also proceeds without a majority of the cluster's
+	// servers, and gives up a volume whose servers do not answer.
 	Force bool `json:"force,omitempty"`
 	// Copy removes only the server's leftover copy of a volume that it has left. It is refused while the
 	// server is a member.
@@ -111,7 +114,9 @@ func (c *Client) Remove(ctx context.Context, volume string, q RemoveRequest) (Re
 }
 
 // RestoreRequest is the body of POST /v1/volumes/{name}/restore.
-type RestoreRequest struct{}
+type RestoreRequest struct {
+	Force bool `json:"force,omitempty"` // as in RenameRequest
+}
 
 // RestoreReport is the response to a RestoreRequest.
 type RestoreReport struct {

@@ -71,7 +71,7 @@ func TestRestoreSaysWhenClientsMustWait(t *testing.T) {
 		l.kill(0)
 		l.kill(1)
 		time.Sleep(5 * time.Second)
-		if rep := call[client.RestoreReport](l, 2, "POST", "/v1/volumes/vol0/restore", ""); rep.Waits == "" {
+		if rep := call[client.RestoreReport](l, 2, "POST", "/v1/volumes/vol0/restore", `{"force":true}`); rep.Waits == "" {
 			t.Errorf("one of three servers restores: %+v", rep)
 		}
 	})

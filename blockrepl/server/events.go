@@ -48,6 +48,10 @@ func (s *Server) emitLifecycle(was, e *datadir.Entry, heard bool) {
 	s.emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
 }
 
+func (s *Server) emitEvicted(volume string) {
+	s.emit(client.StateChange{Volume: volume, Kind: client.EventEvicted, Text: "this server was replaced; its copy will be deleted in seven days"})
+}
+
 // Events returns the notes in this server's event log, oldest first.
 func (s *Server) Events() []client.StateChange {
 	if s.log == nil { // before Start

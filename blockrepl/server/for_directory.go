@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -20,7 +21,8 @@ func (s *Server) openDirectory() (err error) {
 	o := &s.opt
 	s.directory, err = directory.Open(directory.Options{
 		ID: o.ID, Door: o.Door, Host: directoryHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
-		Clock: func() time.Duration { return time.Duration(o.Clock()) },
+		Clock:    func() time.Duration { return time.Duration(o.Clock()) },
+		Unlisted: func(c core.Claim) bool { return s.lifecycle.HasUnlisted(c) },
 	})
 	if err == nil {
 		relay.Route(s.Relay, directory.Route, s.directory.Serve)

@@ -36,8 +36,9 @@ func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
 		ID: o.ID, Door: o.Door, Host: healHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
-		Disks: []string{o.journalHome(), o.imageDir()},
-		Clock: func() time.Duration { return time.Duration(o.Clock()) },
+		Redundant: s.lifecycle.Redundant,
+		Disks:     []string{o.journalHome(), o.imageDir()},
+		Clock:     func() time.Duration { return time.Duration(o.Clock()) },
 	}, o.Fleet)
 }
 
@@ -85,7 +86,7 @@ func (s *Server) CheckPlacement(p roster.Placement, members []record.ServerID) e
 // CheckSettings returns an error if one of the members could not keep the settings.
 func (s *Server) CheckSettings(settings roster.Settings, members []record.ServerID) error {
 	for _, id := range members {
-		if l := s.links.To(id); l != nil && l.Version() < wire.SettingsSince && settings != "" {
+		if l := s.links.To(id); l != nil && l.Version() < wire.SettingsSince && settings.Chosen() != "" {
 			return fmt.Errorf("%w: server %s runs an older version, which has neither scrub_every nor bookmarks; upgrade it first", replica.ErrRefused, id)
 		}
 	}

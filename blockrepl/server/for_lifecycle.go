@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -51,10 +50,10 @@ func (v *VolumeOptions) SetServers(servers, witnesses, async []string) error {
 }
 
 // CreateVolume creates a volume on a majority of its servers or more, and returns when clients can use it. It chooses the
-// servers and the policy if o omits them. force skips the free-space check. After an error the volume is
+// servers and the policy if o omits them. force skips the free-space check, and the need for a majority of the cluster. After an error the volume is
 // removed again; unreachable servers clean up later.
 func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
-	return s.newVolume(ctx, o, force, s.lifecycle.Create)
+	return s.newVolume(ctx, o, force, s.lifecycle.Establish)
 }
 
 // PlanVolume is the dry run of CreateVolume. A later call may choose other servers.
@@ -68,11 +67,8 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 		o.UUID = record.VolumeID(draw16(s.opt.Rand))
 	}
 	s.awaitFirstLinks(ctx)
-	if err := s.lifecycle.Free(o.Name, record.VolumeID{}); err != nil {
+	if err := s.lifecycle.Available(ctx, o.Name); err != nil {
 		return o, err
-	}
-	if at, there := s.lifecycle.Holder(ctx, o.Name, false); there {
-		return o, fmt.Errorf("%w: server %v has %s", ErrExists, at, o.Name)
 	}
 	some := s.opt.withDefaults([]VolumeOptions{o})[0]
 	if len(o.Servers) == 0 {
@@ -95,30 +91,6 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 	}
 	o.Servers, o.Absent = e.Servers, e.Absent
 	return o, finish(ctx, e, force)
-}
-
-// RenameVolume renames a volume on all its servers or on none. Attached clients are not interrupted, and can
-// use the old name until they detach. old lists the names that still work.
-func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []string, err error) {
-	return s.renameTo(to, func() error { return s.lifecycle.Rename(ctx, name, to) })
-}
-
-// RenameVolumeByID is like RenameVolume, whatever the volume is called.
-func (s *Server) RenameVolumeByID(ctx context.Context, id record.VolumeID, to string) (old []string, err error) {
-	return s.renameTo(to, func() error { return s.lifecycle.RenameByID(ctx, id, to) })
-}
-
-func (s *Server) renameTo(to string, rename func() error) (old []string, err error) {
-	if !client.ValidName(to) {
-		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, to, ErrName)
-	}
-	if err := rename(); err != nil {
-		return nil, err
-	}
-	if v := s.Volume(to); v != nil {
-		old = v.names.Load().also
-	}
-	return old, nil
 }
 
 // policyFor returns the default on_degraded policy.
@@ -211,7 +183,7 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	}
 	for _, u := range s.untabled() {
 		if u.Name == e.Name && u.State.UUID != e.UUID {
-			return lifecycle.Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, s.opt.ID, e.Name)
+			return s.lifecycle.ErrUntabled(e.Name)
 		}
 	}
 	if again || filepath.IsAbs(e.Image) || !s.lifecycle.IsThere(o.Image) || h.Had(e.UUID) {
@@ -422,12 +394,10 @@ func (s *Server) rejoin(tag uint64, g *wire.Greeting) (comes bool, why string) {
 	m := lifecycle.Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Roster: g.State.Roster, Table: wire.Tag(g.Name) == tag, Joined: true}
 	if was := s.lastRoster(g.UUID); was != nil {
 		_, member := was.Member(s.opt.ID)
-		m.Joined = !member && was.Compare(&g.State.Roster) < 0
+		older := was.Compare(&g.State.Roster) < 0
+		m.Joined, m.Missed = older && !member, older && member
 	} else if !m.Table {
 		m.Newcomer = self.Incarnation == s.data.Identity.Incarnation || self.Incarnation.IsZero() && !self.Votes
-	}
-	if now, _ := s.directory.Table().Volume(g.UUID); m.Newcomer && now.Seats.CompareRoster(g.State.Epoch, g.State.Number) > 0 && !now.Seats.Has(s.opt.ID) {
-		return false, "" // the peer is stale, and must not lead with the vote of a member that has left
 	}
 	m.Unproven = g.Committed == 0 && !m.Table
 	return s.lifecycle.Rejoin(m)

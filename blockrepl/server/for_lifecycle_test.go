@@ -90,7 +90,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	}
 	c.awaitOf(s.Volume("vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 	c.connect(0, "db").write(0, []byte("last"))
-	if _, err := s.lifecycle.Restore(t.Context(), "vol1"); !errors.Is(err, ErrExists) {
+	if _, err := s.lifecycle.Restore(t.Context(), "vol1", false); !errors.Is(err, ErrExists) {
 		t.Errorf("restored over another: %v", err)
 	}
 	c.kill(0)
@@ -108,7 +108,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 		c.kill(0)
 		c.start(0)
 		s = c.servers[0]
-		if _, err := s.lifecycle.Restore(t.Context(), which.name); err != nil {
+		if _, err := s.lifecycle.Restore(t.Context(), which.name, false); err != nil {
 			t.Fatal(err)
 		}
 		has := string(c.connect(0, "db").read(0, 4))
@@ -266,7 +266,7 @@ func TestReturningServerAdoptsChangesToAVolume(t *testing.T) {
 	c.kill(0) // the server that ran the command
 	c.start(2)
 	there(2, false)
-	if _, err := c.servers[1].lifecycle.Restore(t.Context(), "vol1"); err != nil {
+	if _, err := c.servers[1].lifecycle.Restore(t.Context(), "vol1", false); err != nil {
 		t.Fatal(err)
 	}
 	there(2, true)

@@ -173,6 +173,9 @@ func (v *Volume) finish() {
 // publish makes the state machine's position visible to readers and senders, and acts on its changes.
 func (v *Volume) publish() {
 	wasStranded := v.published.stranded.Load()
+	if v.published.updateStanding(v.rep) {
+		v.s.lifecycle.Wake()
+	}
 	v.published.update(v.rep)
 	v.times.Committed(v.rep.Commit(), v.roundAt)
 	if v.published.stranded.Load() != wasStranded {

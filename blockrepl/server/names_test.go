@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -176,7 +177,7 @@ func (h *history) step() {
 		at := h.r.IntN(len(h.gone))
 		b := h.gone[at]
 		what = "restore " + b.name + "~" + b.id[:8]
-		if _, err = s.lifecycle.Restore(ctx, b.name+"~"+b.id[:8]); err == nil {
+		if _, err = s.lifecycle.Restore(ctx, b.name+"~"+b.id[:8], false); err == nil {
 			h.gone = slices.Delete(h.gone, at, at+1)
 			h.living[b.name] = b
 		}
@@ -247,7 +248,7 @@ func (h *history) wantRemoved() {
 				}
 			}
 		}
-		if _, err := s.lifecycle.Restore(h.t.Context(), b.name+"~"+b.id[:8]); err != nil {
+		if _, err := s.lifecycle.Restore(h.t.Context(), b.name+"~"+b.id[:8], false); err != nil {
 			h.t.Fatal(err)
 		}
 		h.living = map[string]*being{b.name: b}
@@ -317,8 +318,13 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 		if err := c.servers[0].lifecycle.Keep(e); err != nil {
 			t.Fatal(err)
 		}
-		for range 2 {
-			c.kill(0)
+		o := c.servers[0].opt
+		for i := range 2 {
+			if c.kill(0); i == 0 {
+				if err := o.Files.Remove(directory.Path(o.DataDir)); err != nil { // that version had none
+					t.Fatal(err)
+				}
+			}
 			c.start(0)
 			var has []string
 			for _, v := range c.servers[0].Volumes() {
@@ -388,7 +394,7 @@ func TestServerReportsAVolumeMissingFromItsConfig(t *testing.T) {
 				t.Errorf("server %s has %v, and removed ones %v", s.opt.ID, list, s.lifecycle.Removed())
 			}
 		}
-		if _, err := c.servers[0].lifecycle.Restore(t.Context(), "vol0"); err != nil {
+		if _, err := c.servers[0].lifecycle.Restore(t.Context(), "vol0", false); err != nil {
 			t.Fatal(err)
 		}
 		c.connect(1, "db").wantRead(0, []byte("kept"))

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -35,6 +36,7 @@ type published struct {
 	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
 	roster     atomic.Pointer[roster.Roster]
 	circle     atomic.Pointer[circle]
+	standing   atomic.Pointer[lifecycle.Standing]
 
 	// These change with the journal batch that stores them.
 	uuid   atomic.Pointer[record.VolumeID] // nil until the volume is created
@@ -67,6 +69,17 @@ func (p *published) update(rep *replica.Replica) {
 	p.size.Store(rep.Size())
 	p.rollback.Store(rep.Rollback())
 	p.mixedSeq.Store(uint64(rep.Mixed()))
+}
+
+// updateStanding copies the roster of rep, and reports whether it has changed. It must precede update, so that no
+// reader sees a lease with an earlier roster.
+func (p *published) updateStanding(rep *replica.Replica) bool {
+	r, serving := rep.Standing()
+	if st := p.standing.Load(); st != nil && st.Roster.Compare(r) == 0 && st.Serving == serving && st.Size == rep.Size() {
+		return false
+	}
+	p.standing.Store(&lifecycle.Standing{Roster: *r, Serving: serving, Size: rep.Size()})
+	return true
 }
 
 func (p *published) committed() record.Seq { return record.Seq(p.commit.Load()) }

@@ -87,7 +87,7 @@ func TestLostReplyIsNotARefusal(t *testing.T) {
 				time.Sleep(after)
 				c.kill(0)
 			}()
-			e, code := ask[client.CommandError](t, c.servers[1], http.MethodPost, "/v1/volumes/vol0/rollback", `{"to":"old"}`)
+			e, code := ask[client.CommandError](t, c.servers[1], http.MethodPost, "/v1/volumes/vol0/rollback?uuid="+c.vol(1).UUID().String(), `{"to":"old"}`)
 			if code != http.StatusGatewayTimeout || e.Code != client.CodeTimeout || !strings.Contains(e.Text, "may still take effect") || e.Next != "blockrepl status vol0" {
 				t.Errorf("the master dies after %v: %d %+v", after, code, e)
 			}

@@ -208,14 +208,14 @@ func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
 		c := newDiskCluster(t, 3, func(o *Options) { o.Volumes = nil })
 		c.start(0, 1, 2)
 		time.Sleep(time.Second) // until they are linked
-		for name, servers := range map[string][]string{"vol0": {"a", "b"}, "other": {"c"}} {
-			if err := c.create(0, name, client.CreateRequest{SizeBytes: 1 << 20, Servers: servers, OnDegraded: "suspend"}); err != nil {
-				t.Fatal(err)
-			}
+		c.kill(2)
+		if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, OnDegraded: "suspend"}); err != nil {
+			t.Fatal(err)
 		}
 		c.kill(0)
 		c.kill(1)
-		if _, err := c.servers[2].RenameVolume(t.Context(), "other", "vol0"); err != nil {
+		c.start(2)
+		if err := c.create(2, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c"}, Force: true}); err != nil {
 			t.Fatal(err)
 		}
 		c.kill(2)

@@ -31,8 +31,8 @@ func journalRemoveCommand() *cli.Command {
 		Usage:     "remove what a stopped server keeps of a retired volume",
 		UsageText: "blockrepl journal remove DATA VOLUME [--config FILE] [--dry-run] [--json]",
 		Description: `Removes everything that the journal of a stopped server keeps of VOLUME, for ever: records,
-quarantines, and that there ever was such a volume. That frees the space, and a new volume
-may take the name. It leaves the image: remove that yourself.
+quarantines, and that there ever was such a volume. That frees the space. It leaves the image:
+remove that yourself. "blockrepl volume remove VOLUME --force" then frees the name.
 
 Use it only for a retired volume, and on all its servers. If the others still have the
 volume, this server is no longer believed and must be resynced, as if it had lost its disk.

@@ -59,7 +59,7 @@ EXAMPLES:
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},
 			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory, or in each server's thin pool)"},
 			dryRunFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has too little free space for its full size"},
+			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has too little free space for its full size, or most servers are gone for good"},
 		),
 		Action: volumeCreate,
 	}

@@ -22,7 +22,8 @@ free. A block device keeps its content until something else is written to it. A 
 is away removes VOLUME when it is back.
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes. It refuses while
-clients are attached, unless --force sends them away.
+clients are attached, unless --force sends them away. --force also gives up a volume whose
+servers do not answer: if they return, they keep it for seven days.
 
 EXAMPLES:
    blockrepl volume remove vol1
@@ -32,7 +33,7 @@ EXAMPLES:
 ` + volumeExits,
 		Flags: adminFlags(
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
-			&cli.BoolFlag{Name: "force", Usage: "although clients are attached"},
+			&cli.BoolFlag{Name: "force", Usage: "although clients are attached, or servers are gone for good"},
 			&cli.StringFlag{Name: "copy", Usage: "remove only the copy of `SERVER`, which no longer belongs to VOLUME"},
 		),
 		Action: volumeRemove,
@@ -59,7 +60,7 @@ func volumeRemove(c *cli.Context) error {
 		return err
 	}
 	return command(c, a.Remove, name, client.RemoveRequest{Force: c.Bool("force")}, &r, func(w io.Writer) {
-		if strings.Contains(name, "~") {
+		if strings.Contains(name, "~") && r.KeptSeconds == 0 {
 			fmt.Fprintf(w, "%s is deleted for good\n", name)
 			return
 		}

@@ -14,10 +14,12 @@ func volumeRenameCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rename",
 		Usage:     "give a volume another name",
-		UsageText: "blockrepl volume rename VOLUME NAME",
-		Description: `Renames VOLUME to NAME on all its servers, which must run. Attached clients notice nothing:
-the old name goes on working for them, also when they reconnect. It is free once they have
+		UsageText: "blockrepl volume rename VOLUME NAME [--force]",
+		Description: `Renames VOLUME to NAME. A server that is away follows when it is back. Attached clients notice
+nothing: the old name keeps working for them, also when they reconnect. It is free once they have
 detached, or ten minutes after a client was cut off and did not come back.
+
+If two volumes have one name, "blockrepl status" shows how to tell them apart: vol1~1a2b3c4d.
 
 Afterwards correct what names the volume: its [[volume]] table, the clients' permissions in
 [nbd_tls], mount units and alerts.
@@ -25,7 +27,7 @@ Afterwards correct what names the volume: its [[volume]] table, the clients' per
 EXAMPLES:
    blockrepl volume rename vol1 db
 ` + volumeExits,
-		Flags: adminFlags(),
+		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although most servers are gone for good"}),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
 				return err
@@ -39,7 +41,7 @@ EXAMPLES:
 				return err
 			}
 			var r client.RenameReport
-			return command(c, a.Rename, name, client.RenameRequest{To: to}, &r, func(w io.Writer) {
+			return command(c, a.Rename, name, client.RenameRequest{To: to, Force: c.Bool("force")}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, "%s is called %s now", name, to)
 				if slices.Contains(r.OldNames, name) {
 					fmt.Fprintf(w, "; its clients can go on using %s until they detach", name)

@@ -66,8 +66,9 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []core.C
 	return err
 }
 
-// Refresh merges what a majority knows of the keys, and of the holders of the names. It returns a
-// *core.NoMajorityError if fewer have answered; their entries are merged even so.
+// Refresh merges what half of the voters know of the keys, and of the holders of the names. That includes every
+// change which a majority has stored. It returns a *core.NoMajorityError if fewer have answered; their entries are
+// merged even so.
 func (d *Directory) Refresh(ctx context.Context, keys []core.Key, names ...string) error {
 	return d.askMajority(ctx, d.Voters(), &Request{Keys: keys, Names: names})
 }
@@ -111,13 +112,33 @@ func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entr
 	return stored
 }
 
+// Tell is like StoreAt, but does not wait for the disks.
+func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries ...core.Entry) {
+	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
+	defer cancel()
+	for range d.poll(ctx, servers, &Request{Entries: entries, Urgent: true}) {
+	}
+}
+
 // askMajority sends q to the voters, and returns as soon as a majority has agreed. It asks again those that have
-// not merged yet, as after a start.
+// not merged yet, as after a start. Half is enough for a request that only reads. A claim waits a little for the
+// rest, since any of them may have an unlisted volume.
 func (d *Directory) askMajority(parent context.Context, voters []record.ServerID, q *Request) error {
 	ctx, cancel := context.WithTimeout(parent, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()
 	agreed := map[record.ServerID]bool{}
 	agrees := func(id record.ServerID) bool { return agreed[id] || d.opt.Host.Link(id).Mute }
+	lacking := func() int {
+		few := core.Majority(voters, agrees)
+		switch {
+		case few == nil:
+			return 0
+		case len(q.Claims)+len(q.Entries) == 0 && len(voters)%2 == 0:
+			return few.Lacking() - 1
+		}
+		return few.Lacking()
+	}
+	var grace *time.Timer
 	var taken, own error
 	for pause, ask := time.Millisecond, slices.Clone(voters); ; pause = min(2*pause, d.opt.PeerTimeout/4) {
 		var again []record.ServerID
@@ -128,6 +149,8 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 			case a.err != nil:
 			case a.Door:
 				voters = slices.DeleteFunc(slices.Clone(voters), func(id record.ServerID) bool { return id == a.from })
+			case a.Taken != nil && a.Taken.Unlisted:
+				return a.Taken
 			case a.Taken != nil:
 				taken = a.Taken
 			case a.Counts:
@@ -135,17 +158,20 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 			default:
 				again = append(again, a.from)
 			}
-			if core.Majority(voters, agrees) == nil {
+			if lacking() == 0 && !q.Hold {
 				return nil
+			} else if lacking() == 0 && grace == nil {
+				grace = time.AfterFunc(d.opt.PeerTimeout/8, cancel)
+				defer grace.Stop()
 			}
 		}
 		few := core.Majority(voters, agrees)
 		switch ask = again; {
-		case few == nil:
+		case lacking() == 0:
 			return nil
 		case taken != nil:
 			return taken
-		case len(again) >= few.Lacking() && clock.Sleep(ctx, pause):
+		case len(again) >= lacking() && clock.Sleep(ctx, pause):
 		case parent.Err() != nil:
 			return parent.Err()
 		case own != nil && few.Lacking() == 1:

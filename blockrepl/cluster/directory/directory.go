@@ -2,6 +2,7 @@ package directory
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,8 @@ type Options struct {
 	Clock       func() time.Duration // monotonic
 	Rand        func() uint64
 	Logger      *slog.Logger
+	// Unlisted, if not nil, reports whether a volume on this server has a claimed name without being in the table.
+	Unlisted func(core.Claim) bool
 }
 
 // Host is the server that a Directory runs on. Only Ask may block. Others, Link and Go are called under the
@@ -53,6 +56,7 @@ type Directory struct {
 	changed atomic.Pointer[chan struct{}]
 	wake    chan struct{} // runSpreader
 	dirty   chan struct{} // wakes runWriter
+	urgent  chan struct{} // likewise, and it does not linger
 	file    file          // owned by runWriter
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
@@ -67,7 +71,7 @@ type Directory struct {
 
 // Open reads the directory of a data directory. It fails only for the file of a later release.
 func Open(o Options) (*Directory, error) {
-	d := &Directory{opt: o, wake: make(chan struct{}, 1), dirty: make(chan struct{}, 1), file: file{files: o.Files, path: Path(o.Data)},
+	d := &Directory{opt: o, wake: make(chan struct{}, 1), dirty: make(chan struct{}, 1), urgent: make(chan struct{}, 1), file: file{files: o.Files, path: Path(o.Data)},
 		peers: map[record.ServerID]*peer{}, unwritten: map[core.Key]bool{}}
 	d.grants.Alive = func(c core.Claimant) bool { return c.Server == o.ID || o.Host.Link(c.Server).Session == c.Session }
 	table, err := d.file.load(o.Logger)
@@ -96,6 +100,9 @@ func (d *Directory) Changed() <-chan struct{} { return *d.changed.Load() }
 // was damaged. Until then the table may lack anything, and the server counts toward no majority.
 func (d *Directory) Merged() bool { return d.merged.Load() }
 
+// IsMute reports whether a server is linked, but does not take part in the directory.
+func (d *Directory) IsMute(id record.ServerID) bool { return d.opt.Host.Link(id).Mute }
+
 // LinkUp must be called when a link has come up. It does not block.
 func (d *Directory) LinkUp() { signal(d.wake) }
 
@@ -107,7 +114,10 @@ func (d *Directory) Put(entries ...core.Entry) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.pushLocked(d.mergeLocked(entries), nil)
+	if changed := d.mergeLocked(entries); len(changed) > 0 {
+		d.pushLocked(changed, nil)
+		signal(d.urgent)
+	}
 	return nil
 }
 
@@ -117,7 +127,7 @@ func (d *Directory) Flush(ctx context.Context) error {
 	d.mu.Lock()
 	d.flushed = append(d.flushed, done)
 	d.mu.Unlock()
-	signal(d.dirty)
+	signal(d.urgent)
 	ctx, cancel := context.WithTimeout(ctx, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()
 	select {
@@ -128,10 +138,10 @@ func (d *Directory) Flush(ctx context.Context) error {
 	}
 }
 
-// take merges the entries that a peer has sent.
-func (d *Directory) take(entries []core.Entry) error {
+// Merge merges the entries that a peer has sent in reply to a request. They are not pushed.
+func (d *Directory) Merge(from record.ServerID, entries []core.Entry) error {
 	if err := check(entries); err != nil {
-		return err
+		return fmt.Errorf("directory of server %s: %w", from, err)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -4,7 +4,7 @@
 // # Reading
 //
 // [Directory.Table] returns an immutable snapshot and takes no lock. It may lag behind the cluster;
-// [Directory.Refresh] first asks a majority. A watcher takes the channel before it looks:
+// [Directory.Refresh] first asks half of the cluster. A watcher takes the channel before it looks:
 //
 //	for {
 //		changed := d.Changed()

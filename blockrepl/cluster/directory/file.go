@@ -171,8 +171,14 @@ func (d *Directory) runWriter(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
-		case <-d.dirty:
+		case <-d.urgent:
 		case <-retry:
+		case <-d.dirty: // the peers have this change too, so it can wait for more
+			select {
+			case <-ctx.Done():
+			case <-d.urgent:
+			case <-time.After(d.opt.PeerTimeout / 2):
+			}
 		}
 		d.mu.Lock()
 		table, merged, keys, flushed := d.Table(), d.Merged(), d.unwritten, d.flushed

@@ -1,6 +1,10 @@
 package directory
 
+import "time"
+
 const (
+	// pushPause is the shortest time between two pushes to a peer, so that a burst of changes shares messages.
+	pushPause = 100 * time.Millisecond
 	// batchMax is the number of entries at which a message is full. It keeps a link free for the volumes.
 	batchMax = 512
 	// unsentMax bounds the changes that wait for a peer. Beyond it the two compare digests instead.

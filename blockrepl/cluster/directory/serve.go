@@ -22,6 +22,7 @@ type Request struct {
 	Hold    bool         `json:"hold,omitempty"`
 	Entries []core.Entry `json:"entries,omitempty"` // to merge
 	Durable bool         `json:"durable,omitempty"` // answer when they are on disk, with any that supersede them
+	Urgent  bool         `json:"urgent,omitempty"`  // answer at once, but begin to write them
 
 	Keys  []core.Key `json:"keys,omitempty"`  // send these entries
 	Names []string   `json:"names,omitempty"` // send the volumes that hold these names
@@ -56,6 +57,9 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 			return r, err
 		}
 	}
+	if q.Urgent {
+		signal(d.urgent)
+	}
 	t := d.Table()
 	if r.Digest = t.Digest(); q.Sums != nil {
 		r.Entries, r.Next = t.Differing(q.Sums, q.From, batchMax)
@@ -80,6 +84,11 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 
 // apply grants the claims and merges the entries of q in one step, so that no other request comes between.
 func (d *Directory) apply(from record.ServerID, q *Request) *core.TakenError {
+	for _, c := range q.Claims {
+		if q.Hold && d.opt.Unlisted != nil && d.opt.Unlisted(c) {
+			return &core.TakenError{Name: c.Name, By: d.opt.ID, Unlisted: true}
+		}
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if p := d.peers[from]; p != nil && q.Fetch {
@@ -122,5 +131,5 @@ func (d *Directory) ask(ctx context.Context, to record.ServerID, q *Request) (Re
 	if r.Taken != nil && r.Taken.Holder != nil {
 		entries = append(slices.Clone(entries), r.Taken.Holder.Entry())
 	}
-	return r, d.take(entries)
+	return r, d.Merge(to, entries)
 }

@@ -144,6 +144,9 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 		d.comparing--
 		p.fetched = p.fetched || err == nil
 	}
+	if len(keys) > 0 {
+		p.retryAt = d.opt.Clock() + pushPause
+	}
 	if err != nil {
 		p.fetch, p.offer, p.retryAt = true, true, d.opt.Clock()+d.opt.PeerTimeout/2
 	}

@@ -29,7 +29,7 @@
 //	    resync/copying.go       d fetches the blocks from a
 //	 9  replica/readmit.go      d has caught up;
 //	    roster/move.go          further rosters remove c, and admit d to the in-sync set
-//	10  former.go               if c returns, it sets its copy aside for seven days
+//	10  lifecycle/follow.go     if c returns, it sets its copy aside for seven days
 //
 // A move has no copying code of its own. A drain or a balance enters at step 3 with another cause.
 //
@@ -44,7 +44,8 @@
 //
 //	outage.go     pauses healing if too many servers left at once
 //	findings.go   pauses moves while a finding of verify stands
-//	directory.go  the other servers: profiles, links, the operator's orders
+//	peers.go      the other servers: links, and the operator's orders
+//	wire4.go      step 10 without the directory
 //	requests.go   requests between servers
 //	report.go     moves as status shows them
 //	commands.go   drain, heal, balance, and the list of moves

@@ -21,7 +21,7 @@ import (
 // Healer is one server's part in healing. It is safe for concurrent use.
 type Healer struct {
 	Options
-	wake, wakeDirectory chan struct{}
+	wake, wakeAnnouncer chan struct{}
 	saving              chan struct{}  // held while DATA/fleet is written
 	tasks               sync.WaitGroup // started by Run
 	started             time.Duration
@@ -83,7 +83,7 @@ func (b *backoff) extend(now, least, most time.Duration) {
 func New(o Options, s Settings) *Healer {
 	now := o.Clock()
 	h := &Healer{
-		Options: o, wake: make(chan struct{}, 1), wakeDirectory: make(chan struct{}, 1), saving: make(chan struct{}, 1),
+		Options: o, wake: make(chan struct{}, 1), wakeAnnouncer: make(chan struct{}, 1), saving: make(chan struct{}, 1),
 		stored: stored{Orders: map[record.ServerID]Order{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
 		reservations: map[record.VolumeID]*heldReservation{}, unconfirmed: map[record.VolumeID]*backoff{},

@@ -26,6 +26,8 @@ type Options struct {
 	Clock       func() time.Duration // monotonic
 	Rand        func() uint64
 	Logger      *slog.Logger
+	// Redundant, if not nil, reports whether the directory has all that a peer could say about the volumes.
+	Redundant func(peer record.ServerID, volumes []record.VolumeID) bool
 }
 
 // Settings are the options that can change while the server runs.

@@ -4,8 +4,8 @@
 //	new ───► living ◄───► removed ───► gone
 //	 └─► nothing, if the creation does not commit in time
 //
-// A command takes effect on all servers of the volume or on none, whichever of them crash, and leaves no
-// debris. A server that was down applies the changes it missed when it returns.
+// A command changes the volume's entry in the cluster's directory (package core/directory, rules N1 to N6), and
+// each member follows that entry, at once or when it returns. A command that is interrupted is finished or undone.
 //
 // Each server keeps a catalog entry (datadir.Entry) for each such volume. The entry is written before the
 // change is carried out, so a restart can finish an interrupted change. A creation needs no coordinator
@@ -14,16 +14,20 @@
 //
 //	volumes.go  Volumes: the entries of one server, and locks on names
 //	part.go     requests between servers
-//	locate.go   finds a volume on other servers, and keeps its name unique
-//	presence.go tells a removed volume from one whose servers are away
+//	identify.go Identify: which volume has a name
+//	find.go     Locate: which servers have a volume
+//	claim.go    taking a name at a majority of the cluster
 //	founders.go Muster: a majority of the members founds a volume, and the others follow later
 //	create.go   Create: all founders examine the new volume, then add it
 //	place.go    choosing servers if the operator names none; evicting a replaced copy
 //	birth.go    a new volume on one server, until its creation commits or is undone
 //	rename.go   Rename, and how long the old name stays valid
 //	table.go    volumes that a table of the configuration makes
-//	remove.go   Remove and Restore; the files that are kept in between, and for how long
-//	notify.go   sending changes to peers, including those that were down
+//	remove.go   Remove; the files that are kept, and for how long
+//	restore.go  Restore
+//	keeper.go   lists volumes in the directory, and notices where this server lags behind it
+//	follow.go   applies the directory to this server's copy
+//	wire4.go    peers and volumes without the directory
 //	rejoin.go   a server that lost its disk, or is new to a volume
 //	files.go    renaming and deleting images
 //

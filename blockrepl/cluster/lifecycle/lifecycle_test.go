@@ -39,10 +39,10 @@ func (w *world) create(ctx context.Context, i int, name string) error {
 	w.mu.Lock()
 	id := record.VolumeID{byte(w.r.Uint32()), byte(w.r.Uint32()), byte(w.r.Uint32()), byte(w.r.Uint32()), 1}
 	w.mu.Unlock()
-	if err := l.Free(name, record.VolumeID{}); err != nil {
+	if err := l.Available(ctx, name); err != nil {
 		return err
 	}
-	return l.Create(ctx, datadir.Entry{Name: name, UUID: id, Size: 512, Servers: w.ids(), OnDegraded: "majority"}, false)
+	return l.Establish(ctx, datadir.Entry{Name: name, UUID: id, Size: 512, Servers: w.ids(), OnDegraded: "majority"}, false)
 }
 
 // settle restarts the dead servers and waits until all notifications are delivered.
@@ -97,7 +97,7 @@ func (w *world) wantNoTrace() {
 	for _, id := range w.ids() {
 		n := w.nodes[id]
 		for path := range n.files {
-			if !strings.HasSuffix(path, ".new") { // the next writeFile overwrites it
+			if !strings.HasSuffix(path, ".new") && path != "/data/directory" { // the next writeFile overwrites it
 				w.t.Errorf("server %s has %s", id, path)
 			}
 		}
@@ -134,10 +134,10 @@ func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 		}
 		client := w.at(2).run.Volume("vol0").(*volume)
 		client.clients["vol0"] = true
-		if err := w.at(1).manager().Rename(ctx, "vol0", "vol1"); !errors.Is(err, ErrExists) && !strings.Contains(err.Error(), "exists") {
+		if err := w.at(1).manager().Rename(ctx, "vol0", "vol1", false); !errors.Is(err, ErrExists) && !strings.Contains(err.Error(), "exists") {
 			t.Errorf("renamed to the name of another volume: %v", err)
 		}
-		if err := w.at(1).manager().Rename(ctx, "vol0", "vol9"); err != nil {
+		if err := w.at(1).manager().Rename(ctx, "vol0", "vol9", false); err != nil {
 			t.Fatal(err)
 		}
 		if got := w.names(); !slices.Equal(got, []string{"vol1", "vol9"}) {
@@ -167,7 +167,7 @@ func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 			if _, err := w.at(1).manager().Remove(ctx, name, false); err != nil {
 				t.Error(err)
 			}
-			if _, err := w.at(2).manager().Restore(ctx, name); err != nil {
+			if _, err := w.at(2).manager().Restore(ctx, name, false); err != nil {
 				t.Error(err)
 			}
 		}
@@ -181,18 +181,21 @@ func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 	})
 }
 
-func TestRenameNeedsAllServers(t *testing.T) {
+func TestRenameNeedsAMajorityAndTheAbsentMemberCatchesUp(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		if err := w.create(t.Context(), 0, "vol0"); err != nil {
 			t.Fatal(err)
 		}
 		w.at(2).kill()
-		err := w.at(0).manager().Rename(t.Context(), "vol0", "vol9")
-		if err == nil || !strings.Contains(err.Error(), "server c of volume vol0 does not answer") {
-			t.Errorf("renamed without a server: %v", err)
+		if err := errors.Join(w.at(1).manager().Rename(t.Context(), "vol0", "vol9", false), w.at(1).manager().Available(t.Context(), "vol0")); err != nil {
+			t.Errorf("with two of three: %v", err)
 		}
-		w.at(2).start()
-		if got := w.names(); !slices.Equal(got, []string{"vol0"}) {
+		w.at(1).kill()
+		if err := w.at(0).manager().Rename(t.Context(), "vol9", "vol8", false); err == nil || !strings.Contains(err.Error(), "start 1 of b, c") {
+			t.Errorf("with one of three: %v", err)
+		}
+		w.settle()
+		if got := w.names(); !slices.Equal(got, []string{"vol9"}) {
 			t.Errorf("volumes are %q", got)
 		}
 	})
@@ -202,7 +205,7 @@ func TestRenameNeedsAllServers(t *testing.T) {
 // without a trace.
 func TestInterruptedCommandsAreFinishedOrUndone(t *testing.T) {
 	seed := rand.Uint64()
-	for n := range uint64(150) {
+	for n := range map[bool]uint64{true: 30, false: 150}[testing.Short()] {
 		inWorld(t, seed+n, 3, func(t *testing.T, w *world) {
 			w.deadly = 20 + w.r.IntN(200)
 			stop := make(chan struct{})
@@ -247,11 +250,11 @@ func (w *world) play(ctx context.Context, r *rand.Rand, c int) {
 			case 0, 1:
 				_ = w.create(ctx, r.IntN(3), name)
 			case 2:
-				_ = l.Rename(ctx, name, to)
+				_ = l.Rename(ctx, name, to, false)
 			case 3:
 				_, _ = l.Remove(ctx, name, r.IntN(2) == 0)
 			case 4:
-				_, _ = l.Restore(ctx, name)
+				_, _ = l.Restore(ctx, name, false)
 			}
 		}
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
@@ -268,36 +271,23 @@ func TestImagePathAfterRename(t *testing.T) {
 	}
 }
 
-// Server c confirmed that the name was free, then created a volume with it before the rename arrived.
+// A rename died after one server had stored it, and the others gave the name away.
 func TestRenameIsUndoneIfNameIsTakenConcurrently(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		ctx := t.Context()
-		if err := w.create(ctx, 0, "vol0"); err != nil {
-			t.Fatal(err)
-		}
-		c := w.at(2).manager()
-		if err := c.Create(ctx, datadir.Entry{Name: "vol9", UUID: record.VolumeID{9}, Size: 512, Servers: []record.ServerID{c.ID}, OnDegraded: "suspend"}, false); err != nil {
+		if err := errors.Join(w.create(ctx, 0, "vol0"), w.create(ctx, 0, "vol9")); err != nil {
 			t.Fatal(err)
 		}
 		a := w.at(0).manager()
-		next, _ := a.Entry(w.at(0).run.Volume("vol0").ID())
-		next.Also = []string{next.Name}
-		next.Rename("vol9")
-		next.Change, next.Members, next.Unacked = next.Change+1, w.ids(), w.ids()[1:]
-		if err := a.applyNames(&next); err != nil {
-			t.Fatal(err)
+		d, _ := a.listing(w.at(0).run.Volume("vol0").ID())
+		d.Change, d.Name, d.Also, d.Pending = d.Change+1, "vol9", []string{"vol0"}, true
+		a.put(d)
+		if id, err := a.Identify(ctx, "vol9"); err != nil || id == d.ID {
+			t.Errorf("the pending name opens %v: %v", id, err)
 		}
-		if err := a.notify(ctx, next); !errors.Is(err, ErrExists) {
-			t.Errorf("reported: %v", err)
-		}
-		time.Sleep(5 * time.Second)
-		for i := range 3 {
-			if v := w.at(i).run.Volume("vol0"); v == nil || v.Name() != "vol0" || v.ID() != next.UUID {
-				t.Errorf("server %d has no vol0 again", i)
-			}
-		}
-		if v := w.at(2).run.Volume("vol9"); v == nil || v.ID() != (record.VolumeID{9}) {
-			t.Error("the other volume has lost its name")
+		w.settle()
+		if now, _ := a.listing(d.ID); now.Pending || now.Name != "vol0" || !slices.Equal(w.names(), []string{"vol0", "vol9"}) {
+			t.Errorf("the entry is %+v, and the volumes are %q", now, w.names())
 		}
 	})
 }

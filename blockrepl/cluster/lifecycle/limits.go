@@ -18,8 +18,16 @@ const (
 	// OldNameKept is how long an old name stays valid after a client that used it lost its connection, since
 	// the client may be reconnecting. A client that detaches cleanly does not come back.
 	OldNameKept = 10 * time.Minute
-	// lastSeenMax bounds the volumes whose servers Locate remembers. Beyond it all are forgotten.
-	lastSeenMax = 4096
+	// formerKept is how long a server that the operator has removed from a volume keeps running its copy.
+	formerKept = 10 * time.Minute
+	// masterHeadStart is how long Identify waits for a master before it also asks the cluster.
+	masterHeadStart = 50 * time.Millisecond
+	// keeperPause is the shortest time between two looks at all volumes.
+	keeperPause = 10 * time.Millisecond
+	// pendingTimeouts is how long a member leaves a pending entry to its command, and untabledTimeouts how often
+	// it looks at the volumes whose table is missing. Both are in peer timeouts.
+	pendingTimeouts  = 2
+	untabledTimeouts = 8
 	// alsoMax bounds the old names of a volume that still work. Beyond it renames are refused.
 	alsoMax = 8
 	// expiryEvery is how often the remaining retention of removed volumes is updated.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -25,6 +26,9 @@ type Request struct {
 	// Absent and Heritage are those of a new volume's Entry. Servers of 0.2.0 reject them.
 	Absent   []roster.Server  `json:"absent,omitempty"`
 	Heritage datadir.Heritage `json:"heritage,omitzero"`
+	// They reject these too. Passed is set if the sender takes the receiver for the master.
+	Passed  bool         `json:"passed,omitempty"`
+	Listing *core.Volume `json:"listing,omitempty"` // the volume's entry in the directory
 }
 
 // Values of Request.Do.
@@ -37,7 +41,9 @@ const (
 	partImage    = "image"    // could the witness open an image?
 	partUnused   = "unused"   // refuse while clients are attached
 	partNotify   = "hear"     // it was removed, restored or renamed
-	partRename   = "rename"   // have all its servers rename it
+	partRename   = "rename"   // decide its rename
+	partRemove   = "remove"   // decide its removal
+	partFollow   = "follow"   // apply its entry in the directory
 	partName     = "name"     // refuse where another volume has the name
 	partUses     = "uses"     // by which old names are clients attached?
 	partDiscard  = "discard"  // delete a removed one for good
@@ -59,6 +65,7 @@ type Answer struct {
 	Deleted   bool           `json:"deleted,omitempty"`  // it was removed while this server was a member
 	NoImage   string         `json:"no_image,omitempty"` // why the witness could not open one
 	Location  Location       `json:"location,omitzero"`
+	Entries   []core.Entry   `json:"entries,omitempty"` // of the directory
 }
 
 // Part runs this server's step of a command that another server coordinates. The error names this server.
@@ -82,23 +89,15 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 	e := &q.Entry
 	switch {
 	case q.Do == partFind:
-		l.mu.Lock()
-		a.Taken = l.reserved[name]
-		l.mu.Unlock()
-		a.Location = l.locationHere(ctx, name, e.UUID)
-		a.Stopped, a.Deleted = l.catalogued(e.UUID)
-		last, removed := l.whole(name)
-		if a.Has = l.Server.Volume(name) != nil; removed {
-			a.Entry = &last
-		}
-		a.Removed = removed || strings.Contains(name, "~") && l.Keeps(name)
-		return a, nil
+		return l.answerFind(ctx, name, e.UUID), nil
 	case e.Name != name || e.UUID.IsZero():
 		return a, fmt.Errorf("%w: part of volume %q for %q", ErrBadRequest, e.Name, name)
 	}
 	switch e.Absent, e.Heritage = q.Absent, q.Heritage; q.Do {
 	case partCheck:
-		l.clearLeftover(ctx, name)
+		if l.clearLeftover(ctx, name); l.Server.Volume(name) != nil {
+			l.catchUp(ctx, name)
+		}
 		a.Leads = l.Server.Leads()
 		a.FreeBytes, err = l.Server.FreeSpace(e)
 		if q.Force {
@@ -108,6 +107,7 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 			err = why
 		}
 	case partAdd:
+		l.noteInvitation(e.UUID)
 		err = l.add(ctx, *e, false)
 	case partAwait:
 		if err = l.awaitUse(ctx, name); err == nil && len(q.Absent) > 0 {
@@ -128,12 +128,19 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 			err = inUse(e.Name, v.Clients())
 		}
 	case partNotify:
-		a, err = l.applyChange(ctx, e)
+		a, err = l.hear(ctx, e)
 	case partDiscard:
 		err = l.discardHere(ctx, e)
-	case partRename:
-		err = l.renameAll(ctx, e, q.To)
+	case partRename, partRemove:
+		a, err = l.decide(ctx, *q)
+	case partFollow:
+		if err = l.Directory.Merge(l.ID, []core.Entry{{Volume: q.Listing}}); err == nil {
+			err = l.follow(ctx, e.UUID, true)
+		}
 	case partName:
+		if v := l.Server.Volume(q.To); v != nil && v.ID() != e.UUID {
+			l.catchUp(ctx, q.To)
+		}
 		if v := l.Server.Volume(q.To); !e.IsRemoved() || v == nil || !v.ID().IsZero() { // a table's unfinished volume yields to a restored one
 			err = l.Free(q.To, e.UUID)
 		}
@@ -145,6 +152,21 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 		err = fmt.Errorf("%w: this version does not know the part %q", ErrBadRequest, q.Do)
 	}
 	return a, err
+}
+
+// decide runs a command that another server has passed on. Its errors are worded for the operator already.
+func (l *Volumes) decide(ctx context.Context, q Request) (a Answer, err error) {
+	if q.Do == partRename {
+		err = l.rename(ctx, q)
+	} else {
+		a.Removed, err = l.remove(ctx, q)
+	}
+	if err != nil {
+		return a, serverError{err}
+	}
+	d, _ := l.listing(q.Entry.UUID)
+	a.Entries = []core.Entry{d.Entry()}
+	return a, nil
 }
 
 // ask runs a request on a server, which may be this one. The error names the server.

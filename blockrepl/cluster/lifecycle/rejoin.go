@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -28,6 +29,9 @@ type Membership struct {
 	// Joined is set if the membership is new according to this server's stored state: it never had the
 	// volume, or was removed from it and then added again.
 	Joined bool
+	// Missed is set if this server's stored roster is older than the peer's, and still names it. If its copy is
+	// set aside even so, it has missed a removal from the volume.
+	Missed bool
 	// Unproven is set if the peer knows of no commit, as after its restart. The creation may be being undone.
 	Unproven bool
 	// Newcomer is set if this server never had a copy, so that no file here can be the volume's image.
@@ -42,7 +46,11 @@ type Membership struct {
 // operator gets a warning instead.
 func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	e, known := l.Entry(m.ID)
+	d, listed := l.listing(m.ID)
+	m.Joined = m.Joined || e.IsFormerCopy() && d.Has(l.ID) && m.Missed
 	switch {
+	case listed && (d.State != core.Living || !d.Has(l.ID) && d.CompareRoster(m.Roster.Epoch, m.Roster.Number) > 0):
+		return false, "" // the peer is stale
 	case known && !e.IsRemoved():
 		return true, "" // it is just being added
 	case known && (len(e.Members) > 0 || !m.Joined): // otherwise only this server's copy was removed
@@ -121,6 +129,11 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 		if self, _ := m.Roster.Member(l.ID); m.Newcomer && self.Votes {
 			e.State = datadir.EntryLiving // it may vote while it is blank, and must not forget that
 		}
+		if d, listed := l.listing(m.ID); listed && !d.Pending && d.Change > e.Change { // the peer lags, and its name may be another volume's
+			e.Rename(d.Name)
+			e.Also, e.Change = d.Also, d.Change
+		}
+		l.noteInvitation(m.ID)
 		return l.add(ctx, e, true)
 	}
 	return errUndescribed

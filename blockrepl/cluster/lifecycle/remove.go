@@ -1,88 +1,199 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume remove and restore. Does: sets this server's copy aside, then restores it or deletes it
-// after RemovedKept. Goes to: the catalog, the image file, the journal.
+// Comes from: volume remove. Does: the master records the removal in the directory; each member sets its copy aside,
+// and deletes it after RemovedKept. Goes to: the catalog, the image file, the journal.
 //
 // The records stay in the journal under the uuid. An image file is renamed within its directory. A device is
 // left alone.
 
-// Remove stops a volume on all its servers. If clients are attached, it requires force and disconnects them.
-// A server that is down follows when it returns. The data can be restored for RemovedKept; kept is false if
-// the volume's creation never committed.
+// Remove stops a volume on all its servers. A server that is down follows when it returns. force disconnects
+// attached clients, proceeds without a majority, and gives up a volume whose master does not answer (rule N5). The
+// data can be restored for RemovedKept; kept is false if the volume's creation never committed.
 func (l *Volumes) Remove(ctx context.Context, name string, force bool) (kept bool, err error) {
-	return l.remove(ctx, name, force, false)
+	if e, ok := l.lastRemoved(name); ok && isAside(name) {
+		return false, l.discardAll(ctx, &e)
+	}
+	id, err := l.toRemove(ctx, name, force)
+	if v := l.Server.Volume(name); err == nil && id.IsZero() && v != nil {
+		return l.removeUncreated(ctx, v, force)
+	} else if err == nil && id.IsZero() {
+		err = fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
+	}
+	if err != nil {
+		return false, err
+	}
+	return l.RemoveByID(ctx, id, force, false)
+}
+
+// toRemove is Identify for a removal, which also applies to volumes that no client can open.
+func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id record.VolumeID, err error) {
+	v := l.Server.Volume(name)
+	plain, _, _ := strings.Cut(name, "~")
+	if isAside(name) && v == nil && len(l.Directory.Table().Holders(plain)) < 2 { // outside a conflict it names a kept copy
+		return id, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
+	}
+	id, err = l.Identify(ctx, name)
+	if errors.Is(err, ErrUnconfirmed) && force {
+		id, err = l.Guess(name)
+	}
+	if v != nil && v.ID().IsZero() && !l.isListed(id) {
+		return record.VolumeID{}, nil
+	}
+	if _, conflict := errors.AsType[*ConflictError](err); err == nil || conflict {
+		return id, err
+	}
+	if v != nil && l.isNew(v.ID()) {
+		return v.ID(), nil
+	}
+	if holders := l.Directory.Table().Holders(name); len(holders) == 1 && (force || l.Directory.CheckMajority() == nil) { // a command has left it pending
+		return holders[0].ID, nil
+	}
+	for _, e := range l.Server.Untabled() {
+		if e.Name == name && !l.isListed(e.UUID) {
+			return e.UUID, nil
+		}
+	}
+	if few := l.Directory.CheckMajority(); few != nil && errors.Is(err, ErrUnconfirmed) {
+		return id, few
+	}
+	return id, err
+}
+
+// RemoveByID is like Remove or, if copy is set, RemoveCopy, whatever the volume is called.
+func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, force, copy bool) (kept bool, err error) {
+	v := l.Server.ByID(id)
+	switch {
+	case copy && v == nil:
+		return false, l.errNoLonger(id)
+	case copy:
+		return l.removeCopy(ctx, v, force)
+	case v != nil && !l.isListed(id) && v.Standing().Roster.Number == 0:
+		return l.removeUncreated(ctx, v, force)
+	}
+	return l.remove(ctx, Request{Do: partRemove, Entry: datadir.Entry{Name: id.String(), UUID: id}, Force: force})
+}
+
+// remove decides a removal, or has the master do so. The entry stays pending, and holds the name, until so many
+// members have stopped that the rest cannot elect a master.
+func (l *Volumes) remove(ctx context.Context, q Request) (kept bool, err error) {
+	id := q.Entry.UUID
+	at, a, passed, err := l.atMaster(ctx, q)
+	if passed {
+		return a.Removed, l.adopt(ctx, &at, &a, err)
+	}
+	done, err := l.command(ctx, id)
+	if err != nil {
+		return false, err
+	}
+	defer done()
+	d := l.latest(id)
+	if d.ID.IsZero() || d.State != core.Living && !d.Pending {
+		return false, l.errNoLonger(id)
+	}
+	if !q.Force {
+		if err := cmp.Or(l.unused(ctx, &d, &at), l.Directory.CheckMajority()); err != nil {
+			return false, err
+		}
+	}
+	if d.Change, d.State, d.Pending = d.Change+1, core.Removed, true; q.Force && !at.Leased {
+		d.Change += core.GiveUpStep
+	}
+	l.put(d)
+	err = l.finishRemoval(context.WithoutCancel(ctx), id, q.Force)
+	e, member := l.Entry(id)
+	return e.State == datadir.EntryRemoved || !member, err
+}
+
+// finishRemoval stops a volume whose removal is pending, and then frees its names.
+func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force bool) error {
+	stopped, err := l.spread(ctx, id)
+	d, _ := l.listing(id)
+	switch {
+	case err != nil:
+		return err
+	case d.State == core.Living:
+		return directory.ErrOvertaken
+	case !force && !d.Blocks(func(id record.ServerID) bool { return slices.Contains(stopped, id) }):
+		return fmt.Errorf("volume %s is removed on %s, but keeps its name until more of its servers know that: start %s", d.Name, inWords(stopped), inWords(withoutAll(d.MemberIDs(), stopped)))
+	}
+	d.Pending, d.Also = false, nil
+	return l.Directory.Commit(ctx, force, d.Entry())
 }
 
 // RemoveCopy removes the leftover copy of a volume of which this server is no longer a member. The volume
 // itself is unaffected.
 func (l *Volumes) RemoveCopy(ctx context.Context, name string, force bool) (kept bool, err error) {
-	return l.remove(ctx, name, force, true)
-}
-
-func (l *Volumes) remove(ctx context.Context, name string, force, copy bool) (kept bool, err error) {
-	if e, ok := l.lastRemoved(name); ok && strings.Contains(name, "~") {
+	if e, ok := l.lastRemoved(name); ok && isAside(name) {
 		return false, l.discardAll(ctx, &e)
 	}
-	v := l.Server.Volume(name)
-	if v == nil && !copy {
-		return l.removeUntabled(ctx, name)
+	if v := l.Server.Volume(name); v != nil {
+		return l.removeCopy(ctx, v, force)
 	}
-	if v == nil {
-		return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
+	if slices.ContainsFunc(l.Removed(), func(e datadir.Entry) bool { return e.Name == name && e.IsFormerCopy() }) {
+		return true, nil // the keeper came first
 	}
-	return l.removeRunning(ctx, v, force, copy)
+	return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 }
 
-// RemoveByID is like Remove or, if copy is set, RemoveCopy, whatever the volume is called.
-func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, force, copy bool) (kept bool, err error) {
-	v, err := l.withID(id)
-	if err != nil {
-		return false, err
-	}
-	return l.removeRunning(ctx, v, force, copy)
-}
-
-func (l *Volumes) removeRunning(ctx context.Context, v Volume, force, copy bool) (kept bool, err error) {
-	name := v.Name()
+func (l *Volumes) removeCopy(ctx context.Context, v Volume, force bool) (kept bool, err error) {
 	life, err := v.Life(ctx)
 	if err != nil {
 		return false, err
 	}
-	members := life.Members
-	if !slices.Contains(members, l.ID) {
-		members = nil // a former member must not remove the peers' copies
-	} else if copy {
-		return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; first type `blockrepl member remove %[3]s %[2]s`", ErrInUse, l.ID, name)
-	}
-	if !force {
-		if err := l.unused(ctx, v, life.Master, members); err != nil {
-			return false, err
+	if slices.Contains(life.Members, l.ID) {
+		l.refresh(ctx, "", v.ID())
+		if d, _ := l.listing(v.ID()); !l.isOutside(&d, new(v.Standing())) {
+			return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; first type `blockrepl member remove %[3]s %[2]s`", ErrInUse, l.ID, v.Name())
 		}
 	}
-	name = v.Name()
+	if err := inUse(v.Name(), v.Clients()); err != nil && !force {
+		return false, err
+	}
+	return l.removeOwn(ctx, v, nil)
+}
+
+// removeUncreated removes a volume that awaits its creation, which the directory does not list.
+func (l *Volumes) removeUncreated(ctx context.Context, v Volume, force bool) (kept bool, err error) {
+	life, err := v.Life(ctx)
+	if err == nil && !force {
+		err = l.clientsOf(ctx, v.Entry(), life.Members)
+	}
+	if err != nil {
+		return false, err
+	}
+	return l.removeOwn(ctx, v, life.Members)
+}
+
+// removeOwn removes this server's copy, and notifies members.
+func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.ServerID) (kept bool, err error) {
+	name := v.Name()
 	done, err := l.lockNames(ctx, name)
 	if err != nil {
 		return false, err
 	}
+	e, ok := l.Entry(v.ID())
 	if l.Server.Volume(name) != v || v.Name() != name {
-		done()
+		if done(); e.IsFormerCopy() && len(members) == 0 {
+			return true, nil // the keeper came first
+		}
 		return false, fmt.Errorf("volume %s has just changed; try again", name)
 	}
-	e, ok := l.Entry(v.ID())
 	if !ok {
 		e = v.Entry()
 	}
@@ -91,38 +202,10 @@ func (l *Volumes) removeRunning(ctx context.Context, v Volume, force, copy bool)
 	if err = l.removeHere(v, &e); err == nil {
 		l.Changed(&was, &e, false)
 	}
-	done()
-	if err == nil && len(e.Unacked) > 0 {
-		err = l.notify(ctx, e)
+	if done(); err == nil && len(e.Unacked) > 0 {
+		l.notify(ctx, e)
 	}
 	return e.State == datadir.EntryRemoved, err
-}
-
-// removeUntabled removes a volume that is no longer served because its table was deleted from the
-// configuration.
-func (l *Volumes) removeUntabled(ctx context.Context, name string) (kept bool, err error) {
-	done, err := l.lockNames(ctx, name)
-	if err != nil {
-		return false, err
-	}
-	for _, e := range l.Server.Untabled() {
-		if e.Name != name {
-			continue
-		}
-		was := e
-		e.Change, e.Members = e.Change+1, serversOf(&e)
-		e.Unacked = without(e.Members, l.ID)
-		if err = l.putAside(&e); err == nil {
-			l.Changed(&was, &e, false)
-		}
-		done()
-		if err == nil {
-			err = l.notify(ctx, e)
-		}
-		return err == nil, err
-	}
-	done()
-	return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 }
 
 // putAside is removeHere for a volume that is on disk but not running.
@@ -193,26 +276,31 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	return nil
 }
 
-// unused returns an error if clients are attached to any server, or if the master is unreachable and so may
-// have some.
-func (l *Volumes) unused(ctx context.Context, v Volume, master record.ServerID, members []record.ServerID) error {
-	e := v.Entry()
-	if len(members) == 0 {
-		return inUse(e.Name, v.Clients())
+// unused returns an error if clients are attached to any server, or may be attached to one that does not answer.
+func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location) error {
+	master, members := at.Master, at.Members
+	if at.rank() < fromMember {
+		master, members = d.Master(), d.MemberIDs()
 	}
-	errs := make([]error, len(members))
-	var all sync.WaitGroup
-	for i, id := range members {
-		if id != l.ID && !l.Server.Linked(id) {
-			if id == master {
-				errs[i] = fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; bring it back; or, if it is gone for good, add --force", ErrInUse, id, e.Name)
-			}
-			continue
-		}
-		all.Go(func() { _, errs[i] = l.ask(ctx, id, Request{Do: partUnused, Entry: e}) })
+	const next = "or, if it is gone for good, add --force"
+	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
+		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); bring it back; %s", ErrInUse, d.Name, inWords(members), next)
 	}
-	all.Wait()
-	return inOneLine(errs)
+	if !master.IsZero() && !l.answers(master) {
+		return fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; bring it back; %s", ErrInUse, master, d.Name, next)
+	}
+	if !at.Leased && !d.Blocks(l.answers) {
+		return fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --force",
+			ErrInUse, d.Name, inWords(slices.DeleteFunc(slices.Clone(members), l.answers)))
+	}
+	return l.clientsOf(ctx, datadir.Entry{Name: d.Name, UUID: d.ID}, members)
+}
+
+// clientsOf returns an error if clients are attached to one of the linked members.
+func (l *Volumes) clientsOf(ctx context.Context, e datadir.Entry, members []record.ServerID) error {
+	members = slices.DeleteFunc(slices.Clone(members), func(id record.ServerID) bool { return !l.answers(id) })
+	_, err := l.askAll(ctx, members, Request{Do: partUnused, Entry: e})
+	return err
 }
 
 // inUse returns an error that lists the attached clients, or nil if there are none.
@@ -222,170 +310,6 @@ func inUse(volume string, clients []string) error {
 	}
 	slices.Sort(clients)
 	return fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --force", ErrInUse, volume, slices.Compact(clients))
-}
-
-// Restore restores a removed volume on all its servers and returns its plain name. If several removed volumes
-// had the name, it picks the latest; a uuid suffix (datadir.Entry.Aside) selects an earlier one.
-func (l *Volumes) Restore(ctx context.Context, name string) (plain string, err error) {
-	plain, _, _ = strings.Cut(name, "~")
-	done, err := l.lockNames(ctx, plain)
-	if err != nil {
-		return plain, err
-	}
-	e, ok := l.lastRemoved(name)
-	if !ok {
-		done()
-		return plain, fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name)
-	}
-	if now, at := l.findLive(ctx, &e); now != "" {
-		done()
-		return plain, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
-	}
-	if e.IsFormerCopy() {
-		done()
-		return plain, l.errFormerCopy(&e)
-	}
-	var others []record.ServerID // including non-members: the name must be unambiguous for clients
-	for _, id := range l.Server.Others() {
-		if l.Server.Linked(id) {
-			others = append(others, id)
-		}
-	}
-	if _, err := l.askAll(ctx, others, Request{Do: partName, Entry: e, To: e.Name}); err != nil {
-		done()
-		return plain, fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
-	}
-	was := e
-	e.Change, e.Unacked = e.Change+1, without(e.Members, l.ID)
-	if err = l.restoreHere(&e); err == nil {
-		l.Changed(&was, &e, false)
-	}
-	done()
-	if err != nil {
-		return plain, err
-	}
-	if len(e.Unacked) > 0 {
-		if err := l.notify(ctx, e); err != nil {
-			return plain, err
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
-	defer cancel()
-	_ = l.awaitUse(ctx, plain) // the restore has succeeded either way; status shows any delay
-	return plain, nil
-}
-
-// errFormerCopy refuses to restore a copy that is no member of its volume: it could never lead.
-func (l *Volumes) errFormerCopy(e *datadir.Entry) error {
-	next := "start the servers that had the volume last"
-	if path := l.KeptImage(e); path != "" {
-		next += fmt.Sprintf("; if they are gone for good, copy %s on server %s into a new volume", path, l.ID)
-	}
-	return fmt.Errorf("server %s has only an outdated former copy of volume %s, which cannot be restored: %s", l.ID, e.Name, next)
-}
-
-// KeptImage returns the path of a removed volume's image, or "" if this server has none.
-func (l *Volumes) KeptImage(e *datadir.Entry) string {
-	path := e.Path(l.Data)
-	if aside := e.Aside(path); l.IsThere(aside) {
-		return aside
-	}
-	if IsDevice(path) {
-		return path
-	}
-	return ""
-}
-
-// findLive returns the volume's name on a peer that still runs it, or "". That happens if this server left
-// the volume and then removed its copy.
-func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, at record.ServerID) {
-	if slices.Contains(e.Members, l.ID) {
-		return "", at // removed everywhere, though some peers may not know yet
-	}
-	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partHas, Entry: *e}) {
-		if a.Has && a.Entry != nil {
-			return a.Entry.Name, from
-		}
-	}
-	return "", at
-}
-
-// restoreHere restores this server's copy. The caller has locked the name.
-func (l *Volumes) restoreHere(e *datadir.Entry) error {
-	l.Server.GiveWay(e.Name) // drop a volume that a table has only begun to create
-	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
-		return fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
-	}
-	path := e.Path(l.Data)
-	aside, other := e.Aside(path), l.holder(path)
-	switch taken := l.IsThere(path) && l.IsThere(aside); {
-	case !filepath.IsAbs(e.Image) && (taken || other != ""): // keep the image under its set-aside name
-		e.Image = filepath.Base(aside)
-		path = aside
-	case other != "":
-		return Errorf("%w: on server %s the image %s belongs to volume %s now", ErrInUse, l.ID, path, other)
-	case taken:
-		return Errorf("another file has taken the place of the image of %s on server %s: %s; move it away", e.Name, l.ID, path)
-	}
-	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryLiving, time.Time{}, 0, false
-	if err := l.Keep(*e); err != nil {
-		return err
-	}
-	if path != aside {
-		if err := l.MoveImage(aside, path); err != nil {
-			return err
-		}
-	}
-	err := l.Server.Start(e)
-	if err == nil {
-		l.Logger.Info("volume restored", "volume", e.Name, "uuid", e.UUID.String())
-	}
-	return err
-}
-
-// Removed returns the removed volumes that this server can restore.
-func (l *Volumes) Removed() []datadir.Entry {
-	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return e.Left <= nothingKept })
-}
-
-// Keeps reports whether a restorable volume has that name.
-func (l *Volumes) Keeps(name string) bool {
-	_, ok := l.lastRemoved(name)
-	return ok
-}
-
-// Restores reports whether this server holds the most recently removed volume of that name. A peer may hold a
-// later one, of which this server had dropped its copy.
-func (l *Volumes) Restores(ctx context.Context, name string) bool {
-	own, ok := l.whole(name)
-	if !ok {
-		return false
-	}
-	for _, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
-		if a.Entry != nil && a.Entry.Removed.After(own.Removed) && !slices.Contains(a.Entry.Members, l.ID) {
-			return false
-		}
-	}
-	return true
-}
-
-// whole is like lastRemoved but ignores the leftover copies of a former member.
-func (l *Volumes) whole(name string) (e datadir.Entry, ok bool) {
-	e, ok = l.lastRemoved(name)
-	return e, ok && slices.Contains(e.Members, l.ID)
-}
-
-// lastRemoved returns the most recently removed volume of that name. The leftover copy of a volume that this
-// server had left ranks below all others.
-func (l *Volumes) lastRemoved(name string) (last datadir.Entry, ok bool) {
-	for _, e := range l.Removed() {
-		whole, before := slices.Contains(e.Members, l.ID), slices.Contains(last.Members, l.ID)
-		later := whole == before && !e.Removed.Before(last.Removed)
-		if (e.Name == name || e.Aside(e.Name) == name) && (!ok || later || whole && !before) {
-			last, ok = e, true
-		}
-	}
-	return last, ok
 }
 
 // runExpiry deletes removed volumes when their retention ends.
@@ -463,6 +387,10 @@ func (l *Volumes) discard(e *datadir.Entry) error {
 		return err
 	}
 	l.Logger.Info("a removed volume is deleted for good", "volume", e.Name, "uuid", e.UUID.String())
+	if d, _ := l.listing(e.UUID); d.State == core.Removed && !d.Pending && d.Has(l.ID) {
+		d.State = core.Gone
+		l.put(d)
+	}
 	if len(e.Unacked) > 0 || e.Shadows {
 		e.State = datadir.EntryGone
 		return l.Keep(*e)

@@ -4,125 +4,127 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume rename, on any server. Does: the member with the lowest id coordinates: it checks that
-// the name is free everywhere, then announces it. Goes to: notify.go, which also reaches servers that were
-// cut off meanwhile.
+// Comes from: volume rename, on any server. Does: the master takes the new name in the directory, and later frees
+// the old one. Goes to: claim.go, and follow.go on each member.
 //
-// The old name stays valid on all servers until no client uses it or may reconnect with it. The coordinator
-// then frees it.
+// The old name stays valid until no client uses it or may reconnect with it. The master then records the remaining
+// names in the roster, so that every later master has them, and only after that in the directory (rule N3).
 
-// Rename renames a volume on all its servers or on none.
-func (l *Volumes) Rename(ctx context.Context, name, to string) error {
-	v := l.Server.Volume(name)
-	if v == nil {
-		return fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
+// Rename renames a volume. Members that are down follow when they return. force proceeds without a majority.
+func (l *Volumes) Rename(ctx context.Context, name, to string, force bool) error {
+	id, err := l.Identify(ctx, name)
+	switch {
+	case err != nil:
+		return err
+	case id.IsZero():
+		return l.errBlank(name)
 	}
-	return l.rename(ctx, v, to)
+	return l.RenameByID(ctx, id, to, force)
+}
+
+func (l *Volumes) errBlank(name string) error {
+	return fmt.Errorf("%w: volume %s does not exist yet on server %s; `blockrepl status` says why", ErrInUse, name, l.ID)
 }
 
 // RenameByID is like Rename, whatever the volume is called.
-func (l *Volumes) RenameByID(ctx context.Context, id record.VolumeID, to string) error {
-	v, err := l.withID(id)
+func (l *Volumes) RenameByID(ctx context.Context, id record.VolumeID, to string, force bool) error {
+	return l.rename(ctx, Request{Do: partRename, Entry: datadir.Entry{Name: id.String(), UUID: id}, To: to, Force: force})
+}
+
+func (l *Volumes) errNoLonger(id record.VolumeID) error {
+	return fmt.Errorf("%w: server %s no longer has the volume with uuid %s", ErrNotFound, l.ID, id)
+}
+
+func (l *Volumes) rename(ctx context.Context, q Request) error {
+	id := q.Entry.UUID
+	at, a, passed, err := l.atMaster(ctx, q)
+	if passed {
+		return l.adopt(ctx, &at, &a, err)
+	}
+	done, err := l.command(ctx, id)
 	if err != nil {
 		return err
 	}
-	return l.rename(ctx, v, to)
-}
-
-func (l *Volumes) withID(id record.VolumeID) (Volume, error) {
-	if v := l.Server.ByID(id); v != nil {
-		return v, nil
-	}
-	return nil, fmt.Errorf("%w: server %s no longer has the volume with uuid %s", ErrNotFound, l.ID, id)
-}
-
-func (l *Volumes) rename(ctx context.Context, v Volume, to string) error {
-	if v.Name() == to {
-		return fmt.Errorf("%w: %s has that name already", ErrBadRequest, to)
-	}
-	if err := l.Free(to, v.ID()); err != nil {
-		return err // the peers would return the same error
-	}
-	life, err := v.Life(ctx)
-	if err != nil {
-		return err
-	}
-	e := v.Entry()
-	if life.Blank || len(life.Members) == 0 {
-		return fmt.Errorf("%w: volume %s does not exist yet on server %s; `blockrepl status` says why", ErrInUse, e.Name, l.ID)
-	}
-	for _, id := range life.Members {
-		if id != l.ID && !l.Server.Linked(id) {
-			return fmt.Errorf("%w: server %s of volume %s does not answer, and all its servers have to take the new name: start it, or remove it from the volume with `blockrepl member`", ErrInUse, id, e.Name)
+	defer done()
+	if d, _ := l.listing(id); d.Pending || d.State == core.New {
+		if err := l.settlePending(ctx, id); err != nil && !q.Force {
+			return err
 		}
 	}
-	_, err = l.ask(ctx, slices.MinFunc(life.Members, record.ServerID.Compare), Request{Do: partRename, Entry: e, To: to})
-	return err
-}
-
-// renameAll runs on the coordinator, which serializes the renames of a volume.
-func (l *Volumes) renameAll(ctx context.Context, e *datadir.Entry, to string) error {
-	done, err := l.lockNames(ctx, e.Name, to)
+	d := l.latest(id)
+	if err := l.mayRename(ctx, &d, &at, &q); err != nil {
+		return err
+	}
+	unreserve, err := l.reserve(ctx, q.To, id)
 	if err != nil {
 		return err
 	}
-	next, err := l.commitRename(ctx, e, to)
-	done()
+	defer unreserve()
+	release, err := l.claim(ctx, core.Claim{Name: q.To, Volume: id}, q.Force)
 	if err != nil {
 		return err
 	}
-	if err := l.notify(ctx, next); err != nil {
+	d.Also = append(slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return name == q.To }), d.Name)
+	d.Change, d.Name = d.Change+1, q.To
+	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
+	if err := l.agree(ctx, d, q.Force); err != nil {
+		release()
 		return err
 	}
-	l.freeName(ctx, next.UUID)
+	if _, err := l.spread(ctx, id); err != nil {
+		return err
+	}
+	if err := l.freeNames(ctx, id, new(oldNameUsers)); err != nil {
+		l.Logger.Info("the old name of a volume is not free yet", "volume", q.To, "reason", err)
+	}
 	return nil
 }
 
-// commitRename checks and commits a rename. The caller has locked both names. Once the entry is written, the
-// peers are notified until they acknowledge it.
-func (l *Volumes) commitRename(ctx context.Context, e *datadir.Entry, to string) (next datadir.Entry, err error) {
-	v := l.Server.ByID(e.UUID)
-	if v == nil || v.Name() != e.Name {
-		return next, fmt.Errorf("volume %s has just changed; try again", e.Name)
-	}
-	life, err := v.Life(ctx)
+// adopt applies the outcome of a command that the master has run.
+func (l *Volumes) adopt(ctx context.Context, at *Location, a *Answer, err error) error {
 	if err != nil {
-		return next, err
+		return serverError{err}
 	}
-	release, err := l.reserve(ctx, to, e.UUID)
-	if err != nil {
-		return next, err
+	if err := l.Directory.Merge(at.Master, a.Entries); err != nil {
+		return err
 	}
-	defer release()
-	var ask []record.ServerID // including non-members: the name must be unambiguous for clients
-	for _, id := range append(l.Server.Others(), l.ID) {
-		if id == l.ID || l.Server.Linked(id) || slices.Contains(life.Members, id) {
-			ask = append(ask, id)
-		}
+	return l.follow(ctx, at.ID, true)
+}
+
+func (l *Volumes) mayRename(ctx context.Context, d *core.Volume, at *Location, q *Request) error {
+	switch {
+	case d.State != core.Living || at.rank() < fromMember:
+		return l.errNoLonger(q.Entry.UUID)
+	case at.Epoch.IsZero() && !at.Usable:
+		return l.errBlank(d.Name)
+	case d.Pending:
+		return fmt.Errorf("%w: an earlier command about volume %s has not finished; try again", ErrInUse, d.Name)
+	case d.Name == q.To:
+		return fmt.Errorf("%w: %s has that name already", ErrBadRequest, q.To)
+	case len(d.Also) >= alsoMax && !slices.Contains(d.Also, q.To):
+		return fmt.Errorf("%w: clients are still attached to volume %s by %d old names; detach some", ErrInUse, d.Name, alsoMax)
 	}
-	if _, err := l.askAll(ctx, ask, Request{Do: partName, Entry: *e, To: to}); err != nil {
-		return next, err
+	away := slices.DeleteFunc(slices.Clone(at.Members), l.answers)
+	if !q.Force && len(away) > 0 && slices.ContainsFunc(at.Members, l.Directory.IsMute) {
+		return fmt.Errorf("%w: server %s of volume %s does not answer, and beside a server of 0.2.0 all have to take the new name: start it", ErrInUse, away[0], d.Name)
 	}
-	next, ok := l.Entry(e.UUID)
-	if !ok {
-		next = v.Entry()
+	if !q.Force && !at.Leased && !d.Blocks(l.answers) {
+		return fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --force", ErrInUse, d.Name, inWords(away))
 	}
-	if len(next.Also) == alsoMax && !slices.Contains(next.Also, to) {
-		return next, fmt.Errorf("%w: clients are still attached to volume %s by %d old names; detach some", ErrInUse, e.Name, alsoMax)
+	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+	defer cancel()
+	_, err := l.askAll(ctx, withoutAll(at.Members, away), Request{Do: partName, Entry: datadir.Entry{Name: d.Name, UUID: d.ID}, To: q.To})
+	if ctx.Err() != nil {
+		return nil // a member that hangs catches up like one that is down
 	}
-	next.Also = append(slices.DeleteFunc(slices.Clone(next.Also), func(name string) bool { return name == to }), next.Name)
-	was := next
-	next.Rename(to)
-	next.Change, next.Members, next.Unacked = next.Change+1, life.Members, without(life.Members, l.ID)
-	if err = l.applyNames(&next); err == nil {
-		l.Changed(&was, &next, false)
-	}
-	return next, err
+	return err
 }
 
 // applyNames saves the entry and applies its names to the running volume. The caller has locked the names.
@@ -147,85 +149,59 @@ func (l *Volumes) applyNames(e *datadir.Entry) error {
 	return nil
 }
 
-// undoRename reverts a rename when a peer turns out to have another volume of the new name, created while the
-// peer was cut off.
-func (l *Volumes) undoRename(ctx context.Context, e *datadir.Entry) {
-	if len(e.Also) == 0 {
-		return
-	}
-	was := e.Also[len(e.Also)-1]
-	done, err := l.lockNames(ctx, e.Name, was)
-	if err != nil {
-		return // retried later
-	}
-	next, ok := l.Entry(e.UUID)
-	if !ok || next.Change != e.Change || next.Name != e.Name {
-		done()
-		return
-	}
-	next.Also = append(slices.Clone(next.Also[:len(next.Also)-1]), next.Name)
-	next.Rename(was)
-	next.Change, next.Unacked = next.Change+1, without(next.Members, l.ID)
-	err = l.applyNames(&next)
-	done()
-	if err != nil {
-		l.Logger.Warn("the volume cannot be given its old name back", "volume", e.Name, "old", was, "err", err)
-		return
-	}
-	l.Changed(e, &next, false)
-	l.notifyOnce(ctx, next)
+// frees reports whether this server is the one to free a volume's old names. A master of 0.2.0 leaves that to the
+// member with the lowest id.
+func (l *Volumes) frees(st *Standing) bool {
+	return st.Serving || l.Directory.IsMute(st.Roster.Master()) && st.Roster.Members[0].ID == l.ID
 }
 
-// freeNames frees the unused old names of all volumes that this server coordinates.
-func (l *Volumes) freeNames(ctx context.Context) {
-	for _, e := range l.in(datadir.EntryLiving) {
-		v := l.Server.ByID(e.UUID)
-		if len(e.Also) == 0 || len(e.Unacked) > 0 || v == nil {
-			continue
-		}
-		if life, err := v.Life(ctx); err == nil && len(life.Members) > 0 && l.ID == slices.MinFunc(life.Members, record.ServerID.Compare) {
-			l.freeName(ctx, e.UUID)
-		}
-	}
-}
+// oldNameUsers holds the members at which clients use an old name, or may do so, and when that was last seen.
+type oldNameUsers map[record.ServerID]time.Time
 
-// freeName frees those old names of a volume that no client on any server uses or may reconnect with.
-func (l *Volumes) freeName(ctx context.Context, id record.VolumeID) {
-	e, ok := l.Entry(id)
+// freeNames frees those old names of a volume that no client uses or may reconnect with. The clients of a member
+// that does not answer have OldNameKept to reconnect. The caller holds the volume's command lock.
+func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldNameUsers) error {
+	d, _ := l.listing(id)
 	v := l.Server.ByID(id)
-	if !ok || v == nil || len(e.Also) == 0 || len(e.Unacked) > 0 {
-		return
+	if v == nil || d.State != core.Living || d.Pending || len(d.Also) == 0 {
+		return nil
 	}
-	life, err := v.Life(ctx)
-	if err != nil {
-		return
+	st := v.Standing()
+	if !l.frees(&st) {
+		return nil
 	}
-	answers, err := l.askAll(ctx, life.Members, Request{Do: partUses, Entry: e})
-	if err != nil {
-		return // a server's clients are unknown
+	used := slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !v.Uses(name) })
+	silent := without(st.Roster.MemberIDs(), l.ID)
+	if *users == nil {
+		*users = oldNameUsers{}
 	}
-	used := slices.DeleteFunc(slices.Clone(e.Also), func(name string) bool {
-		return !slices.ContainsFunc(answers, func(a Answer) bool { return slices.Contains(a.Uses, name) })
-	})
-	if len(used) == len(e.Also) {
-		return
+	for from, a := range l.poll(ctx, silent, Request{Do: partUses, Entry: datadir.Entry{Name: d.Name, UUID: id, Also: d.Also}}) {
+		used, silent = append(used, a.Uses...), without(silent, from)
+		if delete(*users, from); len(a.Uses) > 0 {
+			(*users)[from] = time.Now()
+		}
 	}
-	done, err := l.lockNames(ctx, e.Name)
-	if err != nil {
-		return
+	awaited := false
+	for _, id := range silent {
+		if _, seen := (*users)[id]; !seen && v.HasWriterAt(ctx, id) {
+			(*users)[id] = time.Now()
+		}
+		awaited = awaited || time.Since((*users)[id]) < OldNameKept
 	}
-	next, ok := l.Entry(id)
-	if !ok || next.Change != e.Change || next.Name != e.Name || next.IsRemoved() {
-		done()
-		return
+	old := slices.ContainsFunc(st.Roster.MemberIDs(), l.Directory.IsMute) // such a member's roster has no names
+	next := d
+	next.Change, next.Also = d.Change+1, slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !slices.Contains(used, name) })
+	if len(next.Also) == len(d.Also) || awaited || old && len(silent) > 0 {
+		return nil
 	}
-	next.Also, next.Change, next.Members, next.Unacked = used, e.Change+1, life.Members, without(life.Members, l.ID)
-	err = l.applyNames(&next)
-	done()
-	if err == nil {
-		err = l.notify(ctx, next)
+	if !old {
+		if err := v.SetSettings(ctx, next.Naming.Settings()); err != nil {
+			return nil // the roster cannot change now; the keeper tries again
+		}
 	}
-	if err != nil {
-		l.Logger.Warn("old name of a volume not freed yet", "volume", e.Name, "err", err)
+	if l.Directory.Commit(ctx, false, next.Entry()) != nil {
+		l.put(next) // freeing a name needs no majority
 	}
+	_, err := l.spread(ctx, id)
+	return err
 }

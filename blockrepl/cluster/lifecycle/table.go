@@ -101,6 +101,11 @@ func (l *Volumes) TableOf(name string) *datadir.Entry {
 	return datadir.TableOf(slices.Collect(maps.Values(l.entries)), name)
 }
 
+// ErrUntabled refuses a name whose volume is on this server's disks, but has lost its table.
+func (l *Volumes) ErrUntabled(name string) error {
+	return Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, l.ID, name)
+}
+
 // hasTable reports whether a table in the configuration refers to the volume by any of its names.
 func (l *Volumes) hasTable(e *datadir.Entry) bool {
 	return slices.ContainsFunc(e.Names(), func(name string) bool {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
@@ -47,6 +48,7 @@ type Server interface {
 	// Volume and ByID return the running volume with that client-visible name or that uuid, or nil.
 	Volume(name string) Volume
 	ByID(id record.VolumeID) Volume
+	Volumes() []Volume
 	// MayAdd returns an error if the volume cannot be added. With again, the image may exist from before the
 	// data directory was lost. MayAdd sets e's image to the one that a local table names, or to another name
 	// if an empty image occupies the default.
@@ -92,6 +94,12 @@ type Volume interface {
 	// Uses reports whether clients are attached under that name, or lost their connection and may reconnect
 	// with it.
 	Uses(name string) bool
+	// HasWriterAt reports whether a client may be attached for writing at a server.
+	HasWriterAt(ctx context.Context, server record.ServerID) bool
+	// Standing does not block. The server calls Wake when it changes, apart from Leased.
+	Standing() Standing
+	// SetSettings changes the roster on the master, and returns when that is in force.
+	SetSettings(ctx context.Context, changes roster.Settings) error
 }
 
 // Life describes how far a volume's creation has progressed on this server.
@@ -111,6 +119,7 @@ type Options struct {
 	Server      Server
 	Data        string // the data directory
 	Catalog     *datadir.Catalog
+	Directory   *directory.Directory
 	Files       datadir.Files
 	LVM         *lvm.Store
 	PeerTimeout time.Duration
@@ -119,11 +128,14 @@ type Options struct {
 	// Changed is called after a volume is removed, restored or renamed here, with the entries before and
 	// after. remote is set if the change came from a peer. Changed must not block.
 	Changed func(was, e *datadir.Entry, remote bool)
+	// Evicted is called after a former copy is set aside. It must not block.
+	Evicted func(name string)
 }
 
 // Volumes manages the volumes of one server that were created, renamed or removed by command.
 type Volumes struct {
 	Options
+	wake chan struct{} // the keeper
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	entries map[record.VolumeID]datadir.Entry
@@ -134,8 +146,9 @@ type Volumes struct {
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
 	refused map[record.VolumeID]string // why this member could not add the volume
 
-	reserved map[string]bool              // names that a command at this server is giving to a volume
-	lastSeen map[string][]record.ServerID // by name: the servers that Locate asks first
+	reserved map[string]bool // names that a command at this server is giving to a volume
+	chores   map[record.VolumeID]choreState
+	invited  map[record.VolumeID]time.Time // when a master last asked this server to add the volume
 }
 
 func (l *Volumes) setYoung(id record.VolumeID, young bool) {
@@ -150,7 +163,7 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 func New(o Options, entries []datadir.Entry) *Volumes {
 	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
 		busy: map[string]chan struct{}{}, listed: map[string]bool{}, young: map[record.VolumeID]bool{},
-		refused: map[record.VolumeID]string{}, reserved: map[string]bool{}, lastSeen: map[string][]record.ServerID{}}
+		refused: map[record.VolumeID]string{}, reserved: map[string]bool{}, invited: map[record.VolumeID]time.Time{}, wake: make(chan struct{}, 1)}
 	for _, e := range entries {
 		l.entries[e.UUID] = e
 	}
@@ -160,6 +173,7 @@ func New(o Options, entries []datadir.Entry) *Volumes {
 // Start resumes unfinished creations and notifications, and starts expiring removed volumes.
 func (l *Volumes) Start() {
 	l.Server.Go(l.runExpiry)
+	l.Server.Go(l.runKeeper)
 	l.Server.Go(l.runNotifier)
 	for _, e := range l.in(datadir.EntryNew) {
 		l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 0) })
@@ -267,6 +281,7 @@ func (l *Volumes) Keep(e datadir.Entry) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.entries[e.UUID] = e
+	l.Wake()
 	return nil
 }
 

@@ -14,8 +14,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -27,11 +31,14 @@ var errDead = errors.New("the server is dead")
 
 // world is the cluster. One lock guards all of it: nothing waits under it.
 type world struct {
-	t     *testing.T
-	mu    sync.Mutex
-	r     *rand.Rand
-	nodes map[record.ServerID]*node
-	born  map[record.VolumeID]bool
+	t        *testing.T
+	mu       sync.Mutex
+	r        *rand.Rand
+	nodes    map[record.ServerID]*node
+	born     map[record.VolumeID]bool
+	settings map[record.VolumeID]roster.Settings
+	frozen   bool // no roster can change
+	runs     uint64
 	// deadly: one operation in so many kills its server; 0: none does.
 	deadly int
 	ending bool // removed volumes may be deleted
@@ -50,13 +57,15 @@ type node struct {
 	hung    bool // it answers no request
 	door    bool
 	old     bool // it runs 0.2.0
-	asked   int  // requests sent to it
+	asked   int  // searches that it has answered
 }
 
 // run is the life of a server between start and death.
 type run struct {
 	n       *node
 	manager *Volumes
+	dir     *directory.Directory
+	session uint64
 	set     map[record.VolumeID]*volume
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -70,7 +79,7 @@ type volume struct {
 }
 
 func newWorld(t *testing.T, seed uint64, n int) *world {
-	w := &world{t: t, r: rand.New(rand.NewPCG(seed, 0)), nodes: map[record.ServerID]*node{}, born: map[record.VolumeID]bool{}, log: slog.New(slog.DiscardHandler)}
+	w := &world{t: t, r: rand.New(rand.NewPCG(seed, 0)), nodes: map[record.ServerID]*node{}, born: map[record.VolumeID]bool{}, settings: map[record.VolumeID]roster.Settings{}, log: slog.New(slog.DiscardHandler)}
 	for i := range n {
 		id := record.MustServerID(string(rune('a' + i)))
 		w.nodes[id] = &node{w: w, id: id, files: map[string]string{}, records: map[record.VolumeID]bool{}}
@@ -78,6 +87,7 @@ func newWorld(t *testing.T, seed uint64, n int) *world {
 	for _, id := range w.ids() {
 		w.nodes[id].start()
 	}
+	synctest.Wait()
 	return w
 }
 
@@ -101,7 +111,8 @@ func (n *node) start() {
 	r := &run{n: n, set: map[record.VolumeID]*volume{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	n.w.mu.Lock()
-	n.run = r
+	n.w.runs++
+	n.run, r.session = r, n.w.runs
 	n.w.mu.Unlock()
 	catalog := datadir.OpenCatalog("/data", r)
 	list, damaged, err := catalog.Load()
@@ -111,11 +122,19 @@ func (n *node) start() {
 	if err != nil || len(damaged) > 0 {
 		n.w.t.Errorf("server %v: %v, %v", n.id, err, damaged)
 	}
-	manager := New(Options{ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
+	r.dir, _ = directory.Open(directory.Options{ID: n.id, Door: n.door, Host: directoryHost{r}, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
+		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c core.Claim) bool { return r.manager.HasUnlisted(c) }})
+	manager := New(Options{Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
 	defer func() { // only now others reach it
 		n.w.mu.Lock()
 		r.manager = manager
+		for _, o := range n.w.nodes {
+			if o.run != nil && o.run.manager != nil {
+				o.run.dir.LinkUp()
+			}
+		}
 		n.w.mu.Unlock()
+		r.dir.Start()
 		manager.Start()
 	}()
 	for _, e := range list {
@@ -190,29 +209,98 @@ func (r *run) Linked(id record.ServerID) bool {
 	return r.n.run == r && to != nil && to.run != nil && to.run.manager != nil
 }
 
-func (r *run) Ask(ctx context.Context, id record.ServerID, q *Request) (a Answer, err error) {
+func (r *run) Ask(ctx context.Context, id record.ServerID, q *Request) (Answer, error) {
+	return call(ctx, r, id, func(ctx context.Context, to *run) (Answer, error) {
+		if q.Do == partFind {
+			r.n.w.mu.Lock()
+			to.n.asked++
+			r.n.w.mu.Unlock()
+		}
+		return to.manager.Part(ctx, q.Entry.Name, q)
+	})
+}
+
+func call[A any](ctx context.Context, r *run, id record.ServerID, serve func(context.Context, *run) (A, error)) (a A, err error) {
 	if !r.Linked(id) {
 		return a, fmt.Errorf("no link to server %s", id)
 	}
 	r.n.w.mu.Lock()
 	to, hung := r.n.w.nodes[id].run, r.n.w.nodes[id].hung
-	r.n.w.nodes[id].asked++
 	r.n.w.mu.Unlock()
 	if hung {
 		<-ctx.Done()
 		return a, ctx.Err()
 	}
-	if to == nil {
+	if to == nil || to.manager == nil {
 		return a, errDead
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(to.ctx, cancel)()
-	a, err = to.manager.Part(ctx, q.Entry.Name, q)
-	if to.ctx.Err() != nil || r.ctx.Err() != nil {
-		return Answer{}, errDead
+	if a, err = serve(ctx, to); to.ctx.Err() != nil || r.ctx.Err() != nil {
+		return *new(A), errDead
 	}
 	return a, err
+}
+
+type directoryHost struct{ *run }
+
+func (h directoryHost) Go(f func(context.Context)) bool {
+	if h.ctx.Err() != nil {
+		return false
+	}
+	h.run.Go(f)
+	return true
+}
+
+func (h directoryHost) Link(id record.ServerID) (l directory.Link) {
+	h.n.w.mu.Lock()
+	defer h.n.w.mu.Unlock()
+	if to := h.n.w.nodes[id]; id != h.n.id && h.n.run == h.run && to != nil && to.run != nil && to.run.manager != nil {
+		l.Session, l.Mute = to.run.session, to.old || h.n.old
+	}
+	return l
+}
+
+func (h directoryHost) Ask(ctx context.Context, id record.ServerID, q *directory.Request) (directory.Reply, error) {
+	return call(ctx, h.run, id, func(ctx context.Context, to *run) (directory.Reply, error) { return to.dir.Serve(ctx, h.n.id, q) })
+}
+
+func (r *run) Volumes() (list []Volume) {
+	r.n.w.mu.Lock()
+	defer r.n.w.mu.Unlock()
+	for _, v := range r.set {
+		list = append(list, v)
+	}
+	return list
+}
+
+func (v *volume) HasWriterAt(context.Context, record.ServerID) bool { return false }
+
+// Standing makes the first server the master for good.
+func (v *volume) Standing() Standing {
+	v.run.n.w.mu.Lock()
+	defer v.run.n.w.mu.Unlock()
+	life := v.life()
+	if !life.Born {
+		return Standing{}
+	}
+	r := roster.Roster{Epoch: record.Epoch{Counter: 1, Server: life.Master}, Number: 1}
+	for _, id := range life.Members {
+		r.Members = append(r.Members, roster.Member{Server: roster.Server{ID: id}, Role: roster.Copy, Votes: true})
+	}
+	r.Settings = v.run.n.w.settings[v.e.UUID]
+	return Standing{Roster: r, Size: v.e.Size, Serving: life.Master == v.run.n.id, Leased: life.Master == v.run.n.id}
+}
+
+func (v *volume) SetSettings(_ context.Context, changes roster.Settings) error {
+	return v.run.op(func() error {
+		if v.run.n.w.frozen {
+			return ErrInUse
+		}
+		v.run.n.w.settings[v.e.UUID] = changes
+		return nil
+	})
 }
 
 func (r *run) Volume(name string) Volume {

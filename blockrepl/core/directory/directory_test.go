@@ -97,7 +97,7 @@ func TestNameIsGrantedOnce(t *testing.T) {
 	g := Grants{Alive: func(Claimant) bool { return alive }}
 	first, second := living(1, "v"), living(2, "v")
 	grant := func(table *Table, v Volume, now time.Duration) bool {
-		return g.Grant(table, Claim{v.Name, v.ID}, Claimant{Server: a}, now) == nil
+		return g.Grant(table, Claim{Name: v.Name, Volume: v.ID}, Claimant{Server: a}, now) == nil
 	}
 	empty := new(Table)
 	if !grant(empty, first, 0) || grant(empty, second, ClaimKept-1) {

@@ -17,8 +17,9 @@ const (
 
 // Claim asks for a name for a volume.
 type Claim struct {
-	Name   string          `json:"name"`
-	Volume record.VolumeID `json:"volume"`
+	Name    string          `json:"name"`
+	Volume  record.VolumeID `json:"volume"`
+	Restore bool            `json:"restore,omitempty"` // the volume had the name before
 }
 
 // Claimant is a server that runs a command, on one link session. The claims of a session end with it.
@@ -32,6 +33,8 @@ type TakenError struct {
 	Name   string          `json:"name"`
 	Holder *Volume         `json:"holder,omitempty"` // nil if a command has claimed the name
 	By     record.ServerID `json:"by,omitzero"`      // the server that runs that command
+	// Unlisted is set if server By has a volume of that name which the directory does not list.
+	Unlisted bool `json:"unlisted,omitempty"`
 }
 
 func (e *TakenError) Error() string {

@@ -153,7 +153,7 @@ func (t *Table) Volumes(state VolumeState) (list []Volume) {
 	return list
 }
 
-// Holders returns the living volumes that hold a name, as their present or a former one, by id.
+// Holders returns the volumes that hold a name, as their present or a former one, by id.
 func (t *Table) Holders(name string) (list []Volume) {
 	for _, id := range t.names[bucketOf(name)][name] {
 		v, _ := t.Volume(id)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -25,7 +27,8 @@ type Naming struct {
 	Name   string      `json:"name"`
 	Also   []string    `json:"also,omitempty"` // former names that clients still use
 	State  VolumeState `json:"state"`
-	// Pending is set until a majority is known to have stored the change. It holds the names, but opens nothing.
+	// Pending is set until a majority is known to have stored a new Name, or enough members have carried out a
+	// removal. Meanwhile the entry holds its names.
 	Pending bool `json:"pending,omitempty"`
 }
 
@@ -49,6 +52,7 @@ type Seats struct {
 	Members []Member     `json:"members,omitempty"`
 	// Evicted lists the servers that a move has replaced.
 	Evicted []record.ServerID `json:"evicted,omitempty"`
+	Forks   []uint64          `json:"forks,omitempty"` // the ids of the roster's forks
 }
 
 // Member is a server of a volume.
@@ -56,13 +60,17 @@ type Member struct {
 	ID          record.ServerID    `json:"id"`
 	Incarnation record.Incarnation `json:"incarnation,omitzero"` // of the data directory that has the volume
 	Role        roster.Role        `json:"role"`
+	Voteless    bool               `json:"voteless,omitempty"`
 }
 
 // SeatsOf returns the seats in a roster.
 func SeatsOf(r *roster.Roster) Seats {
 	s := Seats{Epoch: r.Epoch, Number: r.Number, Evicted: r.Evicted}
 	for _, m := range r.Members {
-		s.Members = append(s.Members, Member{m.ID, m.Incarnation, m.Role})
+		s.Members = append(s.Members, Member{m.ID, m.Incarnation, m.Role, m.Role == roster.Async || !m.Votes && !r.IsZero()})
+	}
+	for _, f := range r.Forks {
+		s.Forks = append(s.Forks, f.ID)
 	}
 	return s
 }
@@ -83,6 +91,34 @@ func (s Seats) Has(id record.ServerID) bool {
 	return slices.ContainsFunc(s.Members, func(m Member) bool { return m.ID == id })
 }
 
+// SameAs reports whether s and o differ at most in their versions.
+func (s Seats) SameAs(o Seats) bool {
+	return s.Master() == o.Master() && slices.Equal(s.Members, o.Members) && slices.Equal(s.Evicted, o.Evicted) && slices.Equal(s.Forks, o.Forks)
+}
+
+// Blocks reports whether the chosen members are half of the voters or more, so that the others cannot elect a master.
+func (s Seats) Blocks(chosen func(record.ServerID) bool) bool {
+	lead := 0
+	for _, m := range s.Members {
+		if !m.Voteless && chosen(m.ID) {
+			lead++
+		} else if !m.Voteless {
+			lead--
+		}
+	}
+	return lead >= 0
+}
+
+// ForkedFrom reports whether the copy of a server with the roster own may hold writes that the members lack: it
+// was forced past them, or they past it.
+func (s Seats) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
+	if n := len(own.Forks); n > 0 && !slices.Contains(s.Forks, own.Forks[n-1].ID) {
+		return true
+	}
+	n := len(s.Forks)
+	return n > 0 && own.HasInSync(id) && !slices.ContainsFunc(own.Forks, func(f roster.Fork) bool { return f.ID == s.Forks[n-1] })
+}
+
 // CompareRoster orders s and the roster of that epoch and number.
 func (s Seats) CompareRoster(epoch record.Epoch, number uint64) int {
 	return cmp.Or(s.Epoch.Compare(epoch), cmp.Compare(s.Number, number))
@@ -100,10 +136,35 @@ func (n Naming) Compare(o Naming) int {
 
 // Names returns the names that no other volume may take.
 func (n Naming) Names() []string {
-	if n.State != Living {
+	if n.State != Living && !n.Pending {
 		return nil
 	}
 	return append([]string{n.Name}, n.Also...)
+}
+
+// Opens reports whether a client that asks for the name may get this volume.
+func (n Naming) Opens(name string) bool {
+	return n.State == Living && (n.Name == name && !n.Pending || slices.Contains(n.Also, name))
+}
+
+// GiveUpStep is added to Change when the operator gives up a volume, so that this outranks the changes that its
+// servers may have made meanwhile (rule N5).
+const GiveUpStep = 1 << 20
+
+// Settings returns the change to a roster that records a living volume's names.
+func (n Naming) Settings() roster.Settings {
+	return roster.Settings("").With(roster.KeyNames, fmt.Sprintf("%d:%s", n.Change, strings.Join(n.Names(), ",")))
+}
+
+// NamingIn returns the naming that a roster records, if any.
+func NamingIn(r *roster.Roster) (n Naming, ok bool) {
+	change, list, _ := strings.Cut(r.Settings.Get(roster.KeyNames), ":")
+	if list == "" {
+		return n, false
+	}
+	names := strings.Split(list, ",")
+	number, err := strconv.ParseUint(change, 10, 64)
+	return Naming{Change: number, Name: names[0], Also: names[1:], State: Living}, err == nil
 }
 
 // VolumeKey returns the key of a volume's entry.

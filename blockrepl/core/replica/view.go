@@ -76,6 +76,11 @@ func (r *Replica) Commit() record.Seq { return r.commit }
 // Epoch returns the epoch that this server leads or follows.
 func (r *Replica) Epoch() record.Epoch { return r.hard.Following }
 
+// Standing returns View.Config's roster and View.Serving. The pointer is valid until the next Step.
+func (r *Replica) Standing() (now *roster.Roster, serving bool) {
+	return &r.state().Roster, r.role() == wire.RoleMaster && r.master.serving
+}
+
 // Size returns the volume's applied size in bytes.
 func (r *Replica) Size() int64 { return r.tables.Applied.Size }
 

@@ -18,6 +18,7 @@ const SettingsMax = 1024
 const (
 	KeyScrubEvery = "scrub_every" // a time.Duration; 0s is off
 	KeyBookmarks  = "bookmarks"   // a schedule.Plan
+	KeyNames      = "names"       // the names that a renamed volume has kept; see package directory
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -50,6 +51,9 @@ func (s Settings) Apply(changes Settings) Settings {
 	words := slices.DeleteFunc(strings.Fields(string(s)), func(word string) bool { return strings.HasSuffix(word, "=") })
 	return Settings(strings.Join(words, " "))
 }
+
+// Chosen returns the settings that the operator chooses.
+func (s Settings) Chosen() Settings { return s.Apply(KeyNames + "=") }
 
 // ScrubEvery returns the time in which each copy reads all its data once, or 0 if scrubbing is off.
 func (s Settings) ScrubEvery() time.Duration {

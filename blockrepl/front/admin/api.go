@@ -114,7 +114,11 @@ func New(s *server.Server, o Options) *API {
 
 // ServeHTTP implements http.Handler.
 func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if err := checkUUID(r); err != nil {
+	err := checkUUID(r)
+	if err == nil {
+		r, err = d.identify(r)
+	}
+	if err != nil {
 		refuse(w, err)
 		return
 	}
@@ -153,7 +157,7 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 		}
 		if to := elsewhere(r, err); !to.IsZero() {
 			log.Info("command passed on", "command", what, "server", to.String())
-			d.pass(w, r, to, d.forwardedPath(target{v.Name(), v.UUID()}, what), body, err.Error()+"; ")
+			d.pass(w, r, to, d.forwardedPath(targetOf(r), what), body, err.Error()+"; ")
 			return
 		}
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -49,6 +50,9 @@ func classify(err error) (status int, e client.CommandError) {
 	e.Text = err.Error()
 	for _, kind := range []error{server.ErrBadRequest, server.ErrNotFound} {
 		e.Text = strings.TrimPrefix(e.Text, kind.Error()+": ") // the code conveys it
+	}
+	if c, ok := errors.AsType[*lifecycle.ConflictError](err); ok {
+		e.Text, e.Next = c.Reason(), c.Next()
 	}
 	if errors.Is(err, replica.ErrNeedsFlag) {
 		e.Needs = "--force"

@@ -39,7 +39,9 @@ func (d *API) seek(w http.ResponseWriter, r *http.Request, mark string, body []b
 	}
 	to, ok := d.holder(r.Context(), t, false)
 	if ok {
-		q.Set(mark, d.server.ID().String())
+		if q.Set(mark, d.server.ID().String()); t.named {
+			q.Set(client.UUIDParameter, t.id.String())
+		}
 		d.pass(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")
 	}
 	return ok

@@ -72,7 +72,7 @@ func (d *API) startSchedule(ctx context.Context, o *server.VolumeOptions, plan s
 
 // settingsOf returns nil if all settings have their defaults.
 func settingsOf(s roster.Settings) *client.Settings {
-	if s == "" {
+	if s.Chosen() == "" {
 		return nil
 	}
 	return &client.Settings{ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeyBookmarks)}

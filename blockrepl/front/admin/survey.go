@@ -62,6 +62,7 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 			s.Next += "; " + overview.IfGone(&out, s.Server)
 		}
 	}
+	d.markConflicts(&out)
 	if v := out.ClusterVolume(detail); v != nil {
 		v.Detail = d.detail(ctx, &own, v)
 	}

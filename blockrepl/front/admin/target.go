@@ -2,10 +2,14 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -17,15 +21,59 @@ import (
 // target is the volume that a request means. Later steps of a command carry the uuid, because the name may have
 // passed to another volume since the first.
 type target struct {
-	name string
-	id   record.VolumeID // zero: go by the name
+	name  string
+	id    record.VolumeID // zero: go by the name
+	named bool            // the request had no uuid, and id is the volume that has its name
 }
 
 // targetOf returns the target of a request that has passed checkUUID.
 func targetOf(r *http.Request) target {
 	t := target{name: r.PathValue("name")}
-	_ = t.id.UnmarshalText([]byte(r.URL.Query().Get(client.UUIDParameter))) // fails if there is none
+	t.id, t.named = r.Context().Value(identified{}).(record.VolumeID)
+	if !t.named {
+		_ = t.id.UnmarshalText([]byte(r.URL.Query().Get(client.UUIDParameter))) // fails if there is none
+	}
 	return t
+}
+
+// identified is the context key of the volume that has the name in a request.
+type identified struct{}
+
+var (
+	// unnamed lists the requests whose name is not that of a living volume, or that look it up themselves.
+	unnamed = []string{"create", "part", "remove", "restore", "plan-restore", "presence"}
+	// masterless lists the commands that take the name from this server's directory, since they are for a volume
+	// that has no master.
+	masterless = []string{"promote", "resolve", "forget", "drop"}
+	// waiting lists the commands that use the local copy without the master's consent, or wait for a master. Other
+	// commands fail by themselves while nobody can confirm the name, and say better why.
+	waiting = []string{"clone", "rollback", "init", "from-archive", "drill", "rename"}
+)
+
+// identify binds a request that only names a volume to the volume that has the name (rule N3).
+func (d *API) identify(r *http.Request) (*http.Request, error) {
+	rest, ok := strings.CutPrefix(r.URL.Path, "/v1/volumes/")
+	name, what, _ := strings.Cut(rest, "/")
+	ctx, volumes := r.Context(), d.server.Lifecycle()
+	if was := ctx.Value(identified{}); was != nil && was != false { // a step of a command that was bound
+		ctx = context.WithValue(ctx, identified{}, false)
+	}
+	if !ok || what == "" || volumes == nil || slices.Contains(unnamed, what) || r.URL.Query().Get(client.UUIDParameter) != "" {
+		return r.WithContext(ctx), nil
+	}
+	id, err := volumes.Guess(name)
+	if v := d.server.Volume(name); slices.Contains(masterless, what) && err == nil && v != nil && v.UUID() == id {
+		return r.WithContext(ctx), nil // a server that it is passed to looks the name up again
+	}
+	uncreated := err == nil && id.IsZero() // so it holds nothing of an earlier volume
+	id, err = volumes.Identify(ctx, name)
+	switch unconfirmed := errors.Is(err, lifecycle.ErrUnconfirmed); {
+	case isType[*lifecycle.ConflictError](err) || unconfirmed && !uncreated && slices.Contains(waiting, what):
+		return r, err
+	case err == nil && !id.IsZero():
+		ctx = context.WithValue(ctx, identified{}, id)
+	}
+	return r.WithContext(ctx), nil
 }
 
 // checkUUID rejects a malformed uuid, which must not fall back to the name.
@@ -38,12 +86,16 @@ func checkUUID(r *http.Request) error {
 	return nil
 }
 
-// local returns this server's part of the volume, or nil.
+// local returns this server's part of the volume, or nil. A name never means a stale copy (rule N6).
 func (d *API) local(t target) *server.Volume {
-	if t.id.IsZero() {
-		return d.server.Volume(t.name)
+	v := d.server.Volume(t.name)
+	if !t.id.IsZero() {
+		v = d.server.VolumeByID(t.id)
 	}
-	return d.server.VolumeByID(t.id)
+	if v != nil && (t.id.IsZero() || t.named) && v.IsStale() {
+		return nil
+	}
+	return v
 }
 
 func (d *API) isLocal(t target) bool { return d.local(t) != nil }
@@ -53,7 +105,7 @@ func (d *API) mustBeLocal(t target) (*server.Volume, error) {
 	switch v := d.local(t); {
 	case v != nil:
 		return v, nil
-	case t.id.IsZero():
+	case t.id.IsZero() || t.named:
 		return nil, fmt.Errorf("%w: server %s has no volume %q", server.ErrNotFound, d.server.ID(), t.name)
 	}
 	return nil, fmt.Errorf("%w: server %s no longer has the volume that was called %s (uuid %s)", server.ErrNotFound, d.server.ID(), t.name, t.id)
@@ -65,7 +117,7 @@ func (d *API) holder(ctx context.Context, t target, removed bool) (record.Server
 		return d.server.Lifecycle().Holder(ctx, t.name, removed)
 	}
 	at, err := d.server.Lifecycle().Locate(ctx, t.name, t.id)
-	return at.Source, err == nil
+	return at.Source, err == nil && at.Source != d.server.ID()
 }
 
 // forwardedPath returns the path under which this server passes a command on.

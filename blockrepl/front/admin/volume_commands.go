@@ -37,9 +37,7 @@ func (d *API) volumeCommands() {
 		answer(w, list)
 	})
 	cluster(d, "create", d.create, nil)
-	cluster(d, "remove", d.remove, func(t target) bool {
-		return d.isLocal(t) || strings.Contains(t.name, "~") && d.server.Lifecycle().Keeps(t.name)
-	})
+	cluster(d, "remove", d.remove, d.removesHere)
 	cluster(d, "rename", d.rename, d.isLocal)
 	cluster(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(context.Background(), t.name) })
 	cluster(d, "part", func(ctx context.Context, t target, q lifecycle.Request) (lifecycle.Answer, error) {
@@ -142,6 +140,11 @@ func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions
 	return o, nil
 }
 
+// removesHere reports whether this server takes a removal, which package lifecycle may still pass to the master.
+func (d *API) removesHere(t target) bool {
+	return d.server.Volume(t.name) != nil && t.id.IsZero() || d.isLocal(t) || strings.Contains(t.name, "~") && d.server.Lifecycle().Keeps(t.name)
+}
+
 func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out client.RemoveReport, err error) {
 	var kept bool
 	switch {
@@ -163,17 +166,12 @@ func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out
 }
 
 func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
-	var also []string
-	if t.id.IsZero() {
-		also, err = d.server.RenameVolume(ctx, t.name, q.To)
-	} else {
-		also, err = d.server.RenameVolumeByID(ctx, t.id, q.To)
-	}
+	also, err := d.server.Rename(ctx, t.name, t.id, q)
 	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
 }
 
-func (d *API) restore(ctx context.Context, t target, _ client.RestoreRequest) (out client.RestoreReport, err error) {
-	if out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name); err != nil {
+func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {
+	if out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force); err != nil {
 		return out, err
 	}
 	if st, ok := d.Volume(ctx, out.Volume); ok && !slices.Contains([]client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp}, st.State) {

@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: clone.go, on this server or a peer. Does: runs one step of a clone on a server that has the volume.
@@ -47,7 +46,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *server.Volume, q client.
 	if r.HistorySeconds, err = historyOf(ctx, v, q.HistorySeconds); err != nil {
 		return r, err
 	}
-	if err := s.server.Lifecycle().Free(q.To, record.VolumeID{}); err != nil {
+	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
 		return r, err
 	}
 	if at, there := s.server.Lifecycle().Holder(ctx, q.To, false); there {

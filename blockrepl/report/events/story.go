@@ -116,7 +116,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 			add(client.EventPlacement, false, "placement", fmt.Sprint(p), placementText(p),
 				"heal_after_seconds", strconv.Itoa(int(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
 		}
-		if old.Settings != st.Settings {
+		if old.Settings.Chosen() != st.Settings.Chosen() {
 			text, every, plan := settingsText(st.Settings), strconv.Itoa(int(st.Settings.ScrubEvery().Seconds())), st.Settings.Get(roster.KeyBookmarks)
 			add(client.EventSettings, false, "settings", string(st.Settings), text, "scrub_every_seconds", every, "bookmarks", plan)
 		}

@@ -262,8 +262,8 @@ func TestOldCopyOfAMovedAndRemovedVolumeIsSetAside(t *testing.T) {
 	})
 }
 
-// No server knows the volume any more, as after it was deleted for good.
-func TestDrainNamesACopyThatNoMasterReleases(t *testing.T) {
+// The drained server learns from the directory that its copy is released.
+func TestDrainEndsWithoutAskingAMaster(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
 		f.create("v", on("a b c"))
 		c := f.host("c")
@@ -278,15 +278,11 @@ func TestDrainNamesACopyThatNoMasterReleases(t *testing.T) {
 		}
 		f.must("/v1/drain", client.DrainRequest{Server: "c"})
 		f.until(peerTimeout, func() string {
-			if left := f.movesOff(c); len(left) != 1 || left[0].State != client.MoveBlocked || !strings.HasSuffix(left[0].Next, "volume remove v --copy c") {
+			if left := f.movesOff(c); len(left) > 0 || c.process().srv.Volume("v") != nil {
 				return fmt.Sprintf("the drain waits for %+v", left)
 			}
 			return ""
 		})
-		f.must("/v1/servers/c/volumes/v/remove", client.RemoveRequest{Copy: true, Force: true})
-		if left := f.movesOff(c); len(left) > 0 {
-			f.errorf("after the advice the drain waits for %+v", left)
-		}
 	})
 }
 
@@ -322,7 +318,7 @@ func TestRemovalAtAStaleServerKeepsLiveCopies(t *testing.T) {
 		f.wantMembers("v", "d e f")
 		f.restart(c)
 		time.Sleep(peerTimeout)
-		f.must("/v1/servers/c/volumes/v/remove", client.RemoveRequest{Force: true})
+		f.must("/v1/servers/c/volumes/v/remove", client.RemoveRequest{Copy: true, Force: true})
 		f.host("d").crash(100)
 		f.host("e").crash(100)
 		time.Sleep(30 * peerTimeout)

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -89,7 +90,7 @@ func (e *exports) admit(ctx context.Context, c *nbd.Client) error {
 
 // Describe returns the same information as Open without opening the export.
 func (e *exports) Describe(ctx context.Context, c *nbd.Client, name string) (nbd.Info, error) {
-	t, err := e.resolve(ctx, c, name)
+	t, err := e.resolveFor(ctx, c, name, true)
 	if err != nil {
 		return nbd.Info{}, err
 	}
@@ -165,6 +166,12 @@ type target struct {
 // resolve parses the export name, checks the client's permission, and finds the volume. A forbidden volume is
 // reported as unknown.
 func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*target, error) {
+	return e.resolveFor(ctx, c, name, false)
+}
+
+// resolveFor is resolve. With describe it does not wait until the name is confirmed, unless the client would learn
+// the volume's id.
+func (e *exports) resolveFor(ctx context.Context, c *nbd.Client, name string, describe bool) (*target, error) {
 	if err := e.admit(ctx, c); err != nil {
 		return nil, err
 	}
@@ -189,7 +196,10 @@ func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*tar
 	want.ReadOnly = want.ReadOnly || !writes
 	t := &target{Request: door.Request{Export: client.ExportName(want), Addr: c.Addr, TLS: c.TLS, TLSName: c.TLSName,
 		Identity: want.identity(c.TLSName, c.Addr), Unnamed: c.TLSName == "" && want.Client == ""}}
-	if err := e.place(ctx, t); err != nil {
+	if t.ID, err = e.identify(ctx, &t.Export, want.Stale || describe && !want.Servers); err == nil {
+		err = e.place(ctx, t)
+	}
+	if err != nil {
 		return nil, err
 	}
 	if t.ID = t.layout.ID; want.ID != "" && want.ID != t.ID.String() {
@@ -203,15 +213,40 @@ func (e *exports) resolve(ctx context.Context, c *nbd.Client, name string) (*tar
 	return t, nil
 }
 
+// identify returns the volume that an export means, or zero if it awaits its creation.
+func (e *exports) identify(ctx context.Context, want *client.ExportName, stale bool) (id record.VolumeID, err error) {
+	if e.outside != nil {
+		return id, nil // the server that a limited door asks confirms the name
+	}
+	_ = id.UnmarshalText([]byte(want.ID)) // fails if there is none
+	for {
+		found, err := e.server.Lifecycle().Resolve(ctx, want.Volume, id, stale)
+		_, conflict := errors.AsType[*lifecycle.ConflictError](err)
+		switch {
+		case conflict:
+			return found, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, err)
+		case errors.Is(err, lifecycle.ErrUnconfirmed):
+			return found, fmt.Errorf("%w: %w", nbd.ErrHang, err)
+		case !errors.Is(err, lifecycle.ErrNotFound):
+			return found, err
+		case len(e.config().Servers) <= 1 || time.Since(e.started) >= linksWait || !clock.Sleep(ctx, linksPoll):
+			return found, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
+		}
+	}
+}
+
 // place decides between this server's copy and the others. A copy that cannot serve now is used only if no
 // other member can be reached.
 func (e *exports) place(ctx context.Context, t *target) error {
 	v := e.server.Volume(t.Export.Volume)
-	if t.here = v != nil && v.Exported(); t.here {
+	if t.layout.ID = t.ID; !t.ID.IsZero() {
+		v = e.server.VolumeByID(t.ID)
+	}
+	if t.here = v != nil && v.Exported() && !v.IsStale(); t.here {
 		usable := v.Serves() && (t.Export.Stale || !v.Stranded() && e.ready(ctx, v))
 		view, err := v.ViewSoon(ctx)
 		t.layout, t.holder = layoutOf(&view), view.Holder
-		t.layout.ID = v.UUID()
+		t.layout.ID = cmp.Or(v.UUID(), t.ID)
 		if usable && (t.Export.Stale || err == nil && view.Resync == nil) {
 			return nil
 		}

@@ -47,7 +47,7 @@ func (m *backend) find(r *door.Request) (*server.Volume, server.ClientInfo, erro
 	switch tls := &m.config().NBDTLS; {
 	case !r.Via.IsZero() && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == ""):
 		return nil, info, fmt.Errorf("%w: server %s requires TLS of its clients, through a door too", nbd.ErrNotPermitted, m.server.ID())
-	case !ok || v == nil || !v.Exported():
+	case !ok || v == nil || !v.Exported() || v.IsStale():
 		return nil, info, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
 	case info.Resumed && info.ReadOnly != want.ReadOnly:
 		return nil, info, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)

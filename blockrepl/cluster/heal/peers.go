@@ -96,7 +96,7 @@ func (h *Healer) reannounceLocked() {
 	}
 	h.changedLocked()
 	h.Host.ProfileChanged()
-	signal(h.wakeDirectory)
+	signal(h.wakeAnnouncer)
 }
 
 // changedLocked makes the loop look at all volumes again, and retry blocked moves.
@@ -155,7 +155,7 @@ func (h *Healer) watchLinks() {
 // It is separate from the main loop, which must not
 // wait for a frozen peer.
 func (h *Healer) runAnnouncer(ctx context.Context) {
-	for sleep(ctx, h.PeerTimeout, h.wakeDirectory) {
+	for sleep(ctx, h.PeerTimeout, h.wakeAnnouncer) {
 		h.announce(ctx)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // createAt creates vol0 on three servers, beginning with server first.
 func (w *world) createAt(first int) (datadir.Entry, error) {
 	e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{1, byte(first)}, Size: 512, Servers: w.ids()[first : first+3], OnDegraded: "majority"}
-	return e, w.at(first).manager().Create(w.t.Context(), e, false)
+	return e, w.at(first).manager().Establish(w.t.Context(), e, false)
 }
 
 func TestLocateSkipsHungServersThenAsksOnlyMembers(t *testing.T) {
@@ -35,7 +35,7 @@ func TestLocateSkipsHungServersThenAsksOnlyMembers(t *testing.T) {
 		locate("vol0", record.VolumeID{})
 		bystander.asked = 0
 		locate("vol0", record.VolumeID{})
-		if took := time.Since(began); bystander.asked > 0 || took > 0 {
+		if took := time.Since(began); bystander.asked > 0 || took > 2*masterHeadStart {
 			t.Errorf("a server without the volume got %d requests, and the lookups took %v", bystander.asked, took)
 		}
 		if at, err := l.Locate(t.Context(), "vol0", record.VolumeID{9}); !errors.Is(err, ErrNotFound) {

@@ -13,8 +13,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 10 of a heal, at the old member: it finds the volume's master, and sets its copy aside if a move has replaced
-// it, even if the volume has been removed since. Package lifecycle deletes the copy after seven days.
+// Step 10 of a heal without the directory: beside peers of 0.2.0, and for volumes that it does not list. The old
+// member finds the volume's master, and sets its copy aside if a move has replaced it, even if the volume has been
+// removed since.
 //
 // The local roster is not enough. One that removes this server may never have come into force, and a server
 // that was away may know none of the current members.
@@ -73,6 +74,9 @@ func (h *Healer) confirmReplaced(ctx context.Context, volumes []observed) {
 	}
 	for _, members := range []bool{true, false} {
 		to := slices.DeleteFunc(h.reachable(), func(id record.ServerID) bool { return id == h.ID || known[id] != members || len(open) == 0 })
+		if h.Redundant != nil {
+			to = slices.DeleteFunc(to, func(id record.ServerID) bool { return h.Redundant(id, slices.Collect(maps.Keys(open))) })
+		}
 		replies, _ := h.askAll(ctx, to, Request{Do: doRosters, Volumes: slices.Collect(maps.Keys(open))})
 		for _, reply := range replies {
 			for id, r := range reply.Rosters {

@@ -1,0 +1,229 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: create, rename and restore. Does: takes a name at a majority of the cluster (rule N2). Goes to: the
+// directory, which the members follow (keeper.go).
+//
+// A claim keeps other commands away while this one prepares. Then a majority stores the volume's entry as pending,
+// and only after that does the name open the volume. If the command dies in between, a member finishes its work.
+
+// Establish is Create under a claim to the name. force proceeds without a majority of the cluster.
+func (l *Volumes) Establish(ctx context.Context, e datadir.Entry, force bool) error {
+	d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
+	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
+		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
+	listed := !l.Directory.IsMute(e.Servers[0]) // such a master would not keep the entry current
+	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID}, force)
+	if err != nil {
+		return err
+	}
+	if listed { // or the master would list it by itself, like a volume from before the directory
+		l.Directory.Tell(ctx, founders(&e), d.Entry())
+	}
+	if err = l.Create(ctx, e, force); err == nil && listed {
+		d.State = core.Living
+		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
+		if err = l.agree(ctx, d, force); err == nil {
+			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
+		}
+	}
+	if err != nil || !listed {
+		release()
+	}
+	return err
+}
+
+// Available returns an error if this server knows that a volume has the name.
+func (l *Volumes) Available(ctx context.Context, name string) error {
+	if len(l.Directory.Table().Holders(name)) > 0 || l.Server.Volume(name) != nil {
+		l.catchUp(ctx, name)
+	}
+	if holders := l.Directory.Table().Holders(name); len(holders) > 0 {
+		if slices.ContainsFunc(l.Server.Untabled(), func(e datadir.Entry) bool { return e.UUID == holders[0].ID }) {
+			return l.ErrUntabled(name)
+		}
+		return explainTaken(&core.TakenError{Name: name, Holder: &holders[0]})
+	}
+	return l.Free(name, record.VolumeID{})
+}
+
+// catchUp applies a rename or removal that has freed a name, in case it has not reached this server yet.
+func (l *Volumes) catchUp(ctx context.Context, name string) {
+	l.refresh(ctx, name)
+	if v := l.Server.Volume(name); v != nil {
+		_ = l.follow(ctx, v.ID(), true) // the name then counts as taken
+	}
+}
+
+// claim holds a name across the cluster until release is called, or the volume's entry is stored.
+func (l *Volumes) claim(ctx context.Context, c core.Claim, force bool) (release func(), err error) {
+	release, err = l.Directory.Claim(ctx, force, c)
+	if taken, ok := errors.AsType[*core.TakenError](err); ok && taken.Holder != nil {
+		if l.catchUp(ctx, c.Name); len(l.Directory.Table().Holders(c.Name)) == 0 {
+			release, err = l.Directory.Claim(ctx, force, c)
+		}
+	}
+	return release, explainTaken(err)
+}
+
+// HasUnlisted reports whether a volume here has the name although the directory does not list it: it has had no
+// master since the upgrade, or a table has only begun to create it.
+func (l *Volumes) HasUnlisted(c core.Claim) bool {
+	v := l.Server.Volume(c.Name)
+	if v == nil || v.ID() == c.Volume || l.isListed(v.ID()) {
+		return false
+	}
+	e, _ := l.Entry(v.ID())
+	return e.State != datadir.EntryNew && !(c.Restore && v.ID().IsZero()) // a table's unfinished volume yields to a restored one
+}
+
+// explainTaken words a *core.TakenError for the operator.
+func explainTaken(err error) error {
+	taken, ok := errors.AsType[*core.TakenError](err)
+	if !ok {
+		return err
+	}
+	switch d := taken.Holder; {
+	case taken.Unlisted:
+		return fmt.Errorf("%w: server %s has %s", ErrExists, taken.By, taken.Name)
+	case d == nil:
+		return fmt.Errorf("%w: %w", ErrInUse, err)
+	case d.State != core.Living:
+		return fmt.Errorf("%w: %s is being removed, and its name is free once more of its servers know that (%s)", ErrExists, taken.Name, inWords(d.MemberIDs()))
+	case d.Name != taken.Name:
+		return fmt.Errorf("%w: %s is the old name of %s, which clients may still use; it is free once they have detached", ErrExists, taken.Name, d.Name)
+	case !d.Master().IsZero():
+		return fmt.Errorf("%w: server %s has %s", ErrExists, d.Master(), taken.Name)
+	case len(d.Members) > 0:
+		return fmt.Errorf("%w: server %s has %s", ErrExists, d.Members[0].ID, taken.Name)
+	}
+	return fmt.Errorf("%w: %w", ErrExists, err)
+}
+
+// agree has a majority store d, which gives a living volume a name, and then lets that name open it. If the name
+// is taken, it reverts the change.
+func (l *Volumes) agree(ctx context.Context, d core.Volume, force bool) error {
+	d.Pending = true
+	err := l.Directory.CommitNames(ctx, force, []core.Claim{{Name: d.Name, Volume: d.ID}}, d.Entry())
+	d.Pending = false
+	if _, taken := errors.AsType[*core.TakenError](err); taken {
+		if now, _ := l.listing(d.ID); now.Naming.Compare(d.Naming) == 0 {
+			return nil // a member has finished the command, and the other volume took the name by force
+		}
+		d.Naming = reverted(d.Naming)
+	} else if err != nil {
+		return err
+	}
+	return errors.Join(explainTaken(err), l.Directory.Put(d.Entry()))
+}
+
+// reverted returns the naming that undoes a rename, a restore or a creation. Only a rename leaves an old name.
+func reverted(n core.Naming) core.Naming {
+	n.Change++
+	if last := len(n.Also) - 1; last >= 0 {
+		n.Name, n.Also = n.Also[last], n.Also[:last]
+	} else {
+		n.State = core.Removed
+	}
+	return n
+}
+
+// spread makes the linked members apply a volume's entry at once, this server first. It returns those that have, and
+// this server's error.
+func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []record.ServerID, err error) {
+	if err := l.follow(ctx, id, false); err != nil {
+		return nil, err
+	}
+	d, _ := l.listing(id)
+	var old sync.WaitGroup
+	var oldApplied []record.ServerID
+	old.Go(func() { oldApplied = l.notifyMute(ctx, id) })
+	q := Request{Do: partFollow, Entry: datadir.Entry{Name: d.Name, UUID: id}, Listing: &d}
+	for from := range l.poll(ctx, slices.DeleteFunc(d.MemberIDs(), l.Directory.IsMute), q) {
+		applied = append(applied, from)
+	}
+	old.Wait()
+	return append(slices.Concat(applied, oldApplied), l.ID), nil
+}
+
+// command runs one command about a volume at a time on this server. The keeper leaves the volume alone meanwhile.
+func (l *Volumes) command(ctx context.Context, id record.VolumeID) (done func(), err error) {
+	return l.lockNames(ctx, id.String()+"~") // no volume has that name
+}
+
+// latest returns a volume's entry as the base of a change. For a volume that the directory does not list yet, it
+// makes one from what this server has.
+func (l *Volumes) latest(id record.VolumeID) core.Volume {
+	d, listed := l.listing(id)
+	own, known := l.own(id)
+	if known && (!listed || own.Change > d.Change && !own.IsFormerCopy()) {
+		d.ID, d.Naming, d.Size = id, namingOf(&own), max(d.Size, own.Size)
+	}
+	if v := l.Server.ByID(id); v != nil {
+		if r := v.Standing().Roster; d.CompareRoster(r.Epoch, r.Number) < 0 && (!listed || d.Epoch.IsZero()) {
+			d.Seats = core.SeatsOf(&r)
+		}
+	}
+	if len(d.Members) == 0 {
+		if len(own.Members) == 0 {
+			own.Members = serversOf(&own)
+		}
+		d.Seats = core.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, own.Members...)})
+	}
+	return d
+}
+
+func namingOf(e *datadir.Entry) core.Naming {
+	if e.IsRemoved() {
+		return core.Naming{Change: e.Change, Name: e.Name, State: core.Removed}
+	}
+	return core.Naming{Change: e.Change, Name: e.Name, Also: e.Also, State: core.Living}
+}
+
+// own returns this server's entry of a volume, also of one that a table made.
+func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
+	if e, known = l.Entry(id); known {
+		return e, true
+	}
+	if v := l.Server.ByID(id); v != nil {
+		return v.Entry(), true
+	}
+	list := l.Server.Untabled()
+	if i := slices.IndexFunc(list, func(o datadir.Entry) bool { return o.UUID == id }); i >= 0 {
+		return list[i], true
+	}
+	return e, false
+}
+
+// atMaster finds a volume's master. If that is another server which can decide a command, it passes q on.
+func (l *Volumes) atMaster(ctx context.Context, q Request) (at Location, a Answer, passed bool, err error) {
+	at = l.find(ctx, q.Entry.Name, q.Entry.UUID, fromMaster)
+	if !at.Leased {
+		l.refresh(ctx, "", q.Entry.UUID)
+		at = l.improve(ctx, l.newMembers(&at, q.Entry.UUID), q.Entry.Name, q.Entry.UUID, at, fromMaster)
+	}
+	if q.Passed || at.rank() < fromMember || at.Source != at.Master || at.Master == l.ID || l.Directory.IsMute(at.Master) {
+		return at, a, false, nil
+	}
+	q.Passed = true
+	a, err = l.ask(ctx, at.Master, q)
+	return at, a, true, err
+}
+
+// newMembers returns the members in the directory that at does not list.
+func (l *Volumes) newMembers(at *Location, id record.VolumeID) []record.ServerID {
+	d, _ := l.listing(id)
+	return withoutAll(d.MemberIDs(), at.Members)
+}

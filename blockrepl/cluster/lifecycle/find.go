@@ -1,0 +1,217 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"sync"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a client or a command that has a volume's id. Does: asks the members that the directory lists where
+// the volume is now. Goes to: the caller.
+
+// Location is one server's answer to the question which servers have a volume.
+type Location struct {
+	Name    string            `json:"name"`
+	ID      record.VolumeID   `json:"id,omitzero"` // zero before its creation, and from a server of wire 3
+	Members []record.ServerID `json:"members"`     // witnesses included
+	Master  record.ServerID   `json:"master,omitzero"`
+	Epoch   record.Epoch      `json:"epoch,omitzero"`
+	Usable  bool              `json:"usable"`           // clients can write at Source, so its roster is current
+	Leased  bool              `json:"leased,omitempty"` // Source is the master, and no other can exist
+	Source  record.ServerID   `json:"source"`
+}
+
+// How far a Location can be trusted.
+const (
+	fromNobody = iota
+	fromFormerMember
+	fromMember
+	fromUsableMember
+	fromMaster
+)
+
+func (at *Location) rank() int {
+	switch {
+	case at.Source.IsZero():
+		return fromNobody
+	case !slices.Contains(at.Members, at.Source):
+		return fromFormerMember
+	case at.Leased:
+		return fromMaster
+	case at.Usable:
+		return fromUsableMember
+	}
+	return fromMember
+}
+
+// outranks reports whether at deserves more trust than o.
+func (at *Location) outranks(o *Location) bool {
+	if order := cmp.Or(cmp.Compare(at.rank(), o.rank()), at.Epoch.Compare(o.Epoch)); order != 0 {
+		return order > 0
+	}
+	return !at.Source.IsZero() && (o.ID.IsZero() || at.Source == at.Master)
+}
+
+// Locate finds a living volume anywhere in the cluster: by id, or by name if id is zero. It returns ErrNotFound
+// if no reachable server has it, and the errors of Identify.
+func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (at Location, err error) {
+	if id.IsZero() {
+		if id, err = l.Identify(ctx, name); err != nil {
+			return at, err
+		}
+	}
+	name = cmp.Or(name, id.String())
+	if !id.IsZero() {
+		at = l.find(ctx, name, id, fromUsableMember)
+	}
+	d, listed := l.listing(id)
+	if at.rank() < fromUsableMember && listed && ctx.Err() == nil { // all its copies may have moved
+		l.refresh(ctx, "", id)
+		if now, _ := l.listing(id); !slices.Equal(now.MemberIDs(), d.MemberIDs()) {
+			at = l.find(ctx, name, id, fromUsableMember)
+		}
+	}
+	if at = l.search(ctx, name, id, at); at.rank() > fromNobody {
+		return at, nil
+	}
+	if d.State == core.Living {
+		return at, cmp.Or(ctx.Err(), fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrNotFound, d.Name, inWords(d.MemberIDs())))
+	}
+	return at, cmp.Or(ctx.Err(), errNoVolume(name))
+}
+
+func errNoVolume(name string) error {
+	return fmt.Errorf("%w: no server that answers has a volume %q", ErrNotFound, name)
+}
+
+// find returns the best answer of a volume's members, as soon as one has the rank enough. It takes at most the
+// peer timeout.
+func (l *Volumes) find(ctx context.Context, name string, id record.VolumeID, enough int) Location {
+	d, _ := l.listing(id)
+	members := d.MemberIDs()
+	var best Location
+	if v := l.Server.ByID(id); v != nil {
+		best = l.locationHere(ctx, v, enough < fromMaster)
+		members = slices.Concat(members, best.Members)
+	}
+	slices.SortFunc(members, record.ServerID.Compare)
+	return l.improve(ctx, slices.Compact(members), name, id, best, enough)
+}
+
+// improve returns the most trustworthy of best and the servers' answers. It merges their entries.
+func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name string, id record.VolumeID, best Location, enough int) Location {
+	if best.rank() >= enough {
+		return best
+	}
+	for from, a := range l.poll(ctx, servers, Request{Do: partFind, Entry: datadir.Entry{Name: name, UUID: id}}) {
+		at := a.located(from, name, id)
+		if l.Directory.Merge(from, a.Entries) != nil || id.IsZero() && l.isListed(at.ID) { // only the directory names a volume that it lists
+			continue
+		}
+		if at.outranks(&best) {
+			best = at
+		}
+		if best.rank() >= enough || best.Usable && l.Directory.IsMute(best.Master) {
+			break
+		}
+	}
+	return best
+}
+
+// locationHere returns this server's knowledge of a running volume. Only with life does it ask the volume's loop,
+// which may hang, whether it is usable.
+func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Location {
+	st := v.Standing()
+	l.publish(v, &st)
+	at := Location{Name: v.Name(), ID: v.ID(), Members: st.Roster.MemberIDs(), Master: st.Roster.Master(), Epoch: st.Roster.Epoch,
+		Usable: st.Leased, Leased: st.Leased, Source: l.ID}
+	if d, _ := l.listing(at.ID); l.isFormer(&d, &st) {
+		return Location{Name: d.Name, ID: d.ID, Members: d.MemberIDs(), Master: d.Master(), Source: l.ID}
+	}
+	if life && !at.Usable || st.Roster.IsZero() {
+		ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout/4)
+		defer cancel()
+		if life, err := v.Life(ctx); err == nil {
+			at.Members, at.Master, at.Usable = life.Members, life.Master, life.Usable
+		}
+	}
+	return at
+}
+
+// answerFind is this server's answer to partFind.
+func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeID) (a Answer) {
+	v := l.Server.Volume(name)
+	if a.Has = v != nil; !id.IsZero() {
+		v = l.Server.ByID(id)
+	}
+	if v != nil {
+		a.Location, id = l.locationHere(ctx, v, true), v.ID()
+	}
+	t := l.Directory.Table() // after the lease was checked
+	if d, ok := t.Volume(id); ok {
+		a.Entries = append(a.Entries, d.Entry())
+	}
+	for _, d := range t.Holders(name) {
+		if d.ID != id {
+			a.Entries = append(a.Entries, d.Entry())
+		}
+	}
+	last, removed := l.whole(name)
+	if a.Removed = removed || isAside(name) && l.Keeps(name); removed {
+		a.Entry = &last
+	}
+	l.answerWire4(&a, name, id)
+	return a
+}
+
+// Holder finds a peer that has a living volume of that name or, if removed is set, a restorable one.
+func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id record.ServerID, ok bool) {
+	if !removed {
+		at, err := l.Locate(ctx, name, record.VolumeID{})
+		return at.Source, err == nil && at.Source != l.ID
+	}
+	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
+		if a.Removed {
+			return from, true
+		}
+	}
+	return id, false
+}
+
+// poll asks the linked peers among servers in parallel, and yields their answers as they arrive. It skips peers
+// that fail or take longer than the peer timeout, so one hung server cannot hide the others.
+func (l *Volumes) poll(ctx context.Context, servers []record.ServerID, q Request) iter.Seq2[record.ServerID, Answer] {
+	type reply struct {
+		from record.ServerID
+		Answer
+		err error
+	}
+	return func(yield func(record.ServerID, Answer) bool) {
+		var all sync.WaitGroup
+		defer all.Wait()
+		ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+		defer cancel()
+		replies, asked := make(chan reply, len(servers)), 0
+		for _, id := range servers {
+			if id != l.ID && l.Server.Linked(id) {
+				asked++
+				all.Go(func() {
+					a, err := l.ask(ctx, id, q)
+					replies <- reply{id, a, err}
+				})
+			}
+		}
+		for range asked {
+			if r := <-replies; r.err == nil && !yield(r.from, r.Answer) {
+				return
+			}
+		}
+	}
+}

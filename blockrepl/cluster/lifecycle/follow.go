@@ -1,0 +1,174 @@
+package lifecycle
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a command, or the keeper. Does: renames, removes or restores this server's copy of a volume as the
+// directory has it, or sets a former copy aside. Goes to: the catalog and the running volume.
+
+// follow applies the directory's entry of a volume, if this server lags. heard is unset for a command typed here.
+func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) error {
+	d, listed := l.listing(id)
+	if !listed {
+		return nil
+	}
+	var st Standing
+	v := l.Server.ByID(id)
+	if v != nil {
+		st = v.Standing()
+	}
+	own, known := l.own(id)
+	switch {
+	case !known || l.choreOf(&d, &own, v, &st) != choreFollow:
+		return nil
+	case l.isFormer(&d, &st):
+		return l.setFormerAside(ctx, id)
+	}
+	e := datadir.Entry{Name: d.Name, UUID: id, Change: d.Change, Also: d.Also, State: datadir.EntryLiving, Members: d.MemberIDs()}
+	if d.State != core.Living {
+		e.State, e.Also = datadir.EntryRemoved, nil
+	}
+	if !d.Has(l.ID) && v != nil { // it has joined since the entry was written
+		e.Members = append(e.Members, l.ID)
+	} else if !d.Has(l.ID) {
+		return l.becomeFormer(ctx, own)
+	}
+	e.Unacked = slices.DeleteFunc(slices.Clone(e.Members), func(id record.ServerID) bool { return l.answers(id) && !l.Directory.IsMute(id) })
+	if !e.IsRemoved() {
+		l.Server.GiveWay(e.Name)
+	}
+	a, err := l.applyChange(ctx, &e, heard, func(own *datadir.Entry) bool { return lags(own, &d, nil) })
+	if err == nil && a.Taken {
+		err = l.Free(e.Name, id)
+	}
+	return err
+}
+
+// becomeFormer records that a volume which does not run here has continued without this server.
+func (l *Volumes) becomeFormer(ctx context.Context, own datadir.Entry) error {
+	done, err := l.lockNames(ctx, own.Name)
+	if err != nil {
+		return err
+	}
+	defer done()
+	now, known := l.Entry(own.UUID)
+	switch {
+	case !known && l.Server.ByID(own.UUID) == nil && l.Server.Had(own.UUID): // its table is missing
+		own.Members, own.Unacked = nil, nil
+		return l.putAside(&own)
+	case now.State == datadir.EntryRemoved:
+		now.Members, now.Unacked = nil, nil
+		return l.Keep(now)
+	}
+	return nil
+}
+
+// setFormerAside evicts this server's copy if the directory calls it former (rule N6).
+func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error {
+	l.mu.Lock()
+	_, invited := l.invited[id] // the roster that adds this server is on its way
+	l.mu.Unlock()
+	v := l.Server.ByID(id)
+	if d, _ := l.listing(id); v == nil || !l.isFormer(&d, new(v.Standing())) || invited && d.State == core.Living {
+		return nil
+	}
+	err := l.Evict(ctx, v)
+	if err == nil {
+		l.Evicted(v.Name())
+	}
+	return err
+}
+
+// noteInvitation records that a master is about to make this server a member again, with the copy that it has kept.
+func (l *Volumes) noteInvitation(id record.VolumeID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if e := l.entries[id]; e.IsRemoved() {
+		l.invited[id] = time.Now()
+	}
+}
+
+// endInvitations forgets those that have led to a membership, or are too old.
+func (l *Volumes) endInvitations() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, at := range l.invited {
+		if d, _ := l.listing(id); d.Has(l.ID) || time.Since(at) >= BirthTimeout {
+			delete(l.invited, id)
+		}
+	}
+}
+
+// settlePending finishes a command that has left a volume's entry pending or new.
+func (l *Volumes) settlePending(ctx context.Context, id record.VolumeID) error {
+	l.refresh(ctx, "", id)
+	switch d, _ := l.listing(id); {
+	case d.State == core.New || d.Pending && d.State == core.Living:
+		d.State = core.Living
+		return l.agree(ctx, d, false)
+	case d.Pending:
+		return l.finishRemoval(ctx, id, false)
+	}
+	return nil
+}
+
+// applyChange gives this server's copy the name and state of e, if due accepts its present entry. It returns the
+// resulting entry.
+func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool, due func(own *datadir.Entry) bool) (a Answer, err error) {
+	own, here := l.own(e.UUID)
+	if _, known := l.Entry(e.UUID); !here || !known && !e.IsRemoved() && l.Server.ByID(e.UUID) == nil {
+		return Answer{Entry: e}, nil // nothing to change here
+	}
+	done, err := l.lockNames(ctx, own.Name, e.Name)
+	if err != nil {
+		return a, err
+	}
+	defer done()
+	a.Entry = &own
+	now, known := l.Entry(e.UUID)
+	if known { // it may have changed meanwhile
+		own = now
+	}
+	if own.IsRemoved() && len(own.Members) == 0 && !e.IsRemoved() {
+		return Answer{Entry: e}, nil // a former member's copy neither follows a rename nor overrules it
+	}
+	if !due(&own) {
+		return a, nil
+	}
+	next := own
+	next.Rename(e.Name)
+	next.Also, next.Change, next.Members, next.Unacked = e.Also, e.Change, e.Members, without(e.Unacked, l.ID)
+	v := l.Server.ByID(e.UUID)
+	switch {
+	case e.IsRemoved() && own.IsRemoved():
+		err = l.Keep(next)
+	case e.IsRemoved() && v == nil && !known:
+		err = l.putAside(&next)
+	case e.IsRemoved() && v == nil:
+		err = Errorf("server %s cannot remove volume %s now", l.ID, e.Name)
+	case e.IsRemoved():
+		err = l.removeHere(v, &next)
+	case own.IsRemoved():
+		err = l.restoreHere(&next)
+	case l.Free(e.Name, e.UUID) != nil:
+		a.Taken = true
+		return a, nil
+	default:
+		err = l.applyNames(&next)
+	}
+	if err != nil {
+		return a, err
+	}
+	if e.IsRemoved() != own.IsRemoved() || e.Name != own.Name && !e.IsRemoved() {
+		l.Changed(&own, &next, heard)
+	}
+	own = next
+	return a, nil
+}

@@ -1,0 +1,275 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a client or a command that names a volume. Does: finds the volume that has the name now (rule N3).
+// Goes to: the caller, which continues by id.
+//
+// This server's directory only proposes a volume. It is believed once it has merged with that volume's master,
+// under its lease: a name passes to another volume only after every possible master has let go of it. If no master
+// answers, half of the cluster will do, since the other volume would have needed a majority.
+
+// ErrUnconfirmed means that neither the volume's master nor half of the cluster has answered.
+var ErrUnconfirmed = errors.New("cannot confirm which volume has the name")
+
+// ConflictError means that several living volumes have one name (rule N4).
+type ConflictError struct {
+	Name string
+	IDs  []record.VolumeID
+}
+
+func (e *ConflictError) Error() string { return e.Reason() + "; " + e.Next() }
+
+// Reason names the volumes.
+func (e *ConflictError) Reason() string {
+	var ids []string
+	for _, id := range e.IDs {
+		ids = append(ids, id.String())
+	}
+	return fmt.Sprintf("%d volumes have the name %s, so they open only with id=: %s", len(ids), e.Name, strings.Join(ids, " and "))
+}
+
+// Next says how to end the conflict.
+func (e *ConflictError) Next() string {
+	return fmt.Sprintf("rename one: blockrepl volume rename %s NAME", aside(e.Name, e.IDs[0]))
+}
+
+// Identify returns the volume that has a name. The id is zero for a volume that awaits its creation. The errors are
+// ErrNotFound, *ConflictError and ErrUnconfirmed. NAME~UUID, as in datadir.Entry.Aside, selects one of a conflict.
+func (l *Volumes) Identify(ctx context.Context, name string) (record.VolumeID, error) {
+	byMaster, fresh := l.confirm(ctx, name)
+	id, err := l.Guess(name)
+	_, conflict := errors.AsType[*ConflictError](err)
+	switch {
+	case conflict || err == nil && !id.IsZero() && id == byMaster:
+		return id, err
+	case !fresh:
+		return record.VolumeID{}, l.errUnconfirmed(name)
+	}
+	// A volume that the directory lacks may have the name, if its master does not keep the directory.
+	var here Location
+	if v := l.Server.ByID(id); v != nil && !id.IsZero() {
+		here = l.locationHere(ctx, v, len(l.mute()) > 0)
+	}
+	if err == nil && len(l.mute()) == 0 {
+		return id, nil
+	}
+	switch at := l.search(ctx, name, record.VolumeID{}, here); {
+	case at.Usable || err != nil && at.rank() > fromNobody && !errors.Is(err, ErrUnconfirmed):
+		return at.ID, nil
+	default:
+		return id, err
+	}
+}
+
+// Resolve is Identify for a client. A client that knows the id gets that volume if it has the name, even in a
+// conflict. One that accepts stale data takes the name from this server's directory. Any other waits for as long as
+// ctx lasts until the name is confirmed, just as its requests would wait for a master. Without a copy here, where
+// it could wait, it gets ErrNotFound instead.
+func (l *Volumes) Resolve(ctx context.Context, name string, id record.VolumeID, stale bool) (record.VolumeID, error) {
+	if !id.IsZero() && l.HasName(id, name) {
+		return id, nil
+	}
+	if found, err := l.Guess(name); err == nil && stale {
+		return found, nil
+	}
+	began := time.Now()
+	for pause := usePoll; ; pause = min(2*pause, l.PeerTimeout/8) {
+		found, err := l.Identify(ctx, name)
+		switch unconfirmed := errors.Is(err, ErrUnconfirmed); {
+		case !id.IsZero() && l.HasName(id, name):
+			return id, nil
+		case !unconfirmed:
+			return found, err
+		case l.Server.Volume(name) == nil && (l.Directory.CheckMajority() != nil || time.Since(began) > l.PeerTimeout):
+			return found, fmt.Errorf("%w: %v", ErrNotFound, err)
+		case !clock.Sleep(ctx, pause):
+			return found, err
+		}
+	}
+}
+
+func (l *Volumes) errUnconfirmed(name string) error {
+	var away []record.ServerID
+	for _, id := range l.Directory.Voters() {
+		if id != l.ID && !l.Server.Linked(id) {
+			away = append(away, id)
+		}
+	}
+	if len(away) == 0 {
+		return fmt.Errorf("server %s %w %s: the other servers do not answer; try again", l.ID, ErrUnconfirmed, name)
+	}
+	return fmt.Errorf("server %s %w %s: it has no link to %s; start them", l.ID, ErrUnconfirmed, name, inWords(away))
+}
+
+// Guess is like Identify, but asks no other server. It is for what must work without a master.
+func (l *Volumes) Guess(name string) (record.VolumeID, error) {
+	v := l.Server.Volume(name)
+	if v != nil {
+		l.publish(v, new(v.Standing()))
+	}
+	holders := l.Directory.Table().Holders(name)
+	plain, _, _ := strings.Cut(name, "~")
+	if len(holders) == 0 && isAside(name) {
+		holders = slices.DeleteFunc(l.Directory.Table().Holders(plain), func(d core.Volume) bool { return aside(plain, d.ID) != name })
+		name = plain
+	}
+	var ids []record.VolumeID
+	for _, d := range holders {
+		if d.Opens(name) {
+			ids = append(ids, d.ID)
+		}
+	}
+	switch {
+	case len(ids) > 1:
+		return record.VolumeID{}, &ConflictError{name, ids}
+	case len(ids) == 1:
+		return ids[0], nil
+	case slices.ContainsFunc(holders, func(d core.Volume) bool { return d.State == core.Living }) || v != nil && l.isNew(v.ID()):
+		return record.VolumeID{}, fmt.Errorf("server %s %w %s: a command is still giving it to a volume; try again", l.ID, ErrUnconfirmed, name)
+	case v != nil && !l.isListed(v.ID()):
+		return v.ID(), nil
+	}
+	return record.VolumeID{}, errNoVolume(name)
+}
+
+// confirm brings the directory's knowledge of a name up to date. It returns the proposed volume if its master has
+// answered, and otherwise whether half of the cluster has.
+func (l *Volumes) confirm(ctx context.Context, name string) (byMaster record.VolumeID, fresh bool) {
+	proposed, err := l.Guess(name)
+	if holders := l.Directory.Table().Holders(name); errors.Is(err, ErrUnconfirmed) && len(holders) > 0 {
+		proposed = holders[0].ID // its master may know that the command has finished
+	}
+	if proposed.IsZero() {
+		return byMaster, l.refresh(ctx, name)
+	}
+	var both sync.WaitGroup
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	masterless := make(chan struct{})
+	both.Go(func() {
+		at := l.find(ctx, name, proposed, fromMaster)
+		if now, err := l.Guess(name); err == nil && now == proposed && (at.Leased || at.Usable && l.Directory.IsMute(at.Master)) {
+			byMaster = proposed
+			cancel()
+		}
+		close(masterless)
+	})
+	select {
+	case <-masterless:
+	case <-time.After(masterHeadStart):
+	}
+	if fresh = ctx.Err() == nil && l.refresh(ctx, name); fresh {
+		cancel()
+	}
+	both.Wait()
+	return byMaster, fresh
+}
+
+// refresh merges what half of the cluster knows of a name, of the volumes that have it here, and of ids. It reports
+// whether that many have answered.
+func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.VolumeID) bool {
+	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+	defer cancel()
+	name, _, _ = strings.Cut(name, "~")
+	if v := l.Server.Volume(name); v != nil {
+		ids = append(ids, v.ID())
+	}
+	for asked := map[record.VolumeID]bool{}; ; ids = nil { // again if a lagging server has named another holder
+		for _, d := range l.Directory.Table().Holders(name) {
+			ids = append(ids, d.ID)
+		}
+		var keys []core.Key
+		first := len(asked) == 0
+		for _, id := range append(ids, record.VolumeID{}) {
+			if !asked[id] {
+				asked[id], keys = true, append(keys, core.VolumeKey(id))
+			}
+		}
+		if !first && len(keys) == 0 {
+			return true
+		}
+		if l.Directory.Refresh(ctx, keys, name) != nil {
+			return false
+		}
+	}
+}
+
+// listing returns a volume's entry in the directory, and whether it is more than the mark of a creation.
+func (l *Volumes) listing(id record.VolumeID) (d core.Volume, listed bool) {
+	d, listed = l.Directory.Table().Volume(id)
+	return d, listed && d.State != core.New
+}
+
+func (l *Volumes) isListed(id record.VolumeID) bool {
+	_, listed := l.listing(id)
+	return listed
+}
+
+func (l *Volumes) isNew(id record.VolumeID) bool {
+	d, _ := l.listing(id)
+	return d.State == core.New
+}
+
+// HasName reports whether a volume answers to a name, as far as this server knows, even beside another volume.
+func (l *Volumes) HasName(id record.VolumeID, name string) bool {
+	if d, listed := l.listing(id); listed {
+		return d.Opens(name)
+	}
+	v := l.Server.Volume(name)
+	return v != nil && v.ID() == id
+}
+
+// Presence says whether a volume still exists.
+type Presence struct {
+	Gone bool
+	// Silent lists the servers that may hold the volume and have no link, sorted.
+	Silent []record.ServerID
+}
+
+// Presence tells a removed volume from one whose servers are away: by id, or by name if id is zero.
+func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID) Presence {
+	name = cmp.Or(name, id.String())
+	fresh := l.refresh(ctx, name, id)
+	d, listed := l.listing(id)
+	if holders := l.Directory.Table().Holders(name); id.IsZero() && len(holders) > 0 {
+		d, listed = holders[0], true
+	}
+	if !listed {
+		return l.presenceOfUnlisted(ctx, name, id, fresh)
+	}
+	if d.State != core.Living {
+		return Presence{Gone: true}
+	}
+	return Presence{Silent: slices.DeleteFunc(d.MemberIDs(), l.answers)}
+}
+
+// answers reports whether a server is this one or has a link.
+func (l *Volumes) answers(id record.ServerID) bool { return id == l.ID || l.Server.Linked(id) }
+
+// aside is datadir.Entry.Aside.
+func aside(name string, id record.VolumeID) string { return name + "~" + id.String()[:8] }
+
+func isAside(name string) bool { return strings.Contains(name, "~") }
+
+// inWords lists servers for a message.
+func inWords(ids []record.ServerID) string {
+	var names []string
+	for _, id := range slices.SortedFunc(slices.Values(ids), record.ServerID.Compare) {
+		names = append(names, id.String())
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,118 @@
+package lifecycle
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt(t *testing.T) {
+	inWorld(t, 1, 6, func(t *testing.T, w *world) {
+		e, err := w.createAt(1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := func(when, name string, id record.VolumeID, gone bool) {
+			t.Helper()
+			if got := w.at(0).manager().Presence(t.Context(), name, id); got.Gone != gone {
+				t.Errorf("%s: got %+v, want gone %v", when, got, gone)
+			}
+		}
+		unknown, bystander := record.VolumeID{9}, w.at(4)
+		w.at(5).door, w.at(5).hung = true, true
+		want("it runs", "vol0", e.UUID, false)
+		want("it runs, by name", "vol0", record.VolumeID{}, false)
+		want("only a door is silent", "vol0", unknown, true)
+		want("only a door is silent, by name", "other", record.VolumeID{}, true)
+		bystander.manager().Lose(unknown, "lost", errors.New("damaged"))
+		want("its entry is damaged", "lost", unknown, false)
+
+		bystander.hung, w.at(2).hung, w.at(3).hung = true, true, true
+		former := w.at(1).manager()
+		if err := former.Evict(t.Context(), former.Server.Volume("vol0")); err != nil {
+			t.Fatal(err)
+		}
+		want("only a former member answers", "vol0", e.UUID, false)
+		want("servers are silent, by name", "other", record.VolumeID{}, false)
+
+		w.at(2).hung, w.at(3).hung = false, false
+		if _, err := w.at(2).manager().Remove(t.Context(), "vol0", true); err != nil {
+			t.Fatal(err)
+		}
+		want("it was removed", "vol0", e.UUID, true)
+		want("it was renamed, and removed", "old-name", e.UUID, true)
+		want("a namesake was removed", "vol0", record.VolumeID{8}, false)
+	})
+}
+
+func TestOldNameIsFreeOnlyOnceEveryMasterKnows(t *testing.T) {
+	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+		e, err := w.createAt(0)
+		w.frozen = true
+		if err = errors.Join(err, w.at(1).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil {
+			t.Fatal(err)
+		}
+		if err := w.at(2).manager().Available(t.Context(), "vol0"); err == nil {
+			t.Error("the old name is free, although a later master could still confirm it")
+		}
+		w.mu.Lock()
+		w.settings[e.UUID] = "names=2:vol9" // as if the master had died after this step
+		w.mu.Unlock()
+		w.settle()
+		if err := w.at(2).manager().Available(t.Context(), "vol0"); err != nil {
+			t.Errorf("the roster has freed the name: %v", err)
+		}
+	})
+}
+
+func TestRemovedVolumeKeepsItsNameUntilHalfOfItsMembersStop(t *testing.T) {
+	inWorld(t, 1, 5, func(t *testing.T, w *world) {
+		if _, err := w.createAt(0); err != nil {
+			t.Fatal(err)
+		}
+		w.at(1).kill()
+		w.at(2).kill()
+		if _, err := w.at(0).manager().Remove(t.Context(), "vol0", false); err == nil || w.at(3).manager().Available(t.Context(), "vol0") == nil {
+			t.Errorf("the name is free while two of three members could serve it: %v", err)
+		}
+		w.settle()
+		if err := w.at(3).manager().Available(t.Context(), "vol0"); err != nil || len(w.names()) > 0 {
+			t.Errorf("after their return: %v", err)
+		}
+	})
+}
+
+// Server c runs 0.2.0.
+func TestMemberWithoutTheDirectoryFollowsChanges(t *testing.T) {
+	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+		w.mu.Lock()
+		w.at(2).old = true
+		w.mu.Unlock()
+		_, err := w.createAt(0)
+		if err = errors.Join(err, w.at(1).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil || w.at(2).run.Volume("vol9") == nil {
+			t.Fatalf("c has missed the rename: %v", err)
+		}
+		if _, err := w.at(1).manager().Remove(t.Context(), "vol9", false); err != nil || w.at(2).run.Volume("vol9") != nil {
+			t.Errorf("c has missed the removal: %v", err)
+		}
+	})
+}
+
+func TestOldNameWaitsForTheClientOfADeadMember(t *testing.T) {
+	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+		_, err := w.createAt(0)
+		w.at(2).run.Volume("vol0").(*volume).clients["vol0"] = true
+		if err = errors.Join(err, w.at(0).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(OldNameKept)
+		w.at(2).kill()
+		for _, wantFree := range []bool{false, true} {
+			if time.Sleep(OldNameKept * 2 / 3); (w.at(1).manager().Available(t.Context(), "vol0") == nil) != wantFree {
+				t.Errorf("the old name is free: %v", !wantFree)
+			}
+		}
+	})
+}

@@ -1,0 +1,263 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a change of the directory, of a roster or of the catalog. Does: lists the volumes that this server
+// leads, and finds those whose copy here lags behind the directory. Goes to: follow.go.
+
+// Standing is a volume's roster on this server.
+type Standing struct {
+	Roster  roster.Roster // in force if Serving; zero before the volume's creation
+	Size    int64
+	Serving bool // this server is the master, as far as it knows
+	Leased  bool // and no other master can exist now
+}
+
+// Wake makes the keeper look at the volumes again. It does not block.
+func (l *Volumes) Wake() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// publish writes to the directory what this server is the authority on.
+func (l *Volumes) publish(v Volume, st *Standing) {
+	id := v.ID()
+	if id.IsZero() || st.Roster.IsZero() {
+		return
+	}
+	was, known := l.Directory.Table().Volume(id)
+	own, ok := l.Entry(id)
+	if !ok {
+		own.Name = v.Name()
+	}
+	if own.IsRemoved() {
+		return // perhaps only this copy, which is about to stop
+	}
+	d := was
+	// A server of 0.2.0 renames a volume through the catalogs of its members.
+	if !known && st.Serving || known && own.Change > d.Change && d.Has(l.ID) {
+		d.ID, d.Naming = id, namingOf(&own)
+	}
+	if st.Serving && d.State != core.New {
+		if n, ok := core.NamingIn(&st.Roster); ok && n.Change > d.Change {
+			d.Naming = n
+		}
+		if seats := core.SeatsOf(&st.Roster); d.CompareRoster(seats.Epoch, seats.Number) < 0 && !seats.SameAs(d.Seats) {
+			d.Seats = seats
+		}
+		d.Size = max(d.Size, st.Size)
+	}
+	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.CompareRoster(was.Epoch, was.Number) != 0 {
+		l.put(d)
+	}
+}
+
+func (l *Volumes) put(d core.Volume) {
+	if err := l.Directory.Put(d.Entry()); err != nil {
+		l.Logger.Warn("cannot list a volume in the directory", "volume", d.Name, "err", err)
+	}
+}
+
+// isOutside reports whether the directory knows that this server is no member.
+func (l *Volumes) isOutside(d *core.Volume, st *Standing) bool {
+	_, member := st.Roster.Member(l.ID)
+	return !st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID) && (!member || d.CompareRoster(st.Roster.Epoch, st.Roster.Number) > 0)
+}
+
+// isFormer is isOutside for a copy that holds nothing of its own (rule N6).
+func (l *Volumes) isFormer(d *core.Volume, st *Standing) bool {
+	return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)
+}
+
+// IsStale reports whether the directory calls this server's copy of a volume former or removed. It must not be served.
+func (l *Volumes) IsStale(v Volume) bool {
+	d, listed := l.listing(v.ID())
+	return listed && (l.isFormer(&d, new(v.Standing())) || d.State != core.Living && !l.isOutside(&d, new(v.Standing())))
+}
+
+// chore is what the keeper has to do for a volume.
+type chore uint8
+
+const (
+	choreFollow  chore = iota + 1 // apply the directory's entry
+	choreDiscard                  // set aside the copy of a server that the operator removed from the volume
+	choreSettle                   // finish a command that has died
+	choreFree                     // free old names
+)
+
+// choreState tracks a chore that has been found.
+type choreState struct {
+	chore
+	change  uint64    // of the entry that calls for it
+	since   time.Time // when it was first found
+	retryAt time.Time
+	running bool
+	users   oldNameUsers // for choreFree
+}
+
+// choreOf returns a volume's chore, or 0. v is nil unless it runs; own is zero for a volume of a table.
+func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *Standing) chore {
+	switch {
+	case d.State == core.New && st.Serving:
+		return choreSettle
+	case d.State == core.New || own.IsFormerCopy():
+		return 0
+	case l.isFormer(d, st) && !l.mustYield(d, own, st):
+		return choreDiscard
+	case l.isFormer(d, st):
+		return choreFollow
+	case l.isOutside(d, st):
+		return 0
+	case lags(own, d, v):
+		return choreFollow
+	case d.Pending && d.Has(l.ID):
+		return choreSettle
+	case v != nil && len(d.Also) > 0 && l.frees(st):
+		return choreFree
+	}
+	return 0
+}
+
+// mustYield reports whether a former copy is set aside at once. A server that has witnessed its own removal by the
+// operator keeps the copy for formerKept, in case that was a mistake or the copy is wanted for something else.
+func (l *Volumes) mustYield(d *core.Volume, own *datadir.Entry, st *Standing) bool {
+	_, member := st.Roster.Member(l.ID)
+	return member || slices.Contains(d.Evicted, l.ID) || d.State != core.Living || d.Change > own.Change
+}
+
+// lags reports whether the catalog lacks a change that the directory has.
+func lags(own *datadir.Entry, d *core.Volume, v Volume) bool {
+	name := own.Name
+	if v != nil {
+		name = v.Name()
+	}
+	removed := d.State != core.Living
+	switch {
+	case d.Pending && !removed || d.Change < own.Change:
+		return false
+	case removed:
+		return d.Change > own.Change || !own.IsRemoved()
+	}
+	return d.Change > own.Change || own.IsRemoved() && d.Change > 0 || !own.IsRemoved() && (name != d.Name || !slices.Equal(own.Also, d.Also))
+}
+
+// runKeeper runs until ctx ends.
+func (l *Volumes) runKeeper(ctx context.Context) {
+	tick := time.NewTicker(l.PeerTimeout)
+	defer tick.Stop()
+	for slowAt := time.Now(); ; {
+		changed := l.Directory.Changed()
+		slow := !time.Now().Before(slowAt)
+		if l.keep(slow); slow {
+			slowAt = time.Now().Add(untabledTimeouts * l.PeerTimeout)
+		}
+		if !clock.Sleep(ctx, keeperPause) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-l.wake:
+		case <-tick.C:
+		}
+	}
+}
+
+// keep looks at each volume once, and with slow also at those whose table is missing. It does not wait for chores.
+func (l *Volumes) keep(slow bool) {
+	l.endInvitations()
+	found := map[record.VolumeID]choreState{}
+	look := func(id record.VolumeID, own datadir.Entry, v Volume, st Standing) {
+		if d, known := l.Directory.Table().Volume(id); known {
+			if c := l.choreOf(&d, &own, v, &st); c != 0 {
+				found[id] = choreState{chore: c, change: d.Change, since: time.Now()}
+			}
+		}
+	}
+	for _, v := range l.Server.Volumes() {
+		st := v.Standing()
+		l.publish(v, &st)
+		own, _ := l.Entry(v.ID())
+		look(v.ID(), own, v, st)
+	}
+	for _, own := range append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...) {
+		if d, listed := l.listing(own.UUID); listed && own.Change > d.Change && d.Has(l.ID) && slices.Contains(own.Members, l.ID) {
+			d.Naming = namingOf(&own) // a server of 0.2.0 has removed it
+			l.put(d)
+		}
+		if own.State == datadir.EntryRemoved {
+			look(own.UUID, own, nil, Standing{})
+		}
+	}
+	if slow {
+		for _, own := range l.Server.Untabled() {
+			if d, listed := l.listing(own.UUID); listed && d.State != core.Living {
+				look(own.UUID, own, nil, Standing{})
+			}
+		}
+	}
+	l.startChores(found)
+}
+
+// startChores starts those of the chores that are due, one for each volume at a time.
+func (l *Volumes) startChores(found map[record.VolumeID]choreState) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, c := range l.chores {
+		if c.running || found[id].chore == c.chore && found[id].change == c.change {
+			found[id] = c
+		}
+	}
+	l.chores = found
+	for id, c := range found {
+		wait := map[chore]time.Duration{choreDiscard: formerKept, choreSettle: pendingTimeouts * l.PeerTimeout}[c.chore]
+		if c.running || time.Since(c.since) < wait || time.Now().Before(c.retryAt) || l.busy[id.String()+"~"] != nil {
+			continue
+		}
+		c.running = true
+		found[id] = c
+		l.Server.Go(func(ctx context.Context) {
+			err := l.doChore(ctx, id, &c)
+			if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !few && c.retryAt.IsZero() && ctx.Err() == nil {
+				l.Logger.Warn("cannot bring a volume in line with the directory; retrying", "uuid", id.String(), "err", err)
+			}
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			c.running, c.retryAt = false, time.Now().Add(l.PeerTimeout/2)
+			l.chores[id] = c
+			l.Wake()
+		})
+	}
+}
+
+func (l *Volumes) doChore(ctx context.Context, id record.VolumeID, c *choreState) error {
+	switch c.chore {
+	case choreFollow:
+		return l.follow(ctx, id, true)
+	case choreDiscard:
+		return l.setFormerAside(ctx, id)
+	}
+	done, err := l.command(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if c.chore == choreFree {
+		return l.freeNames(ctx, id, &c.users)
+	}
+	return l.settlePending(ctx, id)
+}

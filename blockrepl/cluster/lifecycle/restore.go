@@ -1,0 +1,208 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: volume restore, at a server that keeps the removed volume. Does: takes its name again. Goes to:
+// claim.go, and follow.go on each member.
+
+// Restore restores a removed volume on all its servers and returns its plain name. If several removed volumes
+// had the name, it picks the latest; a uuid suffix (datadir.Entry.Aside) selects an earlier one. force proceeds
+// without a majority of the cluster.
+func (l *Volumes) Restore(ctx context.Context, name string, force bool) (plain string, err error) {
+	plain, _, _ = strings.Cut(name, "~")
+	e, ok := l.lastRemoved(name)
+	if !ok {
+		return plain, fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name)
+	}
+	if now, at := l.findLive(ctx, &e); now != "" {
+		return plain, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
+	}
+	if e.IsFormerCopy() {
+		return plain, l.errFormerCopy(&e)
+	}
+	if err = l.restore(ctx, &e, force); errors.Is(err, ErrExists) {
+		err = fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
+	}
+	if err != nil {
+		return plain, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
+	defer cancel()
+	_ = l.awaitUse(ctx, plain) // the restore has succeeded either way; status shows any delay
+	return plain, nil
+}
+
+func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) error {
+	done, err := l.command(ctx, e.UUID)
+	if err != nil {
+		return err
+	}
+	defer done()
+	l.catchUp(ctx, e.Name)
+	l.refresh(ctx, "", e.UUID)
+	d := l.latest(e.UUID)
+	switch {
+	case !d.Has(l.ID):
+		return l.errFormerCopy(e)
+	case d.State == core.Living && !d.Pending: // another server has just restored it
+		return l.follow(ctx, e.UUID, true)
+	}
+	if v := l.Server.Volume(e.Name); v == nil || !v.ID().IsZero() { // a table's unfinished volume yields its image too
+		if _, _, err := l.placeOfRestored(*e); err != nil {
+			return err
+		}
+	}
+	unreserve, err := l.reserve(ctx, e.Name, e.UUID)
+	if err != nil {
+		return err
+	}
+	defer unreserve()
+	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Restore: true}, force)
+	if err != nil {
+		return err
+	}
+	d.Naming = core.Naming{Change: d.Change + 1, Name: e.Name, State: core.Living}
+	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
+	if err := l.agree(ctx, d, force); err != nil {
+		release()
+		return err
+	}
+	_, err = l.spread(ctx, e.UUID)
+	return err
+}
+
+// errFormerCopy refuses to restore a copy that is no member of its volume: it could never lead.
+func (l *Volumes) errFormerCopy(e *datadir.Entry) error {
+	next := "start the servers that had the volume last"
+	if path := l.KeptImage(e); path != "" {
+		next += fmt.Sprintf("; if they are gone for good, copy %s on server %s into a new volume", path, l.ID)
+	}
+	return fmt.Errorf("server %s has only an outdated former copy of volume %s, which cannot be restored: %s", l.ID, e.Name, next)
+}
+
+// KeptImage returns the path of a removed volume's image, or "" if this server has none.
+func (l *Volumes) KeptImage(e *datadir.Entry) string {
+	path := e.Path(l.Data)
+	if aside := e.Aside(path); l.IsThere(aside) {
+		return aside
+	}
+	if IsDevice(path) {
+		return path
+	}
+	return ""
+}
+
+// findLive returns the volume's name on a peer that still runs it, or "". That happens if this server left
+// the volume and then removed its copy.
+func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, at record.ServerID) {
+	if slices.Contains(e.Members, l.ID) {
+		return "", at // removed everywhere, though some peers may not know yet
+	}
+	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partHas, Entry: *e}) {
+		if a.Has && a.Entry != nil {
+			return a.Entry.Name, from
+		}
+	}
+	return "", at
+}
+
+// restoreHere restores this server's copy. The caller has locked the name.
+func (l *Volumes) restoreHere(e *datadir.Entry) error {
+	l.Server.GiveWay(e.Name) // drop a volume that a table has only begun to create
+	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
+		return fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
+	}
+	aside := e.Aside(e.Path(l.Data))
+	image, path, err := l.placeOfRestored(*e)
+	if err != nil {
+		return err
+	}
+	e.Image = image
+	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryLiving, time.Time{}, 0, false
+	if err := l.Keep(*e); err != nil {
+		return err
+	}
+	if path != aside {
+		if err := l.MoveImage(aside, path); err != nil {
+			return err
+		}
+	}
+	if err = l.Server.Start(e); err == nil {
+		l.Logger.Info("volume restored", "volume", e.Name, "uuid", e.UUID.String())
+	}
+	return err
+}
+
+// placeOfRestored returns the Image and the path that a removed volume gets back.
+func (l *Volumes) placeOfRestored(e datadir.Entry) (image, path string, err error) {
+	path = e.Path(l.Data)
+	aside, other := e.Aside(path), l.holder(path)
+	switch taken := l.IsThere(path) && l.IsThere(aside); {
+	case !filepath.IsAbs(e.Image) && (taken || other != ""): // keep the image under its set-aside name
+		return filepath.Base(aside), aside, nil
+	case other == e.Name:
+		err = Errorf("%w: server %s has %s", ErrExists, l.ID, other)
+	case other != "":
+		err = Errorf("%w: on server %s the image %s belongs to volume %s now", ErrInUse, l.ID, path, other)
+	case taken:
+		err = Errorf("another file has taken the place of the image of %s on server %s: %s; move it away", e.Name, l.ID, path)
+	}
+	return e.Image, path, err
+}
+
+// Removed returns the removed volumes that this server can restore.
+func (l *Volumes) Removed() []datadir.Entry {
+	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return e.Left <= nothingKept })
+}
+
+// Keeps reports whether a restorable volume has that name.
+func (l *Volumes) Keeps(name string) bool {
+	_, ok := l.lastRemoved(name)
+	return ok
+}
+
+// Restores reports whether this server holds the most recently removed volume of that name. A peer may hold a
+// later one, of which this server had dropped its copy.
+func (l *Volumes) Restores(ctx context.Context, name string) bool {
+	own, ok := l.whole(name)
+	if !ok {
+		return false
+	}
+	for _, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
+		if a.Entry != nil && a.Entry.Removed.After(own.Removed) && !slices.Contains(a.Entry.Members, l.ID) {
+			return false
+		}
+	}
+	return true
+}
+
+// whole is like lastRemoved but ignores the leftover copies of a former member.
+func (l *Volumes) whole(name string) (e datadir.Entry, ok bool) {
+	e, ok = l.lastRemoved(name)
+	return e, ok && slices.Contains(e.Members, l.ID)
+}
+
+// lastRemoved returns the most recently removed volume of that name. The leftover copy of a volume that this
+// server had left ranks below all others.
+func (l *Volumes) lastRemoved(name string) (last datadir.Entry, ok bool) {
+	for _, e := range l.Removed() {
+		whole, before := slices.Contains(e.Members, l.ID), slices.Contains(last.Members, l.ID)
+		later := whole == before && !e.Removed.Before(last.Removed)
+		if (e.Name == name || e.Aside(e.Name) == name) && (!ok || later || whole && !before) {
+			last, ok = e, true
+		}
+	}
+	return last, ok
+}

@@ -1,0 +1,45 @@
+package admin
+
+import (
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a survey of the cluster. Does: marks the volumes that share a name (rule N4). Goes to: the status.
+
+// markConflicts goes by the directory, and by the reports for the volumes that it does not list.
+func (d *API) markConflicts(s *client.ClusterStatus) {
+	table := d.server.Directory().Table()
+	holders := map[string][]record.VolumeID{}
+	namesOf := make([][]string, len(s.ClusterVolumes))
+	for i := range s.ClusterVolumes {
+		var id record.VolumeID
+		if id.UnmarshalText([]byte(s.ClusterVolumes[i].UUID)) != nil || id.IsZero() {
+			continue
+		}
+		v, listed := table.Volume(id)
+		if !listed {
+			v.Name, v.State = s.ClusterVolumes[i].Name, directory.Living
+		}
+		for _, name := range v.Names() {
+			if v.Opens(name) {
+				holders[name], namesOf[i] = append(holders[name], id), append(namesOf[i], name)
+			}
+		}
+	}
+	for i, names := range namesOf {
+		for _, name := range names {
+			if v := &s.ClusterVolumes[i]; len(holders[name]) > 1 {
+				c := lifecycle.ConflictError{Name: name, IDs: holders[name]}
+				v.Reason, v.Next = strings.TrimSuffix(c.Reason()+"; "+v.Reason, "; "), "rename one: blockrepl volume rename "+name+"~"+v.UUID[:8]+" NAME"
+				if v.State == client.StateHealthy {
+					v.State = client.StateDegraded
+				}
+			}
+		}
+	}
+}

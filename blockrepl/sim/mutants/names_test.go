@@ -1,0 +1,41 @@
+package mutants
+
+// names holds rules N1 to N6 of the directory.
+var names = area{"blockrepl", []mutation{
+	{"let a stale master's report undo a removal", test("TestOneAuthorityCannotUndoAnother"), edits{
+		{"Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming)", "Naming: later(v.CompareRoster(o.Epoch, o.Number), v.Naming, o.Naming)"},
+	}},
+	{"grant a claimed name again", test("TestNameIsGrantedOnce"), edits{
+		{"ok && o.volume != c.Volume && g.holds(o, now) {", "ok && o.volume != c.Volume && false {"},
+	}},
+	{"take half of the servers for a majority", test("TestHalfIsNoMajority"), edits{
+		{"return e.Voters/2 + 1 - (e.Voters - len(e.Missing))", "return (e.Voters+1)/2 - (e.Voters - len(e.Missing))"},
+	}},
+	{"open a name that no majority has stored", test("TestRenameIsUndoneIfNameIsTakenConcurrently"), edits{
+		{"n.Name == name && !n.Pending ||", "n.Name == name ||"},
+	}},
+	{"believe the own directory about a name", test("TestReturningServerNeverOpensTheOldVolumeByAReusedName"), edits{
+		{"	case !fresh:\n		return record.VolumeID{}, l.errUnconfirmed(name)", "	case !fresh && err != nil:\n		return record.VolumeID{}, l.errUnconfirmed(name)"},
+	}},
+	{"need the cluster's majority to open a volume", test("TestVolumeOpensWithItsOwnMajorityButChangesNeedTheClusters"), edits{
+		{"			byMaster = proposed\n			cancel()", "			_ = proposed"},
+	}},
+	{"free an old name that the roster still has", test("TestOldNameIsFreeOnlyOnceEveryMasterKnows"), edits{
+		{"			return nil // the roster cannot change now; the keeper tries again", "			_ = err"},
+	}},
+	{"free the name of a volume that may still get a master", test("TestRemovedVolumeKeepsItsNameUntilHalfOfItsMembersStop"), edits{
+		{"case !force && !d.Blocks(func(id record.ServerID) bool { return slices.Contains(stopped, id) }):", "case len(stopped) < 0:"},
+	}},
+	{"open one of two volumes with one name", test("TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict"), edits{
+		{"	case len(ids) > 1:\n		return record.VolumeID{}, &ConflictError{name, ids}", "	case len(ids) > 1:\n		return ids[0], nil"},
+	}},
+	{"let a given-up volume return", test("TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict"), edits{
+		{"d.Change += core.GiveUpStep", "_ = core.GiveUpStep"},
+	}},
+	{"keep a former member's copy", test("TestReturningServerNeverOpensTheOldVolumeByAReusedName"), edits{
+		{"return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)", "return false"},
+	}},
+	{"list only the volumes that commands create", test("TestDirectoryIsBuiltFromWhatTheServersHave"), edits{
+		{"if !known && st.Serving || known &&", "if known &&"},
+	}},
+}}
