@@ -263,7 +263,9 @@ func TestRollbackSurvivesAnyServerFailure(t *testing.T) {
 					if c.Servers[i] == nil || c.Vol(i).PendingRollback() == nil {
 						continue
 					}
-					if conn, err := c.Vol(i).Connect(t.Context(), server.ClientInfo{Identity: "db1", ReadOnly: true}); err == nil {
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a server that has started alone admits nobody
+					defer cancel()
+					if conn, err := c.Vol(i).Connect(ctx, server.ClientInfo{Identity: "db1", ReadOnly: true}); err == nil {
 						p := make([]byte, len(old)) // it ended just now
 						if err := conn.ReadAt(t.Context(), p, 0); err == nil && !bytes.Equal(p, old) {
 							t.Errorf("server %s shows a mixture", c.Addrs[i].ID)
