@@ -16,7 +16,7 @@ type ClusterStatus struct {
 	ClusterVolumes []ClusterVolume `json:"cluster_volumes"`
 }
 
-// ServerStatus is the status of one server. For an unresponsive one, only Server, Reason, Next, Lost and its
+// ServerStatus is the status of one server. For an unresponsive one, only Server, Reason, Next, Lost, Listed and its
 // last profile, Place to Door, are known.
 type ServerStatus struct {
 	Server    string       `json:"server"`
@@ -43,6 +43,8 @@ type ServerStatus struct {
 	Removed int `json:"removed,omitempty"`
 	// Lost names the volumes that it held before it came back with an empty data directory, and still lacks.
 	Lost []string `json:"lost,omitempty"`
+	// Listed is set for an unresponsive server if the directory lists all its volumes, as it does not for one of 0.2.0.
+	Listed bool `json:"listed,omitempty"`
 	// MaxConnections is how many NBD connections it accepts; 0 if it does not say.
 	MaxConnections int `json:"max_connections,omitempty"`
 	// Certificates lists those that it depends on: its own, and those of its CAs.

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"net/url"
 )
 
@@ -158,8 +159,12 @@ type Presence struct {
 	Silent []string `json:"silent"` // servers that may hold volumes and did not answer
 }
 
-// Presence tells a removed volume from one whose servers are away; Volumes omits both. It asks about the volume
+// Presence tells a removed volume from one whose servers are away. It asks about the volume
 // with that uuid, or about any volume of that name if uuid is "".
 func (c *Client) Presence(ctx context.Context, name, uuid string) (Presence, error) {
-	return get[Presence](ctx, c, "/v1/volumes/"+url.PathEscape(name)+"/presence?uuid="+url.QueryEscape(uuid))
+	p, err := get[Presence](ctx, c, "/v1/volumes/"+url.PathEscape(name)+"/presence?uuid="+url.QueryEscape(uuid))
+	if no, ok := errors.AsType[*CommandError](err); ok && no.Code == "" { // an unknown route has no code
+		return c.presenceByStatus(ctx, name, uuid)
+	}
+	return p, err
 }

@@ -110,7 +110,7 @@ func (h membershipHost) DirectoryChanged() {
 		}
 		t := h.s.membership.JudgeTable(v.Name())
 		if v.in.post(replica.Await{Servers: t.Await}); t.Spent {
-			h.s.opt.Logger.Warn("the volume was removed by command, so its table in the configuration makes none: take the table out", "volume", v.Name())
+			h.s.opt.Logger.Warn("the volume was removed or renamed by command, so its table in the configuration makes none: take the table out", "volume", v.Name())
 			lifecycleServer(h).GiveWay(v.Name())
 		}
 	}

@@ -118,6 +118,9 @@ func (i lifecycleVolume) Standing() (st lifecycle.Standing) {
 	}
 	st.Serving = st.Serving && i.v.fault.reason.Load() == nil
 	st.Leased = st.Serving && leased
+	if o := &i.v.opt; o.table || o.UUID.IsZero() {
+		st.Table = i.v.names.Load().first
+	}
 	return st
 }
 

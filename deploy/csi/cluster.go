@@ -46,25 +46,23 @@ func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *c
 	return v, s, err
 }
 
-// lookUp returns the volume with an id. The error is NotFound only if the volume is certainly gone. Only its own
-// servers know a volume, so it is Unavailable if a silent server may have it.
+// lookUp returns the volume with an id. The error is NotFound only if the volume is certainly gone. It is Unavailable
+// while the volume is unreachable.
 func (c cluster) lookUp(ctx context.Context, s *clusterState, id string) (*client.ClusterVolume, error) {
 	if !volumeID.MatchString(id) {
 		return nil, status.Errorf(codes.NotFound, "no volume has the id %q: want a UUID, as in `blockrepl volume list --json`", id)
 	}
 	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 {
+		if v := &s.ClusterVolumes[i]; v.State == client.StateUnreachable {
+			return nil, status.Errorf(codes.Unavailable, "volume %s is %s: %s; next: %s", v.Name, v.State, v.Reason, v.Next)
+		}
 		return &s.ClusterVolumes[i], nil
 	}
-	var silent []string
-	for _, server := range s.Servers {
-		if !server.Answers && !server.Door {
-			silent = append(silent, server.Server)
-		}
-	}
-	if len(silent) > 0 {
-		if kept, err := c.removed(ctx, id); err != nil || kept == "" {
-			return nil, status.Errorf(codes.Unavailable, "volume %s is on no server that answers; start or retire these: %s", id, strings.Join(silent, ", "))
-		}
+	switch at, err := c.admin.Presence(ctx, id, id); {
+	case err != nil:
+		return nil, rpcError(err, codes.Unavailable)
+	case !at.Gone:
+		return nil, status.Errorf(codes.Unavailable, "volume %s is on no server that answers; see `blockrepl status`", id)
 	}
 	return nil, status.Errorf(codes.NotFound, "cluster %s has no volume %s", s.Cluster, id)
 }

@@ -288,10 +288,11 @@ sub volume_size {
     return max(SIZE_MIN, 512 * int((checked('size', $bytes, '\d+') + 511) / 512));
 }
 
-# Only its own servers know a disk. If all of them are down, a new disk could take its name.
+# The cluster's directory lacks the disks that only servers of 0.2.0 have. If those are down, a new disk could take the name.
 sub check_none_hidden {
     my ($scfg) = @_;
-    my @silent = map { $_->{server} } grep { !$_->{answers} && !$_->{door} } @{ run($scfg, qw(server list))->{servers} };
+    my @silent = map { $_->{server} } grep { !$_->{answers} && !$_->{door} && !$_->{listed} }
+        @{ run($scfg, qw(server list))->{servers} };
     die "blockrepl: the new disk's name may be in use on servers that do not answer; start or retire these: @silent\n"
         if @silent >= (setting($scfg, 'copies') // 3);
     return;

@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -20,8 +21,9 @@ import (
 type Standing struct {
 	Roster  roster.Roster // in force if Serving; zero before the volume's creation
 	Size    int64
-	Serving bool // this server is the master, as far as it knows
-	Leased  bool // and no other master can exist now
+	Table   string // the name in the [[volume]] table that created it, or ""
+	Serving bool   // this server is the master, as far as it knows
+	Leased  bool   // and no other master can exist now
 }
 
 // Wake makes the keeper look at the volumes again. It does not block.
@@ -58,9 +60,9 @@ func (l *Volumes) publish(v Volume, st *Standing) {
 		if seats := core.SeatsOf(&st.Roster); d.CompareRoster(seats.Epoch, seats.Number) < 0 && !seats.SameAs(d.Seats) {
 			d.Seats = seats
 		}
-		d.Size = max(d.Size, st.Size)
+		d.Size, d.Table = max(d.Size, st.Size), cmp.Or(d.Table, st.Table)
 	}
-	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.CompareRoster(was.Epoch, was.Number) != 0 {
+	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.Table != was.Table || d.CompareRoster(was.Epoch, was.Number) != 0 {
 		l.put(d)
 	}
 }

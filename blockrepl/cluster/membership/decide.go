@@ -94,7 +94,7 @@ func Lost(t *core.Table) map[record.ServerID][]string {
 type Table struct {
 	// Await lists the servers that may have the volume, or know of it. Until there are none, it is not created.
 	Await []record.ServerID
-	// Spent is set if the volume was removed, and this server has lost the data directory that recorded that.
+	// Spent is set if the volume was removed or renamed, and this server has lost the data directory that recorded that.
 	Spent bool
 }
 
@@ -105,11 +105,13 @@ func judgeTable(t *core.Table, name string, self record.ServerID, own record.Inc
 	}
 	spent := false
 	for e := range t.All() {
-		if v := e.Volume; v != nil && v.Name == name && v.State != core.New {
+		if v := e.Volume; v != nil && (v.Name == name || v.Table == name) && v.State != core.New {
 			if i := slices.IndexFunc(v.Members, func(m core.Member) bool { return m.ID == self }); i < 0 {
 				continue
 			} else if !Lacks(v.Members[i], own) {
-				return Table{Await: unheard} // its own catalog knows whether the table is newer than the removal
+				return Table{Await: unheard} // its own catalog knows whether the table is newer than the command
+			} else if v.State == core.Living && len(v.Members) > 1 {
+				return Table{Await: v.MemberIDs()} // it was renamed; they send it, to the table's image
 			}
 			spent = true
 		}

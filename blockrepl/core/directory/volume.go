@@ -19,6 +19,8 @@ type Volume struct {
 	Naming
 	Size int64 `json:"size,omitempty"` // bytes; the larger wins, since no volume shrinks
 	Seats
+	// Table is the name in the [[volume]] table that created it, or "". It outlasts a rename (rule N8).
+	Table string `json:"table,omitempty"`
 }
 
 // Naming is the part of a volume's entry that create, rename, remove and restore change.
@@ -174,7 +176,7 @@ func VolumeKey(id record.VolumeID) Key { return Key("volume " + id.String()) }
 func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 
 func (v *Volume) merge(o *Volume) Volume {
-	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size),
+	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), Table: max(v.Table, o.Table),
 		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats)}
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -129,8 +130,11 @@ func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (ov
 // absent explains why a server did not report.
 func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 	last := d.server.Membership().Entry(id)
-	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Place: last.Place, Tags: last.Tags, Draining: last.Draining, Door: last.Door}
-	if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
+	st := client.ServerStatus{Server: id.String(), Reason: err.Error(), Place: last.Place, Tags: last.Tags, Draining: last.Draining, Door: last.Door,
+		Listed: !d.server.Membership().MayHideVolumes(id)}
+	if self := d.server.ID(); d.server.Membership().Entry(self).State == directory.Retired {
+		st.Reason = fmt.Sprintf("it no longer admits server %s, which is retired: stop blockrepl on this host", self)
+	} else if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
 		if trouble, _ := d.server.Link(id); trouble != "" {
 			st.Reason = trouble

@@ -51,7 +51,10 @@ func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table) {
 		if listed[k.UUID] {
 			continue
 		}
-		switch i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == k.Name && overview.NoUUID(v.UUID) }); {
+		neverLed := func(v client.VolumeLine) bool {
+			return v.Name == k.Name && v.Master == "" && v.State != client.StateUnreachable
+		}
+		switch i := slices.IndexFunc(list.Volumes, neverLed); {
 		case i < 0:
 			list.Volumes = append(list.Volumes, k.Line())
 		case list.Volumes[i].State != client.StateFailed: // it only awaits its creation

@@ -26,8 +26,11 @@ func (k *Known) Line() client.VolumeLine {
 	return l
 }
 
-// NoUUID reports whether a server gave no uuid for a volume: its copy has failed, or awaits its creation.
-func NoUUID(uuid string) bool { return uuid == "" || uuid == record.VolumeID{}.String() }
+// withoutEpoch reports whether v has failed or awaits its creation. Its uuid is then missing, or only a proposal.
+func withoutEpoch(v *client.ClusterVolume) bool {
+	epoch, _ := record.ParseEpoch(v.Epoch) // an invalid epoch counts as none
+	return epoch.IsZero() && v.State != client.StateUnreachable
+}
 
 // AddUnreachable adds the known volumes that no server has reported (rule N5). Such a volume takes the place of
 // a namesake that only awaits its creation.
@@ -41,7 +44,7 @@ func AddUnreachable(s *client.ClusterStatus, known []Known) {
 		if reported[k.UUID] || slices.ContainsFunc(k.Members, func(m client.MemberStatus) bool { return notAsked(s.Servers, m.Server) }) {
 			continue
 		}
-		switch at := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Name == k.Name && NoUUID(v.UUID) }); {
+		switch at := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Name == k.Name && withoutEpoch(&v) }); {
 		case at < 0:
 			s.ClusterVolumes = append(s.ClusterVolumes, unreachable(k, s.Servers))
 		case s.ClusterVolumes[at].State == client.StateFailed: // its server says what is wrong

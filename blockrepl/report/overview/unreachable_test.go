@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestKnownVolumeThatNoServerReportsIsUnreachable(t *testing.T) {
@@ -19,7 +18,7 @@ func TestKnownVolumeThatNoServerReportsIsUnreachable(t *testing.T) {
 		{"its server is away", "b", nil, client.StateUnreachable, "no answer from b | start b; if its data is lost for good: blockrepl volume remove db --force"},
 		{"its server is empty", "a", nil, client.StateUnreachable, "missing from the data directory of a | restart a with the data disk mounted"},
 		{"its server is retired", "z", nil, client.StateUnreachable, "has retired z | if its data"},
-		{"a table awaits its creation", "a", []client.ClusterVolume{{Name: "db", UUID: record.VolumeID{}.String(), State: client.StateSuspended}}, client.StateUnreachable, "of a"},
+		{"a table awaits its creation", "a", []client.ClusterVolume{{Name: "db", UUID: "2", Epoch: "0", State: client.StateSuspended}}, client.StateUnreachable, "of a"},
 		{"its copy has failed", "a", []client.ClusterVolume{{Name: "db", State: client.StateFailed}}, client.StateFailed, ""},
 		{"it was renamed just now", "a", []client.ClusterVolume{{Name: "new", UUID: "1", State: client.StateHealthy}}, client.StateHealthy, ""},
 		{"its server takes no requests", "p", nil, "", ""},

@@ -30,8 +30,6 @@ const (
 	// copyBytes is the largest write of a new file system.
 	copyBytes  = 4 << 20
 	blockBytes = 4096
-	// copiesDefault is the servers' choice in a cluster of three or more.
-	copiesDefault = 3
 )
 
 var optionNames = []string{"size", "copies", "tags", "apart", "history"}
@@ -98,17 +96,8 @@ func (p *plugin) createMissing(ctx context.Context, name string, q client.Create
 	return nil
 }
 
-// checkNotHidden returns an error if all copies of a volume could be on servers that do not answer. Containers would
-// otherwise start on an empty volume of the same name.
-func (p *plugin) checkNotHidden(ctx context.Context, copies int) error {
-	status, err := p.Admin.ClusterStatus(ctx, "")
-	if silent := silentServers(&status); len(silent) >= copies {
-		return fmt.Errorf("it may exist on servers that do not answer; start or retire these: %s", strings.Join(silent, ", "))
-	}
-	return err
-}
-
 // create formats a volume under a name that only this host uses, and then renames it. No host ever sees it half made.
+// The cluster refuses the name if another volume has it, even an unreachable one.
 func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest) error {
 	draft := "docker-" + p.state.id + "." + name
 	if err := p.discard(ctx, draft); err != nil { // left by a crash
@@ -120,7 +109,14 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 	}
 	err = p.format(ctx, draft, q.SizeBytes)
 	if err == nil {
-		_, err = p.Admin.ByID(made.UUID).Rename(ctx, draft, client.RenameRequest{To: Prefix + name})
+		// The name is refused while another host is taking it, and that host may yet fail.
+		err = retryBriefly(ctx, func() (again bool, err error) {
+			if _, err = p.Admin.ByID(made.UUID).Rename(ctx, draft, client.RenameRequest{To: Prefix + name}); err == nil {
+				return false, nil
+			}
+			_, lookErr := lookUp(ctx, p.Admin, name)
+			return errors.Is(lookErr, errNoVolume), err
+		})
 	}
 	if err == nil {
 		p.Log.Info("volume created", "volume", Prefix+name, "size", units.Exact(q.SizeBytes))

@@ -85,9 +85,12 @@ func TestOutageNeverLooksLikeARemoval(t *testing.T) {
 	member.stop()
 	p = restarted(t, p)
 	wantKnown(t, "its member is away", p, true)
-	wantError(t, p.Remove(t.Context(), remove), "start or retire these: b")
-	wantError(t, stranger.Remove(t.Context(), remove), "start or retire these: b")
-	wantError(t, create(p, "data", "size=16MiB"), "start or retire these: b")
+	wantError(t, p.Remove(t.Context(), remove), "it was last on b")
+	wantError(t, stranger.Remove(t.Context(), remove), "it was last on b")
+	must(t, create(stranger, "data", "size=16MiB")) // it exists
+	if uuid, _ := stranger.seen.uuid("data"); uuid != rec.UUID {
+		t.Errorf("another host has the volume %q, want %s", uuid, rec.UUID)
+	}
 	must(t, p.Unmount(t.Context(), &volume.UnmountRequest{Name: "data", ID: "db"}))
 	if p.tasks.Wait(); p.sweep(new(slot), "data") == nil {
 		t.Error("the sweep has dropped the record of a volume that still names this host")
@@ -134,12 +137,12 @@ func TestServerWithoutPresenceTellsARemovalFromAnOutage(t *testing.T) {
 
 	member.stop()
 	wantKnown(t, "its member is away", p, true)
-	wantError(t, removeData(t.Context(), p), "start or retire these: b")
+	uuid, _ := p.seen.uuid("data")
+	wantError(t, p.whyMissing(t.Context(), nil, "data", uuid), "start or retire these: b")
 
 	member.start()
 	other := newHost(t, member.Options)
 	eventually(t, func() error { _, err := lookUp(t.Context(), o.Admin, "data"); return err })
-	uuid, _ := p.seen.uuid("data")
 	if err := p.whyMissing(t.Context(), nil, "data", uuid); !isAway(err) {
 		t.Errorf("its member has returned since the list was made: got %v, want an error that can end", err)
 	}

@@ -36,7 +36,7 @@ func serverAway(err error) error {
 	return awayError{fmt.Errorf("%w; is the server running? see: systemctl status blockrepl", err)}
 }
 
-// volumes returns the volumes of the servers that answer.
+// volumes returns the cluster's volumes.
 func volumes(ctx context.Context, admin *client.Client) ([]client.VolumeLine, error) {
 	list, err := admin.Volumes(ctx)
 	if _, answered := errors.AsType[*client.CommandError](err); err != nil && !answered {
@@ -78,7 +78,7 @@ func lookUp(ctx context.Context, admin *client.Client, name string) (client.Volu
 	return named(list, name, "")
 }
 
-// learn returns the volumes of the servers that answer, and remembers the plugin's.
+// learn returns the cluster's volumes, and remembers the plugin's.
 func (p *plugin) learn(ctx context.Context) ([]client.VolumeLine, error) {
 	list, err := volumes(ctx, p.Admin)
 	p.seen.change(func(uuids map[string]string) {
@@ -118,6 +118,8 @@ func (p *plugin) reach(ctx context.Context, name string) (client.VolumeLine, err
 	switch {
 	case !known && errors.Is(err, errNoVolume):
 		err = p.whyMissing(ctx, nil, name, "")
+	case err == nil && v.State == client.StateUnreachable:
+		err = awayError{fmt.Errorf("no server that answers has it; it was last on %s; see: blockrepl status %s", strings.Join(v.Members, ", "), v.Name)}
 	case err == nil && v.UUID == "":
 		err = noCopy(name)
 	}
@@ -132,7 +134,7 @@ func noCopy(name string) error {
 // it and returns errNoVolume. Otherwise it returns an awayError.
 func (p *plugin) whyMissing(ctx context.Context, list []client.VolumeLine, name, uuid string) error {
 	if !renamed(list, name, uuid) {
-		switch at, err := p.presence(ctx, name, uuid); {
+		switch at, err := p.Admin.Presence(ctx, Prefix+name, uuid); {
 		case err == nil && at.Gone:
 		case err == nil && len(at.Silent) > 0:
 			return awayError{fmt.Errorf("it may be on servers that do not answer; start or retire these: %s", strings.Join(at.Silent, ", "))}
@@ -142,36 +144,6 @@ func (p *plugin) whyMissing(ctx context.Context, list []client.VolumeLine, name,
 	}
 	p.seen.forget(name, uuid)
 	return errNoVolume
-}
-
-// presence asks whether a volume still exists. A server of 0.2.0 lacks that route, so the cluster's status decides.
-func (p *plugin) presence(ctx context.Context, name, uuid string) (client.Presence, error) {
-	at, err := p.Admin.Presence(ctx, Prefix+name, uuid)
-	if no, ok := errors.AsType[*client.CommandError](err); !ok || no.Code != "" { // an unknown route has no code
-		return at, err
-	}
-	status, err := p.Admin.ClusterStatus(ctx, "")
-	return presenceIn(&status, name, uuid), err
-}
-
-// presenceIn counts a volume as gone if every server that may hold it answers, and none has it.
-func presenceIn(status *client.ClusterStatus, name, uuid string) client.Presence {
-	exists := slices.ContainsFunc(status.ClusterVolumes, func(v client.ClusterVolume) bool {
-		byName := uuid == "" || v.UUID == "" || v.State == client.StateFailed // a failed copy may not know its uuid
-		return byName && v.Name == Prefix+name || uuid != "" && v.UUID == uuid
-	})
-	silent := silentServers(status)
-	return client.Presence{Gone: !exists && len(silent) == 0 && len(status.Servers) > 0, Silent: silent}
-}
-
-// silentServers returns the servers that may hold volumes and do not answer.
-func silentServers(status *client.ClusterStatus) (silent []string) {
-	for _, s := range status.Servers {
-		if !s.Answers && !s.Door {
-			silent = append(silent, s.Server)
-		}
-	}
-	return silent
 }
 
 // renamed reports whether a volume has another name. A server that does not serve it may have missed a rename.

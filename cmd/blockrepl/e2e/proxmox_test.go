@@ -217,8 +217,10 @@ func pveRunningVM(d, e *pveNode) {
 	migrate(e, d, d.blockdev(disk))
 	writes += d.awaitWrites(vmid)
 	quit()
-	d.scfg["blockrepl-copies"] = "1" // the dead server could hold the only copy of a disk
-	d.refuses("start or retire", "alloc_image", storageID, d.scfg, vmid, "raw", nil, 1024)
+	d.scfg["blockrepl-copies"] = "1" // the directory knows the disks of the dead server
+	if another := d.alloc(vmid, nil, 1024); another == disk {
+		t.Errorf("a new disk has the name %s too", disk)
+	}
 
 	image, err := (&client.Opener{ReadOnly: true}).Open(t.Context(), volume, client.Addr(e.server.nbd))
 	if err != nil {

@@ -1,0 +1,29 @@
+package mutants
+
+// absences holds the rules by which the cluster remembers its servers, and shows what is missing (N2, N5, N8).
+var absences = area{"blockrepl", []mutation{
+	{"omit an unreachable volume from the status", test("TestVolumeOfADeadServerIsUnreachable"), edits{
+		{"overview.AddUnreachable(s, d.living(before))", ""},
+	}},
+	{"omit an unreachable volume from the list", test("TestVolumeOfADeadServerIsUnreachable"), edits{
+		{"d.addUnreachable(&list, before)", "_ = before"},
+	}},
+	{"overlook a server that came back empty", test("TestServerWithoutItsDiskCreatesNoEmptyVolume"), edits{
+		{"return m.Role != roster.Async && !m.Incarnation.IsZero()", "return false && m.Role != roster.Async && !m.Incarnation.IsZero()"},
+	}},
+	{"create a table's volume that the directory may know", test("TestServerWithoutItsDiskCreatesNoEmptyVolume"), edits{
+		{"if len(r.awaited) > 0 {", "if false {"},
+	}},
+	{"bring a removed volume back by its table", test("TestTableDoesNotBringBackAVolumeThatWasGivenUpOrRenamed/remove"), edits{
+		{"spent = true", "spent = false"},
+	}},
+	{"bring a retired server back by its table", test("TestNoTableBringsARetiredServerBack"), edits{
+		{"if e.State == core.Retired {\n\t\t\tcontinue", "if e.State == core.Retired && addrIn(tables, e.ID) == \"\" {\n\t\t\tcontinue"},
+	}},
+	{"retire a server without a majority", test("TestJoinAndRetireNeedAMajority"), edits{
+		{"return s.change(ctx, id, force, func(e core.Server) (core.Server, error) {\n", "return s.change(ctx, id, true, func(e core.Server) (core.Server, error) {\n"},
+	}},
+	{"give a new server its vote before it has merged", test("TestNewServerVotesOnlyAfterItHasMerged"), edits{
+		{" || e.Awaited() && !merged", ""},
+	}},
+}}
