@@ -249,10 +249,10 @@ func TestFailingSumsNeverFailTheImage(t *testing.T) {
 }
 
 func TestPowerCutInTheRedoAfterAKillLeavesNoFalseAlarm(t *testing.T) {
-	for range 10 {
+	for range 30 {
 		m := newMachine(t)
-		for i := range int64(6) {
-			m.journal = append(m.journal, write(i*sector, fill(sector, byte(1+i))))
+		for i, at := range []int64{0, 0, 1, 2} { // the redo of the first gives the block a content that it never had
+			m.journal = append(m.journal, write(at*sector, fill(sector, byte(1+i))))
 		}
 		applyAll(t, m.im, m.journal...)
 		m = m.cut(true)

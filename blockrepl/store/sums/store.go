@@ -137,6 +137,9 @@ func (t *Table) resume(least Stamp) error {
 		return err
 	}
 	end, err := t.replay(file, least)
+	if err == nil { // a process that was killed in a fold may have left the log's name in the page cache
+		err = f.store.files.SyncDir(f.store.dir)
+	}
 	if err != nil {
 		t.release()
 		return errors.Join(err, file.Close())

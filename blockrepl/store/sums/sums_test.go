@@ -163,6 +163,25 @@ func TestPowerCutAtAnyCallKeepsEverySyncedSum(t *testing.T) {
 		func() { since, stamp = since[len(since)-1:], table.Stamp() })
 }
 
+func TestPowerCutAfterAKillInAFoldKeepsEverySyncedSum(t *testing.T) {
+	rnd := seeded(t)
+	d, want, stamp := used(rnd)
+	table, u := open(d, stamp, false), sums.Update{Hi: 1, Fill: 77}
+	d.Before = func(call, name string) error {
+		killed := d.Cut(nil)
+		next := open(killed, stamp, false)
+		next.Set(u)
+		next.Sync()
+		for range 10 {
+			if !slices.Equal(stateOf(open(killed.Cut(rnd), next.Stamp(), false)), want.with(u)) {
+				t.Fatalf("sums are lost after a kill before %s %s", call, name)
+			}
+		}
+		return nil
+	}
+	table.Fold()
+}
+
 func TestFoldsBesideWritersAndReadersLoseNothing(t *testing.T) {
 	rnd, d, want := seeded(t), sumstest.New(), blank()
 	table := open(d, 0, true)
