@@ -188,7 +188,7 @@ func Writes(p []byte, off int64, trims bool) (list []Change) {
 	return list
 }
 
-// takeSums is TakeSums without the source's stripes, which its clients need.
+// takeSums copies the sums of a range. It does not take the source's stripes, which its clients need.
 func (c *Copier) takeSums(off, end int64) error {
 	c.from.syncing.Lock() // keeps its table open
 	defer c.from.syncing.Unlock()

@@ -22,6 +22,7 @@ type machine struct {
 
 	journal             []Change // a resize has the new size as Len
 	applied, checkpoint int      // records
+	sized               int      // the records that the saved size reflects; it never goes back
 	stamp               sums.Stamp
 }
 
@@ -50,7 +51,8 @@ func (m *machine) content(n int) []byte {
 
 // open opens the image with the size of the checkpoint or of a later record, as a server may.
 func (m *machine) open(blank bool) {
-	size := int64(len(m.content(m.checkpoint + m.rnd.IntN(m.applied-m.checkpoint+1))))
+	m.sized = max(m.sized, m.checkpoint+m.rnd.IntN(m.applied-m.checkpoint+1))
+	size := int64(len(m.content(m.sized)))
 	im, err := Open(Options{Size: size, OpenFile: func() (File, error) { return m.disk.Open("image") },
 		OnDamage: func(d *DamageError, _ bool) { m.told = append(m.told, d.Extents()...) }})
 	succeed(m.t, err)

@@ -41,7 +41,7 @@
 //	Adopt             gives blocks without a sum the sums of their present bytes
 //	Forget, MarkBad   make blocks without a sum, or known bad
 //	ReadUnchecked     the bytes as they are
-//	Share, TakeSums   take over another image's sums, with its blocks or alone
+//	Copier            takes over another image's blocks and sums, for a clone
 //
 // Sync covers the sums. After a crash they agree with the image only when the redo is complete: see BeginRedo. A
 // failure of the table's files is never an error of the image: the blocks lose their sums.

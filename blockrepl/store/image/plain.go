@@ -81,7 +81,13 @@ func (d *plain) zero(off, n int64, _ bool) error {
 // concurrently.
 func (d *plain) segment(_, end int64) (int64, bool, error) { return end, false, nil }
 
-func (d *plain) prepare(int64, func(done, total int64)) (bool, error) { return false, nil }
+// prepare clears what a crash has left beyond the volume's end, as that of a file does.
+func (d *plain) prepare(size int64, _ func(done, total int64)) (wrote bool, err error) {
+	if size <= d.size || d.end <= d.size {
+		return false, nil
+	}
+	return true, d.zero(d.size, d.end-d.size, true)
+}
 
 // resize zeroes the range between the old and the new size, since File has no truncate.
 func (d *plain) resize(size int64) error {

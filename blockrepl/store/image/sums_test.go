@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"syscall"
 	"testing"
@@ -249,11 +248,13 @@ func TestBlocksWithoutASumPassUntilTheyAreAdopted(t *testing.T) {
 }
 
 func TestCloneTakesOverSumsAndSoFindsItsSourcesRot(t *testing.T) {
-	const size = 3*block + sector
+	const size = 3 * block
 	from, to := summed(sparse(t, size)), summed(sparse(t, size))
 	applyAll(t, from, write(0, fill(size, 1)))
 	rot(t, from, block)
-	b, err := os.ReadFile(from.Path())
-	succeed(t, err, os.WriteFile(to.Path(), b, 0o600), to.TakeSums(from, 0, size))
-	wantDamage(t, to.ReadAt(b, 0), blocks(1, 2))
+	c := NewCopier(to, from, false)
+	defer c.Close()
+	_, err := c.Next(0, size)
+	succeed(t, err)
+	wantDamage(t, to.ReadAt(make([]byte, size), 0), blocks(1, 2))
 }

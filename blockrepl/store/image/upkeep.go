@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// comes from: scrubbing, self-repair and clones
+// comes from: scrubbing and self-repair
 // does:       checks, compares, replaces and forgets sums, beside Apply
 // goes to:    the table of sums
 //
@@ -343,48 +343,4 @@ func (im *Image) syncSums() error {
 		im.sums.Sync()
 	}
 	return nil
-}
-
-// Share makes the n bytes at off share the blocks of the same range of from, by a reflink, and takes over their
-// sums, both at one instant of from. The range must consist of whole blocks. It is durable with the next Sync.
-// After an error the range is undefined, and the caller must write it.
-func (im *Image) Share(from *Image, off, n int64) error {
-	return im.taking("share", from, off, n, func() error {
-		src, plain := from.disk.(*file)
-		dst, both := im.disk.(*file)
-		if !plain || !both || src.device || dst.device || dst.holes != nil {
-			return errNoReflinks
-		}
-		return dst.reflink(&Origin{File: src.f, Off: off}, off, n)
-	})
-}
-
-// TakeSums takes over the sums of the n bytes at off from the same range of from, without reading a byte. It is for
-// bytes that were copied below the image, as by a thin snapshot; the caller must keep from unchanged between the
-// two. The range must consist of whole blocks. The sums are durable with the next Sync.
-func (im *Image) TakeSums(from *Image, off, n int64) error {
-	return im.taking("take sums for", from, off, n, func() error { return nil })
-}
-
-func (im *Image) taking(op string, from *Image, off, n int64, copyBytes func() error) error {
-	return im.altering(op, off, n, func(lo, hi int64) error {
-		x := record.Extent{Lo: off, Hi: off + n}
-		if x != im.extentOf(lo, hi) || x != from.extentOf(lo, hi) {
-			return im.wrap(op, x, fmt.Errorf("%w: it must consist of whole blocks", ErrRange))
-		}
-		return from.looking(op, off, n, func() error {
-			if from.Redoing() {
-				return ErrRedo
-			}
-			if err := copyBytes(); err != nil || im.sums == nil {
-				return err
-			}
-			if from.sums == nil {
-				im.sums.Set(sums.Update{Lo: lo, Hi: hi, Fill: sums.None})
-			} else {
-				im.sums.CopyFrom(from.sums, lo, hi)
-			}
-			return nil
-		})
-	})
 }
