@@ -102,7 +102,7 @@ func (r *Replica) attach(a *attachment, fence record.Seq) {
 // noteDisplaced reports a mark that is about to take the volume from another client.
 func (r *Replica) noteDisplaced(rec *record.Record) {
 	m, err := writers.ReadMark(rec)
-	if h := r.tables.Numbered.Holder(); err == nil && !m.Detach && !r.hard.State.Shared && h != nil && h.Identity != m.Identity {
+	if h := r.tables.Numbered.Holder(); err == nil && !r.hard.State.Shared && h != nil && m.Displaces(h, rec.Origin) {
 		r.warn(NoteClientTakesOver, "client", m.Identity, "holder", h.Identity, "server", rec.Origin.String())
 	}
 }

@@ -86,6 +86,20 @@ type MarkPayload struct {
 	Bookmark *Bookmark `json:"bookmark,omitempty"`
 }
 
+// Displaces reports whether m, sent through a server, takes the volume from another client than its sender. Clients
+// may share a name, as unnamed ones on one host do. Then only the request for a takeover tells a rival from a reconnect.
+func (m *MarkPayload) Displaces(holder *Entry, through record.ServerID) bool {
+	switch {
+	case m.Detach:
+		return false
+	case m.Identity != holder.Identity:
+		return true
+	case m.Route != 0 && holder.Route != 0:
+		return m.Takeover && m.Route != holder.Route
+	}
+	return m.Takeover && (through != holder.Server || m.Token != holder.Token)
+}
+
 // Bookmark names the number of its record, or removes a name.
 type Bookmark struct {
 	Name   string        `json:"name"`

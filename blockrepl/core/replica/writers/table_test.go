@@ -99,3 +99,26 @@ func TestRollbackEndsEveryAttachmentPermanently(t *testing.T) {
 		t.Errorf("the way back goes on: %+v", tab.Rollback)
 	}
 }
+
+func TestTakeoverUnderTheHoldersNameDisplacesIt(t *testing.T) {
+	a, b := record.MustServerID("a"), record.MustServerID("b")
+	holder := &Entry{Identity: "db", Server: a, Token: 5, Route: 7, Attached: true}
+	for _, c := range []struct {
+		about   string
+		m       MarkPayload
+		through record.ServerID
+		want    bool
+	}{
+		{"another name", MarkPayload{Identity: "web"}, a, true},
+		{"a detach", MarkPayload{Detach: true}, a, false},
+		{"a reconnect", MarkPayload{Identity: "db", Token: 6, Route: 8}, b, false},
+		{"a door that repeats its attach", MarkPayload{Identity: "db", Token: 5, Route: 7, Takeover: true}, b, false},
+		{"a takeover through a door", MarkPayload{Identity: "db", Token: 5, Route: 8, Takeover: true}, a, true},
+		{"a takeover through another server", MarkPayload{Identity: "db", Token: 5, Takeover: true}, b, true},
+		{"a takeover with a new token", MarkPayload{Identity: "db", Token: 6, Takeover: true}, a, true},
+	} {
+		if got := c.m.Displaces(holder, c.through); got != c.want {
+			t.Errorf("%s: got %v", c.about, got)
+		}
+	}
+}
