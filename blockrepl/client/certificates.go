@@ -165,7 +165,7 @@ type SignedCertificate struct {
 	CA []byte `json:"ca"`
 }
 
-// LimitedDoors returns the ids of the doors that may open only some volumes. The status lists only those that run.
+// LimitedDoors returns the ids of the doors that may open only some volumes. The status may omit those that are off.
 func (c *Client) LimitedDoors(ctx context.Context) ([]string, error) {
 	return get[[]string](ctx, c, "/v1/certificates/doors")
 }

@@ -37,7 +37,8 @@ type ServerStatus struct {
 	Tags     []string          `json:"tags,omitempty"`
 	Draining bool              `json:"draining,omitempty"` // its volumes move away, and it accepts no new ones
 	Door     bool              `json:"door,omitempty"`     // it never holds a copy
-	// OnlyVolumes holds the patterns of the volumes that a limited door may open. Such a door is listed only while it runs.
+	// OnlyVolumes holds the patterns of the volumes that a limited door may open. Such a door is listed while it
+	// runs, and without them if it is silent and its certificate ends soon.
 	OnlyVolumes []string `json:"only_volumes,omitempty"`
 	// Removed counts the restorable volumes whose data it keeps. Only a draining server reports it.
 	Removed int `json:"removed,omitempty"`

@@ -217,16 +217,39 @@ func TestEndedCertificatesAreShownAndRenewedWithoutLinks(t *testing.T) {
 	runUntil(t, "2 servers", "status", "--admin", c.servers["a"].admin)
 }
 
-func TestRenewalNamesALimitedDoorThatIsOff(t *testing.T) {
+func TestLimitedDoorThatWasOffUntilItsCertificateEndedIsRenewed(t *testing.T) {
 	c := newCertified(t, "a", setupValid)
 	c.start("a")
-	line := strings.Fields(c.do("a", "invite w 127.0.0.1:1 --volumes web-* --dir "+c.pki, term.ExitOK))
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ln.Close()
+	w, addr := &reloadable{t: t, dir: t.TempDir()}, ln.Addr().String()
+	line := strings.Fields(c.do("a", "invite w "+addr+" --volumes web-* --dir "+c.pki, term.ExitOK))
 	if code, _, errs := runHere(t, "join", c.addrs["a"], line[len(line)-1], "--dir", t.TempDir()); code != term.ExitOK {
 		t.Fatal(errs)
 	}
 	c.do("a", "cert renew --dir "+c.pki, term.ExitError, "server w is not renewed", "start it")
+
+	ended, pki := cert.ServerRequest("w", "127.0.0.1"), filepath.Join(w.dir, "pki")
+	ended.Limit, ended.Addr = cert.Limit{"web-*"}, addr
+	c.issue(pki, ended, -time.Minute)
+	certFile, key, ca := cert.ServerFiles(pki)
+	w.conf, w.admin = filepath.Join(w.dir, "conf.toml"), "unix:"+filepath.Join(w.dir, "admin")
+	c.write(w.conf, fmt.Appendf(nil, "cluster = \"lab\"\nid = \"w\"\ndata = %q\nnbd = [%q]\nadmin = %q\n"+
+		"[[server]]\nid = \"a\"\naddr = %q\n[[server]]\nid = \"w\"\naddr = %q\n[peer_tls]\ncert = %q\nkey = %q\nca = %q\n",
+		filepath.Join(w.dir, "data"), "unix:"+filepath.Join(w.dir, "nbd"), w.admin, c.addrs["a"], addr, certFile, key, ca))
+	w.start()
+	c.do("a", "cert renew w --valid 2h --dir "+c.pki, term.ExitOK, ": w\n")
+	c.do("a", "status", term.ExitOK, "the certificate of server w ends on")
+	if page := c.get("a", "/"); !strings.Contains(page, "the certificate of server w ends on") {
+		t.Errorf("the page lacks the door's certificate: %s", page)
+	}
+	c.do("a", "cert revoke w --older --dir "+c.pki, term.ExitOK)
+	c.do("a", "cert renew w --dir "+c.pki, term.ExitOK)
 	c.do("a", "cert revoke w --dir "+c.pki, term.ExitOK, "server w")
-	c.do("a", "cert renew --dir "+c.pki, term.ExitOK)
+	c.do("a", "cert renew --dir "+c.pki, term.ExitOK, ": a\n")
 }
 
 func TestDueCertificateFailsTheStatusButNoWaitForVolumes(t *testing.T) {

@@ -174,6 +174,9 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 	fmt.Fprintln(w, "revoked "+r.Revocation.Text())
 	if len(r.Away) > 0 {
 		fmt.Fprintf(w, "these servers do not answer, and learn of it when they return: %s\n", strings.Join(r.Away, ", "))
+		if r.Revocation.Role == client.HolderServer {
+			fmt.Fprintln(w, "until then they accept the revoked key; if it was stolen, open their peer port only to the remaining servers before they return")
+		}
 	}
 	if len(r.Ignoring) > 0 {
 		fmt.Fprintf(w, "these servers still accept them until you upgrade them: %s\n", strings.Join(r.Ignoring, ", "))

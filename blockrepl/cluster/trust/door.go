@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -26,14 +27,69 @@ func (g *Guard) CheckDoor(id record.ServerID) error {
 
 // JoinDoor records the certificate of a limited door at a majority. It revokes the door's older ones, whose limit may
 // be wider.
-func (g *Guard) JoinDoor(ctx context.Context, id record.ServerID, c *x509.Certificate, force bool) error {
+func (g *Guard) JoinDoor(ctx context.Context, id record.ServerID, c *x509.Certificate, addr string, force bool) error {
 	if err := g.CheckDoor(id); err != nil {
 		return err
 	}
 	if err := g.Admit(ctx, c); err != nil {
 		return err
 	}
-	return g.opt.Directory.Commit(ctx, force, g.credential(id, record.Incarnation{}, c).Entry(), core.Replacement(id.String(), describe(c).Issued).Entry())
+	if err := g.checkIssued(ctx, describe(c)); err != nil {
+		return err
+	}
+	return g.opt.Directory.Commit(ctx, force, append(replacements(g.opt.Directory.Table(), id, describe(c)), g.doorCredential(id, c, addr))...)
+}
+
+// RenewDoor records that a limited door has installed the certificate c. It needs no majority, since the entry spreads.
+func (g *Guard) RenewDoor(ctx context.Context, id record.ServerID, c *x509.Certificate) error {
+	return g.opt.Directory.Commit(ctx, true, g.doorCredential(id, c, g.DoorAddr(id)))
+}
+
+func (g *Guard) doorCredential(id record.ServerID, cert *x509.Certificate, addr string) core.Entry {
+	was, _ := g.opt.Directory.Table().Credential(id)
+	c := g.credential(id, record.Incarnation{}, cert)
+	c.Version, c.Begins, c.Ends, c.Addr = max(c.Version, was.Version+1), cert.NotBefore, cert.NotAfter, addr
+	return c.Entry()
+}
+
+// DoorAddr returns where the limited door with that id accepts a renewal, or "" if there is no such door.
+func (g *Guard) DoorAddr(id record.ServerID) string {
+	if c, _ := g.opt.Directory.Table().Credential(id); g.IsDoor(id) {
+		return c.Addr
+	}
+	return ""
+}
+
+// AddSilentDoors appends to the limited doors that run those that do not, if their certificates end soon or have ended.
+func (g *Guard) AddSilentDoors(list []client.ServerStatus) []client.ServerStatus {
+	for _, name := range g.Doors() {
+		if slices.ContainsFunc(list, func(s client.ServerStatus) bool { return s.Server == name }) {
+			continue
+		}
+		st := client.ServerStatus{Server: name, Door: true, Links: []client.LinkStatus{}, Reason: "the limited door " + name + " does not answer", Next: DoorAdvice(name)}
+		if g.Explain(&st, record.MustServerID(name)); len(st.Certificates) > 0 && st.Certificates[0].State != client.CertificateValid {
+			list = append(list, st)
+		}
+	}
+	return list
+}
+
+// DoorAdvice says how to renew a limited door that does not answer.
+func DoorAdvice(id string) string {
+	return fmt.Sprintf("start it and let the servers reach its port, then type: blockrepl cert renew %s; if it is gone for good: blockrepl retire %[1]s", id)
+}
+
+// RevokedForDoors returns the revocations that a limited door must keep. It has no entries of servers, so it gets one
+// for the last certificate of each retired server.
+func (g *Guard) RevokedForDoors() []core.Revocation {
+	t := g.opt.Directory.Table()
+	list := t.Revocations()
+	for _, s := range t.Servers() {
+		if c, ok := t.Credential(s.ID); ok && s.State == core.Retired {
+			list = append(list, revocationOf(c))
+		}
+	}
+	return list
 }
 
 // IsDoor reports whether a limited door has joined with that id.

@@ -7,6 +7,7 @@
 //
 //	guard.go     the check, and the open connections
 //	announce.go  publishes which certificate a server uses
+//	clocks.go    agrees on the time of a revocation
 //	door.go      limited doors
 //	revoke.go    the commands: revoke, list, and the replacement of a server
 package trust
@@ -63,7 +64,8 @@ type Options struct {
 	Peers       func() []Peer
 	Emit        func(client.StateChange)
 	Wall        func() time.Time
-	Clock       func() time.Duration // monotonic
+	WallOf      func(context.Context, record.ServerID) (time.Time, error) // asks a peer
+	Clock       func() time.Duration                                      // monotonic
 	Logger      *slog.Logger
 }
 
@@ -94,6 +96,7 @@ func New(o Options) *Guard {
 type RefusedError struct {
 	Role, Name string
 	Why        string // such as "is revoked"
+	former     bool   // the holder was retired or replaced; a certificate made by hand would displace its successor
 	limited    bool   // the holder is a limited door, which must not get a server's certificate
 }
 
@@ -105,6 +108,9 @@ func (e *RefusedError) Error() string {
 func (e *RefusedError) Next() string {
 	if e.limited {
 		return "to let it back in, invite it again with --volumes"
+	}
+	if e.former {
+		return fmt.Sprintf("that machine has left the cluster: stop it; to use it again, type `blockrepl invite` with a new id in place of %s", e.Name)
 	}
 	if e.Role == client.HolderServer {
 		return fmt.Sprintf("to let it back in, make a new certificate with `blockrepl cert --server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
@@ -127,7 +133,7 @@ func describe(c *x509.Certificate) core.Certificate {
 
 // refusal returns why t refuses c, or nil.
 func refusal(t *core.Table, c core.Certificate) error {
-	why := "is revoked"
+	why, former := "is revoked", true
 	switch r := t.Revokes(c); {
 	case t.Retires(c):
 		why = "is void, because the server is retired"
@@ -135,8 +141,10 @@ func refusal(t *core.Table, c core.Certificate) error {
 		return nil
 	case r.Replaced:
 		why = "is void, because another machine has replaced the server"
+	default:
+		former = false
 	}
-	return &RefusedError{Role: c.Role, Name: c.Name, Why: why}
+	return &RefusedError{Role: c.Role, Name: c.Name, Why: why, former: former}
 }
 
 // Check returns a *RefusedError if this server's table refuses c. A nil certificate passes.

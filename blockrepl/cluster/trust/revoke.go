@@ -79,8 +79,12 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 		r.Until = used.Issued.Add(-1)
 		return r, nil
 	}
-	// The CA's clock may be ahead of this one. The caller's is often the CA's.
-	r.Until = g.opt.Wall()
+	var agreed bool
+	if r.Until, agreed = g.now(ctx); !agreed && !q.Force {
+		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --force, which also revokes what %s is issued until %s",
+			q.Name, r.Until.UTC().Format(time.RFC3339))
+	}
+	// The CA's clock may be ahead of the servers'. The caller's is often the CA's.
 	times := []time.Time{used.Issued}
 	if q.Now.Sub(r.Until) < skewMax {
 		times = append(times, q.Now)
@@ -138,8 +142,11 @@ func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 		return fmt.Errorf("the new certificate is revoked already, like all that server %s was issued until %s: correct the clock of the CA's host, or choose another id",
 			next.Name, r.Until.Format(time.RFC3339))
 	}
+	if err := g.checkIssued(ctx, next); err != nil {
+		return err
+	}
 	id, _ := record.ParseServerID(next.Name) // the caller has checked it
-	if s, _ := g.opt.Directory.Table().Server(id); s.State != core.Retired && g.isPeer(id) {
+	if s, _ := g.opt.Directory.Table().Server(id); s.State != core.Retired && g.isPeer(id) || g.IsDoor(id) {
 		return nil // the invitation may never be used
 	}
 	return g.Replace(ctx, c)
@@ -149,10 +156,27 @@ func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 // needs no majority: the command that changes the server's entry does.
 func (g *Guard) Replace(ctx context.Context, c *x509.Certificate) error {
 	next := describe(c)
-	if id, _ := record.ParseServerID(next.Name); !g.Knows(id) {
+	id, _ := record.ParseServerID(next.Name) // the caller has checked it
+	if !g.Knows(id) {
 		return nil
 	}
-	return g.opt.Directory.Commit(ctx, true, core.Replacement(next.Name, next.Issued).Entry())
+	return g.opt.Directory.Commit(ctx, true, replacements(g.opt.Directory.Table(), id, next)...)
+}
+
+// replacements returns the revocations for the machine that had an id before the holder of next. That machine's
+// certificate is the newer one if it was renewed while the invitation was open.
+func replacements(t *core.Table, id record.ServerID, next core.Certificate) []core.Entry {
+	entries := []core.Entry{core.Replacement(next.Name, next.Issued).Entry()}
+	if was, ok := t.Credential(id); ok && was.Serial != next.Serial && !was.Issued.Before(next.Issued) {
+		r := revocationOf(was)
+		r.Replaced = true
+		entries = append(entries, r.Entry())
+	}
+	return entries
+}
+
+func revocationOf(c core.Credential) core.Revocation {
+	return core.Revocation{Serial: c.Serial, Role: core.ServerRole, Name: c.Server.String(), Ends: c.Ends}
 }
 
 // List returns what this server refuses, by name.

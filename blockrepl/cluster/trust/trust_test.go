@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/url"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -53,10 +54,18 @@ func (d *table) Refresh(context.Context, []core.Key, ...string) error {
 	return d.Put(d.missed...)
 }
 
-func newGuard(t *testing.T) (*Guard, *table) {
+// newGuard returns the guard of server a. It has a linked peer for each of skews, whose clock is that far ahead.
+func newGuard(t *testing.T, skews ...time.Duration) (*Guard, *table) {
+	var peers []Peer
+	ahead := map[record.ServerID]time.Duration{}
+	for i, skew := range skews {
+		id := record.MustServerID(string(rune('b' + i)))
+		peers, ahead[id] = append(peers, Peer{ID: id, Linked: true}), skew
+	}
+	wallOf := func(_ context.Context, id record.ServerID) (time.Time, error) { return time.Now().Add(ahead[id]), nil }
 	d, began := &table{changed: make(chan struct{}, 1)}, time.Now()
 	d.now.Store(new(core.Table))
-	g := New(Options{ID: a, Directory: d, Peers: func() []Peer { return nil }, Emit: func(client.StateChange) {}, Wall: time.Now,
+	g := New(Options{ID: a, Directory: d, Peers: func() []Peer { return peers }, Emit: func(client.StateChange) {}, Wall: time.Now, WallOf: wallOf,
 		Clock: func() time.Duration { return time.Since(began) }, Logger: slog.New(slog.DiscardHandler)})
 	go g.Run(t.Context())
 	return g, d
@@ -134,14 +143,113 @@ func TestLimitedDoorThatJoinsAgainLosesItsOlderCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := newGuard(t)
 		wide, narrow := issued(doorRole, "b", -time.Hour), issued(doorRole, "b", -time.Minute)
-		if err := errors.Join(g.JoinDoor(t.Context(), b, wide, false), g.JoinDoor(t.Context(), b, narrow, false), g.Check(narrow)); err != nil {
+		if err := errors.Join(g.JoinDoor(t.Context(), b, wide, "", false), g.JoinDoor(t.Context(), b, narrow, "", false), g.Check(narrow)); err != nil {
 			t.Fatal(err)
 		}
-		if g.Check(wide) == nil || g.JoinDoor(t.Context(), b, wide, false) == nil {
+		if g.Check(wide) == nil || g.JoinDoor(t.Context(), b, wide, "", false) == nil {
 			t.Error("the older certificate is accepted")
 		}
 		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "b"}); err != nil || g.Check(narrow) == nil {
 			t.Errorf("a revocation by name misses the door: %v", err)
+		}
+	})
+}
+
+const year = 365 * 24 * time.Hour
+
+func TestOneWrongClockNeitherLocksANameOutNorMissesIt(t *testing.T) {
+	for _, skew := range []time.Duration{-year, year} {
+		synctest.Test(t, func(t *testing.T) {
+			g, _ := newGuard(t, skew, skew)
+			if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "db", Now: time.Now()}); err != nil {
+				t.Fatal(err)
+			}
+			if old, next := g.Check(issued("client", "db", skew-time.Minute)), g.Check(issued("client", "db", skew+time.Minute)); old == nil || next != nil {
+				t.Errorf("the peers are %v ahead; the old certificate: %v; the next: %v", skew, old, next)
+			}
+			if err := g.Invite(t.Context(), issued("server", "b", 0)); (err != nil) != (skew < 0) {
+				t.Errorf("the peers are %v ahead; an invitation: %v", skew, err)
+			}
+		})
+	}
+}
+
+func TestTwoClocksThatDisagreeRevokeOnlyByForce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := newGuard(t, year)
+		db := issued("client", "db", year-time.Minute)
+		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "db"}); err == nil || g.Check(db) != nil {
+			t.Errorf("without force: %v", err)
+		}
+		if _, err := g.Revoke(t.Context(), &client.RevokeRequest{Name: "db", Force: true}); err != nil || g.Check(db) == nil {
+			t.Errorf("with force: %v", err)
+		}
+	})
+}
+
+func TestMachineThatWasRenewedAfterTheInvitationIsReplacedToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, d := newGuard(t, 0)
+		next, renewed := issued("server", "b", -time.Minute), issued("server", "b", 0)
+		_ = d.Put(g.credential(b, record.Incarnation{1}, renewed).Entry())
+		if err := errors.Join(g.Replace(t.Context(), next), g.Check(next)); err != nil {
+			t.Fatal(err)
+		}
+		if e, refused := errors.AsType[*RefusedError](g.Check(renewed)); !refused || strings.Contains(e.Next(), "--server") {
+			t.Errorf("the old machine is accepted, or is advised to displace the new one: %v", e)
+		}
+
+		w, narrow, wide := record.MustServerID("w"), issued(doorRole, "w", -time.Minute), issued(doorRole, "w", 0)
+		err := errors.Join(g.JoinDoor(t.Context(), w, issued(doorRole, "w", -time.Hour), "", false), g.RenewDoor(t.Context(), w, wide),
+			g.JoinDoor(t.Context(), w, narrow, "", false), g.Check(narrow))
+		if err != nil || g.Check(wide) == nil {
+			t.Errorf("the door keeps its wider certificate: %v", err)
+		}
+	})
+}
+
+func TestInvitationAloneLeavesALimitedDoorOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := newGuard(t)
+		door, server := issued(doorRole, "b", -time.Hour), issued("server", "b", 0)
+		if err := errors.Join(g.JoinDoor(t.Context(), b, door, "", false), g.Invite(t.Context(), server), g.Check(door)); err != nil {
+			t.Error(err)
+		}
+		if err := g.Replace(t.Context(), server); err != nil || g.Check(door) == nil {
+			t.Errorf("the door is accepted after the server has joined: %v", err)
+		}
+	})
+}
+
+func TestSilentDoorIsListedOnceItsCertificateEndsSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := newGuard(t)
+		door := issued(doorRole, "b", 0)
+		door.NotBefore, door.NotAfter = time.Now(), time.Now().Add(year)
+		if err := g.JoinDoor(t.Context(), b, door, "", false); err != nil || len(g.AddSilentDoors(nil)) > 0 {
+			t.Fatalf("a door with a valid certificate is listed: %v", err)
+		}
+		time.Sleep(year - 24*time.Hour)
+		if notes := client.CertificateNotes(g.AddSilentDoors(nil)); len(notes) != 1 || notes[0].State != client.CertificateDue {
+			t.Errorf("got the notes %+v", notes)
+		}
+		if list := g.AddSilentDoors([]client.ServerStatus{{Server: "b", Answers: true}}); len(list) != 1 {
+			t.Errorf("a door that runs is listed twice: %+v", list)
+		}
+	})
+}
+
+func TestLimitedDoorRefusesARetiredServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, d := newGuard(t)
+		door, atDoor := newGuard(t)
+		old := issued("server", "b", -time.Hour)
+		_ = d.Put(g.credential(b, record.Incarnation{1}, old).Entry(), core.Server{ID: b, Standing: core.Standing{Change: 1, State: core.Retired}}.Entry())
+		for _, r := range g.RevokedForDoors() {
+			_ = atDoor.Put(r.Entry())
+		}
+		if was, next := door.Check(old), door.Check(issued("server", "b", 0)); was == nil || next != nil {
+			t.Errorf("the retired machine: %v; the next with its id: %v", was, next)
 		}
 	})
 }

@@ -98,6 +98,7 @@ type Credential struct {
 	Issued      time.Time          `json:"issued"`
 	Begins      time.Time          `json:"begins,omitzero"` // Begins and Ends are zero if a peer announced it
 	Ends        time.Time          `json:"ends,omitzero"`
+	Addr        string             `json:"addr,omitempty"` // of a limited door, which has no other entry
 }
 
 // CredentialKey returns the key of a server's credential.

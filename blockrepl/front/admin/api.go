@@ -88,7 +88,7 @@ func New(s *server.Server, o Options) *API {
 	d.query("journal", streamJournal)
 	d.query("journal/info", d.journalInfo)
 	d.query("journal/verify", journalVerify)
-	page := web.New(d)
+	page := web.New(withDoors{d})
 	d.mux.Handle("GET /{$}", page)
 	d.mux.Handle("POST /{$}", page)
 	d.mux.Handle("GET "+web.Path, page)

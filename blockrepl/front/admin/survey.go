@@ -23,11 +23,7 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	switch {
 	case q.Has("cluster"):
-		st := d.Survey(r.Context(), q.Get("detail"))
-		if d.opt.LimitedDoors != nil {
-			st.Servers = append(st.Servers, d.opt.LimitedDoors()...)
-		}
-		answer(w, st)
+		answer(w, withDoors{d}.Survey(r.Context(), q.Get("detail")))
 	case q.Has("volume"):
 		st := d.about()
 		if v, ok := d.Volume(r.Context(), q.Get("volume")); ok {
@@ -40,6 +36,17 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	default:
 		answer(w, d.Status(r.Context()))
 	}
+}
+
+// withDoors is the API as the status and the page show it: its survey also lists the limited doors.
+type withDoors struct{ *API }
+
+func (d withDoors) Survey(ctx context.Context, detail string) client.ClusterStatus {
+	st := d.API.Survey(ctx, detail)
+	if d.opt.LimitedDoors != nil {
+		st.Servers = append(st.Servers, d.opt.LimitedDoors()...)
+	}
+	return st
 }
 
 // Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume

@@ -27,6 +27,12 @@ var certificates = area{"blockrepl", []mutation{
 	{"N7: accept a retired server once its id is used again", test("TestRetiredServerStaysOutWhenItsIDIsUsedAgain"), edits{
 		{"return g.Replace(ctx, c)", "return nil"},
 	}},
+	{"N7: accept a replaced server that was renewed after the invitation", test("TestMachineThatWasRenewedAfterTheInvitationIsReplacedToo"), edits{
+		{"ok && was.Serial != next.Serial &&", "ok && false &&"},
+	}},
+	{"N7: date a revocation by one clock", test("TestOneWrongClockNeitherLocksANameOutNorMissesIt"), edits{
+		{"if p.Linked && !p.Older {", "if p.Linked && p.Older {"},
+	}},
 	{"N7: leave open what a revoked certificate has opened", test(openConnections), edits{
 		{"TrustChanges(); n != swept {", "TrustChanges(); n != swept && false {"},
 	}},

@@ -184,10 +184,10 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 		return err
 	}
 	d.api = admin.New(d.server, admin.Options{Logger: d.log, Pprof: d.cfg.Pprof, MaxConnections: d.cfg.Limits.Capacity().Connections,
-		Certificates: d.reloads.keys.certificates, LimitedDoors: d.doors.Doors})
+		Certificates: d.reloads.keys.certificates, LimitedDoors: d.limitedDoors})
 	close(d.serving)
 	d.reloads.keys.attach(d.nbd, d.server.Trust())
-	(&renewals{keys: d.reloads.keys, server: d.server, doors: d.doors}).register(d.api)
+	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
 	commands := d.reloads.handler(d.api)
 	if d.reloads.limited {
 		commands = d.limitedCommands(commands)

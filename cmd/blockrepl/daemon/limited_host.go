@@ -28,6 +28,11 @@ func (d *process) newLimitedHost() *limited.Host {
 	return &limited.Host{Server: limitedHost{d}, Cluster: d.cfg.Cluster, ConnsMax: d.cfg.Limits.Capacity().Tunnels / doorShare, Logger: d.log}
 }
 
+// limitedDoors implements admin.Options.LimitedDoors.
+func (d *process) limitedDoors() []client.ServerStatus {
+	return d.server.Trust().AddSilentDoors(d.doors.Doors())
+}
+
 // guest implements server.Options.Guest. It runs in a goroutine of the links, which a stop waits for.
 func (d *process) guest(conn net.Conn) {
 	t, ok := conn.(*tls.Conn)
@@ -58,7 +63,7 @@ func (h limitedHost) Distrusted() (d limited.Distrusted) {
 			d.Retired = append(d.Retired, s.ID)
 		}
 	}
-	d.Revoked = t.Revocations()
+	d.Revoked = h.d.server.Trust().RevokedForDoors()
 	return d
 }
 
@@ -111,7 +116,7 @@ func (r *reloader) joinLimited(ctx context.Context, q *client.InviteRequest, out
 	id, err := record.ParseServerID(q.Server)
 	if err == nil {
 		err = withCertificate(ctx, q, func(ctx context.Context, c *x509.Certificate) error {
-			return r.server.Trust().JoinDoor(ctx, id, c, q.Force)
+			return r.server.Trust().JoinDoor(ctx, id, c, cert.DoorAddr(c), q.Force)
 		})
 	}
 	if err != nil {

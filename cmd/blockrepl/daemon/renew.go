@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,7 +19,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -42,7 +42,6 @@ const (
 type renewals struct {
 	keys   *keyring
 	server *server.Server
-	doors  *limited.Host
 }
 
 func (n *renewals) register(api *admin.API) {
@@ -101,9 +100,6 @@ func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		if n.server.Trust().IsDoor(to) && n.limitedDoor(to) == "" {
-			return nil, &client.CommandError{Text: "the door does not answer", Next: fmt.Sprintf("start it, then type: blockrepl cert renew %s; if it runs, invite it again with --volumes; if it is gone for good: blockrepl retire %[1]s", to)}
-		}
 		ctx, cancel := context.WithTimeout(r.Context(), renewWait)
 		defer cancel()
 		answer, err := relay.Post[json.RawMessage](ctx, n.server.Relay, to, path, json.RawMessage(body))
@@ -115,6 +111,9 @@ func (n *renewals) carry(path string) func(*http.Request, []byte) (any, error) {
 		}
 		if err == nil && path == requestPath {
 			err = n.checkApplicant(ctx, answer)
+		}
+		if err == nil && path == installPath && n.limitedDoor(to) != "" {
+			err = n.recordDoor(ctx, to, body)
 		}
 		if e, refused := errors.AsType[*trust.RefusedError](err); refused {
 			err = &client.CommandError{Text: e.Error(), Next: e.Next()}
@@ -136,13 +135,21 @@ func (n *renewals) checkApplicant(ctx context.Context, request []byte) error {
 	return n.server.Trust().Admit(ctx, chain[0])
 }
 
-// limitedDoor returns the address of the limited door with that id, or "".
-func (n *renewals) limitedDoor(id record.ServerID) string {
-	if id == n.server.ID() || n.server.Addresses(id) != nil {
-		return ""
+// recordDoor tells the cluster which certificate a limited door has installed, since that cannot announce it.
+func (n *renewals) recordDoor(ctx context.Context, id record.ServerID, answer []byte) error {
+	var signed client.SignedCertificate
+	if err := json.Unmarshal(answer, &signed); err != nil {
+		return fmt.Errorf("decode the new certificate: %w", err)
 	}
-	return n.doors.Address(id)
+	c, err := x509.ParseCertificate(signed.Certificate)
+	if err != nil {
+		return fmt.Errorf("the new certificate: %w", err)
+	}
+	return n.server.Trust().RenewDoor(ctx, id, c)
 }
+
+// limitedDoor returns the address of the limited door with that id, or "".
+func (n *renewals) limitedDoor(id record.ServerID) string { return n.server.Trust().DoorAddr(id) }
 
 // post sends a step to a server to which there is no link.
 func (n *renewals) post(ctx context.Context, to record.ServerID, path string, body []byte) (answer json.RawMessage, err error) {
@@ -153,8 +160,8 @@ func (n *renewals) post(ctx context.Context, to record.ServerID, path string, bo
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := transport.RoundTrip(req)
-	if err != nil && n.limitedDoor(to) != "" { // the usual advice would give it a certificate without its limit
-		return nil, &client.CommandError{Text: "the door does not answer: " + err.Error(), Next: "let the servers reach its port, or invite it again with --volumes"}
+	if _, refused := errors.AsType[*trust.RefusedError](err); err != nil && !refused && n.limitedDoor(to) != "" { // the usual advice would give it a certificate without its limit
+		return nil, &client.CommandError{Text: "the door does not answer: " + err.Error(), Next: trust.DoorAdvice(to.String())}
 	}
 	if err != nil {
 		return nil, unreached(to, err)

@@ -191,16 +191,6 @@ func (h *Host) greeted(v *visitor, c *x509.Certificate, q *question) {
 	v.cert, v.greeting, v.greeted = c, *q, time.Now()
 }
 
-// Address returns where a door that has greeted this server accepts a renewal, or "".
-func (h *Host) Address(id record.ServerID) string {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if v := h.doors[id]; v != nil && v.cert != nil {
-		return cert.DoorAddr(v.cert)
-	}
-	return ""
-}
-
 // Doors describes the doors that run, by id.
 func (h *Host) Doors() (list []client.ServerStatus) {
 	servers := h.Server.Servers()
