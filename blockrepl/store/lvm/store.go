@@ -156,7 +156,8 @@ func (s *Store) Snapshot(from, path string) error {
 	if err := link(path, lv); err != nil {
 		return err
 	}
-	return s.change(lv.VG, "lvcreate", "--snapshot", "--name", lv.LV, "--addtag", s.tag, "--setactivationskip", "n", origin.String())
+	// With --snapshot, lvm would also ask the kernel for the target of old-style snapshots.
+	return s.change(lv.VG, "lvcreate", "--type", "thin", "--name", lv.LV, "--addtag", s.tag, "--setactivationskip", "n", origin.String())
 }
 
 func lost(lv Name, path string) error {

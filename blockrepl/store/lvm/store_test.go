@@ -62,7 +62,7 @@ func (h *host) run(args ...string) (out []byte, err error) {
 	case "lvcreate":
 		lv.LV = option("--name")
 		h.volumes[lv.LV] = &volume{Name: lv.LV, Type: "thin", Pool: "thin", Tags: option("--addtag"), Bytes: strings.TrimSuffix(option("--virtualsize"), "b")}
-		if origin := h.volumes[filepath.Base(args[len(args)-1])]; slices.Contains(args, "--snapshot") {
+		if origin := h.volumes[filepath.Base(args[len(args)-1])]; !slices.Contains(args, "--thinpool") {
 			h.volumes[lv.LV].Origin, h.volumes[lv.LV].Bytes = origin.Name, origin.Bytes
 		}
 		h.active[lv.mapped()] = true
