@@ -170,6 +170,20 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	}
 }
 
+func TestClaimsAreMadeRestoredAndGrownWhileAServerIsDown(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abc", 5*time.Second)
+	d := r.startController("c")
+	r.servers["a"].kill()
+	source := d.create(claim{name: "source"})
+	r.write(source, []byte("monday"))
+	restored := d.create(claim{name: "restored", mib: 32, snapshot: d.snapshot(source, "monday")})
+	r.wantData(restored, []byte("monday"))
+	if st := r.status(restored.name); st.SizeBytes != 32*mib || st.State != client.StateDegraded {
+		t.Errorf("the restored claim has %d bytes, and is %s", st.SizeBytes, st.State)
+	}
+}
+
 // Each server in turn is the witness of the source, and each that of the clone.
 func TestRestoreWorksWithAnyWitness(t *testing.T) {
 	t.Parallel()

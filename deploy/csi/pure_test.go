@@ -190,6 +190,17 @@ func TestCloneStaysWithItsSourceIfTheClassAllowsIt(t *testing.T) {
 	}
 }
 
+// Kubernetes schedules no pod with a new claim while the capacity is 0.
+func TestCapacityRemainsWhileAMajorityRuns(t *testing.T) {
+	s := fleet("a north r1 100", "b north r2 20", "c south r1 10")
+	for _, down := range []struct{ server, want int64 }{{2, 20}, {1, 0}} {
+		s.Servers[down.server].Answers = false
+		if _, largest := capacity(s.Servers, &parameters{}); largest != down.want {
+			t.Errorf("%+v: got %d", down, largest)
+		}
+	}
+}
+
 func TestCapacity(t *testing.T) {
 	s := fleet("a north r1 100", "b north r2 20", "c south r1 10", "d south r1 30", "e west r1 500 door")
 	for _, test := range []struct {

@@ -164,20 +164,24 @@ func replace(servers []string, i int, first string) []string {
 func capacity(servers []client.ServerStatus, p *parameters) (total, largest int64) {
 	// Two copies never share a domain: a server, or a value of the label that keeps them apart.
 	sums, maxima, stores := map[string]int64{}, map[string]int64{}, 0
-	for i := range servers {
-		s := &servers[i]
+	domains := map[string]bool{} // those whose servers are down too
+	for _, s := range servers {
 		if !s.Door {
 			stores++
 		}
-		if takesCopies(s, p) {
-			domain := cmp.Or(s.Place[p.apart()], s.Server)
+		domain, answers := cmp.Or(s.Place[p.apart()], s.Server), s.Answers
+		if s.Answers = true; !takesCopies(&s, p) {
+			continue
+		}
+		if domains[domain] = true; answers {
 			sums[domain], maxima[domain] = sums[domain]+s.FreeBytes, max(maxima[domain], s.FreeBytes)
 		}
 	}
 	copies := cmp.Or(p.copies, max(1, min(3, stores)))
-	if len(sums) < copies {
+	if len(domains) < copies || len(sums) <= copies/2 {
 		return 0, 0
 	}
+	copies = min(copies, len(sums)) // a majority creates the volume
 	// Each of the copies-1 roomiest domains may be too large to fill. The rest must then hold the other copies.
 	rising, rest := slices.Sorted(maps.Values(sums)), int64(0)
 	for i, free := range rising {
