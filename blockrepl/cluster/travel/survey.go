@@ -50,7 +50,6 @@ func (k *Keeper) Report(ctx context.Context, reach record.Seq) (*Report, error) 
 	if err != nil || r.Resyncing {
 		return &Report{Epoch: r.Epoch, Copies: r.Copies, Resyncing: true}, err
 	}
-	r.Stuck = k.obstacle()
 	ctx, cancel = context.WithTimeout(ctx, askWait) // a disk that hangs must not collect requests
 	defer cancel()
 	return r, k.o.Store.SyncWithin(ctx)
@@ -64,6 +63,7 @@ func (k *Keeper) ownReport(ctx context.Context) (*Report, replica.View, error) {
 	applied := k.o.Applier.Applied()
 	view, err := k.v.ViewSoon(ctx)
 	r := &Report{Inventory: k.o.Store.Inventory(), Epoch: view.Epoch, Applied: applied, Copies: copiesOf(&view.Config.Roster), Resyncing: view.Resync != nil || view.Blank}
+	r.Stuck = k.obstacle()
 	return r, view, err
 }
 
@@ -106,7 +106,7 @@ func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool)
 	}
 	wants, wait := s.wants(), moveWait{}
 	if moves {
-		if wait = s.moveWait(); wait.why == "" {
+		if wait = s.moveWait(); wait.why == "" && k.o.Store.SyncWithin(ctx) == nil { // the master may be the new member
 			k.v.Post(replica.Carried{Epoch: s.roster.Epoch, Number: s.roster.Number})
 		}
 	}
