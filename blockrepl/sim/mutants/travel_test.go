@@ -28,6 +28,16 @@ var travel = area{"blockrepl", []mutation{
 		{"v.p.suspect(parts[0].seq, err)", ""},
 	}},
 
+	{"compact a compared bookmark onto one that it skips", test("TestCompactionKeepsAComparedBookmarkThatArrivedOutOfOrder"), edits{
+		{" && !skips(chain, o.Seq)", " && len(chain) >= 0"},
+	}},
+	{"take a redo for damage", test("TestBlockAheadOfItsSumDamagesNoBookmark"), edits{
+		{"rec.Kind == record.KindTrim && !p.o.Image.Redoing() {", "rec.Kind == record.KindTrim {"},
+	}},
+	{"learn no hold from a peer", test("TestCopyLearnsTheHoldsThatItMissed"), edits{
+		{"holds := p.marks.newerHolds(named)", "holds := p.marks.newerHolds(nil)"},
+	}},
+
 	// B2: a loss is reported.
 	{"stay healthy without a bookmark", test("TestLostBookmarkIsReportedUntilItIsRemoved"), edits{
 		{"t.State, next = client.StateDegraded, t.say", "next = t.say"},

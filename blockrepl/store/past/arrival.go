@@ -47,10 +47,10 @@ func (p *Past) Arrival() (Arrival, bool) {
 func (p *Past) Begin(b Bookmark, flawed bool, present func() (record.Seq, bool)) (Arrival, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	return p.begin(b, flawed, present)
+	return p.begin(b, func(o Bookmark) bool { return flawed || !o.Damaged }, present)
 }
 
-func (p *Past) begin(b Bookmark, flawed bool, present func() (record.Seq, bool)) (Arrival, error) {
+func (p *Past) begin(b Bookmark, mayRestOn func(Bookmark) bool, present func() (record.Seq, bool)) (Arrival, error) {
 	if err := p.abandon(); err != nil {
 		return Arrival{}, err
 	}
@@ -65,7 +65,7 @@ func (p *Past) begin(b Bookmark, flawed bool, present func() (record.Seq, bool))
 		return Arrival{}, err
 	}
 	a := Arrival{layer: layer{Seq: b.Seq}}
-	if i := slices.IndexFunc(p.marks.List, func(o Bookmark) bool { return o.Seq > b.Seq && (flawed || !o.Damaged) }); i >= 0 {
+	if i := slices.IndexFunc(p.marks.List, func(o Bookmark) bool { return o.Seq > b.Seq && mayRestOn(o) }); i >= 0 {
 		base := p.marks.List[i]
 		a.Through, a.BaseTime, a.Base, a.After, a.Damaged = base.Seq, base.Time, base.Layer, base.After, base.Damaged
 	} else {
@@ -196,7 +196,7 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	switch {
 	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
 		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a bookmark of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
-	case bytes > p.FreeSpace():
+	case a.Local && bytes > p.compactSpace(), !a.Local && bytes > p.FreeSpace():
 		return a, nil, ErrNoSpace
 	}
 	if a.Next = next; len(recs) == 0 && a.First != 0 {

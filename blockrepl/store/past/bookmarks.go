@@ -31,8 +31,9 @@ type Bookmark struct {
 	// Back is the target number while a rollback from this bookmark runs, and the volume holds a mix of both
 	// states. Data that the rollback needs is not evicted meanwhile.
 	Back record.Seq `json:"back,omitempty"`
-	// Hold is set by a command; see Held.
-	Hold bool `json:"hold,omitempty"`
+	// Hold is set by a command; see Held. HoldSeq is the record that last changed it, or 0.
+	Hold    bool       `json:"hold,omitempty"`
+	HoldSeq record.Seq `json:"hold_seq,omitempty"`
 }
 
 // storedAs reports whether b and o are one bookmark with the same contents.

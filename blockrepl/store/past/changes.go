@@ -3,7 +3,6 @@ package past
 import (
 	"iter"
 	"math"
-	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -35,7 +34,7 @@ func (v *View) ChangesFrom(lo int64, until *Bookmark, limit int) (list []record.
 		}
 		return false
 	}
-	if until != nil && slices.ContainsFunc(v.layers, func(l layer) bool { return l.Compared && l.Seq < until.Seq && until.Seq < l.Through }) {
+	if until != nil && skips(v.layers, until.Seq) {
 		add(record.Extent{Lo: lo, Hi: size}) // see layer.Compared
 		return list, 0, v.checkGone()
 	}

@@ -79,13 +79,27 @@ func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
 			err = ctx.Err()
 		}
 	}
-	if err != nil || !worth(needed) || needed > p.FreeSpace() {
+	if err != nil || !worth(needed) {
 		return 0, err
+	}
+	if needed > p.compactSpace() {
+		p.thinned.Store(true)
+		return 0, ErrNoSpace
 	}
 	if err := p.storeAllAgain(ctx, list); err != nil {
 		return 0, err
 	}
 	return stored - needed, nil
+}
+
+// compactSpace returns how many bytes a compaction may write. It does not make space scarce, which would cost named
+// bookmarks. Once space is scarce it may use all but the reserve, or removing a bookmark could never end that.
+func (p *Past) compactSpace() int64 {
+	d := p.o.Space.Disk()
+	if d.Free < d.Scarce() {
+		return d.Free - d.Reserve
+	}
+	return d.Free - d.Scarce()
 }
 
 // storeAllAgain stores the result of compactable again, newest first.
@@ -142,10 +156,13 @@ func (p *Past) beginLocal(b Bookmark) (a Arrival, there bool, err error) {
 	if now := p.marks.Arrival; now != nil && !now.Local || p.closed {
 		return a, false, ErrGone
 	}
-	if i := slices.IndexFunc(p.marks.List, b.Same); i < 0 || i == len(p.marks.List)-1 {
+	i := slices.IndexFunc(p.marks.List, b.Same)
+	if i < 0 || i == len(p.marks.List)-1 {
 		return a, false, nil
 	}
-	a, err = p.begin(b, false, func() (record.Seq, bool) { return 0, false })
+	chain := p.marks.chain(p.marks.List[i].Layer)
+	mayRestOn := func(o Bookmark) bool { return !o.Damaged && !skips(chain, o.Seq) }
+	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return 0, false })
 	if a.Local = true; err == nil {
 		p.change(func() { p.marks.Arrival.Local = true })
 	}

@@ -2,6 +2,7 @@ package past
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -135,5 +136,59 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 	}
 	if compactions == 0 {
 		t.Error("no history had a compaction")
+	}
+}
+
+// The layer of a lacks a block that b changed and c changed back, so a must not come to rest on b.
+func TestCompactionKeepsAComparedBookmarkThatArrivedOutOfOrder(t *testing.T) {
+	from, to := fileRig(t, 1<<20), fileRig(t, 1<<20)
+	to.copy = 4
+	for _, r := range []*rig{from, to} {
+		for i, name := range []string{"a", "b", "c"} {
+			r.write(0, 4096, byte(1+i%2))
+			r.take(name)
+		}
+	}
+	a, err := to.Begin(from.Bookmarks()[0], false, nil)
+	if err == nil {
+		_, err = to.Put(a, nil, 1<<20, true)
+	}
+	if err = errors.Join(err, to.fetchAll(from), to.storeAllAgain(t.Context(), to.Bookmarks())); err != nil || to.names() != "abc" {
+		t.Fatalf("has %q: %v", to.names(), err)
+	}
+	for i, b := range to.Bookmarks() {
+		to.wantFirstByte(b, byte(1+i%2))
+	}
+}
+
+func (r *rig) wantFirstByte(b Bookmark, want byte) {
+	r.t.Helper()
+	v, err := r.Look(b)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	defer v.Close()
+	got := make([]byte, 1)
+	if err := v.ReadAt(got, 0); err != nil || got[0] != want {
+		r.t.Errorf("bookmark %s begins with %d, want %d: %v", b.Name, got[0], want, err)
+	}
+}
+
+func TestRemovingBookmarksAfterAHeldOneFreesAFullDisk(t *testing.T) {
+	r := fileRig(t, 1<<20)
+	for _, name := range []string{"pve-a", "pve-b", "pve-c", "pve-d"} {
+		r.writeNoise(0, 64<<10)
+		r.take(name)
+	}
+	r.remove("pve-b")
+	r.remove("pve-c")
+	r.free.Store(10)
+	if _, err := r.Compact(t.Context()); !errors.Is(err, ErrNoSpace) || !r.Thinned() {
+		t.Errorf("a compaction that would make space scarce: %v; is repeated: %v", err, r.Thinned())
+	}
+	r.free.Store(-1 << 20)
+	_, err := r.Compact(t.Context())
+	if r.Tidy(time.Second); err != nil || r.Bytes() > 70<<10 {
+		t.Errorf("bookmarks %q take %d bytes, want 64 KiB: %v", r.names(), r.Bytes(), err)
 	}
 }

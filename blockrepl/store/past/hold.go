@@ -21,16 +21,33 @@ func AlwaysHeld(name string) bool {
 // Held reports whether b stays even if the disk fills up. One that has not arrived yet does not.
 func (b Bookmark) Held() bool { return !b.Partial && (b.Hold || AlwaysHeld(b.Name)) }
 
-// SetHold holds or releases a bookmark, as ordered by record seq.
+// SetHold holds or releases a bookmark, as ordered by record seq. A replay does not undo a later order.
 func (p *Past) SetHold(name string, hold bool, seq record.Seq) error {
 	return p.update(func() bool {
-		for _, list := range []*[]Bookmark{&p.marks.List, &p.marks.Missing} {
-			if i := slices.IndexFunc(*list, func(b Bookmark) bool { return b.Name == name && b.Seq < seq && b.Hold != hold && !b.Partial }); i >= 0 {
-				*list = slices.Clone(*list)
-				(*list)[i].Hold = hold
-				return true
-			}
+		return p.marks.setHold(hold, seq, func(b Bookmark) bool { return b.Name == name && max(b.Seq, b.HoldSeq) < seq })
+	})
+}
+
+// setHold changes the bookmark that matches, whether it is here or missing, and reports whether there is one.
+func (s *bookmarks) setHold(hold bool, seq record.Seq, matches func(Bookmark) bool) bool {
+	for _, list := range []*[]Bookmark{&s.List, &s.Missing} {
+		if i := slices.IndexFunc(*list, func(b Bookmark) bool { return !b.Partial && matches(b) }); i >= 0 {
+			*list = slices.Clone(*list)
+			(*list)[i].Hold, (*list)[i].HoldSeq = hold, seq
+			return true
 		}
-		return false
+	}
+	return false
+}
+
+// newerHolds returns the bookmarks of another server whose holds this one has missed, as it does while it runs 0.2.0.
+func (s *bookmarks) newerHolds(theirs []Bookmark) []Bookmark {
+	own := map[record.Seq]Bookmark{}
+	for _, b := range slices.Concat(s.List, s.Missing) { // a missing one replaces its hidden entry
+		own[b.Seq] = b
+	}
+	return slices.DeleteFunc(slices.Clone(theirs), func(b Bookmark) bool {
+		o := own[b.Seq]
+		return !o.Same(b) || b.HoldSeq < o.HoldSeq || b.HoldSeq == o.HoldSeq && (o.Hold || !b.Hold)
 	})
 }

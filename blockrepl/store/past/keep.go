@@ -74,7 +74,8 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	for _, x := range fresh {
 		runtime.Gosched() // on a single CPU this loop would delay client writes
 		if err := p.read(x, func(rec *record.Record) error {
-			if kept = append(kept, content{piece{rec.Extent(), 0}, from}); rec.Kind == record.KindTrim {
+			// A redo finds blocks ahead of their sums. They were saved before; if not, a reader finds the damage.
+			if kept = append(kept, content{piece{rec.Extent(), 0}, from}); rec.Kind == record.KindTrim && !p.o.Image.Redoing() {
 				p.suspect(at+record.Seq(len(kept)), ErrLost)
 			}
 			return p.add(rec, from)

@@ -35,6 +35,11 @@ type layer struct {
 	Compared bool `json:"compared,omitempty"`
 }
 
+// skips reports whether one of the layers says nothing about the state at seq; see layer.Compared.
+func skips(list []layer, seq record.Seq) bool {
+	return slices.ContainsFunc(list, func(l layer) bool { return l.Compared && l.Seq < seq && seq < l.Through })
+}
+
 // layerOf returns the index of the layer that holds record seq.
 func layerOf(ascending []layer, seq record.Seq) (int, bool) {
 	i, _ := slices.BinarySearchFunc(ascending, seq, func(l layer, seq record.Seq) int { return cmp.Compare(l.Last, seq) })

@@ -50,14 +50,15 @@ func (p *Past) Lacks() bool {
 	return len(p.marks.Missing) > 0 || slices.ContainsFunc(p.marks.List, func(b Bookmark) bool { return b.Damaged && !b.Automatic() })
 }
 
-// Adopt notes the unknown ones among another server's bookmarks as missing, and drops those that have ended
-// there. That server must have applied every record that this one had when Inventory returned edits. Adopt
-// returns false if a record has changed the list since, because it may have removed one of them.
+// Adopt notes the unknown ones among another server's bookmarks as missing, takes over newer holds, and drops those
+// that have ended there. That server must have applied every record that this one had when Inventory returned edits.
+// Adopt returns false if a record has changed the list since, because it may have removed one of them.
 func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
 	news, over := p.marks.news(named, ended)
-	if len(news)+len(over) == 0 {
+	holds := p.marks.newerHolds(named)
+	if len(news)+len(over)+len(holds) == 0 {
 		return true, nil
 	}
 	if err := p.makeLog(); err != nil {
@@ -72,6 +73,9 @@ func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, 
 		p.marks.List = slices.DeleteFunc(slices.Clone(p.marks.List), func(b Bookmark) bool { return slices.ContainsFunc(over, b.Same) })
 		for _, b := range news {
 			p.marks.miss(b)
+		}
+		for _, b := range holds {
+			p.marks.setHold(b.Hold, b.HoldSeq, b.Same)
 		}
 	})
 	if !current {
