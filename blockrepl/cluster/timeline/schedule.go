@@ -95,11 +95,13 @@ func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error
 	return nil
 }
 
-// scheduledAnywhere lists the bookmarks of all copies, since this one may lack some.
+// scheduledAnywhere lists the bookmarks of all copies, since this one may lack some, and the lost ones.
 func (t *Timeline) scheduledAnywhere(ctx context.Context) (list []schedule.Bookmark) {
 	all, _ := t.AllBookmarks(ctx)
-	for _, b := range all.Bookmarks {
-		list = append(list, schedule.Bookmark{Name: b.Name, Time: b.Time, Held: b.Held})
+	for _, b := range WithMissing(all).Bookmarks {
+		if b.Lost || len(b.Servers) > 0 { // any other counts again when its server returns
+			list = append(list, schedule.Bookmark{Name: b.Name, Time: b.Time, Held: b.Held, Lost: b.Lost})
+		}
 	}
 	return list
 }

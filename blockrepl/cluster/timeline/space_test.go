@@ -72,3 +72,16 @@ func TestRemovingAHeldBookmarkEndsTheWaitForItsSpace(t *testing.T) {
 		c.WantVolume(make([]byte, c.Volume.Size), 0, 1)
 	})
 }
+
+func TestScheduleExpiresTheBookmarksThatAFullDiskCost(t *testing.T) {
+	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
+		free.Store(60 * mib)
+		time.Sleep(time.Second)
+		c.Bookmark(0, "hourly.19990101-000000")
+		c.Await(0, "reporting the loss", func(s client.VolumeStatus) bool { return s.Bookmarks != nil && len(s.Bookmarks.Lost) == 1 })
+		free.Store(1 << 40)
+		time.Sleep(5 * time.Second)
+		c.Must(c.Operator(0).Set(t.Context(), c.Volume.Name, client.SetRequest{Bookmarks: new("hourly:1")}))
+		c.AwaitHealthy(0, 1)
+	})
+}

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"slices"
 	"strings"
 	"time"
 )
@@ -13,6 +14,7 @@ type Bookmark struct {
 	Name string
 	Time time.Time // by the wall clock of the server that took it
 	Held bool
+	Lost bool // no copy has its content
 }
 
 // Now is one reading of both clocks.
@@ -73,6 +75,7 @@ func (s *Schedule) Due(plan Plan, list []Bookmark, now Now) (take, remove []stri
 
 func (s *Schedule) isDue(p Period, list []Bookmark, now Now) bool {
 	recent := func(b sighting) bool { return b.name != "" && now.Uptime-b.at < p.shortest()/2 }
+	list = slices.DeleteFunc(slices.Clone(list), func(b Bookmark) bool { return b.Lost })
 	if len(list) == 0 {
 		return !recent(s.taken[p])
 	}
@@ -91,12 +94,21 @@ func (s *Schedule) Took(name string, now Now) {
 	}
 }
 
-// surplus names all but the newest keep of the bookmarks that are not held.
+// surplus names all but the newest keep of the bookmarks that are not held, oldest first. A lost one expires in its
+// turn, but displaces none that can be read.
 func surplus(list []Bookmark, keep int) (names []string) {
-	for _, b := range list {
-		if !b.Held {
+	newer, readable := 0, 0
+	for _, b := range slices.Backward(list) {
+		if b.Held {
+			continue
+		}
+		if readable >= keep || b.Lost && newer >= keep {
 			names = append(names, b.Name)
 		}
+		if newer++; !b.Lost {
+			readable++
+		}
 	}
-	return names[:max(0, len(names)-keep)]
+	slices.Reverse(names)
+	return names
 }

@@ -99,3 +99,14 @@ func TestBadPlansAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestLostBookmarksExpireButDisplaceNoOthers(t *testing.T) {
+	v := newVolume(t, "hourly:4")
+	v.run(3*time.Hour, steady)
+	for i := range v.list {
+		v.list[i].Lost = i > 0
+	}
+	v.plan[Hourly] = 2
+	v.run(time.Minute, steady)
+	v.want(t, "hourly.20260129-092000 hourly.20260129-110000 hourly.20260129-120000")
+}
