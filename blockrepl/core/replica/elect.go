@@ -60,6 +60,9 @@ func (r *Replica) tryElect() {
 		return
 	}
 	st := r.hard.State
+	if c.vote.Newest().Compare(&st.Roster) == 0 {
+		first.Settings = st.Settings // keepSettings may have added them since the vote began
+	}
 	st.Roster = first
 	r.beginEpoch(st, wire.EpochStart{})
 	r.promoted(c)

@@ -233,6 +233,7 @@ func (r *Replica) received(ev Received) {
 		return
 	}
 	p.lastHeard = r.now
+	r.keepSettings(p, ev.Msg)
 	switch m := ev.Msg.(type) {
 	case *wire.Append:
 		r.onAppend(p, m)
