@@ -194,13 +194,21 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 func (c *creation) sourceBookmark(ctx context.Context, s *clusterState) (*client.ClusterVolume, client.Bookmark, error) {
 	source := c.request.GetVolumeContentSource()
 	if snapshot := source.GetSnapshot(); snapshot != nil {
-		return c.lookUpSnapshot(ctx, s, snapshot.GetSnapshotId())
+		v, b, err := c.lookUpSnapshot(ctx, s, snapshot.GetSnapshotId())
+		if b.Lost {
+			err = status.Errorf(codes.NotFound, "snapshot %s of volume %s is lost: no copy has its content; see `blockrepl status %[2]s`", b.Name, v.Name)
+		}
+		return v, b, err
 	}
 	v, err := c.lookUp(ctx, s, source.GetVolume().GetVolumeId())
 	if err != nil {
 		return nil, client.Bookmark{}, err
 	}
 	b, err := c.bookmark(ctx, v, client.BookmarkRequest{Name: cloneBookmark(c.name), KeepSeconds: int64(cloneBookmarkKept.Seconds())})
+	if b.Lost {
+		c.dropCloneBookmark(ctx, s)
+		err = status.Errorf(codes.Unavailable, "bookmark %s of volume %s is lost; the next attempt takes another", b.Name, v.Name)
+	}
 	return v, b, err
 }
 

@@ -86,7 +86,8 @@ func (c cluster) bookmarkGroup(ctx context.Context, volumes []*client.ClusterVol
 }
 
 func groupOf(name string, snapshots []*csi.Snapshot) *csi.VolumeGroupSnapshot {
-	return &csi.VolumeGroupSnapshot{GroupSnapshotId: name, Snapshots: snapshots, CreationTime: snapshots[0].CreationTime, ReadyToUse: true}
+	ready := !slices.ContainsFunc(snapshots, func(s *csi.Snapshot) bool { return !s.GetReadyToUse() })
+	return &csi.VolumeGroupSnapshot{GroupSnapshotId: name, Snapshots: snapshots, CreationTime: snapshots[0].CreationTime, ReadyToUse: ready}
 }
 
 // checkGroup returns an error unless the snapshots are exactly those of the group.

@@ -274,3 +274,20 @@ func TestSnapshotBeyondTheLimitIsRefused(t *testing.T) {
 	wantCode(t, "one more", errOf(c.bookmark(t.Context(), v, client.BookmarkRequest{Name: "new"})), codes.ResourceExhausted)
 	must(c.bookmark(t.Context(), v, client.BookmarkRequest{Name: "last"}))(t)
 }
+
+func TestLostSnapshotIsNeitherReadyNorRestored(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"bookmarks":[{"name":"csi-kept","seq":1,"servers":["a"]},{"name":"csi-lost","seq":2,"servers":[],"lost":true}]}`)
+	}))
+	defer server.Close()
+	c := creation{cluster: cluster{client.New(client.Addr(server.Listener.Addr().String()))}}
+	s := &clusterState{ClusterStatus: client.ClusterStatus{ClusterVolumes: []client.ClusterVolume{{Name: "db", UUID: someUUID}}}}
+	list := must(c.snapshots(t.Context(), s, someUUID, ""))(t)
+	if len(list) != 2 || !list[0].GetReadyToUse() || list[1].GetReadyToUse() || groupOf("g", list).GetReadyToUse() {
+		t.Fatalf("the snapshots are %v", list)
+	}
+	c.request = &csi.CreateVolumeRequest{VolumeContentSource: &csi.VolumeContentSource{Type: &csi.VolumeContentSource_Snapshot{
+		Snapshot: &csi.VolumeContentSource_SnapshotSource{SnapshotId: list[1].GetSnapshotId()}}}}
+	_, _, err := c.sourceBookmark(t.Context(), s)
+	wantCode(t, "restore", err, codes.NotFound)
+}

@@ -13,11 +13,11 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// A snapshot is a bookmark that never expires.
+// A snapshot is a bookmark that never expires. A lost one stays listed, not ready, until it is deleted.
 
 func snapshotOf(v *client.ClusterVolume, b client.Bookmark) *csi.Snapshot {
 	s := &csi.Snapshot{SnapshotId: snapshotID{v.UUID, b.Name, b.Seq}.String(), SourceVolumeId: v.UUID,
-		SizeBytes: b.SizeBytes, CreationTime: timestamppb.New(b.Time), ReadyToUse: true}
+		SizeBytes: b.SizeBytes, CreationTime: timestamppb.New(b.Time), ReadyToUse: !b.Lost}
 	if strings.HasPrefix(b.Name, groupPrefix) {
 		s.GroupSnapshotId = b.Name
 	}

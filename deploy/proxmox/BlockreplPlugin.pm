@@ -178,10 +178,13 @@ sub disk {
         // die "blockrepl: no running server has volume " . volume(@_) . "; see: blockrepl status\n";
 }
 
-sub has_bookmark {
+# The list also has the bookmarks whose content is lost, or on servers that are down.
+sub find_bookmark {
     my ($scfg, $volume, $bookmark) = @_;
-    return scalar grep { $_->{name} eq $bookmark } @{ run($scfg, qw(bookmark list), $volume)->{bookmarks} // [] };
+    return first { $_->{name} eq $bookmark } @{ run($scfg, qw(bookmark list), $volume)->{bookmarks} // [] };
 }
+
+sub has_bookmark { return defined(find_bookmark(@_)) }
 
 sub remove_bookmark {
     my ($scfg, $volume, $bookmark) = @_;
@@ -544,8 +547,10 @@ sub volume_snapshot_delete {
 sub check_snapshot {
     my ($scfg, $storeid, $volname, $snap) = @_;
     my $volume = volume($scfg, $storeid, $volname);
+    my $found = find_bookmark($scfg, $volume, snapshot_bookmark($snap)) // {};
+    die "blockrepl: snapshot '$snap' of $storeid:$volname is lost; see: blockrepl status $volume\n" if $found->{lost};
     die "blockrepl: no running server has snapshot '$snap' of $storeid:$volname; see: blockrepl events $volume\n"
-        if !has_bookmark($scfg, $volume, snapshot_bookmark($snap));
+        if !@{ $found->{servers} // [] };
     return;
 }
 

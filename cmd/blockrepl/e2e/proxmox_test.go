@@ -133,6 +133,10 @@ func pveSnapshots(d, e *pveNode) {
 		e.call("volume_snapshot_delete", e.scfg, storageID, log, "one")
 	}
 	e.refuses("no running server has snapshot 'one'", "volume_rollback_is_possible", e.scfg, storageID, log, "one")
+	for lost, want := range map[bool]string{true: "is lost", false: "no running server has"} {
+		absent := map[string]any{"name": "pve-two", "servers": []string{}, "lost": lost}
+		e.refuses(want, "with_bookmark", absent, "volume_rollback_is_possible", e.scfg, storageID, log, "two")
+	}
 }
 
 func pveTemplates(d, e *pveNode) {

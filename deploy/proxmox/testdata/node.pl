@@ -37,7 +37,17 @@ sub locked_and_slow {
     return ($result, $held, $wait);
 }
 
+# Calls a method while the program lists only that bookmark.
+sub with_bookmark {
+    my ($bookmark, $method, @args) = @_;
+    ($method) = $method =~ /(\w+)/;
+    no warnings qw(once redefine);
+    local *PVE::Storage::Custom::BlockreplPlugin::run = sub { return { bookmarks => [$bookmark] } };
+    return PVE::Storage::Custom::BlockreplPlugin->$method(@args);
+}
+
 my %own = (
+    with_bookmark => \&with_bookmark,
     locked_and_slow => \&locked_and_slow,
     qmp => sub { PVE::QemuServer::Monitor::mon_cmd($_[0], $_[1], %{ $_[2] // {} }) },
     configure => sub { $PVE::QemuConfig::CONFIGS{ $_[0] } = $_[1] },
