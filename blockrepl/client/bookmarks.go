@@ -29,6 +29,8 @@ type Bookmark struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// Held is set if the bookmark is never dropped for space. A server counts as full instead.
 	Held bool `json:"held,omitempty"`
+	// HoldIgnoredBy lists those of Servers that run 0.2.0, and so may drop it although it is held.
+	HoldIgnoredBy []string `json:"hold_ignored_by,omitempty"`
 	// UsedBytes is the size of the old contents that were saved between it and the next bookmark, on the server
 	// where that is largest. Older bookmarks may need them too.
 	UsedBytes int64 `json:"used_bytes,omitempty"`

@@ -106,8 +106,15 @@ func (v *Volume) newTimeline() *timeline.Timeline {
 	return timeline.New(timelineAdapter{v}, timeline.Options{
 		Self: o.ID, Relay: v.s.Relay, Store: v.past, Image: v.img, Applier: v.applier, Space: v.s.reclaim,
 		Stopping: v.stopping, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
+		IgnoresHolds: func(id record.ServerID) bool {
+			l := v.s.links.To(id)
+			return l != nil && l.Version() < holdsSince
+		},
 	})
 }
+
+// holdsSince is the first wire version whose servers hold bookmarks.
+const holdsSince = 5
 
 // timelineAdapter implements timeline.Volume.
 type timelineAdapter struct{ *Volume }

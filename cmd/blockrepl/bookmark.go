@@ -131,6 +131,9 @@ func changeBookmark(c *cli.Context, a *client.Client, volumes []string, q client
 		default:
 			fmt.Fprintf(w, "bookmark %s of %s is taken; to look at it, on a client: %s --at %s --writable\n", q.Name, volume, attachHere(c, volume), q.Name)
 		}
+		if q.Hold {
+			printIgnoredHold(w, r)
+		}
 	})
 }
 
@@ -154,7 +157,21 @@ func changeGroup(c *cli.Context, a *client.Client, q client.GroupBookmarkRequest
 			outcome = "is removed"
 		}
 		fmt.Fprintf(w, "bookmark %s of %s %s\n", q.Name, strings.Join(volumes, " "), outcome)
+		if q.Hold {
+			printIgnoredHold(w, r.Bookmarks...)
+		}
 	})
+}
+
+// printIgnoredHold names the servers that may drop held bookmarks.
+func printIgnoredHold(w io.Writer, reports ...client.BookmarkReport) {
+	var old []string
+	for _, r := range reports {
+		old = append(old, r.Bookmark.HoldIgnoredBy...)
+	}
+	if slices.Sort(old); len(old) > 0 {
+		fmt.Fprintf(w, "servers of 0.2.0 ignore the hold, and may drop the bookmark to free space; upgrade %s\n", strings.Join(slices.Compact(old), " "))
+	}
 }
 
 func bookmarkList(c *cli.Context, a *client.Client) error {
@@ -196,6 +213,9 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 		}
 		if b.Held {
 			kept += ", held"
+		}
+		if len(b.HoldIgnoredBy) > 0 {
+			kept += " except on " + strings.Join(b.HoldIgnoredBy, " ")
 		}
 		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+kept, holdersText(&b))
 	}

@@ -119,12 +119,23 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 	}
 	settleLacked(&all)
 	for i := range all.Bookmarks {
+		t.NoteIgnoredHold(&all.Bookmarks[i])
 		all.Bookmarks[i].Servers = preferIntact(all.Bookmarks[i].Servers, all.Differing)
 	}
 	if all.Moment != nil {
 		all.Moment.Servers = preferIntact(all.Moment.Servers, all.Differing)
 	}
 	return all, old
+}
+
+// NoteIgnoredHold sets b.HoldIgnoredBy.
+func (t *Timeline) NoteIgnoredHold(b *client.Bookmark) {
+	b.HoldIgnoredBy = nil
+	for _, name := range b.Servers {
+		if id, err := record.ParseServerID(name); b.Held && err == nil && t.o.IgnoresHolds(id) {
+			b.HoldIgnoredBy = append(b.HoldIgnoredBy, name)
+		}
+	}
 }
 
 // preferIntact omits the servers whose images failed verification, unless no others remain.

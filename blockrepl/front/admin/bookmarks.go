@@ -49,7 +49,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		for _, s := range view.Config.InSync {
 			b.Servers = append(b.Servers, s.ID.String())
 		}
-		if q.Remove {
+		if v.Timeline().NoteIgnoredHold(&b); q.Remove {
 			b = list.Bookmarks[there]
 		}
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
@@ -87,6 +87,7 @@ func changeHold(ctx context.Context, v *server.Volume, q client.BookmarkRequest,
 		err = v.Timeline().CommitBookmark(ctx, writers.ChangeHold(b.Name, q.Hold))
 	}
 	b.Held = q.Hold
+	v.Timeline().NoteIgnoredHold(&b)
 	return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 }
 
