@@ -44,6 +44,8 @@ func (v *Volume) borrowPosition(seq record.Seq) {
 	})
 }
 
+func (i lifecycleVolume) MayLeave(ctx context.Context) error { return i.v.travels.MayLeave(ctx) }
+
 // travelAdapter implements travel.Volume and travel.Lenders.
 type travelAdapter struct{ *Volume }
 

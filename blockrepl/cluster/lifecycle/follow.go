@@ -76,8 +76,14 @@ func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error 
 	_, invited := l.invited[id] // the roster that adds this server is on its way
 	l.mu.Unlock()
 	v := l.Server.ByID(id)
-	if d, _ := l.listing(id); v == nil || !l.isFormer(&d, new(v.Standing())) || invited && d.State == core.Living {
+	d, _ := l.listing(id)
+	if v == nil || !l.isFormer(&d, new(v.Standing())) || invited && d.State == core.Living {
 		return nil
+	}
+	if d.State == core.Living {
+		if err := v.MayLeave(ctx); err != nil {
+			return err
+		}
 	}
 	err := l.Evict(ctx, v)
 	if err == nil {

@@ -96,6 +96,8 @@ type Volume interface {
 	Uses(name string) bool
 	// HasWriterAt reports whether a client may be attached for writing at a server.
 	HasWriterAt(ctx context.Context, server record.ServerID) bool
+	// MayLeave returns an error while the members need a bookmark that only this former copy has.
+	MayLeave(ctx context.Context) error
 	// Standing does not block. The server calls Wake when it changes, apart from Leased.
 	Standing() Standing
 	// SetSettings changes the roster on the master, and returns when that is in force.

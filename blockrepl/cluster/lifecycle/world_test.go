@@ -397,6 +397,8 @@ func (v *volume) Name() string {
 	return v.e.Name
 }
 
+func (v *volume) MayLeave(context.Context) error { return nil }
+
 func (v *volume) Entry() datadir.Entry {
 	v.run.n.w.mu.Lock()
 	defer v.run.n.w.mu.Unlock()
