@@ -173,6 +173,8 @@ func copyOutcome(c *client.VerifiedCopy, left *client.VerifyFinding) string {
 	switch {
 	case c.WrongBytes > 0 && c.RepairedBytes == c.WrongBytes:
 		parts = append(parts, units.Bytes(c.WrongBytes)+" were wrong, and are repaired: copied from another server")
+	case c.WrongBytes > 0 && c.RepairedBytes == 0:
+		parts = append(parts, units.Bytes(c.WrongBytes)+" are wrong, and could not be repaired")
 	case c.WrongBytes > 0:
 		parts = append(parts, fmt.Sprintf("%s were wrong, of which %s are repaired", units.Bytes(c.WrongBytes), units.Bytes(c.RepairedBytes)))
 	case c.Skipped != "":

@@ -172,6 +172,8 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 		return !slices.ContainsFunc(t.Peers, func(p client.PeerStatus) bool { return p.Server == id && p.State == "down" })
 	})
 	switch {
+	case !x.Suspect() && t.Master == x.Source: // its clients read the damage
+		return fmt.Sprintf("on %s: blockrepl promote %s; then upgrade %s, and type %s", t.say.Self, t.Name, x.Source, again)
 	case !x.Suspect():
 		return fmt.Sprintf("upgrade %s; then %s", x.Source, again)
 	case len(down) > 0:

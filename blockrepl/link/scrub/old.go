@@ -83,8 +83,11 @@ func overlay(p []byte, x record.Extent, k *wire.Chunk) error {
 // verifyOld has each slave of 0.2.0 compare itself with the master, and returns their reports. Such a slave would copy
 // whatever the master holds, so it repairs only if the pass has vouched for all of that.
 func (p *pass) verifyOld(ctx context.Context, repairs bool) (reports []client.VerifyReport) {
+	if len(p.dispute.extents()) > 0 {
+		return nil // the master may be the damaged one
+	}
 	master := p.v.Position().Epoch.Server
-	vouched := !p.now().Unchecked && len(p.dispute.extents()) == 0 && !slices.ContainsFunc(p.copies, func(c *voter) bool { return c.id == master && c.out != nil })
+	vouched := !p.now().Unchecked && !slices.ContainsFunc(p.copies, func(c *voter) bool { return c.id == master && c.out != nil })
 	for _, c := range p.copies {
 		if !errors.Is(c.out, errOldSlave) {
 			continue

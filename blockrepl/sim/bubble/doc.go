@@ -29,6 +29,7 @@
 //	refill    clones and rollbacks under these faults       refill_test.go
 //	group     bookmarks of several volumes at one instant   group_test.go
 //	fleet     many volumes that heal, with their clients    fleet*_test.go
+//	rot       damaged images, sums and journals in a fleet  rot_test.go
 //	doors     clients behind doors, and fences              door*_test.go
 //	rows      one test for each fault in the manual         row_*_test.go
 //
