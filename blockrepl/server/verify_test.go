@@ -324,10 +324,8 @@ func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 				t.Errorf("server %d: %+v, %v", i, b, err)
 			}
 		}
-		time.Sleep(30 * time.Second) // c is the first standby
-		if st := c.awaitArchive(2); !st.Sends {
-			t.Errorf("c does not send: %+v", st)
-		}
+		time.Sleep(20 * time.Second) // c is the first standby
+		c.await(2, "the sender to the archive", func(VolumeStatus) bool { return c.vol(2).Archived().Sends })
 		c.kill(0)
 		c.await(2, "master", func(st VolumeStatus) bool { return st.Role == "master" })
 	})

@@ -38,7 +38,8 @@ EXAMPLES:
    blockrepl verify vol0 --repair --from b
 
 EXIT STATUS:
-   0 all copies were right (with --repair: are right now)   4 a copy was wrong (with --repair: still is)
+   0 all copies were right, or with --repair are right now
+   4 a copy was wrong, or with --repair still is
    1 an error   3 refused   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
 			&cli.BoolFlag{Name: "all", Usage: "verify every volume of the cluster, one after the other"},
