@@ -143,7 +143,6 @@ func (s *Server) start(ctx context.Context) error {
 	s.running, s.stopRunning = context.WithCancel(run)
 	s.background.Go(func() { s.data.Marks.Run(run) })
 	s.background.Go(func() { s.space.Run(run) })
-	s.background.Go(func() { s.reclaim.Run(s.running) })
 	for _, v := range s.all() {
 		v.start()
 	}
@@ -154,6 +153,8 @@ func (s *Server) start(ctx context.Context) error {
 	s.Go(s.trust.Run)
 	s.lifecycle.Start()
 	s.Go(s.runDrafts)
+	s.reclaim.Add(formerCopies{s})
+	s.background.Go(func() { s.reclaim.Run(s.running) })
 	s.background.Go(func() { s.healer.Run(s.running) })
 	s.Go(s.membership.Run)
 	s.Go(s.membership.RunOlder)

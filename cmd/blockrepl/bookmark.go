@@ -23,7 +23,7 @@ func bookmarkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "bookmark",
 		Usage:     "name the present state of a volume, to look back at it",
-		UsageText: "blockrepl bookmark VOLUME… NAME | list VOLUME | remove VOLUME… NAME | hold|release VOLUME NAME",
+		UsageText: "blockrepl bookmark [remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]",
 		Description: `Names what VOLUME holds now. Clients go on writing; every server that holds a copy takes the
 bookmark at the same moment. From then on the servers keep what is overwritten.
 

@@ -81,6 +81,11 @@ groups:
         annotations:
           volumes: *volumes
           summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member or a bookmark has been missing for 15 minutes, or verify found an image that differs"
+      - alert: BlockreplBookmarksAtRisk
+        expr: blockrepl_bookmarks_at_risk == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }} has little space left for its bookmarks; run blockrepl status"}
       - alert: BlockreplBookmarkLost
         expr: blockrepl:alarm{kind="bookmark-lost"}
         for: 1m

@@ -111,6 +111,15 @@ func setMembers(e *datadir.Entry, r *roster.Roster) {
 	}
 }
 
+// DiscardFormerCopy deletes what Evict has kept, before its time.
+func (l *Volumes) DiscardFormerCopy(ctx context.Context, id record.VolumeID) error {
+	e, ok := l.Entry(id)
+	if !ok || !e.IsFormerCopy() {
+		return fmt.Errorf("%w: server %s has no former copy of volume %s", ErrNotFound, l.ID, id)
+	}
+	return l.discardHere(ctx, &e)
+}
+
 // Evict removes this server's copy of a volume in which another server has replaced it. The copy is kept for
 // RemovedKept, and the volume itself is unaffected.
 func (l *Volumes) Evict(ctx context.Context, v Volume) error {

@@ -2,6 +2,7 @@ package timeline_test
 
 import (
 	"bytes"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -42,6 +43,11 @@ func TestBookmarkThatTakesNothingOutlastsAFullDisk(t *testing.T) {
 		cl.Write(0, servertest.Noise(r, mib))
 		c.Bookmark(0, "tiny")
 		cl.Write(0, servertest.Noise(r, 4096))
+		free.Store(400 * mib)
+		time.Sleep(time.Minute)
+		if st, err := c.Operator(1).ClusterStatus(t.Context(), ""); err != nil || !strings.Contains(st.Servers[0].Next, "bookmark list vol0") {
+			t.Errorf("no warning comes first: %+v, %v", st.Servers, err)
+		}
 		free.Store(30 * mib)
 		time.Sleep(time.Minute)
 		for i := range 2 {

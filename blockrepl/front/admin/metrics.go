@@ -53,6 +53,8 @@ var (
 	descWaitMean  = metric("server_wait_mean_seconds", "The same, on average.", "volume", "server")
 	descLost      = metric("lost_volumes", "Volumes that this server held before it came back empty, and still lacks.")
 	descRing      = metric("ring_bytes", "Memory that holds recent records.")
+	descMarked    = metric("bookmarks_bytes", "Old contents that the named bookmarks of all volumes take.")
+	descAtRisk    = metric("bookmarks_at_risk", "1 if the journal's disk has little space left for named bookmarks.")
 	descFree      = metric("journal_free_bytes", "Bytes that the journal may still promise.")
 	descFlaps     = metric("peer_link_flaps_total", "Links to the peer that broke soon after they were up.", "peer")
 	descArchLag   = metric("archive_lag_seconds", "For how long the volume's archive has lacked records.", "volume")
@@ -112,6 +114,9 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	for id, n := range use.LinkFlaps {
 		ch <- prometheus.MustNewConstMetric(descFlaps, prometheus.CounterValue, float64(n), id.String())
 	}
+	marks := m.d.server.BookmarkSpace()
+	gauge(descMarked, float64(marks.Named))
+	gauge(descAtRisk, truth(marks.AtRisk()))
 	gauge(descRing, float64(use.RingBytes))
 	gauge(descFree, float64(use.JournalFree))
 	gauge(descDisk, float64(use.JournalDisk))

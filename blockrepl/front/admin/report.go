@@ -19,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -67,6 +68,9 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	r.Server.UpSeconds, r.Server.FreeBytes = int64(use.Up.Seconds()), use.DataFree
 	r.SetLinks(d.server.Links())
 	r.Server.Reason, r.Server.Next = d.fullDisks(volumes)
+	if why, next := bookmarkRisk(d.server.BookmarkSpace()); why != "" {
+		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
+	}
 	for i, v := range volumes {
 		w := &r.Volumes[i]
 		w.Served.Reads, w.Served.Writes = v.Requests()
@@ -87,6 +91,19 @@ func (d *API) fullDisks(volumes []*server.Volume) (why, next string) {
 		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
 	}
 	return strings.Join(whys, "; "), spaceAdviceAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
+}
+
+// bookmarkRisk warns that a server's disk will soon have no space for its named bookmarks.
+func bookmarkRisk(o reclaim.Outlook) (why, next string) {
+	if !o.AtRisk() {
+		return "", ""
+	}
+	then := "the oldest are dropped"
+	if o.Held {
+		then = "those that are not held are dropped, and then writes wait"
+	}
+	return fmt.Sprintf("bookmarks take %s, and the journal's disk has %s left for them; after that %s", units.BytesInText(o.Named), units.BytesInText(o.Left()), then),
+		"add space, or remove the oldest bookmarks; see `blockrepl bookmark list " + o.Largest + "`"
 }
 
 // about returns a status without volumes.

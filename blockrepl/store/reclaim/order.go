@@ -34,6 +34,7 @@ type Offer struct {
 // Disk is the state of the journal's file system, in bytes.
 type Disk struct {
 	Free    int64
+	Total   int64 // 0 if unknown
 	Reserve int64 // the journal's, which grows with the disk
 	Need    int64 // the free space below which clients wait
 }

@@ -125,3 +125,24 @@ func TestCreditEndsWhenTheSpaceShowsOrNever(t *testing.T) {
 		}
 	})
 }
+
+func TestWarningComesLongBeforeABookmarkGoes(t *testing.T) {
+	const gib = 1 << 30
+	for _, c := range []struct {
+		free, named, automatic int64
+		atRisk                 bool
+	}{
+		{200 * gib, 10 * gib, 0, false},
+		{90 * gib, 10 * gib, 0, true},
+		{200 * gib, 500 * gib, 0, true},
+		{2 * gib, 10 * gib, 300 * gib, false},
+		{0, 4096, 0, false},
+	} {
+		o := Outlook{Disk: Disk{Free: c.free, Total: 1000 * gib, Reserve: 200 * mib, Need: 272 * mib}}
+		o.Add("small", 1, false, false)
+		o.Add("large", c.automatic, true, false)
+		if o.Add("large", c.named, false, true); o.AtRisk() != c.atRisk || o.Largest != "large" || !o.Held {
+			t.Errorf("%+v: at risk: %v, %+v", c, o.AtRisk(), o)
+		}
+	}
+}

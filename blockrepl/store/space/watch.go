@@ -50,6 +50,7 @@ type Watch struct {
 	checks   int // checks so far; owned by Run
 	// imageNeed is the reserve for the images that share the journal's file system, as of the last check.
 	imageNeed atomic.Int64
+	total     atomic.Int64 // the size of that file system
 }
 
 // Run checks the space periodically until ctx ends.
@@ -91,17 +92,16 @@ func (w *Watch) check() {
 			r.volume.Space(now)
 		}
 	}
-	need := int64(0)
 	if own, err := Below(w.Data); err == nil {
-		need = seen.reserve[own.ID]
+		w.imageNeed.Store(seen.reserve[own.ID])
+		w.total.Store(own.Total)
 	}
-	w.imageNeed.Store(need)
 }
 
 // JournalDisk describes the journal's file system for package reclaim.
 func (w *Watch) JournalDisk() reclaim.Disk {
 	free, reserve := w.Journal()
-	return reclaim.Disk{Free: free, Reserve: reserve, Need: max(reserve, w.imageNeed.Load()) + replica.SpaceReserve}
+	return reclaim.Disk{Free: free, Total: w.total.Load(), Reserve: reserve, Need: max(reserve, w.imageNeed.Load()) + replica.SpaceReserve}
 }
 
 // shouldReport reports whether now differs enough from the last report, and if so records it.

@@ -1,0 +1,38 @@
+package reclaim
+
+// Outlook shows how far a server is from dropping named bookmarks, or from being full because of held ones.
+type Outlook struct {
+	Disk
+	Named  int64 // bytes of old contents that named bookmarks take
+	Yields int64 // bytes that go before them: records and automatic bookmarks
+	// Largest is the volume whose named bookmarks take the most, and Held tells whether any bookmark is held.
+	Largest string
+	Held    bool
+
+	volume      string
+	bytes, most int64 // of that volume, and of Largest
+}
+
+// Add counts a bookmark. Those of one volume must follow each other.
+func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
+	if automatic {
+		o.Yields += bytes
+		return
+	}
+	if volume != o.volume {
+		o.volume, o.bytes = volume, 0
+	}
+	o.Named, o.Held = o.Named+bytes, o.Held || held
+	if o.bytes += bytes; o.bytes > o.most {
+		o.Largest, o.most = volume, o.bytes
+	}
+}
+
+// Left returns how many more bytes the disk can take before a named bookmark goes.
+func (o *Outlook) Left() int64 { return max(0, o.Free+o.Yields-o.Scarce()) }
+
+// AtRisk reports whether the operator should act: the bookmarks are large enough to go, and what is left is less
+// than a tenth of the disk, or than half of what they took so far.
+func (o *Outlook) AtRisk() bool {
+	return o.gains(Offer{Class: Named, Bytes: o.Named}) && o.Left() < max(o.Total/10, o.Named/2, o.Reserve)
+}
