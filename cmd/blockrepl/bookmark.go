@@ -40,7 +40,7 @@ one line of these for each server; --all names them. For named bookmarks by the 
 
 Old contents take space beside the journal. A bookmark goes when its --keep is over, such as
 12h or 7d. A server whose disk fills up drops history first, and named bookmarks last. It never
-drops a held one, and counts as full instead. Snapshots of Kubernetes and Proxmox are always held.
+drops a held one, and counts as full instead. Snapshots of Kubernetes and Proxmox are held.
 
 EXAMPLES:
    blockrepl bookmark vol0 before-upgrade
