@@ -29,8 +29,8 @@ Each copies it locally; on XFS, btrfs and thin LVM the two volumes share their b
 --servers, --copies, --tag or --apart it may go elsewhere, and is then copied over the network.
 
 While it is copied it is called NAME.partial. If that is interrupted, the same command
-continues it; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of anything
-else to NAME is refused.
+continues it; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of
+anything else to NAME is refused.
 
 EXAMPLES:
    blockrepl bookmark vol0 monday && blockrepl volume clone vol0@monday test

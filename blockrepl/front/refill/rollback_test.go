@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -158,7 +159,7 @@ func TestRollbackIsRefusedIfAServerLacksSpace(t *testing.T) {
 		cl.Close()
 		c.Await(0, "without clients", func(s client.VolumeStatus) bool { return s.Holder == "" })
 		c.AwaitHealthy(0, 1)
-		free.Store(1 << 20)
+		free.Store(reclaim.Disk{Need: replica.SpaceReserve}.Scarce() + 1<<20)
 		time.Sleep(time.Minute) // virtual: the journal looks at its disk again
 		back := func(body string) (client.RollbackReport, error) {
 			return servertest.Command[client.RollbackReport](t.Context(), c.Vol(0), "rollback", body)
