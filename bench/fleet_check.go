@@ -15,7 +15,7 @@ import (
 )
 
 // The checks of the fleet run. Rosters and moves are sampled every fleetLook; the simulators check every step. A
-// broken promise is recorded, and the run goes on.
+// broken promise is recorded, and the run continues.
 
 // blockOf returns the content of a block, which differs from that of all others.
 func blockOf(volume, block int) []byte {

@@ -58,7 +58,7 @@ func (b *ballast) give() bool {
 		b.log.Error("the disk is full, and the ballast cannot be removed", "file", b.path(), "err", err)
 		return false
 	}
-	b.log.Warn("the disk is full; the journal goes on in the room of its ballast, which it makes again when there is room", "dir", b.dir, "bytes", n)
+	b.log.Warn("the disk is full; the journal continues in the space of its ballast, which it makes again when there is space", "dir", b.dir, "bytes", n)
 	return true
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 // fullAfterACrash returns a journal's disk after a crash with large logs, which another writer has filled
-// completely. A smaller size leaves no room for the ballast.
+// completely. A smaller size leaves no space for the ballast.
 func fullAfterACrash(t *testing.T, size int64) (Options, []*record.Record) {
 	mem := vfs.NewCrashableMem()
 	small := &smallDisk{FS: mem, t: t}
@@ -36,7 +36,7 @@ func fullAfterACrash(t *testing.T, size int64) (Options, []*record.Record) {
 	return o, recs
 }
 
-// A server whose disk was full did not start: pebble had no room for the content of its logs.
+// A server whose disk was full did not start: pebble had no space for the content of its logs.
 func TestJournalOpensOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, recs := fullAfterACrash(t, 1<<30)
@@ -60,7 +60,7 @@ func TestJournalOpensOnAFullDisk(t *testing.T) {
 		mustWrite(t, l, Batch{Records: next})
 		synctest.Wait()
 		if n := j.ballast.bytes(); n != o.ReserveBytes {
-			t.Errorf("with room again the ballast has %d bytes, want %d", n, o.ReserveBytes)
+			t.Errorf("with space again the ballast has %d bytes, want %d", n, o.ReserveBytes)
 		}
 		mustClose(t, j)
 	})
@@ -69,11 +69,11 @@ func TestJournalOpensOnAFullDisk(t *testing.T) {
 // Without a ballast, as in an older server's directory, the error states the space needed.
 func TestJournalNamesItsRequirementsToOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, recs := fullAfterACrash(t, 100<<20) // too little to spare room for one
+		o, recs := fullAfterACrash(t, 100<<20) // too little to spare space for one
 		j, err := Open(o)
 		if err == nil {
 			mustClose(t, j)
-			t.Fatal("opened without room")
+			t.Fatal("opened without space")
 		}
 		if !errors.Is(err, ErrNoSpace) || !strings.Contains(err.Error(), "has 0 MiB free, and the start needs up to") {
 			t.Errorf("got %v", err)

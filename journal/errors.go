@@ -70,4 +70,4 @@ func (e *GapError) Error() string {
 // process must not survive it.
 type FatalError struct{ Reason string }
 
-func (e *FatalError) Error() string { return "journal: pebble cannot go on: " + e.Reason }
+func (e *FatalError) Error() string { return "journal: pebble cannot continue: " + e.Reason }

@@ -118,7 +118,7 @@ func TestTrailingZeroesEndTheLogAfterACrash(t *testing.T) {
 	checkHolds(t, mustLog(t, mustOpen(t, crashed), vol1), record.Pos{}, recs)
 }
 
-// Bug: data written while room was short counted as not written, and got zeroes over it.
+// Bug: data written while space was short counted as not written, and got zeroes over it.
 func TestZeroesNeverOverwriteData(t *testing.T) {
 	tight := false
 	l := newLogFiles(vfs.Default, t.TempDir(), func() bool { return tight })

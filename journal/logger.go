@@ -52,7 +52,7 @@ func (l *logger) Fatalf(format string, args ...any) {
 
 func (l *logger) die(reason string) {
 	err := &FatalError{reason}
-	l.log.Error("journal cannot go on; the server must be restarted", "err", err)
+	l.log.Error("journal cannot continue; the server must be restarted", "err", err)
 	if l.fatal != nil {
 		l.fatal(err)
 	}

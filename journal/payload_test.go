@@ -366,11 +366,11 @@ func TestPayloadFilesAreDeletedWhenSpaceIsShort(t *testing.T) {
 		j.Free()
 		synctest.Wait()
 		if got := size(); got != 2*(256<<10+payloadBlock) {
-			t.Errorf("with little room the file has %d bytes, want those of two records", got)
+			t.Errorf("with little space the file has %d bytes, want those of two records", got)
 		}
 		mustWrite(t, l, Batch{Records: recs[2:]})
 		if n := len(l.large.files); n != 1 {
-			t.Errorf("%d payload files while room is short, want the old one", n)
+			t.Errorf("%d payload files while space is short, want the old one", n)
 		}
 		checkHolds(t, l, record.Pos{}, recs)
 		mustClose(t, j)

@@ -170,5 +170,5 @@ func (j *Journal) lacksSpace(err error) error {
 		}
 	}
 	free, _ := j.space.ask() // on error 0, which fits a full disk
-	return fmt.Errorf("%w: its file system has %d MiB free, and the start needs up to %d MiB; make room there, and start the server again, as systemd does by itself", ErrNoSpace, free>>20, need>>20+1)
+	return fmt.Errorf("%w: its file system has %d MiB free, and the start needs up to %d MiB; free some space there, and start the server again, as systemd does by itself", ErrNoSpace, free>>20, need>>20+1)
 }

@@ -57,7 +57,7 @@ func TestFullDiskRefusesClientsFirstAndRecovers(t *testing.T) {
 	}
 }
 
-// A table that finds no room is tried again later; nothing fails and nothing is lost.
+// A table that finds no space is tried again later; nothing fails and nothing is lost.
 func TestFlushToAFullDiskIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var refuse atomic.Int64

@@ -199,7 +199,7 @@ func TestClientOverTheLimitGetsTheReason(t *testing.T) {
 	if err := a.Disconnect(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "there is room again", func() bool { return len(s.Stats().Conns) == 1 })
+	await(t, "there is space again", func() bool { return len(s.Stats().Conns) == 1 })
 	if err := c.Go("disk"); err != nil { // the same connection, after the refusal
 		t.Fatal(err)
 	}

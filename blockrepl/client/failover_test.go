@@ -69,8 +69,8 @@ func TestPersistentRefusalsAreFinal(t *testing.T) {
 		{"one may have the volume", false, [3]error{noVolume, errAway, noVolume}, nil, 0},
 		{"no volume", false, [3]error{noVolume, noVolume, noVolume}, ErrNoVolume, refusedOpening},
 		{"removed", true, [3]error{noVolume, noVolume, noVolume}, ErrNoVolume, refusedOpen},
-		{"no room for clients", false, [3]error{noClient, noClient, noClient}, noClient, refusedOpening},
-		{"no room while writes wait", true, [3]error{noClient, noClient, noClient}, nil, 0},
+		{"no space for clients", false, [3]error{noClient, noClient, noClient}, noClient, refusedOpening},
+		{"no space while writes wait", true, [3]error{noClient, noClient, noClient}, nil, 0},
 		{"all away", false, [3]error{errAway, errAway, errAway}, nil, 0},
 	} {
 		c := threeServers()

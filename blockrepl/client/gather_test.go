@@ -23,7 +23,7 @@ func TestEventsWithOneCauseAreMerged(t *testing.T) {
 		add(1, v, EventExcluded, fmt.Sprintf("server c is out of sync: reason %d", i), "member", "c")
 	}
 	add(1, "v0", EventExcluded, "server b is out of sync", "member", "b")
-	add(2, "", EventDiskFull, "/data has no room")
+	add(2, "", EventDiskFull, "/data has no space")
 	add(3, "v0", EventInSync, "server c is in sync", "member", "c")
 	add(4, "v0", EventExcluded, "server c is out of sync", "member", "c") // again
 	add(4, "v1", EventInSync, "server c is in sync", "member", "c")

@@ -29,7 +29,7 @@ func (v *Volume) emit(e client.StateChange) {
 func (s *Server) emitStart() {
 	e := client.StateChange{Kind: client.EventStarted, Text: "the server started", Args: map[string]string{"version": s.opt.Version}}
 	if !s.log.Stopped() {
-		e.Warn, e.Text = true, "the server started; before, it had not stopped in order"
+		e.Warn, e.Text = true, "the server started; before, it had not stopped gracefully"
 	}
 	s.emit(e)
 }

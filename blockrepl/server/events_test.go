@@ -100,7 +100,7 @@ func toldFull(t *testing.T, c *cluster) {
 	for _, d := range []wire.Disk{{Free: 5, Need: 10, Path: full}, {Free: 4, Need: 10, Path: same}} {
 		s.emitDiskState(v, d)
 	}
-	if st, _ := c.survey(0); !strings.Contains(st.Servers[0].Reason, full+" is full: 4 bytes are free") || !strings.Contains(st.Servers[0].Next, "on a: make room") {
+	if st, _ := c.survey(0); !strings.Contains(st.Servers[0].Reason, full+" is full: 4 bytes are free") || !strings.Contains(st.Servers[0].Next, "on a: free some space") {
 		t.Errorf("the cluster sees %+v", st.Servers[0])
 	}
 	s.emitDiskState(v, wire.Disk{Free: 50, Need: 10, Path: "/elsewhere"})

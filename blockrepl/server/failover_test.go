@@ -248,7 +248,7 @@ func TestServerAwayBeyondKeepIsResyncedUnderLoad(t *testing.T) {
 		}()
 		c.await(2, "resynced", func(s VolumeStatus) bool { return s.State == StateHealthy })
 		close(stop)
-		t.Logf("%d writes went on during the resync", <-written)
+		t.Logf("%d writes continued during the resync", <-written)
 		st := c.status(0)
 		if n := st.Counters["resync_bytes"]; n < changed/2 || n > changed+loaded {
 			t.Errorf("resync sent %d bytes, want about the %d that differ and at most %d", n, changed, changed+loaded)

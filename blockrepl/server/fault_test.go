@@ -265,11 +265,11 @@ func TestWritesWaitForSpaceOnEveryInSyncServer(t *testing.T) {
 				}
 				cl.wantRead(0, one)
 				if st := c.status(0); st.Last != last+1 {
-					t.Errorf("without room %d changes got a number, want that of the trim", st.Last-last)
+					t.Errorf("without space %d changes got a number, want that of the trim", st.Last-last)
 				}
 				free.Store(1 << 40)
 				if err := <-waits; err != nil {
-					t.Errorf("write that waited for room: %v", err)
+					t.Errorf("write that waited for space: %v", err)
 				}
 				cl.wantRead(4096, one)
 				c.awaitHealthy(0, 1, 2)
@@ -291,7 +291,7 @@ func TestWriteWaitingForSpaceTimesOutWithoutAReply(t *testing.T) {
 		one := bytes.Repeat([]byte("1"), 4096)
 		c.connect(0, "client").write(0, one)
 		free.Store(1 << 20)
-		c.await(0, "out of room", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		c.await(0, "out of space", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		if err := c.connect(0, "client").change(OpWrite, 4096, one, 0); !errors.Is(err, ErrAborted) {
 			t.Errorf("reported %v, want ErrAborted", err)
 		}
@@ -349,7 +349,7 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 						done <- err
 					}()
 				}
-				st := c.await(i, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended && strings.Contains(s.Reason, "room") })
+				st := c.await(i, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended && strings.Contains(s.Reason, "space") })
 				if st.Next == "" {
 					t.Error("status does not say what to do")
 				}

@@ -234,7 +234,7 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 		return free, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
 	if missing := min(need, image.SpaceNeedOf(path, e.Size).Left) - free; missing > 0 {
-		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, path, missing>>20+1)
+		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have space", s.opt.ID, path, missing>>20+1)
 	}
 	return free, nil
 }

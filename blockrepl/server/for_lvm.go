@@ -77,7 +77,7 @@ func (s *Server) poolSpace(size int64) (free int64, err error) {
 		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
 	if free, _, err = s.lvm.Space(s.opt.Pool); err == nil && free < size {
-		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have room", s.opt.ID, s.opt.Pool, (size-free)>>20+1)
+		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have space", s.opt.ID, s.opt.Pool, (size-free)>>20+1)
 	}
 	return free, err
 }

@@ -97,7 +97,7 @@ func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 		})
 		if len(f.found) == 0 {
 			delete(s.full.by, on)
-			emit(client.EventDiskRoom, f.Path, f.Path+" has room again", map[string]string{})
+			emit(client.EventDiskRoom, f.Path, f.Path+" has space again", map[string]string{})
 		}
 	}
 	if !d.Short() {
@@ -110,7 +110,7 @@ func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 		}
 		f = &fullDisk{Disk: d, found: map[*Volume]bool{}}
 		s.full.by[at] = f
-		emit(client.EventDiskFull, d.Path, fmt.Sprintf("%s has no room: %s are free, and writes need %s", d.Path, units.BytesInText(d.Free), units.BytesInText(d.Need)),
+		emit(client.EventDiskFull, d.Path, fmt.Sprintf("%s has no space: %s are free, and writes need %s", d.Path, units.BytesInText(d.Free), units.BytesInText(d.Need)),
 			map[string]string{"free_bytes": strconv.FormatInt(d.Free, 10), "need_bytes": strconv.FormatInt(d.Need, 10)})
 	}
 	f.Free, f.Need = d.Free, d.Need

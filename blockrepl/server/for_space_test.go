@@ -73,12 +73,12 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 			return image.SpaceNeedOf(path, testSize).Left > 0
 		})
 		free.Store(replica.SpaceReserve + 1<<20)
-		c.await(0, "out of room", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		c.await(0, "out of space", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		waits := cl.begin(OpWrite, 0, one, 0)
 		// No more is needed than it can take.
 		free.Store(replica.SpaceReserve + testSize + 1<<20)
 		if err := <-waits; err != nil {
-			t.Errorf("write that waited for room: %v", err)
+			t.Errorf("write that waited for space: %v", err)
 		}
 	})
 }
@@ -166,7 +166,7 @@ func TestVolumesShareTheFreeSpaceOfAFileSystem(t *testing.T) {
 	}
 	for _, v := range c.servers[0].Volumes() {
 		var still stillness
-		c.await(0, v.Name()+" waits for room", func(VolumeStatus) bool { return still.full(v) })
+		c.await(0, v.Name()+" waits for space", func(VolumeStatus) bool { return still.full(v) })
 	}
 	for _, cl := range conns {
 		cl.Close()
@@ -191,7 +191,7 @@ func TestFullImageHoldsBackCompressibleWrites(t *testing.T) {
 		var all sync.WaitGroup
 		cl.fillUp(&all, 8, c.volume.Size)
 		var still stillness
-		c.await(0, "writes wait for room", func(VolumeStatus) bool { return still.full(c.vol(0)) })
+		c.await(0, "writes wait for space", func(VolumeStatus) bool { return still.full(c.vol(0)) })
 		// A trim frees space, and the writes continue by themselves.
 		if err := cl.change(OpTrim, 4<<20, nil, 64<<20); err != nil {
 			t.Fatalf("trim: %v", err)

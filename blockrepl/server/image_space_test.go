@@ -27,8 +27,8 @@ func TestChangesAreRetriedAfterImageRunsOutOfSpace(t *testing.T) {
 			cl.wantRead(2<<20, one)
 			full.on.Store(true)
 			write := cl.begin(OpWrite, 2<<20, two, 0)
-			c.await(i, "out of room", func(s VolumeStatus) bool {
-				return s.State == StateSuspended && strings.Contains(s.Reason, "room") && strings.Contains(s.Next, "make room")
+			c.await(i, "out of space", func(s VolumeStatus) bool {
+				return s.State == StateSuspended && strings.Contains(s.Reason, "space") && strings.Contains(s.Next, "free some space")
 			})
 			read := make(chan []byte, 1)
 			go func() { read <- cl.read(2<<20, 4096) }()
@@ -70,7 +70,7 @@ func TestResyncWaitsForSpaceInTheImage(t *testing.T) {
 		cl.write(2<<20, bytes.Repeat([]byte("2"), 4096))
 		full.on.Store(true)
 		c.start(1)
-		c.await(1, "out of room", func(s VolumeStatus) bool { return strings.Contains(s.Next, "make room") })
+		c.await(1, "out of space", func(s VolumeStatus) bool { return strings.Contains(s.Next, "free some space") })
 		full.on.Store(false)
 		c.awaitHealthy(0, 1)
 		c.equalImages(0, 1)

@@ -32,7 +32,7 @@ func TestInitCanBeRetriedAfterRunningOutOfSpace(t *testing.T) {
 	}
 	full.on.Store(false)
 	if _, err := Init(t.Context(), c.vol(0), q); err != nil {
-		t.Errorf("init after room was made: %v", err)
+		t.Errorf("init after space was made: %v", err)
 	}
 }
 

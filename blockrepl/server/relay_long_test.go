@@ -59,7 +59,7 @@ func TestServerRelaysHoursLongCalls(t *testing.T) {
 			began := time.Now()
 			<-door.canceled
 			if took := time.Since(began); took > time.Second {
-				t.Errorf("after %v the command went on for %v more", patience, took)
+				t.Errorf("after %v the command continued for %v more", patience, took)
 			}
 			door.canceled = make(chan struct{})
 		}
@@ -70,7 +70,7 @@ func TestServerRelaysHoursLongCalls(t *testing.T) {
 		began = time.Now()
 		<-door.canceled
 		if took := time.Since(began); took > 2*time.Minute {
-			t.Errorf("the command went on for %v behind the end of the server that asked", took)
+			t.Errorf("the command continued for %v behind the end of the server that asked", took)
 		}
 	})
 }

@@ -93,8 +93,8 @@ func kindOf(text string, args []any) string {
 const (
 	noSpace       = "no space for the journal; writes wait until there is"
 	spaceAgain    = "there is space for the journal again"
-	imageFull     = "no room for the image; what is committed waits until there is"
-	imageHasSpace = "there is room for the image again"
+	imageFull     = "no space for the image; what is committed waits until there is"
+	imageHasSpace = "there is space for the image again"
 )
 
 func unlogged(args []any, left int) []any {
@@ -170,7 +170,7 @@ func (r *reporter) emitStall() {
 	now := v.s.opt.Clock()
 	if view.State != health.Suspended {
 		if w.reported {
-			v.emit(waitEvent(&view, client.EventWaitOver, "go", "writes go on", nil))
+			v.emit(waitEvent(&view, client.EventWaitOver, "go", "writes continue", nil))
 		}
 		w.since, w.reported = 0, false
 		return

@@ -26,7 +26,7 @@ func TestLagIsTheAgeOfTheOldestMissingRecord(t *testing.T) {
 		c.kill(1)
 		later.Store(int64(24 * time.Hour)) // while nothing is written
 		conn.write(0, noise(seeded(t), 4096))
-		c.await(0, "going on without b", func(s VolumeStatus) bool { return s.State == StateDegraded })
+		c.await(0, "continuing without b", func(s VolumeStatus) bool { return s.State == StateDegraded })
 		lag := func(what string, least time.Duration) {
 			t.Helper()
 			st := c.await(0, what, func(s VolumeStatus) bool { return s.Peers[0].LagRecords > 0 && s.Committed == s.Last })

@@ -27,7 +27,7 @@ func TestFullMasterDismissesItsClients(t *testing.T) {
 		c.awaitHealthy(0, 1, 2)
 
 		free.Store(1 << 20)
-		c.await(0, "out of room", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		c.await(0, "out of space", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		began := time.Now()
 		err := <-writer.begin(OpWrite, 0, []byte("two"), 0)
 		if took, most := time.Since(began), c.options(0).PeerTimeout*3/2; !errors.Is(err, ErrAborted) || took > most {

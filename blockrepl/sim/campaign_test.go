@@ -15,7 +15,7 @@ var (
 	lengthFlag   = flag.Duration("length", freshSeconds*time.Second, "how long to play schedules")
 	fromFlag     = flag.Uint64("from", 0, "the first seed; 0: drawn from the clock")
 	shortenFlag  = flag.Bool("shorten", true, "look which faults a failing seed needs")
-	failuresFlag = flag.String("failures", "", "append what fails to this file (an absolute path) at once, and go on with the next schedule")
+	failuresFlag = flag.String("failures", "", "append what fails to this file (an absolute path) at once, and continue with the next schedule")
 )
 
 const (

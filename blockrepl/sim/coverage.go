@@ -86,7 +86,7 @@ var notableNames = [notables]string{"two lines", "accepted loss", "wrong old-mas
 	"created by init", "init refused", "crash in init", "record mended", "record not mended", "failed at a record", "second promotion", "hung into the calm", "hung disk repaired",
 	"image fsync failed", "fsync of a resync failed", "image write failed", "image full", "image read failed", "client got a read error", "resync waited for a bad sector",
 	"configurations differed", "taken over by itself", "left out by a majority", "obeyed where cut off", "majority aided",
-	"left out for want of room", "handed over for want of room", "kept records given up", "records refused for want of room", "trim without a record", "taken back by command"}
+	"left out for lack of space", "handed over for lack of space", "kept records given up", "records refused for lack of space", "trim without a record", "taken back by command"}
 
 func (m *Coverage) note(t notable) { m.things[t]++ }
 

@@ -283,7 +283,7 @@ func (s *Sim) becalm() {
 		if n.hungTo > s.now && s.dice.rot.IntN(2) == 0 {
 			n.hungTo = math.MaxInt64 // until the operator repairs it
 			s.marks.note(ntHungCalm)
-			s.logf(n.i, "disk goes on hanging")
+			s.logf(n.i, "disk continues hanging")
 		} else {
 			n.hungTo = 0
 		}

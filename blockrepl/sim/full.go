@@ -64,7 +64,7 @@ func (s *Sim) checkSpace(n *node, ev replica.Event, stores []saved.Store) {
 	for i := range stores {
 		for _, rec := range stores[i].Records {
 			if rec.Epoch == n.rep.Epoch() && rec.Epoch.Server == n.id && (rec.Kind == record.KindWrite || rec.Kind == record.KindZero) {
-				s.fail("no number without room", "%v numbers %d, a %v, with %d bytes left", n.id, rec.Seq, rec.Kind, n.knownFree)
+				s.fail("no number without space", "%v numbers %d, a %v, with %d bytes left", n.id, rec.Seq, rec.Kind, n.knownFree)
 			}
 		}
 	}

@@ -202,7 +202,7 @@ func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *line {
 		t.lines = t.lines[:b.index]
 		return nil
 	}
-	t.s.logf(n.i, "goes on alone: its line parts from the other after number %d; there it ends at %d", p, from.last())
+	t.s.logf(n.i, "continues alone: its line parts from the other after number %d; there it ends at %d", p, from.last())
 	t.s.marks.note(ntFork)
 	return b
 }

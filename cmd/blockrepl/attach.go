@@ -40,7 +40,7 @@ again. "blockrepl detach" detaches a device later, if it is not in use.
 
 Each connection carries a newer token, taken from the clock, so that a write stuck in an old
 server can never overwrite a newer one. If a client of this name has written with a token
-from a clock that was ahead, a new start goes on above that token. Of two running commands
+from a clock that was ahead, a new start continues above that token. Of two running commands
 with one client name the one that was started first ends, with status 3.
 
 With --at the device shows what the volume held at a bookmark, or at a time such as -15m,

@@ -20,7 +20,7 @@ func balanceCommand() *cli.Command {
 		Usage:     "spread the masters or the copies of volumes over the servers",
 		UsageText: "blockrepl balance [--copies] [--dry-run] [--admin ADDR] [--json]",
 		Description: `Moves masters until each server leads about as many volumes as the others. Each volume
-counts the same. A master hands over in order, one volume after the other; nothing is lost,
+counts the same. A master hands over gracefully, one volume after the other; nothing is lost,
 and clients wait a few milliseconds. It stops at the first error; what has moved stays.
 
 A volume that is not healthy stays where it is, and only a server in sync gets one. Any

@@ -24,7 +24,7 @@ func bookmarkCommand() *cli.Command {
 		Name:      "bookmark",
 		Usage:     "name the present state of a volume, to look back at it",
 		UsageText: "blockrepl bookmark [remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]",
-		Description: `Names what VOLUME holds now. Clients go on writing; every server that holds a copy takes the
+		Description: `Names what VOLUME holds now. Clients continue writing; every server that holds a copy takes the
 bookmark at the same moment. From then on the servers keep what is overwritten.
 
 Several volumes, such as a database and its log, get the bookmark at one instant, or none does.
@@ -248,7 +248,7 @@ func historyText(h *client.HistoryStatus) string {
 	stamp := func(t time.Time) string { return t.Local().Format(time.DateTime) }
 	switch {
 	case h.Since.IsZero():
-		return fmt.Sprintf("none yet of %v, or its disk has no room", config.HistoryOf(h.WantedSeconds))
+		return fmt.Sprintf("none yet of %v, or its disk has no space", config.HistoryOf(h.WantedSeconds))
 	case h.ExactSince.IsZero():
 		return "back to automatic bookmarks since " + stamp(h.Since)
 	case h.ExactSince.Equal(h.Since):

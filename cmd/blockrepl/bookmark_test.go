@@ -16,7 +16,7 @@ func TestServersWithTheSameHistoryShareALine(t *testing.T) {
 	var out strings.Builder
 	printHistory(&out, &list)
 	want := `history on a c: back to any moment since 2026-01-31 12:00:00
-history on b: none yet of 24h, or its disk has no room
+history on b: none yet of 24h, or its disk has no space
 history on d: back to any moment since 2026-01-31 13:00:00, to automatic bookmarks since 2026-01-31 12:00:00
 `
 	if out.String() != want {

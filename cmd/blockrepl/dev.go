@@ -194,7 +194,7 @@ func devTOML(c *config.Config) string {
 }
 
 // startDevServer runs this program again as a server. It gets its own process
-// group, so that Ctrl-C reaches dev alone, which then stops all in order.
+// group, so that Ctrl-C reaches dev alone, which then stops all gracefully.
 func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -39,7 +39,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error, or no such volume   2 wrong usage   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "go on with what happens, until interrupted; begins with the last 10 events unless --since is given"},
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "continue with what happens, until interrupted; begins with the last 10 events unless --since is given"},
 			&cli.StringFlag{Name: "since", Usage: "begin at `TIME`"},
 		),
 		Action: events,

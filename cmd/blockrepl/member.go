@@ -92,7 +92,7 @@ func memberRemoveCommand() *cli.Command {
 		Name:      "remove",
 		Usage:     "take a server out of a volume",
 		UsageText: "blockrepl member remove VOLUME SERVER [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
-		Description: `Asks the master of VOLUME to go on without SERVER for good: it no longer votes, no write
+		Description: `Asks the master of VOLUME to continue without SERVER for good: it no longer votes, no write
 waits for it, and no records are kept for it. Its data stays on its disks until you type
 "blockrepl volume remove VOLUME --copy SERVER".
 

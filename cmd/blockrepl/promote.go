@@ -29,7 +29,7 @@ see:
    --old-master-dead   the old master is off, or cut off from clients and servers, and no
                        other server has taken over, as one may by itself with
                        on_degraded = majority. Check both.
-   --accept-loss       go on although completed writes may be missing here. The report
+   --accept-loss       continue although completed writes may be missing here. The report
                        says of how many seconds, and how much is known of.
 
 A server on which "blockrepl verify" has found a difference is refused, because clients and
@@ -55,7 +55,7 @@ EXIT STATUS:
 		Flags: adminFlags(
 			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
 			&cli.BoolFlag{Name: "old-master-dead", Usage: "assert that the old master is off, and that no other server has taken over"},
-			&cli.BoolFlag{Name: "accept-loss", Usage: "go on although completed writes may be missing"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "continue although completed writes may be missing"},
 			&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference in this server's image"},
 		),
 		Action: promote,
@@ -100,7 +100,7 @@ func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	}
 	next := "only if no server that was in sync will ever come back, since completed writes may be lost: "
 	if r.Needs == "--old-master-dead" {
-		next = "if the old master is off, or answers and leads no more, and no other server has taken over (else two masters go on, and you lose the writes of one): "
+		next = "if the old master is off, or answers and leads no more, and no other server has taken over (else two masters continue, and you lose the writes of one): "
 	}
 	if r.Needs == "--accept-damage" {
 		next = "only if status shows no other server in sync that answers: "

@@ -341,7 +341,7 @@ func TestReloadDisconnectsOnlyRevokedClients(t *testing.T) {
 	s.reload()
 	for name, c := range map[string]*nbdtest.Client{"revoked": revoked, "writer that may only read": demoted, "reader of another volume": elsewhere} {
 		if canRead(t, c) {
-			t.Errorf("%s: goes on", name)
+			t.Errorf("%s: continues", name)
 		}
 	}
 	for name, c := range map[string]*nbdtest.Client{"reader that could have written": reader, "reader": backup} {

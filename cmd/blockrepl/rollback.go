@@ -28,9 +28,9 @@ means the newest bookmark before; --dry-run says which moment it is.
 Unmount and detach first: the command is refused while clients are attached, also those that
 only read. One whose connection broke has 15 seconds to come back. --force cuts them off for
 good: requests of a file system that is still mounted there wait until that host is restarted.
-It is refused, too, where the disk of a journal may lack room for what VOLUME holds now, which
-is kept, to undo the rollback; with --force clients wait until there is room.
-No client is let in until all is written. If the master dies meanwhile, the next one goes on,
+It is refused, too, where the disk of a journal may lack space for what VOLUME holds now, which
+is kept, to undo the rollback; with --force clients wait until there is space.
+No client is let in until all is written. If the master dies meanwhile, the next one continues,
 with the old contents of any server that has them.
 
 The state before is kept as a bookmark, so that you can undo it, also while VOLUME is still on
@@ -49,7 +49,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "to", Usage: "go back to the bookmark `NAME`, or to a time"},
 			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would change"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
-			&cli.BoolFlag{Name: "force", Usage: "cut off clients that are attached, and wait for room where a disk lacks it"},
+			&cli.BoolFlag{Name: "force", Usage: "cut off clients that are attached, and wait for space where a disk lacks it"},
 		), 24*time.Hour),
 		Action: rollback,
 	}
@@ -130,7 +130,7 @@ func wouldChange(r *client.RollbackReport) string {
 		text += "; attached: " + strings.Join(r.Attached, ", ")
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.Short)) {
-		text += fmt.Sprintf("; server %s has room for %s of what would be kept, to undo it", id, units.Bytes(r.Short[id]))
+		text += fmt.Sprintf("; server %s has space for %s of what would be kept, to undo it", id, units.Bytes(r.Short[id]))
 	}
 	return text
 }
@@ -141,7 +141,7 @@ func confirm(c *cli.Context, volume, what, unchanged string) error {
 		return term.Usagef("%s: nobody can be asked here; add --yes", what)
 	}
 	q := term.NewPrompt(os.Stdin, c.App.ErrWriter)
-	answer := q.Ask("Type the name of the volume to go on:", func(string) error { return nil })
+	answer := q.Ask("Type the name of the volume to continue:", func(string) error { return nil })
 	if q.Err == nil && answer != volume {
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s: %q is not %q; %s", what, answer, volume, unchanged)}
 	}

@@ -33,7 +33,7 @@ anything is wrong, it is logged and nothing changes. Otherwise these take effect
 addresses of this server and of others, TLS certificates, keys and CAs, more servers, new
 volumes, log_level, balance, the hook, and the permissions of clients, which are
 disconnected if they lose theirs. A new address is open before the old one closes, and
-connections that stand go on. The log names what needs a restart or a command. Look first
+connections that stand continue. The log names what needs a restart or a command. Look first
 with "blockrepl check --reload".
 
 SIGTERM stops the server within 10 seconds: it answers the requests under way, syncs its

@@ -18,7 +18,7 @@ import (
 func serverListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",
-		Usage:     "list the servers with their places, room and copies",
+		Usage:     "list the servers with their places, space and copies",
 		UsageText: "blockrepl server list [--admin ADDR] [--json]",
 		Description: `Prints a line for each server of the cluster. COPIES counts the volumes whose data it
 holds, WITNESS those for which it only votes, and MASTERS those that it leads. A server

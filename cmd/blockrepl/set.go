@@ -27,8 +27,8 @@ configuration count only when a volume is created.
 
   on_degraded  what happens when a server in sync is silent:
                suspend   writes wait for it
-               continue  the master goes on alone; see docs/promises.md for what that costs
-               majority  the others go on without it while more than half of the servers
+               continue  the master writes alone; see docs/promises.md for what that costs
+               majority  the others continue without it while more than half of the servers
                          answer, and replace a silent master. Needs three servers or more.
                          A server with a full disk counts as silent
   keep         how much is kept for servers that are away. Beyond it, or when a disk gets

@@ -40,7 +40,7 @@ stores nothing. For clients that cannot run a door, --open-nbd opens port 10809,
 who reaches it may write.
 
 Nothing is overwritten. With two servers, writes wait while one is away. With three or more,
-the others go on, and replace a dead master by themselves (on_degraded = "majority").
+the others continue, and replace a dead master by themselves (on_degraded = "majority").
 
 EXAMPLES:
    blockrepl setup

@@ -139,7 +139,7 @@ func (p *plan) config(self planHost) (string, error) {
 		s.Copies = strings.Join(copies, ", ")
 	}
 	if len(copies) > 2 {
-		s.OnDegraded, s.Meaning = "majority", "the others go on"
+		s.OnDegraded, s.Meaning = "majority", "the others continue"
 	}
 	for _, h := range p.Hosts {
 		s.Servers = append(s.Servers, config.Server{ID: h.ID, Addr: client.Addr(h.At(client.PeersPort)), Door: h.Door})

@@ -85,7 +85,7 @@ func confirmRemoval(c *cli.Context, name string) error {
 	if strings.Contains(name, "~") {
 		what = "deletes for good"
 	}
-	answer := q.Ask(fmt.Sprintf("This %s %s. Type its name to go on:", what, name), func(string) error { return nil })
+	answer := q.Ask(fmt.Sprintf("This %s %s. Type its name to continue:", what, name), func(string) error { return nil })
 	if q.Err != nil {
 		return q.Err
 	}

@@ -44,7 +44,7 @@ EXAMPLES:
 			return command(c, a.Rename, name, client.RenameRequest{To: to, Force: c.Bool("force")}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, "%s is called %s now", name, to)
 				if slices.Contains(r.OldNames, name) {
-					fmt.Fprintf(w, "; its clients can go on using %s until they detach", name)
+					fmt.Fprintf(w, "; its clients can continue using %s until they detach", name)
 				}
 				fmt.Fprintln(w)
 			})

@@ -147,7 +147,7 @@ func TestMoveNearKeepsTheSpread(t *testing.T) {
 		{"a b c", "", "west", "r1", "c a b"},
 		{"a b c", "", "south", "r2", "e a c"},
 		{"a b c", "", "south", "r3", ""},    // only a door
-		{"a b c", "", "north", "r2", ""},    // no room
+		{"a b c", "", "north", "r2", ""},    // no space
 		{"a b", "c", "west", "r2", "g a b"}, // the witness's zone
 		{"a b", "c", "west", "r1", "c a b"}, // the witness itself
 		{"a", "", "west", "r2", "g"},
@@ -264,7 +264,7 @@ func TestJobOutlastsItsCallers(t *testing.T) {
 	})
 }
 
-// The servers would drop the oldest bookmark to make room.
+// The servers would drop the oldest bookmark to free some space.
 func TestSnapshotBeyondTheLimitIsRefused(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `{"bookmarks":[%s{"name":"last"}]}`, strings.Repeat(`{"name":"s"},`, snapshotsMax-1))

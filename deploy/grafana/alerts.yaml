@@ -52,7 +52,7 @@ groups:
         labels: {severity: page}
         annotations:
           volumes: &volumes "{{ range printf `blockrepl:trouble{cluster=%q,kind=%q}` $labels.cluster $labels.kind | query | sortByLabel `volume` }}{{ .Labels.volume }} {{ end }}"
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: two masterships both went on; stop the clients and see split-brain in docs/operation.md"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: two masterships both continued; stop the clients and see split-brain in docs/operation.md"
       - alert: BlockreplUnreachable
         expr: blockrepl:alarm{kind="unreachable"}
         for: 1m
@@ -128,4 +128,4 @@ groups:
         expr: blockrepl_journal_free_bytes < 2 * 1024 * 1024 * 1024
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: less than 2 GiB left for the journal; at zero writes wait for room"}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: less than 2 GiB left for the journal; at zero writes wait for space"}

@@ -77,7 +77,7 @@ if systemctl -q is-active blockrepl.service; then
 	until blockrepl status --ignore-archive >/dev/null 2>&1; do
 		tries=$((tries - 1))
 		if [ "$tries" -le 0 ]; then
-			echo "blockrepl: not every volume is healthy, so the old version goes on running; see: blockrepl status"
+			echo "blockrepl: not every volume is healthy, so the old version continues running; see: blockrepl status"
 			echo "blockrepl: when they are healthy: systemctl restart blockrepl"
 			break
 		fi
@@ -88,7 +88,7 @@ if systemctl -q is-active blockrepl.service; then
 	why=$(blockrepl check --restart --config /etc/blockrepl/blockrepl.toml 2>&1) || code=$?
 	if [ "$code" = 3 ]; then
 		echo "$why"
-		echo "blockrepl: the old version goes on running; when those clients allow it: systemctl restart blockrepl"
+		echo "blockrepl: the old version continues running; when those clients allow it: systemctl restart blockrepl"
 	elif [ "$tries" -gt 0 ]; then
 		systemctl try-restart blockrepl.service ||
 			echo "blockrepl: the server did not start again; see: journalctl -u blockrepl"

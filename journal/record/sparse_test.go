@@ -31,7 +31,7 @@ func TestSparsePayloadIsPackedWithoutItsZeroes(t *testing.T) {
 		}
 		packed++
 		if _, ok := withHeadroom(stored); !ok || len(stored) > minSaving.mostStored(len(data)) {
-			t.Fatalf("seed %d: %d bytes of %d, with room for a header: %t", seed, len(stored), len(data), ok)
+			t.Fatalf("seed %d: %d bytes of %d, with space for a header: %t", seed, len(stored), len(data), ok)
 		}
 		if got, err := Unpack(nil, CodecS2, stored, len(data)); err != nil || !bytes.Equal(got, data) {
 			t.Fatalf("seed %d: %d bytes, packed to %d, are others when they are unpacked: %v", seed, len(data), len(stored), err)

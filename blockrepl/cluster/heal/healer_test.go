@@ -65,7 +65,7 @@ func TestReservationsHoldSpaceAndSlotsForAMinute(t *testing.T) {
 	}
 	reserve(1, 60, "", false)
 	reserve(1, 60, "", false) // a retry does not count twice
-	reserve(2, 41, "too little room", false)
+	reserve(2, 41, "too little space", false)
 	reserve(2, 30, "", false)
 	now += time.Minute
 	reserve(3, 1, "", true)

@@ -29,11 +29,11 @@ const (
 	saveEveryMax = time.Minute
 	// probeFile is the name of the test write in each of Options.Disks.
 	probeFile = ".probe"
-	// reservationTime is how long a server holds room for a copy that has not begun.
+	// reservationTime is how long a server holds space for a copy that has not begun.
 	reservationTime = time.Minute
 	// startTimeout bounds one attempt to start or cancel a move, or to hand over.
 	startTimeout = 30 * time.Second
-	// startTries bounds the servers that one attempt asks for room.
+	// startTries bounds the servers that one attempt asks for space.
 	startTries = 8
 	// balanceTries bounds the attempts at a move of `balance --copies`. After that its plan is out of date.
 	balanceTries = 3

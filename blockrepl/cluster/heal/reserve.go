@@ -78,7 +78,7 @@ func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
 		r.Unfit = refusal.Error()
 	case r.Load.Busy:
 	case r.Load.FreeBytes < want.Bytes:
-		r.Unfit = "too little room"
+		r.Unfit = "too little space"
 	default:
 		h.reservations[want.Volume] = &heldReservation{*want, h.Clock() + reservationTime}
 		signal(h.wake)

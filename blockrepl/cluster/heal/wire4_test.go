@@ -30,9 +30,9 @@ func TestReportOfARemovalCostsNoRestoredOrForkedCopy(t *testing.T) {
 		forks  []roster.Fork
 		want   bool
 	}{
-		"removed again":           {3, nil, true},
-		"it missed the restore":   {1, nil, false},
-		"this copy went on alone": {3, []roster.Fork{{ID: 7}}, false},
+		"removed again":             {3, nil, true},
+		"it missed the restore":     {1, nil, false},
+		"this copy continued alone": {3, []roster.Fork{{ID: 7}}, false},
 	} {
 		s := &restoredStage{stage: newStage(t)}
 		s.h.Host, s.view.Config.Forks, s.reply.Removed = s, c.forks, map[record.VolumeID]uint64{s.ID(): c.change}

@@ -97,10 +97,10 @@ func TestHistoryResumesWhenSpaceIsFreed(t *testing.T) {
 		c.Await(1, "with history", func(client.VolumeStatus) bool { return exact(1) })
 		cl.Write(0, servertest.Noise(servertest.Seeded(t), 64<<10)) // a history that takes nothing would stay
 		free.Store(8 * reserve / 2)
-		c.Await(1, "without room for history", func(client.VolumeStatus) bool { return !exact(1) })
+		c.Await(1, "without space for history", func(client.VolumeStatus) bool { return !exact(1) })
 		time.Sleep(time.Minute)
 		if exact(1) {
-			t.Error("history goes on without room")
+			t.Error("history continues without space")
 		}
 		free.Store(1 << 40)
 		began := time.Now()

@@ -1,7 +1,7 @@
 // Package placement chooses the servers for a volume's copies and witnesses. It is pure: the caller supplies
 // the servers, the volume's constraints and the random numbers.
 //
-// A server must have the volume's tags, room for its data, and, if the volume is to be kept apart by a label,
+// A server must have the volume's tags, space for its data, and, if the volume is to be kept apart by a label,
 // a value of that label that no other member has. Among such servers the preferences are, in order:
 //
 //  1. a zone with fewer of the volume's members, then a rack with fewer;
@@ -56,7 +56,7 @@ type Server struct {
 // Load is how much a server holds. Servers exchange it as JSON.
 type Load struct {
 	TotalBytes int64 `json:"total_bytes"` // of the file system for images; 0: unknown, which ranks as full
-	FreeBytes  int64 `json:"free_bytes"`  // less the reserve and the room promised to incoming copies
+	FreeBytes  int64 `json:"free_bytes"`  // less the reserve and the space promised to incoming copies
 	SizeBytes  int64 `json:"size_bytes"`  // the full sizes of its copies, with shared blocks counted once
 	Volumes    int   `json:"volumes"`
 	Masters    int   `json:"masters"`
@@ -79,7 +79,7 @@ type Request struct {
 	Tags    []string
 	Apart   string // a label of Server.Place in which all members must differ, or ""
 	Bytes   int64  // the data that a copy must hold now
-	Witness bool   // a witness needs neither tags nor room
+	Witness bool   // a witness needs neither tags nor space
 	// Members are the volume's servers. Leaving is the one being replaced, whose place does not count.
 	Members []string
 	Leaving string
@@ -226,7 +226,7 @@ func (q *Request) rejects(s *Server, staying []*Server) string {
 		return why
 	}
 	if !q.Witness && (s.NoCopy || s.FreeBytes < q.Bytes) {
-		return "too little room"
+		return "too little space"
 	}
 	return ""
 }

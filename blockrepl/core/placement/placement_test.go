@@ -55,9 +55,9 @@ func TestChoose(t *testing.T) {
 		{"no member twice", "a; b", Request{Members: a, Leaving: "a"}, "b"},
 		{"all tags", "a ssd; b ssd fast; c", Request{Tags: []string{"ssd", "fast"}}, "b"},
 		{"room", "a used=91; b used=90", Request{Bytes: 10}, "b"},
-		{"a witness needs no tags or room", "a used=100; b ssd", Request{Tags: []string{"ssd"}, Bytes: 10, Witness: true}, "a b"},
-		{"zone before rack and room", "a zone=n rack=1; b zone=n rack=2; c zone=s rack=1 used=80", Request{Members: a}, "c"},
-		{"rack before room", "a rack=1; b rack=1; c rack=2 used=80", Request{Members: a}, "c"},
+		{"a witness needs no tags or space", "a used=100; b ssd", Request{Tags: []string{"ssd"}, Bytes: 10, Witness: true}, "a b"},
+		{"zone before rack and space", "a zone=n rack=1; b zone=n rack=2; c zone=s rack=1 used=80", Request{Members: a}, "c"},
+		{"rack before space", "a rack=1; b rack=1; c rack=2 used=80", Request{Members: a}, "c"},
 		{"the leaving member frees its zone", "a zone=n; b zone=s; c zone=n; d zone=s", Request{Members: []string{"a", "b"}, Leaving: "a"}, "c"},
 		{"a zone is shared if it must be", "a zone=n; b zone=n", Request{Members: a}, "b"},
 		{"apart by any label", "a room=1; b room=1 zone=s; c room=2", Request{Members: a, Apart: "room"}, "c"},
@@ -185,7 +185,7 @@ func TestPlansRespectSpaceTagsAndFixedMembers(t *testing.T) {
 	volumes[0].Fixed = map[string]string{"a": "pinned"}
 	servers := parse("a; b ssd; c")
 	plan := Drain(servers, volumes, "a", seeded(t))
-	if got, want := fmt.Sprintln(plan[0].Err, plan[1].To, plan[2].Err), "pinned b no other server fits: too little room (b), no tag ssd (c)\n"; got != want {
+	if got, want := fmt.Sprintln(plan[0].Err, plan[1].To, plan[2].Err), "pinned b no other server fits: too little space (b), no tag ssd (c)\n"; got != want {
 		t.Errorf("drain: got %q, want %q", got, want)
 	}
 	if plan := Level(servers, volumes); len(plan) != 1 || plan[0].Volume != &volumes[1] || plan[0].To != "b" {

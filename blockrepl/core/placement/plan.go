@@ -45,7 +45,7 @@ type Move struct {
 }
 
 // Drain returns a move for each of the volumes, of which from must be a member. Each move accounts for the
-// room that the earlier ones use.
+// space that the earlier ones use.
 func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (plan []Move) {
 	servers = idle(servers)
 	for i := range volumes {

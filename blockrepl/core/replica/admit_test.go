@@ -111,14 +111,14 @@ func TestStaleAckDoesNotReadmitASlave(t *testing.T) {
 	c.start("a")
 	c.pass(5 * time.Second)
 	if !a.r.master.serving || inSync(&a.r.hard.State, b.id) || len(kept) == 0 {
-		t.Fatalf("a serves: %v, in sync are %v, kept are %d messages; want it to go on without b", a.r.master.serving, a.r.hard.State.InSync, len(kept))
+		t.Fatalf("a serves: %v, in sync are %v, kept are %d messages; want it to continue without b", a.r.master.serving, a.r.hard.State.InSync, len(kept))
 	}
 	c.mangle = nil
 	for _, m := range kept {
 		a.step(Received{b.id, a.links[b.id], m})
 	}
 	if !a.r.master.lead.Settled() || a.r.waited(b.id) {
-		t.Error("b is taken back by what it said before a went on without it")
+		t.Error("b is taken back by what it said before a continued without it")
 	}
 	c.pass(5 * time.Second)
 	a.want(health.Healthy)

@@ -44,6 +44,6 @@ func TestEveryServerReportsAPeersLowSpace(t *testing.T) {
 	b.step(Space{Free: 1 << 40, Disk: near})
 	c.run()
 	if got := seen("a"); got != near {
-		t.Errorf("a knows %+v after room was made, want %+v", got, near)
+		t.Errorf("a knows %+v after space was made, want %+v", got, near)
 	}
 }

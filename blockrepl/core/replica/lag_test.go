@@ -101,7 +101,7 @@ func TestWritesWaitIfTheyMightFillAnImage(t *testing.T) {
 		}
 		first := a.r.last.Seq
 		if got := first - ops[0].seq + 1; got < 3 || got > 5 {
-			t.Errorf("%d writes of 1 MiB were numbered into room for 3 on %s", got, who)
+			t.Errorf("%d writes of 1 MiB were numbered into space for 3 on %s", got, who)
 		}
 		for range 2 {
 			n.catchUp()
@@ -109,7 +109,7 @@ func TestWritesWaitIfTheyMightFillAnImage(t *testing.T) {
 			c.pass(time.Second)
 		}
 		if a.r.last.Seq != first {
-			t.Errorf("numbers went on from %d to %d before anybody looked at the room again", first, a.r.last.Seq)
+			t.Errorf("numbers continued from %d to %d before anybody looked at the space again", first, a.r.last.Seq)
 		}
 		n.still = false
 		for range 8 {
@@ -137,7 +137,7 @@ func TestForwardsAreNumberedWhileImagesHaveSpace(t *testing.T) {
 	b.step(Submit{ops})
 	c.run()
 	if n := a.r.last.Seq - before; n < 1 || n > 3 {
-		t.Errorf("%d of 8 writes were numbered at once, room was for 1", n)
+		t.Errorf("%d of 8 writes were numbered at once, space was for 1", n)
 	}
 	for range 8 {
 		a.step(Space{Free: 1 << 40, Image: wire.ImageSpace{Bytes: SpaceReserve + 1<<20, At: a.r.applied}})

@@ -31,7 +31,7 @@ func TestReadsContinueAfterAGracefulStop(t *testing.T) {
 	c.run()
 	c.kill("b")
 	if !read(1) {
-		t.Error("a read waits for a server that has stopped in order")
+		t.Error("a read waits for a server that has stopped gracefully")
 	}
 	op := a.write(conn, 0, "y")
 	a.mustWait(op)
@@ -54,7 +54,7 @@ func TestReadsContinueAfterAGracefulStop(t *testing.T) {
 
 	c.kill("b") // without a word
 	if read(2) {
-		t.Error("a read went on without the lease of a server that may be promoted")
+		t.Error("a read continued without the lease of a server that may be promoted")
 	}
 }
 

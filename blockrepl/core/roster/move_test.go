@@ -85,7 +85,7 @@ func TestOnlyAnUnforkedReplacedCopyIsEvicted(t *testing.T) {
 		"removed by the operator": {own.Appoint(c.ID, 0), own, false},
 		"added again":             {moved.Appoint(c.ID, Copy), own, false},
 		"by a stale master":       {moved, newer, false},
-		"it went on alone":        {moved, forked(own), false},
+		"it continued alone":      {moved, forked(own), false},
 		"the others were forced":  {forked(moved), own, false},
 	} {
 		if got := k.inForce.Evicts(c.ID, &k.own); got != k.want {

@@ -218,7 +218,7 @@ func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (o
 	case len(never) > 0:
 		return out, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
 	case len(perhaps) > 0 && !force:
-		return out, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have room for %d bytes",
+		return out, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have space for %d bytes",
 			replica.ErrRefused, doubts, size)
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")

@@ -85,10 +85,10 @@ func TestMetricsListenerEvictsTheOldestConnection(t *testing.T) {
 	}
 	come()
 	if !open(inside[0]) {
-		t.Error("a connection was closed although there was room")
+		t.Error("a connection was closed although there was space")
 	}
 	come()
 	if open(inside[0]) || !open(inside[2]) || !open(inside[len(inside)-1]) {
-		t.Error("not the oldest connection made room, or none")
+		t.Error("not the oldest connection made space, or none")
 	}
 }

@@ -21,8 +21,8 @@ import (
 
 // Messages for a full journal, which the state machine learns of only at the next disk check.
 const (
-	journalFull = "{at}no room for the journal; what was numbered waits in memory"
-	makeSpace   = "{on}make room on the file system of %s"
+	journalFull = "{at}no space for the journal; what was numbered waits in memory"
+	makeSpace   = "{on}free some space on the file system of %s"
 )
 
 // archiveLate is the archive lag above which the status warns. A shorter lag may be just a restart.
@@ -56,9 +56,9 @@ func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, s
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
-		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a bookmark, and finds no room to keep what it held before"), t.spaceAdvice(here, here.DataDir))
+		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a bookmark, and finds no space to keep what it held before"), t.spaceAdvice(here, here.DataDir))
 	default:
-		t.instead(client.StateSuspended, say.Text("the image finds no room for what is committed; reads here wait for it"), t.spaceAdvice(here, here.ImagePlace))
+		t.instead(client.StateSuspended, say.Text("the image finds no space for what is committed; reads here wait for it"), t.spaceAdvice(here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -109,7 +109,7 @@ func (t *diagnosis) rollback(lost *server.RollbackStall) {
 	}
 	var next []string
 	if len(lost.Silent) > 0 {
-		next = append(next, fmt.Sprintf("start %s, or repair the network to it: then the rollback goes on by itself", strings.Join(lost.Silent, " or ")))
+		next = append(next, fmt.Sprintf("start %s, or repair the network to it: then the rollback continues by itself", strings.Join(lost.Silent, " or ")))
 	}
 	switch {
 	case lost.Undo != "" && next != nil:
@@ -132,7 +132,7 @@ func (t *diagnosis) spaceAdvice(here *server.Local, path string) string {
 func spaceAdviceAt(say explain.Speaker, here *server.Local, path string) string {
 	next := say.Text(makeSpace, path)
 	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
-		next = say.Text("{on}make room in thin pool %s, for example with lvextend", pool)
+		next = say.Text("{on}free some space in thin pool %s, for example with lvextend", pool)
 	}
 	if here.Kept != "" {
 		next += fmt.Sprintf("; or, if nobody will ever need the removed volume %s again: blockrepl volume remove %s", here.Kept, here.Kept)
@@ -207,7 +207,7 @@ func (t *diagnosis) unreadable(u *server.Unreadable) {
 		return
 	}
 	// This overrides other advice, because nothing else unblocks the resync.
-	t.Words.Next = "write over these bytes from a client (what they held is lost), and the resync goes on by itself"
+	t.Words.Next = "write over these bytes from a client (what they held is lost), and the resync continues by itself"
 	if others := t.others(t.Master); len(others) > 0 {
 		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
 	}

@@ -20,10 +20,10 @@ func TestStuckRollbackGivesAdvice(t *testing.T) {
 		lost server.RollbackStall
 		next string
 	}{
-		{server.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback goes on by itself; if it is gone for good, bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
+		{server.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback continues by itself; if it is gone for good, bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
 		{server.RollbackStall{Undo: "before-1"}, "bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
 		{server.RollbackStall{Others: true}, "go back to another bookmark: blockrepl bookmark list vol0"},
-		{server.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback goes on by itself"},
+		{server.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback continues by itself"},
 	} {
 		st := client.VolumeStatus{Name: "vol0", Master: "b"}
 		diagnose(&st, &server.Local{GoesBack: true, RollbackStall: &c.lost}, &replica.View{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
@@ -46,7 +46,7 @@ func TestProblemsNameTheirServerWhenShownRemotely(t *testing.T) {
 	}{
 		{"journal full", server.Local{JournalFull: true, DataDir: "/srv"}, nil},
 		{"image full", server.Local{ImageFull: true, Image: "/srv/vol0"}, nil},
-		{"no room to go back", server.Local{ImageFull: true, GoesBack: true, DataDir: "/srv", Kept: "vol1~1a2b3c4d"}, becoming},
+		{"no space to go back", server.Local{ImageFull: true, GoesBack: true, DataDir: "/srv", Kept: "vol1~1a2b3c4d"}, becoming},
 		{"image late", server.Local{Late: "mount its disk", Retry: 5 * time.Second}, nil},
 		{"image unseen", server.Local{Unseen: "content", Image: "/srv/vol0"}, unseen},
 		{"image hangs", server.Local{Hangs: time.Minute}, nil},

@@ -135,7 +135,7 @@ func (r *remote) receiveReply() error {
 // start sends a request. c is finished exactly once.
 func (r *remote) start(f *frame, c call) {
 	r.mu.Lock()
-	// With no other call, the socket has room, so writing cannot block.
+	// With no other call, the socket has space, so writing cannot block.
 	err, lone := r.err, len(r.calls) == 0 && c.done == nil && len(f.payload) <= loneBytes
 	if err == nil {
 		r.lastID++

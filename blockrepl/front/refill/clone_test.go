@@ -100,7 +100,7 @@ func TestCloneNeverOverwritesClientWrites(t *testing.T) {
 		cl.Write(0, []byte("2"))
 		cl.Close()
 		if _, err := cloneTo(c, 0, "a", "test"); !errors.Is(err, replica.ErrRefused) || !strings.Contains(err.Error(), "has written to volume test.partial") {
-			t.Errorf("it goes on: %v", err)
+			t.Errorf("it continues: %v", err)
 		}
 	})
 }
@@ -119,7 +119,7 @@ func TestCloneOfAnotherSizeIsNotResumed(t *testing.T) {
 		}
 		c.Bookmark(0, "large")
 		if _, err := cloneTo(c, 0, "large", "test"); !errors.Is(err, server.ErrExists) || !strings.Contains(err.Error(), "volume remove test.partial") {
-			t.Errorf("it goes on: %v", err)
+			t.Errorf("it continues: %v", err)
 		}
 	})
 }

@@ -89,7 +89,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 			return refuse("%s", why)
 		}
 		if id, n := least(r.Short); id != "" {
-			return refuse("server %s has room for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is room, add --force",
+			return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is space, add --force",
 				id, n>>20, v.Name(), r.Bytes>>20)
 		}
 	}
@@ -141,7 +141,7 @@ func undoName(now time.Time, all *client.BookmarkList) string {
 	}
 }
 
-// shortOf returns the in-sync servers that have room for fewer than bytes, with their room. Servers that did
+// shortOf returns the in-sync servers that have space for fewer than bytes, with their space. Servers that did
 // not report are assumed to have enough.
 func shortOf(free map[string]int64, inSync []roster.Server, bytes int64) map[string]int64 {
 	short := map[string]int64{}
@@ -153,7 +153,7 @@ func shortOf(free map[string]int64, inSync []roster.Server, bytes int64) map[str
 	return short
 }
 
-// least returns the server with the least room, or "".
+// least returns the server with the least space, or "".
 func least(short map[string]int64) (id string, free int64) {
 	for s, n := range short {
 		if id == "" || n < free || n == free && s < id {

@@ -168,13 +168,13 @@ func TestRollbackIsRefusedIfAServerLacksSpace(t *testing.T) {
 			t.Errorf("a dry run: %+v, %v, want b to have 1 MiB", r, err)
 		}
 		var refusal *client.CommandError
-		if _, err := back(`{"to":"old"}`); !errors.As(err, &refusal) || !strings.Contains(refusal.Text, "server b has room for 1 MiB") {
-			t.Errorf("a rollback without room: %v", err)
+		if _, err := back(`{"to":"old"}`); !errors.As(err, &refusal) || !strings.Contains(refusal.Text, "server b has space for 1 MiB") {
+			t.Errorf("a rollback without space: %v", err)
 		}
 		free.Store(1 << 40)
 		time.Sleep(time.Minute)
 		if r, err := back(`{"to":"old"}`); err != nil || !r.Done {
-			t.Errorf("a rollback with room: %+v, %v", r, err)
+			t.Errorf("a rollback with space: %+v, %v", r, err)
 		}
 	})
 }

@@ -35,13 +35,13 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		for end := record.Seq(101); end < 110; end++ {
 			o.stream(v, &replica.Stream{End: end})
 			if c, _ := take(); c != nil {
-				t.Fatalf("record %d let it go on", end)
+				t.Fatalf("record %d let it continue", end)
 			}
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if c, at = take(); c == nil || !at.paid {
-			t.Fatalf("behind its wait it goes on: %t, and has paid: %t", c != nil, at.paid)
+			t.Fatalf("behind its wait it continues: %t, and has paid: %t", c != nil, at.paid)
 		}
 
 		o.sent(c, at, 20)
@@ -49,7 +49,7 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		o.later(c, at, time.Second)
 		o.stream(v, &replica.Stream{From: 50, End: 110})
 		if c, at = take(); c == nil || at.paid {
-			t.Fatalf("moved, it goes on: %t, and has paid: %t", c != nil, at.paid)
+			t.Fatalf("moved, it continues: %t, and has paid: %t", c != nil, at.paid)
 		}
 		o.later(c, cursor{next: 20}, time.Second) // the writer looked before it was moved
 		if c, _ = take(); c == nil {

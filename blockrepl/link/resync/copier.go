@@ -25,7 +25,7 @@ func NewTurns() Turns { return make(Turns, copiesMax) }
 type Target interface {
 	Resize(size int64) error // of the image
 	Wrote(off int64)         // to the image
-	// Await retries do until the image's file system has room for it, or ctx ends.
+	// Await retries do until the image's file system has space for it, or ctx ends.
 	Await(ctx context.Context, do func() error) error
 	// Unchecked is called before blocks from source are left without sums, and Lost after blocks were marked as bad.
 	Unchecked(source record.ServerID)

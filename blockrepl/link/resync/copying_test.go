@@ -201,7 +201,7 @@ func TestConcurrentCopiesAreBounded(t *testing.T) {
 	})
 }
 
-// A server whose image hung was given more answers than it had room for, since it had asked
+// A server whose image hung was given more answers than it had space for, since it had asked
 // again and again. It read nothing more from the link then, for all volumes, and could not
 // even stop.
 func TestHungCopyDoesNotBlockTheLink(t *testing.T) {

@@ -249,7 +249,7 @@ func TestBackgroundRepairReportsItsEnd(t *testing.T) {
 				m.Stop()
 				m.Begin(1, err)
 				if m.MendThen(1, err, func() { t.Error("called again after the end") }) || len(d.events) != 2 {
-					t.Errorf("mending went on after its end: %q", d.events)
+					t.Errorf("mending continued after its end: %q", d.events)
 				}
 			})
 		})

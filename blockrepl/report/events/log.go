@@ -99,7 +99,7 @@ func Open(o Options) *Log {
 	return l
 }
 
-// Stopped reports whether the server had stopped in order before this start, or had never run.
+// Stopped reports whether the server had stopped gracefully before this start, or had never run.
 func (l *Log) Stopped() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -74,7 +74,7 @@ func TestEventsOutliveARestart(t *testing.T) {
 
 		l = open(dir, datadir.OSFiles{}, log)
 		if l.Stopped() {
-			t.Error("the log says that the server had stopped in order")
+			t.Error("the log says that the server had stopped gracefully")
 		}
 		l.Add(client.StateChange{Kind: client.EventStopped, Text: "three"})
 		for _, c := range []struct {

@@ -38,7 +38,7 @@ var notes = map[string]noted{
 	replica.NoteResync:     {client.EventResync, "the image here is compared with that of {master}, and what differs is copied"},
 	replica.NoteResyncOver: {client.EventResyncOver, "the image here is whole again"},
 
-	replica.NoteSplit:     {client.EventSplit, "split brain: this server and {peer} both went on; choose a side with `blockrepl resolve`"},
+	replica.NoteSplit:     {client.EventSplit, "split brain: this server and {peer} both continued; choose a side with `blockrepl resolve`"},
 	replica.NoteSplitOver: {client.EventSplitOver, "split brain is resolved"},
 
 	replica.NoteSetAside:     {client.EventSetAside, "records {first} to {last}, which the master lacks, are set aside"},
@@ -52,10 +52,10 @@ var notes = map[string]noted{
 	replica.NoteFailed:                {client.EventFailed, "the {what} failed; the volume takes no part here until a restart: {err}"},
 	replica.NoteNoImage:               {client.EventFailed, "the {what} cannot be opened yet: {err}"},
 
-	"no space for the journal; writes wait until there is":          {client.EventDiskFull, "no space for the journal; writes wait until there is"},
-	"there is space for the journal again":                          {client.EventDiskRoom, "there is space for the journal again"},
-	"no room for the image; what is committed waits until there is": {client.EventDiskFull, "no room for the image; what is committed waits until there is"},
-	"there is room for the image again":                             {client.EventDiskRoom, "there is room for the image again"},
+	"no space for the journal; writes wait until there is":           {client.EventDiskFull, "no space for the journal; writes wait until there is"},
+	"there is space for the journal again":                           {client.EventDiskRoom, "there is space for the journal again"},
+	"no space for the image; what is committed waits until there is": {client.EventDiskFull, "no space for the image; what is committed waits until there is"},
+	"there is space for the image again":                             {client.EventDiskRoom, "there is space for the image again"},
 
 	"bookmark is gone from this server":         {client.EventBookmarkGone, "bookmark {bookmark} is gone from this server: {reason}"},
 	"bookmark is lost: no copy has its content": {client.EventBookmarkLost, "bookmark {bookmark} is lost: no copy has its content"},

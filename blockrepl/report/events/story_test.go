@@ -68,7 +68,7 @@ func TestMasterReportsChangesWithReasons(t *testing.T) {
 		{"silent slave", "1.b/4 abc/abc", "1.b/5 abc/ab", []*replica.Note{note(replica.NoteWithout, "server", "c", "reason", "no answer for 2s")}, []string{
 			"excluded: server c is out of sync: no answer for 2s"}},
 		{"slave returns", "1.b/5 abc/ab", "1.b/6 abc/abc", nil, []string{"in-sync: server c is in sync"}},
-		{"goes on alone", "1.b/4 abc/abc", "2.b/1 abc/b", []*replica.Note{note(replica.NoteOnContinue, "server", "a c", "reason", "no answer for 2s")}, []string{
+		{"continues alone", "1.b/4 abc/abc", "2.b/1 abc/b", []*replica.Note{note(replica.NoteOnContinue, "server", "a c", "reason", "no answer for 2s")}, []string{
 			"excluded: server a is out of sync: no answer for 2s",
 			"excluded: server c is out of sync: no answer for 2s"}},
 		{"members", "1.b/4 abc/abc", "1.b/6 abd/ab", nil, []string{

@@ -33,7 +33,7 @@ var acts = map[health.Do]string{
 	health.DoCheck:        "check the disk of {server} and the network to it",
 	health.DoCheckDisk:    "check this server's disk",
 	health.DoRepairDisk:   "repair the disk of {server}, and restart it",
-	health.DoMakeSpace:    "make room on {server}{path}",
+	health.DoMakeSpace:    "free some space on {server}{path}",
 	health.DoRestore:      "restore the data directory and image of {any}, both of the same moment",
 	health.DoRestoreImage: "put the right image back, and restart this server",
 	health.DoSwapBack:     "put the data directory of {server} back in its place",
@@ -152,9 +152,9 @@ func purpose(a *health.Advice) string {
 	case health.DoPromote:
 		switch {
 		case a.Highest:
-			return "go on without what was lost"
+			return "continue without what was lost"
 		case a.Loss:
-			return "go on with what is here"
+			return "continue with what is here"
 		case len(a.At) == 0:
 			return "take over here"
 		}
@@ -163,11 +163,11 @@ func purpose(a *health.Advice) string {
 		case a.Resync:
 			return "resync {server}"
 		case a.Loss:
-			return "go on without the records that only {server} has"
+			return "continue without the records that only {server} has"
 		case a.Alone:
-			return "go on without {server}, with one copy of the data"
+			return "continue without {server}, with one copy of the data"
 		default:
-			return "go on without {server}"
+			return "continue without {server}"
 		}
 	case health.DoTakeBack:
 		return "take {server} back now"

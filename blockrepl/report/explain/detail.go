@@ -23,7 +23,7 @@ var details = map[health.Why]string{
 	health.WhyOtherName:   "it calls the volume {0}",
 	health.WhyOtherUUID:   "it holds another volume of this name",
 	health.WhyManyEpochs:  "it claims to know {0} masters",
-	health.WhyBothWentOn:  "split brain: epoch {0} there and epoch {1} here both went on",
+	health.WhyBothWentOn:  "split brain: epoch {0} there and epoch {1} here both continued",
 
 	// Why a mastership or a candidacy ended.
 	health.WhyKnowsEpoch:   "server {0} knows a newer master",
@@ -61,7 +61,7 @@ var details = map[health.Why]string{
 	health.WhyDoesNotJoin:   "it does not join: {0}",
 	health.WhyCopying:       "its image is still being copied",
 	health.WhyBeingCopied:   "its image is being copied",
-	health.WhyResyncWaits:   "its resync goes on when the master serves",
+	health.WhyResyncWaits:   "its resync continues when the master serves",
 	health.WhySpared:        "resync begins when the bookmarks that only it has are fetched",
 	health.WhyResyncLater:   "{cause}; resync begins when the master serves",
 	health.WhyIsBlank:       "it is blank",
@@ -74,7 +74,7 @@ var details = map[health.Why]string{
 	health.WhyDamagedHere:   "record {0}, which this server's image lacks, is damaged in its journal",
 	health.WhyReplaced:      "its data directory was replaced",
 	health.WhyStoresNothing: "it answers, but stores nothing",
-	health.WhyGivenUp:       "records that it lacks were given up for want of room",
+	health.WhyGivenUp:       "records that it lacks were given up for lack of space",
 	health.WhyImageAhead:    "its image may hold records up to {0}, the last common one is {1}",
 	health.WhyEndsAt:        "its journal ends at {0}, not at {1}",
 	health.WhyJournalMoved:  "its journal changed meanwhile; it is asked again",

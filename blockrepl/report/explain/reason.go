@@ -18,7 +18,7 @@ import (
 var reasons = map[health.Why]string{
 	// Why this server cannot take part.
 	health.WhyFailed:      "{at}{text}",
-	health.WhySplit:       "this server and {server} each went on without the other",
+	health.WhySplit:       "this server and {server} each continued without the other",
 	health.WhyKeptOff:     "{text} must wait on this server, having written on the side of {server}",
 	health.WhyNotBelieved: "{at}{text}",
 	health.WhyOnlyInSync:  "no other server is in sync",
@@ -53,7 +53,7 @@ var reasons = map[health.Why]string{
 	health.WhyNoProgress:  "writes are blocked: {server} answers, but has stored nothing above number {number} for {time}",
 	health.WhyNotJoined:   "{server} has a link, but has not followed this master for {time}",
 	health.WhyNoMajority:  "writes are blocked until a majority accepts a change of the in-sync set",
-	health.WhyNoSpace:     "{server} has no room for more records{room}",
+	health.WhyNoSpace:     "{server} has no space for more records{room}",
 	health.WhyImageHangs:  "writes are blocked: the image of {server} has taken nothing above number {number} for {time}, and pending writes might fill it",
 
 	// Why a candidate does not lead yet.
@@ -73,7 +73,7 @@ var reasons = map[health.Why]string{
 	health.WhyUnsteady:    "it has left the in-sync set again and again, and returns when it has kept up for {time}",
 	health.WhyJournalAt:   "its journal has reached number {number} of {of}",
 	health.WhyImageAt:     "its image has reached number {number} of {of}",
-	health.WhyShed:        "the records it lacks were deleted to make room, so it will be resynced",
+	health.WhyShed:        "the records it lacks were deleted to free some space, so it will be resynced",
 	health.WhySlowed:      "writes are slowed down until it has caught up",
 	health.WhySlow:        "{server} is slow: each write waits {wait} for it, and {least} for the others",
 
@@ -112,7 +112,7 @@ var reasons = map[health.Why]string{
 	health.WhyNoSplit:      "the volume has no split brain",
 	health.WhyPartOfSide:   "this server may lack writes of its own side; keep one of {servers}",
 	health.WhySideWentOn:   "the other servers of this side may have gone on without this server: start them, or add --accept-loss to give up what only they hold",
-	health.WhyNeedsForce:   "add --force only if no other server leads, and nobody promotes {server} or another server that is out of sync; else two masters go on, and the writes of one are lost",
+	health.WhyNeedsForce:   "add --force only if no other server leads, and nobody promotes {server} or another server that is out of sync; else two masters continue, and the writes of one are lost",
 	health.WhyNotMemberOf:  "{server} is not one of the volume's servers ({others})",
 	health.WhyIsOut:        "{server} is out of sync already; in sync: {others}",
 	health.WhyMembersMax:   "a volume has at most {number} servers",
@@ -130,7 +130,7 @@ var reasons = map[health.Why]string{
 	health.WhyWasMaster:    "this server was the master",
 	health.WhyVowed:        "this server was stopped while {server} was the master; since then {server} may have served reads without asking it",
 	health.WhyInSync:       "in sync: {servers}",
-	health.WhyParted:       "split brain: {servers} each went on without the other",
+	health.WhyParted:       "split brain: {servers} each continued without the other",
 	health.WhyMayGoOn:      "with on_degraded = continue, another server may have gone on without this server",
 	health.WhyMayTakeOver:  "the others may have taken over by themselves",
 

@@ -140,7 +140,7 @@ func (r *Runner) run(ctx context.Context) {
 	}
 }
 
-// next dequeues an event, and logs the dropped ones once the queue has room again. If the queue is empty, due
+// next dequeues an event, and logs the dropped ones once the queue has space again. If the queue is empty, due
 // fires when held events are ready, or is nil if there are none.
 func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan time.Time) {
 	r.mu.Lock()

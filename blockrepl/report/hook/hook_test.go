@@ -137,7 +137,7 @@ func TestSlowProgramBlocksNothing(t *testing.T) {
 	if took := time.Since(began); took > 5*time.Second {
 		t.Errorf("telling took %v", took)
 	}
-	r.Set(Options{Command: []string{"/bin/true"}}) // a reload; the present run goes on
+	r.Set(Options{Command: []string{"/bin/true"}}) // a reload; the present run continues
 	if err := os.WriteFile(dir+"/go", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

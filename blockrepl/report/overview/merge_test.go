@@ -64,9 +64,9 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 			b slave 3.a degraded a,b | own: b: verify found 1 differing extents | then on b: blockrepl verify vol0 --repair`,
 			"degraded by a, master a | b: verify found 1 differing extents | then on b: blockrepl verify vol0 --repair"},
 		{"the master's own disk", "b", `
-			a master 3.a suspended a,b | own: a: no room for the journal | on a: make room on the file system of /data
+			a master 3.a suspended a,b | own: a: no space for the journal | on a: free some space on the file system of /data
 			b slave 3.a healthy a,b`,
-			"suspended by a, master a | a: no room for the journal | on a: make room on the file system of /data"},
+			"suspended by a, master a | a: no space for the journal | on a: free some space on the file system of /data"},
 		{"a slave's lag is no trouble", "b", `
 			a master 3.a healthy a,b
 			b slave 3.a catching-up a,b | this server has reached number 5 of 6 |`,
@@ -86,8 +86,8 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 			"healthy by c, master c | |"},
 		{"a split brain that a server knows of", "b", `
 			b master 5.b healthy b
-			a slave 4.a split-brain a | a and b each went on without the other | blockrepl resolve vol0 --keep SERVER`,
-			"split-brain by a, master  | a and b each went on without the other | blockrepl resolve vol0 --keep SERVER"},
+			a slave 4.a split-brain a | a and b each continued without the other | blockrepl resolve vol0 --keep SERVER`,
+			"split-brain by a, master  | a and b each continued without the other | blockrepl resolve vol0 --keep SERVER"},
 		{"a volume that is not there yet", "b", `
 			a slave 0 suspended a,b,c | missing: c | start c
 			b slave 0 suspended a,b,c | missing: c | start c`,

@@ -212,7 +212,7 @@ func TestFormerCopyIsReusedOrNamed(t *testing.T) {
 		f.judged.Store(false)
 		f.drain(c, false)
 		f.host("b").crash(100)
-		f.awaitBlocked("w", "too little room beside former copies or removed volumes (c)")
+		f.awaitBlocked("w", "too little space beside former copies or removed volumes (c)")
 		former := c.process().srv.Lifecycle().Removed()[0]
 		if view := f.lead("w"); !strings.HasSuffix(f.moveAt(&view).Next, "volume remove "+former.Aside("v")) {
 			f.errorf("the advice is %q", f.moveAt(&view).Next)

@@ -20,8 +20,8 @@ func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 	}{
 		{"journal of the master", 0, func(d *disk) { d.leave(journalReserve * 3 / 4) }},
 		{"journal of a slave", 1, func(d *disk) { d.leave(journalReserve * 3 / 4) }},
-		{"image of the master, which had room a moment ago", 0, func(d *disk) { ft := *full; d.arm(&ft) }},
-		{"image of a slave, which had room a moment ago", 1, func(d *disk) { ft := *full; d.arm(&ft) }},
+		{"image of the master, which had space a moment ago", 0, func(d *disk) { ft := *full; d.arm(&ft) }},
+		{"image of a slave, which had space a moment ago", 1, func(d *disk) { ft := *full; d.arm(&ft) }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			row(t, func(w *world, a, b, c *machine, cl *nbdClient) {

@@ -180,7 +180,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"shrink without the authority", model(0), edits{
 		{"func (r *Replica) excludeIfAbsent(p *peer, silent bool) {", "func (r *Replica) excludeIfAbsent(p *peer, silent bool) {\nif silent && inSync(&r.hard.State, p.id) {\n\t\t\tp.ackEpoch, p.durable = r.epoch(), r.last.Seq\n\t\t\treturn\n\t\t}"},
 	}},
-	{"go on without a majority", test("replica.TestScripts/majority"), edits{
+	{"continue without a majority", test("replica.TestScripts/majority"), edits{
 		{"switch enough := have >= need; {", "switch enough := have >= need || true; {"},
 	}},
 	{"take back at once who leaves again and again", model(487), edits{

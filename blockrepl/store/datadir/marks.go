@@ -32,7 +32,7 @@ import (
 //
 //	 0  u32  magic        'B' 'R' 'M' and the version, 1
 //	 4  u32  count        entries, at most 1000: of volumes that are gone no longer
-//	                      than there is room
+//	                      than there is space
 //	 8  u64  generation   the higher valid one counts
 //	16  count x 64 bytes, ascending by volume:
 //	      0  [16]  volume          uuid
@@ -51,7 +51,7 @@ const (
 	marksEvery = 200 * time.Millisecond
 )
 
-// VolumesMax bounds the volumes of one server: the marks file has room for them. More are
+// VolumesMax bounds the volumes of one server: the marks file has space for them. More are
 // refused at the start.
 const VolumesMax = 1000
 

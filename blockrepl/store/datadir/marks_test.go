@@ -149,7 +149,7 @@ func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
 	}
 }
 
-// The marks file has room for a thousand volumes, and nothing took out those that the
+// The marks file has space for a thousand volumes, and nothing took out those that the
 // configuration no longer names. From the thousand and first on it lost marks by the
 // order of their ids, without a word: also those of volumes in use.
 func TestMarksOfRemovedVolumesAreEvicted(t *testing.T) {

@@ -289,12 +289,12 @@ func TestGrownDeviceIsZeroedDurablyWhileReadsContinue(t *testing.T) {
 			t.Fatalf("resize beside a read: %v, and the new bytes are not durable", err)
 		case <-deadline:
 			im.locks.runlock(^stripeSet(0))
-			t.Fatalf("the new bytes were not zeroed while a read went on; resize: %v", <-done)
+			t.Fatalf("the new bytes were not zeroed while a read continued; resize: %v", <-done)
 		case <-tick.C:
 		}
 	}
 	if im.Size() != small {
-		t.Error("the new size is seen while a read goes on")
+		t.Error("the new size is seen while a read continues")
 	}
 	im.locks.runlock(^stripeSet(0))
 	if err := <-done; err != nil {

@@ -178,7 +178,7 @@ func TestClonesOnXFS(t *testing.T) {
 		im := open(t)
 		applyAndCompare(t, im, make([]byte, size), newLender(t, tmpfs(t, 1<<20)).write(0, fill(8192, 1)))
 		if im.Clones() {
-			t.Error("the image goes on trying")
+			t.Error("the image continues trying")
 		}
 	})
 	t.Run("make overwriting wait on a full disk", func(t *testing.T) {

@@ -84,7 +84,7 @@ func TestScatteredWritesWaitForSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	im := at(t, Options{Path: dir + "/image", Size: size, Create: true})
-	var batch []Change // the second write finds room for its first half only
+	var batch []Change // the second write finds space for its first half only
 	for slot := range int64(8) {
 		batch = append(batch, write(slot<<14, fill(8192, 2)))
 	}

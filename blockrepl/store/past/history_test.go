@@ -101,7 +101,7 @@ func TestHistoryDropsRecordsBeforeBookmarks(t *testing.T) {
 	r.auto(30, time.Hour)
 	r.write(0, 4096, 1)
 	if h := r.History(); h.Exact.Seq != r.seq-1 {
-		t.Errorf("with room again records are held from %+v", h.Exact)
+		t.Errorf("with space again records are held from %+v", h.Exact)
 	}
 }
 

@@ -320,7 +320,7 @@ func (p *Past) Close() {
 	defer p.leave()
 	p.owed = p.owed || p.unstored
 	if err := p.settle(); err != nil {
-		p.o.Logger.Debug("past not closed in order", "err", err)
+		p.o.Logger.Debug("past not closed gracefully", "err", err)
 	}
 	p.change(func() { p.closed = true })
 	for _, v := range p.watchers() {

@@ -90,7 +90,7 @@ func TestAllocatedImageNeedsNoSpace(t *testing.T) {
 	free = 900 * mib
 	w.check()
 	if d.keeps {
-		t.Error("it keeps its blocks where there is room")
+		t.Error("it keeps its blocks where there is space")
 	}
 }
 
@@ -115,7 +115,7 @@ func TestWriteWithoutSpaceIsReportedAtOnceAndRetried(t *testing.T) {
 	}
 	reported := len(d.reported)
 	if w.check(); len(d.reported) != reported+1 || d.reported[reported].Free == 1 {
-		t.Error("the next look reports nothing, though it found room")
+		t.Error("the next look reports nothing, though it found space")
 	}
 	if w.check(); len(d.reported) != reported+1 {
 		t.Error("an unchanged state is reported again")

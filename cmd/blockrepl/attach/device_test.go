@@ -95,7 +95,7 @@ func TestAttachFindsTheHostsNetwork(t *testing.T) {
 	k := newFakeKernel(t)
 	look := func() (*os.File, error) { return hostNetwork(filepath.Join(k.dir, "proc")) }
 	if f, err := look(); f != nil || err != nil {
-		t.Errorf("without /proc/sys: %v, %v, want to go on", f, err)
+		t.Errorf("without /proc/sys: %v, %v, want to continue", f, err)
 	}
 	k.put("proc/sys/net/core/somaxconn", "")
 	k.put("proc/self/ns/net", "")

@@ -115,7 +115,7 @@ func TestKernelSocketIsNotPolled(t *testing.T) {
 	}
 }
 
-// Bug: a signal interrupted a send that waited for room, and the kernel failed its request at the next failover.
+// Bug: a signal interrupted a send that waited for space, and the kernel failed its request at the next failover.
 func TestSendToAHungServerNeverWaits(t *testing.T) {
 	for network, addr := range map[string]string{"tcp": "127.0.0.1:0", "unix": filepath.Join(t.TempDir(), "s")} {
 		ln, err := net.Listen(network, addr)

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The driver sends a request in the context of the program that makes it. If the send waits for room and a signal
+// The driver sends a request in the context of the program that makes it. If the send waits for space and a signal
 // interrupts it, newer kernels leave the rest to a worker, which fails the request with EIO when the connection ends,
 // instead of resending it. So a send must never wait.
 

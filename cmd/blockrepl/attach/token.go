@@ -43,7 +43,7 @@ func (a *attachment) exitReplaced(why error) error {
 	f := &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("attach: %s lost %s: %w", a.device.path, a.Volume, why)}
 	if err := a.detach(); err != nil {
 		f.Err = fmt.Errorf("attach: %s lost %s, and requests to it wait: %w", a.device.path, a.Volume, why)
-		f.Next = "restart this host; a file system that goes on here would destroy what the volume holds now"
+		f.Next = "restart this host; a file system that continues here would destroy what the volume holds now"
 	}
 	return f
 }

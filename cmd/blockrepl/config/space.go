@@ -64,7 +64,7 @@ func (r *fsUsage) shortfall() string {
 	full := r.Full() + r.Left
 	switch {
 	case r.free < r.Now():
-		return units.Bytes(r.Now()) + " for clients to write. Until then writes wait: make room there"
+		return units.Bytes(r.Now()) + " for clients to write. Until then writes wait: free some space there"
 	case r.free < full:
 		return units.Bytes(full) + " when its volumes are full. Then writes wait: make it larger, or put images elsewhere"
 	case r.free < full+r.keep:

@@ -242,7 +242,7 @@ func (d *process) warnOpen(ln listener) {
 	}
 }
 
-// stop shuts down in order and waits.
+// stop shuts down gracefully and waits.
 func (d *process) stop(handover bool) error {
 	began := time.Now()
 	d.keepClients() // first, while their requests can still be answered

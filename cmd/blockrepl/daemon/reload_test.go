@@ -79,7 +79,7 @@ func TestNewClusterNameNeedsARestart(t *testing.T) {
 }
 
 // TestSignalsDuringAReloadCoalesce: signals come as signal.Notify sends them, into
-// a channel with room for one.
+// a channel with space for one.
 func TestSignalsDuringAReloadCoalesce(t *testing.T) {
 	hups := make(chan os.Signal, 1)
 	hup := func() {

@@ -53,7 +53,7 @@ func (c *cluster) awaitInSync(m *server, id string, within time.Duration) *clien
 	})
 }
 
-// awaitDropped waits until the master goes on without the peer.
+// awaitDropped waits until the master continues without the peer.
 func (c *cluster) awaitDropped(m *server, id string) {
 	c.t.Helper()
 	c.awaitVolume(m, soon, id+" left the in-sync set", func(v *client.VolumeStatus) bool { return !peerOf(v, id).InSync })

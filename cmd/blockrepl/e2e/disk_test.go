@@ -80,7 +80,7 @@ func TestProgramUsesAVolumeWhileItsMastersFail(t *testing.T) {
 	more := func(n int64) {
 		t.Helper()
 		from := writes.Load()
-		c.await(time.Minute, "the program goes on writing", func() (bool, string) {
+		c.await(time.Minute, "the program continues writing", func() (bool, string) {
 			return t.Failed() || writes.Load() >= from+n, fmt.Sprintf("%d writes more", writes.Load()-from)
 		})
 	}

@@ -18,7 +18,7 @@
 //	BLOCKREPL_PROGRAM=PATH test this program and build none
 //	BLOCKREPL_NO_FUSE=1    leave out the tests that need root, /dev/fuse and loop devices
 //	BLOCKREPL_NO_NETNS=1   leave out the tests that need network namespaces
-//	BLOCKREPL_CHAOS=30m    how long chaos goes on (default 30s)
+//	BLOCKREPL_CHAOS=30m    how long chaos continues (default 30s)
 //	BLOCKREPL_NO_KERNEL=1  leave out the tests that run a kernel of their own
 //	BLOCKREPL_KERNEL=old   run that of Debian's stable release in place of the newest
 //	BLOCKREPL_CAMPAIGN=1   also run the tests that need more programs and minutes (`make kernel`)

@@ -317,7 +317,7 @@ func TestDoorDisconnectsAClientAfterARollback(t *testing.T) {
 	conn.expectClosed(t)
 }
 
-// Server b does not know that a went on without it, so only the door can tell the sides apart.
+// Server b does not know that a continued without it, so only the door can tell the sides apart.
 func TestDoorStaysOnItsSideOfASplitBrain(t *testing.T) {
 	t.Parallel()
 	c := startDoors(t, setup{servers: []string{"a", "b"}, doors: []string{"d"}, onDegraded: "continue"})

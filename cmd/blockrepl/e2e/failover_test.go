@@ -137,7 +137,7 @@ func (f *failover) leader() *server {
 func (f *failover) awaitSteps() {
 	f.t.Helper()
 	from := f.look(false).Steps
-	f.c.await(fsRecovery, "the program goes on", func() (bool, string) {
+	f.c.await(fsRecovery, "the program continues", func() (bool, string) {
 		s := f.look(false)
 		return s.Failed != "" || s.Steps >= from+fsSteps, fmt.Sprint(s)
 	})

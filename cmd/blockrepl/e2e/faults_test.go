@@ -90,7 +90,7 @@ func clusterWithSpace(t *testing.T, o setup) (c *cluster, disks map[string]strin
 func (c *cluster) awaitFull(at *server, id string) {
 	c.t.Helper()
 	c.awaitVolume(at, soon, "says what "+id+" lacks", func(v *client.VolumeStatus) bool {
-		return v.State == client.StateSuspended && strings.Contains(v.Reason, "room") && strings.Contains(v.Reason, "needed")
+		return v.State == client.StateSuspended && strings.Contains(v.Reason, "space") && strings.Contains(v.Reason, "needed")
 	})
 }
 
@@ -105,7 +105,7 @@ func empty(t *testing.T, paths ...string) {
 }
 
 // TestWritesWaitWhileADiskIsFull fills the disk of a slave, then of the master. No server fails, and writes
-// resume once there is room.
+// resume once there is space.
 func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 	t.Parallel()
 	c, disks, h, l := clusterWithSpace(t, setup{})
@@ -129,7 +129,7 @@ func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 }
 
 // TestServerStartsOnAFullDisk kills the master on a completely full disk. It restarts in the space of its
-// ballast, serves reads and reports the shortage. Writes resume once there is room.
+// ballast, serves reads and reports the shortage. Writes resume once there is space.
 func TestServerStartsOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	c, disks, h, l := clusterWithSpace(t, setup{})
@@ -159,7 +159,7 @@ func TestMajorityContinuesWithoutAFullServer(t *testing.T) {
 	c, disks, _, l := clusterWithSpace(t, setup{onDegraded: "majority"})
 	for _, id := range []string{"b", "a"} {
 		full := ballast(t, disks[id], 0)
-		c.await(soon, "the others go on without "+id, func() (bool, string) {
+		c.await(soon, "the others continue without "+id, func() (bool, string) {
 			v, err := c.server("c").volume()
 			if err != nil {
 				return false, err.Error()

@@ -59,7 +59,7 @@ func fsOutlivesMaster(t *testing.T, kind fileSystem) {
 	close(killed)
 	sums, err := copied.wait()
 	if err == nil {
-		t.Fatal("the copying went on without a master")
+		t.Fatal("the copying continued without a master")
 	}
 	d.detach() // the client's machine gives up the device
 	next := c.others(m)[rng.IntN(2)]
@@ -72,7 +72,7 @@ func fsOutlivesMaster(t *testing.T, kind fileSystem) {
 	out := tool(t, kind.check[0], append(kind.check[1:], d.loop)...)
 	t.Logf("killed after %d of %d files; promoted with %q; mounted there %v after the kill; %s said: %s", len(sums), len(files), flags, took.Round(time.Millisecond),
 		kind.check[0], lastLine(out))
-	// Life goes on there, and the old master comes back as a slave.
+	// Life continues there, and the old master comes back as a slave.
 	d.mount(kind.options)
 	rest := startCopy(files[:len(files)/4], filepath.Join(d.dir, "again"), nil)
 	m.start()
@@ -125,7 +125,7 @@ func sourceFiles(t *testing.T, n int) []string {
 	return files
 }
 
-// copying is a copy that goes on. A file counts once its fsync has returned.
+// copying is a copy that continues. A file counts once its fsync has returned.
 type copying struct {
 	synced atomic.Int64
 	over   chan struct{}

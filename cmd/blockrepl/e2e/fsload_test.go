@@ -26,7 +26,7 @@ const (
 	fsPagesMax  = 16   // of one file
 	// fsPace leaves the processors some rest: pauses are to come from the servers.
 	fsPace = 40 * time.Millisecond
-	// fsSteps show that a file system goes on.
+	// fsSteps show that a file system continues.
 	fsSteps = 15
 	// fsRecovery bounds how long all loads may take to continue after a fault.
 	fsRecovery = 90 * time.Second

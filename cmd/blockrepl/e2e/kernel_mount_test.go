@@ -89,7 +89,7 @@ func (m *machine) loads(mark bool) map[string]fsLoadState {
 func (m *machine) awaitSteps() {
 	m.t.Helper()
 	from := m.loads(false)
-	m.c.await(fsRecovery, "all loads go on", func() (bool, string) {
+	m.c.await(fsRecovery, "all loads continue", func() (bool, string) {
 		how := ""
 		for dir, s := range m.loads(false) {
 			if s.Failed == "" && s.Steps < from[dir].Steps+fsSteps { // unharmed reports failed loads

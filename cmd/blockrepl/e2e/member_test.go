@@ -29,7 +29,7 @@ func (c *cluster) rewrite(s *server) {
 	}
 }
 
-// TestTwoCopiesAndAWitnessFailOver: whichever of the three is killed or hangs, clients go on
+// TestTwoCopiesAndAWitnessFailOver: whichever of the three is killed or hangs, clients continue
 // without a command.
 func TestTwoCopiesAndAWitnessFailOver(t *testing.T) {
 	t.Parallel()
@@ -177,7 +177,7 @@ func TestWitnessBecomesACopy(t *testing.T) {
 	w.stop(syscall.SIGTERM) // forces it to load its saved state
 	w.start()
 	c.awaitVolume(m, soon, "the witness answers", func(v *client.VolumeStatus) bool { return v.Votes.Answer == 3 })
-	// Bugs: the first waited for its time-out, and the witness went on to name a size that was no longer so.
+	// Bugs: the first waited for its time-out, and the witness continued to name a size that was no longer so.
 	wantExit(t, w.command("resize", volumeName, "32MiB"), 0, volumeName+" has 32MiB")
 	if v, err := w.volume(); err != nil || v.SizeBytes != 0 {
 		t.Errorf("the witness says that the volume has %d bytes, %v", v.SizeBytes, err)

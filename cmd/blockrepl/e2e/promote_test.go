@@ -151,7 +151,7 @@ func TestForgetUnblocksWritesAndBarsTheServer(t *testing.T) {
 		return v.State == client.StateSuspended && strings.Contains(v.Next, "forget "+volumeName+" "+away.id)
 	})
 	c.awaitExit(m, "status", 4, "suspended", "forget "+volumeName+" "+away.id)
-	c.awaitExit(m, "forget "+volumeName+" "+away.id, 0, "goes on without "+away.id, "warning")
+	c.awaitExit(m, "forget "+volumeName+" "+away.id, 0, "continues without "+away.id, "warning")
 	l.awaitWrites(c, 100, soon)
 	// The master dies; the witness knows that the forgotten one lacks writes.
 	m.kill()
@@ -216,7 +216,7 @@ func TestTailOfTheOldMasterIsSetAside(t *testing.T) {
 }
 
 // TestSplitBrainIsNamedAndResolved makes the one mistake that continue allows: the
-// master went on alone, and another is promoted without its writes.
+// master continued alone, and another is promoted without its writes.
 func TestSplitBrainIsNamedAndResolved(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, setup{size: "16MiB", onDegraded: "continue"})

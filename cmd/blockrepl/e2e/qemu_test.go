@@ -97,7 +97,7 @@ func TestQEMUOutlivesAKilledServer(t *testing.T) {
 	openQEMU(t, host, port, "").outlives(m.kill, m.start)
 }
 
-// A name with the addresses of all servers is all that QEMU needs to go on at another one.
+// A name with the addresses of all servers is all that QEMU needs to continue at another one.
 func TestQEMUContinuesAtAnotherServer(t *testing.T) {
 	n := newNetwork(t, "a", "b", "c")
 	const port = 10809

@@ -38,7 +38,7 @@ func TestClusterIsManagedFromAWorkstation(t *testing.T) {
 	}
 	for _, s := range c.others(away) {
 		if s != m { // it passes the command on
-			wantExit(t, at(s, "admin-eve", "forget", volumeName, away.id), 0, "goes on without "+away.id)
+			wantExit(t, at(s, "admin-eve", "forget", volumeName, away.id), 0, "continues without "+away.id)
 		}
 	}
 	away.start()

@@ -35,7 +35,7 @@ func TestRollingRestartStopsNoWrite(t *testing.T) {
 				n := p.end()
 				t.Logf("%s, master %v: longest of %d writes: %v before, %v while it stops, %v while it comes back", s.id, s == master, n, calm, stopped, started)
 				if max(stopped, started) > max(pauseMost, 2*calm) {
-					t.Errorf("a write took %v while %s was restarted in order, want at most %v", max(stopped, started), s.id, pauseMost)
+					t.Errorf("a write took %v while %s was restarted gracefully, want at most %v", max(stopped, started), s.id, pauseMost)
 				}
 			}
 		})
@@ -45,7 +45,7 @@ func TestRollingRestartStopsNoWrite(t *testing.T) {
 // awaitVolumeWithout waits until s knows that gone is out of the in-sync set.
 func (c *cluster) awaitVolumeWithout(s, gone *server) {
 	c.t.Helper()
-	c.await(soon, s.id+" to go on without "+gone.id, func() (bool, string) {
+	c.await(soon, s.id+" to continue without "+gone.id, func() (bool, string) {
 		v, err := s.volume()
 		if err != nil {
 			return false, err.Error()

@@ -173,7 +173,7 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 		s.start()
 	}
 	l.awaitWrites(c, 50, soon)
-	t.Logf("clients go on %v after the first server of the old version was stopped", time.Since(began).Round(time.Millisecond))
+	t.Logf("clients continue %v after the first server of the old version was stopped", time.Since(began).Round(time.Millisecond))
 	c.awaitHealthy()
 	c.awaitWhole(c.master())
 	c.ended(l)

@@ -40,7 +40,7 @@ func TestSplitBrainNeedsARecordThatTheOtherSideLacks(t *testing.T) {
 		overruled record.Epoch
 		want      bool
 	}{
-		{"the older side went on without who was forced", a, []roster.Server{a}, 12, 20, 8, record.Epoch{}, true},
+		{"the older side continued without who was forced", a, []roster.Server{a}, 12, 20, 8, record.Epoch{}, true},
 		{"it has nothing that the other lacks", a, []roster.Server{a}, 8, 20, 8, record.Epoch{}, false},
 		{"the other has not got as far", a, []roster.Server{a}, 12, 7, 8, record.Epoch{}, false},
 		{"who was forced has all that was committed", a, []roster.Server{a, b}, 12, 20, 8, record.Epoch{}, false},
@@ -104,7 +104,7 @@ func TestOldCopyWithANewRosterIsNotASplitBrain(t *testing.T) {
 	old.Following, old.Journal = epoch(4), Journal{[]wire.EpochStart{line(4, 27)}, 40}
 	master.State.Forks[0].Server, master.State.Forks[0].Number = roster.Server{ID: record.MustServerID("c")}, 0
 	if !Parted(old, master) {
-		t.Error("a server that went on in epoch 4 is not called another side")
+		t.Error("a server that continued in epoch 4 is not called another side")
 	}
 }
 

@@ -96,7 +96,7 @@ func TestRollbackEndsEveryAttachmentPermanently(t *testing.T) {
 		t.Errorf("the second way back is %+v", tab.Rollback)
 	}
 	if change(13, tab.Rollback.End()); tab.Rollback != nil {
-		t.Errorf("the way back goes on: %+v", tab.Rollback)
+		t.Errorf("the way back continues: %+v", tab.Rollback)
 	}
 }
 

@@ -34,7 +34,7 @@ const commandWait = 30 * time.Second
 
 var (
 	momentField = field{"at", "Bookmark or moment", "A bookmark, a time such as 2026-01-31T15:04, or -15m.", true}
-	forceSpace  = field{Name: "force", Label: "Proceed even if a disk lacks room for the full size"}
+	forceSpace  = field{Name: "force", Label: "Proceed even if a disk lacks space for the full size"}
 )
 
 // actions holds the commands by the value of the parameter "do".
@@ -56,7 +56,7 @@ var actions = map[string]*action{
 	"grow": {
 		Verb: "Grow", About: "The volume stays in use. It can never shrink again.", Subjects: []string{"volume"},
 		Fields:    []field{{"size", "New size", "The whole size, such as 20GiB.", true}},
-		Overrides: []field{{Name: "force", Label: "Proceed even if a member lacks room or does not answer; it fails if it cannot grow"}},
+		Overrides: []field{{Name: "force", Label: "Proceed even if a member lacks space or does not answer; it fails if it cannot grow"}},
 		plan:      planGrow, timeout: commandWait,
 	},
 	"bookmark": {
@@ -84,7 +84,7 @@ var actions = map[string]*action{
 	"rollback": {
 		Verb: "Roll back", About: "Replaces the volume's content with a past state. Unmount and detach it first.", Subjects: []string{"volume"},
 		Fields:    []field{momentField},
-		Overrides: []field{{Name: "force", Label: "Cut off attached clients for good, and wait for room if a disk lacks it"}},
+		Overrides: []field{{Name: "force", Label: "Cut off attached clients for good, and wait for space if a disk lacks it"}},
 		plan:      planRollback, timeout: 24 * time.Hour,
 	},
 	"promote": {

@@ -214,7 +214,7 @@ func planRollback(ctx context.Context, in *input, p *plan) error {
 	r, err := dryRun(ctx, in, p, in.bound().Rollback, in.Volume.Name, &q, &q.DryRun)
 	q.To = in.flag("to", r.To.Name)                    // as for a clone
 	p.Command = in.command("rollback", in.Volume.Name) // without --yes, so that it asks for the name too
-	p.Danger = "This discards everything written since then. The current state is kept as a bookmark while the disks have room."
+	p.Danger = "This discards everything written since then. The current state is kept as a bookmark while the disks have space."
 	if len(r.Attached) > 0 && !q.Force {
 		p.Refusal = "Clients are attached. Unmount and detach them first."
 	}
