@@ -29,7 +29,8 @@
 //	    resync/copying.go       d fetches the blocks from a
 //	 9  replica/readmit.go      d has caught up;
 //	    roster/move.go          further rosters remove c, and admit d to the in-sync set
-//	10  lifecycle/follow.go     if c returns, it sets its copy aside for seven days
+//	10  travel/fetch.go         d fetches the named bookmarks; a planned move keeps c until then
+//	11  lifecycle/follow.go     if c returns, it sets its copy aside for seven days
 //
 // A move has no copying code of its own. A drain or a balance enters at step 3 with another cause.
 //
@@ -45,7 +46,7 @@
 //	outage.go     pauses healing if too many servers left at once
 //	findings.go   pauses moves while a finding of verify stands
 //	peers.go      the other servers: links, and the operator's orders
-//	wire4.go      step 10 without the directory
+//	wire4.go      step 11 without the directory
 //	requests.go   requests between servers
 //	report.go     moves as status shows them
 //	commands.go   drain, heal, balance, and the list of moves

@@ -10,8 +10,8 @@
 //	DATA/events        the newest events; older ones are in events.old (events.go)
 //	DATA/volumes/      one file for each volume that was created or removed by command (catalog.go)
 //	DATA/directory     the cluster's volumes, servers and revoked certificates (package cluster/directory)
-//	DATA/servers       the servers that joined or left the cluster by command (servers.go)
-//	DATA/fleet         whether the server is draining, and the places of its peers (fleet.go)
+//	DATA/servers       the servers that joined or left by command under 0.2.0; only read (servers.go)
+//	DATA/fleet         whether the server is draining, and how long its peers have been away (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)
 //	DATA/sums/         the checksums of the images, by volume id (package sums)
 //	DATA/images/N.img  the volume N, unless it was given another file
