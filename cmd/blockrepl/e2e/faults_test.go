@@ -167,7 +167,7 @@ func TestMajorityContinuesWithoutAFullServer(t *testing.T) {
 			return v.Master != id && !slices.Contains(v.InSync, id) && len(v.InSync) == 2, summary(v)
 		})
 		l.awaitWrites(c, 500, soon)
-		c.awaitVolume(c.server(id), soon, "says what it lacks", func(v *client.VolumeStatus) bool { return strings.Contains(v.Reason+v.Next, "room") })
+		c.awaitVolume(c.server(id), soon, "says what it lacks", func(v *client.VolumeStatus) bool { return strings.Contains(v.Reason+v.Next, "space") })
 		empty(t, full)
 		c.awaitHealthyWithin(soon)
 		l.awaitWrites(c, 100, soon)
