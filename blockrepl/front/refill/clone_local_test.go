@@ -259,3 +259,15 @@ func TestPartialVolumeBesideItsCompleteCloneIsDeleted(t *testing.T) {
 		wantClone(c, "test", want, 0, 1, 2)
 	})
 }
+
+// Bug: a rename is kept in the roster's settings, and a clone inherited it as a claim to its source's name.
+func TestCloneOfARenamedVolumeHasOnlyItsOwnName(t *testing.T) {
+	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
+		c.Must(c.Servers[0].RenameVolume(t.Context(), "src", "base"))
+		c.Must(c.Operator(0).Clone(t.Context(), "base", client.CloneRequest{At: "gold", To: "test"}, nil))
+		wantClone(c, "test", want, 0, 1, 2)
+		if holders := c.Servers[0].Directory().Table().Holders("base"); len(holders) != 1 {
+			t.Errorf("the name belongs to %+v", holders)
+		}
+	})
+}

@@ -59,11 +59,19 @@ func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.Cl
 	return err
 }
 
-// inherit gives o the options of its source, except the schedule of bookmarks, and those that q asks for.
+// without returns s without some keys.
+func without(s roster.Settings, keys ...string) roster.Settings {
+	for _, key := range keys {
+		s = s.With(key, "")
+	}
+	return s.Apply("")
+}
+
+// inherit gives o the options of its source, except its names and its schedule of bookmarks, and those that q asks for.
 func inherit(o *server.VolumeOptions, source *wire.State, q *client.CloneRequest) error {
 	o.Keep, o.Shared, o.Copies, o.Placement = source.Keep, source.Shared, q.Copies, source.Placement
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, server.NoHealing)
-	o.Heritage.Settings = source.Settings.Apply(roster.Settings("").With(roster.KeyBookmarks, ""))
+	o.Heritage.Settings = without(source.Settings, roster.KeyNames, roster.KeyBookmarks)
 	if o.OnDegraded = source.OnDegraded; o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}
