@@ -96,7 +96,7 @@ func NewServer(o Options) (*Server, error) {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
 	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
-	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall})
+	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
 	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
 	s.archiveSlots = archiver.NewSlots()
 	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))

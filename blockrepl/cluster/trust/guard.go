@@ -9,6 +9,7 @@
 //	announce.go  publishes which certificate a server uses
 //	clocks.go    agrees on the time of a revocation
 //	door.go      limited doors
+//	vouch.go     asks other peers about a peer's certificate
 //	revoke.go    the commands: revoke, list, and the replacement of a server
 package trust
 
@@ -67,6 +68,9 @@ type Options struct {
 	WallOf      func(context.Context, record.ServerID) (time.Time, error) // asks a peer
 	Clock       func() time.Duration                                      // monotonic
 	Logger      *slog.Logger
+	PeerTimeout time.Duration
+	// RefusedBy calls Refuses on a peer.
+	RefusedBy func(context.Context, record.ServerID, core.Certificate) (bool, error)
 }
 
 // Guard decides which certificates a server accepts. It is safe for concurrent use.
@@ -80,6 +84,8 @@ type Guard struct {
 	mu   sync.Mutex           // guards the fields below; no callbacks under it
 	open map[*connection]bool // bounded by the limits of links, tunnels, clients and commands
 	own  *own                 // nil once it is announced
+
+	verdicts map[record.ServerID]verdict // see Vouch
 }
 
 type connection struct {
@@ -89,7 +95,7 @@ type connection struct {
 
 // New returns a Guard. It closes and announces nothing before Run.
 func New(o Options) *Guard {
-	return &Guard{opt: o, began: o.Clock(), wake: make(chan struct{}, 1), open: map[*connection]bool{}}
+	return &Guard{opt: o, began: o.Clock(), wake: make(chan struct{}, 1), open: map[*connection]bool{}, verdicts: map[record.ServerID]verdict{}}
 }
 
 // RefusedError means that the cluster no longer accepts a certificate.

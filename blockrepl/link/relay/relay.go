@@ -49,6 +49,8 @@ type Config struct {
 	Links func() *peer.Links // first called after the server has started
 	Clock func() replica.Time
 	Wall  func() time.Time
+	// Admit, if not nil, may delay or refuse a command to or from a peer. Queries pass without it.
+	Admit func(ctx context.Context, l *peer.Link, path string) error
 }
 
 // Relay sends requests to peers and serves theirs. It is safe for concurrent use.
@@ -81,6 +83,9 @@ func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string
 	if err != nil {
 		return 0, nil, err
 	}
+	if err := r.admit(ctx, l, q); err != nil {
+		return 0, nil, &UnreachableError{err.Error(), admitAdvice, true}
+	}
 	id, reply := r.answers.Ask()
 	defer r.answers.Drop(id)
 	q.ID = id
@@ -93,6 +98,16 @@ func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string
 	case <-ctx.Done():
 		return 0, nil, &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, ctx.Err())}
 	}
+}
+
+// admitAdvice accompanies an error of Config.Admit.
+const admitAdvice = "compare `blockrepl cert revoked` on the servers"
+
+func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask) error {
+	if r.cfg.Admit == nil || q.Method == http.MethodGet {
+		return nil
+	}
+	return r.cfg.Admit(ctx, l, q.Path)
 }
 
 // NoReplyError means that a request was sent but not answered. It may have been executed.
@@ -156,12 +171,21 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		refuse(http.StatusServiceUnavailable, fmt.Sprintf("server %s carries out %d commands of other servers", r.cfg.Self, inboundMax), "try again")
 		return
 	}
+	admitted := func(ctx context.Context) bool {
+		err := r.admit(ctx, l, q)
+		if err != nil {
+			refuse(http.StatusForbidden, err.Error(), admitAdvice)
+		}
+		return err == nil
+	}
 	if path, name := splitName(q.Path); name != "" {
 		e := r.long.begin(name)
 		r.cfg.Links().Go(func(ctx context.Context) {
 			defer func() { <-r.busy }()
 			defer r.long.end(name)
-			r.serveLong(ctx, e, caller{l, q.ID}, &wire.Ask{Method: q.Method, Path: path, Body: q.Body})
+			if admitted(ctx) {
+				r.serveLong(ctx, e, caller{l, q.ID}, &wire.Ask{Method: q.Method, Path: path, Body: q.Body})
+			}
 		})
 		return
 	}
@@ -169,7 +193,9 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		defer func() { <-r.busy }()
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
-		l.Send(0, r.serve(ctx, q))
+		if admitted(ctx) {
+			l.Send(0, r.serve(ctx, q))
+		}
 	})
 }
 

@@ -62,6 +62,10 @@ func (r *Relay) acceptRoute(l *peer.Link, q *wire.Ask) bool {
 		defer func() { <-to.busy }()
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
+		if err := r.admit(ctx, l, &wire.Ask{Method: http.MethodPost, Path: q.Path}); err != nil { // a route ignores the method
+			reply(nil, err)
+			return
+		}
 		reply(to.serve(ctx, l.Peer(), q.Body))
 	})
 	return true

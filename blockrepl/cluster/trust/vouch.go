@@ -1,0 +1,104 @@
+package trust
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A server that was down may have missed the revocation of a peer. So it asks other peers about each certificate
+// once, before it exchanges entries or commands with the holder. It merges nothing from their answers, since any of
+// them may be the revoked one.
+
+const (
+	// vouchWait bounds the questions about one peer, and the wait for another link after the start, unless half of
+	// the peer timeout is shorter. The request that waits meanwhile has a whole one.
+	vouchWait = time.Second
+	// vouchersMax bounds the peers that are asked. Three outvote one that lies.
+	vouchersMax = 3
+)
+
+// verdict is what the other peers have said about a peer's certificate.
+type verdict struct {
+	serial  string
+	refused bool // they are asked again
+}
+
+// Refuses answers the question of a peer's Vouch.
+func (g *Guard) Refuses(c core.Certificate) bool { return refusal(g.opt.Directory.Table(), c) != nil }
+
+// Vouch returns an error if at least half of the other peers that answer refuse the certificate of peer id. If none
+// answers, the certificate passes, so that two servers can work alone. A nil certificate passes too.
+func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certificate) error {
+	if cert == nil {
+		return nil
+	}
+	c := describe(cert)
+	g.mu.Lock()
+	was := g.verdicts[id]
+	g.mu.Unlock()
+	if was == (verdict{serial: c.Serial}) {
+		return nil
+	}
+	answers, refusals := g.hear(ctx, id, c)
+	if ctx.Err() != nil {
+		return fmt.Errorf("ask about the certificate of server %s: %w", id, ctx.Err())
+	}
+	now := verdict{c.Serial, refusals > 0 && 2*refusals >= answers}
+	g.mu.Lock()
+	g.verdicts[id] = now
+	g.mu.Unlock()
+	if !now.refused {
+		return nil
+	}
+	if now != was {
+		g.opt.Logger.Warn("another server refuses this peer's certificate; exchanging no commands with it", "peer", id.String())
+	}
+	return fmt.Errorf("another server refuses the certificate of server %s", id)
+}
+
+// hear asks about a certificate. Just after the start it waits for a link to somebody who can answer.
+func (g *Guard) hear(ctx context.Context, id record.ServerID, c core.Certificate) (answers, refusals int) {
+	wait := min(vouchWait, g.opt.PeerTimeout/2)
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	peers := g.opt.Peers()
+	for len(vouchers(peers, id)) == 0 && slices.ContainsFunc(peers, func(p Peer) bool { return !p.Linked }) &&
+		g.opt.Clock() < g.began+wait && clock.Sleep(ctx, startPoll) {
+		peers = g.opt.Peers()
+	}
+	ask := vouchers(peers, id)
+	refused, errs := make([]bool, len(ask)), make([]error, len(ask))
+	var all sync.WaitGroup
+	for i, to := range ask {
+		all.Go(func() { refused[i], errs[i] = g.opt.RefusedBy(ctx, to, c) })
+	}
+	all.Wait()
+	for i, err := range errs {
+		if err != nil {
+			continue
+		}
+		if answers++; refused[i] {
+			refusals++
+		}
+	}
+	return answers, refusals
+}
+
+// vouchers returns the peers to ask about id. They follow it in the list, which spreads the questions.
+func vouchers(peers []Peer, id record.ServerID) (ask []record.ServerID) {
+	at := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == id })
+	for _, p := range slices.Concat(peers[at+1:], peers[:max(at, 0)]) {
+		if p.Linked && !p.Older && len(ask) < vouchersMax {
+			ask = append(ask, p.ID)
+		}
+	}
+	return ask
+}
