@@ -61,7 +61,7 @@ func (s *Server) CheckJoin(id record.ServerID, addr string, force bool) error {
 	case force:
 		return nil
 	}
-	return s.directory.CheckMajority()
+	return s.membership.CheckJoin(id)
 }
 
 // Join adds a server to the cluster. A replacement reuses the old server's id, and its address may differ from

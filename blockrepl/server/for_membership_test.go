@@ -135,3 +135,19 @@ func TestJoinAndRetireNeedAMajority(t *testing.T) {
 		}
 	})
 }
+
+func TestOneOfTwoServersIsReplacedWithoutForce(t *testing.T) {
+	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1)
+		time.Sleep(5 * time.Second)
+		c.kill(1)
+		time.Sleep(5 * time.Second)
+		s, b := c.servers[0], mustID("b")
+		if s.CheckJoin(mustID("d"), "d:1", false) == nil {
+			t.Error("a third server may join without a majority")
+		}
+		if err := errors.Join(s.CheckJoin(b, "b:2", false), s.Join(t.Context(), b, "b:2", false)); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -17,7 +17,23 @@ var ErrNoServer = errors.New("no such server")
 
 // Join gives an id to a new machine, which may replace a server. force goes past a missing majority.
 func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, force bool) error {
+	force = force || replacesOnlyPeer(s.opt.Directory.CheckMajority(), id)
 	return s.change(ctx, id, force, func(e core.Server) (core.Server, error) { return joined(e, id, addr), nil })
+}
+
+// CheckJoin returns a *core.NoMajorityError if too few servers are linked for Join.
+func (s *Servers) CheckJoin(id record.ServerID) error {
+	if err := s.opt.Directory.CheckMajority(); !replacesOnlyPeer(err, id) {
+		return err
+	}
+	return nil
+}
+
+// replacesOnlyPeer reports whether the majority that err lacks is the other server of two, which id replaces. That
+// one must be off, and the remaining server is part of every majority.
+func replacesOnlyPeer(err error, id record.ServerID) bool {
+	few, ok := errors.AsType[*core.NoMajorityError](err)
+	return ok && few.Voters == 2 && slices.Equal(few.Missing, []record.ServerID{id})
 }
 
 // Retire takes a server out of the cluster. The caller must check that no volume needs it.
