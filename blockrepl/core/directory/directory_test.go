@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -122,5 +123,16 @@ func TestHalfIsNoMajority(t *testing.T) {
 	want := "this change needs 2 of the cluster's 3 servers, and only 1 can store it: start 1 of b, c; if they are gone for good, add --force"
 	if got := Majority([]record.ServerID{c, b, a}, only).Error(); got != want {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestOneSideOfASplitBrainCannotDismissTheOthersWitness(t *testing.T) {
+	own := roster.Roster{Members: append(roster.Members(roster.Copy, a), roster.Members(roster.Witness, c)...), InSync: []roster.Server{{ID: a}}}
+	forced := Seats{Members: []Member{{ID: a}, {ID: b}}, Forks: []uint64{7}}
+	if !forced.ForkedFrom(&own, c) {
+		t.Error("a side that has never known the witness makes it a former member")
+	}
+	if forced.Evicted = []record.ServerID{c}; forced.ForkedFrom(&own, c) {
+		t.Error("a witness stays although the forced side has replaced it")
 	}
 }

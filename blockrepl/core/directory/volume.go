@@ -111,14 +111,16 @@ func (s Seats) Blocks(chosen func(record.ServerID) bool) bool {
 	return lead >= 0
 }
 
-// ForkedFrom reports whether the copy of a server with the roster own may hold writes that the members lack: it
-// was forced past them, or they past it.
+// ForkedFrom reports whether a server with the roster own may be on the other side of a split brain: it was forced
+// past the members, or they past it. That includes a witness or a lagging copy which that side has added since.
 func (s Seats) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
 	if n := len(own.Forks); n > 0 && !slices.Contains(s.Forks, own.Forks[n-1].ID) {
 		return true
 	}
 	n := len(s.Forks)
-	return n > 0 && own.HasInSync(id) && !slices.ContainsFunc(own.Forks, func(f roster.Fork) bool { return f.ID == s.Forks[n-1] })
+	_, member := own.Member(id)
+	return n > 0 && (own.HasInSync(id) || member && !slices.Contains(s.Evicted, id)) &&
+		!slices.ContainsFunc(own.Forks, func(f roster.Fork) bool { return f.ID == s.Forks[n-1] })
 }
 
 // CompareRoster orders s and the roster of that epoch and number.
