@@ -58,6 +58,7 @@ type Directory struct {
 	dirty   chan struct{} // wakes runWriter
 	urgent  chan struct{} // likewise, and it does not linger
 	file    file          // owned by runWriter
+	heard   chan struct{} // closed by runSpreader; see AwaitPeers
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
 	grants    core.Grants
@@ -72,7 +73,7 @@ type Directory struct {
 // Open reads the directory of a data directory. It fails only for the file of a later release.
 func Open(o Options) (*Directory, error) {
 	d := &Directory{opt: o, wake: make(chan struct{}, 1), dirty: make(chan struct{}, 1), urgent: make(chan struct{}, 1), file: file{files: o.Files, path: Path(o.Data)},
-		peers: map[record.ServerID]*peer{}, unwritten: map[core.Key]bool{}}
+		peers: map[record.ServerID]*peer{}, unwritten: map[core.Key]bool{}, heard: make(chan struct{})}
 	d.grants.Alive = func(c core.Claimant) bool { return c.Server == o.ID || o.Host.Link(c.Server).Session == c.Session }
 	table, err := d.file.load(o.Logger)
 	if err != nil {
@@ -99,6 +100,17 @@ func (d *Directory) Changed() <-chan struct{} { return *d.changed.Load() }
 // Merged reports whether this server has merged with a majority since its data directory was made or its file
 // was damaged. Until then the table may lack anything, and the server counts toward no majority.
 func (d *Directory) Merged() bool { return d.merged.Load() }
+
+// AwaitPeers waits until a server that has just started has merged with a majority again, or has waited long enough
+// for their first links. It returns false if ctx ends first.
+func (d *Directory) AwaitPeers(ctx context.Context) bool {
+	select {
+	case <-d.heard:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
 
 // IsMute reports whether a server is linked, but does not take part in the directory.
 func (d *Directory) IsMute(id record.ServerID) bool { return d.opt.Host.Link(id).Mute }

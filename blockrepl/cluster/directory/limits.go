@@ -5,6 +5,8 @@ import "time"
 const (
 	// pushPause is the shortest time between two pushes to a peer, so that a burst of changes shares messages.
 	pushPause = 100 * time.Millisecond
+	// firstLinksWait bounds AwaitPeers, unless the peer timeout is shorter.
+	firstLinksWait = 2 * time.Second
 	// batchMax is the number of entries at which a message is full. It keeps a link free for the volumes.
 	batchMax = 512
 	// unsentMax bounds the changes that wait for a peer. Beyond it the two compare digests instead.

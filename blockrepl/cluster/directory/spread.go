@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -60,14 +61,21 @@ func (d *Directory) watchLinksLocked() {
 func (d *Directory) runSpreader(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	starting := time.After(min(firstLinksWait, d.opt.PeerTimeout))
+	endStart := sync.OnceFunc(func() { starting = nil; close(d.heard) })
+	defer endStart()
 	for turn := d.opt.Rand() >> 1; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-d.wake:
 		case <-timer.C:
+		case <-starting:
+			endStart()
 		}
-		d.noteMerged()
+		if (starting != nil || !d.Merged()) && d.noteMerged() {
+			endStart()
+		}
 		d.mu.Lock()
 		d.watchLinksLocked()
 		now := d.opt.Clock()
@@ -84,21 +92,21 @@ func (d *Directory) runSpreader(ctx context.Context) {
 	}
 }
 
-// noteMerged notices that this server has merged with a majority.
-func (d *Directory) noteMerged() {
-	if d.Merged() {
-		return
-	}
+// noteMerged reports whether this server has merged with a majority over its present links, and records that.
+func (d *Directory) noteMerged() bool {
 	voters := d.Voters()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	merged := func(id record.ServerID) bool {
 		return id == d.opt.ID || d.peers[id] != nil && d.peers[id].fetched || d.opt.Host.Link(id).Mute
 	}
-	if core.Majority(voters, merged) == nil {
-		d.merged.Store(true)
+	if core.Majority(voters, merged) != nil {
+		return false
+	}
+	if !d.merged.Swap(true) {
 		d.announce()
 	}
+	return true
 }
 
 // startExchangesLocked returns when it must be called again.

@@ -125,8 +125,8 @@ func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name s
 	return best
 }
 
-// locationHere returns this server's knowledge of a running volume. Only with life does it ask the volume's loop,
-// which may hang, whether it is usable.
+// locationHere returns this server's knowledge of a running volume. It asks the volume's loop, which may hang,
+// whether it is usable only with life, or if the master is mute: without TLS that one answers no request.
 func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Location {
 	st := v.Standing()
 	l.publish(v, &st)
@@ -135,7 +135,7 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 	if d, _ := l.listing(at.ID); l.isFormer(&d, &st) {
 		return Location{Name: d.Name, ID: d.ID, Members: d.MemberIDs(), Master: d.Master(), Source: l.ID}
 	}
-	if life && !at.Usable || st.Roster.IsZero() {
+	if (life || l.Directory.IsMute(at.Master)) && !at.Usable || st.Roster.IsZero() {
 		ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout/4)
 		defer cancel()
 		if life, err := v.Life(ctx); err == nil {

@@ -86,6 +86,10 @@ func (l *Volumes) Resolve(ctx context.Context, name string, id record.VolumeID, 
 	if found, err := l.Guess(name); err == nil && stale {
 		return found, nil
 	}
+	// A volume that this server leads alone confirms its own name, even if the operator has given it up meanwhile.
+	if !l.Directory.AwaitPeers(ctx) {
+		return record.VolumeID{}, l.errUnconfirmed(name)
+	}
 	began := time.Now()
 	for pause := usePoll; ; pause = min(2*pause, l.PeerTimeout/8) {
 		found, err := l.Identify(ctx, name)

@@ -1,7 +1,9 @@
 package lifecycle
 
 import (
+	"context"
 	"errors"
+	"sync"
 	"testing"
 	"time"
 
@@ -113,6 +115,89 @@ func TestOldNameWaitsForTheClientOfADeadMember(t *testing.T) {
 			if time.Sleep(OldNameKept * 2 / 3); (w.at(1).manager().Available(t.Context(), "vol0") == nil) != wantFree {
 				t.Errorf("the old name is free: %v", !wantFree)
 			}
+		}
+	})
+}
+
+func TestStartedServerHearsItsPeersBeforeItsOwnMasterConfirmsAName(t *testing.T) {
+	inWorld(t, 1, 7, func(t *testing.T, w *world) {
+		if _, err := w.createAt(0); err != nil {
+			t.Fatal(err)
+		}
+		w.settle()
+		for i := range 3 {
+			w.at(i).kill()
+		}
+		_, err := w.at(3).manager().Remove(t.Context(), "vol0", true)
+		now, again := w.createAt(3)
+		if err = errors.Join(err, again); err != nil {
+			t.Fatal(err)
+		}
+		for i := 3; i < 7; i++ {
+			w.at(i).kill()
+		}
+		w.at(0).start()
+		var links sync.WaitGroup
+		defer links.Wait()
+		links.Go(func() {
+			time.Sleep(100 * time.Millisecond)
+			for i := 3; i < 7; i++ {
+				w.at(i).start()
+			}
+		})
+		if id, err := w.at(0).manager().Resolve(t.Context(), "vol0", record.VolumeID{}, false); id != now.UUID {
+			t.Errorf("the name opens %v, want %v: %v", id, now.UUID, err)
+		}
+	})
+}
+
+func TestServerThatStartsAloneOpensTheVolumeThatItLeads(t *testing.T) {
+	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+		e, _ := w.createAt(0)
+		w.settle()
+		for i := range 3 {
+			w.at(i).kill()
+		}
+		w.at(0).start()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		if id, err := w.at(0).manager().Resolve(ctx, "vol0", record.VolumeID{}, false); id != e.UUID {
+			t.Errorf("the name opens %v: %v", id, err)
+		}
+	})
+}
+
+// Without TLS a link carries neither the directory nor requests.
+func TestSlaveOfAMuteMasterNeedsNoMajorityOfTheCluster(t *testing.T) {
+	inWorld(t, 1, 5, func(t *testing.T, w *world) {
+		e, _ := w.createAt(0)
+		w.settle()
+		for i := 2; i < 5; i++ {
+			w.at(i).kill()
+		}
+		w.mu.Lock()
+		w.at(0).old, w.at(0).hung = true, true
+		w.mu.Unlock()
+		if id, err := w.at(1).manager().Identify(t.Context(), "vol0"); id != e.UUID {
+			t.Errorf("the name opens %v: %v", id, err)
+		}
+	})
+}
+
+// Server a removed its outdated copy with 0.2.0, after the volume had left d and e as well. It is a member again.
+func TestRemovalByAStaleRosterDoesNotSpread(t *testing.T) {
+	inWorld(t, 1, 5, func(t *testing.T, w *world) {
+		e, _ := w.createAt(0)
+		w.settle()
+		a := w.at(0).manager()
+		own, _ := a.Entry(e.UUID)
+		own.Change, own.Members = 1, []record.ServerID{a.ID, w.at(3).id, w.at(4).id}
+		if err := a.removeHere(a.Server.ByID(e.UUID), &own); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second)
+		if w.at(1).run.ByID(e.UUID) == nil {
+			t.Error("the volume is removed on its other members")
 		}
 	})
 }

@@ -197,7 +197,7 @@ func (l *Volumes) keep(slow bool) {
 		look(v.ID(), own, v, st)
 	}
 	for _, own := range append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...) {
-		if d, listed := l.listing(own.UUID); listed && own.Change > d.Change && d.Has(l.ID) && slices.Contains(own.Members, l.ID) {
+		if d, listed := l.listing(own.UUID); listed && own.Change > d.Change && l.removedAsMember(&own, &d) {
 			d.Naming = namingOf(&own) // a server of 0.2.0 has removed it
 			l.put(d)
 		}
@@ -213,6 +213,13 @@ func (l *Volumes) keep(slow bool) {
 		}
 	}
 	l.startChores(found)
+}
+
+// removedAsMember reports whether a removal in this server's catalog concerns the volume's present members. With
+// 0.2.0 a former member could remove its copy by a stale roster, and the volume may have come back to it since.
+func (l *Volumes) removedAsMember(own *datadir.Entry, d *core.Volume) bool {
+	others := without(own.Members, l.ID)
+	return d.Has(l.ID) && slices.Contains(own.Members, l.ID) && (len(d.Members) == 1 || slices.ContainsFunc(others, d.Has))
 }
 
 // startChores starts those of the chores that are due, one for each volume at a time.
