@@ -53,7 +53,7 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 	}
 	now := verdict{c.Serial, refusals > 0 && 2*refusals >= answers}
 	g.mu.Lock()
-	g.verdicts[id] = now
+	was, g.verdicts[id] = g.verdicts[id], now // a concurrent call may have logged it
 	g.mu.Unlock()
 	if !now.refused {
 		return nil
