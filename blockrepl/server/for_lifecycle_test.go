@@ -88,7 +88,9 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	if err := c.add(0, "vol1", 0); err != nil {
 		t.Fatalf("a new one of a removed one's name: %v", err)
 	}
-	c.awaitOf(s.Volume("vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
+	c.awaitOf(s.Volume("vol1"), "healthy and listed", func(st VolumeStatus) bool { // unlike create, add claims no name
+		return st.State == StateHealthy && len(s.directory.Table().Holders("vol1")) == 1
+	})
 	c.connect(0, "db").write(0, []byte("last"))
 	if _, err := s.lifecycle.Restore(t.Context(), "vol1", false); !errors.Is(err, ErrExists) {
 		t.Errorf("restored over another: %v", err)

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -220,7 +221,7 @@ func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 	})
 }
 
-// A volume that was removed from the journals of all its servers may come again under its
+// A volume that was removed from the journals of all its servers, and then given up, may come again under its
 // name, and knows nothing of the old one. The promises and memories from before the
 // old one existed kept the new one from coming into being.
 func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
@@ -252,6 +253,12 @@ func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
 			}
 		}
 		c.start(0, 1, 2)
+		if time.Sleep(10 * time.Second); c.vol(0).published.uuid.Load() != nil {
+			t.Fatal("the table has made an empty volume in the place of one that the directory lists")
+		}
+		if _, err := c.servers[0].lifecycle.Remove(t.Context(), c.volume.Name, true); err != nil {
+			t.Fatal(err)
+		}
 		c.awaitHealthy(0, 1, 2)
 		if now := *c.vol(0).published.uuid.Load(); now == old {
 			t.Errorf("it is still %v", now)
