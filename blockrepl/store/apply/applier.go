@@ -172,7 +172,11 @@ func (a *Applier) next() (from, to record.Seq, ok bool) {
 		return 0, 0, false
 	}
 	a.busy = true
-	return a.Applied() + 1, a.target, true
+	from, to = a.Applied()+1, a.target
+	if end := record.Seq(a.redoTo.Load()); end >= from { // a redo repairs nothing, so later records stay out of it
+		to = min(to, end)
+	}
+	return from, to, true
 }
 
 // Run applies records until Close or a disk failure.

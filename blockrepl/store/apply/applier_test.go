@@ -196,3 +196,22 @@ func TestRecordPostedToTheLoopIsNotFreed(t *testing.T) {
 		t.Errorf("the loop got %d records, or of other bytes", len(a.found))
 	}
 }
+
+// Within a redo, damaged old content is not repaired before it is saved for a bookmark.
+func TestLaterRecordsStayOutOfTheRedo(t *testing.T) {
+	v := newVolume(t)
+	a, _, img := disks(t, v, pressed(t, 4096, 4096, 4096))
+	a.redoTo.Store(2)
+	img.BeginRedo()
+	var ends []record.Seq
+	v.applied = func(seq record.Seq) {
+		if ends = append(ends, seq); seq == 3 {
+			a.Close()
+		}
+	}
+	a.To(3)
+	a.Run()
+	if ends[0] != 2 || img.Redoing() {
+		t.Errorf("the batches end at %v, and the redo at 2", ends)
+	}
+}
