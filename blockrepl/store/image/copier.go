@@ -17,7 +17,7 @@ import (
 // Comes from: a clone that is made on the server of its source. Does: gives an empty image the blocks and sums of
 // one that is in use, a short range at a time. Goes to: the file system.
 //
-// Bytes are never checked on the way, and sums never computed, so the source's damage shows in the copy too.
+// The copy gets the source's sums, so damage shows there too. A plain copy repairs the source first, if it can.
 
 const (
 	// shareMax bounds the range of one reflink, in bytes, and so the dirty pages that it may have to write.
@@ -153,7 +153,8 @@ func (c *Copier) copy(off, end int64) error {
 	}
 	for at := off; at < end; at += readStep {
 		p := c.buf[:min(readStep, end-at)]
-		if err := c.from.ReadUnchecked(p, at); err != nil {
+		err := c.from.ReadAt(p, at)
+		if damage, ok := errors.AsType[*DamageError](err); err != nil && (!ok || len(damage.Unreadable) > 0) {
 			return err
 		}
 		if err := c.to.Apply(Writes(p, at, false)); err != nil {

@@ -63,3 +63,21 @@ func TestCopyOnXFSSharesFewExtentsAtATime(t *testing.T) {
 	applyAll(t, from, write(0, fill(size, 9)))
 	wantWhole(t, to, model)
 }
+
+// A clone with a single copy could not repair the block afterwards.
+func TestPlainCopyRepairsTheSourceFirst(t *testing.T) {
+	const size = 1 << 20
+	from, to, model := summed(sparse(t, size)), summed(sparse(t, size)), fill(size, 1)
+	applyAll(t, from, write(0, model))
+	rot(t, from, 2*block)
+	from.repair = func(d *DamageError) bool {
+		done, _ := from.Restore(model[:block], d.Wrong[0].Lo)
+		return done
+	}
+	c := NewCopier(to, from, false)
+	defer c.Close()
+	c.shares = false
+	_, err := c.Next(0, size)
+	succeed(t, err)
+	wantWhole(t, to, model)
+}
