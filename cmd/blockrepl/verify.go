@@ -27,7 +27,7 @@ copy. The answer names the copies that were wrong. Any server takes the command.
 
 Where copies differ without a majority, nothing is overwritten until you choose: check the
 files through each server, and name the intact one with --repair --from SERVER. On the slave
-of a volume with two copies, --repair alone chooses the master.
+of a volume with two copies, --repair alone chooses the master, except with --all.
 
 If you changed a stopped server's image on purpose, start the server and type --accept SERVER
 before a client attaches. That writes the changes to all copies; a read would undo them.
@@ -101,7 +101,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 	var bad []string
 	for _, v := range cluster.ClusterVolumes {
 		one, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
-		r, err := verifier(c, a)(one, v.Name, q)
+		// On the slave of two copies, Repair would decide a tie for the master. That choice needs a volume's name.
+		r, err := verifier(c, a)(one, v.Name, client.VerifyRequest{})
 		if cancel(); ctx.Err() != nil {
 			return cmp.Or(err, ctx.Err())
 		}
