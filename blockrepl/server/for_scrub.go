@@ -27,6 +27,14 @@ func (v *Volume) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Options{Self: v.s.opt.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.img, Turns: v.s.scrubTurns, Saved: v.loadScrub(), Logger: v.logr})
 }
 
+// startScrubber passes on what the opening of the image has shown. A new clone has its source's sums, or lacks them too.
+func (v *Volume) startScrubber() {
+	v.scrubber.Start(!v.UUID().IsZero() || v.opt.drafted)
+	if v.sampler != nil && v.sampler.Damaged() {
+		v.scrubber.Doubt()
+	}
+}
+
 // loadScrub returns the saved state of scrubbing. A damaged one only costs a scrub.
 func (v *Volume) loadScrub() (st scrub.State) {
 	log := v.log.Load()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"sync"
@@ -211,17 +212,7 @@ func TestRotInASampledBlockKeepsTheImageTrusted(t *testing.T) {
 			l.put(c, i<<16, []byte("sampled"))
 			l.equalImages(0, 1)
 		}
-		path := l.imagePath(1)
-		l.stop(1, true)
-		f, err := os.OpenFile(path, os.O_WRONLY, 0)
-		if err == nil {
-			_, err = f.WriteAt([]byte("rot"), 0)
-			f.Close()
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		l.start(1)
+		l.rotWhileDown(1, 0)
 		l.awaitHealthy(0, 1)
 		l.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
 		if s := l.status(1).Scrub; s.RepairedBlocks != 1 {
@@ -325,6 +316,90 @@ func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
 				t.Fatalf("the scrub began anew: %+v", st)
 			}
 			time.Sleep(50 * time.Millisecond)
+		}
+	})
+}
+
+// rotWhileDown stops server i gracefully, changes its image at the offsets, and starts it again.
+func (l *lab) rotWhileDown(i int, offs ...int64) {
+	l.t.Helper()
+	path := l.imagePath(i)
+	l.stop(i, true)
+	defer l.start(i)
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	defer f.Close()
+	for _, off := range offs {
+		if _, err := f.WriteAt([]byte("rotten"), off); err != nil {
+			l.t.Fatal(err)
+		}
+	}
+}
+
+func TestReadersOfOneDamagedBlockCountAsOneRepair(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		const blocks = 16
+		c := l.connect(0, "client")
+		for b := range int64(blocks) {
+			l.flip(0, b*4096)
+			var readers sync.WaitGroup
+			for range 4 {
+				readers.Go(func() { c.wantRead(b*4096, l.data[b*4096:][:4096]) })
+			}
+			readers.Wait()
+		}
+		if s := l.status(0).Scrub; s.RepairedBlocks != blocks || s.Rotting {
+			t.Errorf("after %d damaged blocks: %+v", blocks, s)
+		}
+	})
+}
+
+// An old copy of an image may differ in a single sample too, and in any number of other blocks.
+func TestImageThatChangedWhileTheServerWasDownIsScrubbed(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		l.rotWhileDown(1, 0, 500000)
+		time.Sleep(9 * time.Minute)
+		if l.intact(1) {
+			t.Error("the operator had no time to accept the change")
+		}
+		time.Sleep(2 * time.Minute)
+		l.wantIntact(1)
+		checked := l.status(1).Scrub.Checked
+		time.Sleep(11 * time.Minute)
+		if s := l.status(1).Scrub; !s.Checked.Equal(checked) {
+			t.Errorf("it was scrubbed again: %+v", s)
+		}
+	})
+}
+
+func TestScrubUndoesNothingThatIsBeingAccepted(t *testing.T) {
+	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+		l.flip(1, 70000)
+		_, err := l.vol(1).scrubber.Accept(t.Context(), func([]byte, int64) error {
+			l.verify(0, false)
+			return nil
+		})
+		if err != nil || l.intact(1) {
+			t.Errorf("the change was undone: %v", err)
+		}
+	})
+}
+
+func TestCloneOfUncheckedBlocksGetsSums(t *testing.T) {
+	withLab(t, 1, 1, false, func(t *testing.T, l *lab) {
+		l.withoutSums(0)
+		l.bookmark(0, "gold")
+		rec := httptest.NewRecorder()
+		apiOf(l.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "POST", "/v1/volumes/vol0/clone?wait", strings.NewReader(`{"at":"gold","to":"test"}`)))
+		clone := l.servers[0].Volume("test")
+		if clone == nil {
+			t.Fatal(rec.Body)
+		}
+		time.Sleep(2 * time.Minute)
+		if !clone.img.HasSum(0) {
+			t.Errorf("no scrub has followed: %+v", clone.scrubber.Status())
 		}
 	})
 }

@@ -186,7 +186,7 @@ func (v *Volume) assemble(saved saved.Start) {
 
 // start starts the goroutines.
 func (v *Volume) start() {
-	v.scrubber.Start(!v.UUID().IsZero())
+	v.startScrubber()
 	for _, run := range []func(){v.writer.Run, v.applier.Run, v.checkpointer.Run, v.runSweep} {
 		v.wg.Go(run)
 	}

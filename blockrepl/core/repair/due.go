@@ -9,6 +9,8 @@ const (
 	slavePause  = 10 * time.Minute
 	// uncheckedEvery replaces a longer interval while a scrub has left blocks without sums.
 	uncheckedEvery = 3 * 24 * time.Hour
+	// doubtedPause gives the operator time to accept an image that was changed on purpose.
+	doubtedPause = 10 * time.Minute
 )
 
 // Schedule holds the facts that decide when a copy begins a scrub.
@@ -18,6 +20,7 @@ type Schedule struct {
 	Quiet     time.Duration // since the server started, or last took part in a scrub of the volume
 	Master    bool
 	Begun     bool // a scrub was interrupted
+	Doubted   bool // the image was changed while the server was down
 	Unchecked bool // some blocks have no sum
 	Tried     bool // the last scrub left such blocks too
 }
@@ -31,6 +34,9 @@ func (s Schedule) Due() bool {
 	if !s.Master {
 		pause = min(slavePause, 2*s.Every)
 		every += pause
+	}
+	if s.Doubted {
+		every, pause = 0, min(doubtedPause, 2*s.Every)
 	}
 	return s.Every > 0 && s.Quiet >= pause && (s.Begun || s.Unchecked && !s.Tried || s.Age >= every)
 }

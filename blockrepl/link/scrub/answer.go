@@ -194,6 +194,9 @@ func (s *Scrubber) read(ctx context.Context, q *request) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
+	if s.isAccepting() { // a repair would undo the changes that Accept has not reached
+		return nil, errors.New("its image is being accepted")
+	}
 	r := &reply{}
 	if found := damagedIn(x, b.Conditions); len(found) > 0 {
 		r.Damaged = s.mend(ctx, found, forReader)
@@ -280,6 +283,7 @@ func (s *Scrubber) advance(q *request, before uint64) error {
 			st.Before = before
 		}
 		st.Checked, st.Next, st.Unchecked, st.Tried, st.Wear.Cleared = s.v.Wall().UTC(), 0, lacks, lacks, st.Before
+		st.Doubted = false
 		st.Dispute.end(repair.Set{{Lo: q.Range.Hi, Hi: record.MaxSize}}) // the volume has shrunk
 		if q.Hurry && st.Wear.Blocks == st.Before {
 			st.Wear.Strikes = nil // the operator has checked the disk

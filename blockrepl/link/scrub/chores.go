@@ -16,8 +16,9 @@ import (
 
 // chores is the state of the background work.
 type chores struct {
-	scrubbing, vetting, retrying, saving bool  // a goroutine is at it
-	verified                             int64 // the position of a verify that this copy leads
+	scrubbing, vetting, retrying, saving, probing bool  // a goroutine is at it
+	losses                                        int64 // Image.SumsLosses at the last look
+	verified                                      int64 // the position of a verify that this copy leads
 
 	retryAt, soonAt, revisitAt, toldAt time.Time
 	seen                               landscape // at the last retry
@@ -76,6 +77,10 @@ func (s *Scrubber) Tick() {
 	s.reportLocked(p, now)
 	if s.dirty {
 		s.startLocked(&c.saving, s.save)
+	}
+	if n := s.img.SumsLosses(); n != c.losses && !st.Unchecked && !c.probing {
+		c.losses = n
+		s.startLocked(&c.probing, s.probeAll)
 	}
 	if s.retryDueLocked(p) {
 		s.startLocked(&c.retrying, s.retry)
@@ -175,7 +180,7 @@ func (s *Scrubber) scheduleLocked(p Position, now time.Time) repair.Schedule {
 		since = st.Since
 	}
 	return repair.Schedule{Every: p.Roster.Settings.ScrubEvery(), Age: now.Sub(since), Quiet: time.Since(s.heard), Master: p.Epoch.Server == s.self,
-		Begun: st.Next > 0, Unchecked: st.Unchecked, Tried: st.Tried}
+		Begun: st.Next > 0, Doubted: st.Doubted, Unchecked: st.Unchecked, Tried: st.Tried}
 }
 
 var errOff = errors.New("scrubbing was turned off")

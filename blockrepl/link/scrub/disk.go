@@ -110,7 +110,17 @@ func (s *Scrubber) probe() {
 	}
 	if lacks != st.Unchecked || !st.Probed {
 		s.update(func(st *State) {
+			if lacks && !st.Unchecked {
+				st.Next = 0 // the part that was scrubbed may have lost its sums too
+			}
 			st.Probed, st.Unchecked, st.Tried = true, st.Unchecked || lacks, st.Tried && st.Unchecked
 		})
+	}
+}
+
+// probeAll makes a scrub due if sums were lost while the copy ran.
+func (s *Scrubber) probeAll() {
+	if s.lacksSums() {
+		s.update(func(st *State) { st.Unchecked, st.Tried = true, st.Tried && st.Unchecked })
 	}
 }

@@ -159,6 +159,8 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	if x.Hi = min(x.Hi, s.img.Size()); x.Len() <= 0 {
 		return nil, true, nil
 	}
+	m := s.beginMending(before, how)
+	defer m.end()
 	own, err := s.examine(x)
 	if err != nil {
 		return repair.Set{x}, false, err
@@ -166,7 +168,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	if left = damagedIn(x, own.Conditions); len(left) == 0 {
 		return nil, true, nil // another reader or a write was faster
 	}
-	m := mending{Scrubber: s, x: left.Span(), before: before, how: how, left: left}
+	m.x, m.left = left.Span(), left
 	if err := m.restore(part(own.Data, x, m.x), part(own.Past, x, m.x)); err != nil {
 		return m.left, false, err
 	}
@@ -218,6 +220,22 @@ type mending struct {
 	sources []source
 	left    repair.Set
 	heard   []record.ServerID // the sources whose bytes could be brought to our number
+	counted repair.Set        // repaired by other attempts since this one began; guarded by Scrubber.mu
+}
+
+// beginMending must precede the attempt's first look at the image.
+func (s *Scrubber) beginMending(before Position, how patience) *mending {
+	m := &mending{Scrubber: s, before: before, how: how}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.attempts = append(s.attempts, m)
+	return m
+}
+
+func (m *mending) end() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.attempts = slices.DeleteFunc(m.attempts, func(o *mending) bool { return o == m })
 }
 
 var errRelapse = errors.New("the disk does not keep the blocks that are written to repair it")
@@ -350,8 +368,18 @@ func (m *mending) choose(versions [][]byte, current []bool) error {
 	return nil
 }
 
+// count records repaired blocks. Readers that meet the same damage at once each write the block, and that must not
+// look like a disk that damages it again.
 func (m *mending) count(done repair.Set) {
 	m.left = m.left.Without(done...)
+	m.mu.Lock()
+	done = done.Without(m.counted...)
+	for _, o := range m.attempts {
+		if o != m {
+			o.counted = o.counted.With(done...)
+		}
+	}
+	m.mu.Unlock()
 	m.repaired(done, m.before.Whole)
 }
 

@@ -36,6 +36,9 @@ func (s *Scrubber) askOld(ctx context.Context, l Link, q *request) (*reply, erro
 	switch {
 	case l.Peer() != before.Epoch.Server:
 		return nil, errOldSlave
+	case q.Do == doRead:
+		next, err := s.nextDataOfOld(ctx, l, before.Epoch, x.Hi)
+		return &reply{Doubtful: true, Next: next}, err
 	case q.Do != doFetch && q.Do != doBallot:
 		return &reply{Doubtful: true}, nil
 	}
@@ -63,6 +66,34 @@ func (s *Scrubber) askOld(ctx context.Context, l Link, q *request) (*reply, erro
 	r.High, r.Hashes = max(r.High, m.Applied), appendHashes(nil, r.Data)
 	r.Conditions = slices.Repeat([]repair.Condition{repair.Unchecked}, blocksIn(x))
 	return r, nil
+}
+
+// nextDataOfOld is nextData for the master. Without it a scrub would skip every hole of this copy, and vouch for its
+// zeroes.
+func (s *Scrubber) nextDataOfOld(ctx context.Context, l Link, epoch record.Epoch, off int64) (record.Extent, error) {
+	size := s.img.Size()
+	if l.Version() < wire.HolesSince {
+		return record.Extent{Lo: off, Hi: size}, nil
+	}
+	for n := int64(windowBytes); off < size; n = size { // only a hole is followed further
+		m, err := s.v.Compare(ctx, l, &wire.HashQuery{Epoch: epoch, Offset: off, Length: min(n, size-off)})
+		if err != nil {
+			return record.Extent{}, err
+		}
+		if m.Length <= 0 {
+			return record.Extent{}, fmt.Errorf("its map of the holes at %d is empty", off)
+		}
+		mapped := record.Extent{Lo: off, Hi: off + min(m.Length, size-off)}
+		var holes []record.Extent
+		for _, k := range m.Chunks {
+			holes = append(holes, record.Extent{Lo: k.Offset, Hi: k.Offset + k.Length})
+		}
+		if data := (repair.Set{mapped}).Without(holes...); len(data) > 0 {
+			return data[0], nil
+		}
+		off = mapped.Hi
+	}
+	return record.Extent{}, nil
 }
 
 // overlay copies a differing chunk into p, which holds x.

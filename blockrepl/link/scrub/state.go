@@ -24,6 +24,8 @@ type State struct {
 	Unchecked bool `json:"unchecked,omitempty"`
 	Tried     bool `json:"tried,omitempty"`
 	Probed    bool `json:"probed,omitempty"`
+	// Doubted means that the image was found changed at a start, and no scrub has read it since.
+	Doubted bool `json:"doubted,omitempty"`
 	// Next is the offset below which the current scrub has read everything, and Before is Wear.Blocks at its start.
 	Next   int64       `json:"next,omitempty"`
 	Before uint64      `json:"before,omitempty"`
@@ -117,7 +119,8 @@ type Scrubber struct {
 	heard, savedAt, vettedAt time.Time
 	rotting                  map[record.ServerID]time.Time // the peers that reported it, and when
 	forgone                  forgone
-	accepting                int // Accepts under way, whose repairs are no sign of rot
+	attempts                 []*mending // under way
+	accepting                int        // Accepts under way, whose repairs are no sign of rot
 }
 
 // New returns the Scrubber of a copy.
@@ -259,8 +262,11 @@ func (s *Scrubber) Copied() {
 
 // Forgot records that the image was accepted as it is, and has no sums. It does not block.
 func (s *Scrubber) Forgot() {
-	s.update(func(st *State) { st.Unchecked, st.Tried, st.Lost, st.Waiting = true, false, nil, nil })
+	s.update(func(st *State) { st.Unchecked, st.Tried, st.Next, st.Lost, st.Waiting = true, false, 0, nil, nil })
 }
+
+// Doubt records that the image was changed while the server was down, which makes a scrub due.
+func (s *Scrubber) Doubt() { s.update(func(st *State) { st.Doubted, st.Next = true, 0 }) }
 
 // Inherit takes over the finding of a verify of 0.2.0, which took no vote. The next scrub decides it.
 func (st *State) Inherit(f *client.VerifyFinding) {

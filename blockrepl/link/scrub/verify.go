@@ -101,6 +101,12 @@ func (s *Scrubber) runVetting() {
 	s.chores.vetting = false
 }
 
+func (s *Scrubber) isAccepting() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.accepting > 0
+}
+
 // Accept passes the blocks that differ from their sums to write, which must write them as a client and
 // return once they are applied. So the change
 // reaches all copies and the archive like any other, and bookmarks keep the earlier content.

@@ -27,6 +27,9 @@ var repairs = area{"blockrepl", []mutation{
 	{"keep a rotting disk", test("TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks"), edits{
 		{"f.Rotting = l.Rotting()", ""},
 	}},
+	{"count a repair for each reader", test("TestReadersOfOneDamagedBlockCountAsOneRepair"), edits{
+		{"done = done.Without(m.counted...)", ""},
+	}},
 
 	// Resyncs and moves.
 	{"copy a lost block as data", test("TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite"), edits{
@@ -48,6 +51,12 @@ var repairs = area{"blockrepl", []mutation{
 	}},
 	{"count the vote of a copy of unchecked blocks", test("TestVoteOverwritesOnlyWhatIsProvedWrong"), edits{
 		{"repeats := b.Condition == Unchecked &&", "repeats := false &&"},
+	}},
+	{"skip the data of an old master", test("TestHoleIsComparedWithTheDataOfAnOldMaster"), edits{
+		{"return data[0], nil", "return record.Extent{}, nil"},
+	}},
+	{"scrub an image that is being accepted", test("TestScrubUndoesNothingThatIsBeingAccepted"), edits{
+		{"return s.accepting > 0", "return false"},
 	}},
 	{"scrub only on request", test("TestScrubRunsByItselfUnlessItIsOff"), edits{
 		{"s.startLocked(&c.scrubbing, s.scrub)", ""},

@@ -41,6 +41,8 @@ type Sampler struct {
 	img *image.Image
 	log *slog.Logger
 
+	damaged bool // set by Unlike, before any other use
+
 	mu     sync.Mutex
 	recent [samplesRecent]int64 // offsets; a ring
 	n      int                  // offsets recorded in total
@@ -132,10 +134,14 @@ func (s *Sampler) Unlike(samples []saved.Sample, at record.Seq) string {
 	// is safe too, since each of its outdated blocks fails its sum.
 	if rot && len(differing) <= equal && s.allSummed() {
 		s.log.Warn("the image was damaged while the server was down", "offset", differing[0])
+		s.damaged = true
 		return ""
 	}
 	return fmt.Sprintf("the image %s is not what it was at number %d: its block at %d has other content; it was replaced, put back from a copy, or written by something else", s.img.Path(), at, differing[0])
 }
+
+// Damaged reports whether Unlike took a difference for rot. The image may be an old copy, with many more outdated blocks.
+func (s *Sampler) Damaged() bool { return s.damaged }
 
 // allSummed reports whether every block has a sum.
 func (s *Sampler) allSummed() bool {

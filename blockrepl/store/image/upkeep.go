@@ -32,6 +32,14 @@ func (im *Image) SumsStamp() sums.Stamp {
 	return im.sums.Stamp()
 }
 
+// SumsLosses grows whenever blocks turn out to have lost their sums.
+func (im *Image) SumsLosses() int64 {
+	if im.sums == nil {
+		return 0
+	}
+	return im.sums.Losses()
+}
+
 // RenameSums gives the files of the sums the id that a new volume has got.
 func (im *Image) RenameSums(id record.VolumeID) {
 	im.syncing.Lock()

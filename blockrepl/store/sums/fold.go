@@ -94,6 +94,7 @@ func (t *Table) mustFold() {
 	if !t.foldIfSpace() {
 		t.files.warn("some checksums are lost; the next scrub makes them anew", fmt.Errorf("%s is full or cannot be written", t.files.store.dir))
 		t.forgetChanged()
+		t.files.losses.Add(1)
 		t.fold()
 	}
 }

@@ -88,6 +88,7 @@ type files struct {
 
 	hand    int // the region whose pages were dropped last; guarded by Table.mu
 	damaged atomic.Bool
+	losses  atomic.Int64
 }
 
 func (f *files) path(suffix string) string { return *f.base.Load() + suffix }
@@ -242,9 +243,20 @@ func (f *files) pagesFile(create bool) (File, error) {
 	return file, err
 }
 
-// lost reports the first page that could not be read. It ignores nil.
+// Losses grows whenever the open table finds that it has lost sums.
+func (t *Table) Losses() int64 {
+	if t.files == nil {
+		return 0
+	}
+	return t.files.losses.Load()
+}
+
+// lost counts a page that could not be read, and reports the first. It ignores nil.
 func (f *files) lost(err error) {
-	if err != nil && !f.damaged.Swap(true) {
+	if err == nil {
+		return
+	}
+	if f.losses.Add(1); !f.damaged.Swap(true) {
 		f.warn("some checksums are lost; the next scrub makes them anew", err)
 	}
 }
