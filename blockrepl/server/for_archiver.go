@@ -79,7 +79,7 @@ func (v archiverAdapter) Records(from, to record.Seq, recordsMax int, bytesMax i
 }
 
 func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
-	return travelAdapter{v.Volume}.Borrow(ctx, peer, from, to, bytesMax)
+	return travelAdapter(v).Borrow(ctx, peer, from, to, bytesMax)
 }
 
 func (v archiverAdapter) IsScratch() bool {

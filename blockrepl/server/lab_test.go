@@ -62,16 +62,6 @@ func (l *lab) survey(i int) *client.ClusterVolume {
 	return st.ClusterVolume("vol0")
 }
 
-// awaitAllInSync waits for three copies in sync. A finding may keep them from being healthy.
-func (l *lab) awaitAllInSync() {
-	l.t.Helper()
-	for i := range 3 {
-		l.await(i, "in sync", func(s VolumeStatus) bool {
-			return len(s.InSync) == 3 && (s.State == StateHealthy || s.State == StateDegraded && s.Verify != nil)
-		})
-	}
-}
-
 // intact reports whether the image of server i holds the data. It repairs nothing.
 func (l *lab) intact(i int) bool {
 	got := make([]byte, len(l.data))

@@ -74,31 +74,31 @@ func TestFetchedBookmarksKeepContentAndChangesThroughPowerCuts(t *testing.T) {
 	}
 }
 
-func (from *machine) follower() *machine {
-	m := &machine{t: from.t, seed: from.seed, rng: from.rng, mem: vfs.NewCrashableMem(), steps: from.steps, held: from.held}
-	m.mixed = record.Seq(len(m.steps)/3 + m.rng.IntN(len(m.steps)/2))
-	reached := m.mixed
+func (m *machine) follower() *machine {
+	to := &machine{t: m.t, seed: m.seed, rng: m.rng, mem: vfs.NewCrashableMem(), steps: m.steps, held: m.held}
+	to.mixed = record.Seq(len(to.steps)/3 + to.rng.IntN(len(to.steps)/2))
+	reached := to.mixed
 	page := func() bool {
-		more, err := fetchPage(from.past, m.past, 1+m.rng.Int64N(40<<10), func() (record.Seq, bool) { return m.applied, true })
-		if m.must(err); m.rng.IntN(2) == 0 {
-			m.past.Tidy(0) // stores the progress
+		more, err := fetchPage(m.past, to.past, 1+to.rng.Int64N(40<<10), func() (record.Seq, bool) { return to.applied, true })
+		if to.must(err); to.rng.IntN(2) == 0 {
+			to.past.Tidy(0) // stores the progress
 		}
 		return more
 	}
-	m.between = func() {
-		if reached = max(reached, m.applied); m.applied == reached {
+	to.between = func() {
+		if reached = max(reached, to.applied); to.applied == reached {
 			page()
 		}
 	}
 	for range 3 {
-		m.boot(1 + m.rng.IntN(300))
-		m.run()
-		m.crash()
+		to.boot(1 + to.rng.IntN(300))
+		to.run()
+		to.crash()
 	}
-	m.boot(0)
-	for m.run(); page(); {
+	to.boot(0)
+	for to.run(); page(); {
 	}
-	return m
+	return to
 }
 
 // wantBookmarksOf compares the named bookmarks with the model, and the changes between them with those on first.
