@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
@@ -83,16 +84,35 @@ func (s *Server) runDrafts(ctx context.Context) {
 		}
 	}
 	isPartial := func(v *Volume) bool { return v != nil && strings.HasSuffix(v.Name(), client.PartialSuffix) }
+	ask := func(partial record.VolumeID) (wanted, mayAdvance bool) {
+		v := s.byID(partial)
+		return isPartial(v), v != nil // a clone continues if its partial volume is renamed
+	}
 	warn(s.drafts.Tidy())
 	for clock.Sleep(ctx, draftSweepEvery) {
-		warn(s.drafts.Sweep(ctx, func(id record.VolumeID) bool { return isPartial(s.byID(id)) }, draftTimeouts*s.opt.PeerTimeout))
+		warn(s.drafts.Sweep(ctx, ask, draftTimeouts*s.opt.PeerTimeout))
 		for _, v := range s.all() {
 			if f := s.onPartial.Load(); f != nil && isPartial(v) {
 				(*f)(ctx, v)
 			}
 		}
+		s.discardPartials(ctx)
 	}
 	warn(s.drafts.Close())
+}
+
+// discardPartials deletes the partial volumes that the others deleted for good while this server was away.
+func (s *Server) discardPartials(ctx context.Context) {
+	for _, e := range s.lifecycle.Removed() {
+		if !strings.HasSuffix(e.Name, client.PartialSuffix) {
+			continue
+		}
+		if d, _ := s.directory.Table().Volume(e.UUID); d.State == directory.Gone {
+			ctx, cancel := context.WithTimeout(ctx, s.opt.PeerTimeout)
+			_, _ = s.lifecycle.Remove(ctx, e.Aside(e.Name), false) // the next sweep tries again
+			cancel()
+		}
+	}
 }
 
 // takeDraft moves the draft of a new clone to its image's path, if this server has a whole one.

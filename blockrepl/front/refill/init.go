@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -119,7 +120,7 @@ func (l loader) attach(ctx context.Context) (conn *server.Conn, job string, err 
 	}
 	owner := table.owner()
 	if l.reserve == nil {
-		if owner != nil && (owner.Kind != kindRestore || !owner.done) {
+		if wire.Prefilled(l.v.UUID()) || owner != nil && (owner.Kind != kindRestore || !owner.done) {
 			return nil, "", refuseOverwrite("it holds a clone or an unfinished restore")
 		}
 		conn, err = l.v.AttachSelf(ctx, server.InitIdentity, 0, table.fence())

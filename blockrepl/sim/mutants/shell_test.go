@@ -8,7 +8,10 @@ var shell = area{"blockrepl", []mutation{
 		{" || m.Unproven && !m.provesBirth(from, a.Entry) {", " {"},
 	}},
 	{"put no old contents back into a draft", test("TestServersCloneFromTheirOwnCopies"), edits{
-		{"err = c.putBack(ctx, record.Extent{Lo: d.done, Hi: to})", "err = nil"},
+		{"err = c.putBack(ctx, record.Extent{Lo: c.done, Hi: to})", "err = nil"},
+	}},
+	{"delete the draft of a renamed partial volume", test("TestDraftContinuesIfItsPartialVolumeIsRenamed"), edits{
+		{"(d.whole || mayAdvance) &&", "(d.whole || mayAdvance && false) &&"},
 	}},
 	{"give a draft the sums of its own bytes", test("TestRotOfTheSourceStaysVisibleInTheClone"), edits{
 		{"return to, c.takeSums(off, to)", "return to, nil"},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -20,6 +21,9 @@ const (
 	redoPoll = 50 * time.Millisecond
 )
 
+// errTimeUp ends a call of Advance that has made progress, and used its time.
+var errTimeUp = errors.New("the time of this call is up")
+
 // copying is one call of Advance.
 type copying struct {
 	*Drafts
@@ -27,37 +31,52 @@ type copying struct {
 	from   Source
 	copier *image.Copier
 	buf    []byte
+	until  time.Time
 }
 
 // copy advances d for about limit.
 func (ds *Drafts) copy(ctx context.Context, d *draft, from Source, limit time.Duration) error {
-	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.snapshot), make([]byte, windowBytes)}
+	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.snapshot), make([]byte, windowBytes), time.Now().Add(limit)}
 	defer c.copier.Close()
-	size := from.View.Size
+	if err := c.ranges(ctx); !errors.Is(err, errTimeUp) {
+		return err
+	}
+	return nil
+}
+
+// ranges copies the rest of the source.
+func (c *copying) ranges(ctx context.Context) error {
+	size := c.from.View.Size
 	blocks := size &^ (image.BlockBytes - 1)
-	for began := time.Now(); d.done < blocks; {
-		if time.Since(began) > limit {
-			return nil
-		}
+	for c.done < blocks {
 		to, err := c.next(ctx, blocks)
 		if errors.Is(err, image.ErrRedo) {
 			clock.Sleep(ctx, redoPoll)
-			continue
+			to, err = c.done, nil
+		} else if err == nil {
+			err = c.putBack(ctx, record.Extent{Lo: c.done, Hi: to})
 		}
 		if err == nil {
-			err = c.putBack(ctx, record.Extent{Lo: d.done, Hi: to})
+			err = c.reach(to)
 		}
 		if err != nil {
 			return err
 		}
-		d.done = to
 	}
 	// The source may have grown, and then its sum of a short last block covers more bytes.
-	err := c.restore(ctx, []record.Extent{{Lo: d.done, Hi: size}})
-	if err == nil {
-		d.done = size
+	return c.restore(ctx, []record.Extent{{Lo: c.done, Hi: size}})
+}
+
+// reach records that all bytes below off are final. That also happens within a range, because one hole of the
+// source may stand for all of the old contents.
+func (c *copying) reach(off int64) error {
+	if c.from.View.Gone() { // it may have missed changes
+		return past.ErrGone
 	}
-	return err
+	if c.done = off; !time.Now().Before(c.until) {
+		return errTimeUp
+	}
+	return nil
 }
 
 // next copies the next range in this draft's turn, and returns its end.
@@ -113,7 +132,10 @@ func (c *copying) restore(ctx context.Context, list []record.Extent) error {
 		for _, x := range list {
 			changes = append(changes, image.Writes(c.buf[x.Lo-lo:x.Hi-lo], x.Lo, true)...)
 		}
-		return c.img.Apply(changes)
+		if err := c.img.Apply(changes); err != nil {
+			return err
+		}
+		return c.reach(hi)
 	}
 	for _, x := range list {
 		if err := c.restoreOne(ctx, x); err != nil {
@@ -141,6 +163,9 @@ func (c *copying) restoreOne(ctx context.Context, x record.Extent) error {
 			changes = image.Writes(c.buf[:to-off], off, true)
 		}
 		if err := c.img.Apply(changes); err != nil {
+			return err
+		}
+		if err := c.reach(to); err != nil {
 			return err
 		}
 		off = to

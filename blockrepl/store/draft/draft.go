@@ -302,15 +302,16 @@ func (ds *Drafts) Take(ctx context.Context, volume record.VolumeID, path string)
 	return taken, errors.Join(err, ds.drop(key, d))
 }
 
-// Sweep deletes the drafts whose keys are no longer wanted. A whole one stays for wait after its last use, since
-// its server may be about to learn of the volume.
-func (ds *Drafts) Sweep(ctx context.Context, wanted func(key record.VolumeID) bool, wait time.Duration) (err error) {
+// Sweep deletes the drafts whose keys are no longer wanted. Two kinds stay for wait after their last use: a whole
+// one, since its server may be about to learn of the volume, and one that a running clone may still advance.
+func (ds *Drafts) Sweep(ctx context.Context, ask func(key record.VolumeID) (wanted, mayAdvance bool), wait time.Duration) (err error) {
 	for _, key := range ds.keys() {
+		wanted, mayAdvance := ask(key)
 		ds.mu.Lock()
 		d := ds.list[key]
-		waits := d == nil || d.whole && time.Since(d.usedAt) < wait
+		waits := d == nil || (d.whole || mayAdvance) && (len(d.busy) > 0 || time.Since(d.usedAt) < wait)
 		ds.mu.Unlock()
-		if !waits && !wanted(key) {
+		if !waits && !wanted {
 			err = errors.Join(err, ds.Drop(ctx, key))
 		}
 	}
