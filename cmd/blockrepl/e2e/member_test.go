@@ -126,10 +126,13 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 	wantExit(t, b.command("member", "remove", volumeName, "a"), 0, "is removed")
 	l.awaitWrites(c, 50, soon)
 	a.start()
-	c.awaitVolume(a, soon, "says that it was removed", func(v *client.VolumeStatus) bool {
-		return strings.Contains(v.Reason, "no longer one of the volume's servers")
+	c.await(soon, "a to set its copy aside", func() (bool, string) {
+		o := a.command("promote", volumeName, "--accept-loss")
+		if o.code == 0 {
+			t.Fatalf("a former member was promoted: %s", o)
+		}
+		return strings.Contains(o.String(), "server a has no volume"), o.String()
 	})
-	wantExit(t, a.command("promote", volumeName, "--accept-loss"), 3, "no longer")
 	mustDial(t, a, "readonly").close() // as a door
 	c.leave(a)
 	wantExit(t, b.command("member", "list", volumeName), 0, "b", "c", "d")
