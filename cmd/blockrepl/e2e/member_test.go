@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -126,13 +128,15 @@ func TestServersOfAVolumeChangeUnderLoad(t *testing.T) {
 	wantExit(t, b.command("member", "remove", volumeName, "a"), 0, "is removed")
 	l.awaitWrites(c, 50, soon)
 	a.start()
-	c.await(soon, "a to set its copy aside", func() (bool, string) {
-		o := a.command("promote", volumeName, "--accept-loss")
-		if o.code == 0 {
-			t.Fatalf("a former member was promoted: %s", o)
-		}
-		return strings.Contains(o.String(), "server a has no volume"), o.String()
+	// If the directory tells it first, it sets its copy aside at once. If a member does, it keeps the copy for a while.
+	c.await(soon, "a to learn of its removal", func() (bool, string) {
+		st, err := adminOf(t, a).Status(t.Context())
+		v := st.Volume(volumeName)
+		return err == nil && (v == nil || strings.Contains(v.Reason, "no longer one of the volume's servers")), fmt.Sprint(v, err)
 	})
+	if o := a.command("promote", volumeName, "--accept-loss"); o.code == 0 || !regexp.MustCompile("no longer|has no volume").MatchString(o.String()) {
+		t.Fatalf("the promotion of a former member: %s", o)
+	}
 	mustDial(t, a, "readonly").close() // as a door
 	c.leave(a)
 	wantExit(t, b.command("member", "list", volumeName), 0, "b", "c", "d")
