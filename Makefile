@@ -60,12 +60,12 @@ chart:
 run: build
 	bin/blockrepl dev
 
-## test: the quick tests: the packages with few random rounds, and a failover with real processes.
+## test: the quick tests: the packages of the data path with few random rounds, and a failover with real processes.
 ## Tests that lack root or a client are skipped and listed at the end; with CI=true they fail
 test: $(if $(CI),s3)
 	@.ci/deps install $(CLIENTS)
 	@.ci/test quick -short -p 3 -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
-	echo 'These were the quick tests. All rounds, simulators, kernels and plugins: make test-all'; \
+	echo 'These were the quick tests. All rounds, commands, simulators, kernels and plugins: make test-all'; \
 	.ci/deps list $(CLIENTS) && exit $$status
 
 ## test-all: all tests with all their rounds, also those with real kernels, browsers and plugins

@@ -28,12 +28,13 @@ type certified struct {
 	pki     string // has the CA, client-db1 and admin-eve
 	servers map[string]*reloadable
 	addrs   map[string]string
+	created bool // vol0 has been seen
 }
 
 // newCertified prepares a server for each letter of ids, with a certificate that is valid for the given time.
 func newCertified(t *testing.T, ids string, valid time.Duration) *certified {
 	t.Helper()
-	c := &certified{t, cmdtest.PKI(t, "lab", "client-db1", "admin-eve"), map[string]*reloadable{}, map[string]string{}}
+	c := &certified{t, cmdtest.PKI(t, "lab", "client-db1", "admin-eve"), map[string]*reloadable{}, map[string]string{}, false}
 	tables := "[[volume]]\nname = \"vol0\"\nsize = \"1MiB\"\nservers = [\"a\"]\n"
 	for id := range strings.SplitSeq(ids, "") {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -136,6 +137,10 @@ func (c *certified) clientTLS(dir, role string) *tls.Config {
 // open opens vol0 at a server as db1, and returns the certificate that the server showed.
 func (c *certified) open(at string) (conn *nbdtest.Client, shown *x509.Certificate) {
 	c.t.Helper()
+	if !c.created { // its table waits for a majority of the servers
+		runUntil(c.t, "healthy", "volume", "list", "--admin", c.servers[at].admin)
+		c.created = true
+	}
 	cfg := c.clientTLS(filepath.Join(c.pki, "client-db1"), client.HolderClient)
 	cfg.VerifyConnection = func(s tls.ConnectionState) error { shown = s.PeerCertificates[0]; return nil }
 	conn, err := c.servers[at].dial(cfg, "vol0")
