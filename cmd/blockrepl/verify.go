@@ -38,7 +38,7 @@ EXAMPLES:
    blockrepl verify vol0 --repair --from b
 
 EXIT STATUS:
-   0 all copies were right, or with --repair are right now
+   0 all copies that could be checked were right, or with --repair are right now
    4 a copy was wrong, or with --repair still is
    1 an error   3 refused   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
