@@ -87,7 +87,8 @@ campaign: PACKAGES += btrfs-progs
 campaign: deps fuzz mutants schedules race
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/cluster/archiver -run TestArchiveHistories -archive-histories 1000
 	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestFleets -fleets 200
+	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestFleetsHealAndDrain -fleets 200
+	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run 'TestFleetsReuseNames|TestRotReachesNoClient' -name-fleets 100 -rots 200
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestDoorsAndFences -doors 300
 	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestDoorHides|TestClonedWrites'

@@ -20,6 +20,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -525,4 +526,26 @@ func TestServerUnlistedInItsConfigBecomesAMember(t *testing.T) {
 	if _, err := os.Stat(own); err != nil {
 		t.Errorf("the image is not where its table has it: %v", err)
 	}
+}
+
+// Bug: the rename listed the volume as living, and it stayed unreachable after its creation was undone.
+func TestRenameDoesNotFinishACreationThatHasNotCommitted(t *testing.T) {
+	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
+		c.start(0, 1, 2)
+		c.awaitHealthy(0, 1, 2)
+		if err := c.add(0, "new", 0, 1); err != nil { // b never gets it
+			t.Fatal(err)
+		}
+		s := c.servers[0]
+		entry := core.Volume{ID: s.Volume("new").opt.UUID, Naming: core.Naming{Name: "new", State: core.New}}
+		if err := s.directory.Put(entry.Entry()); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.lifecycle.RenameByID(t.Context(), entry.ID, "other", false); err == nil {
+			t.Error("it is renamed")
+		}
+		if now, _ := s.directory.Table().Volume(entry.ID); now.State != core.New {
+			t.Errorf("the directory has %+v", now)
+		}
+	})
 }

@@ -53,6 +53,9 @@ func (l *Volumes) rename(ctx context.Context, q Request) error {
 		return err
 	}
 	defer done()
+	if l.mayBeUndone(ctx, id) {
+		return fmt.Errorf("%w: the volume is still being created; try again", ErrInUse)
+	}
 	if d, _ := l.listing(id); d.Pending || d.State == core.New {
 		if err := l.settlePending(ctx, id); err != nil && !q.Force {
 			return err
@@ -85,6 +88,21 @@ func (l *Volumes) rename(ctx context.Context, q Request) error {
 		l.Logger.Info("the old name of a volume is not free yet", "volume", q.To, "reason", err)
 	}
 	return nil
+}
+
+// mayBeUndone reports whether a volume's creation is not known to have committed. A rename would list it as
+// living, and it would stay so after its members have withdrawn it.
+func (l *Volumes) mayBeUndone(ctx context.Context, id record.VolumeID) bool {
+	own, _ := l.Entry(id)
+	if d, listed := l.listing(id); listed && d.State != core.New || !listed && own.State != datadir.EntryNew {
+		return false
+	}
+	v := l.Server.ByID(id)
+	if v == nil {
+		return true
+	}
+	life, err := v.Life(ctx)
+	return err != nil || life.Unborn
 }
 
 // adopt applies the outcome of a command that the master has run.
