@@ -24,6 +24,7 @@ func (c *certified) refuses(at string, cfg *tls.Config, why string) {
 func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
 	c := newCertified(t, "abc", setupValid)
 	c.start("abc")
+	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin) // its table waits for a majority
 	c.await("b", "ac")
 	c.await("c", "ab")
 	c.servers["c"].end()
