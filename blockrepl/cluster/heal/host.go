@@ -34,6 +34,8 @@ type Options struct {
 type Settings struct {
 	Place map[string]string
 	Tags  []string
+	// DiskTags are the tags that any of the server's disks has.
+	DiskTags []string
 	// MovesPerServer limits the moves that this server sends, and likewise those that it receives.
 	// MovesPerCluster applies while this server is the arbiter. Zero selects the default.
 	MovesPerServer, MovesPerCluster int

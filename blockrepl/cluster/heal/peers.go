@@ -54,6 +54,7 @@ type peer struct {
 	retry     backoff       // of that announcement
 	outage    string        // the mass outage that it is part of, or ""
 	inOutage  time.Duration // when it last was part of one; 0: not during this absence
+	diskTags  []string      // as it last announced them
 
 	// Its answers to pollResyncsLocked.
 	resyncs         Resyncs
@@ -124,7 +125,7 @@ func (h *Healer) watchLinks() {
 			h.peers[id] = p
 		}
 		if p.LinkState != l {
-			next := peer{LinkState: l, since: now, lasted: p.lasted}
+			next := peer{LinkState: l, since: now, lasted: p.lasted, diskTags: p.diskTags}
 			if p.Session != 0 {
 				next.lasted = max(now-p.since, 1)
 				h.relapseLocked(id)
@@ -191,7 +192,7 @@ func (h *Healer) announce(ctx context.Context) {
 			sessions[id] = p.Session
 		}
 	}
-	q := Request{Do: doAnnounce, Profile: profile}
+	q := Request{Do: doAnnounce, Profile: profile, DiskTags: h.settings.DiskTags}
 	if len(sessions) > 0 && h.heals {
 		q.Absences = h.absencesLocked(h.Clock())
 	}
@@ -260,17 +261,17 @@ func (h *Healer) reachable() []record.ServerID {
 
 // serversLocked returns all servers except doors, without their loads.
 func (h *Healer) serversLocked() (list []placement.Server) {
-	add := func(id record.ServerID, trouble string) {
+	add := func(id record.ServerID, diskTags []string, trouble string) {
 		if p := h.profileLocked(id); !p.Door {
-			list = append(list, placement.Server{ID: id.String(), Place: p.Place, Tags: p.Tags, Unfit: cmp.Or(p.unfit(), trouble), Avoid: h.avoid[id] != 0})
+			list = append(list, placement.Server{ID: id.String(), Place: p.Place, Tags: p.Tags, DiskTags: diskTags, Unfit: cmp.Or(p.unfit(), trouble), Avoid: h.avoid[id] != 0})
 		}
 	}
-	add(h.ID, "")
+	add(h.ID, h.settings.DiskTags, "")
 	for id, p := range h.peers {
 		if p.Session == 0 {
-			add(id, "no link")
+			add(id, p.diskTags, "no link")
 		} else {
-			add(id, p.Mute)
+			add(id, p.diskTags, p.Mute)
 		}
 	}
 	slices.SortFunc(list, func(a, b placement.Server) int { return cmp.Compare(a.ID, b.ID) })

@@ -21,6 +21,7 @@ type Request struct {
 	Do          string                          `json:"do"`
 	From        record.ServerID                 `json:"from"`
 	Profile     Profile                         `json:"profile,omitzero"`
+	DiskTags    []string                        `json:"disk_tags,omitempty"`
 	Absences    Absences                        `json:"absences,omitzero"`
 	Resyncs     bool                            `json:"resyncs,omitempty"`
 	SlotRequest SlotRequest                     `json:"claim,omitzero"`
@@ -33,7 +34,7 @@ type Request struct {
 
 // The values of Request.Do, with the fields of the request and of the reply.
 const (
-	doAnnounce = "announce" // Profile, Absences
+	doAnnounce = "announce" // Profile, DiskTags, Absences
 	doLoad     = "load"     // Reservation.Volume, Resyncs → Profile, Load, Unfit, Resyncs
 	doReserve  = "reserve"  // Reservation → as doLoad, and Swaps
 	doRelease  = "release"  // Reservation
@@ -98,6 +99,10 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 			return r, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 		}
 		h.Host.Announced(q.From, q.Profile)
+		if p := h.peers[q.From]; p != nil && !slices.Equal(p.diskTags, q.DiskTags) {
+			p.diskTags = q.DiskTags
+			h.changedLocked()
+		}
 		h.adoptLocked(h.Clock(), q.Absences)
 	case doRelease:
 		delete(h.reservations, q.Reservation.Volume)

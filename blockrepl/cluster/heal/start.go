@@ -64,9 +64,11 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 	}
 	v := l.describe()
 	v.DataBytes = l.DataBytes()
+	leaver := l.decision.Leaver
+	leaver.Heal = l.decision.Rank > RankPlanned
 	for range startTries {
 		var step placement.Step
-		if step, err = v.Replace(servers, l.decision.Leaver, h.rng()); err != nil {
+		if step, err = v.Replace(servers, leaver, h.rng()); err != nil {
 			return err
 		}
 		next := roster.Move{From: record.MustServerID(step.From), To: record.MustServerID(step.To), Cause: move.Cause}

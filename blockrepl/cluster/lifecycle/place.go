@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -39,6 +40,9 @@ func (l *Volumes) PlaceNear(ctx context.Context, e *datadir.Entry, force bool, s
 
 func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Request, copies, witnesses int, force bool, servers []placement.Server, rng *rand.Rand) error {
 	q.Tags, q.Apart = placement.Split(e.Placement.Tags), e.Placement.Apart
+	if !filepath.IsAbs(e.Image) { // an image that the operator has placed lies on none of the disks
+		q.SizeBytes = e.Size
+	}
 	var refusal error // of the server with the lowest id; the others are usually alike
 	var refuser string
 	for { // each round rules out at least one server

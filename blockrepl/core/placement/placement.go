@@ -1,17 +1,19 @@
 // Package placement chooses the servers for a volume's copies and witnesses. It is pure: the caller supplies
 // the servers, the volume's constraints and the random numbers.
 //
-// A server must have the volume's tags, space for its data, and, if the volume is to be kept apart by a label,
+// A server must have a disk that fits the copy, and, if the volume is to be kept apart by a label,
 // a value of that label that no other member has. Among such servers the preferences are, in order:
 //
 //  1. a zone with fewer of the volume's members, then a rack with fewer;
-//  2. a less full disk, in steps of 5%, counting thin volumes at their full size;
-//  3. fewer volumes, then fewer masters.
+//  2. for a heal, a disk that keeps its overcommit limit; other copies must keep it;
+//  3. a less full disk, in steps of 5%, counting thin volumes at their full size;
+//  4. fewer volumes, then fewer masters.
 //
 // One of the best three is drawn at random, so that masters that choose at the same time spread out. The draw
-// never compromises the first preference.
+// never compromises the first two preferences.
 //
 //	placement.go  Choose: one more member; Initial: all members of a new volume
+//	disk.go       ChooseDisk: the disk of one server
 //	replace.go    Replace: the successor of a member, with the fallbacks of a small cluster
 //	plan.go       Drain and Level: the moves for many volumes
 //	labels.go     the syntax of places and tags
@@ -46,6 +48,8 @@ type Server struct {
 	Place map[string]string
 	Tags  []string
 	Load
+	// DiskTags are the tags that any of its disks has. They count only while Load.Disks is unknown.
+	DiskTags []string
 	// Unfit is why the server accepts nothing, such as "draining", or "". Its place still counts.
 	Unfit  string
 	Away   bool // it is unfit only because it does not answer, so Initial takes it last
@@ -64,14 +68,8 @@ type Load struct {
 	Full       bool  `json:"full,omitempty"` // it is unfit for lack of free space
 	// Kept names its largest former copy or removed volume, as `volume remove` takes it, or is "".
 	Kept string `json:"kept,omitempty"`
-}
-
-// fullness returns the used or provisioned share of the disk, whichever is larger, in steps.
-func (l *Load) fullness() int {
-	if l.TotalBytes <= 0 {
-		return fullnessSteps
-	}
-	return int(fullnessSteps * float64(max(l.TotalBytes-l.FreeBytes, l.SizeBytes)) / float64(l.TotalBytes))
+	// Disks replaces the three sizes above. Servers of 0.2.0 neither send nor read it.
+	Disks []Disk `json:"disks,omitempty"`
 }
 
 // Request describes the member to place.
@@ -80,6 +78,12 @@ type Request struct {
 	Apart   string // a label of Server.Place in which all members must differ, or ""
 	Bytes   int64  // the data that a copy must hold now
 	Witness bool   // a witness needs neither tags nor space
+	// SizeBytes is the volume's full size, which counts toward the overcommit limit of the disk.
+	SizeBytes int64
+	// Heal is set if the copy restores lost redundancy. It may then pass that limit.
+	Heal bool
+	// NearDisk is the disk that ChooseDisk takes first, if it fits.
+	NearDisk string
 	// Members are the volume's servers. Leaving is the one being replaced, whose place does not count.
 	Members []string
 	Leaving string
@@ -96,12 +100,13 @@ func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	if best = slices.DeleteFunc(best, func(s *Server) bool { return s.Busy }); len(best) == 0 {
 		return "", ErrBusy
 	}
-	fullness := func(s *Server) int {
-		if q.Witness {
-			return 0
+	ranks := map[*Server]int{}
+	for _, s := range best {
+		if d, err := q.diskOf(s); err == nil && !q.Witness {
+			ranks[s] = d.fullness()
 		}
-		return s.fullness()
 	}
+	fullness := func(s *Server) int { return ranks[s] }
 	rng.Shuffle(len(best), func(i, j int) { best[i], best[j] = best[j], best[i] }) // ties must not go by name
 	slices.SortStableFunc(best, func(a, b *Server) int {
 		return cmp.Or(cmp.Compare(fullness(a), fullness(b)), cmp.Compare(a.Volumes, b.Volumes), cmp.Compare(a.Masters, b.Masters))
@@ -171,7 +176,7 @@ func returned(servers []Server) []Server {
 func idle(servers []Server) []Server {
 	servers = slices.Clone(servers)
 	for i := range servers {
-		servers[i].Busy = false
+		servers[i].Busy, servers[i].Disks = false, slices.Clone(servers[i].Disks)
 	}
 	return servers
 }
@@ -199,7 +204,11 @@ func candidates(servers []Server, q *Request) (best []*Server, err error) {
 			rejected.reject(q, s, why, staying)
 			continue
 		}
-		if n := closeness(s, staying); len(best) == 0 || n < least {
+		n := 2 * closeness(s, staying)
+		if d, _ := q.diskOf(s); !q.Witness && d.Excess(q.SizeBytes) > 0 {
+			n++
+		}
+		if len(best) == 0 || n < least {
 			best, least = append(best[:0], s), n
 		} else if n == least {
 			best = append(best, s)
@@ -225,18 +234,30 @@ func (q *Request) rejects(s *Server, staying []*Server) string {
 	if why := cmp.Or(s.Unfit, q.violation(s, staying)); why != "" {
 		return why
 	}
-	if !q.Witness && (s.NoCopy || s.FreeBytes < q.Bytes) {
+	switch {
+	case q.Witness:
+		return ""
+	case s.NoCopy:
 		return "too little space"
 	}
-	return ""
+	return q.lackOf(s).Why
+}
+
+func (q *Request) diskOf(s *Server) (Disk, error) { return ChooseDisk(s.AllDisks(), s.Tags, *q) }
+
+// lackOf returns why no disk of s fits, or the zero Lack.
+func (q *Request) lackOf(s *Server) Lack {
+	var none *NoDiskError
+	if _, err := q.diskOf(s); errors.As(err, &none) {
+		return none.Closest()
+	}
+	return Lack{}
 }
 
 // violation returns the constraint of the volume that a member on s breaks, or "".
 func (q *Request) violation(s *Server, staying []*Server) string {
-	for _, tag := range q.Tags {
-		if !q.Witness && !slices.Contains(s.Tags, tag) {
-			return "no tag " + tag
-		}
+	if lack := q.lackOf(s); !q.Witness && lack.Kind == LacksTag {
+		return lack.Why
 	}
 	switch value := s.Place[q.Apart]; {
 	case q.Apart == "":
@@ -266,8 +287,10 @@ func closeness(s *Server, members []*Server) (n int) {
 type NoServerError struct {
 	// Kept is Load.Kept of a server that lacks only free space, or "".
 	Kept    string
-	reasons []rejection
+	reasons rejections
 }
+
+type rejections []rejection
 
 // rejection lists the servers that are ineligible for one reason.
 type rejection struct {
@@ -277,31 +300,40 @@ type rejection struct {
 
 // reject records why s cannot become the member, and whether deleting something there could change that.
 func (e *NoServerError) reject(q *Request, s *Server, why string, staying []*Server) {
-	if s.Kept != "" && q.violation(s, staying) == "" && (s.Full || s.Unfit == "") {
+	lack := q.lackOf(s)
+	if lack.Kind == LacksOvercommit && lack.Why == why {
+		e.reasons.add(why, lack.amount(s.ID+"/"+lack.Disk))
+		return
+	}
+	if s.Kept != "" && q.violation(s, staying) == "" && (s.Full || s.Unfit == "" && lack.Kind != LacksFitness) {
 		why, e.Kept = why+" beside former copies or removed volumes", cmp.Or(e.Kept, s.Kept)
 	}
-	e.add(why, s.ID)
-}
-
-func (e *NoServerError) add(why, id string) {
-	i := slices.IndexFunc(e.reasons, func(o rejection) bool { return o.why == why })
-	if i < 0 {
-		i, e.reasons = len(e.reasons), append(e.reasons, rejection{why: why})
-	}
-	e.reasons[i].ids = append(e.reasons[i].ids, id)
+	e.reasons.add(why, s.ID)
 }
 
 func (e *NoServerError) Error() string {
 	if len(e.reasons) == 0 {
 		return "the cluster has no other server"
 	}
+	return "no other server fits: " + e.reasons.String()
+}
+
+func (r *rejections) add(why, id string) {
+	i := slices.IndexFunc(*r, func(o rejection) bool { return o.why == why })
+	if i < 0 {
+		i, *r = len(*r), append(*r, rejection{why: why})
+	}
+	(*r)[i].ids = append((*r)[i].ids, id)
+}
+
+func (r rejections) String() string {
 	var parts []string
-	for _, g := range e.reasons {
+	for _, g := range r {
 		names := strings.Join(g.ids[:min(namesMax, len(g.ids))], ", ")
 		if more := len(g.ids) - namesMax; more > 0 {
 			names += fmt.Sprintf(" and %d more", more)
 		}
 		parts = append(parts, fmt.Sprintf("%s (%s)", g.why, names))
 	}
-	return "no other server fits: " + strings.Join(parts, ", ")
+	return strings.Join(parts, ", ")
 }

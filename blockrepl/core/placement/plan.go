@@ -34,7 +34,7 @@ func (v *Volume) BytesOn(id string) int64 {
 
 // Replacing returns the request for a successor of member id.
 func (v *Volume) Replacing(id string) Request {
-	return Request{Tags: v.Tags, Apart: v.Apart, Bytes: v.DataBytes, Witness: slices.Contains(v.Witnesses, id), Members: v.Members(), Leaving: id}
+	return Request{Tags: v.Tags, Apart: v.Apart, Bytes: v.DataBytes, SizeBytes: v.SizeBytes, Witness: slices.Contains(v.Witnesses, id), Members: v.Members(), Leaving: id}
 }
 
 // Move is one step of a plan.
@@ -75,6 +75,9 @@ func (m *Move) apply(servers []Server) {
 		from.SizeBytes, from.Volumes = from.SizeBytes-size, from.Volumes-1
 	}
 	to := Find(servers, m.To)
+	if d, err := ChooseDisk(to.Disks, to.Tags, m.Volume.Replacing(m.From)); err == nil {
+		*FindDisk(to.Disks, d.Name) = *d.with(size, data)
+	}
 	to.SizeBytes, to.FreeBytes, to.Volumes = to.SizeBytes+size, to.FreeBytes-data, to.Volumes+1
 }
 

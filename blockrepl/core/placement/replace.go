@@ -13,6 +13,8 @@ type Leaver struct {
 	Lost bool
 	// Votes is set if the volume can count on its vote meanwhile. Only then may a witness move out of the way.
 	Votes bool
+	// Heal is set if the move restores redundancy; see Request.Heal.
+	Heal bool
 }
 
 // Step is the next change of a volume's members. To takes the role of From.
@@ -46,6 +48,7 @@ func (v Volume) Replaceable(servers []Server, m Leaver) error {
 
 func (v *Volume) replace(servers []Server, m Leaver, rng *rand.Rand) (Step, error) {
 	q := v.Replacing(m.ID)
+	q.Heal = m.Heal
 	to, err := Choose(servers, q, rng)
 	var none *NoServerError
 	if !errors.As(err, &none) || q.Witness {
@@ -72,7 +75,7 @@ func (v *Volume) replace(servers []Server, m Leaver, rng *rand.Rand) (Step, erro
 		case m.Lost:
 			return Step{m.ID, id}, nil
 		}
-		none.add("needed as the witness", id)
+		none.reasons.add("needed as the witness", id)
 	}
 	return Step{}, none
 }

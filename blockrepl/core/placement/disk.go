@@ -1,0 +1,197 @@
+package placement
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+)
+
+// DefaultDisk is the name of the only disk of a server that lists none.
+const DefaultDisk = "data"
+
+// Disk is one of a server's disks for images. Servers exchange it as JSON.
+type Disk struct {
+	Name       string   `json:"name"`
+	Tags       []string `json:"tags,omitempty"` // in addition to those of its server
+	TotalBytes int64    `json:"total_bytes"`    // 0: unknown, which ranks as full
+	FreeBytes  int64    `json:"free_bytes"`     // less the reserve and the space promised to incoming copies
+	SizeBytes  int64    `json:"size_bytes"`     // promised: the full sizes of its copies
+	// Overcommit limits SizeBytes, as a multiple of TotalBytes. Zero means no limit.
+	Overcommit float64 `json:"overcommit,omitempty"`
+	// Unfit is why the disk accepts nothing, such as "failed disk", or "".
+	Unfit    string `json:"unfit,omitempty"`
+	Draining bool   `json:"draining,omitempty"`
+}
+
+// Excess returns the bytes by which a further promise of that size would pass the disk's overcommit limit, or 0.
+func (d *Disk) Excess(sizeBytes int64) int64 {
+	limit := d.Overcommit * float64(d.TotalBytes)
+	if d.Overcommit <= 0 || sizeBytes <= 0 || limit >= math.MaxInt64 {
+		return 0
+	}
+	return max(0, d.SizeBytes+sizeBytes-int64(limit))
+}
+
+// fullness returns the used or promised share of the disk, whichever is larger, in steps.
+func (d *Disk) fullness() int {
+	if d.TotalBytes <= 0 {
+		return fullnessSteps
+	}
+	return int(fullnessSteps * float64(max(d.TotalBytes-d.FreeBytes, d.SizeBytes)) / float64(d.TotalBytes))
+}
+
+// share returns the promised share of the disk with extra bytes added. Unlike free space, it drops as soon as
+// a copy has left.
+func (d *Disk) share(extra int64) float64 {
+	return float64(d.SizeBytes+extra) / float64(max(d.TotalBytes, 1))
+}
+
+// with returns the disk after it has received a copy.
+func (d Disk) with(sizeBytes, dataBytes int64) *Disk {
+	d.SizeBytes, d.FreeBytes = d.SizeBytes+sizeBytes, d.FreeBytes-dataBytes
+	return &d
+}
+
+// AllDisks returns the server's disks. A server that lists none has one, which the other fields of its load describe.
+func (s *Server) AllDisks() []Disk {
+	if len(s.Disks) > 0 {
+		return s.Disks
+	}
+	return []Disk{{Name: DefaultDisk, Tags: s.DiskTags, TotalBytes: s.TotalBytes, FreeBytes: s.FreeBytes, SizeBytes: s.SizeBytes}}
+}
+
+// FindDisk returns the disk with that name, or nil.
+func FindDisk(disks []Disk, name string) *Disk {
+	if i := slices.IndexFunc(disks, func(d Disk) bool { return d.Name == name }); i >= 0 {
+		return &disks[i]
+	}
+	return nil
+}
+
+// ChooseDisk returns the disk for a copy, among those of one server. Of the request it reads Tags, Bytes,
+// SizeBytes, Heal and NearDisk. The error is a *NoDiskError.
+//
+// The disk must be fit, have the tags that the server lacks, have space for the data, and keep its overcommit limit.
+// A heal passes the limit if every disk would; Disk.Excess then says by how much. NearDisk comes first, then the
+// disk that is least full afterwards. The choice is deterministic, so the server that creates the image
+// arrives at the disk by which the cluster has ranked it.
+func ChooseDisk(disks []Disk, serverTags []string, q Request) (Disk, error) {
+	var best *Disk
+	var none NoDiskError
+	for i := range disks {
+		d := &disks[i]
+		if lack := q.lack(d, serverTags); lack.Why != "" {
+			none.Lacks = append(none.Lacks, lack)
+		} else if best == nil || q.compareDisks(d, best) < 0 {
+			best = d
+		}
+	}
+	if best == nil {
+		return Disk{}, &none
+	}
+	return *best, nil
+}
+
+func (q *Request) compareDisks(a, b *Disk) int {
+	rank := func(d *Disk) int {
+		switch {
+		case d.Excess(q.SizeBytes) > 0:
+			return 2
+		case d.Name != q.NearDisk:
+			return 1
+		}
+		return 0
+	}
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.with(q.SizeBytes, q.Bytes).fullness(), b.with(q.SizeBytes, q.Bytes).fullness()),
+		cmp.Compare(a.share(q.SizeBytes), b.share(q.SizeBytes)))
+}
+
+// Lack is the reason why a disk cannot take a copy.
+type Lack struct {
+	Disk  string
+	Kind  LackKind
+	Why   string
+	Bytes int64 // how much is missing, with LacksSpace and LacksOvercommit
+}
+
+// LackKind classifies a Lack. A disk with a higher one is closer to fitting.
+type LackKind uint8
+
+// The kinds of Lack.
+const (
+	LacksTag     LackKind = iota + 1
+	LacksFitness          // it is unfit or draining
+	LacksSpace
+	LacksOvercommit
+)
+
+func (q *Request) lack(d *Disk, serverTags []string) Lack {
+	switch tag := q.missingTag(serverTags, d); {
+	case tag != "":
+		return Lack{d.Name, LacksTag, "no tag " + tag, 0}
+	case d.Draining:
+		return Lack{d.Name, LacksFitness, "draining disk", 0}
+	case d.Unfit != "":
+		return Lack{d.Name, LacksFitness, d.Unfit, 0}
+	case d.FreeBytes < q.Bytes:
+		return Lack{d.Name, LacksSpace, "too little space", q.Bytes - d.FreeBytes}
+	case !q.Heal && d.Excess(q.SizeBytes) > 0:
+		return Lack{d.Name, LacksOvercommit, "over the overcommit limit", d.Excess(q.SizeBytes)}
+	}
+	return Lack{}
+}
+
+// missingTag returns a tag of the request that neither the server nor its disk has, or "".
+func (q *Request) missingTag(serverTags []string, d *Disk) string {
+	for _, tag := range q.Tags {
+		if !slices.Contains(serverTags, tag) && !slices.Contains(d.Tags, tag) {
+			return tag
+		}
+	}
+	return ""
+}
+
+// NoDiskError is returned if no disk of a server can take the copy.
+type NoDiskError struct {
+	Lacks []Lack // one for each disk
+}
+
+// Closest returns the lack of the disk that is closest to fitting.
+func (e *NoDiskError) Closest() Lack {
+	if len(e.Lacks) == 0 {
+		return Lack{Kind: LacksFitness, Why: "no disk"}
+	}
+	return slices.MaxFunc(e.Lacks, func(a, b Lack) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(b.Bytes, a.Bytes)) })
+}
+
+func (e *NoDiskError) Error() string {
+	if len(e.Lacks) == 0 {
+		return "the server has no other disk"
+	}
+	var list rejections
+	for _, l := range e.Lacks {
+		list.add(l.Why, l.amount(l.Disk))
+	}
+	return "no disk fits: " + list.String()
+}
+
+// amount returns the name with the missing bytes, if there are any.
+func (l Lack) amount(name string) string {
+	if l.Bytes == 0 {
+		return name
+	}
+	return name + " lacks " + roundedUp(l.Bytes)
+}
+
+// roundedUp formats a size so that it is never understated.
+func roundedUp(bytes int64) string {
+	n, unit := float64(bytes)/1024, "KiB"
+	for _, larger := range []string{"MiB", "GiB", "TiB", "PiB"} {
+		if n >= 1024 {
+			n, unit = n/1024, larger
+		}
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%.1f", math.Ceil(n*10)/10), ".0") + " " + unit
+}
