@@ -118,6 +118,8 @@ type SetRequest struct {
 	// The options of Settings. nil leaves one unchanged; a pointer to 0 or "" turns it off.
 	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"`
 	Bookmarks         *string `json:"bookmarks,omitempty"`
+	// Follow is master, copy or off. Any of them also ends the effect of an earlier Promote.
+	Follow string `json:"follow,omitempty"`
 }
 
 // Settings holds the options of a volume's periodic work.
@@ -126,6 +128,8 @@ type Settings struct {
 	ScrubEverySeconds int64 `json:"scrub_every_seconds"`
 	// Bookmarks is the schedule of bookmarks, such as "hourly:24,daily:7"; "" is off.
 	Bookmarks string `json:"bookmarks,omitempty"`
+	// Follow is "master" if the master moves to the server of the only writer, and "copy" if a copy does too; "" is off.
+	Follow string `json:"follow,omitempty"`
 }
 
 // SetReport holds the options now in force. If reading them timed out, the unchanged ones are zero.

@@ -33,6 +33,8 @@ type CreateRequest struct {
 	Apart  string   `json:"apart,omitempty"`
 	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
+	// Follow is master, copy or off; see Settings. The default is master if Servers is empty, and otherwise off.
+	Follow string `json:"follow,omitempty"`
 	// Bookmarks is as in Settings.
 	Bookmarks string `json:"bookmarks,omitempty"`
 	// DryRun runs the checks and changes nothing. Older servers reject the request.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -83,8 +84,36 @@ func (s *Server) CheckPlacement(p roster.Placement, members []record.ServerID) e
 	return nil
 }
 
-// CheckSettings returns an error if one of the members could not keep the settings.
+// chooseFollow enters o.Follow or its default in the settings of a new volume. A member of 0.2.0 turns the
+// default off, as well as the setting that a clone inherits.
+func (s *Server) chooseFollow(o *VolumeOptions, placed bool) error {
+	follow := cmp.Or(o.Follow, o.Heritage.Settings.Follow())
+	if placed && o.Follow == "" && follow == roster.FollowOff {
+		follow = roster.FollowMaster
+	}
+	if err := s.CheckFollow(follow, o.all()); err != nil && o.Follow != "" {
+		return err
+	} else if err != nil {
+		follow = roster.FollowOff
+	}
+	o.Heritage.Settings = o.Heritage.Settings.With(roster.KeyFollow, follow.Stored()).Apply("")
+	return nil
+}
+
+// CheckFollow returns an error if one of the members could not follow the writer.
+func (s *Server) CheckFollow(follow roster.Follow, members []record.ServerID) error {
+	for _, id := range members {
+		if l := s.links.To(id); l != nil && l.Version() < wire.SettingsSince && follow != roster.FollowOff {
+			return fmt.Errorf("%w: server %s runs an older version, which has no follow; upgrade it first", replica.ErrRefused, id)
+		}
+	}
+	return nil
+}
+
+// CheckSettings returns an error if one of the members could not keep the settings. Follow is exempt, because most
+// volumes have it, and such a member merely does not follow.
 func (s *Server) CheckSettings(settings roster.Settings, members []record.ServerID) error {
+	settings = settings.Apply(roster.KeyFollow + "=")
 	for _, id := range members {
 		if l := s.links.To(id); l != nil && l.Version() < wire.SettingsSince && settings.Chosen() != "" {
 			return fmt.Errorf("%w: server %s runs an older version, which has neither scrub_every nor bookmarks; upgrade it first", replica.ErrRefused, id)

@@ -77,7 +77,11 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 	if err := some.check(s.known()); err != nil {
 		return o, fmt.Errorf("%w: volume %q: %w", ErrBadRequest, o.Name, err)
 	}
+	placed := len(o.Servers) == 0
 	if err := s.place(ctx, &o, s.entryOf(&some), force); err != nil {
+		return o, err
+	}
+	if err := s.chooseFollow(&o, placed); err != nil {
 		return o, err
 	}
 	if o.OnDegraded == 0 {

@@ -41,6 +41,9 @@ configuration count only when a volume is created.
   scrub_every  the time in which each copy reads and checks all its data, such as 7d, or off
                (default: 30d)
 
+  follow       master: the server at which the only writer has stayed for 30 s becomes the
+               master; copy: a server without a copy also gets one, after 10 minutes; or off.
+               Setting it ends the effect of an earlier "blockrepl promote"
   heal_after   how long a member may be away or out of sync before it is replaced, such as 1h,
                or off. See docs/fleet.md
   tags         the tags that a server needs to receive a copy, as ssd,fast, or off
@@ -64,7 +67,7 @@ EXIT STATUS:
 	}
 }
 
-var setKeys = []string{"on_degraded", "keep", "history", "bookmarks", "scrub_every", "heal_after", "tags", "apart"}
+var setKeys = []string{"on_degraded", "keep", "history", "bookmarks", "scrub_every", "follow", "heal_after", "tags", "apart"}
 
 func set(c *cli.Context) error {
 	if err := term.CheckArgs(c, 2, 1+len(setKeys), "VOLUME and KEY=VALUE"); err != nil {
@@ -90,7 +93,7 @@ func set(c *cli.Context) error {
 		if r.HistorySeconds != nil {
 			now = append(now, "history "+config.HistoryOf(*r.HistorySeconds).String())
 		}
-		if r.Settings != nil || request.ScrubEverySeconds != nil || request.Bookmarks != nil {
+		if r.Settings != nil || request.ScrubEverySeconds != nil || request.Bookmarks != nil || request.Follow != "" {
 			now = append(now, settingsText(r.Settings))
 		}
 		if r.Placement != nil || request.HealAfterSeconds != nil {
@@ -119,6 +122,11 @@ func parseSet(words []string) (client.SetRequest, error) {
 				return q, term.Usagef("set: %w", err)
 			}
 			q.OnDegraded = value
+		case "follow":
+			if _, err := roster.ParseFollow(value); err != nil {
+				return q, term.Usagef("set: %w", err)
+			}
+			q.Follow = value
 		case "keep":
 			n, err := config.ParseSize(value)
 			if err == nil && n < config.MinKeep {
@@ -172,7 +180,7 @@ func setSetting(q *client.SetRequest, key, value string) error {
 // settingsText formats a volume's settings. s may be nil.
 func settingsText(s *client.Settings) string {
 	s = cmp.Or(s, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
-	return "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.HistoryOf(s.ScrubEverySeconds).String()
+	return "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.HistoryOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
 }
 
 func setPlacement(q *client.SetRequest, key, value string) (err error) {

@@ -49,6 +49,7 @@ EXAMPLES:
 			&cli.StringSliceFlag{Name: "tag", Usage: "put copies only on servers with `TAG` (repeat for more)"},
 			&cli.StringFlag{Name: "apart", Usage: "never put two members in the same `LABEL` of place, such as zone or rack"},
 			&cli.StringFlag{Name: "heal-after", Usage: "replace a member that is away or out of sync for `TIME`, or off (default: 1h; off with --servers or --image)"},
+			&cli.StringFlag{Name: "follow", Usage: "`WHAT` moves to the server of the only writer: master, copy or off (default: master; off with --servers)"},
 			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: chosen automatically)"},
 			&cli.StringFlag{Name: "witness", Usage: "these `IDS` vote and hold no data"},
 			&cli.StringFlag{Name: "async", Usage: "a copy on these `IDS`, too, for which no write waits"},
@@ -142,6 +143,9 @@ func placementFlags(c *cli.Context, q *client.CreateRequest) (err error) {
 		return errors.New("--servers excludes --copies, --tag and --apart, which choose the servers")
 	case c.IsSet("heal-after"):
 		q.HealAfterSeconds, err = parseHealAfter(c.String("heal-after"))
+	}
+	if q.Follow = c.String("follow"); err == nil && c.IsSet("follow") {
+		_, err = roster.ParseFollow(q.Follow)
 	}
 	if err == nil && q.Apart != "" {
 		err = placement.CheckWord("--apart", q.Apart)

@@ -165,7 +165,7 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	st := r.status(clone.name)
 	if p := st.Placement; clone.CapacityBytes != 32*mib || st.SizeBytes != 32*mib || !st.Shared || st.Master != "b" || len(st.InSync) != 2 || st.History == nil ||
 		p == nil || p.Apart != "zone" || !slices.Equal(p.Tags, []string{"ssd"}) || p.HealAfterSeconds != 3600 ||
-		st.Settings == nil || st.Settings.Bookmarks != "daily:7" {
+		st.Settings == nil || st.Settings.Bookmarks != "daily:7" || st.Settings.Follow != "master" {
 		t.Errorf("the clone does not follow its request: %+v, %+v", st, p)
 	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -103,7 +104,7 @@ func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) 
 // createEmpty makes an empty volume, with its master at the preferred place if possible. If it is to become a clone of
 // source, it goes to that volume's servers where the class allows it, since they can copy it locally.
 func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64, source *client.ClusterVolume) (*client.ClusterVolume, error) {
-	q := client.CreateRequest{SizeBytes: size, Shared: c.shared, HistorySeconds: *cmp.Or(history, new(int64)),
+	q := client.CreateRequest{SizeBytes: size, Shared: c.shared, Follow: c.settings.Follow, HistorySeconds: *cmp.Or(history, new(int64)),
 		HealAfterSeconds: cmp.Or(c.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))}
 	placed := q
 	placed.Copies, placed.Tags, placed.Apart = c.copies, c.tags(), c.apart()
@@ -113,12 +114,26 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	if q.Servers == nil {
 		q = placed
 	}
-	r, err := c.admin.Create(ctx, name, q)
+	r, err := c.create(ctx, name, q)
 	refused := codes.Unavailable
 	if _, largest := capacity(s.Servers, &c.parameters); largest < size {
 		refused = codes.ResourceExhausted
 	}
 	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: c.shared}, rpcError(err, refused)
+}
+
+// create gives a volume with named servers the default for follow of one that the servers place. Servers of 0.2.0
+// reject that, and the volume then does without.
+func (c *creation) create(ctx context.Context, name string, q client.CreateRequest) (client.CreateReport, error) {
+	if q.Follow == "" && q.Servers != nil {
+		following := q
+		following.Follow = "master"
+		r, err := c.admin.Create(ctx, name, following)
+		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeRefused && e.Code != client.CodeBadRequest {
+			return r, err
+		}
+	}
+	return c.admin.Create(ctx, name, q)
 }
 
 // membersOfSource returns the members of source if they can have a new volume of this class, or nil.

@@ -84,6 +84,11 @@ func (p *parameters) set(key, value string) (err error) {
 		p.settings.Apart = &value
 	case "heal_after":
 		p.settings.HealAfterSeconds, err = parseSeconds(value)
+	case "follow":
+		p.settings.Follow = cmp.Or(value, "off")
+		if value != "" && value != "master" && value != "copy" {
+			return errors.New("want master, copy or off")
+		}
 	case "history":
 		p.settings.HistorySeconds, err = parseSeconds(value)
 	case "bookmarks":
@@ -92,7 +97,7 @@ func (p *parameters) set(key, value string) (err error) {
 		p.settings.Bookmarks = new(plan.String())
 	default:
 		if !strings.HasPrefix(key, kubernetesPrefix) {
-			return errors.New("unknown; want copies, tags, apart, heal_after, history, bookmarks or encryption")
+			return errors.New("unknown; want copies, tags, apart, heal_after, follow, history, bookmarks or encryption")
 		}
 	}
 	return err

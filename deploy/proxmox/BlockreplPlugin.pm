@@ -66,6 +66,7 @@ my %PROPERTIES = (
     'blockrepl-copies' => ['[1-7]', 'Number of copies of a new disk (default: 3).'],
     'blockrepl-tags' => ['\w[\w.,-]*', 'New disks go only to servers with all these tags.'],
     'blockrepl-apart' => ['\w[\w.-]*', 'No two copies of a new disk share this label, such as zone.'],
+    'blockrepl-follow' => ['(?:master|copy|off)', "What of a new disk moves to its VM's node: master (default), copy or off."],
     'blockrepl-history' => ['\d\w*', 'New disks keep every moment of this time, such as 24h.'],
     'blockrepl-bookmarks' => ['[a-z]+:\d+(?:,[a-z]+:\d+)*', 'New disks get bookmarks by this schedule, such as hourly:24,daily:7.'],
 );
@@ -307,7 +308,8 @@ sub alloc_image {
     check_none_hidden($scfg) if !defined($name);
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
-    my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', history => '--history', bookmarks => '--bookmarks');
+    my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', follow => '--follow',
+        history => '--history', bookmarks => '--bookmarks');
     my @flags = map { defined($scfg->{"blockrepl-$_"}) ? ($flags{$_}, setting($scfg, $_)) : () } sort keys %flags;
     run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
     return $name;

@@ -19,6 +19,9 @@ const (
 	KeyScrubEvery = "scrub_every" // a time.Duration; 0s is off
 	KeyBookmarks  = "bookmarks"   // a schedule.Plan
 	KeyNames      = "names"       // the names that a renamed volume has kept; see package directory
+	KeyFollow     = "follow"      // a Follow other than FollowOff
+	KeyPromoted   = "promoted"    // the master that the operator chose; see package follow
+	KeyFetched    = "fetched"     // the servers that got a copy for their writer lately; see package follow
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -53,7 +56,9 @@ func (s Settings) Apply(changes Settings) Settings {
 }
 
 // Chosen returns the settings that the operator chooses.
-func (s Settings) Chosen() Settings { return s.Apply(KeyNames + "=") }
+func (s Settings) Chosen() Settings {
+	return s.Apply(KeyNames + "= " + KeyPromoted + "= " + KeyFetched + "=")
+}
 
 // ScrubEvery returns the time in which each copy reads all its data once, or 0 if scrubbing is off.
 func (s Settings) ScrubEvery() time.Duration {

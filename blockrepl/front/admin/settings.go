@@ -42,6 +42,13 @@ func parseSettings(q *client.SetRequest) (changes roster.Settings, err error) {
 		}
 		changes = changes.With(roster.KeyBookmarks, plan.String())
 	}
+	if q.Follow != "" {
+		follow, err := roster.ParseFollow(q.Follow)
+		if err != nil {
+			return "", fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+		changes = changes.With(roster.KeyPromoted, "").With(roster.KeyFetched, "").With(roster.KeyFollow, follow.Stored())
+	}
 	return changes, nil
 }
 
@@ -55,7 +62,8 @@ func (d *API) settingsChanges(ctx context.Context, v *server.Volume, q *client.S
 	if err != nil {
 		return "", err
 	}
-	return changes, d.server.CheckSettings(view.Config.Settings.Apply(changes), view.Config.MemberIDs())
+	members := view.Config.MemberIDs()
+	return changes, cmp.Or(d.server.CheckFollow(changes.Follow(), members), d.server.CheckSettings(view.Config.Settings.Apply(changes), members))
 }
 
 // startSchedule gives a new volume its schedule. The first server is the master, unless it is down.
@@ -75,5 +83,5 @@ func settingsOf(s roster.Settings) *client.Settings {
 	if s.Chosen() == "" {
 		return nil
 	}
-	return &client.Settings{ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeyBookmarks)}
+	return &client.Settings{ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeyBookmarks), Follow: s.Follow().Stored()}
 }

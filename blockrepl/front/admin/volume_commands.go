@@ -132,6 +132,11 @@ func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions
 	if err := timeline.CheckHistory(time.Duration(min(q.HistorySeconds, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
 		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
+	if q.Follow != "" {
+		if o.Follow, err = roster.ParseFollow(q.Follow); err != nil {
+			return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+	}
 	if q.OnDegraded != "" {
 		if o.OnDegraded, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {
 			return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)

@@ -71,7 +71,7 @@ func without(s roster.Settings, keys ...string) roster.Settings {
 func inherit(o *server.VolumeOptions, source *wire.State, q *client.CloneRequest) error {
 	o.Keep, o.Shared, o.Copies, o.Placement = source.Keep, source.Shared, q.Copies, source.Placement
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, server.NoHealing)
-	o.Heritage.Settings = without(source.Settings, roster.KeyNames, roster.KeyBookmarks)
+	o.Heritage.Settings = without(source.Settings.Chosen(), roster.KeyBookmarks)
 	if o.OnDegraded = source.OnDegraded; o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}

@@ -118,7 +118,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 		}
 		if old.Settings.Chosen() != st.Settings.Chosen() {
 			text, every, plan := settingsText(st.Settings), strconv.Itoa(int(st.Settings.ScrubEvery().Seconds())), st.Settings.Get(roster.KeyBookmarks)
-			add(client.EventSettings, false, "settings", string(st.Settings), text, "scrub_every_seconds", every, "bookmarks", plan)
+			add(client.EventSettings, false, "settings", string(st.Settings), text, "scrub_every_seconds", every, "bookmarks", plan, "follow", string(st.Settings.Follow()))
 		}
 		if old.OnDegraded != st.OnDegraded || old.Keep != st.Keep {
 			policy, keep := st.OnDegraded.String(), strconv.FormatInt(st.Keep, 10)
@@ -234,5 +234,5 @@ func settingsText(s roster.Settings) string {
 	if s.ScrubEvery() != 0 {
 		every = s.ScrubEvery().String()
 	}
-	return fmt.Sprintf("scrub_every is %s, bookmarks are %s", every, cmp.Or(s.Get(roster.KeyBookmarks), "off"))
+	return fmt.Sprintf("scrub_every is %s, bookmarks are %s, follow is %s", every, cmp.Or(s.Get(roster.KeyBookmarks), "off"), s.Follow())
 }
