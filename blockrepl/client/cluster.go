@@ -86,6 +86,8 @@ type ClusterVolume struct {
 	Scrubs      []ServerScrub      `json:"scrubs,omitempty"` // of each copy that answers
 	Quarantines []ServerQuarantine `json:"quarantines,omitempty"`
 	Served      []ServedStatus     `json:"served"` // by each server that answers and holds a copy
+	// Label is as in VolumeStatus. It is unknown for an unreachable volume.
+	Label string `json:"label,omitempty"`
 	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.
 	ArchiveLate bool `json:"archive_late,omitempty"`
 	// Detail is Server's full status of the volume. It is set only for the requested volume.

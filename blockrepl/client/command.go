@@ -111,6 +111,10 @@ type SetRequest struct {
 	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
 	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
+	// Label and Origin are as in VolumeStatus. nil leaves one unchanged; a pointer to "" removes it. A master of
+	// 0.2.0 rejects the request.
+	Label  *string `json:"label,omitempty"`
+	Origin *string `json:"origin,omitempty"`
 	// The options of Placement. nil leaves one unchanged; a pointer to 0, an empty list or "" turns it off.
 	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"`
 	Tags             *[]string `json:"tags,omitzero"`
@@ -137,6 +141,7 @@ type SetReport struct {
 	Volume     string `json:"volume"`
 	OnDegraded string `json:"on_degraded"`
 	KeepBytes  int64  `json:"keep_bytes"`
+	Label      string `json:"label,omitempty"`
 	// HistorySeconds is set if history is enabled or was just changed.
 	HistorySeconds *int64     `json:"history_seconds,omitempty"`
 	Placement      *Placement `json:"placement,omitempty"` // nil if none of its options is set

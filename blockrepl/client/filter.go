@@ -14,7 +14,7 @@ const Unhealthy = "unhealthy"
 type Filter struct {
 	Server string // a member of the volume
 	State  string // a VolumeState, or Unhealthy
-	Name   string // a part of the name, or a shell pattern for the whole name
+	Name   string // a part of the name or label, or a shell pattern for the whole of either
 }
 
 // Check returns an error for an unknown state or a malformed pattern.
@@ -38,8 +38,8 @@ func (f Filter) MatchName(name string) bool {
 	return whole || strings.Contains(name, f.Name)
 }
 
-func (f Filter) match(name string, state VolumeState, member bool) bool {
-	return f.MatchName(name) && (f.Server == "" || member) &&
+func (f Filter) match(name, label string, state VolumeState, member bool) bool {
+	return (f.MatchName(name) || label != "" && f.MatchName(label)) && (f.Server == "" || member) &&
 		(f.State == "" || f.State == string(state) || f.State == Unhealthy && state != StateHealthy)
 }
 
@@ -50,8 +50,8 @@ func (s *ClusterStatus) Select(f Filter) ClusterStatus {
 		return slices.ContainsFunc(roster, func(m MemberStatus) bool { return m.Server == f.Server })
 	}
 	out := *s
-	out.Volumes = slices.DeleteFunc(slices.Clone(s.Volumes), func(v VolumeStatus) bool { return !f.match(v.Name, v.State, in(v.Roster)) })
-	out.ClusterVolumes = slices.DeleteFunc(slices.Clone(s.ClusterVolumes), func(v ClusterVolume) bool { return !f.match(v.Name, v.State, in(v.Roster)) })
+	out.Volumes = slices.DeleteFunc(slices.Clone(s.Volumes), func(v VolumeStatus) bool { return !f.match(v.Name, v.Label, v.State, in(v.Roster)) })
+	out.ClusterVolumes = slices.DeleteFunc(slices.Clone(s.ClusterVolumes), func(v ClusterVolume) bool { return !f.match(v.Name, v.Label, v.State, in(v.Roster)) })
 	return out
 }
 
@@ -59,7 +59,9 @@ func (s *ClusterStatus) Select(f Filter) ClusterStatus {
 // members, so only a name selects them.
 func (l *VolumeList) Select(f Filter) VolumeList {
 	out := *l
-	out.Volumes = slices.DeleteFunc(slices.Clone(l.Volumes), func(v VolumeLine) bool { return !f.match(v.Name, v.State, slices.Contains(v.Members, f.Server)) })
+	out.Volumes = slices.DeleteFunc(slices.Clone(l.Volumes), func(v VolumeLine) bool {
+		return !f.match(v.Name, v.Label, v.State, slices.Contains(v.Members, f.Server))
+	})
 	out.Removed = slices.DeleteFunc(slices.Clone(l.Removed), func(v KeptVolume) bool { return f.Server != "" || f.State != "" || !f.MatchName(v.Name) })
 	return out
 }

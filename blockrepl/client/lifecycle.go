@@ -147,6 +147,7 @@ type VolumeLine struct {
 	Master    string      `json:"master"` // "" when there is none
 	InSync    []string    `json:"in_sync"`
 	Members   []string    `json:"members"`
+	Label     string      `json:"label,omitempty"` // as in VolumeStatus
 }
 
 // Volumes lists the volumes.

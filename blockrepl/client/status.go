@@ -80,6 +80,10 @@ type VolumeStatus struct {
 	Shared       bool           `json:"shared"`
 	Holder       string         `json:"holder"`
 	JournalBytes int64          `json:"journal_bytes"`
+	// Label says what the volume is for, such as NAMESPACE/CLAIM: printable text of at most 128 bytes. Origin is a note of
+	// at most 32, by which the program that created the volume recognizes its request. A clone inherits neither.
+	Label  string `json:"label,omitempty"`
+	Origin string `json:"origin,omitempty"`
 	// LogicalVolume is this server's image as GROUP/NAME, if the server created it in a thin pool.
 	LogicalVolume string `json:"logical_volume,omitempty"`
 	// Space is set only for GET /v1/status?volume=NAME&space, and only on a server with a copy.

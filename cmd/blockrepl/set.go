@@ -50,6 +50,9 @@ configuration count only when a volume is created.
   apart        the label of place in which all members must differ, such as zone, or off.
                Existing members follow tags and apart at the next "blockrepl balance --copies"
 
+  label        a text of at most 128 bytes that says what the volume is for, or off. Status,
+               the page and the metrics show it. A clone does not inherit it
+
 Every server in sync must answer, and more than half of all. With on_degraded=majority a
 silent one is left out first.
 
@@ -67,7 +70,7 @@ EXIT STATUS:
 	}
 }
 
-var setKeys = []string{"on_degraded", "keep", "history", "bookmarks", "scrub_every", "follow", "heal_after", "tags", "apart"}
+var setKeys = []string{"on_degraded", "keep", "history", "bookmarks", "scrub_every", "follow", "heal_after", "tags", "apart", "label"}
 
 func set(c *cli.Context) error {
 	if err := term.CheckArgs(c, 2, 1+len(setKeys), "VOLUME and KEY=VALUE"); err != nil {
@@ -98,6 +101,9 @@ func set(c *cli.Context) error {
 		}
 		if r.Placement != nil || request.HealAfterSeconds != nil {
 			now = append(now, placementText(r.Placement))
+		}
+		if request.Label != nil {
+			now = append(now, "label "+cmp.Or(r.Label, *request.Label, "off"))
 		}
 		fmt.Fprintf(w, "%s: %s\n", r.Volume, strings.Join(now, ", "))
 	})
@@ -150,6 +156,13 @@ func parseSet(words []string) (client.SetRequest, error) {
 		case "heal_after", "tags", "apart":
 			if err := setPlacement(&q, key, value); err != nil {
 				return q, term.Usagef("set: %w", err)
+			}
+		case "label":
+			if err := roster.CheckText(key, value); err != nil {
+				return q, term.Usagef("set: %w", err)
+			}
+			if q.Label = &value; value == "off" {
+				q.Label = new("")
 			}
 		default:
 			return q, term.Usagef("set: unknown option %q%s; you can set: %s", key, term.DidYouMean(key, setKeys), strings.Join(setKeys, ", "))

@@ -193,6 +193,9 @@ func freeText(v *client.ServerStatus) string {
 	return units.Bytes(v.FreeBytes)
 }
 
+// labelColumn follows the name and the state, so that a narrow screen cuts off the figures instead.
+const labelColumn = 2
+
 // volumes renders the table of volumes. Volumes with the same problem are grouped above its reason.
 func (s *statusView) volumes(p *page) (lines []string) {
 	if len(s.ClusterVolumes) == 0 {
@@ -200,10 +203,18 @@ func (s *statusView) volumes(p *page) (lines []string) {
 	}
 	groups := s.Groups(p.rates != nil)
 	t := term.NewTable(nil)
-	t.Row(p.titles()...)
+	titles := p.titles()
+	if slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Label != "" }) {
+		titles = slices.Insert(titles, labelColumn, "LABEL")
+	}
+	t.Row(titles...)
 	for _, g := range groups {
 		for _, v := range g.Volumes[:s.shown(p, &g)] {
-			t.Row(p.row(v)...)
+			row := p.row(v)
+			if len(row) < len(titles) {
+				row = slices.Insert(row, labelColumn, cmp.Or(v.Label, "-"))
+			}
+			t.Row(row...)
 			if p.colour {
 				t.Paint(1, volumeColour(v.State))
 			}

@@ -162,3 +162,17 @@ func TestLiveViewFitsTheTerminal(t *testing.T) {
 		}
 	}
 }
+
+func TestLabelsGetAColumnOnlyIfAVolumeHasOne(t *testing.T) {
+	s := &statusView{ClusterStatus: *clusterOf(2, false)}
+	if text := strings.Join(s.volumes(&page{}), "\n"); strings.Contains(text, "LABEL") {
+		t.Errorf("without labels:\n%s", text)
+	}
+	s.ClusterVolumes[1].Label = "shop/db"
+	lines := s.volumes(&page{})
+	for i, want := range []string{"LABEL", "-", "shop/db"} {
+		if got := strings.Fields(lines[i])[labelColumn]; got != want {
+			t.Errorf("got %q, want %q in %q", got, want, lines[i])
+		}
+	}
+}

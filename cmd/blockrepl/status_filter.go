@@ -31,7 +31,7 @@ func filterFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "all", Usage: "fold nothing"},
 		&cli.StringFlag{Name: "on", Usage: "only volumes of which server `ID` is a member"},
 		&cli.StringFlag{Name: "state", Usage: "only volumes in `STATE`, such as degraded; unhealthy means any but healthy"},
-		&cli.StringFlag{Name: "name", Usage: "only volumes whose name contains `TEXT` or matches it, as in 'db-*'"},
+		&cli.StringFlag{Name: "name", Usage: "only volumes whose name or label contains `TEXT` or matches it, as in 'db-*'"},
 	}
 }
 

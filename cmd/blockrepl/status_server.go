@@ -62,6 +62,9 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	if v.Work != nil {
 		line("  ", workText(v.Work), "")
 	}
+	if v.Label != "" {
+		line("  ", "label: "+v.Label, "")
+	}
 	if v.Placement != nil {
 		line("  ", "placement: "+placementText(v.Placement), "")
 	}

@@ -102,7 +102,7 @@ func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
 		if v := &list[i]; fold && v.State == client.StateHealthy {
 			folded++
 		} else {
-			t.Row(v.Name, units.Bytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v))
+			t.Row(v.Name, units.Bytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v), v.Label)
 		}
 	}
 	t.Flush()

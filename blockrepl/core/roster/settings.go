@@ -11,8 +11,8 @@ import (
 // does not know, so a new key needs no new version of the wire or of the saved state.
 type Settings string
 
-// SettingsMax bounds the length of Settings, in bytes.
-const SettingsMax = 1024
+// SettingsMax bounds the length of Settings, in bytes. It holds the longest values of all keys together.
+const SettingsMax = 2048
 
 // The keys of Settings.
 const (
@@ -57,7 +57,7 @@ func (s Settings) Apply(changes Settings) Settings {
 
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyPromoted + "= " + KeyFetched + "=")
+	return s.Apply(KeyNames + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "=")
 }
 
 // ScrubEvery returns the time in which each copy reads all its data once, or 0 if scrubbing is off.

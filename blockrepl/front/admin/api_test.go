@@ -123,3 +123,31 @@ func TestMetricsAndEvents(t *testing.T) {
 		t.Errorf("events: %+v", events)
 	}
 }
+
+func TestLabelIsShownAfterARestart(t *testing.T) {
+	const label = `shop/db "x" a=b`
+	c := servertest.NewCluster(t, 1, nil)
+	c.Start(0)
+	c.AwaitHealthy(0)
+	if _, err := c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Label: new("\x1b[2J")}); err == nil {
+		t.Error("a control character is accepted")
+	}
+	c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Label: new(label)}))
+	c.Kill(0)
+	c.Start(0)
+	c.AwaitHealthy(0)
+	s, err := c.Operator(0).ClusterStatus(t.Context(), "")
+	if s = s.Select(client.Filter{Name: "shop/*"}); err != nil || len(s.ClusterVolumes) != 1 || s.ClusterVolumes[0].Label != label {
+		t.Errorf("status has %+v: %v", s.ClusterVolumes, err)
+	}
+	if list, err := c.Operator(0).Volumes(t.Context()); err != nil || list.Volumes[0].Label != label {
+		t.Errorf("the list is %+v: %v", list, err)
+	}
+	rec := httptest.NewRecorder()
+	servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	if want := `blockrepl_volume_info{cluster="lab",label="shop/db \"x\" a=b",volume="vol0"} 1`; !strings.Contains(rec.Body.String(), want) {
+		t.Errorf("metrics lack %s", want)
+	}
+	c.Must(c.Operator(0).Set(t.Context(), "vol0", client.SetRequest{Label: new("")}))
+	c.Await(0, "the label is gone", func(v client.VolumeStatus) bool { return v.Label == "" })
+}

@@ -155,6 +155,7 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the view times out
 	if view, err := v.ViewSoon(ctx); err == nil {
 		out.OnDegraded, out.KeepBytes = view.Config.OnDegraded.String(), view.Config.Keep
+		out.Label = view.Config.Settings.Text(roster.KeyLabel)
 		out.Placement, out.Settings = placementOf(view.Config.Placement), settingsOf(view.Config.Settings)
 	}
 	if out.HistorySeconds = q.HistorySeconds; out.HistorySeconds == nil {

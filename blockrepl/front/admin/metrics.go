@@ -22,6 +22,7 @@ func metric(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descState     = metric("volume_state", "1 for the state that the volume is in on this server.", "volume", "state")
+	descLabel     = metric("volume_info", "1, with the volume's label, which may be empty.", "volume", "label")
 	descMaster    = metric("volume_master", "1 where this server is the volume's master.", "volume")
 	descSize      = metric("volume_size_bytes", "The volume's size.", "volume")
 	descNumber    = metric("volume_number", "Numbers: last, durable, committed, applied, checkpoint, first_kept.", "volume", "what")
@@ -126,6 +127,7 @@ func (m metrics) volume(v *client.VolumeStatus, gauge func(*prometheus.Desc, flo
 	for _, s := range volumeStates {
 		gauge(descState, truth(v.State == s), v.Name, string(s))
 	}
+	gauge(descLabel, 1, v.Name, v.Label)
 	gauge(descMaster, truth(v.Role == "master"), v.Name)
 	gauge(descSize, float64(v.SizeBytes), v.Name)
 	for what, n := range map[string]uint64{"last": v.Last, "durable": v.Durable, "committed": v.Committed,

@@ -24,6 +24,15 @@ const (
 
 // parseSettings validates the settings of a request, and returns them as changes for Settings.Apply.
 func parseSettings(q *client.SetRequest) (changes roster.Settings, err error) {
+	for key, text := range map[string]*string{roster.KeyLabel: q.Label, roster.KeyOrigin: q.Origin} {
+		if text == nil {
+			continue
+		}
+		if err := roster.CheckText(key, *text); err != nil {
+			return "", fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+		changes = changes.WithText(key, *text)
+	}
 	if q.ScrubEverySeconds != nil {
 		seconds := *q.ScrubEverySeconds
 		if seconds != 0 && (seconds < int64(scrubEveryMin.Seconds()) || seconds > int64(scrubEveryMax.Seconds())) {

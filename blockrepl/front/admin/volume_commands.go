@@ -210,6 +210,7 @@ func volumeLine(ctx context.Context, v *server.Volume) client.VolumeLine {
 	}
 	c := &view.Config
 	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(view.State), view.Size, c.Master().String(), names(c.MemberIDs())
+	l.Label = c.Settings.Text(roster.KeyLabel)
 	for _, m := range c.InSync {
 		l.InSync = append(l.InSync, m.ID.String())
 	}

@@ -91,6 +91,7 @@ func refuse(c *servertest.Cluster, i int, step string, late bool) {
 func TestServersCloneFromTheirOwnCopies(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
 		c.Must(c.Operator(0).Set(t.Context(), "src", client.SetRequest{ScrubEverySeconds: new(int64(3600)), Bookmarks: new("daily:7")}))
+		c.Must(c.Operator(0).Set(t.Context(), "src", client.SetRequest{Label: new("shop/db"), Origin: new("1f")})) // not inherited
 		r := cloneGold(c, t.Context(), client.CloneRequest{To: "test"})
 		wantClone(c, "test", want, 0, 1, 2)
 		v := c.Servers[0].Volume("test")

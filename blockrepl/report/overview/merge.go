@@ -94,7 +94,7 @@ func merge(all []view) client.ClusterVolume {
 	v := client.ClusterVolume{
 		Name: first.Name, UUID: first.UUID, SizeBytes: first.SizeBytes, State: first.State, Server: first.by, Master: leader(&first), Epoch: first.Epoch,
 		InSync: first.InSync, Roster: first.Roster, Shared: first.Shared, Holder: first.Holder, Slowest: first.Slowest, Lags: first.Lags,
-		Served: []client.ServedStatus{}, Move: first.Move,
+		Served: []client.ServedStatus{}, Move: first.Move, Label: first.Label,
 	}
 	words := first.words()
 	if other := rival(all); other != nil {
@@ -107,6 +107,9 @@ func merge(all []view) client.ClusterVolume {
 	for i := range all {
 		w := &all[i]
 		v.SizeBytes = max(v.SizeBytes, w.SizeBytes) // a witness reports 0
+		if slices.Contains(first.InSync, w.by) {    // a master of 0.2.0 knows no label
+			v.Label = cmp.Or(v.Label, w.Label)
+		}
 		v.ArchiveLate = v.ArchiveLate || w.ArchiveLate
 		if w.Resync != nil {
 			v.Resyncs = append(v.Resyncs, client.ServerResync{Server: w.by, ResyncStatus: *w.Resync})

@@ -40,6 +40,7 @@ type Word struct {
 	Master      string                    `json:"master,omitempty"`
 	InSync      []string                  `json:"in_sync"`
 	Roster      []client.MemberStatus     `json:"roster"`
+	Label       string                    `json:"label,omitempty"`
 	Shared      bool                      `json:"shared,omitempty"`
 	Holder      string                    `json:"holder,omitempty"`
 	Slowest     *client.ServerWait        `json:"slowest,omitempty"`
@@ -79,7 +80,7 @@ func Of(st *client.Status) Report {
 func word(v *client.VolumeStatus, server string) Word {
 	return Word{
 		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next, Local: v.LocalReason,
-		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder,
+		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move,
 	}

@@ -61,7 +61,7 @@ func unhealthy() *fakeCluster {
 		Status:  client.Status{Cluster: "lab", Server: "a"},
 		Servers: []client.ServerStatus{{Server: "a", Answers: true}, {Server: "c", Reason: "connection refused", Next: "start it"}},
 		ClusterVolumes: []client.ClusterVolume{
-			{Name: "fine", State: client.StateHealthy, Holder: evil, Master: "a", Roster: []client.MemberStatus{{Server: "a", InSync: true}}},
+			{Name: "fine", Label: "shop/" + evil, State: client.StateHealthy, Holder: evil, Master: "a", Roster: []client.MemberStatus{{Server: "a", InSync: true}}},
 			{Name: evil, State: client.StateDegraded, Reason: "c is " + evil, Next: "start c; or, to continue without c: blockrepl forget vol1 c; or wait", Master: "a",
 				Roster: []client.MemberStatus{{Server: "a", InSync: true}, {Server: "c", Role: client.RoleCopy}}, Lags: []client.ServerLag{{Server: "c", Records: 9, Seconds: 3.2}}},
 		},
@@ -79,7 +79,7 @@ func TestPageShowsProblemsFirstAndEscapesNames(t *testing.T) {
 	text := w.Body.String()
 	at := 0
 	for _, want := range []string{"<title>(1) lab: needs you</title>", "1 of 2 servers answer; 2 volumes, 1 not healthy", "?server=c", "connection refused",
-		"&lt;img src=x", "start c; or, to continue without c: <code>blockrepl forget vol1 c</code><button", "; or wait</p>", `id="volumes"`, "no answer", "fine", "&lt;b&gt;a started"} {
+		"&lt;img src=x", "start c; or, to continue without c: <code>blockrepl forget vol1 c</code><button", "; or wait</p>", `id="volumes"`, "no answer", "fine", "shop/&lt;img", "&lt;b&gt;a started"} {
 		next := strings.Index(text[at:], want)
 		if next < 0 {
 			t.Fatalf("%q is missing, or stands too early:\n%s", want, text)
