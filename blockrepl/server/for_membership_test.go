@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -39,6 +40,10 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		if _, ok := c.servers[1].Directory().Table().Server(e); !ok {
+			t.Error("at the end of the command b has no entry of e")
+		}
+		synctest.Wait() // b's links follow its directory in a goroutine of their own
 		if got := c.others(1); got != "[a c d e]" {
 			t.Errorf("at the end of the command b knows %s", got)
 		}
