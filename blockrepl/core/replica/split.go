@@ -90,9 +90,13 @@ func (r *Replica) pollOtherSide() {
 	}
 	r.splitPolledAt = r.now
 	for _, p := range r.peers {
-		if p.split {
-			r.send(p, &wire.Query{})
+		if !p.split {
+			continue
 		}
+		if p.greeting != nil && !p.greeting.SplitBrain { // our last greeting may predate our side's first durable record
+			r.send(p, r.greeting())
+		}
+		r.send(p, &wire.Query{})
 	}
 }
 
