@@ -117,6 +117,10 @@ func (a *scrubAdapter) PastAt(ctx context.Context, seq record.Seq, p []byte, off
 	return a.v.timeline.PastAt(ctx, seq, p, off)
 }
 
+func (a *scrubAdapter) CheckPast(from record.Seq) (record.Seq, int64, error) {
+	return a.v.past.Check(from)
+}
+
 func (a *scrubAdapter) Changed(bytes int64, altered bool) {
 	if altered {
 		a.v.imageGen.Add(1) // invalidates reads in flight

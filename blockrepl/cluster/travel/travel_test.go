@@ -304,27 +304,47 @@ func TestServerThatWasAwayRevivesNoBookmark(t *testing.T) {
 	}
 }
 
+// damageBookmarkOnB takes the bookmark "old", and spoils its old contents on b.
+func (l *lab) damageBookmarkOnB() {
+	l.write(0, 64<<10)
+	l.take(0, "old")
+	l.write(0, 64<<10)
+	l.wantAll(1)
+	l.Stop(1, false)
+	l.offline(1, func(j *journal.Journal, id record.VolumeID) error { // as if the image had been unreadable
+		log, err := j.Log(datadir.PastID(id))
+		if err != nil {
+			return err
+		}
+		h, err := log.Header(log.First())
+		lost := record.NewTrim(h.Offset, h.Length)
+		lost.Volume, lost.Attachment = h.Volume, h.Attachment
+		lost.Seal(h.Epoch, log.Begin(), h.Time)
+		_, refusal := log.Write(journal.Batch{Cut: &journal.Cut{After: log.Begin()}, Records: []*record.Record{lost}})
+		return errors.Join(err, refusal)
+	})
+	l.Start(1)
+	l.AwaitHealthy(0, 1, 2)
+}
+
+func TestScrubFindsADamagedBookmarkThatNobodyReads(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.damageBookmarkOnB()
+		time.Sleep(time.Minute)
+		if n := l.Vol(1).Keeper().Received(); n > 0 {
+			l.T.Fatalf("b fetched %d bytes before the scrub", n)
+		}
+		if _, err := l.Vol(0).Verify(l.T.Context(), client.VerifyRequest{}); err != nil {
+			l.T.Fatal(err)
+		}
+		l.Await(1, "repaired", func(client.VolumeStatus) bool { return l.Vol(1).Keeper().Received() > 0 })
+		l.wantAll(1)
+	})
+}
+
 func TestDamagedBookmarkIsReadElsewhereAndFetchedAgain(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
-		l.write(0, 64<<10)
-		l.take(0, "old")
-		l.write(0, 64<<10)
-		l.wantAll(1)
-		l.Stop(1, false)
-		l.offline(1, func(j *journal.Journal, id record.VolumeID) error { // as if the image had been unreadable
-			log, err := j.Log(datadir.PastID(id))
-			if err != nil {
-				return err
-			}
-			h, err := log.Header(log.First())
-			lost := record.NewTrim(h.Offset, h.Length)
-			lost.Volume, lost.Attachment = h.Volume, h.Attachment
-			lost.Seal(h.Epoch, log.Begin(), h.Time)
-			_, refusal := log.Write(journal.Batch{Cut: &journal.Cut{After: log.Begin()}, Records: []*record.Record{lost}})
-			return errors.Join(err, refusal)
-		})
-		l.Start(1)
-		l.AwaitHealthy(0, 1, 2)
+		l.damageBookmarkOnB()
 		old, err := l.Vol(1).Timeline().LookBack(l.T.Context(), "old")
 		if err != nil {
 			l.T.Fatal(err)

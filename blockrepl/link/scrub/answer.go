@@ -283,7 +283,7 @@ func (s *Scrubber) advance(q *request, before uint64) error {
 			st.Before = before
 		}
 		st.Checked, st.Next, st.Unchecked, st.Tried, st.Wear.Cleared = s.v.Wall().UTC(), 0, lacks, lacks, st.Before
-		st.Doubted = false
+		st.Doubted, st.PastNext = false, max(st.PastNext, 1)
 		st.Dispute.end(repair.Set{{Lo: q.Range.Hi, Hi: record.MaxSize}}) // the volume has shrunk
 		if q.Hurry && st.Wear.Blocks == st.Before {
 			st.Wear.Strikes = nil // the operator has checked the disk

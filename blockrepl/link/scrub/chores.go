@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -16,9 +17,9 @@ import (
 
 // chores is the state of the background work.
 type chores struct {
-	scrubbing, vetting, retrying, saving, probing bool  // a goroutine is at it
-	losses                                        int64 // Image.SumsLosses at the last look
-	verified                                      int64 // the position of a verify that this copy leads
+	scrubbing, vetting, retrying, saving, probing, checkingPast bool  // a goroutine is at it
+	losses                                                      int64 // Image.SumsLosses at the last look
+	verified                                                    int64 // the position of a verify that this copy leads
 
 	retryAt, soonAt, revisitAt, toldAt time.Time
 	seen                               landscape // at the last retry
@@ -84,6 +85,9 @@ func (s *Scrubber) Tick() {
 	}
 	if s.retryDueLocked(p) {
 		s.startLocked(&c.retrying, s.retry)
+	}
+	if st.PastNext != 0 {
+		s.startLocked(&c.checkingPast, s.checkPast)
 	}
 	if s.scheduleLocked(p, now).Due() {
 		s.startLocked(&c.scrubbing, s.scrub)
@@ -170,6 +174,28 @@ func (s *Scrubber) retry() {
 	s.mu.Unlock()
 	if revisits {
 		_ = s.newPass().revisit(s.ctx, disputed) // the next retry tries again
+	}
+}
+
+// checkPast reads the bookmarks' old contents, at the rate of a scheduled scrub.
+func (s *Scrubber) checkPast() {
+	for next, storedAt := s.now().PastNext, time.Now(); next != 0; {
+		select {
+		case s.turns.reading <- struct{}{}:
+		case <-s.ctx.Done():
+			return
+		}
+		after, bytes, err := s.v.CheckPast(next)
+		clock.Sleep(s.ctx, pauseAfter(bytes, false, s.v.Busy()))
+		<-s.turns.reading
+		if next = after; err != nil {
+			s.log.Warn("the old contents of bookmarks cannot be checked; the next scrub tries again", "err", err)
+			next = 0
+		}
+		if next == 0 || time.Since(storedAt) >= saveEvery {
+			s.update(func(st *State) { st.PastNext = next })
+			storedAt = time.Now()
+		}
 	}
 }
 

@@ -48,6 +48,8 @@ type Volume interface {
 	// Bookmark returns the number of the newest local bookmark, or 0. PastAt reads the content at a bookmark.
 	Bookmark() record.Seq
 	PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error
+	// CheckPast reads some of the bookmarks' old contents, and has damaged ones replaced. next is 0 at the end.
+	CheckPast(from record.Seq) (next record.Seq, bytes int64, err error)
 
 	// Changed reports bytes that were written outside the log. altered means that readers may have seen others.
 	Changed(bytes int64, altered bool)

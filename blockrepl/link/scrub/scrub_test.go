@@ -3,7 +3,9 @@ package scrub
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -117,5 +119,19 @@ func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 	s.wg.Wait()
 	if st := s.now(); !st.Unchecked || st.Tried {
 		t.Errorf("%+v", st)
+	}
+}
+
+func TestStoredStateOfVersion1IsRead(t *testing.T) {
+	stored, err := os.ReadFile("testdata/state-1.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var st State
+	if err := json.Unmarshal(stored, &st); err != nil {
+		t.Fatal(err)
+	}
+	if again, err := json.Marshal(&st); err != nil || !bytes.Equal(again, bytes.TrimSpace(stored)) {
+		t.Errorf("the state is read as %s: %v", again, err)
 	}
 }

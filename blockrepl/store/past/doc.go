@@ -24,6 +24,7 @@
 //	Inventory  the named bookmarks, also those that are missing here  missing.go
 //	Delta      the blocks of a bookmark, for another server          delta.go
 //	Arrival    stores the blocks that come from another server       arrival.go, layers.go
+//	Check      reads all old contents after a scrub                  check.go
 //	Offers     what may go when the server needs space               space.go, hold.go
 //	Compact    frees the contents of removed bookmarks               compact.go
 //
