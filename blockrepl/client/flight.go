@@ -10,10 +10,12 @@ import (
 // request is a piece of a caller's read or change.
 type request struct {
 	nbdclient.Request
-	sent time.Time     // on the current connection
-	late int           // how often it was overdue
-	left bool          // abandoned by its caller
-	done chan struct{} // closed with the answer
+	sent   time.Time     // on the current connection
+	turn   time.Time     // when the server last answered a request that was ahead of it; zero if none
+	before int64         // flight.served when it was sent
+	late   int           // how often it was overdue
+	left   bool          // abandoned by its caller
+	done   chan struct{} // closed with the answer
 }
 
 // changes reports whether the request changes the disk.
@@ -31,6 +33,8 @@ type flight struct {
 	out    []*request // sent and not answered, the oldest first
 	served int64      // requests that were answered
 	late   int        // timeouts since the last reply; they suggest that the volume is blocked
+	ahead  time.Time  // the earliest sent of the requests answered since looked; zero if none
+	looked time.Time  // the last call of overdue
 }
 
 // next returns the next request to send and marks it as sent, or returns nil.
@@ -39,7 +43,7 @@ func (f *flight) next(now time.Time) *request {
 		if !r.follows(f.out) && !r.follows(f.unsent[:i]) {
 			f.unsent = slices.Delete(f.unsent, i, i+1)
 			f.out = append(f.out, r)
-			r.sent, r.late = now, max(r.late, f.late)
+			r.sent, r.before, r.late = now, f.served, max(r.late, f.late)
 			return r
 		}
 	}
@@ -57,6 +61,9 @@ func overlap(a, b *request) bool { return a.Off < b.Off+b.Len && b.Off < a.Off+a
 func (f *flight) answered(r *request) {
 	f.out, f.late = remove(f.out, r), 0
 	f.served++
+	if f.ahead.IsZero() || r.sent.Before(f.ahead) {
+		f.ahead = r.sent
+	}
 }
 
 // leave marks r as abandoned. If r is still unsent, it removes r and returns true.
@@ -91,13 +98,20 @@ func (f *flight) end() []*request {
 
 // overdue reports whether a request has timed out. That request gets more time on the next server, since it
 // may be slow everywhere even while others complete.
+//
+// A request's time starts again whenever one ahead of it is answered, because a volume with limits works through
+// a deep queue slowly. Requests that were sent at about the same time may be answered in any order.
 func (f *flight) overdue(now time.Time, silence time.Duration) (overdue bool) {
 	for _, r := range f.out {
-		if now.Sub(r.sent) >= grown(silence, r.late) {
+		if r.before < f.served && !f.ahead.IsZero() && f.ahead.Sub(r.sent) < silence/8 {
+			r.turn = f.looked
+		}
+		if min(now.Sub(r.sent), now.Sub(r.turn)) >= grown(silence, r.late) {
 			r.late++
 			f.late, overdue = max(f.late, r.late), true
 		}
 	}
+	f.ahead, f.looked = time.Time{}, now
 	return overdue
 }
 

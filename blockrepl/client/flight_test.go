@@ -97,3 +97,34 @@ func TestNewRequestHasMoreTimeWhileNothingIsAnswered(t *testing.T) {
 		t.Error("after an answer a new request has more time")
 	}
 }
+
+func TestQueueThatAdvancesIsNotOverdue(t *testing.T) {
+	const silence = 5 * time.Second
+	var f flight
+	now := time.Unix(1000, 0)
+	send := func() *request {
+		f.unsent = append(f.unsent, &request{Request: nbdclient.Request{Cmd: nbdclient.Read}})
+		return f.next(now)
+	}
+	var queue []*request
+	for range 20 {
+		queue = append(queue, send())
+		now = now.Add(time.Millisecond)
+	}
+	for i, r := range queue[1:] { // the first is overtaken
+		now = now.Add(time.Second)
+		if f.answered(r); f.overdue(now, silence) {
+			t.Fatalf("overdue after %d answers, one a second", i+1)
+		}
+	}
+	for range 3 {
+		now = now.Add(time.Second)
+		if f.answered(send()); f.overdue(now, silence) {
+			t.Fatal("overdue before the silence has passed")
+		}
+	}
+	now = now.Add(time.Second)
+	if f.answered(send()); !f.overdue(now, silence) {
+		t.Error("answers to much later requests hide one that is stuck")
+	}
+}

@@ -33,7 +33,8 @@ type Opener struct {
 	// TLS is used if it is set; see LoadTLS.
 	TLS *tls.Config
 	// Silence is how long a request may go unanswered before the disk tries the next server. The timeout
-	// doubles with each retry of the request, up to eight times Silence. 0 means 5 seconds.
+	// doubles with each retry of the request, up to eight times Silence. It starts again whenever an earlier request is
+	// answered. 0 means 5 seconds.
 	Silence time.Duration
 	// Log, if set, reports where the disk is attached and why it waits.
 	Log *slog.Logger
