@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 )
@@ -21,6 +22,13 @@ type Suspender interface {
 	Suspendable() bool
 	// State returns the argument for Resumer.Resume. It is called after all suspended disks are closed.
 	State() []byte
+}
+
+// Hurrier is an optional interface of Suspender for a disk that holds requests back on purpose.
+type Hurrier interface {
+	// Hurry asks the disk to answer the requests in flight soon, because Suspend waits for them. It may block until
+	// ctx ends, and may run during Close.
+	Hurry(ctx context.Context)
 }
 
 // Resumer is an optional interface of Exports.
@@ -54,12 +62,22 @@ type suspension struct {
 // The caller owns the sockets.
 func (s *Server) Suspend(ctx context.Context) (list []Suspended) {
 	var conns []*conn
+	var hurried sync.WaitGroup
+	defer hurried.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	s.mu.Lock()
 	s.closing = true
 	for c, st := range s.conns {
 		if c.suspension.from != nil || st.attached && c.suspension.disk != nil {
 			conns = append(conns, c)
 			c.in.finishes.Store(true)
+		}
+		if !st.attached {
+			continue
+		}
+		if h, ok := c.suspension.disk.(Hurrier); ok {
+			hurried.Go(func() { h.Hurry(ctx) })
 		}
 	}
 	s.mu.Unlock()

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -28,6 +30,21 @@ func (v *Volume) Stranded() bool { return v.published.stranded.Load() }
 
 // Ready returns a channel that is closed once Connect no longer waits for the volume's creation or redo.
 func (v *Volume) Ready() <-chan struct{} { return v.created }
+
+// Throttle returns the gate at which the requests of clients wait for the volume's limits. A Conn does not pass
+// it by itself, so clone, rollback and restore are not limited.
+func (v *Volume) Throttle() *throttle.Gate { return v.throttle }
+
+func (v *Volume) newThrottle() *throttle.Gate {
+	return throttle.New(throttle.Options{Self: v.s.opt.ID, IOTimeout: v.s.opt.IOTimeout, Send: func(to record.ServerID, m *wire.Allowance) bool {
+		l := v.s.links.To(to)
+		if l == nil || l.Version() < wire.TypeAllowance.Since() {
+			return false
+		}
+		l.Send(v.tag, m)
+		return true
+	}})
+}
 
 // VolumeByID returns the local volume with that id, or nil.
 func (s *Server) VolumeByID(id record.VolumeID) *Volume { return s.byID(id) }

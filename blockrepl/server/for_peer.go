@@ -75,6 +75,9 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	case *wire.Scrub:
 		v.scrubber.Receive(from, m)
 		return
+	case *wire.Allowance:
+		v.throttle.Receive(from.Peer(), m)
+		return
 	case *wire.SizeQuery:
 		v.examine(from, m)
 		return

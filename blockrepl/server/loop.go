@@ -300,6 +300,7 @@ func (v *Volume) follow(s *saved.Store) {
 		v.timeline.NoteInSync(s.Hard.State.InSync)
 		v.travels.NoteRoster(&s.Hard.State.Roster)
 		v.timeline.NoteSettings(s.Hard.State.Settings)
+		v.throttle.Adopt(&s.Hard.State.Roster)
 	}
 	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
 		v.archiver.CancelTrim()

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
+	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
@@ -54,6 +55,7 @@ type Volume struct {
 	logr  *slog.Logger
 
 	// The path of a write, in its order.
+	throttle     *throttle.Gate
 	clients      clients
 	in           *inbox
 	rep          *replica.Replica // the state machine; owned by the loop
@@ -137,7 +139,7 @@ func bareVolume(s *Server, opt VolumeOptions) *Volume {
 		fault: fault{happened: make(chan struct{})},
 	}
 	v.works.Clock = s.opt.Clock
-	v.times = timing.New()
+	v.times, v.throttle = timing.New(), v.newThrottle()
 	v.names.Store(namesOf(&opt))
 	v.logr = s.logMerger.Logger(s.opt.Logger.Handler(), v.Name)
 	v.reporter.init(v)
@@ -153,6 +155,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.newPipeline(&saved)
 	v.timeline, v.travels = v.newTimeline(), v.newTravels()
 	v.timeline.NoteSettings(saved.Hard.State.Settings)
+	v.throttle.Adopt(&saved.Hard.State.Roster)
 	epochs := slices.Clone(saved.Hard.Epochs)
 	v.published.epochs.Store(&epochs)
 	v.archiver = v.newArchiver()
@@ -360,6 +363,7 @@ func (v *Volume) stop(running bool) {
 		close(v.stopping)
 		v.wg.Wait()
 	}
+	v.throttle.Close()
 	v.reporter.close()
 	v.results.Close(replica.Result{Err: ErrStopped})
 	v.ring.Clear()

@@ -70,6 +70,8 @@ var layers = map[string][]string{
 
 	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
 	"blockrepl/store/reclaim":             {},
+	"blockrepl/core/bucket":               {},
+	"blockrepl/link/throttle":             {"journal/record", "blockrepl/client", "blockrepl/core/"},
 	"blockrepl/core/schedule":             {},
 	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/directory":         {"journal/record", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/core/directory", "blockrepl/store/datadir"},
@@ -152,7 +154,7 @@ func TestTidyPackages(t *testing.T) {
 				t.Errorf("%s imports %s from a higher floor", name, ours)
 			case strings.HasPrefix(imported, "github.com/cockroachdb/") && !pebbleUsers[name]:
 				t.Errorf("%s imports %s: only the journal knows pebble", name, imported)
-			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/repair" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
+			case (strings.HasPrefix(name, "blockrepl/core/replica") || name == "blockrepl/core/roster" || name == "blockrepl/core/repair" || name == "blockrepl/core/bucket" || name == "blockrepl/core/directory" || name == "blockrepl/report/overview") && impure[imported]:
 				t.Errorf("%s imports %s: decisions are pure", name, imported)
 			}
 		}

@@ -2,6 +2,7 @@ package roster
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -18,6 +19,8 @@ const SettingsMax = 2048
 const (
 	KeyScrubEvery = "scrub_every" // a time.Duration; 0s is off
 	KeyBookmarks  = "bookmarks"   // a schedule.Plan
+	KeyIOPS       = "iops"        // requests per second, in decimal
+	KeyBandwidth  = "bandwidth"   // bytes per second, in decimal
 	KeyNames      = "names"       // the names that a renamed volume has kept; see package directory
 	KeyFollow     = "follow"      // a Follow other than FollowOff
 	KeyPromoted   = "promoted"    // the master that the operator chose; see package follow
@@ -58,6 +61,13 @@ func (s Settings) Apply(changes Settings) Settings {
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
 	return s.Apply(KeyNames + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "=")
+}
+
+// Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.
+func (s Settings) Limits() (iops, bandwidthBytes int64) {
+	iops, _ = strconv.ParseInt(s.Get(KeyIOPS), 10, 64) // 0 if there is none
+	bandwidthBytes, _ = strconv.ParseInt(s.Get(KeyBandwidth), 10, 64)
+	return max(0, iops), max(0, bandwidthBytes)
 }
 
 // ScrubEvery returns the time in which each copy reads all its data once, or 0 if scrubbing is off.

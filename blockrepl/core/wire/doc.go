@@ -114,6 +114,7 @@
 //	32 Answer         u64 id, u16 status, blob body
 //	33 Clients        blob table
 //	34 Scrub          u64 id, flag reply, blob body
+//	35 Allowance      flag granted, u64 request-parts, u64 bytes, u16 clients, flag lacks-requests, flag lacks-bytes
 //
 // Annotated examples of every frame are in testdata.
 package wire

@@ -340,3 +340,12 @@ func (m *Scrub) fields(c *coder) {
 	c.flag("reply", &m.Reply)
 	c.blob("body", &m.Body)
 }
+
+func (m *Allowance) fields(c *coder) {
+	c.flag("granted", &m.Granted)
+	c.u64("request-parts", &m.RequestParts)
+	c.u64("bytes", &m.Bytes)
+	c.u16("clients", &m.Clients)
+	c.flag("lacks-requests", &m.LacksRequests)
+	c.flag("lacks-bytes", &m.LacksBytes)
+}

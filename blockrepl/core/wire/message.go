@@ -82,6 +82,8 @@ func newMessage(t Type) coded {
 		return new(Clients)
 	case TypeScrub:
 		return new(Scrub)
+	case TypeAllowance:
+		return new(Allowance)
 	}
 	return nil
 }

@@ -393,3 +393,13 @@ type Scrub struct {
 	Reply bool
 	Body  []byte // JSON
 }
+
+// Allowance asks the master for tokens of a limited volume, or grants some; see package throttle.
+type Allowance struct {
+	Granted      bool
+	RequestParts uint64 // 1024 make one request
+	Bytes        uint64
+	// The asker's active connections, and the tokens that their requests wait for.
+	Clients                   uint16
+	LacksRequests, LacksBytes bool
+}

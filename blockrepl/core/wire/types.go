@@ -39,6 +39,7 @@ const (
 	TypeAnswer        Type = 32
 	TypeClients       Type = 33
 	TypeScrub         Type = 34
+	TypeAllowance     Type = 35
 )
 
 func (*Greeting) messageType() Type      { return TypeGreeting }
@@ -75,6 +76,7 @@ func (*Ask) messageType() Type           { return TypeAsk }
 func (*Answer) messageType() Type        { return TypeAnswer }
 func (*Clients) messageType() Type       { return TypeClients }
 func (*Scrub) messageType() Type         { return TypeScrub }
+func (*Allowance) messageType() Type     { return TypeAllowance }
 
 // Since returns the first protocol version with this message. An older server would treat it as corruption.
 func (t Type) Since() uint16 {

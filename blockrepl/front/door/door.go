@@ -91,6 +91,8 @@ const (
 	AskInfo      Question = "info"
 	AskContexts  Question = "contexts"
 	AskAddresses Question = "addresses"
+	// AskHurry fills none. It frees the requests of Request.Route from the volume's limits for a moment.
+	AskHurry Question = "hurry"
 )
 
 // Answer is the result of a Query.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -22,10 +23,23 @@ type State struct {
 	Layout  Layout
 }
 
-var _ nbd.Suspender = (*Disk)(nil)
+var (
+	_ nbd.Suspender = (*Disk)(nil)
+	_ nbd.Hurrier   = (*Disk)(nil)
+)
 
 // Suspendable implements nbd.Suspender. Only a client that cannot fail over by itself is suspended.
 func (d *Disk) Suspendable() bool { return d.patient && d.request.Export.Token == 0 }
+
+// Hurry implements nbd.Hurrier. It uses a new tunnel, because the member may not be reading the client's.
+func (d *Disk) Hurry(ctx context.Context) {
+	if !d.busy() {
+		return
+	}
+	route, r := d.upstream.Load().route, d.request
+	r.Route = route.id
+	_, _ = d.door.Query(ctx, &r, Layout{Copies: []record.ServerID{route.member}}, AskHurry) // the requests may end in time anyway
+}
 
 // State implements nbd.Suspender.
 func (d *Disk) State() []byte {

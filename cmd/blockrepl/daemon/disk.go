@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -18,6 +19,7 @@ import (
 type disk struct {
 	conn    *server.Conn
 	volume  *server.Volume
+	flow    *throttle.Flow
 	resends bool // the caller resends aborted writes, and needs their data back
 	dirty   dirty
 }
@@ -31,12 +33,15 @@ var (
 
 // ReadAt implements nbd.Disk.
 func (d *disk) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if err := d.flow.Read(ctx, len(p)); err != nil {
+		return err
+	}
 	return clientError(d.conn.ReadAt(ctx, p, off))
 }
 
 // ReadNow implements nbd.NowReader.
 func (d *disk) ReadNow(p []byte, off int64) (bool, error) {
-	done, err := d.conn.ReadNow(p, off)
+	done, err := d.flow.ReadNow(len(p), func() (bool, error) { return d.conn.ReadNow(p, off) })
 	return done, clientError(err)
 }
 
@@ -81,8 +86,12 @@ func (w *write) finish(err error) {
 	r.Done(clientError(err))
 }
 
-// Submit implements nbd.Disk.
+// Submit implements nbd.Disk. It blocks while the change waits for a limit, so that further ones stay with the client.
 func (d *disk) Submit(ctx context.Context, r *nbd.Write) {
+	if err := d.flow.Change(ctx, len(r.Data)); err != nil {
+		r.Done(err) // with its Data, which a door may send elsewhere
+		return
+	}
 	w := newWrite()
 	w.Kind, w.Off, w.Len, w.Data, w.request, w.resends = opKind(r), r.Off, r.Len, r.Data, r, d.resends
 	d.conn.Submit(ctx, &w.Write)

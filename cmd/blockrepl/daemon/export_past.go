@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -22,6 +23,7 @@ import (
 type pastDisk struct {
 	*timeline.LookBack
 	volume *server.Volume
+	flow   *throttle.Flow
 	dirty  dirty
 }
 
@@ -29,6 +31,9 @@ var errPastReadOnly = fmt.Errorf("the past is read-only: %w", syscall.EPERM)
 
 // ReadAt implements door.Link.
 func (d *pastDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if err := d.flow.Read(ctx, len(p)); err != nil {
+		return err
+	}
 	err := d.LookBack.ReadAt(ctx, p, off)
 	if err != nil && !d.volume.Serves() {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
@@ -70,7 +75,7 @@ func (m *backend) openPast(ctx context.Context, r *door.Request) (*pastDisk, doo
 	if err != nil {
 		return nil, door.Opened{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err)) // this error's text is sent to the client
 	}
-	d := &pastDisk{LookBack: back, volume: v, dirty: dirty{volume: v, at: back.Name}}
+	d := &pastDisk{LookBack: back, volume: v, flow: v.Throttle().NewFlow(r.Route), dirty: dirty{volume: v, at: back.Name}}
 	if r.Resume != nil && r.Resume.Seen != d.Position() {
 		back.Close()
 		return nil, door.Opened{}, fmt.Errorf("%w: %s names another state now", nbd.ErrNotPermitted, r.Export.At)

@@ -64,6 +64,8 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 		a.Addresses = publicAddresses(m.config())
 	case q == door.AskContexts:
 		a.Contexts = dirtyBitmaps(ctx, v)
+	case q == door.AskHurry:
+		v.Throttle().Hurry(r.Route)
 	case q != door.AskInfo:
 		err = fmt.Errorf("unknown question %q", q)
 	case r.Export.At != "":
@@ -115,7 +117,7 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 	if err != nil {
 		return nil, nbd.Info{}, clientError(err)
 	}
-	d := &disk{conn: conn, volume: v, resends: r.Route != 0 && r.Via.IsZero(), dirty: dirty{volume: v}}
+	d := &disk{conn: conn, volume: v, flow: v.Throttle().NewFlow(r.Route), resends: r.Route != 0 && r.Via.IsZero(), dirty: dirty{volume: v}}
 	return d, m.info(v, conn.Size(), conn.ReadOnly(), info.StaleOK), nil
 }
 

@@ -1,0 +1,310 @@
+// Package bucket divides a rate of requests and a rate of bytes among those who want them. It has no clock, no
+// goroutine and no lock: callers pass the time, as a duration since any fixed moment.
+//
+// Tokens flow into a [Bucket], and from there in equal parts into the [Account] of everyone who has been active
+// lately. A request starts once its account can pay for it. So a request may be larger than the burst, a small
+// request never waits for another account's large one, and a lone account gets everything. An account that falls
+// idle returns its tokens.
+package bucket
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// Tick is the interval at which Advance must be called while requests wait.
+	Tick = 10 * time.Millisecond
+	// Burst is how long a bucket saves up tokens that nobody uses.
+	Burst = 200 * time.Millisecond
+	// Reserve is how many tokens a bucket starts with, and how many it borrows ahead, as a time at the full rate.
+	Reserve = 100 * time.Millisecond
+	// idleAfter is how long an account keeps its tokens without using any.
+	idleAfter = 5 * Tick
+	// dust absorbs rounding errors, in tokens.
+	dust = 1e-6
+)
+
+// The kinds of tokens.
+const (
+	Requests = iota
+	Bytes
+	kinds
+)
+
+// Amount is a number of tokens of each kind, or a rate per second. A rate of 0 is no limit.
+type Amount [kinds]float64
+
+// Short says which kinds of tokens are lacking.
+type Short [kinds]bool
+
+// Bucket holds the tokens of one volume on one server. The zero value limits nothing.
+type Bucket struct {
+	// Borrows stops the flow of tokens with time. They arrive by Deposit instead.
+	Borrows bool
+	// Patience, unless 0, bounds how long an account goes without starting a request. The request then starts unpaid.
+	Patience time.Duration
+
+	rate, level Amount
+	at          time.Duration // of the last Advance
+	accounts    []*Account    // the active ones
+}
+
+// Account is one client connection, or another server's bucket. The zero value is ready.
+type Account struct {
+	credit Amount
+	queue  []*Request    // oldest first
+	since  time.Duration // when queue[0] became the first
+	seen   time.Duration // when it was last active
+	listed bool          // in Bucket.accounts
+
+	asked   Amount // by the other bucket
+	clients int    // of the other bucket; 0 for a connection
+}
+
+// Request is a request that waits.
+type Request struct {
+	Cost  Amount
+	Start func() // called once, from a method of the Bucket, unless the request is withdrawn
+}
+
+// Rate returns the limits.
+func (b *Bucket) Rate() Amount { return b.rate }
+
+// SetRate changes the limits. The next Advance applies them to the waiting requests.
+func (b *Bucket) SetRate(now time.Duration, rate Amount) {
+	b.earn(now)
+	for k := range kinds {
+		if rate[k] == b.rate[k] {
+			continue
+		}
+		b.level[k] = rate[k] * Reserve.Seconds()
+		for _, a := range b.accounts {
+			a.credit[k], a.asked[k] = min(a.credit[k], a.firstCost()[k]), 0
+		}
+	}
+	b.rate = rate
+}
+
+// Take pays for a request if that needs no waiting. Otherwise the caller may Queue it.
+func (b *Bucket) Take(now time.Duration, a *Account, cost Amount) bool {
+	b.touch(now, a)
+	if len(a.queue) > 0 {
+		return false
+	}
+	if now-b.at < Tick && b.pay(a, cost) { // old tokens would add to a full burst of new ones
+		return true
+	}
+	b.Advance(now)
+	return b.pay(a, cost)
+}
+
+// Refund undoes a Take.
+func (b *Bucket) Refund(now time.Duration, a *Account, cost Amount) {
+	b.touch(now, a)
+	for k := range kinds {
+		a.credit[k] += cost[k]
+	}
+}
+
+// Queue adds a request behind the account's others.
+func (b *Bucket) Queue(now time.Duration, a *Account, r *Request) {
+	b.touch(now, a)
+	if len(a.queue) == 0 {
+		a.since = now
+	}
+	a.queue = append(a.queue, r)
+}
+
+// Withdraw removes a request, if it still waits.
+func (a *Account) Withdraw(r *Request) {
+	a.queue = slices.DeleteFunc(a.queue, func(o *Request) bool { return o == r })
+}
+
+// Waits reports whether the account has a request that waits.
+func (a *Account) Waits() bool { return len(a.queue) > 0 }
+
+// Release starts all requests of an account, unpaid.
+func (a *Account) Release() {
+	for a.Waits() {
+		a.start(a.since)
+	}
+}
+
+// Advance distributes the tokens, and starts the requests that they pay for.
+func (b *Bucket) Advance(now time.Duration) {
+	b.retire(now)
+	b.earn(now)
+	for started := true; started; {
+		b.share()
+		started = false
+		for _, a := range b.accounts {
+			if !a.Waits() {
+				continue
+			}
+			if !b.pay(a, a.firstCost()) {
+				if b.Patience == 0 || now-a.since < b.Patience {
+					continue
+				}
+				a.credit = Amount{}
+			}
+			a.start(now)
+			started = true
+		}
+	}
+}
+
+// Lacks returns the kinds of tokens that requests are waiting for.
+func (b *Bucket) Lacks() (short Short) {
+	for _, a := range b.accounts {
+		for k := range kinds {
+			short[k] = short[k] || a.Waits() && !b.covers(a, k, a.firstCost()[k])
+		}
+	}
+	return short
+}
+
+// Waiting reports whether any request waits.
+func (b *Bucket) Waiting() bool { return slices.ContainsFunc(b.accounts, (*Account).Waits) }
+
+// Needs returns the tokens that fill the reserve, whether it is low enough to ask for them, and the number of
+// accounts that share them.
+func (b *Bucket) Needs() (want Amount, low bool, clients int) {
+	for k := range kinds {
+		full := b.rate[k] * Reserve.Seconds()
+		want[k] = max(0, full-b.level[k])
+		low = low || want[k] > full/2
+	}
+	return want, low, len(b.accounts)
+}
+
+// Lend answers the Needs of another bucket, whose account a is, with the tokens that it has earned so far. It
+// continues to earn the rest, like that many connections, and collects it with its next call.
+func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (lent Amount) {
+	b.touch(now, a)
+	a.asked, a.clients = want, max(1, clients)
+	b.Advance(now)
+	for k := range kinds {
+		if b.rate[k] > 0 {
+			lent[k] = whole(k, min(a.credit[k], want[k]))
+			a.credit[k] -= lent[k]
+		}
+	}
+	return lent
+}
+
+// RequestParts is the number of parts in which the token of one request travels between buckets.
+const RequestParts = 1024
+
+// whole rounds tokens down to what can travel.
+func whole(kind int, n float64) float64 {
+	if kind == Requests {
+		return float64(int64(n*RequestParts)) / RequestParts
+	}
+	return float64(int64(n))
+}
+
+// Deposit adds tokens that another bucket has lent.
+func (b *Bucket) Deposit(tokens Amount) {
+	for k := range kinds {
+		b.level[k] = min(b.level[k]+tokens[k], b.rate[k]*Burst.Seconds())
+	}
+}
+
+func (b *Bucket) touch(now time.Duration, a *Account) {
+	if a.seen = now; !a.listed {
+		a.listed = true
+		b.accounts = append(b.accounts, a)
+	}
+}
+
+// retire takes back the tokens of idle accounts.
+func (b *Bucket) retire(now time.Duration) {
+	b.accounts = slices.DeleteFunc(b.accounts, func(a *Account) bool {
+		if a.Waits() || now-a.seen < idleAfter {
+			return false
+		}
+		b.Deposit(a.credit)
+		*a = Account{}
+		return true
+	})
+}
+
+func (b *Bucket) earn(now time.Duration) {
+	if passed := (now - b.at).Seconds(); !b.Borrows {
+		b.Deposit(Amount{b.rate[Requests] * passed, b.rate[Bytes] * passed})
+	}
+	b.at = now
+}
+
+// share moves tokens to the accounts in equal parts, and divides what one does not want among the others.
+// Invariant: afterwards tokens are left only if no account wants more, so anyone may spend them.
+func (b *Bucket) share() {
+	for k := range kinds {
+		for b.level[k] > dust {
+			parts := 0
+			for _, a := range b.accounts {
+				if b.wants(a, k) > dust {
+					parts += max(1, a.clients)
+				}
+			}
+			if parts == 0 {
+				break
+			}
+			part := b.level[k] / float64(parts)
+			for _, a := range b.accounts {
+				if want := b.wants(a, k); want > dust {
+					given := min(want, part*float64(max(1, a.clients)))
+					a.credit[k] += given
+					b.level[k] -= given
+				}
+			}
+		}
+	}
+}
+
+// wants returns how many more tokens an account accepts. A connection holds some ahead of its requests: a writer
+// shows only one at a time, and would otherwise start one a tick beside a reader that shows all.
+func (b *Bucket) wants(a *Account, kind int) float64 {
+	ahead := b.rate[kind] * (2 * Tick).Seconds()
+	switch {
+	case a.clients > 0:
+		ahead = a.asked[kind]
+	case a.Waits():
+		ahead = max(ahead, a.firstCost()[kind])
+	default:
+		ahead /= float64(len(b.accounts))
+	}
+	return ahead - a.credit[kind]
+}
+
+func (b *Bucket) covers(a *Account, kind int, cost float64) bool {
+	return b.rate[kind] == 0 || cost <= a.credit[kind]+b.level[kind]+dust
+}
+
+// pay takes a cost from the account and the rest from the bucket, if together they cover it.
+func (b *Bucket) pay(a *Account, cost Amount) bool {
+	if !b.covers(a, Requests, cost[Requests]) || !b.covers(a, Bytes, cost[Bytes]) {
+		return false
+	}
+	for k := range kinds {
+		own := min(a.credit[k], cost[k])
+		a.credit[k] -= own
+		b.level[k] = max(0, b.level[k]-(cost[k]-own))
+	}
+	return true
+}
+
+func (a *Account) firstCost() Amount {
+	if !a.Waits() {
+		return Amount{}
+	}
+	return a.queue[0].Cost
+}
+
+func (a *Account) start(now time.Duration) {
+	r := a.queue[0]
+	a.queue[0] = nil
+	a.queue, a.since, a.seen = a.queue[1:], now, now
+	r.Start()
+}
