@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
@@ -103,6 +104,40 @@ func TestSuspendedConnectionResumesInAnotherServer(t *testing.T) {
 			}
 		})
 	}
+}
+
+// hurriedDisk holds its writes until it is asked to hurry.
+type hurriedDisk struct {
+	lastingDisk
+	arrived, hurried chan struct{}
+}
+
+func (d hurriedDisk) Hurry(context.Context) { close(d.hurried) }
+
+func (d hurriedDisk) Submit(ctx context.Context, w *nbd.Write) {
+	close(d.arrived)
+	select {
+	case <-d.hurried:
+	case <-ctx.Done():
+	}
+	d.MemDisk.Submit(ctx, w)
+}
+
+func TestSuspendAsksTheDiskToHurry(t *testing.T) {
+	d := hurriedDisk{lastingDisk{memDisk()}, make(chan struct{}), make(chan struct{})}
+	s := serve(t, nbd.Options{Exports: nbdtest.Exports{"disk": d}})
+	c := attach(t, pipe(t, s, true), true)
+	if _, err := c.Send(nbdtest.Request{Cmd: proto.CmdWrite, Length: 512, Data: pattern(512, 1)}); err != nil {
+		t.Fatal(err)
+	}
+	<-d.arrived
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	list := s.Suspend(ctx)
+	if len(list) != 1 {
+		t.Fatalf("%d connections were suspended", len(list))
+	}
+	list[0].Socket.Close()
 }
 
 func TestBusyConnectionIsClosedInsteadOfSuspended(t *testing.T) {

@@ -90,6 +90,8 @@ type ClusterVolume struct {
 	Label string `json:"label,omitempty"`
 	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.
 	ArchiveLate bool `json:"archive_late,omitempty"`
+	// Limits is nil if the volume has none. It covers the clients of all servers that answer.
+	Limits *LimitStatus `json:"limits,omitempty"`
 	// Detail is Server's full status of the volume. It is set only for the requested volume.
 	Detail *VolumeStatus `json:"detail,omitempty"`
 	Move   *CopyMove     `json:"move,omitempty"` // the replacement of a member that is due or under way

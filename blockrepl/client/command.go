@@ -122,16 +122,22 @@ type SetRequest struct {
 	// The options of Settings. nil leaves one unchanged; a pointer to 0 or "" turns it off.
 	ScrubEverySeconds *int64  `json:"scrub_every_seconds,omitempty"`
 	Bookmarks         *string `json:"bookmarks,omitempty"`
+	IOPS              *int64  `json:"iops,omitempty"`
+	BandwidthBytes    *int64  `json:"bandwidth_bytes,omitempty"`
 	// Follow is master, copy or off. Any of them also ends the effect of an earlier Promote.
 	Follow string `json:"follow,omitempty"`
 }
 
-// Settings holds the options of a volume's periodic work.
+// Settings holds the options of a volume's periodic work, and the limits of its clients.
 type Settings struct {
 	// ScrubEverySeconds is the time in which each copy reads all its data once; 0 is off. The default is 30 days.
 	ScrubEverySeconds int64 `json:"scrub_every_seconds"`
 	// Bookmarks is the schedule of bookmarks, such as "hourly:24,daily:7"; "" is off.
 	Bookmarks string `json:"bookmarks,omitempty"`
+	// IOPS and BandwidthBytes limit the requests and the bytes per second of all clients together; 0 is off. The
+	// lowest limits are 10 and 1 MiB.
+	IOPS           int64 `json:"iops,omitempty"`
+	BandwidthBytes int64 `json:"bandwidth_bytes,omitempty"`
 	// Follow is "master" if the master moves to the server of the only writer, and "copy" if a copy does too; "" is off.
 	Follow string `json:"follow,omitempty"`
 }

@@ -81,7 +81,7 @@ const (
 	// EventCameBackEmpty: the server started with a new data directory, and its former one had volumes (held).
 	EventCameBackEmpty EventKind = "came-back-empty"
 
-	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks, follow).
+	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks, follow, iops, bandwidth_bytes).
 	EventSettings EventKind = "settings"
 
 	EventPlacement    EventKind = "placement"     // the volume's placement options changed (heal_after_seconds, tags, apart)

@@ -35,8 +35,10 @@ type CreateRequest struct {
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
 	// Follow is master, copy or off; see Settings. The default is master if Servers is empty, and otherwise off.
 	Follow string `json:"follow,omitempty"`
-	// Bookmarks is as in Settings.
-	Bookmarks string `json:"bookmarks,omitempty"`
+	// Bookmarks, IOPS and BandwidthBytes are as in Settings.
+	Bookmarks      string `json:"bookmarks,omitempty"`
+	IOPS           int64  `json:"iops,omitempty"`
+	BandwidthBytes int64  `json:"bandwidth_bytes,omitempty"`
 	// DryRun runs the checks and changes nothing. Older servers reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }

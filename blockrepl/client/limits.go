@@ -1,13 +1,5 @@
 package client
 
-// The range of a volume's limits. Below it a single request could wait until its client gives the server up.
-const (
-	IOPSMin      = 10
-	IOPSMax      = 100_000_000
-	BandwidthMin = 1 << 20 // bytes per second
-	BandwidthMax = 1 << 40
-)
-
 // LimitStatus describes the limits of a volume's clients, and their effect.
 type LimitStatus struct {
 	IOPS           int64 `json:"iops,omitempty"`            // requests per second; 0: no limit
@@ -20,4 +12,17 @@ type LimitStatus struct {
 	// Waits counts the requests that have waited on this server since it opened the volume, and WaitSeconds their time.
 	Waits       uint64  `json:"waits"`
 	WaitSeconds float64 `json:"wait_seconds"`
+	// Unenforced lists the copies on servers of 0.2.0, whose clients are not limited.
+	Unenforced []string `json:"unenforced,omitempty"`
+}
+
+// Reached returns the limits that requests are waiting for, and 0 in place of another.
+func (l *LimitStatus) Reached() (iops, bandwidthBytes int64) {
+	if l.AtIOPS {
+		iops = l.IOPS
+	}
+	if l.AtBandwidth {
+		bandwidthBytes = l.BandwidthBytes
+	}
+	return iops, bandwidthBytes
 }

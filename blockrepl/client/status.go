@@ -111,9 +111,10 @@ type VolumeStatus struct {
 	Clients  []ClientStatus    `json:"clients"`
 	Peers    []PeerStatus      `json:"peers"`
 
-	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
-	Settings  *Settings  `json:"settings,omitempty"`  // nil if all have their defaults
-	Move      *CopyMove  `json:"move,omitempty"`      // the replacement of a member that is due or under way
+	Placement *Placement   `json:"placement,omitempty"` // nil if none of its options is set
+	Settings  *Settings    `json:"settings,omitempty"`  // nil if all have their defaults
+	Limits    *LimitStatus `json:"limits,omitempty"`    // nil if the volume has none
+	Move      *CopyMove    `json:"move,omitempty"`      // the replacement of a member that is due or under way
 }
 
 // SpaceStatus is the disk space of one copy of a volume.

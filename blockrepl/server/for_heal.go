@@ -51,9 +51,10 @@ func (s *Server) place(ctx context.Context, o *VolumeOptions, e datadir.Entry, f
 		return s.CheckPlacement(o.Placement, o.all())
 	}
 	servers := s.healer.Survey(ctx)
+	iops, bandwidth := o.Heritage.Settings.Limits()
 	for i := range servers {
 		// An older server can still receive a plain volume. Its load is unknown, so it ranks last.
-		if servers[i].Unfit == heal.MuteOld && o.Placement == (roster.Placement{}) {
+		if servers[i].Unfit == heal.MuteOld && o.Placement == (roster.Placement{}) && iops+bandwidth == 0 {
 			servers[i].Unfit = ""
 		}
 	}
@@ -116,7 +117,7 @@ func (s *Server) CheckSettings(settings roster.Settings, members []record.Server
 	settings = settings.Apply(roster.KeyFollow + "=")
 	for _, id := range members {
 		if l := s.links.To(id); l != nil && l.Version() < wire.SettingsSince && settings.Chosen() != "" {
-			return fmt.Errorf("%w: server %s runs an older version, which has neither scrub_every nor bookmarks; upgrade it first", replica.ErrRefused, id)
+			return fmt.Errorf("%w: server %s runs an older version, which has no scrub_every, bookmarks, iops or bandwidth; upgrade it first", replica.ErrRefused, id)
 		}
 	}
 	return nil

@@ -81,7 +81,7 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 	if err := s.place(ctx, &o, s.entryOf(&some), force); err != nil {
 		return o, err
 	}
-	if err := s.chooseFollow(&o, placed); err != nil {
+	if err := cmp.Or(s.chooseFollow(&o, placed), s.CheckSettings(o.Heritage.Settings, o.all())); err != nil {
 		return o, err
 	}
 	if o.OnDegraded == 0 {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -41,6 +42,10 @@ configuration count only when a volume is created.
   scrub_every  the time in which each copy reads and checks all its data, such as 7d, or off
                (default: 30d)
 
+  iops         the requests per second of all clients together, such as 2000, or off
+  bandwidth    the bytes per second that they read and write, such as 100MiB, or off.
+               Requests beyond a limit wait. See docs/limits.md
+
   follow       master: the server at which the only writer has stayed for 30 s becomes the
                master; copy: a server without a copy also gets one, after 10 minutes; or off.
                Setting it ends the effect of an earlier "blockrepl promote"
@@ -61,6 +66,7 @@ EXAMPLES:
    blockrepl set vol0 keep=32GiB --admin 127.0.0.1:10821
    blockrepl set vol0 history=24h
    blockrepl set vol0 bookmarks=hourly:24,daily:7,weekly:4
+   blockrepl set vol0 iops=2000 bandwidth=100MiB
    blockrepl set vol0 heal_after=30m apart=zone
 
 EXIT STATUS:
@@ -70,7 +76,7 @@ EXIT STATUS:
 	}
 }
 
-var setKeys = []string{"on_degraded", "keep", "history", "bookmarks", "scrub_every", "follow", "heal_after", "tags", "apart", "label"}
+var setKeys = []string{"on_degraded", "keep", "history", "bookmarks", "scrub_every", "iops", "bandwidth", "follow", "heal_after", "tags", "apart", "label"}
 
 func set(c *cli.Context) error {
 	if err := term.CheckArgs(c, 2, 1+len(setKeys), "VOLUME and KEY=VALUE"); err != nil {
@@ -98,6 +104,12 @@ func set(c *cli.Context) error {
 		}
 		if r.Settings != nil || request.ScrubEverySeconds != nil || request.Bookmarks != nil || request.Follow != "" {
 			now = append(now, settingsText(r.Settings))
+		}
+		if request.IOPS != nil && *request.IOPS == 0 {
+			now = append(now, "iops off")
+		}
+		if request.BandwidthBytes != nil && *request.BandwidthBytes == 0 {
+			now = append(now, "bandwidth off")
 		}
 		if r.Placement != nil || request.HealAfterSeconds != nil {
 			now = append(now, placementText(r.Placement))
@@ -149,7 +161,7 @@ func parseSet(words []string) (client.SetRequest, error) {
 			}
 			seconds := int64(time.Duration(h).Seconds())
 			q.HistorySeconds = &seconds
-		case "bookmarks", "scrub_every":
+		case "bookmarks", "scrub_every", "iops", "bandwidth":
 			if err := setSetting(&q, key, value); err != nil {
 				return q, term.Usagef("set: %w", err)
 			}
@@ -172,7 +184,16 @@ func parseSet(words []string) (client.SetRequest, error) {
 }
 
 func setSetting(q *client.SetRequest, key, value string) error {
-	if key == "bookmarks" {
+	switch key {
+	case "iops":
+		n, err := units.ParseIOPS(value)
+		q.IOPS = &n
+		return err
+	case "bandwidth":
+		n, err := units.ParseBandwidth(value)
+		q.BandwidthBytes = &n
+		return err
+	case "bookmarks":
 		plan, err := schedule.Parse(value)
 		if value == "" {
 			err = errors.New("bookmarks: want a schedule such as hourly:24,daily:7, or off")
@@ -193,7 +214,8 @@ func setSetting(q *client.SetRequest, key, value string) error {
 // settingsText formats a volume's settings. s may be nil.
 func settingsText(s *client.Settings) string {
 	s = cmp.Or(s, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
-	return "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.HistoryOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
+	text := "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.HistoryOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
+	return strings.TrimSuffix(text+", "+units.Limits(s.IOPS, s.BandwidthBytes), ", ")
 }
 
 func setPlacement(q *client.SetRequest, key, value string) (err error) {

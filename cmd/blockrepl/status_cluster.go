@@ -270,8 +270,11 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	return lines
 }
 
-// extras describes running resyncs and quarantines.
+// extras describes limits that take effect, running resyncs and quarantines.
 func extras(v *client.ClusterVolume) (texts []string) {
+	for _, text := range limitNotes(v.Limits) {
+		texts = append(texts, v.Name+": "+text)
+	}
 	for _, r := range v.Resyncs {
 		texts = append(texts, fmt.Sprintf("%s: resync of %s from %s: %s of %s compared, %s left", v.Name, r.Server, r.Source, units.Bytes(r.DoneBytes),
 			units.Bytes(r.TotalBytes), term.HumanDuration(time.Duration(r.LeftSeconds*float64(time.Second)))))
@@ -344,7 +347,7 @@ func (s *statusView) detail(p *page) []string {
 	}
 	d := &st.Volumes[0]
 	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // these also reflect the other servers' reports
-	d.Resync, d.Quarantines = nil, nil
+	d.Resync, d.Quarantines, d.Limits = nil, nil, nil
 	lines := serverLines(&st, p)
 	for _, text := range extras(v) {
 		lines = append(lines, p.note("  ", text, "")...)

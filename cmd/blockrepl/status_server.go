@@ -71,6 +71,9 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	if v.Settings != nil {
 		line("  ", "settings: "+settingsText(v.Settings), "")
 	}
+	for _, text := range limitNotes(v.Limits) {
+		line("  ", text, "")
+	}
 	if v.History != nil {
 		line("  ", "history: "+historyText(v.History), "")
 	}

@@ -57,6 +57,8 @@ EXAMPLES:
 			&cli.StringFlag{Name: "keep", Usage: "keep records for servers that are away up to `SIZE` (default: 4GiB)"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h (default: off)"},
 			&cli.StringFlag{Name: "bookmarks", Usage: "take and keep bookmarks by `SCHEDULE`, such as hourly:24,daily:7 (default: off)"},
+			&cli.StringFlag{Name: "iops", Usage: "limit all clients together to `N` requests per second (default: off)"},
+			&cli.StringFlag{Name: "bandwidth", Usage: "limit them to `SIZE` per second, such as 100MiB (default: off)"},
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},
 			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory, or in each server's thin pool)"},
 			dryRunFlag(),
@@ -103,7 +105,7 @@ func volumeCreate(c *cli.Context) error {
 		SizeBytes: int64(v.Size), OnDegraded: c.String("on-degraded"), KeepBytes: int64(v.Keep), HistorySeconds: int64(time.Duration(v.History).Seconds()), Shared: c.Bool("shared"), Image: v.Image, Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
 	}
 	q.Bookmarks = plan.String()
-	if err := placementFlags(c, &q); err != nil {
+	if err := cmp.Or(placementFlags(c, &q), limitFlags(c, &q)); err != nil {
 		return term.Usagef("volume create: %w", err)
 	}
 	var r client.CreateReport
@@ -119,6 +121,16 @@ func volumeCreate(c *cli.Context) error {
 		}
 		fmt.Fprintf(w, "%s is there, with %s on %s; %s\n", r.Volume, units.Bytes(int64(v.Size)), on, toUse(c, r.Volume, r.Servers...))
 	})
+}
+
+func limitFlags(c *cli.Context, q *client.CreateRequest) (err error) {
+	if c.IsSet("iops") {
+		q.IOPS, err = units.ParseIOPS(c.String("iops"))
+	}
+	if err == nil && c.IsSet("bandwidth") {
+		q.BandwidthBytes, err = units.ParseBandwidth(c.String("bandwidth"))
+	}
+	return err
 }
 
 // warnDegraded names the members that a new volume lacks.

@@ -106,6 +106,7 @@ func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) 
 func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64, source *client.ClusterVolume) (*client.ClusterVolume, error) {
 	q := client.CreateRequest{SizeBytes: size, Shared: c.shared, Follow: c.settings.Follow, HistorySeconds: *cmp.Or(history, new(int64)),
 		HealAfterSeconds: cmp.Or(c.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))}
+	q.IOPS, q.BandwidthBytes = *cmp.Or(c.settings.IOPS, new(int64)), *cmp.Or(c.settings.BandwidthBytes, new(int64))
 	placed := q
 	placed.Copies, placed.Tags, placed.Apart = c.copies, c.tags(), c.apart()
 	if q.Servers, q.Witnesses = c.membersOfSource(ctx, s, name, size, source); q.Servers == nil {

@@ -89,6 +89,12 @@ func (p *parameters) set(key, value string) (err error) {
 		if value != "" && value != "master" && value != "copy" {
 			return errors.New("want master, copy or off")
 		}
+	case "iops":
+		p.settings.IOPS = new(int64)
+		*p.settings.IOPS, err = units.ParseIOPS(cmp.Or(value, "off"))
+	case "bandwidth":
+		p.settings.BandwidthBytes = new(int64)
+		*p.settings.BandwidthBytes, err = units.ParseBandwidth(cmp.Or(value, "off"))
 	case "history":
 		p.settings.HistorySeconds, err = parseSeconds(value)
 	case "bookmarks":
@@ -97,7 +103,7 @@ func (p *parameters) set(key, value string) (err error) {
 		p.settings.Bookmarks = new(plan.String())
 	default:
 		if !strings.HasPrefix(key, kubernetesPrefix) {
-			return errors.New("unknown; want copies, tags, apart, heal_after, follow, history, bookmarks or encryption")
+			return errors.New("unknown; want copies, tags, apart, heal_after, follow, history, bookmarks, iops, bandwidth or encryption")
 		}
 	}
 	return err

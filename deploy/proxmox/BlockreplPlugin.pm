@@ -67,6 +67,8 @@ my %PROPERTIES = (
     'blockrepl-tags' => ['\w[\w.,-]*', 'New disks go only to servers with all these tags.'],
     'blockrepl-apart' => ['\w[\w.-]*', 'No two copies of a new disk share this label, such as zone.'],
     'blockrepl-follow' => ['(?:master|copy|off)', "What of a new disk moves to its VM's node: master (default), copy or off."],
+    'blockrepl-iops' => ['(?:\d+|off)', 'Limit of requests per second of each new disk, such as 2000.'],
+    'blockrepl-bandwidth' => ['(?:\d[\w.]*|off)', 'Limit of bytes per second of each new disk, such as 100MiB.'],
     'blockrepl-history' => ['\d\w*', 'New disks keep every moment of this time, such as 24h.'],
     'blockrepl-bookmarks' => ['[a-z]+:\d+(?:,[a-z]+:\d+)*', 'New disks get bookmarks by this schedule, such as hourly:24,daily:7.'],
 );
@@ -309,7 +311,7 @@ sub alloc_image {
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
     my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', follow => '--follow',
-        history => '--history', bookmarks => '--bookmarks');
+        history => '--history', bookmarks => '--bookmarks', iops => '--iops', bandwidth => '--bandwidth');
     my @flags = map { defined($scfg->{"blockrepl-$_"}) ? ($flags{$_}, setting($scfg, $_)) : () } sort keys %flags;
     run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
     return $name;
@@ -460,8 +462,8 @@ sub copy_clone {
     my @args = ("$template\@$bookmark", volume($scfg, $storeid, $name), $time ? ('--timeout', $time) : ());
     my ($status, undef, $error) = attempt($scfg, qw(volume clone), @args);
     if (!$status) {
-        my $schedule = setting($scfg, 'bookmarks');
-        my ($failed, undef, $why) = $schedule ? attempt($scfg, 'set', $args[1], "bookmarks=$schedule") : ();
+        my @settings = map { my $value = setting($scfg, $_); $value ? "$_=$value" : () } qw(bookmarks iops bandwidth);
+        my ($failed, undef, $why) = @settings ? attempt($scfg, 'set', $args[1], @settings) : ();
         warn $why if $failed;
         remove_bookmark($scfg, $template, $bookmark);
     }

@@ -94,6 +94,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		m.volume(&st.Volumes[i], gauge, ch)
 		waits(&st.Volumes[i], st.Server, gauge)
 		archived(&st.Volumes[i], gauge, ch)
+		limited(&st.Volumes[i], gauge, ch)
 	}
 	for name := range unreachable {
 		gauge(descState, 1, name, string(client.StateUnreachable))

@@ -170,7 +170,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 		st.Resync = v.Resyncing()
 	}
 	st.Archive, st.Bookmarks = v.Archived(), here.Bookmarks
-	st.Settings = settingsOf(view.Config.Settings)
+	st.Settings, st.Limits = settingsOf(view.Config.Settings), d.limits(v, &view.Config.Roster)
 	st.Label, st.Origin = view.Config.Settings.Text(roster.KeyLabel), view.Config.Settings.Text(roster.KeyOrigin)
 	st.Placement, st.Move = placementOf(view.Config.Placement), d.server.Healer().Status(&view)
 	there := st

@@ -58,7 +58,7 @@ func parseSettings(q *client.SetRequest) (changes roster.Settings, err error) {
 		}
 		changes = changes.With(roster.KeyPromoted, "").With(roster.KeyFetched, "").With(roster.KeyFollow, follow.Stored())
 	}
-	return changes, nil
+	return withLimits(changes, q.IOPS, q.BandwidthBytes)
 }
 
 // settingsChanges is like parseSettings, and also checks that every member can keep the settings.
@@ -92,5 +92,7 @@ func settingsOf(s roster.Settings) *client.Settings {
 	if s.Chosen() == "" {
 		return nil
 	}
-	return &client.Settings{ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeyBookmarks), Follow: s.Follow().Stored()}
+	iops, bandwidth := s.Limits()
+	return &client.Settings{IOPS: iops, BandwidthBytes: bandwidth,
+		ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeyBookmarks), Follow: s.Follow().Stored()}
 }

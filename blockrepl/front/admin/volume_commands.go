@@ -132,6 +132,11 @@ func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions
 	if err := timeline.CheckHistory(time.Duration(min(q.HistorySeconds, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
 		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
+	limits, err := withLimits("", &q.IOPS, &q.BandwidthBytes)
+	if err != nil {
+		return o, err
+	}
+	o.Heritage.Settings = o.Heritage.Settings.Apply(limits)
 	if q.Follow != "" {
 		if o.Follow, err = roster.ParseFollow(q.Follow); err != nil {
 			return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)

@@ -118,7 +118,12 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 		}
 		if old.Settings.Chosen() != st.Settings.Chosen() {
 			text, every, plan := settingsText(st.Settings), strconv.Itoa(int(st.Settings.ScrubEvery().Seconds())), st.Settings.Get(roster.KeyBookmarks)
-			add(client.EventSettings, false, "settings", string(st.Settings), text, "scrub_every_seconds", every, "bookmarks", plan, "follow", string(st.Settings.Follow()))
+			iops, bandwidth := st.Settings.Limits()
+			if limits := units.Limits(iops, bandwidth); limits != "" {
+				text += ", clients are limited to " + limits
+			}
+			add(client.EventSettings, false, "settings", string(st.Settings), text, "scrub_every_seconds", every, "bookmarks", plan, "follow", string(st.Settings.Follow()),
+				"iops", strconv.FormatInt(iops, 10), "bandwidth_bytes", strconv.FormatInt(bandwidth, 10))
 		}
 		if old.OnDegraded != st.OnDegraded || old.Keep != st.Keep {
 			policy, keep := st.OnDegraded.String(), strconv.FormatInt(st.Keep, 10)

@@ -96,6 +96,10 @@ func merge(all []view) client.ClusterVolume {
 		InSync: first.InSync, Roster: first.Roster, Shared: first.Shared, Holder: first.Holder, Slowest: first.Slowest, Lags: first.Lags,
 		Served: []client.ServedStatus{}, Move: first.Move, Label: first.Label,
 	}
+	if first.Limits != nil {
+		v.Limits = new(*first.Limits)
+		v.Limits.Waits, v.Limits.WaitSeconds = 0, 0
+	}
 	words := first.words()
 	if other := rival(all); other != nil {
 		v.State = client.StateSplitBrain
@@ -111,6 +115,7 @@ func merge(all []view) client.ClusterVolume {
 			v.Label = cmp.Or(v.Label, w.Label)
 		}
 		v.ArchiveLate = v.ArchiveLate || w.ArchiveLate
+		addWaits(v.Limits, w.Limits)
 		if w.Resync != nil {
 			v.Resyncs = append(v.Resyncs, client.ServerResync{Server: w.by, ResyncStatus: *w.Resync})
 		}
@@ -197,4 +202,16 @@ func (s *view) words() Words {
 		w.Next = "on " + s.by + ": " + s.Next
 	}
 	return w
+}
+
+// addWaits adds the effect of the limits on one server to sum. Either may be nil.
+func addWaits(sum, one *client.LimitStatus) {
+	if sum == nil || one == nil {
+		return
+	}
+	sum.AtIOPS = sum.AtIOPS || one.AtIOPS && sum.IOPS == one.IOPS
+	sum.AtBandwidth = sum.AtBandwidth || one.AtBandwidth && sum.BandwidthBytes == one.BandwidthBytes
+	sum.Limited = sum.AtIOPS || sum.AtBandwidth
+	sum.Waits += one.Waits
+	sum.WaitSeconds += one.WaitSeconds
 }

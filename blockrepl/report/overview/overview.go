@@ -49,6 +49,7 @@ type Word struct {
 	Scrub       *client.ScrubStatus       `json:"scrub,omitempty"`
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
 	ArchiveLate bool                      `json:"archive_late,omitempty"`
+	Limits      *client.LimitStatus       `json:"limits,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
 	Move        *client.CopyMove          `json:"move,omitempty"`
 }
@@ -82,7 +83,7 @@ func word(v *client.VolumeStatus, server string) Word {
 		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next, Local: v.LocalReason,
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
-		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move,
+		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits,
 	}
 }
 

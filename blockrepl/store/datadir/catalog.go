@@ -73,7 +73,7 @@ type Entry struct {
 	Sum     string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
 
-// Heritage is what a clone has from its source beyond the options of an Entry.
+// Heritage is what a clone has from its source beyond the options of an Entry. Any new volume may have Settings.
 type Heritage struct {
 	Source   record.VolumeID `json:"source,omitzero"` // set if the servers copy it locally
 	Settings roster.Settings `json:"settings,omitempty"`

@@ -32,7 +32,7 @@ const (
 	blockBytes = 4096
 )
 
-var optionNames = []string{"size", "copies", "tags", "apart", "history"}
+var optionNames = []string{"size", "copies", "tags", "apart", "history", "iops", "bandwidth"}
 
 // parseOptions turns the options of `docker volume create` into a request. SizeBytes is 0 if there is no size.
 func parseOptions(options map[string]string) (q client.CreateRequest, err error) {
@@ -50,6 +50,10 @@ func parseOptions(options map[string]string) (q client.CreateRequest, err error)
 			q.Tags = strings.Split(value, ",")
 		case "apart":
 			q.Apart = value
+		case "iops":
+			q.IOPS, err = units.ParseIOPS(value)
+		case "bandwidth":
+			q.BandwidthBytes, err = units.ParseBandwidth(value)
 		case "history":
 			var history config.History
 			history, err = config.ParseHistory(value)
@@ -103,11 +107,16 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 	if err := p.discard(ctx, draft); err != nil { // left by a crash
 		return err
 	}
+	limits := client.SetRequest{IOPS: new(q.IOPS), BandwidthBytes: new(q.BandwidthBytes)}
+	q.IOPS, q.BandwidthBytes = 0, 0 // formatting under low limits could outlast the request
 	made, err := p.Admin.Create(ctx, draft, q)
 	if err != nil {
 		return err
 	}
 	err = p.format(ctx, draft, q.SizeBytes)
+	if err == nil && *limits.IOPS+*limits.BandwidthBytes > 0 {
+		_, err = p.Admin.ByID(made.UUID).Set(ctx, draft, limits)
+	}
 	if err == nil {
 		// The name is refused while another host is taking it, and that host may yet fail.
 		err = retryBriefly(ctx, func() (again bool, err error) {

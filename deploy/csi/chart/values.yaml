@@ -26,7 +26,7 @@ groupSnapshots: false
 # The scheduler then avoids claims that do not fit. It counts free space in the servers' data directories.
 storageCapacity: false
 
-# By name. Parameters: copies, tags, apart, heal_after, follow, history, encryption; see docs/kubernetes.md.
+# By name. Parameters: copies, tags, apart, heal_after, follow, history, iops, bandwidth, encryption; see docs/kubernetes.md.
 storageClasses:
   blockrepl:
     default: false

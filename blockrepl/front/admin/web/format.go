@@ -15,6 +15,7 @@ import (
 
 var funcs = template.FuncMap{
 	"bytes":    units.Bytes,
+	"reached":  func(l *client.LimitStatus) string { return units.Limits(l.Reached()) },
 	"span":     span,
 	"count":    count,
 	"commands": commands,

@@ -1,0 +1,24 @@
+package mutants
+
+// buckets holds the rules by which a limit is divided.
+var buckets = area{"blockrepl/core/bucket", []mutation{
+	{"give an idle connection's tokens to nobody", test("TestIdleAccountReturnsItsTokens"), edits{
+		{"b.Deposit(a.credit)", ""},
+	}},
+}}
+
+// throttling holds the rules of a volume's limits.
+var throttling = area{"blockrepl/link/throttle", []mutation{
+	{"grant every server the whole limit", test("TestClientsOfAllServersShareOneLimitEqually"), edits{
+		{"g.bucket.Borrows = g.hasLender() &&", "g.bucket.Borrows = false &&"},
+	}},
+	{"wait for the tokens of a silent master", test("TestServerWithoutMasterLimitsItsClientsAloneUntilThatIsBack"), edits{
+		{" && !g.unlinked && !g.overdue(now)", " && !g.unlinked"},
+	}},
+	{"make a client's probe wait for the limit", test("TestProbeOfAClientDoesNotWait"), edits{
+		{"bytes <= probeBytes)", "false)"},
+	}},
+	{"hold a request beyond the io timeout", test("TestNoConnectionWaitsForTheWholeIOTimeout"), edits{
+		{"o.IOTimeout * 3 / 4", "0"},
+	}},
+}}
