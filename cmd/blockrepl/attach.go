@@ -51,7 +51,8 @@ and they are gone when the device is detached. XFS also needs mount -o nouuid.
 With --connections the kernel gives each group of CPUs its own connection to the server, so a
 large read does not delay the small ones of other CPUs. All connections move together. The
 kernel then closes any connection on which a request waits for --timeout, by default 3s, and a
-fail-over takes that long.
+fail-over takes that long. The timeout grows while requests queue for longer, as they do under
+the limits of a volume.
 
 It needs root, the nbd module (modprobe nbd) and Linux 5.14. The kernel speaks plain TCP:
 use a door on networks that you do not trust. Without the driver use nbdfuse or QEMU,

@@ -54,6 +54,7 @@ type attachment struct {
 
 	standby standby
 	lookout client.Lookout
+	backlog backlog
 	// resendOnly means that this process has set the kernel's timer to resend soon, and never to close the
 	// connection (silence.go). Invariant: it implies sockets != nil.
 	resendOnly      bool

@@ -30,6 +30,15 @@ const (
 
 // config returns the device's settings, which select the mode.
 func (a *attachment) config() deviceConfig {
+	c := a.usualConfig()
+	if c.timeout > 0 {
+		c.timeout = max(c.timeout, a.backlog.timeout)
+	}
+	return c
+}
+
+// usualConfig is config for a short queue; see backlog.go.
+func (a *attachment) usualConfig() deviceConfig {
 	c := deviceConfig{index: a.device.index, backend: a.backend(), deadTimeout: a.GiveUp}
 	switch {
 	case a.several():
@@ -95,6 +104,7 @@ func (a *attachment) leaveSilent(now time.Time) {
 		return // the kernel's timeout closes an earlier process's connection, and a Local has no other server
 	}
 	done, open := a.device.requests()
+	a.followBacklog(now, done, open)
 	if a.lookout.Token = a.token; a.At != "" || a.ReadOnly {
 		a.lookout.Token = 0
 	}
