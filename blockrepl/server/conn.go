@@ -11,6 +11,7 @@ import (
 	"unsafe"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -112,6 +113,7 @@ type op struct {
 	at         replica.Time
 	kind       OpKind
 	cost       int64 // opCost plus the payload size
+	pass       fair.Pass
 	prev, next *op
 	finished   bool // guarded by conn.mu
 }
@@ -149,8 +151,8 @@ func (c *Conn) Alloc(n int) []byte { return record.Alloc(n) }
 // Free releases a buffer from Alloc that was not submitted.
 func (c *Conn) Free(p []byte) { record.Free(p) }
 
-// Submit starts a change. It blocks while the volume has opsBytesMax in flight. ctx is the connection's
-// context.
+// Submit starts a change. It blocks while the volume has opsBytesMax in flight, or yields to quiet volumes.
+// ctx is the connection's context.
 func (c *Conn) Submit(ctx context.Context, w *Write) {
 	if err := c.checkWrite(w); err != nil {
 		record.Free(w.Data)
@@ -162,7 +164,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	if c.firstWrite.Load() == 0 {
 		c.firstWrite.CompareAndSwap(0, int64(o.at))
 	}
-	if err := c.v.clients.budget.Acquire(ctx, o.cost); err != nil {
+	if err := c.v.clients.acquire(ctx, o); err != nil {
 		w.Done(ErrAborted) // Data stays valid, for Payload
 		return
 	}
@@ -187,7 +189,7 @@ func (c *Conn) arrival() replica.Time {
 // enqueue passes an operation to the volume's loop.
 func (c *Conn) enqueue(o *op) {
 	if !c.push(o) {
-		c.v.clients.budget.Release(o.cost)
+		c.v.clients.release(o)
 		o.done(ErrAborted)
 		return
 	}
@@ -283,7 +285,7 @@ func (c *Conn) abandon(err error) {
 		c.v.in.withdraw(c) // before their budget is released
 	}
 	for o := list; o != nil; o = o.next {
-		c.v.clients.budget.Release(o.cost)
+		c.v.clients.release(o)
 		o.done(err)
 	}
 }

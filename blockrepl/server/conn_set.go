@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -107,11 +108,27 @@ func (cs *clients) errno(err error) (_ error, ok bool) {
 	return fmt.Errorf("write to volume %q: %w: %w", cs.v.Name(), err, no), true
 }
 
+// acquire waits until o may be in flight: for its turn beside quiet volumes, and for memory.
+func (cs *clients) acquire(ctx context.Context, o *op) (err error) {
+	if o.pass, err = cs.v.activity.share.Clients.Enter(ctx, o.cost-opCost); err != nil {
+		return err
+	}
+	if err = cs.budget.Acquire(ctx, o.cost); err != nil {
+		o.pass.Leave()
+	}
+	return err
+}
+
+func (cs *clients) release(o *op) {
+	cs.budget.Release(o.cost)
+	o.pass.Leave()
+}
+
 func (cs *clients) finish(o *op, err error) {
 	if !o.conn.pull(o) {
 		return
 	}
-	cs.budget.Release(o.cost)
+	cs.release(o)
 	o.done(err)
 }
 

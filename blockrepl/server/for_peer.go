@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/journal"
@@ -78,6 +79,9 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	case *wire.Allowance:
 		v.throttle.Receive(from.Peer(), m)
 		return
+	case *wire.Quiet:
+		v.activity.share.Hear(from.Peer(), fair.Neighbours{Writes: m.Writes, Busy: m.Busy})
+		return
 	case *wire.SizeQuery:
 		v.examine(from, m)
 		return
@@ -92,6 +96,15 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	v.receive(replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}, size)
 }
 
+// reportQuiet tells the other members that this volume disturbs quiet ones here.
+func (v *Volume) reportQuiet(n fair.Neighbours) {
+	for _, id := range v.published.roster.Load().MemberIDs() {
+		if l := v.s.links.To(id); l != nil {
+			l.Send(v.tag, &wire.Quiet{Writes: n.Writes, Busy: n.Busy})
+		}
+	}
+}
+
 func recordBytes(recs []*record.Record) int {
 	n := 0
 	for _, r := range recs {
@@ -104,7 +117,7 @@ func recordBytes(recs []*record.Record) int {
 // ones, for which clients are waiting.
 func (l peerAdapter) CatchUpDelay(next record.Seq) time.Duration {
 	v := l.v
-	if v.ring.Has(next) || next > v.published.committed() || !v.busy() {
+	if v.ring.Has(next) || next > v.published.committed() || !v.busy() && !v.transfers.gate.Crowded() {
 		return 0
 	}
 	return v.activity.catchUp.Delay(time.Now())

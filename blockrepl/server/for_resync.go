@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -25,9 +26,11 @@ type transfers struct {
 	answerer *resync.Answerer // serves the resyncs of peers
 	mender   *resync.Mender
 	extents  resync.Answers // replies to the copier, and from a master of 0.2.0 to the scrubber
+	gate     *fair.Gate
 }
 
 func (t *transfers) init(v *Volume) {
+	t.gate = &v.activity.share.Background
 	t.copier = resync.NewCopier(resyncAdapter{v}, v.img, &t.extents, v.s.resyncSlots, v.s.opt.Clock)
 	t.mender = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
 	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.img, v.tag, v.logr)
@@ -37,6 +40,7 @@ func (t *transfers) init(v *Volume) {
 func (t *transfers) receive(from *peer.Link, msg wire.Message) bool {
 	switch m := msg.(type) {
 	case *wire.HashQuery:
+		t.gate.Serve()
 		t.answerer.Ask(from, m)
 	case *wire.ExtentData:
 		t.extents.Deliver(m.ID, m)
@@ -138,6 +142,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		ResyncOrder: *o,
 		Holes:       l != nil && l.Version() >= wire.HolesSince,
 		Flaws:       l != nil && l.Version() >= wire.SumsSince,
+		Gate:        v.transfers.gate,
 		Ask:         func(q *wire.HashQuery) { v.s.links.Send(o.To, o.Session, v.tag, q) },
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(gen, p) },
 		Failed: func(err error) {

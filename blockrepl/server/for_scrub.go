@@ -24,7 +24,8 @@ import (
 // to: the Scrubber.
 
 func (v *Volume) newScrubber() *scrub.Scrubber {
-	return scrub.New(scrub.Options{Self: v.s.opt.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.img, Turns: v.s.scrubTurns, Saved: v.loadScrub(), Logger: v.logr})
+	return scrub.New(scrub.Options{Self: v.s.opt.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.img, Turns: v.s.scrubTurns,
+		Gate: &v.activity.share.Background, Saved: v.loadScrub(), Logger: v.logr})
 }
 
 // startScrubber passes on what the opening of the image has shown. A new clone has its source's sums, or lacks them too.

@@ -255,6 +255,7 @@ func (v *Volume) store(s *saved.Store) {
 		return
 	}
 	v.activity.wrote(s.Records, v.roundAt)
+	v.activity.share.Logged(s.Records, v.rep.Commit())
 	v.times.Numbered(v.s.opt.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {
 		v.fail("journal", v.writer.Fail(s, err))

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -109,6 +110,7 @@ type activity struct {
 	lastWriteAt  atomic.Int64      // replica.Time of the last batch with a client's record
 	writtenBytes atomic.Int64      // since the volume was opened
 	catchUp      peer.CatchUpLimit // on kept records that are sent while clients write
+	share        *fair.Volume      // restrains the volume while quiet ones write
 }
 
 // wrote counts a batch of the journal.

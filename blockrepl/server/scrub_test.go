@@ -305,7 +305,7 @@ func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
 				began = time.Now()
 			}
 		}
-		if took := time.Since(began); took < 3*time.Second {
+		if took := time.Since(began); took < 1500*time.Millisecond {
 			t.Errorf("32 MiB took %v beside a client", took)
 		}
 		cl.Close()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -18,6 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
@@ -72,6 +74,7 @@ type Server struct {
 	resyncSlots  resync.Turns
 	travelTurns  travel.Turns
 	scrubTurns   *scrub.Turns
+	fair         *fair.Server
 	archiveSlots *archiver.Slots
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
 	onPartial    atomic.Pointer[PartialFunc]  // nil until OnPartial
@@ -98,6 +101,7 @@ func NewServer(o Options) (*Server, error) {
 	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
 	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
+	s.fair = fair.NewServer(func() time.Duration { return time.Duration(o.Clock()) })
 	s.archiveSlots = archiver.NewSlots()
 	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
 	return s, nil

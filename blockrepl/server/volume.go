@@ -140,6 +140,7 @@ func bareVolume(s *Server, opt VolumeOptions) *Volume {
 	}
 	v.works.Clock = s.opt.Clock
 	v.times, v.throttle = timing.New(), v.newThrottle()
+	v.activity.share = s.fair.NewVolume(v.reportQuiet)
 	v.names.Store(namesOf(&opt))
 	v.logr = s.logMerger.Logger(s.opt.Logger.Handler(), v.Name)
 	v.reporter.init(v)

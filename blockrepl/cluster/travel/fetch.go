@@ -262,6 +262,11 @@ func (x *transfer) awaitCheckpoint(ctx context.Context) error {
 func (x *transfer) step(ctx context.Context, from record.ServerID, q Query) (done bool, err error) {
 	w := x.want
 	q.Name, q.Seq, q.Time, q.Off = w.Name, w.Seq, w.Time, x.a.Next
+	end, err := x.o.Gate.Step(ctx, pageBytes)
+	if err != nil {
+		return false, err
+	}
+	defer end()
 	wait, cancel := context.WithTimeout(ctx, pageWait)
 	defer cancel()
 	body, err := relay.Post[relay.Bytes](wait, x.o.Relay, from, x.path(PageRoute), q)

@@ -57,9 +57,9 @@ func (k *Keeper) Serve(ctx context.Context, q *Query) ([]byte, error) {
 	return p.encode(k.v.UUID()), nil
 }
 
-// yield limits the rate while clients write.
+// yield limits the rate while clients write. Beside quiet volumes the asker takes turns instead.
 func (k *Keeper) yield(ctx context.Context, bytes int64) {
-	if bytes > 0 && k.v.Busy() {
+	if bytes > 0 && !k.o.Gate.Serve() && k.v.Busy() {
 		clock.Sleep(ctx, time.Duration(bytes)*time.Second/resync.BusyBytes)
 	}
 }

@@ -27,6 +27,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -112,7 +113,8 @@ type Options struct {
 	Relay   *relay.Relay
 	Store   *past.Past // nil on a witness, or if the volume could not be opened
 	Applier *apply.Applier
-	Turns   *Turns // shared by the server's volumes
+	Turns   *Turns     // shared by the server's volumes
+	Gate    *fair.Gate // paces fetches beside quiet volumes; may be nil
 	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.
 	Limit func() int
 	// Reserve returns the journal's reserve, in bytes.

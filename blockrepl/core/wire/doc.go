@@ -115,6 +115,7 @@
 //	33 Clients        blob table
 //	34 Scrub          u64 id, flag reply, blob body
 //	35 Allowance      flag granted, u64 request-parts, u64 bytes, u16 clients, flag lacks-requests, flag lacks-bytes
+//	36 Quiet          u32 writes, u32 busy
 //
 // Annotated examples of every frame are in testdata.
 package wire

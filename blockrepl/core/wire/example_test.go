@@ -106,6 +106,8 @@ func (f *filler) value(name string, v reflect.Value, t Type) {
 		v.SetInt(int64(f.u64(name) % (record.MaxSize + 1)))
 	case reflect.Uint64:
 		v.SetUint(f.u64(name))
+	case reflect.Uint32:
+		v.SetUint(f.u64(name) % (1 << 32))
 	case reflect.Uint16:
 		v.SetUint(f.u64(name) % (1 << 16))
 	default:

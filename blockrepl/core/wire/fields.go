@@ -349,3 +349,8 @@ func (m *Allowance) fields(c *coder) {
 	c.flag("lacks-requests", &m.LacksRequests)
 	c.flag("lacks-bytes", &m.LacksBytes)
 }
+
+func (m *Quiet) fields(c *coder) {
+	c.u32("writes", &m.Writes)
+	c.u32("busy", &m.Busy)
+}

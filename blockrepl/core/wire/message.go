@@ -84,6 +84,8 @@ func newMessage(t Type) coded {
 		return new(Scrub)
 	case TypeAllowance:
 		return new(Allowance)
+	case TypeQuiet:
+		return new(Quiet)
 	}
 	return nil
 }

@@ -40,6 +40,7 @@ const (
 	TypeClients       Type = 33
 	TypeScrub         Type = 34
 	TypeAllowance     Type = 35
+	TypeQuiet         Type = 36
 )
 
 func (*Greeting) messageType() Type      { return TypeGreeting }
@@ -77,6 +78,7 @@ func (*Answer) messageType() Type        { return TypeAnswer }
 func (*Clients) messageType() Type       { return TypeClients }
 func (*Scrub) messageType() Type         { return TypeScrub }
 func (*Allowance) messageType() Type     { return TypeAllowance }
+func (*Quiet) messageType() Type         { return TypeQuiet }
 
 // Since returns the first protocol version with this message. An older server would treat it as corruption.
 func (t Type) Since() uint16 {

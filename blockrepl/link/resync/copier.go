@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -39,6 +40,7 @@ type Order struct {
 	replica.ResyncOrder
 	Holes  bool                  // the source answers hole queries
 	Flaws  bool                  // the source has sums, and names the blocks that lack them
+	Gate   *fair.Gate            // paces the copy beside quiet volumes; may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
 	// Failed is called if the copy fails, but not if it is cancelled. An *image.Error concerns the local

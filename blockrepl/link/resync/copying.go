@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -55,6 +56,7 @@ type window struct {
 	off, len int64
 	hashes   []uint64
 	done     bool
+	endStep  func()
 	askedAt  replica.Time
 }
 
@@ -176,14 +178,18 @@ func (c *copying) write(ch image.Change) error {
 
 // hash prepares the queries of a plan, at most inFlight ahead of the copy. It closes hashed after the last.
 func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error {
-	for x := range p.windows() {
+	for x := range c.portions(p) {
 		select {
 		case c.slots <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		w := &window{off: x.Lo, len: x.Len()}
-		err := c.v.Await(ctx, func() (err error) {
+		end, err := c.order.Gate.Step(ctx, x.Len())
+		if err != nil {
+			return err
+		}
+		w := &window{off: x.Lo, len: x.Len(), endStep: end}
+		err = c.v.Await(ctx, func() (err error) {
 			w.hashes, err = c.img.HashBlocks(nil, w.off, w.len, Block)
 			if _, damaged := errors.AsType[*image.DamageError](err); damaged {
 				return nil // those hashes match nothing, so the master sends the blocks
@@ -201,6 +207,21 @@ func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error
 	}
 	close(hashed)
 	return nil
+}
+
+// portions yields the windows of p. Beside quiet volumes it splits them, since their records queue behind an answer.
+func (c *copying) portions(p plan) iter.Seq[record.Extent] {
+	return func(yield func(record.Extent) bool) {
+		for x := range p.windows() {
+			for x.Len() > 0 {
+				end := x.Lo + c.order.Gate.Portion(x.Len())
+				if !yield(record.Extent{Lo: x.Lo, Hi: end}) {
+					return
+				}
+				x.Lo = end
+			}
+		}
+	}
 }
 
 // walk asks the master and writes its answers.
@@ -278,6 +299,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 		return err
 	}
 	w.done, w.hashes = true, nil
+	w.endStep()
 	c.high = max(c.high, m.Applied)
 	for len(c.windows) > 0 && c.windows[0].done {
 		c.copied.Store(c.windows[0].off + c.windows[0].len)

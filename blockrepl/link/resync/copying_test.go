@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -221,5 +222,31 @@ func TestHungCopyDoesNotBlockTheLink(t *testing.T) {
 				Chunks: []wire.Chunk{{Offset: q.Offset, Length: Block, Zero: true}}})
 		}
 		close(hangs)
+	})
+}
+
+func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, took = 2 * windowBytes, 4 * time.Millisecond
+		var answers Answers
+		began := time.Now()
+		share := fair.NewServer(func() time.Duration { return time.Since(began) }).NewVolume(nil)
+		share.Hear(masters.Server, fair.Neighbours{Writes: 1000})
+		v := newTarget(openImage(t, size))
+		var next int64
+		o := v.order(size, func(q *wire.HashQuery) {
+			if at := time.Since(began); q.Offset != next || q.Length != 1<<20 || at != 2*took*time.Duration(next>>20) {
+				t.Errorf("asked for %d bytes at %d after %v", q.Length, q.Offset, at)
+			}
+			next += q.Length
+			time.AfterFunc(took, func() {
+				answers.Deliver(q.ID, &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length})
+			})
+		})
+		o.Gate = &share.Background
+		newCopier(t, v, &answers, NewTurns()).Order(o)
+		if <-v.over; v.failed != nil || next != size {
+			t.Errorf("copied %d bytes: %v", next, v.failed)
+		}
 	})
 }

@@ -233,7 +233,9 @@ func (s *Scrubber) readInTurn(ctx context.Context, q *request) (*reply, error) {
 		}
 	}
 	b, err := s.ballot(q.Range, true)
-	clock.Sleep(ctx, pauseAfter(q.Range.Len(), q.Hurry, s.v.Busy()))
+	if takesTurns := q.Hurry && s.gate.Serve(); !takesTurns {
+		clock.Sleep(ctx, pauseAfter(q.Range.Len(), q.Hurry, s.v.Busy()))
+	}
 	return b, err
 }
 

@@ -10,7 +10,7 @@ const (
 	// idleRate and busyRate limit a server's scheduled scrubs without and with clients, and hurryRate a verify with
 	// clients, in bytes per second.
 	idleRate  = 64 << 20
-	busyRate  = 8 << 20
+	busyRate  = 16 << 20
 	hurryRate = 64 << 20
 
 	// fetchWait bounds a peer's answer to a fetch; then the repair continues without it.

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -90,6 +91,7 @@ type Options struct {
 	Volume Volume
 	Image  *image.Image // nil on a server without a copy
 	Turns  *Turns
+	Gate   *fair.Gate // paces scrubs beside quiet volumes; may be nil
 	Saved  State
 	Logger *slog.Logger
 }
@@ -102,6 +104,7 @@ type Scrubber struct {
 	v     Volume
 	img   *image.Image
 	turns *Turns
+	gate  *fair.Gate
 	log   *slog.Logger
 
 	ctx    context.Context
@@ -127,7 +130,7 @@ type Scrubber struct {
 
 // New returns the Scrubber of a copy.
 func New(o Options) *Scrubber {
-	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, turns: o.Turns, log: o.Logger, state: o.Saved, heard: time.Now(),
+	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, turns: o.Turns, gate: o.Gate, log: o.Logger, state: o.Saved, heard: time.Now(),
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())

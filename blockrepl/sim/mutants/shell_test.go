@@ -20,6 +20,14 @@ var shell = area{"blockrepl", []mutation{
 		{"m.Newcomer && e.Image", "false && e.Image"},
 	}},
 
+	// Neighbours.
+	{"keep quiet volumes from a busy one's master", test("TestBusyVolumeDoesNotStarveAQuietOne"), edits{
+		{"v.report(n)", "_ = n"},
+	}},
+	{"wait for a hung request in every turn", test("TestHungRequestDelaysOthersOnlyOnce"), edits{
+		{"*t = turns{stalls: t.stalls + 1, stalled: true}", "t.stalled = true"},
+	}},
+
 	// Durability.
 	{"call a batch durable before its fsync", bubble(8), edits{
 		{"if err := s.pending.Wait(); err != nil {", "c.v.Stored(s.id); if err := s.pending.Wait(); err != nil {"},

@@ -1,0 +1,72 @@
+package fair
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+func newServer() *Server {
+	began := time.Now()
+	return NewServer(func() time.Duration { return time.Since(began) })
+}
+
+// logged notes one write of n bytes, with depth of them in flight.
+func logged(v *Volume, n int64, depth record.Seq) {
+	r := new(record.Record)
+	r.Kind, r.Length, r.Seq = record.KindWrite, n, 1000+depth
+	v.Logged([]*record.Record{r}, 1000)
+}
+
+func TestMembersLearnOfQuietVolumesOnOtherServers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		master, slave, reports := newServer().NewVolume(nil), newServer(), 0
+		busy := slave.NewVolume(func(n Neighbours) { reports++; master.Hear(record.ServerID{'b'}, n) })
+		logged(busy, 4096, 128)
+		logged(slave.NewVolume(nil), 4096, 1)
+		for range 10 {
+			logged(busy, 4096, 128)
+		}
+		if got := master.Background.Portion(4 << 20); reports != 1 || !master.Clients.Crowded() || got != windowMin {
+			t.Errorf("after %d reports, a step takes %d bytes", reports, got)
+		}
+		if time.Sleep(reportedFor); master.Clients.Crowded() {
+			t.Error("the report of a silent server still counts")
+		}
+	})
+}
+
+// The bubble fails the test if any request waits for ever.
+func TestEveryRequestPassesOrIsCancelled(t *testing.T) {
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	synctest.Test(t, func(t *testing.T) {
+		v := newServer().NewVolume(func(Neighbours) {})
+		var all sync.WaitGroup
+		for i := range uint64(12) {
+			r := rand.New(rand.NewPCG(seed, i))
+			all.Go(func() {
+				for range 50 {
+					v.Hear(record.ServerID{'b'}, Neighbours{Writes: uint32(r.IntN(20) * 100), Busy: r.Uint32N(3)})
+					ctx, cancel := context.WithTimeout(t.Context(), ms<<r.IntN(14))
+					if end, err := v.Background.Step(ctx, 512<<r.IntN(17)); err == nil {
+						if time.Sleep(ms << r.IntN(13) / 2); r.IntN(4) > 0 {
+							end()
+						}
+					}
+					cancel()
+				}
+			})
+		}
+		all.Wait()
+		synctest.Wait()
+		if g := &v.Background; g.turns.inFlight != 0 || g.turns.spent != 0 || g.turns.stalled || len(g.waiting) != 0 {
+			t.Errorf("%d wait at an idle gate: %+v", len(g.waiting), g.turns)
+		}
+	})
+}

@@ -1,0 +1,36 @@
+package fair
+
+import "time"
+
+// The package's limits. Work is measured as cost: its bytes plus requestCost for each request.
+const (
+	// requestCost is the number of bytes that take as long to replicate as the fixed work of a request.
+	requestCost = 12 << 10
+	// quietMax is the most that a quiet volume has in flight: 16 writes of 4 KiB.
+	quietMax = 256 << 10
+	// busyFor is how long a volume counts as busy after it exceeded quietMax. It outlasts a rest.
+	busyFor = 150 * time.Millisecond
+	// period is the unit in which quiet writes are counted. They count for this period and the next.
+	period = 500 * time.Millisecond
+	// pausedAfter is the time without a quiet write after which the rests end. The windows remain.
+	pausedAfter = 100 * time.Millisecond
+
+	// windowMin and windowMax bound the cost of one turn.
+	windowMin = 1 << 20
+	windowMax = 64 << 20
+	// turnGoal is how long a turn should take at most, since a quiet write may wait for all of it.
+	turnGoal = 2500 * time.Microsecond
+	// farAway is the duration of the fastest turn above which distance or a slow fsync may be the cause.
+	farAway = 6 * time.Millisecond
+	// relearnAfter is the number of turns after which the window starts again at windowMin.
+	relearnAfter = 128
+	// restMax bounds a rest, unless the turn itself took longer.
+	restMax = 100 * time.Millisecond
+	// stalledAfter is how long a turn may go without a completion. Then all requests pass, because one of them may
+	// be the cure, such as a trim on a full disk.
+	stalledAfter = time.Second
+
+	// A server reports its quiet volumes every reportEvery, and its peers believe that for reportedFor.
+	reportEvery = 100 * time.Millisecond
+	reportedFor = 500 * time.Millisecond
+)

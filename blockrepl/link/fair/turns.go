@@ -1,0 +1,130 @@
+package fair
+
+import "time"
+
+// turns decides when the requests of one load may start.
+type turns struct {
+	inFlight int64
+	window   window
+
+	// A stall writes off the requests in flight, and all further ones until any request is done. Otherwise a single
+	// one that hangs would keep every later turn from ending.
+	stalls  uint64
+	stalled bool
+
+	// The current turn, if spent is not 0.
+	spent int64 // the cost that it has admitted
+	began time.Duration
+	moved time.Duration // its last completion
+
+	// The rest after the previous turn, if restUntil is not 0.
+	took      time.Duration
+	restUntil time.Duration
+	latest    time.Duration // other busy loads cannot extend the rest beyond this
+}
+
+// ticket is an admitted request.
+type ticket struct {
+	cost   int64 // 0 if it was written off from the start
+	stalls uint64
+}
+
+// start counts a request as in flight.
+func (t *turns) start(cost int64) ticket {
+	if t.stalled {
+		cost = 0
+	}
+	t.inFlight += cost
+	return ticket{cost, t.stalls}
+}
+
+// unhindered reports whether a request passes whatever the time and the neighbours.
+func (t *turns) unhindered(cost int64) bool {
+	return t.stalled || t.spent == 0 && t.restUntil == 0 && t.inFlight+cost <= quietMax
+}
+
+// admit returns 0 if a request may start, which it then must. Otherwise it returns the time at which to ask again. The
+// end of a turn is a reason to ask earlier.
+func (t *turns) admit(now time.Duration, cost int64, n Neighbours) (again time.Duration) {
+	if n.Writes == 0 {
+		t.spent, t.restUntil, t.window = 0, 0, window{}
+		return 0
+	}
+	if t.restUntil != 0 {
+		// A turn that starts during another load's turn would double the wait of a quiet write.
+		if until := max(t.restUntil, min(n.busyAt+t.took, t.latest)); now < until {
+			return until
+		}
+		t.restUntil = 0
+	}
+	if t.unhindered(cost) {
+		return 0
+	}
+	if t.spent == 0 {
+		t.spent, t.began, t.moved = t.inFlight, now, now
+	}
+	switch {
+	case t.inFlight == 0 || t.spent+cost <= t.window.size():
+		t.spent += cost
+	case now < t.moved+stalledAfter:
+		return t.moved + stalledAfter
+	default:
+		*t = turns{stalls: t.stalls + 1, stalled: true}
+	}
+	return 0
+}
+
+// done ends a request, and with the last one the turn. It uses now and n only during a turn.
+func (t *turns) done(now time.Duration, k ticket, n Neighbours) {
+	if t.stalled = false; k.stalls == t.stalls {
+		t.inFlight -= k.cost
+	}
+	if t.moved = now; t.inFlight > 0 || t.spent == 0 {
+		return
+	}
+	// A rest would only prolong the pause of a failover or a freeze.
+	if t.took = now - t.began; t.took < stalledAfter {
+		t.window.learn(t.spent, t.took)
+		d := rest(t.took, n)
+		t.restUntil, t.latest = now+d, now+d+min(max(d, t.took), restMax)
+	}
+	t.spent = 0
+}
+
+// rest returns the pause after a turn. All busy loads together get half of the time, or more if the quiet volumes
+// write too seldom to use their half.
+func rest(took time.Duration, n Neighbours) time.Duration {
+	use := min(1, float64(n.Writes)*2*took.Seconds())
+	return time.Duration(min(float64(took)*(2*float64(n.Busy)+1)*use, float64(max(restMax, took))))
+}
+
+// window is the size of a turn. It grows while that costs the neighbours nothing: on fast servers, and where a turn
+// mostly waits for a distant peer.
+type window struct {
+	doublings int
+	fastest   time.Duration
+	turns     int
+}
+
+func (w *window) size() int64 { return windowMin << w.doublings }
+
+// learn adapts the window to a turn.
+func (w *window) learn(spent int64, took time.Duration) {
+	if spent <= w.size()/2 {
+		return
+	}
+	if w.turns++; w.turns == 1 || took < w.fastest {
+		w.fastest = took
+	}
+	far := w.fastest >= farAway
+	switch {
+	case w.turns == relearnAfter:
+		*w = window{}
+	case took <= turnGoal/2, far && took <= w.fastest*5/4:
+		if w.size() < windowMax {
+			w.doublings++
+		}
+	case took > turnGoal && (!far || took > w.fastest*3/2):
+		w.doublings = max(0, w.doublings-1)
+	}
+}
