@@ -81,6 +81,10 @@ const (
 	// EventCameBackEmpty: the server started with a new data directory, and its former one had volumes (held).
 	EventCameBackEmpty EventKind = "came-back-empty"
 
+	EventDiskFailed EventKind = "disk-failed" // one of the server's disks is missing, wrong, failed or hung (disk, state, reason, next)
+	EventDiskBack   EventKind = "disk-back"   // it works again, or was replaced (disk)
+	EventRebuild    EventKind = "rebuild"     // the server rebuilds its copy on another of its disks (disk)
+
 	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks, follow, iops, bandwidth_bytes).
 	EventSettings EventKind = "settings"
 
@@ -105,6 +109,7 @@ var EventKinds = []EventKind{
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkLost, EventArchiveGap,
 	EventSettings,
+	EventDiskFailed, EventDiskBack, EventRebuild,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,
 }

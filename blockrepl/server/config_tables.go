@@ -101,7 +101,7 @@ func (s *Server) isIn(o *VolumeOptions, path string) bool {
 	if err != nil || len(expect.Samples) == 0 {
 		return false
 	}
-	img, err := s.opt.OpenImage(image.Options{Path: path, Size: expect.Size})
+	img, _, err := s.openImage(image.Options{Path: path, Size: expect.Size})
 	if err != nil {
 		return false
 	}

@@ -6,7 +6,8 @@
 // A write whose Done was called with nil is fsynced in the journal of every in-sync server, is ordered
 // identically on all servers, and is visible to every later read. A request that cannot proceed (no master,
 // fenced, stopping) never gets an error reply: it waits, and eventually its connection is closed. A disk
-// failure takes this server out of the volume until a restart; the status and the log show the reason.
+// failure takes this server out of the volume until a restart, unless the image is on one of Options.Disks;
+// the status and the log show the reason.
 //
 // # What it does not promise
 //
@@ -24,6 +25,7 @@
 //	        │    └─ Conn …            one for each client's connection
 //	        ├─ peer.Link …  one for each other server: reader, writer, watch
 //	        ├─ datadir.Dir  the server's identity and each journal's high-water mark
+//	        ├─ disks.Set    the disks of the images; disks.Keeper brings back the copies of one that fails
 //	        └─ space.Watch  free space for new writes
 //
 // # Files

@@ -1,10 +1,12 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,8 +14,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -142,6 +146,22 @@ func (s *Server) needsSpace(e *datadir.Entry, path string) (bytes int64, err err
 
 // shares reports whether a new image at path could share the blocks of v's.
 func (s *Server) shares(v *Volume, path string) bool {
+	if s.disks.Several() || s.disks.Linked(v.opt.Image) {
+		return s.sharingDisk(v) != ""
+	}
+	return s.sharesInData(v, path)
+}
+
+// sharingDisk returns the disk of v if a clone may stay there and share its blocks, or "".
+func (s *Server) sharingDisk(v *Volume) string {
+	d, _ := s.disks.Get(s.disks.Of(v.opt.Image))
+	if d.State == disks.OK && !d.Draining && (s.disks.Shares(v.opt.Image) || d.Name == disks.Data && s.sharesInData(v, v.opt.Image)) {
+		return d.Name
+	}
+	return ""
+}
+
+func (s *Server) sharesInData(v *Volume, path string) bool {
 	if !s.opt.Pool.IsZero() || !v.pool.IsZero() {
 		return v.pool == s.opt.Pool
 	}
@@ -157,17 +177,52 @@ func (h draftServer) Remove(path string) error          { return h.s.lifecycle.R
 func (h draftServer) Has(id record.VolumeID) bool       { return h.s.lifecycle.Has(id) }
 
 func (h draftServer) Open(path string, size int64, from *image.Image) (img *image.Image, snapshot bool, err error) {
-	if h.s.lvm.CanSnapshot(from.Path()) {
+	s := h.s
+	all := s.all()
+	i := slices.IndexFunc(all, func(v *Volume) bool { return v.img == from })
+	if i < 0 {
+		return nil, false, fmt.Errorf("%w: server %s has closed its copy of the source", ErrNotFound, s.opt.ID)
+	}
+	source := all[i]
+	if err := s.placeDraft(path, size, source); err != nil {
+		return nil, false, err
+	}
+	if snapshot = !source.pool.IsZero() && s.disks.CanSnapshot(source.opt.Image, path); snapshot {
 		if err := from.Sync(); err != nil { // a snapshot does not see the page cache
 			return nil, false, err
 		}
-		if err := h.s.lvm.Snapshot(from.Path(), path); err != nil {
+		if err := s.disks.Snapshot(source.opt.Image, path); err != nil {
 			return nil, false, err
 		}
-		snapshot = true
 	}
-	img, _, err = h.s.openImage(image.Options{Path: path, Size: size, Create: !snapshot})
+	img, _, err = s.openImage(image.Options{Path: path, Size: size, Create: !snapshot})
 	return img, snapshot, err
+}
+
+// placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
+// of the clone's tags. Otherwise it goes where its partial volume is.
+func (s *Server) placeDraft(path string, size int64, source *Volume) error {
+	if !s.disks.Several() {
+		return nil
+	}
+	like, near := source, ""
+	name, _, _ := strings.Cut(filepath.Base(path), ".img~")
+	if partial := s.Volume(name + client.PartialSuffix); partial != nil {
+		like, near = partial, s.disks.Of(partial.opt.Image)
+	}
+	q := s.needOf(size, cmp.Or(lifecycleVolume{like}.Standing().Roster.Tags, like.opt.Placement.Tags), record.VolumeID{})
+	list, tags := diskServer{s}.Fitting()
+	if d := placement.FindDisk(list, s.sharingDisk(source)); d != nil {
+		if _, err := placement.ChooseDisk([]placement.Disk{{Tags: d.Tags}}, tags, q); err == nil {
+			return s.disks.Place(path, d.Name)
+		}
+	}
+	q.NearDisk = near
+	d, err := s.chooseDisk(q)
+	if err != nil {
+		return err
+	}
+	return s.disks.Place(path, d.Name)
 }
 
 // CheckSpace leaves the reserve to the volumes that have clients.

@@ -18,9 +18,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
-	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -177,27 +177,23 @@ func (h healHost) Load(volume record.VolumeID) (load placement.Load, unfit strin
 	if err != nil {
 		return load, "unreadable disk"
 	}
-	load.TotalBytes = max(free, image.SpaceNeedOf(dir, 0).Total)
-	imageFree := free
-	if !s.opt.Pool.IsZero() {
-		if imageFree, load.TotalBytes, err = s.lvm.Space(s.opt.Pool); err != nil {
+	if !s.opt.Pool.IsZero() && !s.disks.Several() {
+		imageFree, _, err := s.lvm.Space(s.opt.Pool)
+		if err != nil {
 			unfit = "unusable thin pool"
 		}
 		free = min(free, imageFree)
 	}
-	load.FreeBytes = max(0, imageFree-space.ImageReserve(load.TotalBytes))
-	var unallocated int64
+	load.Disks = s.fittingDisks(volume)
+	for _, d := range load.Disks { // a master of 0.2.0 sees the disk with the most space
+		if len(load.Disks) == 1 && d.Name == disks.Data || d.Unfit == "" && !d.Draining && d.FreeBytes >= load.FreeBytes {
+			load.TotalBytes, load.FreeBytes, load.SizeBytes = d.TotalBytes, d.FreeBytes, d.SizeBytes
+		}
+	}
 	for _, v := range s.all() {
 		if load.Volumes++; (healVolume{v}).Leads() {
 			load.Masters++
 		}
-		if v.Exported() && filepath.Dir(v.opt.Image) == dir && v.pool == s.opt.Pool {
-			size := max(v.Size(), v.opt.Size)
-			load.SizeBytes, unallocated = load.SizeBytes+size, unallocated+v.freeSpace.Left(size)
-		}
-	}
-	if load.TotalBytes > imageFree { // the disk counts blocks that clones share once
-		load.SizeBytes = min(load.SizeBytes, load.TotalBytes-imageFree+unallocated)
 	}
 	switch {
 	case load.Volumes >= datadir.VolumesMax:
@@ -206,7 +202,7 @@ func (h healHost) Load(volume record.VolumeID) (load placement.Load, unfit strin
 		unfit, load.Full = "full disk", true
 	}
 	if !volume.IsZero() {
-		if load.FreeBytes += h.formerCopy(volume); load.Full {
+		if load.Full {
 			volume = record.VolumeID{} // reusing its former copy is no way out
 		}
 		load.Kept = h.largestKept(volume)
@@ -247,14 +243,15 @@ func (h healHost) largestKept(except record.VolumeID) (name string) {
 // imageBytes returns the allocated size of an image in the data directory, or 0 if there is none. If the
 // allocation is unknown, it returns the full size.
 func (h healHost) imageBytes(e *datadir.Entry) int64 {
-	path := e.Path(h.s.opt.DataDir)
-	if e.IsRemoved() {
-		path = e.Aside(path)
-	}
+	path := h.s.handleOf(e)
 	if filepath.Dir(path) != h.s.opt.imageDir() || !h.s.lifecycle.IsThere(path) {
 		return 0
 	}
-	if lv, ok := lvm.Linked(path); ok {
+	if h.s.disks.Linked(path) {
+		if bytes, ok := h.s.disks.Allocated(path); ok {
+			return bytes
+		}
+	} else if lv, ok := lvm.Linked(path); ok {
 		if bytes, err := h.s.lvm.Allocated(lv); err == nil {
 			return bytes
 		}

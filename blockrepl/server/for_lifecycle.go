@@ -180,7 +180,13 @@ func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	if err := s.hasPlace(&o); err != nil {
 		return err
 	}
-	if !s.opt.Pool.IsZero() && s.lvm.Holds(o.Image) && !slices.Contains(e.Witnesses, s.opt.ID) {
+	switch {
+	case slices.Contains(e.Witnesses, s.opt.ID):
+	case s.needsDisk(o.Image):
+		if _, err := s.diskSpace(e, 0); err != nil {
+			return err
+		}
+	case !s.opt.Pool.IsZero() && s.lvm.Holds(o.Image):
 		if err := s.lvm.CheckPool(); err != nil {
 			return err
 		}
@@ -230,6 +236,9 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 	need, err := s.needsSpace(e, path)
 	if err != nil {
 		return free, err
+	}
+	if s.needsDisk(path) || s.disks.Linked(path) {
+		return s.diskSpace(e, need)
 	}
 	if s.lvm.Holds(path) && !s.opt.Pool.IsZero() {
 		return s.poolSpace(need)
@@ -435,6 +444,7 @@ func (v *Volume) invite(ctx context.Context, id record.ServerID, role roster.Rol
 		return err
 	}
 	e := lifecycleVolume{v}.Entry()
+	e.Placement.Tags = view.Config.Tags // they select its disk
 	if v.inDataDir() {
 		e.Image = "" // after a rename, Image is a path in this server's data directory
 	}

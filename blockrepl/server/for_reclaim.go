@@ -5,9 +5,11 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -28,12 +30,29 @@ func (f formerCopies) Offers() (list []reclaim.Offer) {
 		return nil
 	}
 	for _, e := range f.s.lifecycle.Removed() {
-		if _, thin := lvm.Linked(e.Aside(e.Path(f.s.opt.DataDir))); e.IsFormerCopy() && !thin {
+		if _, thin := lvm.Linked(e.Aside(e.Path(f.s.opt.DataDir))); e.IsFormerCopy() && !thin && !f.s.disks.Linked(f.s.handleOf(&e)) {
 			bytes := healHost(f).imageBytes(&e)
 			list = append(list, reclaim.Offer{Class: reclaim.Former, Bytes: bytes, Give: func() bool { return f.discard(&e, bytes) }})
 		}
 	}
 	return list
+}
+
+// runOnDisks deletes the former copies on each disk that is nearly full, until ctx ends.
+func (f formerCopies) runOnDisks(ctx context.Context) {
+	for clock.Sleep(ctx, f.s.opt.PeerTimeout/2) {
+		if !f.s.disks.Several() {
+			continue
+		}
+		for _, e := range f.s.lifecycle.Removed() {
+			if handle := f.s.handleOf(&e); e.IsFormerCopy() && f.s.disks.Linked(handle) {
+				d, _ := f.s.disks.Get(f.s.disks.Of(handle))
+				if d.State == disks.OK && d.FreeBytes < 2*space.ImageReserve(d.TotalBytes) {
+					f.discard(&e, 0) // the journal's disk gains nothing
+				}
+			}
+		}
+	}
 }
 
 // discard deletes a former copy if every member reports the volume as healthy.

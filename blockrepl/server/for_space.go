@@ -42,7 +42,11 @@ func (v *Volume) watchSpace() {
 		v.freeSpace = v.s.space.Add(spaceAdapter{v}, nil, "")
 		return
 	}
-	v.freeSpace = v.s.space.Add(spaceAdapter{v}, v.img, v.imagePlace())
+	place := v.imagePlace()
+	if !v.s.disks.Linked(v.opt.Image) {
+		place = space.DirOf(place)
+	}
+	v.freeSpace = v.s.space.Add(spaceAdapter{v}, v.img, place)
 }
 
 // fullDisks tracks the file systems that have too little free space for client writes.
@@ -59,7 +63,10 @@ type fullDisk struct {
 
 // fileSystemOf returns the same key for all directories on one file system, such as the journal's and an
 // image's.
-func fileSystemOf(dir string) string {
+func (s *Server) fileSystemOf(dir string) string {
+	if _, ok := s.disks.At(dir); ok {
+		return dir // it may hang
+	}
 	var st unix.Stat_t
 	if unix.Stat(dir, &st) != nil {
 		return dir
@@ -90,7 +97,7 @@ func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 		s.emit(client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventDiskFull, Args: args,
 			Fact: s.opt.ID.String() + " disk " + path + "=" + string(kind)})
 	}
-	at := fileSystemOf(d.Path)
+	at := s.fileSystemOf(d.Path)
 	for on, f := range s.full.by {
 		maps.DeleteFunc(f.found, func(by *Volume, _ bool) bool {
 			return by == v && (on != at || !d.Short()) || s.volumesNow().byTag[by.tag] != by // it was removed

@@ -39,7 +39,7 @@ func (v *Volume) openSums(start *saved.Start) {
 		_ = v.s.data.Sums.Remove(v.log.Load().Volume()) // they would be outdated
 		return
 	}
-	unused := !v.opt.drafted && (start.Hard.State.Epoch.IsZero() || v.img.Blank() && start.Last.Seq == 0)
+	unused := !v.opt.drafted && (start.Hard.State.Epoch.IsZero() || v.img.Blank() && (start.Last.Seq == 0 || v.awaitsResync(start)))
 	v.img.UseSums(v.s.data.Sums.Open(sums.Options{
 		ID: v.log.Load().Volume(), Blocks: (v.img.Size() + image.BlockBytes - 1) / image.BlockBytes,
 		Least: apply.SumsStamp(start.Hard.Image), Anew: unused || v.img.Created(), Blank: v.img.Blank(), Logger: v.logr,

@@ -24,6 +24,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/journal"
@@ -42,6 +43,8 @@ type Options struct {
 	WriteTwice bool
 	// Pool is the thin pool for new images; zero: they are files in DataDir.
 	Pool lvm.Name
+	// Disks, if there are any, take the new images instead.
+	Disks []disks.Config
 
 	Peers   string            // address to listen on for other servers; "" with a single server
 	Servers []ServerAddr      // seed the directory; itself included
@@ -82,6 +85,7 @@ type Options struct {
 	Net         Net
 	OpenJournal func(journal.Options) (*journal.Journal, error)
 	OpenImage   func(image.Options) (*image.Image, error)
+	DiskHost    disks.Host // for Disks, and the links to them
 	// AfterStep, if not nil, inspects a volume's state machine after each event. Simulators check its invariants.
 	AfterStep func(*replica.Replica)
 }
@@ -179,6 +183,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.OpenImage == nil {
 		o.OpenImage = image.Open
+	}
+	if o.DiskHost == nil {
+		o.DiskHost = disks.OS{Files: o.Files, Image: o.OpenImage}
 	}
 	o.Volumes, o.Unlisted = o.withDefaults(o.Volumes), o.withDefaults(o.Unlisted)
 }

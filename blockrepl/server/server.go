@@ -27,6 +27,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
@@ -39,7 +40,7 @@ import (
 // other servers.
 //
 //	NewServer   checks the options; touches nothing
-//	Start       1 lock, identity, marks   2 journal   3 images, volumes
+//	Start       1 lock, identity, marks   2 journal   3 disks, images, volumes
 //	            4 volumes run   5 free space is watched   6 links
 //	Stop        1 handover, while everything runs   2 clients are sent away
 //	            3 images are applied and fsynced    4 links end   5 volumes end
@@ -63,6 +64,8 @@ type Server struct {
 	trust      *trust.Guard
 	healer     *heal.Healer
 	lvm        *lvm.Store
+	disks      *disks.Set
+	keeper     *disks.Keeper
 	drafts     *draft.Drafts
 	logs       atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
 	tables     atomic.Pointer[tables]
@@ -131,6 +134,9 @@ func (s *Server) start(ctx context.Context) error {
 	if err := s.openData(); err != nil {
 		return err
 	}
+	if err := s.openDisks(); err != nil {
+		return err
+	}
 	if err := s.openDirectory(); err != nil {
 		return err
 	}
@@ -157,6 +163,8 @@ func (s *Server) start(ctx context.Context) error {
 	s.Go(s.trust.Run)
 	s.lifecycle.Start()
 	s.Go(s.runDrafts)
+	s.Go(s.keeper.Run)
+	s.Go(formerCopies{s}.runOnDisks)
 	s.reclaim.Add(formerCopies{s})
 	s.background.Go(func() { s.reclaim.Run(s.running) })
 	s.background.Go(func() { s.healer.Run(s.running) })
@@ -217,7 +225,9 @@ func (s *Server) openVolumes() (err error) {
 		if err != nil && !v.fault.retrying() {
 			broken = append(broken, err)
 		}
-		list = append(list, v)
+		if list = append(list, v); s.disks.Several() { // the choice of the next disk must count it
+			s.set.Store(newVolumeSet(list))
+		}
 	}
 	s.set.Store(newVolumeSet(list))
 	if len(broken) == len(list) {
@@ -337,6 +347,9 @@ func (s *Server) closeAll(graceful bool) error {
 	if s.quit != nil {
 		s.quit()
 		s.background.Wait()
+	}
+	if s.disks != nil {
+		s.disks.Close()
 	}
 	if s.journal != nil {
 		keep("close journal", s.journal.Close())

@@ -48,7 +48,7 @@ func (s *Server) openCatalog() error {
 		return err
 	}
 	s.lifecycle = lifecycle.New(lifecycle.Options{
-		ID: s.opt.ID, Server: lifecycleServer{s}, Data: s.opt.DataDir, Catalog: s.data.Catalog, Files: s.opt.Files, LVM: s.lvm, PeerTimeout: s.opt.PeerTimeout,
+		ID: s.opt.ID, Server: lifecycleServer{s}, Data: s.opt.DataDir, Catalog: s.data.Catalog, Files: s.opt.Files, Images: s.disks, PeerTimeout: s.opt.PeerTimeout,
 		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory,
 	}, list)
 	for _, t := range slices.Concat(s.opt.Volumes, s.opt.Unlisted) {

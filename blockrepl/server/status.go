@@ -49,6 +49,7 @@ type Local struct {
 
 	Retry         time.Duration         // the longest interval between attempts to open the image
 	Late          string                // the last error of opening it, while it is being retried
+	DiskNext      string                // the next step, if that is because of its disk
 	Unseen        string                // why the image is distrusted, while it is being scanned for content
 	JournalFull   bool                  // numbered records are waiting in memory for space
 	ImageFull     bool                  // committed records are waiting for space in the image
@@ -95,7 +96,10 @@ func (v *Volume) Local() Local {
 	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil {
-		l.Late = *why
+		obstacle, next := v.diskAdvice()
+		if l.Late, l.DiskNext = *why, next; obstacle != "" {
+			l.Late += "; " + obstacle
+		}
 	}
 	if v.scanning.Load() {
 		l.Unseen = unseen(v.opt.Image)

@@ -121,7 +121,12 @@ func newVolume(s *Server, opt VolumeOptions) (*Volume, error) {
 
 // openAll opens the log and the image, and builds the state machine.
 func (v *Volume) openAll(logs *datadir.FoundLogs, wantsImage bool) error {
-	saved, broken := opener{Volume: v, wantsImage: wantsImage}.open(logs)
+	return v.openWith(opener{wantsImage: wantsImage}, logs)
+}
+
+func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
+	o.Volume = v
+	saved, broken := o.open(logs)
 	v.assemble(saved)
 	if broken == nil {
 		return nil
@@ -232,6 +237,7 @@ func (v *Volume) untilStop() (context.Context, context.CancelFunc) {
 type fault struct {
 	journal, image sync.Once
 	reason         atomic.Pointer[string] // of the first failure; nil before
+	inJournal      atomic.Bool
 	happened       chan struct{}          // closed at the first failure
 	openErr        atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
 }
@@ -241,6 +247,8 @@ func (f *fault) record(what string, err error, first func(why string)) {
 	once := &f.journal
 	if what == "image" {
 		once = &f.image
+	} else {
+		f.inJournal.Store(true)
 	}
 	once.Do(func() {
 		why := fmt.Sprintf("%s: %v", what, err)
@@ -250,6 +258,9 @@ func (f *fault) record(what string, err error, first func(why string)) {
 		first(why)
 	})
 }
+
+// onlyImage reports whether the image has failed, and the journal has not.
+func (f *fault) onlyImage() bool { return f.reason.Load() != nil && !f.inJournal.Load() }
 
 // openFailed notes a failed attempt to open the image.
 func (f *fault) openFailed(e *failure) { f.openErr.Store(new(e.what + ": " + e.err.Error())) }

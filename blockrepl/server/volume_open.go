@@ -28,6 +28,10 @@ type opener struct {
 	*Volume
 	retried    bool // an earlier attempt has logged the findings
 	wantsImage bool // open the image even if the saved role is witness
+	// closed, if not nil, is why the image is to stay closed.
+	closed error
+	// rebuildOn, if not "", is the disk on which the copy gets a new image.
+	rebuildOn string
 }
 
 // failure names the part that failed.
@@ -103,6 +107,9 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 // recreated, since its disk may not be mounted yet. An image is distrusted if it is empty, has content
 // unknown to the journal, or differs from the samples of the last checkpoint.
 func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
+	if v.closed != nil {
+		return v.closed
+	}
 	known := !start.Hard.State.Epoch.IsZero()
 	if start.DistrustReason == "" && known && start.Last.Seq == 0 && len(start.Hard.Epochs) == 0 && !start.Hard.State.HasInSync(v.s.opt.ID) {
 		// A witness that becomes a copy needs a resync, but has lost nothing. A reason that is new to the state
@@ -125,13 +132,16 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	if known {
 		o.OnCreate = func(empty bool) error {
-			if !empty && start.Last.Seq != 0 { // a witness that becomes a copy never had one
+			if !empty && start.Last.Seq != 0 && !v.awaitsResync(start) { // a witness that becomes a copy never had one
 				return imageLost(v.opt.Image)
 			}
 			return v.emptied(start)
 		}
 	}
-	img, pool, err := v.s.openImage(o)
+	if err := v.rebuild(start); err != nil {
+		return err
+	}
+	img, pool, err := v.s.placeAndOpen(o, v.s.needOf(size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Heritage.Source))
 	if err != nil {
 		return err
 	}
@@ -161,6 +171,23 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	return nil
 }
 
+// rebuild points the handle at a new image. The copy is distrusted first, so that no crash leaves an empty image
+// that passes for it.
+func (v opener) rebuild(start *saved.Start) error {
+	if v.rebuildOn == "" {
+		return nil
+	}
+	if err := v.distrust(start, "its disk "+v.s.disks.Of(v.opt.Image)+" was given up"); err != nil {
+		return err
+	}
+	return v.s.disks.Rebuild(v.opt.Image, v.rebuildOn)
+}
+
+// awaitsResync reports whether a copy on one of the disks is distrusted, so that its content no longer matters.
+func (v *Volume) awaitsResync(start *saved.Start) bool {
+	return cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" && v.s.disks.Linked(v.opt.Image)
+}
+
 func imageLost(path string) error {
 	return fmt.Errorf("%w: mount its disk or correct the path; if it is lost, make an empty file, as the user that the server runs as, to be filled from another server: touch %s", fs.ErrNotExist, path)
 }
@@ -179,7 +206,12 @@ func (v opener) emptied(start *saved.Start) error {
 	if start.DistrustReason != "" {
 		return nil // already distrusted
 	}
-	start.DistrustReason = fmt.Sprintf("the image %s was empty", v.opt.Image)
+	return v.distrust(start, fmt.Sprintf("the image %s was empty", v.opt.Image))
+}
+
+// distrust durably records that the copy must be resynced.
+func (v opener) distrust(start *saved.Start, why string) error {
+	start.DistrustReason = why
 	h := start.Hard
 	h.DistrustReason = start.DistrustReason
 	p, err := v.log.Load().Write(journal.Batch{Meta: datadir.MetaOps(&saved.Store{Hard: &h}), Urgent: true})

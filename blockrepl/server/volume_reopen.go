@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"errors"
+	"log/slog"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -15,7 +17,7 @@ import (
 // witness and the operator has made it a copy. Does: opens the volume again, and replaces the old one. Goes
 // to: the server's volume set and its open links.
 //
-// A volume that fails later is not retried: it needs a redo, and a failed fsync is final.
+// A volume that fails later is retried only by disks.Keeper, which first has it closed: it needs a redo.
 
 // volumeSet is an immutable set of a server's volumes.
 type volumeSet struct {
@@ -52,30 +54,50 @@ func (s *Server) all() []*Volume { return s.volumesNow().list }
 // because opening a device may hang.
 func (s *Server) retryOpen(ctx context.Context, v *Volume, wantsImage bool) {
 	for wait := reopenMin; clock.Sleep(ctx, wait); wait = min(2*wait, reopenMax) {
-		again, broken := v.reopen(wantsImage)
-		if broken != nil {
-			v.fault.openFailed(broken)
-			continue
+		if s.disks.Linked(v.opt.Image) {
+			return // disks.Keeper takes over
 		}
-		if !s.exchange(ctx, v, again) {
-			again.stop(false) // the server stops, or the volume was removed
+		if err := s.openAgain(ctx, v, opener{wantsImage: wantsImage}, s.logs.Load()); err == nil || errors.Is(err, ErrStopped) {
 			return
 		}
-		again.logr.Info("image could be opened; the volume takes part now", "image", v.opt.Image)
-		again.emit(client.StateChange{Kind: client.EventRecovered, Text: "the image could be opened; the volume takes part here again"})
-		v.stop(true)
-		return
 	}
 }
 
-// reopen is like newVolume, but does not repeat the first attempt's log lines.
-func (v *Volume) reopen(wantsImage bool) (*Volume, *failure) {
-	again := bareVolume(v.s, v.options())
-	saved, broken := opener{Volume: again, retried: true, wantsImage: wantsImage}.open(v.s.logs.Load())
-	if broken == nil {
-		again.assemble(saved)
+// openAgain replaces a volume without an image. It does not repeat the first attempt's log lines.
+func (s *Server) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir.FoundLogs) error {
+	again := bareVolume(s, v.options())
+	o.Volume, o.retried = again, true
+	saved, broken := o.open(logs)
+	if broken != nil {
+		if v.fault.openFailed(broken); again.img != nil {
+			_ = again.img.Close() // nothing was written
+		}
+		return broken.err
 	}
-	return again, broken
+	if again.assemble(saved); !s.exchange(ctx, v, again) {
+		again.stop(false) // the server stops, or the volume was removed
+		return ErrStopped
+	}
+	e := client.StateChange{Kind: client.EventRecovered, Text: "the image could be opened; the volume takes part here again"}
+	if o.rebuildOn != "" {
+		e = client.StateChange{Kind: client.EventRebuild, Text: "the copy is being rebuilt on disk " + o.rebuildOn, Args: map[string]string{"disk": o.rebuildOn}}
+	}
+	again.logr.Info("image could be opened; the volume takes part now", "image", v.opt.Image)
+	again.emit(e)
+	v.stop(true)
+	return nil
+}
+
+// currentLogs finds the logs again, since a table's volume may have been created after the start.
+func (s *Server) currentLogs(v *Volume) *datadir.FoundLogs {
+	if !v.opt.UUID.IsZero() { // its log is found by that
+		return s.logs.Load()
+	}
+	logs, err := s.findLogs(slog.New(slog.DiscardHandler))
+	if err != nil { // opening it as new would forget its promises
+		return &datadir.FoundLogs{Damaged: map[string]error{v.Name(): err}}
+	}
+	return logs
 }
 
 // exchange replaces v with again. It does nothing and returns false if ctx has ended or v was removed.
@@ -137,11 +159,7 @@ func (s *Server) replaceWitness(v *Volume) *Volume {
 			}
 		}
 		again = bareVolume(s, v.options())
-		logs, err := s.findLogs(s.opt.Logger)
-		if err != nil { // opening it as new would forget its promises
-			logs = &datadir.FoundLogs{Damaged: map[string]error{v.Name(): err}}
-		}
-		_ = again.openAll(logs, true) // the volume reports its own failure and is retried
+		_ = again.openAll(s.currentLogs(v), true) // the volume reports its own failure and is retried
 		return s.replace(v, again)
 	})
 	return again

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a master that is about to make this witness a copy, and Server.Start. Does: makes sure that a witness
@@ -34,8 +35,10 @@ func (h lifecycleServer) TryImage(e *datadir.Entry, overwrite bool) error {
 			return fmt.Errorf("image %s belongs to volume %s", path, other.Name())
 		}
 	}
-	if err := image.MayCreate(path); err != nil && !s.lifecycle.IsThere(path) {
-		return err
+	if !s.lifecycle.IsThere(path) {
+		if err := image.MayCreate(path); err != nil {
+			return err
+		}
 	}
 	if s.lifecycle.IsThere(path) {
 		img, _, err := s.openImage(image.Options{Path: path, Size: e.Size, Create: true, OnCreate: func(bool) error { return errNoImageYet }})
@@ -51,14 +54,14 @@ func (h lifecycleServer) TryImage(e *datadir.Entry, overwrite bool) error {
 	} else if _, err := os.Readlink(path); err == nil {
 		return fmt.Errorf("image %s is a link to a missing file", path)
 	}
-	return s.tryNewImage(filepath.Join(filepath.Dir(path), trialImage), e.Size)
+	return s.tryNewImage(filepath.Join(filepath.Dir(path), trialImage), e.Size, e.Placement.Tags)
 }
 
-func (s *Server) tryNewImage(path string, size int64) error {
+func (s *Server) tryNewImage(path string, size int64, tags string) error {
 	if err := s.lifecycle.RemoveImage(path); err != nil { // a crash may have left it
 		return err
 	}
-	img, _, err := s.openImage(image.Options{Path: path, Size: size, Create: true})
+	img, _, err := s.placeAndOpen(image.Options{Path: path, Size: size, Create: true}, s.needOf(size, tags, record.VolumeID{}))
 	if err == nil {
 		err = img.Close()
 	}

@@ -81,9 +81,11 @@ var layers = map[string][]string{
 	"blockrepl/link/scrub":                {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image", "blockrepl/link/fair"},
 	"blockrepl/core/placement":            {},
 	"blockrepl/base/atomicfile":           {},
+	"blockrepl/store/disks":               {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm"},
+	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
 	"blockrepl/cluster/heal":              {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
-	"blockrepl/cluster/lifecycle":         {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
+	"blockrepl/cluster/lifecycle":         {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
 	"blockrepl/cluster/archiver":          {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
 	"blockrepl/cluster/trust":             {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/base/logmerge":             {},
@@ -125,7 +127,7 @@ func floorOf(name string) int {
 }
 
 // pebbleUsers are the packages that may know pebble.
-var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "blockrepl/sim/servertest": true, "blockrepl/store/datadir/datadirtest": true, "bench": true, "cmd/blockrepl/internal/cmdtest": true}
+var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "blockrepl/sim/servertest": true, "blockrepl/store/datadir/datadirtest": true, "blockrepl/store/disks/diskstest": true, "bench": true, "cmd/blockrepl/internal/cmdtest": true}
 
 // impure lists the packages that a package of pure decisions must not import.
 var impure = map[string]bool{"net": true, "os": true, "sync": true, "sync/atomic": true, "math/rand": true, "math/rand/v2": true,

@@ -51,7 +51,11 @@ func (h *Healer) deductLocked(r *Reply, volume record.VolumeID, arrived map[reco
 	turns := 0
 	for id, held := range h.reservations {
 		if id != volume {
-			r.Load.FreeBytes, turns = max(0, r.Load.FreeBytes-max(0, held.Bytes-arrived[id])), turns+1
+			coming := max(0, held.Bytes-arrived[id])
+			r.Load.FreeBytes, turns = max(0, r.Load.FreeBytes-coming), turns+1
+			for i := range r.Load.Disks { // any of them may get the copy
+				r.Load.Disks[i].FreeBytes = max(0, r.Load.Disks[i].FreeBytes-coming)
+			}
 		}
 	}
 	r.Profile, r.Load.Busy = h.profileLocked(h.ID), turns >= h.settings.MovesPerServer

@@ -8,15 +8,16 @@ import (
 	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
 // Comes from: a volume that is removed, restored or deleted. Does: renames or deletes its image, which is a
-// file or a link of package lvm; never touches another device. Goes to: the file system.
+// file or a link of package lvm or disks; never touches another device. Goes to: the file system.
 
-// IsThere reports whether a file is at path. The link to an inactive logical volume counts.
+// IsThere reports whether a file is at path. The link to an inactive logical volume or an absent disk counts.
 func (l *Volumes) IsThere(path string) bool {
-	if _, linked := lvm.Linked(path); linked {
+	if _, linked := lvm.Linked(path); linked || l.Images.Linked(path) {
 		return true
 	}
 	f, err := l.Files.Open(path)
@@ -28,7 +29,8 @@ func (l *Volumes) IsThere(path string) bool {
 
 // IsDevice reports whether a block device that the operator provided is at path.
 func IsDevice(path string) bool {
-	if _, linked := lvm.Linked(path); linked {
+	_, onDisk := disks.Linked(path)
+	if _, thin := lvm.Linked(path); thin || onDisk {
 		return false
 	}
 	st, err := os.Stat(path)
@@ -51,7 +53,7 @@ func (l *Volumes) purge(e *datadir.Entry) error {
 
 // RemoveImage durably removes an image. A missing file is not an error.
 func (l *Volumes) RemoveImage(path string) error {
-	if err := l.LVM.Discard(path); err != nil {
+	if err := l.Images.Discard(path); err != nil {
 		return fmt.Errorf("remove image %s: %w", path, err)
 	}
 	err := l.Files.Remove(path)

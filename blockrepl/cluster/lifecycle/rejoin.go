@@ -101,6 +101,7 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 			continue
 		}
 		e := asCreated(a.Entry)
+		e.Placement.Tags = m.Roster.Tags // they select its disk
 		if path := e.Path(l.Data); m.Newcomer && e.Image == "" && l.IsThere(path) {
 			e.Image = filepath.Base(e.Aside(path)) // the resync would overwrite that file
 		}

@@ -13,7 +13,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -123,7 +122,7 @@ type Options struct {
 	Catalog     *datadir.Catalog
 	Directory   *directory.Directory
 	Files       datadir.Files
-	LVM         *lvm.Store
+	Images      Images
 	PeerTimeout time.Duration
 	Wall        func() time.Time // for displayed timestamps
 	Logger      *slog.Logger
@@ -132,6 +131,14 @@ type Options struct {
 	Changed func(was, e *datadir.Entry, remote bool)
 	// Evicted is called after a former copy is set aside. It must not block.
 	Evicted func(name string)
+}
+
+// Images knows the images that lie behind links.
+type Images interface {
+	// Linked reports whether path is a link to one of the server's disks. It does not touch that disk.
+	Linked(path string) bool
+	// Discard deletes the image behind a link, and may delete the link. It leaves other files alone.
+	Discard(path string) error
 }
 
 // Volumes manages the volumes of one server that were created, renamed or removed by command.
@@ -241,6 +248,16 @@ func (l *Volumes) lockNames(ctx context.Context, names ...string) (done func(), 
 		}
 		close(end)
 	}, nil
+}
+
+// Locked calls f while no command works on the volume of that name.
+func (l *Volumes) Locked(ctx context.Context, name string, f func() error) error {
+	done, err := l.lockNames(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer done()
+	return f()
 }
 
 // Has reports whether the catalog knows a volume, even a removed or damaged one.

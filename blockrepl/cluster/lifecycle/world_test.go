@@ -124,7 +124,7 @@ func (n *node) start() {
 	}
 	r.dir, _ = directory.Open(directory.Options{ID: n.id, Door: n.door, Host: directoryHost{r}, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
 		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c core.Claim) bool { return r.manager.HasUnlisted(c) }})
-	manager := New(Options{Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
+	manager := New(Options{Images: noLinks{}, Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
 	defer func() { // only now others reach it
 		n.w.mu.Lock()
 		r.manager = manager
@@ -500,3 +500,9 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 
 func (f *file) Sync() error  { return f.r.op(func() error { return nil }) }
 func (f *file) Close() error { return nil }
+
+// noLinks implements Images for plain files.
+type noLinks struct{}
+
+func (noLinks) Linked(string) bool   { return false }
+func (noLinks) Discard(string) error { return nil }

@@ -164,6 +164,9 @@ func (t *diagnosis) late(here *server.Local) {
 		return
 	}
 	next := t.say.Text("make the image available: the server opens it by itself within %s; if its path is wrong, correct the configuration and restart this server", here.Retry)
+	if here.DiskNext != "" {
+		next = t.say.Text("{at}%s", here.DiskNext)
+	}
 	if others := t.others(t.say.Self.String()); t.leads() && len(others) > 0 {
 		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl promote %s", strings.Join(others, " "), t.Name)
 	}

@@ -70,7 +70,8 @@ func (im *Image) writeBack(group []Change) {
 	d := im.osFile()
 	for i := 0; d != nil && i < len(group); i++ {
 		if c := &group[i]; c.Kind == record.KindWrite && c.Len >= writeBackLeast {
-			_ = unix.SyncFileRange(d.fd, c.Off, c.Len, unix.SYNC_FILE_RANGE_WRITE) // it only saves time
+			off, n := c.Off, c.Len
+			_ = im.await(func() error { return unix.SyncFileRange(d.fd, off, n, unix.SYNC_FILE_RANGE_WRITE) }) // it only saves time
 		}
 	}
 }
@@ -103,7 +104,7 @@ func (im *Image) mend(n int) {
 
 // cheapZero reports whether large ranges can be zeroed without writing them.
 func (im *Image) cheapZero() bool {
-	d, ok := im.disk.(*file)
+	d, ok := im.bare().(*file)
 	return ok && d.punches && !(d.keeps.Load() && d.noZero)
 }
 
@@ -147,6 +148,9 @@ func (im *Image) applyGroup(group []Change) error {
 	}
 	im.locks.lock(s)
 	defer im.locks.unlock(s)
+	if err := im.failed(); err != nil {
+		return err
+	}
 	if im.sums != nil {
 		if err := im.storeSums(); err != nil {
 			return err
@@ -175,8 +179,8 @@ func (im *Image) writeAll(runs []run) (*run, error) {
 		if r, err := im.writeEach(runs, true); err != nil {
 			return r, err
 		}
-		if d, plain := im.disk.(*file); plain {
-			if r, err := d.scatter(runs); err != nil {
+		if d, plain := im.bare().(*file); plain {
+			if r, err := im.scatter(d, runs); err != nil {
 				return r, err
 			}
 		}

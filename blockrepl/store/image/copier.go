@@ -53,8 +53,8 @@ type Copier struct {
 func NewCopier(to, from *Image, snapshot bool) *Copier {
 	c := &Copier{to: to, from: from, snapshot: snapshot, extents: extentsMost / 4}
 	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods do
-		if d, ok := from.disk.(*file); ok && !d.device && d.holes == nil {
-			c.source, _ = os.Open(fmt.Sprintf("/proc/self/fd/%d", d.fd))
+		if d, ok := from.bare().(*file); ok && !d.device && d.holes == nil {
+			c.source, _ = from.reopen(d, os.O_RDONLY)
 		}
 		return nil
 	})
@@ -65,7 +65,7 @@ func NewCopier(to, from *Image, snapshot bool) *Copier {
 // Close releases the Copier, and neither image.
 func (c *Copier) Close() {
 	if c.source != nil {
-		_ = c.source.Close() // it was only read
+		c.from.closeSecond(c.source)
 	}
 }
 
@@ -99,7 +99,7 @@ func (c *Copier) skipHole(off, end int64) (int64, error) {
 		}
 		return to &^ (BlockBytes - 1), err
 	}
-	switch data, err := unix.Seek(int(c.source.Fd()), off, unix.SEEK_DATA); {
+	switch data, err := ask(c.from, func() (int64, error) { return unix.Seek(int(c.source.Fd()), off, unix.SEEK_DATA) }); {
 	case errors.Is(err, unix.ENXIO):
 		return end, nil
 	case err != nil:
@@ -123,13 +123,16 @@ func (c *Copier) data(off, end int64) (to int64, err error) {
 // share reflinks a range that has few extents. It writes the dirty pages first, since the reflink would do that
 // with the source locked.
 func (c *Copier) share(off, end int64) (to int64, err error) {
-	fd := int(c.source.Fd())
-	if to, err = extentsEnd(fd, off, end, c.extents); err == nil {
-		err = writeOut(fd, record.Extent{Lo: off, Hi: to})
-	}
-	if err == nil {
-		to, err = extentsEnd(fd, off, to, c.extents) // the writing may have split them
-	}
+	fd, extents := int(c.source.Fd()), c.extents
+	to, err = ask(c.from, func() (to int64, err error) {
+		if to, err = extentsEnd(fd, off, end, extents); err == nil {
+			err = writeOut(fd, record.Extent{Lo: off, Hi: to})
+		}
+		if err == nil {
+			to, err = extentsEnd(fd, off, to, extents) // the writing may have split them
+		}
+		return to, err
+	})
 	if err != nil {
 		return off, err
 	}
@@ -164,8 +167,10 @@ func (c *Copier) copy(off, end int64) error {
 	before := c.writing
 	if d := c.to.osFile(); d != nil {
 		c.writing = record.Extent{Lo: off, Hi: end}
-		_ = unix.SyncFileRange(d.fd, off, end-off, unix.SYNC_FILE_RANGE_WRITE) // the wait reports its failure
-		return writeOut(d.fd, before)
+		return c.to.await(func() error {
+			_ = unix.SyncFileRange(d.fd, off, end-off, unix.SYNC_FILE_RANGE_WRITE) // the wait reports its failure
+			return writeOut(d.fd, before)
+		})
 	}
 	return nil
 }

@@ -106,7 +106,7 @@ func (im *Image) read(p []byte, off int64) error {
 		p, off = p[n:], off+n
 	}
 	if damage != nil {
-		return damage
+		return cmp.Or(im.failed(), error(damage))
 	}
 	return nil
 }

@@ -51,7 +51,7 @@
 // A regular file (sparse: holes are punched and found), a block device (opened
 // exclusively; zeroed by the kernel's zero-out or by writing, never by discard
 // alone), a [Thin] device (discarded, then read back), or any [File], which is how tests and the simulator cut
-// its power.
+// its power. After UseGuard, a caller can leave any of them when it hangs.
 //
 // # Reflinks
 //

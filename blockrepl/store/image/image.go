@@ -111,7 +111,7 @@ func (im *Image) Size() int64 { return im.size.Load() }
 
 // Device reports whether the image is a block device whose space is all allocated, unlike a Thin.
 func (im *Image) Device() bool {
-	d, ok := im.disk.(*file)
+	d, ok := im.bare().(*file)
 	return ok && d.device
 }
 
@@ -182,7 +182,7 @@ func (im *Image) DropCache() {
 		return
 	}
 	if d := im.osFile(); d != nil {
-		dropCache(d.fd)
+		_ = im.await(func() error { dropCache(d.fd); return nil }) // the next read reports it
 	}
 }
 
@@ -287,7 +287,10 @@ func (im *Image) wrap(op string, x record.Extent, err error) error {
 
 // fail halts the image for good: nothing is read, written or synced afterwards.
 func (im *Image) fail(op string, x record.Extent, err error) error {
-	err = im.wrap(op, x, fmt.Errorf("%w: %w; restart the server once the disk is well", ErrFailed, err))
+	if !errors.Is(err, ErrFailed) { // otherwise its Guard has given the disk up
+		err = fmt.Errorf("%w: %w; restart the server once the disk is well", ErrFailed, err)
+	}
+	err = im.wrap(op, x, err)
 	im.halt.Store(&halt{err: err, final: true})
 	return err
 }

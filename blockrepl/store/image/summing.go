@@ -231,7 +231,7 @@ func (im *Image) settle() {
 		if x.Len() <= 0 {
 			continue // the volume has shrunk
 		}
-		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.disk.readAt); damage != nil {
+		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.disk.readAt); damage != nil && im.failed() == nil {
 			im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: sums.Bad})
 			s.note(x, damage.Cause)
 		}

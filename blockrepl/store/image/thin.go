@@ -208,9 +208,9 @@ func (t *thin) close() error {
 
 // osFile returns the file or device below an image, or nil for a File.
 func (im *Image) osFile() *file {
-	if t, ok := im.disk.(*thin); ok {
+	if t, ok := im.bare().(*thin); ok {
 		return t.file
 	}
-	d, _ := im.disk.(*file)
+	d, _ := im.bare().(*file)
 	return d
 }

@@ -76,7 +76,7 @@ func (im *Image) looking(op string, off, n int64, look func() error) error {
 	if err := look(); err != nil {
 		return im.wrap(op, record.Extent{Lo: off, Hi: off + n}, err)
 	}
-	return nil
+	return im.failed()
 }
 
 // altering runs alter between two groups of Apply, while nobody reads the extent.
@@ -270,25 +270,46 @@ func (u *uncached) readAt(p []byte, off int64) error {
 	d := u.im.osFile()
 	if d != nil && !u.tried {
 		u.tried = true
-		if f, err := os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", d.fd), os.O_RDONLY|unix.O_DIRECT, 0); err == nil {
+		if f, err := u.im.reopen(d, os.O_RDONLY|unix.O_DIRECT); err == nil {
 			u.direct = &file{f: f, fd: int(f.Fd())}
 		}
 	}
 	if u.direct != nil {
-		if err := u.direct.readAt(p, off); !errors.Is(err, unix.EINVAL) {
+		if err := u.readDirect(p, off); !errors.Is(err, unix.EINVAL) {
 			return err
 		}
 	}
 	if d != nil {
-		_ = unix.Fadvise(d.fd, off, int64(len(p)), unix.FADV_DONTNEED) // only advice
+		_ = u.im.await(func() error { return unix.Fadvise(d.fd, off, int64(len(p)), unix.FADV_DONTNEED) }) // only advice
 	}
 	return u.im.disk.readAt(p, off)
 }
 
+func (u *uncached) readDirect(p []byte, off int64) error {
+	if _, ok := u.im.disk.(*guarded); ok {
+		return u.im.readAside(p, pageAligned(int64(len(p))), off, u.direct.readAt)
+	}
+	return u.direct.readAt(p, off)
+}
+
 func (u *uncached) close() {
 	if u.direct != nil {
-		_ = u.direct.close() // nothing was written
+		u.im.closeSecond(u.direct.f)
 	}
+}
+
+// reopen returns a second descriptor of the image's file.
+func (im *Image) reopen(d *file, flags int) (*os.File, error) {
+	return ask(im, func() (*os.File, error) { return os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", d.fd), flags, 0) })
+}
+
+// closeSecond closes a descriptor that was only read.
+func (im *Image) closeSecond(f *os.File) {
+	if d, ok := im.disk.(*guarded); ok {
+		_ = d.guard.Finish(func() { f.Close() })
+		return
+	}
+	f.Close()
 }
 
 // Repair durably replaces whole blocks and their sums. data must be their content after the last applied change,

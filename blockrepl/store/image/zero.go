@@ -142,8 +142,8 @@ func unsupported(err error) bool {
 // FastZero reports whether a range of any length can be zeroed quickly: the file system can punch holes, or a
 // Thin discards and at worst reads. Another device's zero-out may be as slow as writing.
 func (im *Image) FastZero() bool {
-	d, ok := im.disk.(*file)
-	_, discards := im.disk.(*thin)
+	d, ok := im.bare().(*file)
+	_, discards := im.bare().(*thin)
 	return ok && d.punches || discards
 }
 

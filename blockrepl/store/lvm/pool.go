@@ -2,8 +2,11 @@ package lvm
 
 import (
 	"fmt"
+	"os"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
@@ -51,6 +54,23 @@ func (s *Store) poolOf(name Name) *pool {
 func (s *Store) Space(pool Name) (free, total int64, err error) {
 	space, err := s.poolOf(pool).measure(measureKept)
 	return space.free, space.total, err
+}
+
+// Probe reads the first block of a pool's data past the page cache, which shows whether the disk below answers. It
+// returns nil if the server may not open that device.
+func (s *Store) Probe(pool Name) error {
+	f, err := os.OpenFile("/dev/mapper/"+pool.mapped()+"_tdata", os.O_RDONLY|unix.O_DIRECT, 0)
+	if err != nil {
+		return nil
+	}
+	defer f.Close() // nothing was written
+	block, err := unix.Mmap(-1, 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
+	if err != nil {
+		return nil
+	}
+	defer unix.Munmap(block)
+	_, err = f.ReadAt(block, 0)
+	return err
 }
 
 // measure returns a measurement of up to the given age.

@@ -31,7 +31,7 @@ func (n Name) mapped() string {
 var (
 	// validName matches LVM's names. None begins with a dash, so none is taken for an option.
 	validName = regexp.MustCompile(`^[A-Za-z0-9_+][A-Za-z0-9_+.-]{0,99}$`)
-	ownName   = regexp.MustCompile(`^blockrepl-[A-Za-z0-9.-]*-[0-9a-f]{12}$`)
+	ownName   = regexp.MustCompile(`^blockrepl-[A-Za-z0-9.-]*(?:\+([0-9a-f]{12}))?-[0-9a-f]{12}$`)
 	// foreign matches the characters that are replaced in names. Underscores go because LVM reserves words such
 	// as _tmeta.
 	foreign = regexp.MustCompile(`[^A-Za-z0-9.-]`)
@@ -61,6 +61,22 @@ func nameFor(path string, random uint64) string {
 	return fmt.Sprintf("blockrepl-%s-%012x", name[:min(len(name), nameChars)], random>>16)
 }
 
+// LinkFor returns the target of a link to a new logical volume in a disk's pool. Its name holds the disk's id, of
+// 12 hexadecimal digits.
+func LinkFor(pool Name, path, disk string, random uint64) string {
+	name := nameFor(path, random)
+	at := strings.LastIndex(name, "-")
+	return Name{pool.VG, name[:at] + "+" + disk + name[at:]}.device()
+}
+
+// Disk returns the disk's id in the name of a logical volume, or "".
+func (n Name) Disk() string {
+	if m := ownName.FindStringSubmatch(n.LV); m != nil {
+		return m[1]
+	}
+	return ""
+}
+
 // tagFor returns the tag of a server's logical volumes.
 func tagFor(cluster, server string) string {
 	return "blockrepl:" + foreign.ReplaceAllString(cluster, ".") + ":" + server
@@ -69,9 +85,14 @@ func tagFor(cluster, server string) string {
 // Linked returns the logical volume that path refers to, if path is a link of this package. The logical volume
 // may be inactive or missing.
 func Linked(path string) (lv Name, ok bool) {
-	target, err := os.Readlink(path)
+	target, _ := os.Readlink(path)
+	return Target(target)
+}
+
+// Target is Linked for the content of a link.
+func Target(target string) (lv Name, ok bool) {
 	lv = Name{filepath.Base(filepath.Dir(target)), filepath.Base(target)}
-	if err != nil || !ownName.MatchString(lv.LV) || !validName.MatchString(lv.VG) || target != lv.device() {
+	if !ownName.MatchString(lv.LV) || !validName.MatchString(lv.VG) || target != lv.device() {
 		return Name{}, false
 	}
 	return lv, true

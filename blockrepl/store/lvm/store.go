@@ -123,8 +123,10 @@ func (s *Store) create(o *image.Options, old Name) (lv Name, v *volume, err erro
 	if lv = old; lv.VG != s.pool.VG { // the name stays if it can: an lvcreate of the last run may still be under way
 		lv = Name{s.pool.VG, nameFor(o.Path, rand.Uint64())}
 	}
-	if err := link(o.Path, lv); err != nil { // also with the old name: the operator may have just replaced the link
-		return lv, nil, err
+	if lv.Disk() == "" { // package disks makes its own links
+		if err := link(o.Path, lv); err != nil { // also with the old name: the operator may have just replaced the link
+			return lv, nil, err
+		}
 	}
 	err = s.change(lv.VG, "lvcreate", "--type", "thin", "--thinpool", s.pool.String(), "--name", lv.LV, "--virtualsize", fmt.Sprint(o.Size, "b"),
 		"--addtag", s.tag, "--wipesignatures", "n")
@@ -152,9 +154,12 @@ func (s *Store) Snapshot(from, path string) error {
 	}
 	s.commands.Lock()
 	defer s.commands.Unlock()
-	lv := Name{origin.VG, nameFor(path, rand.Uint64())}
-	if err := link(path, lv); err != nil {
-		return err
+	lv, _ := Linked(path)
+	if lv.Disk() == "" {
+		lv = Name{origin.VG, nameFor(path, rand.Uint64())}
+		if err := link(path, lv); err != nil {
+			return err
+		}
 	}
 	// With --snapshot, lvm would also ask the kernel for the target of old-style snapshots.
 	return s.change(lv.VG, "lvcreate", "--type", "thin", "--name", lv.LV, "--addtag", s.tag, "--setactivationskip", "n", origin.String())

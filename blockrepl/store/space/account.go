@@ -63,13 +63,10 @@ type Account struct {
 // neverAsked differs from every applied number.
 const neverAsked = record.Seq(math.MaxUint64)
 
-// Add registers a volume and returns its Account. img, which may be nil, is the image at path, or in the thin
-// pool that path names.
-func (w *Watch) Add(v Volume, img Image, path string) *Account {
-	r := &Account{w: w, volume: v, image: img, asked: neverAsked}
-	if img != nil {
-		r.dir = dirOf(path)
-	}
+// Add registers a volume and returns its Account. img, which may be nil, is an image in the directory or the thin
+// pool that dir names.
+func (w *Watch) Add(v Volume, img Image, dir string) *Account {
+	r := &Account{w: w, volume: v, image: img, dir: dir, asked: neverAsked}
 	w.mu.Lock()
 	w.accounts = append(w.accounts, r)
 	w.mu.Unlock()

@@ -140,9 +140,9 @@ func share(free, takers int64) int64 {
 	return min(free, replica.SpaceReserve) + max(0, free-replica.SpaceReserve)/takers
 }
 
-// dirOf returns an image's directory after resolving symlinks. A path that does not exist on the host is used
+// DirOf returns an image's directory after resolving symlinks. A path that does not exist on the host is used
 // as is, and so is the name of a thin pool.
-func dirOf(path string) string {
+func DirOf(path string) string {
 	if isPool(path) {
 		return path
 	}

@@ -44,7 +44,7 @@ func watched(free *int64, disks ...*disk) (*Watch, []*Account) {
 	var accounts []*Account
 	for _, d := range disks {
 		d.still.FileSystem, d.still.Total = 7, 1<<30
-		accounts = append(accounts, w.Add(d, d, "/images/vol"))
+		accounts = append(accounts, w.Add(d, d, "/images"))
 	}
 	return w, accounts
 }
@@ -137,7 +137,7 @@ func TestFreeSpaceFollowsAnImageSymlink(t *testing.T) {
 		}
 		return free, nil
 	}
-	w.Add(&disk{}, &disk{}, link).Now()
+	w.Add(&disk{}, &disk{}, DirOf(link)).Now()
 }
 
 // Each small change of the free space woke all volumes of a server at once: with 900 of them a command took

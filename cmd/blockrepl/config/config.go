@@ -50,6 +50,7 @@ type Config struct {
 	Limits    Limits   `toml:"limits"`
 	Hook      Hook     `toml:"hook"`
 	Archive   Archive  `toml:"archive"`
+	Disks     []Disk   `toml:"disk"`
 	Servers   []Server `toml:"server"`
 	Volumes   []Volume `toml:"volume"`
 

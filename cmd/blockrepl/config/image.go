@@ -22,7 +22,7 @@ func (s *checker) images() []Volume {
 	}
 	var list []Volume
 	for _, v := range s.declaredVolumes() {
-		if path := v.ImagePath(s.Data); (s.holds == nil || !s.holds(path)) && !s.lvm().Holds(path) {
+		if path := v.ImagePath(s.Data); !s.onDisk(path) && (s.holds == nil || !s.holds(path)) && !s.lvm().Holds(path) {
 			list = append(list, v)
 		}
 	}
@@ -46,6 +46,9 @@ func findSharedImages(s *checker, p *problems) {
 	seen := map[image.Identity]Volume{}
 	for _, v := range s.declaredVolumes() {
 		path := v.ImagePath(s.Data)
+		if s.onDisk(path) {
+			continue
+		}
 		id := image.IdentityOf(path)
 		other, ok := seen[id]
 		if !ok {

@@ -22,6 +22,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 		JournalDir:  c.Journal,
 		WriteTwice:  !c.WriteOnce,
 		Pool:        c.pool(),
+		Disks:       c.DiskConfigs(),
 		Peers:       string(c.Peers),
 		PeerTimeout: time.Duration(c.PeerTimeout),
 		IOTimeout:   time.Duration(c.IOTimeout),

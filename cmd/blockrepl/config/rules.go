@@ -43,6 +43,7 @@ var textRules = []rule{
 	{"volumes", fatal, true, inText((*Config).checkVolumes)},
 	{"other settings", fatal, true, inText((*Config).checkRest)},
 	{"images", fatal, true, inText((*Config).checkImages)},
+	{"disks", fatal, true, inText((*Config).checkDisks)},
 	{"hook", fatal, true, inText((*Config).checkHook)},
 	{"archive", fatal, true, inText((*Config).checkArchive)},
 	{"what the replication takes", fatal, true, inText((*Config).checkOptions)},

@@ -107,11 +107,11 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		}
 		path := v.ImagePath(c.Data)
 		if i := slices.IndexFunc(created, func(e datadir.Entry) bool { return e.Name == v.Name && !e.IsRemoved() }); i >= 0 {
-			if at := created[i].Path(c.Data); v.Image == "" || server.ImageThere(at) == nil {
+			if at := created[i].Path(c.Data); v.Image == "" || c.onDisk(at) || server.ImageThere(at) == nil {
 				path = at // a renamed volume keeps its image path
 			}
 		}
-		if _, linked := lvm.Linked(path); linked {
+		if _, linked := lvm.Linked(path); linked || c.onDisk(path) {
 			continue // the server activates and grows it
 		}
 		err := image.Fits(path, cmp.Or(want.Size, int64(v.Size)), want.Grow)

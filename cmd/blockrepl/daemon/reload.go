@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
@@ -131,6 +132,9 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 	if problems := cfg.CheckReload(r.holds); len(problems) > 0 {
 		return nil, cfg.JoinErrors(problems)
 	}
+	if err := r.server.Disks().MayConfigure(cfg.DiskConfigs()); err != nil {
+		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
+	}
 	next := &candidate{Config: cfg}
 	if next.keys, err = loadKeys(cfg); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
@@ -150,6 +154,9 @@ func (r *reloader) holds(image string) bool {
 		path := v.ImagePath(r.cfg.Load().Data)
 		if path == filepath.Clean(image) {
 			return true
+		}
+		if _, onDisk := disks.Linked(path); onDisk {
+			continue // its disk may hang
 		}
 		if own, err := os.Stat(path); err == nil && statErr == nil && os.SameFile(st, own) {
 			return true
@@ -176,6 +183,13 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 	if next.keys.peers != nil && r.keys.links != nil {
 		changed = append(changed, r.keys.configure(keys{peers: next.keys.peers})...)
 		now.PeerTLS = next.PeerTLS
+	}
+	if !reflect.DeepEqual(next.Disks, now.Disks) { // before the volumes, which may need a new disk
+		if err := r.server.UseDisks(next.DiskConfigs()); err != nil {
+			r.log.Error("the disks stay as they were", "err", err)
+		} else {
+			changed, now.Disks = append(changed, "disk"), next.Disks
+		}
 	}
 	changed = append(changed, r.changeVolumes(&now, next.Config)...)
 	if !reflect.DeepEqual(next.Hook, now.Hook) {

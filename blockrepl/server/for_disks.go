@@ -1,0 +1,369 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the code that opens, measures and places images. Does: chooses a disk, distinguishes files from logical
+// volumes, and adapts volumes to disks.Keeper. Goes to: packages disks and lvm, or the file system.
+
+// activateEvery is the interval at which a server checks that its thin pool is active.
+const activateEvery = 10 * time.Second
+
+func (o *Options) imageDir() string { return filepath.Dir(datadir.ImageFile(o.DataDir, "")) }
+
+// Disks returns the server's disks. The server must have been started.
+func (s *Server) Disks() *disks.Set { return s.disks }
+
+func (s *Server) openDisks() (err error) {
+	o := &s.opt
+	s.disks, err = disks.Open(disks.Options{
+		Cluster: o.Cluster, Server: o.ID.String(), DataDir: o.DataDir, Pool: o.Pool, LVM: s.lvm, Host: o.DiskHost, PeerTimeout: o.PeerTimeout,
+		Rand: o.Rand, Logger: o.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage,
+	}, o.Disks)
+	s.keeper = disks.NewKeeper(s.disks, diskServer{s})
+	return err
+}
+
+// UseDisks applies the [[disk]] tables of a reloaded configuration.
+func (s *Server) UseDisks(list []disks.Config) error { return s.disks.Configure(list) }
+
+func (s *Server) emitDiskChange(d disks.Disk) {
+	e := client.StateChange{Kind: client.EventDiskBack, Text: "disk " + d.Name + " works", Args: map[string]string{"disk": d.Name}}
+	if err := d.Err(); err != nil {
+		e.Kind, e.Text, e.Warn = client.EventDiskFailed, err.Error(), true
+		e.Args["state"], e.Args["reason"], e.Args["next"] = string(d.State), d.Why, d.Next
+		s.opt.Logger.Error("a disk cannot be used", "disk", d.Name, "state", string(d.State), "reason", d.Why, "next", d.Next)
+	} else {
+		s.opt.Logger.Info("a disk works again", "disk", d.Name)
+	}
+	s.emit(e)
+}
+
+// nameOfImage returns the name by which commands know the volume with that handle.
+func (s *Server) nameOfImage(handle string) string {
+	for _, e := range s.lifecycle.Removed() {
+		if e.Aside(e.Path(s.opt.DataDir)) == handle {
+			return e.Aside(e.Name)
+		}
+	}
+	return cmp.Or(lifecycleServer{s}.ImageOf(handle), strings.TrimSuffix(filepath.Base(handle), ".img"))
+}
+
+// fittingDisks returns the disks as placement sees them. The free space includes a former copy of the given volume.
+func (s *Server) fittingDisks(volume record.VolumeID) (list []placement.Disk) {
+	type promise struct{ size, unallocated int64 }
+	promised := map[string]promise{}
+	for _, v := range s.all() {
+		if name := s.disks.Of(v.opt.Image); v.Exported() && (name != disks.Data || v.pool == s.opt.Pool) {
+			size, p := max(v.Size(), v.opt.Size), promised[name]
+			promised[name] = promise{p.size + size, p.unallocated + v.freeSpace.Left(size)}
+		}
+	}
+	former, full := "", s.FullDisks()
+	if e, ok := s.lifecycle.Entry(volume); ok {
+		former = s.disks.Of(s.handleOf(&e))
+	}
+	for _, d := range s.disks.List() {
+		p := promised[d.Name]
+		fit := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.TotalBytes, FreeBytes: max(0, d.FreeBytes-space.ImageReserve(d.TotalBytes)),
+			SizeBytes: p.size, Unfit: d.Unfit(), Draining: d.Draining}
+		if d.TotalBytes > d.FreeBytes { // the disk counts blocks that clones share once
+			fit.SizeBytes = min(p.size, d.TotalBytes-d.FreeBytes+p.unallocated)
+		}
+		if fit.Unfit == "" && slices.ContainsFunc(full, func(f wire.Disk) bool { return f.Path == d.Place() && d.Name != disks.Data && d.FreeBytes < f.Need }) {
+			fit.Unfit = "full disk"
+		}
+		if d.Name == former {
+			fit.FreeBytes += healHost{s}.formerCopy(volume)
+		}
+		list = append(list, fit)
+	}
+	return list
+}
+
+// handleOf returns the path that a volume's image has now.
+func (s *Server) handleOf(e *datadir.Entry) string {
+	if e.IsRemoved() {
+		return e.Aside(e.Path(s.opt.DataDir))
+	}
+	return e.Path(s.opt.DataDir)
+}
+
+// chooseDisk returns the disk for a new image. The decision to create it here has been made, so if no disk has the
+// space, the one with the most takes it. Likewise, tags that no disk has do not count.
+func (s *Server) chooseDisk(q placement.Request) (placement.Disk, error) {
+	list, tags := diskServer{s}.Fitting()
+	q.Bytes, q.Heal = q.SizeBytes, true
+	for {
+		d, err := placement.ChooseDisk(list, tags, q)
+		none, _ := errors.AsType[*placement.NoDiskError](err)
+		switch {
+		case none == nil:
+			return d, err
+		case none.Closest().Kind == placement.LacksSpace:
+			q.Bytes -= none.Closest().Bytes
+		case none.Closest().Kind == placement.LacksTag && len(q.Tags) > 0:
+			q.Tags = nil
+		default:
+			return d, err
+		}
+	}
+}
+
+// needOf describes a new image of a volume. A clone prefers the disk of its source if that shares blocks.
+func (s *Server) needOf(size int64, tags string, source record.VolumeID) placement.Request {
+	q := placement.Request{SizeBytes: size, Tags: placement.Split(tags)}
+	if v := s.byID(source); !source.IsZero() && v != nil && v.img != nil && s.disks.Shares(v.opt.Image) {
+		q.NearDisk = s.disks.Of(v.opt.Image)
+	}
+	return q
+}
+
+// needsDisk reports whether an image that is created at path would go onto a disk other than disks.Data.
+func (s *Server) needsDisk(path string) bool {
+	if !s.disks.Several() {
+		return false
+	}
+	vacant, _ := s.disks.Vacant(path)
+	return vacant
+}
+
+// placeAndOpen is openImage, but first chooses a disk for an image that is to be created.
+func (s *Server) placeAndOpen(o image.Options, q placement.Request) (*image.Image, lvm.Name, error) {
+	if !s.needsDisk(o.Path) {
+		return s.openImage(o)
+	}
+	d, err := s.chooseDisk(q)
+	if _, empty := s.disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {
+		err, o.OnCreate = o.OnCreate(empty), func(bool) error { return nil }
+	}
+	if err == nil {
+		err = s.disks.Place(o.Path, d.Name)
+	}
+	if err != nil {
+		return nil, lvm.Name{}, &image.Error{Op: "create", Path: o.Path, Err: err}
+	}
+	return s.openImage(o)
+}
+
+// openImage opens an image. The pool is zero unless the image is a logical volume of this server.
+func (s *Server) openImage(o image.Options) (img *image.Image, pool lvm.Name, err error) {
+	if s.disks.Linked(o.Path) {
+		return s.disks.Open(o)
+	}
+	if s.lvm.Holds(o.Path) {
+		return s.lvm.Open(o)
+	}
+	img, err = s.opt.OpenImage(o)
+	return img, pool, err
+}
+
+// imagePlace returns the source of the image's space: its disk or thin pool as configured, or else its path.
+func (v *Volume) imagePlace() string {
+	if at := v.s.disks.Locate(v.opt.Image); at.Place != "" {
+		return at.Place
+	}
+	if v.pool.IsZero() {
+		return v.opt.Image
+	}
+	return v.pool.Setting()
+}
+
+// freeAt returns the free bytes of a directory's file system, or of a pool.
+func (s *Server) freeAt(place string) (int64, error) {
+	if d, ok := s.disks.At(place); ok {
+		return d.FreeBytes, nil
+	}
+	if !strings.HasPrefix(place, lvm.Prefix) {
+		return s.opt.Files.Free(place)
+	}
+	pool, err := lvm.Parse(place)
+	if err != nil {
+		return 0, err
+	}
+	free, _, err := s.lvm.Space(pool)
+	return free, err
+}
+
+// allocated returns the bytes that the image takes, or false if it is a plain file or device. It waits for no disk
+// that hangs.
+func (v *Volume) allocated() (bytes int64, ok bool) {
+	if v.s.disks.Linked(v.opt.Image) {
+		if bytes, ok = v.s.disks.Allocated(v.opt.Image); !ok {
+			bytes = v.Size()
+		}
+		return min(bytes, v.Size()), true
+	}
+	if v.pool.IsZero() {
+		return 0, false
+	}
+	bytes, err := v.s.lvm.Allocated(v.lv)
+	if err != nil {
+		bytes = v.Size()
+	}
+	return min(bytes, v.Size()), true
+}
+
+// LogicalVolume returns the image as GROUP/NAME, or "" unless this server created it in a thin pool.
+func (v *Volume) LogicalVolume() string {
+	if v.pool.IsZero() {
+		return ""
+	}
+	return v.lv.String()
+}
+
+// poolSpace returns the free bytes of the pool for new images, and an error if they are fewer than size.
+func (s *Server) poolSpace(size int64) (free int64, err error) {
+	if err := s.lvm.Activate(); err != nil {
+		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
+	}
+	if free, _, err = s.lvm.Space(s.opt.Pool); err == nil && free < size {
+		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have space", s.opt.ID, s.opt.Pool, (size-free)>>20+1)
+	}
+	return free, err
+}
+
+// runActivation keeps the pool active until ctx ends. Placement cannot measure an inactive pool, and a server
+// without volumes has no other reason to activate it.
+func (s *Server) runActivation(ctx context.Context) {
+	for failed := false; ; {
+		err := s.lvm.Activate()
+		if err != nil && !failed {
+			s.opt.Logger.Warn("the thin pool cannot be used, so this server takes no new copies; it tries again by itself", "pool", s.opt.Pool.String(), "err", err)
+		}
+		if failed = err != nil; !clock.Sleep(ctx, activateEvery) {
+			return
+		}
+	}
+}
+
+// diskSpace is poolSpace for a server with several disks.
+func (s *Server) diskSpace(e *datadir.Entry, need int64) (free int64, err error) {
+	d, err := s.chooseDisk(s.needOf(e.Size, e.Placement.Tags, e.Heritage.Source))
+	if err != nil {
+		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
+	}
+	now, _ := s.disks.Get(d.Name)
+	if free = now.FreeBytes; free < need {
+		err = lifecycle.Errorf("server %s: disk %s lacks %d MiB to take all of it; add --force if it will have space", s.opt.ID, d.Name, (need-free)>>20+1)
+	}
+	return free, err
+}
+
+// diskAdvice returns the next step for a copy whose disk cannot be used, or "".
+func (v *Volume) diskAdvice() (obstacle, next string) {
+	if e, ok := errors.AsType[*disks.Error](v.s.disks.Locate(v.opt.Image).Err); ok {
+		next = e.Next
+	}
+	return v.s.keeper.Obstacle(v.opt.Image), next
+}
+
+// diskServer implements disks.Server.
+type diskServer struct{ s *Server }
+
+func (h diskServer) Copies() (list []disks.Copy) {
+	for _, v := range h.s.all() {
+		if !v.witness {
+			list = append(list, diskCopy{v})
+		}
+	}
+	return list
+}
+
+func (h diskServer) Fitting() ([]placement.Disk, []string) {
+	tags := h.s.opt.Fleet.Tags
+	if h.s.healer != nil {
+		tags = h.s.healer.Profile(h.s.opt.ID).Tags
+	}
+	return h.s.fittingDisks(record.VolumeID{}), tags
+}
+
+// diskCopy implements disks.Copy.
+type diskCopy struct{ v *Volume }
+
+func (c diskCopy) Handle() string { return c.v.opt.Image }
+
+func (c diskCopy) Health() disks.Health {
+	if v := c.v; v.img != nil && v.img.GivenUp() != nil {
+		v.fail("image", v.img.GivenUp())
+	}
+	return disks.Health{Failed: c.v.fault.onlyImage(), Open: c.v.img != nil}
+}
+
+func (c diskCopy) InSync(ctx context.Context) bool {
+	view, err := c.v.ViewSoon(ctx)
+	return err == nil && c.v.published.consistent.Load() && view.Resync == nil && (view.State == health.Healthy || view.State == health.Degraded)
+}
+
+// Close is like replaceWitness: the successor must see everything that the volume has stored.
+func (c diskCopy) Close() {
+	v, s := c.v, c.v.s
+	s.links.Exchange(func() peer.Volume {
+		if s.running.Err() != nil || !slices.Contains(s.all(), v) {
+			return nil
+		}
+		v.stop(true)
+		again := bareVolume(s, v.options())
+		why := errors.New(strings.TrimPrefix(*v.fault.reason.Load(), "image: "))
+		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.img.GivenUp(), why)}, s.currentLogs(v)) // it fails, as intended
+		return s.replace(v, again)
+	})
+}
+
+func (c diskCopy) Reopen(ctx context.Context, disk string) error {
+	v, s := c.v, c.v.s
+	return s.lifecycle.Locked(ctx, v.Name(), func() error {
+		if !slices.Contains(s.all(), v) {
+			return ErrStopped
+		}
+		return s.openAgain(ctx, v, opener{wantsImage: true, rebuildOn: disk}, s.currentLogs(v))
+	})
+}
+
+// Survey asks all members at once, since any of them may be the master by now.
+func (c diskCopy) Survey(ctx context.Context) (disks.Survey, error) {
+	v, s, id := c.v, c.v.s, lifecycleVolume{c.v}.ID()
+	ctx, cancel := context.WithTimeout(ctx, 2*s.opt.PeerTimeout)
+	defer cancel()
+	listed, _ := s.directory.Table().Volume(id)
+	standing := lifecycleVolume{v}.Standing()
+	members := slices.Concat(listed.MemberIDs(), standing.Roster.MemberIDs())
+	slices.SortFunc(members, record.ServerID.Compare)
+	members = slices.DeleteFunc(slices.Compact(members), func(m record.ServerID) bool { return m == s.opt.ID })
+	answers := make([]client.VolumeStatus, len(members))
+	var all sync.WaitGroup
+	for i, m := range members {
+		all.Go(func() {
+			st, _ := relay.Get[client.Status](ctx, s.Relay, m, "/v1/status?space&volume="+url.QueryEscape(v.Name()))
+			if w := st.Volume(v.Name()); w != nil && w.UUID == id.String() {
+				answers[i] = *w
+			}
+		})
+	}
+	all.Wait()
+	return disks.Judge(s.opt.ID.String(), answers)
+}

@@ -1,0 +1,75 @@
+package disks
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Data is the name of the disk that every server has: its data directory, or the thin pool of the key images.
+const Data = placement.DefaultDisk
+
+// Max bounds the disks of a server.
+const Max = 64
+
+// Config describes a disk. Exactly one of Path and Pool is set.
+type Config struct {
+	Name string
+	Path string // a directory, clean and absolute
+	Pool lvm.Name
+	Tags []string
+}
+
+// Place returns the directory, or the pool as lvm:GROUP/POOL.
+func (c *Config) Place() string {
+	if c.Pool.IsZero() {
+		return c.Path
+	}
+	return c.Pool.Setting()
+}
+
+// CheckConfig returns the problems of a server's disks that do not depend on the host. data describes the disk Data.
+func CheckConfig(list []Config, data Config) (problems []error) {
+	if len(list) > Max {
+		return []error{fmt.Errorf("%d disks, at most %d are allowed", len(list), Max)}
+	}
+	names, places := map[string]bool{}, map[string]string{}
+	for _, c := range list {
+		err := c.check(data)
+		switch other, taken := places[c.Place()]; {
+		case err != nil:
+		case names[c.Name]:
+			err = errors.New("is listed twice")
+		case taken:
+			err = fmt.Errorf("%s is also the place of disk %s: give each disk its own", c.Place(), other)
+		}
+		if names[c.Name], places[c.Place()] = true, c.Name; err != nil {
+			problems = append(problems, fmt.Errorf("disk %q: %w", c.Name, err))
+		}
+	}
+	return problems
+}
+
+func (c *Config) check(data Config) error {
+	if err := placement.CheckWord("name", c.Name); err != nil {
+		return err
+	}
+	switch {
+	case c.Name == Data:
+		return errors.New("that name stands for the data directory: choose another")
+	case (c.Path == "") == c.Pool.IsZero():
+		return errors.New(`set either path = "DIRECTORY" or pool = "GROUP/POOL"`)
+	case c.Path == "" && c.Pool == data.Pool:
+		return fmt.Errorf("the key images names thin pool %s too: remove that key", c.Pool)
+	case c.Path == "":
+	case !filepath.IsAbs(c.Path):
+		return fmt.Errorf("path %q: must be absolute", c.Path)
+	case strings.HasPrefix(c.Path+"/", data.Path+"/"):
+		return fmt.Errorf("path %s: the server keeps its own files there; name another directory", c.Path)
+	}
+	return placement.CheckTags(c.Tags)
+}

@@ -1,0 +1,382 @@
+// Package diskstest has disks in memory that fail, hang, fill up and change places on demand. It works in a synctest
+// bubble.
+//
+//	rack := diskstest.NewRack()
+//	nvme := rack.Add("/mnt/nvme0", 8<<30)
+//	o.Disks, o.DiskHost = []disks.Config{{Name: "nvme0", Path: "/mnt/nvme0"}}, rack.Host(o.Files)
+//	nvme.Fail(); nvme.Hang(); nvme.Repair(); rack.Swap(a, b); rack.Mount("/mnt/nvme0", nil)
+//
+// A Rack outlives its server. Repair all hung drives before a bubble ends.
+package diskstest
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"math/rand/v2"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+)
+
+// Rack is the mount points of one machine.
+type Rack struct {
+	mu     sync.Mutex
+	mounts map[string]*Drive // the drive that each shows
+	bare   map[string]*Drive // the directory below each
+}
+
+// NewRack returns a Rack without mount points.
+func NewRack() *Rack { return &Rack{mounts: map[string]*Drive{}, bare: map[string]*Drive{}} }
+
+// Add mounts a new drive of that many bytes at dir.
+func (r *Rack) Add(dir string, size int64) *Drive {
+	d := NewDrive(size)
+	r.Mount(dir, d)
+	return d
+}
+
+// Mount puts a drive at dir, or leaves an empty mount point if d is nil. Open files stay on their drive.
+func (r *Rack) Mount(dir string, d *Drive) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.bare[dir] == nil {
+		r.bare[dir] = NewDrive(1 << 40)
+	}
+	if r.mounts[dir] = d; d == nil {
+		r.mounts[dir] = r.bare[dir]
+	}
+}
+
+// At returns the drive that dir shows. For an empty mount point, it stands for the directory itself.
+func (r *Rack) At(dir string) *Drive {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mounts[dir]
+}
+
+// Swap exchanges the drives of two mount points.
+func (r *Rack) Swap(a, b string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mounts[a], r.mounts[b] = r.mounts[b], r.mounts[a]
+}
+
+// Drive is a file system.
+type Drive struct {
+	size int64
+
+	mu       sync.Mutex
+	mem      *vfs.MemFS
+	failed   bool
+	hung     chan struct{} // closed by Repair; nil: it answers
+	hungData bool
+	filled   int64 // bytes that others have taken
+	changes  int
+}
+
+// NewDrive returns an empty drive of that many bytes. It is not mounted.
+func NewDrive(size int64) *Drive { return &Drive{size: size, mem: vfs.NewMem()} }
+
+// Crashable makes CutPower work on a drive that is still empty. Each fsync then copies its file.
+func (d *Drive) Crashable() *Drive {
+	d.set(func() { d.mem = vfs.NewCrashableMem() })
+	return d
+}
+
+// CutPower keeps that percentage of the data that was not synced. Open files no longer reach the drive.
+func (d *Drive) CutPower(keep int, rng *rand.Rand) {
+	d.set(func() { d.mem = d.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: rng}) })
+}
+
+func (d *Drive) set(change func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	change()
+}
+
+// Fail makes every call return EIO.
+func (d *Drive) Fail() { d.set(func() { d.failed = true }) }
+
+// Hang blocks every call but the reads, writes and fsyncs of open images, as if a cache took those.
+func (d *Drive) Hang() {
+	d.set(func() {
+		if d.hung == nil {
+			d.hung = make(chan struct{})
+		}
+	})
+}
+
+// HangImages is Hang for all calls. Those of an image hold its locks, and a bubble's time stands still while
+// another goroutine waits for one of them. So it suits only tests that use the image from one side.
+func (d *Drive) HangImages() {
+	d.Hang()
+	d.set(func() { d.hungData = true })
+}
+
+// Fill takes all but that many free bytes.
+func (d *Drive) Fill(free int64) {
+	used := d.used()
+	d.set(func() { d.filled = d.size - used - free })
+}
+
+// Repair undoes Fail, Hang and Fill.
+func (d *Drive) Repair() {
+	d.set(func() {
+		if d.hung != nil {
+			close(d.hung)
+		}
+		d.failed, d.hung, d.hungData, d.filled = false, nil, false, 0
+	})
+}
+
+// Changes counts the calls that have written, created, renamed or removed something.
+func (d *Drive) Changes() (n int) {
+	d.set(func() { n = d.changes })
+	return n
+}
+
+// Files returns the drive's content, without faults. Its paths begin at the mount point.
+func (d *Drive) Files() (f datadirtest.Files) {
+	d.set(func() { f.FS = d.mem })
+	return f
+}
+
+// Images returns the lengths of the drive's images, by path.
+func (d *Drive) Images() map[string]int64 {
+	mem, all := d.Files().FS, map[string]int64{}
+	dirs, _ := mem.List("/")
+	for _, dir := range dirs {
+		if st, err := mem.Stat("/" + dir); err != nil || !st.IsDir() {
+			continue
+		}
+		names, _ := mem.List("/" + dir)
+		for _, name := range names {
+			path := filepath.Join("/", dir, name)
+			if st, err := mem.Stat(path); err == nil && strings.HasSuffix(name, ".img") {
+				all[path] = st.Size()
+			}
+		}
+	}
+	return all
+}
+
+func (d *Drive) used() (bytes int64) {
+	for _, n := range d.Images() {
+		bytes += n
+	}
+	return bytes
+}
+
+func (d *Drive) free() (bytes int64) {
+	used := d.used()
+	d.set(func() { bytes = max(0, d.size-d.filled-used) })
+	return bytes
+}
+
+// enter begins a call.
+func (d *Drive) enter(changes, ofImage bool) (err error) {
+	var hung chan struct{}
+	d.set(func() {
+		if !ofImage || d.hungData {
+			hung = d.hung
+		}
+	})
+	if hung != nil {
+		<-hung
+	}
+	d.set(func() {
+		if d.failed {
+			err = syscall.EIO
+		} else if changes {
+			d.changes++
+		}
+	})
+	return err
+}
+
+// file is an open file on a drive.
+type file struct {
+	datadir.File
+	d       *Drive
+	isImage bool
+}
+
+func (f file) ReadAt(p []byte, off int64) (int, error) {
+	if err := f.d.enter(false, f.isImage); err != nil {
+		return 0, err
+	}
+	return f.File.ReadAt(p, off)
+}
+
+func (f file) WriteAt(p []byte, off int64) (int, error) {
+	if err := f.d.enter(true, f.isImage); err != nil {
+		return 0, err
+	}
+	if st, err := f.File.(vfs.File).Stat(); err == nil && off+int64(len(p)) > st.Size() && off+int64(len(p))-st.Size() > f.d.free() {
+		return 0, syscall.ENOSPC
+	}
+	return f.File.WriteAt(p, off)
+}
+
+func (f file) Sync() error {
+	if err := f.d.enter(false, f.isImage); err != nil {
+		return err
+	}
+	return f.File.Sync()
+}
+
+// Host returns the rack with a server's data directory. A link there is a small file.
+func (r *Rack) Host(data datadir.Files) disks.Host { return host{data, r} }
+
+type host struct {
+	data datadir.Files
+	rack *Rack
+}
+
+// on returns the drive of a path and the path on it, or nil and the path itself.
+func (h host) on(path string) (*Drive, string) {
+	h.rack.mu.Lock()
+	defer h.rack.mu.Unlock()
+	for dir, d := range h.rack.mounts {
+		if rest, ok := strings.CutPrefix(path+"/", dir+"/"); ok {
+			return d, filepath.Join("/", rest)
+		}
+	}
+	return nil, path
+}
+
+// call runs f on the file system of path.
+func call[T any](h host, path string, changes bool, f func(datadir.Files, string) (T, error)) (none T, err error) {
+	d, rest := h.on(path)
+	if d == nil {
+		return f(h.data, path)
+	}
+	if err := d.enter(changes, false); err != nil {
+		return none, &fs.PathError{Op: "use", Path: path, Err: err}
+	}
+	return f(d.Files(), rest)
+}
+
+func (h host) do(path string, changes bool, f func(datadir.Files, string) error) error {
+	_, err := call(h, path, changes, func(files datadir.Files, path string) (bool, error) { return true, f(files, path) })
+	return err
+}
+
+func (h host) MkdirAll(dir string) error { return h.do(dir, true, datadir.Files.MkdirAll) }
+func (h host) Remove(path string) error  { return h.do(path, true, datadir.Files.Remove) }
+func (h host) SyncDir(dir string) error  { return h.do(dir, false, datadir.Files.SyncDir) }
+
+func (h host) List(dir string) ([]string, error) { return call(h, dir, false, datadir.Files.List) }
+
+func (h host) Lock(path string) (io.Closer, error) {
+	return call(h, path, true, func(files datadir.Files, path string) (io.Closer, error) {
+		lock, err := files.Lock(path)
+		if err != nil {
+			err = errors.Join(datadir.ErrInUse, err)
+		}
+		return lock, err
+	})
+}
+
+func (h host) Rename(from, to string) error {
+	_, to = h.on(to)
+	return h.do(from, true, func(files datadir.Files, from string) error { return files.Rename(from, to) })
+}
+
+func (h host) Create(path string) (datadir.File, error) {
+	return h.open(path, true, datadir.Files.Create)
+}
+func (h host) Open(path string) (datadir.File, error) { return h.open(path, false, datadir.Files.Open) }
+
+func (h host) open(path string, changes bool, open func(datadir.Files, string) (datadir.File, error)) (datadir.File, error) {
+	d, _ := h.on(path)
+	f, err := call(h, path, changes, open)
+	if err != nil || d == nil {
+		return f, err
+	}
+	return file{f, d, strings.HasSuffix(path, ".img")}, nil
+}
+
+func (h host) Free(path string) (int64, error) {
+	s, err := h.Space(path)
+	return s.FreeBytes, err
+}
+
+func (h host) Space(dir string) (disks.Space, error) {
+	d, _ := h.on(dir)
+	if d == nil {
+		return disks.OS{Files: h.data}.Space(dir)
+	}
+	if _, err := h.List(dir); err != nil {
+		return disks.Space{}, err
+	}
+	return disks.Space{FreeBytes: d.free(), TotalBytes: d.size}, nil
+}
+
+func (h host) Stat(path string) (length, allocated int64, err error) {
+	length, err = call(h, path, false, func(files datadir.Files, path string) (int64, error) {
+		f, err := files.Open(path)
+		if err != nil {
+			return 0, err
+		}
+		defer f.Close()
+		st, err := f.(interface{ Stat() (vfs.FileInfo, error) }).Stat()
+		if err != nil {
+			return 0, err
+		}
+		return st.Size(), nil
+	})
+	return length, length, err
+}
+
+const linkMagic = "link to "
+
+func (h host) Symlink(target, path string) error {
+	f, err := h.data.Create(path)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt([]byte(linkMagic+target), 0)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+func (h host) Readlink(path string) (string, error) {
+	f, err := h.data.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	b := make([]byte, 256)
+	n, _ := f.ReadAt(b, 0)
+	if target, ok := bytes.CutPrefix(b[:n], []byte(linkMagic)); ok {
+		return string(target), nil
+	}
+	return "", syscall.EINVAL
+}
+
+func (h host) OpenImage(o image.Options) (*image.Image, error) {
+	f, err := h.Open(o.Path)
+	if errors.Is(err, fs.ErrNotExist) && o.Create {
+		if err = h.SyncDir(filepath.Dir(o.Path)); err == nil && o.OnCreate != nil {
+			err = o.OnCreate(false)
+		}
+		if err == nil {
+			f, err = h.Create(o.Path)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	o.OpenFile, o.SyncDir, o.Size = func() (image.File, error) { return f, nil }, h.SyncDir, max(o.Size, 512)
+	return image.Open(o)
+}

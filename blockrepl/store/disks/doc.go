@@ -1,0 +1,37 @@
+// Package disks keeps a server's images on several disks, each of which may fail or hang alone.
+//
+// # Promise
+//
+// It writes to a directory, or deletes from it, only while that holds the disk which the data directory remembers.
+// No method waits for a disk for longer than it takes to give that disk up, and those that shared goroutines call
+// wait only for a moment. A copy is rebuilt only while a master continues without it.
+//
+// # Files
+//
+//	DATA/disks                             the name, id and place of each disk, and whether it is draining
+//	DATA/images/NAME.img                   a copy's handle: the image itself on the disk "data", otherwise a link
+//	DATA/images/.deleted-FILE              a link to an image that is to be deleted once its disk answers
+//	DATA/images/.replaced-FILE=NAME.img    a link to the old image of a copy, until its rebuild is complete
+//	DIR/blockrepl-disk.json                the disk's label: cluster, server, name and id
+//	DIR/blockrepl-ID/NAME-RANDOM.img       an image; beside it the file .probe
+//	/dev/VG/blockrepl-NAME+ID-RANDOM       an image in a thin pool
+//
+// Since the path of an image holds its disk's id, it does not exist on an empty mount point or on another disk. An
+// image never changes its name: the server renames the handle. A link is made before its image and deleted after it.
+//
+// # Shapes
+//
+//	Set ── disk … one goroutine probes it, and one deletes its images
+//	        └─ gate   all other calls to the disk, until it is given up; a disk that returns gets a new one
+//	Keeper            takes the copies of such a disk out of service, and brings them back or rebuilds them
+//
+//	config.go    Config: a [[disk]] table
+//	set.go       Set: the list of disks, a reload, draining
+//	identity.go  the label, DATA/disks, and the verdict on a directory
+//	probe.go     notices that a disk fails, hangs or is exchanged
+//	gate.go      calls that can be abandoned
+//	images.go    handles: placing, opening and switching images
+//	sweep.go     deletes images
+//	keeper.go    Keeper
+//	host.go      the file system; package diskstest has one that fails on demand
+package disks

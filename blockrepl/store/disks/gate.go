@@ -1,0 +1,112 @@
+package disks
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// moment is how long Try waits.
+const moment = 100 * time.Millisecond
+
+var errBusy = errors.New("the disk does not answer at once")
+
+// gate runs the calls to a disk until that is given up. It implements image.Guard.
+//
+// Each call has a goroutine. Their number is bounded by that of the callers, since Run starts none after the
+// disk was given up, and Try none while an earlier one is late.
+type gate struct {
+	shut chan struct{}
+	err  error // set before shut is closed
+	once sync.Once
+
+	running atomic.Int64
+	late    atomic.Int64 // the calls of Try that have outlasted their callers
+	syncs   atomic.Int64
+}
+
+func newGate() *gate { return &gate{shut: make(chan struct{})} }
+
+// giveUp releases all callers, and refuses further ones.
+func (g *gate) giveUp(why error) {
+	g.once.Do(func() {
+		g.err = why
+		close(g.shut)
+	})
+}
+
+func (g *gate) Err() error {
+	select {
+	case <-g.shut:
+		return g.err
+	default:
+		return nil
+	}
+}
+
+func (g *gate) Synced() { g.syncs.Add(1) }
+
+func (g *gate) start(f func()) <-chan struct{} {
+	done := make(chan struct{})
+	g.running.Add(1)
+	go func() {
+		f()
+		g.running.Add(-1)
+		close(done)
+	}()
+	return done
+}
+
+func (g *gate) Run(f func()) error {
+	if err := g.Err(); err != nil {
+		return err
+	}
+	return g.Finish(f)
+}
+
+func (g *gate) Finish(f func()) error {
+	select {
+	case <-g.start(f):
+		return nil
+	case <-g.shut:
+		return g.err
+	}
+}
+
+func (g *gate) Try(f func()) error {
+	if err := g.Err(); err != nil {
+		return err
+	}
+	if g.late.Load() > 0 {
+		return errBusy
+	}
+	var settled atomic.Bool // by the first of f's end and the timer
+	done := g.start(func() {
+		if f(); settled.Swap(true) {
+			g.late.Add(-1)
+		}
+	})
+	t := time.NewTimer(moment)
+	defer t.Stop()
+	select {
+	case <-done:
+		return nil
+	case <-t.C:
+	}
+	if settled.Swap(true) {
+		return nil
+	}
+	g.late.Add(1)
+	return errBusy
+}
+
+// ask returns the result of f, which run calls.
+func ask[T any](run func(func()) error, f func() (T, error)) (T, error) {
+	var answer, none T
+	var err error
+	if why := run(func() { answer, err = f() }); why != nil {
+		return none, why
+	}
+	return answer, err
+}

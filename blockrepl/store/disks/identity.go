@@ -1,0 +1,194 @@
+package disks
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/zeebo/xxh3"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+)
+
+// Comes from: the probe, and check. Does: reads and writes a disk's label and the data directory's list of disks,
+// and compares the two. Goes to: the disk's state.
+
+const (
+	formatVersion = 1
+	labelName     = "blockrepl-disk.json"
+	// markerName is the file by which the operator says that an empty disk replaces the one of that place.
+	markerName = "blockrepl-replace"
+	dirPrefix  = "blockrepl-"
+	// fileMax bounds a label and the list, in bytes.
+	fileMax = 1 << 20
+	// formerMax bounds the ids that are remembered of a disk's predecessors.
+	formerMax = 8
+)
+
+var (
+	validID    = regexp.MustCompile(`^[0-9a-f]{12}$`)
+	errDamaged = errors.New("is damaged")
+)
+
+// label is the file DIR/blockrepl-disk.json.
+type label struct {
+	Cluster string `json:"cluster"`
+	Server  string `json:"server"`
+	Name    string `json:"name"`
+	ID      string `json:"id"`
+}
+
+// memory is the file DATA/disks.
+type memory struct {
+	Disks []remembered `json:"disks"`
+}
+
+// remembered is one disk in memory. The disk Data is listed only while it is draining.
+type remembered struct {
+	Name     string   `json:"name"`
+	ID       string   `json:"id,omitempty"` // "" until the disk has been seen
+	Place    string   `json:"place,omitempty"`
+	Draining bool     `json:"draining,omitempty"`
+	Former   []string `json:"former,omitempty"` // the ids of the disks that it has replaced
+}
+
+// sealed is the form of both files.
+type sealed[T any] struct {
+	Version int    `json:"version"`
+	Content T      `json:"content"`
+	Sum     string `json:"sum"` // XXH3-64 of the content as compact JSON
+}
+
+func sumOf(content any) string {
+	b, err := json.Marshal(content)
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", content, err))
+	}
+	return fmt.Sprintf("%016x", xxh3.Hash(b))
+}
+
+func writeSealed[T any](files datadir.Files, path string, content T) error {
+	b, err := json.MarshalIndent(sealed[T]{formatVersion, content, sumOf(content)}, "", "  ")
+	if err != nil {
+		return fmt.Errorf("encode %s: %w", path, err)
+	}
+	return atomicfile.Write(files, path, append(b, '\n'))
+}
+
+// readSealed returns nil if there is no such file.
+func readSealed[T any](files datadir.Files, path string) (*T, error) {
+	f, err := files.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() // nothing was written
+	b, err := io.ReadAll(io.NewSectionReader(f, 0, fileMax))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	var s sealed[T]
+	switch err := json.Unmarshal(b, &s); {
+	case s.Version > formatVersion:
+		return nil, fmt.Errorf("%s has version %d, this program knows %d", path, s.Version, formatVersion)
+	case err != nil || s.Sum != sumOf(s.Content):
+		return nil, fmt.Errorf("%s %w", path, errDamaged)
+	}
+	return &s.Content, nil
+}
+
+func memoryPath(data string) string { return filepath.Join(data, "disks") }
+
+func readMemory(files datadir.Files, data string) ([]remembered, error) {
+	m, err := readSealed[memory](files, memoryPath(data))
+	if errors.Is(err, errDamaged) {
+		err = fmt.Errorf("%w: mount all disks, then delete it; the server reads their labels again", err)
+	}
+	if m == nil {
+		return nil, err
+	}
+	return m.Disks, nil
+}
+
+func imageDirOf(path, id string) string { return filepath.Join(path, dirPrefix+id) }
+
+// sight is the content of a disk's directory.
+type sight struct {
+	absent  bool // there is no such directory
+	names   []string
+	label   *label // nil if there is none, or it is damaged
+	damaged bool
+}
+
+func look(files datadir.Files, dir string) (s sight, err error) {
+	if s.names, err = files.List(dir); errors.Is(err, fs.ErrNotExist) {
+		return sight{absent: true}, nil
+	} else if err != nil {
+		return s, err
+	}
+	s.label, err = readSealed[label](files, filepath.Join(dir, labelName))
+	if errors.Is(err, errDamaged) || s.label != nil && !validID.MatchString(s.label.ID) {
+		s.label, s.damaged, err = nil, true, nil
+	}
+	return s, err
+}
+
+func (s *sight) has(name string) bool { return slices.Contains(s.names, name) }
+
+// verdict says whether a directory may be used as a disk.
+type verdict struct {
+	Condition
+	id      string // that the disk has; "": it needs a new one
+	relabel bool
+}
+
+// judge compares a directory with the disk that it should hold. want.ID is empty for a disk that was never seen.
+// others has the places of the server's other disks, by name.
+func judge(want label, dir string, s *sight, others map[string]string) verdict {
+	refuse := func(state State, next, format string, args ...any) verdict {
+		return verdict{Condition: Condition{state, fmt.Sprintf(format, args...), next}}
+	}
+	mount := fmt.Sprintf("mount disk %s at %s", want.Name, dir)
+	l, replaces := s.label, s.has(markerName)
+	switch {
+	case s.absent && want.ID == "":
+		return refuse(Missing, "mount it, or create the directory for the server's user", "%s does not exist", dir)
+	case s.absent:
+		return refuse(Missing, mount+"; "+ifReplaced(dir), "%s does not exist", dir)
+	case l == nil && want.ID != "" && s.has(dirPrefix+want.ID):
+		return verdict{id: want.ID, relabel: true}
+	case l == nil && s.damaged && !replaces:
+		return refuse(Wrong, mount+"; "+ifReplaced(dir), "the label in %s is damaged", dir)
+	case l == nil && want.ID != "" && !replaces:
+		return refuse(Missing, mount+"; "+ifReplaced(dir), "%s has no label, like an empty mount point", dir)
+	case l == nil:
+		return verdict{relabel: true}
+	case l.Cluster != want.Cluster || l.Server != want.Server:
+		return refuse(Wrong, mount+", or correct its path and reload the server", "%s holds disk %s of server %s in cluster %s", dir, l.Name, l.Server, l.Cluster)
+	case l.Name == want.Name && (l.ID == want.ID || want.ID == "" || replaces):
+		return verdict{id: l.ID}
+	case l.Name == want.Name:
+		return refuse(Wrong, mount+"; "+ifReplaced(dir), "%s holds an earlier disk of that name", dir)
+	}
+	switch at, known := others[l.Name]; {
+	case known && want.ID == "":
+		return refuse(Wrong, fmt.Sprintf("give disk %s a directory of its own, and reload the server", want.Name), "%s holds disk %s, whose path is %s", dir, l.Name, at)
+	case known:
+		return refuse(Wrong, fmt.Sprintf("%s and disk %s at %s, or correct their paths and reload the server", mount, l.Name, at), "%s holds disk %s", dir, l.Name)
+	case want.ID != "" && !replaces:
+		return refuse(Wrong, mount+"; "+ifReplaced(dir), "%s holds the former disk %s", dir, l.Name)
+	}
+	return verdict{id: l.ID, relabel: true}
+}
+
+func ifReplaced(dir string) string {
+	return "if it is lost, mount a new disk there for the server's user, and type: touch " + filepath.Join(dir, markerName)
+}

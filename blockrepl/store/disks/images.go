@@ -1,0 +1,371 @@
+package disks
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: a server that opens, moves or deletes an image. Does: follows and changes the link that is its handle.
+// Goes to: the disk's gate.
+
+const (
+	deletedPrefix  = ".deleted-"
+	replacedPrefix = ".replaced-"
+	tempName       = ".switch"
+	spareSuffix    = ".spare"
+	// sweepTimeouts is the interval, in peer timeouts, at which a deletion that failed is repeated.
+	sweepTimeouts = 30
+)
+
+// link is the content of a handle.
+type link struct {
+	target string
+	id     string // of the disk; "": it is no link to a disk
+}
+
+func parseLink(target string) link {
+	if lv, ok := lvm.Target(target); ok {
+		return link{target, lv.Disk()}
+	}
+	if id, ok := strings.CutPrefix(filepath.Base(filepath.Dir(target)), dirPrefix); ok && validID.MatchString(id) {
+		return link{target, id}
+	}
+	return link{target: target}
+}
+
+func (l link) file() string { return filepath.Base(l.target) }
+
+// Linked returns the path of the image, if handle is a link to one of a server's disks. It does not touch the disk.
+func Linked(handle string) (target string, ok bool) {
+	target, _ = os.Readlink(handle)
+	return target, parseLink(target).id != ""
+}
+
+func (s *Set) read(handle string) link {
+	if filepath.Dir(handle) != s.dir {
+		return link{}
+	}
+	target, _ := s.o.Host.Readlink(handle)
+	return parseLink(target)
+}
+
+// Linked reports whether handle is a link to a disk other than Data.
+func (s *Set) Linked(handle string) bool { return s.read(handle).id != "" }
+
+// Location says where an image is.
+type Location struct {
+	Disk  string // "" if the image is not in the data directory, or its disk is unknown
+	Place string // of the disk, unless that is Data
+	Lost  bool   // its disk was replaced, or is unknown
+	Err   error  // why the image cannot be used, or nil
+}
+
+// Locate returns the disk of the image with that handle, which need not exist. It does not touch the disk.
+func (s *Set) Locate(handle string) Location {
+	if filepath.Dir(handle) != s.dir {
+		return Location{}
+	}
+	at, _, _ := s.locate(s.read(handle))
+	return at
+}
+
+// Of returns Locate(handle).Disk.
+func (s *Set) Of(handle string) string { return s.Locate(handle).Disk }
+
+// locate also returns the disk and its gate, if the image can be used.
+func (s *Set) locate(l link) (Location, *disk, *gate) {
+	if l.id == "" {
+		return Location{Disk: Data}, nil, nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	unseen := false
+	for _, d := range s.disks {
+		switch unseen = unseen || d.id == ""; {
+		case d.id == l.id && d.State == OK:
+			return Location{Disk: d.Name, Place: d.Place()}, d, d.gate
+		case d.id == l.id:
+			return Location{Disk: d.Name, Place: d.Place(), Err: d.Err()}, nil, nil
+		case slices.Contains(d.former, l.id):
+			return Location{d.Name, d.Place(), true, &Error{d.Name, Condition{Missing, "it was replaced by an empty one", "wait until the copy is rebuilt"}}}, nil, nil
+		}
+	}
+	return Location{Lost: !unseen, Err: fmt.Errorf("%s is on a disk that this server does not know: add its [[disk]] table, and reload the server", l.target)}, nil, nil
+}
+
+// pathOf returns where an image is now. Its disk may be mounted elsewhere since the link was made.
+func (s *Set) pathOf(d *disk, l link) string {
+	if d.lvm != nil {
+		return l.target
+	}
+	now, _ := s.snapshot(d)
+	return filepath.Join(imageDirOf(now.Path, l.id), l.file())
+}
+
+// scan returns the content of the directory of handles, by path.
+func (s *Set) scan() map[string]link {
+	names, _ := s.o.Host.List(s.dir) // the server reports an unreadable data directory
+	all := make(map[string]link, len(names))
+	for _, name := range names {
+		path := filepath.Join(s.dir, name)
+		all[path] = s.read(path)
+	}
+	return all
+}
+
+func isHandle(path string) bool { return !strings.ContainsAny(filepath.Base(path)[:1], ".~") }
+
+func (s *Set) handlesOn(ids ...string) (list []string) {
+	for path, l := range s.scan() {
+		if isHandle(path) && l.id != "" && slices.Contains(ids, l.id) {
+			list = append(list, path)
+		}
+	}
+	return list
+}
+
+// Handles returns the sorted handles of the images on a disk: copies, removed volumes, drafts and spares.
+func (s *Set) Handles(disk string) (list []string) {
+	for path, l := range s.scan() {
+		if at, _, _ := s.locate(l); isHandle(path) && at.Disk == disk {
+			list = append(list, path)
+		}
+	}
+	slices.Sort(list)
+	return list
+}
+
+// Allocated returns the bytes that a linked image takes on its disk. If the disk does not answer at once, it returns
+// the last measurement, or false.
+func (s *Set) Allocated(handle string) (bytes int64, ok bool) {
+	l := s.read(handle)
+	_, d, g := s.locate(l)
+	if d == nil {
+		return 0, false
+	}
+	path := s.pathOf(d, l)
+	bytes, err := ask(g.Try, func() (int64, error) {
+		if lv, ok := lvm.Target(path); ok && d.lvm != nil {
+			return d.lvm.Allocated(lv)
+		}
+		_, bytes, err := s.o.Host.Stat(path)
+		return bytes, err
+	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		d.allocated[l.file()] = bytes
+	}
+	bytes, ok = d.allocated[l.file()]
+	return bytes, ok
+}
+
+// Vacant reports whether a new image could have that handle. It may be an empty file, by which the operator asks
+// for a new one.
+func (s *Set) Vacant(handle string) (vacant, empty bool) {
+	if filepath.Dir(handle) != s.dir || s.read(handle).target != "" {
+		return false, false
+	}
+	length, _, err := s.o.Host.Stat(handle)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && length == 0, err == nil
+}
+
+// Spare returns a second handle for a copy, under which its next image can be filled. A start deletes that image.
+func Spare(handle string) string { return handle + spareSuffix }
+
+// Place makes a vacant handle a link to a new image on a disk. Open with Create then creates the image. For Data,
+// Place does nothing.
+func (s *Set) Place(handle, disk string) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	if vacant, _ := s.Vacant(handle); !vacant {
+		return fmt.Errorf("place image %s: %w", handle, fs.ErrExist)
+	}
+	return s.place(handle, disk, deletedPrefix)
+}
+
+// Rebuild is Place for a handle that is in use. The old image stays until Settle. The caller must have recorded
+// durably that the copy is distrusted.
+func (s *Set) Rebuild(handle, disk string) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	if disk == Data || !s.Linked(handle) {
+		return fmt.Errorf("rebuild image %s on disk %s: %w", handle, disk, errors.ErrUnsupported)
+	}
+	return s.place(handle, disk, replacedPrefix)
+}
+
+func (s *Set) place(handle, disk, oldPrefix string) error {
+	d := s.find(disk)
+	if disk == Data {
+		return nil
+	} else if d == nil {
+		return fmt.Errorf("%w: server %s has no disk %s", ErrUnknown, s.o.Server, disk)
+	}
+	now, _ := s.snapshot(d)
+	if err := now.Err(); err != nil {
+		return err
+	}
+	name, _, _ := strings.Cut(filepath.Base(handle), ".img")
+	target := filepath.Join(imageDirOf(now.Path, d.id), fmt.Sprintf("%s-%s.img", name, s.drawID()))
+	if d.lvm != nil {
+		target = lvm.LinkFor(now.Pool, name, d.id, s.o.Rand())
+	}
+	temp := filepath.Join(s.dir, tempName)
+	if err := s.symlink(target, temp); err != nil {
+		return err
+	}
+	return s.replace(handle, temp, oldPrefix)
+}
+
+// symlink makes a link whose name belongs to this package.
+func (s *Set) symlink(target, path string) error {
+	if err := s.o.Host.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return s.o.Host.Symlink(target, path)
+}
+
+// replace durably renames from over handle. It first makes a second link to the old image, so that a crash loses
+// track of neither.
+func (s *Set) replace(handle, from, oldPrefix string) error {
+	old, kept := s.read(handle), ""
+	if _, thin := lvm.Target(old.target); old.id != "" || thin {
+		if kept = filepath.Join(s.dir, oldPrefix+old.file()); oldPrefix == replacedPrefix {
+			kept += "=" + filepath.Base(handle)
+		}
+		if err := s.symlink(old.target, kept); err != nil {
+			return err
+		}
+	}
+	err := s.o.Host.SyncDir(s.dir)
+	if err == nil {
+		err = s.o.Host.Rename(from, handle)
+	}
+	if err != nil && kept != "" {
+		_ = s.o.Host.Remove(kept) // a sweep never deletes an image that has a handle
+	}
+	if err != nil {
+		return fmt.Errorf("switch image %s: %w", handle, err)
+	}
+	return s.o.Host.SyncDir(s.dir)
+}
+
+// Switch atomically and durably makes the image of spare that of handle, and deletes the old image. Either may be on
+// Data, and either may be open. After an error, Of tells which of the two the handle has.
+func (s *Set) Switch(handle, spare string) error {
+	s.changing.Lock()
+	old := s.read(handle)
+	err := s.replace(handle, spare, deletedPrefix)
+	s.changing.Unlock()
+	if _, d, _ := s.locate(old); err == nil && d != nil {
+		s.requestSweep(d)
+	} else if err == nil {
+		s.Sweep()
+	}
+	return err
+}
+
+// Open is image.Open for a linked handle. It also returns the image's thin pool, or zero. The image fails once its
+// disk is given up.
+func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
+	handle := o.Path
+	l := s.read(handle)
+	at, d, g := s.locate(l)
+	if d == nil {
+		return nil, lvm.Name{}, at.Err
+	}
+	if path := s.pathOf(d, l); d.lvm == nil {
+		if o.Path = path; path != l.target {
+			s.repoint(handle, l, path)
+		}
+	}
+	// The caller may leave before the disk answers. Its callback must not run then, and the image must be closed.
+	here, onCreate := make(chan bool, 1), o.OnCreate
+	here <- true
+	o.OnCreate = func(empty bool) (err error) {
+		waits := <-here
+		if !waits {
+			err = g.Err()
+		} else if onCreate != nil {
+			err = onCreate(empty)
+		}
+		here <- waits
+		return err
+	}
+	var img, opened *image.Image
+	var pool lvm.Name
+	var err error
+	why := g.Run(func() {
+		if d.lvm != nil {
+			img, pool, err = d.lvm.Open(o)
+		} else {
+			img, err = s.o.Host.OpenImage(o)
+		}
+		waits := <-here
+		opened = img
+		if here <- waits; !waits && img != nil {
+			img.Close() // nothing was written
+		}
+	})
+	if why != nil {
+		<-here
+		if late := opened; late != nil {
+			_ = g.Finish(func() { late.Close() })
+		}
+		here <- false
+		return nil, lvm.Name{}, why
+	}
+	if err == nil {
+		img.UseGuard(g)
+	}
+	return img, pool, err
+}
+
+// repoint corrects a link for the operator's tools. The server goes by the disk's id.
+func (s *Set) repoint(handle string, l link, path string) {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	if temp := filepath.Join(s.dir, tempName); s.read(handle) == l && s.symlink(path, temp) == nil {
+		_ = s.o.Host.Rename(temp, handle)
+	}
+}
+
+// Shares reports whether a new image on the disk of a linked image could share that one's blocks.
+func (s *Set) Shares(handle string) bool {
+	l := s.read(handle)
+	_, d, g := s.locate(l)
+	if d == nil || d.lvm != nil {
+		return d != nil
+	}
+	path := s.pathOf(d, l)
+	shares, _ := ask(g.Run, func() (bool, error) { return image.CanClone(path, filepath.Dir(path)) == nil, nil })
+	return shares
+}
+
+// CanSnapshot reports whether a logical volume is in the pool where handle was placed.
+func (s *Set) CanSnapshot(from, handle string) bool {
+	id := s.read(from).id
+	return id == s.read(handle).id && (id != "" || s.o.LVM.CanSnapshot(from))
+}
+
+// Snapshot creates the image of such a handle as a thin snapshot.
+func (s *Set) Snapshot(from, handle string) error {
+	at, d, g := s.locate(s.read(handle))
+	switch {
+	case at.Err != nil:
+		return at.Err
+	case d == nil:
+		return s.o.LVM.Snapshot(from, handle)
+	}
+	_, err := ask(g.Run, func() (bool, error) { return true, d.lvm.Snapshot(from, handle) })
+	return err
+}

@@ -1,0 +1,323 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+)
+
+// Comes from: a disk that was given up, or an image that failed on one. Does: takes the copy out of service and
+// closes its image. If the disk returns, the copy is opened again as after a restart, and catches up. Otherwise it gets
+// an empty image on another disk, and an ordinary resync. Goes to: the server's volumes.
+//
+// Package heal replaces the whole member if neither happens.
+
+const (
+	// graceMax caps the wait for a disk. It is half of the time that a master waits for a failed member, so that
+	// a rebuild has begun before the master would move the copy to another server.
+	graceMax = 150 * time.Second
+	// triesMax is how often a copy may fail on a disk that seems to work before it is rebuilt elsewhere.
+	triesMax = 3
+	// Times in multiples of peer_timeout.
+	retryTimeouts = 5  // the longest pause between attempts
+	wellTimeouts  = 30 // a copy must work before its failures are forgotten
+)
+
+// Copy is a volume on this server, as the Keeper sees it. Its methods may be called after the volume was removed.
+type Copy interface {
+	Handle() string
+	// Health does not block. It fails the volume if the disk of its image has been given up.
+	Health() Health
+	// InSync reports whether the copy is complete.
+	InSync(ctx context.Context) bool
+	// Close replaces a failed volume by one without an image.
+	Close()
+	// Reopen replaces that by one with its image. If disk is not "", the copy is distrusted, and gets a new image there.
+	Reopen(ctx context.Context, disk string) error
+	// Survey asks the other members. It returns an error unless an intact master continues without this copy.
+	Survey(ctx context.Context) (Survey, error)
+}
+
+// Health is the condition of a copy's image.
+type Health struct{ Failed, Open bool }
+
+// Survey is a master's description of its volume.
+type Survey struct {
+	HealAfter time.Duration // 0: off
+	Need      placement.Request
+}
+
+// Server is the server whose copies a Keeper keeps.
+type Server interface {
+	Copies() []Copy
+	// Fitting returns the disks as placement sees them, and the server's own tags.
+	Fitting() ([]placement.Disk, []string)
+}
+
+// Keeper brings back the copies of disks that have failed.
+type Keeper struct {
+	set     *Set
+	server  Server
+	placing chan struct{} // a lock: a choice of a disk must see the one before
+
+	mu       sync.Mutex          // guards troubles and their fields
+	troubles map[string]*trouble // by handle
+}
+
+// trouble is the history of a copy that has failed.
+type trouble struct {
+	down, well time.Duration // how long it has been out of service in total, and in service since
+	tries      int           // to open it again
+	pause      time.Duration // until the next attempt
+	busy       bool          // an attempt is under way
+	state      State         // of its disk at the last attempt
+	obstacle   string        // to a rebuild
+	coming     int64         // the bytes that its rebuild copies; 0: none is under way
+}
+
+// NewKeeper returns a Keeper that does nothing before Run.
+func NewKeeper(set *Set, server Server) *Keeper {
+	return &Keeper{set: set, server: server, placing: make(chan struct{}, 1), troubles: map[string]*trouble{}}
+}
+
+// Run keeps the copies until ctx ends. Each failed copy has at most one goroutine.
+func (k *Keeper) Run(ctx context.Context) {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
+	every := k.set.o.PeerTimeout / 4
+	k.set.Sweep()
+	for round, last := 1, time.Now(); ; round++ {
+		wait := every
+		if !k.set.Several() && len(k.troubles) == 0 {
+			wait = retryTimeouts * k.set.o.PeerTimeout
+		}
+		if !sleep(ctx, wait, k.set.news) {
+			return
+		}
+		passed := min(time.Since(last), every)
+		last = time.Now()
+		copies := map[string]Copy{}
+		for _, c := range k.server.Copies() {
+			if copies[c.Handle()] = c; k.due(c, passed) {
+				attempts.Go(func() { k.attempt(ctx, c) })
+			}
+		}
+		k.forget(copies)
+		if round%4 == 0 && k.set.Several() {
+			k.settle(ctx, copies)
+		}
+		if round%(4*sweepTimeouts) == 0 {
+			k.set.Sweep()
+		}
+	}
+}
+
+// due counts the time that has passed for a copy, and reports whether an attempt should begin.
+func (k *Keeper) due(c Copy, passed time.Duration) bool {
+	h := c.Health()
+	failed := h.Failed && k.set.Linked(c.Handle())
+	var state State
+	if failed {
+		state = stateOf(k.set.Locate(c.Handle()))
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	t := k.troubles[c.Handle()]
+	switch {
+	case t == nil && !failed:
+		return false
+	case t == nil:
+		t = &trouble{}
+		k.troubles[c.Handle()] = t
+	case !failed:
+		t.well += passed
+		return false
+	default:
+		t.down, t.pause = t.down+passed, t.pause-passed
+	}
+	if t.well = 0; t.busy || t.pause > 0 && !h.Open && state == t.state {
+		return false
+	}
+	t.busy, t.state = true, state
+	return true
+}
+
+func stateOf(at Location) State {
+	switch {
+	case at.Lost:
+		return Missing
+	case at.Err != nil:
+		return Failed
+	}
+	return OK
+}
+
+func (k *Keeper) forget(copies map[string]Copy) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for handle, t := range k.troubles {
+		if !t.busy && (copies[handle] == nil || t.coming == 0 && t.well > wellTimeouts*k.set.o.PeerTimeout) {
+			delete(k.troubles, handle)
+		}
+	}
+}
+
+// settle deletes the old images of the copies whose rebuild is complete.
+func (k *Keeper) settle(ctx context.Context, copies map[string]Copy) {
+	k.set.Settle(func(handle string) bool {
+		if c := copies[handle]; c != nil && (c.Health().Failed || !c.InSync(ctx)) {
+			return true
+		}
+		k.update(handle, func(t *trouble) { t.coming = 0 })
+		return false
+	})
+}
+
+func (k *Keeper) update(handle string, change func(*trouble)) (now trouble) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if t := k.troubles[handle]; t != nil {
+		change(t)
+		now = *t
+	}
+	return now
+}
+
+// attempt takes the next step for a failed copy.
+func (k *Keeper) attempt(ctx context.Context, c Copy) {
+	handle, pause := c.Handle(), time.Duration(0)
+	defer func() { k.update(handle, func(t *trouble) { t.busy, t.pause = false, pause }) }()
+	t, at := k.update(handle, func(*trouble) {}), k.set.Locate(handle)
+	if c.Health().Open {
+		c.Close()
+		pause = k.backoff(t.tries)
+		return
+	}
+	if at.Err != nil || t.tries >= triesMax {
+		var err error
+		if pause, err = k.rebuild(ctx, c, at, t.down); err == nil {
+			return
+		}
+		k.update(handle, func(t *trouble) { t.obstacle = err.Error() })
+	}
+	if at.Err == nil {
+		_ = c.Reopen(ctx, "") // the volume reports it
+		pause = k.backoff(k.update(handle, func(t *trouble) { t.tries++ }).tries)
+	}
+}
+
+func (k *Keeper) backoff(tries int) time.Duration {
+	return min(k.set.o.PeerTimeout/4<<min(tries, 8), retryTimeouts*k.set.o.PeerTimeout)
+}
+
+// wait returns how much longer a copy waits for its disk, or false if it waits indefinitely.
+func wait(down, healAfter time.Duration, givenUp bool) (left time.Duration, ends bool) {
+	if givenUp {
+		return 0, true
+	}
+	return max(0, min(healAfter/2, graceMax)-down), healAfter != 0
+}
+
+// rebuild gives the copy a new image if that is due and safe. Otherwise it returns the obstacle, and when to try again.
+func (k *Keeper) rebuild(ctx context.Context, c Copy, at Location, down time.Duration) (pause time.Duration, err error) {
+	timeout := k.set.o.PeerTimeout
+	survey, err := c.Survey(ctx)
+	if err != nil {
+		return min(max(down/4, timeout/4), retryTimeouts*timeout), fmt.Errorf("the copy is not rebuilt, since %w", err)
+	}
+	old, _ := k.set.Get(at.Disk)
+	switch left, ends := wait(down, survey.HealAfter, at.Lost || old.Draining); {
+	case !ends:
+		return 2 * timeout, errors.New("the copy waits for its disk, since heal_after is off")
+	case left > 0:
+		return min(left, retryTimeouts*timeout), fmt.Errorf("the copy is rebuilt on another disk after %v", min(survey.HealAfter/2, graceMax))
+	}
+	select {
+	case k.placing <- struct{}{}:
+		defer func() { <-k.placing }()
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	to, err := k.choose(survey.Need, at)
+	if err == nil && k.set.Locate(c.Handle()).Err == nil && at.Err != nil {
+		err = fmt.Errorf("disk %s has returned", at.Disk)
+	}
+	if err == nil {
+		err = c.Reopen(ctx, to)
+	}
+	if err != nil {
+		return 2 * timeout, fmt.Errorf("the copy is not rebuilt here: %w", err)
+	}
+	k.update(c.Handle(), func(t *trouble) { t.down, t.tries, t.obstacle, t.coming = 0, 0, "", max(survey.Need.Bytes, 1) })
+	return 0, nil
+}
+
+// choose returns the disk for a rebuild. The space that earlier ones still need is not free.
+func (k *Keeper) choose(q placement.Request, from Location) (string, error) {
+	coming := map[string]int64{}
+	k.mu.Lock()
+	for handle, t := range k.troubles {
+		if t.coming > 0 {
+			coming[handle] = t.coming
+		}
+	}
+	k.mu.Unlock()
+	all, tags := k.server.Fitting()
+	for handle, bytes := range coming {
+		if d := placement.FindDisk(all, k.set.Of(handle)); d != nil {
+			arrived, _ := k.set.Allocated(handle)
+			d.FreeBytes -= max(0, bytes-arrived)
+		}
+	}
+	var others []placement.Disk
+	for _, d := range all {
+		if d.Name != Data && (d.Name != from.Disk || from.Lost) {
+			others = append(others, d)
+		}
+	}
+	q.Heal, q.NearDisk = true, from.Disk
+	d, err := placement.ChooseDisk(others, tags, q)
+	return d.Name, err
+}
+
+// Obstacle returns why the copy with that handle has not been rebuilt, or "".
+func (k *Keeper) Obstacle(handle string) string { return k.update(handle, func(*trouble) {}).obstacle }
+
+// Judge returns an error unless the members' reports show that a server's copy is dispensable: a master serves
+// without it, and has every block.
+func Judge(server string, reports []client.VolumeStatus) (Survey, error) {
+	for _, m := range reports {
+		if m.Role == "master" && slices.Contains(m.InSync, server) {
+			return Survey{}, errors.New("it still counts as in sync")
+		}
+	}
+	i := slices.IndexFunc(reports, func(m client.VolumeStatus) bool {
+		return m.Role == "master" && (m.State == client.StateHealthy || m.State == client.StateDegraded)
+	})
+	if i < 0 {
+		return Survey{}, errors.New("no other server serves the volume, so it may be the last good one")
+	}
+	m := &reports[i]
+	switch {
+	case !slices.Contains(m.Members, server):
+		return Survey{}, errors.New("it was replaced")
+	case m.Move != nil && m.Move.From == server && m.Move.To != "":
+		return Survey{}, fmt.Errorf("it is being replaced by one on %s", m.Move.To)
+	case m.Verify != nil || m.Scrub != nil && m.Scrub.LostBytes > 0:
+		return Survey{}, fmt.Errorf("it may have blocks that are damaged on %s", m.Master)
+	}
+	s := Survey{Need: placement.Request{Bytes: m.SizeBytes, SizeBytes: m.SizeBytes}}
+	if m.Space != nil {
+		s.Need.Bytes = m.Space.UsedBytes
+	}
+	if p := m.Placement; p != nil {
+		s.HealAfter, s.Need.Tags = time.Duration(p.HealAfterSeconds)*time.Second, p.Tags
+	}
+	return s, nil
+}

@@ -1,0 +1,279 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+)
+
+// Comes from: a timer. Does: checks a disk's label, and writes one block to it. Goes to: the disk's gate, which
+// releases the images' callers, and the Keeper. A disk has one probe at a time, however long that hangs.
+
+// Times in multiples of peer_timeout.
+const (
+	firstProbeTimeouts = 2  // a start or a reload waits for a new disk
+	hangTimeouts       = 5  // a probe may take; the master waits as long for a journal that hangs
+	slowTimeouts       = 30 // a probe may take while the disk completes the fsyncs of images
+	poolTimeouts       = 5  // between the probes of a pool that cannot be used, since they run lvm
+)
+
+const (
+	probeName  = ".probe"
+	probeBytes = 4096
+)
+
+// finding is the result of a probe.
+type finding struct {
+	Condition
+	Space
+}
+
+// runProbes watches a disk until ctx ends.
+func (s *Set) runProbes(ctx context.Context, d *disk) {
+	probed := sync.OnceFunc(func() { close(d.probed) })
+	for first := true; ; first = false {
+		f, ok := s.awaitProbe(ctx, d)
+		if !ok {
+			return
+		}
+		s.note(ctx, d, f, first)
+		probed()
+		wait := s.o.PeerTimeout / 2
+		if d.lvm != nil && f.State != OK {
+			wait = poolTimeouts * s.o.PeerTimeout
+		}
+		if !sleep(ctx, wait, d.wake) {
+			return
+		}
+	}
+}
+
+// awaitProbe runs a probe, and gives the disk up meanwhile if it hangs. It counts ticks, so that a pause of the whole
+// process does not count.
+func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
+	now, g := s.snapshot(d)
+	done := make(chan finding, 1)
+	go func() { done <- s.probe(ctx, d, &now.Config) }()
+	tick := time.NewTicker(s.o.PeerTimeout)
+	defer tick.Stop()
+	for ticks, quiet, syncs := 0, 0, g.syncs.Load(); ; {
+		select {
+		case f := <-done:
+			return f, true
+		case <-ctx.Done():
+			return finding{}, false
+		case <-tick.C:
+		}
+		if ticks, quiet = ticks+1, quiet+1; g.syncs.Load() != syncs {
+			quiet, syncs = 0, g.syncs.Load()
+		}
+		if quiet == hangTimeouts || ticks == slowTimeouts {
+			s.note(ctx, d, finding{Condition: Condition{Hung, now.Place() + " does not answer", repair(s.o.Server, &now.Config)}}, false)
+		}
+	}
+}
+
+func repair(server string, c *Config) string {
+	return fmt.Sprintf("look for the cause in the kernel's log; the server uses the disk again once it works. To give it up: blockrepl disk drain %s/%s", server, c.Name)
+}
+
+// note records a finding. A disk is not used again before its abandoned calls have ended, since one of them may
+// still write.
+func (s *Set) note(ctx context.Context, d *disk, f finding, first bool) {
+	s.mu.Lock()
+	was, g := d.Condition, d.gate
+	if ctx.Err() != nil || f.State == OK && was.State != OK && g.running.Load() > 0 {
+		s.mu.Unlock()
+		return
+	}
+	if d.Condition = f.Condition; f.State != OK {
+		g.giveUp(d.Err())
+	} else if d.Space = f.Space; was.State != OK {
+		d.gate = newGate()
+	}
+	now := d.Disk
+	s.mu.Unlock()
+	if was.State != f.State && !(first && f.State == OK) || first && f.State != OK {
+		s.o.Changed(now)
+	}
+	if was.State != f.State {
+		signal(s.news)
+		s.requestSweep(d)
+	}
+}
+
+func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
+	var err error
+	if d.lvm != nil {
+		f.Condition, err = s.probePool(d, c)
+	} else {
+		f.Condition, err = s.probeDir(ctx, d, c)
+	}
+	if err == nil && f.State == OK {
+		f.Space, err = s.spaceOf(d, c)
+	}
+	switch {
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		f.Condition = Condition{Failed, err.Error(), unwritable(c.Path)}
+	case err != nil:
+		f.Condition = Condition{Failed, err.Error(), repair(s.o.Server, c)}
+	}
+	return f
+}
+
+func unwritable(dir string) string {
+	return fmt.Sprintf("make %s writable for the server's user, and look for errors in the kernel's log; under systemd, allow the path as docs/disks.md describes", dir)
+}
+
+func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
+	if err := d.lvm.Activate(); err != nil {
+		return Condition{Missing, err.Error(), "attach the disk of the pool; the server activates it by itself"}, nil
+	}
+	if _, total, err := d.lvm.Space(c.Pool); err == nil && total == 0 {
+		return Condition{}, fmt.Errorf("thin pool %s is in the state Fail", c.Pool)
+	}
+	err := d.lvm.Probe(c.Pool)
+	if want, _ := s.expected(d); err == nil && want.ID == "" {
+		err = s.identify(d, s.drawID())
+	}
+	return Condition{State: OK}, err
+}
+
+func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, error) {
+	want, others := s.expected(d)
+	seen, err := look(s.o.Host, c.Path)
+	if err != nil || ctx.Err() != nil {
+		return Condition{}, errors.Join(err, ctx.Err())
+	}
+	v := judge(want, c.Path, &seen, others)
+	if v.relabel {
+		v, err = s.writeLabel(want, c.Path, others)
+	}
+	if err != nil || v.State != "" {
+		return v.Condition, err
+	}
+	if v.id != want.ID {
+		if err := s.identify(d, v.id); err != nil {
+			return Condition{}, err
+		}
+	}
+	if seen.has(markerName) { // otherwise it would admit the next disk too
+		if err := errors.Join(s.o.Host.Remove(filepath.Join(c.Path, markerName)), s.o.Host.SyncDir(c.Path)); err != nil {
+			return Condition{}, err
+		}
+	}
+	dir := imageDirOf(c.Path, v.id)
+	if err = s.writeProbe(filepath.Join(dir, probeName)); errors.Is(err, fs.ErrNotExist) {
+		return Condition{Missing, dir + " does not exist", fmt.Sprintf("put it back; if its images are lost, type: rm %s && touch %s", filepath.Join(c.Path, labelName), filepath.Join(c.Path, markerName))}, nil
+	}
+	return Condition{State: OK}, err
+}
+
+// expected returns the label that a disk should have, and the places of the other disks.
+func (s *Set) expected(d *disk) (want label, others map[string]string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	others = map[string]string{}
+	for _, o := range s.disks {
+		if o != d {
+			others[o.Name] = o.Place()
+		}
+	}
+	return label{s.o.Cluster, s.o.Server, d.Name, d.id}, others
+}
+
+func (s *Set) drawID() string { return fmt.Sprintf("%012x", s.o.Rand()>>16) }
+
+// writeLabel judges the directory again under a lock, since another name or another server may lead to it too.
+func (s *Set) writeLabel(want label, dir string, others map[string]string) (verdict, error) {
+	lock, err := s.o.Host.Lock(filepath.Join(dir, labelName+".lock"))
+	if errors.Is(err, datadir.ErrInUse) {
+		return verdict{Condition: Condition{Wrong, dir + " is being labeled as another disk", "give each disk a directory of its own"}}, nil
+	}
+	if err != nil {
+		return verdict{}, err
+	}
+	defer lock.Close() // nothing was written
+	seen, err := look(s.o.Host, dir)
+	v := judge(want, dir, &seen, others)
+	if err != nil || !v.relabel {
+		return v, err
+	}
+	if v.id == "" {
+		v.id = s.drawID()
+	}
+	if want.ID = v.id; !seen.has(dirPrefix + v.id) {
+		err = s.o.Host.MkdirAll(imageDirOf(dir, v.id))
+	}
+	if err == nil {
+		err = writeSealed(s.o.Host, filepath.Join(dir, labelName), want)
+	}
+	return v, err
+}
+
+// identify durably gives a disk its id. The images under an earlier one are lost.
+func (s *Set) identify(d *disk, id string) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	all := s.memoryOf(s.disks)
+	i := slices.IndexFunc(all, func(r remembered) bool { return r.Name == d.Name })
+	if s.find(d.Name) != d {
+		return ErrUnknown
+	}
+	r := &all[i]
+	if r.ID != "" {
+		r.Former = append(slices.DeleteFunc(slices.Clone(r.Former), func(old string) bool { return old == id }), r.ID)
+		r.Former, r.Draining = r.Former[max(0, len(r.Former)-formerMax):], false
+	}
+	r.ID = id
+	if err := s.write(all); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d.State == OK { // it was exchanged between two probes
+		d.gate.giveUp(&Error{d.Name, Condition{State: Missing, Why: "it was replaced"}})
+		d.gate = newGate()
+	}
+	d.id, d.former, d.Draining = id, r.Former, r.Draining
+	return nil
+}
+
+// writeProbe overwrites one block in place, which needs no commit of the file system's journal. A full disk is
+// the business of package space.
+func (s *Set) writeProbe(path string) error {
+	f, err := s.o.Host.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		f, err = s.o.Host.Create(path)
+	}
+	if err == nil {
+		if _, err = f.WriteAt(make([]byte, probeBytes), 0); err == nil {
+			err = syncData(f)
+		}
+		err = errors.Join(err, f.Close())
+	}
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return nil
+	}
+	return err
+}
+
+// sleep waits for d or a signal on wake. It returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-ctx.Done():
+	case <-t.C:
+	case <-wake:
+	}
+	return ctx.Err() == nil
+}

@@ -1,0 +1,474 @@
+package disks
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: the server's start, a reload, and the commands that drain a disk. Does: keeps the list of disks.
+// Goes to: probe.go for each disk; placement and the status.
+
+// ErrUnknown means that the server has no disk of that name.
+var ErrUnknown = errors.New("no such disk")
+
+// State says whether a disk can be used.
+type State string
+
+// The states.
+const (
+	OK      State = "ok"
+	Missing State = "missing" // its directory or pool is absent, or is an empty mount point
+	Wrong   State = "wrong"   // its directory holds another disk
+	Failed  State = "failed"  // a probe returned an error
+	Hung    State = "hung"    // a probe does not return
+)
+
+// Condition is a disk's state. Unless that is OK, Why is its cause and Next the operator's next step.
+type Condition struct {
+	State     State
+	Why, Next string
+}
+
+// Disk is a snapshot of one disk.
+type Disk struct {
+	Config
+	Condition
+	Space // as last measured
+	// Closed says why a disk that works takes no new copies, or is "".
+	Closed   string
+	Draining bool
+}
+
+// Err returns nil if the disk can be used.
+func (d *Disk) Err() error {
+	if d.State == OK {
+		return nil
+	}
+	return &Error{d.Name, d.Condition}
+}
+
+// Error means that a disk cannot be used.
+type Error struct {
+	Disk string
+	Condition
+}
+
+func (e *Error) Error() string {
+	is := map[State]string{Missing: "is missing", Wrong: "is not in its place", Failed: "has failed", Hung: "hangs"}[e.State]
+	return fmt.Sprintf("disk %s %s: %s", e.Disk, is, e.Why)
+}
+
+// Options configures a Set.
+type Options struct {
+	Cluster, Server string
+	DataDir         string
+	Pool            lvm.Name   // of the disk Data; zero: its images are files
+	LVM             *lvm.Store // of the disk Data
+	Host            Host
+	PeerTimeout     time.Duration // the unit of all intervals
+	Rand            func() uint64
+	Logger          *slog.Logger
+	// Changed is called when a disk's condition changes, unless it starts as OK. It must not block.
+	Changed func(Disk)
+	// NameOf returns the name by which the operator knows the volume with that handle.
+	NameOf func(handle string) string
+}
+
+// Set is the disks of a server. It is safe for concurrent use.
+type Set struct {
+	o        Options
+	dir      string // of the handles
+	watchers sync.WaitGroup
+	news     chan struct{} // wakes the Keeper
+
+	// changing is held while links or DATA/disks change, and never across a call to a disk.
+	changing sync.Mutex
+
+	mu           sync.Mutex // guards the fields below, and the marked fields of each disk
+	disks        []*disk    // without Data; changed under changing too
+	dataDraining bool
+}
+
+// disk is a disk other than Data.
+type disk struct {
+	stop   context.CancelFunc
+	probed chan struct{} // closed after the first probe
+	wake   chan struct{} // the probe
+	sweeps chan chan struct{}
+	lvm    *lvm.Store // nil for a directory
+
+	// Guarded by Set.mu.
+	Disk
+	id        string
+	former    []string
+	gate      *gate // shut unless State is OK
+	allocated map[string]int64
+}
+
+// closedUnlisted is Disk.Closed of a disk that holds images although its table was removed.
+const closedUnlisted = "no [[disk]] table"
+
+// Open starts to watch the disks, and waits briefly for their first probes. A disk that cannot be used is no error.
+func Open(o Options, list []Config) (*Set, error) {
+	s := &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), news: make(chan struct{}, 1)}
+	known, err := readMemory(o.Host, o.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	s.tidy()
+	for _, c := range list {
+		s.disks = append(s.disks, s.newDisk(c))
+	}
+	for _, r := range known {
+		s.recall(r)
+	}
+	if err := s.remember(s.disks, known); err != nil { // a full data directory must not stop the start
+		o.Logger.Warn("the list of disks is not saved", "err", err)
+	}
+	s.watchAll(s.disks)
+	return s, nil
+}
+
+// recall applies an entry of DATA/disks at the start. A disk stays in use for as long as it holds images.
+func (s *Set) recall(r remembered) {
+	if r.Name == Data {
+		s.dataDraining = r.Draining
+		return
+	}
+	d, was := s.find(r.Name), r.config()
+	holds := len(s.handlesOn(append(r.Former, r.ID)...)) > 0
+	switch {
+	case d != nil && d.Pool == was.Pool:
+	case !holds:
+		return
+	case d == nil:
+		d = s.newDisk(was)
+		d.Closed, s.disks = closedUnlisted, append(s.disks, d)
+		s.o.Logger.Warn("a disk without a [[disk]] table still holds copies, and stays in use: put its table back, or drain it", "disk", r.Name, "place", r.Place)
+	default:
+		s.o.Logger.Warn("a disk holds copies, and so keeps its place: correct its [[disk]] table, or drain it", "disk", r.Name, "place", r.Place)
+		*d = *s.newDisk(was)
+		d.Closed = closedUnlisted
+	}
+	d.id, d.former, d.Draining = r.ID, r.Former, r.Draining
+}
+
+func (r *remembered) config() Config {
+	if pool, err := lvm.Parse(r.Place); err == nil {
+		return Config{Name: r.Name, Pool: pool}
+	}
+	return Config{Name: r.Name, Path: r.Place}
+}
+
+func (s *Set) newDisk(c Config) *disk {
+	d := &disk{probed: make(chan struct{}), wake: make(chan struct{}, 1), sweeps: make(chan chan struct{}, 1), gate: newGate(), allocated: map[string]int64{}}
+	d.Config, d.Condition = c, Condition{Hung, c.Place() + " has not answered yet", "wait, or look for the cause in the kernel's log"}
+	d.gate.giveUp(d.Err())
+	if !c.Pool.IsZero() {
+		d.lvm = lvm.New(c.Pool, s.dir, s.o.Cluster, s.o.Server)
+	}
+	return d
+}
+
+// watchAll starts the goroutines of new disks, and waits briefly for their first probes.
+func (s *Set) watchAll(list []*disk) {
+	for _, d := range list {
+		ctx, cancel := context.WithCancel(context.Background())
+		s.mu.Lock()
+		d.stop = cancel
+		s.mu.Unlock()
+		s.watchers.Go(func() { s.runProbes(ctx, d) })
+		s.watchers.Go(func() { s.runSweeps(ctx, d) })
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), firstProbeTimeouts*s.o.PeerTimeout)
+	defer cancel()
+	for _, d := range list {
+		select {
+		case <-d.probed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// find returns a disk, or nil. The caller holds one of the locks.
+func (s *Set) find(name string) *disk {
+	if i := slices.IndexFunc(s.disks, func(d *disk) bool { return d.Name == name }); i >= 0 {
+		return s.disks[i]
+	}
+	return nil
+}
+
+func (s *Set) all() []*disk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.disks
+}
+
+// remember writes DATA/disks, unless that would equal was. The caller holds changing.
+func (s *Set) remember(list []*disk, was []remembered) error {
+	if now := s.memoryOf(list); !reflect.DeepEqual(now, was) {
+		return s.write(now)
+	}
+	return nil
+}
+
+func (s *Set) write(list []remembered) error {
+	return writeSealed(s.o.Host, memoryPath(s.o.DataDir), memory{list})
+}
+
+func (s *Set) memoryOf(list []*disk) (all []remembered) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.dataDraining {
+		all = append(all, remembered{Name: Data, Draining: true})
+	}
+	for _, d := range list {
+		all = append(all, remembered{d.Name, d.id, d.Place(), d.Draining, d.former})
+	}
+	return all
+}
+
+// MayConfigure returns the error that Configure would, without changing anything.
+func (s *Set) MayConfigure(list []Config) (err error) {
+	for _, r := range s.memoryOf(s.all()) {
+		if d, _ := s.Get(r.Name); r.Name != Data && (d.Closed == "" || slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name })) {
+			err = errors.Join(err, s.mayChange(r, list))
+		}
+	}
+	return err
+}
+
+// mayChange returns an error if list drops a disk that holds images.
+func (s *Set) mayChange(r remembered, list []Config) error {
+	if slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name && c.Pool == r.config().Pool }) {
+		return nil
+	}
+	var names []string
+	for _, handle := range s.handlesOn(append(slices.Clone(r.Former), r.ID)...) {
+		names = append(names, s.o.NameOf(handle))
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	next := fmt.Sprintf("blockrepl disk drain %s/%s", s.o.Server, r.Name)
+	if slices.Sort(names); !slices.ContainsFunc(names, func(name string) bool { return !strings.Contains(name, "~") }) {
+		next = "blockrepl volume remove " + names[0] // only removed volumes and former copies are left
+	}
+	if more := len(names) - namesMax; more > 0 {
+		names = append(names[:namesMax], fmt.Sprintf("%d more", more))
+	}
+	return fmt.Errorf("disk %q at %s still holds %s: keep its [[disk]] table until it is empty, and type: %s", r.Name, r.Place, strings.Join(names, ", "), next)
+}
+
+// namesMax bounds the volumes that an error names.
+const namesMax = 10
+
+// Configure applies the tables of a reloaded configuration. It refuses to drop a disk that holds images. After an
+// error nothing has changed. Calls must not overlap with each other or with Close.
+func (s *Set) Configure(list []Config) error {
+	added, dropped, err := s.exchange(list)
+	for _, d := range dropped {
+		s.end(d, fmt.Errorf("%w: %s was removed", ErrUnknown, d.Name))
+	}
+	s.watchAll(added)
+	return err
+}
+
+func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	if err := s.MayConfigure(list); err != nil {
+		return nil, nil, err
+	}
+	var next []*disk
+	for _, c := range list {
+		d := s.find(c.Name)
+		if d == nil || d.Pool != c.Pool {
+			d = s.newDisk(c)
+			added = append(added, d)
+		}
+		next = append(next, d)
+	}
+	for _, d := range s.disks {
+		switch {
+		case slices.Contains(next, d):
+		case len(s.handlesOn(append(slices.Clone(d.former), d.id)...)) > 0:
+			next = append(next, d) // its table was missing at the start
+		default:
+			dropped = append(dropped, d)
+		}
+	}
+	now := s.memoryOf(next)
+	for _, c := range list {
+		now[slices.IndexFunc(now, func(r remembered) bool { return r.Name == c.Name })].Place = c.Place()
+	}
+	if !reflect.DeepEqual(now, s.memoryOf(s.disks)) {
+		if err := s.write(now); err != nil {
+			return nil, nil, err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.disks = next
+	for i, c := range list {
+		next[i].Path, next[i].Tags, next[i].Closed = c.Path, c.Tags, ""
+		signal(next[i].wake)
+	}
+	return added, dropped, nil
+}
+
+// SetDraining durably marks a disk as one that takes no new copies, or clears the mark.
+func (s *Set) SetDraining(name string, on bool) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	flag := &s.dataDraining
+	if d := s.find(name); d != nil {
+		flag = &d.Draining
+	} else if name != Data {
+		return fmt.Errorf("%w: server %s has no disk %s", ErrUnknown, s.o.Server, name)
+	}
+	set := func(to bool) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		*flag = to
+	}
+	was, before := *flag, s.memoryOf(s.disks)
+	set(on)
+	err := s.remember(s.disks, before)
+	if err != nil {
+		set(was)
+	}
+	signal(s.news)
+	return err
+}
+
+// Several reports whether the server has disks other than Data.
+func (s *Set) Several() bool { return len(s.all()) > 0 }
+
+// List measures the disks, and returns them in the order of the configuration. Data comes last, and only if it takes
+// new copies or holds an image. List waits a moment at most for each disk.
+func (s *Set) List() (list []Disk) {
+	for _, d := range s.all() {
+		list = append(list, s.measure(d))
+	}
+	if data := s.data(); data.Closed == "" || len(s.Handles(Data)) > 0 {
+		list = append(list, data)
+	}
+	return list
+}
+
+// Get is List for one disk.
+func (s *Set) Get(name string) (Disk, bool) {
+	s.mu.Lock()
+	d := s.find(name)
+	s.mu.Unlock()
+	switch {
+	case d != nil:
+		return s.measure(d), true
+	case name == Data:
+		return s.data(), true
+	}
+	return Disk{}, false
+}
+
+// At is Get for the disk with that Place, other than Data.
+func (s *Set) At(place string) (Disk, bool) {
+	for _, d := range s.all() {
+		if now, _ := s.snapshot(d); now.Place() == place {
+			return s.measure(d), true
+		}
+	}
+	return Disk{}, false
+}
+
+func (s *Set) snapshot(d *disk) (Disk, *gate) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return d.Disk, d.gate
+}
+
+func (s *Set) measure(d *disk) Disk {
+	now, g := s.snapshot(d)
+	c := now.Config
+	if space, err := ask(g.Try, func() (Space, error) { return s.spaceOf(d, &c) }); err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		d.Space, now.Space = space, space
+	}
+	return now
+}
+
+// spaceOf measures the directory of the images, which an empty mount point lacks.
+func (s *Set) spaceOf(d *disk, c *Config) (space Space, err error) {
+	if d.lvm != nil {
+		space.FreeBytes, space.TotalBytes, err = d.lvm.Space(c.Pool)
+		return space, err
+	}
+	s.mu.Lock()
+	id := d.id
+	s.mu.Unlock()
+	return s.o.Host.Space(imageDirOf(c.Path, id))
+}
+
+// data describes the disk Data, which is not probed: the server cannot work without it.
+func (s *Set) data() Disk {
+	d := Disk{Config: Config{Name: Data, Path: s.dir}, Condition: Condition{State: OK}}
+	var err error
+	if s.o.Pool.IsZero() {
+		d.Space, err = s.o.Host.Space(s.dir)
+	} else {
+		d.Path, d.Pool = "", s.o.Pool
+		d.FreeBytes, d.TotalBytes, err = s.o.LVM.Space(s.o.Pool)
+	}
+	if err != nil {
+		d.Condition = Condition{Failed, err.Error(), "look for the cause in the server's log"}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d.Draining = s.dataDraining; slices.ContainsFunc(s.disks, func(d *disk) bool { return d.Closed == "" }) {
+		d.Closed = "replaced by [[disk]] tables"
+	}
+	return d
+}
+
+// Unfit returns why the disk takes no new copies, apart from draining and space, or "".
+func (d *Disk) Unfit() string {
+	return cmp.Or(map[State]string{Missing: "missing disk", Wrong: "wrong disk", Failed: "failed disk", Hung: "hung disk"}[d.State], d.Closed)
+}
+
+func (s *Set) end(d *disk, why error) {
+	s.mu.Lock()
+	stop, g := d.stop, d.gate
+	s.mu.Unlock()
+	if stop != nil {
+		stop()
+	}
+	g.giveUp(why)
+}
+
+// Close ends the probes. It leaves the calls to a hung disk behind.
+func (s *Set) Close() {
+	for _, d := range s.all() {
+		s.end(d, errors.New("the server stops"))
+	}
+	s.watchers.Wait()
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,172 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: a volume that is deleted, moved or rebuilt. Does: turns its handle into a note of deletion, and deletes
+// the image once its disk answers. No image is deleted without such a note. Goes to: the disk's gate.
+
+// Discard deletes the image behind a link, and leaves any other file to the caller. If its disk does not answer soon,
+// the handle is gone at once, and the image when the disk returns.
+func (s *Set) Discard(handle string) error {
+	l := s.read(handle)
+	if l.id == "" {
+		return s.o.LVM.Discard(handle)
+	}
+	s.changing.Lock()
+	err := s.o.Host.Rename(handle, filepath.Join(s.dir, deletedPrefix+l.file()))
+	if err == nil {
+		err = s.o.Host.SyncDir(s.dir)
+	}
+	s.changing.Unlock()
+	if _, d, g := s.locate(l); err == nil && d != nil {
+		s.awaitSweep(d, g)
+	}
+	return err
+}
+
+// Settle deletes the old images of rebuilt copies. It asks keep for each handle that has one.
+func (s *Set) Settle(keep func(handle string) bool) {
+	names, _ := s.o.Host.List(s.dir) // the next call tries again
+	for _, name := range names {
+		file, handle, ok := strings.Cut(strings.TrimPrefix(name, replacedPrefix), "=")
+		if !ok || !strings.HasPrefix(name, replacedPrefix) || keep(filepath.Join(s.dir, handle)) {
+			continue
+		}
+		if s.o.Host.Rename(filepath.Join(s.dir, name), filepath.Join(s.dir, deletedPrefix+file)) == nil {
+			s.Sweep()
+		}
+	}
+}
+
+// tidy runs at the start. It discards the spares of moves that did not finish.
+func (s *Set) tidy() {
+	for path, l := range s.scan() {
+		_, thin := lvm.Target(l.target)
+		var err error
+		switch {
+		case !strings.HasSuffix(path, spareSuffix):
+		case l.id != "" || thin:
+			err = s.o.Host.Rename(path, filepath.Join(s.dir, deletedPrefix+l.file()))
+		default:
+			err = s.o.Host.Remove(path)
+		}
+		if err != nil {
+			s.o.Logger.Warn("the image of an unfinished move cannot be deleted", "err", err)
+		}
+	}
+}
+
+// deleted returns the links of the images that are to be deleted, by path. It drops those whose image has a handle,
+// as after a crash in replace.
+func (s *Set) deleted() map[string]link {
+	names, _ := s.o.Host.List(s.dir) // the next sweep tries again
+	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, deletedPrefix) }) {
+		return nil
+	}
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	all, list := s.scan(), map[string]link{}
+	used := map[string]bool{}
+	for path, l := range all {
+		used[l.file()] = used[l.file()] || isHandle(path)
+	}
+	for path, l := range all {
+		switch {
+		case !strings.HasPrefix(filepath.Base(path), deletedPrefix):
+		case used[l.file()]:
+			_ = s.o.Host.Remove(path)
+		default:
+			list[path] = l
+		}
+	}
+	return list
+}
+
+// Sweep deletes the discarded images of Data and forgets those of lost disks. The other disks do that by themselves.
+func (s *Set) Sweep() {
+	for path, l := range s.deleted() {
+		switch at, d, _ := s.locate(l); {
+		case d != nil:
+			s.requestSweep(d)
+		case at.Lost, at.Disk == Data && s.o.LVM.Discard(path) == nil:
+			_ = s.o.Host.Remove(path) // the next sweep tries again
+		}
+	}
+}
+
+func (s *Set) requestSweep(d *disk) {
+	select {
+	case d.sweeps <- make(chan struct{}):
+	default:
+	}
+}
+
+// awaitSweep waits briefly for a sweep, so that a command usually returns with the space free.
+func (s *Set) awaitSweep(d *disk, g *gate) {
+	ctx, cancel := context.WithTimeout(context.Background(), s.o.PeerTimeout/2)
+	defer cancel()
+	done := make(chan struct{})
+	select {
+	case d.sweeps <- done:
+	case <-ctx.Done():
+		return // the request that is waiting covers this image
+	}
+	select {
+	case <-done:
+	case <-g.shut:
+	case <-ctx.Done():
+	}
+}
+
+// runSweeps deletes a disk's discarded images until ctx ends.
+func (s *Set) runSweeps(ctx context.Context, d *disk) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case done := <-d.sweeps:
+			s.sweep(d)
+			close(done)
+		}
+	}
+}
+
+func (s *Set) sweep(d *disk) {
+	for handle, l := range s.deleted() {
+		_, on, g := s.locate(l)
+		if on != d {
+			continue
+		}
+		path := s.pathOf(d, l)
+		_, err := ask(g.Run, func() (bool, error) { return true, s.remove(d, handle, path) })
+		if err == nil {
+			err = s.o.Host.Remove(handle)
+		}
+		if err != nil && g.Err() == nil {
+			s.o.Logger.Warn("an image cannot be deleted yet", "disk", d.Name, "image", path, "err", err)
+		}
+		s.mu.Lock()
+		delete(d.allocated, l.file())
+		s.mu.Unlock()
+	}
+}
+
+// remove durably deletes an image. On a disk that has just been unmounted, the fsync fails.
+func (s *Set) remove(d *disk, handle, path string) error {
+	if d.lvm != nil {
+		return d.lvm.Discard(handle)
+	}
+	if err := s.o.Host.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return s.o.Host.SyncDir(filepath.Dir(path))
+}

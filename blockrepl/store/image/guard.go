@@ -1,0 +1,239 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: every call of an image whose disk may be given up. Does: makes the system call in another goroutine,
+// so that the caller, with its locks, can leave a disk that hangs. Goes to: the file or device.
+//
+// An abandoned call may still end at any time, so it shares no memory that it could change: reads go through a
+// buffer of their own. An abandoned write may store anything within its extent. That is harmless, since its record
+// lies above the checkpoint, and the file stays locked until the call has ended.
+
+// Guard runs the calls to one disk, until that is given up. Its methods must be safe for concurrent use.
+type Guard interface {
+	// Run calls f in another goroutine and waits for it. After an error, f may be running or may never run.
+	Run(f func()) error
+	// Try is like Run, but waits only for a moment.
+	Try(f func()) error
+	// Finish is like Run, but calls f even if the disk has been given up.
+	Finish(f func()) error
+	// Synced notes that the disk has completed an fsync, and so is at worst slow.
+	Synced()
+	// Err returns why the disk was given up, or nil.
+	Err() error
+}
+
+// UseGuard makes all further calls go through g. Once g has given the disk up, they return ErrFailed. It must
+// precede any other use of the image.
+func (im *Image) UseGuard(g Guard) {
+	d := &guarded{bare: im.disk, im: im, guard: g}
+	d.users.Store(1)
+	im.disk = d
+}
+
+// GivenUp returns why the image's Guard has given its disk up, or nil. It does not block.
+func (im *Image) GivenUp() error {
+	if d, ok := im.disk.(*guarded); ok {
+		return d.guard.Err()
+	}
+	return nil
+}
+
+// bare returns the disk without its guard.
+func (im *Image) bare() disk {
+	if d, ok := im.disk.(*guarded); ok {
+		return d.bare
+	}
+	return im.disk
+}
+
+// failed returns the error of an image that has halted for good, or nil. A read that has just failed is then no
+// evidence of damage.
+func (im *Image) failed() error {
+	if h := im.halt.Load(); h != nil && h.final {
+		return h.err
+	}
+	return nil
+}
+
+// guarded is a disk behind a Guard.
+type guarded struct {
+	bare  disk
+	im    *Image
+	guard Guard
+	users atomic.Int64 // the running calls, plus one until close; the last one closes the bare disk
+}
+
+// use calls f unless the bare disk is closed.
+func (d *guarded) use(f func()) {
+	for n := d.users.Load(); n > 0; n = d.users.Load() {
+		if d.users.CompareAndSwap(n, n+1) {
+			f()
+			_ = d.release() // the caller of close has left
+			return
+		}
+	}
+}
+
+func (d *guarded) release() error {
+	if d.users.Add(-1) == 0 {
+		return d.bare.close()
+	}
+	return nil
+}
+
+// ask runs f, which may block on the image's disk.
+func ask[T any](im *Image, f func() (T, error)) (T, error) {
+	d, ok := im.disk.(*guarded)
+	if !ok {
+		return f()
+	}
+	var answer, none T
+	err := ErrClosed
+	if why := d.guard.Run(func() { d.use(func() { answer, err = f() }) }); why != nil {
+		why = fmt.Errorf("%w: %w", ErrFailed, why)
+		im.halt.CompareAndSwap(im.haltUnlessFinal(), &halt{err: im.wrap("use", record.Extent{}, why), final: true})
+		return none, why
+	}
+	return answer, err
+}
+
+// haltUnlessFinal returns the halt that a failure may replace.
+func (im *Image) haltUnlessFinal() *halt {
+	if h := im.halt.Load(); h != nil && !h.final {
+		return h
+	}
+	return nil
+}
+
+// await is ask for a call without a result.
+func (im *Image) await(f func() error) error {
+	_, err := ask(im, func() (struct{}, error) { return struct{}{}, f() })
+	return err
+}
+
+// readAside fills p by way of buf, which an abandoned read keeps.
+func (im *Image) readAside(p, buf []byte, off int64, readAt func([]byte, int64) error) error {
+	err := im.await(func() error { return readAt(buf, off) })
+	if err == nil {
+		copy(p, buf)
+	}
+	return err
+}
+
+// scatter is file.scatter through the guard, if there is one.
+func (im *Image) scatter(d *file, runs []run) (*run, error) {
+	if _, ok := im.disk.(*guarded); !ok || !d.worthScattering(runs) {
+		return d.scatter(runs)
+	}
+	own := slices.Clone(runs)
+	for i := range own {
+		own[i].bufs = slices.Clone(own[i].bufs)
+	}
+	failed, err := ask(im, func() (*run, error) { return d.scatter(own) })
+	if errors.Is(err, ErrFailed) {
+		return &runs[0], err
+	}
+	for i := range runs {
+		runs[i].written = own[i].written
+	}
+	return failed, err
+}
+
+func (d *guarded) readAt(p []byte, off int64) error {
+	for len(p) > 0 {
+		buf := record.Alloc(min(len(p), scanBuffer))
+		if err := d.im.readAside(p, buf, off, d.bare.readAt); err != nil {
+			return err
+		}
+		p, off = p[len(buf):], off+int64(len(buf))
+		record.Free(buf)
+	}
+	return nil
+}
+
+func (d *guarded) readNow(p []byte, off int64) (bool, error) {
+	if d.guard.Err() != nil {
+		return false, nil
+	}
+	return d.bare.readNow(p, off)
+}
+
+func (d *guarded) writev(bufs [][]byte, off int64) error {
+	bufs = slices.Clone(bufs)
+	return d.im.await(func() error { return d.bare.writev(bufs, off) })
+}
+
+func (d *guarded) reflink(from *Origin, off, n int64) error {
+	own := *from
+	return d.im.await(func() error { return d.bare.reflink(&own, off, n) })
+}
+
+func (d *guarded) reflinksFrom(dir string) error {
+	return d.im.await(func() error { return d.bare.reflinksFrom(dir) })
+}
+
+func (d *guarded) zero(off, n int64, hole bool) error {
+	return d.im.await(func() error { return d.bare.zero(off, n, hole) })
+}
+
+func (d *guarded) segment(off, end int64) (int64, bool, error) {
+	type segment struct {
+		to   int64
+		hole bool
+	}
+	s, err := ask(d.im, func() (s segment, err error) {
+		s.to, s.hole, err = d.bare.segment(off, end)
+		return s, err
+	})
+	return s.to, s.hole, err
+}
+
+func (d *guarded) prepare(size int64, progress func(done, total int64)) (bool, error) {
+	return ask(d.im, func() (bool, error) { return d.bare.prepare(size, progress) })
+}
+
+func (d *guarded) resize(size int64) error {
+	return d.im.await(func() error { return d.bare.resize(size) })
+}
+
+func (d *guarded) holds(size int64) (int64, error) {
+	return ask(d.im, func() (int64, error) { return d.bare.holds(size) })
+}
+
+func (d *guarded) sync() error {
+	err := d.im.await(d.bare.sync)
+	if err == nil {
+		d.guard.Synced()
+	}
+	return err
+}
+
+func (d *guarded) usage() (Usage, error) { return ask(d.im, d.bare.usage) }
+
+// spaceNeed does not wait, since one goroutine watches the space of all disks.
+func (d *guarded) spaceNeed() (SpaceNeed, error) {
+	var need SpaceNeed
+	err := ErrClosed
+	if why := d.guard.Try(func() { d.use(func() { need, err = d.bare.spaceNeed() }) }); why != nil {
+		return SpaceNeed{}, why
+	}
+	return need, err
+}
+
+func (d *guarded) keepBlocks(keep bool) { d.bare.keepBlocks(keep) }
+
+func (d *guarded) close() error {
+	var err error
+	if d.guard.Finish(func() { err = d.release() }) != nil {
+		return nil // it is closed when the disk answers
+	}
+	return err
+}

@@ -1,0 +1,64 @@
+package config
+
+import (
+	"path/filepath"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: the [[disk]] tables. Does: checks them, and converts them for package disks. Goes to: check, startup
+// and reload.
+
+// Disk is one of this server's disks for images.
+type Disk struct {
+	Name string   `toml:"name"`
+	Path string   `toml:"path,omitempty"` // a directory
+	Pool string   `toml:"pool,omitempty"` // or a thin pool, as GROUP/POOL
+	Tags []string `toml:"tags,omitempty"`
+}
+
+func (d *Disk) config() (c disks.Config, err error) {
+	c = disks.Config{Name: d.Name, Tags: d.Tags}
+	if d.Path != "" {
+		c.Path = filepath.Clean(d.Path)
+	}
+	if d.Pool != "" {
+		c.Pool, err = lvm.Parse(lvm.Prefix + strings.TrimPrefix(d.Pool, lvm.Prefix))
+	}
+	return c, err
+}
+
+// DiskConfigs converts validated tables for package disks.
+func (c *Config) DiskConfigs() (list []disks.Config) {
+	for i := range c.Disks {
+		d, _ := c.Disks[i].config() // checked by checkDisks
+		list = append(list, d)
+	}
+	return list
+}
+
+func (c *Config) checkDisks(p *problems) {
+	if c.Door && len(c.Disks) > 0 {
+		p.addf("a door holds no volumes: remove its [[disk]] tables, or door = true")
+	}
+	for i := range c.Disks {
+		if _, err := c.Disks[i].config(); err != nil {
+			p.addf("disk %q: pool %q: want GROUP/POOL, as vg0/thin", c.Disks[i].Name, c.Disks[i].Pool)
+			return
+		}
+	}
+	*p = append(*p, disks.CheckConfig(c.DiskConfigs(), disks.Config{Path: filepath.Dir(datadir.ImageFile(c.Data, "")), Pool: c.pool()})...)
+}
+
+// onDisk reports whether the image at path is on one of the disks, or would be created there. Such a path must not be
+// followed, since the disk may hang.
+func (c *Config) onDisk(path string) bool {
+	if _, linked := disks.Linked(path); linked {
+		return true
+	}
+	length, _, _ := disks.OS{}.Stat(path)
+	return len(c.Disks) > 0 && length == 0 && filepath.Dir(path) == filepath.Dir(datadir.ImageFile(c.Data, ""))
+}
