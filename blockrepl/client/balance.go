@@ -32,8 +32,8 @@ func (s *ClusterStatus) Leads() map[string]int {
 }
 
 // Moves returns a short list of moves after which no server leads two more volumes than a server that could
-// take one over. All volumes weigh the same. Only healthy volumes move, and only to in-sync servers. The
-// result is deterministic.
+// take one over. All volumes weigh the same. Only healthy volumes move, and only to in-sync servers. Those
+// with MasterStays count, but do not move. The result is deterministic.
 func (s *ClusterStatus) Moves() []Move {
 	b := balance{leads: s.Leads(), master: map[string]string{}, able: map[string][]string{}}
 	for i := range s.Servers {
@@ -43,7 +43,7 @@ func (s *ClusterStatus) Moves() []Move {
 	}
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		if _, answers := b.leads[v.Master]; answers && v.State == StateHealthy {
+		if _, answers := b.leads[v.Master]; answers && v.State == StateHealthy && v.MasterStays == "" {
 			b.volumes = append(b.volumes, v.Name)
 			b.master[v.Name], b.able[v.Name] = v.Master, b.mayLead(v)
 		}
@@ -128,7 +128,7 @@ type Promoter func(ctx context.Context, server, volume string, q PromoteRequest)
 // changes nothing and returns an error. The volume's clients pause for a few milliseconds.
 func (m Move) Carry(ctx context.Context, promote Promoter) error {
 	for _, dryRun := range []bool{true, false} {
-		r, err := promote(ctx, m.To, m.Volume, PromoteRequest{DryRun: dryRun})
+		r, err := promote(ctx, m.To, m.Volume, PromoteRequest{DryRun: dryRun, Automatic: true})
 		switch {
 		case err != nil:
 			return fmt.Errorf("move %s from %s to %s: %w", m.Volume, m.From, m.To, err)

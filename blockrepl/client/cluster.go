@@ -92,6 +92,10 @@ type ClusterVolume struct {
 	ArchiveLate bool `json:"archive_late,omitempty"`
 	// Limits is nil if the volume has none. It covers the clients of all servers that answer.
 	Limits *LimitStatus `json:"limits,omitempty"`
+	// MasterStays says why balancing leaves the master alone although the volume may be healthy, or is "".
+	MasterStays string `json:"master_stays,omitempty"`
+	// Hint suggests a setting that would make the volume faster, or is "". State does not reflect it.
+	Hint string `json:"hint,omitempty"`
 	// Detail is Server's full status of the volume. It is set only for the requested volume.
 	Detail *VolumeStatus `json:"detail,omitempty"`
 	Move   *CopyMove     `json:"move,omitempty"` // the replacement of a member that is due or under way

@@ -12,6 +12,20 @@ type PromoteRequest struct {
 	AcceptLoss    bool `json:"accept_loss"`
 	// AcceptDamage promotes a server whose image a verify has found to differ.
 	AcceptDamage bool `json:"accept_damage,omitempty"`
+	// Automatic marks a promotion that a program chose. Any other keeps a volume that follows its writer on that
+	// server, until the writer moves.
+	Automatic bool `json:"-"`
+}
+
+// AutomaticParameter is the query parameter for PromoteRequest.Automatic. Older servers would reject a field.
+const AutomaticParameter = "automatic"
+
+// Route returns the request's path below /v1/volumes/{name}/, with its query.
+func (q PromoteRequest) Route() string {
+	if q.Automatic {
+		return "promote?" + AutomaticParameter + "=1"
+	}
+	return "promote"
 }
 
 // PromoteReport is the response to a PromoteRequest or a ResolveRequest. --dry-run prints it.
@@ -53,7 +67,7 @@ type PromoteServer struct {
 // Promote makes the server the volume's master. A refusal that a flag can override is not an error: Allowed
 // is false and Needs names the flag.
 func (c *Client) Promote(ctx context.Context, volume string, q PromoteRequest) (PromoteReport, error) {
-	return command[PromoteReport](ctx, c, volume, "promote", q)
+	return command[PromoteReport](ctx, c, volume, q.Route(), q)
 }
 
 // ForgetRequest is the body of POST /v1/volumes/{name}/forget, handled by the master.

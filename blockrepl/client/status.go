@@ -111,6 +111,9 @@ type VolumeStatus struct {
 	Clients  []ClientStatus    `json:"clients"`
 	Peers    []PeerStatus      `json:"peers"`
 
+	// NotFollowing says why the master or a copy does not follow the writer, or is "". Only the master knows it.
+	NotFollowing string `json:"not_following,omitempty"`
+
 	Placement *Placement   `json:"placement,omitempty"` // nil if none of its options is set
 	Settings  *Settings    `json:"settings,omitempty"`  // nil if all have their defaults
 	Limits    *LimitStatus `json:"limits,omitempty"`    // nil if the volume has none

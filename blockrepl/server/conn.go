@@ -39,6 +39,8 @@ type ClientInfo struct {
 	ReadOnly bool
 	StaleOK  bool // answer reads at once, from this server's own prefix; read-only
 	rollback bool // the server's own connection for a rollback
+	// Door is the other server through whose door the client comes, or zero.
+	Door record.ServerID
 	// Route is set by a door. Connections share an attachment only if their routes are equal.
 	Route uint64
 	// Resumed marks a client that was admitted earlier, so it stays writable while another holds the volume.

@@ -160,7 +160,8 @@ func (h healHost) Ask(ctx context.Context, to record.ServerID, q heal.Request) (
 }
 
 func (h healHost) Promote(ctx context.Context, to record.ServerID, name string, id record.VolumeID) (client.PromoteReport, error) {
-	return relay.Post[client.PromoteReport](ctx, h.s.Relay, to, relay.VolumePath(name, id, "promote"), client.PromoteRequest{})
+	q := client.PromoteRequest{Automatic: true}
+	return relay.Post[client.PromoteReport](ctx, h.s.Relay, to, relay.VolumePath(name, id, q.Route()), q)
 }
 
 func (h healHost) Volumes() (list []heal.Volume) {

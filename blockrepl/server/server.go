@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
@@ -63,6 +64,7 @@ type Server struct {
 	directory  *directory.Directory
 	trust      *trust.Guard
 	healer     *heal.Healer
+	follower   *follow.Follower
 	lvm        *lvm.Store
 	disks      *disks.Set
 	keeper     *disks.Keeper
@@ -148,6 +150,7 @@ func (s *Server) start(ctx context.Context) error {
 	s.drafts = draft.New(draftServer{s}, s.opt.imageDir(), s.data.Sums)
 	s.links = s.newLinks()
 	s.healer = s.newHealer()
+	s.follower = s.newFollower()
 	run, cancel := context.WithCancel(context.Background())
 	s.quit = cancel
 	s.running, s.stopRunning = context.WithCancel(run)
@@ -168,6 +171,7 @@ func (s *Server) start(ctx context.Context) error {
 	s.reclaim.Add(formerCopies{s})
 	s.background.Go(func() { s.reclaim.Run(s.running) })
 	s.background.Go(func() { s.healer.Run(s.running) })
+	s.Go(s.follower.Run)
 	s.Go(s.membership.Run)
 	s.Go(s.membership.RunOlder)
 	if !s.opt.Pool.IsZero() {

@@ -23,8 +23,8 @@ func balanceCommand() *cli.Command {
 counts the same. A master hands over gracefully, one volume after the other; nothing is lost,
 and clients wait a few milliseconds. It stops at the first error; what has moved stays.
 
-A volume that is not healthy stays where it is, and only a server in sync gets one. Any
-server can be asked.
+A volume that is not healthy stays where it is, and only a server in sync gets one. A master
+that follows its writer ("blockrepl set") stays too. Any server can be asked.
 
 With balance = "auto" in the configuration of the servers they do so by themselves, once a
 server has returned and all volumes are healthy again.
@@ -128,10 +128,20 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 			fmt.Fprintf(w, "server %s does not answer, so no volume moves there\n", s.Server)
 		}
 	}
+	staying := map[string][]string{} // by reason
 	for i := range st.ClusterVolumes {
 		if v := &st.ClusterVolumes[i]; v.State != client.StateHealthy {
 			fmt.Fprintf(w, "%s is %s, so it stays where it is\n", v.Name, v.State)
+		} else if v.MasterStays != "" {
+			staying[v.MasterStays] = append(staying[v.MasterStays], v.Name)
 		}
+	}
+	for _, why := range slices.Sorted(maps.Keys(staying)) {
+		names := staying[why]
+		if fmt.Fprintf(w, "%s stays where it is: %s", names[0], why); len(names) > 1 {
+			fmt.Fprintf(w, " (and %d more like it)", len(names)-1)
+		}
+		fmt.Fprintln(w)
 	}
 	var leads []string
 	for _, server := range slices.Sorted(maps.Keys(r.Leads)) {

@@ -38,6 +38,9 @@ new copies would get its bytes. Repair it first, or add --accept-damage.
 If the server is the master already, nothing changes. The command succeeds if clients are
 served, and otherwise says what writes wait for.
 
+A volume that follows its writer keeps this master until the writer moves to another server,
+or you set follow again.
+
 Servers that did not answer leave the in-sync set. The answer names them: do not promote
 them before they are in sync again.
 

@@ -211,9 +211,13 @@ func setSetting(q *client.SetRequest, key, value string) error {
 	return nil
 }
 
+func defaultSettings() *client.Settings {
+	return &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())}
+}
+
 // settingsText formats a volume's settings. s may be nil.
 func settingsText(s *client.Settings) string {
-	s = cmp.Or(s, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
+	s = cmp.Or(s, defaultSettings())
 	text := "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.HistoryOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
 	return strings.TrimSuffix(text+", "+units.Limits(s.IOPS, s.BandwidthBytes), ", ")
 }

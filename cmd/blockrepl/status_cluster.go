@@ -270,7 +270,7 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 	return lines
 }
 
-// extras describes limits that take effect, running resyncs and quarantines.
+// extras describes limits that take effect, running resyncs and quarantines, and gives hints.
 func extras(v *client.ClusterVolume) (texts []string) {
 	for _, text := range limitNotes(v.Limits) {
 		texts = append(texts, v.Name+": "+text)
@@ -281,6 +281,9 @@ func extras(v *client.ClusterVolume) (texts []string) {
 	}
 	for _, q := range v.Quarantines {
 		texts = append(texts, fmt.Sprintf("%s: quarantine %s on %s: records %d to %d of epoch %s are set aside", v.Name, q.ID, q.Server, q.First, q.Last, q.Epoch))
+	}
+	if v.Hint != "" {
+		texts = append(texts, "hint for "+v.Name+": "+v.Hint)
 	}
 	return texts
 }
@@ -348,6 +351,7 @@ func (s *statusView) detail(p *page) []string {
 	d := &st.Volumes[0]
 	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // these also reflect the other servers' reports
 	d.Resync, d.Quarantines, d.Limits = nil, nil, nil
+	d.Settings = cmp.Or(d.Settings, defaultSettings())
 	lines := serverLines(&st, p)
 	for _, text := range extras(v) {
 		lines = append(lines, p.note("  ", text, "")...)

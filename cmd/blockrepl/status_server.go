@@ -74,6 +74,9 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	for _, text := range limitNotes(v.Limits) {
 		line("  ", text, "")
 	}
+	if v.NotFollowing != "" {
+		line("  ", "follow: "+v.NotFollowing, "")
+	}
 	if v.History != nil {
 		line("  ", "history: "+historyText(v.History), "")
 	}

@@ -84,6 +84,7 @@ var layers = map[string][]string{
 	"blockrepl/store/disks":               {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm"},
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
+	"blockrepl/cluster/follow":            {"journal/record", "blockrepl/base/clock", "blockrepl/core/"},
 	"blockrepl/cluster/heal":              {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
 	"blockrepl/cluster/lifecycle":         {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
 	"blockrepl/cluster/archiver":          {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},

@@ -24,6 +24,8 @@ type Facts struct {
 	Suspect  bool                                // a verify has cast doubt on the master's image
 	Rotting  []record.ServerID                   // the copies whose disks keep damaging blocks
 	Balance  record.ServerID                     // the member that the operator asked to move, or zero
+	// BalanceWhy is the reason for that move if the operator did not ask for it, or "".
+	BalanceWhy string
 	// Awaited says which bookmarks the new member of a move lacks, and AwaitedNext what the operator must do about it.
 	Awaited, AwaitedNext string
 	// NoServer returns why no server could replace a member, whatever the loads, or nil. It may be nil itself.
@@ -180,7 +182,7 @@ func (f *Facts) due(m roster.Member) Decision {
 		// A drain keeps it in sync until the new copy is complete, because it may have blocks that the others have lost.
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankDegraded, Why: "the disk of " + m.ID.String() + " keeps damaging blocks"}
 	case f.Balance == m.ID:
-		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Balance}, Rank: RankPlanned, Why: "copies are being balanced"}
+		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Balance}, Rank: RankPlanned, Why: cmp.Or(f.BalanceWhy, "copies are being balanced")}
 	}
 	return d
 }

@@ -50,5 +50,6 @@
 //	requests.go   requests between servers
 //	report.go     moves as status shows them
 //	commands.go   drain, heal, balance, and the list of moves
+//	toward.go     a move to the server of a volume's writer
 //	host.go       the interface to the server
 package heal

@@ -62,6 +62,8 @@ type ledVolume struct {
 	progress map[record.ServerID]*progress // of the absent members
 	filling  record.ServerID               // the witness that this server has turned into a copy, until that is in sync
 	reported string                        // the obstacle of the last event
+	// orderedFor is the reason for its entry in Healer.balancing, or "" if the operator ordered that.
+	orderedFor string
 
 	// A task is at work from acting until done. The flag is cleared only before views are taken, so that no
 	// decision rests on a view that predates the task's change.
@@ -234,6 +236,7 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 		}
 		if d.Action != Start || d.Move.Cause != roster.Balance {
 			delete(h.balancing, o.ID()) // it has started, or the plan is out of date
+			l.orderedFor = ""
 		}
 		l.decision = d
 		events = append(events, l.obstacleEvents(facts)...)
@@ -267,6 +270,7 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 		f.Awaited, f.AwaitedNext = l.MoveWaits()
 	}
 	f.Rotting = l.Rotting()
+	f.BalanceWhy = l.orderedFor
 	h.conditionsLocked(now, l, f)
 	return f
 }

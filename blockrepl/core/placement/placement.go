@@ -16,6 +16,7 @@
 //	disk.go       ChooseDisk: the disk of one server
 //	replace.go    Replace: the successor of a member, with the fallbacks of a small cluster
 //	plan.go       Drain and Level: the moves for many volumes
+//	toward.go     Toward: the move that brings a copy to one server
 //	labels.go     the syntax of places and tags
 package placement
 

@@ -28,6 +28,8 @@ type candidate struct {
 	ownPromised bool
 	command     uint64            // the Promote to answer
 	report      *promotion.Report // of the Promote
+	settings    roster.Settings   // Promote.Settings
+	reason      string            // Promote.Why
 
 	oldMasterDead bool // the operator asserts that the old master is dead
 	handover      bool // the old master is stepping down; its promise is required, since it may have timed out and resumed

@@ -63,6 +63,7 @@ func (r *Replica) tryElect() {
 	if c.vote.Newest().Compare(&st.Roster) == 0 {
 		first.Settings = st.Settings // keepSettings may have added them since the vote began
 	}
+	first.Settings = first.Settings.Apply(c.settings)
 	st.Roster = first
 	r.beginEpoch(st, wire.EpochStart{})
 	r.promoted(c)

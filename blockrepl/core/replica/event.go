@@ -150,7 +150,12 @@ type Promote struct {
 	DryRun        bool
 	OldMasterDead bool
 	AcceptLoss    bool
-	automatic     bool // issued by this server itself (takeover.go)
+	// Graceful refuses the promotion unless the old master hands over. Why, if set, explains it in the log.
+	Graceful bool
+	Why      string
+	// Settings are changes for the new epoch's first roster. A forced promotion ignores them.
+	Settings  roster.Settings
+	automatic bool // issued by this server itself (takeover.go)
 }
 
 // Forget: the operator excludes Server from the in-sync set. With Undo, it is instead readmitted as soon as
@@ -204,6 +209,8 @@ type SetOptions struct {
 	HealAfter   *time.Duration
 	Tags, Apart *string
 	Settings    roster.Settings // changes, for Settings.Apply
+	// Seen, if not nil, holds the settings on which the decision was based. The command fails if they have changed.
+	Seen *roster.Settings
 }
 
 // Move starts replacing a member or, if Start is zero, cancels the replacement in progress.

@@ -10,6 +10,7 @@ const (
 	NoteServing       = "serving"
 	NoteFollowing     = "following"
 	NoteTakesOver     = "no master leads; taking over"
+	NoteTakenOver     = "the master has moved to this server"
 	NoteAgain         = "beginning a new epoch, since another server was promised one and has not used it"
 	NoteEpochTwice    = "this server led by the same epoch before its data was replaced; beginning a new one"
 	NoteHandsOver     = "handing over"

@@ -22,6 +22,9 @@ func (r *Replica) setOptions(ev SetOptions) {
 	case !r.master.lead.Settled():
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
+	case ev.Seen != nil && *ev.Seen != r.hard.State.Settings:
+		r.refuse(ev.ID, health.Because(health.WhyChanging))
+		return
 	case ev.OnDegraded == roster.Majority && r.hard.State.Lasting() < 3:
 		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(r.hard.State.Lasting())})
 		return

@@ -107,6 +107,8 @@ func (r *Replica) judgeWhenDone() {
 		r.endSurvey(ErrRefused, rep.Why...)
 	case rep.Graceful:
 		r.askHandover(&h.Base)
+	case r.survey.ask.Graceful:
+		r.endSurvey(ErrRefused, health.Because(health.WhySilent, h.Base.Master()))
 	case rep.Needs != "" && !(r.survey.ask.OldMasterDead && rep.Needs == "old-master-dead" && h.Elect(r.cfg.Self)):
 		r.force(rep.Needs == "accept-loss")
 	default:
@@ -140,6 +142,7 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 // unless it hands over or the operator asserts that it is dead.
 func (r *Replica) stand(asserted bool) {
 	c := &candidate{why: promoting, command: r.survey.ask.ID, oldMasterDead: asserted, handover: r.survey.handoverAsked, report: r.survey.report}
+	c.settings, c.reason = r.survey.ask.Settings, r.survey.ask.Why
 	if r.promoting() {
 		r.endSurvey(ErrRefused, health.Because(health.WhyPromoting))
 		return
@@ -200,6 +203,9 @@ func (r *Replica) promoted(c *candidate) {
 	out := slices.DeleteFunc(st.OutOfSync(), func(id record.ServerID) bool { return !(c.report != nil && c.report.Had(id)) && len(st.Voters()) > 1 })
 	if len(out) > 0 && c.why == promoting {
 		r.warn(NoteExcluded, "servers", roster.Names(out), "epoch", c.epoch.String())
+	}
+	if c.reason != "" {
+		r.note(NoteTakenOver, "epoch", c.epoch.String(), "reason", c.reason)
 	}
 	if c.command == 0 {
 		return

@@ -126,6 +126,17 @@ func (r *Replica) Attached() (list []writers.Entry) {
 	return list
 }
 
+// Attachments returns the clients that may write as of the journal's end, and the generation of the last
+// attachment, even if that has ended.
+func (r *Replica) Attachments() (list []writers.Entry, newest record.Seq) {
+	for _, e := range r.tables.Numbered.Entries {
+		if newest = max(newest, e.Gen); e.Attached {
+			list = append(list, e)
+		}
+	}
+	return list, newest
+}
+
 // Rollback returns the rollback in progress at the journal's end or in the image, or nil.
 func (r *Replica) Rollback() *writers.Rollback {
 	return cmp.Or(r.tables.Numbered.Rollback, r.tables.Applied.Rollback)

@@ -99,6 +99,7 @@ func New(s *server.Server, o Options) *API {
 	d.serverCommands()
 	d.revokeCommands()
 	d.fleetCommands()
+	d.followRoute()
 	d.archiveCommands()
 	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)
 	if o.Pprof {
@@ -150,6 +151,9 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 		var q Request
 		if err == nil {
 			err = readBody(bytes.NewReader(body), &q)
+		}
+		if p, ok := any(&q).(*client.PromoteRequest); ok {
+			p.Automatic = r.URL.Query().Has(client.AutomaticParameter)
 		}
 		var report Report
 		if err == nil {

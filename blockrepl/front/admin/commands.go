@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
@@ -25,7 +26,11 @@ import (
 func (d *API) promote(ctx context.Context, v *server.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 	barred := v.Local().Verify.Suspect() && !q.AcceptDamage
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
-		return replica.Promote{ID: id, DryRun: q.DryRun || barred, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
+		p := replica.Promote{ID: id, DryRun: q.DryRun || barred, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
+		if !q.Automatic {
+			p.Settings = follow.Promoted(v.Settings(), d.server.ID())
+		}
+		return p
 	})
 	if err != nil && (res.Report == nil || res.Report.Allowed) {
 		return client.PromoteReport{}, err
@@ -33,6 +38,9 @@ func (d *API) promote(ctx context.Context, v *server.Volume, q client.PromoteReq
 	report := d.promoteReport(v, &res)
 	if barred && report.Allowed && !report.Already {
 		d.barPromotion(ctx, v, &report)
+	}
+	if report.Allowed && !q.DryRun && !q.Automatic {
+		report.Warning = strings.Trim(report.Warning+"; "+d.keepPromoted(ctx, v), "; ")
 	}
 	return report, nil
 }

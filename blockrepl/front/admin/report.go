@@ -73,6 +73,7 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	}
 	for i, v := range volumes {
 		w := &r.Volumes[i]
+		w.Follow = following(v, profile.Draining)
 		w.Served.Reads, w.Served.Writes = v.Requests()
 		w.Served.ReadBytes, w.Served.WrittenBytes, _ = v.Traffic()
 	}
@@ -172,6 +173,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 	st.Archive, st.Bookmarks = v.Archived(), here.Bookmarks
 	st.Settings, st.Limits = settingsOf(view.Config.Settings), d.limits(v, &view.Config.Roster)
 	st.Label, st.Origin = view.Config.Settings.Text(roster.KeyLabel), view.Config.Settings.Text(roster.KeyOrigin)
+	st.NotFollowing = d.server.Follower().Reason(view.Config.UUID)
 	st.Placement, st.Move = placementOf(view.Config.Placement), d.server.Healer().Status(&view)
 	there := st
 	words := diagnose(&there, &here, &view, away)

@@ -21,6 +21,7 @@ var notes = map[string]noted{
 	replica.NoteBegins:     {kind: client.EventMaster},
 	replica.NoteFollowing:  {kind: client.EventMaster},
 	replica.NoteTakesOver:  {kind: client.EventMaster},
+	replica.NoteTakenOver:  {kind: client.EventMaster},
 	replica.NoteOptions:    {kind: client.EventOptions},
 	replica.NoteInSync:     {kind: client.EventInSync},
 	replica.NoteWithout:    {kind: client.EventExcluded},

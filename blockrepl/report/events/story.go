@@ -28,6 +28,7 @@ type Story struct {
 	reported wire.State
 	size     int64
 	takeover string            // the reason for an automatic takeover
+	planned  string            // the reason for a handover that no operator asked for
 	lost     map[string]string // the reason for each server's exclusion
 }
 
@@ -41,9 +42,11 @@ func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
 	args := argsOf(n)
 	switch n.Text {
 	case replica.NoteAsks:
-		if args["why"] != "promoting" {
+		if s.planned = ""; args["why"] != "promoting" {
 			s.takeover = ""
 		}
+	case replica.NoteTakenOver:
+		s.planned = args["reason"]
 	case replica.NoteTakesOver:
 		s.takeover, _, _ = strings.Cut(args["reason"], ";")
 	case replica.NoteWithout, replica.NoteOnContinue:
@@ -133,7 +136,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 	}
 	s.reported = *st
 	clear(s.lost)
-	s.takeover = ""
+	s.takeover, s.planned = "", ""
 	return list
 }
 
@@ -194,6 +197,8 @@ func (s *Story) whyMaster(st *wire.State) (text, reason string, planned bool) {
 	switch {
 	case s.takeover != "":
 		return "server " + self + " took over as the master", s.takeover, false
+	case s.planned != "":
+		return "server " + self + " is the master", "server " + was.String() + " handed over, because " + s.planned, true
 	case slices.ContainsFunc(st.InSync, func(m roster.Server) bool { return m.ID == was }):
 		return "server " + self + " is the master", "server " + was.String() + " handed over", true
 	}

@@ -133,6 +133,7 @@ func merge(all []view) client.ClusterVolume {
 		}
 	}
 	v.Reason, v.Next = words.Reason(), words.Next
+	v.MasterStays, v.Hint = following(&v, all)
 	slices.SortFunc(v.Scrubs, func(a, b client.ServerScrub) int { return strings.Compare(a.Server, b.Server) })
 	slices.SortFunc(v.Served, func(a, b client.ServedStatus) int { return strings.Compare(a.Server, b.Server) })
 	return v

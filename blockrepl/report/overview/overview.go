@@ -52,6 +52,7 @@ type Word struct {
 	Limits      *client.LimitStatus       `json:"limits,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
 	Move        *client.CopyMove          `json:"move,omitempty"`
+	Follow      Following                 `json:"follow,omitzero"`
 }
 
 // Words explains a volume's state and advises the operator.

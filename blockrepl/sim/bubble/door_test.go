@@ -67,7 +67,7 @@ func (b doorBackend) Connect(ctx context.Context, r *door.Request, c door.Client
 	if v == nil || !v.Exported() {
 		return nil, door.Opened{}, nbd.ErrUnknownExport
 	}
-	conn, err := v.Connect(ctx, server.ClientInfo{Addr: r.Addr, Identity: r.Identity, Token: r.Export.Token,
+	conn, err := v.Connect(ctx, server.ClientInfo{Addr: r.Addr, Door: r.Via, Identity: r.Identity, Token: r.Export.Token,
 		ReadOnly: r.Export.ReadOnly, Route: r.Route, Resumed: r.Resume != nil, Gone: c.Gone, Abort: c.Abort})
 	if _, old := errors.AsType[*server.OldTokenError](err); old {
 		err = fmt.Errorf("%w: %v", server.ErrSuperseded, err)

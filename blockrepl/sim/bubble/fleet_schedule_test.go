@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
@@ -34,6 +35,7 @@ func TestFleetsHealAndDrain(t *testing.T) {
 				}
 				f.create(fmt.Sprint("v", i), q)
 			}
+			f.all()[0].stays.Store(int64(follow.MasterAfter * 3 / 2)) // its master follows it
 			f.judged.Store(true)
 			if !f.mayHang() { // old contents are a second writer of a journal that hangs
 				for _, v := range f.all() {

@@ -48,7 +48,8 @@ type fleet struct {
 type fleetVolume struct {
 	name              string
 	copies, witnesses int
-	ssd               atomic.Bool // its copies need that tag
+	ssd               atomic.Bool  // its copies need that tag
+	stays             atomic.Int64 // the length of its client's sessions; 0: a few seconds
 	verdict
 	bookmarks fleetBookmarks
 	verified  atomic.Int64 // rounds of its client
@@ -303,9 +304,9 @@ func (c *fleetClient) run() {
 	}
 }
 
-// session writes and verifies through one server for a few seconds.
+// session writes and verifies through one server for a while.
 func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume) error {
-	ctx, cancel := context.WithTimeout(ctx, 4*peerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, max(4*peerTimeout, time.Duration(c.stays.Load())))
 	defer cancel()
 	c.token++
 	conn, err := v.Connect(ctx, server.ClientInfo{Addr: c.name, Identity: c.name, Token: c.token, Gone: func() bool { return false }, Abort: func(error) { cancel() }})

@@ -42,5 +42,5 @@ func (b balanceCluster) Promote(ctx context.Context, server, volume string, q cl
 	if err != nil {
 		return r, err
 	}
-	return relay.Post[client.PromoteReport](ctx, b.Relay, id, relay.VolumePath(volume, record.VolumeID{}, "promote"), q)
+	return relay.Post[client.PromoteReport](ctx, b.Relay, id, relay.VolumePath(volume, record.VolumeID{}, q.Route()), q)
 }

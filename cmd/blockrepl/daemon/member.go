@@ -35,7 +35,7 @@ func (m *backend) find(r *door.Request) (*server.Volume, server.ClientInfo, erro
 	want := &r.Export
 	writes, ok := m.admission.access(r.TLSName, want.Volume)
 	info := server.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
-		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Route: r.Route, Resumed: r.Resume != nil,
+		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil,
 		Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()

@@ -157,6 +157,9 @@ func (k *Meter) slowest(servers []record.ServerID, now time.Duration) Slow {
 	return Slow{}
 }
 
+// Severe reports whether s makes a server slow if it lasts.
+func (s Slow) Severe() bool { return s.atLeast(slowLeast, slowTimes) }
+
 // atLeast reports whether s reaches both the absolute and the relative threshold.
 func (s Slow) atLeast(wait time.Duration, times float64) bool {
 	return s.Wait >= wait && float64(s.Wait) >= times*float64(s.Others)

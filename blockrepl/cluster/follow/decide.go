@@ -1,0 +1,289 @@
+package follow
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: follower.go, every few seconds. Does: decides on the next step for one volume. This file is pure.
+
+// writer is an attached client that is connected.
+type writer struct {
+	gen    record.Seq
+	member record.ServerID // at which it is attached
+	door   record.ServerID // the other server through which it comes, or zero
+}
+
+func (w writer) host() record.ServerID { return cmp.Or(w.door, w.member) }
+
+// facts is a master's knowledge of one volume.
+type facts struct {
+	name    string
+	view    replica.View
+	writers []writer
+	unsure  bool       // a server with an attachment has a link, but has not said whether the client is connected
+	newest  record.Seq // the generation of the last attachment, even if that has ended
+	// unfit says why each server should not lead. A server without an entry has not answered.
+	unfit    map[record.ServerID]string
+	draining func(record.ServerID) bool
+	now      time.Duration // monotonic
+	wall     time.Time
+}
+
+type action uint8
+
+const (
+	rest     action = iota
+	note            // change the settings
+	handOver        // to the server
+	fetch           // a copy to the server, and change the settings first
+)
+
+// step is the outcome of decide.
+type step struct {
+	action  action
+	server  record.ServerID
+	changes roster.Settings
+	keep    []record.ServerID // the members that a fetch must not replace
+	why     string            // the reason for the action, or for resting although the writer is elsewhere
+}
+
+// memory is what a server remembers of one volume from one decision to the next.
+type memory struct {
+	stay
+	handovers, fetches backoff
+	handedTo           record.ServerID // by this server at handedAt, or zero
+	handedAt           time.Duration
+}
+
+// stay is the part of memory that ends with the master's epoch.
+type stay struct {
+	epoch  record.Epoch
+	writer writer // the only one, or zero
+	newest record.Seq
+	since  time.Duration
+
+	candidate  record.ServerID // has been fit to lead since fitSince, or is zero
+	admissions int
+	fitSince   time.Duration
+
+	ordered record.ServerID // the writer's host while the order of a copy to it is open, or zero
+}
+
+// backoff spaces out the attempts at one server.
+type backoff struct {
+	server    record.ServerID
+	at, pause time.Duration
+	why       string
+}
+
+func (b *backoff) extend(id record.ServerID, now time.Duration, why string) {
+	if id != b.server || now > b.at+forgetAfter {
+		b.pause = 0
+	}
+	pause := min(max(2*b.pause, retryMin), retryMax)
+	*b = backoff{id, now + pause, pause, why}
+}
+
+func (b *backoff) holds(id record.ServerID, now time.Duration) bool {
+	return id == b.server && now < b.at
+}
+
+// decide returns the next step, and updates m.
+func (m *memory) decide(f *facts) step {
+	m.watch(f)
+	r, w := &f.view.Config.Roster, m.writer
+	p := promotionIn(r.Settings)
+	if s := m.review(f, p); s.action != rest {
+		return s
+	}
+	var s step
+	switch {
+	case p.master == f.view.Self && w.gen != 0 && w.host() != p.master:
+		s.why = fmt.Sprintf("the operator promoted %s; to follow the writer again: blockrepl set %s follow=%s", p.master, f.name, r.Settings.Follow())
+		m.candidate = record.ServerID{}
+	case !p.master.IsZero():
+		s = m.lead(f, p.master, MasterAfter, "the operator promoted it")
+	case w.door.IsZero() || f.view.Config.Shared:
+		s = m.lead(f, w.member, f.now-m.since, "the volume's writer is there")
+	default:
+		m.candidate = record.ServerID{}
+	}
+	if c := m.copy(f, p); s.action == rest && (c.action != rest || c.why != "") {
+		return c
+	}
+	return s
+}
+
+// watch times the stay of the only writer.
+func (m *memory) watch(f *facts) {
+	if f.view.Epoch != m.epoch {
+		if !m.handedTo.IsZero() && f.now-m.handedAt < lastsAtLeast && !f.view.Config.HasInSync(m.handedTo) {
+			m.handovers.extend(m.handedTo, f.now, "it failed soon after it had become the master")
+		}
+		m.stay, m.handedTo = stay{epoch: f.view.Epoch}, record.ServerID{}
+	}
+	var only writer
+	if len(f.writers) == 1 && !f.unsure {
+		only = f.writers[0]
+	}
+	if only != m.writer || f.newest != m.newest {
+		m.writer, m.newest, m.since, m.ordered = only, f.newest, f.now, record.ServerID{}
+	}
+}
+
+// review completes the note of the operator's promotion, or removes it once it has ended.
+func (m *memory) review(f *facts, p promotion) step {
+	member, _ := f.view.Config.Member(p.master)
+	end := step{action: note, changes: promotion{}.changes()}
+	switch host := m.writer.host(); {
+	case p.master.IsZero():
+		return step{}
+	case member.Role != roster.Copy:
+		end.why = fmt.Sprintf("%s has no synchronous copy any more", p.master)
+	case f.draining(p.master):
+		end.why = fmt.Sprintf("%s is being drained", p.master)
+	case host.IsZero() || host == p.host:
+		return step{}
+	case p.host.IsZero():
+		return step{action: note, changes: promotion{p.master, host}.changes()}
+	case f.now-m.since < MasterAfter:
+		return step{}
+	default:
+		end.why = fmt.Sprintf("the writer has moved from %s to %s", p.host, host)
+	}
+	return end
+}
+
+// lead decides on a handover to a server that has been wanted for the given time. id may be zero.
+func (m *memory) lead(f *facts, id record.ServerID, wanted time.Duration, why string) step {
+	i := slices.IndexFunc(f.view.Peers, func(p replica.PeerView) bool { return p.Server == id })
+	if i < 0 {
+		m.candidate = record.ServerID{}
+		return step{}
+	}
+	p := &f.view.Peers[i]
+	obstacle := f.unfitness(p)
+	if obstacle != "" {
+		m.candidate = record.ServerID{}
+	} else if id != m.candidate || p.Admissions != m.admissions {
+		m.candidate, m.admissions, m.fitSince = id, p.Admissions, f.now
+	}
+	if obstacle = cmp.Or(obstacle, f.unrest()); obstacle == "" && m.handovers.holds(id, f.now) {
+		obstacle = m.handovers.why
+	}
+	switch {
+	case wanted < MasterAfter:
+	case obstacle != "":
+		return step{why: fmt.Sprintf("%s does not become the master: %s", id, obstacle)}
+	case f.now-m.fitSince >= MasterAfter:
+		return step{action: handOver, server: id, why: why}
+	}
+	return step{}
+}
+
+// unfitness returns why a member should not lead, or "".
+func (f *facts) unfitness(p *replica.PeerView) string {
+	why, answered := f.unfit[p.Server]
+	switch {
+	case p.Role == roster.Async:
+		return "its copy is asynchronous"
+	case !p.InSync || p.State != health.Live:
+		return "it is not in sync"
+	case !answered:
+		return "it does not answer, or runs an older version"
+	case f.draining(p.Server):
+		return "it is being drained"
+	case f.slow(p):
+		return "it is slow"
+	}
+	return why
+}
+
+// slow also suspects a server that the master has not declared slow yet, because that takes longer than MasterAfter.
+func (f *facts) slow(p *replica.PeerView) bool {
+	others := f.view.Waits.Mean
+	for i := range f.view.Peers {
+		if o := &f.view.Peers[i]; o != p {
+			others = max(others, o.Waits.Mean)
+		}
+	}
+	return f.view.Slow.Server == p.Server || pace.Slow{Wait: p.Waits.Mean, Others: others}.Severe()
+}
+
+// unrest returns why the volume should keep its master for now, or "".
+func (f *facts) unrest() string {
+	v := &f.view
+	switch {
+	case v.Changing || v.Config.Move.Cause != 0:
+		return "the volume's members are changing"
+	case v.State != health.Healthy && v.State != health.Degraded:
+		return "the volume is " + string(v.State)
+	}
+	for i := range v.Peers {
+		switch p := &v.Peers[i]; {
+		case p.State == health.Resync: // a new master would begin it again
+			return p.Server.String() + " is being resynced"
+		case p.InSync && p.State != health.Live:
+			return p.Server.String() + " does not keep up"
+		}
+	}
+	return ""
+}
+
+// copy decides on moving a copy to the writer's host.
+func (m *memory) copy(f *facts, p promotion) step {
+	r, host := &f.view.Config.Roster, m.writer.host()
+	member, _ := r.Member(host)
+	if r.Settings.Follow() != roster.FollowCopy || host.IsZero() || member.Role == roster.Copy || member.Role == roster.Async {
+		m.ordered = record.ServerID{}
+		return step{}
+	}
+	if f.now-m.since < CopyAfter {
+		return step{}
+	}
+	var obstacle string
+	switch {
+	case m.ordered != host && slices.Contains(r.Evicted, host) && slices.ContainsFunc(fetchedIn(r.Settings, f.wall), entryOf(host)):
+		obstacle = "a copy has moved there and away again within a day; to allow another: blockrepl set " + f.name + " follow=copy"
+	case f.view.State != health.Healthy:
+		obstacle = "the volume is " + string(f.view.State)
+	case f.view.Changing || r.Move.Cause != 0:
+		return step{}
+	case m.fetches.holds(host, f.now):
+		obstacle = m.fetches.why
+	default:
+		s := step{action: fetch, server: host, keep: []record.ServerID{p.master}, why: "the volume's writer is on " + host.String()}
+		if f.view.Config.Shared { // moving its tunnel could apply a write twice
+			s.keep = append(s.keep, m.writer.member)
+		}
+		if m.ordered != host {
+			s.changes = fetched(r.Settings, host, f.wall)
+		}
+		return s
+	}
+	return step{why: fmt.Sprintf("no copy moves to %s: %s", host, obstacle)}
+}
+
+// took records the outcome of a step.
+func (m *memory) took(s *step, now time.Duration, err error) {
+	switch {
+	case s.action == handOver && err == nil:
+		m.handedTo, m.handedAt = s.server, now
+	case s.action == handOver:
+		m.handovers.extend(s.server, now, "the last attempt failed: "+err.Error())
+	case s.action == fetch && err == nil: // the order is repeated, since package heal gives it up after some failures
+		m.ordered = s.server
+		m.fetches.extend(s.server, now, "the move has not started yet")
+	case s.action == fetch:
+		m.fetches.extend(s.server, now, err.Error())
+	}
+}

@@ -1,0 +1,246 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Follower is one server's part in following writers. It is safe for concurrent use.
+type Follower struct {
+	Options
+	volumes map[record.VolumeID]*followed // owned by Run
+
+	mu      sync.Mutex // guards reasons
+	reasons map[record.VolumeID]string
+}
+
+// followed is a volume that this server leads, or has led.
+type followed struct {
+	memory
+	idleAt record.Seq // the commit number at which it had no attachment, or 0
+}
+
+// looked is a volume during one round.
+type looked struct {
+	Volume
+	*followed
+	facts    facts
+	attached []writers.Entry
+}
+
+// New returns a Follower. Its goroutines belong to Run.
+func New(o Options) *Follower { return &Follower{Options: o, volumes: map[record.VolumeID]*followed{}} }
+
+// Run works until ctx ends.
+func (f *Follower) Run(ctx context.Context) {
+	for clock.Sleep(ctx, lookEvery) {
+		f.round(ctx)
+	}
+}
+
+// Reason returns why a volume that this server leads does not follow its writer, or "".
+func (f *Follower) Reason(id record.VolumeID) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.reasons[id]
+}
+
+// round decides on each volume once, and waits for the steps.
+func (f *Follower) round(ctx context.Context) {
+	list := f.look(ctx)
+	replies := f.survey(ctx, list)
+	ctx, cancel := context.WithTimeout(ctx, stepsTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	defer all.Wait()
+	reasons, turns := map[record.VolumeID]string{}, make(chan struct{}, stepsMax)
+	for _, l := range list {
+		f.complete(l, replies)
+		ordered := l.ordered
+		s := l.decide(&l.facts)
+		if ordered != l.ordered {
+			f.Mover.WithdrawMove(l.ID())
+		}
+		if s.action == rest {
+			reasons[l.ID()] = s.why
+			continue
+		}
+		all.Go(func() {
+			turns <- struct{}{}
+			if ctx.Err() == nil {
+				f.take(ctx, l, &s)
+			}
+			<-turns
+		})
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.reasons = reasons
+}
+
+// look returns the volumes that need a decision. A volume without attachments costs nothing until its next record.
+func (f *Follower) look(ctx context.Context) (list []*looked) {
+	kept := map[record.VolumeID]*followed{}
+	for _, v := range f.Host.Volumes() {
+		id, settings := v.ID(), v.Settings()
+		state, follows := f.volumes[id], settings.Follow() != roster.FollowOff
+		switch {
+		case state != nil && !follows && !state.ordered.IsZero():
+			f.Mover.WithdrawMove(id)
+			continue
+		case !follows, state == nil && !v.Leads():
+			continue
+		case state == nil:
+			state = new(followed)
+		}
+		if kept[id] = state; v.Leads() && (state.idleAt != v.Committed() || !promotionIn(settings).master.IsZero()) {
+			list = append(list, &looked{Volume: v, followed: state})
+		}
+	}
+	f.volumes = kept
+	var all sync.WaitGroup
+	for _, l := range list {
+		all.Go(func() {
+			var err error
+			if l.facts.view, l.attached, l.facts.newest, err = l.Look(ctx); err != nil {
+				l.facts.view.Serving = false
+			}
+			if l.idleAt = 0; l.facts.view.Serving && len(l.attached) == 0 {
+				l.idleAt = l.facts.view.Committed
+			}
+		})
+	}
+	all.Wait()
+	return slices.DeleteFunc(list, func(l *looked) bool {
+		return !l.facts.view.Serving || l.facts.view.Config.Settings.Follow() == roster.FollowOff
+	})
+}
+
+// survey asks the servers that have an attachment, or that the operator promoted. Each gets one request. A writer at
+// the master causes none.
+func (f *Follower) survey(ctx context.Context, list []*looked) map[record.ServerID]Reply {
+	wanted := map[record.ServerID][]record.VolumeID{}
+	for _, l := range list {
+		servers := map[record.ServerID]bool{promotionIn(l.facts.view.Config.Settings).master: true}
+		for i := range l.attached {
+			servers[l.attached[i].Server] = true
+		}
+		for id := range servers {
+			wanted[id] = append(wanted[id], l.ID())
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.PeerTimeout)
+	defer cancel()
+	replies := map[record.ServerID]Reply{f.ID: f.presences(wanted[f.ID])}
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	for id, volumes := range wanted {
+		if id == f.ID || !f.Host.Linked(id) {
+			continue
+		}
+		all.Go(func() {
+			r, _ := f.Host.Ask(ctx, id, Request{Look: volumes}) // the reply then lacks the volumes
+			mu.Lock()
+			defer mu.Unlock()
+			replies[id] = r
+		})
+	}
+	all.Wait()
+	return replies
+}
+
+// complete adds the replies to l's facts. An attachment at a server without a link is left over from its crash, or
+// belongs to a client that cannot write.
+func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
+	x := &l.facts
+	x.name, x.now, x.wall, x.draining, x.unfit = l.Name(), f.Clock(), f.Wall(), f.Host.Draining, map[record.ServerID]string{}
+	for i := range x.view.Peers {
+		id := x.view.Peers[i].Server
+		if p, ok := replies[id].Volumes[l.ID()]; ok {
+			x.unfit[id] = p.Unfit
+		}
+	}
+	for _, e := range l.attached {
+		r, asked := replies[e.Server]
+		p, answered := r.Volumes[l.ID()]
+		if _, member := x.view.Config.Member(e.Server); member && asked && !answered {
+			x.unsure = true
+		}
+		if i := slices.IndexFunc(p.Writers, func(c Client) bool { return c.Identity == e.Identity }); i >= 0 {
+			x.writers = append(x.writers, writer{gen: e.Gen, member: e.Server, door: p.Writers[i].Door})
+		}
+	}
+}
+
+// take carries out a step. The new master logs a handover, and package heal a move.
+func (f *Follower) take(ctx context.Context, l *looked, s *step) {
+	var err error
+	switch s.action {
+	case note:
+		if err = l.change(ctx, s.changes); err == nil && s.why != "" {
+			f.Logger.Info("the operator's promotion has ended; the master follows its writer again", "volume", l.Name(), "reason", s.why)
+		}
+	case handOver:
+		if _, err = f.Host.Ask(ctx, s.server, Request{Lead: l.ID(), Why: s.why}); err != nil {
+			f.Logger.Warn("cannot hand over to the server that should lead; will try again", "volume", l.Name(), "to", s.server.String(), "err", err)
+		}
+	case fetch:
+		if err = f.fetch(ctx, l, s); err != nil && l.fetches.pause < retryMax { // status keeps the reason
+			f.Logger.Info("no copy moves to the writer's server", "volume", l.Name(), "to", s.server.String(), "reason", err)
+		}
+	}
+	l.took(s, f.Clock(), err)
+}
+
+func (f *Follower) fetch(ctx context.Context, l *looked, s *step) error {
+	move, err := f.Mover.PlanToward(ctx, l.ID(), s.server, s.keep)
+	if err == nil && s.changes != "" {
+		err = l.change(ctx, s.changes)
+	}
+	if err == nil {
+		f.Mover.OrderMove(l.ID(), move, s.why)
+	}
+	return err
+}
+
+// change changes the settings, unless the operator has changed them since the decision.
+func (l *looked) change(ctx context.Context, changes roster.Settings) error {
+	_, err := l.Command(ctx, func(id uint64) replica.Event {
+		return replica.SetOptions{ID: id, Settings: changes, Seen: &l.facts.view.Config.Settings}
+	})
+	return err
+}
+
+// Serve answers a request.
+func (f *Follower) Serve(ctx context.Context, q Request) (Reply, error) {
+	if q.Lead.IsZero() {
+		return f.presences(q.Look), nil
+	}
+	v := f.Host.Volume(q.Lead)
+	if v == nil {
+		return Reply{}, errors.New("the volume does not run there")
+	}
+	if why := v.Presence().Unfit; why != "" {
+		return Reply{}, errors.New(why)
+	}
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Promote{ID: id, Graceful: true, Why: q.Why} })
+	return Reply{}, err
+}
+
+func (f *Follower) presences(ids []record.VolumeID) Reply {
+	r := Reply{Volumes: map[record.VolumeID]Presence{}}
+	for _, id := range ids {
+		if v := f.Host.Volume(id); v != nil {
+			r.Volumes[id] = v.Presence()
+		}
+	}
+	return r
+}

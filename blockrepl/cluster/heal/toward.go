@@ -1,0 +1,53 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package follow, which wants a copy at a volume's writer. Does: plans that move, and orders it like
+// one of `balance --copies`. Goes to: step 3 of a heal.
+
+// PlanToward returns the next move that brings a copy of a volume to a server. It replaces none of keep.
+func (h *Healer) PlanToward(ctx context.Context, volume record.VolumeID, to record.ServerID, keep []record.ServerID) (roster.Move, error) {
+	list := observe(ctx, slices.DeleteFunc(h.leading(), func(v Volume) bool { return v.ID() != volume }))
+	if len(list) == 0 {
+		return roster.Move{}, errors.New("the master has changed")
+	}
+	o := &list[0]
+	v := o.describe()
+	v.DataBytes, v.Fixed = o.DataBytes(), o.fixed(ctx)
+	for _, id := range keep {
+		v.Fixed[id.String()] = cmp.Or(v.Fixed[id.String()], "the operator promoted it, or the writer of a shared volume uses it")
+	}
+	step, err := v.Toward(h.surveyFor(ctx, volume), to.String(), h.ID.String())
+	if err != nil {
+		return roster.Move{}, err
+	}
+	return roster.Move{From: record.MustServerID(step.From), To: record.MustServerID(step.To), Cause: roster.Balance}, nil
+}
+
+// OrderMove starts a planned move in its turn, unless the operator has ordered another. why is for its event.
+func (h *Healer) OrderMove(volume record.VolumeID, m roster.Move, why string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if l := h.led[volume]; l != nil && (l.orderedFor != "" || h.balancing[volume].Cause == 0) {
+		h.balancing[volume], l.orderedFor = m, why
+		h.changedLocked()
+	}
+}
+
+// WithdrawMove takes back an OrderMove whose move has not started.
+func (h *Healer) WithdrawMove(volume record.VolumeID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if l := h.led[volume]; l != nil && l.orderedFor != "" {
+		delete(h.balancing, volume)
+		h.changedLocked()
+	}
+}

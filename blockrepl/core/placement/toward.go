@@ -1,0 +1,66 @@
+package placement
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// Toward returns the next step that brings a copy to the server to. The members end up no closer together than they
+// are. Of the copies that could leave, the one whose move spreads them best goes, then one other than the master,
+// then the one on the fullest server. If to is a witness, the step moves that to another server first.
+func (v Volume) Toward(servers []Server, to, master string) (Step, error) {
+	servers = idle(servers)
+	target := Find(servers, to)
+	if target == nil {
+		return Step{}, errors.New("it is a door, which holds no copies")
+	}
+	if !slices.Contains(v.Witnesses, to) {
+		return v.copyToward(servers, target, master)
+	}
+	q := v.Replacing(to)
+	best, err := candidates(servers, &q)
+	staying := q.staying(servers)
+	switch {
+	case v.Fixed[to] != "":
+		return Step{}, errors.New(v.Fixed[to])
+	case err != nil || closeness(best[0], staying) > closeness(target, staying):
+		return Step{}, errors.New("it is needed as the witness")
+	}
+	aside := slices.MinFunc(best, func(a, b *Server) int { return cmp.Compare(a.Volumes, b.Volumes) })
+	v.Witnesses = append(without(v.Witnesses, to), aside.ID)
+	_, err = v.copyToward(servers, target, master)
+	return Step{to, aside.ID}, err
+}
+
+func (v *Volume) copyToward(servers []Server, to *Server, master string) (Step, error) {
+	var best *Server
+	var bestGain int
+	var obstacle string
+	leads := map[string]int{master: 1}
+	for _, id := range v.Copies {
+		q, from := v.Replacing(id), Find(servers, id)
+		if from == nil {
+			continue
+		}
+		staying := q.staying(servers)
+		gain := closeness(from, staying) - closeness(to, staying)
+		switch why := q.rejects(to, staying); {
+		case why != "":
+			obstacle = cmp.Or(obstacle, why)
+		case to.Avoid:
+			obstacle = "a move to it has failed lately"
+		case gain < 0:
+			obstacle = cmp.Or(obstacle, "two members would share a zone or rack")
+		case v.Fixed[id] != "":
+			obstacle = fmt.Sprintf("the copy on %s must stay: %s", id, v.Fixed[id])
+		case best == nil || cmp.Or(cmp.Compare(gain, bestGain), cmp.Compare(leads[best.ID], leads[id]), cmp.Compare(from.share(0), best.share(0))) > 0:
+			best, bestGain = from, gain
+		}
+	}
+	if best == nil {
+		return Step{}, errors.New(cmp.Or(obstacle, "no copy can move"))
+	}
+	return Step{best.ID, to.ID}, nil
+}

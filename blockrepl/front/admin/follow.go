@@ -1,0 +1,53 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Comes from: the peers' Followers, promote and status. Does: decodes and converts. Goes to: package follow.
+
+func (d *API) followRoute() {
+	d.mux.HandleFunc("POST "+follow.Path, func(w http.ResponseWriter, r *http.Request) {
+		var q follow.Request // unknown fields are allowed, for peers of later versions
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, healerBodyMax)).Decode(&q); err != nil {
+			refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
+			return
+		}
+		reply, err := d.server.Follower().Serve(r.Context(), q)
+		answerOrRefuse(w, reply, err)
+	})
+}
+
+// keepPromoted records the operator's promotion of this server if the new roster does not: the server was the
+// master already, or was forced. It returns a warning if that fails.
+func (d *API) keepPromoted(ctx context.Context, v *server.Volume) (warning string) {
+	changes := follow.Promoted(v.Settings(), d.server.ID())
+	if changes == "" {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, forgetTimeout)
+	defer cancel()
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.SetOptions{ID: id, Settings: changes} }); err != nil {
+		return fmt.Sprintf("the master may move again, because %s follows its writer; repeat the command when the volume is healthy", v.Name())
+	}
+	return ""
+}
+
+// following describes a volume's writers on this server for a cluster survey.
+func following(v *server.Volume, draining bool) overview.Following {
+	p, s := v.Presence(), v.Settings()
+	f := overview.Following{Setting: string(s.Follow()), Promoted: s.Get(roster.KeyPromoted) != "", Writers: len(p.Writers)}
+	if len(p.Writers) > 0 {
+		f.Tunneled, f.Settled, f.Unfit = !p.Writers[0].Door.IsZero(), p.Writers[0].For >= follow.MasterAfter, p.Unfit != "" || draining
+	}
+	return f
+}

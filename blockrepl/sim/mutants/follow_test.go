@@ -1,0 +1,32 @@
+package mutants
+
+// following holds the rules by which a master, or a copy, moves to the only writer.
+var following = area{"blockrepl", []mutation{
+	{"follow one of several writers", test("TestMasterWaitsForTheEndOfALiveMigration"), edits{
+		{"if len(f.writers) == 1 && !f.unsure {", "if len(f.writers) >= 1 && !f.unsure {"},
+	}},
+	{"miss a writer between two looks", test("TestEveryInterruptionRestartsTheWait"), edits{
+		{"if only != m.writer || f.newest != m.newest {", "if only != m.writer {"},
+	}},
+	{"chase a tunnel", test("TestMasterGoesOnlyToAFitServerWithTheOnlyWriter/tunnel"), edits{
+		{"case w.door.IsZero() || f.view.Config.Shared:", "case w.gen >= 0:"},
+	}},
+	{"hand over to a server that has just become slow", test("TestMasterGoesOnlyToAFitServerWithTheOnlyWriter/newly_slow"), edits{
+		{"pace.Slow{Wait: p.Waits.Mean, Others: others}.Severe()", "pace.Slow{Others: others}.Severe()"},
+	}},
+	{"repeat a failed handover at once", test("TestFailedHandoversBackOff"), edits{
+		{`obstacle == "" && m.handovers.holds(id, f.now) {`, "false {"},
+	}},
+	{"fetch a copy back and forth", test("TestCopyGoesToTheWritersHostOnceADay"), edits{
+		{"case m.ordered != host && slices.Contains(r.Evicted, host) &&", "case false &&"},
+	}},
+	{"give up a zone for the writer", test("TestTowardNeverBringsMembersCloser"), edits{
+		{"case gain < 0:", "case false:"},
+	}},
+	{"take balancing for the operator's promotion", test("TestPromotingTheMasterKeepsItButBalancingDoesNot"), edits{
+		{"PromoteRequest{DryRun: dryRun, Automatic: true}", "PromoteRequest{DryRun: dryRun}"},
+	}},
+	{"balance a master away from its writer", test("TestBalanceLeavesAMasterAtItsWriter"), edits{
+		{` && v.MasterStays == "" {`, " {"},
+	}},
+}}
