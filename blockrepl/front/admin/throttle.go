@@ -64,9 +64,9 @@ func limited(v *client.VolumeStatus, gauge func(*prometheus.Desc, float64, ...st
 	var l client.LimitStatus
 	if v.Limits != nil {
 		l = *v.Limits
-		ch <- prometheus.MustNewConstMetric(descLimitWaits, prometheus.CounterValue, float64(l.Waits), v.Name)
-		ch <- prometheus.MustNewConstMetric(descLimitTime, prometheus.CounterValue, l.WaitSeconds, v.Name)
 	}
+	ch <- prometheus.MustNewConstMetric(descLimitWaits, prometheus.CounterValue, float64(l.Waits), v.Name)
+	ch <- prometheus.MustNewConstMetric(descLimitTime, prometheus.CounterValue, l.WaitSeconds, v.Name)
 	gauge(descLimitIOPS, float64(l.IOPS), v.Name)
 	gauge(descLimitBytes, float64(l.BandwidthBytes), v.Name)
 	gauge(descLimited, truth(l.Limited), v.Name)
