@@ -15,3 +15,8 @@ func IsUnknownOption(text string) bool { return strings.Contains(text, UnknownOp
 func (e *CommandError) lacksDryRun() bool {
 	return e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "dry_run"`)
 }
+
+// lacksLimits reports whether a server has refused a command because it predates the limits of volumes.
+func (e *CommandError) lacksLimits() bool {
+	return e.Code == CodeBadRequest && (strings.Contains(e.Text, `unknown field "iops"`) || strings.Contains(e.Text, `unknown field "bandwidth_bytes"`))
+}
