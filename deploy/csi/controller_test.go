@@ -130,7 +130,7 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	rand.Read(data)
 	r.write(source, data)
 	want := claim{name: "Copy of the source", mib: 32, clone: source.VolumeId, zone: "b", fs: raw, mode: many,
-		parameters: map[string]string{"copies": "2", "tags": "ssd", "apart": "zone", "history": "1h", "bookmarks": "daily:7"}}
+		parameters: map[string]string{"copies": "2", "tags": "ssd", "apart": "zone", "history": "1h", "bookmarks": "daily:7", "iops": "50000", "bandwidth": "1Gi"}}
 	impatient := func() { // the driver answers before the work is done
 		ctx, cancel := context.WithTimeout(t.Context(), answerEarly)
 		defer cancel()
@@ -165,7 +165,8 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	st := r.status(clone.name)
 	if p := st.Placement; clone.CapacityBytes != 32*mib || st.SizeBytes != 32*mib || !st.Shared || st.Master != "b" || len(st.InSync) != 2 || st.History == nil ||
 		p == nil || p.Apart != "zone" || !slices.Equal(p.Tags, []string{"ssd"}) || p.HealAfterSeconds != 3600 ||
-		st.Settings == nil || st.Settings.Bookmarks != "daily:7" || st.Settings.Follow != "master" {
+		st.Settings == nil || st.Settings.Bookmarks != "daily:7" || st.Settings.Follow != "master" ||
+		st.Settings.IOPS != 50000 || st.Settings.BandwidthBytes != 1<<30 {
 		t.Errorf("the clone does not follow its request: %+v, %+v", st, p)
 	}
 }

@@ -98,6 +98,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 		"want luks or off":    {parameters: values{"encryption": "yes"}},
 		"from 1 to 7":         {parameters: values{"copies": "8"}},
 		"30m or 7d":           {parameters: values{"history": "1"}},
+		"such as 2000":        {parameters: values{"iops": "1"}},
 		"use ext4 or xfs":     {fs: "btrfs"},
 		"would destroy":       {mode: many},
 		"format the volume":   {fs: raw, mode: many, parameters: values{"encryption": "luks"}},

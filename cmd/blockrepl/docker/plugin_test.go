@@ -179,6 +179,15 @@ func TestConcurrentCreationsYieldOneIntactVolume(t *testing.T) {
 	must(t, create(hosts[0], "data", "size=16MiB"))
 }
 
+func TestNewVolumeHasTheLimitsOfItsOptions(t *testing.T) {
+	o := startServer(t)
+	must(t, create(newHost(t, o), "data", "size=16MiB", "iops=10", "bandwidth=1MiB"))
+	r, err := o.Admin.Set(t.Context(), "docker.data", client.SetRequest{KeepBytes: 1 << 30})
+	if s := r.Settings; err != nil || s == nil || s.IOPS != 10 || s.BandwidthBytes != 1<<20 {
+		t.Errorf("got %+v, %v", s, err)
+	}
+}
+
 func TestBadRequestsLeaveNothingBehind(t *testing.T) {
 	o := startServer(t)
 	p := newHost(t, o)
@@ -189,6 +198,7 @@ func TestBadRequestsLeaveNothingBehind(t *testing.T) {
 		`unknown option "szie`: {"szie=1GiB"},
 		"option copies=0":      {"size=16MiB", "copies=0"},
 		"option history=long":  {"size=16MiB", "history=long"},
+		"option iops=1":        {"size=16MiB", "iops=1"},
 		"ssd":                  {"size=16MiB", "tags=ssd"},
 	} {
 		wantError(t, create(p, "data", options...), says)

@@ -52,7 +52,7 @@ func pveDisks(d, e *pveNode) {
 	t := d.t
 	d.call("activate_storage", storageID, d.scfg)
 	d.scfg["blockrepl-copies"], d.scfg["blockrepl-bookmarks"] = "2", "weekly:2"
-	d.scfg["blockrepl-follow"] = "copy"
+	d.scfg["blockrepl-follow"], d.scfg["blockrepl-iops"] = "copy", "50000"
 	disk := d.alloc(100, nil, 528) // an EFI disk, smaller than any volume
 	state := d.alloc(100, "vm-100-state-a", 2048)
 	wantSame(t, "disks on the other node", e.images(100), "br:vm-100-disk-0=1048576 br:vm-100-state-a=2097152")
@@ -71,7 +71,7 @@ func pveDisks(d, e *pveNode) {
 		t.Errorf("got %v, want two copies and a witness", err)
 	}
 
-	wantExit(t, d.server.command("set", "br."+disk, "keep=1GiB"), 0, "bookmarks weekly:2", "follow copy")
+	wantExit(t, d.server.command("set", "br."+disk, "keep=1GiB"), 0, "bookmarks weekly:2", "follow copy", "iops 50000")
 
 	d.io(disk, nil, "write -P 1 0 4k")
 	e.call("volume_resize", e.scfg, storageID, disk, 4<<20, 0)
