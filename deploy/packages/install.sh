@@ -19,7 +19,7 @@ case $prefix in
 esac
 for unit in blockrepl.service blockrepl.socket blockrepl-attach@.service blockrepl-docker.service; do
 	put "deploy/systemd/$unit" "$units/$unit"
-	sed -i "s,^\(Exec[A-Za-z]*=\)blockrepl ,\1$prefix/bin/blockrepl ," "$root$units/$unit" # this one, should there be others
+	sed -i "s,^\(Exec[A-Za-z]*=[-+]*\)blockrepl ,\1$prefix/bin/blockrepl ," "$root$units/$unit" # this one, should there be others
 done
 put deploy/systemd/sysusers.conf "$users/blockrepl.conf"
 

@@ -16,6 +16,7 @@
 //	layer.go             a writable overlay on a bookmark
 //	local.go             devices with a fixed token on this host's server, for the CSI driver
 //	detach.go, users.go  detaching, and finding the users of a device
+//	shutdown.go          releasing the volumes of containers when the host shuts down
 //	netlink.go           the driver's netlink interface
 //	device.go, free.go   devices in sysfs; find.go looks one up for other packages
 //

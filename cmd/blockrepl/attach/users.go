@@ -119,26 +119,23 @@ func (d nbdDevice) holders() (names []string) {
 // programs finds the processes that have the device open under any path.
 func (d nbdDevice) programs(numbers map[string]bool) (names []string) {
 	for _, process := range d.processes() {
-		if filepath.Base(process) == strconv.Itoa(os.Getpid()) {
-			continue
-		}
-		files, err := os.ReadDir(filepath.Join(process, "fd"))
-		if err != nil {
-			continue
-		}
-		for _, f := range files {
-			var st unix.Statx_t
-			// AT_STATX_DONT_SYNC avoids blocking on a hung file server.
-			err := unix.Statx(unix.AT_FDCWD, filepath.Join(process, "fd", f.Name()), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st)
-			if err != nil || st.Mode&unix.S_IFMT != unix.S_IFBLK || !numbers[fmt.Sprintf("%d:%d", st.Rdev_major, st.Rdev_minor)] {
-				continue
-			}
+		if filepath.Base(process) != strconv.Itoa(os.Getpid()) && hasOpen(process, numbers) {
 			name, _ := os.ReadFile(filepath.Join(process, "comm"))
 			names = append(names, fmt.Sprintf("open in %s (process %s)", strings.TrimSpace(string(name)), filepath.Base(process)))
-			break
 		}
 	}
 	return names
+}
+
+// hasOpen reports whether a process has a block device with one of the numbers open.
+func hasOpen(process string, numbers map[string]bool) bool {
+	files, _ := os.ReadDir(filepath.Join(process, "fd")) // it may have exited
+	return slices.ContainsFunc(files, func(f os.DirEntry) bool {
+		var st unix.Statx_t
+		// AT_STATX_DONT_SYNC avoids blocking on a hung file server.
+		err := unix.Statx(unix.AT_FDCWD, filepath.Join(process, "fd", f.Name()), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st)
+		return err == nil && st.Mode&unix.S_IFMT == unix.S_IFBLK && numbers[fmt.Sprintf("%d:%d", st.Rdev_major, st.Rdev_minor)]
+	})
 }
 
 func (d nbdDevice) processes() []string {

@@ -1,0 +1,177 @@
+package attach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Comes from: the server's unit, when the host shuts down. Does: stops the containers that still use volumes, and
+// unmounts these while the server runs. Goes to: the server's own stop.
+//
+// The order of units cannot do this: containers outlive kubelet and their runtime, and systemd kills them only
+// after the last unit. Their file systems would then wait for a server that has stopped.
+
+// MarkCSI starts the marks of the CSI driver's devices.
+const MarkCSI = "blockrepl-csi:"
+
+const (
+	// shutdownGrace is how long containers have between SIGTERM and SIGKILL, and shutdownWait bounds the whole.
+	// TimeoutStopSec of the unit is longer.
+	shutdownGrace = 20 * time.Second
+	shutdownWait  = 35 * time.Second
+	shutdownPoll  = 200 * time.Millisecond
+)
+
+// OfContainers returns the devices of the CSI driver, and those with a volume whose name has the prefix.
+func OfContainers(prefix string) (paths []string) {
+	for path, mark := range Marks() {
+		program, volume, _ := strings.Cut(mark, ":")
+		if strings.HasPrefix(mark, MarkCSI) || strings.HasPrefix(program, "blockrepl") && strings.HasPrefix(volume, prefix) {
+			paths = append(paths, path)
+		}
+	}
+	slices.Sort(paths)
+	return paths
+}
+
+// Shutdown unmounts the devices, stops the containers that use them, and disconnects them. It disconnects even those that
+// stay in use, so that their requests fail instead of delaying the shutdown. It never signals the process server.
+func Shutdown(ctx context.Context, paths []string, server int, out io.Writer) error {
+	k, err := openNBDKernel()
+	if err != nil {
+		return err
+	}
+	defer k.close()
+	marks, s := Marks(), &stack{numbers: map[string]bool{}, server: server}
+	for _, path := range paths {
+		if s.nbdDevice, err = parseDevice(path); err != nil {
+			return err
+		}
+		s.add(filepath.Base(path))
+	}
+	ctx, cancel := context.WithTimeout(ctx, shutdownWait)
+	defer cancel()
+	done := make(chan error, 1)
+	go func() { done <- s.vacate(ctx) }() // without a master it hangs until the devices are disconnected
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	if err != nil {
+		err = fmt.Errorf("some volumes were not unmounted, and will replay their journals at the next mount: %w", err)
+	}
+	for _, path := range paths {
+		d, _ := parseDevice(path) // it was parsed above
+		if failed := (&Local{Device: path, Mark: marks[path]}).cut(d, k); failed != nil {
+			err = errors.Join(err, failed)
+			continue
+		}
+		fmt.Fprintln(out, path, "is detached")
+	}
+	return err
+}
+
+// stack is some devices and the mappings on top of them.
+type stack struct {
+	nbdDevice                 // any of them, for the paths of sysfs and procfs
+	numbers   map[string]bool // of all
+	tops      []string        // the paths of those without a mapping on top
+	server    int
+}
+
+func (s *stack) add(name string) {
+	if text, err := os.ReadFile(filepath.Join(s.sys, name, "dev")); err == nil {
+		s.numbers[strings.TrimSpace(string(text))] = true
+	}
+	holders, _ := os.ReadDir(filepath.Join(s.sys, name, "holders"))
+	for _, h := range holders {
+		s.add(h.Name())
+	}
+	if len(holders) == 0 {
+		s.tops = append(s.tops, "/dev/"+name)
+	}
+}
+
+// vacate returns once no file system and no container uses the devices.
+func (s *stack) vacate(ctx context.Context) error {
+	// This comes first because it propagates to the host's services, which have copies of all mounts.
+	for _, dir := range slices.Backward(s.mountPoints(filepath.Join(s.proc, "self"))) {
+		_ = unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // flush notices a mount that remains
+	}
+	warned := map[int]bool{}
+	for began := time.Now(); ; {
+		users, late := s.containers(), time.Since(began) > shutdownGrace
+		for _, pid := range users { // an error means that it has exited
+			if late {
+				_ = unix.Kill(pid, unix.SIGKILL)
+			} else if !warned[pid] {
+				_, warned[pid] = unix.Kill(pid, unix.SIGTERM), true
+			}
+		}
+		if len(users) == 0 {
+			if err := s.flush(); !errors.Is(err, unix.EBUSY) {
+				return err
+			}
+		}
+		if err := pause(ctx, shutdownPoll); err != nil {
+			return err
+		}
+	}
+}
+
+// containers returns the processes in other mount namespaces that have one of the devices mounted or open.
+func (s *stack) containers() (pids []int) {
+	own, _ := os.Readlink(filepath.Join(s.proc, "self/ns/mnt"))
+	mounted := map[string]bool{} // by namespace
+	for _, process := range s.processes() {
+		pid, _ := strconv.Atoi(filepath.Base(process))
+		space, err := os.Readlink(filepath.Join(process, "ns/mnt"))
+		if err != nil || space == own || pid <= 1 || pid == s.server {
+			continue
+		}
+		if _, known := mounted[space]; !known {
+			mounted[space] = len(s.mountPoints(process)) > 0
+		}
+		if mounted[space] || hasOpen(process, s.numbers) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+var mountEscapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+
+// mountPoints returns the directories at which a process sees the devices mounted.
+func (s *stack) mountPoints(process string) (dirs []string) {
+	text, _ := os.ReadFile(filepath.Join(process, "mountinfo")) // it may have exited
+	for line := range strings.Lines(string(text)) {
+		if fields := strings.Fields(line); len(fields) > 4 && s.numbers[fields[2]] {
+			dirs = append(dirs, mountEscapes.Replace(fields[4]))
+		}
+	}
+	return dirs
+}
+
+// flush writes the cached blocks of all devices. It returns EBUSY while one has a file system, whose unmount may still be
+// under way after its last user has exited.
+func (s *stack) flush() (err error) {
+	for _, path := range s.tops {
+		f, failed := os.OpenFile(path, os.O_RDONLY|unix.O_EXCL, 0)
+		if failed == nil {
+			failed = errors.Join(f.Sync(), f.Close())
+		}
+		err = errors.Join(err, failed)
+	}
+	return err
+}
