@@ -160,6 +160,11 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 	if err := unmount(p.state.mountPoint(name)); err != nil {
 		return err
 	}
+	// A container that mounts the host's / has a copy of the mount, which goes with the directory. If that stays, Detach
+	// reports the copy.
+	if dir := p.state.mountPoint(name); os.Remove(dir) == nil {
+		_ = os.Mkdir(dir, 0o700) // if this fails, the next mount creates it
+	}
 	if device := attach.DeviceOf(Prefix+name, rec.Client); device != "" {
 		if err := attach.Detach(device, logWriter{p.Log}); err != nil {
 			return err

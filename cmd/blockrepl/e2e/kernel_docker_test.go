@@ -116,6 +116,9 @@ func (r *rig) mountDockerVolumes() {
 	one.ask("Unmount", "db", done)
 	one.ask("Unmount", "unknown", done)
 	one.holds("third")
+	// An agent that has a copy of all mounts does not keep the volume.
+	r.m.run("unshare --mount --propagation private sh -c 'touch /run/agent; exec sleep infinity' >/dev/null 2>&1 &")
+	one.await("the agent runs", "[ -e /run/agent ]")
 	// A mount in another namespace keeps the volume owned, although Docker's last user has left.
 	r.m.run("mkdir /fs/container && mount --bind %s/data /fs/container", one.mountPoint())
 	one.ask("Unmount", "db", done)
