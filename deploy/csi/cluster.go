@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -22,9 +23,14 @@ type clusterState struct {
 	began time.Time
 }
 
-func (c cluster) readState(ctx context.Context) (*clusterState, error) {
+func (c cluster) readState(ctx context.Context) (*clusterState, error) { return c.readStateOf(ctx, "") }
+
+// readStateOf is like readState, and includes the details of the volume with a name.
+func (c cluster) readStateOf(ctx context.Context, name string) (*clusterState, error) {
+	ctx, cancel := context.WithTimeout(ctx, stateWait)
+	defer cancel()
 	began := time.Now()
-	s, err := c.admin.ClusterStatus(ctx, "")
+	s, err := c.admin.ClusterStatus(ctx, name)
 	return &clusterState{s, began}, rpcError(err, codes.Unavailable)
 }
 
@@ -34,6 +40,24 @@ func (s *clusterState) server(id string) client.ServerStatus {
 		return s.Servers[i]
 	}
 	return client.ServerStatus{}
+}
+
+// byID returns the volume with an id, or nil.
+func (s *clusterState) byID(id string) *client.ClusterVolume {
+	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 {
+		return &s.ClusterVolumes[i]
+	}
+	return nil
+}
+
+// absent returns the servers that may hold copies and do not answer.
+func (s *clusterState) absent() (ids []string) {
+	for _, server := range s.Servers {
+		if !server.Answers && !server.Door {
+			ids = append(ids, server.Server)
+		}
+	}
+	return ids
 }
 
 // find reads the cluster's state, and looks one volume up in it.
@@ -50,13 +74,13 @@ func (c cluster) find(ctx context.Context, id string) (*client.ClusterVolume, *c
 // while the volume is unreachable.
 func (c cluster) lookUp(ctx context.Context, s *clusterState, id string) (*client.ClusterVolume, error) {
 	if !volumeID.MatchString(id) {
-		return nil, status.Errorf(codes.NotFound, "no volume has the id %q: want a UUID, as in `blockrepl volume list --json`", id)
+		return nil, status.Errorf(codes.NotFound, "no volume has the id %q: want the UUID of a volume, and not its name", id)
 	}
-	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 {
-		if v := &s.ClusterVolumes[i]; v.State == client.StateUnreachable {
-			return nil, status.Errorf(codes.Unavailable, "volume %s is %s: %s; next: %s", v.Name, v.State, v.Reason, v.Next)
+	if v := s.byID(id); v != nil {
+		if v.State == client.StateUnreachable {
+			return nil, status.Error(codes.Unavailable, stateText(v))
 		}
-		return &s.ClusterVolumes[i], nil
+		return v, nil
 	}
 	switch at, err := c.admin.Presence(ctx, id, id); {
 	case err != nil:
@@ -106,20 +130,48 @@ func rpcError(err error, refused codes.Code) error {
 	if err == nil {
 		return nil
 	}
-	code := codes.Unavailable
+	code, text := codes.Unavailable, withoutFlags(err.Error())
+	if text != err.Error() {
+		text += "; see `blockrepl status`"
+	}
 	if e, ok := errors.AsType[*client.CommandError](err); ok {
 		switch e.Code {
 		case client.CodeBadRequest:
 			code = codes.InvalidArgument
-		case client.CodeTimeout:
-			code = codes.DeadlineExceeded
 		case client.CodeRefused, client.CodeSplitBrain:
 			code = refused
 		}
-	} else if errors.Is(err, context.DeadlineExceeded) {
-		code = codes.DeadlineExceeded
+	} else if _, ok := errors.AsType[*client.NoAnswerError](err); ok {
+		text = "the server on the driver's node does not answer: " + text
 	}
-	return status.Error(code, err.Error())
+	return status.Error(code, text)
+}
+
+var (
+	flagWord = regexp.MustCompile(`(^|[\s(` + "`" + `])--[a-z]`)
+	// alternative matches a clause that continues the advice before it.
+	alternative = regexp.MustCompile(`^(or|then)\b`)
+)
+
+// withoutFlags removes the advice that names a flag from a server's text. The text ends up in the events of a claim,
+// whose reader has typed no command to which a flag could be added.
+func withoutFlags(text string) string {
+	var kept []string
+	dropped := false
+	for i, clause := range strings.Split(text, "; ") {
+		at := flagWord.FindStringIndex(clause)
+		switch dropped = at != nil || dropped && alternative.MatchString(clause); {
+		case !dropped:
+			kept = append(kept, clause)
+		case i == 0: // it also states the problem
+			clause = clause[:at[0]]
+			if end := max(strings.LastIndex(clause, ": "), strings.LastIndex(clause, ", ")); end > 0 {
+				clause = clause[:end]
+			}
+			kept = append(kept, clause)
+		}
+	}
+	return strings.Join(kept, "; ")
 }
 
 func notFound(err error) bool { return status.Code(err) == codes.NotFound }

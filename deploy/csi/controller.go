@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -16,14 +17,16 @@ type controller struct {
 	csi.UnimplementedControllerServer
 	csi.UnimplementedGroupControllerServer
 	cluster
-	purge bool
-	jobs  *jobs
-	locks locks // by volume id, and by the name of a new snapshot
+	log       *slog.Logger
+	purge     bool
+	condition bool // see condition.go
+	jobs      *jobs
+	locks     locks // by volume id, and by the name of a new snapshot
 }
 
-func (*controller) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
+func (c *controller) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {
 	var list []*csi.ControllerServiceCapability
-	for _, rpc := range []csi.ControllerServiceCapability_RPC_Type{
+	rpcs := []csi.ControllerServiceCapability_RPC_Type{
 		csi.ControllerServiceCapability_RPC_CREATE_DELETE_VOLUME,
 		csi.ControllerServiceCapability_RPC_PUBLISH_UNPUBLISH_VOLUME,
 		csi.ControllerServiceCapability_RPC_LIST_VOLUMES,
@@ -34,7 +37,14 @@ func (*controller) ControllerGetCapabilities(context.Context, *csi.ControllerGet
 		csi.ControllerServiceCapability_RPC_EXPAND_VOLUME,
 		csi.ControllerServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
 		csi.ControllerServiceCapability_RPC_MODIFY_VOLUME,
-	} {
+		csi.ControllerServiceCapability_RPC_GET_VOLUME,
+		csi.ControllerServiceCapability_RPC_GET_VOLUME_HEALTH,
+		csi.ControllerServiceCapability_RPC_LIST_VOLUME_HEALTH,
+	}
+	if c.condition {
+		rpcs = append(rpcs, controllerCondition)
+	}
+	for _, rpc := range rpcs {
 		list = append(list, &csi.ControllerServiceCapability{Type: &csi.ControllerServiceCapability_Rpc{Rpc: &csi.ControllerServiceCapability_RPC{Type: rpc}}})
 	}
 	return &csi.ControllerGetCapabilitiesResponse{Capabilities: list}, nil
@@ -63,7 +73,7 @@ func (c *controller) withVolume(ctx context.Context, id string, do func(*client.
 
 // DeleteVolume refuses while the volume has snapshots, since they would go with it.
 func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeRequest) (*csi.DeleteVolumeResponse, error) {
-	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
+	err := unlessGone(c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) error {
 		list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
 		if err != nil {
 			return rpcError(err, codes.Unavailable)
@@ -75,6 +85,9 @@ func (c *controller) DeleteVolume(ctx context.Context, q *csi.DeleteVolumeReques
 			return status.Errorf(codes.FailedPrecondition, "volume %s is being cloned", v.Name)
 		}
 		_, err = c.admin.ByID(v.UUID).Remove(ctx, v.Name, client.RemoveRequest{})
+		if v.Clients() == 0 && len(s.absent()) > 0 {
+			return rpcError(err, codes.Unavailable)
+		}
 		return rpcError(err, codes.FailedPrecondition)
 	}))
 	if err == nil && c.purge {
@@ -115,10 +128,13 @@ func (c *controller) ControllerExpandVolume(ctx context.Context, q *csi.Controll
 func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.ControllerModifyVolumeRequest) (*csi.ControllerModifyVolumeResponse, error) {
 	return &csi.ControllerModifyVolumeResponse{}, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, _ *clusterState) error {
 		p, err := parseParameters(nil, q.GetMutableParameters())
-		if err != nil || p.settings == (client.SetRequest{}) {
+		if err != nil {
 			return err
 		}
-		_, err = c.admin.ByID(v.UUID).Set(ctx, v.Name, p.settings)
+		c.note(ctx, c.log, v, claimLabel(q.GetMutableParameters()), "")
+		if p.settings != (client.SetRequest{}) {
+			_, err = c.admin.ByID(v.UUID).Set(ctx, v.Name, p.settings)
+		}
 		return rpcError(err, codes.Unavailable)
 	})
 }
@@ -148,7 +164,7 @@ func notShared(v *client.ClusterVolume) error {
 	return invalid("volume %s was not created as shared, so only one node can write to it; clone it into a ReadWriteMany claim", v.Name)
 }
 
-// ListVolumes lists the volumes that the driver has created.
+// ListVolumes lists the volumes that the driver has created. The health monitor also needs those that an operator has made.
 func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest) (*csi.ListVolumesResponse, error) {
 	s, err := c.readState(ctx)
 	if err != nil {
@@ -156,8 +172,9 @@ func (c *controller) ListVolumes(ctx context.Context, q *csi.ListVolumesRequest)
 	}
 	out := &csi.ListVolumesResponse{}
 	for i := range s.ClusterVolumes {
-		if v := &s.ClusterVolumes[i]; ownVolume(v.Name) {
-			out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{Volume: describe(s, v)})
+		if v := &s.ClusterVolumes[i]; ownVolume(v.Name) || c.condition && claimable(v) {
+			out.Entries = append(out.Entries, &csi.ListVolumesResponse_Entry{Volume: describe(s, v),
+				Status: withCondition(&csi.ListVolumesResponse_VolumeStatus{}, ailmentsOf(v))})
 		}
 	}
 	id := func(e *csi.ListVolumesResponse_Entry) string { return e.Volume.VolumeId }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"log/slog"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -15,7 +15,7 @@ import (
 
 // CreateVolume checks the request, and then runs these steps in the background (jobs.go):
 //
-//  1. run looks for the volume. If an earlier attempt has made it, only step 4 is left.
+//  1. run looks for the volume. If an earlier attempt with the same request has made it, only step 4 is left.
 //  2. Without a source, createEmpty asks the servers for the volume, with its master near the pod.
 //  3. With one, clone does the work. A snapshot is a bookmark of its volume, and a source volume gets a temporary one
 //     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content, and NAME takes its
@@ -32,8 +32,10 @@ type creation struct {
 	cluster
 	parameters
 	needs
+	log      *slog.Logger
 	request  *csi.CreateVolumeRequest
 	name     string
+	origin   string // see identify.go
 	size     int64
 	progress func(percent int64)
 }
@@ -45,7 +47,7 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 	if len(q.GetVolumeCapabilities()) == 0 {
 		return nil, invalid("volume_capabilities is missing")
 	}
-	n := &creation{cluster: c.cluster, request: q, name: volumeName(q.GetName())}
+	n := &creation{cluster: c.cluster, log: c.log, request: q, name: volumeName(q.GetName())}
 	if n.parameters, err = parseParameters(q.GetParameters(), q.GetMutableParameters()); err != nil {
 		return nil, err
 	}
@@ -55,6 +57,7 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 	if n.size, err = chooseSize(q.GetCapacityRange(), n.minBytes); err != nil {
 		return nil, err
 	}
+	n.origin = originOf(n.parameters, q.GetVolumeContentSource())
 	v, err := c.jobs.run(ctx, q, n.run)
 	return &csi.CreateVolumeResponse{Volume: v}, err
 }
@@ -62,7 +65,7 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, error) {
 	c.progress = progress
 	source := c.request.GetVolumeContentSource()
-	s, err := c.readState(ctx)
+	s, err := c.readStateOf(ctx, c.name)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +74,9 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	}
 	v, err := workingVolume(s, c.name)
 	switch {
-	case v != nil || err != nil:
+	case err != nil:
+	case v != nil:
+		err = c.checkExisting(v)
 	case source == nil:
 		v, err = c.createEmpty(ctx, s, c.name, c.size, c.settings.HistorySeconds, nil)
 	default:
@@ -83,10 +88,14 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	if err := c.finish(ctx, s, v); err != nil {
 		return nil, err
 	}
-	volume := describe(s, v)
-	volume.ContentSource = source
+	volume, claim := describe(s, v), claimLabel(c.request.GetParameters())
+	c.note(ctx, c.log, v, claim, c.origin)
+	volume.ContentSource, volume.VolumeContext = source, map[string]string{}
 	if c.encrypted {
-		volume.VolumeContext = map[string]string{encryptionKey: luks}
+		volume.VolumeContext[encryptionKey] = luks
+	}
+	if claim != "" {
+		volume.VolumeContext[labelKey] = claim
 	}
 	return volume, nil
 }
@@ -96,7 +105,7 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) {
 	v := s.ClusterVolume(name)
 	if v != nil && (v.Master == "" || v.State != client.StateHealthy && v.State != client.StateDegraded) {
-		return nil, status.Errorf(codes.Unavailable, "volume %s is %s: %s", name, v.State, v.Reason)
+		return nil, status.Error(codes.Unavailable, stateText(v))
 	}
 	return v, nil
 }
@@ -117,7 +126,7 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	}
 	r, err := c.create(ctx, name, q)
 	refused := codes.Unavailable
-	if _, largest := capacity(s.Servers, &c.parameters); largest < size {
+	if _, largest := capacity(s.Servers, &c.parameters); largest < size && (largest > 0 || len(s.absent()) == 0) {
 		refused = codes.ResourceExhausted
 	}
 	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: c.shared}, rpcError(err, refused)
@@ -231,8 +240,8 @@ func (c *creation) sourceBookmark(ctx context.Context, s *clusterState) (*client
 // dropCloneBookmark removes the bookmark that sourceBookmark took. If that fails, it expires.
 func (c *creation) dropCloneBookmark(ctx context.Context, s *clusterState) {
 	id := c.request.GetVolumeContentSource().GetVolume().GetVolumeId()
-	if i := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == id }); i >= 0 && id != "" {
-		_, _ = c.admin.ByID(s.ClusterVolumes[i].UUID).Bookmark(ctx, s.ClusterVolumes[i].Name, client.BookmarkRequest{Name: cloneBookmark(c.name), Remove: true})
+	if v := s.byID(id); v != nil && id != "" {
+		_, _ = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: cloneBookmark(c.name), Remove: true})
 	}
 }
 

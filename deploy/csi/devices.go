@@ -1,12 +1,15 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,7 +27,7 @@ import (
 
 // markPrefix starts the mark that the kernel stores with a device. A mark in JSON follows. Its number is the
 // version of that format.
-const markPrefix = "blockrepl-csi:1:"
+const markPrefix = attach.MarkCSI + "1:"
 
 // deviceMark is all that a restarted driver needs to reconnect a device.
 type deviceMark struct {
@@ -34,7 +37,16 @@ type deviceMark struct {
 	Client   string `json:"client"`
 	Token    uint64 `json:"token"`
 	ReadOnly bool   `json:"read_only"`
+	// Staging is the hash of a staging path if the device serves only that one. It is "" for a volume's first device.
+	Staging string `json:"staging,omitempty"`
 }
+
+// deviceKey tells the devices of a node apart.
+type deviceKey struct{ id, staging string }
+
+func (m deviceMark) key() deviceKey { return deviceKey{m.ID, m.Staging} }
+
+func stagingHash(path string) string { return digest(path, digestLength) }
 
 func (m deviceMark) String() string {
 	text, _ := json.Marshal(m) // it has only strings and numbers
@@ -57,8 +69,8 @@ type devices struct {
 
 	recent atomic.Pointer[clusterState] // shared by all devices that wait
 
-	mu   sync.Mutex
-	byID map[string]*device
+	mu    sync.Mutex
+	byKey map[deviceKey]*device
 }
 
 // device is an attached volume.
@@ -80,11 +92,18 @@ func (ds *devices) adopt() {
 
 func (ds *devices) wait() { ds.wg.Wait() }
 
-// get returns the device of a volume, or nil.
-func (ds *devices) get(id string) *device {
+// get returns the device that serves a volume at a staging path, or nil.
+func (ds *devices) get(id, staging string) *device {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	return ds.byID[id]
+	return cmp.Or(ds.byKey[deviceKey{id, stagingHash(staging)}], ds.byKey[deviceKey{id: id}])
+}
+
+// all returns the devices of a volume.
+func (ds *devices) all(id string) []*device {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	return slices.DeleteFunc(slices.Collect(maps.Values(ds.byKey)), func(d *device) bool { return d.ID != id })
 }
 
 // attached reports whether the kernel still has the device. Once it has not, its path may belong to another volume.
@@ -103,9 +122,9 @@ func (d *device) usable() bool {
 	}
 }
 
-// attach connects a new device.
-func (ds *devices) attach(ctx context.Context, e client.ExportName) (*device, error) {
-	m := deviceMark{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly}
+// attach connects a new device. staging is as in deviceMark.
+func (ds *devices) attach(ctx context.Context, e client.ExportName, staging string) (*device, error) {
+	m := deviceMark{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly, Staging: staging}
 	l := ds.local(m, "")
 	patient, began := l.Locate, time.Now()
 	l.Locate = func(ctx context.Context) (string, error) { return ds.locate(ctx, m.ID, began) }
@@ -147,7 +166,7 @@ func (ds *devices) keep(m deviceMark, l *attach.Local) *device {
 	d := &device{deviceMark: m, path: path, stop: stop, done: make(chan struct{})}
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	ds.byID[m.ID] = d
+	ds.byKey[m.key()] = d
 	ds.wg.Go(func() {
 		defer close(d.done)
 		for {
@@ -180,7 +199,7 @@ func (ds *devices) detach(d *device) error {
 	<-d.done
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
-	delete(ds.byID, d.ID)
+	delete(ds.byKey, d.key())
 	return nil
 }
 
@@ -230,7 +249,7 @@ func (ds *devices) locate(ctx context.Context, id string, since time.Time) (stri
 // withAdvice returns the text of an error of package attach, with the next step if it names one.
 func withAdvice(err error) string {
 	if f, ok := errors.AsType[*term.Failure](err); ok && f.Next != "" {
-		return err.Error() + "; " + f.Next
+		return withoutFlags(err.Error() + "; " + f.Next)
 	}
-	return err.Error()
+	return withoutFlags(err.Error())
 }

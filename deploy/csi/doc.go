@@ -6,16 +6,20 @@
 // interruption. No I/O flows through the driver.
 //
 //	main.go, server.go   options; the gRPC server and the identity service
+//	admin.go             finding the host's server; probes
 //	names.go             names and ids; pure
 //	parameters.go        parameters, capabilities and sizes; pure
 //	topology.go          topology, placement near a pod, capacity; pure
 //	cluster.go           finding volumes and snapshots, and translating the servers' errors
 //	create.go, jobs.go   creating and cloning, in the background
+//	identify.go          a volume's claim, and the request that created it
+//	health.go, condition.go  the health of volumes, in both forms that CSI has had
 //	controller.go        the other calls for volumes; locks.go allows one per volume at a time
 //	snapshots.go, groups.go  bookmarks as snapshots and group snapshots
 //	grant.go             publishing to a node, and fencing the previous one
 //	node.go              the node service: information, statistics, expansion
-//	stage.go, publish.go from a kernel device to the pod's path
+//	stage.go, publish.go from a kernel device to the pod's path; unstage.go is the way back
+//	replay.go            read-only mounts of a file system with a journal to replay
 //	format.go, extents.go  deciding that a volume is blank, and formatting it
 //	devices.go           kernel devices, kept connected
 //	mounts.go, luks.go   the mount table; encryption

@@ -81,6 +81,9 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 			writer = commonWriter
 			token, err = c.grant(ctx, v, writer, node)
 		}
+		if err == nil && v.Label == "" {
+			c.note(ctx, c.log, v, q.GetVolumeContext()[labelKey], "")
+		}
 		out.PublishContext = map[string]string{volumeKey: v.Name, clientKey: writer, tokenKey: strconv.FormatUint(token, 10)}
 		return err
 	})

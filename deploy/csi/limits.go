@@ -34,6 +34,22 @@ const (
 	// stopWait is how long running calls may take to finish at shutdown.
 	stopWait = 10 * time.Second
 
+	// pingWait bounds the answer of the host's server to a probe, and stateWait its report on the cluster.
+	pingWait  = 4 * time.Second
+	stateWait = 45 * time.Second
+	// noteWait bounds the attempts to store a volume's label, and notePause separates them.
+	noteWait  = 5 * time.Second
+	notePause = 200 * time.Millisecond
+	// infoWait is how long a registering node waits for its server. Kubelet gives up after two minutes.
+	infoWait = 100 * time.Second
+
+	// overlayBytesMax bounds the blocks that the replay of a journal may change; beyond it the mount fails. They are
+	// copied in chunks of overlayChunkBytes.
+	overlayBytesMax   = 64 << 30
+	overlayChunkBytes = 16 << 10
+	// loopTries bounds the loop devices that are tried while other programs take them first.
+	loopTries = 32
+
 	// scanParallel bounds concurrent requests for the bookmarks of all volumes.
 	scanParallel = 16
 	// scanWait bounds the search for a snapshot's name in other volumes; those not reached are skipped.

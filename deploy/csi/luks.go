@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,27 +15,31 @@ import (
 // passphraseKey names the passphrase in the secrets of NodeStageVolume.
 const passphraseKey = "passphrase"
 
+// withoutUdev is in the environment of the device mapper's tools. In a container, the host's udev never answers.
+const withoutUdev = "DM_DISABLE_UDEV=1"
+
 // mapping returns the name of the decrypted device on top of d.
 func (d *device) mapping() string { return "blockrepl-" + filepath.Base(d.path) + "-" + d.ID }
 
 // decrypted returns the path of that device, or "" if it is not open.
-func (d *device) decrypted() string {
-	holders, _ := filepath.Glob(filepath.Join("/sys/block", filepath.Base(d.path), "holders/dm-*")) // the pattern is valid
+func (d *device) decrypted() string { return holder(d.path, d.mapping()) }
+
+// holder returns the path of the mapping with a name on top of a device, or "".
+func holder(device, name string) string {
+	holders, _ := filepath.Glob(filepath.Join("/sys/block", filepath.Base(device), "holders/dm-*")) // the pattern is valid
 	for _, holder := range holders {
-		if name, _ := os.ReadFile(filepath.Join(holder, "dm/name")); strings.TrimSpace(string(name)) == d.mapping() {
+		if text, _ := os.ReadFile(filepath.Join(holder, "dm/name")); strings.TrimSpace(string(text)) == name {
 			return "/dev/" + filepath.Base(holder)
 		}
 	}
 	return ""
 }
 
+// plain returns the path of the device with the volume's plain text.
+func (d *device) plain() string { return cmp.Or(d.decrypted(), d.path) }
+
 // top returns the path of the device that pods use.
-func (d *device) top() string {
-	if path := d.decrypted(); path != "" {
-		return path
-	}
-	return d.path
-}
+func (d *device) top() string { return cmp.Or(d.overlay(), d.plain()) }
 
 // openLUKS opens the encrypted device, and formats it first if it is blank.
 func (n *node) openLUKS(d *device, passphrase string) error {
@@ -64,7 +69,7 @@ func (n *node) openLUKS(d *device, passphrase string) error {
 func cryptsetup(passphrase string, args ...string) error {
 	cmd := exec.Command("cryptsetup", args...)
 	cmd.Stdin = strings.NewReader(passphrase)
-	cmd.Env = append(os.Environ(), "DM_DISABLE_UDEV=1") // in a container, the host's udev never answers
+	cmd.Env = append(os.Environ(), withoutUdev)
 	out, err := cmd.CombinedOutput()
 	const wrongPassphrase = 2
 	switch {

@@ -137,10 +137,10 @@ func (m *machine) call(method string, args ...string) (out string, err error) {
 }
 
 // startNode starts a driver in the machine, beside a server of the rig.
-func (m *machine) startNode(r *rig, server, node string) *driver {
+func (m *machine) startNode(r *rig, server, node string, flags ...string) *driver {
 	t := r.t
 	t.Helper()
-	d, log := r.newDriver(server, node), r.path(node+".log")
+	d, log := r.newDriver(server, node, flags...), r.path(node+".log")
 	for _, socket := range []string{server + ".admin", server + ".nbd"} {
 		must(m.call("Forward", r.path(socket), m.subnet+"1"+relayPort))(t)
 	}

@@ -30,12 +30,15 @@ Mounted volumes keep working while it restarts.
 OPTIONS:
    --endpoint unix:///PATH   listen for the orchestrator on this socket
    --node NAME               this host's name in the orchestrator (default: controller only)
-   --admin ADDR              the server's address for commands (default: 127.0.0.1:10811)
+   --admin ADDR,...          the server's address for commands; the first that answers counts
+                             (default: unix:/run/blockrepl/admin.sock,127.0.0.1:10811)
    --nbd ADDR                its address for clients (default: unix:/run/blockrepl/nbd.sock)
    --purge                   free a deleted volume's space at once (default: after 7 days)
+   --probes HOST:PORT        answer HTTP there: /healthz, and /readyz while the server answers
+   --volume-condition        also report health as before CSI 1.13, which Kubernetes 1.34 needs
    --version                 print the version
 
-Each option can be set in the environment, as BLOCKREPL_CSI_NODE.
+Each option can be set in the environment, as BLOCKREPL_CSI_NODE or BLOCKREPL_CSI_VOLUME_CONDITION.
 
 EXAMPLES:
    blockrepl-csi --endpoint unix:///csi/csi.sock
@@ -46,11 +49,14 @@ EXIT STATUS:
 `
 
 type options struct {
-	socket     string // path
-	node       string // "": no node service
-	admin, nbd client.Addr
-	purge      bool
-	version    bool
+	socket    string // path
+	node      string // "": no node service
+	admin     []client.Addr
+	nbd       client.Addr
+	probes    string // "": none
+	condition bool   // see condition.go
+	purge     bool
+	version   bool
 }
 
 func main() {
@@ -81,11 +87,13 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	flags.SetOutput(io.Discard)
 	endpoint := flags.String("endpoint", "", "")
 	flags.StringVar(&o.node, "node", "", "")
-	flags.StringVar((*string)(&o.admin), "admin", string(client.DefaultAddr), "")
+	admin := flags.String("admin", adminDefault, "")
+	flags.StringVar(&o.probes, "probes", "", "")
+	flags.BoolVar(&o.condition, "volume-condition", false, "")
 	flags.StringVar((*string)(&o.nbd), "nbd", "unix:/run/blockrepl/nbd.sock", "")
 	flags.BoolVar(&o.purge, "purge", false, "")
 	flags.VisitAll(func(f *flag.Flag) {
-		name := "BLOCKREPL_CSI_" + strings.ToUpper(f.Name)
+		name := "BLOCKREPL_CSI_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 		if value := getenv(name); value != "" && f.Value.Set(value) != nil {
 			err = fmt.Errorf("%s=%q: want true or false", name, value)
 		}
@@ -104,5 +112,6 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	case !o.nbd.Local(): // see attach.Local
 		return o, fmt.Errorf("--nbd %q: want the server on this host, at unix:/PATH or on loopback", o.nbd)
 	}
-	return o, errors.Join(o.admin.Check(), o.nbd.Check())
+	o.admin, err = parseAddrs(*admin)
+	return o, errors.Join(err, o.nbd.Check())
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
@@ -16,33 +17,49 @@ import (
 type node struct {
 	csi.UnimplementedNodeServer
 	cluster
-	name    string
-	devices *devices
-	mounter *mount.SafeFormatAndMount
-	locks   locks // by volume id
+	name      string
+	condition bool // see condition.go
+	devices   *devices
+	mounter   *mount.SafeFormatAndMount
+	locks     locks // by volume id
 }
 
 func newNode(ctx context.Context, o options, c cluster, log *slog.Logger) *node {
-	ds := &devices{cluster: c, ctx: ctx, node: o.node, nbd: o.nbd, log: log, byID: map[string]*device{}}
+	ds := &devices{cluster: c, ctx: ctx, node: o.node, nbd: o.nbd, log: log, byKey: map[deviceKey]*device{}}
 	ds.adopt()
-	return &node{cluster: c, name: o.node, devices: ds, mounter: mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), exec.New())}
+	return &node{cluster: c, name: o.node, condition: o.condition, devices: ds, mounter: mount.NewSafeFormatAndMount(mount.NewWithoutSystemd(""), exec.New())}
 }
 
-func (*node) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (*csi.NodeGetCapabilitiesResponse, error) {
+func (n *node) NodeGetCapabilities(context.Context, *csi.NodeGetCapabilitiesRequest) (*csi.NodeGetCapabilitiesResponse, error) {
 	var list []*csi.NodeServiceCapability
-	for _, rpc := range []csi.NodeServiceCapability_RPC_Type{
+	rpcs := []csi.NodeServiceCapability_RPC_Type{
 		csi.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME,
 		csi.NodeServiceCapability_RPC_GET_VOLUME_STATS,
 		csi.NodeServiceCapability_RPC_EXPAND_VOLUME,
 		csi.NodeServiceCapability_RPC_SINGLE_NODE_MULTI_WRITER,
-	} {
+		csi.NodeServiceCapability_RPC_GET_VOLUME_HEALTH,
+	}
+	if n.condition {
+		rpcs = append(rpcs, nodeCondition)
+	}
+	for _, rpc := range rpcs {
 		list = append(list, &csi.NodeServiceCapability{Type: &csi.NodeServiceCapability_Rpc{Rpc: &csi.NodeServiceCapability_RPC{Type: rpc}}})
 	}
 	return &csi.NodeGetCapabilitiesResponse{Capabilities: list}, nil
 }
 
+// NodeGetInfo waits for a server that is still starting, because the registrar exits after an error.
 func (n *node) NodeGetInfo(ctx context.Context, _ *csi.NodeGetInfoRequest) (*csi.NodeGetInfoResponse, error) {
+	limit := infoWait
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)-answerEarly)
+	}
+	waiting, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	s, err := n.readState(ctx)
+	for err != nil && pause(waiting, keepRetry) {
+		s, err = n.readState(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +82,8 @@ func mountsOf(d *device, table mounts) mounts {
 	return table.of(d.top())
 }
 
-// mounted returns a volume's device, and its mount at a path where it is staged or published.
+// mounted returns a volume's device, and its mount at a path where it is staged or published. If the node
+// has lost the volume, it returns both and an error.
 func (n *node) mounted(id, path string) (*device, *mount.MountInfo, error) {
 	if err := required("volume_id", id, "volume_path", path); err != nil {
 		return nil, nil, err
@@ -74,26 +92,42 @@ func (n *node) mounted(id, path string) (*device, *mount.MountInfo, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	d := n.devices.get(id)
-	m := mountsOf(d, table).staged(canonical(path))
-	switch {
-	case m == nil:
-		return nil, nil, status.Errorf(codes.NotFound, "volume %s is not mounted at %s", id, path)
-	case !d.usable():
-		return nil, nil, lost(d)
+	for _, d := range n.devices.all(id) {
+		switch m := mountsOf(d, table).staged(canonical(path)); {
+		case m == nil:
+		case !d.usable():
+			return d, m, lost(d)
+		default:
+			return d, m, nil
+		}
 	}
-	return d, m, nil
+	return nil, nil, status.Errorf(codes.NotFound, "volume %s is not mounted at %s", id, path)
 }
 
-func lost(d *device) error {
-	return status.Errorf(codes.FailedPrecondition, "this node has lost volume %s, which was unpublished or removed; delete the pods that use it here", d.Volume)
-}
+const lostText = "this node has lost volume %s, which was unpublished or removed; delete the pods that use it here"
 
-func (n *node) NodeGetVolumeStats(_ context.Context, q *csi.NodeGetVolumeStatsRequest) (*csi.NodeGetVolumeStatsResponse, error) {
+func lost(d *device) error { return status.Errorf(codes.FailedPrecondition, lostText, d.Volume) }
+
+func (n *node) NodeGetVolumeStats(ctx context.Context, q *csi.NodeGetVolumeStatsRequest) (*csi.NodeGetVolumeStatsResponse, error) {
 	d, m, err := n.mounted(q.GetVolumeId(), q.GetVolumePath())
-	if err != nil {
-		return nil, err
+	var out *csi.NodeGetVolumeStatsResponse
+	if err == nil {
+		out, err = statsOf(d, m)
 	}
+	if d == nil || !n.condition {
+		return out, err
+	}
+	list, failed := n.ailments(ctx, d.ID)
+	if err != nil { // kubelet ignores the condition of a response without usage
+		out = &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES}}}
+		if len(list) == 0 {
+			return nil, err
+		}
+	}
+	return withCondition(out, list), failed
+}
+
+func statsOf(d *device, m *mount.MountInfo) (*csi.NodeGetVolumeStatsResponse, error) {
 	if isNode(m) {
 		sectors, err := attribute(d.top(), "size")
 		return &csi.NodeGetVolumeStatsResponse{Usage: []*csi.VolumeUsage{{Unit: csi.VolumeUsage_BYTES, Total: sectors * sectorBytes}}}, err

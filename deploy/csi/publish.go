@@ -32,12 +32,13 @@ func (n *node) NodePublishVolume(ctx context.Context, q *csi.NodePublishVolumeRe
 		return nil, err
 	}
 	defer release()
-	d := n.devices.get(q.GetVolumeId())
+	staging := canonical(q.GetStagingTargetPath())
+	d := n.devices.get(q.GetVolumeId(), staging)
 	if d != nil && (!d.usable() || d.Token != export.Token) {
 		return nil, lost(d)
 	}
 	a.readOnly = a.readOnly || q.GetReadonly()
-	return &csi.NodePublishVolumeResponse{}, n.publish(d, canonical(q.GetStagingTargetPath()), canonical(q.GetTargetPath()), a)
+	return &csi.NodePublishVolumeResponse{}, n.publish(d, staging, canonical(q.GetTargetPath()), a)
 }
 
 // publish binds the volume to target. d is nil if the volume is not attached.
@@ -59,7 +60,7 @@ func (n *node) publish(d *device, staging, target string, a access) error {
 			return err
 		}
 	}
-	switch m, others := own.at(target), own.except(source.MountPoint, target); {
+	switch m, others := own.at(target), own.except(source.MountPoint, target).withoutStagedNodes(); {
 	case m != nil && readOnly == (protected || !a.block && isReadOnly(m)):
 		return nil
 	case table.at(target) != nil:

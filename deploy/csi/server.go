@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
@@ -27,9 +26,18 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
+	admin, failed := cluster{newAdmin(o.admin)}, make(chan error, 2)
+	if o.probes != "" {
+		at, err := net.Listen("tcp", o.probes)
+		if err != nil {
+			return fmt.Errorf("--probes: %w", err)
+		}
+		probes := admin.probes(log)
+		defer probes.Close()
+		go func() { failed <- probes.Serve(at) }()
+	}
 	ctx, cancel := context.WithCancel(ctx)
-	admin := cluster{client.New(o.admin)}
-	c := &controller{cluster: admin, purge: o.purge, jobs: newJobs(ctx, log)}
+	c := &controller{cluster: admin, log: log, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log)}
 	server := grpc.NewServer(grpc.UnaryInterceptor(intercept(log)))
 	csi.RegisterIdentityServer(server, &identity{cluster: admin})
 	csi.RegisterControllerServer(server, c)
@@ -43,7 +51,6 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 	defer cancel()
 
 	log.Info("serving", "version", version, "endpoint", o.socket, "node", o.node)
-	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(ln) }()
 	select {
 	case err := <-failed:
@@ -88,7 +95,7 @@ func intercept(log *slog.Logger) grpc.UnaryServerInterceptor {
 		switch {
 		case err != nil:
 			log.Warn("call failed", append(keys, "code", status.Code(err), "err", status.Convert(err).Message())...)
-		case method != "Probe" && !strings.Contains(method, "Get") && !strings.HasPrefix(method, "List"):
+		case method != "Probe" && !strings.Contains(method, "Get") && !strings.Contains(method, "List"):
 			log.Info("call done", keys...)
 		}
 		return response, err
@@ -136,9 +143,5 @@ func (*identity) GetPluginCapabilities(context.Context, *csi.GetPluginCapabiliti
 
 // Probe reports "not ready" while the host's server is down. An error would ask for a restart, which cannot help.
 func (i *identity) Probe(ctx context.Context, _ *csi.ProbeRequest) (*csi.ProbeResponse, error) {
-	body, err := i.admin.Get(ctx, "/healthz")
-	if err == nil {
-		body.Close()
-	}
-	return &csi.ProbeResponse{Ready: wrapperspb.Bool(err == nil)}, nil
+	return &csi.ProbeResponse{Ready: wrapperspb.Bool(i.ping(ctx) == nil)}, nil
 }

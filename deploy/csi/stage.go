@@ -3,11 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -18,8 +17,36 @@ import (
 
 // Staging attaches the volume, opens its encryption, and mounts its file system on the staging directory. For a raw
 // volume it binds the device's node to a file in that directory instead.
+//
+// Nomad stages a volume at a second path for tasks that ask for it read-only. A raw volume with several clients then gets a
+// second device, because write protection applies to a whole device. Any other is mounted again from the same device.
 
-func stagedNode(staging string) string { return filepath.Join(staging, "device") }
+const stagedName = "device"
+
+func stagedNode(staging string) string { return filepath.Join(staging, stagedName) }
+
+// withoutStagedNodes returns the mounts other than the staged nodes of raw volumes.
+func (t mounts) withoutStagedNodes() mounts {
+	return slices.DeleteFunc(slices.Clone(t), func(m mount.MountInfo) bool { return isNode(&m) && filepath.Base(m.MountPoint) == stagedName })
+}
+
+// publishedFrom returns those mounts of a device that depend on its mount in a staging directory.
+func (t mounts) publishedFrom(staging string) mounts {
+	m, others := t.staged(staging), t.except(staging, stagedNode(staging))
+	if m == nil || len(others.withoutStagedNodes()) < len(others) { // the mounts of a node all look alike
+		return nil
+	}
+	return slices.DeleteFunc(others, func(o mount.MountInfo) bool { return o.Source != m.Source })
+}
+
+// unusedSource returns a spelling of a device's path that none of its mounts has as its source. Bind mounts inherit
+// that, which tells a restarted driver from which staging directory each pod's mount comes.
+func (t mounts) unusedSource(path string) string {
+	for slices.ContainsFunc(t, func(m mount.MountInfo) bool { return m.Source == path }) {
+		path = strings.Replace(path, "/dev/", "/dev/./", 1)
+	}
+	return path
+}
 
 // staged returns the mount of either kind in a staging directory, or nil.
 func (t mounts) staged(staging string) *mount.MountInfo {
@@ -66,7 +93,7 @@ func parsePassphrase(q *csi.NodeStageVolumeRequest, a access) (string, error) {
 }
 
 func (n *node) stage(ctx context.Context, export client.ExportName, staging string, a access, passphrase string) error {
-	d, err := n.deviceFor(ctx, export, staging)
+	d, err := n.deviceFor(ctx, export, staging, a)
 	if err != nil {
 		return err
 	}
@@ -74,10 +101,12 @@ func (n *node) stage(ctx context.Context, export client.ExportName, staging stri
 	if err != nil {
 		return err
 	}
-	switch m := table.staged(staging); {
+	switch m, own := table.staged(staging), mountsOf(d, table); {
+	case m == nil && len(own) > 0:
+		err = n.mountAgain(d, own, staging, a)
 	case m == nil:
 		err = n.mountStaging(d, staging, a, passphrase)
-	case mountsOf(d, table).staged(staging) == nil:
+	case own.staged(staging) == nil:
 		err = status.Errorf(codes.AlreadyExists, "something else is mounted at %s", staging)
 	case isNode(m) != a.block || a.fs != "" && a.fs != m.FsType:
 		return status.Errorf(codes.AlreadyExists, "volume %s is staged with another capability", d.Volume)
@@ -87,16 +116,25 @@ func (n *node) stage(ctx context.Context, export client.ExportName, staging stri
 	}
 	if err != nil {
 		// The orchestrator does not unstage after a final error. If this fails too, the next call continues.
-		_ = n.unstage(d.ID, staging)
+		_ = n.unstage(d, staging)
 	}
 	return err
 }
 
 // deviceFor returns the device with this grant, and attaches it if necessary. A device with an earlier grant is never
 // reused: another node may have written since, which makes its caches wrong.
-func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging string) (*device, error) {
-	switch d := n.devices.get(export.ID); {
+func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging string, a access) (*device, error) {
+	table, err := readMounts()
+	if err != nil {
+		return nil, err
+	}
+	d := n.devices.get(export.ID, staging)
+	own := mountsOf(d, table)
+	elsewhere := len(own) > 0 && own.staged(staging) == nil
+	switch {
 	case d == nil:
+	case elsewhere && d.Staging == "" && a.block && (a.shared || a.readOnly):
+		return n.devices.attach(ctx, export, stagingHash(staging))
 	case d.usable() && d.Token == export.Token && d.ReadOnly == export.ReadOnly:
 		return d, nil
 	case d.usable() && (d.ReadOnly || export.ReadOnly):
@@ -104,10 +142,31 @@ func (n *node) deviceFor(ctx context.Context, export client.ExportName, staging 
 	case d.usable() && d.Token > export.Token:
 		return nil, status.Errorf(codes.FailedPrecondition, "volume %s is staged with a newer grant than that of this request", d.Volume)
 	}
-	if err := n.unstage(export.ID, staging); err != nil {
+	if err := n.unstage(d, staging); err != nil {
 		return nil, err
 	}
-	return n.devices.attach(ctx, export)
+	if others := own.except(staging, stagedNode(staging)); len(others) > 0 {
+		return nil, stillMounted(d, others)
+	}
+	if d != nil {
+		return n.devices.attach(ctx, export, d.Staging)
+	}
+	return n.devices.attach(ctx, export, "")
+}
+
+// mountAgain stages a device that has the mounts own at another path.
+func (n *node) mountAgain(d *device, own mounts, staging string, a access) error {
+	first := &own[0]
+	if isNode(first) != a.block || a.fs != "" && a.fs != first.FsType {
+		return status.Errorf(codes.AlreadyExists, "volume %s is mounted at %s with another capability", d.Volume, first.MountPoint)
+	}
+	if err := os.MkdirAll(staging, 0o750); err != nil {
+		return internal(err)
+	}
+	if a.block {
+		return n.bind(d.top(), stagedNode(staging), true, false)
+	}
+	return n.mount(own.unusedSource(d.top()), staging, first.FsType, a)
 }
 
 func (n *node) mountStaging(d *device, staging string, a access, passphrase string) error {
@@ -149,73 +208,29 @@ func (n *node) mountFileSystem(d *device, staging string, a access) error {
 	case a.fs != "" && a.fs != fsType, mkfsOptions[fsType] == nil:
 		return status.Errorf(codes.FailedPrecondition, "volume %s holds %s, and not %s; use a storage class like that of its source", d.Volume, fsType, cmp.Or(a.fs, "ext4 or xfs"))
 	}
+	if !a.readOnly && !slices.Contains(a.flags, "ro") {
+		if err := fsck(d.top()); err != nil {
+			return err
+		}
+	}
+	err = n.mount(d.top(), staging, fsType, a)
+	if err == nil || !a.readOnly || d.overlay() != "" {
+		return err
+	}
+	if failed := d.addOverlay(filepath.Dir(staging)); failed != nil {
+		return status.Errorf(codes.Internal, "%s; to replay its journal, the node needs the modules loop and dm-snapshot: %s",
+			status.Convert(err).Message(), status.Convert(failed).Message())
+	}
+	return n.mount(d.top(), staging, fsType, a)
+}
+
+func (n *node) mount(source, staging, fsType string, a access) error {
 	var options []string
 	if fsType == "xfs" {
 		options = append(options, "nouuid") // a clone has the UUID of its source
 	}
 	if a.readOnly {
 		options = append(options, "ro")
-	} else if !slices.Contains(a.flags, "ro") {
-		if err := fsck(d.top()); err != nil {
-			return err
-		}
 	}
-	err = n.mounter.MountSensitive(d.top(), staging, fsType, options, a.flags)
-	if err != nil && a.readOnly && !slices.Contains(a.flags, "norecovery") {
-		return status.Errorf(codes.Internal, "%v; if it is a copy of a mounted volume, mount it once as ReadWriteOnce to replay its journal", err)
-	}
-	return internal(err)
-}
-
-func (n *node) NodeUnstageVolume(ctx context.Context, q *csi.NodeUnstageVolumeRequest) (*csi.NodeUnstageVolumeResponse, error) {
-	if err := required("volume_id", q.GetVolumeId(), "staging_target_path", q.GetStagingTargetPath()); err != nil {
-		return nil, err
-	}
-	release, err := n.locks.acquire(ctx, q.GetVolumeId())
-	if err != nil {
-		return nil, err
-	}
-	defer release()
-	return &csi.NodeUnstageVolumeResponse{}, n.unstage(q.GetVolumeId(), canonical(q.GetStagingTargetPath()))
-}
-
-// unstage undoes any part of stage.
-func (n *node) unstage(id, staging string) error {
-	d := n.devices.get(id)
-	table, err := readMounts()
-	if err != nil {
-		return err
-	}
-	own := mountsOf(d, table)
-	if published := own.except(staging, stagedNode(staging)); len(published) > 0 {
-		return status.Errorf(codes.FailedPrecondition, "volume %s is still mounted at %s", d.Volume, published[0].MountPoint)
-	}
-	switch m := table.staged(staging); {
-	case m == nil:
-		// The file is left if the host restarted.
-		if err := os.Remove(stagedNode(staging)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return internal(err)
-		}
-	case own.staged(staging) == nil && !orphaned(m): // another volume's
-	case isNode(m):
-		err = mount.CleanupMountPoint(m.MountPoint, n.mounter, true)
-	default:
-		err = n.mounter.Unmount(m.MountPoint)
-	}
-	if err != nil || d == nil {
-		return internal(err)
-	}
-	if d.attached() && d.decrypted() != "" {
-		if err := cryptsetup("", "close", d.mapping()); err != nil {
-			return err
-		}
-	}
-	return n.devices.detach(d)
-}
-
-// orphaned reports whether m binds the node of a detached device. A raw device that loses its volume while no process
-// has it open is detached at once.
-func orphaned(m *mount.MountInfo) bool {
-	sectors, err := attribute(m.Root, "size")
-	return isNode(m) && (err != nil || sectors == 0)
+	return internal(n.mounter.MountSensitiveWithoutSystemdWithMountFlags(source, staging, fsType, options, a.flags, []string{"--no-canonicalize"}))
 }

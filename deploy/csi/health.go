@@ -1,0 +1,117 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	mount "k8s.io/mount-utils"
+)
+
+// The controller reports a volume's state on the servers. A node reports only its own access to it.
+
+// ailments lists what is wrong with a volume, the worst first.
+type ailments = []*csi.VolumeHealth_VolumeHealthEntry
+
+func ailment(kind csi.VolumeHealthErrorType, reason, format string, args ...any) *csi.VolumeHealth_VolumeHealthEntry {
+	return &csi.VolumeHealth_VolumeHealthEntry{Status: kind, Reason: reason, Message: fmt.Sprintf(format, args...)}
+}
+
+func ailmentsOf(v *client.ClusterVolume) (list ailments) {
+	if slices.ContainsFunc(v.Scrubs, func(s client.ServerScrub) bool { return s.LostBytes > 0 }) {
+		list = append(list, ailment(csi.VolumeHealthErrorType_DATA_LOSS, "BlocksLost", "volume %s has damaged blocks that no copy can replace", v.Name))
+	}
+	switch v.State {
+	case client.StateHealthy:
+		return list
+	case client.StateDegraded, client.StateCatchingUp, client.StateResyncing:
+		return append(list, ailment(csi.VolumeHealthErrorType_DEGRADED, "Degraded", "%s", stateText(v)))
+	}
+	return append(list, ailment(csi.VolumeHealthErrorType_INACCESSIBLE, "NotServing", "%s", stateText(v)))
+}
+
+// stateText describes a volume that is not healthy.
+func stateText(v *client.ClusterVolume) string {
+	return fmt.Sprintf("volume %s is %s: %s; see `blockrepl status %[1]s`", v.Name, v.State, withoutFlags(v.Reason))
+}
+
+// inspect is like find, but also returns a volume that is unreachable.
+func (c cluster) inspect(ctx context.Context, id string) (*client.ClusterVolume, *clusterState, error) {
+	if err := required("volume_id", id); err != nil {
+		return nil, nil, err
+	}
+	s, err := c.readState(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if v := s.byID(id); v != nil {
+		return v, s, nil
+	}
+	v, err := c.lookUp(ctx, s, id)
+	return v, s, err
+}
+
+func (c *controller) ControllerGetVolumeHealth(ctx context.Context, q *csi.ControllerGetVolumeHealthRequest) (*csi.ControllerGetVolumeHealthResponse, error) {
+	v, _, err := c.inspect(ctx, q.GetVolumeId())
+	if err != nil {
+		return nil, err
+	}
+	return &csi.ControllerGetVolumeHealthResponse{VolumeHealth: &csi.VolumeHealth{VolumeId: v.UUID, HealthStatuses: ailmentsOf(v)}}, nil
+}
+
+// ControllerListVolumeHealth includes the volumes that an operator has made, since a PersistentVolume may name one.
+func (c *controller) ControllerListVolumeHealth(ctx context.Context, q *csi.ControllerListVolumeHealthRequest) (*csi.ControllerListVolumeHealthResponse, error) {
+	s, err := c.readState(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := &csi.ControllerListVolumeHealthResponse{}
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		if list := ailmentsOf(v); len(list) > 0 && claimable(v) {
+			out.Entries = append(out.Entries, &csi.VolumeHealth{VolumeId: v.UUID, HealthStatuses: list})
+		}
+	}
+	out.Entries, out.NextToken, err = page(out.Entries, (*csi.VolumeHealth).GetVolumeId, q.GetStartingToken(), q.GetMaxEntries())
+	return out, err
+}
+
+// claimable reports whether an orchestrator may know the volume.
+func claimable(v *client.ClusterVolume) bool {
+	return volumeID.MatchString(v.UUID) && !strings.HasSuffix(v.Name, client.PartialSuffix)
+}
+
+func (n *node) NodeGetVolumeHealth(ctx context.Context, q *csi.NodeGetVolumeHealthRequest) (*csi.NodeGetVolumeHealthResponse, error) {
+	if err := required("volume_id", q.GetVolumeId()); err != nil {
+		return nil, err
+	}
+	list, err := n.ailments(ctx, q.GetVolumeId())
+	return &csi.NodeGetVolumeHealthResponse{VolumeHealth: &csi.VolumeHealth{VolumeId: q.GetVolumeId(), HealthStatuses: list}}, err
+}
+
+// ailments touches no file system, because that may hang.
+func (n *node) ailments(ctx context.Context, id string) (ailments, error) {
+	table, err := readMounts()
+	if err != nil {
+		return nil, err
+	}
+	aborted := func(m mount.MountInfo) bool {
+		return !isNode(&m) && !isReadOnly(&m) && (slices.Contains(m.SuperOptions, "ro") || slices.Contains(m.SuperOptions, "emergency_ro"))
+	}
+	for _, d := range n.devices.all(id) {
+		switch {
+		case !d.usable():
+			return ailments{ailment(csi.VolumeHealthErrorType_INACCESSIBLE, "Lost", lostText, d.Volume)}, nil
+		case slices.ContainsFunc(mountsOf(d, table), aborted):
+			return ailments{ailment(csi.VolumeHealthErrorType_DEGRADED, "ReadOnly",
+				"the file system of volume %s has become read-only; see dmesg on this node, and delete the pods that use it", d.Volume)}, nil
+		}
+	}
+	if err := n.ping(ctx); err != nil {
+		return ailments{ailment(csi.VolumeHealthErrorType_INACCESSIBLE, "ServerDown", "requests wait: %v", err)}, nil
+	}
+	return nil, nil
+}

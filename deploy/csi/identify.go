@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// A volume carries two notes of the driver. Its label names its claim. Its origin is a hash of the request that created
+// it, because the servers know neither its encryption nor its snapshot, and its options may have changed since.
+
+const (
+	// The sidecars add these parameters when they run with --extra-create-metadata or --extra-modify-metadata.
+	claimNamespaceKey = kubernetesPrefix + "pvc/namespace"
+	claimNameKey      = kubernetesPrefix + "pvc/name"
+	// labelKey carries the label in a volume's context.
+	labelKey      = "label"
+	claimLabelMax = 128 // bytes; see client.VolumeStatus
+)
+
+// claimLabel returns NAMESPACE/NAME, or "" if the parameters name no claim. A long name ends in a hash.
+func claimLabel(parameters map[string]string) string {
+	namespace, name := parameters[claimNamespaceKey], parameters[claimNameKey]
+	text := namespace + "/" + name
+	switch {
+	case namespace == "" || name == "":
+		return ""
+	case len(text) > claimLabelMax:
+		return strings.ToValidUTF8(text[:claimLabelMax-1-membersLength], "") + "_" + digest(text, membersLength)
+	}
+	return text
+}
+
+// originOf returns the hash of a request's parameters and source. It omits the parameters that are off, so it stays the
+// same when the driver learns a new one.
+func originOf(p parameters, source *csi.VolumeContentSource) string {
+	p.settings.HealAfterSeconds = cmp.Or(p.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))
+	p.settings.Tags = new(slices.Sorted(slices.Values(p.tags())))
+	all := map[string]any{"copies": float64(p.copies), "encrypted": p.encrypted,
+		"source": source.GetVolume().GetVolumeId() + source.GetSnapshot().GetSnapshotId()}
+	text, _ := json.Marshal(p.settings) // neither step can fail with these types
+	_ = json.Unmarshal(text, &all)
+	maps.DeleteFunc(all, func(_ string, value any) bool { return value == nil || value == "" || value == false || value == 0.0 })
+	text, _ = json.Marshal(all)
+	return digest(string(text), digestLength)
+}
+
+// checkExisting returns AlreadyExists if v was created for another request. A volume without an origin, as after an
+// interruption or on servers of 0.2.0, is compared by its options.
+func (c *creation) checkExisting(v *client.ClusterVolume) error {
+	if v.Detail == nil {
+		return status.Errorf(codes.Unavailable, "volume %s exists, but its master does not answer", v.Name)
+	}
+	differs := v.Detail.Origin != c.origin
+	if v.Detail.Origin == "" {
+		differs = c.contradicts(v.Detail)
+	}
+	if differs {
+		return status.Errorf(codes.AlreadyExists, "volume %s exists with other parameters or from another source", v.Name)
+	}
+	return nil
+}
+
+// contradicts reports whether v has an option other than that of p. An option that finish has yet to set is no contradiction.
+func (p *parameters) contradicts(v *client.VolumeStatus) bool {
+	copies := 0
+	for _, m := range v.Roster {
+		if m.Role == client.RoleCopy {
+			copies++
+		}
+	}
+	placement, settings := cmp.Or(v.Placement, &client.Placement{}), cmp.Or(v.Settings, &client.Settings{})
+	sorted := func(tags []string) []string { return slices.Compact(slices.Sorted(slices.Values(tags))) }
+	return p.copies != 0 && p.copies != copies && v.Move == nil ||
+		len(placement.Tags) > 0 && !slices.Equal(sorted(placement.Tags), sorted(p.tags())) ||
+		placement.Apart != "" && placement.Apart != p.apart() ||
+		settings.Bookmarks != "" && settings.Bookmarks != *cmp.Or(p.settings.Bookmarks, new(string))
+}
+
+// note stores a label and an origin, unless they are "". The volume works without them, so a failure is only logged.
+func (c cluster) note(ctx context.Context, log *slog.Logger, v *client.ClusterVolume, label, origin string) {
+	var q client.SetRequest
+	if label != "" && label != v.Label {
+		q.Label = &label
+	}
+	if origin != "" && (v.Detail == nil || v.Detail.Origin == "") {
+		q.Origin = &origin
+	}
+	if q == (client.SetRequest{}) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, noteWait)
+	defer cancel()
+	for {
+		_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, q)
+		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused && pause(ctx, notePause) {
+			continue // its roster may be changing
+		}
+		if err != nil {
+			log.Warn("label not stored", "volume", v.Name, "label", label, "err", err)
+		}
+		return
+	}
+}
+
+// pause returns false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
