@@ -65,6 +65,23 @@ subjects:
   - {kind: ServiceAccount, name: blockrepl-csi-controller, namespace: kube-system}
 
 ---
+# Source: blockrepl-csi/templates/metrics.yaml
+# The node pods are in the host's network, so their addresses are those of the servers.
+apiVersion: v1
+kind: Service
+metadata:
+  name: blockrepl-metrics
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: metrics}
+spec:
+  clusterIP: None
+  # A server that is down must stay a target, or no alert fires.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: node}
+  ports:
+    - {name: metrics, port: 10812}
+
+---
 # Source: blockrepl-csi/templates/node.yaml
 apiVersion: apps/v1
 kind: DaemonSet
@@ -98,8 +115,12 @@ spec:
           args:
             - --endpoint=unix:///csi/csi.sock
             - --node=$(NODE)
-            - --admin=127.0.0.1:10811
+            - --admin=unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811
             - --nbd=unix:/host/run/blockrepl/nbd.sock
+            - --probes=127.0.0.1:10814
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10814, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10814, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
+          readinessProbe: {httpGet: {host: 127.0.0.1, port: 10814, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           securityContext: {privileged: true}
@@ -166,18 +187,27 @@ spec:
           image: blockrepl-csi:0.3.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
-            - --admin=127.0.0.1:10811
+            - --admin=unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811
+            - --probes=127.0.0.1:10813
             - --purge=false
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
+          readinessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}
+          # The socket belongs to the server's user.
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL], add: [DAC_OVERRIDE]}}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           volumeMounts:
             - {name: socket, mountPath: /csi}
+            - {name: run, mountPath: /host/run, readOnly: true, mountPropagation: HostToContainer}
         - name: provisioner
           image: registry.k8s.io/sig-storage/csi-provisioner:v6.1.0
           args:
             - --csi-address=/csi/csi.sock
             - --leader-election
             - --timeout=60s
+            - --extra-create-metadata
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3, terminationGracePeriodSeconds: 2}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           volumeMounts:
@@ -188,6 +218,8 @@ spec:
             - --csi-address=/csi/csi.sock
             - --leader-election
             - --timeout=60s
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3, terminationGracePeriodSeconds: 2}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           volumeMounts:
@@ -199,12 +231,16 @@ spec:
             - --leader-election
             - --timeout=60s
             - --handle-volume-inuse-error=false
+            - --extra-modify-metadata
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3, terminationGracePeriodSeconds: 2}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: 10m, memory: 32Mi}}
           volumeMounts:
             - {name: socket, mountPath: /csi}
       volumes:
         - {name: socket, emptyDir: {}}
+        - {name: run, hostPath: {path: /run, type: Directory}}
 
 ---
 # Source: blockrepl-csi/templates/driver.yaml

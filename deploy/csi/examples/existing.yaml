@@ -4,6 +4,8 @@ kind: PersistentVolume
 metadata: {name: vol0}
 spec:
   storageClassName: blockrepl
+  # Without this, any claim of the class could get the volume.
+  claimRef: {namespace: default, name: vol0}
   accessModes: [ReadWriteOnce]
   capacity: {storage: 100Gi}
   persistentVolumeReclaimPolicy: Retain
@@ -11,3 +13,13 @@ spec:
     driver: csi.blockrepl.github.io
     volumeHandle: 00000000-0000-0000-0000-000000000000
     fsType: ext4
+    volumeAttributes: {label: default/vol0}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: vol0, namespace: default}
+spec:
+  storageClassName: blockrepl
+  volumeName: vol0
+  accessModes: [ReadWriteOnce]
+  resources: {requests: {storage: 100Gi}}

@@ -15,6 +15,21 @@ replaces /run/blockrepl at each restart of the server. */}}
 {{- replace "unix:/run/" "unix:/host/run/" . }}
 {{- end }}
 
+{{- define "admin" -}}
+{{- if eq .Values.admin "auto" -}}
+unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811
+{{- else }}
+{{- include "address" .Values.admin }}
+{{- end }}
+{{- end }}
+
+{{/* The probes of the driver on a port. It is ready while the node's server answers; a restart would not help with that. */}}
+{{- define "probes" -}}
+startupProbe: {httpGet: {host: 127.0.0.1, port: {{ . }}, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
+livenessProbe: {httpGet: {host: 127.0.0.1, port: {{ . }}, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
+readinessProbe: {httpGet: {host: 127.0.0.1, port: {{ . }}, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}
+{{- end }}
+
 {{- define "unprivileged" -}}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}

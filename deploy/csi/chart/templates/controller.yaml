@@ -2,7 +2,13 @@
 {{- if or .Values.snapshots .Values.groupSnapshots }}
 {{- $sidecars = append $sidecars "snapshotter" }}
 {{- end }}
-{{- $socket := hasPrefix "unix:" .Values.admin -}}
+{{- /* With --reuse-values, the keys that a release was installed without are missing. */}}
+{{- $images := merge dict .Values.sidecars (dict "healthMonitor" "registry.k8s.io/sig-storage/csi-external-health-monitor-controller:v0.16.0") }}
+{{- $port := (.Values.probePorts).controller | default 10813 }}
+{{- if .Values.volumeHealth }}
+{{- $sidecars = append $sidecars "healthMonitor" }}
+{{- end }}
+{{- $socket := hasPrefix "unix:" (include "admin" .) -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -35,8 +41,13 @@ spec:
           image: {{ .Values.image }}
           args:
             - --endpoint=unix:///csi/csi.sock
-            - --admin={{ include "address" .Values.admin }}
+            - --admin={{ include "admin" . }}
+            - --probes=127.0.0.1:{{ $port }}
+            {{- if .Values.volumeHealth }}
+            - --volume-condition
+            {{- end }}
             - --purge={{ .Values.controller.purge }}
+          {{- include "probes" $port | nindent 10 }}
           {{- if $socket }}
           # The socket belongs to the server's user.
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL], add: [DAC_OVERRIDE]}}
@@ -50,14 +61,19 @@ spec:
             - {name: run, mountPath: /host/run, readOnly: true, mountPropagation: HostToContainer}
             {{- end }}
         {{- range $sidecars }}
-        - name: {{ . }}
-          image: {{ get $.Values.sidecars . }}
+        - name: {{ kebabcase . }}
+          image: {{ get $images . }}
           args:
             - --csi-address=/csi/csi.sock
             - --leader-election
             - --timeout=60s
             {{- if eq . "resizer" }}
             - --handle-volume-inuse-error=false
+            - --extra-modify-metadata
+            {{- else if eq . "provisioner" }}
+            - --extra-create-metadata
+            {{- else if eq . "healthMonitor" }}
+            - --list-volumes-interval=1m
             {{- end }}
             {{- if and (eq . "snapshotter") $.Values.groupSnapshots }}
             - --feature-gates=CSIVolumeGroupSnapshot=true
@@ -69,6 +85,10 @@ spec:
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             {{- end }}
+          {{- /* While the node's server is down, a restart passes the leadership to the other pod. The sidecar then waits
+          for the server before it runs for leader again, and the startup probe spares it further restarts. */}}
+          startupProbe: {httpGet: {host: 127.0.0.1, port: {{ $port }}, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: {{ $port }}, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3, terminationGracePeriodSeconds: 2}
           {{ include "unprivileged" . }}
           {{ include "requests" . }}
           volumeMounts:

@@ -1,3 +1,4 @@
+{{- $port := (.Values.probePorts).node | default 10814 -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -30,8 +31,13 @@ spec:
           args:
             - --endpoint=unix:///csi/csi.sock
             - --node=$(NODE)
-            - --admin={{ include "address" .Values.admin }}
+            - --admin={{ include "admin" . }}
             - --nbd={{ include "address" .Values.nbd }}
+            - --probes=127.0.0.1:{{ $port }}
+            {{- if .Values.volumeHealth }}
+            - --volume-condition
+            {{- end }}
+          {{- include "probes" $port | nindent 10 }}
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           securityContext: {privileged: true}
