@@ -96,6 +96,7 @@ func testReplay(t *testing.T, node1, node2 *driver, c claim) {
 		p.secrets = secrets
 		p.start()
 	}
+	must(node1.machine.script(`test $(cat /sys/block/dm-*/dm/name | grep -c replay) = 2`))(t) // or the journal was clean
 	node1.restart()
 	for _, p := range readers {
 		p.start().wantRead("only the journal knows this file")

@@ -5,6 +5,9 @@ var names = area{"blockrepl", []mutation{
 	{"let a stale master's report undo a removal", test("TestOneAuthorityCannotUndoAnother"), edits{
 		{"Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming)", "Naming: later(v.CompareRoster(o.Epoch, o.Number), v.Naming, o.Naming)"},
 	}},
+	{"pass a volume's label on to its clone", test("TestLabelStaysTextAndTouchesNoOtherKey"), edits{
+		{` + KeyLabel + "= "`, ""},
+	}},
 	{"grant a claimed name again", test("TestNameIsGrantedOnce"), edits{
 		{"ok && o.volume != c.Volume && g.holds(o, now) {", "ok && o.volume != c.Volume && false {"},
 	}},
