@@ -258,7 +258,11 @@ func TestPowerCutAfterAResizeLeavesAShortImage(t *testing.T) {
 		one := bytes.Repeat([]byte("1"), 4096)
 		cl.write(0, one)
 		v := c.vol(0)
+		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
 		gen, before := v.in.generation(), v.applier.Applied()
+		if err := v.syncImage(); err != nil { // the fsync of the checkpoint below
+			t.Fatal(err)
+		}
 		if _, err := command[client.ResizeReport](t.Context(), v, "resize", `{"size_bytes":33554432}`); err != nil {
 			t.Fatal(err)
 		}
