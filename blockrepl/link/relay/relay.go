@@ -182,9 +182,11 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		e := r.long.begin(name)
 		r.cfg.Links().Go(func(ctx context.Context) {
 			defer func() { <-r.busy }()
-			defer r.long.end(name)
 			if admitted(ctx) {
 				r.serveLong(ctx, e, caller{l, q.ID}, &wire.Ask{Method: q.Method, Path: path, Body: q.Body})
+			}
+			if ctx.Err() == nil { // a stopping server must not refuse a last poll: the command may have taken effect
+				r.long.end(name)
 			}
 		})
 		return
