@@ -94,6 +94,14 @@ func (l *lab) wantIntact(which ...int) {
 	}
 }
 
+// awaitIntact is wantIntact for images that are repaired in the background.
+func (l *lab) awaitIntact(which ...int) {
+	l.t.Helper()
+	for _, i := range which {
+		l.await(i, "an intact image", func(VolumeStatus) bool { return l.intact(i) })
+	}
+}
+
 // withoutSums leaves the images of the servers without checksums, as after an upgrade.
 func (l *lab) withoutSums(which ...int) {
 	l.t.Helper()

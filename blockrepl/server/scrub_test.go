@@ -161,7 +161,7 @@ func TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite(t *testing.T) {
 		wantLost(3)
 		l.put(l.connect(0, "client"), 69632, bytes.Repeat([]byte("x"), 4096))
 		l.awaitHealthy(0, 1, 3)
-		l.wantIntact(0, 1, 3)
+		l.awaitIntact(0, 1, 3)
 	})
 }
 
@@ -192,7 +192,7 @@ func TestReadWaitsForTheOnlyCopyThatHasTheBlock(t *testing.T) {
 		}
 		l.start(2)
 		l.awaitHealthy(0, 1, 2)
-		l.wantIntact(0, 1, 2)
+		l.awaitIntact(0, 1, 2)
 	})
 }
 
