@@ -48,6 +48,11 @@ func (d *Disk) share(extra int64) float64 {
 	return float64(d.SizeBytes+extra) / float64(max(d.TotalBytes, 1))
 }
 
+// share is Disk.share for the disk by which a server's load describes it as a whole.
+func (l *Load) share(extra int64) float64 {
+	return (&Disk{TotalBytes: l.TotalBytes, SizeBytes: l.SizeBytes}).share(extra)
+}
+
 // with returns the disk after it has received a copy.
 func (d Disk) with(sizeBytes, dataBytes int64) *Disk {
 	d.SizeBytes, d.FreeBytes = d.SizeBytes+sizeBytes, d.FreeBytes-dataBytes

@@ -15,7 +15,8 @@
 //	placement.go  Choose: one more member; Initial: all members of a new volume
 //	disk.go       ChooseDisk: the disk of one server
 //	replace.go    Replace: the successor of a member, with the fallbacks of a small cluster
-//	plan.go       Drain and Level: the moves for many volumes
+//	plan.go       Drain: the moves that empty a server
+//	level.go      Level: the moves that repair placement and level the disks
 //	toward.go     Toward: the move that brings a copy to one server
 //	labels.go     the syntax of places and tags
 package placement

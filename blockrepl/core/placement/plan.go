@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"cmp"
 	"errors"
 	"math/rand/v2"
 	"slices"
@@ -19,6 +18,8 @@ type Volume struct {
 	Async     []string `json:"async,omitempty"` // never moved
 	// Fixed holds the reason for each member that cannot move.
 	Fixed map[string]string `json:"fixed,omitempty"`
+	// Disks names the disk of each copy, by server. The planner fills it in from the servers' own reports.
+	Disks map[string]string `json:"-"`
 }
 
 // Members returns all servers of the volume.
@@ -40,8 +41,10 @@ func (v *Volume) Replacing(id string) Request {
 // Move is one step of a plan.
 type Move struct {
 	Volume   *Volume
-	From, To string
-	Err      error // why To is ""
+	From, To string // the same server for a move between its disks
+	// FromDisk and ToDisk are "" for a witness, and on a server with one disk.
+	FromDisk, ToDisk string
+	Err              error // why To is ""
 }
 
 // Drain returns a move for each of the volumes, of which from must be a member. Each move accounts for the
@@ -58,6 +61,7 @@ func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (pla
 			if m.To = step.To; step.From != from {
 				m.To = step.From // the witness makes way
 			}
+			m.findDisks(servers)
 			m.apply(servers)
 		}
 		plan = append(plan, m)
@@ -65,86 +69,44 @@ func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (pla
 	return plan
 }
 
-// apply updates the loads. The source gains no free space, because it keeps the old copy for some days.
+// findDisks fills in the disks of a move between two servers.
+func (m *Move) findDisks(servers []Server) {
+	q := m.Volume.Replacing(m.From)
+	if q.Witness {
+		return
+	}
+	if from := Find(servers, m.From); from != nil && len(from.Disks) > 1 {
+		m.FromDisk = m.Volume.Disks[m.From]
+	}
+	if to := Find(servers, m.To); len(to.Disks) > 1 {
+		d, _ := q.diskOf(to)
+		m.ToDisk = d.Name
+	}
+}
+
+// apply updates the loads. The source gains no free space, because it may keep the old copy for some days.
 func (m *Move) apply(servers []Server) {
 	size, data := m.Volume.SizeBytes, m.Volume.DataBytes
 	if slices.Contains(m.Volume.Witnesses, m.From) {
 		size, data = 0, 0
 	}
 	if from := Find(servers, m.From); from != nil {
-		from.SizeBytes, from.Volumes = from.SizeBytes-size, from.Volumes-1
+		from.add(m.FromDisk, -1, -size, 0)
 	}
-	to := Find(servers, m.To)
-	if d, err := ChooseDisk(to.Disks, to.Tags, m.Volume.Replacing(m.From)); err == nil {
-		*FindDisk(to.Disks, d.Name) = *d.with(size, data)
-	}
-	to.SizeBytes, to.FreeBytes, to.Volumes = to.SizeBytes+size, to.FreeBytes-data, to.Volumes+1
+	Find(servers, m.To).add(m.ToDisk, 1, size, data)
 }
 
-// Level returns at most one move per volume. It first moves members that break their volume's constraints or
-// share a zone or rack needlessly, then copies from the fullest servers to the emptiest. Every move is a strict
-// improvement, so repeated plans end with an empty one.
-func Level(servers []Server, volumes []Volume) (plan []Move) {
-	servers = idle(servers)
-	moved := map[*Volume]bool{}
-	try := func(v *Volume, from *Server, forLoad bool) {
-		if moved[v] || from == nil || from.Unfit != "" || v.Fixed[from.ID] != "" {
-			return
-		}
-		if to := improve(servers, v, from, forLoad); to != nil {
-			m := Move{Volume: v, From: from.ID, To: to.ID}
-			m.apply(servers)
-			plan, moved[v] = append(plan, m), true
-		}
-	}
-	untried := map[string][]*Volume{} // by server
-	for i := range volumes {
-		v := &volumes[i]
-		for _, id := range slices.Concat(v.Witnesses, v.Copies) { // a witness is cheaper to move
-			try(v, Find(servers, id), false)
-		}
-		for _, id := range v.Copies {
-			untried[id] = append(untried[id], v)
-		}
-	}
-	for {
-		var fullest *Server
-		for i := range servers {
-			if s := &servers[i]; len(untried[s.ID]) > 0 && (fullest == nil || s.share(0) > fullest.share(0)) {
-				fullest = s
-			}
-		}
-		if fullest == nil {
-			return plan
-		}
-		try(untried[fullest.ID][0], fullest, true)
-		untried[fullest.ID] = untried[fullest.ID][1:]
+func (s *Server) add(disk string, volumes int, sizeBytes, dataBytes int64) {
+	s.Volumes, s.SizeBytes, s.FreeBytes = s.Volumes+volumes, s.SizeBytes+sizeBytes, s.FreeBytes-dataBytes
+	if d := s.disk(disk); d != nil {
+		*d = *d.with(sizeBytes, dataBytes)
 	}
 }
 
-// levelMargin is how much emptier than the source a target must remain for a move to be worth the copying.
-const levelMargin = 0.95
-
-// improve returns a better server for v's member on from, or nil. A lower load counts only with forLoad.
-func improve(servers []Server, v *Volume, from *Server, forLoad bool) *Server {
-	q := v.Replacing(from.ID)
-	best, err := candidates(servers, &q)
-	if err != nil {
-		return nil
+// disk returns the server's only disk, or else the one with that name, or nil.
+func (s *Server) disk(name string) *Disk {
+	if all := s.AllDisks(); len(all) == 1 {
+		return &all[0]
 	}
-	to := slices.MinFunc(best, func(a, b *Server) int {
-		return cmp.Or(cmp.Compare(a.share(v.SizeBytes), b.share(v.SizeBytes)), cmp.Compare(a.Volumes, b.Volumes))
-	})
-	staying := q.staying(servers)
-	gain := closeness(from, staying) - closeness(to, staying)
-	if q.violation(from, staying) != "" || gain > 0 || forLoad && gain == 0 && to.share(v.SizeBytes) < levelMargin*from.share(0) {
-		return to
-	}
-	return nil
-}
-
-// share returns the provisioned share of the disk with extra bytes added. Unlike free space, it drops as soon as
-// a copy has left.
-func (l *Load) share(extra int64) float64 {
-	return float64(l.SizeBytes+extra) / float64(max(l.TotalBytes, 1))
+	return FindDisk(s.Disks, name)
 }

@@ -1,0 +1,123 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+)
+
+// levelMargin is how much emptier than the source a target must remain for a move to be worth the copying.
+const levelMargin = 0.95
+
+// Level returns at most one move between servers per volume, and at most one move per copy. It first moves members
+// that break their volume's constraints or share a zone or rack needlessly, then copies from the fullest disks to the
+// emptiest. Every move is a strict improvement, so repeated plans end with an empty one.
+//
+// Volume.Fixed does not prevent a move between the disks of one server, which changes no member.
+func Level(servers []Server, volumes []Volume) []Move {
+	l := leveler{servers: idle(servers), replaced: map[*Volume]bool{}, moved: map[member]bool{}}
+	untried := map[[2]string][]member{} // by server and disk
+	var places [][2]string
+	for i := range volumes {
+		v := &volumes[i]
+		for _, id := range slices.Concat(v.Witnesses, v.Copies, v.Async) { // a witness is cheaper to move
+			l.try(member{v, Find(l.servers, id)}, false)
+		}
+		for _, id := range slices.Concat(v.Copies, v.Async) {
+			if m := (member{v, Find(l.servers, id)}); m.server != nil && m.disk() != nil {
+				at := [2]string{id, m.disk().Name}
+				if untried[at] == nil {
+					places = append(places, at)
+				}
+				untried[at] = append(untried[at], m)
+			}
+		}
+	}
+	for len(places) > 0 {
+		fullest := slices.MaxFunc(places, func(a, b [2]string) int {
+			return cmp.Compare(untried[a][0].disk().share(0), untried[b][0].disk().share(0))
+		})
+		l.try(untried[fullest][0], true)
+		if untried[fullest] = untried[fullest][1:]; len(untried[fullest]) == 0 {
+			places = slices.DeleteFunc(places, func(at [2]string) bool { return at == fullest })
+		}
+	}
+	return l.plan
+}
+
+// member is a volume on one of its servers.
+type member struct {
+	*Volume
+	server *Server
+}
+
+// disk returns the disk of a copy, or nil if that is unknown.
+func (m member) disk() *Disk { return m.server.disk(m.Disks[m.server.ID]) }
+
+type leveler struct {
+	servers  []Server
+	plan     []Move
+	replaced map[*Volume]bool
+	moved    map[member]bool
+}
+
+// try adds a move of m to the plan if there is a better place. A lower load counts only with forLoad.
+func (l *leveler) try(m member, forLoad bool) {
+	if m.server == nil || m.server.Unfit != "" || l.moved[m] {
+		return
+	}
+	q, from := m.Replacing(m.server.ID), m.disk()
+	if q.Witness {
+		from = &Disk{}
+	}
+	if from == nil || from.Draining { // the drain moves it
+		return
+	}
+	staying := q.staying(l.servers)
+	to, there := l.otherServer(m, &q)
+	here := otherDisk(m, &q, from)
+	gain := 0
+	if to != nil {
+		gain = closeness(m.server, staying) - closeness(to, staying)
+	}
+	lacksTag := !q.Witness && q.missingTag(m.server.Tags, from) != ""
+	lowers := func(to *Disk, share float64) bool { return to != nil && to.share(m.SizeBytes) < levelMargin*share }
+	move := Move{Volume: m.Volume, From: m.server.ID}
+	switch {
+	case to != nil && (gain > 0 || q.violation(m.server, staying) != "" || lacksTag && here == nil),
+		to != nil && forLoad && gain == 0 && lowers(there, from.share(0)) && (here == nil || lowers(there, here.share(m.SizeBytes))):
+		move.To, l.replaced[m.Volume] = to.ID, true
+		move.findDisks(l.servers)
+	case here != nil && (lacksTag || forLoad && lowers(here, from.share(0))):
+		move.To, move.FromDisk, move.ToDisk = move.From, from.Name, here.Name
+	default:
+		return
+	}
+	move.apply(l.servers)
+	l.plan, l.moved[m] = append(l.plan, move), true
+}
+
+// otherServer returns the emptiest of the servers that could replace m, with the disk that it would use, or nil.
+func (l *leveler) otherServer(m member, q *Request) (to *Server, disk *Disk) {
+	if l.replaced[m.Volume] || m.Fixed[m.server.ID] != "" || slices.Contains(m.Async, m.server.ID) {
+		return nil, nil
+	}
+	best, _ := candidates(l.servers, q)
+	for _, s := range best {
+		d, _ := q.diskOf(s)
+		if to == nil || cmp.Or(cmp.Compare(d.share(m.SizeBytes), disk.share(m.SizeBytes)), cmp.Compare(s.Volumes, to.Volumes)) < 0 {
+			to, disk = s, &d
+		}
+	}
+	return to, disk
+}
+
+// otherDisk returns the emptiest other disk of m's server that fits, or nil.
+func otherDisk(m member, q *Request, from *Disk) (to *Disk) {
+	for i := range m.server.Disks {
+		d := &m.server.Disks[i]
+		if !q.Witness && d.Name != from.Name && q.lack(d, m.server.Tags).Why == "" && (to == nil || d.share(m.SizeBytes) < to.share(m.SizeBytes)) {
+			to = d
+		}
+	}
+	return to
+}
