@@ -28,6 +28,9 @@ func (c *Change) extent() record.Extent { return record.Extent{Lo: c.Off, Hi: c.
 // After ErrNoSpace, an unknown part of the changes is applied. Reads are then refused until Apply succeeds with
 // the same changes, which more may follow. Any other disk error is final.
 func (im *Image) Apply(changes []Change) error {
+	if m := im.mirror.Load(); m != nil {
+		m.admit()
+	}
 	im.changing.Lock()
 	defer im.finishChange()
 	return im.applyLocked(changes)
@@ -159,6 +162,9 @@ func (im *Image) applyGroup(group []Change) error {
 	r, err := im.writeAll(runs)
 	if d := im.osFile(); d != nil {
 		d.holes.record(group, d.size, err == nil)
+	}
+	for i := range group {
+		im.changed(group[i].Off, group[i].Len)
 	}
 	switch { // still under the stripes, so that no read sees a partial group
 	case err == nil:

@@ -41,6 +41,7 @@ type Copier struct {
 	// source is a second descriptor of a plain file, or nil. The kernel reports a lost write to each descriptor
 	// once, and the source's own fsync must still see it.
 	source   *os.File
+	sourceOf disk
 	snapshot bool // the bytes are there already
 	shares   bool
 	extents  int
@@ -55,6 +56,7 @@ func NewCopier(to, from *Image, snapshot bool) *Copier {
 	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods do
 		if d, ok := from.bare().(*file); ok && !d.device && d.holes == nil {
 			c.source, _ = from.reopen(d, os.O_RDONLY)
+			c.sourceOf = d
 		}
 		return nil
 	})
@@ -77,6 +79,10 @@ func (c *Copier) Locked() time.Duration { return c.locked }
 func (c *Copier) Next(off, end int64) (to int64, err error) {
 	if c.locked = 0; c.from.Redoing() {
 		return off, ErrRedo
+	}
+	if c.source != nil && c.sourceOf != c.from.bare() { // the source has moved to another disk
+		c.Close()
+		c.source, c.shares = nil, false
 	}
 	if c.snapshot {
 		to = min(end, off+16*shareMax)

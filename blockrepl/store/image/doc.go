@@ -53,6 +53,8 @@
 // alone), a [Thin] device (discarded, then read back), or any [File], which is how tests and the simulator cut
 // its power. After UseGuard, a caller can leave any of them when it hangs.
 //
+// A [Mirror] replaces the store below an image that is in use.
+//
 // # Reflinks
 //
 // On XFS and btrfs a write whose bytes are already in another file (Change.From) takes over that file's blocks

@@ -40,7 +40,7 @@ func (im *Image) UseGuard(g Guard) {
 
 // GivenUp returns why the image's Guard has given its disk up, or nil. It does not block.
 func (im *Image) GivenUp() error {
-	if d, ok := im.disk.(*guarded); ok {
+	if d, ok := im.backing().(*guarded); ok {
 		return d.guard.Err()
 	}
 	return nil
@@ -48,10 +48,11 @@ func (im *Image) GivenUp() error {
 
 // bare returns the disk without its guard.
 func (im *Image) bare() disk {
-	if d, ok := im.disk.(*guarded); ok {
+	store := im.backing()
+	if d, ok := store.(*guarded); ok {
 		return d.bare
 	}
-	return im.disk
+	return store
 }
 
 // failed returns the error of an image that has halted for good, or nil. A read that has just failed is then no
@@ -91,7 +92,7 @@ func (d *guarded) release() error {
 
 // ask runs f, which may block on the image's disk.
 func ask[T any](im *Image, f func() (T, error)) (T, error) {
-	d, ok := im.disk.(*guarded)
+	d, ok := im.backing().(*guarded)
 	if !ok {
 		return f()
 	}

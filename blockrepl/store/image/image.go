@@ -29,11 +29,14 @@ type File interface {
 // concurrent use.
 type Image struct {
 	path    string
-	disk    disk
+	disk    disk // Mirror.Switch replaces it, under changing, syncing, all stripes and switching
 	created bool
 	blank   bool
 
 	reflinks reflinks
+
+	mirror    atomic.Pointer[Mirror] // nil unless the image is being moved
+	switching sync.Mutex
 
 	sums     *sums.Table // nil without UseSums; a block's sum changes under its stripe
 	redoing  atomic.Bool
@@ -228,6 +231,7 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	case err == nil:
 		im.size.Store(size)
 		im.resizeSums(old, size)
+		im.changed(min(old, size), max(old-size, size-old))
 		return nil
 	case isNoSpace(err), errors.Is(err, ErrSize):
 		return im.wrap("resize", x, err)

@@ -35,7 +35,7 @@ func (im *Image) mending(read func() error) error {
 // unreadable ones as zeroes. With fromDisk it reads past the page cache.
 func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, err error) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
-	buf, readAt := p, im.disk.readAt
+	buf, readAt := p, func(p []byte, off int64) error { return im.disk.readAt(p, off) }
 	if fromDisk && im.osFile() != nil {
 		r := uncached{im: im}
 		defer r.close()
@@ -88,6 +88,7 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 			return nil
 		}
 		err := im.disk.writev([][]byte{p}, off)
+		im.changed(off, x.Len())
 		if d := im.osFile(); d != nil {
 			d.holes.record([]Change{{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: p}}, d.size, err == nil)
 		}

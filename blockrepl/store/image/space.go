@@ -36,7 +36,7 @@ func (im *Image) SpaceNeed() (SpaceNeed, bool) {
 }
 
 // KeepBlocks sets whether zeroes and trims keep blocks allocated. It has no effect on a device.
-func (im *Image) KeepBlocks(keep bool) { im.disk.keepBlocks(keep) }
+func (im *Image) KeepBlocks(keep bool) { im.backing().keepBlocks(keep) }
 
 func (d *file) keepBlocks(keep bool) { d.keeps.Store(keep) }
 

@@ -262,14 +262,18 @@ func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int6
 type uncached struct {
 	im     *Image
 	direct *file
-	tried  bool
+	of     *file // the store that direct was opened for
 }
 
 // readAt must be called under a stripe, so that the image is open.
 func (u *uncached) readAt(p []byte, off int64) error {
 	d := u.im.osFile()
-	if d != nil && !u.tried {
-		u.tried = true
+	if d != u.of { // at first, and after a move
+		u.close()
+		u.direct = nil
+	}
+	if d != nil && d != u.of {
+		u.of = d
 		if f, err := u.im.reopen(d, os.O_RDONLY|unix.O_DIRECT); err == nil {
 			u.direct = &file{f: f, fd: int(f.Fd())}
 		}
@@ -305,7 +309,7 @@ func (im *Image) reopen(d *file, flags int) (*os.File, error) {
 
 // closeSecond closes a descriptor that was only read.
 func (im *Image) closeSecond(f *os.File) {
-	if d, ok := im.disk.(*guarded); ok {
+	if d, ok := im.backing().(*guarded); ok {
 		_ = d.guard.Finish(func() { f.Close() })
 		return
 	}
@@ -323,6 +327,7 @@ func (im *Image) Repair(off int64, data []byte) error {
 		}
 		change := Change{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: data}
 		err := im.disk.writev([][]byte{data}, off)
+		im.changed(off, x.Len())
 		if d := im.osFile(); d != nil {
 			d.holes.record([]Change{change}, d.size, err == nil)
 		}

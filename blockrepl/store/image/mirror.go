@@ -1,0 +1,286 @@
+package image
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the move of a copy to another disk of its server. Does: copies the bytes of an image that is in use,
+// tracks the blocks that change meanwhile, and finally exchanges the backing store below the Image. Goes to: the
+// new file or device.
+//
+// The Image keeps its table of sums, and no sum is computed from copied bytes. A block that was wrong before the
+// move, or that the move has damaged, is therefore wrong afterwards.
+//
+// The target is never touched under a lock of the source, so a target that hangs cannot stop the volume.
+
+// mirrorWindow is how much of the image the first pass claims at a time, in bytes.
+const mirrorWindow = 256 << 20
+
+// NoLimit makes Mirror.Throttle release the changes.
+const NoLimit = math.MaxInt64
+
+// Mirror brings a second backing store to the content of an image. Left, Throttle and Close are safe for concurrent
+// use; the other methods belong to one caller.
+type Mirror struct {
+	from, to *Image
+
+	buf     []byte
+	fresh   bool  // the target has never been written within run
+	dataEnd int64 // the source is known to have no hole between run.Lo and here
+
+	mu       sync.Mutex    // never held over I/O
+	run      record.Extent // claimed, and not yet copied
+	cursor   int64         // the first pass has claimed everything below; MaxInt64 once it has ended
+	dirty    dirtySet      // changed since they were claimed
+	limit    int64         // Apply waits while at least so many bytes are dirty
+	patience time.Duration // but no longer than this
+	eased    chan struct{} // closed to wake that Apply; nil if none waits
+	closed   bool
+}
+
+// Mirror starts to track the image's changes. to must be blank and have no sums. An image has one Mirror at most.
+func (im *Image) Mirror(to *Image) (*Mirror, error) {
+	if !to.Blank() || to.sums != nil {
+		return nil, to.wrap("move to", record.Extent{}, errors.New("it is not empty"))
+	}
+	m := &Mirror{from: im, to: to, limit: NoLimit, buf: make([]byte, readStep)}
+	if !im.mirror.CompareAndSwap(nil, m) {
+		return nil, im.wrap("move", record.Extent{}, errors.New("it is being moved already"))
+	}
+	return m, nil
+}
+
+// Close ends the tracking and releases the changes. It closes neither image, and does not block.
+func (m *Mirror) Close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.closed = true
+	m.from.mirror.CompareAndSwap(m, nil)
+	m.easeLocked()
+}
+
+// changed must be called after the bytes have changed, or may have: whoever claims them later then sees the change.
+func (im *Image) changed(off, n int64) {
+	if m := im.mirror.Load(); m != nil {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if off < m.cursor {
+			m.dirty.add(blocksOf(off, min(n, m.cursor-off)))
+		}
+	}
+}
+
+// Throttle makes each Apply wait while at least limit bytes have changed since they were copied, but no longer than
+// patience. With a limit of 0 all of them wait.
+func (m *Mirror) Throttle(limit int64, patience time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.limit, m.patience = limit, patience
+	m.easeLocked()
+}
+
+func (m *Mirror) admitsLocked() bool { return m.closed || m.dirty.blocks*BlockBytes < m.limit }
+
+func (m *Mirror) easeLocked() {
+	if m.eased != nil && m.admitsLocked() {
+		close(m.eased)
+		m.eased = nil
+	}
+}
+
+// admit is the wait of Throttle. The caller holds no lock.
+func (m *Mirror) admit() {
+	m.mu.Lock()
+	if m.admitsLocked() {
+		m.mu.Unlock()
+		return
+	}
+	if m.eased == nil {
+		m.eased = make(chan struct{})
+	}
+	eased, t := m.eased, time.NewTimer(m.patience)
+	m.mu.Unlock()
+	defer t.Stop()
+	select {
+	case <-eased:
+	case <-t.C:
+	}
+}
+
+// Left returns the bytes that have yet to be copied, including holes.
+func (m *Mirror) Left() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.dirty.blocks*BlockBytes + m.run.Len() + max(0, m.from.Size()-m.cursor)
+}
+
+// Step is the work of one call of Mirror.Next. It is zero at the end of a pass.
+type Step struct {
+	Bytes   int64 // of the volume, including holes
+	Written int64
+}
+
+// Next copies at most a MiB of data. The first pass covers the whole image, and each later one the blocks that have
+// changed since. After an error the Mirror can only be closed.
+func (m *Mirror) Next() (step Step, err error) {
+	for step.Bytes == 0 {
+		run := m.claim()
+		if size := m.from.Size(); size != m.to.Size() {
+			if err := m.to.Resize(size, nil); err != nil {
+				return step, err
+			}
+		}
+		if run.Len() == 0 {
+			return step, nil
+		}
+		if x := (record.Extent{Lo: run.Lo, Hi: min(run.Hi, m.to.Size())}); x.Lo >= x.Hi {
+			step.Bytes = run.Len() // a resize that brings them back marks them again
+		} else if step, err = m.copy(x); err != nil && (!errors.Is(err, ErrRange) || m.from.Size() >= x.Hi) {
+			return step, err
+		}
+		m.mu.Lock()
+		m.run.Lo = min(run.Hi, (run.Lo+step.Bytes+BlockBytes-1)&^(BlockBytes-1))
+		m.mu.Unlock()
+	}
+	return step, nil
+}
+
+// claim returns the range to copy next. A change to it from now on makes it dirty.
+func (m *Mirror) claim() record.Extent {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case m.run.Len() > 0:
+		return m.run
+	case m.cursor < m.from.Size():
+		m.run, m.fresh = record.Extent{Lo: m.cursor, Hi: m.cursor + mirrorWindow}, true
+		m.cursor = m.run.Hi
+	case m.fresh:
+		m.fresh, m.cursor = false, math.MaxInt64
+	default:
+		m.run = m.dirty.take()
+		m.easeLocked()
+	}
+	m.dataEnd = 0
+	return m.run
+}
+
+// copy copies the beginning of x. It looks for a hole only after it has read zeroes, because the search for the end
+// of data may walk all extents of the file.
+func (m *Mirror) copy(x record.Extent) (Step, error) {
+	p := m.buf[:min(x.Len(), readStep)]
+	damaged, err := m.read(p, x.Lo)
+	if err != nil {
+		return Step{}, err
+	}
+	step, changes := Step{Bytes: int64(len(p))}, Writes(p, x.Lo, !m.fresh)
+	for _, c := range changes {
+		step.Written += int64(len(c.Data))
+	}
+	if next := x.Lo + step.Bytes; step.Written == 0 && !damaged && next < x.Hi && next >= m.dataEnd {
+		to, hole, err := m.from.SegmentBefore(next, x.Hi)
+		if err != nil {
+			return Step{}, err
+		}
+		if n := (to - next) &^ (BlockBytes - 1); !hole {
+			m.dataEnd = to
+		} else if step.Bytes += n; n > 0 && !m.fresh {
+			changes = append(changes, Change{Kind: record.KindTrim, Off: next, Len: n})
+		}
+	}
+	if err := m.to.Apply(changes); err != nil {
+		return Step{}, err
+	}
+	return step, nil
+}
+
+// read reads the source, even while it is torn: a full disk is a good reason to move. It has damage repaired if it
+// can. Wrong blocks are then copied as they are. Unreadable ones are an error unless they are known bad, since the
+// disk may yet return them.
+func (m *Mirror) read(p []byte, off int64) (damaged bool, err error) {
+	im := m.from
+	read := func() error { return im.before(off, int64(len(p)), func() error { return im.read(p, off) }) }
+	if im.Redoing() || im.halt.Load() != nil { // the sums may be ahead of the bytes
+		err = read()
+	} else {
+		err = im.mending(read)
+	}
+	damage, ok := errors.AsType[*DamageError](err)
+	if !ok {
+		return false, err
+	}
+	for _, x := range damage.Unreadable {
+		list, _ := im.Sums(nil, x.Lo, x.Len())
+		for i := range (x.Len() + BlockBytes - 1) / BlockBytes {
+			if i >= int64(len(list)) || list[i] != sums.Bad {
+				return true, err
+			}
+		}
+	}
+	return true, nil
+}
+
+// Sync makes the copied bytes durable.
+func (m *Mirror) Sync() error { return m.to.Sync() }
+
+// Switch makes the target the image's backing store, unless blocks are left to copy. The target Image then holds the
+// old store, and the Mirror is closed.
+//
+// commit runs while nothing changes and both stores hold the same durable bytes. It must durably make the target
+// the file that the image's path leads to. If it fails with moved set, a restart may find either file. The image then
+// fails, since both must stay valid.
+func (m *Mirror) Switch(commit func() (moved bool, err error)) (done bool, err error) {
+	im, to := m.from, m.to
+	// The source's fsync reports whether the kernel has lost a write, whose old bytes the passes may have read.
+	if err := errors.Join(to.Sync(), im.Sync()); err != nil {
+		return false, err
+	}
+	im.changing.Lock()
+	defer im.changing.Unlock()
+	im.syncing.Lock() // no checkpoint may rest on the old store from now on
+	defer im.syncing.Unlock()
+	switch {
+	case im.halted():
+		return false, im.halt.Load().err
+	case im.mirror.Load() != m:
+		return false, im.wrap("move", record.Extent{}, ErrClosed)
+	case m.Left() > 0 || im.Size() != to.Size():
+		return false, nil
+	}
+	if moved, err := commit(); err != nil && moved {
+		return false, im.fail("move", record.Extent{}, err)
+	} else if err != nil {
+		return false, im.wrap("move", record.Extent{}, fmt.Errorf("switch to the new disk: %w", err))
+	}
+	im.locks.lock(^stripeSet(0))
+	old := im.disk
+	im.setBacking(to.disk)
+	to.setBacking(old)
+	im.reflinks.on.Store(to.reflinks.on.Load())
+	im.locks.unlock(^stripeSet(0))
+	m.Close()
+	return true, nil
+}
+
+func (im *Image) setBacking(store disk) {
+	im.switching.Lock()
+	defer im.switching.Unlock()
+	if d, ok := store.(*guarded); ok {
+		d.im = im
+	}
+	im.disk = store
+}
+
+// backing returns the backing store to a caller that holds none of the image's locks.
+func (im *Image) backing() disk {
+	im.switching.Lock()
+	defer im.switching.Unlock()
+	return im.disk
+}
