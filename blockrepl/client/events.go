@@ -96,6 +96,11 @@ const (
 	EventDraining     EventKind = "draining"      // the server's volumes begin to move away
 	EventUndrained    EventKind = "undrained"     // it accepts volumes again
 
+	EventDiskDraining  EventKind = "disk-draining"  // the copies on a disk begin to move away (disk)
+	EventDiskUndrained EventKind = "disk-undrained" // it accepts copies again (disk)
+	EventRelocated     EventKind = "relocated"      // a copy has moved to another disk of its server (from, to)
+	EventNotRelocated  EventKind = "not-relocated"  // such a move failed or was canceled (from, to, reason)
+
 	EventCertificateEnding  EventKind = "certificate-ending"  // a certificate of the server ends within 30 days; repeated daily (reason, next)
 	EventCertificateEnded   EventKind = "certificate-ended"   // it has ended; repeated daily (reason, next)
 	EventCertificateRenewed EventKind = "certificate-renewed" // the server uses a new certificate (ends)
@@ -111,6 +116,7 @@ var EventKinds = []EventKind{
 	EventSettings,
 	EventDiskFailed, EventDiskBack, EventRebuild,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
+	EventDiskDraining, EventDiskUndrained, EventRelocated, EventNotRelocated,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,
 }
 

@@ -16,10 +16,14 @@ type Placement struct {
 
 // CopyMove is the replacement of one member of a volume: planned, waiting or under way.
 type CopyMove struct {
-	Volume    string    `json:"volume"`
-	From      string    `json:"from"`
-	To        string    `json:"to,omitempty"` // "" until a server is chosen
-	Cause     string    `json:"cause"`        // heal, drain or balance
+	Volume string `json:"volume"`
+	From   string `json:"from"`
+	To     string `json:"to,omitempty"` // "" until a server is chosen
+	// FromDisk and ToDisk are set where the disk is known and matters. A move between two disks of one server has
+	// that server as both From and To.
+	FromDisk  string    `json:"from_disk,omitempty"`
+	ToDisk    string    `json:"to_disk,omitempty"`
+	Cause     string    `json:"cause"` // heal, drain or balance
 	State     MoveState `json:"state"`
 	Reason    string    `json:"reason,omitempty"` // why it waits or is blocked
 	Next      string    `json:"next,omitempty"`   // advice for the operator
@@ -45,12 +49,13 @@ type MoveReport struct {
 	Moves []CopyMove `json:"moves"`
 	// Silent lists the connected servers that did not answer. The moves of the volumes they lead are missing.
 	Silent []string `json:"silent,omitempty"`
-	// Removed is set by `server drain`. It lists the restorable volumes that stay on the server.
+	// Removed is set by `server drain`. It lists the restorable volumes that stay on the server. In a report
+	// about a disk it includes former copies.
 	Removed []KeptVolume `json:"removed,omitempty"`
 }
 
 // CopyMoves returns the cluster's unfinished moves. If from names a server, it instead returns one entry for
-// each volume that the server still holds.
+// each volume that the server still holds, and likewise if it names a disk as SERVER/DISK.
 func (c *Client) CopyMoves(ctx context.Context, from string) (MoveReport, error) {
 	return get[MoveReport](ctx, c, "/v1/moves?"+url.Values{"from": {from}}.Encode())
 }
@@ -65,6 +70,19 @@ type DrainRequest struct {
 // Drain starts moving all volumes off a server, and returns without waiting. Only a dry run reports moves.
 func (c *Client) Drain(ctx context.Context, q DrainRequest) (MoveReport, error) {
 	return post[MoveReport](ctx, c, "/v1/drain", q)
+}
+
+// DiskDrainRequest is the body of POST /v1/drain-disk.
+type DiskDrainRequest struct {
+	Server string `json:"server"`
+	Disk   string `json:"disk"`
+	DryRun bool   `json:"dry_run,omitempty"`
+	Undo   bool   `json:"undo,omitempty"` // the disk accepts copies again
+}
+
+// DrainDisk starts moving all copies off a disk, and returns without waiting. Only a dry run reports moves.
+func (c *Client) DrainDisk(ctx context.Context, q DiskDrainRequest) (MoveReport, error) {
+	return post[MoveReport](ctx, c, "/v1/drain-disk", q)
 }
 
 // HealRequest is the body of POST /v1/heal.
@@ -89,7 +107,7 @@ type LevelRequest struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// Level starts moving copies from the fullest servers to the emptiest, and returns without waiting.
+// Level starts moving copies from the fullest disks to the emptiest, and returns without waiting.
 func (c *Client) Level(ctx context.Context, q LevelRequest) (MoveReport, error) {
 	return post[MoveReport](ctx, c, "/v1/level", q)
 }

@@ -78,7 +78,7 @@ func (s *Server) fittingDisks(volume record.VolumeID) (list []placement.Disk) {
 	type promise struct{ size, unallocated int64 }
 	promised := map[string]promise{}
 	for _, v := range s.all() {
-		if name := s.disks.Of(v.opt.Image); v.Exported() && (name != disks.Data || v.pool == s.opt.Pool) {
+		if name := s.disks.Of(v.opt.Image); v.Exported() && (name != disks.Data || v.pool() == s.opt.Pool) {
 			size, p := max(v.Size(), v.opt.Size), promised[name]
 			promised[name] = promise{p.size + size, p.unallocated + v.freeSpace.Left(size)}
 		}
@@ -182,15 +182,31 @@ func (s *Server) openImage(o image.Options) (img *image.Image, pool lvm.Name, er
 	return img, pool, err
 }
 
+// thinImage is an image that package lvm holds.
+type thinImage struct{ lv, pool lvm.Name }
+
+// usePool notes the thin pool of the image, or zero, once its handle leads there.
+func (v *Volume) usePool(pool lvm.Name) {
+	if pool.IsZero() {
+		v.thin.Store(nil)
+		return
+	}
+	lv, _ := lvm.Linked(v.opt.Image)
+	v.thin.Store(&thinImage{lv, pool})
+}
+
+// pool returns the thin pool of the image, or zero.
+func (v *Volume) pool() lvm.Name { return cmp.Or(v.thin.Load(), new(thinImage)).pool }
+
 // imagePlace returns the source of the image's space: its disk or thin pool as configured, or else its path.
 func (v *Volume) imagePlace() string {
 	if at := v.s.disks.Locate(v.opt.Image); at.Place != "" {
 		return at.Place
 	}
-	if v.pool.IsZero() {
+	if v.pool().IsZero() {
 		return v.opt.Image
 	}
-	return v.pool.Setting()
+	return v.pool().Setting()
 }
 
 // freeAt returns the free bytes of a directory's file system, or of a pool.
@@ -218,10 +234,11 @@ func (v *Volume) allocated() (bytes int64, ok bool) {
 		}
 		return min(bytes, v.Size()), true
 	}
-	if v.pool.IsZero() {
+	thin := v.thin.Load()
+	if thin == nil {
 		return 0, false
 	}
-	bytes, err := v.s.lvm.Allocated(v.lv)
+	bytes, err := v.s.lvm.Allocated(thin.lv)
 	if err != nil {
 		bytes = v.Size()
 	}
@@ -230,10 +247,10 @@ func (v *Volume) allocated() (bytes int64, ok bool) {
 
 // LogicalVolume returns the image as GROUP/NAME, or "" unless this server created it in a thin pool.
 func (v *Volume) LogicalVolume() string {
-	if v.pool.IsZero() {
-		return ""
+	if thin := v.thin.Load(); thin != nil {
+		return thin.lv.String()
 	}
-	return v.lv.String()
+	return ""
 }
 
 // poolSpace returns the free bytes of the pool for new images, and an error if they are fewer than size.

@@ -162,8 +162,8 @@ func (s *Server) sharingDisk(v *Volume) string {
 }
 
 func (s *Server) sharesInData(v *Volume, path string) bool {
-	if !s.opt.Pool.IsZero() || !v.pool.IsZero() {
-		return v.pool == s.opt.Pool
+	if !s.opt.Pool.IsZero() || !v.pool().IsZero() {
+		return v.pool() == s.opt.Pool
 	}
 	return image.CanClone(v.opt.Image, filepath.Dir(path)) == nil
 }
@@ -187,7 +187,7 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 	if err := s.placeDraft(path, size, source); err != nil {
 		return nil, false, err
 	}
-	if snapshot = !source.pool.IsZero() && s.disks.CanSnapshot(source.opt.Image, path); snapshot {
+	if snapshot = !source.pool().IsZero() && s.disks.CanSnapshot(source.opt.Image, path); snapshot {
 		if err := from.Sync(); err != nil { // a snapshot does not see the page cache
 			return nil, false, err
 		}

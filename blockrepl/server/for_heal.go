@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -36,7 +38,7 @@ func (s *Server) Healer() *heal.Healer { return s.healer }
 func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
-		ID: o.ID, Door: o.Door, Host: healHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		ID: o.ID, Door: o.Door, Host: healHost{s}, Storage: healStorage{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Redundant: s.lifecycle.Redundant,
 		Disks:     []string{o.journalHome(), o.imageDir()},
 		Clock:     func() time.Duration { return time.Duration(o.Clock()) },
@@ -263,6 +265,109 @@ func (h healHost) imageBytes(e *datadir.Entry) int64 {
 }
 
 func (h healHost) Go(f func(context.Context)) { h.s.Go(f) }
+
+// asReserved directs a new image to the disk on which the healer holds space for it.
+func (s *Server) asReserved(q placement.Request, volume record.VolumeID) placement.Request {
+	if s.healer != nil { // the volumes are opened first
+		q.NearDisk = cmp.Or(s.healer.ReservedDisk(volume), q.NearDisk)
+	}
+	return q
+}
+
+// healStorage implements heal.Storage.
+type healStorage struct{ s *Server }
+
+func (h healStorage) Draining() []string               { return h.s.disks.Draining() }
+func (h healStorage) Tags() []string                   { return h.s.disks.Tags() }
+func (h healStorage) Drain(disk string, on bool) error { return h.s.disks.SetDraining(disk, on) }
+
+func (h healStorage) Images() []heal.Image { return slices.Collect(maps.Values(h.byHandle())) }
+
+func (h healStorage) byHandle() map[string]heal.Image {
+	s, images := h.s, map[string]heal.Image{}
+	for _, v := range s.all() {
+		if id := (healVolume{v}).ID(); !v.witness && !id.IsZero() && v.inDataDir() {
+			images[v.opt.Image] = heal.Image{ID: id, Name: v.Name(), Disk: s.disks.Of(v.opt.Image)}
+		}
+	}
+	for _, e := range s.lifecycle.Removed() {
+		if handle := s.lifecycle.KeptImage(&e); handle != "" {
+			images[handle] = heal.Image{ID: e.UUID, Name: e.Name, Disk: s.disks.Of(handle), Kept: &client.KeptVolume{Name: e.Aside(e.Name), UUID: e.UUID.String(),
+				SizeBytes: e.Size, KeptSeconds: int64(e.Left.Seconds()), Copy: e.IsFormerCopy(), Keepers: client.KeptOn(s.opt.ID.String())}}
+		}
+	}
+	return images
+}
+
+func (h healStorage) Strays(disk string) (names []string) {
+	known := h.byHandle()
+	for _, handle := range h.s.disks.Handles(disk) {
+		if _, ok := known[handle]; !ok && !disks.IsSpare(handle) {
+			names = append(names, h.s.nameOfImage(handle))
+		}
+	}
+	return names
+}
+
+func (h healStorage) Prepare(_ context.Context, volume record.VolumeID, disk string) (relocate.Target, error) {
+	s, v := h.s, h.s.byID(volume)
+	if v == nil || v.img == nil {
+		return nil, ErrStopped
+	}
+	// The id keeps it apart from that of a removed namesake, which a hung disk may hold up.
+	t := &spareImage{v: v, disk: disk, handle: disks.Spare(fmt.Sprintf("%s.%.8s", v.opt.Image, volume))}
+	o := image.Options{Path: t.handle, Size: v.img.Size(), Create: true}
+	if !s.opt.WriteTwice {
+		o.CloneFrom = s.opt.recordsDir()
+	}
+	err := s.lifecycle.RemoveImage(t.handle)
+	if err == nil {
+		err = s.disks.Place(t.handle, disk)
+	}
+	if err == nil {
+		t.img, t.pool, err = s.openImage(o)
+	}
+	if err != nil {
+		t.Close()
+		return nil, err
+	}
+	return t, nil
+}
+
+// spareImage implements relocate.Target.
+type spareImage struct {
+	v            *Volume
+	handle, disk string
+	img          *image.Image
+	pool         lvm.Name
+	switched     bool
+}
+
+func (t *spareImage) Images() (from, to *image.Image) { return t.v.img, t.img }
+func (t *spareImage) CheckSpace() error               { return draftServer{t.v.s}.CheckSpace(t.img) }
+
+// Commit cannot race with a removal, which closes the image before it renames the handle.
+func (t *spareImage) Commit() (moved bool, err error) {
+	set, handle := t.v.s.disks, t.v.opt.Image
+	err = set.Switch(handle, t.handle)
+	t.switched = err == nil
+	return set.Of(handle) == t.disk, err
+}
+
+func (t *spareImage) Close() {
+	v := t.v
+	if t.switched {
+		v.usePool(t.pool)
+		v.freeSpace.Moved(v.spaceSource())
+		defer v.s.disks.Sweep() // a logical volume cannot be deleted while it is open
+	}
+	if t.img != nil {
+		_ = t.img.Close() // its content is no longer needed
+	}
+	if err := v.s.lifecycle.RemoveImage(t.handle); err != nil {
+		v.logr.Warn("the image of an unfinished move cannot be deleted; the next start tries again", "err", err)
+	}
+}
 
 // healVolume implements heal.Volume.
 type healVolume struct{ *Volume }

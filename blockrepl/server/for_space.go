@@ -42,11 +42,15 @@ func (v *Volume) watchSpace() {
 		v.freeSpace = v.s.space.Add(spaceAdapter{v}, nil, "")
 		return
 	}
-	place := v.imagePlace()
-	if !v.s.disks.Linked(v.opt.Image) {
-		place = space.DirOf(place)
+	v.freeSpace = v.s.space.Add(spaceAdapter{v}, v.img, v.spaceSource())
+}
+
+// spaceSource returns the directory or pool from which the image takes its space.
+func (v *Volume) spaceSource() string {
+	if v.s.disks.Linked(v.opt.Image) {
+		return v.imagePlace()
 	}
-	v.freeSpace = v.s.space.Add(spaceAdapter{v}, v.img, place)
+	return space.DirOf(v.imagePlace())
 }
 
 // fullDisks tracks the file systems that have too little free space for client writes.

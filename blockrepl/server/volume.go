@@ -29,7 +29,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
@@ -77,10 +76,10 @@ type Volume struct {
 
 	// The image. imageGen grows whenever anything but a record changes it; reads in flight are then repeated.
 	imageGen     atomic.Uint64
-	lv, pool     lvm.Name    // the image and its thin pool; zero unless package lvm holds it
-	witness      bool        // there is no image, since this server holds no data of the volume
-	scanning     atomic.Bool // scanBlank is running
-	initializing atomic.Bool // an init or a restore is running, so the content is incomplete
+	thin         atomic.Pointer[thinImage] // nil unless package lvm holds it
+	witness      bool                      // there is no image, since this server holds no data of the volume
+	scanning     atomic.Bool               // scanBlank is running
+	initializing atomic.Bool               // an init or a restore is running, so the content is incomplete
 	sampler      *apply.Sampler
 	freeSpace    *space.Account
 	past         *past.Past // nil without an image

@@ -16,7 +16,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -141,12 +140,13 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if err := v.rebuild(start); err != nil {
 		return err
 	}
-	img, pool, err := v.s.placeAndOpen(o, v.s.needOf(size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Heritage.Source))
+	need := v.s.needOf(size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Heritage.Source)
+	img, pool, err := v.s.placeAndOpen(o, v.s.asReserved(need, cmp.Or(start.Hard.State.UUID, v.opt.UUID)))
 	if err != nil {
 		return err
 	}
-	v.img, v.pool, v.sampler = img, pool, apply.NewSampler(img, v.logr)
-	v.lv, _ = lvm.Linked(v.opt.Image)
+	v.img, v.sampler = img, apply.NewSampler(img, v.logr)
+	v.usePool(pool)
 	v.openSums(start)
 	switch {
 	case o.OnCreate != nil && img.Created(): // emptied has set the reason

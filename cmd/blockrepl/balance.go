@@ -30,9 +30,9 @@ With balance = "auto" in the configuration of the servers they do so by themselv
 server has returned and all volumes are healthy again.
 
 With --copies it moves data instead: first members that break their volume's tags or apart or
-share a zone needlessly, then copies from the fullest servers to the emptiest. A copy at which
-clients are attached stays. Each run moves at most one member of a volume. The servers carry
-on if you interrupt the command.
+share a zone needlessly, then copies from the fullest disks to the emptiest. A copy at which
+clients are attached stays on its server. Each run moves a copy at most once, and at most one
+member of a volume to another server. The servers carry on if you interrupt the command.
 
 EXAMPLES:
    blockrepl balance --copies --dry-run
@@ -176,8 +176,19 @@ func levelCopies(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	var again client.MoveReport // a copy that has failed to change its disk is planned again
+	if slices.ContainsFunc(plan.Moves, func(m client.CopyMove) bool { return m.From == m.To }) {
+		if again, err = askOnce(c, a.Level, client.LevelRequest{DryRun: true}); err != nil {
+			return err
+		}
+	}
 	left := slices.DeleteFunc(plan.Moves, func(m client.CopyMove) bool {
 		v := st.ClusterVolume(m.Volume)
+		if m.From == m.To {
+			return v == nil || !slices.ContainsFunc(again.Moves, func(o client.CopyMove) bool {
+				return o.Volume == m.Volume && o.From == m.From && o.FromDisk == m.FromDisk
+			})
+		}
 		return v == nil || !slices.ContainsFunc(v.Roster, func(o client.MemberStatus) bool { return o.Server == m.From })
 	})
 	if len(left) > 0 {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -55,10 +56,11 @@ func printPlan(c *cli.Context, r *client.MoveReport) error {
 }
 
 func moveText(m *client.CopyMove) string {
+	from, to := path.Join(m.From, m.FromDisk), path.Join(m.To, m.ToDisk)
 	if m.State == client.MoveBlocked || m.To == "" {
-		return fmt.Sprintf("%s: still on %s: %s", m.Volume, m.From, m.Reason)
+		return fmt.Sprintf("%s: still on %s: %s", m.Volume, from, m.Reason)
 	}
-	return fmt.Sprintf("%s: %s -> %s, %s", m.Volume, m.From, m.To, units.Bytes(m.DataBytes))
+	return fmt.Sprintf("%s: %s -> %s, %s", m.Volume, from, to, units.Bytes(m.DataBytes))
 }
 
 func blockedError(moves []client.CopyMove) error {

@@ -107,16 +107,19 @@ func removedOn(c *cli.Context, a *client.Client, server string) ([]client.KeptVo
 
 // removedText describes some of the removed volumes.
 func removedText(list []client.KeptVolume) string {
-	const shown = 12
 	var names []string
 	var longest int64
-	for i, k := range list {
-		if longest = max(longest, k.KeptSeconds); i < shown {
-			names = append(names, k.Name)
-		}
+	for _, k := range list {
+		names, longest = append(names, k.Name), max(longest, k.KeptSeconds)
 	}
-	if len(list) > shown {
-		names = append(names, fmt.Sprintf("%d more", len(list)-shown))
+	return fmt.Sprintf("removed volumes that can be restored for up to %s: %s", term.Retention(longest), someOf(names))
+}
+
+// someOf lists the first names, and counts the rest.
+func someOf(names []string) string {
+	const shown = 12
+	if len(names) > shown {
+		return fmt.Sprintf("%s, %d more", strings.Join(names[:shown], ", "), len(names)-shown)
 	}
-	return fmt.Sprintf("removed volumes that can be restored for up to %s: %s", term.Retention(longest), strings.Join(names, ", "))
+	return strings.Join(names, ", ")
 }

@@ -35,6 +35,7 @@ var layers = map[string][]string{
 	"blockrepl/report/explain":  {"journal/record", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
 	"blockrepl/core/roster":     {"journal/record"},
 	"blockrepl/store/image":     {"journal/record", "blockrepl/store/sums"},
+	"blockrepl/store/relocate":  {"journal/record", "blockrepl/base/clock", "blockrepl/core/placement", "blockrepl/store/image"},
 	"blockrepl/store/draft":     {"journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
 	"blockrepl/store/sums":      {"journal/record"},
 	"blockrepl/core/wire":       {"journal/record", "blockrepl/core/roster"},
@@ -85,7 +86,7 @@ var layers = map[string][]string{
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
 	"blockrepl/cluster/follow":            {"journal/record", "blockrepl/base/clock", "blockrepl/core/"},
-	"blockrepl/cluster/heal":              {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
+	"blockrepl/cluster/heal":              {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster"},
 	"blockrepl/cluster/lifecycle":         {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
 	"blockrepl/cluster/archiver":          {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
 	"blockrepl/cluster/trust":             {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -36,8 +37,15 @@ func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[
 	all.Copying, masters = map[string]int64{}, map[record.VolumeID]record.ServerID{}
 	for id, r := range replies {
 		maps.Copy(all.Copying, r.Report.Copying)
+		all.Local = append(all.Local, r.Report.Local...)
 		for _, v := range r.Report.Led {
 			if masters[v.ID].IsZero() { // around a handover, two servers may report it
+				v.Disks = map[string]string{}
+				for _, member := range v.Members() {
+					if id, err := record.ParseServerID(member); err == nil {
+						v.Disks[member] = replies[id].Report.Disks[v.ID]
+					}
+				}
 				all.Led, masters[v.ID] = append(all.Led, v), id
 			}
 		}
@@ -51,6 +59,9 @@ func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[
 
 // Moves serves client.Client.CopyMoves.
 func (h *Healer) Moves(ctx context.Context, from string) (out client.MoveReport, err error) {
+	if server, disk, ok := strings.Cut(from, "/"); ok {
+		return h.diskMoves(ctx, server, disk)
+	}
 	var q Query
 	if from != "" {
 		if q.Member, _, err = h.server(from); err != nil {
@@ -58,19 +69,30 @@ func (h *Healer) Moves(ctx context.Context, from string) (out client.MoveReport,
 		}
 	}
 	all, _, silent := h.collect(ctx, q)
-	out = client.MoveReport{Moves: all.unled(from), Silent: silent}
-	for _, v := range all.Led {
-		m := *cmp.Or(v.Move, copyMove(v.Name, roster.Move{From: q.Member, Cause: roster.Drain}, client.MoveWaiting))
-		if v.Move == nil && !h.Profile(q.Member).Draining {
-			m.State, m.Reason = client.MoveBlocked, from+" is not being drained"
+	out = client.MoveReport{Moves: append(all.unled(from), all.ledMoves(q.Member, from == "" || h.Profile(q.Member).Draining)...), Silent: silent}
+	if from == "" {
+		out.Moves = append(out.Moves, all.Local...)
+	}
+	slices.SortFunc(out.Moves, func(a, b client.CopyMove) int {
+		return cmp.Or(cmp.Compare(a.Volume, b.Volume), cmp.Compare(a.From, b.From))
+	})
+	return out, nil
+}
+
+// ledMoves returns an entry for each volume that a master has reported. One without a move is about to leave member,
+// if that is being drained.
+func (r *Report) ledMoves(member record.ServerID, draining bool) (list []client.CopyMove) {
+	for _, v := range r.Led {
+		m := *cmp.Or(v.Move, copyMove(v.Name, roster.Move{From: member, Cause: roster.Drain}, client.MoveWaiting))
+		if v.Move == nil && !draining {
+			m.State, m.Reason = client.MoveBlocked, member.String()+" is not being drained"
 		}
 		if m.DataBytes = v.BytesOn(m.From); m.State == client.MoveRunning {
-			m.LeftSeconds = all.Copying[v.Name]
+			m.LeftSeconds = r.Copying[v.Name]
 		}
-		out.Moves = append(out.Moves, m)
+		list = append(list, m)
 	}
-	slices.SortFunc(out.Moves, func(a, b client.CopyMove) int { return cmp.Compare(a.Volume, b.Volume) })
-	return out, nil
+	return list
 }
 
 // unled returns an entry for each volume that the server holds but no master has reported.
@@ -121,7 +143,7 @@ func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.M
 func planned(plan []placement.Move, cause roster.Cause) []client.CopyMove {
 	list := make([]client.CopyMove, len(plan))
 	for i, m := range plan {
-		list[i] = client.CopyMove{Volume: m.Volume.Name, From: m.From, To: m.To, Cause: cause.String(), State: client.MovePlanned, DataBytes: m.Volume.BytesOn(m.From)}
+		list[i] = client.CopyMove{Volume: m.Volume.Name, From: m.From, To: m.To, FromDisk: m.FromDisk, ToDisk: m.ToDisk, Cause: cause.String(), State: client.MovePlanned, DataBytes: m.Volume.BytesOn(m.From)}
 		if m.Err != nil {
 			list[i].State, list[i].Reason = client.MoveBlocked, m.Err.Error()
 		}
@@ -157,9 +179,14 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 }
 
 // Level serves client.Client.Level. Only healthy volumes move. attached reports whether clients use a volume at
-// a server; that copy stays, because moving it would disconnect them.
+// a server; that copy stays there, because replacing it would disconnect them.
 func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func(volume, server string) bool) (client.MoveReport, error) {
 	all, masters, silent := h.collect(ctx, Query{Plan: true})
+	for _, m := range all.Local {
+		if m.State != client.MoveBlocked {
+			return client.MoveReport{}, fmt.Errorf("volume %s is still moving off %s/%s, which would distort the plan; try again when it is done", m.Volume, m.From, m.FromDisk)
+		}
+	}
 	var volumes []placement.Volume
 	ids := map[string]record.VolumeID{}
 	for _, v := range all.Led {
@@ -182,7 +209,11 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 	for i := 0; i < len(out.Moves) && !q.DryRun; i++ {
 		m := &out.Moves[i]
 		id, move := ids[m.Volume], roster.Move{From: record.MustServerID(m.From), To: record.MustServerID(m.To), Cause: roster.Balance}
-		if _, err := h.ask(ctx, masters[id], Request{Do: doBalance, Moves: map[record.VolumeID]roster.Move{id: move}}); err != nil {
+		to, order := masters[id], Request{Do: doBalance, Moves: map[record.VolumeID]roster.Move{id: move}}
+		if m.From == m.To {
+			to, order = move.From, Request{Do: doRelocate, Disk: DiskRequest{Name: m.ToDisk, Volume: id}}
+		}
+		if _, err := h.ask(ctx, to, order); err != nil {
 			return out, fmt.Errorf("order the move of %s (%d earlier ones go ahead): %w", m.Volume, i, err)
 		}
 		m.State = client.MoveWaiting

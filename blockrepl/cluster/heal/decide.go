@@ -51,9 +51,12 @@ type MemberCondition struct {
 	Slow     bool          // it makes progress, but has been catching up for slowAfter
 	Avoided  bool          // it is a move's new member, although an earlier move to its server has failed
 	Draining bool
-	Outage   string        // the mass outage that it is part of, or ""
-	Hold     time.Duration // the rest of its grace period after such an outage
-	Order    Order
+	// Leaving is set if its disk is being drained, and no other disk of its server can take the copy. MayBeLeaving is
+	// set if the server has not said so yet.
+	Leaving, MayBeLeaving bool
+	Outage                string        // the mass outage that it is part of, or ""
+	Hold                  time.Duration // the rest of its grace period after such an outage
+	Order                 Order
 }
 
 // votes reports whether a member with this trouble can take part in a majority.
@@ -178,6 +181,11 @@ func (f *Facts) due(m roster.Member) Decision {
 	case d.Action == Start:
 	case f.Members[m.ID].Draining:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: m.ID.String() + " is being drained"}
+	case f.Members[m.ID].Leaving && m.Role != roster.Witness:
+		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: "the disk of " + m.ID.String() + " is being drained"}
+		if f.Members[m.ID].Trouble == Failed && !f.Roster.HasInSync(m.ID) {
+			d.Move.Cause, d.Rank = roster.Heal, RankDegraded
+		}
 	case d.Action == Rest && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID):
 		// A drain keeps it in sync until the new copy is complete, because it may have blocks that the others have lost.
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankDegraded, Why: "the disk of " + m.ID.String() + " keeps damaging blocks"}
@@ -267,9 +275,9 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Why = "verify found a difference on " + f.Roster.Master().String() + ", from which the new copy is made"
 	case to.Draining:
 		d.Why = move.To.String() + " is being drained"
-	case move.Cause == roster.Heal && from.Trouble == "" && !from.Draining && (target.Role == roster.Witness || f.Roster.HasInSync(move.From)):
+	case move.Cause == roster.Heal && from.Trouble == "" && !from.Draining && !from.Leaving && (target.Role == roster.Witness || f.Roster.HasInSync(move.From)):
 		d.Why = move.From.String() + " is back"
-	case move.Cause == roster.Drain && from.Trouble == "" && !from.Draining && !slices.Contains(f.Rotting, move.From):
+	case move.Cause == roster.Drain && from.Trouble == "" && !from.Draining && !from.Leaving && !from.MayBeLeaving && !slices.Contains(f.Rotting, move.From):
 		d.Why = move.From.String() + " is no longer being drained"
 	case from.Trouble.votes() && other.Action == Start && !f.Members[other.Move.From].Trouble.votes():
 		d.Why = other.Move.From.String() + " must be replaced first"

@@ -48,6 +48,10 @@ func factsOf(t *testing.T, text string) *Facts {
 			*r, _ = r.Start(roster.Move{From: s, To: id(w[2]), Cause: map[string]roster.Cause{"heal": roster.Heal, "drain": roster.Drain, "balance": roster.Balance}[w[1]]})
 		case "draining":
 			m.Draining = true
+		case "leaving":
+			m.Leaving = true
+		case "unheard":
+			m.MayBeLeaving = true
 		case "outage":
 			m.Outage = "outage"
 		case "held":
@@ -98,6 +102,9 @@ func TestDecide(t *testing.T) {
 		{"d added, e added, f added, g added, c away 2h", "block: a volume cannot have more than 7 members"},
 
 		{"c draining", "drain c, rank 1"},
+		{"c leaving", "drain c, rank 1"},
+		{"a leaving", "drain a, rank 1"},
+		{"v off, c failed 1s, c leaving", "heal c, rank 2"},
 		{"c leveled", "balance c, rank 1"},
 		{"c async, c draining", "block: asynchronous copies are placed by the operator"},
 		{"a draining, b draining", "hand over to [c]"},
@@ -118,6 +125,8 @@ func TestDecide(t *testing.T) {
 		{"c away 2h, c heal d, d full 10m", "cancel: d has had a full disk for 10m0s"},
 		{"c away 2h, c heal d, d draining", "cancel: d is being drained"},
 		{"c draining, c drain d, d synced, d away 1s", "cancel: d has been away for 1s"},
+		{"c leaving, c drain d", "continue"},
+		{"c unheard, c drain d", "continue"},
 		{"c drain d", "cancel: c is no longer being drained"},
 		{"c draining, c drain d, b away 1h", "cancel: b must be replaced first"},
 		{"a balance d", "continue"},

@@ -46,10 +46,12 @@
 //	outage.go     pauses healing if too many servers left at once
 //	findings.go   pauses moves while a finding of verify stands
 //	peers.go      the other servers: links, and the operator's orders
+//	disks.go      moves between this server's disks, and the copies that fit on none
 //	wire4.go      step 11 without the directory
 //	requests.go   requests between servers
 //	report.go     moves as status shows them
 //	commands.go   drain, heal, balance, and the list of moves
 //	toward.go     a move to the server of a volume's writer
+//	disk_commands.go  the drain of a disk
 //	host.go       the interface to the server
 package heal

@@ -15,23 +15,27 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Healer is one server's part in healing. It is safe for concurrent use.
 type Healer struct {
 	Options
-	wake, wakeAnnouncer chan struct{}
-	saving              chan struct{}  // held while DATA/fleet is written
-	tasks               sync.WaitGroup // started by Run
-	started             time.Duration
-	requested           bool // the arbiter holds a SlotRequest of this server; owned by Run
+	wake, wakeAnnouncer, wakeMover chan struct{}
+	mover                          *relocate.Mover
+	saving                         chan struct{}  // held while DATA/fleet is written
+	tasks                          sync.WaitGroup // started by Run
+	started                        time.Duration
+	requested                      bool // the arbiter holds a SlotRequest of this server; owned by Run
 
 	mu           sync.Mutex // guards the fields below and all they point to; never held while blocking
 	settings     Settings
 	revision     uint64 // counts changes of this server's profile
 	stored       stored
 	unsaved      bool
+	leaving      []record.VolumeID                               // the copies that must leave this server; nil until that is known
+	diskTags     []string                                        // of this server
 	absent       map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
 	heals        bool                                            // one of them has heal_after
 	avoid        map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
@@ -92,6 +96,10 @@ func New(o Options, s Settings) *Healer {
 		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
+	h.wakeMover, h.mover = make(chan struct{}, 1), relocate.New(relocate.Options{Host: moverHost{h}, Patience: o.PeerTimeout, Clock: o.Clock})
+	if h.diskTags = o.Storage.Tags(); len(o.Storage.Draining()) == 0 {
+		h.leaving = []record.VolumeID{}
+	}
 	if err := datadir.LoadFleet(o.Data, o.Files, &h.stored); err != nil {
 		o.Logger.Warn("cannot read whether this server was being drained; if so, repeat `blockrepl server drain`", "err", err)
 		h.unsaved = true
@@ -111,6 +119,7 @@ func (h *Healer) Run(ctx context.Context) {
 	defer h.tasks.Wait()
 	h.tasks.Go(func() { h.runAnnouncer(ctx) })
 	h.tasks.Go(func() { h.runSaver(ctx) })
+	h.tasks.Go(func() { h.runMover(ctx) })
 	var due time.Duration
 	for pause, led := h.PeerTimeout, 0; sleep(ctx, min(pause, h.PeerTimeout), h.wake); {
 		h.watchLinks()
@@ -264,8 +273,10 @@ func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *ledVolume,
 func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	f := &Facts{
 		Name: l.Name(), Roster: l.view.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.view.Suspect, Balance: h.balancing[l.ID()].From,
-		Members: map[record.ServerID]MemberCondition{h.ID: {Draining: h.stored.Draining}},
 	}
+	own := MemberCondition{Draining: h.stored.Draining}
+	h.leavingLocked(&own, l.ID(), h.leaving)
+	f.Members = map[record.ServerID]MemberCondition{h.ID: own}
 	if f.Roster.Move.Planned() {
 		f.Awaited, f.AwaitedNext = l.MoveWaits()
 	}

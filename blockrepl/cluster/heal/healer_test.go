@@ -46,11 +46,51 @@ func (emptyHost) Promote(context.Context, record.ServerID, string, record.Volume
 	return client.PromoteReport{}, os.ErrClosed
 }
 
+// noStorage has no images.
+type noStorage struct{ Storage }
+
+func (noStorage) Draining() []string { return nil }
+func (noStorage) Tags() []string     { return nil }
+func (noStorage) Images() []Image    { return nil }
+
 func healerIn(dir string, now *time.Duration) *Healer { return healerOn(emptyHost{}, dir, now) }
 
 func healerOn(host Host, dir string, now *time.Duration) *Healer {
-	return New(Options{ID: id("a"), Host: host, Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
+	return New(Options{ID: id("a"), Host: host, Storage: noStorage{}, Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
 		Clock: func() time.Duration { return *now }, Logger: slog.New(slog.DiscardHandler)}, Settings{})
+}
+
+// twoDisks is an emptyHost with disks of 100 bytes that must not be overcommitted.
+type twoDisks struct{ emptyHost }
+
+func (twoDisks) Load(record.VolumeID) (placement.Load, string) {
+	disk := placement.Disk{Name: "hdd", TotalBytes: 100, FreeBytes: 100, Overcommit: 1}
+	ssd := disk
+	ssd.Name, ssd.Tags = "nvme", []string{"ssd"}
+	return placement.Load{FreeBytes: 200, Disks: []placement.Disk{disk, ssd}}, ""
+}
+
+func TestReservationsCountAgainstTheirOwnDisk(t *testing.T) {
+	h, ssd := healerOn(twoDisks{}, t.TempDir(), new(time.Duration)), []string{"ssd"}
+	h.Configure(Settings{MovesPerServer: 9})
+	for i, c := range []struct {
+		Reservation
+		want string // the disk, the refusal, and the disk that is overcommitted
+	}{
+		{Reservation{Bytes: 60, SizeBytes: 70, Tags: ssd}, "nvme,,"},
+		{Reservation{Bytes: 41, SizeBytes: 41, Tags: ssd}, ",too little space,"},
+		{Reservation{SizeBytes: 31, Tags: ssd}, ",over the overcommit limit,"},
+		{Reservation{SizeBytes: 31, Heal: true}, "hdd,,"},
+		{Reservation{SizeBytes: 31, Tags: ssd, Heal: true}, "nvme,,nvme"},
+		{Reservation{Bytes: 100}, "hdd,,"},
+		{Reservation{}, ",,"},
+	} {
+		c.Volume = record.VolumeID{byte(i + 1)}
+		r := h.reserve(t.Context(), &c.Reservation)
+		if got := h.ReservedDisk(c.Volume) + "," + r.Unfit + "," + r.Overcommitted; got != c.want {
+			t.Errorf("%+v: got %q, want %q", c.Reservation, got, c.want)
+		}
+	}
 }
 
 func TestReservationsHoldSpaceAndSlotsForAMinute(t *testing.T) {

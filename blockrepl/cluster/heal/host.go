@@ -19,6 +19,7 @@ type Options struct {
 	ID          record.ServerID
 	Door        bool // the server holds no volumes
 	Host        Host
+	Storage     Storage
 	Data        string   // the data directory
 	Disks       []string // a directory on each file system that a new member writes to
 	Files       datadir.Files
@@ -34,8 +35,6 @@ type Options struct {
 type Settings struct {
 	Place map[string]string
 	Tags  []string
-	// DiskTags are the tags that any of the server's disks has.
-	DiskTags []string
 	// MovesPerServer limits the moves that this server sends, and likewise those that it receives.
 	// MovesPerCluster applies while this server is the arbiter. Zero selects the default.
 	MovesPerServer, MovesPerCluster int

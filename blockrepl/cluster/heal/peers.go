@@ -47,14 +47,15 @@ type stored struct {
 // peer is the state of another server.
 type peer struct {
 	LinkState
-	since     time.Duration // when the link last came up or went down, or when this server started
-	lasted    time.Duration // how long its previous link was up; 0: there was none
-	returned  bool          // this link ended a noticeable absence
-	announced uint64        // the session on which it received this server's current profile
-	retry     backoff       // of that announcement
-	outage    string        // the mass outage that it is part of, or ""
-	inOutage  time.Duration // when it last was part of one; 0: not during this absence
-	diskTags  []string      // as it last announced them
+	since     time.Duration     // when the link last came up or went down, or when this server started
+	lasted    time.Duration     // how long its previous link was up; 0: there was none
+	returned  bool              // this link ended a noticeable absence
+	announced uint64            // the session on which it received this server's current profile
+	retry     backoff           // of that announcement
+	outage    string            // the mass outage that it is part of, or ""
+	inOutage  time.Duration     // when it last was part of one; 0: not during this absence
+	diskTags  []string          // as it last announced them
+	leaving   []record.VolumeID // likewise, the copies that must leave it; nil until it has
 
 	// Its answers to pollResyncsLocked.
 	resyncs         Resyncs
@@ -125,7 +126,7 @@ func (h *Healer) watchLinks() {
 			h.peers[id] = p
 		}
 		if p.LinkState != l {
-			next := peer{LinkState: l, since: now, lasted: p.lasted, diskTags: p.diskTags}
+			next := peer{LinkState: l, since: now, lasted: p.lasted, diskTags: p.diskTags, leaving: p.leaving}
 			if p.Session != 0 {
 				next.lasted = max(now-p.since, 1)
 				h.relapseLocked(id)
@@ -192,7 +193,7 @@ func (h *Healer) announce(ctx context.Context) {
 			sessions[id] = p.Session
 		}
 	}
-	q := Request{Do: doAnnounce, Profile: profile, DiskTags: h.settings.DiskTags}
+	q := Request{Do: doAnnounce, Profile: profile, DiskTags: h.diskTags, Leaving: h.leaving}
 	if len(sessions) > 0 && h.heals {
 		q.Absences = h.absencesLocked(h.Clock())
 	}
@@ -266,7 +267,7 @@ func (h *Healer) serversLocked() (list []placement.Server) {
 			list = append(list, placement.Server{ID: id.String(), Place: p.Place, Tags: p.Tags, DiskTags: diskTags, Unfit: cmp.Or(p.unfit(), trouble), Avoid: h.avoid[id] != 0})
 		}
 	}
-	add(h.ID, h.settings.DiskTags, "")
+	add(h.ID, h.diskTags, "")
 	for id, p := range h.peers {
 		if p.Session == 0 {
 			add(id, p.diskTags, "no link")

@@ -41,6 +41,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 		if server == nil { // it was retired
 			server = &peer{}
 		}
+		h.leavingLocked(&m, l.ID(), server.leaving)
 		if a, ok := absent[p.Server]; ok {
 			m.For, m.Stalled = now-a.since, now-h.advancedLocked(now, l, p, server, f.patience(m))
 			if m.Trouble == "" && m.Stalled >= f.MinGrace {

@@ -77,7 +77,7 @@ func TestOlderWitnessIsNamedAsTheObstacleToASwap(t *testing.T) {
 	s := newStage(t)
 	s.run(0, 0)
 	s.reply = Reply{Unfit: "has a former copy"}
-	err := s.h.invite(context.Background(), s.h.led[s.ID()], roster.Move{From: id("c"), To: id("b"), Cause: roster.Heal}, 0)
+	_, err := s.h.invite(context.Background(), s.h.led[s.ID()], roster.Move{From: id("c"), To: id("b"), Cause: roster.Heal}, Reservation{})
 	if err == nil || !strings.Contains(err.Error(), "upgrade it") {
 		t.Errorf("got %v", err)
 	}

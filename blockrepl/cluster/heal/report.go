@@ -34,6 +34,10 @@ type Report struct {
 	Orphans []string `json:"orphans,omitempty"`
 	// Copying holds the seconds left for each copy that is arriving.
 	Copying map[string]int64 `json:"copying,omitempty"`
+	// Local lists the moves between the server's disks.
+	Local []client.CopyMove `json:"local,omitempty"`
+	// Disks holds the disk of each of the server's copies, for Query.Plan.
+	Disks map[record.VolumeID]string `json:"disks,omitempty"`
 }
 
 // Led is a volume as its master reports it.
@@ -113,6 +117,14 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 		if st := v.Resyncing(); st != nil {
 			r.Copying[v.Name()] = int64(math.Ceil(st.LeftSeconds))
 		}
+	}
+	for _, st := range h.mover.Moves() {
+		if st.Ordered || st.Obstacle == "" { // the master reports the others
+			r.Local = append(r.Local, localMove(h.ID, st))
+		}
+	}
+	if q.Plan {
+		r.Disks = h.diskOfEach()
 	}
 	if q.Member != h.ID {
 		return r

@@ -22,6 +22,8 @@ type Request struct {
 	From        record.ServerID                 `json:"from"`
 	Profile     Profile                         `json:"profile,omitzero"`
 	DiskTags    []string                        `json:"disk_tags,omitempty"`
+	Leaving     []record.VolumeID               `json:"leaving,omitzero"` // nil: not known yet
+	Disk        DiskRequest                     `json:"disk,omitzero"`
 	Absences    Absences                        `json:"absences,omitzero"`
 	Resyncs     bool                            `json:"resyncs,omitempty"`
 	SlotRequest SlotRequest                     `json:"claim,omitzero"`
@@ -34,9 +36,9 @@ type Request struct {
 
 // The values of Request.Do, with the fields of the request and of the reply.
 const (
-	doAnnounce = "announce" // Profile, DiskTags, Absences
+	doAnnounce = "announce" // Profile, DiskTags, Leaving, Absences
 	doLoad     = "load"     // Reservation.Volume, Resyncs → Profile, Load, Unfit, Resyncs
-	doReserve  = "reserve"  // Reservation → as doLoad, and Swaps
+	doReserve  = "reserve"  // Reservation → as doLoad, and Swaps, Overcommitted
 	doRelease  = "release"  // Reservation
 	doSlots    = "claim"    // SlotRequest → Granted
 	doRosters  = "rosters"  // Volumes → Rosters, Removed
@@ -44,6 +46,10 @@ const (
 	doDrain    = "drain"    // Profile.Draining, for the receiver
 	doOrder    = "order"    // Orders
 	doBalance  = "level"    // Moves
+
+	doDisk      = "disk"       // Disk.Name → Disk
+	doDrainDisk = "drain-disk" // Disk.Name, Disk.On
+	doRelocate  = "relocate"   // Disk.Volume, and Disk.Name as its target
 )
 
 // Reply answers a Request.
@@ -57,6 +63,9 @@ type Reply struct {
 	Rosters map[record.VolumeID]roster.Roster `json:"rosters,omitempty"`
 	Removed map[record.VolumeID]uint64        `json:"removed,omitempty"` // each with its datadir.Entry.Change
 	Report  Report                            `json:"report,omitzero"`
+	Disk    DiskReport                        `json:"disk,omitzero"`
+	// Overcommitted names the disk of the reservation, if the copy passes its overcommit limit.
+	Overcommitted string `json:"overcommitted,omitempty"`
 }
 
 // Serve answers a request.
@@ -74,10 +83,12 @@ func (h *Healer) Serve(ctx context.Context, q Request) (r Reply, err error) {
 		r.Report = h.report(ctx, q.Query)
 	case doDrain:
 		h.setDraining(q.Profile.Draining)
+	case doDisk, doDrainDisk, doRelocate:
+		r.Disk, err = h.serveDisk(ctx, q.Do, q.Disk)
 	default:
 		return h.update(&q)
 	}
-	return r, nil
+	return r, err
 }
 
 // update serves the requests that only touch memory.
@@ -102,6 +113,12 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 		if p := h.peers[q.From]; p != nil && !slices.Equal(p.diskTags, q.DiskTags) {
 			p.diskTags = q.DiskTags
 			h.changedLocked()
+		}
+		if p := h.peers[q.From]; p != nil && q.Leaving != nil && (p.leaving == nil || !slices.Equal(p.leaving, q.Leaving)) {
+			if len(p.leaving)+len(q.Leaving) > 0 {
+				h.changedLocked()
+			}
+			p.leaving = q.Leaving
 		}
 		h.adoptLocked(h.Clock(), q.Absences)
 	case doRelease:

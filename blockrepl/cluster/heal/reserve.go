@@ -7,8 +7,10 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -25,16 +27,28 @@ type Reservation struct {
 	Number uint64       `json:"number,omitempty"`
 	// Witness is set if the server is the volume's witness, and is to become a copy.
 	Witness bool `json:"witness,omitempty"`
+	// Tags, SizeBytes and Heal choose the disk of a copy; see placement.Request. Masters of 0.2.0 send none of them.
+	Tags      []string `json:"tags,omitempty"`
+	SizeBytes int64    `json:"size_bytes,omitempty"`
+	Heal      bool     `json:"heal,omitempty"`
 }
 
 type heldReservation struct {
 	Reservation
 	until time.Duration
+	disk  string // "" for a witness, and after a restart
 }
 
 // load returns this server's profile and load, less the space that it has promised. The free space includes a
 // former copy of the given volume, which a new copy would overwrite.
-func (h *Healer) load(volume record.VolumeID) (r Reply) {
+func (h *Healer) load(volume record.VolumeID) Reply {
+	r := h.loadBesideMoves(volume)
+	h.mover.Charge(r.Load.Disks)
+	return r
+}
+
+// loadBesideMoves is load without the moves between this server's disks.
+func (h *Healer) loadBesideMoves(volume record.VolumeID) (r Reply) {
 	r.Load, r.Unfit = h.Host.Load(volume)
 	arrived := h.arrived()
 	h.mu.Lock()
@@ -47,14 +61,18 @@ func (h *Healer) load(volume record.VolumeID) (r Reply) {
 }
 
 // deductLocked completes a reply with the reservations of the volumes other than the given one.
-func (h *Healer) deductLocked(r *Reply, volume record.VolumeID, arrived map[record.VolumeID]int64) {
+func (h *Healer) deductLocked(r *Reply, volume record.VolumeID, arrived map[record.VolumeID]arrival) {
 	turns := 0
 	for id, held := range h.reservations {
-		if id != volume {
-			coming := max(0, held.Bytes-arrived[id])
-			r.Load.FreeBytes, turns = max(0, r.Load.FreeBytes-coming), turns+1
-			for i := range r.Load.Disks { // any of them may get the copy
-				r.Load.Disks[i].FreeBytes = max(0, r.Load.Disks[i].FreeBytes-coming)
+		if id == volume {
+			continue
+		}
+		a := arrived[id]
+		missing := max(0, held.Bytes-a.bytes)
+		r.Load.FreeBytes, turns = max(0, r.Load.FreeBytes-missing), turns+1
+		if d := placement.FindDisk(r.Load.Disks, cmp.Or(a.disk, held.disk)); d != nil {
+			if d.FreeBytes = max(0, d.FreeBytes-missing); a.disk == "" { // otherwise the load includes its image
+				d.SizeBytes += held.SizeBytes
 			}
 		}
 	}
@@ -72,6 +90,7 @@ func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.makeWay(ctx, want))
 	r.Load, r.Unfit = h.Host.Load(want.Volume)
 	r.Swaps = true
+	h.mover.Charge(r.Load.Disks)
 	arrived := h.arrived()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -81,13 +100,38 @@ func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
 	case refusal != nil:
 		r.Unfit = refusal.Error()
 	case r.Load.Busy:
-	case r.Load.FreeBytes < want.Bytes:
-		r.Unfit = "too little space"
 	default:
-		h.reservations[want.Volume] = &heldReservation{*want, h.Clock() + reservationTime}
-		signal(h.wake)
+		if disk := want.chooseDisk(&r); r.Unfit == "" {
+			h.reservations[want.Volume] = &heldReservation{*want, h.Clock() + reservationTime, disk}
+			signal(h.wake)
+		}
 	}
 	return r
+}
+
+// chooseDisk returns the disk for the new member, or sets r.Unfit. A witness gets none.
+func (want *Reservation) chooseDisk(r *Reply) string {
+	if want.Bytes == 0 && want.SizeBytes == 0 {
+		return ""
+	}
+	q := placement.Request{Tags: want.Tags, Bytes: want.Bytes, SizeBytes: want.SizeBytes, Heal: want.Heal}
+	d, err := placement.ChooseDisk((&placement.Server{Load: r.Load}).AllDisks(), r.Profile.Tags, q)
+	if none := new(placement.NoDiskError); errors.As(err, &none) {
+		r.Unfit = none.Closest().Why
+	} else if d.Excess(want.SizeBytes) > 0 {
+		r.Overcommitted = d.Name
+	}
+	return d.Name
+}
+
+// ReservedDisk returns the disk on which this server holds space for a new copy of the volume, or "".
+func (h *Healer) ReservedDisk(volume record.VolumeID) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if held := h.reservations[volume]; held != nil {
+		return held.disk
+	}
+	return ""
 }
 
 // makeWay returns an error if the volume still runs here. A copy that was replaced is set aside first.
@@ -103,13 +147,18 @@ func (h *Healer) makeWay(ctx context.Context, want *Reservation) error {
 	return nil
 }
 
-// arrived returns the bytes that each incoming copy holds so far.
-func (h *Healer) arrived() map[record.VolumeID]int64 {
-	bytes := map[record.VolumeID]int64{}
+// arrival is the image of an incoming copy so far.
+type arrival struct {
+	bytes int64
+	disk  string
+}
+
+func (h *Healer) arrived() map[record.VolumeID]arrival {
+	arrived, disks := map[record.VolumeID]arrival{}, sync.OnceValue(h.diskOfEach)
 	for _, v := range h.incoming() {
-		bytes[v.ID()] = v.DataBytes()
+		arrived[v.ID()] = arrival{v.DataBytes(), disks()[v.ID()]}
 	}
-	return bytes
+	return arrived
 }
 
 // incoming returns the local volumes that hold a reservation.
@@ -135,7 +184,7 @@ func (h *Healer) watchReservationsLocked(now time.Duration, volumes []observed) 
 		switch arriving := r.Move.To == h.ID || held != nil && held.Witness && slices.Contains(r.OutOfSync(), h.ID); {
 		case arriving && (o.view.Resync == nil || o.mayBeReplaced()):
 		case arriving && held == nil: // this server has restarted, and no longer knows how much is to come
-			h.reservations[o.ID()] = &heldReservation{Reservation{Volume: o.ID(), Bytes: o.view.Size}, now + reservationTime}
+			h.reservations[o.ID()] = &heldReservation{Reservation{Volume: o.ID(), Bytes: o.view.Size}, now + reservationTime, ""}
 		case arriving:
 			held.until = now + reservationTime
 		case held != nil && r.Compare(&roster.Roster{Epoch: held.Epoch, Number: held.Number}) > 0:

@@ -75,9 +75,14 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 		if next.From != move.From {
 			next.Cause = roster.Balance // the witness is in good order, so any other cause would cancel the move
 		}
-		switch err = h.invite(ctx, l, next, v.BytesOn(step.From)); {
+		var want Reservation
+		if q := v.Replacing(step.From); !q.Witness {
+			want = Reservation{Bytes: q.Bytes, Tags: q.Tags, SizeBytes: q.SizeBytes, Heal: leaver.Heal}
+		}
+		var overcommitted string
+		switch overcommitted, err = h.invite(ctx, l, next, want); {
 		case err == nil:
-			return h.propose(ctx, l, next)
+			return h.propose(ctx, l, next, overcommitted)
 		case ctx.Err() != nil:
 			return err
 		case errors.Is(err, placement.ErrBusy):
@@ -110,22 +115,22 @@ func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Serv
 }
 
 // invite reserves space on the move's new server, and has it add the volume or, if it is the witness, try out an
-// image. A server that fails to is avoided.
-func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, bytes int64) error {
+// image. A server that fails to is avoided. It returns Reply.Overcommitted.
+func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want Reservation) (overcommitted string, err error) {
 	r := &l.view.Config
 	from, _ := r.Member(m.From)
 	_, witness := r.Member(m.To)
-	want := Reservation{Volume: l.ID(), Bytes: bytes, Epoch: r.Epoch, Number: r.Number, Witness: witness}
+	want.Volume, want.Epoch, want.Number, want.Witness = l.ID(), r.Epoch, r.Number, witness
 	reply, err := h.ask(ctx, m.To, Request{Do: doReserve, Reservation: want})
 	switch {
 	case err != nil:
 	case witness && !reply.Swaps:
 		h.release(ctx, l, m.To)
-		return errors.New("older version, whose witness cannot become a copy: upgrade it")
+		return "", errors.New("older version, whose witness cannot become a copy: upgrade it")
 	case reply.Unfit != "":
-		return errors.New(reply.Unfit)
+		return "", errors.New(reply.Unfit)
 	case reply.Load.Busy:
-		return placement.ErrBusy
+		return "", placement.ErrBusy
 	default:
 		adding, cancel := context.WithTimeout(ctx, inviteTimeouts*h.PeerTimeout)
 		defer cancel()
@@ -139,16 +144,16 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, bytes 
 		h.avoid[m.To] = h.Clock() + avoidTime
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		return errors.New("no answer in time")
+		return "", errors.New("no answer in time")
 	}
-	return err
+	return reply.Overcommitted, err
 }
 
 func (h *Healer) release(ctx context.Context, l *ledVolume, at record.ServerID) {
 	_, _ = h.ask(ctx, at, Request{Do: doRelease, Reservation: Reservation{Volume: l.ID()}}) // otherwise it expires
 }
 
-func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move) error {
+func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, overcommitted string) error {
 	if err := l.Move(ctx, replica.Move{Start: m, Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}); err != nil {
 		h.release(ctx, l, m.To)
 		return err
@@ -162,8 +167,13 @@ func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move) error
 	} else if m.From != l.decision.Move.From {
 		why += fmt.Sprintf(", and only %s can take its copy", m.From)
 	}
+	if overcommitted != "" {
+		why += fmt.Sprintf("; the new copy passes the overcommit limit of %s/%s", m.To, overcommitted)
+	}
 	h.Logger.Info("replacing a member", "volume", l.Name(), "from", m.From.String(), "to", m.To.String(), "reason", why)
-	h.Host.Event(l.event(client.EventMove, m, text, why))
+	e := l.event(client.EventMove, m, text, why)
+	e.Warn = overcommitted != ""
+	h.Host.Event(e)
 	return nil
 }
 

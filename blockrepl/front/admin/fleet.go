@@ -40,6 +40,7 @@ func (d *API) fleetCommands() {
 		answerOrRefuse(w, report, err)
 	})
 	fleetCommand(d, "drain", (*heal.Healer).Drain)
+	fleetCommand(d, "drain-disk", (*heal.Healer).DrainDisk)
 	fleetCommand(d, "heal", (*heal.Healer).Heal)
 	fleetCommand(d, "level", func(h *heal.Healer, ctx context.Context, q client.LevelRequest) (client.MoveReport, error) {
 		attached := map[[2]string]bool{}

@@ -58,6 +58,12 @@ type fleetVolume struct {
 // inFleet runs body with n running servers, which are dealt into three zones.
 func inFleet(t *testing.T, seed uint64, n, limit int, body func(f *fleet)) {
 	t.Helper()
+	inFleetOf(t, seed, n, limit, func(*machine) {}, body)
+}
+
+// inFleetOf is inFleet, with machines that equip may change before their first start.
+func inFleetOf(t *testing.T, seed uint64, n, limit int, equip func(*machine), body func(f *fleet)) {
+	t.Helper()
 	inBubble(t, seed, n, func(w *world) {
 		ctx, cancel := context.WithCancel(context.Background())
 		f := &fleet{world: w, limit: limit, ctx: ctx, faults: make([]faults, n)}
@@ -70,6 +76,7 @@ func inFleet(t *testing.T, seed uint64, n, limit int, body func(f *fleet)) {
 		}()
 		for i := range f.faults {
 			f.faults[i].capacity.Store(-1)
+			equip(w.machines[i])
 		}
 		w.change = func(m *machine, o *server.Options) {
 			o.Volumes, o.Files = nil, smallImageDisk{o.Files, &f.faults[m.i].capacity}

@@ -41,6 +41,8 @@ type machine struct {
 	boots uint64
 	wall  atomic.Int64 // nanoseconds; the error of its wall clock
 
+	drives *drives // nil: its images lie in the data directory
+
 	read    []byte       // the last full read of a client there
 	rotten  []record.Seq // of which a bit was flipped; only the schedule looks at it
 	damaged atomic.Bool  // its disk lost fsynced data; until it is healthy again
@@ -190,6 +192,7 @@ func (m *machine) options(p *process) server.Options {
 	if w.change != nil {
 		w.change(m, &o)
 	}
+	m.drives.install(p, &o)
 	return o
 }
 
@@ -202,8 +205,10 @@ func (p *process) die(keep int, silent bool) {
 		p.port.kill(silent)
 		m := p.m
 		rng := rand.New(rand.NewPCG(m.w.seed, 'c'<<40|uint64(m.i)<<32|m.boots))
-		p.left = p.disk.cut(keep, rng)
-		close(p.gone)
+		m.drives.cut(keep, rng, func() {
+			p.left = p.disk.cut(keep, rng)
+			close(p.gone)
+		})
 		p.resume()
 		m.w.tracef("%s dies; %d%% of what was not synced is kept", m.name, keep)
 	})

@@ -181,6 +181,9 @@ func (s *Set) Vacant(handle string) (vacant, empty bool) {
 // Spare returns a second handle for a copy, under which its next image can be filled. A start deletes that image.
 func Spare(handle string) string { return handle + spareSuffix }
 
+// IsSpare reports whether a handle is one of Spare.
+func IsSpare(handle string) bool { return strings.HasSuffix(handle, spareSuffix) }
+
 // Place makes a vacant handle a link to a new image on a disk. Open with Create then creates the image. For Data,
 // Place does nothing.
 func (s *Set) Place(handle, disk string) error {

@@ -354,6 +354,26 @@ func (s *Set) SetDraining(name string, on bool) error {
 	return err
 }
 
+// Draining returns the names of the disks that are being drained. It does not touch them.
+func (s *Set) Draining() (names []string) {
+	for _, r := range s.memoryOf(s.all()) {
+		if r.Draining {
+			names = append(names, r.Name)
+		}
+	}
+	return names
+}
+
+// Tags returns the sorted tags of all disks. It does not touch them.
+func (s *Set) Tags() (tags []string) {
+	for _, d := range s.all() {
+		now, _ := s.snapshot(d)
+		tags = append(tags, now.Tags...)
+	}
+	slices.Sort(tags)
+	return slices.Compact(tags)
+}
+
 // Several reports whether the server has disks other than Data.
 func (s *Set) Several() bool { return len(s.all()) > 0 }
 

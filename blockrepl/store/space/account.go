@@ -49,13 +49,13 @@ const (
 type Account struct {
 	w      *Watch
 	volume Volume
-	image  Image  // nil if this server has none
-	dir    string // the image's directory
+	image  Image // nil if this server has none
 	full   [parts]atomic.Bool
 	asked  record.Seq // applied number at the last refresh, or neverAsked; owned by the Watch
 
 	// Guarded by w.mu.
-	reported bool // the volume has received last
+	dir      string // the image's directory
+	reported bool   // the volume has received last
 	last     replica.Space
 	still    *image.SpaceNeed // how much the image can still grow, as of the last refresh
 }
@@ -71,6 +71,14 @@ func (w *Watch) Add(v Volume, img Image, dir string) *Account {
 	w.accounts = append(w.accounts, r)
 	w.mu.Unlock()
 	return r
+}
+
+// Moved notes that the image lies in another directory or pool from now on.
+func (r *Account) Moved(dir string) {
+	r.w.mu.Lock()
+	r.dir, r.reported = dir, false
+	r.w.mu.Unlock()
+	r.refresh()
 }
 
 // Close unregisters the account. A check in progress may still call the volume.

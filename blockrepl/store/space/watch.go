@@ -179,19 +179,22 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 		now.Image.Bytes = boundless // all of it is allocated
 		return now, 1
 	}
-	n, asked := seen.free[r.dir]
+	w.mu.Lock()
+	dir := r.dir
+	w.mu.Unlock()
+	n, asked := seen.free[dir]
 	if !asked {
 		var err error
-		if n, err = w.Free(r.dir); err != nil {
-			w.Logger.Debug("free space not known", "dir", r.dir, "err", err)
+		if n, err = w.Free(dir); err != nil {
+			w.Logger.Debug("free space not known", "dir", dir, "err", err)
 			n = boundless
 		}
-		seen.free[r.dir] = n
+		seen.free[dir] = n
 	}
 	var still image.SpaceNeed
 	still, reserve, takers = w.reserve(r, seen)
 	seen.reserve[still.FileSystem] = max(seen.reserve[still.FileSystem], reserve)
-	if isPool(r.dir) {
+	if isPool(dir) {
 		takers *= poolParts
 	}
 	// When space is short, keep a fully allocated image allocated. Blocks freed by TRIM could be taken by
@@ -204,7 +207,7 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 	}
 	if n-reserve < now.Free {
 		now.Free = max(1, n-reserve)
-		now.Disk = wire.Disk{Free: min(n, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: r.dir}
+		now.Disk = wire.Disk{Free: min(n, record.MaxSize), Need: reserve + replica.SpaceReserve, Path: dir}
 	}
 	return now, takers
 }

@@ -1,0 +1,147 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `disk drain`, at any server. Does: passes the order to the disk's server, and merges that server's
+// report with those of the masters. Goes to: the operator.
+
+// askDisk sends a request about a disk to its server.
+func (h *Healer) askDisk(ctx context.Context, server, do string, q DiskRequest) (id record.ServerID, r DiskReport, err error) {
+	id, link, err := h.server(server)
+	switch {
+	case err != nil:
+		return id, r, err
+	case h.Profile(id).Door:
+		return id, r, fmt.Errorf("%w: server %s is only a door, and has no disks", lifecycle.ErrNotFound, id)
+	case id != h.ID && link.Session == 0:
+		return id, r, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl heal %[1]s --all-volumes`", id)
+	}
+	if link.Mute != MuteOld {
+		load, err := h.ask(ctx, id, Request{Do: doLoad})
+		if err != nil {
+			return id, r, err
+		}
+		if len(load.Load.Disks) > 0 {
+			reply, err := h.ask(ctx, id, Request{Do: do, Disk: q})
+			return id, reply.Disk, err
+		}
+	}
+	return id, r, fmt.Errorf("server %s runs an older version, which has one disk: upgrade it, or type `blockrepl server drain %[1]s`", id)
+}
+
+// DrainDisk serves client.Client.DrainDisk.
+func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out client.MoveReport, err error) {
+	out.Moves = []client.CopyMove{}
+	switch {
+	case q.DryRun && q.Undo:
+		return out, fmt.Errorf("%w: undo has no dry run", lifecycle.ErrBadRequest)
+	case !q.DryRun:
+		_, _, err = h.askDisk(ctx, q.Server, doDrainDisk, DiskRequest{Name: q.Disk, On: !q.Undo})
+		return out, err
+	}
+	id, disk, err := h.askDisk(ctx, q.Server, doDisk, DiskRequest{Name: q.Disk})
+	if err != nil {
+		return out, err
+	}
+	var all Report
+	var plan []placement.Move
+	if disk.leaves() {
+		all, _, out.Silent = h.collect(ctx, Query{Member: id, Plan: true})
+		var volumes []placement.Volume
+		for _, v := range all.Led {
+			if slices.ContainsFunc(disk.Copies, func(c relocate.Status) bool { return c.ID == v.ID && c.Obstacle != "" }) {
+				volumes = append(volumes, v.Volume)
+			}
+		}
+		plan = placement.Drain(h.Survey(ctx), volumes, q.Server, h.rng())
+	}
+	out.Moves, out.Removed = disk.moves(id, &all, planned(plan, roster.Drain)), disk.Kept
+	for i := range out.Moves {
+		if m := &out.Moves[i]; m.State != client.MoveBlocked {
+			m.State = client.MovePlanned
+		}
+	}
+	return out, nil
+}
+
+// diskMoves is Moves for one disk. A server that is away counts as silent, since the drain continues after its restart.
+func (h *Healer) diskMoves(ctx context.Context, server, name string) (out client.MoveReport, err error) {
+	if id, link, err := h.server(server); err == nil && id != h.ID && link.Session == 0 {
+		return client.MoveReport{Moves: []client.CopyMove{}, Silent: []string{server}}, nil
+	}
+	id, disk, err := h.askDisk(ctx, server, doDisk, DiskRequest{Name: name})
+	if err != nil {
+		return out, err
+	}
+	var all Report
+	if disk.leaves() {
+		all, _, out.Silent = h.collect(ctx, Query{Member: id})
+	}
+	out.Moves, out.Removed = disk.moves(id, &all, all.ledMoves(id, true)), disk.Kept
+	for i := 0; i < len(out.Moves) && !disk.Draining; i++ {
+		m := &out.Moves[i]
+		m.State, m.Reason, m.Next = client.MoveBlocked, "the disk is not being drained", "blockrepl disk drain "+server+"/"+name
+	}
+	return out, nil
+}
+
+// leaves reports whether a copy must leave the server.
+func (r *DiskReport) leaves() bool {
+	return slices.ContainsFunc(r.Copies, func(c relocate.Status) bool { return c.Obstacle != "" })
+}
+
+// moves returns an entry for each copy on the disk. elsewhere has the moves to other servers.
+func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []client.CopyMove) []client.CopyMove {
+	list := []client.CopyMove{}
+	elsewhere = append(elsewhere, all.unled(server.String())...)
+	for _, c := range r.Copies {
+		m := localMove(server, c)
+		switch i := slices.IndexFunc(elsewhere, func(o client.CopyMove) bool { return o.Volume == c.Volume }); {
+		case c.Obstacle == "":
+		case i < 0 && all.Held != nil:
+			m.Reason, m.Next = "it is a former copy; "+m.Reason, fmt.Sprintf("blockrepl volume remove %s --copy %s", c.Volume, server)
+		case i >= 0:
+			if m = elsewhere[i]; m.From == server.String() {
+				m.FromDisk = c.From
+			}
+			if m.State == client.MoveBlocked {
+				m.Reason = c.Obstacle + "; " + m.Reason
+			}
+		}
+		list = append(list, m)
+	}
+	for _, name := range r.Strays {
+		m := localMove(server, relocate.Status{Volume: name, From: r.Name, Obstacle: "no running volume uses this image"})
+		m.Next = "wait if a clone is being made; otherwise see: blockrepl status"
+		list = append(list, m)
+	}
+	slices.SortFunc(list, func(a, b client.CopyMove) int { return cmp.Compare(a.Volume, b.Volume) })
+	return list
+}
+
+// localMove describes a move between two disks of a server.
+func localMove(server record.ServerID, st relocate.Status) client.CopyMove {
+	m := copyMove(st.Volume, roster.Move{From: server, To: server, Cause: roster.Drain}, client.MoveWaiting)
+	m.FromDisk, m.ToDisk, m.DataBytes, m.LeftSeconds = st.From, st.To, st.DataBytes, st.LeftSeconds
+	if st.Ordered {
+		m.Cause = roster.Balance.String()
+	}
+	if st.Obstacle != "" {
+		m.State, m.Reason, m.To, m.ToDisk = client.MoveBlocked, st.Obstacle, "", ""
+	} else if st.Running {
+		m.State = client.MoveRunning
+	}
+	return *m
+}

@@ -1,0 +1,200 @@
+package heal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a disk of this server that is being drained, and the operator's plan to level the disks. Does: has
+// package relocate move the copies between this server's disks. Goes to: the masters, to which it announces the
+// copies that fit on none. They replace those like the copies of a draining server.
+
+// Storage is the disks of a Healer's server.
+type Storage interface {
+	// Draining returns the disks that are being drained. It does not block.
+	Draining() []string
+	// Tags returns the tags that any disk has, sorted. It does not block.
+	Tags() []string
+	// Drain durably starts or ends the drain of a disk.
+	Drain(disk string, on bool) error
+	// Images lists the images of running and removed volumes.
+	Images() []Image
+	// Strays names the other images on a disk: of volumes that do not run, and of unfinished clones.
+	Strays(disk string) []string
+	// Prepare creates a blank image for a running copy on another disk.
+	Prepare(ctx context.Context, volume record.VolumeID, disk string) (relocate.Target, error)
+}
+
+// Image is the data of a volume on a disk.
+type Image struct {
+	ID         record.VolumeID
+	Name, Disk string
+	Kept       *client.KeptVolume // nil unless it is a removed volume or a former copy
+}
+
+// DiskRequest concerns a disk of the receiver.
+type DiskRequest struct {
+	Name   string          `json:"name"`
+	On     bool            `json:"on,omitempty"`
+	Volume record.VolumeID `json:"volume,omitzero"`
+}
+
+// DiskReport lists the contents of a disk.
+type DiskReport struct {
+	Name     string              `json:"name"`
+	Draining bool                `json:"draining,omitempty"`
+	Copies   []relocate.Status   `json:"copies,omitempty"`
+	Kept     []client.KeptVolume `json:"kept,omitempty"`
+	Strays   []string            `json:"strays,omitempty"`
+}
+
+// runMover drives the moves between this server's disks until ctx ends.
+func (h *Healer) runMover(ctx context.Context) {
+	for pause := h.PeerTimeout; sleep(ctx, pause, h.wakeMover); {
+		if pause = h.PeerTimeout; h.mover.Round(ctx, h.MovesPerServer()) {
+			pause /= activeParts
+		}
+		leaving := []record.VolumeID{}
+		for _, m := range h.mover.Moves() {
+			if m.Obstacle != "" && !m.Ordered {
+				leaving = append(leaving, m.ID)
+			}
+		}
+		tags := h.Storage.Tags()
+		h.mu.Lock()
+		if h.leaving == nil || !slices.Equal(h.leaving, leaving) || !slices.Equal(h.diskTags, tags) {
+			h.leaving, h.diskTags = leaving, tags
+			h.reannounceLocked()
+		}
+		h.mu.Unlock()
+	}
+}
+
+// leavingLocked fills in whether a member's copy must leave its server. list is nil until the server has said so.
+func (h *Healer) leavingLocked(m *MemberCondition, volume record.VolumeID, list []record.VolumeID) {
+	m.Leaving, m.MayBeLeaving = slices.Contains(list, volume), list == nil && h.justStarted(h.Clock())
+}
+
+// diskOfEach returns the disk of each copy that this server serves.
+func (h *Healer) diskOfEach() map[record.VolumeID]string {
+	disks := map[record.VolumeID]string{}
+	for _, im := range h.Storage.Images() {
+		if im.Kept == nil {
+			disks[im.ID] = im.Disk
+		}
+	}
+	return disks
+}
+
+// copies describes the images that match, apart from those that are only kept.
+func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []relocate.Copy) {
+	images := slices.DeleteFunc(h.Storage.Images(), func(im Image) bool { return im.Kept != nil || !match(im) })
+	var ids []record.VolumeID
+	for _, im := range images {
+		ids = append(ids, im.ID)
+	}
+	known := map[record.VolumeID]relocate.Copy{}
+	for _, o := range observe(ctx, h.find(ids...)) {
+		c := relocate.Copy{Tags: placement.Split(o.view.Config.Tags), SizeBytes: o.view.Size}
+		if o.view.State == health.FailedHere {
+			c.Unreadable = "its image has failed"
+		} else {
+			c.DataBytes = o.DataBytes()
+		}
+		known[o.ID()] = c
+	}
+	for _, im := range images {
+		c, ok := known[im.ID]
+		c.ID, c.Name, c.Disk, c.Silent = im.ID, im.Name, im.Disk, !ok
+		list = append(list, c)
+	}
+	return list
+}
+
+// serveDisk answers the requests about one disk.
+func (h *Healer) serveDisk(ctx context.Context, do string, q DiskRequest) (r DiskReport, err error) {
+	disks, tags := moverHost{h}.Disks()
+	if placement.FindDisk(disks, q.Name) == nil && q.Name != placement.DefaultDisk { // that one is not listed while it is unused
+		return r, fmt.Errorf("%w: server %s has no disk %q; see `blockrepl disk list`", lifecycle.ErrNotFound, h.ID, q.Name)
+	}
+	r.Name, r.Draining = q.Name, slices.Contains(h.Storage.Draining(), q.Name)
+	switch do {
+	case doDrainDisk:
+		defer signal(h.wakeMover)
+		return r, h.drainDisk(q.Name, q.On, r.Draining)
+	case doRelocate:
+		defer signal(h.wakeMover)
+		for _, c := range h.copies(ctx, func(im Image) bool { return im.ID == q.Volume && im.Disk != q.Name }) {
+			h.mover.Order(c, q.Name)
+		}
+		return r, nil
+	}
+	moves := h.mover.Moves()
+	copies := h.copies(ctx, func(im Image) bool { return im.Disk == q.Name })
+	h.mover.Charge(disks)
+	for _, st := range relocate.Plan(disks, tags, copies) {
+		if i := slices.IndexFunc(moves, func(m relocate.Status) bool { return m.ID == st.ID && m.From == q.Name }); i >= 0 {
+			st = moves[i]
+		}
+		r.Copies = append(r.Copies, st)
+	}
+	r.Strays = h.Storage.Strays(q.Name)
+	for _, im := range h.Storage.Images() {
+		if im.Disk == q.Name && im.Kept != nil {
+			r.Kept = append(r.Kept, *im.Kept)
+		}
+	}
+	return r, nil
+}
+
+func (h *Healer) drainDisk(name string, on, was bool) error {
+	if err := h.Storage.Drain(name, on); err != nil || on == was {
+		return err
+	}
+	e := client.StateChange{Kind: client.EventDiskDraining, Text: "disk " + name + " is being drained", Args: map[string]string{"disk": name}}
+	if !on {
+		e.Kind, e.Text = client.EventDiskUndrained, "disk "+name+" accepts copies again"
+	}
+	h.Host.Event(e)
+	return nil
+}
+
+// moverHost implements relocate.Host.
+type moverHost struct{ *Healer }
+
+func (h moverHost) Draining() []string         { return h.Storage.Draining() }
+func (h moverHost) Go(f func(context.Context)) { h.Host.Go(f) }
+
+func (h moverHost) Disks() ([]placement.Disk, []string) {
+	r := h.loadBesideMoves(record.VolumeID{})
+	return (&placement.Server{Load: r.Load}).AllDisks(), r.Profile.Tags
+}
+
+func (h moverHost) Copies(ctx context.Context, disks []string) []relocate.Copy {
+	return h.copies(ctx, func(im Image) bool { return slices.Contains(disks, im.Disk) })
+}
+
+func (h moverHost) Prepare(ctx context.Context, c relocate.Copy, disk string) (relocate.Target, error) {
+	h.Logger.Info("moving a copy to another disk", "volume", c.Name, "from", c.Disk, "to", disk, "bytes", c.DataBytes)
+	return h.Storage.Prepare(ctx, c.ID, disk)
+}
+
+func (h moverHost) Ended(st relocate.Status, err error) {
+	defer signal(h.wakeMover)
+	e := client.StateChange{Volume: st.Volume, Kind: client.EventRelocated, Text: fmt.Sprintf("the copy has moved from disk %s to %s", st.From, st.To),
+		Args: map[string]string{"from": st.From, "to": st.To}}
+	if err != nil {
+		e.Kind, e.Text, e.Warn = client.EventNotRelocated, fmt.Sprintf("the copy stays on disk %s, and has not moved to %s: %v", st.From, st.To, err), !errors.Is(err, relocate.ErrCanceled)
+		e.Args["reason"] = err.Error()
+	}
+	h.Host.Event(e)
+}

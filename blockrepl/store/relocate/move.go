@@ -1,0 +1,122 @@
+package relocate
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+)
+
+// Steps 3 to 5 of a move: copy, converge, switch.
+
+const (
+	// switchBytes is how much may be left to copy when changes begin to wait for the switch.
+	switchBytes = 4 << 20
+	// syncBytes is how much is written between two fsyncs of the target, so that the fsyncs of other volumes on that
+	// disk never queue behind more. Its free space is checked as often.
+	syncBytes = 16 << 20
+	// passesMax bounds the passes of one attempt. Each halves the rest, starts the throttle, or tries to switch.
+	passesMax = 100
+)
+
+var errTooSlow = errors.New("the new disk cannot keep up with the volume's writes")
+
+// Target is the new file or logical volume of a copy.
+type Target interface {
+	// Images returns the copy's image, and the blank one on the new disk.
+	Images() (from, to *image.Image)
+	// CheckSpace returns an error if the new disk is about to be full.
+	CheckSpace() error
+	// Commit is the argument of image.Mirror.Switch.
+	Commit() (moved bool, err error)
+	// Close closes the second image, and deletes the file that the copy does not use. If that fails, the server deletes it later.
+	Close()
+}
+
+// progress is the state of a move, for other goroutines.
+type progress struct {
+	written atomic.Int64 // bytes
+}
+
+// move is one attempt to move a copy.
+type move struct {
+	Target
+	*progress
+	mirror   *image.Mirror
+	patience time.Duration
+	limit    int64 // the argument of image.Mirror.Throttle
+	unsynced int64 // bytes
+}
+
+// run returns nil once the copy uses the target. Changes wait for patience at most.
+func run(ctx context.Context, t Target, patience time.Duration, p *progress) (err error) {
+	from, to := t.Images()
+	m := &move{Target: t, progress: p, patience: patience / 4, limit: image.NoLimit}
+	if m.mirror, err = from.Mirror(to); err != nil {
+		return err
+	}
+	defer m.mirror.Close()
+	defer context.AfterFunc(ctx, m.mirror.Close)() // at once, even if the target hangs
+	before := int64(image.NoLimit)
+	for range passesMax {
+		if err := m.pass(ctx); err != nil {
+			return err
+		}
+		if err := errors.Join(m.mirror.Sync(), from.Sync()); err != nil { // so that the switch has little to write
+			return err
+		}
+		left := m.mirror.Left()
+		switch {
+		case left <= switchBytes || m.limit == switchBytes:
+			if done, err := m.trySwitch(ctx); done || err != nil {
+				return err
+			}
+			m.patience, left = min(2*m.patience, patience), image.NoLimit
+			m.throttle(image.NoLimit)
+			clock.Sleep(ctx, m.patience) // the image catches up
+		case left > before/2:
+			m.throttle(min(m.limit, left))
+		}
+		before = left
+	}
+	return errTooSlow
+}
+
+func (m *move) throttle(limit int64) {
+	m.limit = limit
+	m.mirror.Throttle(limit, m.patience)
+}
+
+// pass copies to the end of a pass. Under the throttle, each byte that it copies allows half a byte of changes.
+func (m *move) pass(ctx context.Context) error {
+	for ctx.Err() == nil {
+		step, err := m.mirror.Next()
+		if err != nil || step.Bytes == 0 {
+			return err
+		}
+		if m.limit != image.NoLimit && m.limit > switchBytes {
+			m.throttle(max(switchBytes, m.limit-step.Bytes/2))
+		}
+		m.written.Add(step.Written)
+		if m.unsynced += step.Written; m.unsynced >= syncBytes {
+			if m.unsynced, err = 0, errors.Join(m.mirror.Sync(), m.CheckSpace()); err != nil {
+				return err
+			}
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// trySwitch returns false if a change slips through, because the disks take longer than its patience.
+func (m *move) trySwitch(ctx context.Context) (done bool, err error) {
+	m.throttle(0)
+	for try := 0; try < 2 && !done && err == nil; try++ { // one change may have been under way
+		if err = m.pass(ctx); err == nil {
+			done, err = m.mirror.Switch(m.Commit)
+		}
+	}
+	return done, err
+}
