@@ -138,7 +138,7 @@ func (a *attachment) onDeadLink(ctx context.Context) (err error) {
 // stayIfSlow makes the current server the next to try if the kernel's timer may have ended the connection and the
 // server is alive. leaveSilent decides whether it is more than slow.
 func (a *attachment) stayIfSlow(ctx context.Context) {
-	if a.leaving || time.Since(a.connected) < a.config().timeout {
+	if a.leaving || time.Since(a.connected) < a.usualConfig().timeout {
 		return
 	}
 	if i := slices.Index(a.servers(), a.server); i >= 0 && greets(ctx, a.server) {
