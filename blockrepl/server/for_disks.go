@@ -65,12 +65,7 @@ func (s *Server) emitDiskChange(d disks.Disk) {
 
 // nameOfImage returns the name by which commands know the volume with that handle.
 func (s *Server) nameOfImage(handle string) string {
-	for _, e := range s.lifecycle.Removed() {
-		if e.Aside(e.Path(s.opt.DataDir)) == handle {
-			return e.Aside(e.Name)
-		}
-	}
-	return cmp.Or(lifecycleServer{s}.ImageOf(handle), strings.TrimSuffix(filepath.Base(handle), ".img"))
+	return cmp.Or(lifecycleServer{s}.ImageOf(handle), disks.NameIn(s.lifecycle.Removed(), s.opt.DataDir, handle))
 }
 
 // fittingDisks returns the disks as placement sees them. The free space includes a former copy of the given volume.
@@ -339,6 +334,7 @@ func (c diskCopy) InSync(ctx context.Context) bool {
 // Close is like replaceWitness: the successor must see everything that the volume has stored.
 func (c diskCopy) Close() {
 	v, s := c.v, c.v.s
+	_ = v.img.Close() // first, since the links must not wait for its disk; it has failed anyway
 	s.links.Exchange(func() peer.Volume {
 		if s.running.Err() != nil || !slices.Contains(s.all(), v) {
 			return nil

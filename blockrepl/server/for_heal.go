@@ -201,7 +201,10 @@ func (h healHost) Load(volume record.VolumeID) (load placement.Load, unfit strin
 	switch {
 	case load.Volumes >= datadir.VolumesMax:
 		unfit = "too many volumes"
-	case slices.ContainsFunc(s.FullDisks(), func(d wire.Disk) bool { return free < d.Need || h.journalIsFull(d) }):
+	case slices.ContainsFunc(s.FullDisks(), func(d wire.Disk) bool {
+		_, separate := s.disks.At(d.Path) // then only that disk is unfit
+		return !separate && free < d.Need || h.journalIsFull(d)
+	}):
 		unfit, load.Full = "full disk", true
 	}
 	if !volume.IsZero() {

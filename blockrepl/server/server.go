@@ -284,8 +284,8 @@ func (s *Server) CheckReach(id record.ServerID) error {
 }
 
 // Stop shuts down in the order documented on Server. With handover, a master first asks a live in-sync slave
-// to take over. Client connections are closed without a reply. Stop returns within ten seconds unless a disk
-// hangs; ctx can only shorten that. Later calls wait for the first.
+// to take over. Client connections are closed without a reply. Stop returns within ten seconds unless the data
+// directory or an image outside Options.Disks hangs; ctx can only shorten that. Later calls wait for the first.
 func (s *Server) Stop(ctx context.Context, handover bool) error {
 	if s.stopping.Swap(true) { // not a sync.Once: virtual time stands still while a goroutine waits for a mutex
 		<-s.stopped
@@ -300,6 +300,7 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 	}
 	s.stopOpening()
 	s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
+	defer time.AfterFunc(handoverTimeout+drainTimeout, s.disks.Close).Stop() // releases the calls that hang
 	s.drain(ctx, handover)
 	s.stopErr = s.closeAll(ctx.Err() == nil)
 	s.opt.Logger.Info("server stopped", "server", s.opt.ID.String())

@@ -17,8 +17,8 @@ func checkCommand() *cli.Command {
 		Usage:     "check a configuration without starting",
 		UsageText: "blockrepl check --config FILE\n   blockrepl check FILE FILE FILE",
 		Description: `Checks the configuration by the rules of "serve": first the text, then what it names on
-this host, such as the data directory, keys, certificates and images. A mistake in one
-volume fails the check, although "serve" would start the others.
+this host, such as the data directory, disks, keys, certificates and images. A mistake in
+one volume or disk fails the check, although "serve" would start the others.
 
 It reads the journal as a start does. That may take a while after a crash, and no server
 can start on it meanwhile. Nothing is created or changed.
@@ -99,7 +99,7 @@ func check(c *cli.Context) error {
 	if here {
 		problems := []error(nil)
 		if c.Bool("reload") {
-			notes = daemon.PreviewReload(c.Context, configs[0])
+			notes = append(daemon.PreviewReload(c.Context, configs[0]), configs[0].DiskNotes()...)
 			problems = configs[0].CheckReload(func(string) bool { return true })
 			if !c.Bool("ignore-ended") {
 				problems = append(problems, configs[0].InvalidCertificates(time.Now())...)

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal"
@@ -58,6 +59,8 @@ type removeReport struct {
 	client.JournalInfo
 	Image   string `json:"image"` // the image at the default path; "" if there is none
 	Removed bool   `json:"removed"`
+	// ImageOnDisk is the file or logical volume to which Image is a link, if it is on one of the server's disks.
+	ImageOnDisk string `json:"image_on_disk,omitempty"`
 }
 
 func journalRemove(c *cli.Context) error {
@@ -78,6 +81,9 @@ func journalRemove(c *cli.Context) error {
 	}
 	if v := (&config.Volume{Name: log.Name}); exists(v.ImagePath(data)) {
 		r.Image = v.ImagePath(data)
+		if target, linked := disks.Linked(r.Image); linked {
+			r.ImageOnDisk = target
+		}
 	}
 	if !c.Bool("dry-run") {
 		if err := dropLog(data, log); err != nil {
@@ -109,6 +115,9 @@ func (r *removeReport) print(w io.Writer) error {
 	_, err := fmt.Fprintf(w, "%s (%s): %s: %s\n", r.Volume, r.UUID, verb, what)
 	if err == nil && r.Image != "" {
 		_, err = fmt.Fprintf(w, "its image is still there: %s\n", r.Image)
+	}
+	if err == nil && r.ImageOnDisk != "" {
+		_, err = fmt.Fprintf(w, "that is a link; the space is taken by %s\n", r.ImageOnDisk)
 	}
 	return err
 }

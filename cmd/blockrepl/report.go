@@ -18,6 +18,8 @@ import (
 
 	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/redact"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -43,8 +45,8 @@ func reportCommand() *cli.Command {
 		Usage:     "write an archive for a bug report",
 		UsageText: "blockrepl report [--output FILE] [--log FILE] [--config FILE]",
 		Description: `Writes one .tar.gz with the versions, the status and events of the cluster, and this
-host's metrics, log and configuration. It sends nothing anywhere, and only you can read
-the file. If the server is down, it takes the events from the data directory.
+host's metrics, log, disks and configuration. It sends nothing anywhere, and only you can
+read the file. If the server is down, it takes the events from the data directory.
 
 It omits keys, tokens, credentials, the archive's address, the hook's command and output,
 the environment, and the content of volumes. It keeps names and addresses of servers,
@@ -131,6 +133,9 @@ func collectReport(c *cli.Context) *bugReport {
 		if text, err := readEnd(filepath.Join(cmp.Or(running.Data, data), name)); name == "events" || err == nil {
 			r.add(name+".txt", text, err)
 		}
+	}
+	if text, err := disks.Describe(disks.OS{Files: datadir.OSFiles{}}, cmp.Or(running.Data, data)); text != "" {
+		r.add("disks.txt", text, err)
 	}
 	for i, path := range c.StringSlice("log") {
 		text, err := readEnd(path)

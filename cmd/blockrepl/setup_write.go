@@ -54,6 +54,13 @@ moves_per_cluster = {{.}}
 {{- with .Shared.Balance}}
 balance = "{{.}}"
 {{- end}}
+{{- if not .Self.Door}}
+
+# To keep the images on several disks, add one table for each; see docs/disks.md.
+# [[disk]]
+# name = "nvme0"
+# path = "/srv/blockrepl/nvme0"
+{{- end}}
 {{range .Servers}}
 [[server]]
 id   = "{{.ID}}"

@@ -68,6 +68,10 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	r.Server.UpSeconds, r.Server.FreeBytes = int64(use.Up.Seconds()), use.DataFree
 	r.SetLinks(d.server.Links())
 	r.Server.Reason, r.Server.Next = d.fullDisks(volumes)
+	if why, next := d.server.Disks().Troubles(); len(why) > 0 {
+		r.Server.Reason = strings.TrimSuffix(strings.Join(why, "; ")+"; "+r.Server.Reason, "; ")
+		r.Server.Next = strings.TrimSuffix("on "+st.Server+": "+strings.Join(slices.Compact(next), "; ")+"; "+r.Server.Next, "; ")
+	}
 	if why, next := bookmarkRisk(d.server.BookmarkSpace()); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
 	}

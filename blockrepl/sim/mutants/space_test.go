@@ -15,3 +15,15 @@ var holds = area{"blockrepl/store/past/space.go", []mutation{
 		{"return !b.Held()", "return true"},
 	}},
 }}
+
+var disks = area{"blockrepl/store/disks", []mutation{
+	{"label an empty mount point", test("TestDirectoryIsUsedOnlyIfItHoldsTheDisk"), edits{
+		{`case l == nil && want.ID != "" && !replaces:`, "case false:"},
+	}},
+	{"rebuild a copy that writes still wait for", test("TestCopyIsDispensableOnlyBesideAnIntactMaster"), edits{
+		{"slices.Contains(m.InSync, server)", "false"},
+	}},
+	{"delete an image that has a handle", test("TestStartAfterACrashInASwitchKeepsTheCopyAndDeletesTheSpare"), edits{
+		{"case used[l.file()]:", "case false:"},
+	}},
+}}

@@ -14,6 +14,7 @@
 //	DATA/fleet         whether the server is draining, and how long its peers have been away (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)
 //	DATA/sums/         the checksums of the images, by volume id (package sums)
+//	DATA/disks         the server's other disks (package disks)
 //	DATA/images/N.img  the volume N, unless it was given another file
 //
 // Files are written durably, and damage is detected and reported. Damaged state is not recreated, because a

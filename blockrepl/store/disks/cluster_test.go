@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -25,6 +27,20 @@ type lab struct {
 	rack   *diskstest.Rack
 	drives map[string]*diskstest.Drive
 	tables []disks.Config
+	opened atomic.Pointer[func()] // called after an image is opened on a disk
+}
+
+type labHost struct {
+	disks.Host
+	l *lab
+}
+
+func (h labHost) OpenImage(o image.Options) (*image.Image, error) {
+	img, err := h.Host.OpenImage(o)
+	if f := h.l.opened.Load(); f != nil {
+		(*f)()
+	}
+	return img, err
 }
 
 func pathOf(disk string) string { return "/mnt/" + disk }
@@ -42,7 +58,7 @@ func inLab(t *testing.T, body func(t *testing.T, l *lab)) {
 		}
 		l.Cluster = servertest.NewMemCluster(t, 3, func(o *server.Options) {
 			if o.Volumes = nil; o.ID.String() == "a" {
-				o.Disks, o.DiskHost = l.tables, l.rack.Host(o.Files)
+				o.Disks, o.DiskHost = l.tables, labHost{l.rack.Host(o.Files), l}
 			}
 		})
 		body(t, l)
@@ -244,12 +260,46 @@ func TestLastGoodCopyIsNeverRebuilt(t *testing.T) {
 	})
 }
 
+func TestOldImageStaysUntilTheRebuildIsComplete(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		hit, other := l.two(0)
+		l.drives[hit].Fail()
+		l.excluded("hit")
+		l.opened.Store(new(func() { l.drives[other].Fill(0) }))
+		l.Must(nil, l.set().SetDraining(hit, true))
+		l.await("the copy is on the other disk", func() bool { return l.diskOf("hit") == other })
+		l.repair(hit)
+		time.Sleep(20 * time.Second)
+		if len(l.drives[hit].Images()) != 1 {
+			t.Error("the old image is gone")
+		}
+		l.repair(other)
+		l.holds("hit", "hit")
+		l.await("the old image is deleted", func() bool { return len(l.drives[hit].Images()) == 0 })
+	})
+}
+
+func TestCopyThatHasLostItsImageIsRebuilt(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		hit, other := l.two(20 * time.Second)
+		l.Stop(0, true)
+		for path := range l.drives[hit].Images() {
+			l.Must(nil, l.drives[hit].Files().Remove(path))
+		}
+		l.Start(0)
+		l.holds("hit", "hit")
+		if got := l.diskOf("hit"); got != other {
+			t.Errorf("the copy is on %s, want %s", got, other)
+		}
+	})
+}
+
 func TestWithoutHealingACopyWaitsUntilItsDiskIsDrainedOrReplaced(t *testing.T) {
 	for _, replaced := range []bool{false, true} {
 		inLab(t, func(t *testing.T, l *lab) {
 			hit, want := l.two(0)
 			l.drives[hit].Fail()
-			time.Sleep(4 * time.Minute)
+			time.Sleep(160 * time.Second)
 			if st := l.status(0, "hit"); l.diskOf("hit") != hit || !strings.Contains(st.Reason, "heal_after is off") {
 				t.Fatalf("the copy is on %s: %s", l.diskOf("hit"), st.Reason)
 			}

@@ -33,5 +33,6 @@
 //	images.go    handles: placing, opening and switching images
 //	sweep.go     deletes images
 //	keeper.go    Keeper
+//	check.go     finds problems without changing anything
 //	host.go      the file system; package diskstest has one that fails on demand
 package disks

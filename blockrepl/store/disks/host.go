@@ -19,6 +19,8 @@ type Host interface {
 	Space(dir string) (Space, error)
 	// Stat returns the length of a file and the space that it takes, in bytes. It follows no link.
 	Stat(path string) (length, allocated int64, err error)
+	// Writable returns an error unless this process may create files in dir.
+	Writable(dir string) error
 	OpenImage(image.Options) (*image.Image, error)
 }
 
@@ -40,6 +42,14 @@ func (OS) Symlink(target, path string) error { return os.Symlink(target, path) }
 
 // Readlink implements Host.
 func (OS) Readlink(path string) (string, error) { return os.Readlink(path) }
+
+// Writable implements Host.
+func (OS) Writable(dir string) error {
+	if err := unix.Access(dir, unix.W_OK|unix.X_OK); err != nil {
+		return &fs.PathError{Op: "write to", Path: dir, Err: err}
+	}
+	return nil
+}
 
 // OpenImage implements Host.
 func (h OS) OpenImage(o image.Options) (*image.Image, error) { return h.Image(o) }

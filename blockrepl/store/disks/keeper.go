@@ -121,21 +121,21 @@ func (k *Keeper) Run(ctx context.Context) {
 // due counts the time that has passed for a copy, and reports whether an attempt should begin.
 func (k *Keeper) due(c Copy, passed time.Duration) bool {
 	h := c.Health()
-	failed := h.Failed && k.set.Linked(c.Handle())
 	var state State
-	if failed {
-		state = stateOf(k.set.Locate(c.Handle()))
+	var linked bool
+	if h.Failed {
+		state, linked = stateOf(k.set.Locate(c.Handle())), k.set.Linked(c.Handle())
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	t := k.troubles[c.Handle()]
 	switch {
-	case t == nil && !failed:
+	case t == nil && !linked: // later the operator may replace the link by an empty file
 		return false
 	case t == nil:
 		t = &trouble{}
 		k.troubles[c.Handle()] = t
-	case !failed:
+	case !h.Failed:
 		t.well += passed
 		return false
 	default:
@@ -199,7 +199,7 @@ func (k *Keeper) attempt(ctx context.Context, c Copy) {
 		pause = k.backoff(t.tries)
 		return
 	}
-	if at.Err != nil || t.tries >= triesMax {
+	if at.Err != nil || t.tries >= triesMax && at.Disk != Data {
 		var err error
 		if pause, err = k.rebuild(ctx, c, at, t.down); err == nil {
 			return
@@ -209,6 +209,8 @@ func (k *Keeper) attempt(ctx context.Context, c Copy) {
 	if at.Err == nil {
 		_ = c.Reopen(ctx, "") // the volume reports it
 		pause = k.backoff(k.update(handle, func(t *trouble) { t.tries++ }).tries)
+	} else {
+		k.update(handle, func(t *trouble) { t.tries = 0 }) // the disk explains its failures
 	}
 }
 

@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,12 +40,12 @@ type finding struct {
 // runProbes watches a disk until ctx ends.
 func (s *Set) runProbes(ctx context.Context, d *disk) {
 	probed := sync.OnceFunc(func() { close(d.probed) })
-	for first := true; ; first = false {
+	for {
 		f, ok := s.awaitProbe(ctx, d)
 		if !ok {
 			return
 		}
-		s.note(ctx, d, f, first)
+		s.note(ctx, d, f)
 		probed()
 		wait := s.o.PeerTimeout / 2
 		if d.lvm != nil && f.State != OK {
@@ -76,7 +77,7 @@ func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
 			quiet, syncs = 0, g.syncs.Load()
 		}
 		if quiet == hangTimeouts || ticks == slowTimeouts {
-			s.note(ctx, d, finding{Condition: Condition{Hung, now.Place() + " does not answer", repair(s.o.Server, &now.Config)}}, false)
+			s.note(ctx, d, finding{Condition: Condition{Hung, now.Place() + " does not answer", repair(s.o.Server, &now.Config)}})
 		}
 	}
 }
@@ -87,7 +88,7 @@ func repair(server string, c *Config) string {
 
 // note records a finding. A disk is not used again before its abandoned calls have ended, since one of them may
 // still write.
-func (s *Set) note(ctx context.Context, d *disk, f finding, first bool) {
+func (s *Set) note(ctx context.Context, d *disk, f finding) {
 	s.mu.Lock()
 	was, g := d.Condition, d.gate
 	if ctx.Err() != nil || f.State == OK && was.State != OK && g.running.Load() > 0 {
@@ -99,9 +100,10 @@ func (s *Set) note(ctx context.Context, d *disk, f finding, first bool) {
 	} else if d.Space = f.Space; was.State != OK {
 		d.gate = newGate()
 	}
-	now := d.Disk
+	now, reported := d.Disk, d.reported
+	d.reported = f.State
 	s.mu.Unlock()
-	if was.State != f.State && !(first && f.State == OK) || first && f.State != OK {
+	if reported != f.State {
 		s.o.Changed(now)
 	}
 	if was.State != f.State {
@@ -120,17 +122,23 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 	if err == nil && f.State == OK {
 		f.Space, err = s.spaceOf(d, c)
 	}
-	switch {
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		f.Condition = Condition{Failed, err.Error(), unwritable(c.Path)}
-	case err != nil:
-		f.Condition = Condition{Failed, err.Error(), repair(s.o.Server, c)}
+	if err != nil {
+		f.Condition = s.failure(c, err)
 	}
 	return f
 }
 
-func unwritable(dir string) string {
-	return fmt.Sprintf("make %s writable for the server's user, and look for errors in the kernel's log; under systemd, allow the path as docs/disks.md describes", dir)
+func (s *Set) failure(c *Config, err error) Condition {
+	next := repair(s.o.Server, c)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R blockrepl %[1]s", c.Path)
+	case errors.Is(err, syscall.EROFS):
+		next = fmt.Sprintf("if the kernel's log shows errors, repair the file system and mount it again; otherwise add ReadWritePaths=%s with `systemctl edit blockrepl`, and restart the server", c.Path)
+	case errors.Is(err, syscall.ENOTDIR):
+		next = "correct its path, and reload the server"
+	}
+	return Condition{Failed, err.Error(), next}
 }
 
 func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
@@ -151,7 +159,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 	want, others := s.expected(d)
 	seen, err := look(s.o.Host, c.Path)
 	if err != nil || ctx.Err() != nil {
-		return Condition{}, errors.Join(err, ctx.Err())
+		return Condition{}, cmp.Or(err, ctx.Err())
 	}
 	v := judge(want, c.Path, &seen, others)
 	if v.relabel {
@@ -166,7 +174,7 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 		}
 	}
 	if seen.has(markerName) { // otherwise it would admit the next disk too
-		if err := errors.Join(s.o.Host.Remove(filepath.Join(c.Path, markerName)), s.o.Host.SyncDir(c.Path)); err != nil {
+		if err := cmp.Or(s.o.Host.Remove(filepath.Join(c.Path, markerName)), s.o.Host.SyncDir(c.Path)); err != nil {
 			return Condition{}, err
 		}
 	}
@@ -258,7 +266,7 @@ func (s *Set) writeProbe(path string) error {
 		if _, err = f.WriteAt(make([]byte, probeBytes), 0); err == nil {
 			err = syncData(f)
 		}
-		err = errors.Join(err, f.Close())
+		err = cmp.Or(err, f.Close())
 	}
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return nil

@@ -111,6 +111,7 @@ type disk struct {
 
 	// Guarded by Set.mu.
 	Disk
+	reported  State // by Options.Changed
 	id        string
 	former    []string
 	gate      *gate // shut unless State is OK
@@ -122,7 +123,7 @@ const closedUnlisted = "no [[disk]] table"
 
 // Open starts to watch the disks, and waits briefly for their first probes. A disk that cannot be used is no error.
 func Open(o Options, list []Config) (*Set, error) {
-	s := &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), news: make(chan struct{}, 1)}
+	s := newSet(o)
 	known, err := readMemory(o.Host, o.DataDir)
 	if err != nil {
 		return nil, err
@@ -139,6 +140,10 @@ func Open(o Options, list []Config) (*Set, error) {
 	}
 	s.watchAll(s.disks)
 	return s, nil
+}
+
+func newSet(o Options) *Set {
+	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), news: make(chan struct{}, 1)}
 }
 
 // recall applies an entry of DATA/disks at the start. A disk stays in use for as long as it holds images.
@@ -173,7 +178,7 @@ func (r *remembered) config() Config {
 }
 
 func (s *Set) newDisk(c Config) *disk {
-	d := &disk{probed: make(chan struct{}), wake: make(chan struct{}, 1), sweeps: make(chan chan struct{}, 1), gate: newGate(), allocated: map[string]int64{}}
+	d := &disk{probed: make(chan struct{}), wake: make(chan struct{}, 1), sweeps: make(chan chan struct{}, 1), gate: newGate(), reported: OK, allocated: map[string]int64{}}
 	d.Config, d.Condition = c, Condition{Hung, c.Place() + " has not answered yet", "wait, or look for the cause in the kernel's log"}
 	d.gate.giveUp(d.Err())
 	if !c.Pool.IsZero() {
@@ -240,16 +245,6 @@ func (s *Set) memoryOf(list []*disk) (all []remembered) {
 	return all
 }
 
-// MayConfigure returns the error that Configure would, without changing anything.
-func (s *Set) MayConfigure(list []Config) (err error) {
-	for _, r := range s.memoryOf(s.all()) {
-		if d, _ := s.Get(r.Name); r.Name != Data && (d.Closed == "" || slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name })) {
-			err = errors.Join(err, s.mayChange(r, list))
-		}
-	}
-	return err
-}
-
 // mayChange returns an error if list drops a disk that holds images.
 func (s *Set) mayChange(r remembered, list []Config) error {
 	if slices.ContainsFunc(list, func(c Config) bool { return c.Name == r.Name && c.Pool == r.config().Pool }) {
@@ -289,7 +284,10 @@ func (s *Set) Configure(list []Config) error {
 func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	if err := s.MayConfigure(list); err != nil {
+	for _, r := range s.memoryOf(s.disks) {
+		err = errors.Join(err, s.mayChange(r, list))
+	}
+	if err != nil {
 		return nil, nil, err
 	}
 	var next []*disk
@@ -302,11 +300,7 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 		next = append(next, d)
 	}
 	for _, d := range s.disks {
-		switch {
-		case slices.Contains(next, d):
-		case len(s.handlesOn(append(slices.Clone(d.former), d.id)...)) > 0:
-			next = append(next, d) // its table was missing at the start
-		default:
+		if !slices.Contains(next, d) {
 			dropped = append(dropped, d)
 		}
 	}
@@ -466,6 +460,20 @@ func (s *Set) data() Disk {
 // Unfit returns why the disk takes no new copies, apart from draining and space, or "".
 func (d *Disk) Unfit() string {
 	return cmp.Or(map[State]string{Missing: "missing disk", Wrong: "wrong disk", Failed: "failed disk", Hung: "hung disk"}[d.State], d.Closed)
+}
+
+// Troubles describes the disks that need the operator. It touches no disk.
+func (s *Set) Troubles() (why, next []string) {
+	for _, d := range s.all() {
+		switch now, _ := s.snapshot(d); {
+		case now.State != OK:
+			why, next = append(why, now.Err().Error()), append(next, now.Next)
+		case now.Closed != "":
+			why = append(why, fmt.Sprintf("disk %s at %s holds copies, but has no [[disk]] table", now.Name, now.Place()))
+			next = append(next, "put its table back, and reload the server")
+		}
+	}
+	return why, next
 }
 
 func (s *Set) end(d *disk, why error) {

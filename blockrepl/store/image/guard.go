@@ -38,6 +38,12 @@ func (im *Image) UseGuard(g Guard) {
 	im.disk = d
 }
 
+// Guarded reports whether UseGuard was called.
+func (im *Image) Guarded() bool {
+	_, ok := im.disk.(*guarded)
+	return ok
+}
+
 // GivenUp returns why the image's Guard has given its disk up, or nil. It does not block.
 func (im *Image) GivenUp() error {
 	if d, ok := im.backing().(*guarded); ok {
@@ -131,7 +137,7 @@ func (im *Image) readAside(p, buf []byte, off int64, readAt func([]byte, int64) 
 
 // scatter is file.scatter through the guard, if there is one.
 func (im *Image) scatter(d *file, runs []run) (*run, error) {
-	if _, ok := im.disk.(*guarded); !ok || !d.worthScattering(runs) {
+	if !im.Guarded() || !d.worthScattering(runs) {
 		return d.scatter(runs)
 	}
 	own := slices.Clone(runs)

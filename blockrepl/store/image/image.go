@@ -291,7 +291,11 @@ func (im *Image) wrap(op string, x record.Extent, err error) error {
 
 // fail halts the image for good: nothing is read, written or synced afterwards.
 func (im *Image) fail(op string, x record.Extent, err error) error {
-	if !errors.Is(err, ErrFailed) { // otherwise its Guard has given the disk up
+	switch {
+	case errors.Is(err, ErrFailed): // its Guard has given the disk up
+	case im.Guarded(): // the server opens it again by itself
+		err = fmt.Errorf("%w: %w", ErrFailed, err)
+	default:
 		err = fmt.Errorf("%w: %w; restart the server once the disk is well", ErrFailed, err)
 	}
 	err = im.wrap(op, x, err)

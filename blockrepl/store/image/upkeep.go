@@ -290,7 +290,7 @@ func (u *uncached) readAt(p []byte, off int64) error {
 }
 
 func (u *uncached) readDirect(p []byte, off int64) error {
-	if _, ok := u.im.disk.(*guarded); ok {
+	if u.im.Guarded() {
 		return u.im.readAside(p, pageAligned(int64(len(p))), off, u.direct.readAt)
 	}
 	return u.direct.readAt(p, off)

@@ -1,6 +1,8 @@
 package config
 
 import (
+	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -61,4 +63,52 @@ func (c *Config) onDisk(path string) bool {
 	}
 	length, _, _ := disks.OS{}.Stat(path)
 	return len(c.Disks) > 0 && length == 0 && filepath.Dir(path) == filepath.Dir(datadir.ImageFile(c.Data, ""))
+}
+
+// diskOptions describes the server to the checks of package disks.
+func (c *Config) diskOptions() disks.Options {
+	return disks.Options{Cluster: c.Cluster, Server: c.ID, DataDir: c.Data, Host: disks.OS{Files: datadir.OSFiles{}}, NameOf: func(handle string) string {
+		list, _ := c.Catalog() // then the file's name must do
+		return disks.NameIn(list, c.Data, handle)
+	}}
+}
+
+func findRemovedDisks(s *checker, p *problems) {
+	if checkWritableDir("data", s.Data) == nil { // otherwise findDataDir reports it
+		*p = append(*p, disks.CheckRemoval(s.diskOptions(), s.DiskConfigs())...)
+	}
+}
+
+func findDisks(s *checker, p *problems) {
+	wrong, notes := s.inspectDisks()
+	*p, s.notes = append(*p, wrong...), append(s.notes, notes...)
+}
+
+// DiskNotes describes the disks that the server would not use. They do not block a reload, since a failed disk must
+// not keep other changes out.
+func (c *Config) DiskNotes() []string {
+	wrong, notes := c.inspectDisks()
+	for _, err := range wrong {
+		notes = append(notes, err.Error())
+	}
+	return notes
+}
+
+// unitsDisks is the directory below which the systemd unit lets the server write.
+const unitsDisks = "/srv/blockrepl"
+
+func (c *Config) inspectDisks() (wrong []error, notes []string) {
+	list := c.DiskConfigs()
+	if len(list) == 0 {
+		return nil, nil
+	}
+	wrong, notes = disks.Check(c.diskOptions(), list)
+	_, err := os.Stat("/run/systemd/system")
+	underSystemd := err == nil && c.Path == DefaultFile && os.Getenv("INVOCATION_ID") == "" // within the unit, the check itself shows it
+	for _, d := range list {
+		if below := func(dir string) bool { return strings.HasPrefix(d.Path+"/", dir+"/") }; underSystemd && d.Path != "" && !below(unitsDisks) && !below(Default().Data) {
+			notes = append(notes, fmt.Sprintf("disk %s is not below %s, so the unit needs ReadWritePaths=-%s; see `systemctl cat blockrepl`", d.Name, unitsDisks, d.Path))
+		}
+	}
+	return wrong, notes
 }

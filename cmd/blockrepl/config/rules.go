@@ -66,6 +66,8 @@ var hostRules = []rule{
 	{"certificates' time", warning, false, findExpired},
 	{"permitted volumes", warning, true, findPermissions},
 	{"image", volumeOnly, true, findImages},
+	{"removed disks", volumeOnly, true, findRemovedDisks},
+	{"disks on this host", volumeOnly, false, findDisks},
 	{"logical volumes", volumeOnly, false, findLogicalVolumes},
 	{"image of two volumes", volumeOnly, true, findSharedImages},
 	{"size of an image's file", volumeOnly, true, findLongImages},

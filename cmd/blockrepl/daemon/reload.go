@@ -132,9 +132,6 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 	if problems := cfg.CheckReload(r.holds); len(problems) > 0 {
 		return nil, cfg.JoinErrors(problems)
 	}
-	if err := r.server.Disks().MayConfigure(cfg.DiskConfigs()); err != nil {
-		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
-	}
 	next := &candidate{Config: cfg}
 	if next.keys, err = loadKeys(cfg); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)

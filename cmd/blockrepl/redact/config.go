@@ -125,7 +125,7 @@ func (r *Redactor) learnWords(text string) {
 func (r *Redactor) learnQuoted(text string) {
 	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(line, "=")
-		if key = strings.TrimSpace(key); known(key) || known("server."+key) || known("volume."+key) {
+		if key = strings.TrimSpace(key); known(key) || known("server."+key) || known("volume."+key) || known("disk."+key) {
 			continue
 		}
 		for i, part := range strings.FieldsFunc(" "+value+" "+key, func(c rune) bool { return c == '"' || c == '\'' }) {

@@ -273,6 +273,7 @@ func (h host) do(path string, changes bool, f func(datadir.Files, string) error)
 }
 
 func (h host) MkdirAll(dir string) error { return h.do(dir, true, datadir.Files.MkdirAll) }
+func (h host) Writable(string) error     { return nil }
 func (h host) Remove(path string) error  { return h.do(path, true, datadir.Files.Remove) }
 func (h host) SyncDir(dir string) error  { return h.do(dir, false, datadir.Files.SyncDir) }
 

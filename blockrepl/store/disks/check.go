@@ -1,0 +1,141 @@
+package disks
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: the commands check and report, and a reload. Does: compares the configuration, the data directory and
+// the disks, and changes nothing. Goes to: the operator.
+
+// checkWait bounds the wait for all disks.
+const checkWait = 10 * time.Second
+
+// CheckRemoval returns an error for each disk that holds images and is not in list. It reads only the data directory.
+func CheckRemoval(o Options, list []Config) (problems []error) {
+	known, err := readMemory(o.Host, o.DataDir)
+	if err != nil {
+		return []error{err}
+	}
+	for _, r := range known {
+		if err := newSet(o).mayChange(r, list); err != nil {
+			problems = append(problems, err)
+		}
+	}
+	return problems
+}
+
+// Check returns the problems of the disks that a server would not use, and notes on the others.
+func Check(o Options, list []Config) (problems []error, notes []string) {
+	s := newSet(o)
+	known, _ := readMemory(o.Host, o.DataDir) // CheckRemoval reports it
+	for _, c := range list {
+		d := s.newDisk(c)
+		if i := slices.IndexFunc(known, func(r remembered) bool { return r.Name == c.Name }); i >= 0 {
+			d.id = known[i].ID
+		}
+		s.disks = append(s.disks, d)
+	}
+	answers := make([]chan inspection, len(list))
+	for i, d := range s.disks {
+		answers[i] = make(chan inspection, 1)
+		go func() { answers[i] <- s.inspect(d) }() // it is left behind if the disk hangs
+	}
+	end, data := time.Now().Add(checkWait), inspection{}
+	data.Space, _ = o.Host.Space(o.DataDir) // it may not exist yet
+	on := map[uint64]string{data.FileSystem: "the data directory"}
+	for i, d := range s.disks {
+		found := inspection{Condition: Condition{Hung, d.Place() + " does not answer", "look for the cause in the kernel's log"}}
+		select {
+		case found = <-answers[i]:
+		case <-time.After(max(time.Until(end), moment)):
+		}
+		if found.State != OK {
+			problems = append(problems, fmt.Errorf("%w; %s", &Error{d.Name, found.Condition}, found.Next))
+			continue
+		}
+		if other := on[found.FileSystem]; other != "" && found.FileSystem != 0 {
+			notes = append(notes, fmt.Sprintf("disk %s is on the same file system as %s, and fails with it; is %s mounted?", d.Name, other, d.Path))
+		} else {
+			on[found.FileSystem] = "disk " + d.Name
+		}
+		for _, path := range found.strays {
+			notes = append(notes, fmt.Sprintf("%s belongs to no volume of this data directory; to free its space: rm %[1]s", path))
+		}
+	}
+	return problems, notes
+}
+
+type inspection struct {
+	Condition
+	Space
+	strays []string // images without a link, as after the loss of a data directory
+}
+
+func (s *Set) inspect(d *disk) (found inspection) {
+	if found.State = OK; d.lvm != nil {
+		if err := d.lvm.CheckPool(); err != nil {
+			found.Condition = Condition{Missing, err.Error(), "see docs/lvm.md"}
+		}
+		return found
+	}
+	want, others := s.expected(d)
+	seen, err := look(s.o.Host, d.Path)
+	v := judge(want, d.Path, &seen, others)
+	if err == nil && v.State == "" {
+		err = s.o.Host.Writable(d.Path)
+	}
+	switch {
+	case err != nil:
+		return inspection{Condition: s.failure(&d.Config, err)}
+	case v.State != "":
+		return inspection{Condition: v.Condition}
+	}
+	found.Space, _ = s.o.Host.Space(d.Path) // only for a note
+	names, _ := s.o.Host.List(imageDirOf(d.Path, v.id))
+	linked := map[string]bool{probeName: true}
+	for _, l := range s.scan() {
+		linked[l.file()] = true
+	}
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		if !linked[name] {
+			found.strays = append(found.strays, filepath.Join(imageDirOf(d.Path, v.id), name))
+		}
+	}
+	return found
+}
+
+// Describe returns the disks that a data directory remembers and its links, one a line. It touches no disk.
+func Describe(host Host, data string) (string, error) {
+	known, err := readMemory(host, data)
+	var lines, links []string
+	for _, r := range known {
+		lines = append(lines, fmt.Sprintf("disk %s: id %q at %q, draining %v, former ids %v\n", r.Name, r.ID, r.Place, r.Draining, r.Former))
+	}
+	for path, l := range newSet(Options{Host: host, DataDir: data}).scan() {
+		if _, thin := lvm.Target(l.target); thin || l.id != "" {
+			links = append(links, fmt.Sprintf("%s -> %s\n", filepath.Base(path), l.target))
+		}
+	}
+	slices.Sort(links)
+	return strings.Join(append(lines, links...), ""), err
+}
+
+// NameIn returns the name by which commands know the volume with that handle, given the catalog's entries.
+func NameIn(list []datadir.Entry, data, handle string) string {
+	for _, e := range list {
+		switch path := e.Path(data); {
+		case e.IsRemoved() && e.Aside(path) == handle:
+			return e.Aside(e.Name)
+		case !e.IsRemoved() && path == handle:
+			return e.Name
+		}
+	}
+	return strings.TrimSuffix(filepath.Base(handle), ".img")
+}

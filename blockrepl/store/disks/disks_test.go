@@ -1,0 +1,259 @@
+package disks
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestFilesOfVersion1AreRead(t *testing.T) {
+	files := datadir.OSFiles{}
+	known, err := readMemory(files, "testdata/v1")
+	want := []remembered{{Name: Data, Draining: true}, {"nvme0", "0123456789ab", "/srv/blockrepl/nvme0", true, []string{"ba9876543210"}}, {Name: "big", Place: "lvm:vg0/thin"}}
+	if err != nil || !reflect.DeepEqual(known, want) {
+		t.Errorf("the list is %+v, %v", known, err)
+	}
+	if seen, err := look(files, "testdata/v1"); err != nil || seen.label == nil || *seen.label != (label{"lab", "a", "nvme0", "0123456789ab"}) {
+		t.Errorf("the label is %+v, %v", seen.label, err)
+	}
+	for _, target := range []string{"/srv/blockrepl/nvme0/blockrepl-0123456789ab/vol0-00000000002a.img", "/dev/vg0/blockrepl-vol0+0123456789ab-00000000002a"} {
+		if got := parseLink(target).id; got != "0123456789ab" {
+			t.Errorf("%s is on disk %q", target, got)
+		}
+	}
+	if got := parseLink("/dev/vg0/blockrepl-x-0123456789ab-00000000002a").id; got != "" {
+		t.Errorf("a logical volume of the key images is on disk %q", got)
+	}
+}
+
+func TestDirectoryIsUsedOnlyIfItHoldsTheDisk(t *testing.T) {
+	const id, other = "aaaaaaaaaaaa", "bbbbbbbbbbbb"
+	with := func(server, name, id string, names ...string) sight {
+		return sight{label: &label{"lab", server, name, id}, names: names}
+	}
+	for _, c := range []struct {
+		name, known string
+		seen        sight
+		want        string // the state, or the id that is used
+	}{
+		{"new and empty", "", sight{}, ""},
+		{"new and absent", "", sight{absent: true}, "missing"},
+		{"the same", id, with("a", "d0", id), id},
+		{"an empty mount point", id, sight{}, "missing"},
+		{"a damaged label beside its images", id, sight{damaged: true, names: []string{dirPrefix + id}}, id},
+		{"a damaged label of another disk", "", sight{damaged: true}, "wrong"},
+		{"another server's", "", with("b", "d0", other), "wrong"},
+		{"another server's, with the marker", id, with("b", "d0", other, markerName), "wrong"},
+		{"a second name", "", with("a", "d1", other), "wrong"},
+		{"swapped, with the marker", id, with("a", "d1", other, markerName), "wrong"},
+		{"its predecessor", id, with("a", "d0", other), "wrong"},
+		{"a removed disk", id, with("a", "gone", other), "wrong"},
+		{"a removed disk under a new name", "", with("a", "gone", other), other},
+		{"a replacement", id, sight{names: []string{markerName}}, ""},
+		{"a replacement that a crash has interrupted", id, with("a", "d0", other, markerName), other},
+		{"after the loss of the data directory", "", with("a", "d0", other), other},
+	} {
+		v := judge(label{"lab", "a", "d0", c.known}, "/d0", &c.seen, map[string]string{"d1": "/d1"})
+		if got := string(v.State) + v.id; got != c.want || v.State != "" && (v.relabel || v.Next == "") {
+			t.Errorf("%s: %+v, want %q", c.name, v, c.want)
+		}
+	}
+}
+
+func TestCopyIsDispensableOnlyBesideAnIntactMaster(t *testing.T) {
+	for name, spoil := range map[string]func(*client.VolumeStatus){
+		"":                 func(*client.VolumeStatus) {},
+		"no master":        func(m *client.VolumeStatus) { m.Role = "slave" },
+		"suspended":        func(m *client.VolumeStatus) { m.State = client.StateSuspended },
+		"split brain":      func(m *client.VolumeStatus) { m.State = client.StateSplitBrain },
+		"in sync":          func(m *client.VolumeStatus) { m.InSync = m.Members },
+		"no member":        func(m *client.VolumeStatus) { m.Members = m.InSync },
+		"being moved":      func(m *client.VolumeStatus) { m.Move = &client.CopyMove{From: "a", To: "d"} },
+		"lost blocks":      func(m *client.VolumeStatus) { m.Scrub = &client.ScrubStatus{LostBytes: 4096} },
+		"a verify finding": func(m *client.VolumeStatus) { m.Verify = &client.VerifyFinding{} },
+	} {
+		m := client.VolumeStatus{Role: "master", State: client.StateDegraded, Members: []string{"a", "b"}, InSync: []string{"b"}}
+		spoil(&m)
+		if _, err := Judge("a", []client.VolumeStatus{{}, m}); (err == nil) != (name == "") {
+			t.Errorf("%q: %v", name, err)
+		}
+	}
+}
+
+func TestHungDiskCollectsNoGoroutines(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, resume := newGate(), make(chan struct{})
+		hang := func() { <-resume }
+		began := time.Now()
+		for range 100 {
+			if g.Try(hang) == nil {
+				t.Fatal("Try has succeeded")
+			}
+		}
+		if took := time.Since(began); took > moment {
+			t.Errorf("the tries took %v", took)
+		}
+		why := errors.New("given up")
+		time.AfterFunc(time.Second, func() { g.giveUp(why) })
+		for range 100 {
+			if err := g.Run(hang); err != why {
+				t.Fatalf("Run: %v", err)
+			}
+		}
+		if n := g.running.Load(); n != 2 {
+			t.Errorf("%d goroutines, want 2", n)
+		}
+		close(resume)
+	})
+}
+
+// onFiles returns the options of a server with real directories, and its disks d0 and d1.
+func onFiles(t *testing.T) (Options, []Config) {
+	data := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(data, "images"), 0o700))
+	return Options{
+		Cluster: "lab", Server: "a", DataDir: data, LVM: lvm.New(lvm.Name{}, data, "lab", "a"), Host: OS{datadir.OSFiles{}, image.Open}, PeerTimeout: time.Second,
+		Rand: rand.Uint64, Logger: slog.New(slog.DiscardHandler), Changed: func(Disk) {}, NameOf: func(handle string) string { return NameIn(nil, data, handle) },
+	}, []Config{{Name: "d0", Path: t.TempDir()}, {Name: "d1", Path: t.TempDir()}}
+}
+
+// start opens a Set in a bubble, where real files take no time.
+func start(t *testing.T, o Options, list []Config) *Set {
+	s, err := Open(o, list)
+	must(t, err)
+	t.Cleanup(s.Close)
+	return s
+}
+
+// put creates an image that begins with text.
+func put(t *testing.T, s *Set, handle, disk, text string) {
+	t.Helper()
+	must(t, s.Place(handle, disk))
+	if disk != Data {
+		img, _, err := s.Open(image.Options{Path: handle, Size: 1 << 20, Create: true})
+		must(t, err)
+		must(t, img.Close())
+	}
+	must(t, os.WriteFile(handle, []byte(text), 0o600))
+}
+
+func imagesIn(list []Config) (paths []string) {
+	for _, c := range list {
+		found, _ := filepath.Glob(c.Path + "/*/*.img")
+		paths = append(paths, found...)
+	}
+	return paths
+}
+
+func TestSwitchLeavesOneImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, list := onFiles(t)
+		s, handle := start(t, o, list), datadir.ImageFile(o.DataDir, "v")
+		put(t, s, handle, Data, Data)
+		for _, disk := range []string{"d0", "d1", Data} {
+			put(t, s, Spare(handle), disk, disk)
+			must(t, s.Switch(handle, Spare(handle)))
+			synctest.Wait()
+			got, _ := os.ReadFile(handle)
+			if images := imagesIn(list); string(got) != disk || s.Of(handle) != disk || len(s.scan()) != 1 || (len(images) == 0) != (disk == Data) || len(images) > 1 {
+				t.Errorf("on %s: it holds %q on %s, with the links %v and the images %v", disk, got, s.Of(handle), s.scan(), images)
+			}
+		}
+	})
+}
+
+func TestStartAfterACrashInASwitchKeepsTheCopyAndDeletesTheSpare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, list := onFiles(t)
+		s, handle := start(t, o, list), datadir.ImageFile(o.DataDir, "v")
+		put(t, s, handle, "d0", "old")
+		put(t, s, Spare(handle), "d1", "new")
+		s.Close()
+		old := s.read(handle)
+		must(t, os.Symlink(old.target, filepath.Join(s.dir, deletedPrefix+old.file())))
+		s = start(t, o, list)
+		synctest.Wait()
+		if got := imagesIn(list); fmt.Sprint(got) != "["+old.target+"]" || len(s.scan()) != 1 {
+			t.Errorf("the images are %v, the links %v", got, s.scan())
+		}
+	})
+}
+
+func TestTwoNamesForOneDirectoryGiveOneDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, list := onFiles(t)
+		list[1].Path += "/link"
+		must(t, os.Symlink(list[0].Path, list[1].Path))
+		s := start(t, o, list)
+		time.Sleep(2 * o.PeerTimeout)
+		if why, next := s.Troubles(); len(why) != 1 || !strings.Contains(why[0], "holds disk") || !strings.Contains(next[0], "a directory of its own") {
+			t.Errorf("troubles: %q, %q", why, next)
+		}
+	})
+}
+
+func TestCheckNamesWhatTheServerWouldRefuse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, list := onFiles(t)
+		if problems, _ := Check(o, list); len(problems) > 0 || len(imagesIn(list)) > 0 {
+			t.Errorf("new disks: %v", problems)
+		}
+		s, handle := start(t, o, list), datadir.ImageFile(o.DataDir, "v")
+		put(t, s, handle, "d0", "v")
+		s.Close()
+		if got := fmt.Sprint(CheckRemoval(o, list[1:]), CheckRemoval(o, list[:1])); !strings.Contains(got, "still holds v: ") || !strings.HasSuffix(got, "disk drain a/d0] []") {
+			t.Errorf("removal: %s", got)
+		}
+		swapped := []Config{{Name: "d0", Path: list[1].Path}, {Name: "d1", Path: list[0].Path}}
+		if problems, _ := Check(o, swapped); len(problems) != 2 || !strings.Contains(problems[0].Error(), "holds disk d1") {
+			t.Errorf("swapped: %v", problems)
+		}
+		target, _ := Linked(handle)
+		if text, err := Describe(o.Host, o.DataDir); err != nil || !strings.Contains(text, "v.img -> "+target) {
+			t.Errorf("description: %s %v", text, err)
+		}
+		must(t, os.Remove(handle))
+		if _, notes := Check(o, list); !strings.Contains(fmt.Sprint(notes), "rm "+target) {
+			t.Errorf("an image without a link: %q", notes)
+		}
+	})
+}
+
+func TestMistakesInTheTablesAreNamed(t *testing.T) {
+	pool := lvm.Name{VG: "vg", LV: "thin"}
+	for want, c := range map[string]Config{
+		"is listed twice":        {Name: "d0", Path: "/b"},
+		"also the place of":      {Name: "d1", Path: "/a"},
+		"stands for the data":    {Name: Data, Path: "/b"},
+		"set either":             {Name: "d1"},
+		"must be absolute":       {Name: "d1", Path: "b"},
+		"keeps its own files":    {Name: "d1", Path: "/data/images/x"},
+		"the key images":         {Name: "d1", Pool: pool},
+		`name "a/b": want 1 to`:  {Name: "a/b", Path: "/b"},
+		`tag "no way": want 1 t`: {Name: "d1", Path: "/b", Tags: []string{"no way"}},
+	} {
+		if got := CheckConfig([]Config{{Name: "d0", Path: "/a"}, c}, Config{Path: "/data/images", Pool: pool}); len(got) != 1 || !strings.Contains(got[0].Error(), want) {
+			t.Errorf("%+v: %v, want %q", c, got, want)
+		}
+	}
+}
