@@ -340,7 +340,7 @@ func (c diskCopy) Close() {
 			return nil
 		}
 		v.stop(true)
-		again := bareVolume(s, v.options())
+		again := v.successor()
 		why := errors.New(strings.TrimPrefix(*v.fault.reason.Load(), "image: "))
 		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.img.GivenUp(), why)}, s.currentLogs(v)) // it fails, as intended
 		return s.replace(v, again)

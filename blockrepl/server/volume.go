@@ -198,7 +198,7 @@ func (v *Volume) start() {
 	for _, run := range []func(){v.writer.Run, v.applier.Run, v.checkpointer.Run, v.runSweep} {
 		v.wg.Go(run)
 	}
-	if v.opt.drafted {
+	if v.opt.drafted && v.img != nil {
 		v.checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
 	}
 	if v.scanning.Load() {

@@ -65,7 +65,7 @@ func (s *Server) retryOpen(ctx context.Context, v *Volume, wantsImage bool) {
 
 // openAgain replaces a volume without an image. It does not repeat the first attempt's log lines.
 func (s *Server) openAgain(ctx context.Context, v *Volume, o opener, logs *datadir.FoundLogs) error {
-	again := bareVolume(s, v.options())
+	again := v.successor()
 	o.Volume, o.retried = again, true
 	saved, broken := o.open(logs)
 	if broken != nil {
@@ -86,6 +86,13 @@ func (s *Server) openAgain(ctx context.Context, v *Volume, o opener, logs *datad
 	again.emit(e)
 	v.stop(true)
 	return nil
+}
+
+// successor returns a bare volume to replace v. It opens its image as after a restart.
+func (v *Volume) successor() *Volume {
+	o := v.options()
+	o.drafted = false
+	return bareVolume(v.s, o)
 }
 
 // currentLogs finds the logs again, since a table's volume may have been created after the start.
@@ -158,7 +165,7 @@ func (s *Server) replaceWitness(v *Volume) *Volume {
 				l.Send(v.tag, &wire.Leaving{Reason: "the witness is becoming a copy"})
 			}
 		}
-		again = bareVolume(s, v.options())
+		again = v.successor()
 		_ = again.openAll(s.currentLogs(v), true) // the volume reports its own failure and is retried
 		return s.replace(v, again)
 	})

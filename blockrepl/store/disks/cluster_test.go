@@ -469,3 +469,17 @@ func TestCloneAndRestoredVolumeStayOnTheDisks(t *testing.T) {
 		l.await("the partial volume's image is deleted", func() bool { return len(l.drives["d0"].Images())+len(l.drives["d1"].Images()) == 3 })
 	})
 }
+
+// The server panicked when it closed the image of a clone that it had made itself.
+func TestCloneIsRebuiltLikeAnyCopy(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		l.two(20 * time.Second)
+		l.Must(l.Operator(0).Bookmark(t.Context(), "hit", client.BookmarkRequest{Name: "b"}))
+		l.Must(l.Operator(0).Clone(t.Context(), "hit", client.CloneRequest{At: "b", To: "clone"}, nil))
+		l.holds("clone", "hit")
+		disk := l.diskOf("clone")
+		l.drives[disk].Fail()
+		l.await("the clone is on the other disk", func() bool { return l.diskOf("clone") != disk })
+		l.holds("clone", "hit")
+	})
+}
