@@ -286,12 +286,13 @@ func (s *Server) diskSpace(e *datadir.Entry, need int64) (free int64, err error)
 	return free, err
 }
 
-// diskAdvice returns the next step for a copy whose disk cannot be used, or "".
-func (v *Volume) diskAdvice() (obstacle, next string) {
+// explainClosed completes the reason why an image is not open with the present state of its disk. next is "" if
+// that disk works.
+func (v *Volume) explainClosed(reason string) (why, next string) {
 	if e, ok := errors.AsType[*disks.Error](v.s.disks.Locate(v.opt.Image).Err); ok {
-		next = e.Next
+		reason, next = e.Error(), e.Next
 	}
-	return v.s.keeper.Obstacle(v.opt.Image), next
+	return strings.TrimSuffix(reason+"; "+v.s.keeper.Obstacle(v.opt.Image), "; "), next
 }
 
 // diskServer implements disks.Server.

@@ -96,10 +96,7 @@ func (v *Volume) Local() Local {
 	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil {
-		obstacle, next := v.diskAdvice()
-		if l.Late, l.DiskNext = *why, next; obstacle != "" {
-			l.Late += "; " + obstacle
-		}
+		l.Late, l.DiskNext = v.explainClosed(*why)
 	}
 	if v.scanning.Load() {
 		l.Unseen = unseen(v.opt.Image)

@@ -40,7 +40,7 @@ func (im *Image) UseGuard(g Guard) {
 
 // Guarded reports whether UseGuard was called.
 func (im *Image) Guarded() bool {
-	_, ok := im.disk.(*guarded)
+	_, ok := im.backing().(*guarded)
 	return ok
 }
 
