@@ -22,8 +22,8 @@ import (
 
 // runLoop serializes all events of the volume.
 //
-// Rejected: running a round in whichever goroutine has the input. It gains up to 14 % at depth 1, but a hung
-// volume would block a link that others share.
+// Rejected: running a round in whichever goroutine has the input. A hung volume would block a link that others
+// share, and ARCHITECTURE.md has the little that it gains.
 func (v *Volume) runLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
