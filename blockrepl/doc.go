@@ -4,12 +4,12 @@
 //	sim/      simulators that try to break the promises
 //	front/    requests that drive a server: admin, door, refill, group
 //	server/   Server, Volume, Conn and the loop that runs the state machine
-//	cluster/  volumes across servers: lifecycle, heal, balance, timeline, archiver
-//	link/     traffic between servers: peer, relay, resync
-//	report/   words for the operator: explain, overview, events, hook, timing
-//	store/    a server's disks: image, lvm, past, datadir, space, apply, archive
-//	base/     small tools: atomicfile, clock, loglimit, logmerge, pending, units
-//	core/     decisions, without I/O: replica, roster, wire, placement
+//	cluster/  volumes across servers: directory, lifecycle, heal, timeline, ...
+//	link/     traffic between servers: peer, relay, resync, scrub, fair, throttle
+//	report/   words for the operator: explain, overview, events, ...
+//	store/    a server's disks: image, apply, past, disks, archive, ...
+//	base/     small tools: atomicfile, clock, loglimit, pending, units, ...
+//	core/     decisions, without I/O: replica, roster, wire, placement, ...
 //	client/   the library for other programs
 //
 // # Packages for other programs

@@ -11,9 +11,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the committer of a volume, one Batch after the other.
-// Does: checks that it follows the log's end, puts it into pebble's WAL.
-// Goes to: Pending.Wait, nil when the WAL is synced up to it.
+// Comes from: a volume's loop, one Batch at a time.
+// Does: checks that it follows the log's end, and puts it into pebble's WAL.
+// Goes to: Pending.Wait, which returns nil once the WAL is synced through the batch.
 
 // MetaOp sets a key of the volume to a value, or deletes it when Value is nil.
 type MetaOp struct {

@@ -23,7 +23,7 @@ type CloneRequest struct {
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
 	Force     bool     `json:"force,omitempty"` // skip the free-space check
-	// Copies, Tags and Apart have the servers chosen anew, as in CreateRequest. Those left out are the source's.
+	// Copies, Tags and Apart have the servers chosen again, as in CreateRequest. Those left out are the source's.
 	// Older servers reject them.
 	Copies int      `json:"copies,omitempty"`
 	Tags   []string `json:"tags,omitempty"`

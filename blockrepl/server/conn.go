@@ -153,7 +153,7 @@ func (c *Conn) Alloc(n int) []byte { return record.Alloc(n) }
 // Free releases a buffer from Alloc that was not submitted.
 func (c *Conn) Free(p []byte) { record.Free(p) }
 
-// Submit starts a change. It blocks while the volume has opsBytesMax in flight, or yields to quiet volumes.
+// Submit starts a change. It blocks while the volume has opsBytesMax in flight, or yields to volumes that write little.
 // ctx is the connection's context.
 func (c *Conn) Submit(ctx context.Context, w *Write) {
 	if err := c.checkWrite(w); err != nil {

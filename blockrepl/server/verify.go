@@ -80,7 +80,7 @@ func choiceOf(q client.VerifyRequest, view *replica.View) (repair.Choice, error)
 	return repair.Choice{}, nil
 }
 
-// accept writes the blocks that were changed behind the server's back to the volume, and returns their bytes.
+// accept writes to the volume the blocks that changed in the image without a record, and returns their bytes.
 func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
 	c, err := v.ConnectSelf(ctx, acceptIdentity)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 type Facts struct {
 	Name     string
 	Roster   roster.Roster
-	Members  map[record.ServerID]MemberCondition // a missing entry is a member in good order
+	Members  map[record.ServerID]MemberCondition // a missing entry is a healthy member
 	MinGrace time.Duration                       // the minimum of every grace period
 	Pinned   string                              // why its copies must not move automatically, or ""
 	Suspect  bool                                // a verify has cast doubt on the master's image

@@ -46,7 +46,7 @@ func (vetting) Error() string {
 }
 func (vetting) Unwrap() error { return placement.ErrBusy }
 
-// mayPlan returns why a member in good order cannot be replaced yet, or nil.
+// mayPlan returns why a healthy member cannot be replaced yet, or nil.
 func (o *observed) mayPlan(ctx context.Context) error {
 	if why := o.unsettled(ctx); why != "" {
 		return errors.New(why)

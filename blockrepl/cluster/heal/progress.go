@@ -100,7 +100,7 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	case looping: // it repeats the steps below in each of its lives
 	case closer, member.Role == roster.Witness && member.Votes && p.State == health.Live:
 		g.at = now
-	case p.State == health.Resync && server.Mute != "": // it cannot be asked
+	case p.State == health.Resync && server.Mute != "": // its link carries no requests of this package
 		g.at = now
 	case p.State == health.Resync:
 		g.at = max(g.at, server.worked)

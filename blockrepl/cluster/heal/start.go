@@ -73,7 +73,7 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 		}
 		next := roster.Move{From: record.MustServerID(step.From), To: record.MustServerID(step.To), Cause: move.Cause}
 		if next.From != move.From {
-			next.Cause = roster.Balance // the witness is in good order, so any other cause would cancel the move
+			next.Cause = roster.Balance // the witness is healthy, so any other cause would cancel the move
 		}
 		var want Reservation
 		if q := v.Replacing(step.From); !q.Witness {

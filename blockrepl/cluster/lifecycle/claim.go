@@ -19,12 +19,13 @@ import (
 // A claim keeps other commands away while this one prepares. Then a majority stores the volume's entry as pending,
 // and only after that does the name open the volume. If the command dies in between, a member finishes its work.
 
-// Establish is Create under a claim to the name. force proceeds without a majority of the cluster.
+// Establish reserves the name at a majority of the cluster, calls Create, and lists the volume in the directory.
+// force proceeds without that majority.
 func (l *Volumes) Establish(ctx context.Context, e datadir.Entry, force bool) error {
 	d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
 	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
 		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
-	listed := !l.Directory.IsMute(e.Servers[0]) // such a master would not keep the entry current
+	listed := !l.Directory.IsMute(e.Servers[0]) // a master without the directory would not keep the entry current
 	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID}, force)
 	if err != nil {
 		return err

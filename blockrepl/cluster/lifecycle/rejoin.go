@@ -180,7 +180,7 @@ func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 }
 
 // Invite asks a peer to add a volume so that it can become a member. If it never becomes one, it drops the
-// volume again. A server with its own table for the volume needs no invitation, and a server that is down
+// volume again. A server with a [[volume]] table for it needs no invitation, and a server that is down
 // adds the volume when it returns (see Rejoin).
 func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
 	if id != l.ID && !l.Server.Linked(id) {

@@ -15,6 +15,8 @@ import (
 
 // Comes from: Stored here, and the slaves' acknowledgements. Does: commits the records that every awaited
 // server has fsynced, and answers their clients. Goes to: Complete and Apply, then Applied and ImageSynced.
+//
+// A server is awaited if writes wait for it: it is in sync, or its entry or exit is under way (rule M6).
 
 // onAck counts an acknowledgement if its epoch, incarnation, number and sum all match (rule M5).
 func (r *Replica) onAck(p *peer, a *wire.Ack) {
@@ -44,7 +46,7 @@ func (r *Replica) onAck(p *peer, a *wire.Ack) {
 	r.progressed(p)
 }
 
-// commitMore advances the commit number to the last record that is durable here and on every awaited server.
+// commitMore advances the commit number to the last record that is durable on every server that writes wait for.
 // Nothing commits before a roster is in force and the epoch record is covered.
 func (r *Replica) commitMore() {
 	if !r.master.inForce {

@@ -57,7 +57,7 @@ type Move struct {
 	Cause    Cause
 }
 
-// Planned reports whether m replaces a member that is in good order.
+// Planned reports whether m replaces a healthy member.
 func (m Move) Planned() bool { return m.Cause == Drain || m.Cause == Balance }
 
 // Cause is why a member is replaced.

@@ -78,7 +78,7 @@ type clone struct {
 }
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
-// once the partial volume is reserved and after each part; from the first call on, errors are of type
+// once the partial volume is reserved, and then every few seconds; from the first call on, errors are of type
 // *client.CloneError.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}

@@ -28,7 +28,7 @@ import (
 // draft, and package lifecycle.
 //
 // The partial volume stays empty. It only holds the name, the members and the job. NAME is a new volume whose first
-// record already finds it whole, so no image ever changes behind the log's back.
+// record already finds it whole, so no image ever changes without a record.
 
 const (
 	// stragglerWait is the least time for which the slower servers may continue once a majority is done. They

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// comes from: records that are committed, in order
-// does:       cuts them into groups, and writes each group under its stripes, as plan.go arranges it
+// comes from: committed records, by ascending number
+// does:       splits them into groups, and writes each group under its stripes, as plan.go arranges it
 // goes to:    the file or device; the caller then counts them as applied
 
 // Change is one record's effect on the image.

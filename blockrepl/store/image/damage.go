@@ -49,7 +49,7 @@ func (e *DamageError) Extents() (all []record.Extent) {
 	return all
 }
 
-// with returns e, which may be nil, with the damage of later, which lies behind it.
+// with returns e, which may be nil, with the damage of later, which lies after it.
 func (e *DamageError) with(later *DamageError) *DamageError {
 	if e == nil || later == nil {
 		return cmp.Or(e, later)

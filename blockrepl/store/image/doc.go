@@ -33,7 +33,7 @@
 //	known bad       every read fails, until all of it is written or repaired
 //
 // A change of a part of a block checks the rest first. If that is damaged, the block becomes known bad, Apply
-// continues, and Options.OnDamage is told. The other calls are for scrubbing, repairs and clones:
+// continues, and Options.OnDamage is called. The other calls are for scrubbing, repairs and clones:
 //
 //	Check             reads past the page cache; finds damage, and blocks without a sum
 //	Sums, Digest      the stored sums, to compare copies that have applied the same changes

@@ -13,7 +13,7 @@ import (
 )
 
 // file is a regular file or a block device as a disk. It uses the raw descriptor, which is safe because Image
-// lets no call overlap with Close.
+// makes no call during Close.
 type file struct {
 	f      *os.File
 	fd     int

@@ -8,7 +8,7 @@ import (
 )
 
 // comes from: self-repair and the vote of a scrub
-// does:       shows blocks together with their condition, and writes back those that match their sums
+// does:       returns blocks together with their condition, and writes back those that match their sums
 // goes to:    package scrub
 
 const (

@@ -44,7 +44,7 @@ type Options struct {
 	CloneFrom string
 	// OnCloneRefused, when set, is called once if the file system turns out to refuse reflinks after all.
 	OnCloneRefused func(error)
-	// OnDamage, when set, is told of damage that no reader sees. The caller of Apply calls it, without the image's
+	// OnDamage, when set, reports damage that no reader sees. The caller of Apply calls it, without the image's
 	// locks. With waiting, ReadBefore has met the damage: the function may Repair it before it returns, and the
 	// read is then tried once more. Without, a write of a part has left blocks known bad, and the function should
 	// return at once.

@@ -6,8 +6,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// comes from: an NBD read that may look at the image now
-// does:       takes the stripes of the extent, reads
+// comes from: an NBD read, once the image holds every write that it must see
+// does:       locks the stripes of the extent, and reads it
 // goes to:    the reply
 
 // Rejected: replies straight from a mapping of the image. They are 10 to 30 % faster, but the image would lend its

@@ -139,7 +139,7 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 		return p.drop(broken, bookmarks{Passed: last, History: p.marks.History, Missing: p.marks.Missing, Ended: p.marks.Ended})
 	}
 	if a := p.marks.Arrival; a != nil && a.Local {
-		p.change(func() { p.marks.Arrival = nil }) // the next compaction starts anew
+		p.change(func() { p.marks.Arrival = nil }) // the next compaction starts over
 		p.report(p.store(nil))
 	}
 	p.change(p.loadHistory)

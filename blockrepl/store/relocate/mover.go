@@ -14,7 +14,7 @@ import (
 )
 
 // Step 2 of a move: starts, cancels and retries the moves of one server. Only the draining flag of a disk is stored.
-// After a restart the moves begin anew.
+// After a restart the moves start over.
 
 const (
 	// triesMax is how often a move fails before it counts as blocked. An ordered one is then given up.

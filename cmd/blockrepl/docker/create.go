@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// sizeMin leaves room for ext4's journal.
+	// sizeMin leaves space for ext4's journal.
 	sizeMin = 16 << 20
 	// copyBytes is the largest write of a new file system.
 	copyBytes  = 4 << 20

@@ -16,7 +16,7 @@ import (
 const (
 	// detailWait bounds the wait for the servers. The page names those that are slower.
 	detailWait = 3 * time.Second
-	// detailsMax bounds the cache. The least recently used entry makes room.
+	// detailsMax bounds the cache. The least recently used entry is dropped.
 	detailsMax = 2 * watchersMax
 	// removedEvery is how often the removed copies are listed, which involves every server.
 	removedEvery = 30 * time.Second

@@ -18,7 +18,7 @@ import (
 // confirms. Goes to: the job's page. A job outlives its browser tab, but not the server's process.
 
 const (
-	// jobsMax bounds the stored jobs. The oldest that is not running makes room.
+	// jobsMax bounds the stored jobs. The oldest that is not running is dropped.
 	jobsMax = 64
 	// runningMax bounds the running jobs. Further confirmations are rejected.
 	runningMax = 16
