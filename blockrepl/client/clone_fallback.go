@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Comes from: Clone, when a server of an older version has only created the partial volume.
+// Comes from: Clone, when a server of a version before 0.2.0 has only created the partial volume.
 // Does: requests the remaining steps one by one. Goes to: the servers of the new volume.
 
 func (c *Client) cloneInSteps(ctx context.Context, r CloneReport, progress func(WorkStatus)) (CloneReport, error) {

@@ -17,7 +17,7 @@ import (
 // volume's loop, which would otherwise resync from the wrong volume.
 
 const (
-	// identityTries bounds the queries to the peer. Older versions do not understand them.
+	// identityTries bounds the queries to the peer. Versions before 0.2.0 do not understand them.
 	identityTries = 3
 	// heldBackMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
 	heldBackMax = 256

@@ -25,7 +25,7 @@ func (v *Volume) PendingRollback() *writers.Rollback {
 	if b := v.published.rollback.Load(); b != nil || v.past == nil {
 		return b
 	}
-	// Older versions record a rollback only in the bookmark, not in the table that they store or send.
+	// Versions before 0.2.0 record a rollback only in the bookmark, not in the table that they store or send.
 	if b, ok := v.past.Back(); ok {
 		return &writers.Rollback{Name: b.Name, To: b.Back}
 	}

@@ -151,7 +151,7 @@ func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) {
 	defer h.mu.Unlock()
 	switch p.polling = false; {
 	case err != nil:
-	case reply.Resyncs == nil: // an older version gets the benefit of the doubt
+	case reply.Resyncs == nil: // a server of 0.2.0 gets the benefit of the doubt
 		p.worked = h.Clock()
 	default:
 		if p.polled && reply.Resyncs.Work != p.resyncs.Work {

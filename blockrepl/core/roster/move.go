@@ -34,7 +34,7 @@ type Healing struct {
 // removes it.
 const EvictedMax = 32
 
-// IsZero reports whether nothing is set, as in all rosters of older versions.
+// IsZero reports whether nothing is set, as in all rosters of versions before 0.2.0.
 func (h Healing) IsZero() bool {
 	return h.Placement == Placement{} && h.Move == Move{} && len(h.Evicted) == 0
 }

@@ -101,7 +101,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		if r.Undo = earlier.Undo(); r.Undo == r.To.Name {
 			r.Undo = ""
 		}
-		// Older versions would otherwise run both rollbacks in turn.
+		// Versions before 0.2.0 would otherwise run both rollbacks in turn.
 		if err := v.Timeline().CommitBookmark(ctx, earlier.End()); err != nil {
 			return r, err
 		}

@@ -38,7 +38,7 @@ type Entry struct {
 	Keep       int64             `json:"keep"`
 	Shared     bool              `json:"shared,omitempty"`
 	Image      string            `json:"image,omitempty"` // absolute, or relative to DATA/images; "" means NAME.img
-	// Placement is kept only while the entry is new, because older versions could not verify its sum.
+	// Placement is kept only while the entry is new, because versions before 0.2.0 could not verify its sum.
 	Placement roster.Placement `json:"placement,omitzero"`
 	// Absent lists the members that the volume is created without. It is neither stored nor sent with the entry;
 	// see replica.Config.Absent.

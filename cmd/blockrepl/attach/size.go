@@ -18,7 +18,7 @@ const (
 	sizeAskWait    = 2 * time.Second // for one server's answer
 	sizeTaken      = time.Second     // after an offer
 	sizeOfferLasts = 500 * time.Millisecond
-	sizeOlderEvery = time.Minute // while a server runs an older version
+	sizeOlderEvery = time.Minute // while a server runs a version before 0.2.0
 )
 
 // sizeOffer announces that the volume is larger than the device.
