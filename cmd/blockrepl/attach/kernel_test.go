@@ -319,14 +319,23 @@ func (k *fakeKernel) attachAs(change func(*attachment), patient bool, servers ..
 		Timeout: 10 * time.Second, Silence: 10 * time.Second, GiveUp: 10 * time.Second,
 	}}
 	change(a)
+	ended := make(chan struct{})
 	go func() {
+		defer close(ended)
 		if a.Writable {
 			p.done <- a.runLayered(ctx)
 		} else {
 			p.done <- a.run(ctx)
 		}
 	}()
-	k.t.Cleanup(stop)
+	k.t.Cleanup(func() { // it writes to the test's directory until it ends
+		stop()
+		select {
+		case <-ended:
+		case <-time.After(cmdtest.Timeout):
+			k.t.Error("attach did not end")
+		}
+	})
 	return p
 }
 
