@@ -61,6 +61,7 @@ func TestSlaveRejoinsDespiteAnUnreadableJournalSector(t *testing.T) {
 		for i := range int64(480) {
 			cl.write(i%240*65536, noise(r, 65536)) // 30 MiB: most of it in tables
 		}
+		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last }) // or the applier meets the sector
 		bad.on.Store(true)
 		c.start(1)
 		c.awaitHealthy(1)
