@@ -94,6 +94,8 @@ type CommandError struct {
 	Code string `json:"code"`  // CodeRefused, …; "" if the response is not from a blockrepl server
 	// Needs is the flag that would override the refusal, as in PromoteReport.
 	Needs string `json:"needs,omitempty"`
+	// Overcommitted is set if the overcommit limit of a disk is the reason for the refusal.
+	Overcommitted bool `json:"overcommitted,omitempty"`
 }
 
 // Error returns the text and the advice in one line.

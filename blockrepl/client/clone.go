@@ -50,6 +50,8 @@ type CloneReport struct {
 	Servers []string `json:"servers"`
 	// HistorySeconds is the length of the new volume's history; 0 means off.
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
+	// Warning names a disk that is promised much more than its size, or is "".
+	Warning string `json:"warning,omitempty"`
 	Degraded
 }
 

@@ -14,6 +14,8 @@ type ClusterStatus struct {
 	Servers []ServerStatus `json:"servers"`
 	// ClusterVolumes has one entry for each volume of the cluster, by name.
 	ClusterVolumes []ClusterVolume `json:"cluster_volumes"`
+	// Capacity is the space of the cluster. A server of 0.2.0 omits it.
+	Capacity *Capacity `json:"capacity,omitempty"`
 }
 
 // ServerStatus is the status of one server. For an unresponsive one, only Server, Reason, Next, Lost, Listed and its
@@ -48,6 +50,10 @@ type ServerStatus struct {
 	Listed bool `json:"listed,omitempty"`
 	// MaxConnections is how many NBD connections it accepts; 0 if it does not say.
 	MaxConnections int `json:"max_connections,omitempty"`
+	// Disks is empty for a door, and for a server of 0.2.0.
+	Disks []DiskStatus `json:"disks,omitempty"`
+	// Unfit is why it accepts no new volume although it answers, such as "too many volumes", or "".
+	Unfit string `json:"unfit,omitempty"`
 	// Certificates lists those that it depends on: its own, and those of its CAs.
 	Certificates []CertificateStatus `json:"certificates,omitempty"`
 }
@@ -99,6 +105,9 @@ type ClusterVolume struct {
 	// Detail is Server's full status of the volume. It is set only for the requested volume.
 	Detail *VolumeStatus `json:"detail,omitempty"`
 	Move   *CopyMove     `json:"move,omitempty"` // the replacement of a member that is due or under way
+	// Disks has an entry for each copy whose server answers, unless its image lies on none of that server's disks.
+	Disks     []CopyDisk `json:"disks,omitempty"`
+	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
 }
 
 // Runs reports whether the server is known to run.

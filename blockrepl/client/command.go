@@ -212,6 +212,8 @@ type ResizeReport struct {
 	Warning   string `json:"warning"`
 	// State is StateDegraded if a copy is absent, which Warning then names, and otherwise "".
 	State VolumeState `json:"state,omitempty"`
+	// Overpromised names a disk that is promised much more than its size, or is "".
+	Overpromised string `json:"overpromised,omitempty"`
 }
 
 // Resize changes a volume's size on all its servers. One that is absent follows when it returns.

@@ -54,6 +54,8 @@ type CreateReport struct {
 	OnDegraded string   `json:"on_degraded"`
 
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
+	// Warning names a disk that is promised much more than its size, or is "".
+	Warning string `json:"warning,omitempty"`
 	Degraded
 }
 
@@ -127,6 +129,8 @@ type RestoreRequest struct {
 type RestoreReport struct {
 	Volume string `json:"volume"`
 	Waits  string `json:"waits,omitempty"` // why clients cannot use the volume yet, or ""
+	// Warning names a disk that is promised much more than its size, or is "".
+	Warning string `json:"warning,omitempty"`
 }
 
 // Restore brings a removed volume back, as it was.

@@ -86,6 +86,8 @@ type VolumeStatus struct {
 	Origin string `json:"origin,omitempty"`
 	// LogicalVolume is this server's image as GROUP/NAME, if the server created it in a thin pool.
 	LogicalVolume string `json:"logical_volume,omitempty"`
+	// Disk is the disk of this server's copy, or nil if there is none, or its image lies on none of the disks.
+	Disk *CopyDisk `json:"disk,omitempty"`
 	// Space is set only for GET /v1/status?volume=NAME&space, and only on a server with a copy.
 	Space *SpaceStatus `json:"space,omitempty"`
 	// History is how far back this server's history reaches, or nil if it is disabled.

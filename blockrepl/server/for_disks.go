@@ -85,8 +85,8 @@ func (s *Server) fittingDisks(volume record.VolumeID) (list []placement.Disk) {
 	for _, d := range s.disks.List() {
 		p := promised[d.Name]
 		fit := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.TotalBytes, FreeBytes: max(0, d.FreeBytes-space.ImageReserve(d.TotalBytes)),
-			SizeBytes: p.size, Unfit: d.Unfit(), Draining: d.Draining}
-		if d.TotalBytes > d.FreeBytes { // the disk counts blocks that clones share once
+			SizeBytes: p.size, Unfit: d.Unfit(), Draining: d.Draining, Overcommit: s.overcommitOf(&d)}
+		if d.TotalBytes > d.FreeBytes && fit.Overcommit == 0 { // the disk counts blocks that clones share once, but a limit does not
 			fit.SizeBytes = min(p.size, d.TotalBytes-d.FreeBytes+p.unallocated)
 		}
 		if fit.Unfit == "" && slices.ContainsFunc(full, func(f wire.Disk) bool { return f.Path == d.Place() && d.Name != disks.Data && d.FreeBytes < f.Need }) {

@@ -200,7 +200,7 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 }
 
 // placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
-// of the clone's tags. Otherwise it goes where its partial volume is.
+// of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is.
 func (s *Server) placeDraft(path string, size int64, source *Volume) error {
 	if !s.disks.Several() {
 		return nil
@@ -212,12 +212,14 @@ func (s *Server) placeDraft(path string, size int64, source *Volume) error {
 	}
 	q := s.needOf(size, cmp.Or(lifecycleVolume{like}.Standing().Roster.Tags, like.opt.Placement.Tags), record.VolumeID{})
 	list, tags := diskServer{s}.Fitting()
-	if d := placement.FindDisk(list, s.sharingDisk(source)); d != nil {
+	if d := placement.FindDisk(list, s.sharingDisk(source)); d != nil && (d.Name == near || d.Excess(size) == 0) {
 		if _, err := placement.ChooseDisk([]placement.Disk{{Tags: d.Tags}}, tags, q); err == nil {
 			return s.disks.Place(path, d.Name)
 		}
 	}
-	q.NearDisk = near
+	if q.NearDisk = near; slices.ContainsFunc(list, func(d placement.Disk) bool { return d.Overcommit > 0 }) {
+		q.HeldDisk = near // the clone takes over the promise to its partial volume
+	}
 	d, err := s.chooseDisk(q)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -53,16 +54,21 @@ func (v *VolumeOptions) SetServers(servers, witnesses, async []string) error {
 // servers and the policy if o omits them. force skips the free-space check, and the need for a majority of the cluster. After an error the volume is
 // removed again; unreachable servers clean up later.
 func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
-	return s.newVolume(ctx, o, force, s.lifecycle.Establish)
+	for try := 1; ; try++ {
+		made, err := s.newVolume(ctx, o, force, false)
+		if _, lost := errors.AsType[lostRace](err); !lost || try == placeTries || len(o.Servers) > 0 && !o.Near {
+			return made, err
+		}
+	}
 }
 
 // PlanVolume is the dry run of CreateVolume. A later call may choose other servers.
 func (s *Server) PlanVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
-	return s.newVolume(ctx, o, force, s.lifecycle.CheckCreate)
+	return s.newVolume(ctx, o, force, true)
 }
 
-// newVolume validates and completes o, and passes the resulting entry to finish.
-func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, finish func(context.Context, datadir.Entry, bool) error) (VolumeOptions, error) {
+// newVolume validates and completes o, and creates the volume.
+func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force, dryRun bool) (VolumeOptions, error) {
 	if !wire.Prefilled(o.UUID) {
 		o.UUID = record.VolumeID(draw16(s.opt.Rand))
 	}
@@ -94,7 +100,16 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force bool, fin
 		return o, err
 	}
 	o.Servers, o.Absent = e.Servers, e.Absent
-	return o, finish(ctx, e, force)
+	hold, err := s.holdForNew(ctx, &e, dryRun)
+	if o.Warning = hold.Warning; err != nil {
+		return o, err
+	}
+	if dryRun {
+		return o, s.lifecycle.CheckCreate(ctx, e, force)
+	}
+	err = s.lifecycle.Establish(ctx, e, force)
+	hold.End(ctx, err)
+	return o, err
 }
 
 // policyFor returns the default on_degraded policy.

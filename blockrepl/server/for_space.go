@@ -1,8 +1,10 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,8 +12,16 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"golang.org/x/sys/unix"
@@ -126,4 +136,121 @@ func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 	}
 	f.Free, f.Need = d.Free, d.Need
 	f.found[v] = true
+}
+
+// placeTries bounds how often the servers of a new volume are chosen, while other commands take their space.
+const placeTries = 4
+
+// lostRace is a refusal of a server that had the space a moment ago.
+type lostRace struct{ error }
+
+func (e lostRace) Unwrap() error { return e.error }
+
+func (s *Server) newLedger() *overcommit.Ledger {
+	l := &overcommit.Ledger{ID: s.opt.ID, Server: ledgerServer{usageServer{s}}, Timeout: 2 * s.opt.PeerTimeout, Clock: s.meter.Clock}
+	relay.Route(s.Relay, overcommit.Path, l.Serve)
+	return l
+}
+
+// ledgerServer implements overcommit.Server.
+type ledgerServer struct{ usageServer }
+
+func (s ledgerServer) Disks(ctx context.Context) (list []placement.Disk) {
+	for _, d := range s.meter.Disks(ctx) {
+		if d.ReserveBytes = 0; d.State != client.DiskJournal { // a new volume may be promised the reserve
+			list = append(list, capacity.ForPlacement(&d))
+		}
+	}
+	return list
+}
+
+func (s ledgerServer) Need(p *overcommit.Promise) (q placement.Request, serverTags []string, needsDisk bool) {
+	v := s.byID(p.Volume)
+	q = s.needOf(p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
+	if e, kept := s.lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // its image comes back where it is
+		q.HeldDisk = s.diskOf(s.handleOf(&e))
+	}
+	return q, s.healer.Profile(s.opt.ID).Tags, v == nil || v.inDataDir()
+}
+
+// heldDisk returns the disk on which a command holds space for a volume, or "".
+func (s *Server) heldDisk(id record.VolumeID) string {
+	if s.ledger == nil { // the volumes are opened first
+		return ""
+	}
+	return s.ledger.DiskOf(id)
+}
+
+// overcommitOf returns the limit of a disk.
+func (s *Server) overcommitOf(d *disks.Disk) float64 {
+	switch {
+	case d.Overcommit != nil:
+		return *d.Overcommit
+	case s.healer == nil:
+		return s.opt.Fleet.Overcommit
+	}
+	return s.healer.Overcommit()
+}
+
+func (s ledgerServer) Ask(ctx context.Context, to record.ServerID, q *overcommit.Request) (overcommit.Answer, error) {
+	return relay.Post[overcommit.Answer](ctx, s.Relay, to, overcommit.Path, q)
+}
+
+// promiseOf returns the promise to a new volume, or false if it needs none: the operator has chosen its image, or it is
+// a clone that takes over the promise to its partial volume.
+func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
+	p = overcommit.Promise{Volume: e.UUID, SizeBytes: e.Size, Tags: placement.Split(e.Placement.Tags), Source: e.Heritage.Source}
+	return p, !filepath.IsAbs(e.Image) && !wire.Prefilled(e.UUID)
+}
+
+// admitNew is lifecycle.Options.Admit.
+func (s *Server) admitNew(ctx context.Context, e *datadir.Entry) error {
+	if p, needed := promiseOf(e); needed && !slices.Contains(e.Witnesses, s.opt.ID) {
+		if err := s.ledger.Check(ctx, p); err != nil {
+			return lifecycle.Errorf("%w", err)
+		}
+	}
+	return nil
+}
+
+func (s *Server) holdForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (h overcommit.Hold, err error) {
+	if p, needed := promiseOf(e); needed {
+		absent := func(id record.ServerID) bool { return slices.Contains(roster.IDs(e.Absent), id) }
+		if h, err = s.ledger.Hold(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun); err != nil {
+			err = lostRace{err}
+		}
+	}
+	return h, err
+}
+
+// HoldForRestore holds the space of the removed volume of that name, if there is one.
+func (s *Server) HoldForRestore(ctx context.Context, name string) (overcommit.Hold, error) {
+	d, _ := s.lifecycle.Restorable(name)
+	var copies []record.ServerID
+	if e, _ := s.lifecycle.Entry(d.ID); !filepath.IsAbs(e.Image) {
+		for _, m := range d.Members {
+			if m.Role != roster.Witness {
+				copies = append(copies, m.ID)
+			}
+		}
+	}
+	return s.ledger.Hold(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, false)
+}
+
+// HoldForSize holds the space for the volume to grow on the given servers.
+func (v *Volume) HoldForSize(ctx context.Context, size int64, at []record.ServerID, dryRun bool) (overcommit.Hold, error) {
+	r := lifecycleVolume{v}.Standing().Roster
+	at = slices.DeleteFunc(at, func(id record.ServerID) bool { m, _ := r.Member(id); return m.Role == roster.Witness })
+	return v.s.ledger.Hold(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
+}
+
+// HoldForMember holds the space for a server to take a role in the volume.
+func (v *Volume) HoldForMember(ctx context.Context, id record.ServerID, role roster.Role, dryRun bool) (overcommit.Hold, error) {
+	r := lifecycleVolume{v}.Standing().Roster
+	if m, member := r.Member(id); role == roster.Witness || member && m.Role != roster.Witness || !v.inDataDir() && !(lifecycleVolume{v}).Entry().Table {
+		return overcommit.Hold{}, nil
+	}
+	d, _ := v.s.directory.Table().Volume(v.UUID()) // a witness does not know the size
+	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.Size(), v.opt.Size, d.Size), Tags: placement.Split(r.Placement.Tags)}
+	return v.s.ledger.Hold(ctx, p, []record.ServerID{id}, dryRun)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -26,6 +27,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
+	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -65,6 +67,8 @@ type Server struct {
 	trust      *trust.Guard
 	healer     *heal.Healer
 	follower   *follow.Follower
+	meter      *usage.Meter
+	ledger     *overcommit.Ledger
 	lvm        *lvm.Store
 	disks      *disks.Set
 	keeper     *disks.Keeper
@@ -151,6 +155,8 @@ func (s *Server) start(ctx context.Context) error {
 	s.links = s.newLinks()
 	s.healer = s.newHealer()
 	s.follower = s.newFollower()
+	s.meter = s.newMeter()
+	s.ledger = s.newLedger()
 	run, cancel := context.WithCancel(context.Background())
 	s.quit = cancel
 	s.running, s.stopRunning = context.WithCancel(run)
@@ -168,6 +174,7 @@ func (s *Server) start(ctx context.Context) error {
 	s.Go(s.runDrafts)
 	s.Go(s.keeper.Run)
 	s.Go(formerCopies{s}.runOnDisks)
+	s.Go(s.meter.Run)
 	s.reclaim.Add(formerCopies{s})
 	s.background.Go(func() { s.reclaim.Run(s.running) })
 	s.background.Go(func() { s.healer.Run(s.running) })

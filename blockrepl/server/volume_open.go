@@ -141,6 +141,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		return err
 	}
 	need := v.s.needOf(size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Heritage.Source)
+	need.HeldDisk = v.s.heldDisk(lifecycleVolume{v.Volume}.ID())
 	img, pool, err := v.s.placeAndOpen(o, v.s.asReserved(need, cmp.Or(start.Hard.State.UUID, v.opt.UUID)))
 	if err != nil {
 		return err

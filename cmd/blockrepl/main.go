@@ -61,7 +61,7 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 		Suggest:                true,
 		ExitErrHandler:         func(*cli.Context, error) {}, // report prints and main exits
 		Commands: []*cli.Command{
-			setupCommand(), serveCommand(), checkCommand(), devCommand(), certCommand(), inviteCommand(), joinCommand(), serverCommand(), retireCommand(),
+			setupCommand(), serveCommand(), checkCommand(), devCommand(), certCommand(), inviteCommand(), joinCommand(), serverCommand(), diskCommand(), retireCommand(),
 			ofVolume(statusCommand()), ofVolume(eventsCommand()), ofVolume(promoteCommand()), ofVolume(forgetCommand()), ofVolume(resolveCommand()),
 			volumeCommand(), ofVolume(resizeCommand()), ofVolume(setCommand()), memberCommand(), balanceCommand(), healCommand(), ofVolume(bookmarkCommand()), ofVolume(diffCommand()), ofVolume(rollbackCommand()), ofVolume(initCommand()), ofVolume(verifyCommand()),
 			archiveCommand(), ofVolume(restoreCommand()),

@@ -65,6 +65,7 @@ func resize(c *cli.Context) error {
 	}
 	var r client.ResizeReport
 	return command(c, grow, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: c.Bool("force"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+		defer warnOverpromised(w, r.Overpromised)
 		if c.Bool("dry-run") {
 			fmt.Fprintf(w, "%s would have %s\n", v.Name, v.Size)
 			if r.Warning != "" {

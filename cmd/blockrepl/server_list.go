@@ -22,7 +22,8 @@ func serverListCommand() *cli.Command {
 		UsageText: "blockrepl server list [--admin ADDR] [--json]",
 		Description: `Prints a line for each server of the cluster. COPIES counts the volumes whose data it
 holds, WITNESS those for which it only votes, and MASTERS those that it leads. A server
-that seems empty but keeps removed volumes is named below.
+that seems empty but keeps removed volumes is named below. The space of the cluster
+follows; "blockrepl disk list" has that of each disk.
 
 EXAMPLES:
    blockrepl server list
@@ -63,9 +64,12 @@ func serverList(c *cli.Context) error {
 		list[i].Keeps = volumes.RemovedOn(list[i].Server)
 	}
 	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, map[string]any{"servers": list})
+		return term.PrintJSON(c.App.Writer, map[string]any{"servers": list, "capacity": st.Capacity})
 	}
 	printServers(c.App.Writer, list)
+	if space := st.Capacity; space != nil {
+		fmt.Fprintln(c.App.Writer, strings.Join(append(capacitySummary(space), warningTexts(space.Warnings, warningsShown)...), "\n"))
+	}
 	return nil
 }
 
@@ -90,14 +94,15 @@ func countMembers(st *client.ClusterStatus) []serverLine {
 
 func printServers(w io.Writer, list []serverLine) {
 	t := term.NewTable(w)
-	t.Row("SERVER", "STATE", "PLACE", "TAGS", "FREE", "COPIES", "WITNESS", "MASTERS", "VERSION")
+	t.Row("SERVER", "STATE", "PLACE", "TAGS", "FREE", "COPIES", "WITNESS", "MASTERS", "VERSION", "SIZE", "USED", "PROMISED")
 	for _, s := range list {
 		var place []string
 		for _, label := range slices.Sorted(maps.Keys(s.Place)) {
 			place = append(place, label+"="+s.Place[label])
 		}
-		t.Row(s.Server, serverState(&s.ServerStatus), cmp.Or(strings.Join(place, ","), "-"), cmp.Or(strings.Join(s.Tags, ","), "-"),
-			freeText(&s.ServerStatus), strconv.Itoa(s.Copies), strconv.Itoa(s.Witnesses), strconv.Itoa(s.Leads), cmp.Or(s.Version, "-"))
+		t.Row(append([]string{s.Server, serverState(&s.ServerStatus), cmp.Or(strings.Join(place, ","), "-"), cmp.Or(strings.Join(s.Tags, ","), "-"),
+			freeText(&s.ServerStatus), strconv.Itoa(s.Copies), strconv.Itoa(s.Witnesses), strconv.Itoa(s.Leads), cmp.Or(s.Version, "-")},
+			spaceCells(&s.ServerStatus)...)...)
 	}
 	t.Flush()
 	servers := make([]client.ServerStatus, len(list))

@@ -20,7 +20,8 @@ func statusCommand() *cli.Command {
 		Description: `Prints a line for each server and each volume of the cluster, whichever server is asked.
 Problems come first, with the reason and the next command. CLIENTS names the client that may
 write, or counts connections. SLOWEST is the server for which writes waited longest in the
-last minute, and half of them for how long.
+last minute, and half of them for how long. The cluster's space follows. Warnings about disks
+that fill up do not affect the exit status.
 
 With a VOLUME it prints all that the volume's master knows, such as how far others are behind.
 With --server ID it prints what that server sees of its volumes.

@@ -50,7 +50,7 @@ func (s *statusView) lines(p *page) []string {
 	case s.volume != "":
 		return slices.Concat(s.detail(p), s.certificateLines(p))
 	}
-	return slices.Concat(s.head(p), s.volumes(p), s.certificateLines(p))
+	return slices.Concat(s.head(p), s.volumes(p), s.capacityLines(p), s.certificateLines(p))
 }
 
 func serverLines(st *client.Status, p *page) []string {
@@ -184,13 +184,6 @@ func (s *statusView) summary() string {
 		return fmt.Sprintf("cluster %s: %s; selected: %s", s.Cluster, servers, volumes)
 	}
 	return fmt.Sprintf("cluster %s: %s, %s", s.Cluster, servers, volumes)
-}
-
-func freeText(v *client.ServerStatus) string {
-	if v.FreeBytes == 0 && (v.UpSeconds == 0 || v.OnlyVolumes != nil) { // an older version, or a limited door
-		return "-"
-	}
-	return units.Bytes(v.FreeBytes)
 }
 
 // labelColumn follows the name and the state, so that a narrow screen cuts off the figures instead.
@@ -353,7 +346,7 @@ func (s *statusView) detail(p *page) []string {
 	d.Resync, d.Quarantines, d.Limits = nil, nil, nil
 	d.Settings = cmp.Or(d.Settings, defaultSettings())
 	lines := serverLines(&st, p)
-	for _, text := range extras(v) {
+	for _, text := range slices.Concat(extras(v), copyTexts(v)) {
 		lines = append(lines, p.note("  ", text, "")...)
 	}
 	for i := range v.Scrubs {

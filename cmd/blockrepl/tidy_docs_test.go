@@ -200,7 +200,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	}
 	defer b.Close()
 	s := cmdtest.Start(t, []string{"NOTIFY_SOCKET=" + notify}, "blockrepl", "serve", "--cluster", "lab", "--id", "a", "--data", filepath.Join(dir, "data"),
-		"--nbd", "unix:"+filepath.Join(dir, "nbd.sock"), "--admin", addr, "--volume", "vol0 size=1MiB", "--volume", "own size=1MiB servers=a", "--peer-timeout", "100ms",
+		"--nbd", "unix:"+filepath.Join(dir, "nbd.sock"), "--admin", addr, "--volume", "vol0 size=1MiB", "--volume", "own size=1MiB servers=a", "--peer-timeout", "100ms", "--tags", "ssd",
 		"--peers", "127.0.0.1:0", "--server", "a=127.0.0.1:1", "--server", "b="+b.Addr().String())
 	if got := next(); got != "READY=1" {
 		t.Fatalf("message %q", got)
@@ -223,6 +223,7 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		"\nblockrepl_peer_lag_records{\nblockrepl_peer_lag_bytes{\nblockrepl_peer_lag_seconds{" + // on a master with slaves
 		"\nblockrepl_archive_lag_seconds{\nblockrepl_archive_lag_records{\nblockrepl_archive_oldest_timestamp_seconds{" + // with an archive
 		"\nblockrepl_archive_baseless_seconds{\nblockrepl_archive_failures_total{\nblockrepl_archive_gaps_total{" +
+		"\nblockrepl_cluster_largest_server_fits{" + // once the volume has answered the survey
 		"\nblockrepl_volume_apply_seconds_bucket{" // a moment after the write
 	for _, doc := range []string{"deploy/grafana/blockrepl.json", "deploy/grafana/alerts.yaml"} {
 		uses := readDoc(t, doc)

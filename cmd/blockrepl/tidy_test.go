@@ -43,7 +43,7 @@ var layers = map[string][]string{
 	"blockrepl/base/pending":    {},
 	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair", "blockrepl/link/fair"},
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units"},
+	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units", "blockrepl/report/capacity"},
 	"blockrepl/base/serial":     {},
 	"blockrepl/base/units":      {},
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
@@ -90,6 +90,9 @@ var layers = map[string][]string{
 	"blockrepl/cluster/lifecycle":         {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
 	"blockrepl/cluster/archiver":          {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
 	"blockrepl/cluster/trust":             {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},
+	"blockrepl/report/capacity":           {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
+	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/report/capacity", "blockrepl/store/datadir"},
+	"blockrepl/cluster/overcommit":        {"journal/record", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/report/usage"},
 	"blockrepl/base/logmerge":             {},
 	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
 	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},

@@ -96,6 +96,7 @@ func volumeClone(c *cli.Context) error {
 	}
 	var r client.CloneReport
 	err = command(c, clone, volume, q, &r, func(w io.Writer) {
+		defer warnOverpromised(w, r.Warning)
 		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
 		if q.DryRun {
 			fmt.Fprintf(w, "%s would hold what %s held at %s, with copies on %s\n", r.Volume, r.Source,

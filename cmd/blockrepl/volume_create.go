@@ -114,6 +114,7 @@ func volumeCreate(c *cli.Context) error {
 		if len(q.Witnesses) == 0 && len(r.Witnesses) > 0 {
 			on += " and a witness on " + strings.Join(r.Witnesses, " ")
 		}
+		defer warnOverpromised(w, r.Warning)
 		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
 		if q.DryRun {
 			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, units.Bytes(int64(v.Size)), on)

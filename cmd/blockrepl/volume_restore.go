@@ -33,6 +33,7 @@ EXAMPLES:
 			}
 			var r client.RestoreReport
 			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{Force: c.Bool("force")}, &r, func(w io.Writer) {
+				defer warnOverpromised(w, r.Warning)
 				if r.Waits != "" {
 					fmt.Fprintf(w, "%s is restored, but clients cannot use it yet: %s\nnext: blockrepl status %[1]s\n", r.Volume, r.Waits)
 					return

@@ -129,3 +129,13 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: less than 2 GiB left for the journal; at zero writes wait for space"}
+      - alert: BlockreplDiskFull
+        expr: 100 * (1 - blockrepl_disk_free_bytes / blockrepl_disk_size_bytes) >= 85
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: disk {{ $labels.disk }} is at least 85% full; run blockrepl disk list"}
+      - alert: BlockreplDiskFillsUp
+        expr: 7 * blockrepl_disk_growth_bytes > blockrepl_disk_free_bytes
+        for: 30m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: the last day's growth fills disk {{ $labels.disk }} within a week; run blockrepl disk list"}

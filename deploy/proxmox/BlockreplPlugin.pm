@@ -226,22 +226,15 @@ sub activate_storage {
 # Disks are thin, but count as used with their full size.
 sub status {
     my ($class, $storeid, $scfg) = @_;
-    my @tags = split(/,/, setting($scfg, 'tags') // '');
-    my @servers = grep {
-        my %has = map { $_ => 1 } @{ $_->{tags} // [] };
-        $_->{answers} && !$_->{door} && !$_->{draining} && !grep { !$has{$_} } @tags;
-    } @{ run($scfg, qw(server list --timeout 5s))->{servers} };
-    my $copies = setting($scfg, 'copies') // max(1, min(3, scalar @servers));
-    my $free = room($copies, map { $_->{free_bytes} } @servers);
+    my $free = run($scfg, qw(disk list --timeout 5s), flags($scfg, qw(copies tags apart)))->{offer}{available_bytes};
     my $used = sum0(map { $_->{size} } values %{ disks($scfg, $storeid) });
     return ($used + $free, $free, $used, 1);
 }
 
-# Returns how many bytes fit if each needs its copies on different servers.
-sub room {
-    my ($copies, @free) = @_;
-    @free = sort { $b <=> $a } @free;
-    return int(min(map { sum0(@free[$_ .. $#free]) / ($copies - $_) } 0 .. $copies - 1));
+# Returns the options of `volume create` for those of the named settings that the storage has.
+sub flags {
+    my ($scfg, @names) = @_;
+    return map { defined($scfg->{"blockrepl-$_"}) ? ($_ eq 'tags' ? '--tag' : "--$_", setting($scfg, $_)) : () } @names;
 }
 
 # Disks
@@ -310,9 +303,7 @@ sub alloc_image {
     check_none_hidden($scfg) if !defined($name);
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
-    my %flags = (copies => '--copies', tags => '--tag', apart => '--apart', follow => '--follow',
-        history => '--history', bookmarks => '--bookmarks', iops => '--iops', bandwidth => '--bandwidth');
-    my @flags = map { defined($scfg->{"blockrepl-$_"}) ? ($flags{$_}, setting($scfg, $_)) : () } sort keys %flags;
+    my @flags = flags($scfg, qw(apart bandwidth bookmarks copies follow history iops tags));
     run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
     return $name;
 }

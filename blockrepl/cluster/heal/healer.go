@@ -132,6 +132,13 @@ func (h *Healer) Run(ctx context.Context) {
 	}
 }
 
+// Overcommit returns the present Settings.Overcommit.
+func (h *Healer) Overcommit() float64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.settings.Overcommit
+}
+
 // MovesPerServer returns the present limit on the copies that this server sends, and on those that it receives.
 func (h *Healer) MovesPerServer() int {
 	h.mu.Lock()

@@ -38,12 +38,17 @@ type Settings struct {
 	// MovesPerServer limits the moves that this server sends, and likewise those that it receives.
 	// MovesPerCluster applies while this server is the arbiter. Zero selects the default.
 	MovesPerServer, MovesPerCluster int
+	// Overcommit is the limit of each disk that sets none; see placement.Disk.
+	Overcommit float64
 }
 
 // Check validates the settings.
 func (s Settings) Check() error {
 	if s.MovesPerServer < 0 || s.MovesPerCluster < 0 {
 		return fmt.Errorf("moves_per_server %d, moves_per_cluster %d: neither may be negative", s.MovesPerServer, s.MovesPerCluster)
+	}
+	if err := placement.CheckOvercommit(s.Overcommit); err != nil {
+		return err
 	}
 	if err := placement.CheckPlace(s.Place); err != nil {
 		return err

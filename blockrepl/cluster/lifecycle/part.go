@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,6 +103,9 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 		a.FreeBytes, err = l.Server.FreeSpace(e)
 		if q.Force {
 			err = nil
+		}
+		if l.Admit != nil {
+			err = cmp.Or(l.Admit(ctx, e), err)
 		}
 		if why := l.mayAdd(e, false); why != nil {
 			err = why

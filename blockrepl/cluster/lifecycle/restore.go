@@ -167,6 +167,15 @@ func (l *Volumes) Removed() []datadir.Entry {
 	return slices.DeleteFunc(l.in(datadir.EntryRemoved), func(e datadir.Entry) bool { return e.Left <= nothingKept })
 }
 
+// Restorable returns the directory's entry of the volume that Restore would bring back, or false if there is none.
+func (l *Volumes) Restorable(name string) (core.Volume, bool) {
+	e, ok := l.whole(name)
+	if !ok {
+		return core.Volume{}, false
+	}
+	return l.latest(e.UUID), true
+}
+
 // Keeps reports whether a restorable volume has that name.
 func (l *Volumes) Keeps(name string) bool {
 	_, ok := l.lastRemoved(name)

@@ -126,6 +126,8 @@ type Options struct {
 	PeerTimeout time.Duration
 	Wall        func() time.Time // for displayed timestamps
 	Logger      *slog.Logger
+	// Admit, if not nil, returns an error if a new volume would pass a limit that no flag overrides.
+	Admit func(context.Context, *datadir.Entry) error
 	// Changed is called after a volume is removed, restored or renamed here, with the entries before and
 	// after. remote is set if the change came from a peer. Changed must not block.
 	Changed func(was, e *datadir.Entry, remote bool)

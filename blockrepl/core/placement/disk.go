@@ -34,6 +34,17 @@ func (d *Disk) Excess(sizeBytes int64) int64 {
 	return max(0, d.SizeBytes+sizeBytes-int64(limit))
 }
 
+// overcommitMax bounds the limit, so that a typed percentage or size is noticed.
+const overcommitMax = 100
+
+// CheckOvercommit validates a value of Disk.Overcommit.
+func CheckOvercommit(limit float64) error {
+	if !(limit >= 0 && limit <= overcommitMax) { // also for NaN
+		return fmt.Errorf("overcommit %g: want a multiple of the disk's size up to %d, such as 1.5, or 0 for no limit", limit, overcommitMax)
+	}
+	return nil
+}
+
 // fullness returns the used or promised share of the disk, whichever is larger, in steps.
 func (d *Disk) fullness() int {
 	if d.TotalBytes <= 0 {
@@ -76,13 +87,16 @@ func FindDisk(disks []Disk, name string) *Disk {
 }
 
 // ChooseDisk returns the disk for a copy, among those of one server. Of the request it reads Tags, Bytes,
-// SizeBytes, Heal and NearDisk. The error is a *NoDiskError.
+// SizeBytes, Heal, NearDisk and HeldDisk. The error is a *NoDiskError.
 //
 // The disk must be fit, have the tags that the server lacks, have space for the data, and keep its overcommit limit.
 // A heal passes the limit if every disk would; Disk.Excess then says by how much. NearDisk comes first, then the
 // disk that is least full afterwards. The choice is deterministic, so the server that creates the image
 // arrives at the disk by which the cluster has ranked it.
 func ChooseDisk(disks []Disk, serverTags []string, q Request) (Disk, error) {
+	if d := FindDisk(disks, q.HeldDisk); q.HeldDisk != "" && d != nil && d.Unfit == "" && !d.Draining {
+		return *d, nil
+	}
 	var best *Disk
 	var none NoDiskError
 	for i := range disks {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
@@ -102,11 +103,16 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
+	var hold overcommit.Hold
+	defer func() { hold.End(ctx, err) }()
 	if role != 0 {
 		if err := d.server.CheckReach(id); err != nil {
 			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 		}
 		if err := d.checkNewMember(ctx, v, id); err != nil {
+			return out, err
+		}
+		if hold, err = v.HoldForMember(ctx, id, role, q.DryRun); err != nil {
 			return out, err
 		}
 		if !q.DryRun {
@@ -122,7 +128,7 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 		return out, err
 	}
 	out = client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}
-	for _, warning := range []string{warning, loss} {
+	for _, warning := range []string{warning, loss, hold.Warning} {
 		if warning != "" {
 			out.Note += "; warning: " + warning
 		}
@@ -191,26 +197,33 @@ func (d *API) resize(ctx context.Context, v *server.Volume, q client.ResizeReque
 	if q.DryRun {
 		return d.planResize(ctx, v, q)
 	}
-	if out, err = mayResize(ctx, v, q.SizeBytes, q.Force); err != nil {
+	out, hold, err := mayResize(ctx, v, q)
+	if err != nil {
 		return out, err
 	}
 	_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: q.SizeBytes} })
+	hold.End(ctx, err)
 	return out, err
 }
 
 // mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, force turns the
-// error into a warning. An absent member is only a warning.
-func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (out client.ResizeReport, err error) {
+// error into a warning. An absent member is only a warning. The caller ends the hold.
+func mayResize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (out client.ResizeReport, hold overcommit.Hold, err error) {
+	size := q.SizeBytes
 	out = client.ResizeReport{Volume: v.Name(), SizeBytes: size}
 	if size <= v.Size() {
-		return out, nil // the state machine answers requests that do not grow the volume
+		return out, hold, nil // the state machine answers requests that do not grow the volume
 	}
 	answers, err := v.AskSize(ctx, size)
 	if err != nil {
-		return out, err
+		return out, hold, err
 	}
 	var never, perhaps, absent []string
+	var present []record.ServerID
 	for _, a := range answers {
+		if !a.Absent {
+			present = append(present, a.Server)
+		}
 		switch text := fmt.Sprintf("server %v: %s", a.Server, a.Reason); {
 		case a.OK:
 		case a.Absent:
@@ -225,13 +238,15 @@ func mayResize(ctx context.Context, v *server.Volume, size int64, force bool) (o
 	doubts := strings.Join(perhaps, "; ")
 	switch {
 	case len(never) > 0:
-		return out, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
-	case len(perhaps) > 0 && !force:
-		return out, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have space for %d bytes",
+		return out, hold, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
+	case len(perhaps) > 0 && !q.Force:
+		return out, hold, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have space for %d bytes",
 			replica.ErrRefused, doubts, size)
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")
-	return out, nil
+	hold, err = v.HoldForSize(ctx, size, present, q.DryRun)
+	out.Overpromised = hold.Warning
+	return out, hold, err
 }
 
 func (d *API) init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {

@@ -47,5 +47,6 @@ func (d *API) planResize(ctx context.Context, v *server.Volume, q client.ResizeR
 	if q.SizeBytes < view.Size {
 		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, view.Size)
 	}
-	return mayResize(ctx, v, q.SizeBytes, q.Force)
+	out, _, err = mayResize(ctx, v, q) // a dry run holds nothing
+	return out, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -57,6 +58,8 @@ func classify(err error) (status int, e client.CommandError) {
 	if errors.Is(err, replica.ErrNeedsFlag) {
 		e.Needs = "--force"
 	}
+	theirs, relayed := errors.AsType[*client.CommandError](err)
+	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted
 	for _, row := range errorCodes {
 		if row.matches(err) {
 			e.Code = row.code
@@ -64,7 +67,7 @@ func classify(err error) (status int, e client.CommandError) {
 		}
 	}
 	e.Code = client.CodeRefused
-	if theirs, ok := errors.AsType[*client.CommandError](err); ok && theirs.Code != "" {
+	if relayed && theirs.Code != "" {
 		e.Code = theirs.Code
 	}
 	for _, row := range errorCodes {

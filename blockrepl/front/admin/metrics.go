@@ -116,6 +116,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	for id, n := range use.LinkFlaps {
 		ch <- prometheus.MustNewConstMetric(descFlaps, prometheus.CounterValue, float64(n), id.String())
 	}
+	m.d.exportCapacity(context.Background(), gauge)
 	marks := m.d.server.BookmarkSpace()
 	gauge(descMarked, float64(marks.Named))
 	gauge(descAtRisk, truth(marks.AtRisk()))

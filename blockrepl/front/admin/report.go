@@ -51,12 +51,14 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	for i, v := range volumes {
 		all.Go(func() { st.Volumes[i], words[i] = d.inspect(ctx, v) })
 	}
+	disks, unfit := d.server.DiskUsage(ctx)
 	all.Wait()
 	words = append(words, d.unserved(&st)...)
 	r := overview.Of(&st)
 	for i := range r.Volumes {
 		r.Volumes[i].Away = &words[i]
 	}
+	r.Server.Disks, r.Server.Unfit = disks, unfit
 	profile := d.server.Healer().Profile(d.server.ID())
 	r.Server.Door, r.Server.MaxConnections = profile.Door, d.opt.MaxConnections
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining
@@ -144,7 +146,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 	here := v.Local()
 	st := client.VolumeStatus{Name: v.Name(), Role: "failed", State: client.StateFailed, Authority: "operator", Clients: here.Clients,
 		InSync: []string{}, Members: []string{}, Roster: []client.MemberStatus{}, Peers: []client.PeerStatus{}, SizeBytes: here.SizeBytes,
-		Work: here.Work}
+		Work: here.Work, Disk: v.CopyDisk()}
 	view, err := v.ViewSoon(ctx)
 	if err != nil {
 		why, next := "{at}"+strings.ReplaceAll(err.Error(), "%", "%%"), "look at this server's log and disk"

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -71,6 +72,7 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 		}
 	}
 	d.markConflicts(&out)
+	out.Capacity = capacity.Of(&out)
 	if v := out.ClusterVolume(detail); v != nil {
 		v.Detail = d.detail(ctx, &own, v)
 	}

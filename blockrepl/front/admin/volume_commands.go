@@ -109,7 +109,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	return client.CreateReport{
 		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
 		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: placementOf(o.Placement),
-		Degraded: client.DegradedBy(names(roster.IDs(o.Absent))),
+		Warning: o.Warning, Degraded: client.DegradedBy(names(roster.IDs(o.Absent))),
 	}, nil
 }
 
@@ -181,9 +181,15 @@ func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out
 }
 
 func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {
-	if out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force); err != nil {
+	hold, err := d.server.HoldForRestore(ctx, t.name)
+	if err != nil {
 		return out, err
 	}
+	out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force)
+	if hold.End(ctx, err); err != nil {
+		return out, err
+	}
+	out.Warning = hold.Warning
 	if st, ok := d.Volume(ctx, out.Volume); ok && !slices.Contains([]client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp}, st.State) {
 		out.Waits = cmp.Or(st.Reason, string(st.State))
 	}

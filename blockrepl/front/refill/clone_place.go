@@ -55,6 +55,7 @@ func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.Cl
 		create = s.server.PlanVolume
 	}
 	o, err = create(ctx, o, q.Force)
+	r.Warning = o.Warning
 	r.UUID, r.Servers, r.Degraded = o.UUID.String(), words(slices.Concat(o.Servers, o.Async)), client.DegradedBy(words(roster.IDs(o.Absent)))
 	return err
 }

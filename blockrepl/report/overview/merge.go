@@ -94,7 +94,7 @@ func merge(all []view) client.ClusterVolume {
 	v := client.ClusterVolume{
 		Name: first.Name, UUID: first.UUID, SizeBytes: first.SizeBytes, State: first.State, Server: first.by, Master: leader(&first), Epoch: first.Epoch,
 		InSync: first.InSync, Roster: first.Roster, Shared: first.Shared, Holder: first.Holder, Slowest: first.Slowest, Lags: first.Lags,
-		Served: []client.ServedStatus{}, Move: first.Move, Label: first.Label,
+		Served: []client.ServedStatus{}, Move: first.Move, Label: first.Label, Placement: first.Placement,
 	}
 	if first.Limits != nil {
 		v.Limits = new(*first.Limits)
@@ -122,6 +122,9 @@ func merge(all []view) client.ClusterVolume {
 		if w.Scrub != nil && w.member() != "" && w.member() != client.RoleWitness {
 			v.Scrubs = append(v.Scrubs, client.ServerScrub{Server: w.by, ScrubStatus: *w.Scrub})
 		}
+		if w.Disk != nil {
+			v.Disks = append(v.Disks, *w.Disk)
+		}
 		for _, q := range w.Quarantines {
 			v.Quarantines = append(v.Quarantines, client.ServerQuarantine{Server: w.by, QuarantineStatus: q})
 		}
@@ -135,6 +138,7 @@ func merge(all []view) client.ClusterVolume {
 	v.Reason, v.Next = words.Reason(), words.Next
 	v.MasterStays, v.Hint = following(&v, all)
 	slices.SortFunc(v.Scrubs, func(a, b client.ServerScrub) int { return strings.Compare(a.Server, b.Server) })
+	slices.SortFunc(v.Disks, func(a, b client.CopyDisk) int { return strings.Compare(a.Server, b.Server) })
 	slices.SortFunc(v.Served, func(a, b client.ServedStatus) int { return strings.Compare(a.Server, b.Server) })
 	return v
 }

@@ -53,6 +53,8 @@ type Word struct {
 	Served      client.ServedStatus       `json:"served"`
 	Move        *client.CopyMove          `json:"move,omitempty"`
 	Follow      Following                 `json:"follow,omitzero"`
+	Disk        *client.CopyDisk          `json:"disk,omitempty"`
+	Placement   *client.Placement         `json:"placement,omitempty"`
 }
 
 // Words explains a volume's state and advises the operator.
@@ -84,7 +86,7 @@ func word(v *client.VolumeStatus, server string) Word {
 		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next, Local: v.LocalReason,
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
-		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits,
+		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits, Disk: v.Disk, Placement: v.Placement,
 	}
 }
 

@@ -22,6 +22,8 @@ type Config struct {
 	Path string // a directory, clean and absolute
 	Pool lvm.Name
 	Tags []string
+	// Overcommit replaces the server's limit for this disk, unless it is nil; see placement.Disk.
+	Overcommit *float64
 }
 
 // Place returns the directory, or the pool as lvm:GROUP/POOL.

@@ -318,6 +318,7 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 	s.disks = next
 	for i, c := range list {
 		next[i].Path, next[i].Tags, next[i].Closed = c.Path, c.Tags, ""
+		next[i].Overcommit = c.Overcommit
 		signal(next[i].wake)
 	}
 	return added, dropped, nil
@@ -383,6 +384,18 @@ func (s *Set) List() (list []Disk) {
 	return list
 }
 
+// Known is List without measuring: the spaces may be old or zero. It touches no disk but Data.
+func (s *Set) Known() (list []Disk) {
+	for _, d := range s.all() {
+		now, _ := s.snapshot(d)
+		list = append(list, now)
+	}
+	if data := s.unmeasuredData(); data.Closed == "" || len(s.Handles(Data)) > 0 {
+		list = append(list, data)
+	}
+	return list
+}
+
 // Get is List for one disk.
 func (s *Set) Get(name string) (Disk, bool) {
 	s.mu.Lock()
@@ -438,16 +451,23 @@ func (s *Set) spaceOf(d *disk, c *Config) (space Space, err error) {
 
 // data describes the disk Data, which is not probed: the server cannot work without it.
 func (s *Set) data() Disk {
-	d := Disk{Config: Config{Name: Data, Path: s.dir}, Condition: Condition{State: OK}}
+	d := s.unmeasuredData()
 	var err error
 	if s.o.Pool.IsZero() {
 		d.Space, err = s.o.Host.Space(s.dir)
 	} else {
-		d.Path, d.Pool = "", s.o.Pool
 		d.FreeBytes, d.TotalBytes, err = s.o.LVM.Space(s.o.Pool)
 	}
 	if err != nil {
 		d.Condition = Condition{Failed, err.Error(), "look for the cause in the server's log"}
+	}
+	return d
+}
+
+func (s *Set) unmeasuredData() Disk {
+	d := Disk{Config: Config{Name: Data, Pool: s.o.Pool}, Condition: Condition{State: OK}}
+	if s.o.Pool.IsZero() {
+		d.Path = s.dir
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

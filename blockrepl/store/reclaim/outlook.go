@@ -3,6 +3,7 @@ package reclaim
 // Outlook shows how far a server is from dropping named bookmarks, or from being full because of held ones.
 type Outlook struct {
 	Disk
+	All    int64 // bytes of old contents that all bookmarks take
 	Named  int64 // bytes of old contents that named bookmarks take
 	Yields int64 // bytes that go before them: records and automatic bookmarks
 	// Largest is the volume whose named bookmarks take the most, and Held tells whether any bookmark is held.
@@ -15,7 +16,7 @@ type Outlook struct {
 
 // Add counts a bookmark. Those of one volume must follow each other.
 func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
-	if automatic {
+	if o.All += bytes; automatic {
 		o.Yields += bytes
 		return
 	}

@@ -43,6 +43,7 @@ type Config struct {
 	Tags            []string          `toml:"tags"`
 	MovesPerServer  int               `toml:"moves_per_server"`
 	MovesPerCluster int               `toml:"moves_per_cluster"`
+	Overcommit      float64           `toml:"overcommit"`
 
 	NBDTLS    NBDTLS   `toml:"nbd_tls"`
 	PeerTLS   PeerTLS  `toml:"peer_tls"`

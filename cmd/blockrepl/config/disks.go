@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
@@ -20,10 +21,12 @@ type Disk struct {
 	Path string   `toml:"path,omitempty"` // a directory
 	Pool string   `toml:"pool,omitempty"` // or a thin pool, as GROUP/POOL
 	Tags []string `toml:"tags,omitempty"`
+	// Overcommit replaces the server's key, unless it is nil.
+	Overcommit *float64 `toml:"overcommit,omitempty"`
 }
 
 func (d *Disk) config() (c disks.Config, err error) {
-	c = disks.Config{Name: d.Name, Tags: d.Tags}
+	c = disks.Config{Name: d.Name, Tags: d.Tags, Overcommit: d.Overcommit}
 	if d.Path != "" {
 		c.Path = filepath.Clean(d.Path)
 	}
@@ -47,6 +50,11 @@ func (c *Config) checkDisks(p *problems) {
 		p.addf("a door holds no volumes: remove its [[disk]] tables, or door = true")
 	}
 	for i := range c.Disks {
+		if limit := c.Disks[i].Overcommit; limit != nil {
+			if err := placement.CheckOvercommit(*limit); err != nil {
+				p.addf("disk %q: %v", c.Disks[i].Name, err)
+			}
+		}
 		if _, err := c.Disks[i].config(); err != nil {
 			p.addf("disk %q: pool %q: want GROUP/POOL, as vg0/thin", c.Disks[i].Name, c.Disks[i].Pool)
 			return

@@ -41,6 +41,7 @@ func Flags() []cli.Flag {
 		&cli.StringSliceFlag{Name: "volume", EnvVars: Env("VOLUMES"), Usage: "a volume as `'NAME size=1GiB servers=a,b,c keep=4GiB'` (repeat)"},
 		&cli.StringFlag{Name: "place", EnvVars: Env("PLACE"), Usage: "where this server stands, as `zone=north,rack=r7`; copies are kept apart by it"},
 		&cli.StringFlag{Name: "tags", EnvVars: Env("TAGS"), Usage: "`TAGS` that volumes can ask for, as ssd,fast"},
+		&cli.StringFlag{Name: "overcommit", EnvVars: Env("OVERCOMMIT"), Usage: "promise volumes at most `N` times the size of a disk (default: no limit)"},
 		&cli.StringFlag{Name: "log", EnvVars: Env("LOG"), Usage: "log as `text` or json (default: text)"},
 		&cli.StringFlag{Name: "log-level", EnvVars: Env("LOG_LEVEL"), Usage: "`debug`, info, warn or error (default: info)"},
 		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "peer-timeout", EnvVars: Env("PEER_TIMEOUT"), Usage: "`TIME` after which a silent server counts as down (default: 2s)"}},
@@ -92,6 +93,13 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 			return term.Usagef("--%w", err)
 		}
 		c.Place = place
+	}
+	if text := ctx.String("overcommit"); text != "" {
+		limit, err := strconv.ParseFloat(text, 64)
+		if err != nil {
+			return term.Usagef("--overcommit %q: want a number, such as 1.5", text)
+		}
+		c.Overcommit = limit
 	}
 	if text := ctx.String("tags"); text != "" {
 		c.Tags = placement.Split(text)

@@ -55,7 +55,7 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 
 // Fleet returns the settings for placement and healing.
 func (c *Config) Fleet() heal.Settings {
-	return heal.Settings{Place: c.Place, Tags: c.Tags, MovesPerServer: c.MovesPerServer, MovesPerCluster: c.MovesPerCluster}
+	return heal.Settings{Place: c.Place, Tags: c.Tags, MovesPerServer: c.MovesPerServer, MovesPerCluster: c.MovesPerCluster, Overcommit: c.Overcommit}
 }
 
 // ServerAddrs converts validated servers for package server.

@@ -198,6 +198,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		r.server.Healer().Configure(next.Fleet())
 		changed = append(changed, "placement")
 		now.Place, now.Tags, now.MovesPerServer, now.MovesPerCluster = next.Place, next.Tags, next.MovesPerServer, next.MovesPerCluster
+		now.Overcommit = next.Overcommit
 	}
 	if next.Balance != now.Balance {
 		r.keeper.Set(next.Balance == config.BalanceAuto)

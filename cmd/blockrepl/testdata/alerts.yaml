@@ -81,3 +81,26 @@ tests:
             exp_annotations:
               summary: "production: v1: no copy has the content of a bookmark; run blockrepl status"
               volumes: "v1 "
+  - name: one disk is nearly full, one fills up, and one stays just below both marks
+    interval: 15s
+    input_series:
+      - {series: 'blockrepl_disk_size_bytes{cluster="production",instance="a",disk="full"}', values: '1000x200'}
+      - {series: 'blockrepl_disk_free_bytes{cluster="production",instance="a",disk="full"}', values: '150x200'}
+      - {series: 'blockrepl_disk_growth_bytes{cluster="production",instance="a",disk="full"}', values: '0x200'}
+      - {series: 'blockrepl_disk_size_bytes{cluster="production",instance="a",disk="growing"}', values: '1000x200'}
+      - {series: 'blockrepl_disk_free_bytes{cluster="production",instance="a",disk="growing"}', values: '600x200'}
+      - {series: 'blockrepl_disk_growth_bytes{cluster="production",instance="a",disk="growing"}', values: '90x200'}
+      - {series: 'blockrepl_disk_size_bytes{cluster="production",instance="a",disk="calm"}', values: '1000x200'}
+      - {series: 'blockrepl_disk_free_bytes{cluster="production",instance="a",disk="calm"}', values: '160x200'}
+      - {series: 'blockrepl_disk_growth_bytes{cluster="production",instance="a",disk="calm"}', values: '22x200'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: BlockreplDiskFull
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: production, instance: a, disk: full}
+            exp_annotations: {summary: "production: a: disk full is at least 85% full; run blockrepl disk list"}
+      - eval_time: 31m
+        alertname: BlockreplDiskFillsUp
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: production, instance: a, disk: growing}
+            exp_annotations: {summary: "production: a: the last day's growth fills disk growing within a week; run blockrepl disk list"}

@@ -15,6 +15,7 @@ type listing struct {
 	Table        *table
 	Moves        []client.CopyMove
 	Events       []client.StateChange
+	Space        spaceSection
 }
 
 // newListing describes servers and the volumes that the query selects.
@@ -66,7 +67,7 @@ func showCluster(r *http.Request, now *view) *frame {
 		}
 	}
 	for _, v := range s.Servers {
-		if p.FreeBytes += v.FreeBytes; v.Runs() {
+		if v.Runs() {
 			up++
 		}
 		if !v.Answers || v.Reason != "" || v.Draining || v.Server == l.Table.Query.Get("on") {
@@ -75,6 +76,9 @@ func showCluster(r *http.Request, now *view) *frame {
 	}
 	if p.Folded = len(p.All) - len(p.Servers); p.Folded <= foldAbove || l.Table.Query.Get("servers") == "all" {
 		p.Servers, p.Folded = p.All, 0
+	}
+	if p.Space = clusterSpace(s.Capacity, p.Servers); s.Capacity != nil {
+		p.FreeBytes = s.Capacity.FreeBytes
 	}
 	state := "all healthy"
 	switch {
@@ -127,6 +131,7 @@ func (p *pages) showServer(r *http.Request, now *view, id string) *frame {
 	l.Events = newest(slices.DeleteFunc(slices.Clone(now.recent), func(e client.StateChange) bool {
 		return e.Server != id && e.Args["member"] != id && e.Args["master"] != id
 	}))
+	l.Space = serverSpace(s)
 	page := &serverPage{listing: l, Status: s}
 	page.BadLinks = slices.DeleteFunc(slices.Clone(s.Links), client.LinkStatus.Healthy)
 	slices.SortFunc(page.BadLinks, func(a, b client.LinkStatus) int { return client.ByNumber(a.Server, b.Server) })

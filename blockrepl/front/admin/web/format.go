@@ -16,6 +16,7 @@ import (
 var funcs = template.FuncMap{
 	"bytes":    units.Bytes,
 	"reached":  func(l *client.LimitStatus) string { return units.Limits(l.Reached()) },
+	"free":     freeOf,
 	"span":     span,
 	"count":    count,
 	"commands": commands,

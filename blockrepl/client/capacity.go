@@ -1,0 +1,120 @@
+package client
+
+// DiskSpace is the space of a disk, or of several together. The free bytes and the five kinds of use add up to the
+// size.
+type DiskSpace struct {
+	SizeBytes     int64 `json:"size_bytes"`
+	FreeBytes     int64 `json:"free_bytes"`
+	ImageBytes    int64 `json:"image_bytes"`
+	BookmarkBytes int64 `json:"bookmark_bytes"`
+	JournalBytes  int64 `json:"journal_bytes"`
+	RemovedBytes  int64 `json:"removed_bytes"` // removed volumes and former copies
+	OtherBytes    int64 `json:"other_bytes"`   // other programs' files, and the file system's own
+	// PromisedBytes is the sum of the copies' full sizes, written or not.
+	PromisedBytes int64 `json:"promised_bytes"`
+}
+
+// UsedBytes returns the bytes that are not free.
+func (s DiskSpace) UsedBytes() int64 { return s.SizeBytes - s.FreeBytes }
+
+// DiskState says whether a disk accepts copies.
+type DiskState string
+
+// The states of a disk.
+const (
+	DiskOK       DiskState = "ok"
+	DiskDraining DiskState = "draining" // the disk or its server is being emptied
+	DiskClosed   DiskState = "closed"   // it keeps its copies, and takes no new ones
+	DiskFailed   DiskState = "failed"   // it is missing, broken or hangs, so its space is unknown
+	DiskJournal  DiskState = "journal"  // it holds the journal, and never an image
+)
+
+// DiskStatus is one disk of a server: a file system or a thin pool.
+type DiskStatus struct {
+	Name   string    `json:"name"`
+	Path   string    `json:"path"`           // a directory, or lvm:GROUP/POOL
+	Tags   []string  `json:"tags,omitempty"` // in addition to those of its server
+	State  DiskState `json:"state"`
+	Reason string    `json:"reason,omitempty"` // why it has failed or is closed
+	Next   string    `json:"next,omitempty"`   // advice for the operator
+	// Store is equal for disks that share a file system or pool, also among the servers of one host. It is "" if
+	// that is unknown.
+	Store string `json:"store,omitempty"`
+	DiskSpace
+	Copies int `json:"copies"`
+	// Overcommit limits PromisedBytes, as a multiple of SizeBytes. Zero means no limit.
+	Overcommit float64 `json:"overcommit,omitempty"`
+	// ReserveBytes is the part of the free space that healing and moves leave alone.
+	ReserveBytes int64 `json:"reserve_bytes"`
+	// LargestBytes is the size of the largest new volume of which it would take a copy.
+	LargestBytes int64 `json:"largest_bytes"`
+	// GrowthBytes is the change of its used space in the last day. It is 0 during the first hours.
+	GrowthBytes int64 `json:"growth_bytes"`
+}
+
+// Capacity is the space of a cluster.
+type Capacity struct {
+	DiskSpace
+	Offer
+	Tags []TagCapacity `json:"tags,omitempty"`
+	// Uncounted lists the servers and disks that DiskSpace omits, apart from doors.
+	Uncounted []Uncounted `json:"uncounted,omitempty"`
+	// Loss is nil if no server holds a copy, or the figures are incomplete.
+	Loss *ServerLoss `json:"loss,omitempty"`
+	// Warnings affect neither the state of a volume nor the exit status of `blockrepl status`.
+	Warnings []DiskWarning `json:"warnings,omitempty"`
+}
+
+// Offer is the space for new volumes of one kind. Unlike DiskSpace, it counts a volume once, not once for each copy.
+type Offer struct {
+	Copies         int   `json:"copies"`
+	LargestBytes   int64 `json:"largest_bytes"`   // of one volume
+	AvailableBytes int64 `json:"available_bytes"` // of all together, if they are written in full
+}
+
+// TagCapacity is the space of the disks that have a tag, or whose server has it.
+type TagCapacity struct {
+	Tag string `json:"tag"`
+	DiskSpace
+	Offer
+}
+
+// Uncounted is a server, or a disk as SERVER/DISK, that adds nothing to the cluster's space.
+type Uncounted struct {
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+}
+
+// ServerLoss says whether healing could replace the copies of the server that holds the most data.
+type ServerLoss struct {
+	Server    string `json:"server"`
+	Copies    int    `json:"copies"`
+	DataBytes int64  `json:"data_bytes"`
+	Fits      bool   `json:"fits"`
+	// Unplaced counts the copies that would find no server. Reason explains the first.
+	Unplaced int    `json:"unplaced,omitempty"`
+	Reason   string `json:"reason,omitempty"`
+}
+
+// DiskWarning is a disk that needs attention soon.
+type DiskWarning struct {
+	Server string `json:"server"`
+	Disk   string `json:"disk"`
+	Kind   string `json:"kind"` // WarnFull, WarnGrowth or WarnPromised
+	Text   string `json:"text"`
+	Next   string `json:"next"`
+}
+
+// The kinds of DiskWarning.
+const (
+	WarnFull     = "full"     // it is at least 85% full
+	WarnGrowth   = "growth"   // the last day's growth fills it within a week
+	WarnPromised = "promised" // it is promised more than its overcommit allows, or than twice its size without one
+)
+
+// CopyDisk is where a server keeps its copy of a volume.
+type CopyDisk struct {
+	Server    string `json:"server"`
+	Disk      string `json:"disk"`
+	UsedBytes int64  `json:"used_bytes"`
+}

@@ -1,0 +1,80 @@
+package overcommit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: create, clone, resize, restore and member add. Does: has the servers of the copies hold the promise.
+// Goes to: their ledgers.
+
+// Error is a refusal because of a disk's overcommit limit.
+type Error struct{ Text string }
+
+func (e *Error) Error() string { return e.Text }
+
+// Hold is a promise that servers hold for a command. The zero Hold holds nothing.
+type Hold struct {
+	// Warning names a disk that is promised much more than its size, or is "".
+	Warning string
+
+	l      *Ledger
+	ticket uint64
+	at     []record.ServerID
+}
+
+// Hold has each of the servers hold the promise, or returns an *Error. With dryRun it only asks. A server that
+// cannot be asked counts as consenting: it runs 0.2.0, or is absent and gets its copy as it would by healing.
+//
+// All commands ask the servers one by one and in the same order. Otherwise two commands could each take the last space
+// of a different server, and both fail.
+func (l *Ledger) Hold(ctx context.Context, p Promise, servers []record.ServerID, dryRun bool) (Hold, error) {
+	h := Hold{l: l, ticket: l.tickets.Add(1)}
+	q := Request{Do: doHold, Ticket: h.ticket, Promise: p}
+	if dryRun {
+		q.Do = doTry
+	}
+	for _, id := range slices.SortedFunc(slices.Values(servers), func(a, b record.ServerID) int { return strings.Compare(a.String(), b.String()) }) {
+		a, err := l.ask(ctx, id, &q)
+		if a.Held || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) { // it may hold it without having answered
+			h.at = append(h.at, id)
+		}
+		if err = ctx.Err(); a.Refusal != "" {
+			err = &Error{a.Refusal}
+		}
+		if err != nil {
+			h.End(ctx, err)
+			return Hold{}, err
+		}
+		h.Warning = cmp.Or(h.Warning, a.Warning)
+	}
+	return h, nil
+}
+
+// End ends the hold. err is the command's result.
+func (h Hold) End(ctx context.Context, err error) {
+	q := Request{Do: doKeep, Ticket: h.ticket}
+	if err != nil {
+		q.Do = doDrop
+	}
+	var all sync.WaitGroup
+	for _, id := range h.at {
+		all.Go(func() { _, _ = h.l.ask(context.WithoutCancel(ctx), id, &q) }) // otherwise it expires
+	}
+	all.Wait()
+}
+
+func (l *Ledger) ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error) {
+	if to == l.ID {
+		return l.Serve(ctx, to, q)
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
+	defer cancel()
+	return l.Server.Ask(ctx, to, q)
+}

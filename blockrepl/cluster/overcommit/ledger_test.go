@@ -1,0 +1,96 @@
+package overcommit
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const mib = 1 << 20
+
+// host has one disk of 100 MiB, and reaches no other server.
+type host struct {
+	limit  float64
+	copies []usage.Copy
+	now    time.Duration
+}
+
+func (h *host) Disks(context.Context) []placement.Disk {
+	return []placement.Disk{{Name: "data", TotalBytes: 100 * mib, Overcommit: h.limit}}
+}
+func (h *host) Copies() []usage.Copy { return h.copies }
+func (h *host) Need(p *Promise) (placement.Request, []string, bool) {
+	return placement.Request{SizeBytes: p.SizeBytes}, nil, true
+}
+func (h *host) Ask(context.Context, record.ServerID, *Request) (Answer, error) {
+	return Answer{}, errors.New("no link")
+}
+
+func (h *host) has(volume byte, sizeMiB int64) {
+	h.copies = []usage.Copy{{Volume: record.VolumeID{volume}, Disk: "data", SizeBytes: sizeMiB * mib}}
+}
+
+// holder returns a function that holds a size for a volume on h and on an absent server.
+func (h *host) holder(t *testing.T) func(volume byte, sizeMiB int64) (Hold, error) {
+	l := &Ledger{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Clock: func() time.Duration { return h.now }}
+	return func(volume byte, sizeMiB int64) (Hold, error) {
+		return l.Hold(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib}, []record.ServerID{record.MustServerID("b"), l.ID}, false)
+	}
+}
+
+func TestHoldCountsUntilItsCommandFailsOrDies(t *testing.T) {
+	for name, end := range map[string]func(*host, Hold){
+		"fails":                     func(_ *host, h Hold) { h.End(t.Context(), errors.New("refused")) },
+		"dies":                      func(h *host, _ Hold) { h.now += holdTime + 1 },
+		"succeeds, and is reverted": func(_ *host, h Hold) { h.End(t.Context(), nil) },
+	} {
+		h := &host{limit: 1}
+		hold := h.holder(t)
+		first, err := hold(1, 60)
+		if _, second := hold(2, 41); err != nil || second == nil {
+			t.Errorf("%s: got %v and %v, want the second to be refused", name, err, second)
+		}
+		end(h, first)
+		if _, err := hold(2, 100); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestResizeCountsBeforeTheCopyHasLearnedOfIt(t *testing.T) {
+	h := &host{limit: 1}
+	h.has(1, 50)
+	hold := h.holder(t)
+	resize, err := hold(1, 90)
+	resize.End(t.Context(), err)
+	if _, other := hold(2, 11); err != nil || other == nil {
+		t.Errorf("got %v and %v, want the second to be refused", err, other)
+	}
+}
+
+func TestRefusalSaysWhatIsMissingAndWhatWouldFit(t *testing.T) {
+	h := &host{limit: 1.5}
+	h.has(1, 120)
+	_, err := h.holder(t)(2, 50)
+	for _, want := range []string{"disk a/data lacks 20 MiB", "at most 30 MiB", "overcommit = 1.7 "} {
+		if _, ok := errors.AsType[*Error](err); !ok || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+func TestDiskWithoutALimitWarnsAboveTwiceItsSize(t *testing.T) {
+	h := new(host)
+	h.has(1, 150)
+	for size, want := range map[int64]string{50: "", 60: "210 MiB are promised on disk a/data, 2.1 times its size"} {
+		if got, err := h.holder(t)(2, size); err != nil || got.Warning != want {
+			t.Errorf("got %q, %v, want %q", got.Warning, err, want)
+		}
+	}
+}

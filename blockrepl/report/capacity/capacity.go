@@ -1,0 +1,153 @@
+// Package capacity computes the figures of space that the status, the page, the metrics and the plugins show. It is
+// pure. Package usage measures the disks.
+//
+//	capacity.go  Of: the sums for the cluster and for each tag
+//	disk.go      the figures and warnings of one disk
+//	offer.go     OfferOf: the space for new volumes
+//	loss.go      whether the copies of the largest server would fit on the others
+//	text.go      the figures in words
+package capacity
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Of returns the capacity of a cluster.
+func Of(st *client.ClusterStatus) *client.Capacity {
+	c := &client.Capacity{Offer: OfferOf(st.Servers, Wish{}), Loss: lossOfLargest(st)}
+	var all []client.DiskStatus
+	tagged := map[string][]client.DiskStatus{}
+	witnesses := onlyWitnesses(st.ClusterVolumes)
+	for i := range st.Servers {
+		s := &st.Servers[i]
+		if s.Door {
+			continue
+		}
+		c.Warnings = append(c.Warnings, Warnings(s)...)
+		why := whyUncounted(s, witnesses[s.Server])
+		if why != "" {
+			c.Uncounted = append(c.Uncounted, client.Uncounted{Name: s.Server, Reason: why})
+		}
+		for _, d := range disksOf(s) {
+			counts := why == "" && d.State != client.DiskFailed
+			if counts {
+				all = append(all, d)
+			} else if why == "" {
+				c.Uncounted = append(c.Uncounted, client.Uncounted{Name: s.Server + "/" + d.Name, Reason: "failed"})
+			}
+			for _, tag := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Tags, d.Tags)))) {
+				list := tagged[tag]
+				if counts && d.State != client.DiskJournal {
+					list = append(list, d)
+				}
+				tagged[tag] = list // a tag stays listed without a disk
+			}
+		}
+	}
+	c.DiskSpace = Sum(all)
+	for _, tag := range slices.Sorted(maps.Keys(tagged)) {
+		c.Tags = append(c.Tags, client.TagCapacity{Tag: tag, DiskSpace: Sum(tagged[tag]), Offer: OfferOf(st.Servers, Wish{Tags: []string{tag}})})
+	}
+	return c
+}
+
+func whyUncounted(s *client.ServerStatus, onlyWitness bool) string {
+	switch {
+	case s.Linked:
+		return "not asked"
+	case !s.Answers:
+		return "no answer"
+	case len(s.Disks) == 0:
+		return "older version"
+	case onlyWitness:
+		return "only a witness"
+	}
+	return ""
+}
+
+// onlyWitnesses is true for the servers that vote for a volume and hold no copy of any.
+func onlyWitnesses(volumes []client.ClusterVolume) map[string]bool {
+	only := map[string]bool{}
+	for i := range volumes {
+		for _, m := range volumes[i].Roster {
+			sofar, seen := only[m.Server]
+			only[m.Server] = m.Role == client.RoleWitness && (sofar || !seen)
+		}
+	}
+	return only
+}
+
+// Sum adds up disks, and counts a file system or pool that several share once. A disk that accepts no copies adds
+// only the data that it holds, since its free space is of no use to a volume.
+func Sum(disks []client.DiskStatus) (sum client.DiskSpace) {
+	type store struct {
+		client.DiskSpace
+		open bool
+	}
+	var stores []*store
+	byID := map[string]*store{}
+	for i := range disks {
+		d := &disks[i]
+		if d.State == client.DiskFailed {
+			continue
+		}
+		s := byID[d.Store]
+		if s == nil || d.Store == "" {
+			s = &store{DiskSpace: client.DiskSpace{SizeBytes: d.SizeBytes, FreeBytes: d.FreeBytes}}
+			stores, byID[d.Store] = append(stores, s), s
+		}
+		addUse(&s.DiskSpace, &d.DiskSpace)
+		s.open = s.open || d.State == client.DiskOK
+	}
+	for _, s := range stores {
+		space := Balanced(s.DiskSpace)
+		if !s.open {
+			space.SizeBytes, space.FreeBytes, space.OtherBytes = space.UsedBytes()-space.OtherBytes, 0, 0
+		}
+		sum.SizeBytes, sum.FreeBytes, sum.OtherBytes = sum.SizeBytes+space.SizeBytes, sum.FreeBytes+space.FreeBytes, sum.OtherBytes+space.OtherBytes
+		addUse(&sum, &space)
+	}
+	return sum
+}
+
+func addUse(to, s *client.DiskSpace) {
+	to.ImageBytes += s.ImageBytes
+	to.BookmarkBytes += s.BookmarkBytes
+	to.JournalBytes += s.JournalBytes
+	to.RemovedBytes += s.RemovedBytes
+	to.PromisedBytes += s.PromisedBytes
+}
+
+// disksOf returns a server's disks. One that lists none, because it does not answer, runs 0.2.0 or is seen through a
+// limited door, gets a disk of which at most the free space is known.
+func disksOf(s *client.ServerStatus) []client.DiskStatus {
+	if len(s.Disks) > 0 {
+		return s.Disks
+	}
+	d := client.DiskStatus{Name: "data", State: client.DiskOK, DiskSpace: client.DiskSpace{FreeBytes: s.FreeBytes}}
+	d.LargestBytes = Largest(&d)
+	return []client.DiskStatus{d}
+}
+
+// Free returns the free space of a server's disks that can hold images, or false if that is unknown.
+func Free(s *client.ServerStatus) (bytes int64, ok bool) {
+	if len(s.Disks) == 0 {
+		return s.FreeBytes, !s.Door && cmp.Or(s.FreeBytes, s.UpSeconds) != 0
+	}
+	return OfServer(s).FreeBytes, true
+}
+
+// OfServer returns the space of a server's disks, as if none were draining.
+func OfServer(s *client.ServerStatus) client.DiskSpace {
+	disks := slices.Clone(s.Disks)
+	for i := range disks {
+		if disks[i].State == client.DiskDraining {
+			disks[i].State = client.DiskOK
+		}
+	}
+	return Sum(disks)
+}

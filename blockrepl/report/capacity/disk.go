@@ -1,0 +1,114 @@
+package capacity
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+)
+
+const (
+	// FullPercent is the use from which a disk gets a warning, and GrowthDays the time within which the last day's
+	// growth must fill it. deploy/grafana/alerts.yaml repeats both.
+	FullPercent = 85
+	GrowthDays  = 7
+	// PromisedWarn is the multiple of its size above which the promises of a disk without a limit get a warning.
+	PromisedWarn = 2
+
+	mib = 1 << 20
+	// slackMost bounds the free space that Largest leaves out, because journals and logs grow between the status
+	// and the command that relies on it.
+	slackMost = 64 * mib
+)
+
+// Balanced returns s with OtherBytes set, so that the kinds of use add up to the used space. Clones, the journal and
+// their images may share blocks, and a file system may compress. The kinds are then cut down, images first.
+func Balanced(s client.DiskSpace) client.DiskSpace {
+	s.FreeBytes = min(s.FreeBytes, s.SizeBytes)
+	s.OtherBytes = s.UsedBytes()
+	for _, kind := range []*int64{&s.BookmarkBytes, &s.JournalBytes, &s.RemovedBytes, &s.ImageBytes} {
+		*kind = min(max(0, *kind), s.OtherBytes)
+		s.OtherBytes -= *kind
+	}
+	return s
+}
+
+// Largest returns the size of the largest new volume of which d would take a copy: all of it must fit into the free
+// space, and into the overcommit limit.
+func Largest(d *client.DiskStatus) int64 {
+	if d.State != client.DiskOK {
+		return 0
+	}
+	free := d.FreeBytes - min(max(d.FreeBytes/1000, mib), slackMost)
+	return max(0, min(free, headroom(d), units.VolumeMax)) / mib * mib
+}
+
+// headroom returns how much more d's overcommit limit allows.
+func headroom(d *client.DiskStatus) int64 {
+	limit := d.Overcommit * float64(d.SizeBytes)
+	if d.Overcommit <= 0 || limit >= math.MaxInt64 {
+		return math.MaxInt64
+	}
+	return max(0, int64(limit)-d.PromisedBytes)
+}
+
+// ForPlacement returns d as package placement sees it.
+func ForPlacement(d *client.DiskStatus) placement.Disk {
+	disk := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.SizeBytes, FreeBytes: max(0, d.FreeBytes-d.ReserveBytes), SizeBytes: d.PromisedBytes,
+		Overcommit: d.Overcommit, Draining: d.State == client.DiskDraining}
+	if d.State == client.DiskFailed || d.State == client.DiskClosed {
+		disk.Unfit = string(d.State) + " disk"
+	}
+	return disk
+}
+
+// Warnings returns the warnings about a server's disks.
+func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
+	for i := range s.Disks {
+		d := &s.Disks[i]
+		if d.State == client.DiskFailed || d.SizeBytes <= 0 {
+			continue
+		}
+		name := s.Server + "/" + d.Name
+		warn := func(kind, text, next string) {
+			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: kind, Text: text, Next: next})
+		}
+		const makeSpace = "add space, or see what takes it: blockrepl disk list"
+		if Percent(d.DiskSpace) >= FullPercent {
+			warn(client.WarnFull, fmt.Sprintf("disk %s is %d%% full, with %s free", name, Percent(d.DiskSpace), units.Bytes(d.FreeBytes)), makeSpace)
+		}
+		if d.GrowthBytes > 0 && d.FreeBytes/GrowthDays < d.GrowthBytes {
+			warn(client.WarnGrowth, fmt.Sprintf("disk %s grew by %s in the last day, and at that rate is full %s", name, units.Bytes(d.GrowthBytes), inDays(d.FreeBytes/d.GrowthBytes)), makeSpace)
+		}
+		if text := Overpromised(s.Server, ForPlacement(d)); text != "" {
+			next := "writes wait once it is full; add space, or limit new volumes with `overcommit` in the server's configuration"
+			if d.Overcommit > 0 {
+				next = "add space, remove volumes, or move copies to emptier disks: blockrepl balance --copies"
+			}
+			warn(client.WarnPromised, text, next)
+		}
+	}
+	return list
+}
+
+// Overpromised returns a sentence if d is promised more than its limit, or than PromisedWarn without one, and
+// otherwise "".
+func Overpromised(server string, d placement.Disk) string {
+	limit, above := float64(PromisedWarn), ""
+	if d.Overcommit > 0 {
+		limit, above = d.Overcommit, fmt.Sprintf(", although its overcommit is %g", d.Overcommit)
+	}
+	if d.TotalBytes <= 0 || float64(d.SizeBytes) <= limit*float64(d.TotalBytes) {
+		return ""
+	}
+	return fmt.Sprintf("%s are promised on disk %s/%s, %s times its size%s", units.Bytes(d.SizeBytes), server, d.Name, Times(d.SizeBytes, d.TotalBytes), above)
+}
+
+func inDays(n int64) string {
+	if n == 0 {
+		return "within a day"
+	}
+	return fmt.Sprintf("within %d days", n+1)
+}

@@ -1,0 +1,134 @@
+package capacity
+
+import (
+	"cmp"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sort"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+)
+
+// defaultCopies is the number of copies that `volume create` makes if the cluster has that many servers.
+const defaultCopies = 3
+
+// Wish holds the placement options of a new volume.
+type Wish struct {
+	Copies int // 0: the default
+	Tags   []string
+	Apart  string
+}
+
+// suits reports whether d may take a copy, whatever its size.
+func (w *Wish) suits(s *client.ServerStatus, d *client.DiskStatus) bool {
+	lacks := func(tag string) bool { return !slices.Contains(s.Tags, tag) && !slices.Contains(d.Tags, tag) }
+	return !s.Door && !s.Draining && s.Unfit == "" && d.State == client.DiskOK && (w.Apart == "" || s.Place[w.Apart] != "") && !slices.ContainsFunc(w.Tags, lacks)
+}
+
+// Suits reports whether a server may take a copy of such a volume, whatever its size.
+func Suits(s *client.ServerStatus, w Wish) bool {
+	return s.Answers && slices.ContainsFunc(disksOf(s), func(d client.DiskStatus) bool { return w.suits(s, &d) })
+}
+
+// LargestOn returns the size of the largest such volume of which a server would take a copy.
+func LargestOn(s *client.ServerStatus, w Wish) (bytes int64) {
+	for _, d := range disksOf(s) {
+		if s.Answers && w.suits(s, &d) {
+			bytes = max(bytes, d.LargestBytes)
+		}
+	}
+	return bytes
+}
+
+// OfferOf returns the space for new volumes with these options.
+func OfferOf(servers []client.ServerStatus, w Wish) client.Offer {
+	servers = slices.DeleteFunc(slices.Clone(servers), func(s client.ServerStatus) bool { return s.Door })
+	w.Copies = cmp.Or(w.Copies, max(1, min(defaultCopies, len(servers))))
+	o := client.Offer{Copies: w.Copies, LargestBytes: largest(servers, w)}
+	if o.LargestBytes > 0 {
+		o.AvailableBytes = available(servers, w)
+	}
+	return o
+}
+
+// largest returns the greatest size for which the placement of `volume create` finds members.
+func largest(servers []client.ServerStatus, w Wish) int64 {
+	witnesses := 0
+	if w.Copies == 2 && len(servers) > 2 {
+		witnesses = 1
+	}
+	list, most := make([]placement.Server, len(servers)), make([]int64, len(servers))
+	for i := range servers {
+		list[i], most[i] = candidate(&servers[i]), LargestOn(&servers[i], w)
+	}
+	sizes := slices.Compact(slices.Sorted(slices.Values(most)))
+	fitting := sort.Search(len(sizes), func(n int) bool {
+		for i := range list {
+			s := &servers[i]
+			if list[i].NoCopy = most[i] < sizes[n]; list[i].Away { // a minority may be absent, and is not asked for space
+				list[i].NoCopy = !w.suits(s, &disksOf(s)[0])
+			}
+		}
+		_, err := placement.Initial(list, placement.Request{Apart: w.Apart}, w.Copies, witnesses, fixedDraw())
+		return err != nil
+	})
+	if fitting == 0 {
+		return 0
+	}
+	return sizes[fitting-1]
+}
+
+// candidate returns a server as placement sees it, without its load.
+func candidate(s *client.ServerStatus) placement.Server {
+	p := placement.Server{ID: s.Server, Place: s.Place, Tags: s.Tags, Unfit: s.Unfit}
+	switch {
+	case s.Draining:
+		p.Unfit = "draining"
+	case !s.Answers:
+		p.Unfit, p.Away = "no answer", !s.Linked
+	}
+	return p
+}
+
+// fixedDraw keeps the figures from changing between two looks at an unchanged cluster.
+func fixedDraw() *rand.Rand { return rand.New(rand.NewPCG(0, 0)) }
+
+// available returns the bytes that new volumes could hold together.
+func available(servers []client.ServerStatus, w Wish) (total int64) {
+	sharers := countSharers(servers, w.suits)
+	domains := map[string]int64{} // two copies never share one: a server, or a value of the label that keeps them apart
+	for i := range servers {
+		s := &servers[i]
+		for _, d := range disksOf(s) {
+			if s.Answers && w.suits(s, &d) {
+				domains[cmp.Or(s.Place[w.Apart], s.Server)] += min(d.FreeBytes/max(1, sharers[d.Store]), headroom(&d))
+			}
+		}
+	}
+	// Each of the copies-1 largest domains may be too large to fill. The rest must then hold the other copies.
+	rising, rest := slices.Sorted(maps.Values(domains)), int64(0)
+	copies := min(w.Copies, len(rising)) // the others are absent
+	for i, free := range rising {
+		rest += free
+		if held := int64(i + 1 + copies - len(rising)); held == 1 || held > 1 && rest/held < total {
+			total = rest / held
+		}
+	}
+	return total
+}
+
+// countSharers counts the selected disks on each file system or pool.
+func countSharers(servers []client.ServerStatus, selects func(*client.ServerStatus, *client.DiskStatus) bool) map[string]int64 {
+	sharers := map[string]int64{}
+	for i := range servers {
+		s := &servers[i]
+		for j := range s.Disks {
+			if d := &s.Disks[j]; d.Store != "" && selects(s, d) {
+				sharers[d.Store]++
+			}
+		}
+	}
+	return sharers
+}

@@ -1,0 +1,76 @@
+package capacity
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// namesMax bounds the servers and disks that a sentence names.
+const namesMax = 5
+
+// Percent returns how full s is, rounded down.
+func Percent(s client.DiskSpace) int {
+	return int(100 * float64(s.UsedBytes()) / float64(max(s.SizeBytes, 1)))
+}
+
+// Times formats a ratio. It rounds up, so that one above a limit never reads as the limit itself.
+func Times(part, whole int64) string {
+	return strconv.FormatFloat(math.Ceil(100*float64(part)/float64(max(whole, 1)))/100, 'f', -1, 64)
+}
+
+// AtMost formats the size of a volume that can be made. It rounds down, so that `volume create` accepts the text.
+func AtMost(bytes int64) string {
+	for _, u := range []struct {
+		shift int
+		name  string
+	}{{40, "TiB"}, {30, "GiB"}} {
+		if tenths := bytes >> 10 * 10 >> (u.shift - 10); tenths >= 10 {
+			return strconv.FormatFloat(float64(tenths)/10, 'f', -1, 64) + " " + u.name
+		}
+	}
+	return fmt.Sprintf("%d MiB", bytes/mib)
+}
+
+// OfferText describes the largest new volume.
+func OfferText(o client.Offer) string {
+	copies := fmt.Sprintf("%d copies", o.Copies)
+	if o.Copies == 1 {
+		copies = "1 copy"
+	}
+	if o.LargestBytes == 0 {
+		return "no new volume with " + copies + " fits"
+	}
+	return fmt.Sprintf("the largest new volume with %s is %s", copies, AtMost(o.LargestBytes))
+}
+
+// LossText describes the loss of the largest server, or returns "" for nil.
+func LossText(l *client.ServerLoss) string {
+	switch {
+	case l == nil:
+		return ""
+	case l.Fits:
+		return fmt.Sprintf("if server %s, the largest, were lost, its copies (%s) would fit on the others", l.Server, units.Bytes(l.DataBytes))
+	}
+	return fmt.Sprintf("if server %s, the largest, were lost, %d of its %d copies would not fit on the others: %s", l.Server, l.Unplaced, l.Copies, l.Reason)
+}
+
+// UncountedText names what the sums omit, or returns "".
+func UncountedText(list []client.Uncounted) string {
+	if len(list) == 0 {
+		return ""
+	}
+	var parts []string
+	for _, u := range list[:min(len(list), namesMax)] {
+		parts = append(parts, fmt.Sprintf("%s (%s)", u.Name, u.Reason))
+	}
+	text := "not counted: " + strings.Join(parts, ", ")
+	if more := len(list) - namesMax; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

@@ -1,0 +1,110 @@
+package usage
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Samples carry no time. A timer takes them, so "the last day" is the last 24 hours for which the server has run, and
+// neither a restart nor a wall clock that jumps can stretch or shrink it.
+
+const (
+	sampleEvery = 10 * time.Minute
+	// samplesMax makes the oldest sample a day older than the newest.
+	samplesMax = int(24*time.Hour/sampleEvery) + 1
+	// samplesMin is the number from which a growth is reported.
+	samplesMin = int(6*time.Hour/sampleEvery) + 1
+
+	growthFile    = "growth.json"
+	growthVersion = 1
+	growthFileMax = 1 << 20 // bytes; enough for 300 disks
+)
+
+// series holds the used bytes of a disk, oldest first.
+type series []int64
+
+func (s series) with(used int64) series {
+	return append(slices.Clone(s[max(0, len(s)+1-samplesMax):]), used)
+}
+
+// growth returns the change over the series. Less than a day is not extrapolated, so a burst counts only once.
+func (s series) growth() int64 {
+	if len(s) < samplesMin {
+		return 0
+	}
+	return s[len(s)-1] - s[0]
+}
+
+// stored is the content of growthFile.
+type stored struct {
+	Version int               `json:"version"`
+	Disks   map[string]series `json:"disks"`
+}
+
+// Run samples the disks until ctx ends. The samples are only advice, so a file that cannot be read or written costs a
+// line in the log.
+func (m *Meter) Run(ctx context.Context) {
+	if err := m.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		m.Logger.Warn("the growth of the disks is measured anew", "err", err)
+	}
+	for failed := false; clock.Sleep(ctx, sampleEvery); {
+		err := m.sample(ctx)
+		if err != nil && !failed {
+			m.Logger.Warn("the growth of the disks cannot be saved", "err", err)
+		}
+		failed = err != nil
+	}
+}
+
+func (m *Meter) sample(ctx context.Context) error {
+	disks, next := m.Disks(ctx), map[string]series{}
+	if len(disks) == 0 || ctx.Err() != nil {
+		return nil
+	}
+	m.mu.Lock()
+	for _, d := range disks {
+		if d.State != client.DiskFailed { // a failed one may return as another disk
+			next[d.Name] = m.samples[d.Name].with(d.UsedBytes())
+		}
+	}
+	m.samples = next
+	m.mu.Unlock()
+	text, err := json.Marshal(stored{growthVersion, next})
+	if err != nil {
+		return err
+	}
+	return atomicfile.Write(m.Files, filepath.Join(m.Data, growthFile), text)
+}
+
+func (m *Meter) load() error {
+	path := filepath.Join(m.Data, growthFile)
+	f, err := m.Files.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close() // nothing was written
+	var s stored
+	if err := json.NewDecoder(io.NewSectionReader(f, 0, growthFileMax)).Decode(&s); err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	if s.Version != growthVersion {
+		return fmt.Errorf("read %s: unknown version %d", path, s.Version)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name, list := range s.Disks {
+		m.samples[name] = list[max(0, len(list)-samplesMax):]
+	}
+	return nil
+}
