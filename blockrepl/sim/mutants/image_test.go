@@ -24,7 +24,7 @@ var image = area{"blockrepl/store/image", []mutation{
 		{"if c.Off+c.Len <= end && c.turn < far.turn {", "if c.Off+c.Len <= end && far.Len > 0 {"},
 	}},
 	{"change the image beside its readers", test("TestReadsSeeSomePrefixWhileChangesAreApplied"), edits{
-		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tif im.sums != nil {", "if im.sums != nil {"},
+		{"im.locks.lock(s)\n\tdefer im.locks.unlock(s)\n\tif err := im.failed(); err != nil {", "_ = s\nif err := im.failed(); err != nil {"},
 	}},
 	{"scatter changes that overlap", test("TestScatteredWritesReachEveryKindOfImage"), edits{
 		{"if !im.plan.overlaps {", "if true {"},
