@@ -9,13 +9,14 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: client reads. Does: reads the image once it is known to be current.
 //
-//	master, under its lease   at once: the lease is checked before and after
+//	master, under its lease   at once, unless a committed record for these bytes is not applied yet
 //	else                      a Read event; all reads that wait are one round
 //	stale=ok                  at once, whatever prefix this server holds
 //
@@ -33,7 +34,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 		return false, err
 	}
 	began := c.v.s.opt.Clock()
-	imageGen, ok := c.isCurrent()
+	imageGen, ok := c.isCurrent(record.Extent{Lo: off, Hi: off + int64(len(p))})
 	if !ok {
 		return false, nil
 	}
@@ -58,7 +59,7 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	}
 	c.reads.Add(1)
 	began := c.v.s.opt.Clock()
-	err := c.whenCurrent(ctx, func() error {
+	err := c.whenCurrentIn(ctx, record.Extent{Lo: off, Hi: off + int64(len(p))}, func() error {
 		return c.v.img.ReadAt(p, off)
 	})
 	if err == nil {
@@ -95,18 +96,18 @@ func (c *Conn) checkRead(off, n int64) error {
 	return nil
 }
 
-// isCurrent reports whether the image is current. After reading, the caller passes imageGen to wasCurrent.
+// isCurrent reports whether the image is current in x. After reading, the caller passes imageGen to wasCurrent.
 //
 // On the master, no completed write has a number above commit, because the loop publishes commit before it
-// sends any reply. An image that has reached commit is therefore current unless another master has committed.
-// The lease rules that out, and is checked after the read.
-func (c *Conn) isCurrent() (imageGen uint64, ok bool) {
+// sends any reply. If no record between the image and commit changes x, those bytes are therefore current unless
+// another master has committed. The lease rules that out, and is checked after the read.
+func (c *Conn) isCurrent(x record.Extent) (imageGen uint64, ok bool) {
 	v := c.v
 	if c.info.StaleOK {
 		imageGen = v.imageGen.Load()
 		return imageGen, v.published.consistent.Load()
 	}
-	return 0, v.published.hasLease() && uint64(v.applier.Applied()) >= v.published.commit.Load()
+	return 0, v.published.hasLease() && v.ring.Spares(x, v.applier.Applied()+1, v.published.committed())
 }
 
 // wasCurrent reports whether the image stayed current. now must be read after the image.
@@ -118,10 +119,9 @@ func (c *Conn) wasCurrent(imageGen uint64, now replica.Time) bool {
 	return int64(now) < v.published.lease.Load()
 }
 
-// tryRead runs see if the image is current now, and reports whether it still was
-// afterwards.
-func (c *Conn) tryRead(see func() error) (bool, error) {
-	imageGen, ok := c.isCurrent()
+// tryRead runs see if the image is current in x now, and reports whether it still was afterwards.
+func (c *Conn) tryRead(x record.Extent, see func() error) (bool, error) {
+	imageGen, ok := c.isCurrent(x)
 	if !ok {
 		return false, nil
 	}
@@ -169,12 +169,17 @@ func (v *Volume) readError(err error) error {
 	return fmt.Errorf("%w: %w", ErrAborted, err)
 }
 
-// whenCurrent runs see once the image is current, waiting for at most the I/O timeout.
+// whenCurrent runs see once the whole image is current, waiting for at most the I/O timeout.
 func (c *Conn) whenCurrent(ctx context.Context, see func() error) error {
+	return c.whenCurrentIn(ctx, apply.Everything, see)
+}
+
+// whenCurrentIn is whenCurrent for a see that looks only at x.
+func (c *Conn) whenCurrentIn(ctx context.Context, x record.Extent, see func() error) error {
 	began := c.v.s.opt.Clock()
 	see = c.inTime(see)
 	for {
-		if ok, err := c.tryRead(see); ok {
+		if ok, err := c.tryRead(x, see); ok {
 			return err
 		}
 		var err error

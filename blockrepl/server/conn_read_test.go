@@ -1,8 +1,10 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,4 +69,42 @@ func TestReadOfAHungImageDisconnectsTheClient(t *testing.T) {
 			<-ended
 		}
 	})
+}
+
+// A read on the master waited until all committed writes were applied, also those of other blocks.
+func TestReadOnTheMasterWaitsOnlyForChangesOfItsBytes(t *testing.T) {
+	const block = 4096
+	old := bytes.Repeat([]byte{1}, 3*block)
+	for _, kind := range []OpKind{OpWrite, OpZero, OpTrim} {
+		synctest.Test(t, func(t *testing.T) {
+			c, cl := lingering(t)
+			cl.write(0, old)
+			cl.wantRead(0, old)
+			v, changed := c.vol(0), make([]byte, block)
+			v.applier.Hold()
+			release := sync.OnceFunc(v.applier.Release)
+			defer release()
+			if kind == OpWrite {
+				changed = bytes.Repeat([]byte{2}, block)
+			}
+			if err := cl.change(kind, block, changed, block); err != nil {
+				t.Fatal(err)
+			}
+			cl.wantRead(0, old[:block])
+			cl.wantRead(2*block, old[:block])
+
+			var waiting sync.WaitGroup
+			for off, want := range map[int64][]byte{block - 1: {1, changed[0]}, 2*block - 1: {changed[0], 1}} {
+				waiting.Go(func() {
+					got := make([]byte, 2)
+					if err := cl.ReadAt(t.Context(), got, off); err != nil || !bytes.Equal(got, want) {
+						t.Errorf("kind %d, read at %d: got %x, %v, want %x", kind, off, got, err, want)
+					}
+				})
+			}
+			synctest.Wait()
+			release()
+			waiting.Wait()
+		})
+	}
 }

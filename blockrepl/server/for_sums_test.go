@@ -104,6 +104,7 @@ func TestImageLosesItsSumsIfTheyCannotBeTrusted(t *testing.T) {
 				c.start(0)
 				cl := c.connect(0, "client")
 				cl.write(0, data[:4096])
+				cl.wantRead(0, data[:4096]) // waits until it is applied
 				cl.wantRead(4096, data)
 				c.wantSums(0, testSize-4096)
 			})

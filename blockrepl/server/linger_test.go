@@ -16,7 +16,7 @@ func lingering(t *testing.T) (*cluster, *testConn) {
 	c.awaitHealthy(0, 1)
 	cl := c.connect(0, "client")
 	cl.write(0, []byte("first"))
-	time.Sleep(time.Minute) // connecting counts as a read
+	time.Sleep(time.Minute)
 	cl.write(0, []byte("second"))
 	synctest.Wait()
 	if v := c.vol(0); v.applier.Applied() == v.published.committed() {

@@ -29,9 +29,12 @@ func (r *Replica) noteLease() {
 	}
 }
 
-// read queues a read that missed the shell's fast path.
+// read queues a read that missed the shell's fast path. On the master the next ones will probably pass the
+// writes that gather, so only this read ends their wait.
 func (r *Replica) read(id uint64) {
-	r.hurry()
+	if r.role() != wire.RoleMaster {
+		r.hurry()
+	}
 	r.reads.Add(id)
 	r.askRound()
 }

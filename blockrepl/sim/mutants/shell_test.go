@@ -58,6 +58,14 @@ var shell = area{"blockrepl", []mutation{
 		{"slot := gen % 2", "slot := uint64(0)"},
 	}},
 
+	// Reads that pass unapplied records.
+	{"read past an unapplied write of the same bytes", test("TestReadOnTheMasterWaitsOnlyForChangesOfItsBytes"), edits{
+		{"y.Lo < x.Hi && x.Lo < y.Hi {\n\t\t\treturn false", "y.Lo <= x.Lo && x.Lo < y.Hi {\n\t\t\treturn false"},
+	}},
+	{"read past an unapplied resize or rollback", test("TestRingKnowsWhichBytesItsRecordsSpare"), edits{
+		{"return Everything", "return record.Extent{}"},
+	}},
+
 	// One order, equal images.
 	{"apply no trim beside other records", bubble(0), edits{
 		{"c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}", "if rec.Kind == record.KindTrim && len(recs) > 1 { continue }; c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}"},

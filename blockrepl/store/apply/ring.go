@@ -3,6 +3,7 @@ package apply
 import (
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -13,7 +14,7 @@ import (
 
 // Comes from: the volume's loop, with every record written to the journal. Does: caches the newest records
 // within a byte budget, or twice that for records not yet applied. Goes to: the applier and the senders,
-// which then rarely read the journal.
+// which then rarely read the journal, and reads, which ask whether they may pass the unapplied records.
 //
 // Rejected: reusing the buffers of applied records. It gains 2 to 5 % for large writes, too little for the risk of
 // sending or applying a buffer that is in use again.
@@ -46,12 +47,13 @@ func (b *Budget) Used() int64 { return b.used.Load() }
 // Ring holds the records first .. first+count-1 of one volume.
 //
 // Invariant: slots[(head+i) % len(slots)] is record first+i for every i < count;
-// len(slots) is zero or a power of two.
+// len(slots) is zero or a power of two, and equals len(reach).
 type Ring struct {
 	Budget *Budget
 
 	mu    sync.RWMutex
 	slots []*record.Record
+	reach []record.Extent // reachOf each slot, so that a search touches little memory
 	head  int
 	count int
 	first record.Seq
@@ -76,7 +78,8 @@ func (r *Ring) Add(recs []*record.Record, applied record.Seq) {
 		if r.count == len(r.slots) {
 			r.growLocked()
 		}
-		r.slots[(r.head+r.count)&(len(r.slots)-1)] = rec
+		i := (r.head + r.count) & (len(r.slots) - 1)
+		r.slots[i], r.reach[i] = rec, reachOf(rec)
 		r.count++
 		r.accountLocked(cost(rec))
 	}
@@ -99,10 +102,12 @@ func (r *Ring) accountLocked(n int64) {
 
 func (r *Ring) growLocked() {
 	grown := make([]*record.Record, max(64, 2*len(r.slots)))
+	reach := make([]record.Extent, len(grown))
 	for i := range r.count {
-		grown[i] = r.slots[(r.head+i)&(len(r.slots)-1)]
+		old := (r.head + i) & (len(r.slots) - 1)
+		grown[i], reach[i] = r.slots[old], r.reach[old]
 	}
-	r.slots, r.head = grown, 0
+	r.slots, r.reach, r.head = grown, reach, 0
 }
 
 func (r *Ring) dropFirstLocked() {
@@ -117,7 +122,7 @@ func (r *Ring) clearLocked() {
 	for r.count > 0 {
 		r.dropFirstLocked()
 	}
-	r.slots, r.head = nil, 0
+	r.slots, r.reach, r.head = nil, nil, 0
 }
 
 // Clear forgets everything: a reset journal, or a closing volume.
@@ -166,6 +171,40 @@ func (r *Ring) Has(seq record.Seq) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return seq >= r.first && seq < r.first+record.Seq(r.count)
+}
+
+// Everything is an extent that covers any volume.
+var Everything = record.Extent{Hi: math.MaxInt64}
+
+// reachOf returns the bytes whose reads must wait for a record. A change of the volume's state, such as a resize
+// or the start of a rollback, concerns all of them.
+func reachOf(rec *record.Record) record.Extent {
+	if !rec.Kind.ChangesImage() {
+		return Everything
+	}
+	return record.Extent{Lo: rec.Offset, Hi: rec.Offset + rec.Length}
+}
+
+// searchMax bounds the records that Spares searches, and so the time for which it keeps Add waiting.
+const searchMax = 4096
+
+// Spares reports whether the records from..to are known to leave x unchanged. They must be committed. It
+// returns false if the ring lacks one of them, or if there are more than searchMax.
+func (r *Ring) Spares(x record.Extent, from, to record.Seq) bool {
+	if from > to {
+		return true
+	}
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if from < r.first || to >= r.first+record.Seq(r.count) || to-from >= searchMax {
+		return false
+	}
+	for seq := from; seq <= to; seq++ {
+		if y := r.reach[(r.head+int(seq-r.first))&(len(r.reach)-1)]; y.Lo < x.Hi && x.Lo < y.Hi {
+			return false
+		}
+	}
+	return true
 }
 
 // Read returns a non-empty prefix of the records from..to, from the ring or else from log, which may be nil.

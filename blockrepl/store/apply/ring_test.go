@@ -71,3 +71,44 @@ func TestRingHoldsTheNewestRecords(t *testing.T) {
 		})
 	})
 }
+
+// The ring's answer against a search of everything ever added, while it grows, wraps, evicts and is cut.
+func TestRingKnowsWhichBytesItsRecordsSpare(t *testing.T) {
+	kinds := []record.Kind{record.KindWrite, record.KindZero, record.KindTrim, record.KindResize, record.KindMark, record.KindEpoch, record.KindMembers}
+	rapid.Check(t, func(t *rapid.T) {
+		r := Ring{Budget: NewBudget(1, 1)}
+		var all []*record.Record
+		extent := func(t *rapid.T) record.Extent {
+			lo := rapid.Int64Range(0, 40).Draw(t, "lo")
+			return record.Extent{Lo: lo, Hi: lo + rapid.Int64Range(1, 3).Draw(t, "length")}
+		}
+		raw := make([]byte, 3000) // the ring holds 80 such records
+		t.Repeat(map[string]func(*rapid.T){
+			"add": func(t *rapid.T) {
+				for range rapid.IntRange(1, 40).Draw(t, "n") {
+					x := extent(t)
+					h := record.Header{Kind: rapid.SampledFrom(kinds).Draw(t, "kind"), Offset: x.Lo, Length: x.Hi - x.Lo, Seq: record.Seq(len(all) + 1)}
+					all = append(all, &record.Record{Header: h, Raw: raw})
+					r.Add(all[len(all)-1:], 0)
+				}
+			},
+			"cut": func(t *rapid.T) {
+				all = all[:len(all)-rapid.IntRange(0, min(5, len(all))).Draw(t, "n")]
+				r.Cut(record.Seq(len(all)))
+			},
+			"": func(t *rapid.T) {
+				from := record.Seq(rapid.IntRange(1, len(all)+1).Draw(t, "from"))
+				to, x, want := from-1+record.Seq(rapid.IntRange(0, 3).Draw(t, "n")), extent(t), true
+				for seq := from; seq <= to && want; seq++ {
+					if want = r.Has(seq); want {
+						rec := all[seq-1]
+						want = rec.Kind.ChangesImage() && (rec.Offset >= x.Hi || rec.Offset+rec.Length <= x.Lo)
+					}
+				}
+				if got := r.Spares(x, from, to); got != want {
+					t.Fatalf("records %d..%d spare %v: got %t, want %t", from, to, x, got, want)
+				}
+			},
+		})
+	})
+}
