@@ -83,8 +83,7 @@ func (w *Writer) Buffers() [][]byte {
 	return w.bufs
 }
 
-// AppendTo appends all frames to dst, copying: for links that have no writev,
-// where each slice would become a packet or a TLS record of its own.
+// AppendTo appends a copy of all frames to dst.
 func (w *Writer) AppendTo(dst []byte) []byte {
 	for _, b := range w.Buffers() {
 		dst = append(dst, b...)

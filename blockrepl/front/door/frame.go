@@ -158,18 +158,25 @@ type stream struct {
 
 // newStream returns a stream that closes conn when it or ctx ends.
 func newStream(ctx context.Context, conn net.Conn) *stream {
-	s := &stream{conn: conn, in: bufio.NewReaderSize(timedReader{conn}, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes), wake: make(chan struct{}, 1)}
+	s := &stream{conn: conn, in: bufio.NewReaderSize(&timedReader{conn: conn}, bufferBytes), out: bufio.NewWriterSize(conn, bufferBytes), wake: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	context.AfterFunc(s.ctx, func() { conn.Close() })
 	return s
 }
 
-// timedReader fails after silenceMax without data.
-type timedReader struct{ conn net.Conn }
+// timedReader fails after silenceMax without data, or up to a second earlier: TLS returns only 16 KiB a call, and
+// moving the deadline each time is costly.
+type timedReader struct {
+	conn  net.Conn
+	moved time.Time
+}
 
-func (r timedReader) Read(p []byte) (int, error) {
-	if err := r.conn.SetReadDeadline(time.Now().Add(silenceMax)); err != nil {
-		return 0, err
+func (r *timedReader) Read(p []byte) (int, error) {
+	if time.Since(r.moved) >= time.Second {
+		r.moved = time.Now()
+		if err := r.conn.SetReadDeadline(r.moved.Add(silenceMax)); err != nil {
+			return 0, err
+		}
 	}
 	return r.conn.Read(p)
 }

@@ -1,17 +1,21 @@
 package peer
 
 import (
-	"bufio"
 	"crypto/tls"
 	"net"
 	"sync"
 )
 
-// batcher lies below TLS, which makes one system call for each record of 16 KiB. It gathers the records of a
-// large write, up to batchBytes at a time, and reads ahead in a tunnel.
+// batcher lies below TLS, which makes a system call for each record of 16 KiB that it writes, and for every
+// second one that it reads. The batcher moves up to batchBytes with each call. It borrows its buffers only
+// while much data flows, since a server may have hundreds of idle links.
 type batcher struct {
 	net.Conn
-	in *bufio.Reader // nil: reads pass through
+
+	// TLS serializes the reads.
+	in     *[]byte // nil: reads pass through
+	unread []byte  // the rest of in
+	flows  bool    // the last read from Conn got at least a full record, so more are likely to follow
 
 	mu  sync.Mutex // TLS may send an alert or a key update from the reading goroutine
 	buf *[]byte    // nil: writes pass through
@@ -19,19 +23,30 @@ type batcher struct {
 
 var batches = sync.Pool{New: func() any { return new(make([]byte, 0, batchBytes+2*recordBytesTLS)) }}
 
-// readAhead makes conn read several records at a time. No read may be under way.
-func readAhead(conn net.Conn) {
-	if t, ok := conn.(*tls.Conn); ok {
-		b := t.NetConn().(*batcher)
-		b.in = bufio.NewReaderSize(b.Conn, batchBytes/2)
-	}
-}
-
 func (b *batcher) Read(p []byte) (int, error) {
 	if b.in == nil {
-		return b.Conn.Read(p)
+		if !b.flows {
+			n, err := b.Conn.Read(p)
+			b.flows = n >= recordBytesTLS
+			return n, err
+		}
+		b.in = batches.Get().(*[]byte)
+		n, err := b.Conn.Read((*b.in)[:batchBytes])
+		if b.unread, b.flows = (*b.in)[:n], n >= recordBytesTLS; n == 0 {
+			b.giveBack()
+			return 0, err
+		} // an error that came with bytes recurs at the next read
 	}
-	return b.in.Read(p)
+	n := copy(p, b.unread)
+	if b.unread = b.unread[n:]; len(b.unread) == 0 {
+		b.giveBack()
+	}
+	return n, nil
+}
+
+func (b *batcher) giveBack() {
+	batches.Put(b.in)
+	b.in, b.unread = nil, nil
 }
 
 func (b *batcher) Write(p []byte) (int, error) {
@@ -54,17 +69,12 @@ func (b *batcher) flushLocked() (err error) {
 	return err
 }
 
-// writeBatched is conn.Write in few system calls. Only one goroutine may write to conn.
-func writeBatched(conn net.Conn, p []byte) (int, error) {
-	t, ok := conn.(*tls.Conn)
-	if !ok || len(p) <= recordBytesTLS {
-		return conn.Write(p)
-	}
-	b := t.NetConn().(*batcher)
+// gather runs write, and sends the records that it makes in few system calls.
+func (b *batcher) gather(write func() error) error {
 	b.mu.Lock()
 	b.buf = batches.Get().(*[]byte)
 	b.mu.Unlock()
-	n, err := t.Write(p)
+	err := write()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if rest := b.flushLocked(); err == nil {
@@ -72,5 +82,49 @@ func writeBatched(conn net.Conn, p []byte) (int, error) {
 	}
 	batches.Put(b.buf)
 	b.buf = nil
+	return err
+}
+
+// writeBatched is conn.Write in few system calls. Only one goroutine may write to conn.
+func writeBatched(conn net.Conn, p []byte) (n int, err error) {
+	t, ok := conn.(*tls.Conn)
+	if !ok || len(p) <= recordBytesTLS {
+		return conn.Write(p)
+	}
+	err = t.NetConn().(*batcher).gather(func() (err error) {
+		n, err = t.Write(p)
+		return err
+	})
 	return n, err
+}
+
+// writePieces is writeBatched for a list. It joins short pieces in flat, which it returns for the next call,
+// because each would become a TLS record. TLS takes long ones from where they are.
+func writePieces(conn net.Conn, pieces [][]byte, flat []byte) ([]byte, error) {
+	flat = flat[:0]
+	t, secure := conn.(*tls.Conn)
+	for len(pieces) > 0 && (!secure || len(pieces[0]) < recordBytesTLS) {
+		flat, pieces = append(flat, pieces[0]...), pieces[1:]
+	}
+	if len(pieces) == 0 {
+		_, err := writeBatched(conn, flat)
+		return flat, err
+	}
+	err := t.NetConn().(*batcher).gather(func() error {
+		for _, p := range pieces {
+			if len(p) < recordBytesTLS {
+				flat = append(flat, p...)
+				continue
+			}
+			for _, part := range [...][]byte{flat, p} {
+				if _, err := t.Write(part); err != nil {
+					return err
+				}
+			}
+			flat = flat[:0]
+		}
+		_, err := t.Write(flat)
+		return err
+	})
+	return flat, err
 }

@@ -84,7 +84,6 @@ func (ls *Links) DialTunnel(ctx context.Context, to record.ServerID) (_ net.Conn
 		raw.Close()
 		return nil, err
 	}
-	readAhead(conn)
 	return ls.newTunnel(raw, conn), nil
 }
 
@@ -120,7 +119,6 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 	t := ls.newTunnel(raw, conn)
 	defer t.Close()
 	defer context.AfterFunc(p.gone, func() { raw.Close() })()
-	readAhead(conn)
 	_, secure := conn.(*tls.Conn)
 	ls.cfg.Tunnel(ls.ctx, t, from, secure)
 	return nil, errGuest

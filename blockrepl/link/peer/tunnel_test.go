@@ -79,6 +79,16 @@ func TestTunnelCarriesWritesOfAnySizeOverTLS(t *testing.T) {
 				t.Fatalf("%d bytes came back changed, or not at all: %v", size, err)
 			}
 			synctest.Wait()
+
+			// A link's frames are short and long pieces in turn.
+			pieces := [][]byte{[]byte("head"), sent, sent, []byte("between"), []byte("two"), sent, []byte("end")}
+			sent = bytes.Join(pieces, nil)
+			got = make([]byte, len(sent))
+			go writePieces(conn.(*tunnel).Conn, pieces, []byte("scratch"))
+			if _, err := io.ReadFull(conn, got); err != nil || !bytes.Equal(got, sent) {
+				t.Fatalf("pieces of %d bytes came back changed, or not at all: %v", size, err)
+			}
+			synctest.Wait()
 		}
 	})
 }

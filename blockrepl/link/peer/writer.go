@@ -96,8 +96,7 @@ func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
 		bufs := net.Buffers(w.Buffers())
 		_, err = bufs.WriteTo(tcp)
 	} else {
-		flat = w.AppendTo(flat[:0])
-		_, err = writeBatched(l.conn, flat)
+		flat, err = writePieces(l.conn, w.Buffers(), flat)
 	}
 	if err != nil {
 		return flat, fmt.Errorf("write to server %s: %w", l.server.id, err)
