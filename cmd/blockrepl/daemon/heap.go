@@ -6,6 +6,10 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+	"unsafe"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+	"golang.org/x/sys/unix"
 )
 
 // A busy server has 110 to 240 MiB of live Go memory: recent records, journal batches, requests, and usually
@@ -15,6 +19,8 @@ import (
 const (
 	heapFloor = 320 << 20 // bytes
 	heapEvery = time.Second
+	// heapBusy is the live heap from which a server gets huge pages, in bytes. An idle one has a fraction of it.
+	heapBusy = 32 << 20
 )
 
 // heapLimit returns the memory limit for the given live heap and goroutine stacks. It leaves headroom for
@@ -24,7 +30,42 @@ func heapLimit(live, stacks uint64) int64 {
 	return max(heapFloor, int64(live+live/8+24<<20)) + int64(stacks)
 }
 
-// boundHeap adjusts the limit until stop is called. It does nothing if the operator set GOMEMLIMIT.
+// hugePages is the part of the heap that a busy server grows into. Touching it in pages of 4 KiB takes up to a quarter
+// of the CPU in the first seconds of load. Many kernels give huge pages only on request, and Go makes none. An idle
+// server does without them, since they round its memory up.
+//
+// Rejected: touching the heap ahead of its use. That costs the same CPU, and memory that a door never needs.
+type hugePages struct {
+	start uintptr // of heapFloor bytes; 0 until the server is first busy
+	on    bool
+}
+
+// follow asks for huge pages while the live heap is large. That takes no memory until the heap grows.
+func (h *hugePages) follow(live uint64) {
+	busy := live >= heapBusy
+	if busy == h.on {
+		return
+	}
+	if h.start == 0 {
+		h.start = growHeap()
+		debug.FreeOSMemory() // or the untouched bytes would count against the limit
+	}
+	advice := uintptr(unix.MADV_NOHUGEPAGE)
+	if h.on = busy; busy {
+		advice = unix.MADV_HUGEPAGE
+	}
+	_, _, _ = unix.Syscall(unix.SYS_MADVISE, h.start, heapFloor, advice) // a kernel may have no huge pages
+}
+
+// growHeap makes Go map heapFloor more bytes without touching them, and returns their address. Advice for
+// addresses that Go has only reserved would be lost. Go never unmaps its heap, and fills it from the bottom.
+func growHeap() uintptr {
+	page := uintptr(os.Getpagesize())
+	return uintptr(unsafe.Pointer(unsafe.SliceData(record.Uncleared(heapFloor)))) &^ (page - 1)
+}
+
+// boundHeap adjusts the limit and the size of pages until stop is called. It does nothing if the operator set
+// GOMEMLIMIT.
 func boundHeap() (stop func()) {
 	if os.Getenv("GOMEMLIMIT") != "" || debug.SetMemoryLimit(-1) != math.MaxInt64 {
 		return func() {}
@@ -35,8 +76,10 @@ func boundHeap() (stop func()) {
 		t := time.NewTicker(heapEvery)
 		defer t.Stop()
 		used := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+		var pages hugePages
 		for set := int64(0); ; {
 			metrics.Read(used)
+			pages.follow(used[0].Value.Uint64())
 			// Round the limit, because every change stops the world.
 			if limit := heapLimit(used[0].Value.Uint64(), used[1].Value.Uint64()) &^ (8<<20 - 1); limit != set {
 				debug.SetMemoryLimit(limit)
