@@ -9,7 +9,6 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"net/http/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -103,11 +102,7 @@ func New(s *server.Server, o Options) *API {
 	d.archiveCommands()
 	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)
 	if o.Pprof {
-		d.mux.HandleFunc("/debug/pprof/", pprof.Index)
-		d.mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		d.mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-		d.mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-		d.mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+		d.profileRoutes()
 	}
 	s.SetHandler(d)
 	return d
