@@ -182,9 +182,10 @@ packages: build cross
 race: deps
 	CGO_ENABLED=1 go test -race -p $(TESTPACKAGES) -timeout $(TESTTIME) $$(go list ./... | grep -v /e2e$$)
 
-## bench: side by side with other servers, see bench/
+## bench: measures the figures of docs/performance.md and writes them there; PARTS=paths,disk selects some
 bench: deps build
-	go run ./bench
+	@.ci/deps install postgresql
+	go run ./bench -binary bin/blockrepl -publish -parts '$(PARTS)'
 
 ## fuzz: every fuzz target for FUZZTIME each
 fuzz:

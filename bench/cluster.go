@@ -185,7 +185,12 @@ type conn struct {
 }
 
 func (s *server) open(export string) conn {
-	socket := must(net.DialTimeout("tcp", s.nbd, waitMax))
+	network := "tcp"
+	addr, local := strings.CutPrefix(s.nbd, "unix:")
+	if local {
+		network = "unix"
+	}
+	socket := must(net.DialTimeout(network, addr, waitMax))
 	check(socket.SetDeadline(time.Now().Add(waitMax)))
 	c := must(nbdtest.NewClient(socket, nbdtest.FixedNewstyle))
 	check(c.Go(export))

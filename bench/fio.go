@@ -20,24 +20,38 @@ const (
 
 func nbdEngine(uri string) []string { return []string{"--ioengine=nbd", "--uri=" + uri} }
 
-// fio runs one load. Its options override the defaults here, and those of the engine override both.
-func (b *bench) fio(engine []string, options string) figures {
-	out := filepath.Join(b.tmp, "fio.json")
-	args := []string{
-		"fio", "--name=bench", "--output-format=json", "--output=" + out, "--group_reporting=1", "--percentile_list=50:99:99.9",
-		"--time_based=1", fmt.Sprintf("--runtime=%.0fms", *seconds*1000), "--norandommap=1", "--randrepeat=1",
-		"--refill_buffers=1", // otherwise fio keeps writing the same few buffers
-		"--buffer_compress_percentage=50",
-	}
-	args = slices.Concat(args, strings.Fields(options), engine)
-	if slices.Contains(args, "--ioengine=psync") && slices.Contains(args, "--fsync=1") {
-		args = append(args, "--fsync=0", "--sync=dsync") // pwrite and fdatasync in one call, so that the latency is that of both
-	}
-	b.exec(args...)
-	return parseFio(must(os.ReadFile(out)))
+// fioLoad is one of fio's jobs. Its options override the defaults, and those of the engine override both.
+type fioLoad struct {
+	engine  []string
+	options string
 }
 
-// fioJob is the part of fio's JSON that is used. Either Read or Write has requests.
+// fio runs one load.
+func (b *bench) fio(engine []string, options string) figures {
+	return b.fioAll(fioLoad{engine, options})[0]
+}
+
+// fioAll runs loads at the same time.
+func (b *bench) fioAll(loads ...fioLoad) []figures {
+	out := filepath.Join(b.tmp, "fio.json")
+	args := []string{"fio", "--output-format=json", "--output=" + out, "--eta=never"}
+	for _, l := range loads {
+		job := slices.Concat([]string{
+			"--name=bench", "--new_group=1", "--group_reporting=1", "--percentile_list=50:99:99.9",
+			"--time_based=1", fmt.Sprintf("--runtime=%.0fms", *seconds*1000), "--norandommap=1", "--randrepeat=1",
+			"--refill_buffers=1", // otherwise fio keeps writing the same few buffers
+			"--buffer_compress_percentage=50",
+		}, strings.Fields(l.options), l.engine)
+		if slices.Contains(job, "--ioengine=psync") && slices.Contains(job, "--fsync=1") {
+			job = append(job, "--fsync=0", "--sync=dsync") // pwrite and fdatasync in one call, so that the latency is that of both
+		}
+		args = append(args, job...)
+	}
+	b.exec(args...)
+	return parseFio(must(os.ReadFile(out)), len(loads))
+}
+
+// fioJob is the part of fio's JSON that is used.
 type fioJob struct {
 	Error       int
 	UsrCPU      float64 `json:"usr_cpu"`
@@ -58,19 +72,30 @@ type fioSection struct {
 
 type fioLatency struct{ Percentile map[string]float64 }
 
-// parseFio reads fio's JSON. fio reports writes and fsyncs separately, so their latency percentiles are added.
-// That is exact at the median for similar loads and slightly high in the tail.
-func parseFio(text []byte) figures {
+// parseFio reads fio's JSON, which must have that many jobs.
+func parseFio(text []byte, jobs int) (all []figures) {
 	var out struct{ Jobs []fioJob }
-	if err := json.Unmarshal(text, &out); err != nil || len(out.Jobs) != 1 {
-		failf("read result of fio: %d jobs, want 1; error %v", len(out.Jobs), err)
+	if err := json.Unmarshal(text, &out); err != nil || len(out.Jobs) != jobs {
+		failf("read result of fio: %d jobs, want %d; error %v", len(out.Jobs), jobs, err)
 	}
-	j := out.Jobs[0]
-	io := slices.MaxFunc([]fioSection{j.Read, j.Write}, func(a, b fioSection) int { return int(a.Requests - b.Requests) })
+	for _, j := range out.Jobs {
+		all = append(all, j.figures())
+	}
+	return all
+}
+
+// figures adds reads and writes, and takes the latency of the more frequent kind. fio reports fsyncs separately, so
+// their percentiles are added. That is exact at the median for similar loads and slightly high in the tail.
+func (j *fioJob) figures() figures {
+	io, other := j.Read, j.Write
+	if io.Requests < other.Requests {
+		io, other = other, io
+	}
 	if j.Error != 0 || io.Requests == 0 {
 		failf("fio: error %d after %.0f requests", j.Error, io.Requests)
 	}
-	f := figures{iops: io.IOPS, mbps: io.BytesPerSec / 1e6, requests: io.Requests, clientBytes: io.Bytes, clientBusy: j.UsrCPU + j.SysCPU}
+	f := figures{iops: io.IOPS + other.IOPS, mbps: (io.BytesPerSec + other.BytesPerSec) / 1e6, requests: io.Requests + other.Requests,
+		clientBytes: io.Bytes + other.Bytes, clientBusy: j.UsrCPU + j.SysCPU}
 	for unit, key := range map[string]string{p50: "50.000000", p99: "99.000000", p999: "99.900000"} {
 		f[unit] = (io.Latency.Percentile[key] + j.Sync.Latency.Percentile[key]) / 1e3
 	}

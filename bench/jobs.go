@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -73,9 +72,7 @@ func (b *bench) runRound(round int, j job, peers []*peer) {
 	for i := range peers {
 		if p := peers[(i+round)%len(peers)]; j.name != treeJob || p.name != "ceph" {
 			b.attempt(j.name+" on "+p.name, func() {
-				f := b.load(j, p)
-				b.res.Samples = append(b.res.Samples, sample{j.name, p.name, f})
-				fmt.Fprintf(os.Stderr, "round %d  %-18s %-12s %9s %s\n", round+1, j.name, p.name, compact(f[j.unit]), j.unit)
+				b.add(j.name, p.name, b.load(j, p))
 			})
 		}
 	}
@@ -93,20 +90,17 @@ func (b *bench) load(j job, p *peer) figures {
 
 // tree times mkfs, mount, unpacking the Go sources and a flush, on a loop device over nbdfuse. It needs root.
 func (b *bench) tree(p *peer) figures {
-	archive, file, mnt := b.tmp+"/tree.tar", p.dir+"/floor.img", subdir(b.tmp)
+	archive, file, mnt := b.tmp+"/tree.tar", p.dir+"/file.img", subdir(b.tmp)
 	if _, err := os.Stat(archive); err != nil {
 		b.exec("tar", "-cf", archive, "-C", b.exec("go", "env", "GOROOT")+"/src", ".")
 		check(os.Truncate(archive, min(must(os.Stat(archive)).Size(), 100<<20, sizeBytes()*2/3))) // to fit the volume
 	}
+	var later undo
+	defer later.run()
 	if p.uri != "" {
-		file = subdir(b.tmp) + "/nbd"
-		fuse := b.spawn("nbdfuse", "nbdfuse", file, p.uri)
-		defer fuse.kill()
-		b.retry(fuse, func() { must(os.Stat(file)) })
-		defer cleanup("fusermount3", "-u", filepath.Dir(file))
+		file = b.fuse(p.uri, &later)
 	}
-	loop := b.exec("losetup", "--find", "--show", file)
-	defer cleanup("losetup", "-d", loop)
+	loop := b.attachLoop(file, &later)
 	defer cleanup("umount", mnt) // after its cost is measured
 	return b.withCost(p, func() figures {
 		device := stat(loop).Rdev
@@ -122,4 +116,21 @@ func (b *bench) tree(p *peer) figures {
 		})
 		return figures{"s": took, clientBytes: written(device) - before}
 	})
+}
+
+// fuse returns a file with the content of an export.
+func (b *bench) fuse(uri string, later *undo) string {
+	file := subdir(b.tmp) + "/nbd"
+	fuse := b.spawn("nbdfuse", "nbdfuse", file, uri)
+	later.add(fuse.kill)
+	b.retry(fuse, func() { must(os.Stat(file)) })
+	later.add(func() { cleanup("fusermount3", "-u", "-z", filepath.Dir(file)) }) // the loop device lets go of it late
+	return file
+}
+
+// attachLoop returns a loop device over a file.
+func (b *bench) attachLoop(file string, later *undo) string {
+	loop := b.exec("losetup", "--find", "--show", file)
+	later.add(func() { cleanup("losetup", "-d", loop) })
+	return loop
 }

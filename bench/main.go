@@ -1,16 +1,19 @@
-// Command bench measures blockrepl beside other servers. Only the figures of one run are comparable, since
+// Command bench measures blockrepl as `setup` configures it. Only the figures of one run are comparable, since
 // absolute figures depend on the machine. docs/performance.md describes the method.
 //
-//	go run ./bench [-jobs REGEX] [-peers REGEX] [-rounds N] [-out DIR]
-//	BENCH_DIR=/mnt/disk go run ./bench      use this file system instead of memory
-//	BENCH_JOURNAL=/mnt/disk go run ./bench  use it only for the journals of the jobs
+//	go run ./bench                          all parts that the manual shows
+//	go run ./bench -publish                 the same, and write them into the manual (`make bench`)
+//	go run ./bench -parts paths,others      only these; -help lists all
+//	BENCH_DIR=/mnt/disk go run ./bench      use this disk
 //	go run ./bench -fleet 100               a large cluster that heals and drains
 //	go run ./bench -from FILE               redo the tables from a JSON file
 //
 // `make deps` installs fio and the peers. The exit status is 1 if a measurement or a check has failed.
 //
-// A job (jobs.go) runs on all peers (peers.go). A scenario (away.go, pairs.go, scale.go, sums.go, fleet.go) has its own
-// cluster (cluster.go). Both end in samples (result.go), which report.go compares with each other and with targets.go.
+// The manual's parts (paths.go, neighbours.go, scale.go, disk.go, postgres.go) compare ways to a site (site.go), and
+// publish.go writes their tables. The part others runs jobs (jobs.go) on peers (peers.go). A scenario (away.go, pairs.go,
+// memory.go, sums.go, fleet.go) has its own cluster (cluster.go). All end in samples (result.go), which report.go
+// compares with each other and with targets.go.
 //
 // A measurement is written like a test: check and must abort it at the first error, deferred calls
 // clean up, also after Ctrl-C, and bench.attempt records the error and continues with the next one.
@@ -24,23 +27,28 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
 )
 
 var (
+	onlyParts           string
 	onlyJobs, onlyPeers regexp.Regexp
 
-	withCeph     = flag.Bool("ceph", false, "also measure Ceph RBD, whose Debian packages are unpacked into bin/ceph")
+	publish      = flag.Bool("publish", false, "write the figures into "+publishedFile+", docs/performance.md and README.md")
+	warmMiB      = flag.Int64("warm", 384, "MiB after which a journal reuses its files and memory, as that of a long-running server does")
+	withCeph     = flag.Bool("ceph", false, "the part others also measures Ceph RBD, whose Debian packages are unpacked into bin/ceph")
 	rounds       = flag.Int("rounds", 3, "how often each job runs")
-	seconds      = flag.Float64("seconds", 3, "seconds of one load")
-	sizeMiB      = flag.Int64("size", 512, "MiB of the volume")
+	seconds      = flag.Float64("seconds", 1, "seconds of one load")
+	sizeMiB      = flag.Int64("size", 256, "MiB of the volume")
 	outDir       = flag.String("out", "bench/out", "write results.json and RESULTS.md into `DIR`")
 	fromFile     = flag.String("from", "", "read the samples of `FILE` instead of measuring")
 	binary       = flag.String("binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
 	profileDir   = flag.String("profile", "", "write a CPU profile of every blockrepl server and job into `DIR`")
-	fleetSize    = flag.Int("fleet", 0, "instead of the jobs, run `N` servers with ten times as many volumes, and kill and drain some")
+	fleetSize    = flag.Int("fleet", 0, "instead of the parts, run `N` servers with ten times as many volumes, and kill and drain some")
 	fleetTLS     = flag.Bool("fleet-tls", true, "those servers use TLS between them")
 	fleetTimeout = flag.Duration("fleet-timeout", 2*time.Second, "peer_timeout of those servers")
 )
@@ -49,43 +57,74 @@ func sizeBytes() int64 { return *sizeMiB << 20 }
 
 // bench is one run.
 type bench struct {
-	ctx      context.Context // canceled by Ctrl-C
-	dir      string          // for the servers' data
-	journals string          // for their journals; "": with the data
-	logs     string          // for their logs
-	tmp      string          // for everything else
-	content  string          // the file that is copied to every disk
+	ctx      context.Context  // canceled by Ctrl-C
+	dir      string           // for the servers' data
+	journals string           // for their journals; "": with the data
+	logs     string           // for their logs
+	tmp      string           // for everything else
+	content  string           // the file that is copied to every disk
+	part     string           // the one that runs
+	sites    map[string]*site // that parts share
+	atEnd    undo
 	res      *result
 	mu       sync.Mutex // guards res.Problems
 }
 
-// scenarios are selected by -jobs and -peers, like the jobs.
-var scenarios = []struct {
-	job, peer string
-	run       func(*bench)
-}{
-	{"away", "blockrepl-3", (*bench).away},
-	{"door", "blockrepl-3", (*bench).door},
-	{"far", "blockrepl-3", (*bench).far},
-	{"past", "blockrepl-1", func(b *bench) { b.past(1) }},
-	{"past", "blockrepl-2", func(b *bench) { b.past(2) }},
-	{"sums", "blockrepl-1", (*bench).sums},
-	{"scale", "blockrepl-1", (*bench).scale},
+// part is a measurement that -parts selects.
+type part struct {
+	name   string
+	run    func(*bench)
+	tables func(*result) string // nil: the manual does not show it, and it runs only on request
+}
+
+// parts run in this order.
+var parts = []part{
+	{"paths", (*bench).paths, (*result).pathTables},
+	{"neighbours", (*bench).neighbours, (*result).neighbourTable},
+	{"scale", (*bench).scale, (*result).scaleTables},
+	{"disk", (*bench).disk, (*result).diskTables},
+	{"postgres", (*bench).postgres, (*result).postgresTable},
+	{"others", placed((*bench).runJobs), nil},
+	{"away", placed((*bench).away), nil},
+	{"far", placed((*bench).far), nil},
+	{"past", placed(func(b *bench) { b.past(1); b.past(2) }), nil},
+	{"sums", placed((*bench).sums), nil},
+	{"memory", placed((*bench).memory), nil},
+}
+
+// choose returns the parts that a list with commas names. The empty list names those of the manual.
+func choose(list string) (chosen []part) {
+	names := strings.FieldsFunc(list, func(r rune) bool { return r == ',' })
+	for _, name := range names {
+		if !slices.ContainsFunc(parts, func(p part) bool { return p.name == name }) {
+			failf("there is no part %q; -help lists them", name)
+		}
+	}
+	for _, p := range parts {
+		if slices.Contains(names, p.name) || len(names) == 0 && p.tables != nil {
+			chosen = append(chosen, p)
+		}
+	}
+	return chosen
 }
 
 func main() {
-	jobNames, peerNames := "", ""
+	partNames, jobNames, peerNames := "", "", ""
+	for _, p := range parts {
+		partNames += " " + p.name
+	}
 	for _, j := range jobs {
 		jobNames += " " + j.name
 	}
 	for _, k := range kinds {
 		peerNames += " " + k.name
 	}
-	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "only jobs that match `REGEX`:"+jobNames+" away door far past sums scale")
-	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "only peers that match `REGEX`:"+peerNames)
+	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first five):"+partNames)
+	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "of the part others, only jobs that match `REGEX`:"+jobNames)
+	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "of the part others, only peers that match `REGEX`:"+peerNames)
 	flag.Parse()
-	if flag.NArg() > 0 || *rounds < 1 || *seconds <= 0 || *sizeMiB < 1 {
-		fmt.Fprintln(os.Stderr, "bench: want only flags, and -rounds, -seconds and -size above 0; see -help")
+	if flag.NArg() > 0 || *rounds < 1 || *seconds <= 0 || *sizeMiB < 1 || *warmMiB < 1 {
+		fmt.Fprintln(os.Stderr, "bench: want only flags, and -rounds, -seconds, -size and -warm above 0; see -help")
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -99,44 +138,68 @@ func main() {
 func (b *bench) run() {
 	check(os.MkdirAll(*outDir, 0o755))
 	if *fromFile != "" {
-		readResult(*fromFile).report(*outDir)
+		b.res = readResult(*fromFile)
+		b.finish()
 		return
 	}
-	b.res, b.tmp = b.newResult(), subdir("")
+	chosen := choose(onlyParts)
+	if *fleetSize > 0 {
+		chosen = []part{{"fleet", func(b *bench) { b.withPlace(func() { b.runFleet(*fleetSize) }) }, nil}}
+	}
+	b.res, b.tmp, b.sites = b.newResult(), subdir(""), map[string]*site{}
 	b.logs = b.tmp
 	defer os.RemoveAll(b.tmp)
+	defer b.atEnd.run()
 	if *binary == "" {
-		*binary = b.build("blockrepl", "")
+		*binary = b.build("cmd/blockrepl", "blockrepl", "")
 	}
-	b.problem(catch(func() { b.withPlace(b.measure) }))
+	b.problem(catch(func() { b.measure(chosen) }))
 	if len(b.res.Samples) == 0 {
-		failf("nothing was measured; -help lists the jobs and peers")
+		failf("nothing was measured; -help lists the parts, jobs and peers")
 	}
 	b.res.write(filepath.Join(*outDir, "results.json")) // partial results are worth keeping
-	b.res.report(*outDir)
+	b.finish()
 	if len(b.res.Problems) > 0 {
 		failf("%s; RESULTS.md lists all failures", b.res.Problems[0])
 	}
 }
 
-// build builds the program from this source tree, and returns its path.
-func (b *bench) build(name, ldflags string) string {
+// finish reports the results, and publishes those of the parts that had no failure.
+func (b *bench) finish() {
+	b.res.report(*outDir)
+	if *publish {
+		b.res.publish(filepath.Dir(must(output(context.Background(), "go", "env", "GOMOD"))))
+	}
+}
+
+// build builds a program of this source tree, and returns its path.
+func (b *bench) build(pkg, name, ldflags string) string {
 	path := b.tmp + "/" + name
-	b.exec("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-ldflags="+ldflags, "-o", path, "github.com/blockrepl/blockrepl/cmd/blockrepl")
+	b.exec("env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-ldflags="+ldflags, "-o", path, "github.com/blockrepl/blockrepl/"+pkg)
 	return path
 }
 
-func (b *bench) measure() {
-	if *fleetSize > 0 {
-		b.runFleet(*fleetSize)
-		return
-	}
-	b.makeContent()
-	b.runJobs()
-	for _, s := range scenarios {
-		if onlyJobs.MatchString(s.job) && onlyPeers.MatchString(s.peer) {
-			b.attempt(s.job+" on "+s.peer, func() { s.run(b) })
+func (b *bench) measure(chosen []part) {
+	run := describeRun()
+	for _, p := range chosen {
+		b.part = p.name
+		failed := len(b.res.Problems)
+		took := timed(func() { b.attempt(p.name, func() { p.run(b) }) })
+		if fmt.Fprintf(os.Stderr, "%s took %.0f s\n", p.name, took); len(b.res.Problems) == failed {
+			b.res.Runs[p.name] = run
 		}
+	}
+}
+
+// undo holds the steps of a cleanup.
+type undo []func()
+
+func (u *undo) add(step func()) { *u = append(*u, step) }
+
+// run takes the steps, the last one first.
+func (u *undo) run() {
+	for _, step := range *u {
+		defer step()
 	}
 }
 

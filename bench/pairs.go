@@ -6,7 +6,6 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -30,32 +29,6 @@ func (b *bench) pairs(feature string, n int, load func(had, with bool) figures) 
 		}
 		with, without := got[true], got[false]
 		b.record(feature, figures{rateRatio: with[iops] / without[iops], latencyRatio: with[p50] / without[p50], "µs longer": with[p50] - without[p50]})
-	}
-}
-
-// door measures a client on the unix socket of a server without a copy, beside one connected to the master. The
-// servers speak TLS, so the cost includes encrypting the client's data.
-func (b *bench) door() {
-	c, socket := b.newCluster(4), subdir(b.tmp)+"/door.sock"
-	defer c.remove()
-	master, door := c[0], c[3]
-	door.guest, door.nbd = true, "unix:"+socket
-	c.useTLS()
-	c.up(volume{})
-	b.preload(&peer{cluster: c[:3]}, master.uri())
-	for _, load := range []string{
-		"--rw=randwrite --bs=4k --iodepth=1", "--rw=randwrite --bs=4k --iodepth=32", "--rw=write --bs=1m --iodepth=4",
-		"--rw=randread --bs=4k --iodepth=1", "--rw=randread --bs=4k --iodepth=32", "--rw=read --bs=1m --iodepth=4",
-	} {
-		b.pairs("door "+load, *rounds, func(_, with bool) figures {
-			path, uri := "direct", master.uri()
-			if with { // both paths use one identity, so that neither finds the volume held by the other
-				path, uri = "door", "nbd+unix:///vol0%3Fclient=127.0.0.1?socket="+socket
-			}
-			c[:3].settle()
-			defer b.startProfiles(path+strings.ReplaceAll(load, " ", ""), cluster{master, door})()
-			return b.fio(nbdEngine(uri), load)
-		})
 	}
 }
 

@@ -24,9 +24,9 @@ var kinds = []struct {
 	name  string
 	start func(*bench, *peer)
 }{
-	{"floor", startFloor},
-	{"nbdkit", func(b *bench, p *peer) { b.preload(p, "nbd://"+b.serve(p, "nbdkit", nbdkit)) }},
-	{"qemu-nbd", func(b *bench, p *peer) { b.preload(p, "nbd://"+b.serve(p, "qemu-nbd", qemuNBD)) }},
+	{"file", startFile},
+	{"nbdkit", func(b *bench, p *peer) { b.preload(p, "nbd://"+b.serve(p, "nbdkit", nbdkit, sizeBytes())) }},
+	{"qemu-nbd", func(b *bench, p *peer) { b.preload(p, "nbd://"+b.serve(p, "qemu-nbd", qemuNBD, sizeBytes())) }},
 	{"quorum", startQuorum},
 	{"ceph", startCeph},
 	{"blockrepl-1", startBlockrepl(1)},
@@ -43,25 +43,21 @@ func (p *peer) remove() {
 	os.RemoveAll(p.dir)
 }
 
-// journalWarmMiB is the amount after which a fresh journal reuses its files and memory. Until then
-// each fsync also allocates blocks, which a long-running server does not do.
-const journalWarmMiB = 384
-
 // preload points p at an NBD server, copies the common content to it, and warms its journals.
 func (b *bench) preload(p *peer, uri string) {
 	p.uri, p.engine = uri, nbdEngine(uri)
 	b.exec("nbdcopy", "--allocated", b.content, uri)
 	// Half of the content compresses away, and only small requests go into the journal's log.
-	for done := int64(0); p.cluster != nil && done < journalWarmMiB; done += max(1, *sizeMiB/2) {
+	for done := int64(0); p.cluster != nil && done < *warmMiB; done += max(1, *sizeMiB/2) {
 		b.exec("nbdcopy", "--allocated", "--request-size=65536", b.content, uri)
 	}
 	p.cluster.settle()
 }
 
-// startFloor needs no server: fio calls pread and pwrite on a file, always at depth 1.
-func startFloor(b *bench, p *peer) {
-	b.exec("cp", "--sparse=never", b.content, p.dir+"/floor.img")
-	p.engine = []string{"--ioengine=psync", "--iodepth=1", "--filename=" + p.dir + "/floor.img", fmt.Sprint("--size=", sizeBytes())}
+// startFile needs no server: fio calls pread and pwrite on a file, always at depth 1.
+func startFile(b *bench, p *peer) {
+	b.exec("cp", "--sparse=never", b.content, p.dir+"/file.img")
+	p.engine = []string{"--ioengine=psync", "--iodepth=1", "--filename=" + p.dir + "/file.img", fmt.Sprint("--size=", sizeBytes())}
 }
 
 // The command lines of other servers. serve fills in PORT and FILE.
@@ -77,9 +73,9 @@ const (
 )
 
 // serve starts a process that serves a new image, and returns its address.
-func (b *bench) serve(p *peer, role, commandLine string) string {
+func (b *bench) serve(p *peer, role, commandLine string, size int64) string {
 	addr, file := freeAddrs(1)[0], filepath.Join(p.dir, role+".img")
-	b.exec("truncate", "-s", fmt.Sprint(sizeBytes()), file)
+	b.exec("truncate", "-s", fmt.Sprint(size), file)
 	args := strings.Fields(commandLine)
 	for i := range args {
 		args[i] = strings.NewReplacer("PORT", port(addr), "FILE", file).Replace(args[i])
@@ -92,8 +88,8 @@ func (b *bench) serve(p *peer, role, commandLine string) string {
 
 // startQuorum builds RAID-1 over NBD with QEMU: it writes to three copies and compares them on reads.
 func startQuorum(b *bench, p *peer) {
-	p.links = []string{b.serve(p, "child1", qemuNBD), b.serve(p, "child2", qemuNBD)}
-	b.preload(p, "nbd://"+b.serve(p, "daemon", fmt.Sprintf(quorum, port(p.links[0]), port(p.links[1])))+"/vol0")
+	p.links = []string{b.serve(p, "child1", qemuNBD, sizeBytes()), b.serve(p, "child2", qemuNBD, sizeBytes())}
+	b.preload(p, "nbd://"+b.serve(p, "daemon", fmt.Sprintf(quorum, port(p.links[0]), port(p.links[1])), sizeBytes())+"/vol0")
 }
 
 func startBlockrepl(servers int) func(*bench, *peer) {
@@ -104,6 +100,7 @@ func startBlockrepl(servers int) func(*bench, *peer) {
 				s.keys = fmt.Sprintf("journal = %q", subdir(b.journals))
 			}
 		}
+		p.cluster.useTLS()
 		p.cluster.up(volume{})
 		for _, s := range p.cluster {
 			p.procs, p.links = append(p.procs, s.proc), append(p.links, s.peer)

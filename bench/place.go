@@ -7,6 +7,21 @@ import (
 	"os"
 )
 
+// use points b.dir at a new directory under parent, which lasts until the end of the run.
+func (b *bench) use(parent string) {
+	dir := subdir(parent)
+	b.dir = dir
+	b.atEnd.add(func() { os.RemoveAll(dir) })
+}
+
+// placed returns a part that runs with a place and the common content.
+func placed(run func(*bench)) func(*bench) {
+	return func(b *bench) {
+		b.makeContent()
+		b.withPlace(func() { run(b) })
+	}
+}
+
 // withPlace runs f with b.dir set. BENCH_DIR measures a disk. Otherwise root gets ext4 on a loop device on tmpfs,
 // which measures the software; tmpfs alone has no journal, fsync or block layer.
 func (b *bench) withPlace(f func()) {
@@ -30,7 +45,7 @@ func (b *bench) withPlace(f func()) {
 		b.journals, b.res.OnDisk, place = subdir(given), true, place+", journals on a disk of their own"
 		defer os.RemoveAll(b.journals)
 	}
-	b.res.About = append(b.res.About, place)
+	b.res.About = append(b.res.About, b.part+": "+place)
 	f()
 }
 

@@ -14,13 +14,19 @@ import (
 
 // report writes RESULTS.md, and prints its most important tables.
 func (r *result) report(dir string) {
-	summary := r.jobTable("durable when acknowledged", "", true) + r.jobTable("each job as it is", "", false) +
+	summary := ""
+	for _, p := range parts {
+		if own := r.of(p.name); p.tables != nil && len(own.Samples) > 0 {
+			summary += "## " + p.name + "\n\n" + p.tables(own)
+		}
+	}
+	summary += r.aimTable() + r.jobTable("durable when acknowledged", "", true) + r.jobTable("each job as it is", "", false) +
 		r.scenarioTable() + r.targetTable()
-	text := "# Results\n\nSee docs/performance.md. A cell has the median, ± half the range, × the ratio to nbdkit.\n\n" + summary
+	text := "# Results\n\nSee docs/performance.md. A cell of a job has the median, ± half the range, × the ratio to nbdkit.\n\n" + summary
 	for _, unit := range []string{p50, p99, p999, cpuPerRequest, cpuPerMiB, clientBusy, resident, diskPerByte, slavePerByte} {
 		text += r.jobTable(unit, unit, false)
 	}
-	text += "## The run\n\n- " + strings.Join(slices.Concat(r.About, r.Problems), "\n- ") + "\n"
+	text += "## The run\n\n" + r.machineText() + "- " + strings.Join(slices.Concat(r.About, r.Problems), "\n- ") + "\n"
 	path := filepath.Join(dir, "RESULTS.md")
 	check(os.WriteFile(path, []byte(text), 0o644))
 	fmt.Printf("%sThe full report is %s.\n", summary, path)
@@ -30,7 +36,7 @@ func (r *result) report(dir string) {
 func (r *result) jobTable(title, unit string, durable bool) string {
 	head, rows := []string{title}, [][]string{}
 	for _, k := range kinds {
-		if slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Peer == k.name }) {
+		if slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Peer == k.name && s.Part == "others" }) {
 			head = append(head, k.name)
 		}
 	}
@@ -55,7 +61,7 @@ func (r *result) jobTable(title, unit string, durable bool) string {
 func (r *result) scenarioTable() string {
 	var rows [][]string
 	for i, s := range r.Samples {
-		if s.Peer != "" || slices.ContainsFunc(r.Samples[:i], func(earlier sample) bool { return earlier.Job == s.Job }) {
+		if s.Peer != "" || s.Job == handover || slices.ContainsFunc(r.Samples[:i], func(earlier sample) bool { return earlier.Job == s.Job }) {
 			continue
 		}
 		for _, unit := range slices.Sorted(maps.Keys(s.Figures)) {
@@ -77,23 +83,42 @@ func (r *result) targetTable() string {
 		all = append(all, diskTargets...)
 	}
 	for _, t := range all {
-		got, goal := median(r.values(t.job, t.peer, t.unit)), fmt.Sprint(t.rule, " ", t.goal)
-		if t.times != "" {
-			best := 0.0
-			for peer := range strings.SplitSeq(t.times, " or ") {
-				best = max(best, median(r.values(t.job, peer, t.unit)))
-			}
-			got, goal = got/best, goal+" × "+t.times
-		}
-		verdict := "met"
-		if t.rule == "≥" && got < t.goal || t.rule == "≤" && got > t.goal {
-			verdict = "missed"
-		}
-		if !math.IsNaN(got) {
-			rows = append(rows, []string{t.job, t.peer, t.unit, goal, compact(got), verdict})
+		if goal, got, verdict := r.judge(t); verdict != "" {
+			rows = append(rows, []string{t.job, t.peer, t.unit, goal, got, verdict})
 		}
 	}
 	return table([]string{"target", "on", "figure", "goal", "measured", ""}, rows)
+}
+
+// aimTable is targetTable for the parts of the manual.
+func (r *result) aimTable() string {
+	var rows [][]string
+	for _, a := range aims {
+		if goal, got, verdict := r.of(a.part).judge(a.target); verdict != "" {
+			rows = append(rows, []string{a.text, goal, got, verdict})
+		}
+	}
+	return table([]string{"aim", "goal", "measured", ""}, rows)
+}
+
+// judge returns the cells of a target's row. The verdict is empty if a figure is missing.
+func (r *result) judge(t target) (goal, measured, verdict string) {
+	got, goal := median(r.values(t.job, t.peer, t.unit)), fmt.Sprint(t.rule, " ", t.goal)
+	if t.times != "" {
+		best := 0.0
+		for peer := range strings.SplitSeq(t.times, " or ") {
+			best = max(best, median(r.values(t.job, peer, t.unit)))
+		}
+		got, goal = got/best, goal+" × "+t.times
+	}
+	switch {
+	case math.IsNaN(got):
+	case t.rule == "≥" && got < t.goal || t.rule == "≤" && got > t.goal:
+		verdict = "missed"
+	default:
+		verdict = "met"
+	}
+	return goal, compact(got), verdict
 }
 
 // cell returns "median ±spread ×ratio", as far as there are values for each.
@@ -127,7 +152,7 @@ func table(head []string, rows [][]string) string {
 	}
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 1, ' ', 0)
-	for _, row := range append([][]string{head, slices.Repeat([]string{"---"}, len(head))}, rows...) {
+	for _, row := range append([][]string{head, append([]string{"---"}, slices.Repeat([]string{"--:"}, len(head)-1)...)}, rows...) {
 		fmt.Fprintf(w, "| %s\t|\n", strings.Join(row, "\t| "))
 	}
 	w.Flush()

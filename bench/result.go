@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"math"
 	"os"
@@ -15,19 +14,22 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-const resultVersion = 2
+const resultVersion = 3
 
 // result is the JSON file: the conditions of a run, and its samples.
 type result struct {
-	Version  int      `json:"version"`
-	About    []string `json:"about"`   // the command, the machine and the versions
-	OnDisk   bool     `json:"on_disk"` // the journals were on a disk
-	Problems []string `json:"problems"`
-	Samples  []sample `json:"samples"`
+	Version  int               `json:"version"`
+	Machine  string            `json:"machine"`
+	Runs     map[string]string `json:"runs"`    // when and how each part ran; it lacks those with a failure
+	About    []string          `json:"about"`   // the conditions and the versions
+	OnDisk   bool              `json:"on_disk"` // the journals were on a disk
+	Problems []string          `json:"problems"`
+	Samples  []sample          `json:"samples"`
 }
 
-// sample is one run of a job on a peer, or one step of a scenario.
+// sample is one run of a job on a peer or a way, or one step of a scenario.
 type sample struct {
+	Part    string  `json:"part"`
 	Job     string  `json:"job"`
 	Peer    string  `json:"peer,omitempty"` // "" for a scenario
 	Figures figures `json:"figures"`
@@ -37,19 +39,10 @@ type sample struct {
 type figures map[string]float64
 
 func (b *bench) newResult() *result {
-	command := "go run ./bench"
-	flag.VisitAll(func(f *flag.Flag) {
-		if !slices.Contains([]string{"out", "from", "binary", "profile"}, f.Name) { // paths of this machine
-			command += fmt.Sprintf(" -%s='%s'", f.Name, f.Value)
-		}
-	})
 	proc := must(procfs.NewDefaultFS())
-	r := &result{Version: resultVersion, About: []string{
-		fmt.Sprintf("`%s` at %s", command, time.Now().UTC().Format(time.RFC3339)),
-		fmt.Sprintf("%s, %d cores, %d GiB, Linux %s, %s", must(proc.CPUInfo())[0].ModelName, runtime.NumCPU(),
-			*must(proc.Meminfo()).MemTotalBytes>>30, readFile("/proc/sys/kernel/osrelease"), runtime.Version()),
-		"load averages before the run: " + readFile("/proc/loadavg"),
-	}}
+	r := &result{Version: resultVersion, Runs: map[string]string{}, About: []string{"load averages before the run: " + readFile("/proc/loadavg")}}
+	r.Machine = fmt.Sprintf("%s, %d cores, %d GiB, Linux %s, %s", must(proc.CPUInfo())[0].ModelName, runtime.NumCPU(),
+		*must(proc.Meminfo()).MemTotalBytes>>30, readFile("/proc/sys/kernel/osrelease"), runtime.Version())
 	for _, program := range []string{"fio", "nbdkit", "qemu-nbd", "nbdfuse"} {
 		version, err := output(b.ctx, program, "--version")
 		if err != nil {
@@ -60,12 +53,31 @@ func (b *bench) newResult() *result {
 	return r
 }
 
-// record adds a scenario's sample, and prints it as progress.
-func (b *bench) record(step string, f figures) {
-	b.res.Samples = append(b.res.Samples, sample{Job: step, Figures: f})
-	for unit, value := range f {
-		fmt.Fprintf(os.Stderr, "%-50s %9s %s\n", step, compact(value), unit)
+// describeRun returns the time and the flags that shape the figures.
+func describeRun() string {
+	return fmt.Sprintf("a run at %s UTC with `-rounds %d -seconds %g -size %d -warm %d`",
+		time.Now().UTC().Format("2006-01-02 15:04"), *rounds, *seconds, *sizeMiB, *warmMiB)
+}
+
+// record adds a scenario's sample.
+func (b *bench) record(step string, f figures) { b.add(step, "", f) }
+
+// add adds a sample unless f is nil, and prints it as progress.
+func (b *bench) add(job, peer string, f figures) {
+	if f == nil {
+		return
 	}
+	for unit, value := range f {
+		if f[unit] = significant(value, 5); f[iops] == 0 || unit == iops || peer == "" {
+			fmt.Fprintf(os.Stderr, "%-10s %-40s %-20s %9s %s\n", b.part, job, peer, compact(value), unit)
+		}
+	}
+	b.res.Samples = append(b.res.Samples, sample{b.part, job, peer, f})
+}
+
+// of returns the samples of one part.
+func (r *result) of(part string) *result {
+	return &result{Samples: slices.DeleteFunc(slices.Clone(r.Samples), func(s sample) bool { return s.Part != part })}
 }
 
 // problem records and prints err, unless it is nil.
@@ -81,7 +93,7 @@ func (b *bench) problem(err error) {
 
 // write writes each sample on a line of its own.
 func (r *result) write(path string) {
-	text := bytes.ReplaceAll(must(json.Marshal(r)), []byte(`{"job"`), []byte("\n"+`{"job"`))
+	text := bytes.ReplaceAll(must(json.Marshal(r)), []byte(`{"part"`), []byte("\n"+`{"part"`))
 	check(os.WriteFile(path, append(text, '\n'), 0o644))
 }
 

@@ -6,8 +6,8 @@ import "fmt"
 // since no replication dilutes the cost.
 func (b *bench) sums() {
 	programs := map[bool]string{
-		true:  b.build("with-sums", ""),
-		false: b.build("without-sums", "-X github.com/blockrepl/blockrepl/blockrepl/server.withoutSums=yes"),
+		true:  b.build("cmd/blockrepl", "with-sums", ""),
+		false: b.build("cmd/blockrepl", "without-sums", "-X github.com/blockrepl/blockrepl/blockrepl/server.withoutSums=yes"),
 	}
 	b.sumsOf("1 GiB", 1<<30, programs)
 	b.sumsOf("thin 1 TiB", 1<<40, programs)

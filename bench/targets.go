@@ -8,6 +8,28 @@ type target struct {
 	times           string // if set, the goal is a multiple of this peer's figure; "a or b" means the higher one
 }
 
+// aim is a target of a part that the manual shows.
+type aim struct {
+	text, part string
+	target
+}
+
+// aims compare with the floor without TLS, since it has none.
+var aims = append([]aim{
+	{"4 KiB writes at depth 1, without TLS", "paths", target{writeLone.name, withoutTLS, iops, "≥", 0.93, floor}},
+	{"their p99", "paths", target{writeLone.name, withoutTLS, p99, "≤", 1.5, floor}},
+	{"4 KiB writes at depth 32, without TLS", "paths", target{writeDeep.name, withoutTLS, iops, "≥", 0.85, floor}},
+}, append(aimsBeside(busyLoads[0]), aimsBeside(busyLoads[1])...)...)
+
+func aimsBeside(busy load) []aim {
+	return []aim{
+		{"a quiet volume beside " + busy.name, "neighbours", target{busy.name, quietBeside, iops, "≥", 0.25, quietAlone}},
+		{"its p99, µs", "neighbours", target{busy.name, quietBeside, p99, "≤", 5000, ""}},
+		{"the busy volume", "neighbours", target{busy.name, busyBeside, iops, "≥", 0.25, busyAlone}},
+	}
+}
+
+// targets are those of the other parts.
 var targets = []target{
 	{"randwrite-4k-qd32", "blockrepl-3", iops, "≥", 0.45, "nbdkit"},
 	{"randwrite-4k-qd32", "blockrepl-3", iops, "≥", 8, "quorum"},
@@ -41,8 +63,8 @@ var targets = []target{
 
 // diskTargets are judged only with BENCH_DIR or BENCH_JOURNAL, since an fsync in memory is nearly free.
 var diskTargets = []target{
-	{"fsync-4k-qd1", "blockrepl-3", p50, "≤", 2, "floor"},
-	{"fsync-4k-qd32", "blockrepl-3", iops, "≥", 8, "floor"},
+	{"fsync-4k-qd1", "blockrepl-3", p50, "≤", 2, "file"},
+	{"fsync-4k-qd32", "blockrepl-3", iops, "≥", 8, "file"},
 	{"randwrite-4k-qd32", "blockrepl-3", p99Ratio, "≤", 4, ""},
 	{"randwrite-4k-qd32", "blockrepl-3", p999Ratio, "≤", 10, ""},
 }

@@ -68,6 +68,7 @@ var layers = map[string][]string{
 	"blockrepl/sim":             {"journal", "journal/record", "blockrepl/"},
 	"cmd/blockrepl/e2e":         {"blockrepl/server", "blockrepl/client", "journal", "journal/record", "nbd/"},
 	"bench":                     {"nbd", "nbd/", "journal", "journal/", "blockrepl/", "cmd/"},
+	"bench/floor":               {}, // a yardstick must not share our code
 	"deploy":                    {},
 
 	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
@@ -132,7 +133,7 @@ func floorOf(name string) int {
 }
 
 // pebbleUsers are the packages that may know pebble.
-var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "blockrepl/sim/servertest": true, "blockrepl/store/datadir/datadirtest": true, "blockrepl/store/disks/diskstest": true, "bench": true, "cmd/blockrepl/internal/cmdtest": true}
+var pebbleUsers = map[string]bool{"journal": true, "blockrepl/sim": true, "blockrepl/sim/servertest": true, "blockrepl/store/datadir/datadirtest": true, "blockrepl/store/disks/diskstest": true, "bench/floor": true, "cmd/blockrepl/internal/cmdtest": true}
 
 // impure lists the packages that a package of pure decisions must not import.
 var impure = map[string]bool{"net": true, "os": true, "sync": true, "sync/atomic": true, "math/rand": true, "math/rand/v2": true,

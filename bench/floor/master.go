@@ -1,0 +1,144 @@
+package main
+
+import (
+	"bufio"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// gatherBytes is the size at which a batch is sent although more requests have arrived.
+	gatherBytes = 1 << 20
+	dialMax     = time.Minute
+)
+
+// master numbers the writes of one client at a time.
+type master struct {
+	*store
+	slaves []net.Conn
+	wake   chan struct{} // for runLog
+	seq    uint64        // the last number; owned by serve
+
+	mu       sync.Mutex // also held while writing to the client
+	client   net.Conn
+	toLog    []byte
+	durable  []uint64 // here, then on each slave
+	answered uint64
+	cookies  []uint64 // of the writes above answered
+	replies  []byte   // scratch
+}
+
+func runMaster(s *store, socket string, slaves []string) {
+	m := &master{store: s, wake: make(chan struct{}, 1), durable: make([]uint64, 1+len(slaves))}
+	for i, addr := range slaves {
+		m.slaves = append(m.slaves, dial(addr))
+		go m.runAcks(1+i, m.slaves[i])
+	}
+	go m.runLog()
+	ln := must(net.Listen("unix", socket))
+	for {
+		m.serve(must(ln.Accept()))
+	}
+}
+
+// dial waits for a slave to start.
+func dial(addr string) net.Conn {
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+		if conn, err := net.Dial("tcp", addr); err == nil || time.Since(began) > dialMax {
+			return must(conn, err)
+		}
+	}
+}
+
+// serve handles a client's requests until one is neither a read nor a write.
+func (m *master) serve(conn net.Conn) {
+	defer conn.Close()
+	in := bufio.NewReaderSize(conn, 256<<10)
+	if negotiate(in, conn, m.size) != nil {
+		return
+	}
+	m.mu.Lock()
+	m.client = conn
+	m.mu.Unlock()
+	head, batch, reads := make(request, requestBytes), make([]byte, 0, bufferBytes), make([]byte, 0, bufferBytes)
+	var cookies []uint64
+	for {
+		if _, err := io.ReadFull(in, head); err != nil || head.command() > commandWrite || head.length() > bufferBytes/2 {
+			return
+		}
+		if n := head.length(); head.command() == commandWrite {
+			r := record(batch[len(batch) : len(batch)+headerBytes+n])
+			must(io.ReadFull(in, r.payload()))
+			m.seq++
+			r.seal(m.seq, head.offset())
+			batch, cookies = batch[:len(batch)+len(r)], append(cookies, head.cookie())
+		} else {
+			reads = appendReply(reads, head.cookie())
+			must(m.image.ReadAt(reads[len(reads):len(reads)+n], int64(head.offset())))
+			reads = reads[:len(reads)+n]
+		}
+		if in.Buffered() == 0 || len(batch)+len(reads) >= gatherBytes {
+			m.send(batch, cookies, reads)
+			batch, cookies, reads = batch[:0], cookies[:0], reads[:0]
+		}
+	}
+}
+
+// send answers the reads, and passes the writes to the slaves and the log.
+func (m *master) send(batch []byte, cookies []uint64, reads []byte) {
+	m.mu.Lock()
+	m.toLog, m.cookies = append(m.toLog, batch...), append(m.cookies, cookies...)
+	m.replyLocked(reads)
+	m.mu.Unlock()
+	if len(batch) == 0 {
+		return
+	}
+	for _, s := range m.slaves {
+		must(s.Write(batch))
+	}
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (m *master) runLog() {
+	var batch []byte
+	for range m.wake {
+		m.mu.Lock()
+		batch, m.toLog = m.toLog, batch[:0]
+		m.mu.Unlock()
+		if len(batch) > 0 {
+			m.stored(0, m.append(batch).seq())
+		}
+	}
+}
+
+func (m *master) runAcks(server int, conn net.Conn) {
+	in, ack := bufio.NewReader(conn), make([]byte, 8)
+	for {
+		if must(io.ReadFull(in, ack)); in.Buffered() < len(ack) { // only the newest counts
+			m.stored(server, be.Uint64(ack))
+		}
+	}
+}
+
+// stored answers the writes that all servers have.
+func (m *master) stored(server int, seq uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.durable[server], m.replies = seq, m.replies[:0]
+	for commit := slices.Min(m.durable); m.answered < commit; m.answered++ {
+		m.replies, m.cookies = appendReply(m.replies, m.cookies[0]), m.cookies[1:]
+	}
+	m.replyLocked(m.replies)
+}
+
+func (m *master) replyLocked(replies []byte) {
+	if len(replies) > 0 {
+		_, _ = m.client.Write(replies) // serve notices a client that has left
+	}
+}

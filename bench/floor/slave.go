@@ -1,0 +1,26 @@
+package main
+
+import (
+	"log"
+	"net"
+)
+
+// runSlave logs all the records that have arrived, and acknowledges them with the last number.
+func runSlave(s *store, addr string) {
+	conn := must(must(net.Listen("tcp", addr)).Accept())
+	buf, have := make([]byte, bufferBytes), 0
+	for {
+		have += must(conn.Read(buf[have:]))
+		whole := 0
+		for r := range records(buf[:have]) {
+			if !r.intact() {
+				log.Fatalf("floor: record %d is damaged", r.seq())
+			}
+			whole += len(r)
+		}
+		if whole > 0 {
+			must(conn.Write(s.append(buf[:whole]).key()))
+			have = copy(buf, buf[whole:have])
+		}
+	}
+}

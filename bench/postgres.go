@@ -1,0 +1,93 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"syscall"
+)
+
+const (
+	plainServer = "nbdkit"
+	tps         = "transactions a second"
+)
+
+var postgresLoads = []load{{"1 client", "1"}, {"8 clients", "8"}}
+
+// postgres runs pgbench on the bare disk, on a volume, and on a plain NBD server. The last two need FUSE and a loop
+// device, so the plain server shows how much of the loss is due to those. It needs root.
+func (b *bench) postgres() {
+	found := must(filepath.Glob("/usr/lib/postgresql/*/bin/pgbench"))
+	if len(found) == 0 || os.Geteuid() != 0 {
+		failf("this part needs root and PostgreSQL: apt-get install postgresql")
+	}
+	s, size := b.diskSite(), max(512<<20, 8*sizeBytes()) // the file systems also hold the database's log
+	b.use(onDisk())
+	check(os.Chmod(b.dir, 0o755)) // for the user postgres
+	var later undo
+	defer later.run()
+
+	s.create("db", size)
+	control := &peer{dir: subdir(b.dir)}
+	later.add(control.remove)
+	var ways []way
+	for _, on := range []struct{ name, uri string }{
+		{bareDisk, ""}, {plainServer, "nbd://" + b.serve(control, plainServer, nbdkit, size)}, {onVolume, s.servers[0].export("db")},
+	} {
+		dir := subdir(b.dir)
+		if on.uri != "" {
+			loop := b.attachLoop(b.fuse(on.uri, &later), &later)
+			b.exec("mkfs.ext4", "-q", "-F", "-E", "nodiscard,lazy_itable_init=0", loop)
+			b.exec("mount", "-o", "noatime", loop, dir)
+			later.add(func() { cleanup("umount", dir) })
+		}
+		ways = append(ways, way{on.name, b.startPostgres(filepath.Dir(found[len(found)-1]), dir, &later)})
+	}
+	b.compare(postgresLoads, ways)
+	s.wantMaster("db", s.servers[0])
+}
+
+// startPostgres starts a server with the default settings and pgbench's tables in dir. It listens only on a socket.
+func (b *bench) startPostgres(programs, dir string, later *undo) func(load) figures {
+	sockets := subdir("")
+	later.add(func() { os.RemoveAll(sockets) })
+	b.exec("chown", "postgres:", dir, sockets)
+	as := func(program string, args ...string) []string {
+		return append([]string{"setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups", "env", "--ignore-environment", "--chdir=/",
+			"PGHOST=" + sockets, "PGDATA=" + dir + "/data", programs + "/" + program}, args...)
+	}
+	b.exec(as("initdb", "--no-sync", "--auth=peer")...)
+	server := b.spawn("postgres", as("postgres", "-k", sockets, "-c", "listen_addresses=")...)
+	later.add(func() {
+		_ = server.Signal(syscall.SIGQUIT) // it ends its children first, which would keep the file system busy
+		<-server.done
+	})
+	b.retry(server, func() { b.exec(as("pg_isready")...) })
+	b.exec(as("pgbench", "--initialize", "--quiet", fmt.Sprint("--scale=", max(1, *sizeMiB/32)))...)
+	b.exec(as("psql", "--command=checkpoint")...)
+	return func(l load) figures {
+		b.exec("sync", "-f", b.dir)
+		return parsePgbench(b.exec(as("pgbench", "--no-vacuum", "--client="+l.options, fmt.Sprint("--time=", math.Ceil(2**seconds)))...))
+	}
+}
+
+var pgbenchRate = regexp.MustCompile(`(?m)^tps = ([0-9.]+) `)
+
+func parsePgbench(text string) figures {
+	m := pgbenchRate.FindStringSubmatch(text)
+	if m == nil {
+		failf("pgbench printed no rate: %s", lastLines(text))
+	}
+	return figures{tps: must(strconv.ParseFloat(m[1], 64))}
+}
+
+func (r *result) postgresTable() string {
+	var rows [][]string
+	for _, l := range postgresLoads {
+		rows = append(rows, []string{l.name, r.figure(l.name, bareDisk, tps), r.ratio(l.name, plainServer, bareDisk, tps), r.ratio(l.name, onVolume, bareDisk, tps)})
+	}
+	return table([]string{tps + ", and multiples of that", bareDisk, "nbdkit, 1 copy", "volume, 3 copies"}, rows)
+}

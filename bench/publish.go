@@ -1,0 +1,131 @@
+package main
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The manual's figures come from publishedFile. A page marks the place of each block:
+//
+//	<!-- bench:paths -->the text that -publish replaces<!-- /bench -->
+const publishedFile = "bench/results.json"
+
+var (
+	publishedPages = []string{"docs/performance.md", "README.md"}
+	marked         = regexp.MustCompile(`(?s)(<!-- bench:(\w+) -->).*?(<!-- /bench -->)`)
+)
+
+// publish replaces the published figures of the parts that have run without a failure, under the repository's root.
+// It drops those of the other parts if they are from another machine.
+func (r *result) publish(root string) {
+	old, all := readResult(filepath.Join(root, publishedFile)), &result{Version: resultVersion, Machine: r.Machine, Runs: map[string]string{}}
+	for _, p := range parts {
+		from := r
+		if r.Runs[p.name] == "" && old.Machine == r.Machine {
+			from = old
+		}
+		if samples := from.of(p.name).Samples; p.tables != nil && from.Runs[p.name] != "" {
+			all.Samples, all.Runs[p.name] = append(all.Samples, samples...), from.Runs[p.name]
+		}
+	}
+	all.write(filepath.Join(root, publishedFile))
+	for _, page := range publishedPages {
+		path := filepath.Join(root, page)
+		check(os.WriteFile(path, []byte(all.fillIn(string(must(os.ReadFile(path))))), 0o644))
+	}
+}
+
+// fillIn returns a page with its marked blocks replaced.
+func (r *result) fillIn(page string) string {
+	return marked.ReplaceAllStringFunc(page, func(old string) string {
+		m := marked.FindStringSubmatch(old)
+		if m[2] == "headline" { // within a sentence
+			return m[1] + r.headline() + m[3]
+		}
+		text := r.block(m[2])
+		if text == "" {
+			text = "Not measured yet: `make bench` fills this in.\n\n"
+		}
+		return m[1] + "\n\n" + text + m[3]
+	})
+}
+
+func (r *result) block(name string) string {
+	switch i := slices.IndexFunc(parts, func(p part) bool { return p.name == name && p.tables != nil }); {
+	case name == "machine":
+		return r.machineText()
+	case name == "aims":
+		return r.aimTable()
+	case i < 0:
+		failf("a page asks for the unknown block %q", name)
+	case len(r.of(name).Samples) > 0:
+		return parts[i].tables(r.of(name))
+	}
+	return ""
+}
+
+func (r *result) headline() string {
+	rate := r.of("paths").figure(writeDeep.name, atMaster, iops)
+	if rate == "" {
+		return "thousands of"
+	}
+	return rate
+}
+
+// machineText names the machine, and each run with its parts.
+func (r *result) machineText() string {
+	var runs []string
+	names := map[string][]string{}
+	for _, p := range parts {
+		if run, ok := r.Runs[p.name]; ok {
+			if names[run] = append(names[run], p.name); len(names[run]) == 1 {
+				runs = append(runs, run)
+			}
+		}
+	}
+	if len(runs) == 0 {
+		return ""
+	}
+	text := "The machine: " + r.Machine + ".\n"
+	for _, run := range runs {
+		text += fmt.Sprintf("The figures of %s are from %s.\n", strings.Join(names[run], ", "), run)
+	}
+	return text + "\n"
+}
+
+// figure returns the median of the rounds for a table, or "" if there is none.
+func (r *result) figure(job, way, unit string) string {
+	v := median(r.values(job, way, unit))
+	switch {
+	case math.IsNaN(v):
+		return ""
+	case v < 999.5:
+		return compact(v)
+	}
+	digits := strconv.FormatFloat(significant(v, 3), 'f', 0, 64)
+	for i := len(digits) - 3; i > 0; i -= 3 {
+		digits = digits[:i] + "," + digits[i:]
+	}
+	return digits
+}
+
+func significant(v float64, digits int) float64 {
+	return must(strconv.ParseFloat(strconv.FormatFloat(v, 'g', digits, 64), 64))
+}
+
+// ratio returns the ratio of two medians for a table, or "" if one is missing.
+func (r *result) ratio(job, way, base, unit string) string {
+	v := median(r.values(job, way, unit)) / median(r.values(job, base, unit))
+	if math.IsNaN(v) {
+		return ""
+	}
+	return fmt.Sprintf("%.2f", v)
+}
+
+func pair(a, b string) string { return strings.Trim(a+"; "+b, "; ") }

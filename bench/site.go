@@ -1,0 +1,170 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// The loads of a site, as options of fio.
+var (
+	writeLone  = load{"4 KiB write, depth 1", "--rw=randwrite --bs=4k --iodepth=1"}
+	writeDeep  = load{"4 KiB write, depth 32", "--rw=randwrite --bs=4k --iodepth=32"}
+	writeLarge = load{"1 MiB write, depth 4", "--rw=write --bs=1m --iodepth=4"}
+	mixedLone  = load{"4 KiB, 70 % reads, depth 1", "--rw=randrw --rwmixread=70 --bs=4k --iodepth=1"}
+	mixedDeep  = load{"4 KiB, 70 % reads, depth 32", "--rw=randrw --rwmixread=70 --bs=4k --iodepth=32"}
+	readLone   = load{"4 KiB read, depth 1", "--rw=randread --bs=4k --iodepth=1"}
+	readDeep   = load{"4 KiB read, depth 32", "--rw=randread --bs=4k --iodepth=32"}
+	readLarge  = load{"1 MiB read, depth 4", "--rw=read --bs=1m --iodepth=4"}
+)
+
+type load struct{ name, options string }
+
+// plain returns the load's options with data that does not compress, and other blocks in each run.
+func (l load) plain() string { return l.options + " --buffer_compress_percentage=0 --randrepeat=0 " }
+
+func (l load) writes() bool { return !strings.Contains(l.options, "read ") }
+
+// site is a cluster as `blockrepl setup` configures it: TLS between the servers, clients on unix sockets, and
+// volumes that a command creates.
+type site struct {
+	*bench
+	servers cluster // those with copies; the first is the master
+	door    *server // nil if there is none
+}
+
+// newSite returns a site of that many copies under b.dir, without starting it.
+func (b *bench) newSite(copies int, door bool) *site {
+	s := &site{bench: b, servers: b.newCluster(copies + 1)}
+	s.servers, s.door = s.servers[:copies], s.servers[copies]
+	if s.door.keys = "door = true"; !door {
+		s.door = nil
+	}
+	for _, server := range s.all() {
+		server.nbd = "unix:" + subdir(b.tmp) + "/nbd"
+	}
+	return s
+}
+
+func (s *site) all() cluster {
+	if s.door == nil {
+		return s.servers
+	}
+	return append(cluster{s.door}, s.servers...)
+}
+
+func (s *site) start() {
+	s.all().configure()
+	s.all().start()
+}
+
+// sharedSite returns three servers and a door with a warm vol0, in a directory under parent. Later parts get the same
+// ones, since warming takes long.
+func (b *bench) sharedSite(parent string, size int64) *site {
+	key := fmt.Sprint(parent, " ", size)
+	if b.sites[key] == nil {
+		b.use(parent)
+		s := b.newSite(3, true)
+		b.atEnd.add(s.all().remove)
+		s.all().useTLS()
+		s.start()
+		s.create("vol0", size)
+		b.warm(s.servers[0].engine("vol0"))
+		b.sites[key] = s
+	}
+	return b.sites[key]
+}
+
+func (s *site) command(args ...string) {
+	s.exec(append(append([]string{*binary}, args...), "--admin", s.servers[0].admin)...)
+}
+
+// create creates a volume on all servers but the door. Its master stays on the first.
+func (s *site) create(name string, size int64) {
+	var ids []string
+	for _, server := range s.servers {
+		ids = append(ids, server.id)
+	}
+	s.retry(s.servers[0].proc, func() { s.command("volume", "create", name, fmt.Sprint(size), "--servers", strings.Join(ids, ",")) })
+	s.command("set", name, "follow=off")
+	for _, server := range s.servers {
+		server.await("healthy", healthy)
+	}
+}
+
+// wantMaster aborts unless a volume is healthy and has that master, or the figures would bear the wrong name.
+func (s *site) wantMaster(name string, master *server) {
+	for _, v := range must(master.api.Status(s.brief())).Volumes {
+		if v.Name == name && v.Master == master.id && v.State == client.StateHealthy {
+			return
+		}
+	}
+	failf("%s is not healthy with the master %s", name, master.id)
+}
+
+// engine returns fio's options for a volume at this server. All clients have one identity, so that none finds a
+// volume held by the one before.
+func (s *server) engine(volume string) []string { return nbdEngine(s.export(volume)) }
+
+func (s *server) export(volume string) string {
+	return socketURI(volume+"%3Fclient=bench", strings.TrimPrefix(s.nbd, "unix:"))
+}
+
+func socketURI(export, path string) string { return "nbd+unix:///" + export + "?socket=" + path }
+
+const untimed = "--time_based=0 --runtime=0 "
+
+// fill writes a whole disk once, so that no read finds a hole and no write allocates.
+func (b *bench) fill(engine []string) { b.fio(engine, writeLarge.plain()+untimed) }
+
+// warm fills a disk, and then writes until the journals reuse their files and memory. Large and small writes have
+// different files.
+func (b *bench) warm(engine []string) {
+	b.fill(engine)
+	amount := fmt.Sprintf("--io_size=%dm ", *warmMiB)
+	b.fio(engine, writeLarge.plain()+untimed+amount)
+	b.fio(engine, writeDeep.plain()+untimed+amount+"--bs=16k")
+}
+
+// way is one of the things that a table compares.
+type way struct {
+	name    string
+	measure func(load) figures // returns nil to skip a load
+}
+
+// compare runs each load on each way, in rounds. A different way goes first in each round.
+func (b *bench) compare(loads []load, ways []way) {
+	for round := range *rounds {
+		for _, l := range loads {
+			for i := range ways {
+				w := ways[(i+round)%len(ways)]
+				b.attempt(l.name+" on "+w.name, func() { b.add(l.name, w.name, w.measure(l)) })
+			}
+		}
+	}
+}
+
+// through returns the way to a volume through one server.
+func (s *site) through(name string, server *server, volume string, master *server) way {
+	return way{name, func(l load) figures {
+		defer s.startProfiles(strings.ReplaceAll(s.part+" "+l.name+" "+name, " ", "-"), s.all())()
+		f := s.fio(server.engine(volume), l.plain())
+		s.servers.settle()
+		s.wantMaster(volume, master)
+		return f
+	}}
+}
+
+// lasting returns fio's option for a multiple of -seconds.
+func lasting(times float64) string {
+	return fmt.Sprint("--runtime=", time.Duration(times**seconds*float64(time.Second)).Milliseconds(), "ms ")
+}
+
+// The parents of the sites' directories.
+const inMemory = "/dev/shm"
+
+func onDisk() string { return cmp.Or(os.Getenv("BENCH_DIR"), "/var/tmp") }
