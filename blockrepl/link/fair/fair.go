@@ -45,6 +45,7 @@ type heard struct {
 func (s *Server) NewVolume(report func(Neighbours)) *Volume {
 	v := &Volume{s: s, report: report, heard: map[record.ServerID]heard{}}
 	v.Clients.v, v.Background.v = v, v
+	v.Background.turns.background = true
 	return v
 }
 

@@ -6,6 +6,8 @@ import "time"
 type turns struct {
 	inFlight int64
 	window   window
+	// background halves the rests. The stages of such work stop overlapping in turns, which costs it much of its rate.
+	background bool
 
 	// A stall writes off the requests in flight, and all further ones until any request is done. Otherwise a single
 	// one that hangs would keep every later turn from ending.
@@ -69,7 +71,7 @@ func (t *turns) admit(now time.Duration, cost int64, n Neighbours) (again time.D
 	case now < t.moved+stalledAfter:
 		return t.moved + stalledAfter
 	default:
-		*t = turns{stalls: t.stalls + 1, stalled: true}
+		*t = turns{background: t.background, stalls: t.stalls + 1, stalled: true}
 	}
 	return 0
 }
@@ -86,6 +88,9 @@ func (t *turns) done(now time.Duration, k ticket, n Neighbours) {
 	if t.took = now - t.began; t.took < stalledAfter {
 		t.window.learn(t.spent, t.took)
 		d := rest(t.took, n)
+		if t.background {
+			d /= 2
+		}
 		t.restUntil, t.latest = now+d, now+d+min(max(d, t.took), restMax)
 	}
 	t.spent = 0

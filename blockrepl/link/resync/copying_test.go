@@ -235,7 +235,7 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		v := newTarget(openImage(t, size))
 		var next int64
 		o := v.order(size, func(q *wire.HashQuery) {
-			if at := time.Since(began); q.Offset != next || q.Length != 1<<20 || at != 2*took*time.Duration(next>>20) {
+			if at := time.Since(began); q.Offset != next || q.Length != 1<<20 || at != (took+took/2)*time.Duration(next>>20) {
 				t.Errorf("asked for %d bytes at %d after %v", q.Length, q.Offset, at)
 			}
 			next += q.Length
