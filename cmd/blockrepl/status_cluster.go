@@ -344,7 +344,9 @@ func (s *statusView) detail(p *page) []string {
 	d := &st.Volumes[0]
 	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // these also reflect the other servers' reports
 	d.Resync, d.Quarantines, d.Limits = nil, nil, nil
-	d.Settings = cmp.Or(d.Settings, defaultSettings())
+	if d.Scrub != nil { // a server of 0.2.0 has no settings
+		d.Settings = cmp.Or(d.Settings, defaultSettings())
+	}
 	lines := serverLines(&st, p)
 	for _, text := range slices.Concat(extras(v), copyTexts(v)) {
 		lines = append(lines, p.note("  ", text, "")...)

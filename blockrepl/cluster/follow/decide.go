@@ -29,14 +29,16 @@ type facts struct {
 	name    string
 	view    replica.View
 	writers []writer
-	unsure  bool       // a server with an attachment has a link, but has not said whether the client is connected
-	newest  record.Seq // the generation of the last attachment, even if that has ended
+	mute    record.ServerID // has an attachment and a link, but has not said whether the client is connected; or zero
+	newest  record.Seq      // the generation of the last attachment, even if that has ended
 	// unfit says why each server should not lead. A server without an entry has not answered.
 	unfit    map[record.ServerID]string
 	draining func(record.ServerID) bool
 	now      time.Duration // monotonic
 	wall     time.Time
 }
+
+const muteText = "it does not answer, runs an older version, or has a link without TLS"
 
 type action uint8
 
@@ -112,6 +114,9 @@ func (m *memory) decide(f *facts) step {
 		m.candidate = record.ServerID{}
 	case !p.master.IsZero():
 		s = m.lead(f, p.master, MasterAfter, "the operator promoted it")
+	case !f.mute.IsZero():
+		s.why = fmt.Sprintf("a writer may be at %s, but %s", f.mute, muteText)
+		m.candidate = record.ServerID{}
 	case w.door.IsZero() || f.view.Config.Shared:
 		s = m.lead(f, w.member, f.now-m.since, "the volume's writer is there")
 	default:
@@ -132,7 +137,7 @@ func (m *memory) watch(f *facts) {
 		m.stay, m.handedTo = stay{epoch: f.view.Epoch}, record.ServerID{}
 	}
 	var only writer
-	if len(f.writers) == 1 && !f.unsure {
+	if len(f.writers) == 1 && f.mute.IsZero() {
 		only = f.writers[0]
 	}
 	if only != m.writer || f.newest != m.newest {
@@ -199,7 +204,7 @@ func (f *facts) unfitness(p *replica.PeerView) string {
 	case !p.InSync || p.State != health.Live:
 		return "it is not in sync"
 	case !answered:
-		return "it does not answer, or runs an older version"
+		return muteText
 	case f.draining(p.Server):
 		return "it is being drained"
 	case f.slow(p):

@@ -77,7 +77,7 @@ func TestMasterGoesOnlyToAFitServerWithTheOnlyWriter(t *testing.T) {
 		"at the master":     {func(s *scene) { s.attach(a, record.ServerID{}) }, "rest: "},
 		"no writer":         {func(s *scene) { s.writers = nil }, "rest: "},
 		"two writers":       {func(s *scene) { s.writers = append(s.writers, writer{gen: 9, member: c}) }, "rest: "},
-		"perhaps two":       {func(s *scene) { s.unsure = true }, "rest: "},
+		"perhaps two":       {func(s *scene) { s.mute = c }, "rest: a writer may be at c, but it does not answer…"},
 		"tunnel":            {func(s *scene) { s.attach(b, d) }, "rest: "},
 		"shared, tunnel":    {func(s *scene) { s.attach(b, d); s.view.Config.Shared = true }, moves},
 		"async":             {func(s *scene) { s.view.Peers[0].Role, s.view.Peers[0].InSync = roster.Async, false }, stays + "its copy is asynchronous"},

@@ -172,7 +172,7 @@ func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 		r, asked := replies[e.Server]
 		p, answered := r.Volumes[l.ID()]
 		if _, member := x.view.Config.Member(e.Server); member && asked && !answered {
-			x.unsure = true
+			x.mute = e.Server
 		}
 		if i := slices.IndexFunc(p.Writers, func(c Client) bool { return c.Identity == e.Identity }); i >= 0 {
 			x.writers = append(x.writers, writer{gen: e.Gen, member: e.Server, door: p.Writers[i].Door})

@@ -188,6 +188,9 @@ func TestMasterStaysAwayFromAnOlderServer(t *testing.T) {
 		l.Hide(1, "follower")
 		l.write(1, "vm", "")
 		l.after(time.Minute, "a")
+		if got := l.Status(0).NotFollowing; !strings.Contains(got, "older version") {
+			t.Errorf("the status says %q", got)
+		}
 	})
 }
 

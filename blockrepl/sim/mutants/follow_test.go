@@ -3,7 +3,7 @@ package mutants
 // following holds the rules by which a master, or a copy, moves to the only writer.
 var following = area{"blockrepl", []mutation{
 	{"follow one of several writers", test("TestMasterWaitsForTheEndOfALiveMigration"), edits{
-		{"if len(f.writers) == 1 && !f.unsure {", "if len(f.writers) >= 1 && !f.unsure {"},
+		{"if len(f.writers) == 1 &&", "if len(f.writers) >= 1 &&"},
 	}},
 	{"miss a writer between two looks", test("TestEveryInterruptionRestartsTheWait"), edits{
 		{"if only != m.writer || f.newest != m.newest {", "if only != m.writer {"},
