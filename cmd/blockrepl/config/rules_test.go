@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -121,6 +122,22 @@ var breakers = map[string]func(t *testing.T) broken{
 	"logical volumes": func(t *testing.T) broken {
 		t.Setenv("PATH", t.TempDir())
 		return broken{top: `images = "lvm:vg0/thin"`, want: "images: the program lvm is missing: install lvm2"}
+	},
+	"disks": func(*testing.T) broken {
+		return broken{more: "[[disk]]\nname = \"big\"\npool = \"thin\"", want: "want GROUP/POOL"}
+	},
+	"disks on this host": func(*testing.T) broken {
+		return broken{more: "[[disk]]\nname = \"big\"\npath = \"/nonexistent\"", want: "disk big is missing: /nonexistent does not exist"}
+	},
+	"removed disks": func(t *testing.T) broken {
+		data := t.TempDir()
+		handle := datadir.ImageFile(data, "db")
+		list, err := os.ReadFile("../../../blockrepl/store/disks/testdata/v1/disks")
+		if err := errors.Join(err, os.WriteFile(data+"/disks", list, 0o600), os.Mkdir(filepath.Dir(handle), 0o700),
+			os.Symlink("/nonexistent/blockrepl-0123456789ab/db-00000000002a.img", handle)); err != nil {
+			t.Fatal(err)
+		}
+		return broken{data: data, want: "still holds db: keep its [[disk]] table until it is empty, and type: blockrepl disk drain a/nvme0"}
 	},
 	"image of two volumes": func(t *testing.T) broken {
 		dir := t.TempDir()
