@@ -26,6 +26,7 @@
 //	Keeper            takes the copies of such a disk out of service, and brings them back or rebuilds them
 //
 //	config.go    Config: a [[disk]] table
+//	disk.go      Disk: one disk and its state
 //	set.go       Set: the list of disks, a reload, draining
 //	identity.go  the label, DATA/disks, and the verdict on a directory
 //	probe.go     notices that a disk fails, hangs or is exchanged

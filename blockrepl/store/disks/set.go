@@ -1,7 +1,6 @@
 package disks
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,56 +18,6 @@ import (
 
 // Comes from: the server's start, a reload, and the commands that drain a disk. Does: keeps the list of disks.
 // Goes to: probe.go for each disk; placement and the status.
-
-// ErrUnknown means that the server has no disk of that name.
-var ErrUnknown = errors.New("no such disk")
-
-// State says whether a disk can be used.
-type State string
-
-// The states.
-const (
-	OK      State = "ok"
-	Missing State = "missing" // its directory or pool is absent, or is an empty mount point
-	Wrong   State = "wrong"   // its directory holds another disk
-	Failed  State = "failed"  // a probe returned an error
-	Hung    State = "hung"    // a probe does not return
-)
-
-// Condition is a disk's state. Unless that is OK, Why is its cause and Next the operator's next step.
-type Condition struct {
-	State     State
-	Why, Next string
-}
-
-// Disk is a snapshot of one disk.
-type Disk struct {
-	Config
-	Condition
-	Space // as last measured
-	// Closed says why a disk that works takes no new copies, or is "".
-	Closed   string
-	Draining bool
-}
-
-// Err returns nil if the disk can be used.
-func (d *Disk) Err() error {
-	if d.State == OK {
-		return nil
-	}
-	return &Error{d.Name, d.Condition}
-}
-
-// Error means that a disk cannot be used.
-type Error struct {
-	Disk string
-	Condition
-}
-
-func (e *Error) Error() string {
-	is := map[State]string{Missing: "is missing", Wrong: "is not in its place", Failed: "has failed", Hung: "hangs"}[e.State]
-	return fmt.Sprintf("disk %s %s: %s", e.Disk, is, e.Why)
-}
 
 // Options configures a Set.
 type Options struct {
@@ -475,11 +424,6 @@ func (s *Set) unmeasuredData() Disk {
 		d.Closed = "replaced by [[disk]] tables"
 	}
 	return d
-}
-
-// Unfit returns why the disk takes no new copies, apart from draining and space, or "".
-func (d *Disk) Unfit() string {
-	return cmp.Or(map[State]string{Missing: "missing disk", Wrong: "wrong disk", Failed: "failed disk", Hung: "hung disk"}[d.State], d.Closed)
 }
 
 // Troubles describes the disks that need the operator. It touches no disk.
