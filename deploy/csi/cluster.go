@@ -127,6 +127,9 @@ func (c cluster) removed(ctx context.Context, id string) (string, error) {
 // rpcError translates a server's error, or nil. A refusal gets the code refused. "Not found" means "try again":
 // requests name only a volume that the cluster's state has just shown, and the next attempt finds out whether it is gone.
 func rpcError(err error, refused codes.Code) error {
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Overcommitted {
+		refused = codes.ResourceExhausted
+	}
 	if err == nil {
 		return nil
 	}

@@ -129,13 +129,14 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// fleet describes servers as "id zone rack free", with an optional "door".
+// fleet describes servers as "id zone rack MiB-free", with an optional "door".
 func fleet(lines ...string) *clusterState {
 	s := &clusterState{}
 	for _, line := range lines {
 		server := client.ServerStatus{Answers: true, Door: strings.HasSuffix(line, "door")}
 		var zone, rack string
 		fmt.Sscan(line, &server.Server, &zone, &rack, &server.FreeBytes)
+		server.FreeBytes <<= 20
 		server.Place = map[string]string{"zone": zone, "rack": rack}
 		s.Servers = append(s.Servers, server)
 	}
@@ -153,7 +154,7 @@ func TestMoveNearKeepsTheSpread(t *testing.T) {
 		{"a b", "c", "west", "r1", "c a b"}, // the witness itself
 		{"a", "", "west", "r2", "g"},
 	} {
-		plan := &client.CreateReport{SizeBytes: 2, Servers: strings.Fields(test.copies), Witnesses: strings.Fields(test.witnesses)}
+		plan := &client.CreateReport{SizeBytes: 2 << 20, Servers: strings.Fields(test.copies), Witnesses: strings.Fields(test.witnesses)}
 		r := &csi.TopologyRequirement{Preferred: []*csi.Topology{
 			topologyOf("elsewhere", map[string]string{"zone": "north"}), topologyOf("", map[string]string{"zone": test.zone, "rack": test.rack})}}
 		servers, witnesses := moveNear(plan, s, &parameters{}, preferredPlace("", r))
@@ -194,12 +195,25 @@ func TestCloneStaysWithItsSourceIfTheClassAllowsIt(t *testing.T) {
 // Kubernetes schedules no pod with a new claim while the capacity is 0.
 func TestCapacityRemainsWhileAMajorityRuns(t *testing.T) {
 	s := fleet("a north r1 100", "b north r2 20", "c south r1 10")
-	for _, down := range []struct{ server, want int64 }{{2, 20}, {1, 0}} {
+	for _, down := range []struct{ server, want int64 }{{2, 19 << 20}, {1, 0}} {
 		s.Servers[down.server].Answers = false
 		if _, largest := capacity(s.Servers, &parameters{}); largest != down.want {
 			t.Errorf("%+v: got %d", down, largest)
 		}
 	}
+}
+
+func TestCapacityGoesByTheDisksThatSuitTheClass(t *testing.T) {
+	s := fleet("a north r1 900")
+	s.Servers[0].Disks = []client.DiskStatus{
+		{Name: "fast", Tags: []string{"ssd"}, State: client.DiskOK, Overcommit: 1, LargestBytes: 30, DiskSpace: client.DiskSpace{SizeBytes: 100, FreeBytes: 90, PromisedBytes: 70}},
+		{Name: "slow", State: client.DiskOK, LargestBytes: 500, DiskSpace: client.DiskSpace{SizeBytes: 500, FreeBytes: 500}},
+	}
+	p := must(parseParameters(map[string]string{"tags": "ssd"}, nil))(t)
+	if total, largest := capacity(s.Servers, &p); total != 30 || largest != 30 {
+		t.Errorf("got %d and %d, want what the limit of the fast disk leaves", total, largest)
+	}
+	wantCode(t, "pass the limit", rpcError(&client.CommandError{Code: client.CodeRefused, Overcommitted: true}, codes.Unavailable), codes.ResourceExhausted)
 }
 
 func TestCapacity(t *testing.T) {
@@ -208,15 +222,15 @@ func TestCapacity(t *testing.T) {
 		parameters     map[string]string
 		total, largest int64
 	}{
-		{map[string]string{"copies": "1"}, 160, 100},
-		{map[string]string{"copies": "2"}, 60, 30},
-		{nil, 30, 20},
-		{map[string]string{"copies": "2", "apart": "zone"}, 40, 30},
+		{map[string]string{"copies": "1"}, 160, 99},
+		{map[string]string{"copies": "2"}, 60, 29},
+		{nil, 30, 19},
+		{map[string]string{"copies": "2", "apart": "zone"}, 0, 0}, // the witness needs a third zone,
 		{map[string]string{"apart": "zone"}, 0, 0},
 		{map[string]string{"tags": "ssd"}, 0, 0},
 	} {
 		p := must(parseParameters(test.parameters, nil))(t)
-		if total, largest := capacity(s.Servers, &p); total != test.total || largest != test.largest {
+		if total, largest := capacity(s.Servers, &p); total != test.total<<20 || largest != test.largest<<20 {
 			t.Errorf("%+v: got %d and %d", test, total, largest)
 		}
 	}

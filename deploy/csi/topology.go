@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	figures "github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 )
 
@@ -62,8 +63,11 @@ func preferredPlace(cluster string, r *csi.TopologyRequirement) map[string]strin
 
 // takesCopies reports whether a server can receive a copy of a volume with these parameters.
 func takesCopies(s *client.ServerStatus, p *parameters) bool {
-	return s.Answers && !s.Door && !s.Draining && (p.apart() == "" || s.Place[p.apart()] != "") &&
-		!slices.ContainsFunc(p.tags(), func(tag string) bool { return !slices.Contains(s.Tags, tag) })
+	return figures.Suits(s, p.wish())
+}
+
+func (p *parameters) wish() figures.Wish {
+	return figures.Wish{Copies: p.copies, Tags: p.tags(), Apart: p.apart()}
 }
 
 // moveNear changes the servers' plan so that the first copy, the master, is at a place. If no planned copy is there,
@@ -79,7 +83,7 @@ func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place m
 		if at := slices.Index(plan.Servers, server.Server); at >= 0 {
 			return replace(plan.Servers, at, server.Server), plan.Witnesses
 		}
-		if takesCopies(server, p) && server.FreeBytes >= plan.SizeBytes && (best == nil || server.FreeBytes > best.FreeBytes) {
+		if most := figures.LargestOn(server, p.wish()); most >= plan.SizeBytes && (best == nil || most > figures.LargestOn(best, p.wish())) {
 			best = server
 		}
 	}
@@ -162,33 +166,6 @@ func replace(servers []string, i int, first string) []string {
 
 // capacity returns the bytes that new volumes could hold together, and the size of the largest one.
 func capacity(servers []client.ServerStatus, p *parameters) (total, largest int64) {
-	// Two copies never share a domain: a server, or a value of the label that keeps them apart.
-	sums, maxima, stores := map[string]int64{}, map[string]int64{}, 0
-	domains := map[string]bool{} // those whose servers are down too
-	for _, s := range servers {
-		if !s.Door {
-			stores++
-		}
-		domain, answers := cmp.Or(s.Place[p.apart()], s.Server), s.Answers
-		if s.Answers = true; !takesCopies(&s, p) {
-			continue
-		}
-		if domains[domain] = true; answers {
-			sums[domain], maxima[domain] = sums[domain]+s.FreeBytes, max(maxima[domain], s.FreeBytes)
-		}
-	}
-	copies := cmp.Or(p.copies, max(1, min(3, stores)))
-	if len(domains) < copies || len(sums) <= copies/2 {
-		return 0, 0
-	}
-	copies = min(copies, len(sums)) // a majority creates the volume
-	// Each of the copies-1 roomiest domains may be too large to fill. The rest must then hold the other copies.
-	rising, rest := slices.Sorted(maps.Values(sums)), int64(0)
-	for i, free := range rising {
-		rest += free
-		if held := int64(i + 1 + copies - len(rising)); held == 1 || held > 1 && rest/held < total {
-			total = rest / held
-		}
-	}
-	return total, min(sizeMax, slices.Sorted(maps.Values(maxima))[len(maxima)-copies])
+	o := figures.OfferOf(servers, p.wish())
+	return o.AvailableBytes, min(sizeMax, o.LargestBytes)
 }
