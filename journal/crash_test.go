@@ -217,7 +217,7 @@ func (c *crasher) crash() {
 func (c *crasher) compare(want image) {
 	begin := c.l.Begin()
 	if begin.Seq < want.origin.Seq || begin.Seq > want.last().Seq || begin != want.at(begin.Seq) {
-		c.t.Fatalf("the log begins behind %s, wanted is a place in %s..%s", begin, want.origin, want.last())
+		c.t.Fatalf("the log begins after %s, wanted is a place in %s..%s", begin, want.origin, want.last())
 	}
 	checkHolds(c.t, c.l, begin, want.recs[begin.Seq-want.origin.Seq:])
 	meta, err := c.l.MetaAll()

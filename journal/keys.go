@@ -167,7 +167,7 @@ func (s *state) decode(b []byte) error {
 		}
 	}
 	if s.segments[0].First > s.begin.Seq+1 {
-		return fmt.Errorf("%w: segments begin at %d, behind the begin at %d", record.ErrCorrupt, s.segments[0].First, s.begin.Seq)
+		return fmt.Errorf("%w: segments begin at %d, after the log's start at %d", record.ErrCorrupt, s.segments[0].First, s.begin.Seq)
 	}
 	return nil
 }

@@ -176,7 +176,7 @@ func (l *Log) checkEnds() error {
 		}
 	}
 	if prev.Seq == l.state.begin.Seq && prev != l.state.begin && prev.Sum != 0 {
-		l.note(&CorruptError{l.v, l.state.begin.Seq + 1, fmt.Errorf("%w: prev is %016x, the log begins behind %s", record.ErrCorrupt, prev.Sum, l.state.begin)})
+		l.note(&CorruptError{l.v, l.state.begin.Seq + 1, fmt.Errorf("%w: prev is %016x, the log begins after %s", record.ErrCorrupt, prev.Sum, l.state.begin)})
 	}
 	for _, d := range l.damage {
 		l.j.o.Logger.Error("journal record is damaged; it must be fetched from another server", "volume", l.v, "seq", d.Seq, "err", d.Err)

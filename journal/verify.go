@@ -131,7 +131,7 @@ func (l *Log) replaceLocked(rec *record.Record) error {
 	if rec.Seq < l.last.Seq {
 		next, err := l.place(rec.Seq + 1)
 		if err != nil {
-			return fmt.Errorf("the record behind it is needed as the proof: %w", err)
+			return fmt.Errorf("the record after it is needed as the proof: %w", err)
 		}
 		want, before = next.prev, next.offset-next.size-uint64(len(rec.Raw))
 	}

@@ -224,22 +224,22 @@ func (s *step) reset(begin record.Pos) {
 func (s *step) cut(c *Cut) error {
 	switch {
 	case c.After.Seq > s.last.Seq:
-		return fmt.Errorf("cut behind %s, the log ends at %s: %w", c.After, s.last, ErrNotYet)
+		return fmt.Errorf("cut after %s, the log ends at %s: %w", c.After, s.last, ErrNotYet)
 	case c.After.Seq < s.state.begin.Seq:
-		return fmt.Errorf("cut behind %s, the log begins behind %s: %w", c.After, s.state.begin, ErrTrimmed)
+		return fmt.Errorf("cut after %s, the log begins after %s: %w", c.After, s.state.begin, ErrTrimmed)
 	}
 	at, offset, err := s.l.positionOrNext(c.After.Seq)
 	if err != nil {
-		return fmt.Errorf("cut behind %s: %w", c.After, err)
+		return fmt.Errorf("cut after %s: %w", c.After, err)
 	}
 	if at != c.After {
-		return fmt.Errorf("cut behind %s: the log holds %s: %w", c.After, at, ErrProof)
+		return fmt.Errorf("cut after %s: the log holds %s: %w", c.After, at, ErrProof)
 	}
 	if c.After.Seq == s.last.Seq {
 		return nil
 	}
 	if len(s.state.segments) >= segmentsMax {
-		return fmt.Errorf("cut behind %s: more than %d cuts since the last trim", c.After, segmentsMax)
+		return fmt.Errorf("cut after %s: more than %d cuts since the last trim", c.After, segmentsMax)
 	}
 	tail := s.state.ranges(c.After.Seq+1, s.last.Seq)
 	if c.Quarantine == "" {

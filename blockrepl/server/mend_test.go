@@ -139,7 +139,7 @@ func (f lineWriter) Write(p []byte) (int, error) {
 }
 
 // awaitWithB waits until a has gone on without c, and b has all that there is: for a moment
-// a may have gone on without b, too.
+// a may have continued without b, too.
 func (c *cluster) awaitWithB() {
 	c.t.Helper()
 	c.await(0, "without c, and b has everything", func(s VolumeStatus) bool {

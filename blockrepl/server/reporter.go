@@ -79,7 +79,7 @@ func kindOf(text string, args []any) string {
 	case text == noSpace || text == spaceAgain:
 		text = "space"
 	case text == imageFull || text == imageHasSpace:
-		text = "room"
+		text = "image space"
 	}
 	for i := 0; i+1 < len(args); i += 2 {
 		if args[i] == "peer" {

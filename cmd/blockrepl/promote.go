@@ -103,7 +103,7 @@ func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	}
 	next := "only if no server that was in sync will ever come back, since completed writes may be lost: "
 	if r.Needs == "--old-master-dead" {
-		next = "if the old master is off, or answers and leads no more, and no other server has taken over (else two masters continue, and you lose the writes of one): "
+		next = "if the old master is off, or answers and no longer leads, and no other server has taken over (else two masters continue, and you lose the writes of one): "
 	}
 	if r.Needs == "--accept-damage" {
 		next = "only if status shows no other server in sync that answers: "

@@ -24,7 +24,7 @@ that is given up, since what they wrote there would vanish below their file syst
 overrides this. Then compare both sides: run "blockrepl status" and "blockrepl journal
 list" on each.
 
-SERVER refuses, too, while so many others of its side are away that they may have gone on
+SERVER refuses, too, while so many others of its side are away that they may have continued
 without it. Start them, or give up what only they hold: --accept-loss.
 
 EXAMPLES:

@@ -101,7 +101,7 @@ func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
 	if r.Lost {
-		fmt.Fprintln(w, "newer records are in the archive, but behind a gap, and no base makes them useful")
+		fmt.Fprintln(w, "newer records are in the archive, but after a gap, and no base makes them useful")
 	}
 }
 

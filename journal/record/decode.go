@@ -29,7 +29,7 @@ const (
 func Decode(b []byte) (*Record, error) {
 	r, rest, err := DecodeNext(b)
 	if err == nil && len(rest) != 0 {
-		return nil, fmt.Errorf("%w: %d bytes behind record %d", ErrCorrupt, len(rest), r.Seq)
+		return nil, fmt.Errorf("%w: %d bytes after record %d", ErrCorrupt, len(rest), r.Seq)
 	}
 	return r, err
 }

@@ -166,7 +166,7 @@ func (c *Client) StartTLS(conf *tls.Config) error {
 		return err
 	}
 	if n := c.r.Buffered(); n > 0 {
-		return fmt.Errorf("starttls: %d bytes in plain text behind the reply", n)
+		return fmt.Errorf("starttls: %d bytes in plain text after the reply", n)
 	}
 	t := tls.Client(c.Conn, conf)
 	if err := t.Handshake(); err != nil {

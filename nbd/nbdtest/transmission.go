@@ -259,7 +259,7 @@ func (c *Client) status(rep *Reply, p []byte) error {
 			return fmt.Errorf("block status descriptor %+v", d)
 		}
 		if sum >= uint64(req.Length) {
-			return fmt.Errorf("block status: descriptor %+v behind the end of the request", d)
+			return fmt.Errorf("block status: descriptor %+v after the end of the request", d)
 		}
 		sum += uint64(d.Length)
 		list = append(list, d)

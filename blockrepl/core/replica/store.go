@@ -27,7 +27,7 @@ type storing struct {
 // push appends a sealed record. It is stored at the end of the Step.
 func (r *Replica) push(rec *record.Record) {
 	if rec.Seq != r.last.Seq+1 || rec.Prev != r.last.Sum {
-		panic(fmt.Sprintf("blockrepl: bug: record %d behind %v", rec.Seq, r.last))
+		panic(fmt.Sprintf("blockrepl: bug: record %d after %v", rec.Seq, r.last))
 	}
 	r.last = rec.Pos()
 	r.sums.Push(rec.Sum, r.durable) // greetings need the durable record's sum, however slow the disk is

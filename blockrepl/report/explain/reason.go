@@ -53,7 +53,7 @@ var reasons = map[health.Why]string{
 	health.WhyNoProgress:  "writes are blocked: {server} answers, but has stored nothing above number {number} for {time}",
 	health.WhyNotJoined:   "{server} has a link, but has not followed this master for {time}",
 	health.WhyNoMajority:  "writes are blocked until a majority accepts a change of the in-sync set",
-	health.WhyNoSpace:     "{server} has no space for more records{room}",
+	health.WhyNoSpace:     "{server} has no space for more records{usage}",
 	health.WhyImageHangs:  "writes are blocked: the image of {server} has taken nothing above number {number} for {time}, and pending writes might fill it",
 
 	// Why a candidate does not lead yet.
@@ -111,7 +111,7 @@ var reasons = map[health.Why]string{
 	health.WhyIfItLeads:    "if {server} still leads, stop it, or cut it off from the other servers and the clients; then type: blockrepl promote {volume} --old-master-dead",
 	health.WhyNoSplit:      "the volume has no split brain",
 	health.WhyPartOfSide:   "this server may lack writes of its own side; keep one of {servers}",
-	health.WhySideWentOn:   "the other servers of this side may have gone on without this server: start them, or add --accept-loss to give up what only they hold",
+	health.WhySideWentOn:   "the other servers of this side may have continued without this server: start them, or add --accept-loss to give up what only they hold",
 	health.WhyNeedsForce:   "add --force only if no other server leads, and nobody promotes {server} or another server that is out of sync; else two masters continue, and the writes of one are lost",
 	health.WhyNotMemberOf:  "{server} is not one of the volume's servers ({others})",
 	health.WhyIsOut:        "{server} is out of sync already; in sync: {others}",
@@ -131,7 +131,7 @@ var reasons = map[health.Why]string{
 	health.WhyVowed:        "this server was stopped while {server} was the master; since then {server} may have served reads without asking it",
 	health.WhyInSync:       "in sync: {servers}",
 	health.WhyParted:       "split brain: {servers} each continued without the other",
-	health.WhyMayGoOn:      "with on_degraded = continue, another server may have gone on without this server",
+	health.WhyMayGoOn:      "with on_degraded = continue, another server may have continued without this server",
 	health.WhyMayTakeOver:  "the others may have taken over by themselves",
 
 	// Notes on a successful command.
@@ -187,7 +187,7 @@ func (s Speaker) reason(r *health.Reason) string {
 		"{number}", fmt.Sprint(r.Seq), "{of}", fmt.Sprint(r.Of), "{time}", long(r.For),
 		"{wait}", fine(r.For), "{least}", fine(r.Others),
 		"{have}", fmt.Sprint(r.Votes.Have), "{voters}", fmt.Sprint(r.Votes.Of), "{need}", fmt.Sprint(r.Votes.Need),
-		"{text}", text, "{because}", because(text), "{room}", diskUsage(&r.Disk),
+		"{text}", text, "{because}", because(text), "{usage}", diskUsage(&r.Disk),
 		"{peer}", peer(r.Peer, text), "{state}", state(r.Peer, text),
 	).Replace(s.template(cmp.Or(reasons[r.Why], string(r.Why))))
 }

@@ -161,7 +161,7 @@ func lostRecords(h *Head, after, through record.Seq) error {
 // inGap returns an ErrGap that names the restorable moments around the gap after line i.
 func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i int) error {
 	head := inv.Head
-	before, after := head.Lines[i].To, "the next base begins what can be restored behind it"
+	before, after := head.Lines[i].To, "the next base begins what can be restored after it"
 	for _, line := range head.Lines[i+1:] {
 		chain := chains.to(line.To.Pos, line.From.Seq)
 		for _, b := range inv.Bases {
@@ -171,7 +171,7 @@ func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i in
 			if ok, err := a.onChain(ctx, chain, line, b); err != nil && !damaged(err) {
 				return err
 			} else if ok {
-				after = fmt.Sprintf("or --to %d for the first moment behind it, %s", b.At.Seq, moment(b.Time))
+				after = fmt.Sprintf("or --to %d for the first moment after it, %s", b.At.Seq, moment(b.Time))
 				return gapError(head, before, after)
 			}
 		}
@@ -180,7 +180,7 @@ func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i in
 }
 
 func gapError(h *Head, before TimedPos, after string) error {
-	return fmt.Errorf("%w: it lacks what was written to volume %s behind number %d; add --to %d for what it held before, at %s; %s",
+	return fmt.Errorf("%w: it lacks what was written to volume %s after number %d; add --to %d for what it held before, at %s; %s",
 		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), after)
 }
 
