@@ -234,7 +234,8 @@ sub status {
 # Returns the options of `volume create` for those of the named settings that the storage has.
 sub flags {
     my ($scfg, @names) = @_;
-    return map { defined($scfg->{"blockrepl-$_"}) ? ($_ eq 'tags' ? '--tag' : "--$_", setting($scfg, $_)) : () } @names;
+    my %flags = map { $_ => $_ eq 'tags' ? '--tag' : "--$_" } @names;    # a statement that reads $scfg would taint them
+    return map { defined($scfg->{"blockrepl-$_"}) ? ($flags{$_}, setting($scfg, $_)) : () } @names;
 }
 
 # Disks
