@@ -112,7 +112,10 @@ func (m *fakeMember) Connect(ctx context.Context, r *Request, _ Client) (Upstrea
 	return m, Opened{Layout: layout}, ctx.Err()
 }
 
-func (m *fakeMember) Query(_ context.Context, r *Request, _ Question) (Answer, error) {
+func (m *fakeMember) Query(_ context.Context, r *Request, q Question) (Answer, error) {
+	if q == AskHurry {
+		m.locked(func() { m.calls = append(m.calls, m.id.String()+" hurry") })
+	}
 	return Answer{Contexts: []string{r.Identity, r.TLSName}}, nil
 }
 
@@ -418,6 +421,14 @@ func TestReadStuckInTheLocalDiskDisconnectsTheClient(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Error("the client still waits for the hung disk")
 	}
+}
+
+// The NBD connection may be reading a write, which must not wait for a limit either.
+func TestIdleDiskAsksItsMemberToHurry(t *testing.T) {
+	inWorld(t, idDoor, func(t *testing.T, w *world) {
+		w.open(true).Hurry(t.Context())
+		w.expect(0, "a hurry")
+	})
 }
 
 func TestStateOfVersion1Opens(t *testing.T) {

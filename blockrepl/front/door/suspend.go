@@ -31,11 +31,9 @@ var (
 // Suspendable implements nbd.Suspender. Only a client that cannot fail over by itself is suspended.
 func (d *Disk) Suspendable() bool { return d.patient && d.request.Export.Token == 0 }
 
-// Hurry implements nbd.Hurrier. It uses a new tunnel, because the member may not be reading the client's.
+// Hurry implements nbd.Hurrier. It uses a new tunnel, because the member may not be reading the client's. An idle
+// Disk asks too: its connection may be in the middle of reading a write.
 func (d *Disk) Hurry(ctx context.Context) {
-	if !d.busy() {
-		return
-	}
 	route, r := d.upstream.Load().route, d.request
 	r.Route = route.id
 	_, _ = d.door.Query(ctx, &r, Layout{Copies: []record.ServerID{route.member}}, AskHurry) // the requests may end in time anyway
