@@ -85,6 +85,9 @@ func (g *Gate) Adopt(r *roster.Roster) {
 		g.master, g.unanswered, g.unlinked = r.Master(), 0, false
 		clear(g.borrowers)
 	}
+	if !g.limited.Load() { // Status has shown no waits
+		g.waits, g.waited = 0, 0
+	}
 	g.limited.Store(rate != bucket.Amount{})
 	g.advanceLocked(now)
 }

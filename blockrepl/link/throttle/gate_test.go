@@ -320,6 +320,22 @@ func TestStatusNamesTheLimitWhileRequestsWait(t *testing.T) {
 	})
 }
 
+// The metrics show 0 while there is no limit, so an old total would look like a sudden increase.
+func TestWaitsCountFromZeroWhenALimitReturns(t *testing.T) {
+	inLab(t, "bandwidth=1048576", func(l *lab) {
+		g := l.gates["a"]
+		passed := l.begin(g.NewFlow(0), 32*mib)
+		time.Sleep(time.Second)
+		if l.adopt("a", ""); !passed() {
+			l.t.Error("a request waits without a limit")
+		}
+		l.adopt("a", "iops=10")
+		if st := g.Status(); st.Waits != 0 || st.WaitSeconds != 0 {
+			l.t.Errorf("%d waits of %.2fs are left over", st.Waits, st.WaitSeconds)
+		}
+	})
+}
+
 func TestVolumeWithoutLimitsTakesNoLock(t *testing.T) {
 	g := New(Options{})
 	f := g.NewFlow(0)
