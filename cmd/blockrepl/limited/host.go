@@ -63,7 +63,8 @@ type Host struct {
 
 // visitor is a door that has connected since the start. There is at most one for each certificate of the CA.
 type visitor struct {
-	turns chan struct{} // one token per question
+	turns    chan struct{} // one token per question
+	restarts *restarts
 
 	// Guarded by Host.mu.
 	conns    int
@@ -93,7 +94,7 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 		return
 	}
 	_ = h.Server.Await(ctx, leaf) // each path checks again, and explains a refusal
-	g := &guard{server: h.Server, door: id, cert: leaf, limit: limit}
+	g := &guard{server: h.Server, door: id, cert: leaf, limit: limit, restarts: v.restarts}
 	if q.Ask == askTunnel {
 		h.tunnel(ctx, conn, g)
 		return
@@ -122,7 +123,7 @@ func (h *Host) enter(id record.ServerID) *visitor {
 	}
 	v := h.doors[id]
 	if v == nil {
-		v = &visitor{turns: make(chan struct{}, questionsMax)}
+		v = &visitor{turns: make(chan struct{}, questionsMax), restarts: newRestarts()}
 		h.doors[id] = v
 	}
 	if v.conns >= h.ConnsMax {
@@ -212,10 +213,11 @@ func (h *Host) Doors() (list []client.ServerStatus) {
 
 // guard holds the rights of one connection.
 type guard struct {
-	server Server
-	door   record.ServerID
-	cert   *x509.Certificate
-	limit  cert.Limit
+	server   Server
+	door     record.ServerID
+	cert     *x509.Certificate
+	limit    cert.Limit
+	restarts *restarts
 }
 
 // refusal names no volume: the door may not learn the name of one that it has asked for by id.

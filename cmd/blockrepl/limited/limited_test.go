@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
@@ -31,7 +32,7 @@ type fake struct {
 
 func newGuard() (*fake, *guard) {
 	f := &fake{names: map[record.VolumeID][]string{web: {"web-1", "web-1"}, payroll: {"payroll"}, renamed: {"web-2", "payroll-2"}}}
-	return f, &guard{server: f, door: record.MustServerID("e"), limit: cert.Limit{"web-*"}}
+	return f, &guard{server: f, door: record.MustServerID("e"), limit: cert.Limit{"web-*"}, restarts: newRestarts()}
 }
 
 func (f *fake) Admits(*x509.Certificate) error                     { return f.revoked }
@@ -109,6 +110,30 @@ func TestOpenTunnelEndsWithTheDoorsRight(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDoorCannotLiftTheLimitsForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, g := newGuard()
+		hurries := func() bool {
+			_, err := (&backend{guard: g, all: f}).Query(t.Context(), &door.Request{ID: web, Export: client.ExportName{Volume: "web-1"}}, door.AskHurry)
+			return err == nil
+		}
+		for restart := range restartsMax {
+			for range 100 { // one for each client
+				if !hurries() {
+					t.Fatalf("restart %d was refused", restart)
+				}
+			}
+			time.Sleep(restartTakes)
+		}
+		if hurries() {
+			t.Error("the door may lift the limits again and again")
+		}
+		if time.Sleep(restartEvery); !hurries() {
+			t.Error("a much later restart was refused")
+		}
+	})
 }
 
 func TestReadsBeyondTheVolumeNeverReachIt(t *testing.T) {

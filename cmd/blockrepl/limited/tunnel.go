@@ -121,6 +121,9 @@ func (b *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	if err := b.admit(r); err != nil || q == door.AskAddresses {
 		return door.Answer{}, err
 	}
+	if q == door.AskHurry && !b.restarts.allow() {
+		return door.Answer{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRestarts)
+	}
 	return b.all.Query(ctx, r, q)
 }
 
