@@ -2,12 +2,14 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -24,6 +26,14 @@ type staying struct{}
 
 func (staying) Gone() bool  { return false }
 func (staying) Abort(error) {}
+
+// leaving is a client whose context ends when the server sends it away.
+type leaving struct {
+	staying
+	cancel context.CancelCauseFunc
+}
+
+func (l leaving) Abort(err error) { l.cancel(err) }
 
 func backendOf(c *servertest.Cluster, i int) *backend {
 	cfg := config.Default()
@@ -162,4 +172,49 @@ func TestOnlyPayloadsOfClientsCountAsBandwidth(t *testing.T) {
 			t.Error("a write waits although its door restarts")
 		}
 	})
+}
+
+func TestWriteThatWaitsForALimitDelaysNeitherATakeoverNorAStop(t *testing.T) {
+	for name, act := range map[string]func(context.Context, *servertest.Cluster){
+		"takeover": func(ctx context.Context, c *servertest.Cluster) {
+			c.Must(nil, changeOn(ctx, openAt(ctx, c, 1, client.ExportName{Takeover: true}), nbd.OpTrim, 4096))
+		},
+		"stop": func(_ context.Context, c *servertest.Cluster) { c.Stop(0, true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+				const size = 1 << 20
+				c.Start(0, 1, 2)
+				c.AwaitHealthy(0, 1, 2)
+				setLimits(c, `{"bandwidth_bytes":1048576}`)
+				all, end := context.WithCancel(t.Context())
+				defer end()
+				ctx, cancel := context.WithCancelCause(all)
+				u, _, err := backendOf(c, 0).Connect(ctx, &door.Request{Export: client.ExportName{Volume: "vol0"}, Identity: "old"}, leaving{cancel: cancel})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer u.Close()
+				c.Must(nil, changeOn(ctx, u, nbd.OpTrim, 4096))
+				results := make(chan error, 30) // half a minute's worth
+				for range cap(results) {
+					go func() { results <- changeOn(ctx, u, nbd.OpWrite, size) }()
+				}
+				synctest.Wait()
+				began, done := time.Now(), 0
+				act(all, c)
+				for range cap(results) {
+					switch err := <-results; {
+					case err == nil:
+						done++
+					case !errors.Is(err, context.Canceled) && !errors.Is(err, nbd.ErrHang):
+						t.Errorf("the client got an error reply: %v", err)
+					}
+				}
+				if took := time.Since(began); took > 10*time.Second || done > 10 {
+					t.Errorf("the waiting writes ended after %v, and %d were carried out", took, done)
+				}
+			})
+		})
+	}
 }
