@@ -98,7 +98,11 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 
 // reportQuiet tells the other members that this volume disturbs quiet ones here.
 func (v *Volume) reportQuiet(n fair.Neighbours) {
-	for _, id := range v.published.roster.Load().MemberIDs() {
+	r := v.published.roster.Load()
+	for _, id := range r.MemberIDs() {
+		if _, logs := r.Synced(id); logs && n.Own {
+			continue
+		}
 		if l := v.s.links.To(id); l != nil {
 			l.Send(v.tag, &wire.Quiet{Writes: n.Writes, Busy: n.Busy})
 		}

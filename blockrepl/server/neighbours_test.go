@@ -119,3 +119,19 @@ func TestBusyVolumeDoesNotStarveAQuietOne(t *testing.T) {
 		})
 	}
 }
+
+func TestBackgroundWorkDoesNotMakeAVolumeItsOwnNeighbour(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl := newMemCluster(t, 3, nil)
+		cl.start(0, 1, 2)
+		cl.awaitHealthy(0, 1, 2)
+		cl.connect(0, "client").write(0, []byte("quiet"))
+		synctest.Wait()
+		if !cl.vol(1).activity.share.Background.Serve() {
+			t.Error("background work does not yield to the volume's own client")
+		}
+		if time.Sleep(50 * time.Millisecond); cl.vol(0).activity.share.Clients.Crowded() {
+			t.Error("a burst of the only client would have to take turns")
+		}
+	})
+}

@@ -9,13 +9,16 @@ import (
 type Neighbours struct {
 	Writes uint32 // of quiet volumes, per second; 0: no volume is quiet
 	Busy   uint32 // the number of other busy loads
+	// Own marks a report of background work beside no quiet volume but its own. A member that logs the volume's
+	// writes sees those by itself. It must not hear the report, or the volume's next burst would rest for nobody.
+	Own bool
 
 	busyAt time.Duration // when one of those was last seen on this server
 }
 
 // with returns the stricter of two descriptions.
 func (n Neighbours) with(o Neighbours) Neighbours {
-	return Neighbours{max(n.Writes, o.Writes), max(n.Busy, o.Busy), max(n.busyAt, o.busyAt)}
+	return Neighbours{Writes: max(n.Writes, o.Writes), Busy: max(n.Busy, o.Busy), busyAt: max(n.busyAt, o.busyAt)}
 }
 
 // load is the recent past of one volume's clients, or of its background work.

@@ -79,6 +79,7 @@ func (v *Volume) saw(l *load, inFlight int64) {
 	if now := s.clock(); s.crowd.saw(now, l, inFlight) && now >= v.reportAt {
 		if n = s.crowd.beside(now, l); n.Writes > 0 {
 			v.reportAt = now + reportEvery
+			n.Own = s.crowd.beside(now, &v.Clients.load).Writes == 0
 		}
 	}
 	s.mu.Unlock()
