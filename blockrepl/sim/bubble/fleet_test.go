@@ -48,8 +48,9 @@ type fleet struct {
 type fleetVolume struct {
 	name              string
 	copies, witnesses int
-	ssd               atomic.Bool  // its copies need that tag
-	stays             atomic.Int64 // the length of its client's sessions; 0: a few seconds
+	ssd               atomic.Bool            // its copies need that tag
+	stays             atomic.Int64           // the length of its client's sessions; 0: a few seconds
+	at                atomic.Pointer[string] // if not nil, its client keeps one session on that machine until this changes
 	verdict
 	bookmarks fleetBookmarks
 	verified  atomic.Int64 // rounds of its client
@@ -302,25 +303,34 @@ type fleetClient struct {
 
 func (c *fleetClient) run() {
 	for ; c.f.ctx.Err() == nil; sleep(c.f.ctx, peerTimeout/10) {
-		p := c.f.machines[c.rng.IntN(len(c.f.machines))].process()
+		m, at := c.f.machines[c.rng.IntN(len(c.f.machines))], c.at.Load()
+		if at != nil {
+			m = c.f.host(*at)
+		}
+		p := m.process()
 		p.use(func(ctx context.Context) {
 			if v := p.srv.Volume(c.name); v != nil && v.Exported() {
-				_ = c.session(ctx, p, v) // it continues at another server
+				_ = c.session(ctx, p, v, at) // it continues at another server
 			}
 		})
 	}
 }
 
 // session writes and verifies through one server for a while.
-func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume) error {
-	ctx, cancel := context.WithTimeout(ctx, max(4*peerTimeout, time.Duration(c.stays.Load())))
+func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume, at *string) error {
+	length := max(4*peerTimeout, time.Duration(c.stays.Load()))
+	if at != nil {
+		length = 2 * fleetSettleMax
+	}
+	ctx, cancel := context.WithTimeout(ctx, length)
 	defer cancel()
+	defer context.AfterFunc(c.f.ctx, cancel)() // the end of the test waits for the session
 	c.token++
 	conn, err := v.Connect(ctx, server.ClientInfo{Addr: c.name, Identity: c.name, Token: c.token, Gone: func() bool { return false }, Abort: func(error) { cancel() }})
 	if err != nil {
 		return err
 	}
-	for got := make([]byte, len(c.content)); ; sleep(ctx, peerTimeout/3) {
+	for got := make([]byte, len(c.content)); c.at.Load() == at; sleep(ctx, peerTimeout/3) {
 		if err := c.write(ctx, conn); err != nil {
 			return err
 		}
@@ -334,6 +344,7 @@ func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume)
 		c.off = c.rng.IntN(fleetSectors) * sector
 		copy(c.content[c.off:], fmt.Sprintf("write %12d", c.verified.Add(1)))
 	}
+	return nil
 }
 
 func (c *fleetClient) write(ctx context.Context, conn *server.Conn) error {
