@@ -64,6 +64,7 @@ type memory struct {
 	handovers, fetches backoff
 	handedTo           record.ServerID // by this server at handedAt, or zero
 	handedAt           time.Duration
+	handedAdmissions   int // its replica.PeerView.Admissions then
 }
 
 // stay is the part of memory that ends with the master's epoch.
@@ -131,7 +132,7 @@ func (m *memory) decide(f *facts) step {
 // watch times the stay of the only writer.
 func (m *memory) watch(f *facts) {
 	if f.view.Epoch != m.epoch {
-		if !m.handedTo.IsZero() && f.now-m.handedAt < lastsAtLeast && !f.view.Config.HasInSync(m.handedTo) {
+		if !m.handedTo.IsZero() && f.now-m.handedAt < lastsAtLeast && f.lapsed(m.handedTo, m.handedAdmissions) {
 			m.handovers.extend(m.handedTo, f.now, "it failed soon after it had become the master")
 		}
 		m.stay, m.handedTo = stay{epoch: f.view.Epoch}, record.ServerID{}
@@ -143,6 +144,12 @@ func (m *memory) watch(f *facts) {
 	if only != m.writer || f.newest != m.newest {
 		m.writer, m.newest, m.since, m.ordered = only, f.newest, f.now, record.ServerID{}
 	}
+}
+
+// lapsed reports whether a server has been out of sync since it had that many admissions, however briefly.
+func (f *facts) lapsed(id record.ServerID, admissions int) bool {
+	readmitted := func(p replica.PeerView) bool { return p.Server == id && p.Admissions != admissions }
+	return !f.view.Config.HasInSync(id) || slices.ContainsFunc(f.view.Peers, readmitted)
 }
 
 // review completes the note of the operator's promotion, or removes it once it has ended.
@@ -282,7 +289,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 func (m *memory) took(s *step, now time.Duration, err error) {
 	switch {
 	case s.action == handOver && err == nil:
-		m.handedTo, m.handedAt = s.server, now
+		m.handedTo, m.handedAt, m.handedAdmissions = s.server, now, m.admissions
 	case s.action == handOver:
 		m.handovers.extend(s.server, now, "the last attempt failed: "+err.Error())
 	case s.action == fetch && err == nil: // the order is repeated, since package heal gives it up after some failures

@@ -144,6 +144,23 @@ func TestServerThatFailsAsTheMasterIsTriedLessOften(t *testing.T) {
 	}
 }
 
+// A supervisor may restart the server so quickly that it is in sync again before the next look.
+func TestServerInACrashLoopIsTriedLessOften(t *testing.T) {
+	for _, settings := range []roster.Settings{"follow=master", "follow=master promoted=b,b"} {
+		s := newScene(settings)
+		for _, after := range strings.Fields("30s 1m0s 2m0s 4m0s") {
+			next := s.want(t, time.Hour, "master b after "+after)
+			s.memory.took(&next, s.now, nil)
+			s.memory.epoch = record.Epoch{} // a has taken over again
+			s.view.Peers[0].Admissions++
+		}
+		next := s.want(t, time.Hour, "master b after 8m0s")
+		s.memory.took(&next, s.now, nil)
+		s.memory.epoch = record.Epoch{} // b has handed back, and stayed in sync
+		s.want(t, time.Hour, "master b after 30s")
+	}
+}
+
 func TestPromotionLastsUntilTheWriterMoves(t *testing.T) {
 	s := newScene("follow=master promoted=a")
 	s.writers = nil

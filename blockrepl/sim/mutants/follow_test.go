@@ -17,6 +17,9 @@ var following = area{"blockrepl", []mutation{
 	{"repeat a failed handover at once", test("TestFailedHandoversBackOff"), edits{
 		{`obstacle == "" && m.handovers.holds(id, f.now) {`, "false {"},
 	}},
+	{"miss a crash between two looks", test("TestServerInACrashLoopIsTriedLessOften"), edits{
+		{"p.Server == id && p.Admissions != admissions", "false"},
+	}},
 	{"fetch a copy back and forth", test("TestCopyGoesToTheWritersHostOnceADay"), edits{
 		{"case m.ordered != host && slices.Contains(r.Evicted, host) &&", "case false &&"},
 	}},
