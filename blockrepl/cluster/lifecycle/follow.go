@@ -141,6 +141,8 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool,
 	now, known := l.Entry(e.UUID)
 	if known { // it may have changed meanwhile
 		own = now
+	} else if _, here := l.own(e.UUID); !here { // or have been deleted for good, and must not return as a removed volume
+		return Answer{Entry: e}, nil
 	}
 	if own.IsRemoved() && len(own.Members) == 0 && !e.IsRemoved() {
 		return Answer{Entry: e}, nil // a former member's copy neither follows a rename nor overrules it
