@@ -239,7 +239,7 @@ func TestBalanceLevelsDisksAndRepairsTags(t *testing.T) {
 	})
 }
 
-// Disks fail, hang, fill up, are unmounted, swapped, replaced and drained, one server at a time. Odd seeds play three
+// Disks fail, hang, fill up, are unmounted, swapped and drained, one server at a time. Odd seeds play three
 // servers, so that no copy can leave its server.
 func TestFleetsOutliveTheirDisks(t *testing.T) {
 	first := seedOf()
