@@ -157,6 +157,7 @@ func TestRemovedMemberDoesNotRejoin(t *testing.T) {
 		c.takesPart("copy")
 		c.member("")
 		c.awaitHealthy(0)
+		c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol0", true); err != nil {
 			t.Fatal(err)
 		}
