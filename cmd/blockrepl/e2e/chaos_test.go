@@ -269,7 +269,8 @@ func (x *chaos) operate() {
 	default:
 		x.t.Errorf("%s at %s: %v", what, s.id, o)
 	}
-	if v, err := s.volume(); err == nil && (v.State == client.StateSplitBrain || v.State == client.StateFailed) {
+	// A volume reports itself as failed while its loop waits for a frozen disk, as when pebble begins a new log file.
+	if v, err := s.volume(); err == nil && (v.State == client.StateSplitBrain || v.State == client.StateFailed && !x.disks[s.id].frozen) {
 		x.t.Errorf("server %s: %s", s.id, summary(v))
 	}
 }
