@@ -21,14 +21,13 @@ func Of(st *client.ClusterStatus) *client.Capacity {
 	c := &client.Capacity{Offer: OfferOf(st.Servers, Wish{}), Loss: lossOfLargest(st)}
 	var all []client.DiskStatus
 	tagged := map[string][]client.DiskStatus{}
-	witnesses := onlyWitnesses(st.ClusterVolumes)
 	for i := range st.Servers {
 		s := &st.Servers[i]
 		if s.Door {
 			continue
 		}
 		c.Warnings = append(c.Warnings, Warnings(s)...)
-		why := whyUncounted(s, witnesses[s.Server])
+		why := whyUncounted(s)
 		if why != "" {
 			c.Uncounted = append(c.Uncounted, client.Uncounted{Name: s.Server, Reason: why})
 		}
@@ -55,7 +54,7 @@ func Of(st *client.ClusterStatus) *client.Capacity {
 	return c
 }
 
-func whyUncounted(s *client.ServerStatus, onlyWitness bool) string {
+func whyUncounted(s *client.ServerStatus) string {
 	switch {
 	case s.Linked:
 		return "not asked"
@@ -63,22 +62,8 @@ func whyUncounted(s *client.ServerStatus, onlyWitness bool) string {
 		return "no answer"
 	case len(s.Disks) == 0:
 		return "older version"
-	case onlyWitness:
-		return "only a witness"
 	}
 	return ""
-}
-
-// onlyWitnesses is true for the servers that vote for a volume and hold no copy of any.
-func onlyWitnesses(volumes []client.ClusterVolume) map[string]bool {
-	only := map[string]bool{}
-	for i := range volumes {
-		for _, m := range volumes[i].Roster {
-			sofar, seen := only[m.Server]
-			only[m.Server] = m.Role == client.RoleWitness && (sofar || !seen)
-		}
-	}
-	return only
 }
 
 // Sum adds up disks, and counts a file system or pool that several share once. A disk that accepts no copies adds

@@ -80,7 +80,7 @@ func TestSumsCountOnlySpaceThatVolumesCanUse(t *testing.T) {
 		{"a images=10; b images=20 other=5; x door", 200, 165, 30, ""},
 		{"a store=1 images=10 other=20 / store=1 images=5 other=25; b store=1 images=15 other=15", 100, 70, 30, ""},
 		{"a; b down; c old", 100, 100, 0, "not counted: b (no answer), c (older version)"},
-		{"a / failed; w", 100, 100, 0, "not counted: a/d1 (failed), w (only a witness)"},
+		{"a / failed; w", 200, 200, 0, "not counted: a/d1 (failed)"}, // a witness can take the next copy
 		{"a; b draining images=10 other=30", 110, 100, 10, ""},
 		{"a / journal other=30", 100, 100, 0, ""},
 	} {
