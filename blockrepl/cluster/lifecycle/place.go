@@ -43,9 +43,6 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 	if !filepath.IsAbs(e.Image) { // an image that the operator has placed lies on none of the disks
 		q.SizeBytes = e.Size
 	}
-	if !filepath.IsAbs(e.Image) {
-		q.SizeBytes = e.Size
-	}
 	var refusal error // of the server with the lowest id; the others are usually alike
 	var refuser string
 	for { // each round rules out at least one server
