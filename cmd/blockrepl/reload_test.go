@@ -40,11 +40,11 @@ func startReloadable(t *testing.T, pki, tables string) *reloadable {
 	return s
 }
 
-func (s *reloadable) start() {
+func (s *reloadable) start(env ...string) {
 	s.t.Helper()
 	path, next := cmdtest.NotifySocket(s.t)
 	s.next = next
-	s.Child = cmdtest.Start(s.t, []string{"NOTIFY_SOCKET=" + path}, "blockrepl", "serve", "--config", s.conf)
+	s.Child = cmdtest.Start(s.t, append(env, "NOTIFY_SOCKET="+path), "blockrepl", "serve", "--config", s.conf)
 	if got := next(); got != "READY=1" {
 		s.t.Fatalf("message %q, want READY=1", got)
 	}
