@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
 // Comes from: a timer. Does: checks a disk's label, and writes one block to it. Goes to: the disk's gate, which
@@ -150,9 +151,26 @@ func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
 	}
 	err := d.lvm.Probe(c.Pool)
 	if want, _ := s.expected(d); err == nil && want.ID == "" {
-		err = s.identify(d, s.drawID())
+		err = s.identifyPool(d, c.Pool, d.lvm.InPool)
 	}
 	return Condition{State: OK}, err
+}
+
+// identifyPool gives a pool its id. A pool has no label, so after the loss of DATA/disks only the names of its
+// logical volumes hold that id. With a new one, its images would count as lost.
+func (s *Set) identifyPool(d *disk, pool lvm.Name, inPool func(lvm.Name) (bool, error)) error {
+	for path, l := range s.scan() {
+		lv, thin := lvm.Target(l.target)
+		if at, _, _ := s.locate(l); !thin || lv.VG != pool.VG || at.Disk != "" || !isHandle(path) {
+			continue
+		}
+		if in, err := inPool(lv); err != nil {
+			return err
+		} else if in {
+			return s.identify(d, l.id)
+		}
+	}
+	return s.identify(d, s.drawID())
 }
 
 func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, error) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -47,6 +48,10 @@ func (s *Set) Settle(keep func(handle string) bool) {
 	}
 }
 
+// spareFile matches the spare of a move to Data, whose name holds a part of the volume's id. Any other file with that
+// suffix is the operator's.
+var spareFile = regexp.MustCompile(`\.[0-9a-f]{8}\.spare$`)
+
 // tidy runs at the start. It discards the spares of moves that did not finish.
 func (s *Set) tidy() {
 	for path, l := range s.scan() {
@@ -56,7 +61,7 @@ func (s *Set) tidy() {
 		case !strings.HasSuffix(path, spareSuffix):
 		case l.id != "" || thin:
 			err = s.o.Host.Rename(path, filepath.Join(s.dir, deletedPrefix+l.file()))
-		default:
+		case l.target == "" && spareFile.MatchString(path):
 			err = s.o.Host.Remove(path)
 		}
 		if err != nil {

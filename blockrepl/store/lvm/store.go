@@ -139,10 +139,16 @@ func (s *Store) CanSnapshot(path string) bool {
 	if !linked {
 		return false
 	}
+	in, _ := s.InPool(lv) // without a snapshot it is copied
+	return in
+}
+
+// InPool reports whether a logical volume of this server is in the pool for new images.
+func (s *Store) InPool(lv Name) (bool, error) {
 	s.commands.Lock()
 	defer s.commands.Unlock()
-	v, _ := s.findOwn(lv, listKept) // without a snapshot it is copied
-	return v != nil && (Name{lv.VG, v.Pool}) == s.pool
+	v, err := s.findOwn(lv, listKept)
+	return v != nil && (Name{lv.VG, v.Pool}) == s.pool, err
 }
 
 // Snapshot makes a new image at path that shares all chunks with the image at from. Each of the two can be changed
