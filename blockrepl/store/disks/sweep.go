@@ -79,6 +79,9 @@ func (s *Set) deleted() map[string]link {
 	}
 	s.changing.Lock()
 	defer s.changing.Unlock()
+	if s.o.Host.SyncDir(s.dir) != nil { // after a switch whose fsync has failed, a crash may bring the old handle back
+		return nil
+	}
 	all, list := s.scan(), map[string]link{}
 	used := map[string]bool{}
 	for path, l := range all {
