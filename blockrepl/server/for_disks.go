@@ -360,7 +360,7 @@ func (c diskCopy) Reopen(ctx context.Context, disk string) error {
 
 // Survey asks all members at once, since any of them may be the master by now.
 func (c diskCopy) Survey(ctx context.Context) (disks.Survey, error) {
-	v, s, id := c.v, c.v.s, lifecycleVolume{c.v}.ID()
+	v, s, id := c.v, c.v.s, lifecycleVolume(c).ID()
 	ctx, cancel := context.WithTimeout(ctx, 2*s.opt.PeerTimeout)
 	defer cancel()
 	listed, _ := s.directory.Table().Volume(id)
