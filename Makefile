@@ -88,6 +88,7 @@ campaign: deps fuzz mutants schedules race
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/cluster/archiver -run TestArchiveHistories -archive-histories 1000
 	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestFleetsHealAndDrain -fleets 200
+	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run 'TestFleetsOutliveTheirDisks|TestMastersFollowWritersUnderFaults' -fleets 200
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run 'TestFleetsReuseNames|TestRotReachesNoClient' -name-fleets 100 -rots 200
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestDoorsAndFences -doors 300
