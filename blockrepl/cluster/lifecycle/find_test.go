@@ -23,7 +23,7 @@ func TestLocateSkipsHungServersThenAsksOnlyMembers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.at(1).hung, w.at(8).hung = true, true
+		w.locked(func() { w.at(1).hung, w.at(8).hung = true, true })
 		l, bystander, began := w.at(0).manager(), w.at(2), time.Now()
 		locate := func(name string, id record.VolumeID) {
 			t.Helper()
@@ -46,7 +46,7 @@ func TestLocateSkipsHungServersThenAsksOnlyMembers(t *testing.T) {
 
 func TestVolumesWithoutACommonServerCannotShareAName(t *testing.T) {
 	inWorld(t, 1, 7, func(t *testing.T, w *world) {
-		w.at(6).hung = true // both commands wait for it, so they overlap
+		w.locked(func() { w.at(6).hung = true }) // both commands wait for it, so they overlap
 		var errs [2]error
 		var both sync.WaitGroup
 		for i := range errs {

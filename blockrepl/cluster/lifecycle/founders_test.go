@@ -12,14 +12,14 @@ import (
 
 func TestHungMemberIsAbsentUnlessAFounderIsOld(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
-		w.at(0).hung = true
+		w.locked(func() { w.at(0).hung = true })
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
 		again := e
 		err := w.at(1).manager().Muster(t.Context(), &e)
 		if err != nil || roster.Names(e.Servers) != "b a c" || roster.Names(roster.IDs(e.Absent)) != "a" {
 			t.Errorf("servers %v, absent %v: %v", e.Servers, e.Absent, err)
 		}
-		w.at(2).old = true
+		w.locked(func() { w.at(2).old = true })
 		if err := w.at(1).manager().Muster(t.Context(), &again); err == nil || !strings.Contains(err.Error(), "c runs an older version") {
 			t.Errorf("beside an older server: %v", err)
 		}

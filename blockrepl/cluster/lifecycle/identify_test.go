@@ -23,7 +23,7 @@ func TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt(t *testing.T) {
 			}
 		}
 		unknown, bystander := record.VolumeID{9}, w.at(4)
-		w.at(5).door, w.at(5).hung = true, true
+		w.locked(func() { w.at(5).door, w.at(5).hung = true, true })
 		want("it runs", "vol0", e.UUID, false)
 		want("it runs, by name", "vol0", record.VolumeID{}, false)
 		want("only a door is silent", "vol0", unknown, true)
@@ -31,7 +31,7 @@ func TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt(t *testing.T) {
 		bystander.manager().Lose(unknown, "lost", errors.New("damaged"))
 		want("its entry is damaged", "lost", unknown, false)
 
-		bystander.hung, w.at(2).hung, w.at(3).hung = true, true, true
+		w.locked(func() { bystander.hung, w.at(2).hung, w.at(3).hung = true, true, true })
 		former := w.at(1).manager()
 		if err := former.Evict(t.Context(), former.Server.Volume("vol0")); err != nil {
 			t.Fatal(err)
@@ -39,7 +39,7 @@ func TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt(t *testing.T) {
 		want("only a former member answers", "vol0", e.UUID, false)
 		want("servers are silent, by name", "other", record.VolumeID{}, false)
 
-		w.at(2).hung, w.at(3).hung = false, false
+		w.locked(func() { w.at(2).hung, w.at(3).hung = false, false })
 		if _, err := w.at(2).manager().Remove(t.Context(), "vol0", true); err != nil {
 			t.Fatal(err)
 		}
@@ -89,9 +89,7 @@ func TestRemovedVolumeKeepsItsNameUntilHalfOfItsMembersStop(t *testing.T) {
 // Server c runs 0.2.0.
 func TestMemberWithoutTheDirectoryFollowsChanges(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
-		w.mu.Lock()
-		w.at(2).old = true
-		w.mu.Unlock()
+		w.locked(func() { w.at(2).old = true })
 		_, err := w.createAt(0)
 		if err = errors.Join(err, w.at(1).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil || w.at(2).run.Volume("vol9") == nil {
 			t.Fatalf("c has missed the rename: %v", err)
@@ -175,9 +173,7 @@ func TestSlaveOfAMuteMasterNeedsNoMajorityOfTheCluster(t *testing.T) {
 		for i := 2; i < 5; i++ {
 			w.at(i).kill()
 		}
-		w.mu.Lock()
-		w.at(0).old, w.at(0).hung = true, true
-		w.mu.Unlock()
+		w.locked(func() { w.at(0).old, w.at(0).hung = true, true })
 		if id, err := w.at(1).manager().Identify(t.Context(), "vol0"); id != e.UUID {
 			t.Errorf("the name opens %v: %v", id, err)
 		}

@@ -63,9 +63,11 @@ func (w *world) names() (names []string) {
 	w.t.Helper()
 	for i, id := range w.ids() {
 		var here []string
-		for uuid, v := range w.nodes[id].run.set {
-			here = append(here, fmt.Sprintf("%s %s %v", v.e.Name, uuid, v.e.Also))
-		}
+		w.locked(func() {
+			for uuid, v := range w.nodes[id].run.set {
+				here = append(here, fmt.Sprintf("%s %s %v", v.e.Name, uuid, v.e.Also))
+			}
+		})
 		slices.Sort(here)
 		if i > 0 && !slices.Equal(here, names) {
 			w.t.Errorf("server %s has %q, the one before %q", id, here, names)

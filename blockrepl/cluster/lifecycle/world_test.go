@@ -196,6 +196,13 @@ func (r *run) op(f func() error) error {
 
 func (r *run) Others() []record.ServerID { return without(r.n.w.ids(), r.n.id) }
 
+// locked runs f under the world's lock.
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
 func (r *run) IsDoor(id record.ServerID) bool { return r.n.w.nodes[id].door }
 
 func (r *run) Incarnation(record.ServerID) record.Incarnation { return record.Incarnation{1} }
