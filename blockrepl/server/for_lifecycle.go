@@ -169,6 +169,8 @@ func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecyc
 
 func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
 	s := h.s
+	s.givingWay <- struct{}{} // or the new volume could open an image that is about to be deleted
+	<-s.givingWay
 	if s.opt.Door {
 		return lifecycle.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.opt.ID)
 	}
@@ -301,6 +303,8 @@ func (h lifecycleServer) Start(e *datadir.Entry) error {
 
 // GiveWay stops a volume that has not been created yet, and so has only a name.
 func (h lifecycleServer) GiveWay(name string) {
+	h.s.givingWay <- struct{}{}
+	defer func() { <-h.s.givingWay }()
 	v := h.s.Volume(name)
 	if v == nil || !(lifecycleVolume{v}).ID().IsZero() {
 		return

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -107,6 +108,7 @@ func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 					c.appoint(0, "c", "copy")
 					c.start(2)
 					c.whole("vol0", 0, 1, 2)
+					time.Sleep(time.Second) // for a late deletion
 					c.kill(2)
 					c.start(2)
 					c.whole("vol0", 0, 1, 2)
@@ -151,7 +153,10 @@ func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 				}
 				c.whole("vol0", 0, 1, 2)
 				c.connect(0, "db").write(0, []byte("1"))
-				c.change = file.after
+				c.change = func(o *Options) {
+					file.after(o)
+					o.Files = slowToDelete{datadir.OSFiles{}}
+				}
 				for range 2 {
 					c.kill(2)
 					if err := c.forget(0, "c", true); err != nil {
@@ -252,4 +257,14 @@ func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 			return h != nil && h.WantedSeconds == 24*60*60 && !h.ExactSince.IsZero()
 		})
 	})
+}
+
+// slowToDelete lets other goroutines overtake the deletion of an image.
+type slowToDelete struct{ datadir.Files }
+
+func (f slowToDelete) Remove(path string) error {
+	if strings.HasSuffix(path, ".img") {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return f.Files.Remove(path)
 }

@@ -79,6 +79,8 @@ type Server struct {
 	links      *peer.Links
 	membership *membership.Servers
 	began      replica.Time // of Start
+	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
+	givingWay chan struct{}
 	// resyncSlots limits concurrent resyncs.
 	resyncSlots  resync.Turns
 	travelTurns  travel.Turns
@@ -107,7 +109,7 @@ func NewServer(o Options) (*Server, error) {
 	if err := o.Check(); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
-	s := &Server{opt: o, stopped: make(chan struct{}), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
+	s := &Server{opt: o, stopped: make(chan struct{}), givingWay: make(chan struct{}, 1), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
 	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
 	s.fair = fair.NewServer(func() time.Duration { return time.Duration(o.Clock()) })
