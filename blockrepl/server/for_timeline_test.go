@@ -132,6 +132,7 @@ func TestChangesFromALostPeerFailAsALostLink(t *testing.T) {
 		c.start(0, 1)
 		c.connect(0, "db1").write(0, []byte("1"))
 		c.bookmark(0, "a")
+		c.await(1, "the bookmark", func(VolumeStatus) bool { return len(c.vol(1).timeline.Bookmarks()) > 0 })
 		c.vol(0).past.Drop("a test wants it")
 		changes, err := c.vol(0).timeline.Changes(t.Context(), "a", "")
 		if err != nil {
