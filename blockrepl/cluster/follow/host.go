@@ -73,7 +73,7 @@ const Path = "/v1/follower"
 
 // Request is a message between Followers.
 type Request struct {
-	// Look lists the volumes whose Presence is wanted.
+	// Look asks for the Presence of these volumes.
 	Look []record.VolumeID `json:"look,omitempty"`
 	// Lead is a volume that the receiver is to take over from the sender, for the reason Why.
 	Lead record.VolumeID `json:"lead,omitzero"`

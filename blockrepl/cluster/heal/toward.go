@@ -42,7 +42,7 @@ func (h *Healer) OrderMove(volume record.VolumeID, m roster.Move, why string) {
 	}
 }
 
-// WithdrawMove takes back an OrderMove whose move has not started.
+// WithdrawMove cancels an OrderMove, unless the move has started.
 func (h *Healer) WithdrawMove(volume record.VolumeID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

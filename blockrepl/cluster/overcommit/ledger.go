@@ -27,7 +27,7 @@ import (
 const (
 	// Path is the route at which a server answers a Request.
 	Path = "/v1/overcommit"
-	// holdTime bounds a hold whose command has died.
+	// holdTime is how long a hold lasts if its command dies.
 	holdTime = 2 * time.Minute
 	// holdsMax bounds the holds of a server. Further commands are refused.
 	holdsMax = 4096
@@ -56,7 +56,7 @@ type Promise struct {
 // Request is a step of a command at one server.
 type Request struct {
 	Do     string `json:"do"`
-	Ticket uint64 `json:"ticket,omitempty"` // tells the sender's commands apart
+	Ticket uint64 `json:"ticket,omitempty"` // identifies one command of the sender
 	Promise
 }
 
