@@ -56,6 +56,15 @@ csi:
 chart:
 	.ci/chart bin/kubernetes $(WRITE)
 
+## kube: the chart on a real Kubernetes, with nodes of User-mode Linux (root, Debian 12 on amd64, micromamba).
+## SCENARIOS='example move' selects some; see deploy/kubelab/README.md
+.PHONY: kube
+kube:
+	@.ci/deps install buildah mmdebstrap e2fsprogs iproute2 jq openssl openssh-client xz-utils
+	deploy/kubelab/build.sh
+	$(if $(filter e2e,$(SCENARIOS)),deploy/kubelab/build.sh e2e)
+	deploy/kubelab/run.sh $(SCENARIOS)
+
 ## run: three servers with a volume on this host, and what to do with them
 run: build
 	bin/blockrepl dev
@@ -96,6 +105,9 @@ campaign: deps fuzz mutants schedules race
 	go run ./bench -fleet $(FLEET) -fleet-timeout 4s -out "$$(mktemp -d)"
 	$(MAKE) kernel
 	$(MAKE) chart
+	$(MAKE) kube
+	$(MAKE) kube SERVERS=hosts
+	$(MAKE) kube SCENARIOS=e2e
 
 ## mutants: every rule of the product broken, one by one, which a schedule or a test must find;
 ## some of them: make mutants RULE='ack before sync', or RULE=journal for what that package keeps
