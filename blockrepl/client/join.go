@@ -180,6 +180,19 @@ type RetireReport struct {
 	Warning string `json:"warning,omitempty"` // what it still holds, and which servers have yet to learn of it
 }
 
+// Membership is the response to GET /v1/membership: the ids of the cluster's servers, sorted, as one of them knows
+// them without asking another.
+type Membership struct {
+	Linked   []string `json:"linked"` // including the server that answers, unless it is retired
+	Unlinked []string `json:"unlinked"`
+	Retired  []string `json:"retired"`
+}
+
+// Membership lists the cluster's present and former servers.
+func (c *Client) Membership(ctx context.Context) (Membership, error) {
+	return get[Membership](ctx, c, "/v1/membership")
+}
+
 // Retire takes a server that holds no volume out of the cluster.
 func (c *Client) Retire(ctx context.Context, q RetireRequest) (RetireReport, error) {
 	return post[RetireReport](ctx, c, "/v1/retire", q)

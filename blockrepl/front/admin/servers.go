@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -32,6 +33,7 @@ func (d *API) serverCommands() {
 		}
 		answer(w, struct{}{})
 	})
+	d.mux.HandleFunc("GET /v1/membership", func(w http.ResponseWriter, _ *http.Request) { answer(w, d.membership()) })
 	d.mux.HandleFunc("POST /v1/retire", func(w http.ResponseWriter, r *http.Request) {
 		var q client.RetireRequest
 		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
@@ -46,6 +48,24 @@ func (d *API) serverCommands() {
 		}
 		answer(w, report)
 	})
+}
+
+func (d *API) membership() client.Membership {
+	out := client.Membership{Linked: []string{}, Unlinked: []string{}, Retired: []string{}}
+	linked := append(d.server.Linked(), d.server.ID())
+	for _, e := range d.server.Directory().Table().Servers() {
+		list := &out.Unlinked
+		if e.State == directory.Retired {
+			list = &out.Retired
+		} else if slices.Contains(linked, e.ID) {
+			list = &out.Linked
+		}
+		*list = append(*list, e.ID.String())
+	}
+	for _, list := range [][]string{out.Linked, out.Unlinked, out.Retired} {
+		slices.Sort(list)
+	}
+	return out
 }
 
 func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning string, err error) {
