@@ -63,6 +63,10 @@ func detachAtShutdown(c *cli.Context) error {
 
 // shuttingDown tells the shutdown of the host from a stop or restart of the server alone.
 func shuttingDown(ctx context.Context) bool {
+	// In its last phase systemd has become this program, which answers no systemctl. The kernel cuts the name.
+	if name, _ := os.ReadFile("/proc/1/comm"); strings.HasPrefix(string(name), "systemd-shutdow") {
+		return true
+	}
 	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 	defer cancel()
 	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in every state but "running"

@@ -51,7 +51,8 @@ EXIT STATUS:
    1 an error; another start may do, as when a disk or a key file was not there yet
    78 wrong usage or configuration: correct it first; nothing was touched`,
 		Flags: append(config.Flags(),
-			&cli.BoolFlag{Name: "no-handover", EnvVars: config.Env("NO_HANDOVER"), Usage: "keep mastership at SIGTERM"}),
+			&cli.BoolFlag{Name: "no-handover", EnvVars: config.Env("NO_HANDOVER"), Usage: "keep mastership at SIGTERM"},
+			&cli.BoolFlag{Name: "supervised", EnvVars: config.Env("SUPERVISED"), Usage: "ignore SIGTERM, and stop in the same way when standard input ends"}),
 		Action: func(c *cli.Context) error { return serveFailure(serve(c)) },
 	}
 }
@@ -60,12 +61,16 @@ func serve(c *cli.Context) error {
 	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
-	return daemon.Run(c.Context, daemon.Options{
+	o := daemon.Options{
 		Load:     func() (*config.Config, error) { return config.Load(c) },
 		Log:      c.App.ErrWriter,
 		Version:  version,
 		Handover: !c.Bool("no-handover"),
-	})
+	}
+	if c.Bool("supervised") {
+		o.Supervisor = c.App.Reader
+	}
+	return daemon.Run(c.Context, o)
 }
 
 // serveFailure maps usage errors to serve's exit statuses: ExitConfig if the configuration must change,

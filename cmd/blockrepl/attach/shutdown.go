@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: the server's unit, when the host shuts down. Does: stops the containers that still use volumes, and
+// Comes from: the server's unit or its pod, when the host shuts down. Does: stops the containers that still use volumes, and
 // unmounts these while the server runs. Goes to: the server's own stop.
 //
 // The order of units cannot do this: containers outlive kubelet and their runtime, and systemd kills them only

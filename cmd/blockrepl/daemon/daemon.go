@@ -41,6 +41,8 @@ type Options struct {
 	Log      io.Writer
 	Version  string // reported in the status and the log
 	Handover bool   // hand mastership to a slave on SIGTERM
+	// Supervisor, if not nil, takes the place of SIGTERM: the server stops when it reaches its end.
+	Supervisor io.Reader
 }
 
 // Run runs a server until SIGINT or SIGTERM arrives, ctx is cancelled, or a listener fails.
@@ -71,7 +73,29 @@ func Run(ctx context.Context, o Options) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
+	if o.Supervisor != nil {
+		return d.run(ctx, supervised(signals, o.Supervisor))
+	}
 	return d.run(ctx, signals)
+}
+
+// supervised drops SIGTERM from signals, and delivers one when the supervisor ends. At a shutdown systemd signals all
+// processes of a container at once, but the server must outlast the unmounting of its volumes.
+func supervised(signals <-chan os.Signal, supervisor io.Reader) <-chan os.Signal {
+	stop := make(chan os.Signal, 2)
+	go func() { // both end with the process
+		_, _ = io.Copy(io.Discard, supervisor) // an error is an end too
+		stop <- syscall.SIGTERM
+	}()
+	go func() {
+		for s := range signals {
+			if s != syscall.SIGTERM {
+				stop <- s
+				return
+			}
+		}
+	}()
+	return stop
 }
 
 // process is a running server with its NBD and HTTP front ends.
