@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: the Node, the registry and the Secret. Does: registers this node's server, and brings its files and its
+// process up to date. Goes to: the other agents, which add it to their servers' files.
+
+// join reads Kubernetes into the agent's state, and returns the node.
+func (a *agent) join(ctx context.Context) (*node, error) {
+	n, err := a.api.node(ctx, a.node)
+	if err != nil {
+		return nil, err
+	}
+	if n == nil { // registering would bring a retired server back
+		return nil, fmt.Errorf("node %s is deleted", a.node)
+	}
+	next := a.state
+	servers, err := a.api.editRegistry(ctx, func(r registry) error {
+		next = a.state
+		if id := r.idFor(a.node, next.ID); id != next.ID {
+			// A server that may be a member of volumes becomes a door only after its drain.
+			next = state{ID: id, Door: !n.stores(a.storageNodes) && (r[id].Node == "" || r[id].Door)}
+		}
+		if err := a.checkOwner(ctx, next.ID, r[next.ID].Node); err != nil {
+			return err
+		}
+		r.register(next.ID, entry{Node: a.node, Addr: a.at(a.port), Door: next.Door})
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if next.ID != a.state.ID {
+		if a.state.ID != "" {
+			a.stopServer()
+			a.log.Warn("this node's server is retired, so it starts a new one; delete the old data when you no longer need it",
+				"retired", a.state.ID, "data", a.dataDir(a.state.ID))
+		}
+		a.log.Info("registered", "server", next.ID, "door", next.Door)
+	}
+	next.Node, next.Place, next.Servers = a.node, n.place(), servers.present()
+	tags, err := n.tags()
+	if a.report("the tags stay as they were", err); err == nil {
+		next.Tags = tags
+	}
+	a.state = next
+	if err := a.saveState(); err != nil {
+		return nil, err
+	}
+	renewed, err := a.ensureKeys(ctx)
+	a.stale = a.stale || renewed
+	return n, err
+}
+
+// checkOwner returns an error if the server on this disk belongs to another node that still exists. The machine was
+// renamed then, or its disk is a copy.
+func (a *agent) checkOwner(ctx context.Context, id, owner string) error {
+	if owner == "" || owner == a.node {
+		return nil
+	}
+	if other, err := a.api.node(ctx, owner); err != nil || other == nil {
+		return err
+	}
+	return fmt.Errorf("the data of this node is that of server %s on node %s. If that was this machine's name: kubectl delete node %[2]s. "+
+		"If the disk is a copy: empty its data directory, and delete this pod", id, owner)
+}
+
+// serve writes the configuration, and starts or reloads the server.
+func (a *agent) serve(ctx context.Context) error {
+	if _, err := os.Stat(a.file(caFile)); err != nil || a.state.Node != a.node {
+		return nil // join has never succeeded, and has said why
+	}
+	text, err := configuration(&a.options, &a.state)
+	if err != nil {
+		return err
+	}
+	changed, err := a.write("blockrepl.toml", text)
+	if a.stale = a.stale || changed; err != nil {
+		return err
+	}
+	if a.server.Load() == nil {
+		if err := errors.Join(os.Chmod(a.dir, 0o755), a.makeDirs(a.runDir, a.dataDir(a.state.ID))); err != nil {
+			return err
+		}
+		a.server.Store(startProcess(&a.options, a.output, a.log))
+		a.stale = false
+	}
+	if a.stale && a.answers(ctx) { // a server that is still starting ignores the signal
+		a.stale = a.server.Load().reload() != nil
+	}
+	return nil
+}
+
+func (a *agent) answers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	_, err := a.admin.Membership(ctx)
+	return err == nil
+}
+
+func (a *agent) stopServer() { a.server.Swap(nil).stop() }
+
+// hostHasServer reports whether the node has a server that is not the agent's.
+func (a *agent) hostHasServer() bool {
+	if _, err := os.Stat(a.hostConfig); err == nil {
+		return true
+	}
+	for _, addr := range []client.Addr{a.admin.Addr(), a.hostAdmin} {
+		if c, err := net.DialTimeout(addr.Network(), addr.Target(), time.Second); err == nil {
+			c.Close()
+			return true
+		}
+	}
+	return false
+}
+
+// standAside leaves the node to its own server, which the driver then uses. That is an error if the chart runs servers on
+// other nodes, since those are another cluster.
+func (a *agent) standAside(ctx context.Context) error {
+	servers, err := a.api.editRegistry(ctx, func(registry) error { return nil })
+	if err == nil && len(servers.present()) > 0 {
+		err = errors.New("this node has a blockrepl server of its own, but the chart runs those of other nodes. " +
+			"Remove that server and /etc/blockrepl, and delete this pod; or give all nodes their own, and set servers.enabled=false")
+	}
+	a.aside.Store(err == nil)
+	return err
+}

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+)
+
+// Comes from: the Secret, which the first agent fills. Does: issues the server's certificate at each start, when the CA
+// has changed, and long before its end. Goes to: the server's files. The CA's key never reaches a node's disk.
+
+const (
+	caFile     = "ca-cert.pem" // also a key of the Secret
+	caKeyFile  = "ca-key.pem"
+	serverFile = "server.pem" // one file, so that a crash cannot part the certificate from its key
+
+	year          = 365 * 24 * time.Hour
+	caValid       = 100 * year
+	serverValid   = 5 * year
+	reissueBefore = 4 * year // its end
+)
+
+// issued describes the certificate that this process has issued.
+type issued struct {
+	id   string
+	ca   []byte
+	ends time.Time
+}
+
+// ensureKeys reports whether it has issued a certificate. A new one at each start also admits a disk that returns after
+// its server has run without it, which revoked the certificate on that disk.
+func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
+	ca, err := update(ctx, a.api, "secrets", caName, func(data map[string][]byte) (map[string]any, error) {
+		if len(data[caFile]) > 0 || len(data[caKeyFile]) > 0 {
+			return nil, nil
+		}
+		return newCA()
+	})
+	if err != nil || a.issued.id == a.state.ID && bytes.Equal(a.issued.ca, ca[caFile]) && time.Until(a.issued.ends) > reissueBefore {
+		return false, err
+	}
+	own, err := issue(ca, cert.ServerRequest(a.state.ID, a.address.String()))
+	if err != nil {
+		return false, fmt.Errorf("issue a certificate with the Secret %s: %w", caName, err)
+	}
+	if _, err := a.write(serverFile, own); err != nil {
+		return false, err
+	}
+	if _, err := a.write(caFile, ca[caFile]); err != nil {
+		return false, err
+	}
+	a.issued = issued{a.state.ID, ca[caFile], time.Now().Add(serverValid).Round(0)}
+	return true, nil
+}
+
+// newCA returns the data of the Secret. Package cert works on files, and the pod's temporary directory is in memory.
+func newCA() (map[string]any, error) {
+	dir, err := os.MkdirTemp("", "ca")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	if _, err := cert.OpenOrCreateCA(dir, clusterName, caValid); err != nil {
+		return nil, err
+	}
+	public, err := os.ReadFile(filepath.Join(dir, caFile))
+	private, keyErr := os.ReadFile(filepath.Join(dir, caKeyFile))
+	return map[string]any{caFile: public, caKeyFile: private}, errors.Join(err, keyErr)
+}
+
+// issue returns a certificate followed by its key.
+func issue(secret map[string][]byte, r cert.Request) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "ca")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	for _, name := range []string{caFile, caKeyFile} {
+		if err := os.WriteFile(filepath.Join(dir, name), secret[name], 0o600); err != nil {
+			return nil, err
+		}
+	}
+	ca, err := cert.OpenCA(filepath.Join(dir, caFile), filepath.Join(dir, caKeyFile))
+	if err != nil {
+		return nil, err
+	}
+	if err := ca.Issue(filepath.Join(dir, "server"), clusterName, r, serverValid); err != nil {
+		return nil, err
+	}
+	certPath, keyPath, _ := cert.ServerFiles(filepath.Join(dir, "server"))
+	public, err := os.ReadFile(certPath)
+	private, keyErr := os.ReadFile(keyPath)
+	return slices.Concat(public, private), errors.Join(err, keyErr)
+}

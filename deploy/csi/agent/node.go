@@ -1,0 +1,84 @@
+package main
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+)
+
+const (
+	zoneLabel      = "topology.kubernetes.io/zone"
+	tagsAnnotation = "blockrepl.github.io/tags"
+	wordMax        = 32 // characters in a label of a place
+)
+
+// reserving lists the taints with which the distributions keep workloads off their control planes.
+var reserving = []string{"node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master", "node-role.kubernetes.io/etcd", "CriticalAddonsOnly"}
+
+// node is the part of a Node that the agent reads.
+type node struct {
+	Metadata struct {
+		Name                string
+		Labels, Annotations map[string]string
+	}
+	Spec struct{ Taints []taint }
+}
+
+type taint struct{ Key, Effect string }
+
+// stores reports whether the node is to hold copies: it has all the labels or, without any, runs workloads.
+func (n *node) stores(labels map[string]string) bool {
+	for key, want := range labels {
+		if value, ok := n.Metadata.Labels[key]; !ok || value != want {
+			return false
+		}
+	}
+	reserves := func(t taint) bool { return slices.Contains(reserving, t.Key) && t.Effect != "PreferNoSchedule" }
+	return len(labels) > 0 || !slices.ContainsFunc(n.Spec.Taints, reserves)
+}
+
+func (n *node) place() map[string]string {
+	place := map[string]string{"host": word(n.Metadata.Name)}
+	if zone := n.Metadata.Labels[zoneLabel]; zone != "" {
+		place["zone"] = word(zone)
+	}
+	return place
+}
+
+func (n *node) tags() ([]string, error) {
+	tags := placement.Split(n.Metadata.Annotations[tagsAnnotation])
+	if err := placement.CheckTags(tags); err != nil {
+		return nil, fmt.Errorf("the annotation %s of node %s: %w", tagsAnnotation, n.Metadata.Name, err)
+	}
+	return tags, nil
+}
+
+// word shortens a name of Kubernetes to a label of a place. Different names stay different.
+func word(name string) string {
+	if len(name) <= wordMax {
+		return name
+	}
+	return name[:wordMax-9] + "-" + digest(name)[:8]
+}
+
+func digest(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:])
+}
+
+// parseLabels reads pairs of the form KEY=VALUE.
+func parseLabels(pairs []string) (map[string]string, error) {
+	labels := map[string]string{}
+	for _, pair := range pairs {
+		key, value, ok := strings.Cut(pair, "=")
+		if !ok || key == "" {
+			return nil, fmt.Errorf("label %q: want KEY=VALUE", pair)
+		}
+		labels[key] = value
+	}
+	return labels, nil
+}

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+)
+
+const (
+	// stopWait is how long the server has to stop. It takes at most 10 seconds.
+	stopWait = 20 * time.Second
+	// The pause between two starts doubles while the server keeps failing.
+	restartMin, restartMax = 250 * time.Millisecond, 30 * time.Second
+)
+
+// process keeps the server running until stop.
+type process struct {
+	current atomic.Pointer[os.Process] // nil between two starts
+	cancel  context.CancelFunc
+	done    chan struct{}
+}
+
+func startProcess(o *options, output io.Writer, log *slog.Logger) *process {
+	ctx, cancel := context.WithCancel(context.Background())
+	p := &process{cancel: cancel, done: make(chan struct{})}
+	go func() { // ends with ctx; stop waits for it
+		defer close(p.done)
+		for pause := restartMin; ; pause = min(2*pause, restartMax) {
+			began := time.Now()
+			err := p.serve(ctx, o, output)
+			if ctx.Err() != nil {
+				return
+			}
+			if time.Since(began) > restartMax {
+				pause = restartMin
+			}
+			log.Error("the server has ended, and starts again", "err", err, "in", pause)
+			if !clock.Sleep(ctx, pause) {
+				return
+			}
+		}
+	}()
+	return p
+}
+
+// serve runs the server once. It stops when its input is closed, so also if the agent is killed.
+func (p *process) serve(ctx context.Context, o *options, output io.Writer) error {
+	cmd := exec.CommandContext(ctx, o.program, "serve", "--supervised", "--config", o.file("blockrepl.toml"))
+	cmd.Stdout, cmd.Stderr = lossy{output}, lossy{output}
+	if o.user != os.Getuid() { // the agent is privileged, and the server faces the network
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.user), Gid: uint32(o.user)}}
+	}
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	cmd.Cancel, cmd.WaitDelay = input.Close, stopWait
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	p.current.Store(cmd.Process)
+	defer p.current.Store(nil)
+	return cmd.Wait()
+}
+
+// running returns the server's process, or nil. p may be nil.
+func (p *process) running() *os.Process {
+	if p == nil {
+		return nil
+	}
+	return p.current.Load()
+}
+
+func (p *process) reload() error {
+	if server := p.running(); server != nil {
+		return server.Signal(syscall.SIGHUP)
+	}
+	return errors.New("the server does not run")
+}
+
+// stop returns when the server has ended. p may be nil.
+func (p *process) stop() {
+	if p != nil {
+		p.cancel()
+		<-p.done
+	}
+}
+
+// lossy drops what it cannot write. A server whose log has lost its reader would die of SIGPIPE.
+type lossy struct{ io.Writer }
+
+func (w lossy) Write(text []byte) (int, error) {
+	_, _ = w.Writer.Write(text)
+	return len(text), nil
+}

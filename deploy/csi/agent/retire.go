@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: a server that is down, and whose Node is deleted. Does: heals its copies at once, and then retires it.
+// It forces nothing, so a server with the only copy of a volume stays. Goes to: the registry, which marks the id.
+
+// retireDeleted does this on the agent of the lowest linked id.
+func (a *agent) retireDeleted(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	members, err := a.admin.Membership(ctx)
+	if err != nil {
+		return nil // the server's own log says why
+	}
+	if slices.ContainsFunc(members.Retired, func(id string) bool { return a.state.Servers[id].Node != "" }) {
+		_, err := a.api.editRegistry(ctx, func(r registry) error { r.markRetired(members.Retired, time.Now()); return nil })
+		if err != nil {
+			return err
+		}
+	}
+	if len(members.Linked) == 0 || members.Linked[0] != a.state.ID {
+		members.Unlinked = nil
+	}
+	maps.DeleteFunc(a.deleted, func(id string, _ time.Time) bool { return !slices.Contains(members.Unlinked, id) })
+	var problems []error
+	for _, id := range members.Unlinked {
+		if name := a.state.Servers[id].Node; name != "" {
+			problems = append(problems, a.retire(ctx, id, name))
+		}
+	}
+	return errors.Join(problems...)
+}
+
+// retire takes the next step for a server that is down.
+func (a *agent) retire(ctx context.Context, id, name string) error {
+	if n, err := a.api.node(ctx, name); err != nil || n != nil {
+		delete(a.deleted, id)
+		return err
+	}
+	if a.deleted[id].IsZero() {
+		a.deleted[id] = time.Now()
+		a.log.Info("a node is deleted; its server is healed and retired unless it returns", "node", name, "peer", id, "within", a.retireAfter)
+	}
+	if time.Since(a.deleted[id]) < a.retireAfter {
+		return nil
+	}
+	if _, err := a.admin.Heal(ctx, client.HealRequest{Servers: []string{id}, AllVolumes: true}); err != nil {
+		return fmt.Errorf("heal server %s: %w", id, err)
+	}
+	if _, err := a.admin.Retire(ctx, client.RetireRequest{Server: id}); err != nil {
+		return fmt.Errorf("server %s stays until its copies are healed; see `blockrepl status`: %w", id, err)
+	}
+	a.log.Info("retired the server of a deleted node", "node", name, "peer", id)
+	return nil
+}

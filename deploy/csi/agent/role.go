@@ -1,0 +1,58 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: a change of the node's labels or taints. Does: drains a server before it becomes a door, and restarts a
+// door that is to hold copies. Goes to: the server's configuration.
+
+// followRole takes one step towards the node's role.
+func (a *agent) followRole(ctx context.Context, stores bool) error {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	switch s := &a.state; {
+	case s.Drained && (stores || s.Door):
+		if _, err := a.admin.Drain(ctx, client.DrainRequest{Server: s.ID, Undo: true}); err != nil {
+			return fmt.Errorf("end the drain: %w", err)
+		}
+		s.Drained = false
+		return a.saveState()
+	case stores && s.Door:
+		a.log.Info("this node is to hold copies, so its door restarts as a server")
+		return a.restartAs(false)
+	case !stores && !s.Door:
+		return a.drain(ctx)
+	}
+	return nil
+}
+
+func (a *agent) drain(ctx context.Context) error {
+	if !a.state.Drained {
+		a.log.Info("this node is no longer to hold copies, so they move away")
+		a.state.Drained = true
+		if err := a.saveState(); err != nil {
+			return err
+		}
+	}
+	left, err := a.admin.Drain(ctx, client.DrainRequest{Server: a.state.ID})
+	if err != nil {
+		return fmt.Errorf("drain: %w", err)
+	}
+	own, err := a.admin.Status(ctx)
+	if err != nil || len(own.Volumes)+len(left.Moves)+len(left.Silent)+len(left.Removed) > 0 {
+		return err
+	}
+	a.log.Info("the server holds nothing, and restarts as a door")
+	return a.restartAs(true)
+}
+
+// restartAs stops the server. The same round starts it again.
+func (a *agent) restartAs(door bool) error {
+	a.state.Door = door
+	a.stopServer()
+	return a.saveState()
+}

@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: a rolling update of the DaemonSet, which replaces a pod when all others are ready. Does: reports a new pod
+// as ready once it has caught up, and keeps an old pod's server running until its volumes can do without it.
+//
+// Readiness cannot simply follow the volumes' health. The restart of one server would make all other pods unready, and
+// Kubernetes replaces unready pods at once, all together.
+
+// silentMax is how often in a row a server may fail to answer before an upgrade stops waiting for it.
+const silentMax = 6
+
+// caughtUp returns an error until a server that has started does its part again.
+func caughtUp(s *client.ClusterStatus) error {
+	voters, running := 0, 0
+	for _, o := range s.Servers {
+		if !o.Door {
+			if voters++; o.Answers {
+				running++
+			}
+		}
+	}
+	if running <= voters/2 {
+		return fmt.Errorf("%d of %d servers for copies answer; a majority is needed", running, voters)
+	}
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		if m := memberOf(v, s.Server); m != nil && m.Role == client.RoleCopy && v.State != client.StateHealthy && (!m.InSync || v.Master == "") {
+			return unhealthy(v)
+		}
+	}
+	return nil
+}
+
+// mayStop returns an error while a volume of the server is not healthy, unless that is due to this server alone.
+func mayStop(s *client.ClusterStatus) error {
+	sound := func(m client.MemberStatus) bool {
+		answers := slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == m.Server && o.Answers })
+		return answers && (m.InSync || m.Role != client.RoleCopy)
+	}
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		own := memberOf(v, s.Server)
+		if own == nil || v.State == client.StateHealthy {
+			continue
+		}
+		if sound(*own) || slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m != *own && !sound(m) }) {
+			return unhealthy(v)
+		}
+	}
+	return nil
+}
+
+func memberOf(v *client.ClusterVolume, server string) *client.MemberStatus {
+	if i := slices.IndexFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == server }); i >= 0 {
+		return &v.Roster[i]
+	}
+	return nil
+}
+
+func unhealthy(v *client.ClusterVolume) error {
+	return fmt.Errorf("volume %s is %s; see `blockrepl status %[1]s`", v.Name, v.State)
+}
+
+// checkReady returns nil if the server has caught up at any time since its start.
+func (a *agent) checkReady(ctx context.Context) error {
+	server := a.server.Load().running()
+	switch {
+	case a.aside.Load() || server != nil && a.ready.Load() == server:
+		return nil
+	case server == nil:
+		return errors.New("the server does not run; see this pod's log")
+	}
+	s, err := a.status(ctx)
+	if err == nil {
+		err = caughtUp(&s)
+	}
+	if err == nil {
+		a.ready.Store(server)
+	}
+	return err
+}
+
+func (a *agent) status(ctx context.Context) (client.ClusterStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	return a.admin.ClusterStatus(ctx, "")
+}
+
+func (a *agent) answerProbe(w http.ResponseWriter, r *http.Request) {
+	err := a.checkReady(r.Context())
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+	if r.Context().Err() == nil && a.server.Load() != nil {
+		a.report("not ready", err)
+	}
+}
+
+// awaitTurn returns when an upgrade may stop the server. It returns at once if the pod ends for another reason.
+func (a *agent) awaitTurn(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, a.upgradeWait)
+	defer cancel()
+	for upgrading, silent := false, 0; a.server.Load().running() != nil; {
+		if rolling, err := a.api.rollingOut(ctx); err == nil {
+			upgrading = rolling
+		}
+		if !upgrading {
+			return
+		}
+		s, err := a.status(ctx)
+		if silent++; err == nil {
+			silent, err = 0, mayStop(&s)
+		}
+		if err == nil || silent == silentMax {
+			return
+		}
+		a.report("the upgrade waits; to continue anyway, delete this pod with --grace-period=20", err)
+		if !clock.Sleep(ctx, a.poll) {
+			a.log.Warn("the upgrade continues, although volumes are not healthy", "why", context.Cause(ctx))
+			return
+		}
+	}
+}
