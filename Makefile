@@ -46,10 +46,20 @@ build:
 	@mkdir -p bin
 	go build -ldflags '$(LDFLAGS)' -o bin/blockrepl ./cmd/blockrepl
 
-## csi: the CSI driver, which is a Go module of its own, in bin/
-.PHONY: csi chart
+## csi: the CSI driver and the agent, which are a Go module of their own, in bin/
+.PHONY: csi image chart
 csi:
 	go build -C deploy/csi -ldflags '$(LDFLAGS)' -o $(CURDIR)/bin/blockrepl-csi .
+	go build -C deploy/csi -ldflags '$(LDFLAGS)' -o $(CURDIR)/bin/blockrepl-agent ./agent
+
+## image: the image of the Helm chart, with server and driver: make image IMAGE=REGISTRY/blockrepl-csi:TAG
+IMAGE   ?= blockrepl-csi:$(VERSION)
+BUILDER ?= $(firstword $(foreach name,podman buildah docker,$(shell command -v $(name))))
+image:
+	@[ -n '$(BUILDER)' ] || { echo 'image: install podman, buildah or docker' >&2; exit 1; }
+	$(BUILDER) build $(BUILDFLAGS) --build-arg VERSION=$(VERSION) -f deploy/csi/Containerfile -t '$(IMAGE)' .
+	@echo 'next: $(notdir $(firstword $(BUILDER))) push $(IMAGE)'
+	@echo '      helm install blockrepl-csi deploy/csi/chart --namespace kube-system --set image=$(IMAGE)'
 
 ## chart: a Kubernetes API server validates the driver's Helm chart and all manifests; .ci/chart says what that needs.
 ## After a change to the chart: make chart WRITE=write
@@ -163,12 +173,12 @@ fmt:
 
 vet:
 	go vet ./... ./.ci/report
-	go vet -C deploy/csi .
+	go vet -C deploy/csi ./...
 
 ## lint: staticcheck with staticcheck.conf
 lint:
 	go run $(STATICCHECK) ./...
-	go run -C deploy/csi $(STATICCHECK) .
+	go run -C deploy/csi $(STATICCHECK) ./...
 
 ## api: programs written against the released commits still compile
 api:
@@ -181,6 +191,7 @@ cross:
 	GOARCH=amd64 go build -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-amd64 ./cmd/blockrepl
 	GOARCH=arm64 go build -ldflags '$(LDFLAGS)' -o bin/blockrepl-linux-arm64 ./cmd/blockrepl
 	GOARCH=arm64 go build -C deploy/csi -ldflags '$(LDFLAGS)' -o $(CURDIR)/bin/blockrepl-csi-linux-arm64 .
+	GOARCH=arm64 go build -C deploy/csi -ldflags '$(LDFLAGS)' -o $(CURDIR)/bin/blockrepl-agent-linux-arm64 ./agent
 
 ## install: the program, units, manual pages, completion and examples below PREFIX; starts nothing
 install: build

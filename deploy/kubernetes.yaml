@@ -1,83 +1,393 @@
-# For NBD clients that speak TLS, such as QEMU. For PersistentVolumeClaims see docs/kubernetes.md.
-# Three servers as a StatefulSet, one a node. Ids are the pods' ordinals: 0, 1, 2
-# (the label needs Kubernetes 1.28). Each pod's certificates, N from 0 to 2, are
-# projected side by side and chosen by the ordinal:
-#   blockrepl cert --dir pki --cluster k8s --server N=blockrepl-N.blockrepl
-#   kubectl create secret generic blockrepl-pki-N --from-file=pki/server-N
-# Status: kubectl exec blockrepl-0 -- blockrepl status
+# The servers and the CSI driver, for a cluster without Helm.
+# This is the output of deploy/csi/chart. Do not edit: `make chart WRITE=write` rewrites it.
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+# Only the sidecars use the API. None of them may read secrets: kubelet hands the passphrase to the node.
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+---
+# Source: blockrepl-csi/templates/servers.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: blockrepl-server
+  namespace: kube-system
+---
+# Source: blockrepl-csi/templates/servers.yaml
+apiVersion: v1
+kind: Secret
+metadata:
+  name: blockrepl-ca
+  namespace: kube-system
+  annotations: {helm.sh/resource-policy: keep}
+---
+# Source: blockrepl-csi/templates/servers.yaml
+# The agents fill this and the next object. `helm uninstall` keeps both, like the data.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: blockrepl-servers
+  namespace: kube-system
+  annotations: {helm.sh/resource-policy: keep, blockrepl.github.io/data-path: "/var/lib/blockrepl"}
+---
+# Source: blockrepl-csi/templates/servers.yaml
+# `helm uninstall` prints nothing but the names of what it keeps, so this name is the message.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: blockrepl-data-stays-on-each-node-in-var-lib-blockrepl
+  namespace: kube-system
+  annotations: {helm.sh/resource-policy: keep}
+data:
+  README: |
+    The volumes are in /var/lib/blockrepl on each node, and `helm uninstall` leaves them there.
+    Install the chart again, with the same name and namespace, to use them.
+    To erase them for good, uninstall it, delete that directory on each node, and then delete
+    this ConfigMap, the ConfigMap blockrepl-servers and the Secret blockrepl-ca.
+---
+# Source: blockrepl-csi/templates/driver.yaml
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: blockrepl
+provisioner: csi.blockrepl.github.io
+allowVolumeExpansion: true
+volumeBindingMode: WaitForFirstConsumer
+reclaimPolicy: Delete
+parameters:
+  csi.storage.k8s.io/fstype: "ext4"
+
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: blockrepl-csi-controller
+rules:
+  - {apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch]}
+  - {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [events], verbs: [list, watch, create, update, patch]}
+  - {apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch]}
+  - {apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch]}
+  - {apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch]}
+---
+# Source: blockrepl-csi/templates/servers.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: blockrepl-server
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: blockrepl-csi-controller
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: blockrepl-csi-controller}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-csi-controller, namespace: kube-system}
+---
+# Source: blockrepl-csi/templates/servers.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: blockrepl-server
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: blockrepl-server}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-server, namespace: kube-system}
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+rules:
+  - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update, delete]}
+---
+# Source: blockrepl-csi/templates/servers.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: blockrepl-server
+  namespace: kube-system
+rules:
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-servers], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [blockrepl-ca], verbs: [get, patch]}
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-server], verbs: [get]}
+---
+# Source: blockrepl-csi/templates/rbac.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: blockrepl-csi-controller}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-csi-controller, namespace: kube-system}
+
+---
+# Source: blockrepl-csi/templates/servers.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: blockrepl-server
+  namespace: kube-system
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: blockrepl-server}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-server, namespace: kube-system}
+
+---
+# Source: blockrepl-csi/templates/metrics.yaml
+# The node pods are in the host's network, so their addresses are those of the servers.
 apiVersion: v1
 kind: Service
-metadata: {name: blockrepl}
+metadata:
+  name: blockrepl-metrics
+  namespace: kube-system
+  labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: metrics}
 spec:
   clusterIP: None
-  # Servers find each other before they are ready: creation needs all.
+  # A server that is down must stay a target, or no alert fires.
   publishNotReadyAddresses: true
-  selector: {app: blockrepl}
+  selector: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: node}
   ports:
-    - {name: nbd, port: 10809}
-    - {name: peers, port: 10810}
     - {name: metrics, port: 10812}
+
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: blockrepl}
-spec:
-  maxUnavailable: 1
-  selector: {matchLabels: {app: blockrepl}}
----
+# Source: blockrepl-csi/templates/node.yaml
 apiVersion: apps/v1
-kind: StatefulSet
-metadata: {name: blockrepl}
+kind: DaemonSet
+metadata:
+  name: blockrepl-csi-node
+  namespace: kube-system
 spec:
-  serviceName: blockrepl
-  replicas: 3
-  podManagementPolicy: Parallel
-  selector: {matchLabels: {app: blockrepl}}
+  selector:
+    matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: node}
   template:
     metadata:
-      labels: {app: blockrepl}
-      annotations: {prometheus.io/scrape: "true", prometheus.io/port: "10812"}
+      labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: node}
     spec:
-      terminationGracePeriodSeconds: 20
+      automountServiceAccountToken: false
+      priorityClassName: system-node-critical
+      # The kernel reports dead NBD connections only in the host's network.
+      hostNetwork: true
+      nodeSelector: {}
+      tolerations: [{"operator":"Exists"}]
+      imagePullSecrets: []
+      initContainers:
+        - name: modprobe
+          image: blockrepl-csi:0.3.0-dev
+          command: [sh, -c, "test -d /sys/module/nbd || modprobe nbd"]
+          securityContext: {privileged: true}
+          volumeMounts:
+            - {name: modules, mountPath: /lib/modules, readOnly: true}
+      containers:
+        - name: driver
+          image: blockrepl-csi:0.3.0-dev
+          args:
+            - --endpoint=unix:///csi/csi.sock
+            - --node=$(NODE)
+            - --admin=unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811
+            - --nbd=unix:/host/run/blockrepl/nbd.sock
+            - --probes=127.0.0.1:10814
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10814, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10814, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
+          readinessProbe: {httpGet: {host: 127.0.0.1, port: 10814, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+          securityContext: {privileged: true}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: kubelet, mountPath: /var/lib/kubelet, mountPropagation: Bidirectional}
+            - {name: dev, mountPath: /dev}
+            # In the host's network a container's own /sys may be read-only.
+            - {name: sys, mountPath: /sys}
+            - {name: modules, mountPath: /lib/modules, readOnly: true}
+            - {name: run, mountPath: /host/run, readOnly: true, mountPropagation: HostToContainer}
+        - name: registrar
+          image: registry.k8s.io/sig-storage/csi-node-driver-registrar:v2.15.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --kubelet-registration-path=/var/lib/kubelet/plugins/csi.blockrepl.github.io/csi.sock
+          # With SELinux only a privileged container may use the socket of another.
+          securityContext: {privileged: true}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: registry, mountPath: /registration}
+      volumes:
+        - {name: socket, hostPath: {path: /var/lib/kubelet/plugins/csi.blockrepl.github.io, type: DirectoryOrCreate}}
+        - {name: registry, hostPath: {path: /var/lib/kubelet/plugins_registry, type: Directory}}
+        - {name: kubelet, hostPath: {path: /var/lib/kubelet, type: Directory}}
+        - {name: dev, hostPath: {path: /dev, type: Directory}}
+        - {name: sys, hostPath: {path: /sys, type: Directory}}
+        - {name: modules, hostPath: {path: /lib/modules}}
+        - {name: run, hostPath: {path: /run, type: Directory}}
+
+---
+# Source: blockrepl-csi/templates/servers.yaml
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: blockrepl-server
+  namespace: kube-system
+spec:
+  # One at a time. An old pod also waits for healthy volumes before it stops its server.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  selector:
+    matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: server}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: server}
+    spec:
+      serviceAccountName: blockrepl-server
+      priorityClassName: system-node-critical
+      hostNetwork: true
+      # When the node shuts down, the agent stops the containers that use volumes, and unmounts these in the host.
+      hostPID: true
+      terminationGracePeriodSeconds: 86490
+      # Kubelet then gives the token to root alone, and the server cannot read it.
+      securityContext: {runAsUser: 0}
+      enableServiceLinks: false
+      nodeSelector: {}
+      tolerations: [{"operator":"Exists"}]
+      imagePullSecrets: []
+      containers:
+        - name: server
+          image: blockrepl-csi:0.3.0-dev
+          command: [blockrepl-agent]
+          args:
+            - --node=$(NODE)
+            - --address=$(ADDRESS)
+            - --port=10810
+            - --metrics-port=10812
+            - --probe=127.0.0.1:10815
+            - --retire-after=1m
+            - --upgrade-wait=86400s
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: ADDRESS, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+            # For commands that are typed with `kubectl exec`.
+            - {name: BLOCKREPL_CONFIG, value: /var/lib/blockrepl/kubernetes/blockrepl.toml}
+            - {name: BLOCKREPL_LOG_LEVEL, value: "info"}
+          # There is no liveness probe: the agent restarts the server, and the other servers continue without one that hangs.
+          readinessProbe: {httpGet: {host: 127.0.0.1, port: 10815, path: /readyz}, periodSeconds: 5, timeoutSeconds: 15, failureThreshold: 6}
+          securityContext: {privileged: true, readOnlyRootFilesystem: true}
+          resources: {"requests":{"cpu":"50m","memory":"128Mi"}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/blockrepl}
+            - {name: run, mountPath: /run/blockrepl}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: data, hostPath: {path: "/var/lib/blockrepl", type: DirectoryOrCreate}}
+        - {name: run, hostPath: {path: /run/blockrepl, type: DirectoryOrCreate}}
+        - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 256Mi}}
+---
+# Source: blockrepl-csi/templates/controller.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: blockrepl-csi-controller
+  namespace: kube-system
+spec:
+  replicas: 2
+  strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  selector:
+    matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
+    spec:
+      serviceAccountName: blockrepl-csi-controller
+      priorityClassName: system-cluster-critical
+      # The server takes commands only from its own host.
+      hostNetwork: true
+      nodeSelector: {}
+      tolerations: []
+      imagePullSecrets: []
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: blockrepl}}}
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
       containers:
-        - name: blockrepl
-          image: blockrepl:0.3.0-dev
-          args: [serve]
-          env:
-            - name: BLOCKREPL_ID
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
-            - {name: BLOCKREPL_CLUSTER, value: k8s}
-            - {name: BLOCKREPL_LOG, value: json}
-            - {name: BLOCKREPL_NBD, value: "0.0.0.0:10809"}
-            - {name: BLOCKREPL_PEERS, value: "0.0.0.0:10810"}
-            - {name: BLOCKREPL_METRICS, value: "0.0.0.0:10812"}
-            - name: BLOCKREPL_SERVERS
-              value: 0=blockrepl-0.blockrepl:10810;1=blockrepl-1.blockrepl:10810;2=blockrepl-2.blockrepl:10810
-            - {name: BLOCKREPL_VOLUMES, value: "vol0 size=10GiB servers=0,1,2 on_degraded=majority"}
-            - {name: BLOCKREPL_PEER_TLS_CERTIFICATES, value: "/pki/$(BLOCKREPL_ID)"}
-            - {name: BLOCKREPL_NBD_TLS, value: require}
-            - {name: BLOCKREPL_NBD_TLS_CERTIFICATES, value: "/pki/$(BLOCKREPL_ID)"}
-          ports: [{containerPort: 10809}, {containerPort: 10810}, {containerPort: 10812}]
-          readinessProbe: {httpGet: {path: /healthz, port: 10812}}
-          livenessProbe: {httpGet: {path: /healthz, port: 10812}, periodSeconds: 20, failureThreshold: 6}
-          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+        - name: driver
+          image: blockrepl-csi:0.3.0-dev
+          args:
+            - --endpoint=unix:///csi/csi.sock
+            - --admin=unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811
+            - --probes=127.0.0.1:10813
+            - --purge=false
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
+          readinessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}
+          # The socket belongs to the server's user.
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL], add: [DAC_OVERRIDE]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
           volumeMounts:
-            - {name: data, mountPath: /var/lib/blockrepl}
-            - {name: pki, mountPath: /pki, readOnly: true}
+            - {name: socket, mountPath: /csi}
+            - {name: run, mountPath: /host/run, readOnly: true, mountPropagation: HostToContainer}
+        - name: provisioner
+          image: registry.k8s.io/sig-storage/csi-provisioner:v6.1.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+            - --extra-create-metadata
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3, terminationGracePeriodSeconds: 2}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+        - name: attacher
+          image: registry.k8s.io/sig-storage/csi-attacher:v4.10.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3, terminationGracePeriodSeconds: 2}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+        - name: resizer
+          image: registry.k8s.io/sig-storage/csi-resizer:v2.0.0
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+            - --handle-volume-inuse-error=false
+            - --extra-modify-metadata
+          startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 150}
+          livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3, terminationGracePeriodSeconds: 2}
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
       volumes:
-        - name: pki
-          projected:
-            defaultMode: 0400
-            sources:
-              - secret: {name: blockrepl-pki-0, items: [{key: ca-cert.pem, path: 0/ca-cert.pem}, {key: server-cert.pem, path: 0/server-cert.pem}, {key: server-key.pem, path: 0/server-key.pem}]}
-              - secret: {name: blockrepl-pki-1, items: [{key: ca-cert.pem, path: 1/ca-cert.pem}, {key: server-cert.pem, path: 1/server-cert.pem}, {key: server-key.pem, path: 1/server-key.pem}]}
-              - secret: {name: blockrepl-pki-2, items: [{key: ca-cert.pem, path: 2/ca-cert.pem}, {key: server-cert.pem, path: 2/server-cert.pem}, {key: server-key.pem, path: 2/server-key.pem}]}
-  volumeClaimTemplates:
-    - metadata: {name: data}
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 20Gi}}
+        - {name: socket, emptyDir: {}}
+        - {name: run, hostPath: {path: /run, type: Directory}}
+
+---
+# Source: blockrepl-csi/templates/driver.yaml
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: csi.blockrepl.github.io
+spec:
+  # Attaching grants the node its lease, and shuts out the previous node.
+  attachRequired: true
+  fsGroupPolicy: File
+  storageCapacity: false
+  volumeLifecycleModes: [Persistent]

@@ -1,4 +1,5 @@
-# The output of deploy/csi/chart with its defaults. Do not edit: `make chart WRITE=write` rewrites it.
+# The CSI driver alone, for nodes that have a server from a package.
+# This is the output of deploy/csi/chart. Do not edit: `make chart WRITE=write` rewrites it.
 ---
 # Source: blockrepl-csi/templates/rbac.yaml
 # Only the sidecars use the API. None of them may read secrets: kubelet hands the passphrase to the node.

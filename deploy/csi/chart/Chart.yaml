@@ -1,6 +1,6 @@
 apiVersion: v2
 name: blockrepl-csi
-description: CSI driver for replicated blockrepl volumes
+description: Replicated volumes, with the blockrepl servers and their CSI driver
 type: application
 version: 0.3.0-dev
 appVersion: 0.3.0-dev

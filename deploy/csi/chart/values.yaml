@@ -1,17 +1,41 @@
-# Built from deploy/csi/Containerfile.
+# `make image` builds it. It holds the server and the driver.
 image: blockrepl-csi:0.3.0-dev
 imagePullSecrets: []
 
-# The blockrepl server or door on each node, as `blockrepl setup` configures it.
+# See docs/kubernetes-servers.md.
+servers:
+  # true: the chart runs a server on each node. false: each node has its own, from a package.
+  # auto is true, unless this release is already installed without servers, or admin or nbd below is changed.
+  enabled: auto
+  # Nodes with all these labels hold copies, and the others are doors. The default is all but the control plane.
+  storageNodes: {}
+  # The directory for the data on each node. It cannot be changed later.
+  dataPath: /var/lib/blockrepl
+  # On each node's address, for the other servers.
+  port: 10810
+  logLevel: info
+  # More keys and tables for each server's configuration, as TOML text.
+  settings: ""
+  # What the settings need: disks, the key of an archive, credentials. The server's user has the id 65532.
+  volumes: []
+  volumeMounts: []
+  env: []
+  resources: {requests: {cpu: 50m, memory: 128Mi}}
+  # A node that is deleted has this long to register again. Then its copies are healed, and its server is retired.
+  retireAfter: 1m
+  # An upgrade waits this long at each node for healthy volumes, and then continues regardless.
+  upgradeWaitSeconds: 86400
+
+# Where the driver finds the server of its node. Change them only for servers from packages.
 # A unix socket must be below /run. auto is unix:/run/blockrepl/admin.sock, or else 127.0.0.1:10811.
 admin: auto
 nbd: unix:/run/blockrepl/nbd.sock
 
-# The driver answers kubelet's probes on these ports of each node's 127.0.0.1.
-probePorts: {controller: 10813, node: 10814}
+# The pods answer kubelet's probes on these ports of each node's 127.0.0.1.
+probePorts: {controller: 10813, node: 10814, server: 10815}
 
 kubeletDir: /var/lib/kubelet
-# Both select the nodes that run a server or door. The default is all.
+# Both select the nodes that can use volumes, each of which runs a server or door. The default is all.
 nodeSelector: {}
 tolerations: [{operator: Exists}]
 

@@ -1,1 +1,141 @@
-../../../grafana/alerts.yaml
+# Prometheus alerts. "for" leaves room for restarts and promotions.
+# The scrapes' job is called blockrepl.
+groups:
+  - name: blockrepl
+    rules:
+      # The volumes with each kind of trouble, as the worst-off of their servers sees it.
+      - record: blockrepl:trouble
+        labels: {kind: split-brain}
+        expr: max by (cluster, volume) (blockrepl_volume_state{state="split-brain"}) == 1
+      # A server that is cut off sees every other volume as unreachable, so a copy that is scraped overrules it.
+      - record: blockrepl:trouble
+        labels: {kind: unreachable}
+        expr: >
+          max by (cluster, volume) (blockrepl_volume_state{state="unreachable"}) == 1
+          unless on (cluster, volume) blockrepl_volume_number{what="last"} > 0
+      - record: blockrepl:trouble
+        labels: {kind: waiting}
+        expr: max by (cluster, volume) (blockrepl_volume_state{state=~"suspended|failed|diverged"}) == 1
+      - record: blockrepl:trouble
+        labels: {kind: no-master}
+        expr: max by (cluster, volume) (blockrepl_volume_master) == 0
+      - record: blockrepl:trouble
+        labels: {kind: degraded}
+        expr: max by (cluster, volume) (blockrepl_volume_state{state=~"degraded|resyncing|catching-up"}) == 1
+      - record: blockrepl:trouble
+        labels: {kind: bookmark-lost}
+        expr: max by (cluster, volume) (blockrepl_volume_bookmarks_lost) > 0
+      - record: blockrepl:trouble
+        labels: {kind: archive-late}
+        expr: >
+          min by (cluster, volume) (blockrepl_archive_lag_seconds) > 300
+          or min by (cluster, volume) (blockrepl_archive_baseless_seconds) > 300
+      # What more than three volumes of a cluster have at once has one reason, and is one alert, without
+      # the label "volume"; the annotation "volumes" lists them. Up to three have an alert each, so that none
+      # that was silenced hides the next.
+      - record: blockrepl:alarm
+        expr: >
+          blockrepl:trouble unless on (cluster, kind) count by (cluster, kind) (blockrepl:trouble) > 3
+          or count by (cluster, kind) (blockrepl:trouble) > 3
+
+      # The alerts below stay silent if all servers are down. A server that is down exports no cluster
+      # label, so the label comes from its last scrapes.
+      - alert: BlockreplServerDown
+        expr: >
+          (up{job="blockrepl"} == 0) + on (instance) group_left (cluster) 0 * topk by (instance) (1, count_over_time(blockrepl_ring_bytes[1d]))
+          or on (instance) up{job="blockrepl"} == 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ with $labels.cluster }}{{ . }}: {{ end }}{{ $labels.instance }} does not answer; run blockrepl status on another server"}
+      - alert: BlockreplSplitBrain
+        expr: blockrepl:alarm{kind="split-brain"}
+        labels: {severity: page}
+        annotations:
+          volumes: &volumes "{{ range printf `blockrepl:trouble{cluster=%q,kind=%q}` $labels.cluster $labels.kind | query | sortByLabel `volume` }}{{ .Labels.volume }} {{ end }}"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: two masterships both continued; stop the clients and see split-brain in docs/operation.md"
+      - alert: BlockreplUnreachable
+        expr: blockrepl:alarm{kind="unreachable"}
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: no server that answers has a copy; run blockrepl status"
+      - alert: BlockreplWaiting
+        expr: blockrepl:alarm{kind="waiting"}
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: writes wait, or a server is out; run blockrepl status"
+      - alert: BlockreplNoMaster
+        expr: blockrepl:alarm{kind="no-master"}
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: no master; see docs/operation.md, Make another server the master"
+      - alert: BlockreplDegraded
+        expr: blockrepl:alarm{kind="degraded"}
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member or a bookmark has been missing for 15 minutes, or verify found an image that differs"
+      - alert: BlockreplBookmarksAtRisk
+        expr: blockrepl_bookmarks_at_risk == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }} has little space left for its bookmarks; run blockrepl status"}
+      - alert: BlockreplBookmarkLost
+        expr: blockrepl:alarm{kind="bookmark-lost"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: no copy has the content of a bookmark; run blockrepl status"
+      - alert: BlockreplDiskRots
+        expr: count by (cluster, instance) (blockrepl_volume_rotting == 1 or increase(blockrepl_volume_repaired_blocks_total[1d]) > 0)
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: its disk has damaged blocks, which were repaired; check the disk, and see docs/damage.md"}
+      - alert: BlockreplBlocksLost
+        expr: max by (cluster, volume) (blockrepl_volume_lost_bytes) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.volume }}: no copy has {{ $value }} damaged bytes, and reads of them fail; see docs/damage.md"}
+      - alert: BlockreplSlowServer
+        expr: max by (cluster, server) (histogram_quantile(0.99, sum by (le, cluster, volume, server) (rate(blockrepl_server_ack_seconds_bucket[5m])))) > 0.5
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: writes wait half a second and more for server {{ $labels.server }}; check its disk and the network to it"}
+      - alert: BlockreplCertificateEnds
+        expr: min by (cluster, instance, door) (blockrepl_certificate_left_days) < 30
+        for: 1h
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: a certificate of {{ $labels.door }} ends in {{ $value | printf \"%.0f\" }} days; run blockrepl cert renew where the CA is"}
+      - alert: BlockreplCertificateEnded
+        expr: min by (cluster, instance, door) (blockrepl_certificate_left_days) < 0
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: a certificate of {{ $labels.door }} has ended, and new connections fail; run blockrepl cert renew where the CA is"}
+      - alert: BlockreplArchiveLate
+        expr: blockrepl:alarm{kind="archive-late"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, or a base to restore from, for 5 minutes; run blockrepl archive status"
+      - alert: BlockreplJournalSpace
+        expr: blockrepl_journal_free_bytes < 2 * 1024 * 1024 * 1024
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: less than 2 GiB left for the journal; at zero writes wait for space"}
+      - alert: BlockreplDiskFull
+        expr: 100 * (1 - blockrepl_disk_free_bytes / blockrepl_disk_size_bytes) >= 85
+        for: 5m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: disk {{ $labels.disk }} is at least 85% full; run blockrepl disk list"}
+      - alert: BlockreplDiskFillsUp
+        expr: 7 * blockrepl_disk_growth_bytes > blockrepl_disk_free_bytes
+        for: 30m
+        labels: {severity: ticket}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }}: the last day's growth fills disk {{ $labels.disk }} within a week; run blockrepl disk list"}

@@ -37,3 +37,24 @@ securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true,
 {{- define "requests" -}}
 resources: {requests: {cpu: 10m, memory: 32Mi}}
 {{- end }}
+
+{{/* Not empty if the chart runs the servers. A release whose nodes have their own must never get a second, empty cluster. */}}
+{{- define "runsServers" -}}
+{{- $enabled := toString (.Values.servers).enabled }}
+{{- $usual := and (eq .Values.admin "auto") (eq .Values.nbd "unix:/run/blockrepl/nbd.sock") }}
+{{- if eq $enabled "true" }}
+{{- if not $usual }}
+{{- fail "servers.enabled=true needs admin=auto and nbd=unix:/run/blockrepl/nbd.sock" }}
+{{- end }}
+{{- "yes" }}
+{{- else if eq $enabled "auto" }}
+{{- $driver := lookup "apps/v1" "DaemonSet" .Release.Namespace "blockrepl-csi-node" }}
+{{- $servers := lookup "apps/v1" "DaemonSet" .Release.Namespace "blockrepl-server" }}
+{{- if and $servers (not $usual) }}
+{{- fail "the chart runs the servers of this release: leave admin and nbd alone, or set servers.enabled=false to stop them" }}
+{{- end }}
+{{- if and $usual (or $servers (not $driver)) }}yes{{ end }}
+{{- else if not (has $enabled (list "false" "<nil>")) }}
+{{- fail (printf "servers.enabled=%s: want auto, true or false" $enabled) }}
+{{- end }}
+{{- end }}

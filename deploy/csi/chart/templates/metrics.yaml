@@ -36,5 +36,5 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{ $metrics.labels | default dict | toJson }}
 spec:
-  groups: {{ (.Files.Get "files/alerts.yaml" | fromYaml).groups | required "files/alerts.yaml must lead to deploy/grafana/alerts.yaml" | toYaml | nindent 4 }}
+  groups: {{ (.Files.Get "files/alerts.yaml" | fromYaml).groups | toYaml | nindent 4 }}
 {{- end }}

@@ -1,0 +1,155 @@
+{{- if include "runsServers" . }}
+{{- $servers := .Values.servers }}
+{{- if not (hasKey $servers "dataPath") }}
+{{- fail "this release was installed without the values under servers: use --reset-then-reuse-values in place of --reuse-values" }}
+{{- end }}
+{{- $path := clean $servers.dataPath }}
+{{- if or (not (isAbs $path)) (eq $path "/") }}
+{{- fail (printf "servers.dataPath=%s: want the absolute path of a directory for blockrepl alone" $path) }}
+{{- end }}
+{{- $before := dig "metadata" "annotations" "blockrepl.github.io/data-path" $path (lookup "v1" "ConfigMap" .Release.Namespace "blockrepl-servers") }}
+{{- if ne $before $path }}
+{{- fail (printf "the data is in %s on each node, and the servers would start empty in %s: set servers.dataPath=%[1]s" $before $path) }}
+{{- end }}
+{{- $probe := (.Values.probePorts).server | default 10815 }}
+{{- $labels := list }}
+{{- range $key, $value := $servers.storageNodes }}
+{{- $labels = append $labels (printf "%s=%v" $key $value) }}
+{{- end -}}
+# The agents fill this and the next object. `helm uninstall` keeps both, like the data.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: blockrepl-servers
+  namespace: {{ .Release.Namespace }}
+  annotations: {helm.sh/resource-policy: keep, blockrepl.github.io/data-path: {{ quote $path }}}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: blockrepl-ca
+  namespace: {{ .Release.Namespace }}
+  annotations: {helm.sh/resource-policy: keep}
+---
+# `helm uninstall` prints nothing but the names of what it keeps, so this name is the message.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ printf "blockrepl-data-stays-on-each-node-in%s" (regexReplaceAll "[^a-z0-9]+" (lower $path) "-") | trunc 253 | trimSuffix "-" }}
+  namespace: {{ .Release.Namespace }}
+  annotations: {helm.sh/resource-policy: keep}
+data:
+  README: |
+    The volumes are in {{ $path }} on each node, and `helm uninstall` leaves them there.
+    Install the chart again, with the same name and namespace, to use them.
+    To erase them for good, uninstall it, delete that directory on each node, and then delete
+    this ConfigMap, the ConfigMap blockrepl-servers and the Secret blockrepl-ca.
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: blockrepl-server
+  namespace: {{ .Release.Namespace }}
+spec:
+  # One at a time. An old pod also waits for healthy volumes before it stops its server.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}
+  selector:
+    matchLabels: {{ include "labels" "server" }}
+  template:
+    metadata:
+      labels: {{ include "labels" "server" }}
+    spec:
+      serviceAccountName: blockrepl-server
+      priorityClassName: system-node-critical
+      hostNetwork: true
+      # When the node shuts down, the agent stops the containers that use volumes, and unmounts these in the host.
+      hostPID: true
+      terminationGracePeriodSeconds: {{ add $servers.upgradeWaitSeconds 90 }}
+      # Kubelet then gives the token to root alone, and the server cannot read it.
+      securityContext: {runAsUser: 0}
+      enableServiceLinks: false
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      containers:
+        - name: server
+          image: {{ .Values.image }}
+          command: [blockrepl-agent]
+          args:
+            - --node=$(NODE)
+            - --address=$(ADDRESS)
+            - --port={{ $servers.port }}
+            - --metrics-port={{ (.Values.metrics).port | default 10812 }}
+            - --probe=127.0.0.1:{{ $probe }}
+            - --retire-after={{ $servers.retireAfter }}
+            - --upgrade-wait={{ int $servers.upgradeWaitSeconds }}s
+            {{- with $labels }}
+            - {{ printf "--storage-nodes=%s" (join "," .) | quote }}
+            {{- end }}
+            {{- with $servers.settings }}
+            - {{ printf "--settings=%s" . | quote }}
+            {{- end }}
+          env:
+            - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: ADDRESS, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+            # For commands that are typed with `kubectl exec`.
+            - {name: BLOCKREPL_CONFIG, value: /var/lib/blockrepl/kubernetes/blockrepl.toml}
+            - {name: BLOCKREPL_LOG_LEVEL, value: {{ quote $servers.logLevel }}}
+            {{- range $servers.env }}
+            - {{ toJson . }}
+            {{- end }}
+          # There is no liveness probe: the agent restarts the server, and the other servers continue without one that hangs.
+          readinessProbe: {httpGet: {host: 127.0.0.1, port: {{ $probe }}, path: /readyz}, periodSeconds: 5, timeoutSeconds: 15, failureThreshold: 6}
+          securityContext: {privileged: true, readOnlyRootFilesystem: true}
+          resources: {{ toJson $servers.resources }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/blockrepl}
+            - {name: run, mountPath: /run/blockrepl}
+            - {name: tmp, mountPath: /tmp}
+            {{- range $servers.volumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      volumes:
+        - {name: data, hostPath: {path: {{ quote $path }}, type: DirectoryOrCreate}}
+        - {name: run, hostPath: {path: /run/blockrepl, type: DirectoryOrCreate}}
+        - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 256Mi}}
+        {{- range $servers.volumes }}
+        - {{ toJson . }}
+        {{- end }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: blockrepl-server
+  namespace: {{ .Release.Namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: blockrepl-server
+rules:
+  - {apiGroups: [""], resources: [nodes], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: blockrepl-server
+  namespace: {{ .Release.Namespace }}
+rules:
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-servers], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [blockrepl-ca], verbs: [get, patch]}
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-server], verbs: [get]}
+{{- range list "ClusterRole" "Role" }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ . }}Binding
+metadata:
+  name: blockrepl-server
+  {{- if eq . "Role" }}
+  namespace: {{ $.Release.Namespace }}
+  {{- end }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: {{ . }}, name: blockrepl-server}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-server, namespace: {{ $.Release.Namespace }}}
+{{- end }}
+{{- end }}
