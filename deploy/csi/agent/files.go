@@ -70,15 +70,16 @@ func (a *agent) saveState() error {
 	a.state.Version = stateVersion
 	text, err := json.MarshalIndent(a.state, "", "  ")
 	if err == nil {
-		_, err = a.write("state.json", text)
+		_, err = a.write("state.json", text, os.Getuid())
 	}
 	return err
 }
 
-// write replaces one of the agent's files unless it has that content already.
-func (a *agent) write(name string, content []byte) (changed bool, err error) {
+// write replaces one of the agent's files unless it has that content already. The directory stays the agent's, so that
+// the server cannot put links there.
+func (a *agent) write(name string, content []byte, owner int) (changed bool, err error) {
 	path := a.file(name)
-	if err := a.makeDirs(filepath.Dir(path)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), 0o711); err != nil {
 		return false, err
 	}
 	if was, err := os.ReadFile(path); err != nil || !bytes.Equal(was, content) {
@@ -87,10 +88,10 @@ func (a *agent) write(name string, content []byte) (changed bool, err error) {
 		}
 		changed = true
 	}
-	return changed, os.Lchown(path, a.user, -1)
+	return changed, os.Lchown(path, owner, -1)
 }
 
-// makeDirs makes directories that only the server's user and root can enter.
+// makeDirs makes directories that belong to the server's user.
 func (a *agent) makeDirs(dirs ...string) error {
 	for _, dir := range dirs {
 		if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {

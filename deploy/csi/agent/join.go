@@ -83,7 +83,7 @@ func (a *agent) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	changed, err := a.write("blockrepl.toml", text)
+	changed, err := a.write("blockrepl.toml", text, a.user)
 	if a.stale = a.stale || changed; err != nil {
 		return err
 	}

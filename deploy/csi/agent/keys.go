@@ -50,10 +50,10 @@ func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("issue a certificate with the Secret %s: %w", caName, err)
 	}
-	if _, err := a.write(serverFile, own); err != nil {
+	if _, err := a.write(serverFile, own, a.user); err != nil {
 		return false, err
 	}
-	if _, err := a.write(caFile, ca[caFile]); err != nil {
+	if _, err := a.write(caFile, ca[caFile], a.user); err != nil {
 		return false, err
 	}
 	a.issued = issued{a.state.ID, ca[caFile], time.Now().Add(serverValid).Round(0)}
