@@ -39,9 +39,10 @@
 //	conn*.go      client connections and reads
 //	published.go  the loop's state, as other goroutines see it
 //	sweep.go      timeouts and housekeeping, once a second
-//	command.go, initialize.go, resize.go, verify*.go, rollback_state.go   the operator's commands
-//	status.go, metrics.go, reporter.go, events.go                         reports to the operator
-//	for_X.go      the adapter between a volume and package X
+//	command.go, resize.go, verify.go                the operator's commands
+//	status.go, metrics.go, reporter.go, events.go   reports to the operator
+//	for_X.go      the adapter for package X. for_directory.go also serves trust, for_space.go overcommit and
+//	              reclaim, and for_timeline.go past and travel
 //
 // Package timeline has a volume's bookmarks, history and old contents, and package archiver sends it to
 // the archive. Package relay carries commands between servers. Package refill, above this one,

@@ -476,3 +476,16 @@ func (v *Volume) invite(ctx context.Context, id record.ServerID, role roster.Rol
 	}
 	return v.s.lifecycle.Invite(ctx, e, &view.Config.Roster, id, role)
 }
+
+func (h lifecycleServer) Incarnation(id record.ServerID) record.Incarnation {
+	if id == h.s.opt.ID {
+		return h.s.data.Identity.Incarnation
+	}
+	known, _ := h.s.directory.Table().Server(id)
+	return cmp.Or(h.s.links.Incarnation(id), known.Incarnation)
+}
+
+func (h lifecycleServer) NeedsAllMembers(id record.ServerID) bool {
+	l := h.s.links.To(id)
+	return l != nil && l.Version() < wire.FoundersSince
+}

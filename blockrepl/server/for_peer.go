@@ -1,12 +1,14 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
@@ -159,4 +161,21 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 		return nil, false, peer.ErrEpoch
 	}
 	return &wire.Append{Epoch: epoch, Commit: commit, Floor: floor, Records: recs}, own, nil
+}
+
+const (
+	// firstLinksWait is how long after its start a server expects the first link to a peer, unless the peer timeout
+	// is shorter. linkPoll is the interval at which it looks.
+	firstLinksWait = 2 * time.Second
+	linkPoll       = 10 * time.Millisecond
+)
+
+// awaitFirstLinks waits for the peers of a server that has just started, so that they do not count as absent.
+func (s *Server) awaitFirstLinks(ctx context.Context) {
+	unseen := func(id record.ServerID) bool { return s.links.Incarnation(id).IsZero() }
+	for s.opt.Clock().Sub(s.began) < min(firstLinksWait, s.opt.PeerTimeout) && slices.ContainsFunc(s.links.Others(), unseen) {
+		if !clock.Sleep(ctx, linkPoll) {
+			return
+		}
+	}
 }

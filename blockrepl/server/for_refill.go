@@ -11,14 +11,16 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package refill. Does: exposes the parts of a volume that clone, restore, init
-// and rollback need beyond a client's connection. Goes to: the volume's loop and image.
+// Comes from: package refill. Does: gives clone, restore, init and rollback what they need beyond a client's
+// connection, and keeps clients out until a rollback ends. Goes to: the volume's loop and image.
 
 // The identities under which a server writes to its own volumes.
 const (
@@ -163,4 +165,142 @@ func (v *Volume) UUID() record.VolumeID {
 		return *id
 	}
 	return record.VolumeID{}
+}
+
+// Loader supplies the content of an InitCopy. Init calls one of its methods.
+type Loader interface {
+	// LoadImage overwrites the whole image of a volume that has not been created yet.
+	LoadImage(context.Context, *image.Image) error
+	// LoadVolume writes to an existing volume as a client.
+	LoadVolume(context.Context) error
+}
+
+// Init sets the volume's initial content. mode is client.InitKeep, InitZero or InitCopy; only
+// the last uses from. A volume that does not exist yet is then created on this server alone.
+func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client.InitReport, err error) {
+	view, err := v.ViewSoon(ctx)
+	if err != nil {
+		return out, err
+	}
+	if v.img == nil {
+		return out, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
+	}
+	if !v.initializing.CompareAndSwap(false, true) {
+		return out, fmt.Errorf("%w: another init is under way", replica.ErrRefused)
+	}
+	defer v.initializing.Store(false)
+	if !view.Blank && mode == client.InitCopy {
+		if err := from.LoadVolume(ctx); err != nil {
+			return out, err
+		}
+		return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.Size(), Existed: true}, nil
+	}
+	if !view.Blank {
+		return out, fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, view.Epoch)
+	}
+	defer v.in.post(replica.InitEnd{}) // even if only the reply to InitStart was lost
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id} }); err != nil {
+		return out, err
+	}
+	if err := v.prepareImage(ctx, mode, from); err != nil {
+		return out, err
+	}
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id} }); err != nil {
+		return out, err
+	}
+	v.checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
+	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.published.size.Load()}, nil
+}
+
+// prepareImage writes the image's initial content. It has exclusive access: after InitStart this server
+// neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
+// also blocks a resync because that starts by resetting the applier.
+func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) error {
+	v.applier.Hold()
+	defer v.applier.Release()
+	switch mode {
+	case client.InitZero:
+		return v.img.ZeroAll(ctx, nil)
+	case client.InitKeep:
+		if err := v.forgetSums(); err != nil { // it may have been filled since it was opened
+			return err
+		}
+	case client.InitCopy:
+		if err := from.LoadImage(ctx, v.img); err != nil {
+			return err
+		}
+	}
+	return v.img.Sync() // the image's writer may not have synced it
+}
+
+// RollbackFunc writes the old content of b and commits the record that ends the rollback. It returns
+// a RollbackStall with its error if no reachable server has that content.
+type RollbackFunc func(ctx context.Context, v *Volume, b *writers.Rollback) (*RollbackStall, error)
+
+// OnRollback registers the function that a master calls, repeatedly if it fails, while a rollback is pending.
+func (s *Server) OnRollback(f RollbackFunc) { s.rollback.Store(&f) }
+
+// PendingRollback returns the rollback in progress, or nil. Every server keeps it in its table of writers, even
+// after a resync, so a rollback survives a failover.
+func (v *Volume) PendingRollback() *writers.Rollback {
+	if b := v.published.rollback.Load(); b != nil || v.past == nil {
+		return b
+	}
+	// Versions before 0.2.0 record a rollback only in the bookmark, not in the table that they store or send.
+	if b, ok := v.past.Back(); ok {
+		return &writers.Rollback{Name: b.Name, To: b.Back}
+	}
+	return nil
+}
+
+// CheckNoRollback returns a refusal for a command while a rollback is in progress.
+func (v *Volume) CheckNoRollback() error {
+	if v.PendingRollback() == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %s is going back to an earlier state; try again when it is there: blockrepl status %[2]s", replica.ErrRefused, v.Name())
+}
+
+// rollbackAbort returns the error for a connecting client during a rollback, or nil.
+func (v *Volume) rollbackAbort() error {
+	b := v.PendingRollback()
+	if b == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %q is going back to an earlier state; what it held before is bookmark %s", ErrAborted, v.Name(), b.Name)
+}
+
+// driveRollback disconnects clients during a rollback and, on the master, runs it. It returns when the
+// attempt ends or the volume stops.
+func (v *Volume) driveRollback() {
+	b := v.PendingRollback()
+	if b == nil {
+		v.rollbackStall.Store(nil)
+		return
+	}
+	for _, c := range v.clients.list() {
+		if !c.info.rollback {
+			c.cutOff("the volume is going back to an earlier state")
+		}
+	}
+	run := v.s.rollback.Load()
+	if !v.published.hasLease() || run == nil { // not the master, or not yet
+		v.rollbackStall.Store(nil)
+		return
+	}
+	ctx, cancel := v.untilStop()
+	defer cancel()
+	stall, err := (*run)(ctx, v, b)
+	v.rollbackStall.Store(stall)
+	if err != nil {
+		v.logLimited(slog.LevelWarn, "rollback is interrupted; the master tries again", "bookmark", b.Name, "err", err)
+	}
+}
+
+// RollbackStall describes a rollback whose target no reachable server can read.
+type RollbackStall struct {
+	To     uint64   // the target's number
+	Undo   string   // the undo bookmark; "" if that is unavailable too
+	Others bool     // other bookmarks are available
+	Silent []string // unreachable servers, which may have the target
 }

@@ -185,9 +185,17 @@ func (v *Volume) publish() {
 		v.becomesCopy = true
 		v.s.openCopy(v)
 	}
-	if !v.isCreated && v.published.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
-		v.isCreated = true
+	if !v.isCreated() && v.published.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
 		close(v.created)
+	}
+}
+
+func (v *Volume) isCreated() bool {
+	select {
+	case <-v.created:
+		return true
+	default:
+		return false
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -226,4 +227,42 @@ func (h lifecycleServer) Untabled() (list []datadir.Entry) {
 		list = append(list, h.s.entryOf(&o))
 	}
 	return list
+}
+
+// separateWitnesses gives a witness another image path if it shares one in the data directory, which older
+// versions allowed after a rename. Its resync would overwrite the other volume's copy, and its removal move that away.
+func (s *Server) separateWitnesses(list []datadir.Entry) error {
+	users := map[string]int{}
+	for i := range s.opt.Volumes {
+		users[s.opt.Volumes[i].Image]++
+	}
+	for i := range s.opt.Volumes {
+		o := &s.opt.Volumes[i]
+		if users[o.Image] < 2 || filepath.Dir(o.Image) != s.opt.imageDir() {
+			continue
+		}
+		at := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
+		if at < 0 || !s.isBareWitness(o) {
+			continue
+		}
+		e := &list[at]
+		users[o.Image]--
+		e.Image, e.OwnImage = filepath.Base(e.Aside(o.Image)), true
+		o.Image = e.Path(s.opt.DataDir)
+		if err := s.lifecycle.Keep(*e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isBareWitness reports whether the journal shows this server as a witness that has never held the volume's data.
+func (s *Server) isBareWitness(o *VolumeOptions) bool {
+	log, err := s.journal.Log(o.UUID)
+	if err != nil {
+		return false // the volume reports it when it opens
+	}
+	start, _, err := datadir.LoadSaved(log)
+	self, _ := start.Hard.State.Member(s.opt.ID)
+	return err == nil && start.Last.Seq == 0 && self.Role == roster.Witness
 }

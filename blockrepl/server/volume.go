@@ -71,7 +71,6 @@ type Volume struct {
 	nextTick    replica.Time
 	roundAt     replica.Time  // when the last round began
 	subs        []*replica.Op // scratch for Submit
-	isCreated   bool          // created is closed
 	becomesCopy bool          // openCopy was called
 
 	// The image. imageGen grows whenever anything but a record changes it; reads in flight are then repeated.

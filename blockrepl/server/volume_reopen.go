@@ -3,7 +3,10 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -11,6 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a volume without an image. Either the device was busy or absent at startup, or this server was a
@@ -170,4 +175,56 @@ func (s *Server) replaceWitness(v *Volume) *Volume {
 		return s.replace(v, again)
 	})
 	return again
+}
+
+// trialImage is the name of the image that TryImage creates and removes. No volume can have it.
+const trialImage = "~trial.img"
+
+var errNoImageYet = errors.New("the image does not exist yet")
+
+// TryImage opens a witness's image, or creates one beside it if there is none. It leaves nothing behind, so the
+// change of roles need not follow. A master asks for this before it makes the witness a copy: a copy without an
+// image does not vote, which may cost the volume its majority.
+func (h lifecycleServer) TryImage(e *datadir.Entry, overwrite bool) error {
+	s, v := h.s, h.s.byID(e.UUID)
+	if v == nil || !v.witness { // a former copy has its image open
+		return nil
+	}
+	path := v.opt.Image
+	for _, other := range s.all() {
+		if other.opt.Image == path && !other.witness {
+			return fmt.Errorf("image %s belongs to volume %s", path, other.Name())
+		}
+	}
+	if !s.lifecycle.IsThere(path) {
+		if err := image.MayCreate(path); err != nil {
+			return err
+		}
+	}
+	if s.lifecycle.IsThere(path) {
+		img, _, err := s.openImage(image.Options{Path: path, Size: e.Size, Create: true, OnCreate: func(bool) error { return errNoImageYet }})
+		switch {
+		case errors.Is(err, errNoImageYet):
+		case err != nil:
+			return err
+		case !overwrite && !img.Blank():
+			return errors.Join(fmt.Errorf("image %s has content; move it away, or overwrite it: blockrepl member add %s %s", path, v.Name(), s.opt.ID), img.Close())
+		default:
+			return img.Close()
+		}
+	} else if _, err := os.Readlink(path); err == nil {
+		return fmt.Errorf("image %s is a link to a missing file", path)
+	}
+	return s.tryNewImage(filepath.Join(filepath.Dir(path), trialImage), e.Size, e.Placement.Tags)
+}
+
+func (s *Server) tryNewImage(path string, size int64, tags string) error {
+	if err := s.lifecycle.RemoveImage(path); err != nil { // a crash may have left it
+		return err
+	}
+	img, _, err := s.placeAndOpen(image.Options{Path: path, Size: size, Create: true}, s.needOf(size, tags, record.VolumeID{}))
+	if err == nil {
+		err = img.Close()
+	}
+	return errors.Join(err, s.lifecycle.RemoveImage(path))
 }
