@@ -342,7 +342,7 @@ func (c diskCopy) Close() {
 		}
 		v.stop(true)
 		again := v.successor()
-		why := errors.New(strings.TrimPrefix(*v.fault.reason.Load(), "image: "))
+		why := errors.New(*v.fault.imageErr.Load())
 		_ = again.openWith(opener{retried: true, wantsImage: true, closed: cmp.Or(v.img.GivenUp(), why)}, s.currentLogs(v)) // it fails, as intended
 		return s.replace(v, again)
 	})

@@ -46,7 +46,7 @@ func (r spaceAdapter) Space(s replica.Space) {
 }
 
 func (r spaceAdapter) Full(p space.Part, err error) {
-	text := [...][2]string{space.InJournal: {spaceAgain, noSpace}, space.InImage: {imageHasSpace, imageFull}}[p]
+	text := [...][2]string{space.InJournal: {replica.NoteJournalHasSpace, replica.NoteJournalFull}, space.InImage: {replica.NoteImageHasSpace, replica.NoteImageFull}}[p]
 	n := &replica.Note{Text: text[0]}
 	if err != nil {
 		n = &replica.Note{Text: text[1], Args: []any{"err", err}, Warn: true}

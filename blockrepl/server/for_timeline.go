@@ -36,7 +36,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
 		Scratch: v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
 		Gone: func(b *past.Bookmark, why string) {
-			v.PostNote(&replica.Note{Text: "bookmark is gone from this server", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
+			v.PostNote(&replica.Note{Text: replica.NoteBookmarkGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
 	})
 	if v.published.uuid.Load() == nil {
@@ -223,7 +223,7 @@ func (v travelAdapter) Link(id record.ServerID) travel.Link {
 }
 
 func (v travelAdapter) Lost(b past.Bookmark) {
-	v.PostNote(&replica.Note{Text: "bookmark is lost: no copy has its content", Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
+	v.PostNote(&replica.Note{Text: replica.NoteBookmarkLost, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
 }
 
 func (v travelAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
@@ -41,16 +40,17 @@ func (r *reporter) close() { callAll(r.lines.Due(r.v.s.opt.Clock(), true)) }
 func (r *reporter) note(n *replica.Note) {
 	v := r.v
 	r.noteFacts(n)
-	n = &replica.Note{Text: n.Text, Args: explain.Speaker{Volume: v.Name()}.Args(n.Args), Warn: n.Warn}
+	say := explain.Speaker{Volume: v.Name()}
 	level := slog.LevelInfo
 	if n.Warn {
 		level = slog.LevelWarn
 	}
 	r.stall.recheck.Store(true)
 	at := v.s.opt.Wall()
-	if e, ok := r.story.Noted(n); ok {
+	if e, ok := r.story.Noted(n, say); ok {
 		v.emit(e)
 	}
+	n = &replica.Note{Text: n.Text, Args: say.Args(n.Args), Warn: n.Warn}
 	r.lines.Write(v.s.opt.Clock(), kindOf(n.Text, n.Args), func(left int) {
 		args := unlogged(n.Args, left)
 		v.logr.Log(context.Background(), level, n.Text, args...)
@@ -73,12 +73,11 @@ func (r *reporter) noteFacts(n *replica.Note) {
 
 // kindOf returns the rate-limiting key of a line: its text and its peer.
 func kindOf(text string, args []any) string {
-	switch {
-	case strings.HasPrefix(text, replica.NotePeerIs):
-		text = replica.NotePeerIs
-	case text == noSpace || text == spaceAgain:
+	// Each pair about free space shares a key, so that the last line logged shows the current state.
+	switch text = replica.ConstantOf(text); text {
+	case replica.NoteJournalFull, replica.NoteJournalHasSpace:
 		text = "space"
-	case text == imageFull || text == imageHasSpace:
+	case replica.NoteImageFull, replica.NoteImageHasSpace:
 		text = "image space"
 	}
 	for i := 0; i+1 < len(args); i += 2 {
@@ -88,14 +87,6 @@ func kindOf(text string, args []any) string {
 	}
 	return text
 }
-
-// Notes about free space. Each pair shares a key, so that the last line logged shows the current state.
-const (
-	noSpace       = "no space for the journal; writes wait until there is"
-	spaceAgain    = "there is space for the journal again"
-	imageFull     = "no space for the image; what is committed waits until there is"
-	imageHasSpace = "there is space for the image again"
-)
 
 func unlogged(args []any, left int) []any {
 	if left == 0 {

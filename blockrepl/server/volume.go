@@ -236,6 +236,7 @@ type fault struct {
 	journal, image sync.Once
 	reason         atomic.Pointer[string] // of the first failure; nil before
 	inJournal      atomic.Bool
+	imageErr       atomic.Pointer[string] // of the image's first failure; set before reason
 	happened       chan struct{}          // closed at the first failure
 	openErr        atomic.Pointer[string] // the last open error, while the image is being retried (volume_reopen.go)
 }
@@ -249,6 +250,9 @@ func (f *fault) record(what string, err error, first func(why string)) {
 		f.inJournal.Store(true)
 	}
 	once.Do(func() {
+		if once == &f.image {
+			f.imageErr.Store(new(fmt.Sprint(err)))
+		}
 		why := fmt.Sprintf("%s: %v", what, err)
 		if f.reason.CompareAndSwap(nil, &why) {
 			close(f.happened)

@@ -56,7 +56,7 @@ var layers = map[string][]string{
 	"blockrepl/base/loglimit":   {"blockrepl/core/replica"},
 	"blockrepl/cluster/balance": {"blockrepl/client", "blockrepl/base/clock"},
 	"blockrepl/report/hook":     {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
-	"blockrepl/report/events":   {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
+	"blockrepl/report/events":   {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
 	"blockrepl/link/peer":       {"journal/record", "blockrepl/base/clock", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
 	"blockrepl/front/door":      {"nbd", "journal/record", "blockrepl/server", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/replica/epochs"},
 	"blockrepl/front/refill":    {"journal/record", "blockrepl/"},

@@ -252,7 +252,7 @@ func (a *Archiver) send(ctx context.Context, now time.Time) error {
 		a.status.Gaps++
 		a.status.Gap, a.usable = gap, nil
 		a.mu.Unlock()
-		a.v.PostNote(&replica.Note{Text: "the archive has a gap; a new base ends it", Args: []any{"reason", gap}, Warn: true})
+		a.v.PostNote(&replica.Note{Text: replica.NoteArchiveGap, Args: []any{"reason", gap}, Warn: true})
 	}
 	a.lag(now)
 	return err

@@ -59,7 +59,7 @@ const (
 )
 
 func (k candidacy) String() string {
-	return [...]string{"", "creating", "restarting", "promoting"}[k]
+	return [...]string{"", "creating", "restarting", AsksToPromote}[k]
 }
 
 // newest returns our state with the newest roster among the promises.

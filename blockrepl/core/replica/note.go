@@ -1,5 +1,7 @@
 package replica
 
+import "strings"
+
 // Notes are the texts of log lines. Package events matches these constants to build the event log.
 
 // Mastership.
@@ -75,3 +77,33 @@ const (
 	NoteCopiesAnew   = "copied extents hold records that have been set aside since; copying all of them again"
 	NoteResyncOver   = "resync ended; the image can be used again"
 )
+
+// Notes that the shell and its helpers post: about damage, free space and old contents.
+const (
+	NoteRepaired   = "damaged blocks were repaired"
+	NoteBlocksLost = "damaged blocks are on no copy"
+	NoteRotting    = "the disk keeps damaging blocks"
+	NoteDiffers    = "image differs from another copy"
+
+	NoteJournalFull     = "no space for the journal; writes wait until there is"
+	NoteJournalHasSpace = "there is space for the journal again"
+	NoteImageFull       = "no space for the image; what is committed waits until there is"
+	NoteImageHasSpace   = "there is space for the image again"
+
+	NoteBookmarkGone = "bookmark is gone from this server"
+	NoteBookmarkLost = "bookmark is lost: no copy has its content"
+	NoteRestored     = "volume was restored from an archive"
+	NoteArchiveGap   = "the archive has a gap; a new base ends it"
+	NoteRolledBack   = "volume went back to a bookmark"
+)
+
+// AsksToPromote is the argument "why" of NoteAsks in a promotion, a handover or a takeover.
+const AsksToPromote = "promoting"
+
+// ConstantOf returns the constant that a note's text was made from.
+func ConstantOf(text string) string {
+	if strings.HasPrefix(text, NotePeerIs) {
+		return NotePeerIs
+	}
+	return text
+}

@@ -101,7 +101,7 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 	if view, err := v.ViewSoon(ctx); err == nil { // the restore has succeeded either way
 		r.UUID, r.State, r.Servers = view.Config.UUID.String(), client.VolumeState(view.State), copiesOf(&view)
 	}
-	v.PostNote(&replica.Note{Text: "volume was restored from an archive", Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
+	v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
 	return r, nil
 }
 

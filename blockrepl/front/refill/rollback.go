@@ -194,7 +194,7 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*s
 	if err := v.Timeline().CommitBookmark(ctx, b.End()); err != nil {
 		return nil, err
 	}
-	v.PostNote(&replica.Note{Text: "volume went back to a bookmark", Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})
+	v.PostNote(&replica.Note{Text: replica.NoteRolledBack, Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})
 	return nil, nil
 }
 

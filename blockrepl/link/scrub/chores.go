@@ -116,14 +116,14 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 			s.v.Note(&replica.Note{Text: text, Warn: true, Args: append(args, more...)})
 		}
 	}
-	note("damaged blocks were repaired", c.repaired.due())
-	note("damaged blocks are on no copy", c.lost.due())
+	note(replica.NoteRepaired, c.repaired.due())
+	note(replica.NoteBlocksLost, c.lost.due())
 	if args := c.differs.due(); args != nil { // the key "master" is part of the released event
-		note("image differs from another copy", args, "master", s.state.Dispute.Rival.String(), "repaired", false)
+		note(replica.NoteDiffers, args, "master", s.state.Dispute.Rival.String(), "repaired", false)
 	}
 	rotting := s.state.Wear.Rotting(now)
 	if rotting && !c.rotting {
-		note("the disk keeps damaging blocks", []any{"blocks", s.state.Wear.Blocks})
+		note(replica.NoteRotting, []any{"blocks", s.state.Wear.Blocks})
 	}
 	if c.rotting = rotting; rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
 		c.toldAt, c.told = time.Now(), p.Epoch

@@ -131,7 +131,7 @@ func (l *Log) Add(e client.StateChange) {
 
 // AddNote records a note without blocking. The caller limits the rate.
 func (l *Log) AddNote(at time.Time, volume string, n *replica.Note) {
-	e := &entry{StateChange: client.StateChange{Time: at, Volume: volume, Text: n.Text, Warn: n.Warn, Args: argsOf(n), Kind: notes[key(n.Text)].kind}}
+	e := &entry{StateChange: client.StateChange{Time: at, Volume: volume, Text: n.Text, Warn: n.Warn, Args: argsOf(n), Kind: notes[replica.ConstantOf(n.Text)].kind}}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.kept = append(l.kept, e)

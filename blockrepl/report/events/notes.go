@@ -16,7 +16,7 @@ type noted struct {
 	text string
 }
 
-// notes maps the text of each note to its event. Notes about a peer's state are keyed by their prefix.
+// notes maps the constant of each note to its event.
 var notes = map[string]noted{
 	replica.NoteBegins:     {kind: client.EventMaster},
 	replica.NoteFollowing:  {kind: client.EventMaster},
@@ -46,23 +46,23 @@ var notes = map[string]noted{
 	replica.NoteOursSetAside: {client.EventSetAside, "records {first} to {last}, which the master lacks, are set aside"},
 	replica.NoteDistrusted:   {client.EventDistrusted, "this server lost records that it had acknowledged: {reason}"},
 
-	"damaged blocks were repaired":    {client.EventRepaired, "{bytes} damaged bytes of the image here, the first at {first}, were repaired from another copy"},
-	"damaged blocks are on no copy":   {client.EventBlocksLost, "{bytes} bytes, the first at {first}, are damaged, and no copy in sync has them; reads there fail"},
-	"the disk keeps damaging blocks":  {client.EventRotting, "the disk of the image here keeps damaging blocks; {blocks} were repaired so far"},
-	"image differs from another copy": {client.EventDiffers, "verify: {bytes} bytes of the image here differ from that of {master}"},
-	replica.NoteFailed:                {client.EventFailed, "the {what} failed; the volume takes no part here until a restart: {err}"},
-	replica.NoteNoImage:               {client.EventFailed, "the {what} cannot be opened yet: {err}"},
+	replica.NoteRepaired:   {client.EventRepaired, "{bytes} damaged bytes of the image here, the first at {first}, were repaired from another copy"},
+	replica.NoteBlocksLost: {client.EventBlocksLost, "{bytes} bytes, the first at {first}, are damaged, and no copy in sync has them; reads there fail"},
+	replica.NoteRotting:    {client.EventRotting, "the disk of the image here keeps damaging blocks; {blocks} were repaired so far"},
+	replica.NoteDiffers:    {client.EventDiffers, "verify: {bytes} bytes of the image here differ from that of {master}"},
+	replica.NoteFailed:     {client.EventFailed, "the {what} failed; the volume takes no part here until a restart: {err}"},
+	replica.NoteNoImage:    {client.EventFailed, "the {what} cannot be opened yet: {err}"},
 
-	"no space for the journal; writes wait until there is":           {client.EventDiskFull, "no space for the journal; writes wait until there is"},
-	"there is space for the journal again":                           {client.EventDiskRoom, "there is space for the journal again"},
-	"no space for the image; what is committed waits until there is": {client.EventDiskFull, "no space for the image; what is committed waits until there is"},
-	"there is space for the image again":                             {client.EventDiskRoom, "there is space for the image again"},
+	replica.NoteJournalFull:     {client.EventDiskFull, "no space for the journal; writes wait until there is"},
+	replica.NoteJournalHasSpace: {client.EventDiskRoom, "there is space for the journal again"},
+	replica.NoteImageFull:       {client.EventDiskFull, "no space for the image; what is committed waits until there is"},
+	replica.NoteImageHasSpace:   {client.EventDiskRoom, "there is space for the image again"},
 
-	"bookmark is gone from this server":         {client.EventBookmarkGone, "bookmark {bookmark} is gone from this server: {reason}"},
-	"bookmark is lost: no copy has its content": {client.EventBookmarkLost, "bookmark {bookmark} is lost: no copy has its content"},
-	"volume was restored from an archive":       {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
-	"the archive has a gap; a new base ends it": {client.EventArchiveGap, "the archive has a gap, which a new base ends: {reason}"},
-	"volume went back to a bookmark":            {client.EventRolledBack, "the volume went back to bookmark {bookmark}; what it held before is bookmark {before}"},
+	replica.NoteBookmarkGone: {client.EventBookmarkGone, "bookmark {bookmark} is gone from this server: {reason}"},
+	replica.NoteBookmarkLost: {client.EventBookmarkLost, "bookmark {bookmark} is lost: no copy has its content"},
+	replica.NoteRestored:     {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
+	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base ends: {reason}"},
+	replica.NoteRolledBack:   {client.EventRolledBack, "the volume went back to bookmark {bookmark}; what it held before is bookmark {before}"},
 
 	// Details.
 	replica.NotePeerIs:        {},
@@ -93,14 +93,6 @@ var notes = map[string]noted{
 	replica.NoteNotKept:       {},
 	replica.NoteOtherRecord:   {},
 	replica.NoteStrayRecord:   {},
-}
-
-// key returns the key of a text in notes.
-func key(text string) string {
-	if strings.HasPrefix(text, replica.NotePeerIs) {
-		return replica.NotePeerIs
-	}
-	return text
 }
 
 // argsOf returns the arguments of a note as strings.

@@ -7,11 +7,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
 // Every new note must be classified as an event kind or a detail.
@@ -33,13 +35,22 @@ func TestEveryNoteHasAKindOrIsExempt(t *testing.T) {
 		t.Errorf("found %d notes, want more: does the test still read them?", len(found))
 	}
 	for text := range found {
-		if _, ok := notes[key(text)]; !ok {
+		if _, ok := notes[replica.ConstantOf(text)]; !ok {
 			t.Errorf("no row for the note %q", text)
 		}
 	}
 	for text := range notes {
 		if !strings.Contains(sources.String(), strings.TrimSuffix(strconv.Quote(text), `"`)) {
 			t.Errorf("nobody notes %q any more", text)
+		}
+	}
+	uses := map[string]int{}
+	for _, name := range regexp.MustCompile(`\bNote[A-Z]\w*`).FindAllString(sources.String(), -1) {
+		uses[name]++
+	}
+	for _, m := range regexp.MustCompile(`\b(Note[A-Z]\w*) += "`).FindAllStringSubmatch(sources.String(), -1) {
+		if uses[m[1]] < 2 {
+			t.Errorf("nobody notes %s any more", m[1])
 		}
 	}
 }
@@ -65,7 +76,7 @@ func textsOfNotes(t *testing.T, path string, found map[string]bool, sources *str
 	for _, d := range f.Decls {
 		named := maps.Clone(global)
 		collectValues(d, named, found)
-		collectNotes(d, named, found, strings.Contains(string(source), "replica.Note{Text: "))
+		collectNotes(d, named, found)
 	}
 }
 
@@ -95,8 +106,8 @@ func collectValues(d ast.Decl, named map[string][]string, found map[string]bool)
 	})
 }
 
-// collectNotes adds the texts of a declaration's notes to found. With fields, every field Text counts.
-func collectNotes(d ast.Decl, named map[string][]string, found map[string]bool, fields bool) {
+// collectNotes adds the texts of a declaration's notes to found.
+func collectNotes(d ast.Decl, named map[string][]string, found map[string]bool) {
 	ast.Inspect(d, func(n ast.Node) bool {
 		var text ast.Expr
 		switch n := n.(type) {
@@ -104,9 +115,13 @@ func collectNotes(d ast.Decl, named map[string][]string, found map[string]bool, 
 			if s, ok := n.Fun.(*ast.SelectorExpr); ok && (s.Sel.Name == "note" || s.Sel.Name == "warn") && len(n.Args) > 0 {
 				text = n.Args[0]
 			}
-		case *ast.KeyValueExpr:
-			if name, ok := n.Key.(*ast.Ident); ok && name.Name == "Text" && fields {
-				text = n.Value
+		case *ast.CompositeLit:
+			if s, ok := n.Type.(*ast.SelectorExpr); ok && s.Sel.Name == "Note" {
+				for _, e := range n.Elts {
+					if field, ok := e.(*ast.KeyValueExpr); ok && field.Key.(*ast.Ident).Name == "Text" {
+						text = field.Value
+					}
+				}
 			}
 		}
 		for _, s := range literals(text, named) {

@@ -10,9 +10,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -37,24 +39,24 @@ func NewStory(self record.ServerID, saved *wire.State) *Story {
 	return &Story{self: self, reported: *saved, lost: map[string]string{}}
 }
 
-// Noted returns the event for a note, if there is one.
-func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
-	args := argsOf(n)
+// Noted returns the event for a note, if there is one. say words the note's reasons.
+func (s *Story) Noted(n *replica.Note, say explain.Speaker) (e client.StateChange, ok bool) {
+	args := argsOf(&replica.Note{Args: say.Args(n.Args)})
 	switch n.Text {
 	case replica.NoteAsks:
-		if s.planned = ""; args["why"] != "promoting" {
+		if s.planned = ""; args["why"] != replica.AsksToPromote {
 			s.takeover = ""
 		}
 	case replica.NoteTakenOver:
 		s.planned = args["reason"]
 	case replica.NoteTakesOver:
-		s.takeover, _, _ = strings.Cut(args["reason"], ";")
+		s.takeover = say.Reasons(firstReason(n)) // what became of the master; the count of votes follows it
 	case replica.NoteWithout, replica.NoteOnContinue:
 		for id := range strings.FieldsSeq(args["server"]) {
 			s.lost[id] = args["reason"]
 		}
 	}
-	about := notes[key(n.Text)]
+	about := notes[replica.ConstantOf(n.Text)]
 	if about.text == "" {
 		return e, false
 	}
@@ -68,6 +70,16 @@ func (s *Story) Noted(n *replica.Note) (e client.StateChange, ok bool) {
 		args["member"] = args["peer"] + args["server"]
 	}
 	return e, true
+}
+
+// firstReason returns a list with the first of a note's reasons, or nil if it has none.
+func firstReason(n *replica.Note) []health.Reason {
+	for _, arg := range n.Args {
+		if list, ok := arg.([]health.Reason); ok && len(list) > 0 {
+			return list[:1]
+		}
+	}
+	return nil
 }
 
 // Leads returns the events for a state that this master has put in force.

@@ -8,9 +8,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -55,8 +57,8 @@ func TestMasterReportsChangesWithReasons(t *testing.T) {
 	}{
 		{"nothing", "1.a/1 abc/abc", "1.a/1 abc/abc", nil, nil},
 		{"takeover", "1.a/1 abc/abc", "2.b/1 abc/bc", []*replica.Note{
-			note(replica.NoteTakesOver, "old_master", "a", "reason", "the master a does not answer; 2 of 3 votes answer"), note(replica.NoteAsks, "why", "promoting")}, []string{
-			"master: server b took over as the master: the master a does not answer",
+			note(replica.NoteTakesOver, "old_master", "a", "reason", []health.Reason{health.Because(health.WhyMasterSilent, id("a")), health.VotesOf(&state("1.a/1 abc/abc").Roster, 2, 2)}), note(replica.NoteAsks, "why", "promoting")}, []string{
+			"master: server b took over as the master: the master, a, does not answer",
 			"excluded: server a is out of sync: it did not answer when server b began to lead"}},
 		{"handover", "1.a/4 abc/abc", "2.b/1 abc/abc", []*replica.Note{note(replica.NoteAsks, "why", "promoting")}, []string{
 			"master: server b is the master: server a handed over"}},
@@ -76,7 +78,7 @@ func TestMasterReportsChangesWithReasons(t *testing.T) {
 	} {
 		s := NewStory(id("b"), state(c.was))
 		for _, n := range c.notes {
-			if e, ok := s.Noted(n); ok {
+			if e, ok := s.Noted(n, explain.Speaker{}); ok {
 				t.Errorf("%s: the note reports %+v", c.name, e)
 			}
 		}
@@ -103,7 +105,7 @@ func TestOwnRosterIsReportedOnlyOnceInForce(t *testing.T) {
 
 func TestNotesAreFilledIn(t *testing.T) {
 	s := NewStory(id("b"), state("1.b/4 abc/abc"))
-	e, ok := s.Noted(&replica.Note{Text: "image differs from another copy", Warn: true, Args: []any{"master", "a", "bytes", 4096, "first", 0, "repaired", false}})
+	e, ok := s.Noted(&replica.Note{Text: replica.NoteDiffers, Warn: true, Args: []any{"master", "a", "bytes", 4096, "first", 0, "repaired", false}}, explain.Speaker{})
 	if want := "verify: 4096 bytes of the image here differ from that of a"; !ok || e.Text != want || e.Kind != client.EventDiffers || !e.Warn || e.Args["first"] != "0" {
 		t.Errorf("got %+v, %v", e, ok)
 	}
