@@ -2,8 +2,11 @@ package client
 
 import "strings"
 
-// These refusals can be recognized only by their text, so servers must keep the wording. NBD has no field for a
+// These answers can be recognized only by their text, so servers must keep the wording. NBD has no field for a
 // reason (see also OldTokenText), and servers before 0.2.0 have no code for an unknown field.
+
+// DescriptionPrefix begins the NBD description of every export, and tells a volume from another server's disk.
+const DescriptionPrefix = "blockrepl volume "
 
 // UnknownOptionText is how a server's refusal of an export name announces an option that it does not know.
 const UnknownOptionText = "unknown option"

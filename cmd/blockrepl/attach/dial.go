@@ -30,7 +30,7 @@ const flushFlags = 1<<2 | 1<<3
 // no write cache, and each fsync saves the round trip of a flush. A device that is attached to any other NBD
 // server keeps its flushes.
 func kernelFlags(e nbdclient.Export) uint16 {
-	if strings.HasPrefix(e.Description, "blockrepl volume ") {
+	if strings.HasPrefix(e.Description, client.DescriptionPrefix) {
 		return e.Flags &^ flushFlags
 	}
 	return e.Flags

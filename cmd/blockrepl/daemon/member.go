@@ -167,7 +167,7 @@ func publicAddresses(cfg *config.Config) (list []client.Addr) {
 func (m *backend) info(v *server.Volume, size int64, readOnly, stale bool) nbd.Info {
 	return nbd.Info{
 		Name:        v.Name(),
-		Description: "blockrepl volume " + v.Name() + ", " + m.about, // attach looks for this prefix
+		Description: client.DescriptionPrefix + v.Name() + ", " + m.about,
 		Size:        size,
 		ReadOnly:    readOnly,
 		// Completed writes are durable and visible on every connection to any server, so one flush covers
