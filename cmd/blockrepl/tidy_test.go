@@ -45,7 +45,7 @@ var layers = map[string][]string{
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units", "blockrepl/report/capacity"},
 	"blockrepl/base/serial":     {},
-	"blockrepl/base/units":      {},
+	"blockrepl/base/units":      {"blockrepl/core/sizes"},
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
 	"blockrepl":                 {},                                    // only the map of the floors
 	"blockrepl/server":          {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
@@ -81,7 +81,8 @@ var layers = map[string][]string{
 	"blockrepl/cluster/membership":        {"journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/cluster/directory", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/repair":               {"journal/record"},
 	"blockrepl/link/scrub":                {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image", "blockrepl/link/fair"},
-	"blockrepl/core/placement":            {},
+	"blockrepl/core/placement":            {"blockrepl/core/sizes"},
+	"blockrepl/core/sizes":                {},
 	"blockrepl/base/atomicfile":           {},
 	"blockrepl/store/disks":               {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm"},
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
@@ -91,7 +92,7 @@ var layers = map[string][]string{
 	"blockrepl/cluster/lifecycle":         {"journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
 	"blockrepl/cluster/archiver":          {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
 	"blockrepl/cluster/trust":             {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},
-	"blockrepl/report/capacity":           {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
+	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/report/capacity", "blockrepl/store/datadir"},
 	"blockrepl/cluster/overcommit":        {"journal/record", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/report/usage"},
 	"blockrepl/base/logmerge":             {},

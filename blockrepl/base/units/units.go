@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/sizes"
 )
 
 // The sizes that an operator may choose for a volume, in bytes.
@@ -82,10 +84,8 @@ func BytesInText(n int64) string { return rounded(n, "bytes", math.Round) }
 
 // rounded formats n in the largest binary unit that it fills, with at most one decimal.
 func rounded(n int64, smallest string, round func(float64) float64) string {
-	for _, u := range sizeUnits[:4] {
-		if n >= u.bytes {
-			return strconv.FormatFloat(round(float64(n)/float64(u.bytes)*10)/10, 'f', -1, 64) + " " + u.name
-		}
+	if n >= 1<<10 {
+		return sizes.Format(n, sizes.KiB, sizes.TiB, round)
 	}
 	return strconv.FormatInt(n, 10) + " " + smallest
 }

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/sizes"
 )
 
 // DefaultDisk is the name of the only disk of a server that lists none.
@@ -201,16 +202,5 @@ func (l Lack) amount(name string) string {
 	if l.Bytes == 0 {
 		return name
 	}
-	return name + " lacks " + roundedUp(l.Bytes)
-}
-
-// roundedUp formats a size so that it is never understated.
-func roundedUp(bytes int64) string {
-	n, unit := float64(bytes)/1024, "KiB"
-	for _, larger := range []string{"MiB", "GiB", "TiB", "PiB"} {
-		if n >= 1024 {
-			n, unit = n/1024, larger
-		}
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", math.Ceil(n*10)/10), ".0") + " " + unit
+	return name + " lacks " + sizes.Format(l.Bytes, sizes.KiB, sizes.PiB, math.Ceil) // never understated
 }

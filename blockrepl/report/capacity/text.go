@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/sizes"
 )
 
 // namesMax bounds the servers and disks that a sentence names.
@@ -25,13 +26,8 @@ func Times(part, whole int64) string {
 
 // AtMost formats the size of a volume that can be made. It rounds down, so that `volume create` accepts the text.
 func AtMost(bytes int64) string {
-	for _, u := range []struct {
-		shift int
-		name  string
-	}{{40, "TiB"}, {30, "GiB"}} {
-		if tenths := bytes >> 10 * 10 >> (u.shift - 10); tenths >= 10 {
-			return strconv.FormatFloat(float64(tenths)/10, 'f', -1, 64) + " " + u.name
-		}
+	if bytes >= 1<<30 { // whole KiB, since a typed size is rounded up to sectors
+		return sizes.Format(bytes>>10<<10, sizes.GiB, sizes.TiB, math.Floor)
 	}
 	return fmt.Sprintf("%d MiB", bytes/mib)
 }
