@@ -179,7 +179,7 @@ func TestReadDuringACutReportsNoDamage(t *testing.T) {
 	checkHolds(t, l, record.Pos{}, append(recs[:10:10], other...))
 }
 
-// The record that a cut was to be made behind had a damaged header: the write failed, and
+// The record that a cut was to be made after had a damaged header: the write failed, and
 // with it the server, at each start.
 func TestCutAfterADamagedRecord(t *testing.T) {
 	o := options(t, vfs.NewMem())

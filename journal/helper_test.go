@@ -114,7 +114,7 @@ func bytesOf(recs []*record.Record) (n int64) {
 	return n
 }
 
-// checkHolds verifies that the log holds exactly want behind begin.
+// checkHolds verifies that the log holds exactly want after begin.
 func checkHolds(t testing.TB, l *Log, begin record.Pos, want []*record.Record) {
 	t.Helper()
 	last := begin

@@ -185,7 +185,7 @@ func TestOutOfSequenceInputIsRefusedWithoutATrace(t *testing.T) {
 	}
 	var gap *GapError
 	if _, err := l.Write(Batch{Records: recs[4:]}); !errors.As(err, &gap) || gap.Last != recs[2].Pos() || gap.Got.Seq != 5 {
-		t.Errorf("gap: %v, want a GapError behind 3 about 5", err)
+		t.Errorf("gap: %v, want a GapError after 3 about 5", err)
 	}
 	if _, ok, err := l.Meta("trace"); ok || err != nil {
 		t.Errorf("a refused batch left meta, %v", err)

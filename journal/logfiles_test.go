@@ -92,7 +92,7 @@ func TestOldLogsAreReusedWhileThereIsSpace(t *testing.T) {
 	want(0)
 }
 
-// A log that is synced often has zeroes behind its end. A crash leaves them there.
+// A log that is synced often has zeroes beyond its end. A crash leaves them there.
 func TestTrailingZeroesEndTheLogAfterACrash(t *testing.T) {
 	o := options(t, nil)
 	o.Dir = t.TempDir()
@@ -113,7 +113,7 @@ func TestTrailingZeroesEndTheLogAfterACrash(t *testing.T) {
 	}
 	b, err := os.ReadFile(logs[0])
 	if end := len(b) - logAhead/2; err != nil || end < 0 || len(bytes.Trim(b[end:], "\x00")) > 0 {
-		t.Errorf("log of %d bytes, %v: want zeroes behind its end", len(b), err)
+		t.Errorf("log of %d bytes, %v: want zeroes beyond its end", len(b), err)
 	}
 	checkHolds(t, mustLog(t, mustOpen(t, crashed), vol1), record.Pos{}, recs)
 }

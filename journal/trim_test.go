@@ -25,7 +25,7 @@ func TestTrimmedRecordsStayGoneAfterReopen(t *testing.T) {
 		}
 	}
 	if err := l.Trim(2001); !errors.Is(err, ErrNotYet) {
-		t.Errorf("Trim behind the end: %v, want ErrNotYet", err)
+		t.Errorf("Trim beyond the end: %v, want ErrNotYet", err)
 	}
 	if err := l.Trim(5); err != nil {
 		t.Errorf("Trim of what is trimmed: %v", err)

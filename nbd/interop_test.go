@@ -248,7 +248,7 @@ func TestQemuIO(t *testing.T) {
 		}
 	}
 	if out, err := tryClient(t, "qemu-io", "-f", "raw", uri, "-c", fmt.Sprintf("write %d 512", interopSize)); err == nil && !strings.Contains(out, "ailed") {
-		t.Errorf("a write behind the end: %s", out)
+		t.Errorf("a write beyond the end: %s", out)
 	}
 }
 

@@ -278,7 +278,7 @@ func TestRequestsAfterDisconnectAreIgnored(t *testing.T) {
 	wantClosed(t, c)
 	await(t, "the disk is closed", func() bool { return d.Closed() == 1 })
 	if d.Writes() != 0 {
-		t.Fatal("a write behind DISC was done")
+		t.Fatal("a write after DISC was done")
 	}
 }
 

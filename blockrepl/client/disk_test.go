@@ -466,8 +466,8 @@ func TestDiskGrowsWithItsVolume(t *testing.T) {
 	a := newDoor(t, newStore())
 	d := open(t, client.Opener{}, a.addr)
 	a.size.Store(2 * diskBytes)
-	write(t, d, []byte("behind the old end"), diskBytes)
-	wantAt(t, d, []byte("behind the old end"), diskBytes)
+	write(t, d, []byte("beyond the old end"), diskBytes)
+	wantAt(t, d, []byte("beyond the old end"), diskBytes)
 	if size, err := d.Size(); size != 2*diskBytes || err != nil {
 		t.Errorf("size %d, %v", size, err)
 	}

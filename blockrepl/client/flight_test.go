@@ -15,8 +15,8 @@ func piece(cmd nbdclient.Cmd, off int64) *request {
 // NBD has no order between requests under way, and a lost answer has a change done twice: one that
 // overtook it would be lost.
 func TestOverlappingChangesAreSerialized(t *testing.T) {
-	first, across, behind, beside, read := piece(nbdclient.Write, 0), piece(nbdclient.Zero, 9), piece(nbdclient.Write, 18), piece(nbdclient.Write, 30), piece(nbdclient.Read, 0)
-	f := flight{unsent: []*request{first, across, behind, beside, read}}
+	first, across, later, beside, read := piece(nbdclient.Write, 0), piece(nbdclient.Zero, 9), piece(nbdclient.Write, 18), piece(nbdclient.Write, 30), piece(nbdclient.Read, 0)
+	f := flight{unsent: []*request{first, across, later, beside, read}}
 	now := time.Now()
 	if got := []*request{f.next(now), f.next(now), f.next(now), f.next(now)}; !slices.Equal(got, []*request{first, beside, read, nil}) {
 		t.Errorf("sent are %v", got)
@@ -32,7 +32,7 @@ func TestOverlappingChangesAreSerialized(t *testing.T) {
 		t.Errorf("then %v, %v", a, b)
 	}
 	f.answered(across)
-	if f.next(now) != behind {
+	if f.next(now) != later {
 		t.Error("the last change waits for nothing")
 	}
 }

@@ -45,7 +45,7 @@ func (h directoryHost) Others() []record.ServerID {
 	return h.s.links.Others()
 }
 
-func (h directoryHost) Link(id record.ServerID) (link directory.Link) {
+func (h directoryHost) Link(id record.ServerID) (link directory.LinkState) {
 	if l := h.s.links.To(id); l != nil {
 		link.Session, link.Mute = l.Session(), l.Version() < wire.DirectorySince || !l.Private()
 	}

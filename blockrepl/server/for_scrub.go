@@ -84,7 +84,7 @@ func (a *scrubAdapter) Position() scrub.Position {
 		Epoch: *v.published.epoch.Load(), Whole: v.img != nil && v.published.consistent.Load() && !v.img.Redoing()}
 }
 
-func (a *scrubAdapter) Link(id record.ServerID) scrub.Link {
+func (a *scrubAdapter) Link(id record.ServerID) scrub.Transport {
 	if l := a.v.s.links.To(id); l != nil {
 		return l
 	}
@@ -151,7 +151,7 @@ func (a *scrubAdapter) Busy() bool {
 	return a.read.Swap(total) != total || slices.ContainsFunc(volumes, (*Volume).busy)
 }
 
-func (a *scrubAdapter) Compare(ctx context.Context, l scrub.Link, q *wire.HashQuery) (*wire.ExtentData, error) {
+func (a *scrubAdapter) Compare(ctx context.Context, l scrub.Transport, q *wire.HashQuery) (*wire.ExtentData, error) {
 	id, answer := a.v.transfers.extents.Ask()
 	defer a.v.transfers.extents.Drop(id)
 	q.ID = id

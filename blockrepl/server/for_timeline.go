@@ -210,7 +210,7 @@ func (v travelAdapter) Restream()                 { v.s.links.Restream(peerAdapt
 // travelSince is the first wire version whose servers send and fetch bookmarks.
 const travelSince = 5
 
-func (v travelAdapter) Link(id record.ServerID) travel.Link {
+func (v travelAdapter) Link(id record.ServerID) travel.LinkKind {
 	switch l := v.s.links.To(id); {
 	case l == nil:
 		return 0

@@ -70,7 +70,7 @@ func TestServerRelaysHoursLongCalls(t *testing.T) {
 		began = time.Now()
 		<-door.canceled
 		if took := time.Since(began); took > 2*time.Minute {
-			t.Errorf("the command continued for %v behind the end of the server that asked", took)
+			t.Errorf("the command continued for %v after the end of the server that asked", took)
 		}
 	})
 }

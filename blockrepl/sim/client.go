@@ -39,13 +39,13 @@ type request struct {
 	copies int
 	failed bool // answered with an error
 
-	seq    record.Seq   // lowest number that a copy got on the first line, 0: none
-	behind record.Seq   // for a no-op trim: the number it was ordered after
-	line   *line        // on which it was done
-	floors []record.Seq // reads: for each line, every write answered before has a number up to here
-	before []int64      // reads: for each sector, when the newest write answered before began
-	value  []uint64     // reads: the result
-	mixed  int
+	seq      record.Seq   // lowest number that a copy got on the first line, 0: none
+	afterSeq record.Seq   // for a no-op trim: the number it was ordered after
+	line     *line        // on which it was done
+	floors   []record.Seq // reads: for each line, every write answered before has a number up to here
+	before   []int64      // reads: for each sector, when the newest write answered before began
+	value    []uint64     // reads: the result
+	mixed    int
 }
 
 func (q *request) changes() bool { return q.kind <= reqTrim }

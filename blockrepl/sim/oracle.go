@@ -226,7 +226,7 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 			s.inherits(n, rec.Epoch)
 		}
 		if rec.Seq != last.Seq+1 || rec.Prev != last.Sum {
-			s.fail("numbers dense", "%v stores %d with prev %016x behind %v", n.id, rec.Seq, rec.Prev, last)
+			s.fail("numbers dense", "%v stores %d with prev %016x after %v", n.id, rec.Seq, rec.Prev, last)
 			return
 		}
 		last = rec.Pos()
@@ -288,7 +288,7 @@ func (s *Sim) dropping(n *node, last, base record.Pos) {
 	if l := t.holding(n, base.Seq, base.Sum); l != nil {
 		n.line = l
 		if was != nil && n.journal.os.get(last.Seq) != nil && n.journal.os.hard.Resync == nil && !l.holds(last.Seq, last.Sum) {
-			s.fail("nothing is dropped silently", "%v begins anew behind %v; its journal ended at %v, committed on another line", n.id, base, last)
+			s.fail("nothing is dropped silently", "%v begins anew after %v; its journal ended at %v, committed on another line", n.id, base, last)
 		}
 	}
 }
@@ -322,16 +322,16 @@ func (t *truth) idle(n *node, q *request, p record.Seq) {
 	s, l := t.s, t.shown(n)
 	s.marks.note(ntIdle)
 	if floor := q.floor(l); p < floor || p > l.last() {
-		s.fail("a change without a number has its place", "%v completes request %d behind %d; %d was answered before it began, committed is %d", n.id, q.id, p, floor, l.last())
+		s.fail("a change without a number has its place", "%v completes request %d after %d; %d was answered before it began, committed is %d", n.id, q.id, p, floor, l.last())
 		return
 	}
 	for i := q.lo; i < q.lo+q.n; i++ {
 		if v := l.at(i, p); v != 0 {
-			s.fail("a change without a number changes nothing", "%v completes request %d behind %d, where sector %d is %d", n.id, q.id, p, i, v)
+			s.fail("a change without a number changes nothing", "%v completes request %d after %d, where sector %d is %d", n.id, q.id, p, i, v)
 			return
 		}
 	}
-	q.line, q.behind = l, p
+	q.line, q.afterSeq = l, p
 }
 
 // place returns a completed change's number, or for a no-op the number it follows.
@@ -339,7 +339,7 @@ func (q *request) place() record.Seq {
 	if seq := q.line.seqOf(q); seq != 0 {
 		return seq
 	}
-	return q.behind
+	return q.afterSeq
 }
 
 // answered: a client knows the outcome.

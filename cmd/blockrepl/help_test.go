@@ -104,7 +104,7 @@ func TestHelpFlagWorksInAnyPosition(t *testing.T) {
 		}
 	}
 	if code, _, errs := runHere(t, "promote", "--admin", "unix:"+filepath.Join(t.TempDir(), "none"), "--", "--help"); code == 0 || strings.Contains(errs, "USAGE") {
-		t.Errorf("an argument behind -- is taken for an option: exit %d, %q", code, errs)
+		t.Errorf("an argument after -- is taken for an option: exit %d, %q", code, errs)
 	}
 }
 
@@ -129,7 +129,7 @@ func TestOptionsMayFollowArguments(t *testing.T) {
 		{"promote --admin=x:1 vol0", "promote --admin=x:1 -- vol0"},
 		{"forget vol0 c --admin x:1", "forget --admin x:1 -- vol0 c"},
 		{"forget -- vol0 --admin", "forget vol0 --admin"},
-		{"promote vol0 --dry-run --admin", "promote --dry-run --admin"}, // whose value is missing, and must not be found behind it
+		{"promote vol0 --dry-run --admin", "promote --dry-run --admin"}, // whose value is missing, and must not be found after it
 		{"status", "status"},
 		{"status --watch", "status --watch"},
 		{"promote vol0 --generate-bash-completion", "promote vol0 --generate-bash-completion"},

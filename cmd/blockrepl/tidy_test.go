@@ -19,7 +19,7 @@ import (
 const (
 	module       = "github.com/blockrepl/blockrepl"
 	repository   = "../.."
-	longestFile  = 500 // lines, without tests: two rooms in one beyond it
+	longestFile  = 500 // lines, without tests: a longer file has two jobs
 	longestTests = 1200
 )
 
@@ -250,7 +250,7 @@ func TestTidyFiles(t *testing.T) {
 			limit = longestTests
 		}
 		if n := bytes.Count(text, []byte("\n")); n > limit {
-			t.Errorf("%s has %d lines, at most %d: does it hold two rooms?", path, n, limit)
+			t.Errorf("%s has %d lines, at most %d: does it have two jobs?", path, n, limit)
 		}
 		if m := matchedText.Find(text); m != nil && !strings.HasSuffix(path, "_test.go") {
 			t.Errorf("%s holds %q", path, m)

@@ -83,7 +83,7 @@ func TestEveryKindSurvivesEncodeAndDecode(t *testing.T) {
 			for _, dst := range [][]byte{nil, []byte("before")} {
 				p, err := got.AppendPayload(bytes.Clone(dst))
 				if err != nil || !bytes.Equal(p, append(bytes.Clone(dst), c.want...)) {
-					t.Errorf("AppendPayload behind %d bytes: %d bytes, %v; want %d", len(dst), len(p), err, len(c.want))
+					t.Errorf("AppendPayload after %d bytes: %d bytes, %v; want %d", len(dst), len(p), err, len(c.want))
 				}
 			}
 			if p, err := got.Payload(nil); err != nil || !bytes.Equal(p, c.want) {
@@ -111,14 +111,14 @@ func TestDecodeNextWalksConsecutiveRecords(t *testing.T) {
 	}
 	n := 0
 	for rest := all; len(rest) > 0; n++ {
-		r, behind, err := DecodeNext(rest)
+		r, after, err := DecodeNext(rest)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if r.Seq != Seq(n+1) {
 			t.Errorf("got number %d, want %d", r.Seq, n+1)
 		}
-		rest = behind
+		rest = after
 	}
 	if n != 5 {
 		t.Errorf("got %d records, want 5", n)

@@ -180,7 +180,7 @@ func TestInvalidRepliesAreRefused(t *testing.T) {
 		{"simple", words(proto.MagicSimple, uint32(0), uint64(1)), "simple reply"},
 		{"garbage length", chunk(done, proto.ChunkOffsetData, 1, 1<<31, uint64(512)), "for a read of 8"},
 		{"before the range", data(done, 508, 8), "for a read of 8"},
-		{"behind the range", data(done, 516, 8), "for a read of 8"},
+		{"beyond the range", data(done, 516, 8), "for a read of 8"},
 		{"far away", data(done, 1<<63, 8), "for a read of 8"},
 		{"long hole", chunk(done, proto.ChunkOffsetHole, 1, 12, uint64(512), uint32(1<<31)), "for a read of 8"},
 		{"twice", append(data(0, 512, 8), data(done, 512, 8)...), "for a read of 8"},

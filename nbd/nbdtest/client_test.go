@@ -74,7 +74,7 @@ func TestStrictClientRefusesInvalidReplies(t *testing.T) {
 			append(chunk(0, proto.ChunkOffsetData, 1, at(0, 'd')...), chunk(done, proto.ChunkOffsetData, 1, at(1, 'd')...)...), "DF"},
 		{"status of another context", status, true, chunk(done, proto.ChunkBlockStatus, 1, descriptors(2, 512, 0)...), "context"},
 		{"empty descriptor", status, true, chunk(done, proto.ChunkBlockStatus, 1, descriptors(1, 0, 0)...), "descriptor"},
-		{"descriptor behind the end", status, true, chunk(done, proto.ChunkBlockStatus, 1, descriptors(1, 512, 0, 512, 3)...), "after the end"},
+		{"descriptor beyond the end", status, true, chunk(done, proto.ChunkBlockStatus, 1, descriptors(1, 512, 0, 512, 3)...), "after the end"},
 		{"two for REQ_ONE", Request{Cmd: proto.CmdBlockStatus, Flags: proto.CmdFlagReqOne, Length: 512}, true,
 			chunk(done, proto.ChunkBlockStatus, 1, descriptors(1, 256, 0, 256, 3)...), "REQ_ONE"},
 		{"status without a chunk", status, true, chunk(done, proto.ChunkNone, 1), "without a descriptor"},

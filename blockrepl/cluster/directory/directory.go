@@ -33,20 +33,20 @@ type Options struct {
 type Host interface {
 	// Others returns the other servers of the cluster.
 	Others() []record.ServerID
-	Link(record.ServerID) Link
+	Link(record.ServerID) LinkState
 	// Ask passes a request to Serve on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error)
 	// Go runs f in a goroutine that the server cancels and waits for when it stops.
 	Go(f func(context.Context)) bool
 }
 
-// Link describes the connection to another server.
-type Link struct {
+// LinkState describes the connection to another server.
+type LinkState struct {
 	Session uint64 // 0: down
 	Mute    bool   // it cannot carry the directory
 }
 
-func (l Link) speaks() bool { return l.Session != 0 && !l.Mute }
+func (l LinkState) speaks() bool { return l.Session != 0 && !l.Mute }
 
 // Directory is one server's copy of the cluster's directory. It is safe for concurrent use.
 type Directory struct {

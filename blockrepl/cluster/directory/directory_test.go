@@ -103,10 +103,10 @@ func (n *node) Others() (ids []record.ServerID) {
 	return ids
 }
 
-func (n *node) Link(id record.ServerID) Link {
+func (n *node) Link(id record.ServerID) LinkState {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
-	return Link{Session: n.w.links[[2]record.ServerID{n.id, id}]}
+	return LinkState{Session: n.w.links[[2]record.ServerID{n.id, id}]}
 }
 
 func (n *node) Go(f func(context.Context)) bool {

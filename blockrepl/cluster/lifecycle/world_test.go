@@ -260,7 +260,7 @@ func (h directoryHost) Go(f func(context.Context)) bool {
 	return true
 }
 
-func (h directoryHost) Link(id record.ServerID) (l directory.Link) {
+func (h directoryHost) Link(id record.ServerID) (l directory.LinkState) {
 	h.n.w.mu.Lock()
 	defer h.n.w.mu.Unlock()
 	if to := h.n.w.nodes[id]; id != h.n.id && h.n.run == h.run && to != nil && to.run != nil && to.run.manager != nil {

@@ -72,7 +72,7 @@ func retired(e core.Server) core.Server {
 
 // Lacks reports whether a member has come back with another data directory than the one that had the volume
 // (rule N5). The roster names the new one when that has caught up, except for an asynchronous copy.
-func Lacks(m core.Member, now record.Incarnation) bool {
+func Lacks(m core.Seat, now record.Incarnation) bool {
 	const fixed = 8 // the other bytes change when a server loses records; see saved.Hard.Incarnation
 	return m.Role != roster.Async && !m.Incarnation.IsZero() && !now.IsZero() && [fixed]byte(m.Incarnation[:]) != [fixed]byte(now[:])
 }
@@ -106,7 +106,7 @@ func judgeTable(t *core.Table, name string, self record.ServerID, own record.Inc
 	spent := false
 	for e := range t.All() {
 		if v := e.Volume; v != nil && (v.Name == name || v.Table == name) && v.State != core.New {
-			if i := slices.IndexFunc(v.Members, func(m core.Member) bool { return m.ID == self }); i < 0 {
+			if i := slices.IndexFunc(v.Members, func(m core.Seat) bool { return m.ID == self }); i < 0 {
 				continue
 			} else if !Lacks(v.Members[i], own) {
 				return Table{Await: unheard} // its own catalog knows whether the table is newer than the command

@@ -219,7 +219,7 @@ func (s *Servers) noticeLossLocked() {
 	s.fresh = !s.opt.Directory.Merged()
 	var held []string
 	for _, v := range s.opt.Directory.Table().Volumes(core.Living) {
-		if slices.ContainsFunc(v.Members, func(m core.Member) bool { return m.ID == s.opt.ID && Lacks(m, s.opt.Incarnation) }) {
+		if slices.ContainsFunc(v.Members, func(m core.Seat) bool { return m.ID == s.opt.ID && Lacks(m, s.opt.Incarnation) }) {
 			held = append(held, v.Name)
 		}
 	}

@@ -63,7 +63,7 @@ func TestTableCreatesNoVolumeThatTheDirectoryKnows(t *testing.T) {
 		{"v", core.Removed, now, nil, Table{}},
 	} {
 		v := core.Volume{ID: record.VolumeID{1}, Naming: core.Naming{Name: c.name, State: c.state},
-			Seats: core.Seats{Members: []core.Member{{ID: a, Incarnation: c.held, Role: roster.Copy}}}}
+			Seats: core.Seats{Members: []core.Seat{{ID: a, Incarnation: c.held, Role: roster.Copy}}}}
 		table, _ := new(core.Table).Merge(v.Entry())
 		if got := judgeTable(table, "v", a, now, c.unheard); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%+v: got %+v", c, got)

@@ -92,19 +92,19 @@ type Volume interface {
 	// Others returns all other servers of the cluster.
 	Others() []record.ServerID
 	// Link describes the connection to another server.
-	Link(record.ServerID) Link
+	Link(record.ServerID) LinkKind
 	// Lost reports that no copy has a bookmark. It does not block.
 	Lost(past.Bookmark)
 }
 
-// Link is the kind of connection to another server.
-type Link uint8
+// LinkKind is the kind of connection to another server.
+type LinkKind uint8
 
 // The kinds. Zero means that there is none.
 const (
-	LinkCurrent Link = 1
-	LinkOld     Link = 2 // the server lists its bookmarks, but neither sends nor fetches any
-	LinkPlain   Link = 3 // without TLS it carries no requests
+	LinkCurrent LinkKind = 1
+	LinkOld     LinkKind = 2 // the server lists its bookmarks, but neither sends nor fetches any
+	LinkPlain   LinkKind = 3 // without TLS it carries no requests
 )
 
 // Options configures a Keeper.

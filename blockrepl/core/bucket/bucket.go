@@ -107,7 +107,7 @@ func (b *Bucket) Refund(now time.Duration, a *Account, cost Amount) {
 	}
 }
 
-// Queue adds a request behind the account's others.
+// Queue adds a request after the account's others.
 func (b *Bucket) Queue(now time.Duration, a *Account, r *Request) {
 	b.touch(now, a)
 	if len(a.queue) == 0 {

@@ -29,7 +29,7 @@ func randomEntry(r *rand.Rand) Entry {
 	case 0:
 		v := living(r.IntN(2), word())
 		v.Change, v.State, v.Pending, v.Size = r.Uint64N(2), volumeStates[r.IntN(4)], r.IntN(2) == 0, r.Int64N(3)
-		v.Number, v.Members = r.Uint64N(2), []Member{{ID: record.MustServerID(word())}}
+		v.Number, v.Members = r.Uint64N(2), []Seat{{ID: record.MustServerID(word())}}
 		return v.Entry()
 	case 1:
 		return Server{a, Standing{Change: r.Uint64N(2), State: serverStates[r.IntN(3)]},
@@ -128,7 +128,7 @@ func TestHalfIsNoMajority(t *testing.T) {
 
 func TestOneSideOfASplitBrainCannotDismissTheOthersWitness(t *testing.T) {
 	own := roster.Roster{Members: append(roster.Members(roster.Copy, a), roster.Members(roster.Witness, c)...), InSync: []roster.Server{{ID: a}}}
-	forced := Seats{Members: []Member{{ID: a}, {ID: b}}, Forks: []uint64{7}}
+	forced := Seats{Members: []Seat{{ID: a}, {ID: b}}, Forks: []uint64{7}}
 	if !forced.ForkedFrom(&own, c) {
 		t.Error("a side that has never known the witness makes it a former member")
 	}

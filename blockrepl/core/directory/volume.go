@@ -51,14 +51,14 @@ var volumeStates = []VolumeState{New, Living, Removed, Gone}
 type Seats struct {
 	Epoch   record.Epoch `json:"epoch,omitzero"` // with Number, the roster's version
 	Number  uint64       `json:"number,omitempty"`
-	Members []Member     `json:"members,omitempty"`
+	Members []Seat       `json:"members,omitempty"`
 	// Evicted lists the servers that a move has replaced.
 	Evicted []record.ServerID `json:"evicted,omitempty"`
 	Forks   []uint64          `json:"forks,omitempty"` // the ids of the roster's forks
 }
 
-// Member is a server of a volume.
-type Member struct {
+// Seat is the directory's entry for one member of a volume.
+type Seat struct {
 	ID          record.ServerID    `json:"id"`
 	Incarnation record.Incarnation `json:"incarnation,omitzero"` // of the data directory that has the volume
 	Role        roster.Role        `json:"role"`
@@ -69,7 +69,7 @@ type Member struct {
 func SeatsOf(r *roster.Roster) Seats {
 	s := Seats{Epoch: r.Epoch, Number: r.Number, Evicted: r.Evicted}
 	for _, m := range r.Members {
-		s.Members = append(s.Members, Member{m.ID, m.Incarnation, m.Role, m.Role == roster.Async || !m.Votes && !r.IsZero()})
+		s.Members = append(s.Members, Seat{m.ID, m.Incarnation, m.Role, m.Role == roster.Async || !m.Votes && !r.IsZero()})
 	}
 	for _, f := range r.Forks {
 		s.Forks = append(s.Forks, f.ID)
@@ -90,7 +90,7 @@ func (s Seats) MemberIDs() (ids []record.ServerID) {
 
 // Has reports whether a server is a member.
 func (s Seats) Has(id record.ServerID) bool {
-	return slices.ContainsFunc(s.Members, func(m Member) bool { return m.ID == id })
+	return slices.ContainsFunc(s.Members, func(m Seat) bool { return m.ID == id })
 }
 
 // SameAs reports whether s and o differ at most in their versions.

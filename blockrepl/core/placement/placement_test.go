@@ -54,7 +54,7 @@ func TestChoose(t *testing.T) {
 	}{
 		{"no member twice", "a; b", Request{Members: a, Leaving: "a"}, "b"},
 		{"all tags", "a ssd; b ssd fast; c", Request{Tags: []string{"ssd", "fast"}}, "b"},
-		{"room", "a used=91; b used=90", Request{Bytes: 10}, "b"},
+		{"free space", "a used=91; b used=90", Request{Bytes: 10}, "b"},
 		{"a witness needs no tags or space", "a used=100; b ssd", Request{Tags: []string{"ssd"}, Bytes: 10, Witness: true}, "a b"},
 		{"zone before rack and space", "a zone=n rack=1; b zone=n rack=2; c zone=s rack=1 used=80", Request{Members: a}, "c"},
 		{"rack before space", "a rack=1; b rack=1; c rack=2 used=80", Request{Members: a}, "c"},

@@ -25,12 +25,12 @@ func (r *Replica) changesNothing(rec *record.Record, seen record.Seq) bool {
 }
 
 // completeNoOp completes a no-op that is ordered after the given number.
-func (r *Replica) completeNoOp(op *Op, behind record.Seq) {
+func (r *Replica) completeNoOp(op *Op, after record.Seq) {
 	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
-		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Behind: behind})
+		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Behind: after})
 		return
 	}
-	r.out.Complete = append(r.out.Complete, Completion{Op: op, After: behind})
+	r.out.Complete = append(r.out.Complete, Completion{Op: op, After: after})
 }
 
 // sendZeroes announces which of the following forwards look like no-ops to this slave. A master that does not

@@ -94,7 +94,7 @@ func (s *script) store(n *node, st *saved.Store) {
 		s.say("%v sets aside what is above %d", n.id, st.Cut.Seq)
 	}
 	if st.Reset != nil {
-		s.say("%v begins its journal anew behind %d", n.id, st.Reset.Seq)
+		s.say("%v begins its journal anew after %d", n.id, st.Reset.Seq)
 	}
 	for _, rec := range st.Records {
 		s.say("%v stores %d %v of %v", n.id, rec.Seq, rec.Kind, rec.Epoch)

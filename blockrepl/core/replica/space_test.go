@@ -94,7 +94,7 @@ func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
 		n.step(Submit{[]*Op{op}})
 		c.pass(100 * time.Millisecond)
 		n.mustWait(op)
-		if v := a.r.View(c.now); v.State != health.Suspended || facts(v.Reasons) != "no-room b, 116 of 116 MiB in /srv/b" {
+		if v := a.r.View(c.now); v.State != health.Suspended || facts(v.Reasons) != "no-space b, 116 of 116 MiB in /srv/b" {
 			t.Errorf("a write of 64 KiB on %s waits for space on b; the master is %s: %s", at, v.State, facts(v.Reasons))
 		}
 	}

@@ -34,7 +34,7 @@ func (r *Replica) split(p *peer, g *wire.Greeting) bool {
 		}
 		return false
 	}
-	reason := health.Fact(health.WhyBothWentOn, g.State.Epoch, r.hard.State.Epoch)
+	reason := health.Fact(health.WhyBothContinued, g.State.Epoch, r.hard.State.Epoch)
 	p.sideMaster = g.State.Master()
 	if !p.split {
 		r.warn(NoteSplit, "peer", p.id.String(),
@@ -178,7 +178,7 @@ func (r *Replica) judgeSide() {
 	}
 	// Peers on another side count too, since they cannot be advancing our side without us.
 	if have, need := st.Majority(answered); have < need {
-		r.refuse(id, health.VotesOf(&st.Roster, have, need), health.Because(health.WhySideWentOn))
+		r.refuse(id, health.VotesOf(&st.Roster, have, need), health.Because(health.WhySideContinued))
 		return
 	}
 	r.keepSide(id)

@@ -67,7 +67,7 @@ func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table) {
 // outOfReach returns the names of the volumes that neither this server nor a linked one has. It asks nobody.
 func (d *API) outOfReach() map[string]bool {
 	t, linked := d.server.Directory().Table(), append(d.server.Linked(), d.server.ID())
-	has := func(m directory.Member) bool {
+	has := func(m directory.Seat) bool {
 		e, _ := t.Server(m.ID)
 		return slices.Contains(linked, m.ID) && !membership.Lacks(m, e.Incarnation)
 	}

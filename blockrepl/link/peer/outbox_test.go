@@ -41,7 +41,7 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if c, at = take(); c == nil || !at.paid {
-			t.Fatalf("behind its wait it continues: %t, and has paid: %t", c != nil, at.paid)
+			t.Fatalf("after its wait it continues: %t, and has paid: %t", c != nil, at.paid)
 		}
 
 		o.sent(c, at, 20)
@@ -60,7 +60,7 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.cursors[v].paid || len(o.ready) > 0 {
-			t.Error("the wait before the move counts behind it")
+			t.Error("the wait before the move counts after it")
 		}
 	})
 }
@@ -99,7 +99,7 @@ func TestLinkReleasesALargeScratchBuffer(t *testing.T) {
 			t.Fatal(err)
 		}
 		if cap(flat) > flatMax {
-			t.Errorf("behind %d bytes the link keeps %d", size, cap(flat))
+			t.Errorf("after %d bytes the link keeps %d", size, cap(flat))
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 var errNotWhole = errors.New("its copy is failed, or is not yet following a master")
 
 // Receive handles a peer's message without blocking.
-func (s *Scrubber) Receive(from Link, m *wire.Scrub) {
+func (s *Scrubber) Receive(from Transport, m *wire.Scrub) {
 	if m.Reply {
 		s.replies.Deliver(m.ID, m.Body)
 		return

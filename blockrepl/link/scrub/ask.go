@@ -142,7 +142,7 @@ func (s *Scrubber) ask(ctx context.Context, to record.ServerID, q *request, limi
 	return r, nil
 }
 
-func (s *Scrubber) exchange(ctx context.Context, l Link, q *request) (*reply, error) {
+func (s *Scrubber) exchange(ctx context.Context, l Transport, q *request) (*reply, error) {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return nil, fmt.Errorf("encode request: %w", err)

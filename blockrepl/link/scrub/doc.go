@@ -38,7 +38,7 @@ import (
 type Volume interface {
 	// Position and Link do not block.
 	Position() Position
-	Link(record.ServerID) Link // nil if it is down
+	Link(record.ServerID) Transport // nil if it is down
 
 	Hold() // keeps the image as it is until Release, which must come soon
 	Release()
@@ -63,7 +63,7 @@ type Volume interface {
 	Wall() time.Time
 
 	// Compare and VerifyAt serve copies of 0.2.0: the first sends a query to a master, the second runs verify on a slave.
-	Compare(context.Context, Link, *wire.HashQuery) (*wire.ExtentData, error)
+	Compare(context.Context, Transport, *wire.HashQuery) (*wire.ExtentData, error)
 	VerifyAt(ctx context.Context, id record.ServerID, repair bool) (client.VerifyReport, error)
 }
 
@@ -82,8 +82,8 @@ func (p Position) continues(next Position) bool {
 	return p.Whole && next.Whole && p.Epoch == next.Epoch && p.Resets == next.Resets
 }
 
-// Link is a connection to one peer.
-type Link interface {
+// Transport is a connection to one peer.
+type Transport interface {
 	Peer() record.ServerID
 	Version() uint16
 	Send(tag uint64, msg wire.Message) // never waits

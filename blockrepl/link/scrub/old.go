@@ -23,7 +23,7 @@ const oldBlock = 64 << 10
 
 var errOldSlave = errors.New("it runs 0.2.0, which has no checksums")
 
-func isOld(l Link) bool { return l != nil && l.Version() < wire.SumsSince }
+func isOld(l Transport) bool { return l != nil && l.Version() < wire.SumsSince }
 
 // OldInSync reports whether a copy in sync runs 0.2.0. It may have a block that no repair can get from it.
 func (s *Scrubber) OldInSync() bool {
@@ -31,7 +31,7 @@ func (s *Scrubber) OldInSync() bool {
 	return slices.ContainsFunc(s.othersOf(r), func(id record.ServerID) bool { return r.HasInSync(id) && isOld(s.v.Link(id)) })
 }
 
-func (s *Scrubber) askOld(ctx context.Context, l Link, q *request) (*reply, error) {
+func (s *Scrubber) askOld(ctx context.Context, l Transport, q *request) (*reply, error) {
 	x, before := q.Range, s.v.Position()
 	switch {
 	case l.Peer() != before.Epoch.Server:
@@ -70,7 +70,7 @@ func (s *Scrubber) askOld(ctx context.Context, l Link, q *request) (*reply, erro
 
 // nextDataOfOld is nextData for the master. Without it a scrub would skip every hole of this copy, and vouch for its
 // zeroes.
-func (s *Scrubber) nextDataOfOld(ctx context.Context, l Link, epoch record.Epoch, off int64) (record.Extent, error) {
+func (s *Scrubber) nextDataOfOld(ctx context.Context, l Transport, epoch record.Epoch, off int64) (record.Extent, error) {
 	size := s.img.Size()
 	if l.Version() < wire.HolesSince {
 		return record.Extent{Lo: off, Hi: size}, nil

@@ -37,7 +37,7 @@ func (underOldMaster) Position() Position {
 	return Position{Roster: &roster.Roster{Members: []roster.Member{a, b}}, Epoch: record.Epoch{Counter: 1, Server: master}, Whole: true}
 }
 
-func (underOldMaster) Link(record.ServerID) Link               { return oldLink{} }
+func (underOldMaster) Link(record.ServerID) Transport          { return oldLink{} }
 func (underOldMaster) Reach(context.Context, record.Seq) error { return nil }
 func (underOldMaster) Hold()                                   {}
 func (underOldMaster) Release()                                {}
@@ -49,7 +49,7 @@ func (underOldMaster) Busy() bool                              { return false }
 func (underOldMaster) Wall() time.Time                         { return time.Now() }
 
 // Compare answers as if the slave had only zeroes.
-func (underOldMaster) Compare(_ context.Context, _ Link, q *wire.HashQuery) (*wire.ExtentData, error) {
+func (underOldMaster) Compare(_ context.Context, _ Transport, q *wire.HashQuery) (*wire.ExtentData, error) {
 	m, end := &wire.ExtentData{Offset: q.Offset, Length: q.Length}, q.Offset+q.Length
 	switch covers := q.Offset <= dataAt && dataAt < end; {
 	case q.Block == 0 && covers:
@@ -62,7 +62,7 @@ func (underOldMaster) Compare(_ context.Context, _ Link, q *wire.HashQuery) (*wi
 	return m, nil
 }
 
-type oldLink struct{ Link }
+type oldLink struct{ Transport }
 
 func (oldLink) Peer() record.ServerID { return master }
 func (oldLink) Version() uint16       { return wire.SumsSince - 1 }

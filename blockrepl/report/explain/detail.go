@@ -14,16 +14,16 @@ import (
 // Reason.About[0], and so on; {cause} is the underlying reason.
 var details = map[health.Why]string{
 	// The state of a link, or why it closed.
-	health.WhyNoLinkYet:   "no link yet",
-	health.WhyNewerLink:   "a newer link",
-	health.WhyLinkClosed:  "link closed",
-	health.WhyStops:       "stopping: {0}",
-	health.WhyNoAnswer:    "no answer for {0}",
-	health.WhyMasterQuiet: "the master has been silent for {0}",
-	health.WhyOtherName:   "it calls the volume {0}",
-	health.WhyOtherUUID:   "it holds another volume of this name",
-	health.WhyManyEpochs:  "it claims to know {0} masters",
-	health.WhyBothWentOn:  "split brain: epoch {0} there and epoch {1} here both continued",
+	health.WhyNoLinkYet:     "no link yet",
+	health.WhyNewerLink:     "a newer link",
+	health.WhyLinkClosed:    "link closed",
+	health.WhyStops:         "stopping: {0}",
+	health.WhyNoAnswer:      "no answer for {0}",
+	health.WhyMasterQuiet:   "the master has been silent for {0}",
+	health.WhyOtherName:     "it calls the volume {0}",
+	health.WhyOtherUUID:     "it holds another volume of this name",
+	health.WhyManyEpochs:    "it claims to know {0} masters",
+	health.WhyBothContinued: "split brain: epoch {0} there and epoch {1} here both continued",
 
 	// Why a mastership or a candidacy ended.
 	health.WhyKnowsEpoch:   "server {0} knows a newer master",

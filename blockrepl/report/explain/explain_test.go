@@ -182,7 +182,7 @@ func TestRemoteSentencesNeverSayThisServer(t *testing.T) {
 // Internal details belong in the log and in Facts, not in sentences.
 func TestSentencesUseTheOperatorsTerms(t *testing.T) {
 	// In these a server contradicts itself, which is a mistake of the program; and the split brain has its own page.
-	exempt := []health.Why{health.WhyBothWentOn, health.WhyJoinAbove, health.WhyRecordEpoch, health.WhyRecordPrev}
+	exempt := []health.Why{health.WhyBothContinued, health.WhyJoinAbove, health.WhyRecordEpoch, health.WhyRecordPrev}
 	inner := regexp.MustCompile(`(?i)\b(incarnations?|epochs?|rosters?|sums?|generations?|uuids?)\b`)
 	for _, table := range []map[health.Why]string{reasons, details} {
 		for why, text := range table {

@@ -32,7 +32,7 @@ func TestLostWritesAreSkippedAndLaterOnesJudged(t *testing.T) {
 	h.end(last, "a")
 	read(over.val)
 	if err := h.check(); err == nil {
-		t.Error("a write behind the end of the losses was lost: found nothing wrong")
+		t.Error("a write after the end of the losses was lost: found nothing wrong")
 	}
 }
 

@@ -364,5 +364,5 @@ func (s *schedule) drain(clients *sync.WaitGroup, cancel context.CancelFunc) {
 	}
 	cancel()
 	<-done
-	s.w.await("healthy behind the last write", healthyMax, func() bool { return s.w.healthy(s.w.machines...) })
+	s.w.await("healthy after the last write", healthyMax, func() bool { return s.w.healthy(s.w.machines...) })
 }

@@ -225,7 +225,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	}},
 
 	// Resyncs.
-	{"resync behind the journal's end", model(9), edits{
+	{"resync beyond the journal's end", model(9), edits{
 		{"begin := r.applied", "begin := r.last.Seq"},
 		{"if !ok || base.Seq != r.tables.Applied.AsOf {", "if !ok {"},
 	}},
@@ -241,7 +241,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"drop a tail at a resync", model(30), edits{
 		{"r.hard.Resync != nil || at >= r.last.Seq {", "true {"},
 	}},
-	{"leave behind who is outrun", test("TestSlowServerCatchesUpUnderThrottling"), edits{
+	{"abandon a server that the clients outrun", test("TestSlowServerCatchesUpUnderThrottling"), edits{
 		{"case took == 0:", "case true:"},
 	}},
 

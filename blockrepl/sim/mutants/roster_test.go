@@ -45,7 +45,7 @@ var roster = area{"blockrepl/core/roster", []mutation{
 	{"count a roster before it is accepted", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{
 		{"func (l *Leader) inForce(p *proposal) bool {", "func (l *Leader) inForce(p *proposal) bool {\nreturn true"},
 	}},
-	{"change the set behind who is in it", test("TestChangeIsInForceWhenAllInSyncHaveAcceptedIt"), edits{
+	{"change the set before its members have accepted", test("TestChangeIsInForceWhenAllInSyncHaveAcceptedIt"), edits{
 		{"&& within(p.InSync, p.accepted)", ""},
 	}},
 	{"count who is gone", test("TestNothingCommittedIsLostInAnyOrderOfSteps"), edits{

@@ -72,7 +72,7 @@ func TestNextBaseRepairsChunks(t *testing.T) {
 			w.base()
 			w.base()
 			if c, err := w.up[0].Archive.Verify(t.Context(), true, func(int, int) {}); err != nil || len(c.Damage) != 0 {
-				t.Errorf("verify behind the next base: %+v %v", c, err)
+				t.Errorf("verify after the next base: %+v %v", c, err)
 			}
 			w.newest()
 		})
@@ -97,11 +97,11 @@ func (s *slow) Read(ctx context.Context, p []byte, off int64) (bool, error) {
 
 // Another server resumes an interrupted base and includes the changes since.
 func TestBaseResumesOnAnotherServer(t *testing.T) {
-	t.Run("as it was", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { baseGoesOn(t, false) }) })
-	t.Run("grown", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { baseGoesOn(t, true) }) })
+	t.Run("as it was", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { baseContinues(t, false) }) })
+	t.Run("grown", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { baseContinues(t, true) }) })
 }
 
-func baseGoesOn(t *testing.T, grows bool) {
+func baseContinues(t *testing.T, grows bool) {
 	const chunks = 12
 	w := newWorld(t, 6, nil, newMemoryStore())
 	w.size = chunks*ChunkBytes - 3*512

@@ -11,7 +11,7 @@ import (
 )
 
 // gapWorld returns an archive with records and bases on both sides of a gap.
-func gapWorld(t *testing.T) (w *world, before, behind record.Seq) {
+func gapWorld(t *testing.T) (w *world, before, after record.Seq) {
 	w = newWorld(t, 1, nil, newMemoryStore())
 	w.busy = 0
 	w.writes(10)
@@ -37,16 +37,16 @@ func gapWorld(t *testing.T) (w *world, before, behind record.Seq) {
 
 // A number or time within a gap is refused, and the suggested alternatives are restorable.
 func TestMomentInAGapIsRefused(t *testing.T) {
-	w, before, behind := gapWorld(t)
+	w, before, after := gapWorld(t)
 	a := w.up[0].Archive
-	for n := before; n <= behind; n++ {
+	for n := before; n <= after; n++ {
 		time := w.recs[n-1].Time
 		for how, until := range map[string]Until{
 			"number": func(seq record.Seq, _ int64) bool { return seq <= n },
 			"time":   func(_ record.Seq, at int64) bool { return at <= time },
 		} {
 			p, err := a.Plan(t.Context(), until)
-			if n == before || n == behind {
+			if n == before || n == after {
 				if err != nil {
 					t.Errorf("%s of %d, beside the gap: %v", how, n, err)
 				} else if at, err := p.Restore(t.Context(), new(memory), func(int) {}); err != nil || at.Seq != n {
@@ -54,8 +54,8 @@ func TestMomentInAGapIsRefused(t *testing.T) {
 				}
 				continue
 			}
-			if !errors.Is(err, ErrGap) || !strings.Contains(err.Error(), fmt.Sprintf("--to %d ", before)) || !strings.Contains(err.Error(), fmt.Sprintf("--to %d ", behind)) {
-				t.Errorf("%s of %d, in the gap: %v; want a refusal that names %d and %d", how, n, err, before, behind)
+			if !errors.Is(err, ErrGap) || !strings.Contains(err.Error(), fmt.Sprintf("--to %d ", before)) || !strings.Contains(err.Error(), fmt.Sprintf("--to %d ", after)) {
+				t.Errorf("%s of %d, in the gap: %v; want a refusal that names %d and %d", how, n, err, before, after)
 			}
 		}
 	}
@@ -63,9 +63,9 @@ func TestMomentInAGapIsRefused(t *testing.T) {
 
 // The error for a damaged part names the last moment that does not need it.
 func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
-	w, _, behind := gapWorld(t)
+	w, _, after := gapWorld(t)
 	a := w.up[0].Archive
-	parts, err := a.parts(t.Context(), behind)
+	parts, err := a.parts(t.Context(), after)
 	if err != nil || len(parts) == 0 {
 		t.Fatal(parts, err)
 	}

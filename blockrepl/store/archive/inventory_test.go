@@ -142,7 +142,7 @@ func TestGapsAreDerivedFromTheRecords(t *testing.T) {
 		t.Errorf("with an old head: %s", gap)
 	}
 	if got := w.spans(); len(got) != 2 || got[1][0] != want[1][0] {
-		t.Errorf("behind an old head: %v, want %v and more", got, want)
+		t.Errorf("after an old head: %v, want %v and more", got, want)
 	}
 	w.check()
 }

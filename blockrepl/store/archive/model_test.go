@@ -254,7 +254,7 @@ type memory struct{ b []byte }
 
 func (m *memory) Write(p []byte, off int64) error {
 	if copy(m.b[off:], p) != len(p) {
-		return errors.New("behind the end")
+		return errors.New("beyond the end")
 	}
 	return nil
 }

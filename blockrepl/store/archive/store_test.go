@@ -84,7 +84,7 @@ func TestStoresKeepTheirObjects(t *testing.T) {
 				names = append(names, o.Name)
 				return nil
 			}); err != nil || !slices.Equal(names, []string{"b"}) {
-				t.Errorf("list behind a: %v %v, want b", names, err)
+				t.Errorf("list after a: %v %v, want b", names, err)
 			}
 			names = nil
 			if err := s.List(ctx, "volumes/v", func(o Object) error {
@@ -293,12 +293,12 @@ func TestOneServerAtATimeMakesABase(t *testing.T) {
 	}
 	b, err := a.Lock(ctx, "b")
 	if err != nil {
-		t.Fatalf("b behind a: %v", err)
+		t.Fatalf("b after a: %v", err)
 	}
 	m := a.Store.(*memoryStore)
 	m.time[b.path()] = m.time[b.path()].Add(-lockFor)
 	if _, err := a.Lock(ctx, "c"); err != nil {
-		t.Errorf("c behind b, which had died: %v", err)
+		t.Errorf("c after b, which had died: %v", err)
 	}
 	if err := b.Renew(ctx); err != nil {
 		t.Error(err)

@@ -364,7 +364,7 @@ func TestResizeNeverShowsOldBytes(t *testing.T) {
 				t.Errorf("size is %d, want %d", im.Size(), n)
 			}
 			if err := im.ReadAt(make([]byte, 512), n); !errors.Is(err, ErrRange) {
-				t.Errorf("read behind %d: %v", n, err)
+				t.Errorf("read after %d: %v", n, err)
 			}
 		}
 		model := make([]byte, size)

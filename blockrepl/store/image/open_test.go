@@ -260,7 +260,7 @@ func TestFileKeepsItsBytes(t *testing.T) {
 	replay(model, batch)
 	whole(t, im, model)
 	if len(f.b) != 1000 {
-		t.Errorf("zeroing behind the end made the file %d bytes long", len(f.b))
+		t.Errorf("zeroing beyond the end made the file %d bytes long", len(f.b))
 	}
 }
 
@@ -350,7 +350,7 @@ func TestCallbackRunsBeforeAFileIsCreated(t *testing.T) {
 
 // A device that is not there (not attached, not activated yet, or mistyped) was made: a
 // file in the memory of the host, under the device's name. Everything was healthy, the
-// records were trimmed behind its fsync, and the next boot had none of it.
+// records were trimmed after its fsync, and the next boot had none of it.
 func TestMissingDeviceIsNotCreatedAsAFile(t *testing.T) {
 	name := fmt.Sprintf("blockrepl-test-%d", os.Getpid())
 	path := filepath.Join("/dev", name)
@@ -475,6 +475,6 @@ func TestFileHidesBytesBeyondItsVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := append(bytes.Repeat([]byte{1}, 4096), make([]byte, 4096)...); !bytes.Equal(got, want) {
-		t.Errorf("the grown volume holds % x… behind its old end", got[4096:4104])
+		t.Errorf("the grown volume holds % x… beyond its old end", got[4096:4104])
 	}
 }

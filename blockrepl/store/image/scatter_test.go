@@ -100,7 +100,7 @@ func TestScatteredWritesWaitForSpace(t *testing.T) {
 	applyAndCompare(t, im, make([]byte, size), batch...)
 }
 
-// The trim makes room for the writes on both sides of it.
+// The trim frees space for the writes on both sides of it.
 func TestWritesDoNotOvertakeATrimOnAFullDisk(t *testing.T) {
 	const size = 2 << 20
 	im, model := at(t, Options{Path: tmpfs(t, 1<<20) + "/image", Size: size, Create: true}), make([]byte, size)

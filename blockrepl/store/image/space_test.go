@@ -27,7 +27,7 @@ func left(t *testing.T, im *Image) int64 {
 	t.Helper()
 	r, ok := im.SpaceNeed()
 	if !ok {
-		t.Fatal("Room of an image that nobody uses: not known")
+		t.Fatal("free space of an image that nobody uses: not known")
 	}
 	return r.Left
 }

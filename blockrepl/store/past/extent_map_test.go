@@ -45,11 +45,11 @@ func TestEarliestPieceWins(t *testing.T) {
 		}
 		for e, err := range ascending(&a, at) {
 			if err != nil || e.Lo < at {
-				t.Fatalf("behind byte %d comes one from %d on; %v", at, e.Lo, err)
+				t.Fatalf("after byte %d comes one from %d on; %v", at, e.Lo, err)
 			}
 			for ; at < e.Hi; at++ {
 				if at < e.Lo && plain[at] != 0 || at >= e.Lo && plain[at] != e.Seq {
-					t.Fatalf("behind the others byte %d is answered by %v, want %d", at, e, plain[at])
+					t.Fatalf("after the others byte %d is answered by %v, want %d", at, e, plain[at])
 				}
 			}
 		}

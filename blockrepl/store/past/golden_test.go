@@ -28,7 +28,7 @@ func TestFormatIsStable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if before, got, err := decodeList(b); before != 5 || err != nil || !reflect.DeepEqual(got, list) {
-		t.Errorf("read a list behind %d: %+v, %v", before, got, err)
+		t.Errorf("read a list after %d: %+v, %v", before, got, err)
 	}
 }
 

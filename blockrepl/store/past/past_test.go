@@ -152,7 +152,7 @@ func TestNothingIsKeptWithoutABookmark(t *testing.T) {
 	r.take("a")
 	r.write(0, 8192, 2)
 	if last := r.log.Last().Seq; last != 1 {
-		t.Errorf("%d records are kept of one change behind a bookmark, want 1", last)
+		t.Errorf("%d records are kept of one change after a bookmark, want 1", last)
 	}
 	r.seq++
 	if err := r.Remove("a", r.seq); err != nil {

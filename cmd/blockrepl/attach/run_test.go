@@ -39,7 +39,7 @@ func TestAttachGrowsAMountedDeviceWithoutReconnecting(t *testing.T) {
 		t.Errorf("the device has %d bytes, want 2 MiB", got)
 	}
 	if err := k.write(2<<20 - sectorBytes); err != nil {
-		t.Errorf("write behind the old end: %v", err)
+		t.Errorf("write beyond the old end: %v", err)
 	}
 	if k.sockets != 1 {
 		t.Errorf("the kernel took %d connections, want the first one only", k.sockets)

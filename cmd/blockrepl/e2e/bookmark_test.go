@@ -70,7 +70,7 @@ func TestBackupsAndClonesOfBookmarks(t *testing.T) {
 	tool(t, "cmp", filepath.Join(dir, "tuesday.img"), filepath.Join(dir, "restored.img"))
 
 	command("set", volumeName, "history=24h")
-	// Whether its server is killed while it copies or behind that: the same command ends it.
+	// Whether its server is killed while it copies or after that: the same command ends it.
 	done := make(chan outcome, 1)
 	go func() { done <- slaves[1].command("volume", "clone", volumeName+"@monday", "test") }()
 	c.await(soon, "the clone has begun", func() (bool, string) {

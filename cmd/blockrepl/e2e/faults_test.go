@@ -110,7 +110,7 @@ func TestWritesWaitWhileADiskIsFull(t *testing.T) {
 	t.Parallel()
 	c, disks, h, l := clusterWithSpace(t, setup{})
 	for _, id := range []string{"b", "a"} {
-		// First cut into the reserve but leave room for the numbered records, then take the last byte.
+		// First cut into the reserve but leave space for the numbered records, then take the last byte.
 		full := []string{ballast(t, disks[id], 32<<20)}
 		c.awaitFull(c.server("a"), id)
 		full = append(full, ballast(t, disks[id], 0))

@@ -27,7 +27,7 @@ func (m *machine) attach(device, volume string, flags ...string) {
 		device, strings.Join(slices.Concat([]string{volume}, m.servers, flags), " "))
 }
 
-// endAttach stops it in order. A device that is mounted stays.
+// endAttach stops it gracefully. A device that is mounted stays.
 func (m *machine) endAttach(device string) {
 	m.t.Helper()
 	m.run("pid=$(cat /run/%s.pid); kill $pid; while kill -0 $pid 2>/dev/null; do sleep 0.1; done", device)

@@ -73,7 +73,7 @@ func TestResizeIsOneStepOnAllServers(t *testing.T) {
 		t.Errorf("write the last sector: %v", err)
 	}
 	if err := last.write(24<<20, make([]byte, 512)); err == nil {
-		t.Error("a write behind the end was taken")
+		t.Error("a write beyond the end was taken")
 	}
 	c.ended(l)
 }

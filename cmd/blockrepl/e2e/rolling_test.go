@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// pauseMost is how long a write may take while a server is stopped or started in order. With
+// pauseMost is how long a write may take while a server is stopped gracefully, or started. With
 // peer_timeout = 2s one that is waited for costs that; a busy machine alone costs some of this.
 const pauseMost = 500 * time.Millisecond
 

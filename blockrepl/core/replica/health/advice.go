@@ -46,7 +46,7 @@ const (
 	DoCheck        Do = "check"         // the disk of Servers[0], and the network to it
 	DoCheckDisk    Do = "check-disk"    // of this server
 	DoRepairDisk   Do = "repair-disk"   // of Servers[0], then restart it
-	DoMakeSpace    Do = "make-room"     // on Servers[0], in the file system of Path
+	DoMakeSpace    Do = "make-space"    // on Servers[0], in the file system of Path
 	DoRestore      Do = "restore"       // the lost data of one of Servers
 	DoRestoreImage Do = "restore-image" // the right one of this server
 	DoSwapBack     Do = "swap-back"     // the data directory of Servers[0], which has another one's

@@ -10,16 +10,16 @@ import (
 
 // The state of a link, or why it closed.
 const (
-	WhyNoLinkYet   Why = "no-link-yet"
-	WhyNewerLink   Why = "newer-link"
-	WhyLinkClosed  Why = "link-closed"
-	WhyStops       Why = "stops"        // the peer's text
-	WhyNoAnswer    Why = "no-answer"    // duration
-	WhyMasterQuiet Why = "master-quiet" // duration
-	WhyOtherName   Why = "other-name"   // its name for the volume
-	WhyOtherUUID   Why = "other-uuid"   // its and ours
-	WhyManyEpochs  Why = "many-epochs"  // how many it claims
-	WhyBothWentOn  Why = "both-went-on" // the epochs there and here
+	WhyNoLinkYet     Why = "no-link-yet"
+	WhyNewerLink     Why = "newer-link"
+	WhyLinkClosed    Why = "link-closed"
+	WhyStops         Why = "stops"          // the peer's text
+	WhyNoAnswer      Why = "no-answer"      // duration
+	WhyMasterQuiet   Why = "master-quiet"   // duration
+	WhyOtherName     Why = "other-name"     // its name for the volume
+	WhyOtherUUID     Why = "other-uuid"     // its and ours
+	WhyManyEpochs    Why = "many-epochs"    // how many it claims
+	WhyBothContinued Why = "both-continued" // the epochs there and here
 )
 
 // Why a mastership or a candidacy ended.
@@ -130,7 +130,7 @@ const (
 	WhyCommittedThere Why = "committed-there" // number, server, number
 	WhyHeldMore       Why = "held-more"       // numbers, epoch
 	WhyImageHolds     Why = "image-holds"     // numbers
-	WhyBeginsAfter    Why = "begins-behind"   // epoch, numbers
+	WhyBeginsAfter    Why = "begins-after"    // epoch, numbers
 	WhyInitWrites     Why = "init-writes"     // init is writing the image, or was interrupted
 	WhyInitCreates    Why = "init-creates"
 	WhyImageLacks     Why = "image-lacks" // number

@@ -74,7 +74,7 @@ const (
 	WhyNoProgress  Why = "no-progress"  // Servers[0] acknowledged nothing above Seq, For
 	WhyNotJoined   Why = "not-joined"   // Servers[0] is linked and has not joined, For
 	WhyNoMajority  Why = "no-majority"  // accepts the newest roster
-	WhyNoSpace     Why = "no-room"      // on Servers[0]; Disk, where it is known
+	WhyNoSpace     Why = "no-space"     // on Servers[0]; Disk, where it is known
 	WhyImageHangs  Why = "image-hangs"  // that of Servers[0], at Seq, For
 )
 
@@ -124,33 +124,33 @@ const (
 
 // Why a command is refused. Most kinds above are used for refusals too.
 const (
-	WhyQuoted       Why = "quoted"       // Text: an error, or a peer's message
-	WhyBlank        Why = "blank"        // this server has never had the volume
-	WhyWitness      Why = "witness"      // this server holds no data; Servers do
-	WhyIsMaster     Why = "is-master"    // the command cannot apply to the master, Servers[0]
-	WhyPromoting    Why = "promoting"    // another promotion is under way
-	WhyChanging     Why = "changing"     // the in-sync set
-	WhyHandsOver    Why = "hands-over"   // the master, to Servers[0]
-	WhyEnding       Why = "ending"       // this server's mastership, or it has ended
-	WhyNoMoreEpochs Why = "no-history"   // Seq masterships are recorded, and no more can be
-	WhyNotApplied   Why = "not-applied"  // this server's image can never hold Seq
-	WhyNotElected   Why = "not-elected"  // the next reason explains why
-	WhyNoHandover   Why = "no-handover"  // the master, Servers[0], answers and has not handed over; Text
-	WhyStopFirst    Why = "stop-first"   // Servers[0] still leads and must be stopped first
-	WhyIfItLeads    Why = "if-it-leads"  // Servers[0] must be cut off first
-	WhyNoSplit      Why = "no-split"     // there is no split brain here
-	WhyPartOfSide   Why = "part-of-side" // this server may lack writes of its side; one of Servers has all
-	WhySideWentOn   Why = "side-went-on" // without this server, perhaps
-	WhyNeedsForce   Why = "needs-force"  // to exclude Servers[0]
-	WhyNotMemberOf  Why = "no-member"    // Servers[0] is not among the members, Servers[1:]
-	WhyIsOut        Why = "is-out"       // Servers[0] is not in the in-sync set, Servers[1:]
-	WhyMembersMax   Why = "members-max"  // Seq
-	WhyFewVoters    Why = "few-voters"   // Seq, for the policy majority
-	WhyOneCopy      Why = "one-copy"     // only Servers[0] holds all of the data then
-	WhyNeedsYes     Why = "needs-yes"    // the operator must confirm that
-	WhyOtherVolume  Why = "other-volume" // Servers[0] has one of this name
-	WhyLedAlone     Why = "led-alone"    // Servers[0] was forced to lead in a newer epoch
-	WhyMayCreate    Why = "may-create"   // Servers[0] may be creating the volume
+	WhyQuoted        Why = "quoted"         // Text: an error, or a peer's message
+	WhyBlank         Why = "blank"          // this server has never had the volume
+	WhyWitness       Why = "witness"        // this server holds no data; Servers do
+	WhyIsMaster      Why = "is-master"      // the command cannot apply to the master, Servers[0]
+	WhyPromoting     Why = "promoting"      // another promotion is under way
+	WhyChanging      Why = "changing"       // the in-sync set
+	WhyHandsOver     Why = "hands-over"     // the master, to Servers[0]
+	WhyEnding        Why = "ending"         // this server's mastership, or it has ended
+	WhyNoMoreEpochs  Why = "no-history"     // Seq masterships are recorded, and no more can be
+	WhyNotApplied    Why = "not-applied"    // this server's image can never hold Seq
+	WhyNotElected    Why = "not-elected"    // the next reason explains why
+	WhyNoHandover    Why = "no-handover"    // the master, Servers[0], answers and has not handed over; Text
+	WhyStopFirst     Why = "stop-first"     // Servers[0] still leads and must be stopped first
+	WhyIfItLeads     Why = "if-it-leads"    // Servers[0] must be cut off first
+	WhyNoSplit       Why = "no-split"       // there is no split brain here
+	WhyPartOfSide    Why = "part-of-side"   // this server may lack writes of its side; one of Servers has all
+	WhySideContinued Why = "side-continued" // without this server, perhaps
+	WhyNeedsForce    Why = "needs-force"    // to exclude Servers[0]
+	WhyNotMemberOf   Why = "no-member"      // Servers[0] is not among the members, Servers[1:]
+	WhyIsOut         Why = "is-out"         // Servers[0] is not in the in-sync set, Servers[1:]
+	WhyMembersMax    Why = "members-max"    // Seq
+	WhyFewVoters     Why = "few-voters"     // Seq, for the policy majority
+	WhyOneCopy       Why = "one-copy"       // only Servers[0] holds all of the data then
+	WhyNeedsYes      Why = "needs-yes"      // the operator must confirm that
+	WhyOtherVolume   Why = "other-volume"   // Servers[0] has one of this name
+	WhyLedAlone      Why = "led-alone"      // Servers[0] was forced to lead in a newer epoch
+	WhyMayCreate     Why = "may-create"     // Servers[0] may be creating the volume
 )
 
 // Reasons for and against a promotion.
@@ -162,7 +162,7 @@ const (
 	WhyVowed        Why = "vowed"         // this server, to Servers[0], that it will not be promoted
 	WhyInSync       Why = "in-sync"       // Servers are
 	WhyParted       Why = "parted"        // Servers each continued without the other
-	WhyMayGoOn      Why = "may-go-on"     // another server may have, by the policy continue
+	WhyMayContinue  Why = "may-continue"  // another server may have, by the policy continue
 	WhyMayTakeOver  Why = "may-take-over" // likewise, by the policy majority
 )
 

@@ -209,7 +209,7 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 	case !c.Vow.IsZero() && c.Vow == base.Epoch:
 		ifDead(health.Because(health.WhyVowed, master))
 	case base.OnDegraded == roster.Continue && h.silent:
-		ifDead(gone, health.Because(health.WhyMayGoOn))
+		ifDead(gone, health.Because(health.WhyMayContinue))
 	case h.Have < h.Need && base.OnDegraded == roster.Majority:
 		ifDead(gone, votes, health.Because(health.WhyMayTakeOver))
 	case h.Have < h.Need:
