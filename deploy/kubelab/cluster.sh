@@ -143,7 +143,8 @@ load() {
 	on "$1" "ctr --connect-timeout 2m -n k8s.io images import /lab/$name >/dev/null" && rm "$state/$name"
 }
 
-# new_node NODE [OPTIONS OF kubelet]: the chart's nodes each have a zone of their own.
+# new_node NODE [OPTIONS OF kubelet]: the chart's nodes each have a zone of their own. The two drivers for control
+# groups end pods at different stages of a shutdown, so node2 has systemd's and the others have cgroupfs.
 new_node() {
 	local options=${*:2}
 	ip tuntap add "to-$1" mode tap
@@ -152,6 +153,8 @@ new_node() {
 	power_on "$1"
 	[ "$cache/disk" -nt "$cache/images/blockrepl.tar" ] || load "$1" "$cache/images/blockrepl.tar"
 	if [ "$servers" = hosts ]; then door "$1"; else options+=" --node-labels topology.kubernetes.io/zone=z${1#node}"; fi
+	[ "$1" != node2 ] || on "$1" 'sed -i "/SystemdCgroup/s/false/true/" /etc/containerd/config.toml && systemctl restart containerd &&
+		echo "cgroupDriver: systemd" >>/etc/kubernetes/kubelet.yaml'
 	on "$1" "echo 'OPTIONS=$options' >/etc/default/kubelet; systemctl -q enable --now kubelet && sync"
 	await 600 kubectl wait --for condition=Ready "node/$1"
 }

@@ -31,25 +31,16 @@ await 60 is degraded of data .state
 level=debug
 ! helm get values blockrepl-csi --namespace kube-system | grep -q debug || level=info
 install_chart --set servers.logLevel=$level
+# Kubernetes may begin with the pod of the stopped server, which would leave nothing for an agent to hold back.
+ending() { kubectl -n kube-system get pod -l app.kubernetes.io/component=server -o json | jq -er '.items[] | select(.metadata.deletionTimestamp) | .spec.nodeName'; }
+await 60 ending
+[ "$(ending)" != "$last" ] || kubectl -n kube-system delete "$(ours server node2)" --wait=false >/dev/null
 sleep 30
 is "$before" processes
 start_server "$last"
 timed "the upgrade" rolled_out
 for name in node1 node2; do not grep -qx "$(process $name)" <<<"$before"; done
 writes writer
-
-say "a pod is deleted, while the server of $last is down"
 await 120 whole
-before=$(process node2)
-stop_server KILL "$last"
-await 60 is degraded of data .state
-old=$(ours server node2)
-kubectl -n kube-system delete "$old" --wait=false >/dev/null
-sleep 20
-is "$before" process node2
-start_server "$last"
-kubectl -n kube-system wait --for delete --timeout 5m "$old" >/dev/null
-await 300 whole
-writes writer
 test -e "$state/one-down"
 is "" cat "$state/two-down"
