@@ -160,6 +160,7 @@ func testNodeCondition(t *testing.T, node1, _ *driver) {
 }
 
 // The pod's process outlives every unit, so its file system used to be unmounted after the server had stopped.
+// The command runs in a mount namespace of its own, as under the unit, where it used to kill the services of the host.
 func testShutdown(t *testing.T, node1, _ *driver) {
 	m := node1.machine
 	bystander := m.container(t, "true")
@@ -169,7 +170,7 @@ func testShutdown(t *testing.T, node1, _ *driver) {
 	stop := func(state string) {
 		t.Helper()
 		must(m.script(`mkdir -p /run/fake; printf '#!/bin/sh\necho %s\n' $1 >/run/fake/systemctl; chmod +x /run/fake/systemctl
-			PATH=/run/fake:$PATH blockrepl detach --at-shutdown`, state))(t)
+			PATH=/run/fake:$PATH unshare --mount --propagation slave blockrepl detach --at-shutdown`, state))(t)
 	}
 	stop("running")
 	if check(t, p.write("after a restart of the server")); !m.runs(users[0]) || !m.runs(users[1]) {

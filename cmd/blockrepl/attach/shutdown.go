@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -105,10 +106,14 @@ func (s *stack) add(name string) {
 
 // vacate returns once no file system and no container uses the devices.
 func (s *stack) vacate(ctx context.Context) error {
-	// This comes first because it propagates to the host's services, which have copies of all mounts.
-	for _, dir := range slices.Backward(s.mountPoints(filepath.Join(s.proc, "self"))) {
-		_ = unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // flush notices a mount that remains
+	// A unit's command has a mount namespace of its own even with the prefix +. From there an unmount does not reach the
+	// host, and all the host's processes look like containers.
+	runtime.LockOSThread() // for good: no other goroutine may get this thread
+	s.unmount()
+	if err := s.enterHost(); err != nil {
+		return fmt.Errorf("enter the host's mounts: %w", err)
 	}
+	s.unmount() // before the signals, because it propagates to the host's services, which have copies of all mounts
 	warned := map[int]bool{}
 	for began := time.Now(); ; {
 		users, late := s.containers(), time.Since(began) > shutdownGrace
@@ -130,14 +135,34 @@ func (s *stack) vacate(ctx context.Context) error {
 	}
 }
 
+// enterHost moves the calling thread into the mount namespace of the first process.
+func (s *stack) enterHost() error {
+	host, err := os.Open(filepath.Join(s.proc, "1/ns/mnt"))
+	if err != nil {
+		return err
+	}
+	defer host.Close()
+	if err := unix.Unshare(unix.CLONE_FS); err != nil {
+		return err
+	}
+	return unix.Setns(int(host.Fd()), unix.CLONE_NEWNS)
+}
+
+// unmount removes the devices' mounts from the namespace of the calling thread.
+func (s *stack) unmount() {
+	for _, dir := range slices.Backward(s.mountPoints(filepath.Join(s.proc, "thread-self"))) {
+		_ = unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) // flush notices a mount that remains
+	}
+}
+
 // containers returns the processes in other mount namespaces that have one of the devices mounted or open.
 func (s *stack) containers() (pids []int) {
-	own, _ := os.Readlink(filepath.Join(s.proc, "self/ns/mnt"))
+	own, _ := os.Readlink(filepath.Join(s.proc, "thread-self/ns/mnt"))
 	mounted := map[string]bool{} // by namespace
 	for _, process := range s.processes() {
 		pid, _ := strconv.Atoi(filepath.Base(process))
 		space, err := os.Readlink(filepath.Join(process, "ns/mnt"))
-		if err != nil || space == own || pid <= 1 || pid == s.server {
+		if err != nil || space == own || pid <= 1 || pid == s.server || pid == os.Getpid() {
 			continue
 		}
 		if _, known := mounted[space]; !known {
