@@ -1,5 +1,4 @@
 # With storageCapacity the scheduler knows the free space.
-trap chart EXIT
 chart --set storageCapacity=true
 known() { kubectl -n kube-system get csistoragecapacity -o json | jq -e 'any(.items[]; .storageClassName == "blockrepl" and .capacity)'; }
 await 120 known
