@@ -327,6 +327,8 @@ spec:
             - --admin=unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811
             - --probes=127.0.0.1:10813
             - --purge=false
+            # The servers join one by one, and an early claim must not get fewer copies.
+            - --copies=3
           startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
           readinessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}

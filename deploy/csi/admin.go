@@ -52,7 +52,8 @@ func (c cluster) ping(ctx context.Context) error {
 	defer cancel()
 	body, err := c.admin.Get(ctx, "/healthz")
 	if err != nil {
-		return fmt.Errorf("the server on this node does not answer (%w); start it there: systemctl start blockrepl", err)
+		return fmt.Errorf("the server on this node does not answer (%w); read the log of this node's pod blockrepl-server or, "+
+			"if the server is from a package, start it there: systemctl start blockrepl", err)
 	}
 	return body.Close()
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -18,6 +19,7 @@ type controller struct {
 	csi.UnimplementedGroupControllerServer
 	cluster
 	log       *slog.Logger
+	copies    int // of a class that names none; 0: the servers' default
 	purge     bool
 	condition bool // see condition.go
 	jobs      *jobs
@@ -191,6 +193,7 @@ func (c *controller) GetCapacity(ctx context.Context, q *csi.GetCapacityRequest)
 	if err != nil {
 		return nil, err
 	}
+	p.copies = cmp.Or(p.copies, c.copies)
 	var total, largest int64
 	if within(s.Cluster, q.GetAccessibleTopology()) {
 		total, largest = capacity(s.Servers, &p)

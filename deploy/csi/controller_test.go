@@ -300,3 +300,28 @@ func TestGroupSnapshot(t *testing.T) {
 	r.wantBookmarks(data, 0)
 	r.wantBookmarks(log, 0)
 }
+
+func TestClaimWaitsForTheDefaultNumberOfCopies(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "bc", time.Minute)
+	d := r.startController("c", "--copies=3")
+	for _, zone := range []string{"", "c"} {
+		err := errOf(d.CreateVolume(d.ctx(), (&claim{name: "early", zone: zone}).request()))
+		wantCode(t, "three copies on two servers", err, codes.ResourceExhausted)
+		check(t, wantText(err.Error(), "needs 3 servers"))
+	}
+	if free := must(d.GetCapacity(d.ctx(), &csi.GetCapacityRequest{}))(t).AvailableCapacity; free != 0 {
+		t.Errorf("two servers offer %d bytes for three copies", free)
+	}
+	d.create(claim{name: "single", parameters: map[string]string{"copies": "1"}})
+}
+
+func TestNodeWhoseServerWasRetiredStillGetsVolumes(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abc", time.Minute)
+	d := r.startController("c")
+	await(t, "a is retired", func() error { return errOf(r.admin.Retire(t.Context(), client.RetireRequest{Server: "a"})) })
+	c := d.create(claim{name: "db", parameters: map[string]string{"copies": "1"}})
+	must(d.grant(c, nodeID("a", "returned")))(t)
+	wantCode(t, "a node of another cluster", errOf(d.grant(c, nodeID("z", "stranger"))), codes.NotFound)
+}

@@ -58,6 +58,7 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 		return nil, err
 	}
 	n.origin = originOf(n.parameters, q.GetVolumeContentSource())
+	n.copies = cmp.Or(n.copies, c.copies)
 	v, err := c.jobs.run(ctx, q, n.run)
 	return &csi.CreateVolumeResponse{Volume: v}, err
 }

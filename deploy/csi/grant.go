@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -70,7 +71,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 		server, node, _ := strings.Cut(q.GetNodeId(), "/")
 		writer, token := ownWriter(node), uint64(0)
 		switch {
-		case node == "" || s.server(server).Server == "":
+		case node == "" || s.server(server).Server == "" && !c.retired(ctx, server):
 			return status.Errorf(codes.NotFound, "node %q has no server in cluster %s", q.GetNodeId(), s.Cluster)
 		case a.readOnly:
 		case a.shared && !v.Shared:
@@ -87,6 +88,13 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 		out.PublishContext = map[string]string{volumeKey: v.Name, clientKey: writer, tokenKey: strconv.FormatUint(token, 10)}
 		return err
 	})
+}
+
+// retired reports whether a server was once in the cluster. A node that returns gets a new server, but the orchestrator
+// keeps the node's id until its driver restarts.
+func (c cluster) retired(ctx context.Context, server string) bool {
+	members, _ := c.admin.Membership(ctx) // the orchestrator repeats the call
+	return slices.Contains(members.Retired, server)
 }
 
 // grant returns the token of the node's grant, and first makes one if it has none. It refuses while another node is connected

@@ -33,6 +33,8 @@ OPTIONS:
    --admin ADDR,...          the server's address for commands; the first that answers counts
                              (default: unix:/run/blockrepl/admin.sock,127.0.0.1:10811)
    --nbd ADDR                its address for clients (default: unix:/run/blockrepl/nbd.sock)
+   --copies N                the copies of a class that names none; a claim waits for that many
+                             servers (default: 3, or as many as the cluster has servers)
    --purge                   free a deleted volume's space at once (default: after 7 days)
    --probes HOST:PORT        answer HTTP there: /healthz, and /readyz while the server answers
    --volume-condition        also report health as before CSI 1.13, which Kubernetes 1.34 needs
@@ -55,6 +57,7 @@ type options struct {
 	nbd       client.Addr
 	probes    string // "": none
 	condition bool   // see condition.go
+	copies    int    // 0: the servers' default
 	purge     bool
 	version   bool
 }
@@ -91,11 +94,16 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	flags.StringVar(&o.probes, "probes", "", "")
 	flags.BoolVar(&o.condition, "volume-condition", false, "")
 	flags.StringVar((*string)(&o.nbd), "nbd", "unix:/run/blockrepl/nbd.sock", "")
+	flags.IntVar(&o.copies, "copies", 0, "")
 	flags.BoolVar(&o.purge, "purge", false, "")
 	flags.VisitAll(func(f *flag.Flag) {
 		name := "BLOCKREPL_CSI_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 		if value := getenv(name); value != "" && f.Value.Set(value) != nil {
-			err = fmt.Errorf("%s=%q: want true or false", name, value)
+			want := "true or false"
+			if f.Name == "copies" {
+				want = "a number"
+			}
+			err = fmt.Errorf("%s=%q: want %s", name, value, want)
 		}
 	})
 	flags.BoolVar(&o.version, "version", false, "")
@@ -109,6 +117,8 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	case !isUnix || !strings.HasPrefix(path, "/"):
 		return o, fmt.Errorf("--endpoint %q: want unix:///PATH", *endpoint)
+	case o.copies < 0 || o.copies > copiesMax:
+		return o, fmt.Errorf("--copies %d: want 1 to %d", o.copies, copiesMax)
 	case !o.nbd.Local(): // see attach.Local
 		return o, fmt.Errorf("--nbd %q: want the server on this host, at unix:/PATH or on loopback", o.nbd)
 	}

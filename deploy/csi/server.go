@@ -37,7 +37,7 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 		go func() { failed <- probes.Serve(at) }()
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	c := &controller{cluster: admin, log: log, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log)}
+	c := &controller{cluster: admin, log: log, copies: o.copies, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log)}
 	server := grpc.NewServer(grpc.UnaryInterceptor(intercept(log)))
 	csi.RegisterIdentityServer(server, &identity{cluster: admin})
 	csi.RegisterControllerServer(server, c)

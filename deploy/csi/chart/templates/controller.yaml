@@ -47,6 +47,10 @@ spec:
             - --volume-condition
             {{- end }}
             - --purge={{ .Values.controller.purge }}
+            {{- if include "runsServers" . }}
+            # The servers join one by one, and an early claim must not get fewer copies.
+            - --copies=3
+            {{- end }}
           {{- include "probes" $port | nindent 10 }}
           {{- if $socket }}
           # The socket belongs to the server's user.
