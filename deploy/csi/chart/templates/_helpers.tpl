@@ -49,7 +49,8 @@ resources: {requests: {cpu: 10m, memory: 32Mi}}
 {{- "yes" }}
 {{- else if eq $enabled "auto" }}
 {{- $driver := lookup "apps/v1" "DaemonSet" .Release.Namespace "blockrepl-csi-node" }}
-{{- $servers := lookup "apps/v1" "DaemonSet" .Release.Namespace "blockrepl-server" }}
+{{- /* An upgrade must bring back a DaemonSet that was deleted, or that a failed installation has not created. */}}
+{{- $servers := or (lookup "apps/v1" "DaemonSet" .Release.Namespace "blockrepl-server") (lookup "v1" "ServiceAccount" .Release.Namespace "blockrepl-server") }}
 {{- if and $servers (not $usual) }}
 {{- fail "the chart runs the servers of this release: leave admin and nbd alone, or set servers.enabled=false to stop them" }}
 {{- end }}
