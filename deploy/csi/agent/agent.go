@@ -47,6 +47,7 @@ type agent struct {
 	state   state
 	issued  issued
 	stale   bool                 // the server has not read its present files
+	alone   time.Time            // since when the registry is known to be empty
 	deleted map[string]time.Time // by id: since when a server's node is known to be deleted
 }
 

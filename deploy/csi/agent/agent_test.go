@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -152,6 +153,16 @@ func TestUpgradeWaitsForHealthyVolumesAndReadinessDoesNot(t *testing.T) {
 	c.change(func() { c.rolling = true })
 	a.stops <- syscall.SIGTERM
 	a.awaitLog("the upgrade waits")
+	c.change(func() { c.rolling, c.asked = false, 0 }) // a rollback
+	await(t, "the pod still waits", func() (err error) {
+		c.change(func() {
+			if c.asked < 2 {
+				err = errors.New("it does not ask again")
+			}
+		})
+		return err
+	})
+	c.change(func() { c.rolling = true })
 	a.checkContent()
 	third.start()
 	a.awaitEnd()
@@ -161,8 +172,9 @@ func TestUpgradeWaitsForHealthyVolumesAndReadinessDoesNot(t *testing.T) {
 	b.awaitLog("the upgrade waits")
 	b.stop() // a second signal
 
+	third.awaitServers("a?", "b?", "c")
 	c.change(func() { c.rolling = false })
-	third.stop() // as by an uninstallation
+	third.stop() // as by a shutdown
 }
 
 func TestServerOutlastsTheReleaseOfVolumesAndIsRestartedAfterACrash(t *testing.T) {
@@ -192,9 +204,85 @@ func TestNodeWithAServerOfItsOwnGetsNoSecond(t *testing.T) {
 	if len(c.registry()) > 0 || m.server.Load() != nil {
 		t.Fatal("the agent runs a server")
 	}
-	c.machine("b", 2).start()
+	b := c.machine("b", 2).start()
+	b.awaitLog("node a has a blockrepl server of its own")
+	if len(c.registry()) > 0 {
+		t.Fatal("a node without a server starts a second cluster")
+	}
+	m.deleteNode()
+	b.awaitServers("b")
 	m.awaitLog("the chart runs those of other nodes")
 	if m.probed() == nil {
 		t.Fatal("the pod is ready, although the nodes are in two clusters")
 	}
+}
+
+func TestShortenedGracePeriodEndsTheWaitOfAnUpgrade(t *testing.T) {
+	c := newCluster(t)
+	a, _, third := c.startThree()
+	third.stop()
+	a.awaitVolume(client.StateDegraded, "a", "b", "c")
+	c.change(func() { c.rolling = true })
+	a.stops <- syscall.SIGTERM
+	a.awaitLog("the upgrade waits")
+	c.change(func() { c.expired = true })
+	a.awaitEnd()
+}
+
+func TestNewNodeWaitsForALostRegistryToBeRefilled(t *testing.T) {
+	c := newCluster(t)
+	a := c.machine("a", 1).start()
+	a.awaitServers("a")
+	a.stop()
+	c.change(func() { *c.objects[registryName] = object{version: 1000} })
+	b := c.machine("b", 2)
+	b.o.foundAfter, a.o.foundAfter = time.Hour, time.Hour
+	b.start().awaitLog("no server is registered")
+	if b.server.Load() != nil {
+		t.Fatal("the new node is a cluster of its own")
+	}
+	a.start()
+	b.awaitServers("a", "b")
+}
+
+func TestServerWithARemovedVolumeDoesNotBecomeADoor(t *testing.T) {
+	c := newCluster(t)
+	a, _, third := c.startThree()
+	await(t, "the volume is removed", func() error {
+		list, err := a.admin.Volumes(t.Context())
+		if err != nil || len(list.RemovedOn("c")) > 0 {
+			return err
+		}
+		if len(list.Volumes) > 0 { // an answer may have been late
+			_, err = a.admin.Remove(t.Context(), "data", client.RemoveRequest{})
+		}
+		return fmt.Errorf("c does not keep it (%v)", err)
+	})
+	third.label()
+	third.awaitLog("the server keeps removed volumes")
+	a.awaitServers("a", "b", "c")
+}
+
+func TestDeletedNodeThatStillRunsHoldsUpNoRetirement(t *testing.T) {
+	c := newCluster(t)
+	a, b, third := c.machine("a", 1).start(), c.machine("b", 2).start(), c.machine("c", 3).start()
+	for _, m := range []*machine{a, b, third} {
+		m.awaitServers("a", "b", "c")
+	}
+	a.deleteNode()
+	a.awaitLog("node a is deleted")
+	third.stop()
+	third.deleteNode()
+	b.awaitServers("a", "b")
+}
+
+func TestRunningServerUsesANewCA(t *testing.T) {
+	c := newCluster(t)
+	a, b := c.machine("a", 1).start(), c.machine("b", 2).start()
+	a.awaitServers("a", "b")
+	b.stop()
+	a.awaitServers("a", "b?")
+	c.change(func() { *c.objects[caName] = object{version: 1000} }) // the configuration stays the same
+	b.start()
+	a.awaitServers("a", "b")
 }

@@ -30,6 +30,11 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 			// A server that may be a member of volumes becomes a door only after its drain.
 			next = state{ID: id, Door: !n.stores(a.storageNodes) && (r[id].Node == "" || r[id].Door)}
 		}
+		if a.state.ID == "" && len(r.present()) == 0 {
+			if err := a.checkFirst(ctx); err != nil {
+				return err
+			}
+		}
 		if err := a.checkOwner(ctx, next.ID, r[next.ID].Node); err != nil {
 			return err
 		}
@@ -59,6 +64,27 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 	renewed, err := a.ensureKeys(ctx)
 	a.stale = a.stale || renewed
 	return n, err
+}
+
+// checkFirst returns an error unless this node may start a cluster. Beside an existing one, its server would tell the driver
+// that all volumes are deleted. So it first gives the other agents time to refill a registry that was lost.
+func (a *agent) checkFirst(ctx context.Context) error {
+	other, err := a.api.ownServerNode(ctx, "")
+	if err != nil {
+		return err
+	}
+	if other != "" && other != a.node {
+		return fmt.Errorf("node %s has a blockrepl server of its own, so this pod starts no second cluster. Give this node one too, and delete this pod; "+
+			"or remove the server of that node and its /etc/blockrepl, and delete the pod there. If it has no pod, remove the key %s from the ConfigMap %s",
+			other, ownServerKey, registryName)
+	}
+	if a.alone.IsZero() {
+		a.alone = time.Now()
+	}
+	if time.Since(a.alone) < a.foundAfter {
+		return fmt.Errorf("no server is registered; this node starts a new cluster unless one appears within %v", a.foundAfter)
+	}
+	return nil
 }
 
 // checkOwner returns an error if the server on this disk belongs to another node that still exists. The machine was
@@ -130,6 +156,9 @@ func (a *agent) standAside(ctx context.Context) error {
 	if err == nil && len(servers.present()) > 0 {
 		err = errors.New("this node has a blockrepl server of its own, but the chart runs those of other nodes. " +
 			"Remove that server and /etc/blockrepl, and delete this pod; or give all nodes their own, and set servers.enabled=false")
+	}
+	if err == nil {
+		_, err = a.api.ownServerNode(ctx, a.node)
 	}
 	a.aside.Store(err == nil)
 	return err

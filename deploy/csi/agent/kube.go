@@ -29,6 +29,9 @@ const (
 	daemonSetName = "blockrepl-server"
 )
 
+// ownServerKey is a key of the registry's ConfigMap, too long for an id. It names one node with a server from a package.
+const ownServerKey = "node-with-own-server"
+
 const (
 	accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 	apiWait    = 10 * time.Second
@@ -122,6 +125,10 @@ func (k *kube) node(ctx context.Context, name string) (*node, error) {
 	return n, err
 }
 
+// errDismissed means that the chart is uninstalled, or that this pod's grace period has been over for a minute. Its token
+// ends then, which is the only sign of a grace period that was shortened: kubelet sends no second signal.
+var errDismissed = errors.New("this pod is no longer wanted")
+
 // rollingOut reports whether the DaemonSet is replacing its pods.
 func (k *kube) rollingOut(ctx context.Context) (bool, error) {
 	var set struct {
@@ -132,11 +139,11 @@ func (k *kube) rollingOut(ctx context.Context) (bool, error) {
 		Status struct{ ObservedGeneration, DesiredNumberScheduled, UpdatedNumberScheduled int64 }
 	}
 	err := k.call(ctx, "/apis/apps/v1/namespaces/"+k.namespace+"/daemonsets/"+daemonSetName, nil, &set)
-	if hasCode(err, http.StatusNotFound) || hasCode(err, http.StatusForbidden) || hasCode(err, http.StatusUnauthorized) {
-		return false, nil // the chart is uninstalled
+	if hasCode(err, http.StatusNotFound) || hasCode(err, http.StatusForbidden) || hasCode(err, http.StatusUnauthorized) || set.Metadata.DeletionTimestamp != "" {
+		return false, errDismissed
 	}
 	s := set.Status
-	return set.Metadata.DeletionTimestamp == "" && (s.ObservedGeneration < set.Metadata.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled), err
+	return s.ObservedGeneration < set.Metadata.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled, err
 }
 
 // update reads the data of a ConfigMap or Secret, and stores the changes that edit returns, in which nil deletes a
@@ -175,4 +182,22 @@ func (k *kube) editRegistry(ctx context.Context, edit func(registry) error) (reg
 		return r.changesTo(data), err
 	})
 	return r, err
+}
+
+// ownServerNode returns the node that has recorded a server of its own, or "". It records name first, unless that
+// is "" or the recorded node still exists.
+func (k *kube) ownServerNode(ctx context.Context, name string) (string, error) {
+	var found string
+	_, err := update(ctx, k, "configmaps", registryName, func(data map[string]string) (map[string]any, error) {
+		if found = data[ownServerKey]; found != "" {
+			if n, err := k.node(ctx, found); err != nil || n != nil {
+				return nil, err
+			}
+		}
+		if found = name; name == "" {
+			return nil, nil
+		}
+		return map[string]any{ownServerKey: name}, nil
+	})
+	return found, err
 }

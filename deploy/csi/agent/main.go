@@ -66,6 +66,7 @@ type options struct {
 	hostConfig  string        // the file of a server from a package
 	hostAdmin   client.Addr   // where such a server may listen
 	poll        time.Duration // between two rounds
+	foundAfter  time.Duration // how long the first node waits for signs of an existing cluster
 }
 
 func main() {
@@ -97,7 +98,7 @@ func main() {
 
 func parseOptions(args []string) (o options, err error) {
 	o = options{dir: "/var/lib/blockrepl", runDir: "/run/blockrepl", program: "/usr/local/bin/blockrepl", poll: 5 * time.Second,
-		hostConfig: "/proc/1/root/etc/blockrepl/blockrepl.toml", hostAdmin: client.DefaultAddr}
+		hostConfig: "/proc/1/root/etc/blockrepl/blockrepl.toml", hostAdmin: client.DefaultAddr, foundAfter: 10 * time.Second}
 	// The program is static, so it runs in the host's mounts.
 	o.release = []string{"nsenter", "--mount=/proc/1/ns/mnt", fmt.Sprintf("/proc/%d/root%s", os.Getpid(), o.program), "detach", "--at-shutdown"}
 	flags := flag.NewFlagSet("", flag.ContinueOnError)

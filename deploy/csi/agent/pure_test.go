@@ -133,3 +133,13 @@ func TestChartHasTheAlerts(t *testing.T) {
 		t.Error("the chart's copy of the alerts is outdated: make chart WRITE=write")
 	}
 }
+
+func TestServerIsNotEmptyWhileItIsAMemberOrCutOff(t *testing.T) {
+	for members, empty := range map[string]bool{"b+ c+ d+": true, "aw b+ c+": false, "b+ c+? d+?": false} {
+		s := statusOf(client.StateHealthy, members)
+		s.Servers = append(s.Servers, client.ServerStatus{Server: "a", Answers: true, Draining: true})
+		if err := holdsNothing(s); (err == nil) != empty {
+			t.Errorf("%s: %v", members, err)
+		}
+	}
+}

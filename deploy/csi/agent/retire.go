@@ -14,7 +14,7 @@ import (
 // Comes from: a server that is down, and whose Node is deleted. Does: heals its copies at once, and then retires it.
 // It forces nothing, so a server with the only copy of a volume stays. Goes to: the registry, which marks the id.
 
-// retireDeleted does this on the agent of the lowest linked id.
+// retireDeleted does this on one agent.
 func (a *agent) retireDeleted(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askWait)
 	defer cancel()
@@ -28,7 +28,7 @@ func (a *agent) retireDeleted(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(members.Linked) == 0 || members.Linked[0] != a.state.ID {
+	if len(members.Unlinked) > 0 && !a.leads(ctx, members.Linked) {
 		members.Unlinked = nil
 	}
 	maps.DeleteFunc(a.deleted, func(id string, _ time.Time) bool { return !slices.Contains(members.Unlinked, id) })
@@ -39,6 +39,22 @@ func (a *agent) retireDeleted(ctx context.Context) error {
 		}
 	}
 	return errors.Join(problems...)
+}
+
+// leads reports whether this agent has the lowest of the linked ids whose node exists. The server of a deleted node runs
+// until its machine is switched off, but its agent does nothing.
+func (a *agent) leads(ctx context.Context, linked []string) bool {
+	for _, id := range linked {
+		if id == a.state.ID {
+			return true
+		}
+		if name := a.state.Servers[id].Node; name != "" {
+			if n, err := a.api.node(ctx, name); err != nil || n != nil {
+				return false
+			}
+		}
+	}
+	return false
 }
 
 // retire takes the next step for a server that is down.

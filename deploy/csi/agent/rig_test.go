@@ -98,6 +98,8 @@ type cluster struct {
 	objects map[string]*object
 	rolling bool
 	down    bool
+	expired bool // the token of a pod that asks for the DaemonSet
+	asked   int  // how often the DaemonSet was read
 }
 
 func newCluster(t *testing.T) *cluster {
@@ -125,7 +127,10 @@ func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		code = http.StatusServiceUnavailable
 	case kind == "nodes" && c.nodes[name] != nil:
 		answer = c.nodes[name]
+	case kind == "daemonsets" && c.expired:
+		code = http.StatusUnauthorized
 	case kind == "daemonsets":
+		c.asked++
 		answer = map[string]any{"status": map[string]int{"desiredNumberScheduled": 3, "updatedNumberScheduled": map[bool]int{false: 3}[c.rolling]}}
 	case o == nil:
 		code = http.StatusNotFound
@@ -207,7 +212,7 @@ func (c *cluster) machine(name string, number int, labels ...string) *machine {
 	o.dir = must(os.MkdirTemp(c.dir, ""))(c.t)
 	o.runDir, o.program, o.poll, o.release = filepath.Join(o.dir, "run"), program, pollEvery, []string{"true"}
 	o.hostConfig, o.hostAdmin = filepath.Join(o.dir, "host.toml"), client.Addr("unix:"+filepath.Join(o.dir, "host.sock"))
-	o.port, o.metricsPort = c.port, c.port+1
+	o.port, o.metricsPort, o.foundAfter = c.port, c.port+1, 0
 	m := &machine{t: c.t, c: c, o: o}
 	m.moveTo(number)
 	if len(labels) == 0 {
@@ -215,7 +220,7 @@ func (c *cluster) machine(name string, number int, labels ...string) *machine {
 	}
 	m.label(labels...)
 	c.t.Cleanup(func() {
-		c.change(func() { c.rolling = false })
+		c.change(func() { c.expired = true })
 		m.stop()
 		if text := m.out.String(); c.t.Failed() {
 			c.t.Logf("the end of the log of %s:\n%s", name, text[max(0, len(text)-4000):])

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -38,16 +40,34 @@ func (a *agent) drain(ctx context.Context) error {
 			return err
 		}
 	}
-	left, err := a.admin.Drain(ctx, client.DrainRequest{Server: a.state.ID})
-	if err != nil {
+	if _, err := a.admin.Drain(ctx, client.DrainRequest{Server: a.state.ID}); err != nil {
 		return fmt.Errorf("drain: %w", err)
 	}
-	own, err := a.admin.Status(ctx)
-	if err != nil || len(own.Volumes)+len(left.Moves)+len(left.Silent)+len(left.Removed) > 0 {
+	s, err := a.status(ctx)
+	if err == nil {
+		err = holdsNothing(&s)
+	}
+	if err != nil {
 		return err
 	}
 	a.log.Info("the server holds nothing, and restarts as a door")
 	return a.restartAs(true)
+}
+
+// holdsNothing returns an error while a server that is being drained has a part in a volume, or may have.
+func holdsNothing(s *client.ClusterStatus) error {
+	if err := caughtUp(s); err != nil { // it may not know its volumes
+		return err
+	}
+	member := func(v client.ClusterVolume) bool { return memberOf(&v, s.Server) != nil }
+	if len(s.Volumes) > 0 || slices.ContainsFunc(s.ClusterVolumes, member) {
+		return fmt.Errorf("the server still has volumes; `blockrepl server drain %s` shows their moves", s.Server)
+	}
+	// Only a server that is being drained counts them.
+	if !slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == s.Server && o.Draining && o.Removed == 0 }) {
+		return errors.New("the server keeps removed volumes until they expire; see `blockrepl volume list`")
+	}
+	return nil
 }
 
 // restartAs stops the server. The same round starts it again.

@@ -112,10 +112,9 @@ func (a *agent) awaitTurn(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, a.upgradeWait)
 	defer cancel()
 	for upgrading, silent := false, 0; a.server.Load().running() != nil; {
-		if rolling, err := a.api.rollingOut(ctx); err == nil {
-			upgrading = rolling
-		}
-		if !upgrading {
+		rolling, err := a.api.rollingOut(ctx)
+		// After a rollback this pod counts as up to date, but its server still restarts.
+		if upgrading = upgrading || rolling && err == nil; !upgrading || errors.Is(err, errDismissed) {
 			return
 		}
 		s, err := a.status(ctx)
