@@ -1,4 +1,4 @@
-# Prometheus alerts. "for" leaves room for restarts and promotions.
+# Prometheus alerts. "for" allows time for restarts and promotions.
 # The scrapes' job is called blockrepl.
 groups:
   - name: blockrepl
