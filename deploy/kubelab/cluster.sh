@@ -116,9 +116,9 @@ start_server() {
 	rm -f "$state/$1.down"
 }
 
-# cut_off WHERE, reconnect WHERE: a node, or the server a, b or c.
-cut_off() { touch "$state/$1.cut" && ip link set "to-$1" down; }
-reconnect() { ip link set "to-$1" up && rm "$state/$1.cut"; }
+# cut_off WHERE, reconnect WHERE: a node, or the server a, b or c. A node's driver would not recover from a tap that is down.
+cut_off() { touch "$state/$1.cut" && ip link set "to-$1" nomaster; }
+reconnect() { ip link set "to-$1" master br0 && rm "$state/$1.cut"; }
 
 # power_on NODE: the kernel finds its loader from the folder where it starts; see .ci/kernel.
 power_on() {

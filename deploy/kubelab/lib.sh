@@ -174,13 +174,14 @@ writer='while :; do read t _ </proc/uptime; echo $t | dd of=/data/log oflag=appe
 
 # writes POD: it makes progress, and never had an error. Tells its longest pause since the last call.
 writes() {
-	local before
+	local before times
 	before=$(kubectl logs "$1" | wc -l)
 	more() { [ "$(kubectl logs "$1" | wc -l)" -gt $((before + 2)) ]; }
 	await "${patience:-120}" more "$1"
 	is 0 field "pod/$1" '.status.containerStatuses[0].restartCount'
-	kubectl logs "$1" | tail -n "+${seen:-1}" | awk 'NR > 1 && $1 - last > max { max = $1 - last } { last = $1 } END { printf "   longest pause %.1f s\n", max }'
-	seen=$before
+	times=$(kubectl logs "$1")
+	tail -n "+${seen:-1}" <<<"$times" | awk 'NR > 1 && $1 - last > max { max = $1 - last } { last = $1 } END { printf "   longest pause %.1f s\n", max }'
+	seen=$(wc -l <<<"$times")
 }
 
 # snapshot NAME CLAIM
