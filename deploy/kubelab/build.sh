@@ -110,8 +110,8 @@ e2e() {
 driver() {
 	go mod download -C "$repo"
 	go mod download -C "$repo/deploy/csi"
-	buildah build -q --layers --isolation chroot --pull-never -v "$(go env GOROOT):/usr/local/go:ro" -v "$(go env GOMODCACHE):/go/mod" \
-		-v "$(go env GOCACHE):/go/cache" -f "$containerfile" -t "$image" "$repo" >/dev/null
+	make -s -C "$repo" image IMAGE="$image" BUILDER="buildah --root $cache/containers --runroot $cache/containers-run --storage-driver vfs" \
+		BUILDFLAGS="-q --layers --isolation chroot --pull-never -v $(go env GOROOT):/usr/local/go:ro -v $(go env GOMODCACHE):/go/mod -v $(go env GOCACHE):/go/cache" >/dev/null
 	save "$image"
 	buildah rmi --prune >/dev/null
 	[ "$servers" = chart ] || go build -C "$repo" -trimpath -ldflags '-s -w' -o "$cache/bin/blockrepl" ./cmd/blockrepl
