@@ -97,7 +97,10 @@ door() {
 stop_server() {
 	touch "$state/$2.down"
 	case $servers-$2 in
-	chart-*) on "$2" "agent=\$(pidof blockrepl-agent) && kill -STOP \$agent && kill -$1 \$(pgrep -P \$agent)" ;;
+	chart-*) # The agent's server ignores SIGTERM. Its parent is stopped, so it ends as a zombie.
+		on "$2" "agent=\$(pidof blockrepl-agent) && kill -STOP \$agent && kill -${1/TERM/INT} \$(pgrep -P \$agent)"
+		await 60 on "$2" 'pgrep --runstates Z -P $(pidof blockrepl-agent)'
+		;;
 	hosts-node*) on "$2" "[ $1 = TERM ] || systemctl kill -s $1 blockrepl; systemctl stop blockrepl" ;;
 	*) signal "$1" "$2" ;;
 	esac
