@@ -438,6 +438,12 @@ sub clone_image {
             $optional_copy = sub {
                 eval { finish_clone($scfg, $storeid, $name, $UNLOCKED_COPY_TIME); 1 }
                     or print "$storeid:$name is partly copied; its first use copies the rest\n";
+                # A copy may end just after its command has timed out.
+                eval {
+                    settle_clone($scfg, $storeid, $template, $name)
+                        if !disk($scfg, $storeid, $name)->{partial} && has_bookmark($scfg, $template, $bookmark);
+                    1;
+                } or warn $@;
             };
             return $name;
         }
@@ -450,16 +456,20 @@ sub clone_image {
 # Starts or resumes the copy. Returns the exit status and the error message.
 sub copy_clone {
     my ($scfg, $storeid, $template, $name, $time) = @_;
-    my $bookmark = clone_bookmark($name);
-    my @args = ("$template\@$bookmark", volume($scfg, $storeid, $name), $time ? ('--timeout', $time) : ());
+    my @args = ("$template\@" . clone_bookmark($name), volume($scfg, $storeid, $name), $time ? ('--timeout', $time) : ());
     my ($status, undef, $error) = attempt($scfg, qw(volume clone), @args);
-    if (!$status) {
-        my @settings = map { my $value = setting($scfg, $_); $value ? "$_=$value" : () } qw(bookmarks iops bandwidth);
-        my ($failed, undef, $why) = @settings ? attempt($scfg, 'set', $args[1], @settings) : ();
-        warn $why if $failed;
-        remove_bookmark($scfg, $template, $bookmark);
-    }
+    settle_clone($scfg, $storeid, $template, $name) if !$status;
     return ($status, $error);
+}
+
+# Gives a finished clone the storage's settings, and removes the bookmark from which it was copied.
+sub settle_clone {
+    my ($scfg, $storeid, $template, $name) = @_;
+    my @settings = map { my $value = setting($scfg, $_); $value ? "$_=$value" : () } qw(bookmarks iops bandwidth);
+    my ($failed, undef, $why) = @settings ? attempt($scfg, 'set', volume($scfg, $storeid, $name), @settings) : ();
+    warn $why if $failed;
+    remove_bookmark($scfg, $template, clone_bookmark($name));
+    return;
 }
 
 # Returns the volume from which an unfinished clone is copied, or undef.

@@ -147,9 +147,11 @@ func pveTemplates(d, e *pveNode) {
 	d.refuses("only a template", "clone_image", d.scfg, storageID, disk, 301)
 	base := d.call("create_base", storageID, d.scfg, disk).(string)
 	wantSame(t, "template", e.images(300), "br:base-300-disk-0=1048576")
-	clone := e.call("clone_image", e.scfg, storageID, base, 301).(string)
-	e.io(clone, nil, "read -P 3 0 4k")
-	wantSame(t, "bookmarks of the template", d.bookmarks(base), "")
+	for vmid, how := range map[int]string{301: "locked", 305: "locked_and_late"} {
+		clone := e.call(how, "clone_image", e.scfg, storageID, base, vmid).(string)
+		e.io(clone, nil, "read -P 3 0 4k")
+		wantSame(t, "bookmarks of the template, "+how, d.bookmarks(base), "")
+	}
 
 	// Proxmox waits 10 seconds for the storage's lock, so slow copies run outside it.
 	slow := func(method string, args ...any) {

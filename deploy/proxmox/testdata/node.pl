@@ -37,6 +37,26 @@ sub locked_and_slow {
     return ($result, $held, $wait);
 }
 
+# Calls a method under the storage's lock, where every copy ends just after its command has timed out.
+sub locked_and_late {
+    local $PVE::Tools::INTERCEPT = sub {
+        my @command = @_;
+        return undef if "@command[1, 2]" ne 'volume clone' || !defined($PVE::Storage::Plugin::LOCK_WAIT);
+        local $PVE::Tools::INTERCEPT;
+        PVE::Tools::run_command([@command[0 .. 4], @command[-2, -1]], outfunc => sub { }, errfunc => sub { });
+        return 6;
+    };
+    return locked(@_);
+}
+
+# Calls a method under the storage's lock, as Proxmox does.
+sub locked {
+    my ($method, @args) = @_;
+    ($method) = $method =~ /(\w+)/;
+    my $plugin = 'PVE::Storage::Custom::BlockreplPlugin';
+    return $plugin->cluster_lock_storage('storage', 1, undef, sub { $plugin->$method(@args) });
+}
+
 # Calls a method while the program lists only that bookmark.
 sub with_bookmark {
     my ($bookmark, $method, @args) = @_;
@@ -48,6 +68,8 @@ sub with_bookmark {
 
 my %own = (
     with_bookmark => \&with_bookmark,
+    locked => \&locked,
+    locked_and_late => \&locked_and_late,
     locked_and_slow => \&locked_and_slow,
     qmp => sub { PVE::QemuServer::Monitor::mon_cmd($_[0], $_[1], %{ $_[2] // {} }) },
     configure => sub { $PVE::QemuConfig::CONFIGS{ $_[0] } = $_[1] },
