@@ -94,7 +94,7 @@ func (p *process) stop() {
 	}
 }
 
-// lossy drops what it cannot write. A server whose log has lost its reader would die of SIGPIPE.
+// lossy ignores write errors. Otherwise the server would die of SIGPIPE when its log loses its reader.
 type lossy struct{ io.Writer }
 
 func (w lossy) Write(text []byte) (int, error) {

@@ -28,7 +28,7 @@ type entry struct {
 
 func (e entry) retired() bool { return !e.Retired.IsZero() }
 
-// parseRegistry skips what is not an entry. A server whose entry is damaged registers again.
+// parseRegistry skips keys that hold no valid entry. A server whose entry is damaged registers again.
 func parseRegistry(data map[string]string) registry {
 	r := registry{}
 	for id, text := range data {
