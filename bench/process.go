@@ -57,7 +57,7 @@ type process struct {
 }
 
 // spawn starts a child in its own process group, so that Ctrl-C reaches only bench, which then stops
-// the children in order.
+// the children gracefully.
 func (b *bench) spawn(role string, args ...string) *process {
 	log := must(os.CreateTemp(b.logs, role+"-*.log"))
 	defer log.Close()

@@ -212,7 +212,7 @@ func (c *crasher) crash() {
 	c.steps, c.sure = append(c.steps[:k:k], now), k
 }
 
-// compare verifies that the log is exactly what it was after a step. The trim mark
+// compare verifies that the log is exactly what it was after a step. The begin position
 // may be any that was set before.
 func (c *crasher) compare(want image) {
 	begin := c.l.Begin()

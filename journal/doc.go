@@ -13,7 +13,7 @@
 //
 // The journal never guesses. A flipped bit near the end of a database that was not closed looks like the torn
 // tail of a crash, and pebble drops the rest. The journal cannot detect that; the caller must remember the last
-// number elsewhere (peers, a mark in another file) and compare it with Log.Last. A full disk is refused with
+// number elsewhere (peers, a high-water mark in another file) and compare it with Log.Last. A full disk is refused with
 // ErrNoSpace before pebble runs into it, unless another writer fills it after the ballast is gone.
 //
 // # Shapes
@@ -87,9 +87,9 @@
 //
 // # Trim
 //
-// Trim moves the begin mark at once; keys are deleted by DeleteRange about every MiB while they are still in the
+// Trim moves the begin position at once; keys are deleted by DeleteRange about every MiB while they are still in the
 // memtable, so that the flush drops them and they reach the disk once, in the WAL. Records flushed earlier are
-// freed by Excise, after the mark is durable. Records below the mark are ignored; those that a power cut brings
+// freed by Excise, after that position is durable. Records below it are ignored; those that a power cut brings
 // back are removed when the log is opened. A flushed table holds either one volume's records or only small keys,
 // so that freeing a range deletes whole files. Records are never compacted: a kept record is written twice (WAL
 // and table), and one that is trimmed while still in the memtable only once.

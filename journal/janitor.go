@@ -234,7 +234,7 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 	if len(all) == 0 || j.Err() != nil {
 		return
 	}
-	// Excise is durable at once. The marks that make these ranges garbage must be
+	// Excise is durable at once. The begin positions that make these ranges garbage must be
 	// durable before it, else a crash leaves a log with a hole.
 	if err := j.syncAll(); err != nil {
 		return

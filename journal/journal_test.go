@@ -168,7 +168,7 @@ func TestOutOfSequenceInputIsRefusedWithoutATrace(t *testing.T) {
 		"another past":   {Records: other[2:]},
 		"hole inside":    {Records: []*record.Record{recs[3], recs[5]}},
 		"other volume":   {Records: chain(vol2, recs[2].Pos(), 1, 300)},
-		"draft":          {Records: []*record.Record{record.NewZero(0, 1)}},
+		"unnumbered":     {Records: []*record.Record{record.NewZero(0, 1)}},
 		"reset nowhere":  {Reset: &record.Pos{Sum: 1}},
 		"cut off":        {Cut: &Cut{After: record.Pos{Seq: 9, Sum: 1}}},
 		"cut elsewhere":  {Cut: &Cut{After: record.Pos{Seq: 2, Sum: 1}}},

@@ -98,7 +98,7 @@ func TestOnlyTheSameDurableRecordIsLent(t *testing.T) {
 	}
 }
 
-// Overwriting a lent payload would change an image that is just cloning it, and otherwise cost a copy.
+// Overwriting a lent payload would change an image that is just reflinking it, and otherwise cost a copy.
 func TestLentPayloadIsNeverOverwritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewMem()

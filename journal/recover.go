@@ -12,12 +12,12 @@ import (
 
 // Recovery of a log, in this order:
 //
-//  1. the state: begin mark and segments
+//  1. the state: begin position and segments
 //  2. the last key of the last segment that has one: the log's end
 //  3. of the payloads that were not synced when the journal was last written, the first that
 //     is incomplete ends the log before it; any other incomplete one is damage
 //  4. the last record must be intact; otherwise the end is unknown: *CorruptError
-//  5. the first record must be there and follow the begin mark
+//  5. the first record must be there and follow the begin position
 //  6. the last tailRecords must be intact and chained; damage is listed
 //  7. records outside of begin..end and of the quarantines are garbage: trimmed and
 //     not freed, or brought back by a power cut. The janitor gets those below the

@@ -45,7 +45,7 @@ func (l *Log) trimLocked(upto record.Seq) error {
 	return nil
 }
 
-// deleteTrimmed writes the begin mark and the deletion below it in one unsynced batch. The sooner the
+// deleteTrimmed writes the begin position and the deletion below it in one unsynced batch. The sooner the
 // deletion joins the records in the memtable, the fewer reach a table. Records already in tables are left to
 // the janitor, whose Excise a tombstone would only delay.
 func (l *Log) deleteTrimmed() error {

@@ -348,7 +348,7 @@ func (j *Journal) newBatch(size int) *pebble.Batch {
 	return j.db.NewBatchWithSize(1<<bits.Len(uint(size-1)), pebble.WithMaxRetainedSizeBytes(batchKeptBytes))
 }
 
-// putHead adds the changes from Cut, Reset and a moved begin mark to pb.
+// putHead adds the changes from Cut, Reset and a moved begin position to pb.
 func (s *step) putHead(pb *pebble.Batch) error {
 	if !s.dirty && s.l.exists {
 		return nil

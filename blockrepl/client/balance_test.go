@@ -120,7 +120,7 @@ func TestMoveStopsOnUnexpectedState(t *testing.T) {
 		calls  int
 		want   string
 	}{
-		"in order":         {PromoteReport{Allowed: true, Graceful: true}, nil, 2, ""},
+		"graceful":         {PromoteReport{Allowed: true, Graceful: true}, nil, 2, ""},
 		"already":          {PromoteReport{Allowed: true, Already: true}, nil, 1, ""},
 		"master is silent": {PromoteReport{Allowed: true}, nil, 1, "no longer leads it"},
 		"refused":          {PromoteReport{Reason: "b is not in sync"}, nil, 1, "b is not in sync"},

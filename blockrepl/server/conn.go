@@ -76,7 +76,7 @@ type Write struct {
 	Done func(error)
 
 	// The payload as the record stores it, once Submit has consumed Data; see Payload.
-	drafted bool
+	encoded bool
 	codec   record.Codec
 	stored  []byte
 }
@@ -170,8 +170,8 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 		w.Done(ErrAborted) // Data stays valid, for Payload
 		return
 	}
-	o.Conn, o.Rec = c.id, c.draftOf(w)
-	w.drafted, w.codec, w.stored = true, o.Rec.Codec, o.Rec.StoredPayload()
+	o.Conn, o.Rec = c.id, c.recordOf(w)
+	w.encoded, w.codec, w.stored = true, o.Rec.Codec, o.Rec.StoredPayload()
 	if w.Kind == OpHole {
 		o.ZeroAt, o.imageGen = c.zeroAt(w.Off, w.Len)
 	}
@@ -215,7 +215,7 @@ func (c *Conn) checkWrite(w *Write) error {
 	return nil
 }
 
-func (c *Conn) draftOf(w *Write) *record.Record {
+func (c *Conn) recordOf(w *Write) *record.Record {
 	switch w.Kind {
 	case OpTrim, OpHole:
 		return record.NewTrim(w.Off, w.Len)

@@ -119,7 +119,7 @@ func (c *Conn) attach(fence record.Seq) error {
 // Payload returns the data of a write that ended with ErrAborted, so that it can be submitted elsewhere. It is
 // recovered from the record, which spares every successful write a copy. w must not have been submitted twice.
 func (w *Write) Payload() []byte {
-	if w.Kind != OpWrite || !w.drafted {
+	if w.Kind != OpWrite || !w.encoded {
 		return w.Data
 	}
 	data := record.Alloc(int(w.Len))

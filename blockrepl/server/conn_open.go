@@ -100,8 +100,8 @@ func (c *Conn) settle(ctx context.Context) error {
 	for {
 		if c.info.Token != 0 {
 			masterless, err := askLoop(ctx, v, func() bool {
-				view := v.rep.View(v.s.opt.Clock())
-				return view.State == health.Suspended && !view.Serving && v.rep.SizeStands()
+				status := v.rep.Status(v.s.opt.Clock())
+				return status.State == health.Suspended && !status.Serving && v.rep.SizeStands()
 			})
 			if err != nil || masterless {
 				return err
@@ -115,11 +115,11 @@ func (c *Conn) settle(ctx context.Context) error {
 		if err == nil || ctx.Err() != nil || !late || c.ended() {
 			return err
 		}
-		view, err := v.View(ctx)
+		status, err := v.Status(ctx)
 		if err != nil {
 			return err
 		}
-		switch view.State {
+		switch status.State {
 		case health.Healthy, health.Degraded, health.CatchingUp:
 		default:
 			return nil
@@ -150,12 +150,12 @@ func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, ho
 	case info.Takeover, info.Resumed:
 		return false, "", v.checkToken(ctx, info)
 	}
-	view, err := v.View(ctx)
+	status, err := v.Status(ctx)
 	if err != nil {
 		return false, "", err
 	}
-	if view.Holder != "" && view.Holder != info.Identity {
-		return true, view.Holder, nil
+	if status.Holder != "" && status.Holder != info.Identity {
+		return true, status.Holder, nil
 	}
 	return false, "", v.checkToken(ctx, info)
 }

@@ -12,7 +12,7 @@ func TestServersLearnOfEachOthersDisks(t *testing.T) {
 	c := newCluster(t, 2, patient)
 	c.start(1)
 	c.await(1, "a look at its own disk", func(VolumeStatus) bool {
-		v, err := c.vol(1).View(t.Context())
+		v, err := c.vol(1).Status(t.Context())
 		return err == nil && v.Disk.Need > 0
 	})
 	r := wire.NewReader(c.dialAs(1, "a"))

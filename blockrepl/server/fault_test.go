@@ -425,7 +425,7 @@ func TestFailedImageReadGetsNoReply(t *testing.T) {
 	}
 }
 
-// The mark of a resync says which extents the image has. They are gone with it.
+// The saved state of a resync says which extents the image has. They are gone with it.
 func TestImageLostDuringAResyncIsCopiedInFull(t *testing.T) {
 	for name, found := range map[string]int{"empty": 0, "another one": testSize} {
 		t.Run(name, func(t *testing.T) {

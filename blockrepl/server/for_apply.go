@@ -14,9 +14,9 @@ type applyAdapter struct{ v *Volume }
 
 func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
 
-func (a applyAdapter) Mark(k datadir.HighWaterMark, lower bool) {
+func (a applyAdapter) SetHighWater(k datadir.HighWaterMark, lower bool) {
 	if id := a.v.published.uuid.Load(); id != nil { // without a uuid there is nothing to lose
-		a.v.s.data.Marks.Set(*id, k, lower)
+		a.v.s.data.HighWater.Set(*id, k, lower)
 	}
 }
 
@@ -58,17 +58,17 @@ func (v *Volume) newPipeline(start *saved.Start) {
 		Image: v.img, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.past, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
 		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
 	})
-	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Clones: v.clones})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks})
 }
 
-// clones reports whether the image takes large writes from the journal without copying them.
-func (v *Volume) clones() bool { return v.img != nil && v.img.Clones() }
+// reflinks reports whether the image takes large writes from the journal without copying them.
+func (v *Volume) reflinks() bool { return v.img != nil && v.img.Reflinks() }
 
 // wouldClone reports whether a write is worth keeping uncompressed, so that it can be cloned. This server
 // decides for all, and assumes that their disks are like its own. With an asynchronous copy it prefers to
 // spare the network.
 func (v *Volume) wouldClone(off, n int64) bool {
-	return v.s.journal.Lends(off, n) && v.clones() && !v.published.hasAsync.Load()
+	return v.s.journal.Lends(off, n) && v.reflinks() && !v.published.hasAsync.Load()
 }
 
 // records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.

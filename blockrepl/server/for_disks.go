@@ -328,8 +328,8 @@ func (c diskCopy) Health() disks.Health {
 }
 
 func (c diskCopy) InSync(ctx context.Context) bool {
-	view, err := c.v.ViewSoon(ctx)
-	return err == nil && c.v.published.consistent.Load() && view.Resync == nil && (view.State == health.Healthy || view.State == health.Degraded)
+	status, err := c.v.StatusSoon(ctx)
+	return err == nil && c.v.published.consistent.Load() && status.Resync == nil && (status.State == health.Healthy || status.State == health.Degraded)
 }
 
 // Close is like replaceWitness: the successor must see everything that the volume has stored.

@@ -165,7 +165,7 @@ func (s *Server) sharesInData(v *Volume, path string) bool {
 	if !s.opt.Pool.IsZero() || !v.pool().IsZero() {
 		return v.pool() == s.opt.Pool
 	}
-	return image.CanClone(v.opt.Image, filepath.Dir(path)) == nil
+	return image.CanReflink(v.opt.Image, filepath.Dir(path)) == nil
 }
 
 // draftServer implements draft.Server.

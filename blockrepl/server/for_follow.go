@@ -56,19 +56,19 @@ type followVolume struct{ healVolume }
 
 func (v followVolume) Committed() record.Seq { return v.published.committed() }
 
-func (v followVolume) Look(ctx context.Context) (replica.View, []writers.Entry, record.Seq, error) {
-	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
+func (v followVolume) Look(ctx context.Context) (replica.Status, []writers.Entry, record.Seq, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	type look struct {
-		view     replica.View
+		status   replica.Status
 		attached []writers.Entry
 		newest   record.Seq
 	}
 	l, err := askLoop(ctx, v.Volume, func() look {
 		attached, newest := v.rep.Attachments()
-		return look{v.rep.View(v.s.opt.Clock()), attached, newest}
+		return look{v.rep.Status(v.s.opt.Clock()), attached, newest}
 	})
-	return l.view, l.attached, l.newest, err
+	return l.status, l.attached, l.newest, err
 }
 
 // Settings returns those of the newest roster that this server has accepted. It does not block.

@@ -321,7 +321,7 @@ func (h healStorage) Prepare(_ context.Context, volume record.VolumeID, disk str
 	t := &spareImage{v: v, disk: disk, handle: disks.Spare(fmt.Sprintf("%s.%.8s", v.opt.Image, volume))}
 	o := image.Options{Path: t.handle, Size: v.img.Size(), Create: true}
 	if !s.opt.WriteTwice {
-		o.CloneFrom = s.opt.recordsDir()
+		o.ReflinkFrom = s.opt.recordsDir()
 	}
 	err := s.lifecycle.RemoveImage(t.handle)
 	if err == nil {

@@ -349,8 +349,8 @@ func (h lifecycleServer) end(which func() *Volume, then func(lifecycle.Life)) bo
 			defer close(done)
 			v.stop(true)
 			s.links.Forget(peerAdapter{v})
-			view := v.rep.View(s.opt.Clock()) // its loop has ended
-			then(v.life(&view))
+			status := v.rep.Status(s.opt.Clock()) // its loop has ended
+			then(v.life(&status))
 		})
 		return nil
 	})
@@ -366,7 +366,7 @@ func (s *Server) dropRecords(id record.VolumeID) error {
 	if err := datadir.DropRecords(s.journal, id); err != nil {
 		return err
 	}
-	s.data.Marks.Drop(id)
+	s.data.HighWater.Drop(id)
 	return s.data.Sums.Remove(id)
 }
 
@@ -395,17 +395,17 @@ func (i lifecycleVolume) Entry() datadir.Entry {
 }
 
 func (i lifecycleVolume) Life(ctx context.Context) (lifecycle.Life, error) {
-	view, err := i.v.ViewSoon(ctx)
-	return i.v.life(&view), err
+	status, err := i.v.StatusSoon(ctx)
+	return i.v.life(&status), err
 }
 
-func (v *Volume) life(view *replica.View) lifecycle.Life {
+func (v *Volume) life(status *replica.Status) lifecycle.Life {
 	return lifecycle.Life{
-		Blank:   view.Blank,
-		Born:    !view.Blank && (v.witness || view.Committed > 0),
-		Unborn:  view.Committed == 0 && view.Last <= 1, // there is at most the record of its first epoch
-		Usable:  !view.Blank && view.Committed > 0 && (view.State == health.Healthy || view.State == health.Degraded),
-		Members: view.Config.MemberIDs(), Master: view.Config.Master(),
+		Blank:   status.Blank,
+		Born:    !status.Blank && (v.witness || status.Committed > 0),
+		Unborn:  status.Committed == 0 && status.Last <= 1, // there is at most the record of its first epoch
+		Usable:  !status.Blank && status.Committed > 0 && (status.State == health.Healthy || status.State == health.Degraded),
+		Members: status.Config.MemberIDs(), Master: status.Config.Master(),
 	}
 }
 
@@ -458,23 +458,23 @@ func (v *Volume) Invite(ctx context.Context, id record.ServerID, role roster.Rol
 }
 
 func (v *Volume) invite(ctx context.Context, id record.ServerID, role roster.Role, byOperator bool) error {
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
 	e := lifecycleVolume{v}.Entry()
-	e.Placement.Tags = view.Config.Tags // they select its disk
+	e.Placement.Tags = status.Config.Tags // they select its disk
 	if v.inDataDir() {
 		e.Image = "" // after a rename, Image is a path in this server's data directory
 	}
-	if m, _ := view.Config.Member(id); m.Role == roster.Witness && role != roster.Witness {
+	if m, _ := status.Config.Member(id); m.Role == roster.Witness && role != roster.Witness {
 		sized := e
-		sized.Size = max(view.Size, view.Config.Size)
+		sized.Size = max(status.Size, status.Config.Size)
 		if err := v.s.lifecycle.CheckWitness(ctx, sized, id, byOperator); err != nil {
 			return err
 		}
 	}
-	return v.s.lifecycle.Invite(ctx, e, &view.Config.Roster, id, role)
+	return v.s.lifecycle.Invite(ctx, e, &status.Config.Roster, id, role)
 }
 
 func (h lifecycleServer) Incarnation(id record.ServerID) record.Incarnation {

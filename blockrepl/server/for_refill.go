@@ -45,7 +45,7 @@ func (v *Volume) connectSelf(ctx context.Context, info ClientInfo) (*Conn, error
 }
 
 // AttachSelf opens a connection and takes the volume over at once. It returns ErrAborted if a rival has attached
-// with generation fence or a later one; see writers.Mark.
+// with generation fence or a later one; see writers.MarkPayload.
 func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, fence record.Seq) (*Conn, error) {
 	c, err := v.connectSelf(ctx, ClientInfo{Identity: identity, Token: token, Takeover: true})
 	if err != nil {
@@ -69,7 +69,7 @@ func (v *Volume) AwaitRelease(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, v.s.opt.PeerTimeout)
 	defer cancel()
 	for {
-		if view, err := v.View(ctx); err != nil || !isRefill(view.Holder) || !clock.Sleep(ctx, releasePoll) {
+		if status, err := v.Status(ctx); err != nil || !isRefill(status.Holder) || !clock.Sleep(ctx, releasePoll) {
 			return
 		}
 	}
@@ -178,7 +178,7 @@ type Loader interface {
 // Init sets the volume's initial content. mode is client.InitKeep, InitZero or InitCopy; only
 // the last uses from. A volume that does not exist yet is then created on this server alone.
 func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client.InitReport, err error) {
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return out, err
 	}
@@ -189,14 +189,14 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 		return out, fmt.Errorf("%w: another init is under way", replica.ErrRefused)
 	}
 	defer v.initializing.Store(false)
-	if !view.Blank && mode == client.InitCopy {
+	if !status.Blank && mode == client.InitCopy {
 		if err := from.LoadVolume(ctx); err != nil {
 			return out, err
 		}
 		return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.Size(), Existed: true}, nil
 	}
-	if !view.Blank {
-		return out, fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, view.Epoch)
+	if !status.Blank {
+		return out, fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, status.Epoch)
 	}
 	defer v.in.post(replica.InitEnd{}) // even if only the reply to InitStart was lost
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id} }); err != nil {

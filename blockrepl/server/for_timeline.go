@@ -187,7 +187,7 @@ func (v *Volume) newTravels() travels {
 
 // borrowPosition answers a lookup below the journal's start. The loop calls it.
 func (v *Volume) borrowPosition(seq record.Seq) {
-	v.travels.borrower.Position(seq, v.rep.View(v.s.opt.Clock()).First, func(pos record.Pos, err error) {
+	v.travels.borrower.Position(seq, v.rep.Status(v.s.opt.Clock()).First, func(pos record.Pos, err error) {
 		if err != nil {
 			v.logr.Debug("records cannot be borrowed", "seq", seq+1, "err", err)
 		}

@@ -40,7 +40,7 @@ func settle(b *testing.B, v *Volume) {
 	}
 }
 
-func mark(b *testing.B, v *Volume, name string, keep time.Duration) {
+func takeBookmark(b *testing.B, v *Volume, name string, keep time.Duration) {
 	if _, err := v.Command(b.Context(), func(id uint64) replica.Event {
 		return replica.Bookmark{ID: id, Bookmark: writers.Bookmark{Name: name, Keep: keep}}
 	}); err != nil {
@@ -49,10 +49,10 @@ func mark(b *testing.B, v *Volume, name string, keep time.Duration) {
 	settle(b, v)
 }
 
-// BenchmarkWriteBehindBookmark is BenchmarkWrite where each block is overwritten for the first time since a
+// BenchmarkWriteAfterBookmark is BenchmarkWrite where each block is overwritten for the first time since a
 // bookmark, as far as N is at most 65,536; with history the records stay, too. The time ends when all is in the
 // image of the master.
-func BenchmarkWriteBehindBookmark(b *testing.B) {
+func BenchmarkWriteAfterBookmark(b *testing.B) {
 	for _, servers := range []int{1, 2} {
 		for _, what := range []string{"none", "bookmark", "history"} {
 			b.Run(fmt.Sprintf("servers=%d/%s", servers, what), func(b *testing.B) {
@@ -60,9 +60,9 @@ func BenchmarkWriteBehindBookmark(b *testing.B) {
 				fill(b, conn)
 				switch what {
 				case "bookmark":
-					mark(b, conn.v, "noon", 0)
+					takeBookmark(b, conn.v, "noon", 0)
 				case "history":
-					mark(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
+					takeBookmark(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
 				}
 				order := rand.New(rand.NewPCG(4, 4)).Perm(pastBytes / 4096)
 				b.SetBytes(4096)
@@ -88,7 +88,7 @@ func BenchmarkReadPast(b *testing.B) {
 		b.Run("replaced="+replaced.name, func(b *testing.B) {
 			conn := benchCluster(b, 1)
 			fill(b, conn)
-			mark(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
+			takeBookmark(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
 			order := make([]int, pastBytes/replaced.block)
 			for i := range order {
 				order[i] = i

@@ -134,8 +134,8 @@ func TestFoundersWithoutTheirDisksCreateNothing(t *testing.T) {
 		c.kill(2)
 		time.Sleep(lifecycle.BirthTimeout / 2)
 		for i := range 2 {
-			if view, err := c.has(i, "vol1").View(t.Context()); err != nil || !view.Blank {
-				t.Errorf("server %d is in epoch %v: %v", i, view.Epoch, err)
+			if status, err := c.has(i, "vol1").Status(t.Context()); err != nil || !status.Blank {
+				t.Errorf("server %d is in epoch %v: %v", i, status.Epoch, err)
 			}
 		}
 	})

@@ -202,7 +202,7 @@ func (v *Volume) isCreated() bool {
 // sizeKnown reports whether the volume's size is known. After a restart it is not until the redo ends, which may
 // include a resize.
 func (v *Volume) sizeKnown() bool {
-	return v.rep.StaleReadable() || v.rep.View(v.s.opt.Clock()).Resync != nil
+	return v.rep.StaleReadable() || v.rep.Status(v.s.opt.Clock()).Resync != nil
 }
 
 func (v *Volume) carryOut(e *replica.Effects) {

@@ -138,7 +138,7 @@ func (f lineWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// awaitWithB waits until a has gone on without c, and b has all that there is: for a moment
+// awaitWithB waits until a has continued without c, and b has all that there is: for a moment
 // a may have continued without b, too.
 func (c *cluster) awaitWithB() {
 	c.t.Helper()
@@ -230,8 +230,8 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 	})
 }
 
-// The marks may not cover the records lost with a damaged end yet.
-func TestDamagedJournalEndIsNoticedWithoutMarks(t *testing.T) {
+// The high-water marks may not cover the records lost with a damaged end yet.
+func TestDamagedJournalEndIsNoticedWithoutHighWaterMarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)

@@ -34,12 +34,12 @@ func (v *Volume) Traffic() (read, written, resynced uint64) {
 	return read, written, v.transfers.answerer.Sent()
 }
 
-// Cloned returns the bytes that the image took from the journal without writing them again.
-func (v *Volume) Cloned() uint64 {
+// Reflinked returns the bytes that the image took from the journal without writing them again.
+func (v *Volume) Reflinked() uint64 {
 	if v.img == nil {
 		return 0
 	}
-	return uint64(v.img.Cloned())
+	return uint64(v.img.Reflinked())
 }
 
 // Requests returns the number of completed reads and changes of local clients.

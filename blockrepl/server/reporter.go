@@ -150,18 +150,18 @@ func (r *reporter) emitStall() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), sweepEvery/2)
 	defer cancel()
-	view, err := v.View(ctx)
+	status, err := v.Status(ctx)
 	if err != nil { // retry at the next sweep
 		w.recheck.Store(true)
 		return
 	}
-	if _, member := view.Config.Member(view.Self); view.Blank || v.witness || !member {
+	if _, member := status.Config.Member(status.Self); status.Blank || v.witness || !member {
 		return
 	}
 	now := v.s.opt.Clock()
-	if view.State != health.Suspended {
+	if status.State != health.Suspended {
 		if w.reported {
-			v.emit(waitEvent(&view, client.EventWaitOver, "go", "writes continue", nil))
+			v.emit(waitEvent(&status, client.EventWaitOver, "go", "writes continue", nil))
 		}
 		w.since, w.reported = 0, false
 		return
@@ -172,21 +172,21 @@ func (r *reporter) emitStall() {
 	}
 	if !w.reported && now.Sub(w.since) > 2*v.s.opt.PeerTimeout {
 		w.reported = true
-		reason, next := explain.View(&view, nil)
+		reason, next := explain.Status(&status, nil)
 		text := "writes wait: " + reason
-		if view.Role != wire.RoleMaster { // the master may be writing without this server
-			text = "clients of server " + view.Self.String() + " wait: " + reason
+		if status.Role != wire.RoleMaster { // the master may be writing without this server
+			text = "clients of server " + status.Self.String() + " wait: " + reason
 		}
-		v.emit(waitEvent(&view, client.EventWaiting, "wait", text, map[string]string{"reason": reason, "next": next}))
+		v.emit(waitEvent(&status, client.EventWaiting, "wait", text, map[string]string{"reason": reason, "next": next}))
 	}
 }
 
 // waitEvent builds a stall event. A slave marks it as second-hand if a live in-sync peer has a lower id, so
 // that one server reports a stall without a master.
-func waitEvent(view *replica.View, kind client.EventKind, value, text string, args map[string]string) client.StateChange {
-	e := client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventWaiting, Args: args, Fact: view.Config.UUID.String() + " writes=" + value}
-	for _, p := range view.Peers {
-		if view.Role != wire.RoleMaster && p.InSync && p.State == health.Live && p.Server.Compare(view.Self) < 0 {
+func waitEvent(status *replica.Status, kind client.EventKind, value, text string, args map[string]string) client.StateChange {
+	e := client.StateChange{Kind: kind, Text: text, Warn: kind == client.EventWaiting, Args: args, Fact: status.Config.UUID.String() + " writes=" + value}
+	for _, p := range status.Peers {
+		if status.Role != wire.RoleMaster && p.InSync && p.State == health.Live && p.Server.Compare(status.Self) < 0 {
 			e.Heard = true
 		}
 	}

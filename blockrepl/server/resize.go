@@ -42,16 +42,16 @@ type SizeAnswer struct {
 // peer_timeout counts as uncertain.
 func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) {
 	answers := []SizeAnswer{{SizeAnswer: v.holds(size), Server: v.s.opt.ID}}
-	view, err := v.viewAfterExclusions(ctx)
+	status, err := v.statusAfterExclusions(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.s.opt.PeerTimeout)
 	defer cancel()
 	var asked []func() SizeAnswer
-	for _, m := range view.Config.Members {
+	for _, m := range status.Config.Members {
 		if m.ID != v.s.opt.ID && m.Role != roster.Witness {
-			asked = append(asked, v.askSizeOf(ctx, &view, m.ID, size))
+			asked = append(asked, v.askSizeOf(ctx, &status, m.ID, size))
 		}
 	}
 	for _, answer := range asked {
@@ -60,15 +60,15 @@ func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) 
 	return answers, nil
 }
 
-// viewAfterExclusions returns the view once the in-sync servers without a link are excluded, if the policy does that
+// statusAfterExclusions returns the status once the in-sync servers without a link are excluded, if the policy does that
 // within a few peer timeouts. A resize would have to wait as long for its commit.
-func (v *Volume) viewAfterExclusions(ctx context.Context) (replica.View, error) {
+func (v *Volume) statusAfterExclusions(ctx context.Context) (replica.Status, error) {
 	unlinked := func(s roster.Server) bool { return s.ID != v.s.opt.ID && v.s.links.To(s.ID) == nil }
 	for began := v.s.opt.Clock(); ; {
-		view, err := v.ViewSoon(ctx)
-		if err != nil || view.Config.OnDegraded == roster.Suspend || !slices.ContainsFunc(view.Config.InSync, unlinked) ||
+		status, err := v.StatusSoon(ctx)
+		if err != nil || status.Config.OnDegraded == roster.Suspend || !slices.ContainsFunc(status.Config.InSync, unlinked) ||
 			v.s.opt.Clock().Sub(began) > exclusionTimeouts*v.s.opt.PeerTimeout || !clock.Sleep(ctx, linkPoll) {
-			return view, err
+			return status, err
 		}
 	}
 }
@@ -78,26 +78,26 @@ const exclusionTimeouts = 3
 
 // growsWithout reports whether the volume may grow although a member does not answer: writes do not wait for that
 // member, and a majority runs. A device does not grow by itself, so only the operator can vouch for an absent one.
-func (v *Volume) growsWithout(view *replica.View, id record.ServerID) bool {
+func (v *Volume) growsWithout(status *replica.Status, id record.ServerID) bool {
 	var silent []record.ServerID
-	for _, m := range view.Config.Members {
+	for _, m := range status.Config.Members {
 		if m.ID == id || m.ID != v.s.opt.ID && v.s.links.To(m.ID) == nil {
 			silent = append(silent, m.ID)
 		}
 	}
-	return !view.Config.HasInSync(id) && roster.CanFound(view.Config.Members, silent) && !lifecycle.IsDevice(v.opt.Image)
+	return !status.Config.HasInSync(id) && roster.CanFound(status.Config.Members, silent) && !lifecycle.IsDevice(v.opt.Image)
 }
 
 // askSizeOf sends a query and returns a function that waits for the answer. A slave without a link to a member
 // that the volume needs refers the operator to the master, even with force, since the master may have one.
-func (v *Volume) askSizeOf(ctx context.Context, view *replica.View, id record.ServerID, size int64) func() SizeAnswer {
-	absent := v.growsWithout(view, id)
+func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id record.ServerID, size int64) func() SizeAnswer {
+	absent := v.growsWithout(status, id)
 	unknown := func(why string) SizeAnswer { return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id, absent} }
 	l := v.s.links.To(id)
 	switch {
-	case l == nil && view.Role != wire.RoleMaster && !absent:
+	case l == nil && status.Role != wire.RoleMaster && !absent:
 		return func() SizeAnswer {
-			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", view.Config.Master())}, id, false}
+			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", status.Config.Master())}, id, false}
 		}
 	case l == nil:
 		return func() SizeAnswer { return unknown("there is no link to it, bring it back") }

@@ -43,11 +43,11 @@ import (
 // other servers.
 //
 //	NewServer   checks the options; touches nothing
-//	Start       1 lock, identity, marks   2 journal   3 disks, images, volumes
+//	Start       1 lock, identity, high-water marks   2 journal   3 disks, images, volumes
 //	            4 volumes run   5 free space is watched   6 links
 //	Stop        1 handover, while everything runs   2 clients are sent away
 //	            3 images are applied and fsynced    4 links end   5 volumes end
-//	            6 marks, journal, lock
+//	            6 high-water marks, journal, lock
 //
 // A Server is started once. Stop may be called repeatedly, at any time and from any goroutine.
 type Server struct {
@@ -90,7 +90,7 @@ type Server struct {
 	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
 	onPartial    atomic.Pointer[PartialFunc]  // nil until OnPartial
 
-	background  sync.WaitGroup // marks, the space watcher and image reopening
+	background  sync.WaitGroup // high-water marks, the space watcher and image reopening
 	quit        context.CancelFunc
 	running     context.Context    // for background work that may open or add volumes
 	stopRunning context.CancelFunc // cancels it; nil before Start
@@ -162,7 +162,7 @@ func (s *Server) start(ctx context.Context) error {
 	run, cancel := context.WithCancel(context.Background())
 	s.quit = cancel
 	s.running, s.stopRunning = context.WithCancel(run)
-	s.background.Go(func() { s.data.Marks.Run(run) })
+	s.background.Go(func() { s.data.HighWater.Run(run) })
 	s.background.Go(func() { s.space.Run(run) })
 	for _, v := range s.all() {
 		v.start()

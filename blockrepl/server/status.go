@@ -20,7 +20,7 @@ import (
 )
 
 // Comes from: this server's disks, clients and links. Does: collects facts that the state machine lacks or
-// learns late. Goes to: package admin, which combines them with the View into the status.
+// learns late. Goes to: package admin, which combines them with the replica's Status.
 
 // ErrBadRequest marks an invalid request; a retry cannot succeed.
 var ErrBadRequest = lifecycle.ErrBadRequest
@@ -28,14 +28,14 @@ var ErrBadRequest = lifecycle.ErrBadRequest
 // ErrNotFound means that a volume, record or quarantine does not exist.
 var ErrNotFound = lifecycle.ErrNotFound
 
-// viewTimeout bounds ViewSoon.
-const viewTimeout = 2 * time.Second
+// statusTimeout bounds StatusSoon.
+const statusTimeout = 2 * time.Second
 
-// ViewSoon is View with a short timeout, so that commands respond even if the loop hangs.
-func (v *Volume) ViewSoon(ctx context.Context) (replica.View, error) {
-	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
+// StatusSoon is Status with a short timeout, so that commands respond even if the loop hangs.
+func (v *Volume) StatusSoon(ctx context.Context) (replica.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	return v.View(ctx)
+	return v.Status(ctx)
 }
 
 // Local is a volume's status outside the state machine. It is available even if the loop hangs.
@@ -64,7 +64,7 @@ type Local struct {
 	Bookmarks        *client.BookmarkStatus // nil unless this server lacks a named bookmark
 	BookmarkFindings []travel.Finding
 
-	Counters map[string]uint64 // in addition to the View's
+	Counters map[string]uint64 // in addition to those of replica.Status
 }
 
 // Unreadable describes read errors of an image that the volume depends on.
@@ -126,8 +126,8 @@ func (cs *clients) status() []client.ClientStatus {
 }
 
 // Lag returns the age of the oldest record that peer p lacks.
-func (v *Volume) Lag(p *replica.PeerView, view *replica.View) time.Duration {
-	return v.lag(p, view.Hangs)
+func (v *Volume) Lag(p *replica.PeerStatus, status *replica.Status) time.Duration {
+	return v.lag(p, status.Hangs)
 }
 
 // Journal is the volume's journal, nil until the volume has one.
@@ -178,7 +178,7 @@ type lacked struct {
 
 // lag returns the age of the oldest record that p lacks, or a lower bound if that has been trimmed. It
 // returns 0 if p is current or the age is unknown. If hangs is set, the journal is not read.
-func (v *Volume) lag(p *replica.PeerView, hangs bool) time.Duration {
+func (v *Volume) lag(p *replica.PeerStatus, hangs bool) time.Duration {
 	log := v.log.Load()
 	if p.LagRecords == 0 || log == nil {
 		return 0

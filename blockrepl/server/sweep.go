@@ -106,7 +106,7 @@ func (cs *clients) detectClash() {
 		cs.clash.Store(found)
 		return
 	}
-	if view, err := cs.v.ViewSoon(context.Background()); err != nil || view.Config.Shared {
+	if status, err := cs.v.StatusSoon(context.Background()); err != nil || status.Config.Shared {
 		return
 	}
 	cs.clash.Store(found)

@@ -28,17 +28,17 @@ const acceptIdentity = InitIdentity
 
 // Verify scrubs all copies now.
 func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report client.VerifyReport, err error) {
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	switch {
 	case err != nil:
 		return report, err
 	case v.img == nil:
 		return report, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
-	case !view.Serving && (view.Role != wire.RoleSlave || view.Resync != nil || view.Committed == 0 || view.Config.Master() == view.Self):
-		why, _ := explain.View(&view, nil)
+	case !status.Serving && (status.Role != wire.RoleSlave || status.Resync != nil || status.Committed == 0 || status.Config.Master() == status.Self):
+		why, _ := explain.Status(&status, nil)
 		return report, fmt.Errorf("%w: this server does not follow a master now: %s", replica.ErrRefused, why)
 	}
-	choice, err := choiceOf(q, &view)
+	choice, err := choiceOf(q, &status)
 	if err != nil {
 		return report, err
 	}
@@ -58,24 +58,24 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 }
 
 // choiceOf returns the copy that the operator has chosen as the right one, if any.
-func choiceOf(q client.VerifyRequest, view *replica.View) (repair.Choice, error) {
-	copies, name := copiesOf(&view.Config.Roster), cmp.Or(q.Accept, q.From)
+func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, error) {
+	copies, name := copiesOf(&status.Config.Roster), cmp.Or(q.Accept, q.From)
 	i := slices.IndexFunc(copies, func(id record.ServerID) bool { return id.String() == name })
 	switch {
 	case q.Accept != "" && q.From != "":
 		return repair.Choice{}, fmt.Errorf("%w: use either --accept or --from", ErrBadRequest)
 	case name != "" && i < 0:
-		return repair.Choice{}, fmt.Errorf("%w: server %s has no copy of volume %s; the copies are on %s", ErrBadRequest, name, view.Name, roster.Names(copies))
-	case q.Accept != "" && copies[i] != view.Self:
+		return repair.Choice{}, fmt.Errorf("%w: server %s has no copy of volume %s; the copies are on %s", ErrBadRequest, name, status.Name, roster.Names(copies))
+	case q.Accept != "" && copies[i] != status.Self:
 		return repair.Choice{}, fmt.Errorf("%w: only server %s can accept its image: add --server %[2]s", ErrBadRequest, name)
 	case q.Accept != "":
-		return repair.Choice{Server: view.Self, Always: true}, nil
+		return repair.Choice{Server: status.Self, Always: true}, nil
 	case q.From != "" && !q.Repair:
 		return repair.Choice{}, fmt.Errorf("%w: --from overwrites other copies, so it needs --repair", ErrBadRequest)
 	case q.From != "":
 		return repair.Choice{Server: copies[i]}, nil
-	case q.Repair && len(copies) == 2 && !view.Serving: // two copies have no majority, and this chooses the master
-		return repair.Choice{Server: view.Config.Master()}, nil
+	case q.Repair && len(copies) == 2 && !status.Serving: // two copies have no majority, and this chooses the master
+		return repair.Choice{Server: status.Config.Master()}, nil
 	}
 	return repair.Choice{}, nil
 }

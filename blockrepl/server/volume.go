@@ -154,7 +154,7 @@ func bareVolume(s *Server, opt VolumeOptions) *Volume {
 func (v *Volume) assemble(saved saved.Start) {
 	s, opt := v.s, &v.opt
 	v.ring.Budget = s.ring
-	s.data.Marks.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
+	s.data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
 	v.timeline, v.travels = v.newTimeline(), v.newTravels()
@@ -285,11 +285,11 @@ func (v *Volume) fail(what string, err error) {
 	})
 }
 
-// View returns a snapshot of the state machine.
-func (v *Volume) View(ctx context.Context) (replica.View, error) {
-	view, err := askLoop(ctx, v, func() replica.View { return v.rep.View(v.s.opt.Clock()) })
-	view.Name = v.Name()
-	return view, err
+// Status returns the state machine's status.
+func (v *Volume) Status(ctx context.Context) (replica.Status, error) {
+	status, err := askLoop(ctx, v, func() replica.Status { return v.rep.Status(v.s.opt.Clock()) })
+	status.Name = v.Name()
+	return status, err
 }
 
 // askLoop runs f on the volume's loop and returns its result.
@@ -311,7 +311,7 @@ func askLoop[T any](ctx context.Context, v *Volume, f func() T) (answer T, err e
 // ErrStopped means that the server is stopping or has stopped.
 var ErrStopped = apply.ErrStopped
 
-// Members returns the servers that the volume was opened with. View has the current ones.
+// Members returns the servers that the volume was opened with. Status has the current ones.
 func (v *Volume) Members() []record.ServerID { return v.opt.all() }
 
 // Exported reports whether clients may open the volume here. Witnesses and removed members have no copy.
@@ -357,7 +357,7 @@ func (v *Volume) drain(ctx context.Context) {
 	// Two rounds ensure that ImageSynced was processed and its Store queued. The committer waits for the
 	// Store on close.
 	for range 2 {
-		if _, err := v.View(ctx); err != nil {
+		if _, err := v.Status(ctx); err != nil {
 			return
 		}
 	}

@@ -104,7 +104,7 @@ func (i lifecycleVolume) Uses(name string) bool {
 }
 
 func (i lifecycleVolume) HasWriterAt(ctx context.Context, server record.ServerID) bool {
-	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	list, err := askLoop(ctx, i.v, i.v.rep.Attached)
 	return err != nil || slices.ContainsFunc(list, func(e writers.Entry) bool { return e.Server == server })

@@ -19,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: newVolume. Does: reads a volume's journal, marks and image, and decides whether to trust them.
+// Comes from: newVolume. Does: reads a volume's journal, high-water marks and image, and decides whether to trust them.
 // Goes to: the state machine, as saved.Start.
 
 // opener is one attempt to open a volume's files.
@@ -68,7 +68,7 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	return start, nil
 }
 
-// load reads the saved state and checks it against the marks.
+// load reads the saved state and checks it against the high-water marks.
 func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	if log == nil {
 		// A volume has no uuid until it is created.
@@ -95,7 +95,7 @@ func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
 	}
 	v.log.Store(log)
 	v.published.uuid.Store(&start.Hard.State.UUID)
-	start.DistrustReason = v.s.data.Marks.Forgotten(log, &start)
+	start.DistrustReason = v.s.data.HighWater.Forgotten(log, &start)
 	if start.DistrustReason != "" && !v.retried {
 		v.logr.Warn("this server forgot what it had acknowledged; it must be resynced", "reason", start.DistrustReason)
 	}
@@ -124,8 +124,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	o := image.Options{Path: v.opt.Image, Size: size, Create: true, Grow: expect.Grow, Mend: v.mendRead, OnDamage: v.onDamage}
 	if !v.s.opt.WriteTwice {
-		o.CloneFrom = v.s.opt.recordsDir()
-		o.OnCloneRefused = func(err error) {
+		o.ReflinkFrom = v.s.opt.recordsDir()
+		o.OnReflinkRefused = func(err error) {
 			v.logr.Warn("the file system refuses to clone; large writes go to the disk twice until the server restarts", "err", err)
 		}
 	}

@@ -26,7 +26,7 @@ func Advises(next []health.Advice, do ...health.Do) bool {
 }
 
 // Restarts reports whether v advises restarting its own server.
-func Restarts(v *replica.View) bool {
+func Restarts(v *replica.Status) bool {
 	return slices.ContainsFunc(v.Next, func(a health.Advice) bool {
 		switch a.Do {
 		case health.DoFindRecord, health.DoRestoreImage, health.DoConfigure, health.DoUnconfigure:
@@ -39,4 +39,4 @@ func Restarts(v *replica.View) bool {
 }
 
 // Serves reports whether the volume serves clients, in which case any advice is optional.
-func Serves(v *replica.View) bool { return v.State == health.Healthy || v.State == health.Degraded }
+func Serves(v *replica.Status) bool { return v.State == health.Healthy || v.State == health.Degraded }

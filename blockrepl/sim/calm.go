@@ -20,7 +20,7 @@ import (
 func (o *operator) act(s *Sim) {
 	s.at(int64(operatorLook), event{what: evOperator})
 	for _, n := range s.nodes { // try a repair before any exclusion
-		if n.up && n.rep.View(n.now()).State == health.FailedHere {
+		if n.up && n.rep.Status(n.now()).State == health.FailedHere {
 			if n.failed++; n.needsRecord() && n.failed > 2 && o.instead(s, n) {
 				return // restarting it does not help
 			}
@@ -46,12 +46,12 @@ func (o *operator) act(s *Sim) {
 		if !n.up {
 			continue
 		}
-		v := n.rep.View(n.now())
+		v := n.rep.Status(n.now())
 		d := &o.advised[n.i]
 		if o.takeBack(s, n, &v) {
 			return
 		}
-		if _, next := explain.View(&v, nil); next == "" || Serves(&v) || next != d.next {
+		if _, next := explain.Status(&v, nil); next == "" || Serves(&v) || next != d.next {
 			*d = advised{next: next}
 			continue
 		}
@@ -67,7 +67,7 @@ func (o *operator) act(s *Sim) {
 
 // takeBack follows advice to cut a probation short: sometimes, or always if the server was excluded as slow,
 // since with the model's short timeouts it may never pass.
-func (o *operator) takeBack(s *Sim, n *node, v *replica.View) bool {
+func (o *operator) takeBack(s *Sim, n *node, v *replica.Status) bool {
 	if !Advises(v.Next, health.DoTakeBack) {
 		return false
 	}
@@ -77,7 +77,7 @@ func (o *operator) takeBack(s *Sim, n *node, v *replica.View) bool {
 	}
 	o.next++
 	server := Commands(v.Next)[0].Servers[0]
-	s.marks.note(ntUndone)
+	s.coverage.note(ntUndone)
 	n.stopped.lefts[index(server)] = 0
 	s.logf(n.i, "forget %v --undo", server)
 	n.post(replica.Forget{ID: o.next, Server: server, Undo: true})
@@ -85,8 +85,8 @@ func (o *operator) takeBack(s *Sim, n *node, v *replica.View) bool {
 }
 
 // obey follows the advice in v.
-func (o *operator) obey(s *Sim, n *node, v *replica.View) {
-	why, next := explain.View(v, nil)
+func (o *operator) obey(s *Sim, n *node, v *replica.Status) {
+	why, next := explain.Status(v, nil)
 	s.logf(n.i, "status: %v, %s; next: %s", v.State, why, next)
 	o.next++
 	list := Commands(v.Next)
@@ -99,7 +99,7 @@ func (o *operator) obey(s *Sim, n *node, v *replica.View) {
 		m.ailed++
 	}
 	if m != nil && (len(list) == 0 || m.ailed%3 == 0 || stop || s.dice.oper.IntN(2) == 0) {
-		s.marks.note(ntRepaired)
+		s.coverage.note(ntRepaired)
 		s.logf(m.i, "is repaired")
 		s.crash(m, false)
 		s.at(0, event{what: evStart, n: m.i})
@@ -109,7 +109,7 @@ func (o *operator) obey(s *Sim, n *node, v *replica.View) {
 		return
 	}
 	if s.prof.policy == roster.Majority {
-		s.marks.note(ntAided)
+		s.coverage.note(ntAided)
 		if !s.prof.careless && s.unharmed() {
 			s.fail("a majority needs no operator", "%v: %s; next: %s", n.id, why, next)
 			return
@@ -165,7 +165,7 @@ func (s *Sim) where(n *node, a *health.Advice, turn int) *node {
 			if !m.up || m.broken() || m.witness() {
 				continue
 			}
-			if v := m.rep.View(m.now()); v.Last > last {
+			if v := m.rep.Status(m.now()); v.Last > last {
 				n, last = m, v.Last
 			}
 		}
@@ -183,7 +183,7 @@ func (s *Sim) where(n *node, a *health.Advice, turn int) *node {
 }
 
 // ailing returns the server that v advises repairing, or nil.
-func (s *Sim) ailing(v *replica.View) *node {
+func (s *Sim) ailing(v *replica.Status) *node {
 	for _, a := range v.Next {
 		id := v.Self
 		switch a.Do {
@@ -252,12 +252,12 @@ func (s *Sim) unharmed() bool {
 func (s *Sim) noMaster() bool {
 	st, _ := s.newest()
 	m := s.nodes[index(st.Master())]
-	return !m.up || m.rep.View(m.now()).Role != wire.RoleMaster
+	return !m.up || m.rep.Status(m.now()).Role != wire.RoleMaster
 }
 
 // leads reports whether a server other than n acts as master, even with a hung disk.
 func (s *Sim) leads(n *node) bool {
-	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.up && m.rep.View(m.now()).Role == wire.RoleMaster })
+	return slices.ContainsFunc(s.nodes, func(m *node) bool { return m != n && m.up && m.rep.Status(m.now()).Role == wire.RoleMaster })
 }
 
 // better reports whether n is not in sync and another server is, with everything.
@@ -299,7 +299,7 @@ func (s *Sim) healthy() bool {
 		}
 	}
 	for _, n := range s.nodes {
-		v := n.rep.View(n.now())
+		v := n.rep.Status(n.now())
 		if v.State != health.Healthy || v.Last != l.last() && !n.witness() {
 			return false
 		}
@@ -325,8 +325,8 @@ func (s *Sim) done() bool {
 				s.logf(n.i, "is down")
 				continue
 			}
-			v := n.rep.View(n.now())
-			why, next := explain.View(&v, nil)
+			v := n.rep.Status(n.now())
+			why, next := explain.Status(&v, nil)
 			s.logf(n.i, "%v: %s; next: %s", v.State, why, next)
 			s.logf(n.i, "role %v, epoch %v, state %v", v.Role, v.Epoch, v.Config)
 			s.logf(n.i, "last %v, committed %v, applied %v, durable %v", v.Last, v.Committed, v.Applied, v.Durable)
@@ -368,8 +368,8 @@ func (s *Sim) final() {
 		}
 		n.image.evict(n, true)
 		s.whole(n, "at the end")
-		if n.rep.View(n.now()).Counters["records_refused"] > 0 {
-			s.marks.note(ntStarved)
+		if n.rep.Status(n.now()).Counters["records_refused"] > 0 {
+			s.coverage.note(ntStarved)
 		}
 		if what := s.left(n); what != "" {
 			s.fail("memory is bounded", "nothing is under way, and %v holds %s", n.id, what)

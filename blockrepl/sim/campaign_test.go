@@ -34,7 +34,7 @@ const (
 // TestSchedules plays fresh seeds and prints any that fails, with its minimized form. With -failures it first
 // saves the seed, and then continues.
 func TestSchedules(t *testing.T) {
-	c := &campaign{t: t, began: time.Now(), marks: &Coverage{}, first: *fromFlag}
+	c := &campaign{t: t, began: time.Now(), coverage: &Coverage{}, first: *fromFlag}
 	if c.first == 0 {
 		c.first = uint64(c.began.UnixNano())
 	}
@@ -47,7 +47,7 @@ func TestSchedules(t *testing.T) {
 	for ; *schedules > 0 && c.played < *schedules || *schedules == 0 && time.Since(c.began) < *lengthFlag; c.played++ {
 		opt := options()
 		opt.Restless = opt.Restless || (c.first+uint64(c.played))%restlessEvery == 0
-		opt.Marks = c.marks
+		opt.Coverage = c.coverage
 		opt.Absent = opt.Absent || hasAbsent(c.first+uint64(c.played))
 		s := New(c.first+uint64(c.played), opt)
 		f := s.Run()
@@ -69,19 +69,19 @@ func TestSchedules(t *testing.T) {
 		}
 	}
 	c.note("# ends: %v", c)
-	t.Logf("%v\n%v", c, c.marks)
+	t.Logf("%v\n%v", c, c.coverage)
 }
 
 func hasAbsent(seed uint64) bool { return seed > absentFrom && seed%absentEvery == 0 }
 
 // campaign holds the totals of TestSchedules.
 type campaign struct {
-	t      *testing.T
-	began  time.Time
-	first  uint64
-	marks  *Coverage
-	played int
-	failed int
+	t        *testing.T
+	began    time.Time
+	first    uint64
+	coverage *Coverage
+	played   int
+	failed   int
 
 	judged            int // by porcupine, too
 	undecided         int // of those, within its bound
@@ -180,7 +180,7 @@ func shorten(f *Failure, opt Options) (Options, *Failure) {
 		opt, found = o, g
 		return true
 	}
-	opt.Marks = nil
+	opt.Coverage = nil
 	for kind := range faults {
 		o := opt
 		o.Off = append(slices.Clone(opt.Off), kind.String())

@@ -104,8 +104,8 @@ func (s *Sim) behind(n *node) *node {
 // keep resolves a split brain in favour of n's side. With loss it does so even if that side may have excluded
 // n.
 func (o *operator) keep(s *Sim, n *node, loss bool) {
-	if n.rep.View(n.now()).State == health.SplitBrain {
-		s.marks.note(ntSplit)
+	if n.rep.Status(n.now()).State == health.SplitBrain {
+		s.coverage.note(ntSplit)
 	}
 	o.wildly("resolve")
 	if loss {
@@ -154,7 +154,7 @@ func (o *operator) answered(s *Sim, n *node, r *replica.Result) {
 	rep := r.Report
 	switch {
 	case r.Err != nil && why == "resolve":
-		s.marks.note(ntRefused)
+		s.coverage.note(ntRefused)
 		return
 	case r.Err != nil || rep == nil || rep.Epoch.IsZero() || rep.Already:
 		return
@@ -162,7 +162,7 @@ func (o *operator) answered(s *Sim, n *node, r *replica.Result) {
 		s.truth.wild[rep.Epoch] = why
 		return
 	case why == "resolve":
-		s.marks.note(ntResolved)
+		s.coverage.note(ntResolved)
 		s.truth.wild[rep.Epoch] = why
 		// A server that believes itself in sync may have been excluded, as its master warned.
 		if n.out || !n.warned && s.prof.suspends() {
@@ -211,7 +211,7 @@ func (s *Sim) keeps(n *node) {
 
 // common returns the last number at which n's journal agrees with l.
 func (s *Sim) common(n *node, l *line) record.Seq {
-	for q := min(l.last(), n.rep.View(n.now()).Last); q > 0; q-- {
+	for q := min(l.last(), n.rep.Status(n.now()).Last); q > 0; q-- {
 		rec := n.find(q)
 		if rec == nil { // trimmed, and therefore committed
 			return q
@@ -227,7 +227,7 @@ func (s *Sim) common(n *node, l *line) record.Seq {
 func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	lost := false
 	if why == "barred" {
-		s.marks.note(ntBarred)
+		s.coverage.note(ntBarred)
 		if rep.Needs == "" {
 			return // the warning announced this loss
 		}
@@ -272,9 +272,9 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	switch {
 	case !lost:
 	case why == "accept-loss":
-		s.marks.note(ntLoss)
+		s.coverage.note(ntLoss)
 	case why == "old-master-dead":
-		s.marks.note(ntDeadLie)
+		s.coverage.note(ntDeadLie)
 	}
 }
 
@@ -295,7 +295,7 @@ func (o *operator) reconcile(s *Sim, n *node, do health.Do) {
 		n.post(replica.Promote{ID: o.next, OldMasterDead: tried > 1, AcceptLoss: tried > 2})
 	case health.DoResolve:
 		split := slices.Clone(s.nodes)
-		split = slices.DeleteFunc(split, func(m *node) bool { return !m.up || m.rep.View(m.now()).State != health.SplitBrain })
+		split = slices.DeleteFunc(split, func(m *node) bool { return !m.up || m.rep.Status(m.now()).State != health.SplitBrain })
 		m := pick(s.dice.oper, split...)
 		o.kept[m.i]++
 		o.keep(s, m, o.kept[m.i] > 2)

@@ -246,7 +246,7 @@ func (n *node) admit(now replica.Time, ops []arrival) {
 		if a.k.gone || a.k.run != n.run {
 			continue
 		}
-		op := &replica.Op{Conn: a.k.id, Rec: draft(a.q)}
+		op := &replica.Op{Conn: a.k.id, Rec: recordOf(a.q)}
 		if a.mixed == n.mixed {
 			op.ZeroAt = a.zeroAt
 		}
@@ -259,8 +259,8 @@ func (n *node) admit(now replica.Time, ops []arrival) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// draft makes the record of a request.
-func draft(q *request) *record.Record {
+// recordOf makes the record of a request.
+func recordOf(q *request) *record.Record {
 	rec := &record.Record{Header: record.Header{Offset: int64(q.lo) * sectorBytes, Length: int64(q.n) * sectorBytes, Time: int64(q.id)}}
 	switch q.kind {
 	case reqWrite:

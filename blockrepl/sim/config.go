@@ -89,7 +89,7 @@ func (s *Sim) misconfigure(n *node, c *replica.Config) {
 		return
 	}
 	s.odd = n
-	s.marks.note(ntDiffer)
+	s.coverage.note(ntDiffer)
 	s.logf(n.i, "is configured with %v, which %v creates", c.Create.MemberIDs(), c.First)
 }
 

@@ -192,7 +192,7 @@ func (n *node) state() state {
 	if !n.up {
 		return stDown
 	}
-	v := n.rep.View(n.now())
+	v := n.rep.Status(n.now())
 	switch {
 	case v.Role == wire.RoleFailed:
 		return stFailed

@@ -45,8 +45,8 @@ func (s *Sim) loseData(f fault, n *node) {
 			return // the copy could lead without asking m, undetectably
 		}
 		m.spared = s.now + 3*int64(peerTimeout)
-		if n.markFile.durable.Seq < s.truth.last() || f == fOldCopy {
-			// Its own marks do not reveal the loss, so its peers must stay reachable: hold back other faults.
+		if n.highWaterFile.durable.Seq < s.truth.last() || f == fOldCopy {
+			// Its own high-water marks do not reveal the loss, so its peers must stay reachable: hold back other faults.
 			if !s.sound(n) {
 				return
 			}
@@ -116,21 +116,21 @@ func (s *Sim) witness(n *node) *node {
 
 // backup is an old copy of a data directory.
 type backup struct {
-	journal journal
-	image   [sectorsMax]uint64
-	size    int
-	disk    uint64
-	mark    highWaterMark
+	journal   journal
+	image     [sectorsMax]uint64
+	size      int
+	disk      uint64
+	highWater highWaterMark
 }
 
 func (n *node) backup() *backup {
-	b := &backup{image: n.image.val, size: n.image.size, disk: n.image.disk, mark: n.markFile}
+	b := &backup{image: n.image.val, size: n.image.size, disk: n.image.disk, highWater: n.highWaterFile}
 	b.journal.durable, b.journal.os = n.journal.durable.clone(), n.journal.durable.clone()
 	return b
 }
 
 func (n *node) restore(b *backup) {
-	n.journal, n.mark, n.markFile = b.journal, b.mark, b.mark
+	n.journal, n.highWater, n.highWaterFile = b.journal, b.highWater, b.highWater
 	n.image.init(b.size)
 	n.image.val, n.image.durable, n.image.disk = b.image, b.image, b.disk
 	n.aside = nil // it may be that disk, as it was later

@@ -77,10 +77,10 @@ func (f fault) commanded() bool {
 // hit notes that a fault met a server in its present state.
 func (s *Sim) hit(f fault, n *node) {
 	if f.often() {
-		s.marks.frames[f]++
+		s.coverage.frames[f]++
 		return
 	}
-	s.marks.hit(f, n.state())
+	s.coverage.hit(f, n.state())
 }
 
 // strike injects the next fault.
@@ -253,7 +253,7 @@ func (s *Sim) crash(n *node, power bool) {
 		return
 	}
 	if n.initRun != nil {
-		s.marks.note(ntInitCrash)
+		s.coverage.note(ntInitCrash)
 	}
 	s.logf(n.i, "crashes (power %v), journal durable %v of %v", power, n.journal.durable.last.Seq, n.journal.os.last.Seq)
 	n.crashImage(power)
@@ -282,7 +282,7 @@ func (s *Sim) becalm() {
 	for _, n := range s.nodes {
 		if n.hungTo > s.now && s.dice.rot.IntN(2) == 0 {
 			n.hungTo = math.MaxInt64 // until the operator repairs it
-			s.marks.note(ntHungCalm)
+			s.coverage.note(ntHungCalm)
 			s.logf(n.i, "disk continues hanging")
 		} else {
 			n.hungTo = 0

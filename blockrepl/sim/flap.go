@@ -63,7 +63,7 @@ type stops struct {
 }
 
 // stopping checks that no write waits long for an out-of-sync server, which must pass probation first.
-func (s *Sim) stopping(n *node, v *replica.View) {
+func (s *Sim) stopping(n *node, v *replica.Status) {
 	a := &n.stopped
 	if !v.Serving || v.Committed == v.Last || !s.lacksNothing(n, v) {
 		a.since = 0
@@ -78,7 +78,7 @@ func (s *Sim) stopping(n *node, v *replica.View) {
 }
 
 // lacksNothing reports whether all that are in sync have acknowledged the next number.
-func (s *Sim) lacksNothing(n *node, v *replica.View) bool {
+func (s *Sim) lacksNothing(n *node, v *replica.Status) bool {
 	stored := &n.journal.durable.hard.State // a set is in force when it is durable there
 	if v.Changing || stored.Epoch != v.Config.Epoch || stored.Number != v.Config.Number || v.Durable <= v.Committed || n.slowTo > s.now || n.hungTo > s.now {
 		return false
@@ -97,7 +97,7 @@ func (s *Sim) departs(n *node) {
 	for _, m := range s.nodes {
 		m.stopped.lefts[n.i] = 0 // a graceful stop clears the penalty
 	}
-	v, h := n.rep.View(n.now()), &n.journal.durable.hard
+	v, h := n.rep.Status(n.now()), &n.journal.durable.hard
 	follows := v.State == health.Healthy || v.State == health.Degraded || v.State == health.CatchingUp
 	if v.Role != wire.RoleSlave || !follows || v.Config.OnDegraded == roster.Majority || h.State.OnDegraded == roster.Majority {
 		return

@@ -58,7 +58,7 @@ func (s *Sim) checkSpace(n *node, ev replica.Event, stores []saved.Store) {
 		n.knownFree = sp.Free
 		return
 	}
-	if len(stores) == 0 || n.knownFree == 0 || n.knownFree >= replica.SpaceReserve || n.rep.View(n.now()).Role != wire.RoleMaster {
+	if len(stores) == 0 || n.knownFree == 0 || n.knownFree >= replica.SpaceReserve || n.rep.Status(n.now()).Role != wire.RoleMaster {
 		return // a candidate may fetch records that its journal lost
 	}
 	for i := range stores {

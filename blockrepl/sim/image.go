@@ -118,7 +118,7 @@ type syncing struct {
 	busy, armed bool
 	want        record.Seq
 	gen         uint64 // counts resets of the journal
-	marks       bool   // the marks file is dirty
+	highWater   bool   // the high-water file is dirty
 }
 
 func (n *node) applyTo(seq record.Seq) {

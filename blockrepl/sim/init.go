@@ -62,7 +62,7 @@ func (o *operator) ordered(s *Sim) {
 	for _, m := range s.nodes {
 		if !m.journal.os.hard.State.Epoch.IsZero() {
 			// The volume exists. Try init only on a server that knows so and will refuse.
-			if n.up && !n.broken() && n.initRun == nil && !n.rep.View(n.now()).Blank && s.dice.bits.IntN(4) == 0 {
+			if n.up && !n.broken() && n.initRun == nil && !n.rep.Status(n.now()).Blank && s.dice.bits.IntN(4) == 0 {
 				o.next++
 				n.initRun = &initRun{id: o.next}
 				n.post(replica.InitStart{ID: o.next})
@@ -81,7 +81,7 @@ func (o *operator) ordered(s *Sim) {
 // beginInit starts an init on n.
 func (n *node) beginInit(kind initKind, canceled bool) {
 	o := &n.s.oper
-	if !n.rep.View(n.now()).Blank || !canceled && n.s.beingCreated() {
+	if !n.rep.Status(n.now()).Blank || !canceled && n.s.beingCreated() {
 		return
 	}
 	o.next++
@@ -139,10 +139,10 @@ func (s *Sim) initialized(n *node, err error) {
 	}
 	n.initRun = nil
 	if err != nil {
-		s.marks.note(ntInitRefused)
+		s.coverage.note(ntInitRefused)
 		return
 	}
-	s.marks.note(ntInit)
+	s.coverage.note(ntInit)
 	l := s.truth.lines[0]
 	if l.last() > 0 {
 		s.fail("a volume is created once", "%v creates it; it has %d records", n.id, l.last())

@@ -203,7 +203,7 @@ func (t *truth) forked(n *node, rec *record.Record, c record.Seq) *line {
 		return nil
 	}
 	t.s.logf(n.i, "continues alone: its line parts from the other after number %d; there it ends at %d", p, from.last())
-	t.s.marks.note(ntFork)
+	t.s.coverage.note(ntFork)
 	return b
 }
 

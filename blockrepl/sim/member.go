@@ -66,7 +66,7 @@ func (o *operator) restore(s *Sim) bool {
 	if !n.up {
 		return false
 	}
-	if v := n.rep.View(n.now()); !v.Serving || v.State == health.Suspended { // the operator fixes that first
+	if v := n.rep.Status(n.now()); !v.Serving || v.State == health.Suspended { // the operator fixes that first
 		return false
 	}
 	for _, m := range s.nodes {

@@ -213,7 +213,7 @@ func (s *Sim) send(n *node, session uint64, msg wire.Message) {
 	s.at(at-s.now, ev)
 }
 
-// copyForward copies the drafts, because the master seals them in place.
+// copyForward copies the records, because the master seals them in place.
 func copyForward(f *wire.Forward) *wire.Forward {
 	c := &wire.Forward{Epoch: f.Epoch, Index: f.Index, Records: make([]*record.Record, len(f.Records))}
 	for i, rec := range f.Records {

@@ -15,16 +15,16 @@ import (
 // The process models the shell's volume loop. Events wait in the inbox while the loop is busy, and are
 // handled in the shell's order, disks first.
 type node struct {
-	s           *Sim
-	i           int8
-	id          record.ServerID
-	incarnation record.Incarnation
-	clock       clock
-	timeout     time.Duration // replica.Config.PeerTimeout of this run
-	journal     journal
-	image       image
-	mark        highWaterMark // in memory
-	markFile    highWaterMark // on disk
+	s             *Sim
+	i             int8
+	id            record.ServerID
+	incarnation   record.Incarnation
+	clock         clock
+	timeout       time.Duration // replica.Config.PeerTimeout of this run
+	journal       journal
+	image         image
+	highWater     highWaterMark // in memory
+	highWaterFile highWaterMark // on disk
 
 	// One run.
 	up        bool
@@ -138,7 +138,7 @@ func (n *node) newData() {
 	n.image.init(n.s.prof.sectors)
 	n.s.disks++
 	n.image.disk = n.s.disks
-	n.mark, n.markFile = highWaterMark{}, highWaterMark{}
+	n.highWater, n.highWaterFile = highWaterMark{}, highWaterMark{}
 }
 
 func (n *node) now() replica.Time { return n.clock.at(n.s.now) }
@@ -164,11 +164,11 @@ func (n *node) start() {
 	n.ring = n.journal.os.last.Seq + 1
 	n.rounds, n.stops = map[uint64][]uint64{}, map[uint64]bool{}
 	n.eff = replica.Effects{}
-	n.mark = n.markFile
+	n.highWater = n.highWaterFile
 	n.busyUntil, n.tickAt, n.nextTick = 0, 0, n.now()
 	saved := n.journal.saved()
 	saved.Free = cmp.Or(n.full, n.s.prof.free)
-	saved.DistrustReason = n.markFile.forgot(&saved, &n.journal)
+	saved.DistrustReason = n.highWaterFile.forgot(&saved, &n.journal)
 	if saved.Hard.State.Epoch.IsZero() && n.image.val != [sectorsMax]uint64{} && saved.DistrustReason == "" {
 		saved.ImageMismatch = "the image has content, and the journal knows nothing of it"
 	}
@@ -459,10 +459,10 @@ func (n *node) fsynced(store uint64) {
 		return
 	}
 	j.durableThrough(store)
-	n.mark = highWaterMark{j.durable.last, j.durable.hard.Following, j.durable.hard.Promised}
-	if !n.sync.marks {
-		n.sync.marks = true
-		n.after(exp(n.s.dice.disk, peerTimeout/4), event{what: evMarks})
+	n.highWater = highWaterMark{j.durable.last, j.durable.hard.Following, j.durable.hard.Promised}
+	if !n.sync.highWater {
+		n.sync.highWater = true
+		n.after(exp(n.s.dice.disk, peerTimeout/4), event{what: evHighWater})
 	}
 	n.in.stored = max(n.in.stored, store)
 	n.kick()

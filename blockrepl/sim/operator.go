@@ -131,7 +131,7 @@ func (o *operator) two(s *Sim, n *node) {
 	s.hit(fTwo, n)
 	o.until = s.now + 10*int64(peerTimeout)
 	s.at(exp(r, 2*s.prof.latency), event{what: evSecond, n: m.i, run: m.run})
-	if s.prof.careless && n.rep.View(n.now()).State == health.SplitBrain {
+	if s.prof.careless && n.rep.Status(n.now()).State == health.SplitBrain {
 		o.keep(s, n, false)
 		return
 	}
@@ -151,7 +151,7 @@ func (o *operator) second(s *Sim, n *node) {
 		at = s.nodes[index(st.Master())]
 	}
 	switch k := r.IntN(6); {
-	case s.prof.careless && n.rep.View(n.now()).State == health.SplitBrain:
+	case s.prof.careless && n.rep.Status(n.now()).State == health.SplitBrain:
 		o.keep(s, n, false)
 	case k < 3:
 		if s.unnoticed(n) || n.warned && !o.clear(s, n) {
@@ -192,17 +192,17 @@ func (o *operator) settled(done func(forced) bool) { o.asserts = slices.DeleteFu
 func (o *operator) noted(s *Sim, n *node, t *replica.Note) {
 	switch t.Text {
 	case replica.NoteTakesOver:
-		s.marks.note(ntTakenOver)
+		s.coverage.note(ntTakenOver)
 		s.usurps(n)
 	case replica.NoteWithout:
-		s.marks.note(ntLeftOut)
+		s.coverage.note(ntLeftOut)
 		if t.Args[3].([]health.Reason)[0].Why == health.WhyNoSpace {
-			s.marks.note(ntFullOut)
+			s.coverage.note(ntFullOut)
 		}
 	case replica.NoteNoSpace:
-		s.marks.note(ntFullOver)
+		s.coverage.note(ntFullOver)
 	case replica.NoteShed:
-		s.marks.note(ntShed)
+		s.coverage.note(ntShed)
 	}
 	if t.Text != replica.NoteOnContinue {
 		return
@@ -355,11 +355,11 @@ func (o *operator) forget(s *Sim, n *node, wild bool) {
 // result handles a command's result.
 func (o *operator) result(s *Sim, n *node, r *replica.Result) {
 	s.logf(n.i, "command %d: %v, %v", r.ID, r.Err, r.Why)
-	if r.ID == n.rash && n.rep.View(n.now()).Role != wire.RoleCandidate {
+	if r.ID == n.rash && n.rep.Status(n.now()).Role != wire.RoleCandidate {
 		n.rash = 0
 	}
 	for _, f := range o.asserts {
-		if st := n.rep.View(n.now()).Config; f.id == r.ID && r.Err == nil {
+		if st := n.rep.Status(n.now()).Config; f.id == r.ID && r.Err == nil {
 			for _, m := range s.nodes { // the result also names servers excluded by an earlier change
 				if !inState(&st, m.id) {
 					m.warned = true
@@ -371,7 +371,7 @@ func (o *operator) result(s *Sim, n *node, r *replica.Result) {
 	if rep := r.Report; r.Err == nil && rep != nil && !rep.Epoch.IsZero() && !rep.Already {
 		o.leftOut(s, n, r)
 		if r.ID == o.beside {
-			s.marks.note(ntSecond)
+			s.coverage.note(ntSecond)
 		}
 	}
 	o.answered(s, n, r)
@@ -419,7 +419,7 @@ func (o *operator) leftOut(s *Sim, n *node, r *replica.Result) {
 	barred := func(id record.ServerID) bool {
 		return slices.ContainsFunc(r.Why, func(w health.Reason) bool { return w.Why == health.WhyBarred && slices.Contains(w.Servers, id) })
 	}
-	st := n.rep.View(n.now()).Config
+	st := n.rep.Status(n.now()).Config
 	for _, line := range rep.Servers {
 		if m, _ := st.Member(line.Server); m.Role == roster.Copy && line.InSync && out(line.Server) && !barred(line.Server) {
 			s.fail("an excluded server is named", "%v is promoted to %v without %v, which the report has in sync; the result says %v", n.id, rep.Epoch, line.Server, r.Why)

@@ -209,7 +209,7 @@ func (s *Sim) storing(n *node, st *saved.Store) {
 		}
 	}
 	if st.Cut != nil && s.truth.lost(n, st, n.journal.os.last.Seq) {
-		s.marks.note(ntAside)
+		s.coverage.note(ntAside)
 	}
 	if st.Cut != nil && s.truth.lost(n, st, n.image.seq) {
 		s.yielding(n, st)
@@ -320,7 +320,7 @@ func (t *truth) completed(n *node, q *request) {
 // a read could have seen.
 func (t *truth) idle(n *node, q *request, p record.Seq) {
 	s, l := t.s, t.shown(n)
-	s.marks.note(ntIdle)
+	s.coverage.note(ntIdle)
 	if floor := q.floor(l); p < floor || p > l.last() {
 		s.fail("a change without a number has its place", "%v completes request %d after %d; %d was answered before it began, committed is %d", n.id, q.id, p, floor, l.last())
 		return

@@ -14,7 +14,7 @@ type Options struct {
 	Length   time.Duration // of the time of faults; 0: drawn
 	Restless bool          // masterships change hands all the time
 	Absent   bool          // the volume is created without a minority of its members
-	Marks    *Coverage     // counts fault × state; may be nil
+	Coverage *Coverage     // counts fault × state; may be nil
 
 	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
 	Prompt bool

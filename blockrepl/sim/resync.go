@@ -80,7 +80,7 @@ func (n *node) answer(from int8, session uint64, q *wire.HashQuery) {
 		return
 	}
 	if n.image.blind(int(q.Offset/sectorBytes), len(q.Hashes)) {
-		n.s.marks.note(ntBlind)
+		n.s.coverage.note(ntBlind)
 		return // it comes again
 	}
 	d := &wire.ExtentData{Epoch: q.Epoch, ID: q.ID, Offset: q.Offset, Length: q.Length, Applied: n.image.seq}
@@ -113,7 +113,7 @@ func (n *node) copied(session uint64, d *wire.ExtentData) {
 			v = getValue(k.Data)
 		}
 		if n.refuses(!k.Zero) && n.sick == sickFull {
-			n.s.marks.note(ntImageFull)
+			n.s.coverage.note(ntImageFull)
 			return // it asks again
 		}
 		if n.refuses(!k.Zero) {

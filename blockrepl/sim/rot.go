@@ -283,7 +283,7 @@ func (n *node) mendEnd(m *mending, mended bool) {
 	n.mends = slices.DeleteFunc(n.mends, func(o *mending) bool { return o == m })
 	n.s.logf(n.i, "record %v is mended: %v, after %v", m.seq, mended, time.Duration(n.s.now-m.began))
 	if mended {
-		n.s.marks.note(ntMended)
+		n.s.coverage.note(ntMended)
 	}
 	switch {
 	case m.what == forLookup:
@@ -304,14 +304,14 @@ func (n *node) mendEnd(m *mending, mended bool) {
 			}
 		}
 	default:
-		n.s.marks.note(ntUnreadable)
+		n.s.coverage.note(ntUnreadable)
 		n.post(replica.Unreadable{Seq: m.seq})
 	}
 }
 
 // failRead fails n and schedules a restart, by which time a peer may have the record.
 func (n *node) failRead(err error) {
-	n.s.marks.note(ntFailedRead)
+	n.s.coverage.note(ntFailedRead)
 	n.dead = true
 	n.post(replica.Failed{What: "journal", Err: err})
 	n.s.at(exp(n.s.dice.rot, 6*peerTimeout), event{what: evUndo, n: n.i, a: uint64(fSickDisk), b: uint64(n.run)})

@@ -72,17 +72,17 @@ func TestCoverage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("checks the simulator itself; `make test-all` runs it")
 	}
-	marks := &Coverage{}
+	coverage := &Coverage{}
 	for seed := uint64(1); seed <= coverSeeds; seed++ {
-		if f := New(seed, Options{Marks: marks}).Run(); f != nil {
+		if f := New(seed, Options{Coverage: coverage}).Run(); f != nil {
 			t.Fatal(report(f, Options{}))
 		}
 	}
-	t.Logf("%d schedules\n%v", coverSeeds, marks)
+	t.Logf("%d schedules\n%v", coverSeeds, coverage)
 	if coverSeeds < 1000 {
 		return
 	}
-	for _, miss := range marks.missing() {
+	for _, miss := range coverage.missing() {
 		t.Errorf("never tried in %d schedules: %s", coverSeeds, miss)
 	}
 }

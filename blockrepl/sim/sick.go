@@ -90,7 +90,7 @@ func (n *node) unwell() bool { return n.broken() || n.sickDisk || n.sick != sick
 func (n *node) failImage(t notable) {
 	n.ill = true
 	n.app.busy = false
-	n.s.marks.note(t)
+	n.s.coverage.note(t)
 	n.s.logf(n.i, "image fails: %s", notableNames[t])
 	n.post(replica.Failed{What: "image", Err: errImage})
 	n.s.at(exp(n.s.dice.sick, 4*peerTimeout), event{what: evUndo, n: n.i, a: uint64(fSickDisk), b: uint64(n.run)})
@@ -104,7 +104,7 @@ func (n *node) refuses(needsSpace bool) bool {
 // writeFails handles a failed write. On a full disk the write is retried until there is space.
 func (n *node) writeFails() {
 	if n.sick == sickFull {
-		n.s.marks.note(ntImageFull)
+		n.s.coverage.note(ntImageFull)
 		n.app.torn, n.app.early = true, false
 		return
 	}
@@ -117,7 +117,7 @@ func (n *node) syncFails() {
 	n.sick = sickNone
 	n.image.failSync(n)
 	if n.copying.saving && n.copying.synced {
-		n.s.marks.note(ntCopyLost)
+		n.s.coverage.note(ntCopyLost)
 	}
 	n.failImage(ntImageSync)
 }
@@ -174,7 +174,7 @@ func (n *node) cannotSee(q *request, c *client) bool {
 		n.failImage(ntImageRead)
 		return true
 	}
-	n.s.marks.note(ntReadError)
+	n.s.coverage.note(ntReadError)
 	n.s.at(n.s.latency(), event{what: evReply, n: n.i, p: c.i, a: q.id, b: c.conn.id<<1 | 1})
 	return true
 }

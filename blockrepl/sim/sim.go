@@ -17,44 +17,44 @@ import (
 type what uint8
 
 const (
-	evRound    what = iota + 1 // a node's loop is free again
-	evTick                     // a node's timer
-	evFsynced                  // journal: everything through store a is durable
-	evApplied                  // image: the batch under way is in it
-	evCheck                    // image: time for a checkpoint
-	evImgSync                  // image: the fsync under way ended
-	evMarks                    // the marks file is written
-	evLinkUp                   // a session opens at node n
-	evLinkDown                 // a session ends at node n
-	evEnded                    // node n finds that p's address refuses connections
-	evFrame                    // msg arrives at node n from node p over session a
-	evPump                     // a stream's cursor may send
-	evDial                     // node n looks for a link to p
-	evCopy                     // a resync's next step
-	evConn                     // a client's connection reaches its server
-	evOp                       // request a reaches the server of connection b
-	evLook                     // a granted read looks at the image
-	evReply                    // the answer to request a reaches its client
-	evGone                     // the server learns that connection a is closed
-	evLost                     // a client learns that connection a is closed
-	evClient                   // client n acts
-	evFault                    // a fault strikes
-	evUndo                     // the end of a fault
-	evStart                    // node n starts
-	evOperator                 // the operator acts
-	evCalm                     // faults stop
-	evUsurp                    // node n is promoted without the master's knowledge
-	evCrash                    // node n crashes
-	evQuit                     // node n waited for the answer to its stop a
-	evInit                     // the operator creates the volume at node n
-	evInitStep                 // node n's init continues
-	evLeft                     // node n, which has missed commits, is promoted
-	evSecond                   // a second operator issues a command on node n
-	evMend                     // node n waited for a record that it asked for
-	evSick                     // an image's disk fails
-	evSwap                     // a server starts with the wrong image
-	evFull                     // a server's disks fill up
-	evStranded                 // the stranded operator checks node n's status
+	evRound     what = iota + 1 // a node's loop is free again
+	evTick                      // a node's timer
+	evFsynced                   // journal: everything through store a is durable
+	evApplied                   // image: the batch under way is in it
+	evCheck                     // image: time for a checkpoint
+	evImgSync                   // image: the fsync under way ended
+	evHighWater                 // the high-water file is written
+	evLinkUp                    // a session opens at node n
+	evLinkDown                  // a session ends at node n
+	evEnded                     // node n finds that p's address refuses connections
+	evFrame                     // msg arrives at node n from node p over session a
+	evPump                      // a stream's cursor may send
+	evDial                      // node n looks for a link to p
+	evCopy                      // a resync's next step
+	evConn                      // a client's connection reaches its server
+	evOp                        // request a reaches the server of connection b
+	evLook                      // a granted read looks at the image
+	evReply                     // the answer to request a reaches its client
+	evGone                      // the server learns that connection a is closed
+	evLost                      // a client learns that connection a is closed
+	evClient                    // client n acts
+	evFault                     // a fault strikes
+	evUndo                      // the end of a fault
+	evStart                     // node n starts
+	evOperator                  // the operator acts
+	evCalm                      // faults stop
+	evUsurp                     // node n is promoted without the master's knowledge
+	evCrash                     // node n crashes
+	evQuit                      // node n waited for the answer to its stop a
+	evInit                      // the operator creates the volume at node n
+	evInitStep                  // node n's init continues
+	evLeft                      // node n, which has missed commits, is promoted
+	evSecond                    // a second operator issues a command on node n
+	evMend                      // node n waited for a record that it asked for
+	evSick                      // an image's disk fails
+	evSwap                      // a server starts with the wrong image
+	evFull                      // a server's disks fill up
+	evStranded                  // the stranded operator checks node n's status
 )
 
 // event is one entry of the heap. n, p, a, b and msg depend on what.
@@ -97,7 +97,7 @@ type Sim struct {
 	clients   []*client
 	oper      operator
 	truth     truth
-	marks     *Coverage
+	coverage  *Coverage
 	absent    []roster.Server // the volume is created without them
 	odd       *node           // whose configuration differs
 	disks     uint64          // how many images there were beside the first ones
@@ -171,9 +171,9 @@ func (s *Sim) fail(rule, format string, args ...any) {
 
 // New makes the schedule of a seed. Faults named in off never strike.
 func New(seed uint64, opt Options) *Sim {
-	s := &Sim{Seed: seed, marks: opt.Marks, cached: opt.KeepCache}
-	if s.marks == nil {
-		s.marks = &Coverage{}
+	s := &Sim{Seed: seed, coverage: opt.Coverage, cached: opt.KeepCache}
+	if s.coverage == nil {
+		s.coverage = &Coverage{}
 	}
 	stream := func(i uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, i)) }
 	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60)}
@@ -337,8 +337,8 @@ func (s *Sim) dispatch(ev *event) {
 		n.checkpoint(false)
 	case evImgSync:
 		n.imageSynced(ev.a, ev.b)
-	case evMarks:
-		n.writeMarks()
+	case evHighWater:
+		n.writeHighWater()
 	case evPump:
 		n.pump(ev)
 	case evLinkUp:

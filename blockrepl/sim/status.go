@@ -28,7 +28,7 @@ func (s *Sim) checkStatus(n *node) {
 		return
 	}
 	a.looked = s.now
-	v := n.rep.View(n.now())
+	v := n.rep.Status(n.now())
 	s.stopping(n, &v)
 	if !v.Serving {
 		a.serves = 0

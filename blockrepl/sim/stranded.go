@@ -67,11 +67,11 @@ func (h *stranded) look(s *Sim) {
 	if !n.up || n.paused {
 		return
 	}
-	v := n.rep.View(n.now())
+	v := n.rep.Status(n.now())
 	if !Advises(v.Next, health.DoInit) {
 		h.blank = s.now
 	}
-	why, next := explain.View(&v, nil)
+	why, next := explain.Status(&v, nil)
 	if next == "" || next != h.next {
 		h.next = next
 		return
@@ -82,7 +82,7 @@ func (h *stranded) look(s *Sim) {
 }
 
 // obey performs one locally possible action, a different one on each call.
-func (h *stranded) obey(s *Sim, v *replica.View) {
+func (h *stranded) obey(s *Sim, v *replica.Status) {
 	n, o := h.n, &s.oper
 	list := Here(v.Next)
 	h.turn++
@@ -125,5 +125,5 @@ func (h *stranded) obey(s *Sim, v *replica.View) {
 			n.beginInit(initKeep, false)
 		}
 	}
-	s.marks.note(ntObeyed)
+	s.coverage.note(ntObeyed)
 }

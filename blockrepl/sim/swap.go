@@ -40,7 +40,7 @@ func (s *Sim) swap() {
 	if h := &n.journal.os.hard; len(h.Image) == 0 && (h.Resync == nil || h.Resync.Target != 0) {
 		return // none was sampled yet
 	}
-	s.marks.hit(fSwapImage, st)
+	s.coverage.hit(fSwapImage, st)
 	right := n.image
 	n.aside = &right
 	s.disks++

@@ -23,11 +23,11 @@ var (
 const (
 	// differMost is the number of differing schedules that ends a comparison.
 	differMost = 5
-	// viewEvery is the number of effect batches between two Views in the digest.
-	viewEvery = 4
+	// digestEvery is the number of effect batches between two statuses in the digest.
+	digestEvery = 4
 )
 
-// TestTrace hashes all effects and views of a schedule, so a refactoring must leave every sum unchanged.
+// TestTrace hashes all effects and statuses of a schedule, so a refactoring must leave every sum unchanged.
 // Without flags it plays a few schedules twice, which detects any dependence on map order.
 func TestTrace(t *testing.T) {
 	switch {
@@ -112,7 +112,7 @@ func compareSums(t *testing.T, name string) {
 	t.Logf("%d schedules compared, %d differ", n, differ)
 }
 
-// listen returns a digest that accumulates the effects and views of s.
+// listen returns a digest that accumulates the effects and statuses of s.
 func listen(s *Sim) *digest {
 	d, times := new(digest), 0
 	s.onEffects = func(n *node) {
@@ -121,10 +121,10 @@ func listen(s *Sim) *digest {
 		if s.Log != nil {
 			defer func() { s.Log(fmt.Sprintf("= %v %016x", n.id, uint64(*d))) }()
 		}
-		if times++; times%viewEvery != 0 {
+		if times++; times%digestEvery != 0 {
 			return
 		}
-		r, v := n.rep, n.rep.View(n.now())
+		r, v := n.rep, n.rep.Status(n.now())
 		d.value(reflect.ValueOf(&v))
 		d.value(reflect.ValueOf(struct {
 			Lease        replica.Time
@@ -228,11 +228,11 @@ func (d *digest) value(v reflect.Value) {
 	}
 }
 
-// Any change to an effect or a view changes the sum.
+// Any change to an effect or a status changes the sum.
 func TestDigestDetectsEveryChange(t *testing.T) {
-	sum := func(change func(e *replica.Effects, v *replica.View)) digest {
+	sum := func(change func(e *replica.Effects, v *replica.Status)) digest {
 		e := replica.Effects{Sends: []replica.Send{{Session: 1}}, Notes: []replica.Note{{Text: "note", Args: []any{"seq", uint64(1)}}}}
-		v := replica.View{Name: "vol", Reasons: []health.Reason{{Why: health.WhyShed}}, Counters: map[string]uint64{"a": 1}}
+		v := replica.Status{Name: "vol", Reasons: []health.Reason{{Why: health.WhyShed}}, Counters: map[string]uint64{"a": 1}}
 		change(&e, &v)
 		var d digest
 		d.value(reflect.ValueOf(&e))
@@ -240,15 +240,15 @@ func TestDigestDetectsEveryChange(t *testing.T) {
 		return d
 	}
 	seen := map[digest]int{}
-	for i, change := range []func(e *replica.Effects, v *replica.View){
-		func(*replica.Effects, *replica.View) {},
-		func(e *replica.Effects, _ *replica.View) { e.Wake = 1 },
-		func(e *replica.Effects, _ *replica.View) { e.Sends = append(e.Sends, e.Sends[0]) },
-		func(e *replica.Effects, _ *replica.View) { e.Notes[0].Args[1] = uint64(2) },
-		func(_ *replica.Effects, v *replica.View) { v.Reasons[0].Why = health.WhySlow },
-		func(_ *replica.Effects, v *replica.View) { v.Counters["a"] = 2 },
-		func(_ *replica.Effects, v *replica.View) { v.First, v.Last = 1, 0 },
-		func(_ *replica.Effects, v *replica.View) { v.First, v.Last = 0, 1 },
+	for i, change := range []func(e *replica.Effects, v *replica.Status){
+		func(*replica.Effects, *replica.Status) {},
+		func(e *replica.Effects, _ *replica.Status) { e.Wake = 1 },
+		func(e *replica.Effects, _ *replica.Status) { e.Sends = append(e.Sends, e.Sends[0]) },
+		func(e *replica.Effects, _ *replica.Status) { e.Notes[0].Args[1] = uint64(2) },
+		func(_ *replica.Effects, v *replica.Status) { v.Reasons[0].Why = health.WhySlow },
+		func(_ *replica.Effects, v *replica.Status) { v.Counters["a"] = 2 },
+		func(_ *replica.Effects, v *replica.Status) { v.First, v.Last = 1, 0 },
+		func(_ *replica.Effects, v *replica.Status) { v.First, v.Last = 0, 1 },
 	} {
 		d := sum(change)
 		if was, ok := seen[d]; ok {

@@ -34,7 +34,7 @@ func TestArchiveIsCompleteOnlyIfRestorable(t *testing.T) {
 }
 
 func TestArchiveTroubleSetsTheExitStatus(t *testing.T) {
-	var cluster, server statusView
+	var cluster, server statusResponse
 	cluster.Servers = []client.ServerStatus{}
 	cluster.ClusterVolumes = []client.ClusterVolume{{State: client.StateHealthy, ArchiveLate: true}}
 	server.Volumes = []client.VolumeStatus{{State: client.StateHealthy, Archive: &client.ArchiveStatus{Late: true}}}

@@ -248,7 +248,7 @@ func historyText(h *client.HistoryStatus) string {
 	stamp := func(t time.Time) string { return t.Local().Format(time.DateTime) }
 	switch {
 	case h.Since.IsZero():
-		return fmt.Sprintf("none yet of %v, or its disk has no space", config.HistoryOf(h.WantedSeconds))
+		return fmt.Sprintf("none yet of %v, or its disk has no space", config.PeriodOf(h.WantedSeconds))
 	case h.ExactSince.IsZero():
 		return "back to automatic bookmarks since " + stamp(h.Since)
 	case h.ExactSince.Equal(h.Since):

@@ -258,7 +258,7 @@ func TestLimitedDoorThatWasOffUntilItsCertificateEndedIsRenewed(t *testing.T) {
 }
 
 func TestDueCertificateFailsTheStatusButNoWaitForVolumes(t *testing.T) {
-	s := statusView{}
+	s := statusResponse{}
 	s.Servers = []client.ServerStatus{{Server: "a", Certificates: []client.CertificateStatus{{Uses: []string{"peers"}, State: client.CertificateDue}}}}
 	if s.exit() == nil {
 		t.Error("the exit status is 0")

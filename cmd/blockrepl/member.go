@@ -164,7 +164,7 @@ EXIT STATUS:
 }
 
 // roster returns the members of the requested volume. The responding server need not be one of them.
-func (s *statusView) roster() []client.MemberStatus {
+func (s *statusResponse) roster() []client.MemberStatus {
 	if v := s.ClusterVolume(s.volume); v != nil {
 		return v.Roster
 	}

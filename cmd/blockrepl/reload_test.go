@@ -444,11 +444,11 @@ func TestReloadNamesUnappliedSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	previews(t, s.conf, "no server answers at "+s.admin+"2, so nobody can tell what a reload would not change; if `admin` is new in the file, the reload opens it")
-	draft := filepath.Join(s.dir, "draft.toml")
-	if err := os.WriteFile(draft, []byte(strings.Replace(text, s.admin+"2", s.admin, 1)), 0o600); err != nil {
+	edited := filepath.Join(s.dir, "edited.toml")
+	if err := os.WriteFile(edited, []byte(strings.Replace(text, s.admin+"2", s.admin, 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	previews(t, draft, "a reload does not change this; restart the server: limits.handshakes, nbd_tls, volume.vol1.image",
+	previews(t, edited, "a reload does not change this; restart the server: limits.handshakes, nbd_tls, volume.vol1.image",
 		"a reload does not change this; type the command: volume.vol0.size: blockrepl resize vol0 1GiB",
 		"a reload does not change this; type the command: volume.vol0.on_degraded: blockrepl set vol0 on_degraded=continue",
 		"a reload does not change this; type the command: volume.vol0.keep: blockrepl set vol0 keep=1GiB",

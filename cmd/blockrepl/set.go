@@ -100,7 +100,7 @@ func set(c *cli.Context) error {
 			now = append(now, "keep "+config.Size(r.KeepBytes).String())
 		}
 		if r.HistorySeconds != nil {
-			now = append(now, "history "+config.HistoryOf(*r.HistorySeconds).String())
+			now = append(now, "history "+config.PeriodOf(*r.HistorySeconds).String())
 		}
 		if r.Settings != nil || request.ScrubEverySeconds != nil || request.Bookmarks != nil || request.Follow != "" {
 			now = append(now, settingsText(r.Settings))
@@ -218,7 +218,7 @@ func defaultSettings() *client.Settings {
 // settingsText formats a volume's settings. s may be nil.
 func settingsText(s *client.Settings) string {
 	s = cmp.Or(s, defaultSettings())
-	text := "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.HistoryOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
+	text := "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.PeriodOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
 	return strings.TrimSuffix(text+", "+units.Limits(s.IOPS, s.BandwidthBytes), ", ")
 }
 
@@ -253,7 +253,7 @@ func parseHealAfter(text string) (seconds *int64, err error) {
 // placementText formats a volume's placement options. p may be nil.
 func placementText(p *client.Placement) string {
 	p = cmp.Or(p, &client.Placement{})
-	text := "heal_after " + config.HistoryOf(p.HealAfterSeconds).String()
+	text := "heal_after " + config.PeriodOf(p.HealAfterSeconds).String()
 	if len(p.Tags) > 0 {
 		text += ", tags " + strings.Join(p.Tags, ",")
 	}

@@ -101,13 +101,13 @@ ca   = {{printf "%q" .Shared.CA}}
 {{.}}
 {{end}}`))
 
-// behindValue matches a line with a trailing comment.
-var behindValue = regexp.MustCompile(`(?m)^([^#\n]+) # (.*)$`)
+// trailingComment matches a line with a trailing comment.
+var trailingComment = regexp.MustCompile(`(?m)^([^#\n]+) # (.*)$`)
 
 // alignComments aligns trailing comments in one column.
 func alignComments(text string) string {
-	return behindValue.ReplaceAllStringFunc(text, func(line string) string {
-		m := behindValue.FindStringSubmatch(line)
+	return trailingComment.ReplaceAllStringFunc(text, func(line string) string {
+		m := trailingComment.FindStringSubmatch(line)
 		return fmt.Sprintf("%-43s # %s", m[1], m[2])
 	})
 }

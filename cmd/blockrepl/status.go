@@ -84,8 +84,8 @@ func status(c *cli.Context) error {
 	return s.exit()
 }
 
-// statusView is a status response, for the cluster or for one server.
-type statusView struct {
+// statusResponse is a status response, for the cluster or for one server.
+type statusResponse struct {
 	client.ClusterStatus
 	selection
 	volume        string // the requested volume; "" for all
@@ -94,13 +94,13 @@ type statusView struct {
 
 // isCluster reports whether s covers the cluster. With --server, or from an older version, it covers one
 // server.
-func (s *statusView) isCluster() bool { return s.Servers != nil }
+func (s *statusResponse) isCluster() bool { return s.Servers != nil }
 
 // askStatus fetches the status, restricted to the volume argument if there is one.
-func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *statusView, err error) {
+func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *statusResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
-	s = &statusView{volume: c.Args().First(), ignoreArchive: c.Bool("ignore-archive")}
+	s = &statusResponse{volume: c.Args().First(), ignoreArchive: c.Bool("ignore-archive")}
 	if s.selection, err = selectionOf(c); err != nil {
 		return s, err
 	}
@@ -120,7 +120,7 @@ func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *status
 }
 
 // narrow drops all volumes but the one that was asked for.
-func (s *statusView) narrow() error {
+func (s *statusResponse) narrow() error {
 	var names []string
 	for i := range s.Volumes {
 		names = append(names, s.Volumes[i].Name)
@@ -147,14 +147,14 @@ func (s *statusView) narrow() error {
 }
 
 // json returns the value for --json, without the cluster fields if s covers one server.
-func (s *statusView) json() any {
+func (s *statusResponse) json() any {
 	if s.isCluster() {
 		return &s.ClusterStatus
 	}
 	return &s.Status
 }
 
-func (s *statusView) print(w io.Writer, asJSON bool) error {
+func (s *statusResponse) print(w io.Writer, asJSON bool) error {
 	if asJSON {
 		return term.PrintJSON(w, s.json())
 	}
@@ -167,7 +167,7 @@ func (s *statusView) print(w io.Writer, asJSON bool) error {
 }
 
 // exit returns the exit status for the worst volume state.
-func (s *statusView) exit() error {
+func (s *statusResponse) exit() error {
 	var states []client.VolumeState
 	for i := range s.ClusterVolumes {
 		states = append(states, s.ClusterVolumes[i].State)
@@ -197,7 +197,7 @@ func (s *statusView) exit() error {
 }
 
 // archiveLate reports whether the archive of a displayed volume needs attention.
-func (s *statusView) archiveLate() bool {
+func (s *statusResponse) archiveLate() bool {
 	return slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.ArchiveLate }) ||
 		!s.isCluster() && slices.ContainsFunc(s.Volumes, func(v client.VolumeStatus) bool { return v.Archive != nil && v.Archive.Late })
 }

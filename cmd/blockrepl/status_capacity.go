@@ -17,7 +17,7 @@ import (
 const warningsShown = 3
 
 // capacityLines renders the cluster's space. The live screen has only the warnings, to leave its rows to the volumes.
-func (s *statusView) capacityLines(p *page) (lines []string) {
+func (s *statusResponse) capacityLines(p *page) (lines []string) {
 	if s.Capacity == nil {
 		return nil
 	}

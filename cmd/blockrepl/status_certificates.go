@@ -8,26 +8,26 @@ import (
 )
 
 // certificateNotes returns the notes on the certificates of the displayed servers, the worst first.
-func (s *statusView) certificateNotes() []client.CertificateNote {
+func (s *statusResponse) certificateNotes() []client.CertificateNote {
 	if s.isCluster() {
 		return client.CertificateNotes(s.Servers)
 	}
 	return client.CertificateNotes([]client.ServerStatus{{Server: s.Server, Certificates: s.Certificates}})
 }
 
-func (s *statusView) anyCertificate(state client.CertificateState) bool {
+func (s *statusResponse) anyCertificate(state client.CertificateState) bool {
 	return slices.ContainsFunc(s.certificateNotes(), func(n client.CertificateNote) bool { return n.State == state })
 }
 
 // certificatesFail reports whether certificates make the exit status unhealthy. One that is only due harms no volume
 // yet, so it stops no script that waits for volumes.
-func (s *statusView) certificatesFail() bool {
+func (s *statusResponse) certificatesFail() bool {
 	waits := s.ignoreArchive || s.volume != "" || s.filters()
 	return s.anyCertificate(client.CertificateEnded) || s.anyCertificate(client.CertificateDue) && !waits
 }
 
 // certificateSummary returns a suffix for the first line.
-func (s *statusView) certificateSummary() string {
+func (s *statusResponse) certificateSummary() string {
 	switch {
 	case s.anyCertificate(client.CertificateEnded):
 		return "; a certificate has ended"
@@ -37,7 +37,7 @@ func (s *statusView) certificateSummary() string {
 	return ""
 }
 
-func (s *statusView) certificateLines(p *page) (lines []string) {
+func (s *statusResponse) certificateLines(p *page) (lines []string) {
 	for _, n := range s.certificateNotes() {
 		colour := term.Yellow
 		if n.State == client.CertificateEnded {

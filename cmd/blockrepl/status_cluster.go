@@ -31,19 +31,19 @@ func (p *page) paint(text, colour string) string {
 	return term.Paint(text, colour)
 }
 
-// note wraps text, prefixing the first line with mark and indenting the others to match.
-func (p *page) note(mark, text, colour string) (lines []string) {
-	for i, part := range term.Wrap(text, p.width-len(mark)) {
+// note wraps text, starting the first line with prefix and indenting the others to match.
+func (p *page) note(prefix, text, colour string) (lines []string) {
+	for i, part := range term.Wrap(text, p.width-len(prefix)) {
 		if i > 0 {
-			mark = strings.Repeat(" ", len(mark))
+			prefix = strings.Repeat(" ", len(prefix))
 		}
-		lines = append(lines, mark+p.paint(part, colour))
+		lines = append(lines, prefix+p.paint(part, colour))
 	}
 	return lines
 }
 
 // lines renders the whole status.
-func (s *statusView) lines(p *page) []string {
+func (s *statusResponse) lines(p *page) []string {
 	switch {
 	case !s.isCluster():
 		return slices.Concat(serverLines(&s.Status, p), s.certificateLines(p))
@@ -64,7 +64,7 @@ func serverLines(st *client.Status, p *page) []string {
 }
 
 // head renders the summary and the table of servers.
-func (s *statusView) head(p *page) []string {
+func (s *statusResponse) head(p *page) []string {
 	list := slices.Clone(s.Servers)
 	if len(list) > smallCluster && !s.all {
 		list = slices.DeleteFunc(list, func(v client.ServerStatus) bool {
@@ -148,7 +148,7 @@ func serverColour(v *client.ServerStatus) string {
 }
 
 // summary returns the one-line overview.
-func (s *statusView) summary() string {
+func (s *statusResponse) summary() string {
 	var away, ill int
 	for i := range s.Servers {
 		if !s.Servers[i].Runs() {
@@ -190,7 +190,7 @@ func (s *statusView) summary() string {
 const labelColumn = 2
 
 // volumes renders the table of volumes. Volumes with the same problem are grouped above its reason.
-func (s *statusView) volumes(p *page) (lines []string) {
+func (s *statusResponse) volumes(p *page) (lines []string) {
 	if len(s.ClusterVolumes) == 0 {
 		return []string{s.noVolumes("to make a volume: blockrepl volume create NAME SIZE")}
 	}
@@ -229,7 +229,7 @@ func (s *statusView) volumes(p *page) (lines []string) {
 }
 
 // shown returns how many volumes of a group get a row.
-func (s *statusView) shown(p *page, g *client.VolumeGroup) int {
+func (s *statusResponse) shown(p *page, g *client.VolumeGroup) int {
 	n := len(g.Volumes)
 	switch {
 	case p.rates != nil: // the live view shows each volume's traffic, as far as the screen reaches
@@ -330,7 +330,7 @@ func clientsText(v *client.ClusterVolume) string {
 }
 
 // detail renders the master's full view of the requested volume.
-func (s *statusView) detail(p *page) []string {
+func (s *statusResponse) detail(p *page) []string {
 	v := &s.ClusterVolumes[0]
 	if v.Detail == nil { // no server answers for it
 		return slices.Concat(s.head(p), s.volumes(p))

@@ -38,7 +38,7 @@ func clusterOf(volumes int, away bool) *client.ClusterStatus {
 func TestTwentyVolumesFitOnAScreen(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		for _, p := range []*page{{width: 80}, {width: 80, rates: map[string]client.Rate{}}} {
-			s := &statusView{ClusterStatus: *clusterOf(20, away)}
+			s := &statusResponse{ClusterStatus: *clusterOf(20, away)}
 			lines := s.lines(p)
 			for _, line := range lines {
 				if n := utf8.RuneCountInString(line); n > 80 {
@@ -53,7 +53,7 @@ func TestTwentyVolumesFitOnAScreen(t *testing.T) {
 }
 
 func TestProblemsAreListedFirstAndOnce(t *testing.T) {
-	s := &statusView{ClusterStatus: *clusterOf(20, true)}
+	s := &statusResponse{ClusterStatus: *clusterOf(20, true)}
 	s.ClusterVolumes[7] = clusterOf(8, false).ClusterVolumes[7]
 	s.ClusterVolumes[9].State, s.ClusterVolumes[9].Reason, s.ClusterVolumes[9].Next = client.StateSuspended, "writes are blocked", "start b"
 	text := strings.Join(s.lines(new(page)), "\n")
@@ -75,7 +75,7 @@ func TestProblemsAreListedFirstAndOnce(t *testing.T) {
 
 // Without TLS, servers do not query each other, but they are still running.
 func TestUnqueriedServerIsNotShownAsAway(t *testing.T) {
-	s := &statusView{ClusterStatus: *clusterOf(1, false)}
+	s := &statusResponse{ClusterStatus: *clusterOf(1, false)}
 	s.Servers[1] = client.ServerStatus{Server: "b", Linked: true, Reason: "server b takes no command over a link without TLS", Next: "configure [peer_tls]"}
 	text := strings.Join(s.lines(new(page)), "\n")
 	for _, want := range []string{"cluster lab: 3 servers, 1 volume, healthy", "b       not asked", "! server b takes no command", "next: configure [peer_tls]"} {
@@ -164,7 +164,7 @@ func TestLiveViewFitsTheTerminal(t *testing.T) {
 }
 
 func TestLabelsGetAColumnOnlyIfAVolumeHasOne(t *testing.T) {
-	s := &statusView{ClusterStatus: *clusterOf(2, false)}
+	s := &statusResponse{ClusterStatus: *clusterOf(2, false)}
 	if text := strings.Join(s.volumes(&page{}), "\n"); strings.Contains(text, "LABEL") {
 		t.Errorf("without labels:\n%s", text)
 	}

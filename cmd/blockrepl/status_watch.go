@@ -64,8 +64,8 @@ const changesKept = 100
 // watch is the state of the live view.
 type watch struct {
 	c       *cli.Context
-	screen  *term.Screen // nil: lines are printed
-	now     *statusView  // the last answer; nil: none yet
+	screen  *term.Screen    // nil: lines are printed
+	now     *statusResponse // the last answer; nil: none yet
 	at      time.Time
 	rates   map[string]client.Rate
 	err     error    // the error of the latest poll
@@ -73,7 +73,7 @@ type watch struct {
 }
 
 // update records and displays the result of a poll.
-func (w *watch) update(s *statusView, err error, at time.Time) error {
+func (w *watch) update(s *statusResponse, err error, at time.Time) error {
 	if w.err = err; err == nil {
 		var before *client.ClusterStatus
 		if w.now != nil {

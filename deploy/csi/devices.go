@@ -25,12 +25,12 @@ import (
 // The kernel holds a device's socket, so I/O continues while the driver is down. Only a reconnect, after a restart
 // of the host's server, needs the driver; until then requests wait.
 
-// markPrefix starts the mark that the kernel stores with a device. A mark in JSON follows. Its number is the
+// backendPrefix starts the backend identifier that the kernel stores with a device. A backendID in JSON follows. Its number is the
 // version of that format.
-const markPrefix = attach.MarkCSI + "1:"
+const backendPrefix = attach.BackendCSI + "1:"
 
-// deviceMark is all that a restarted driver needs to reconnect a device.
-type deviceMark struct {
+// backendID is all that a restarted driver needs to reconnect a device.
+type backendID struct {
 	Node     string `json:"node"`
 	ID       string `json:"id"`
 	Volume   string `json:"volume"`
@@ -44,17 +44,17 @@ type deviceMark struct {
 // deviceKey tells the devices of a node apart.
 type deviceKey struct{ id, staging string }
 
-func (m deviceMark) key() deviceKey { return deviceKey{m.ID, m.Staging} }
+func (m backendID) key() deviceKey { return deviceKey{m.ID, m.Staging} }
 
 func stagingHash(path string) string { return digest(path, digestLength) }
 
-func (m deviceMark) String() string {
+func (m backendID) String() string {
 	text, _ := json.Marshal(m) // it has only strings and numbers
-	return markPrefix + string(text)
+	return backendPrefix + string(text)
 }
 
-func parseMark(text string) (m deviceMark, ok bool) {
-	text, ok = strings.CutPrefix(text, markPrefix)
+func parseBackendID(text string) (m backendID, ok bool) {
+	text, ok = strings.CutPrefix(text, backendPrefix)
 	return m, ok && json.Unmarshal([]byte(text), &m) == nil
 }
 
@@ -75,7 +75,7 @@ type devices struct {
 
 // device is an attached volume.
 type device struct {
-	deviceMark
+	backendID
 	path string // "/dev/nbd128"
 	stop context.CancelFunc
 	done chan struct{} // closed when it is no longer kept connected
@@ -83,8 +83,8 @@ type device struct {
 
 // adopt takes care of the devices that an earlier process attached.
 func (ds *devices) adopt() {
-	for path, text := range attach.Marks() {
-		if m, ok := parseMark(text); ok && m.Node == ds.node {
+	for path, text := range attach.BackendIDs() {
+		if m, ok := parseBackendID(text); ok && m.Node == ds.node {
 			ds.keep(m, ds.local(m, path))
 		}
 	}
@@ -107,7 +107,9 @@ func (ds *devices) all(id string) []*device {
 }
 
 // attached reports whether the kernel still has the device. Once it has not, its path may belong to another volume.
-func (d *device) attached() bool { return d != nil && attach.Marks()[d.path] == d.deviceMark.String() }
+func (d *device) attached() bool {
+	return d != nil && attach.BackendIDs()[d.path] == d.backendID.String()
+}
 
 // usable reports whether the device is attached and has not lost its volume.
 func (d *device) usable() bool {
@@ -122,9 +124,9 @@ func (d *device) usable() bool {
 	}
 }
 
-// attach connects a new device. staging is as in deviceMark.
+// attach connects a new device. staging is as in backendID.
 func (ds *devices) attach(ctx context.Context, e client.ExportName, staging string) (*device, error) {
-	m := deviceMark{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly, Staging: staging}
+	m := backendID{Node: ds.node, ID: e.ID, Volume: e.Volume, Client: e.Client, Token: e.Token, ReadOnly: e.ReadOnly, Staging: staging}
 	l := ds.local(m, "")
 	patient, began := l.Locate, time.Now()
 	l.Locate = func(ctx context.Context) (string, error) { return ds.locate(ctx, m.ID, began) }
@@ -149,10 +151,10 @@ func freeDevice(next *int) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	marks := attach.Marks()
+	taken := attach.BackendIDs()
 	for *next < deviceFirst+devicesMax {
 		path := fmt.Sprint("/dev/nbd", *next)
-		if *next++; marks[path] == "" && len(table.of(path)) == 0 {
+		if *next++; taken[path] == "" && len(table.of(path)) == 0 {
 			return path, nil
 		}
 	}
@@ -160,10 +162,10 @@ func freeDevice(next *int) (string, error) {
 }
 
 // keep starts the goroutine that reconnects a device until it is detached or lost.
-func (ds *devices) keep(m deviceMark, l *attach.Local) *device {
+func (ds *devices) keep(m backendID, l *attach.Local) *device {
 	path := l.Device
 	ctx, stop := context.WithCancel(ds.ctx)
-	d := &device{deviceMark: m, path: path, stop: stop, done: make(chan struct{})}
+	d := &device{backendID: m, path: path, stop: stop, done: make(chan struct{})}
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	ds.byKey[m.key()] = d
@@ -203,9 +205,9 @@ func (ds *devices) detach(d *device) error {
 	return nil
 }
 
-func (ds *devices) local(m deviceMark, path string) *attach.Local {
+func (ds *devices) local(m backendID, path string) *attach.Local {
 	var missing, last time.Time // the first and the latest of the searches in a row that found no volume
-	return &attach.Local{Device: path, Mark: m.String(), Server: ds.nbd, Log: ds.log,
+	return &attach.Local{Device: path, BackendID: m.String(), Server: ds.nbd, Log: ds.log,
 		Export: client.ExportName{Volume: m.Volume, ID: m.ID, Client: m.Client, Token: m.Token, ReadOnly: m.ReadOnly},
 		Locate: func(ctx context.Context) (string, error) {
 			name, err := ds.locate(ctx, m.ID, time.Time{})

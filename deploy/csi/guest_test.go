@@ -139,7 +139,7 @@ func (*Guest) Kind(args []string, out *string) error {
 
 // Devices lists the attached devices.
 func (*Guest) Devices(_ []string, out *string) error {
-	for path := range attach.Marks() {
+	for path := range attach.BackendIDs() {
 		*out += path + " "
 	}
 	return nil
@@ -147,7 +147,7 @@ func (*Guest) Devices(_ []string, out *string) error {
 
 // Busy succeeds if a device has a request in flight.
 func (*Guest) Busy([]string, *string) error {
-	for path := range attach.Marks() {
+	for path := range attach.BackendIDs() {
 		if text, _ := os.ReadFile("/sys/block/" + filepath.Base(path) + "/inflight"); bytes.ContainsAny(text, "123456789") {
 			return nil
 		}

@@ -152,7 +152,7 @@ func (n *node) NodeExpandVolume(ctx context.Context, q *csi.NodeExpandVolumeRequ
 	if err != nil {
 		return nil, err
 	}
-	size, err := n.devices.local(d.deviceMark, d.path).Grow(ctx)
+	size, err := n.devices.local(d.backendID, d.path).Grow(ctx)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, withAdvice(err))
 	}

@@ -22,7 +22,7 @@ const someUUID = "0b7e5c1a-9d3f-4e68-a2b4-5f60718293a4"
 
 // Orchestrators and kernels store these forms, so a change would lose volumes.
 func TestStoredNamesNeverChange(t *testing.T) {
-	m := deviceMark{Node: "n1", ID: someUUID, Volume: "csi-db", Client: "csi", Token: 7}
+	m := backendID{Node: "n1", ID: someUUID, Volume: "csi-db", Client: "csi", Token: 7}
 	for got, want := range map[string]string{
 		volumeName("pvc-" + someUUID):                                           "csi-pvc-" + someUUID,
 		volumeName("my db[0]"):                                                  "csi-my-db-0-_193ec88318f4cde248938d64",
@@ -36,7 +36,7 @@ func TestStoredNamesNeverChange(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	if got, ok := parseMark(m.String()); !ok || got != m {
+	if got, ok := parseBackendID(m.String()); !ok || got != m {
 		t.Errorf("got %+v, want %+v", got, m)
 	}
 }

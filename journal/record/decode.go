@@ -39,10 +39,10 @@ func DecodeNext(b []byte) (r *Record, rest []byte, err error) {
 	return decode(b, (*Header).validate)
 }
 
-// DecodeDraft is DecodeNext for a draft: a record that has no number yet, as
+// DecodeDraft is DecodeNext for a record that has no number yet, as
 // SealDraft left it. Seal may then be called on it.
 func DecodeDraft(b []byte) (r *Record, rest []byte, err error) {
-	r, rest, err = decode(b, (*Header).validateDraft)
+	r, rest, err = decode(b, (*Header).validateUnnumbered)
 	if err == nil {
 		r.Sum = 0
 	}

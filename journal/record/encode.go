@@ -14,12 +14,12 @@ import (
 //	                         (sets Volume, Origin, Attachment, Operation)
 //	volume's goroutine       Seal         number, epoch, prev, time; header sum of 120 bytes
 //
-// In between it is a draft: Raw has space for the header, which is not yet valid. SealDraft makes the header of
-// a draft valid for transfer to the master, which calls Seal on the result of DecodeDraft.
+// In between it is unnumbered: Raw has space for the header, which is not yet valid. SealDraft makes that header
+// valid for transfer to the master, which calls Seal on the result of DecodeDraft.
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// NewWrite makes the draft of a write of data at offset, 1 <= len(data) <= MaxPayload. It takes ownership of
+// NewWrite makes an unnumbered write of data at offset, 1 <= len(data) <= MaxPayload. It takes ownership of
 // data, which the caller must not use again. Incompressible data from Alloc is not copied. All-zero data becomes
 // a KindZero.
 func NewWrite(offset int64, data []byte) *Record { return newWrite(offset, data, minSaving) }
@@ -36,14 +36,14 @@ func newWrite(offset int64, data []byte, least saving) *Record {
 		return NewZero(offset, length)
 	}
 	codec, stored := pack(data, least)
-	r := draft(Header{Kind: KindWrite, Codec: codec, Offset: offset, Length: length}, stored)
+	r := unnumbered(Header{Kind: KindWrite, Codec: codec, Offset: offset, Length: length}, stored)
 	if codec != CodecNone {
 		r.plain = data
 	}
 	return r
 }
 
-// NewStored makes the draft of a write whose payload is already encoded with codec c, as in a Chunk or another
+// NewStored makes an unnumbered write whose payload is already encoded with codec c, as in a Chunk or another
 // record. length is its uncompressed size. It takes ownership of stored as NewWrite does, and returns ErrCorrupt
 // unless stored declares length bytes.
 func NewStored(offset, length int64, c Codec, stored []byte) (*Record, error) {
@@ -57,36 +57,36 @@ func NewStored(offset, length int64, c Codec, stored []byte) (*Record, error) {
 	if err := checkPacked(c, stored, length); err != nil {
 		return nil, err
 	}
-	return draft(h, stored), nil
+	return unnumbered(h, stored), nil
 }
 
-// NewZero makes the draft of a record that zeroes length bytes at offset.
+// NewZero makes an unnumbered record that zeroes length bytes at offset.
 func NewZero(offset, length int64) *Record {
 	checkExtent(offset, length, MaxSize)
-	return draft(Header{Kind: KindZero, Offset: offset, Length: length}, nil)
+	return unnumbered(Header{Kind: KindZero, Offset: offset, Length: length}, nil)
 }
 
 // NewTrim is NewZero for bytes that may become a hole.
 func NewTrim(offset, length int64) *Record {
 	checkExtent(offset, length, MaxSize)
-	return draft(Header{Kind: KindTrim, Offset: offset, Length: length}, nil)
+	return unnumbered(Header{Kind: KindTrim, Offset: offset, Length: length}, nil)
 }
 
-// NewResize makes the draft of a change of the volume's size, in bytes.
+// NewResize makes an unnumbered change of the volume's size, in bytes.
 func NewResize(size int64) *Record {
 	if size < 0 || size > MaxSize {
 		panic(fmt.Sprintf("record: bug: resize to %d", size))
 	}
-	return draft(Header{Kind: KindResize, Length: size}, nil)
+	return unnumbered(Header{Kind: KindResize, Length: size}, nil)
 }
 
-// NewState makes the draft of a record of kind k (KindMembers, KindEpoch or
+// NewState makes an unnumbered record of kind k (KindMembers, KindEpoch or
 // KindMark) with a copy of payload, at most MaxState bytes.
 func NewState(k Kind, payload []byte) *Record {
 	if k != KindMembers && k != KindEpoch && k != KindMark || len(payload) > MaxState {
 		panic(fmt.Sprintf("record: bug: %s record with %d bytes", k, len(payload)))
 	}
-	return draft(Header{Kind: k, Length: int64(len(payload))}, append([]byte(nil), payload...))
+	return unnumbered(Header{Kind: k, Length: int64(len(payload))}, append([]byte(nil), payload...))
 }
 
 func checkExtent(offset, length, lengthMax int64) {
@@ -95,8 +95,8 @@ func checkExtent(offset, length, lengthMax int64) {
 	}
 }
 
-// draft lays out Raw around stored and sums the payload.
-func draft(h Header, stored []byte) *Record {
+// unnumbered lays out Raw around stored and sums the payload.
+func unnumbered(h Header, stored []byte) *Record {
 	h.Stored = uint32(len(stored))
 	h.PayloadSum = crc32.Checksum(stored, castagnoli)
 	raw, ok := withHeadroom(stored)
@@ -108,7 +108,7 @@ func draft(h Header, stored []byte) *Record {
 	return &Record{Header: h, Raw: raw}
 }
 
-// Seal numbers a draft: it becomes the record after prev, in the given epoch, at time now (wall clock, ns since
+// Seal numbers a record: it becomes the record after prev, in the given epoch, at time now (wall clock, ns since
 // 1970). Volume, Origin, Attachment and Operation must already be set. Seal does not touch the payload. The
 // record is immutable afterwards.
 func (r *Record) Seal(e Epoch, prev Pos, now int64) {
@@ -128,11 +128,11 @@ func (r *Record) Seal(e Epoch, prev Pos, now int64) {
 func (r *Record) SealDraft() {
 	Free(r.TakePlain())
 	if r.Seq != 0 {
-		panic(fmt.Sprintf("record: bug: record %d is no draft", r.Seq))
+		panic(fmt.Sprintf("record: bug: record %d is already numbered", r.Seq))
 	}
 	r.Sum = 0
-	if err := r.validateDraft(); err != nil {
-		panic(fmt.Sprintf("record: bug: seal of a draft: %v", err))
+	if err := r.validateUnnumbered(); err != nil {
+		panic(fmt.Sprintf("record: bug: seal of an unnumbered record: %v", err))
 	}
 	putHeader(r.Raw, &r.Header)
 }

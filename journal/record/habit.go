@@ -22,7 +22,7 @@ func (h *Habit) NewWrite(offset int64, data []byte) *Record {
 	}
 	if n := h.dense.Add(1); n > habitAfter && n%habitTry != 0 && !IsZero(data) {
 		checkExtent(offset, int64(len(data)), MaxPayload)
-		return draft(Header{Kind: KindWrite, Codec: CodecNone, Offset: offset, Length: int64(len(data))}, data)
+		return unnumbered(Header{Kind: KindWrite, Codec: CodecNone, Offset: offset, Length: int64(len(data))}, data)
 	}
 	r := NewWrite(offset, data)
 	if r.Codec != CodecNone {

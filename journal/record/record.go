@@ -310,7 +310,7 @@ func (h *Header) PlainBytes() int64 {
 // A sealed record may be read by any number of goroutines at once.
 //
 // Invariant: once sealed, Raw is the encoded header followed by Stored bytes of
-// payload, and is never written again. Before, it is a draft: Seq is 0 and the
+// payload, and is never written again. Before, it is unnumbered: Seq is 0 and the
 // first HeaderSize bytes of Raw are undefined.
 type Record struct {
 	Header

@@ -125,13 +125,13 @@ func TestDecodeNextWalksConsecutiveRecords(t *testing.T) {
 	}
 }
 
-func TestDraftTravelsAndIsSealedByTheMaster(t *testing.T) {
+func TestUnnumberedRecordTravelsAndIsSealedByTheMaster(t *testing.T) {
 	data := half(3, 4096)
 	d := NewWrite(8192, bytes.Clone(data))
 	d.Volume, d.Origin, d.Attachment, d.Operation = testVolume, serverB, 4, 5
 	d.SealDraft()
 	if _, err := Decode(d.Raw); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("Decode of a draft: %v, want ErrCorrupt", err)
+		t.Errorf("Decode of an unnumbered record: %v, want ErrCorrupt", err)
 	}
 	got, rest, err := DecodeDraft(append(bytes.Clone(d.Raw), 1, 2, 3))
 	if err != nil || len(rest) != 3 {
@@ -268,19 +268,19 @@ func TestStoredIsNeverLargerThanRaw(t *testing.T) {
 	}
 }
 
-func TestClonedWriteIsCompressedOnlyIfThatSavesAQuarter(t *testing.T) {
+func TestReflinkedWriteIsCompressedOnlyIfThatSavesAQuarter(t *testing.T) {
 	for _, c := range []struct {
-		noise        int // bytes of each 1024
-		usual, clone Codec
+		noise          int // bytes of each 1024
+		usual, reflink Codec
 	}{{1024, CodecNone, CodecNone}, {832, CodecS2, CodecNone}, {512, CodecS2, CodecS2}} {
 		data := make([]byte, 1<<20)
 		rng := rand.NewChaCha8([32]byte{})
 		for at := 0; at < len(data); at += 1024 {
 			rng.Read(data[at:][:c.noise])
 		}
-		usual, clone := NewWrite(0, bytes.Clone(data)), NewClonedWrite(0, bytes.Clone(data))
-		if got, err := clone.Payload(nil); usual.Codec != c.usual || clone.Codec != c.clone || err != nil || !bytes.Equal(got, data) {
-			t.Errorf("%d of 1024 bytes are noise: %s and %s, want %s and %s; %v", c.noise, usual.Codec, clone.Codec, c.usual, c.clone, err)
+		usual, reflink := NewWrite(0, bytes.Clone(data)), NewClonedWrite(0, bytes.Clone(data))
+		if got, err := reflink.Payload(nil); usual.Codec != c.usual || reflink.Codec != c.reflink || err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%d of 1024 bytes are noise: %s and %s, want %s and %s; %v", c.noise, usual.Codec, reflink.Codec, c.usual, c.reflink, err)
 		}
 	}
 }

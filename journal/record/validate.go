@@ -17,8 +17,8 @@ func (h *Header) validate() error {
 	return h.validateCommon()
 }
 
-// validateDraft checks a record that has no number yet.
-func (h *Header) validateDraft() error {
+// validateUnnumbered checks a record that has no number yet.
+func (h *Header) validateUnnumbered() error {
 	switch {
 	case h.Seq != 0 || !h.Epoch.IsZero() || h.Prev != 0:
 		return h.bad("a draft with number, epoch or prev")

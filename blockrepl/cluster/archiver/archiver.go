@@ -155,13 +155,13 @@ func (a *Archiver) tick(ctx context.Context, now time.Time) {
 
 // senderRank returns this server's place in the order of senders, or false if it must not send. A slave
 // whose image differs from the master's ranks after the other slaves, and the master ranks last.
-func senderRank(view *replica.View, differs bool) (rank int, ok bool) {
-	switch view.State {
+func senderRank(status *replica.Status, differs bool) (rank int, ok bool) {
+	switch status.State {
 	case health.Healthy, health.Degraded, health.Suspended:
 	default:
 		return 0, false
 	}
-	master := view.Config.Master()
+	master := status.Config.Master()
 	last := func(id record.ServerID) int {
 		if id == master {
 			return 1
@@ -169,14 +169,14 @@ func senderRank(view *replica.View, differs bool) (rank int, ok bool) {
 		return 0
 	}
 	var ids []record.ServerID
-	for _, m := range view.Config.InSync {
+	for _, m := range status.Config.InSync {
 		ids = append(ids, m.ID)
 	}
 	slices.SortFunc(ids, func(a, b record.ServerID) int { return cmp.Or(cmp.Compare(last(a), last(b)), a.Compare(b)) })
-	rank = slices.Index(ids, view.Self)
-	ok = rank >= 0 && view.Resync == nil && !view.Blank
+	rank = slices.Index(ids, status.Self)
+	ok = rank >= 0 && status.Resync == nil && !status.Blank
 	switch {
-	case len(ids) > 1 && view.Self == master:
+	case len(ids) > 1 && status.Self == master:
 		rank = len(ids)
 	case differs:
 		rank = len(ids) - 1
@@ -186,14 +186,14 @@ func senderRank(view *replica.View, differs bool) (rank int, ok bool) {
 
 // round reads the archive's state and, if it is this server's turn, sends records and advances the base.
 func (a *Archiver) round(ctx context.Context, now time.Time) error {
-	view, err := a.v.ViewSoon(ctx)
+	status, err := a.v.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
-	rank, ok := senderRank(&view, a.v.Suspect())
+	rank, ok := senderRank(&status, a.v.Suspect())
 	ok = ok && !a.v.IsScratch()
 	a.keeps.Store(ok)
-	a.keep.Store(view.Config.Keep)
+	a.keep.Store(status.Config.Keep)
 	if !ok || !a.v.State().Consistent {
 		a.resetLag()
 		a.dropBase(ctx)
@@ -204,7 +204,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		a.setSending(false)
 		return nil
 	}
-	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: view.Config.UUID}
+	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: status.Config.UUID}
 	commit := records{a}.Committed()
 	end, seen := a.up.End()
 	if seen && end.Seq == commit && a.up.HasName(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {

@@ -62,9 +62,9 @@ type archiveHistory struct {
 	opt    archiver.Options
 	uuid   record.VolumeID
 
-	writes  []modelWrite // ascending
-	claims  []archiveClaim
-	noticed int // the store's losses that all servers have had time to notice
+	writes    []modelWrite // ascending
+	announced []restorable
+	noticed   int // the store's losses that all servers have had time to notice
 }
 
 type modelWrite struct {
@@ -73,8 +73,8 @@ type modelWrite struct {
 	data []byte
 }
 
-// archiveClaim is a number that a status called restorable.
-type archiveClaim struct {
+// restorable is a number that a status has promised to restore.
+type restorable struct {
 	seq     record.Seq
 	time    time.Time // of the record
 	noticed int       // archiveHistory.noticed at the time: only later losses excuse a failed restore
@@ -224,9 +224,9 @@ func (h *archiveHistory) write() {
 	h.logf("written up to %d", h.writes[len(h.writes)-1].seq)
 }
 
-// check compares the servers' claims with the store as a disaster would leave it right now.
+// check compares the servers' restorable numbers with the store as a disaster would leave it right now.
 func (h *archiveHistory) check() {
-	var claims []archiveClaim
+	var announced []restorable
 	for _, i := range h.running() {
 		st := h.Vol(i).Archived()
 		if st == nil || !st.Has(st.Number) {
@@ -235,14 +235,14 @@ func (h *archiveHistory) check() {
 		if last := h.writes[len(h.writes)-1].seq; st.LagRecords == 0 && st.Number < uint64(last) {
 			h.T.Fatalf("FAULT: %c reports no lag, but number %d is written: %+v", 'a'+i, last, st)
 		}
-		claims = append(claims, archiveClaim{record.Seq(st.Number), st.Newest, h.noticed})
+		announced = append(announced, restorable{record.Seq(st.Number), st.Newest, h.noticed})
 	}
-	if h.claims = slices.Compact(append(h.claims, claims...)); len(h.claims) > 0 {
-		claims = append(claims, oneOf(rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0)), h.claims...))
+	if h.announced = slices.Compact(append(h.announced, announced...)); len(h.announced) > 0 {
+		announced = append(announced, oneOf(rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0)), h.announced...))
 	}
 	store, losses := h.bucket.Snapshot()
 	a := &archive.Archive{Store: store, Key: h.opt.Key, Volume: h.uuid}
-	for _, c := range slices.Compact(claims) {
+	for _, c := range slices.Compact(announced) {
 		expired := h.opt.Keep.Age > 0 && time.Since(c.time) > h.opt.Keep.Age && c.seq < h.Vol(h.running()[0]).Journal().Last().Seq
 		if err := h.restore(a, c.seq); err != nil && losses == c.noticed && !expired {
 			h.fail(a, "number %d was called present: %v", c.seq, err)

@@ -48,14 +48,14 @@ func (a records) Records(from, to record.Seq, bytesMax int64) ([]*record.Record,
 // Borrow fetches records from peers. An epoch never reuses a number, so epoch and number suffice to check
 // that a record is in the volume's history.
 func (a records) Borrow(ctx context.Context, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
-	view, err := a.v.ViewSoon(ctx)
+	status, err := a.v.StatusSoon(ctx)
 	if err != nil {
 		return nil, err
 	}
 	history := archive.Head{Epochs: a.Epochs()}
 	lacked := archive.ErrTrimmed
-	for _, m := range view.Config.Members {
-		if m.ID == view.Self || m.Role == roster.Witness {
+	for _, m := range status.Config.Members {
+		if m.ID == status.Self || m.Role == roster.Witness {
 			continue
 		}
 		recs, err := a.v.Borrow(ctx, m.ID, from, to, bytesMax)

@@ -12,7 +12,7 @@ import (
 )
 
 // Every server reports lag immediately and for as long as it lasts, however the store fails.
-func TestArchiveNeverClaimsMissingRecords(t *testing.T) {
+func TestArchiveNeverCallsMissingRecordsRestorable(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	with := func(o *server.Options) {
 		o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second, Bases: time.Hour}

@@ -33,7 +33,7 @@ type Volume interface {
 	Name() string
 	// State returns the volume's position without blocking.
 	State() State
-	ViewSoon(context.Context) (replica.View, error)
+	StatusSoon(context.Context) (replica.Status, error)
 	// Writers returns the identities that have attached to the volume, each with its newest generation.
 	Writers(context.Context) (map[string]record.Seq, error)
 	// Busy reports whether clients have written lately.

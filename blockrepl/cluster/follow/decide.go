@@ -27,7 +27,7 @@ func (w writer) host() record.ServerID { return cmp.Or(w.door, w.member) }
 // facts is a master's knowledge of one volume.
 type facts struct {
 	name    string
-	view    replica.View
+	status  replica.Status
 	writers []writer
 	mute    record.ServerID // has an attachment and a link, but has not said whether the client is connected; or zero
 	newest  record.Seq      // the generation of the last attachment, even if that has ended
@@ -64,7 +64,7 @@ type memory struct {
 	handovers, fetches backoff
 	handedTo           record.ServerID // by this server at handedAt, or zero
 	handedAt           time.Duration
-	handedAdmissions   int // its replica.PeerView.Admissions then
+	handedAdmissions   int // its replica.PeerStatus.Admissions then
 }
 
 // stay is the part of memory that ends with the master's epoch.
@@ -103,14 +103,14 @@ func (b *backoff) holds(id record.ServerID, now time.Duration) bool {
 // decide returns the next step, and updates m.
 func (m *memory) decide(f *facts) step {
 	m.watch(f)
-	r, w := &f.view.Config.Roster, m.writer
+	r, w := &f.status.Config.Roster, m.writer
 	p := promotionIn(r.Settings)
 	if s := m.review(f, p); s.action != rest {
 		return s
 	}
 	var s step
 	switch {
-	case p.master == f.view.Self && w.gen != 0 && w.host() != p.master:
+	case p.master == f.status.Self && w.gen != 0 && w.host() != p.master:
 		s.why = fmt.Sprintf("the operator promoted %s; to follow the writer again: blockrepl set %s follow=%s", p.master, f.name, r.Settings.Follow())
 		m.candidate = record.ServerID{}
 	case !p.master.IsZero():
@@ -118,7 +118,7 @@ func (m *memory) decide(f *facts) step {
 	case !f.mute.IsZero():
 		s.why = fmt.Sprintf("a writer may be at %s, but %s", f.mute, muteText)
 		m.candidate = record.ServerID{}
-	case w.door.IsZero() || f.view.Config.Shared:
+	case w.door.IsZero() || f.status.Config.Shared:
 		s = m.lead(f, w.member, f.now-m.since, "the volume's writer is there")
 	default:
 		m.candidate = record.ServerID{}
@@ -131,11 +131,11 @@ func (m *memory) decide(f *facts) step {
 
 // watch times the stay of the only writer.
 func (m *memory) watch(f *facts) {
-	if f.view.Epoch != m.epoch {
+	if f.status.Epoch != m.epoch {
 		if !m.handedTo.IsZero() && f.now-m.handedAt < lastsAtLeast && f.lapsed(m.handedTo, m.handedAdmissions) {
 			m.handovers.extend(m.handedTo, f.now, "it failed soon after it had become the master")
 		}
-		m.stay, m.handedTo = stay{epoch: f.view.Epoch}, record.ServerID{}
+		m.stay, m.handedTo = stay{epoch: f.status.Epoch}, record.ServerID{}
 	}
 	var only writer
 	if len(f.writers) == 1 && f.mute.IsZero() {
@@ -148,13 +148,13 @@ func (m *memory) watch(f *facts) {
 
 // lapsed reports whether a server has been out of sync since it had that many admissions, however briefly.
 func (f *facts) lapsed(id record.ServerID, admissions int) bool {
-	readmitted := func(p replica.PeerView) bool { return p.Server == id && p.Admissions != admissions }
-	return !f.view.Config.HasInSync(id) || slices.ContainsFunc(f.view.Peers, readmitted)
+	readmitted := func(p replica.PeerStatus) bool { return p.Server == id && p.Admissions != admissions }
+	return !f.status.Config.HasInSync(id) || slices.ContainsFunc(f.status.Peers, readmitted)
 }
 
 // review completes the note of the operator's promotion, or removes it once it has ended.
 func (m *memory) review(f *facts, p promotion) step {
-	member, _ := f.view.Config.Member(p.master)
+	member, _ := f.status.Config.Member(p.master)
 	end := step{action: note, changes: promotion{}.changes()}
 	switch host := m.writer.host(); {
 	case p.master.IsZero():
@@ -177,12 +177,12 @@ func (m *memory) review(f *facts, p promotion) step {
 
 // lead decides on a handover to a server that has been wanted for the given time. id may be zero.
 func (m *memory) lead(f *facts, id record.ServerID, wanted time.Duration, why string) step {
-	i := slices.IndexFunc(f.view.Peers, func(p replica.PeerView) bool { return p.Server == id })
+	i := slices.IndexFunc(f.status.Peers, func(p replica.PeerStatus) bool { return p.Server == id })
 	if i < 0 {
 		m.candidate = record.ServerID{}
 		return step{}
 	}
-	p := &f.view.Peers[i]
+	p := &f.status.Peers[i]
 	obstacle := f.unfitness(p)
 	if obstacle != "" {
 		m.candidate = record.ServerID{}
@@ -203,7 +203,7 @@ func (m *memory) lead(f *facts, id record.ServerID, wanted time.Duration, why st
 }
 
 // unfitness returns why a member should not lead, or "".
-func (f *facts) unfitness(p *replica.PeerView) string {
+func (f *facts) unfitness(p *replica.PeerStatus) string {
 	why, answered := f.unfit[p.Server]
 	switch {
 	case p.Role == roster.Async:
@@ -221,19 +221,19 @@ func (f *facts) unfitness(p *replica.PeerView) string {
 }
 
 // slow also suspects a server that the master has not declared slow yet, because that takes longer than MasterAfter.
-func (f *facts) slow(p *replica.PeerView) bool {
-	others := f.view.Waits.Mean
-	for i := range f.view.Peers {
-		if o := &f.view.Peers[i]; o != p {
+func (f *facts) slow(p *replica.PeerStatus) bool {
+	others := f.status.Waits.Mean
+	for i := range f.status.Peers {
+		if o := &f.status.Peers[i]; o != p {
 			others = max(others, o.Waits.Mean)
 		}
 	}
-	return f.view.Slow.Server == p.Server || pace.Slow{Wait: p.Waits.Mean, Others: others}.Severe()
+	return f.status.Slow.Server == p.Server || pace.Slow{Wait: p.Waits.Mean, Others: others}.Severe()
 }
 
 // unrest returns why the volume should keep its master for now, or "".
 func (f *facts) unrest() string {
-	v := &f.view
+	v := &f.status
 	switch {
 	case v.Changing || v.Config.Move.Cause != 0:
 		return "the volume's members are changing"
@@ -253,7 +253,7 @@ func (f *facts) unrest() string {
 
 // copy decides on moving a copy to the writer's host.
 func (m *memory) copy(f *facts, p promotion) step {
-	r, host := &f.view.Config.Roster, m.writer.host()
+	r, host := &f.status.Config.Roster, m.writer.host()
 	member, _ := r.Member(host)
 	if r.Settings.Follow() != roster.FollowCopy || host.IsZero() || member.Role == roster.Copy || member.Role == roster.Async {
 		m.ordered = record.ServerID{}
@@ -266,15 +266,15 @@ func (m *memory) copy(f *facts, p promotion) step {
 	switch {
 	case m.ordered != host && slices.Contains(r.Evicted, host) && slices.ContainsFunc(fetchedIn(r.Settings, f.wall), entryOf(host)):
 		obstacle = "a copy has moved there and away again within a day; to allow another: blockrepl set " + f.name + " follow=copy"
-	case f.view.State != health.Healthy:
-		obstacle = "the volume is " + string(f.view.State)
-	case f.view.Changing || r.Move.Cause != 0:
+	case f.status.State != health.Healthy:
+		obstacle = "the volume is " + string(f.status.State)
+	case f.status.Changing || r.Move.Cause != 0:
 		return step{}
 	case m.fetches.holds(host, f.now):
 		obstacle = m.fetches.why
 	default:
 		s := step{action: fetch, server: host, keep: []record.ServerID{p.master}, why: "the volume's writer is on " + host.String()}
-		if f.view.Config.Shared { // moving its tunnel could apply a write twice
+		if f.status.Config.Shared { // moving its tunnel could apply a write twice
 			s.keep = append(s.keep, m.writer.member)
 		}
 		if m.ordered != host {

@@ -25,13 +25,13 @@ type scene struct {
 func newScene(settings roster.Settings) *scene {
 	s := &scene{facts: facts{name: "vol0", unfit: map[record.ServerID]string{b: "", c: ""}, now: time.Hour, wall: time.Unix(1766750000, 0)}}
 	s.draining = func(id record.ServerID) bool { return id == s.drained }
-	s.view = replica.View{Self: a, Serving: true, State: health.Healthy, Epoch: record.Epoch{Server: a}}
-	s.view.Config.Settings = settings
+	s.status = replica.Status{Self: a, Serving: true, State: health.Healthy, Epoch: record.Epoch{Server: a}}
+	s.status.Config.Settings = settings
 	for _, id := range []record.ServerID{a, b, c} {
-		s.view.Config.Members = append(s.view.Config.Members, roster.Member{Server: roster.Server{ID: id}, Role: roster.Copy, Votes: true})
-		s.view.Config.InSync = append(s.view.Config.InSync, roster.Server{ID: id})
+		s.status.Config.Members = append(s.status.Config.Members, roster.Member{Server: roster.Server{ID: id}, Role: roster.Copy, Votes: true})
+		s.status.Config.InSync = append(s.status.Config.InSync, roster.Server{ID: id})
 		if id != a {
-			s.view.Peers = append(s.view.Peers, replica.PeerView{Server: id, Role: roster.Copy, State: health.Live, InSync: true})
+			s.status.Peers = append(s.status.Peers, replica.PeerStatus{Server: id, Role: roster.Copy, State: health.Live, InSync: true})
 		}
 	}
 	s.attach(b, record.ServerID{})
@@ -49,7 +49,7 @@ func (s *scene) run(most time.Duration) (step, string) {
 	var next step
 	for took := time.Duration(0); took <= most; took += time.Second {
 		next = s.memory.decide(&s.facts)
-		s.view.Config.Settings = s.view.Config.Settings.Apply(next.changes)
+		s.status.Config.Settings = s.status.Config.Settings.Apply(next.changes)
 		if next.action > note {
 			return next, fmt.Sprintf("%s %s after %v", map[action]string{handOver: "master", fetch: "copy"}[next.action], next.server, took)
 		}
@@ -79,21 +79,21 @@ func TestMasterGoesOnlyToAFitServerWithTheOnlyWriter(t *testing.T) {
 		"two writers":       {func(s *scene) { s.writers = append(s.writers, writer{gen: 9, member: c}) }, "rest: "},
 		"perhaps two":       {func(s *scene) { s.mute = c }, "rest: a writer may be at c, but it does not answer…"},
 		"tunnel":            {func(s *scene) { s.attach(b, d) }, "rest: "},
-		"shared, tunnel":    {func(s *scene) { s.attach(b, d); s.view.Config.Shared = true }, moves},
-		"async":             {func(s *scene) { s.view.Peers[0].Role, s.view.Peers[0].InSync = roster.Async, false }, stays + "its copy is asynchronous"},
-		"on probation":      {func(s *scene) { s.view.Peers[0].InSync = false }, stays + "it is not in sync"},
+		"shared, tunnel":    {func(s *scene) { s.attach(b, d); s.status.Config.Shared = true }, moves},
+		"async":             {func(s *scene) { s.status.Peers[0].Role, s.status.Peers[0].InSync = roster.Async, false }, stays + "its copy is asynchronous"},
+		"on probation":      {func(s *scene) { s.status.Peers[0].InSync = false }, stays + "it is not in sync"},
 		"older":             {func(s *scene) { delete(s.unfit, b) }, stays + "it does not answer…"},
 		"damaged":           {func(s *scene) { s.unfit[b] = "damaged" }, stays + "damaged"},
 		"draining":          {func(s *scene) { s.drained = b }, stays + "it is being drained"},
-		"slow":              {func(s *scene) { s.view.Slow.Server = b }, stays + "it is slow"},
-		"newly slow":        {func(s *scene) { s.view.Peers[0].Waits.Mean = 30 * time.Millisecond }, stays + "it is slow"},
-		"all are far apart": {func(s *scene) { s.view.Peers[0].Waits.Mean, s.view.Peers[1].Waits.Mean = time.Second, time.Second }, moves},
-		"moving":            {func(s *scene) { s.view.Config.Move.Cause = roster.Heal }, stays + "the volume's members are changing"},
-		"suspended":         {func(s *scene) { s.view.State = health.Suspended }, stays + "the volume is suspended"},
-		"another resyncs":   {func(s *scene) { s.view.Peers[1].State = health.Resync }, stays + "c is being resynced"},
-		"another is silent": {func(s *scene) { s.view.Peers[1].State = health.Down }, stays + "c does not keep up"},
+		"slow":              {func(s *scene) { s.status.Slow.Server = b }, stays + "it is slow"},
+		"newly slow":        {func(s *scene) { s.status.Peers[0].Waits.Mean = 30 * time.Millisecond }, stays + "it is slow"},
+		"all are far apart": {func(s *scene) { s.status.Peers[0].Waits.Mean, s.status.Peers[1].Waits.Mean = time.Second, time.Second }, moves},
+		"moving":            {func(s *scene) { s.status.Config.Move.Cause = roster.Heal }, stays + "the volume's members are changing"},
+		"suspended":         {func(s *scene) { s.status.State = health.Suspended }, stays + "the volume is suspended"},
+		"another resyncs":   {func(s *scene) { s.status.Peers[1].State = health.Resync }, stays + "c is being resynced"},
+		"another is silent": {func(s *scene) { s.status.Peers[1].State = health.Down }, stays + "c does not keep up"},
 		"another is out": {func(s *scene) {
-			s.view.State, s.view.Peers[1].State, s.view.Peers[1].InSync = health.Degraded, health.Down, false
+			s.status.State, s.status.Peers[1].State, s.status.Peers[1].InSync = health.Degraded, health.Down, false
 		}, moves},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestEveryInterruptionRestartsTheWait(t *testing.T) {
 	for name, interrupt := range map[string]func(*scene){
 		"reconnect":                  func(s *scene) { s.attach(b, record.ServerID{}) },
 		"a writer between two looks": func(s *scene) { s.newest++ },
-		"out of sync between looks":  func(s *scene) { s.view.Peers[0].Admissions++ },
+		"out of sync between looks":  func(s *scene) { s.status.Peers[0].Admissions++ },
 		"briefly unfit":              func(s *scene) { s.unfit[b] = "full"; s.run(0); s.unfit[b] = "" },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -137,10 +137,10 @@ func TestServerThatFailsAsTheMasterIsTriedLessOften(t *testing.T) {
 	for _, after := range strings.Fields("30s 59s 1m59s") {
 		next := s.want(t, time.Hour, "master b after "+after)
 		s.memory.took(&next, s.now, nil)
-		all := s.view.Config.InSync
-		s.memory.epoch, s.view.Config.InSync = record.Epoch{}, all[:1] // a has taken over again
+		all := s.status.Config.InSync
+		s.memory.epoch, s.status.Config.InSync = record.Epoch{}, all[:1] // a has taken over again
 		s.run(0)
-		s.view.Config.InSync = all
+		s.status.Config.InSync = all
 	}
 }
 
@@ -152,7 +152,7 @@ func TestServerInACrashLoopIsTriedLessOften(t *testing.T) {
 			next := s.want(t, time.Hour, "master b after "+after)
 			s.memory.took(&next, s.now, nil)
 			s.memory.epoch = record.Epoch{} // a has taken over again
-			s.view.Peers[0].Admissions++
+			s.status.Peers[0].Admissions++
 		}
 		next := s.want(t, time.Hour, "master b after 8m0s")
 		s.memory.took(&next, s.now, nil)
@@ -172,7 +172,7 @@ func TestPromotionLastsUntilTheWriterMoves(t *testing.T) {
 		s.run(20 * time.Second)
 	}
 	s.want(t, time.Hour, "master c after 40s")
-	if got := s.view.Config.Settings; got != "follow=master" {
+	if got := s.status.Config.Settings; got != "follow=master" {
 		t.Errorf("got the settings %q", got)
 	}
 }
@@ -184,7 +184,7 @@ func TestPromotedServerLeadsAgainUnlessItLeaves(t *testing.T) {
 	s.drained = c
 	s.want(t, time.Hour, "master b after 31s")
 	s = newScene(settings)
-	s.view.Config.Members = s.view.Config.Members[:2]
+	s.status.Config.Members = s.status.Config.Members[:2]
 	s.want(t, time.Hour, "master b after 31s")
 }
 
@@ -193,7 +193,7 @@ func TestCopyGoesToTheWritersHostOnceADay(t *testing.T) {
 	s.attach(a, d)
 	next := s.want(t, time.Hour, "copy d after 10m0s")
 	s.memory.took(&next, s.now, nil)
-	s.view.Config.Evicted = []record.ServerID{d} // long ago
+	s.status.Config.Evicted = []record.ServerID{d} // long ago
 	s.want(t, time.Hour, "copy d after 1m0s")
 	s.memory = memory{} // the copy has come and gone, and another server leads
 	s.want(t, 23*time.Hour, "rest: no copy moves to d: a copy has moved there and away again…")
@@ -202,10 +202,10 @@ func TestCopyGoesToTheWritersHostOnceADay(t *testing.T) {
 
 func TestCopyStaysWithoutCause(t *testing.T) {
 	for name, change := range map[string]func(*scene){
-		"follow=master":   func(s *scene) { s.view.Config.Settings = "follow=master" },
+		"follow=master":   func(s *scene) { s.status.Config.Settings = "follow=master" },
 		"host has a copy": func(s *scene) { s.attach(a, c) },
 		"two writers":     func(s *scene) { s.writers = append(s.writers, writer{gen: 9, member: c}) },
-		"degraded":        func(s *scene) { s.view.State = health.Degraded },
+		"degraded":        func(s *scene) { s.status.State = health.Degraded },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene("follow=copy")

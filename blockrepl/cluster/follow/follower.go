@@ -110,17 +110,17 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 	for _, l := range list {
 		all.Go(func() {
 			var err error
-			if l.facts.view, l.attached, l.facts.newest, err = l.Look(ctx); err != nil {
-				l.facts.view.Serving = false
+			if l.facts.status, l.attached, l.facts.newest, err = l.Look(ctx); err != nil {
+				l.facts.status.Serving = false
 			}
-			if l.idleAt = 0; l.facts.view.Serving && len(l.attached) == 0 {
-				l.idleAt = l.facts.view.Committed
+			if l.idleAt = 0; l.facts.status.Serving && len(l.attached) == 0 {
+				l.idleAt = l.facts.status.Committed
 			}
 		})
 	}
 	all.Wait()
 	return slices.DeleteFunc(list, func(l *looked) bool {
-		return !l.facts.view.Serving || l.facts.view.Config.Settings.Follow() == roster.FollowOff
+		return !l.facts.status.Serving || l.facts.status.Config.Settings.Follow() == roster.FollowOff
 	})
 }
 
@@ -129,7 +129,7 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 func (f *Follower) survey(ctx context.Context, list []*looked) map[record.ServerID]Reply {
 	wanted := map[record.ServerID][]record.VolumeID{}
 	for _, l := range list {
-		servers := map[record.ServerID]bool{promotionIn(l.facts.view.Config.Settings).master: true}
+		servers := map[record.ServerID]bool{promotionIn(l.facts.status.Config.Settings).master: true}
 		for i := range l.attached {
 			servers[l.attached[i].Server] = true
 		}
@@ -162,8 +162,8 @@ func (f *Follower) survey(ctx context.Context, list []*looked) map[record.Server
 func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 	x := &l.facts
 	x.name, x.now, x.wall, x.draining, x.unfit = l.Name(), f.Clock(), f.Wall(), f.Host.Draining, map[record.ServerID]string{}
-	for i := range x.view.Peers {
-		id := x.view.Peers[i].Server
+	for i := range x.status.Peers {
+		id := x.status.Peers[i].Server
 		if p, ok := replies[id].Volumes[l.ID()]; ok {
 			x.unfit[id] = p.Unfit
 		}
@@ -171,7 +171,7 @@ func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 	for _, e := range l.attached {
 		r, asked := replies[e.Server]
 		p, answered := r.Volumes[l.ID()]
-		if _, member := x.view.Config.Member(e.Server); member && asked && !answered {
+		if _, member := x.status.Config.Member(e.Server); member && asked && !answered {
 			x.mute = e.Server
 		}
 		if i := slices.IndexFunc(p.Writers, func(c Client) bool { return c.Identity == e.Identity }); i >= 0 {
@@ -214,7 +214,7 @@ func (f *Follower) fetch(ctx context.Context, l *looked, s *step) error {
 // change changes the settings, unless the operator has changed them since the decision.
 func (l *looked) change(ctx context.Context, changes roster.Settings) error {
 	_, err := l.Command(ctx, func(id uint64) replica.Event {
-		return replica.SetOptions{ID: id, Settings: changes, Seen: &l.facts.view.Config.Settings}
+		return replica.SetOptions{ID: id, Settings: changes, Seen: &l.facts.status.Config.Settings}
 	})
 	return err
 }

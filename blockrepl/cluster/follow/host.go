@@ -50,8 +50,8 @@ type Volume interface {
 	// Committed returns the number of the last committed record.
 	Committed() record.Seq
 	Presence() Presence
-	// Look returns the view, the attached clients, and the generation of the last attachment.
-	Look(context.Context) (replica.View, []writers.Entry, record.Seq, error)
+	// Look returns the status, the attached clients, and the generation of the last attachment.
+	Look(context.Context) (replica.Status, []writers.Entry, record.Seq, error)
 	Command(context.Context, func(id uint64) replica.Event) (replica.Result, error)
 }
 

@@ -21,7 +21,7 @@ import (
 type absence struct {
 	since      time.Duration
 	relapses   int // how often its server has returned and left again meanwhile
-	admissions int // replica.PeerView.Admissions at the last look
+	admissions int // replica.PeerStatus.Admissions at the last look
 }
 
 // looping reports whether the member's returns have ceased to promise anything, as in a crash loop.
@@ -52,10 +52,10 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 	h.heals = false
 	for i := range volumes {
 		o := &volumes[i]
-		h.heals = h.heals || o.view.Config.HealAfter != 0
-		absent, stay := map[record.ServerID]absence{}, max(min(o.view.Config.HealAfter, patienceMax), minGraceTimeouts*h.PeerTimeout)
-		for j := range o.view.Peers {
-			p := &o.view.Peers[j]
+		h.heals = h.heals || o.status.Config.HealAfter != 0
+		absent, stay := map[record.ServerID]absence{}, max(min(o.status.Config.HealAfter, patienceMax), minGraceTimeouts*h.PeerTimeout)
+		for j := range o.status.Peers {
+			p := &o.status.Peers[j]
 			a, was := h.absent[o.ID()][p.Server]
 			// A witness is back the moment it connects, even between two rounds, so it must stay for a while to end
 			// its absence.
@@ -92,10 +92,10 @@ func (h *Healer) justReconnectedLocked(now time.Duration, id record.ServerID) bo
 }
 
 // isAbsent reports whether a member is out of service. Only the master judges a copy by its link.
-func (o *observed) isAbsent(p *replica.PeerView) bool {
-	switch m, _ := o.view.Config.Member(p.Server); m.Role {
+func (o *observed) isAbsent(p *replica.PeerStatus) bool {
+	switch m, _ := o.status.Config.Member(p.Server); m.Role {
 	case roster.Copy:
-		return !p.InSync || o.view.Serving && p.State == health.Down
+		return !p.InSync || o.status.Serving && p.State == health.Down
 	case roster.Witness:
 		return !m.Votes || p.State == health.Down
 	}

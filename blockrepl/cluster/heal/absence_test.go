@@ -19,13 +19,13 @@ import (
 type stage struct {
 	emptyHost
 	namedVolume
-	t     *testing.T
-	h     *Healer
-	dir   string
-	now   time.Duration
-	links map[record.ServerID]LinkState
-	view  replica.View
-	reply Reply // of every server to every request
+	t      *testing.T
+	h      *Healer
+	dir    string
+	now    time.Duration
+	links  map[record.ServerID]LinkState
+	status replica.Status
+	reply  Reply // of every server to every request
 }
 
 func newStage(t *testing.T) *stage {
@@ -33,16 +33,16 @@ func newStage(t *testing.T) *stage {
 	for _, name := range []string{"b", "c", "d", "e"} {
 		s.links[id(name)] = LinkState{Session: 1}
 	}
-	s.view.Serving, s.view.Config.Roster = true, factsOf(t, "c behind").Roster
-	s.view.Peers = []replica.PeerView{{Server: id("b"), Role: roster.Copy, State: health.Live, InSync: true}, {Server: id("c"), Role: roster.Copy, State: health.Down}}
+	s.status.Serving, s.status.Config.Roster = true, factsOf(t, "c behind").Roster
+	s.status.Peers = []replica.PeerStatus{{Server: id("b"), Role: roster.Copy, State: health.Live, InSync: true}, {Server: id("c"), Role: roster.Copy, State: health.Down}}
 	s.restart()
 	return s
 }
 
 func (s *stage) Links() map[record.ServerID]LinkState                         { return s.links }
 func (s *stage) Volumes() []Volume                                            { return []Volume{s} }
-func (s *stage) Leads() bool                                                  { return s.view.Serving }
-func (s *stage) ViewSoon(context.Context) (replica.View, error)               { return s.view, nil }
+func (s *stage) Leads() bool                                                  { return s.status.Serving }
+func (s *stage) StatusSoon(context.Context) (replica.Status, error)           { return s.status, nil }
 func (s *stage) Pinned() string                                               { return "" }
 func (s *stage) Rotting() []record.ServerID                                   { return nil }
 func (s *stage) UnreadableFor() (none record.ServerID)                        { return none }
@@ -100,9 +100,9 @@ func TestAbsenceOutlastsARestart(t *testing.T) {
 
 func TestAbsenceOutlastsAFailover(t *testing.T) {
 	s := newStage(t)
-	s.view.Serving = false
+	s.status.Serving = false
 	s.run(50*time.Minute, time.Minute)
-	s.view.Serving = true
+	s.status.Serving = true
 	s.want(s.run(0, 0), Wait, 10*time.Minute)
 }
 
@@ -121,7 +121,7 @@ func TestOnlyAServerThatHasJustStartedAdoptsAbsences(t *testing.T) {
 func TestMomentInSyncEndsAnAbsence(t *testing.T) {
 	s := newStage(t)
 	s.run(50*time.Minute, time.Minute)
-	s.view.Peers[1].Admissions++
+	s.status.Peers[1].Admissions++
 	s.want(s.run(0, 0), Wait, time.Hour)
 }
 
@@ -150,7 +150,7 @@ func TestOnlyALastingOutageGivesStragglersMoreTime(t *testing.T) {
 
 func TestCopyIsSparedWhileItsResyncAdvances(t *testing.T) {
 	s := newStage(t)
-	s.view.Peers[1].State = health.Resync
+	s.status.Peers[1].State = health.Resync
 	advance := func(rounds int64) (d Decision) {
 		for i := range rounds {
 			s.reply.Resyncs = &Resyncs{Work: int64(s.now) + i}
@@ -174,8 +174,8 @@ func (s *stage) Move(context.Context, replica.Move) error { return nil }
 
 func TestServerThatStalledAMoveComesLast(t *testing.T) {
 	s := newStage(t)
-	s.view.Config.Roster = factsOf(t, "c behind, c heal d").Roster
-	s.view.Peers = append(s.view.Peers, replica.PeerView{Server: id("d"), Role: roster.Copy, State: health.Probe})
+	s.status.Config.Roster = factsOf(t, "c behind, c heal d").Roster
+	s.status.Peers = append(s.status.Peers, replica.PeerStatus{Server: id("d"), Role: roster.Copy, State: health.Probe})
 	s.want(s.run(patienceMax, time.Minute), Cancel, 0)
 	s.h.acting = 0
 	s.h.round(t.Context())
@@ -218,14 +218,14 @@ func TestFirstArbiterWarmsUpFromItsStart(t *testing.T) {
 func TestWitnessThatKeepsRestartingAtOnceIsReplaced(t *testing.T) {
 	for restarts, want := range map[int]Action{1: Rest, 400: Start} {
 		s := newStage(t)
-		r := &s.view.Config.Roster
+		r := &s.status.Config.Roster
 		for i := range r.Members {
 			if r.Members[i].ID == id("c") {
 				r.Members[i].Role = roster.Witness
 			}
 		}
-		c := &s.view.Peers[1]
-		*c = replica.PeerView{Server: id("c"), Role: roster.Witness, State: health.Live, For: time.Hour}
+		c := &s.status.Peers[1]
+		*c = replica.PeerStatus{Server: id("c"), Role: roster.Witness, State: health.Live, For: time.Hour}
 		d := s.run(time.Minute, time.Second)
 		for life := range 400 {
 			if c.For += 10 * time.Second; life < restarts {

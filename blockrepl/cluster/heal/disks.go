@@ -104,8 +104,8 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 	}
 	known := map[record.VolumeID]relocate.Copy{}
 	for _, o := range observe(ctx, h.find(ids...)) {
-		c := relocate.Copy{Tags: placement.Split(o.view.Config.Tags), SizeBytes: o.view.Size}
-		if o.view.State == health.FailedHere {
+		c := relocate.Copy{Tags: placement.Split(o.status.Config.Tags), SizeBytes: o.status.Size}
+		if o.status.State == health.FailedHere {
 			c.Unreadable = "its image has failed"
 		} else {
 			c.DataBytes = o.DataBytes()

@@ -21,7 +21,7 @@ import (
 // unsettled returns why no planned move may start, or "". A sole copy cannot be compared again, so its finding
 // does not count.
 func (o *observed) unsettled(ctx context.Context) string {
-	r := &o.view.Config.Roster
+	r := &o.status.Config.Roster
 	if r.Count(roster.Copy, roster.Async) < 2 {
 		return ""
 	}

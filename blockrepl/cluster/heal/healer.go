@@ -51,10 +51,10 @@ type Healer struct {
 	slots        slots
 }
 
-// observed is a volume with a recent view.
+// observed is a volume with a recent status.
 type observed struct {
 	Volume
-	view          replica.View
+	status        replica.Status
 	pinned        string
 	unreadableFor record.ServerID
 }
@@ -69,8 +69,8 @@ type ledVolume struct {
 	// orderedFor is the reason for its entry in Healer.balancing, or "" if the operator ordered that.
 	orderedFor string
 
-	// A task is at work from acting until done. The flag is cleared only before views are taken, so that no
-	// decision rests on a view that predates the task's change.
+	// A task is at work from acting until done. The flag is cleared only before statuses are taken, so that no
+	// decision rests on a status that predates the task's change.
 	acting, done bool
 	retry        backoff
 	failure      error // of the last task
@@ -190,14 +190,14 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	return pause
 }
 
-// observe takes the views in parallel. It omits volumes that do not answer in time.
+// observe takes the statuses in parallel. It omits volumes that do not answer in time.
 func observe(ctx context.Context, volumes []Volume) []observed {
 	list := make([]observed, len(volumes))
 	var all sync.WaitGroup
 	for i, v := range volumes {
 		all.Go(func() {
-			if view, err := v.ViewSoon(ctx); err == nil && !v.ID().IsZero() {
-				list[i] = observed{v, view, v.Pinned(), v.UnreadableFor()}
+			if status, err := v.StatusSoon(ctx); err == nil && !v.ID().IsZero() {
+				list[i] = observed{v, status, v.Pinned(), v.UnreadableFor()}
 			}
 		})
 	}
@@ -207,7 +207,7 @@ func observe(ctx context.Context, volumes []Volume) []observed {
 
 func (h *Healer) pauseLocked(volumes []observed) time.Duration {
 	pause := restTimeouts * h.PeerTimeout
-	if len(h.unconfirmed)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.view.State != health.Healthy }) {
+	if len(h.unconfirmed)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.status.State != health.Healthy }) {
 		pause = h.PeerTimeout
 	}
 	active := len(h.reservations) > 0
@@ -230,7 +230,7 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 	maps.DeleteFunc(h.avoid, func(_ record.ServerID, until time.Duration) bool { return now > until })
 	for _, o := range volumes {
 		l := h.led[o.ID()]
-		if leading[o.ID()] = o.view.Serving; !o.view.Serving || l != nil && l.acting {
+		if leading[o.ID()] = o.status.Serving; !o.status.Serving || l != nil && l.acting {
 			continue
 		}
 		if l == nil {
@@ -265,7 +265,7 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 
 func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *ledVolume, f *Facts) {
 	switch d := &l.decision; {
-	case now < l.retry.at || l.view.Changing || h.acting >= parallelMax:
+	case now < l.retry.at || l.status.Changing || h.acting >= parallelMax:
 	case d.Action == HandOver:
 		h.goLocked(ctx, l, h.handOver)
 	case d.Action == Cancel:
@@ -276,10 +276,10 @@ func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *ledVolume,
 	}
 }
 
-// factsLocked combines a volume's view with the directory.
+// factsLocked combines a volume's status with the directory.
 func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	f := &Facts{
-		Name: l.Name(), Roster: l.view.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.view.Suspect, Balance: h.balancing[l.ID()].From,
+		Name: l.Name(), Roster: l.status.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.status.Suspect, Balance: h.balancing[l.ID()].From,
 	}
 	own := MemberCondition{Draining: h.stored.Draining}
 	h.leavingLocked(&own, l.ID(), h.leaving)
@@ -296,7 +296,7 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 // obstacleEvents reports a blocked move once per obstacle. An outage is reported only when it starts to delay
 // healing; otherwise every restart of the cluster would raise an alarm.
 func (l *ledVolume) obstacleEvents(f *Facts) []client.StateChange {
-	m := l.status()
+	m := l.report()
 	if m == nil {
 		l.reported = ""
 	}
@@ -317,8 +317,8 @@ func (o *observed) event(kind client.EventKind, m roster.Move, text, reason stri
 
 // describe returns the volume for package placement, without DataBytes.
 func (o *observed) describe() *placement.Volume {
-	r := &o.view.Config
-	v := &placement.Volume{Name: o.Name(), SizeBytes: o.view.Size, Tags: placement.Split(r.Tags), Apart: r.Apart}
+	r := &o.status.Config
+	v := &placement.Volume{Name: o.Name(), SizeBytes: o.status.Size, Tags: placement.Split(r.Tags), Apart: r.Apart}
 	lists := map[roster.Role]*[]string{roster.Copy: &v.Copies, roster.Witness: &v.Witnesses, roster.Async: &v.Async}
 	for _, m := range r.Members {
 		if list := lists[m.Role]; list != nil {

@@ -101,7 +101,7 @@ type Volume interface {
 	ID() record.VolumeID
 	// Leads reports, without blocking, whether this server appears to be the master.
 	Leads() bool
-	ViewSoon(context.Context) (replica.View, error)
+	StatusSoon(context.Context) (replica.Status, error)
 	// DataBytes returns how much of the local image is allocated.
 	DataBytes() int64
 	Resyncing() *client.ResyncStatus

@@ -33,8 +33,8 @@ type Resyncs struct {
 func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 	absent := h.absent[l.ID()]
 	maps.DeleteFunc(l.progress, func(id record.ServerID, _ *progress) bool { _, ok := absent[id]; return !ok })
-	for i := range l.view.Peers {
-		p := &l.view.Peers[i]
+	for i := range l.status.Peers {
+		p := &l.status.Peers[i]
 		m := MemberCondition{Trouble: troubleOf(p), Draining: h.Host.Profile(p.Server).Draining}
 		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
 		server := h.peers[p.Server]
@@ -60,7 +60,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 }
 
 // troubleOf returns the trouble that shows at once. Behind takes time to show.
-func troubleOf(p *replica.PeerView) Trouble {
+func troubleOf(p *replica.PeerStatus) Trouble {
 	switch {
 	case p.Failed:
 		return Failed
@@ -73,8 +73,8 @@ func troubleOf(p *replica.PeerView) Trouble {
 }
 
 // advancedLocked updates the progress of an absent member, and returns when it last advanced.
-func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.PeerView, server *peer, patience time.Duration) time.Duration {
-	a, incoming := h.absent[l.ID()][p.Server], l.view.Config.Move.To == p.Server
+func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.PeerStatus, server *peer, patience time.Duration) time.Duration {
+	a, incoming := h.absent[l.ID()][p.Server], l.status.Config.Move.To == p.Server
 	looping := a.looping() && (p.Role == roster.Witness || !h.outlivesLoop(now, server))
 	g := l.progress[p.Server]
 	if g == nil {
@@ -86,7 +86,7 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	closer, further, least := false, false, int64(-1)
 	switch p.State {
 	case health.CatchUp: // a member that advances more slowly than the clients write never arrives
-		if least = max(0, 2*int64(l.view.Last)-int64(p.Durable+p.Applied)); g.leastLag >= 0 {
+		if least = max(0, 2*int64(l.status.Last)-int64(p.Durable+p.Applied)); g.leastLag >= 0 {
 			closer, least = least < g.leastLag, min(least, g.leastLag)
 		}
 	case health.Resync:
@@ -94,7 +94,7 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 			further, g.copied = g.copied >= 0 && offset > g.copied, max(g.copied, offset)
 		}
 	}
-	switch member, _ := l.view.Config.Member(p.Server); {
+	switch member, _ := l.status.Config.Member(p.Server); {
 	case further, l.unreadableFor == p.Server, incoming && p.State == health.Live && l.moveAwaitsVoter():
 		g.at = now
 	case looping: // it repeats the steps below in each of its lives
@@ -122,9 +122,9 @@ func (h *Healer) outlivesLoop(now time.Duration, server *peer) bool {
 
 // moveAwaitsVoter reports whether the move may be waiting for a member other than its new one.
 func (o *observed) moveAwaitsVoter() bool {
-	return slices.ContainsFunc(o.view.Peers, func(p replica.PeerView) bool {
-		m, _ := o.view.Config.Member(p.Server)
-		return p.State == health.Down && m.Votes && (p.InSync || p.Server != o.view.Config.Move.From)
+	return slices.ContainsFunc(o.status.Peers, func(p replica.PeerStatus) bool {
+		m, _ := o.status.Config.Member(p.Server)
+		return p.State == health.Down && m.Votes && (p.InSync || p.Server != o.status.Config.Move.From)
 	})
 }
 
@@ -132,12 +132,12 @@ func (o *observed) moveAwaitsVoter() bool {
 // cannot tell by itself: a member that clears its image or waits for its turn sends nothing.
 func (h *Healer) pollResyncsLocked(ctx context.Context, now time.Duration) {
 	for _, l := range h.led {
-		if l.view.Config.HealAfter == 0 && l.view.Config.Move.Cause == 0 {
+		if l.status.Config.HealAfter == 0 && l.status.Config.Move.Cause == 0 {
 			continue
 		}
-		for i := range l.view.Peers {
-			id := l.view.Peers[i].Server
-			if p := h.peers[id]; l.view.Peers[i].State == health.Resync && p != nil && p.reachable() && !p.polling && now >= p.pollAt {
+		for i := range l.status.Peers {
+			id := l.status.Peers[i].Server
+			if p := h.peers[id]; l.status.Peers[i].State == health.Resync && p != nil && p.reachable() && !p.polling && now >= p.pollAt {
 				p.polling, p.pollAt = true, now+h.PeerTimeout/2
 				h.tasks.Go(func() { h.poll(ctx, id, p) })
 			}

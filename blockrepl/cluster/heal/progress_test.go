@@ -14,7 +14,7 @@ import (
 
 // resync lets the resync of c advance for d, and returns the last decision.
 func (s *stage) resync(d time.Duration) (last Decision) {
-	s.view.Peers[1].State = health.Resync
+	s.status.Peers[1].State = health.Resync
 	for end := s.now + d; s.now < end; {
 		s.reply.Resyncs = &Resyncs{Work: int64(s.now)}
 		last = s.run(time.Second, time.Second)
@@ -29,11 +29,11 @@ func (s *stage) reconnect(name string) {
 func TestCatchUpIsProgressOnlyWhileTheLagShrinks(t *testing.T) {
 	for written, replaced := range map[record.Seq]bool{9: false, 10: true, 11: true} {
 		s := newStage(t)
-		c := &s.view.Peers[1]
-		c.State, s.view.Last = health.CatchUp, 1e6
+		c := &s.status.Peers[1]
+		c.State, s.status.Last = health.CatchUp, 1e6
 		var d Decision
 		for s.now < time.Hour {
-			s.view.Last, c.Durable, c.Applied = s.view.Last+written, c.Durable+10, c.Applied+10
+			s.status.Last, c.Durable, c.Applied = s.status.Last+written, c.Durable+10, c.Applied+10
 			s.now += time.Minute
 			d = s.run(0, 0)
 		}
@@ -47,14 +47,14 @@ func TestStatusNamesAResyncThatOutlastsHealAfter(t *testing.T) {
 	s := newStage(t)
 	s.want(s.resync(59*time.Minute), Rest, 0)
 	s.resync(2 * time.Minute)
-	if m := s.h.led[s.ID()].status(); m == nil || m.State != client.MoveBlocked || !strings.Contains(m.Reason, "c is still catching up") || m.Next == "" {
+	if m := s.h.led[s.ID()].report(); m == nil || m.State != client.MoveBlocked || !strings.Contains(m.Reason, "c is still catching up") || m.Next == "" {
 		t.Errorf("the status has %+v", m)
 	}
 }
 
 func TestStatusNamesASlowNewMember(t *testing.T) {
 	s := newStage(t)
-	s.view.Config.Move = roster.Move{From: id("b"), To: id("c"), Cause: roster.Balance}
+	s.status.Config.Move = roster.Move{From: id("b"), To: id("c"), Cause: roster.Balance}
 	if d := s.resync(slowAfter + time.Minute); d.Action != Continue || !strings.Contains(d.Why, "c has been copying for 11m") {
 		t.Errorf("got %+v", d)
 	}

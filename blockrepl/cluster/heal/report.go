@@ -50,32 +50,32 @@ type Led struct {
 
 // Status returns the move that a volume needs or has under way, or nil. Only the master knows of a move that
 // has not started.
-func (h *Healer) Status(view *replica.View) *client.CopyMove {
+func (h *Healer) Status(status *replica.Status) *client.CopyMove {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	id, running := view.Config.UUID, view.Config.Move
+	id, running := status.Config.UUID, status.Config.Move
 	l := h.led[id]
 	switch {
 	case running.Cause != 0 && (l == nil || l.decision.Move != running): // the decision may be a round behind
-		return copyMove(view.Name, running, client.MoveRunning)
+		return copyMove(status.Name, running, client.MoveRunning)
 	case (l == nil || l.decision.Action == Rest) && h.balancing[id].Cause != 0:
-		return copyMove(view.Name, h.balancing[id], client.MoveWaiting)
-	case l == nil || !view.Serving:
+		return copyMove(status.Name, h.balancing[id], client.MoveWaiting)
+	case l == nil || !status.Serving:
 		return nil
 	}
 	m := l.decision.Move
-	_, member := view.Config.Member(m.From)
-	if !member || m.To != running.To || running.Cause == 0 && m.Cause == roster.Heal && view.State == health.Healthy {
+	_, member := status.Config.Member(m.From)
+	if !member || m.To != running.To || running.Cause == 0 && m.Cause == roster.Heal && status.State == health.Healthy {
 		return nil
 	}
-	return l.status()
+	return l.report()
 }
 
 func copyMove(volume string, m roster.Move, state client.MoveState) *client.CopyMove {
 	return &client.CopyMove{Volume: volume, From: m.From.String(), To: m.To.String(), Cause: m.Cause.String(), State: state}
 }
 
-func (l *ledVolume) status() *client.CopyMove {
+func (l *ledVolume) report() *client.CopyMove {
 	d := &l.decision
 	if d.Move.Cause == 0 {
 		return nil
@@ -102,12 +102,12 @@ func (l *ledVolume) status() *client.CopyMove {
 func (h *Healer) report(ctx context.Context, q Query) Report {
 	r := Report{Held: map[string]bool{}, Copying: map[string]int64{}}
 	for _, o := range observe(ctx, h.leading()) {
-		_, member := o.view.Config.Member(q.Member)
-		move := h.Status(&o.view)
-		if !o.view.Serving || !member && (!q.Member.IsZero() || !q.Plan && move == nil) {
+		_, member := o.status.Config.Member(q.Member)
+		move := h.Status(&o.status)
+		if !o.status.Serving || !member && (!q.Member.IsZero() || !q.Plan && move == nil) {
 			continue
 		}
-		led := Led{Volume: *o.describe(), ID: o.ID(), Healthy: o.view.State == health.Healthy, Move: move}
+		led := Led{Volume: *o.describe(), ID: o.ID(), Healthy: o.status.State == health.Healthy, Move: move}
 		if led.DataBytes = o.DataBytes(); q.Plan {
 			led.Fixed = o.fixed(ctx)
 		}
@@ -134,8 +134,8 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 		r.Held[v.Name()] = false
 	}
 	for _, o := range observe(ctx, volumes) {
-		evicted := slices.Contains(o.view.Config.Evicted, h.ID)
-		if _, member := o.view.Config.Member(h.ID); member || evicted {
+		evicted := slices.Contains(o.status.Config.Evicted, h.ID)
+		if _, member := o.status.Config.Member(h.ID); member || evicted {
 			if r.Held[o.Name()] = evicted; evicted && h.orphaned(o.ID()) {
 				r.Orphans = append(r.Orphans, o.Name())
 			}
@@ -151,9 +151,9 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 
 // fixed returns the members that could not move now, each with the reason.
 func (o *observed) fixed(ctx context.Context) map[string]string {
-	f := Facts{Name: o.Name(), Roster: o.view.Config.Roster, Pinned: o.pinned, Members: map[record.ServerID]MemberCondition{}}
-	for i := range o.view.Peers {
-		f.Members[o.view.Peers[i].Server] = MemberCondition{Trouble: troubleOf(&o.view.Peers[i])}
+	f := Facts{Name: o.Name(), Roster: o.status.Config.Roster, Pinned: o.pinned, Members: map[record.ServerID]MemberCondition{}}
+	for i := range o.status.Peers {
+		f.Members[o.status.Peers[i].Server] = MemberCondition{Trouble: troubleOf(&o.status.Peers[i])}
 	}
 	fixed, unsettled := map[string]string{}, o.unsettled(ctx)
 	for _, m := range f.Roster.Members {

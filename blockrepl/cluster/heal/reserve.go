@@ -137,7 +137,7 @@ func (h *Healer) ReservedDisk(volume record.VolumeID) string {
 // makeWay returns an error if the volume still runs here. A copy that was replaced is set aside first.
 func (h *Healer) makeWay(ctx context.Context, want *Reservation) error {
 	running := func() []observed {
-		return slices.DeleteFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return o.view.Blank || want.Witness })
+		return slices.DeleteFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return o.status.Blank || want.Witness })
 	}
 	if list := running(); len(list) > 0 {
 		if h.confirmReplaced(ctx, list); len(running()) > 0 {
@@ -180,11 +180,11 @@ func (h *Healer) find(ids ...record.VolumeID) []Volume {
 func (h *Healer) watchReservationsLocked(now time.Duration, volumes []observed) {
 	for i := range volumes {
 		o := &volumes[i]
-		r, held := &o.view.Config.Roster, h.reservations[o.ID()]
+		r, held := &o.status.Config.Roster, h.reservations[o.ID()]
 		switch arriving := r.Move.To == h.ID || held != nil && held.Witness && slices.Contains(r.OutOfSync(), h.ID); {
-		case arriving && (o.view.Resync == nil || o.mayBeReplaced()):
+		case arriving && (o.status.Resync == nil || o.mayBeReplaced()):
 		case arriving && held == nil: // this server has restarted, and no longer knows how much is to come
-			h.reservations[o.ID()] = &heldReservation{Reservation{Volume: o.ID(), Bytes: o.view.Size}, now + reservationTime, ""}
+			h.reservations[o.ID()] = &heldReservation{Reservation{Volume: o.ID(), Bytes: o.status.Size}, now + reservationTime, ""}
 		case arriving:
 			held.until = now + reservationTime
 		case held != nil && r.Compare(&roster.Roster{Epoch: held.Epoch, Number: held.Number}) > 0:

@@ -83,7 +83,7 @@ func (h *Healer) slotRequestLocked(now time.Duration) (c SlotRequest) {
 		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.acting || !l.filling.IsZero() {
 			c.Running = append(c.Running, id)
 		}
-		if d.Action != Start || l.view.Changing || l.blocked() && now < l.retry.at {
+		if d.Action != Start || l.status.Changing || l.blocked() && now < l.retry.at {
 			continue
 		}
 		if !l.failing() {
@@ -105,7 +105,7 @@ func (h *Healer) slotRequestLocked(now time.Duration) (c SlotRequest) {
 }
 
 func (o *observed) caughtUp(id record.ServerID) bool {
-	return slices.ContainsFunc(o.view.Peers, func(p replica.PeerView) bool { return p.Server == id && p.State == health.Live })
+	return slices.ContainsFunc(o.status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State == health.Live })
 }
 
 // startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not

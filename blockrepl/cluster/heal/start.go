@@ -24,7 +24,7 @@ func (l *ledVolume) blocked() bool {
 // failing reports whether the move keeps failing.
 func (l *ledVolume) failing() bool { return l.blocked() && l.failures > raceTries }
 
-// goLocked runs a task for l. The task may read l's view and decision, which stay unchanged meanwhile.
+// goLocked runs a task for l. The task may read l's status and decision, which stay unchanged meanwhile.
 func (h *Healer) goLocked(ctx context.Context, l *ledVolume, task func(context.Context, *ledVolume) error) {
 	l.acting = true
 	h.acting++
@@ -104,7 +104,7 @@ func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Serv
 	for i := range servers {
 		s := &servers[i]
 		id := record.MustServerID(s.ID)
-		switch _, member := l.view.Config.Member(id); {
+		switch _, member := l.status.Config.Member(id); {
 		case member && s.Unfit == MuteOld: // as the next master it would forget the move
 			return nil, fmt.Errorf("server %s runs an older version", id)
 		case l.decision.Move.Cause == roster.Balance && id != planned:
@@ -117,7 +117,7 @@ func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Serv
 // invite reserves space on the move's new server, and has it add the volume or, if it is the witness, try out an
 // image. A server that fails to is avoided. It returns Reply.Overcommitted.
 func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want Reservation) (overcommitted string, err error) {
-	r := &l.view.Config
+	r := &l.status.Config
 	from, _ := r.Member(m.From)
 	_, witness := r.Member(m.To)
 	want.Volume, want.Epoch, want.Number, want.Witness = l.ID(), r.Epoch, r.Number, witness
@@ -154,12 +154,12 @@ func (h *Healer) release(ctx context.Context, l *ledVolume, at record.ServerID) 
 }
 
 func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, overcommitted string) error {
-	if err := l.Move(ctx, replica.Move{Start: m, Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}); err != nil {
+	if err := l.Move(ctx, replica.Move{Start: m, Epoch: l.status.Config.Epoch, Number: l.status.Config.Number}); err != nil {
 		h.release(ctx, l, m.To)
 		return err
 	}
 	text, why := fmt.Sprintf("server %s is replacing %s", m.To, m.From), l.decision.Why
-	if _, witness := l.view.Config.Member(m.To); witness {
+	if _, witness := l.status.Config.Member(m.To); witness {
 		text = fmt.Sprintf("the witness %s becomes a copy, and %s the witness", m.To, m.From)
 		h.mu.Lock()
 		l.filling = m.To
@@ -178,7 +178,7 @@ func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, overc
 }
 
 func (h *Healer) cancel(ctx context.Context, l *ledVolume) error {
-	if err := l.Move(ctx, replica.Move{Epoch: l.view.Config.Epoch, Number: l.view.Config.Number}); err != nil {
+	if err := l.Move(ctx, replica.Move{Epoch: l.status.Config.Epoch, Number: l.status.Config.Number}); err != nil {
 		return err
 	}
 	m := l.decision.Move

@@ -22,7 +22,7 @@ import (
 
 // mayBeReplaced reports whether this server may have been evicted from the volume.
 func (o *observed) mayBeReplaced() bool {
-	v := &o.view
+	v := &o.status
 	if _, member := v.Config.Member(v.Self); !member {
 		return slices.Contains(v.Config.Evicted, v.Self)
 	}
@@ -30,7 +30,7 @@ func (o *observed) mayBeReplaced() bool {
 		return v.State == health.FailedHere
 	}
 	return v.State == health.Suspended || v.State == health.FailedHere || v.State == health.Diverged ||
-		slices.ContainsFunc(v.Peers, func(p replica.PeerView) bool { return p.Server == v.Config.Master() && p.State == health.Down })
+		slices.ContainsFunc(v.Peers, func(p replica.PeerStatus) bool { return p.Server == v.Config.Master() && p.State == health.Down })
 }
 
 // watchFormerCopiesLocked calls confirmReplaced for the copies that have lacked a master for longer than a failover takes.
@@ -45,7 +45,7 @@ func (h *Healer) watchFormerCopiesLocked(ctx context.Context, now time.Duration,
 		if b == nil {
 			b = &backoff{at: now + restTimeouts*h.PeerTimeout}
 		}
-		notified := b.delay == 0 && slices.Contains(o.view.Config.Evicted, h.ID)
+		notified := b.delay == 0 && slices.Contains(o.status.Config.Evicted, h.ID)
 		if unconfirmed[o.ID()] = b; !h.confirming && (now >= b.at || notified) {
 			b.extend(now, h.PeerTimeout, retryTimeouts*h.PeerTimeout)
 			due = append(due, o)
@@ -68,7 +68,7 @@ func (h *Healer) confirmReplaced(ctx context.Context, volumes []observed) {
 	open, known := map[record.VolumeID]*observed{}, map[record.ServerID]bool{}
 	for i := range volumes {
 		open[volumes[i].ID()] = &volumes[i]
-		for _, m := range volumes[i].view.Config.Members {
+		for _, m := range volumes[i].status.Config.Members {
 			known[m.ID] = true
 		}
 	}
@@ -101,14 +101,14 @@ func (h *Healer) confirmReplaced(ctx context.Context, volumes []observed) {
 // believes reports whether a server's word that the volume was removed counts. One that is no member may have
 // removed only its outdated copy, with a list of members that is older than this server's.
 func (o *observed) believes(from record.ServerID) bool {
-	_, member := o.view.Config.Member(from)
-	return member || slices.Contains(o.view.Config.Evicted, o.view.Self)
+	_, member := o.status.Config.Member(from)
+	return member || slices.Contains(o.status.Config.Evicted, o.status.Self)
 }
 
 // evict sets the local copy aside if may accepts its present roster.
 func (h *Healer) evict(ctx context.Context, v Volume, may func(own *roster.Roster) bool) {
-	view, err := v.ViewSoon(ctx) // the operator may have added this server again meanwhile
-	if err != nil || !may(&view.Config.Roster) {
+	status, err := v.StatusSoon(ctx) // the operator may have added this server again meanwhile
+	if err != nil || !may(&status.Config.Roster) {
 		return
 	}
 	if err := v.Evict(ctx); err != nil {
@@ -122,8 +122,8 @@ func (h *Healer) evict(ctx context.Context, v Volume, may func(own *roster.Roste
 func (h *Healer) rosters(ctx context.Context, ids []record.VolumeID) map[record.VolumeID]roster.Roster {
 	found := map[record.VolumeID]roster.Roster{}
 	for _, o := range observe(ctx, h.find(ids...)) {
-		if o.view.Serving && !o.view.Changing && o.view.Votes >= o.view.Needed {
-			found[o.ID()] = o.view.Config.Roster
+		if o.status.Serving && !o.status.Changing && o.status.Votes >= o.status.Needed {
+			found[o.ID()] = o.status.Config.Roster
 		}
 	}
 	return found

@@ -35,7 +35,7 @@ func TestReportOfARemovalCostsNoRestoredOrForkedCopy(t *testing.T) {
 		"this copy continued alone": {3, []roster.Fork{{ID: 7}}, false},
 	} {
 		s := &restoredStage{stage: newStage(t)}
-		s.h.Host, s.view.Config.Forks, s.reply.Removed = s, c.forks, map[record.VolumeID]uint64{s.ID(): c.change}
+		s.h.Host, s.status.Config.Forks, s.reply.Removed = s, c.forks, map[record.VolumeID]uint64{s.ID(): c.change}
 		if s.h.confirmReplaced(t.Context(), observe(t.Context(), []Volume{s})); s.evicted != c.want {
 			t.Errorf("%s: set aside: %v, want %v", name, s.evicted, c.want)
 		}

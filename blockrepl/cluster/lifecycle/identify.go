@@ -212,7 +212,7 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 	}
 }
 
-// listing returns a volume's entry in the directory, and whether it is more than the mark of a creation.
+// listing returns a volume's entry in the directory, and whether it is more than the trace of a creation.
 func (l *Volumes) listing(id record.VolumeID) (d core.Volume, listed bool) {
 	d, listed = l.Directory.Table().Volume(id)
 	return d, listed && d.State != core.New

@@ -80,7 +80,7 @@ func (t *Timeline) AllBookmarks(ctx context.Context) (all client.BookmarkList, o
 func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
 	all = t.OwnBookmarks()
 	all.Moment = t.OwnMoment(at)
-	view, err := t.v.ViewSoon(ctx)
+	status, err := t.v.StatusSoon(ctx)
 	if err != nil {
 		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
 		settleLacked(&all)
@@ -92,7 +92,7 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 		asked sync.WaitGroup
 		mu    sync.Mutex // guards all and old
 	)
-	for _, m := range view.Config.Members {
+	for _, m := range status.Config.Members {
 		if m.ID == t.o.Self || m.Role == roster.Witness {
 			continue
 		}
@@ -114,7 +114,7 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 	}
 	asked.Wait()
 	slices.SortFunc(all.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
-	if copies := view.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
+	if copies := status.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
 		all.Differing = nil // without a majority, either side may be wrong
 	}
 	settleLacked(&all)

@@ -47,15 +47,15 @@ func (t *Timeline) autoBookmark() {
 	}
 	now := t.o.Clock()
 	wanted, ok := t.historyDue(t.o.Store.History(), now)
-	if !ok || !t.marking.busy.CompareAndSwap(false, true) {
+	if !ok || !t.taking.busy.CompareAndSwap(false, true) {
 		return
 	}
-	t.marking.at = now
+	t.taking.at = now
 	t.v.Go(func() {
-		defer t.marking.busy.Store(false)
+		defer t.taking.busy.Store(false)
 		ctx, cancel := context.WithTimeout(context.Background(), historyRetry)
 		defer cancel()
-		if err := t.mark(ctx, wanted); err != nil && !errors.Is(err, apply.ErrStopped) {
+		if err := t.takeAutomatic(ctx, wanted); err != nil && !errors.Is(err, apply.ErrStopped) {
 			t.o.Logger.Debug("no automatic bookmark; tried again", "err", err)
 		}
 	})
@@ -64,7 +64,7 @@ func (t *Timeline) autoBookmark() {
 // historyDue reports whether a bookmark is due, and how long to keep it.
 func (t *Timeline) historyDue(h past.History, now replica.Time) (wanted time.Duration, due bool) {
 	leads := t.v.State().Leads
-	if t.marking.at != 0 && now.Sub(t.marking.at) < historyRetry {
+	if t.taking.at != 0 && now.Sub(t.taking.at) < historyRetry {
 		return 0, false
 	}
 	if h.Wanted == 0 {
@@ -115,7 +115,7 @@ func (t *Timeline) canRestartHistory(h past.History, now replica.Time) bool {
 	return t.v.State().Leads || now.Sub(t.spaceSince) >= historyRetry
 }
 
-func (t *Timeline) mark(ctx context.Context, keep time.Duration) error {
+func (t *Timeline) takeAutomatic(ctx context.Context, keep time.Duration) error {
 	b := writers.Bookmark{Name: past.AutomaticName(t.o.Wall()), Keep: keep}
 	if keep == 0 {
 		b = writers.Bookmark{Name: past.NoHistory, Remove: true}
@@ -131,7 +131,7 @@ func (t *Timeline) SetHistory(ctx context.Context, keep time.Duration) error {
 	if err := t.v.CheckNoRollback(); err != nil {
 		return err
 	}
-	return t.mark(ctx, keep)
+	return t.takeAutomatic(ctx, keep)
 }
 
 // CheckHistory validates the length of a history.

@@ -39,7 +39,7 @@ type Volume interface {
 	State() State
 	// Journal returns the volume's records, or nil before the volume is created.
 	Journal() *journal.Log
-	ViewSoon(context.Context) (replica.View, error)
+	StatusSoon(context.Context) (replica.Status, error)
 	Command(context.Context, func(id uint64) replica.Event) (replica.Result, error)
 	// Describe adds this server's clients, uptime and verify finding to a list.
 	Describe(*client.BookmarkList)
@@ -95,7 +95,7 @@ type Timeline struct {
 	tidying      job
 	compacting   job
 	compactPause atomic.Int64    // a time.Duration
-	marking      job             // takes an automatic bookmark
+	taking       job             // takes an automatic bookmark
 	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
 	seenInSync   []roster.Server // owned by NoteInSync
 	hasNewInSync atomic.Bool     // one of them is new and unaware of the history

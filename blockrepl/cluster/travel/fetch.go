@@ -199,9 +199,9 @@ type transfer struct {
 
 // list fetches the blocks that were written between the bookmark and the state that it will rest on.
 func (x *transfer) list(ctx context.Context, from record.ServerID) error {
-	view, err := x.v.ViewSoon(ctx)
+	status, err := x.v.StatusSoon(ctx)
 	for done := false; err == nil && !done; {
-		done, err = x.step(ctx, from, Query{Epoch: view.Epoch, Through: x.a.Through, BaseTime: x.a.BaseTime})
+		done, err = x.step(ctx, from, Query{Epoch: status.Epoch, Through: x.a.Through, BaseTime: x.a.BaseTime})
 	}
 	return err
 }
@@ -248,7 +248,7 @@ func (x *transfer) awaitCheckpoint(ctx context.Context) error {
 	defer cancel()
 	err := x.o.Applier.Reach(ctx, x.a.Through)
 	for err == nil {
-		if view, err := x.v.ViewSoon(ctx); err != nil || view.Checkpoint >= x.a.Through {
+		if status, err := x.v.StatusSoon(ctx); err != nil || status.Checkpoint >= x.a.Through {
 			return err
 		}
 		if err = x.v.Checkpoint(); !clock.Sleep(ctx, pauseMin) {

@@ -24,17 +24,17 @@ func draining(words string) *survey {
 	for i, word := range strings.Fields(words) {
 		s.roster.InSync = append(s.roster.InSync, roster.Server{ID: ids[i]})
 		word, suffix, _ := strings.Cut(word, ",")
-		r, mark := &Report{Applied: 10, Copies: ids, old: suffix == "old"}, monday
-		if mark.Damaged = word == "damaged"; suffix == "stuck" {
+		r, bookmark := &Report{Applied: 10, Copies: ids, old: suffix == "old"}, monday
+		if bookmark.Damaged = word == "damaged"; suffix == "stuck" {
 			r.Stuck = "no space"
 		}
 		switch word {
 		case "silent":
 			continue
 		case "lacks":
-			r.Missing = []past.Bookmark{mark}
+			r.Missing = []past.Bookmark{bookmark}
 		default:
-			r.Have = []past.Bookmark{mark}
+			r.Have = []past.Bookmark{bookmark}
 		}
 		s.reports[ids[i]] = r
 	}

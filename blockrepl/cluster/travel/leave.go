@@ -15,11 +15,11 @@ import (
 // LostWithout names the bookmarks that no other copy is known to have, or returns "". sure is false if server id
 // does not answer, and so may lack them too.
 func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (bookmarks string, sure bool) {
-	own, view, err := k.ownReport(ctx)
+	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return "", false
 	}
-	s := k.newSurvey(own, &view)
+	s := k.newSurvey(own, &status)
 	k.ask(ctx, s, own.Copies)
 	if lost := s.lostWithout(id); len(lost) > 0 {
 		return names(lost), s.reports[id] != nil
@@ -33,11 +33,11 @@ func (k *Keeper) MayLeave(ctx context.Context) error {
 	if k.o.Store == nil || len(k.o.Store.Inventory().Have) == 0 {
 		return nil
 	}
-	own, view, err := k.ownReport(ctx)
+	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return nil // a copy whose disk hangs can send nothing
 	}
-	s, asked := k.newSurvey(own, &view), own.Copies
+	s, asked := k.newSurvey(own, &status), own.Copies
 	s.floor = 0 // this copy may be ahead of a forced master
 	if k.ask(ctx, s, asked); len(s.members()) == 0 {
 		asked = k.v.Others()

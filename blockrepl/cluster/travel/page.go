@@ -50,7 +50,7 @@ func appendHash(hashes, block []byte) []byte {
 //	 2  u64  next
 //	10  u64  bytes
 //	18  u64  XXH3-64 of all before
-//	26  …    drafts of records, each with its own checksums
+//	26  …    unnumbered records, each with its own checksums
 type page struct {
 	unlisted bool  // the server does not know which blocks were written; the rest is empty
 	next     int64 // the offset for the next query

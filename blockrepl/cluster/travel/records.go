@@ -19,7 +19,7 @@ const borrowBytes = 4 << 20
 
 // Lenders is a Borrower's view of its volume.
 type Lenders interface {
-	ViewSoon(context.Context) (replica.View, error)
+	StatusSoon(context.Context) (replica.Status, error)
 	// Borrow returns at least one of a peer's records from..to, and up to about bytesMax.
 	Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error)
 	// Go runs f in a goroutine that the volume waits for, unless the volume is stopping.
@@ -106,8 +106,8 @@ func (b *Borrower) startLocked(from, to record.Seq) {
 
 // borrow asks the servers in sync in turn. Their records up to our first are committed, and so are ours too.
 func (b *Borrower) borrow(ctx context.Context, from, to record.Seq) ([]*record.Record, error) {
-	view, err := b.v.ViewSoon(ctx)
-	for _, p := range view.Peers {
+	status, err := b.v.StatusSoon(ctx)
+	for _, p := range status.Peers {
 		if !p.InSync {
 			continue
 		}

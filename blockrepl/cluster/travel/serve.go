@@ -69,7 +69,7 @@ func (k *Keeper) knowsChanges(ctx context.Context, q *Query, own []past.Bookmark
 	if slices.ContainsFunc(own, func(b past.Bookmark) bool { return b.Seq == q.Through && b.Time == q.BaseTime }) {
 		return true
 	}
-	if view, err := k.v.ViewSoon(ctx); err != nil || view.Epoch != q.Epoch {
+	if status, err := k.v.StatusSoon(ctx); err != nil || status.Epoch != q.Epoch {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, reachWait)
@@ -114,7 +114,7 @@ func (k *Keeper) compared(b past.Bookmark, q *Query) (p page, err error) {
 			return p, err
 		}
 	}
-	recs, err := v.Drafts(nil, record.Extent{Lo: p.next, Hi: min(q.End, p.next+compareBytes)})
+	recs, err := v.Records(nil, record.Extent{Lo: p.next, Hi: min(q.End, p.next+compareBytes)})
 	for _, rec := range recs {
 		if p.next = rec.Extent().Hi; err == nil {
 			p.recs, err = appendDiffering(p.recs, rec, q)

@@ -56,15 +56,15 @@ func (k *Keeper) Report(ctx context.Context, reach record.Seq) (*Report, error) 
 }
 
 // ownReport reads the number first and the lists last, so that the lists are at least as new as the number.
-func (k *Keeper) ownReport(ctx context.Context) (*Report, replica.View, error) {
+func (k *Keeper) ownReport(ctx context.Context) (*Report, replica.Status, error) {
 	if k.o.Store == nil {
-		return &Report{}, replica.View{}, fmt.Errorf("server %s has no image of %s", k.o.Self, k.v.Name())
+		return &Report{}, replica.Status{}, fmt.Errorf("server %s has no image of %s", k.o.Self, k.v.Name())
 	}
 	applied := k.o.Applier.Applied()
-	view, err := k.v.ViewSoon(ctx)
-	r := &Report{Inventory: k.o.Store.Inventory(), Epoch: view.Epoch, Applied: applied, Copies: copiesOf(&view.Config.Roster), Resyncing: view.Resync != nil || view.Blank}
+	status, err := k.v.StatusSoon(ctx)
+	r := &Report{Inventory: k.o.Store.Inventory(), Epoch: status.Epoch, Applied: applied, Copies: copiesOf(&status.Config.Roster), Resyncing: status.Resync != nil || status.Blank}
 	r.Stuck = k.obstacle()
-	return r, view, err
+	return r, status, err
 }
 
 func copiesOf(r *roster.Roster) (list []record.ServerID) {
@@ -81,16 +81,16 @@ func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool)
 	if resets := k.resets.Load(); resets != k.heardAt {
 		k.heard, k.heardAt = map[record.ServerID]bool{}, resets
 	}
-	own, view, err := k.ownReport(ctx)
+	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return true
 	}
-	if view.Blank || !slices.Contains(own.Copies, k.o.Self) {
+	if status.Blank || !slices.Contains(own.Copies, k.o.Self) {
 		k.note(nil, moveWait{})
-		return view.Changing
+		return status.Changing
 	}
-	s := k.newSurvey(own, &view)
-	moves := view.Role == wire.RoleMaster && s.moveEnds()
+	s := k.newSurvey(own, &status)
+	moves := status.Role == wire.RoleMaster && s.moveEnds()
 	all := moves || k.o.Store.Lacks()
 	k.ask(ctx, s, slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
 		return !all && (k.heard[id] || k.v.Link(id) == LinkOld)
@@ -111,16 +111,16 @@ func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool)
 		}
 	}
 	k.spare(s)
-	k.note(k.confirmLosses(wants, view.Serving), wait)
+	k.note(k.confirmLosses(wants, status.Serving), wait)
 	if k.v.Consistent() {
 		k.startFetch(ctx, fetches, wants)
 	}
 	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })
-	return len(wants) > 0 || moves || unheard || view.Changing // a master sees only the roster in force
+	return len(wants) > 0 || moves || unheard || status.Changing // a master sees only the roster in force
 }
 
-func (k *Keeper) newSurvey(own *Report, view *replica.View) *survey {
-	return &survey{self: k.o.Self, roster: &view.Config.Roster, floor: k.o.Applier.Applying(), reports: map[record.ServerID]*Report{k.o.Self: own}}
+func (k *Keeper) newSurvey(own *Report, status *replica.Status) *survey {
+	return &survey{self: k.o.Self, roster: &status.Config.Roster, floor: k.o.Applier.Applying(), reports: map[record.ServerID]*Report{k.o.Self: own}}
 }
 
 // ask adds the reports of those servers that the survey lacks, in parallel.

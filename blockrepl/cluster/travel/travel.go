@@ -80,12 +80,12 @@ const (
 type Volume interface {
 	Name() string
 	UUID() record.VolumeID
-	ViewSoon(context.Context) (replica.View, error)
+	StatusSoon(context.Context) (replica.Status, error)
 	// Post passes an event to the state machine without blocking.
 	Post(replica.Event)
 	// Consistent reports whether the image is the state after some record.
 	Consistent() bool
-	// Checkpoint fsyncs the image. The view shows the new checkpoint soon afterwards.
+	// Checkpoint fsyncs the image. The status shows the new checkpoint soon afterwards.
 	Checkpoint() error
 	// Busy reports whether clients are writing to any volume of this server.
 	Busy() bool

@@ -83,7 +83,7 @@ func TestWritesDoNotWaitForSlaveHungDuringAdmission(t *testing.T) {
 	op := a.write(conn, 0, "y")
 	c.pass(time.Minute)
 	if ok, _ := a.completed(op); !ok {
-		v := a.r.View(c.now)
+		v := a.r.Status(c.now)
 		res := a.command(func(n uint64) Event { return Forget{ID: n, Server: s.id, Force: true} })
 		t.Fatalf("a write waits for c, which is not in sync; status is %s, %q, next %q; forget: %v", v.State, facts(v.Reasons), steps(v.Next), res.Err)
 	}

@@ -25,7 +25,7 @@ func TestUnseenServerDoesNotCountAsAway(t *testing.T) {
 	c.start("a")
 	cc.up = true
 	a.step(Promote{ID: 99})
-	for until := c.now.Add(time.Minute); !a.r.View(c.now).Serving && c.now < until; {
+	for until := c.now.Add(time.Minute); !a.r.Status(c.now).Serving && c.now < until; {
 		c.pass(10 * time.Millisecond)
 	}
 	op := a.write(a.open("db2", 0), 0, "theirs")
@@ -45,7 +45,7 @@ func TestNewerGenerationDiscardsAStalledForward(t *testing.T) {
 	c.pass(50 * time.Millisecond)
 	b.mustComplete(op)
 	// The forward of W1 is stalled; the client sends W1 again at c, then W2.
-	stalled := &Op{Conn: old, Rec: draftWrite(0, "w1")}
+	stalled := &Op{Conn: old, Rec: newWrite(0, "w1")}
 	var held Effects
 	b.r.Step(c.now, Submit{[]*Op{stalled}}, &held)
 	conn := cc.open("db1", 2)
@@ -89,10 +89,10 @@ func TestUnknownRefusalDisconnectsTheClient(t *testing.T) {
 	}
 }
 
-func TestDelayedClaimDoesNotDisplaceItsSuccessor(t *testing.T) {
+func TestDelayedAttachDoesNotDisplaceItsSuccessor(t *testing.T) {
 	c := three(t, roster.Suspend)
 	a, b := c.node("a"), c.node("b")
-	claim := func(fence record.Seq) bool {
+	attach := func(fence record.Seq) bool {
 		op := &Op{Conn: b.open("db1", 0), Fence: fence, Rec: new(record.Record)} // the rig files completions by record
 		b.step(Submit{Ops: []*Op{op}})
 		c.pass(50 * time.Millisecond)
@@ -102,11 +102,11 @@ func TestDelayedClaimDoesNotDisplaceItsSuccessor(t *testing.T) {
 	delayed := b.r.Rival("db1").Gen + 1
 	successor := a.open("db1", 0)
 	a.mustComplete(a.write(successor, 0, "newer"))
-	if claim(delayed) {
-		t.Fatal("a claim succeeded although the client has attached since")
+	if attach(delayed) {
+		t.Fatal("an attach succeeded although the client has attached since")
 	}
 	a.mustComplete(a.write(successor, 0, "still attached"))
-	if !claim(b.r.Rival("db1").Gen + 1) {
-		t.Fatal("a current claim failed")
+	if !attach(b.r.Rival("db1").Gen + 1) {
+		t.Fatal("a current attach failed")
 	}
 }

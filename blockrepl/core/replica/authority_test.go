@@ -32,7 +32,7 @@ func TestOneServerTakesOverFromAHungMaster(t *testing.T) {
 		return []wire.Message{m}
 	}
 	c.pass(10 * time.Second)
-	if v := b.r.View(c.now); v.Role != wire.RoleMaster || !v.Serving || v.Epoch.Counter != 2 {
+	if v := b.r.Status(c.now); v.Role != wire.RoleMaster || !v.Serving || v.Epoch.Counter != 2 {
 		t.Fatalf("b is %v in epoch %v, want the master of epoch 2; %s", v.Role, v.Epoch, facts(v.Reasons))
 	}
 	b.want(health.Degraded)

@@ -64,7 +64,7 @@ func newLine(b *testing.B, n int) *line {
 		}
 		l.run()
 	}
-	if v := l.servers[0].r.View(l.now); v.State != health.Healthy {
+	if v := l.servers[0].r.Status(l.now); v.State != health.Healthy {
 		b.Fatalf("the first server is %s (%s)", v.State, facts(v.Reasons))
 	}
 	return l

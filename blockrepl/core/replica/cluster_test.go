@@ -226,7 +226,7 @@ func (c *cluster) tick() {
 // advisesNoFlag checks that status never advises an assertion flag. An operator cut off with one master would
 // follow it and create a second.
 func (n *node) advisesNoFlag() {
-	next := n.r.View(n.c.now).Next
+	next := n.r.Status(n.c.now).Next
 	for _, a := range next {
 		if len(a.Flags) > 0 && a.Do != health.DoInit {
 			n.c.t.Errorf("%v advises: %s", n.id, steps(next))
@@ -427,7 +427,7 @@ func copyForward(t *testing.T, f *wire.Forward) *wire.Forward {
 	for _, rec := range f.Records {
 		d, _, err := record.DecodeDraft(append([]byte(nil), rec.Raw...))
 		if err != nil {
-			t.Fatalf("decode draft: %v", err)
+			t.Fatalf("decode a forwarded record: %v", err)
 		}
 		c.Records = append(c.Records, d)
 	}
@@ -486,7 +486,7 @@ func (n *node) completed(op *Op) (bool, error) {
 func (n *node) mustComplete(op *Op) {
 	n.c.t.Helper()
 	if ok, err := n.completed(op); !ok || err != nil {
-		n.c.t.Fatalf("write on %v: completed %v, error %v; %+v", n.id, ok, err, n.r.View(n.c.now))
+		n.c.t.Fatalf("write on %v: completed %v, error %v; %+v", n.id, ok, err, n.r.Status(n.c.now))
 	}
 }
 
@@ -499,7 +499,7 @@ func (n *node) mustWait(op *Op) {
 
 func (n *node) want(s health.Condition) {
 	n.c.t.Helper()
-	if v := n.r.View(n.c.now); v.State != s {
+	if v := n.r.Status(n.c.now); v.State != s {
 		n.c.t.Fatalf("%v is %s (%s), want %s\nnotes: %q", n.id, v.State, facts(v.Reasons), s, n.notes)
 	}
 }
@@ -523,7 +523,7 @@ func (n *node) command(make func(id uint64) Event) *Result {
 	return nil
 }
 
-func draftWrite(off int64, text string) *record.Record { return record.NewWrite(off, []byte(text)) }
+func newWrite(off int64, text string) *record.Record { return record.NewWrite(off, []byte(text)) }
 
 // without returns the successor of st that excludes id.
 func without(st wire.State, id record.ServerID) wire.State {

@@ -16,7 +16,7 @@ func TestEveryServerReportsAPeersLowSpace(t *testing.T) {
 	b.step(Space{Free: 1 << 40, Disk: short})
 	c.run()
 	seen := func(at string) (d wire.Disk) {
-		for _, p := range c.node(at).r.View(c.now).Peers {
+		for _, p := range c.node(at).r.Status(c.now).Peers {
 			if p.Server == b.id {
 				d = p.Disk
 			}

@@ -64,12 +64,12 @@ func TestJournalsConvergeDespiteLossDuplicatesAndReordering(t *testing.T) {
 		if n.r.last != a.r.last || n.r.applied != a.r.last.Seq {
 			t.Errorf("%v ends at %v, applied %d; the master at %v", n.id, n.r.last, n.r.applied, a.r.last)
 		}
-		count := n.r.View(c.now).Counters
+		count := n.r.Status(c.now).Counters
 		asked += count["requests_sent"]
 		early += count["records_early"]
 		doubled += count["records_duplicate"]
 	}
-	if asked == 0 || early == 0 || doubled == 0 || a.r.View(c.now).Counters["requests_served"] == 0 {
+	if asked == 0 || early == 0 || doubled == 0 || a.r.Status(c.now).Counters["requests_served"] == 0 {
 		t.Errorf("%d requests, %d early and %d duplicate records; want some of each", asked, early, doubled)
 	}
 }

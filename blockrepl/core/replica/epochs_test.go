@@ -96,10 +96,10 @@ func TestCopyOlderThanAllEpochsIsNotASplitBrain(t *testing.T) {
 	a.memory, b.memory = nil, nil
 	c.start("c")
 	c.pass(3 * time.Second)
-	if v := a.r.View(c.now); v.State == health.SplitBrain || v.Role != wire.RoleMaster {
+	if v := a.r.Status(c.now); v.State == health.SplitBrain || v.Role != wire.RoleMaster {
 		t.Errorf("a is %v, %s: %s", v.Role, v.State, facts(v.Reasons))
 	}
-	if v := third.r.View(c.now); v.State == health.SplitBrain {
+	if v := third.r.Status(c.now); v.State == health.SplitBrain {
 		t.Errorf("c is %s: %s", v.State, facts(v.Reasons))
 	}
 }
@@ -144,7 +144,7 @@ func TestOldCopyFromBeforeALossIsNotASplitBrain(t *testing.T) {
 	b.putBack(&older)
 	c.start("b")
 	c.pass(3 * time.Second)
-	if v := third.r.View(c.now); v.State != health.Suspended {
+	if v := third.r.Status(c.now); v.State != health.Suspended {
 		t.Errorf("c is %s: %s", v.State, facts(v.Reasons))
 	}
 	third.command(func(id uint64) Event { return Forget{ID: id, Server: b.id} })
@@ -168,7 +168,7 @@ func TestFullEpochListRefusesPromotion(t *testing.T) {
 	c.start("a")
 	c.pass(5 * time.Second)
 	a.want(health.Suspended)
-	if v := a.r.View(c.now); v.Role == wire.RoleMaster || !strings.Contains(steps(v.Next), "promote") {
+	if v := a.r.Status(c.now); v.Role == wire.RoleMaster || !strings.Contains(steps(v.Next), "promote") {
 		t.Errorf("a is %v, next %q", v.Role, steps(v.Next))
 	}
 	if res := a.command(func(id uint64) Event { return Promote{ID: id, OldMasterDead: true} }); res == nil || res.Err != nil {

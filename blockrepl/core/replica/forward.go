@@ -122,14 +122,14 @@ func (r *Replica) retryForwards() {
 		if op.Conn != 0 && r.attachmentOf(op.Conn) == nil || op.Conn == 0 && op.att != nil && len(op.att.conns) == 0 {
 			continue // its client is gone, or nobody waits for the attachment
 		}
-		op.Rec, op.ZeroAt = draft(op.Rec), 0
+		op.Rec, op.ZeroAt = unnumberedCopy(op.Rec), 0
 		r.count("forwards_again", 1)
 		r.route(op)
 	}
 }
 
-// draft returns an unsealed copy of a record.
-func draft(rec *record.Record) *record.Record {
+// unnumberedCopy returns a copy of a record without its epoch and number.
+func unnumberedCopy(rec *record.Record) *record.Record {
 	c := &record.Record{Header: rec.Header, Raw: slices.Clone(rec.Raw)}
 	c.Seq, c.Epoch, c.Prev, c.Sum, c.Volume = 0, record.Epoch{}, 0, 0, record.VolumeID{}
 	return c

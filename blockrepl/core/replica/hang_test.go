@@ -21,7 +21,7 @@ func TestStatusNamesAHungDiskDuringASplitBrain(t *testing.T) {
 	a.write(a.open("db1", 0), 0, "x")
 	c.pass(time.Minute)
 	s.r.splitBy, s.r.peer(record.MustServerID("b")).sideMaster = record.MustServerID("b"), record.MustServerID("b")
-	v := s.r.View(c.now)
+	v := s.r.Status(c.now)
 	if v.State != health.SplitBrain || !strings.Contains(facts(v.Reasons), "disk-hangs") || steps(v.Next) != "repair-disk c; then stop-clients; then resolve a b; or resolve b a" {
 		t.Errorf("status is %s, %q, next %q", v.State, facts(v.Reasons), steps(v.Next))
 	}
@@ -64,7 +64,7 @@ func TestStatusNamesTheDiskThatBlocksAnEpoch(t *testing.T) {
 	}
 	c.start("a")
 	c.pass(time.Minute)
-	v := a.r.View(c.now)
+	v := a.r.Status(c.now)
 	if a.r.role() != wire.RoleMaster || v.Serving || v.State != health.Suspended || !strings.Contains(facts(v.Reasons), "not-joined c") || !strings.Contains(steps(v.Next), "forget c") {
 		t.Errorf("a's epoch waits for c; status is %s, %q, next %q", v.State, facts(v.Reasons), steps(v.Next))
 	}
@@ -104,7 +104,7 @@ func TestPromotionWaitsForLeaseAfterFailedHandover(t *testing.T) {
 	if a.r.Lease() <= c.now {
 		t.Fatal("a has no lease")
 	}
-	for !b.r.View(c.now).Serving {
+	for !b.r.Status(c.now).Serving {
 		c.pass(10 * time.Millisecond)
 		if b.results[1].Err != nil {
 			t.Fatal(b.results[1].Err)

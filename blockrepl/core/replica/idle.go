@@ -27,7 +27,7 @@ func (r *Replica) changesNothing(rec *record.Record, seen record.Seq) bool {
 // completeNoOp completes a no-op that is ordered after the given number.
 func (r *Replica) completeNoOp(op *Op, after record.Seq) {
 	if p := r.peer(op.Rec.Origin); p != nil { // forwarded by p
-		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, Behind: after})
+		r.send(p, &wire.Idle{Epoch: r.epoch(), Attachment: op.Rec.Attachment, Operation: op.Rec.Operation, After: after})
 		return
 	}
 	r.out.Complete = append(r.out.Complete, Completion{Op: op, After: after})
@@ -70,6 +70,6 @@ func (p *peer) sawZeroes(rec *record.Record) record.Seq {
 // onIdle completes a forwarded change that the master found to be a no-op.
 func (r *Replica) onIdle(p *peer, m *wire.Idle) {
 	if op := r.takeForward(p, m.Epoch, opKey{m.Attachment, m.Operation}); op != nil && op.Conn != 0 {
-		r.completeNoOp(op, m.Behind)
+		r.completeNoOp(op, m.After)
 	}
 }

@@ -12,7 +12,7 @@ import (
 func prefilled(t *testing.T, lacking string) *cluster {
 	c := newCluster(t, 3, roster.Suspend)
 	for _, n := range c.nodes {
-		n.cfg.Create.UUID, n.cfg.Drafted = wire.MarkPrefilled(n.cfg.Create.UUID), n != c.node(lacking)
+		n.cfg.Create.UUID, n.cfg.Drafted = wire.AsPrefilled(n.cfg.Create.UUID), n != c.node(lacking)
 	}
 	c.start("a", "b", "c")
 	c.pass(5 * time.Second)

@@ -94,13 +94,13 @@ func (r *Replica) checkChanges(c *checker) {
 func (r *Replica) checkResync(c *checker) {
 	m := r.hard.Resync
 	if m == nil {
-		c.that(!r.resync.running && !r.resync.ending, "a resync runs only while it is marked")
+		c.that(!r.resync.running && !r.resync.ending, "a resync runs only while Hard.Resync is set")
 		return
 	}
 	c.that(m.Base <= m.High && (m.Target == 0 || m.Target == m.High), "Base <= High, and Target is 0 or High")
 	c.that(!r.resync.running || m.Target == 0 && r.slave.joined, "only a joined slave copies, until the target is known")
 	c.that(!r.resync.ending || m.Target != 0 && r.applied >= m.Target, "a resync ends only after its target is applied")
-	c.that(!r.resync.saving, "the end of a resync is saved only after its mark is cleared")
+	c.that(!r.resync.saving, "the end of a resync is saved only after Hard.Resync is cleared")
 }
 
 func (r *Replica) checkRole(c *checker) {

@@ -21,7 +21,7 @@ func TestCheckInvariantsNamesTheBrokenOne(t *testing.T) {
 		{"a", "has no link state", func(r *Replica) { r.peers[1].session = 0 }},
 		{"b", "the master is in sync", func(r *Replica) { r.hard.State.InSync = r.hard.State.InSync[1:] }},
 		{"b", "only durable records", func(r *Replica) { r.slave.acked++ }},
-		{"b", "only while it is marked", func(r *Replica) { r.resync.running = true }},
+		{"b", "only while Hard.Resync is set", func(r *Replica) { r.resync.running = true }},
 	} {
 		c := three(t, roster.Suspend)
 		a := c.node("a")

@@ -224,7 +224,7 @@ func (r *Replica) joinOutdated(p *peer, j *wire.Join, session uint64, last recor
 
 // extendMatch moves the Join's match to the end of this journal if we already follow its epoch. The whole tail
 // came from that master; our greeting merely omitted the part not yet fsynced. Cutting it would be pointless,
-// and after a crash the marks file would report the cut as data loss.
+// and after a crash the high-water file would report the cut as data loss.
 func (r *Replica) extendMatch(j *wire.Join) *wire.Join {
 	if j.Epoch != r.hard.Following || j.Match.Seq >= r.last.Seq || r.last.Seq > j.Last {
 		return j

@@ -116,7 +116,7 @@ func TestStatusAdvisesForgetWhenNeededRecordsAreTrimmed(t *testing.T) {
 	a.hard.State.Number = b.hard.State.Number + 1
 	c.start("a", "b")
 	c.pass(3 * time.Second)
-	if v := a.r.View(c.now); v.State != health.Suspended || steps(v.Next) != "forget b, to resync" {
+	if v := a.r.Status(c.now); v.State != health.Suspended || steps(v.Next) != "forget b, to resync" {
 		t.Fatalf("%s: %s; next: %s", v.State, facts(v.Reasons), steps(v.Next))
 	}
 	if res := a.command(func(n uint64) Event { return Forget{ID: n, Server: b.id, Force: true} }); res == nil || res.Err != nil {
@@ -128,8 +128,8 @@ func TestStatusAdvisesForgetWhenNeededRecordsAreTrimmed(t *testing.T) {
 	}
 }
 
-// A server dies after it has applied records beyond its resync's target, but before it has cleared the mark.
-// Bug: when those records were abandoned, it resumed from the mark with an image that held them.
+// A server dies after it has applied records beyond its resync's target, but before it has cleared Hard.Resync.
+// Bug: when those records were abandoned, it resumed from Hard.Resync with an image that held them.
 func TestResyncRestartsIfImageIsPastItsTarget(t *testing.T) {
 	c := newCluster(t, 3, roster.Suspend)
 	c.start("a", "b", "c")
@@ -256,6 +256,6 @@ func TestJoinIsAnsweredIfJournalGrowsDuringLookup(t *testing.T) {
 	c.pass(time.Minute)
 	if s.r.hard.Following.Server != b.id {
 		t.Fatalf("c follows %v; b sent %d joins, is joining %v; b is %s: %s, next %q", s.r.hard.Following, joins, b.r.peer(s.id).joining,
-			b.r.View(c.now).State, facts(b.r.View(c.now).Reasons), steps(b.r.View(c.now).Next))
+			b.r.Status(c.now).State, facts(b.r.Status(c.now).Reasons), steps(b.r.Status(c.now).Next))
 	}
 }

@@ -28,7 +28,7 @@ func TestRestoredCorrectImageIsTrustedAgain(t *testing.T) {
 	c.start("a")
 	c.pass(time.Second)
 	a.want(health.Diverged)
-	if v := a.r.View(c.now); !strings.HasPrefix(steps(v.Next), "restore-image") {
+	if v := a.r.Status(c.now); !strings.HasPrefix(steps(v.Next), "restore-image") {
 		t.Errorf("next is %q", steps(v.Next))
 	}
 	// As at a graceful stop.

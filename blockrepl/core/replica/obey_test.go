@@ -50,7 +50,7 @@ func TestFollowingAdviceLosesNothing(t *testing.T) {
 				if !n.up {
 					continue
 				}
-				v := n.r.View(w.now)
+				v := n.r.Status(w.now)
 				key := layout + n.id.String() + stateOf(&v)
 				if len(v.Next) == 0 || seen[key] {
 					continue
@@ -85,7 +85,7 @@ func TestFollowingAdviceLosesNothing(t *testing.T) {
 }
 
 // stateOf returns the status without numbers and times.
-func stateOf(v *View) string {
+func stateOf(v *Status) string {
 	text := string(v.State)
 	for _, r := range v.Reasons {
 		text += " " + string(r.Why)
@@ -130,10 +130,10 @@ func (w *world) follow(n *node, way int) {
 			delete(w.acked, off) // a disk took it with it
 		}
 	}
-	w.take(n, waysOf(n.r.View(w.now).Next)[way])
-	served := w.goOn()
+	w.take(n, waysOf(n.r.Status(w.now).Next)[way])
+	served := w.resume()
 	w.wait(10 * time.Second)
-	if list := slices.DeleteFunc(w.masters(), func(m *node) bool { return !serves(m.r.View(w.now).State) }); len(list) > 1 {
+	if list := slices.DeleteFunc(w.masters(), func(m *node) bool { return !serves(m.r.Status(w.now).State) }); len(list) > 1 {
 		w.t.Errorf("two masters serve\n%v", w)
 	}
 	for _, m := range w.nodes {
@@ -142,7 +142,7 @@ func (w *world) follow(n *node, way int) {
 	if w.over {
 		return
 	}
-	if w.wait(time.Minute); !w.goOn() {
+	if w.wait(time.Minute); !w.resume() {
 		w.t.Errorf("all is repaired, and writes are not answered; before they were: %v\n%v", served, w)
 		return
 	}
@@ -154,8 +154,8 @@ func (w *world) follow(n *node, way int) {
 	}
 }
 
-// goOn follows the advice of each server in turn until a write completes.
-func (w *world) goOn() bool {
+// resume follows the advice of each server in turn until a write completes.
+func (w *world) resume() bool {
 	for i := range 4 * len(w.nodes) {
 		if w.write() {
 			return true
@@ -164,7 +164,7 @@ func (w *world) goOn() bool {
 		if !m.up {
 			continue
 		}
-		if v := m.r.View(w.now); !serves(v.State) && len(v.Next) > 0 {
+		if v := m.r.Status(w.now); !serves(v.State) && len(v.Next) > 0 {
 			ways := waysOf(v.Next)
 			w.take(m, ways[w.tried[m.id]%len(ways)]) // another one where the first did not help
 			w.tried[m.id]++
@@ -290,7 +290,7 @@ func (w *world) look(n *node, a *health.Advice) {
 			w.t.Errorf("status says to look at %v, where it says to look here\n%v", m.id, w)
 			return
 		}
-		if v := m.r.View(w.now); len(v.Next) > 0 && !serves(v.State) {
+		if v := m.r.Status(w.now); len(v.Next) > 0 && !serves(v.State) {
 			w.take(m, waysOf(v.Next)[0])
 		}
 	}

@@ -133,7 +133,7 @@ func TestPromotionEndsWhenItsServerBecomesDistrusted(t *testing.T) {
 		t.Errorf("promote: %+v, want ErrRefused", res)
 	}
 	s.want(health.Diverged)
-	if v := a.r.View(c.now); v.Role != wire.RoleMaster || v.Epoch.Counter != 1 {
+	if v := a.r.Status(c.now); v.Role != wire.RoleMaster || v.Epoch.Counter != 1 {
 		t.Fatalf("a is %+v, want the master of epoch 1 still", v)
 	}
 	a.command(func(id uint64) Event { return Forget{ID: id, Server: s.id} })

@@ -161,7 +161,7 @@ func TestServerWithSteadyLagIsReadmitted(t *testing.T) {
 	began := c.now
 	for !inSync(&a.r.hard.State, s.id) {
 		if c.now.Sub(began) > time.Minute {
-			t.Fatalf("c is not in sync after a minute of writes: %s", facts(a.r.View(c.now).Reasons))
+			t.Fatalf("c is not in sync after a minute of writes: %s", facts(a.r.Status(c.now).Reasons))
 		}
 		a.write(conn, 0, "x")
 		c.pass(20 * time.Millisecond)

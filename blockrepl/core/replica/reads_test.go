@@ -70,9 +70,9 @@ func (c *cluster) hide(id string) {
 	c.run()
 }
 
-// promoteBehind promotes b while the isolated a holds a lease, and completes a write on b. By then a must
+// promoteDuringLease promotes b while the isolated a holds a lease, and completes a write on b. By then a must
 // have stopped serving reads.
-func (c *cluster) promoteBehind(b, a *node) {
+func (c *cluster) promoteDuringLease(b, a *node) {
 	c.t.Helper()
 	if c.now >= a.r.Lease() {
 		c.t.Fatal("a has no lease")
@@ -109,7 +109,7 @@ func TestLeaseLastsNoLongerThanItWasGranted(t *testing.T) {
 	a.step(Read{ID: 1})
 	c.pass(time.Second)
 	c.hide("a")
-	c.promoteBehind(b, a)
+	c.promoteDuringLease(b, a)
 }
 
 // A slave that was restarted with a shorter peer_timeout waited for that time only: a
@@ -133,7 +133,7 @@ func TestRestartWaitsForThePreviousRunsLeases(t *testing.T) {
 	}
 	restart(2 * time.Second)
 	restart(2 * time.Second) // the run between granted none, and does not count
-	c.promoteBehind(b, a)
+	c.promoteDuringLease(b, a)
 }
 
 // A longer lease from an earlier run is honored until it expires, and no longer.

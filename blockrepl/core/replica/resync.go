@@ -10,29 +10,29 @@ import (
 )
 
 // A resync copies the extents that differ from the master's, because the needed records are trimmed or this
-// image is distrusted. Hard.Resync, the mark, tracks it across restarts:
+// image is distrusted. Hard.Resync tracks it across restarts:
 //
-//  1. beginResync: the mark is durable, the journal restarts after Base (S0).
+//  1. beginResync: Hard.Resync is durable, the journal restarts after Base (S0).
 //  2. The stream from S0+1 goes to the journal as always; nothing is applied.
 //  3. The shell compares and copies extents; resyncProgress notes how far.
 //  4. With the last extent Target (S1) is known: S0+1..S1 are applied, which
-//     leaves the image as the state at S1; the next image fsync clears the mark.
+//     leaves the image as the state at S1; the next image fsync clears Hard.Resync.
 
 // resync is the volatile state of a resync.
 type resync struct {
 	order uint64 // ID of the newest order
 	// running: the shell is copying.
-	// Invariant: it implies that the mark is set, its Target is 0, and this slave is joined.
+	// Invariant: it implies that Hard.Resync is set, its Target is 0, and this slave is joined.
 	running bool
-	// ending: the image fsync that will clear the mark is ordered.
-	// Invariant: it implies that the mark is set, and 0 < Target <= applied.
+	// ending: the image fsync that will clear Hard.Resync is ordered.
+	// Invariant: it implies that Hard.Resync is set, and 0 < Target <= applied.
 	ending bool
-	// saving: the mark is cleared, but not yet durably.
+	// saving: Hard.Resync is cleared, but not yet durably.
 	// Invariant: it implies hard.Resync == nil.
 	saving bool
 }
 
-// resyncing is the state announced to peers. It holds until the mark is durably cleared, since a crash before
+// resyncing is the state announced to peers. It holds until Hard.Resync is durably cleared, since a crash before
 // that would leave this server unpromotable.
 func (r *Replica) resyncing() bool {
 	return r.hard.Resync != nil || r.resync.saving
@@ -51,7 +51,7 @@ func (r *Replica) Mixed() record.Seq {
 	}
 }
 
-// beginResync discards this server's journal and marks its image as inconsistent. The caller stores the mark
+// beginResync discards this server's journal and marks its image as inconsistent. The caller stores Hard.Resync
 // with the reset.
 func (r *Replica) beginResync(base record.Pos, t writers.Table) {
 	r.warn(NoteResync, "seq", uint64(base.Seq), "master", r.slave.master.String())
@@ -100,7 +100,7 @@ func (r *Replica) continueResync() {
 	r.out.Resync = &ResyncOrder{ID: r.resync.order, To: p.id, Session: p.session, Epoch: r.hard.Following, From: m.Offset, Size: r.tables.Applied.Size, High: m.High}
 }
 
-// stopResync stops the copying; the mark stays.
+// stopResync stops the copying; Hard.Resync stays.
 func (r *Replica) stopResync() {
 	if r.resync.running {
 		r.resync.running = false
@@ -125,7 +125,7 @@ func (r *Replica) resyncProgress(ev ResyncProgress) {
 	r.saveHard(r.resyncApplied)
 }
 
-// resyncApplied requests an image fsync once Target is applied. The resulting checkpoint clears the mark.
+// resyncApplied requests an image fsync once Target is applied. The resulting checkpoint clears Hard.Resync.
 func (r *Replica) resyncApplied() {
 	m := r.hard.Resync
 	if m == nil || m.Target == 0 || r.resync.ending || r.applied < m.Target {
@@ -135,7 +135,7 @@ func (r *Replica) resyncApplied() {
 	r.out.SyncImage = r.applied
 }
 
-// endResync clears the mark if the checkpoint has reached Target. The caller stores Hard and, once that is
+// endResync clears Hard.Resync if the checkpoint has reached Target. The caller stores Hard and, once that is
 // durable, calls ended to notify the master.
 func (r *Replica) endResync() (ended func()) {
 	m := r.hard.Resync

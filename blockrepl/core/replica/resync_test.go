@@ -71,7 +71,7 @@ func TestEndOfAResyncIsAnnouncedOnlyWhenDurable(t *testing.T) {
 	c.run()
 	c.pass(time.Second)
 	if b.r.hard.Resync != nil || len(b.waiting) == 0 {
-		t.Fatalf("mark %+v, %d batches not durable; want it gone and not durably so", b.r.hard.Resync, len(b.waiting))
+		t.Fatalf("Hard.Resync %+v, %d batches not durable; want it gone and not durably so", b.r.hard.Resync, len(b.waiting))
 	}
 	if h := &a.r.hard; !a.r.master.lead.Settled() || inSync(&h.State, b.id) {
 		t.Fatalf("a admits b in %+v", h.State)
@@ -111,7 +111,7 @@ func TestStatusAdvisesForgetWhenAnEpochWaitsForAResync(t *testing.T) {
 	c.mangle = nil
 	c.start("b")
 	c.pass(3 * time.Second)
-	if v := a.r.View(c.now); v.State != health.Suspended || steps(v.Next) != "forget b, to resync" {
+	if v := a.r.Status(c.now); v.State != health.Suspended || steps(v.Next) != "forget b, to resync" {
 		t.Fatalf("a: %s: %s; next: %s", v.State, facts(v.Reasons), steps(v.Next))
 	}
 	b.slowCopy = false
@@ -138,7 +138,7 @@ func TestResyncWithoutRecordsEndsAfterARestart(t *testing.T) {
 	b.step(ResyncProgress{Order: b.orders[0].ID, Offset: b.orders[0].Size, Applied: a.r.applied, Done: true})
 	c.run()
 	if !asked || b.hard.Resync == nil || b.hard.Resync.Target == 0 {
-		t.Fatalf("asked for an fsync: %v, mark %+v; want one whose extents are copied", asked, b.hard.Resync)
+		t.Fatalf("asked for an fsync: %v, Hard.Resync %+v; want one whose extents are copied", asked, b.hard.Resync)
 	}
 	c.show = nil
 	c.kill("b")

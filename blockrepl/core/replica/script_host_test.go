@@ -18,7 +18,7 @@ import (
 //	size b N, timeout b 10s   its configuration: the volume's size, peer_timeout
 //	linger a 25ms             Config.Linger, from now on
 //	content a [gone]          its image holds something that its journal knows nothing of
-//	doubt a                   its marks file, when it starts, says that its journal held more
+//	doubt a                   its high-water file, when it starts, says that its journal held more
 //	space a N                 so many MiB are free, of which 100 are kept in reserve
 //	differ a                  verify finds that its image differs
 //	lag a, apply a            its image stops taking records; it catches up

@@ -208,7 +208,7 @@ func (s *script) status() {
 			s.say("%v is down", n.id)
 			continue
 		}
-		v := n.r.View(s.c.now)
+		v := n.r.Status(s.c.now)
 		s.say("%v is %s, %v, last %d, committed %d, applied %d", n.id, roleName(v.Role), v.State, v.Last, v.Committed, v.Applied)
 		if len(v.Reasons) > 0 {
 			s.say("    because: %s", facts(v.Reasons))
@@ -311,7 +311,7 @@ func roleName(r wire.Role) string {
 
 // peers prints a server's view of its peers.
 func (s *script) peers(n *node) {
-	for _, p := range n.r.View(s.c.now).Peers {
+	for _, p := range n.r.Status(s.c.now).Peers {
 		text := fmt.Sprintf("%v calls %v %v", n.id, p.Server, p.State)
 		if p.Reason.Why != "" {
 			text += ": " + facts([]health.Reason{p.Reason})

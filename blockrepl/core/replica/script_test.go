@@ -227,7 +227,7 @@ func (s *script) command(line string) {
 		k.n.step(Gone{k.id})
 	case "write", "trim":
 		k := s.conns[arg(0)]
-		op := &Op{Conn: k.id, Rec: draftWrite(0, arg(1))}
+		op := &Op{Conn: k.id, Rec: newWrite(0, arg(1))}
 		switch {
 		case words[0] == "trim":
 			op.Rec = record.NewTrim(512<<10, 512) // where no script writes
@@ -382,7 +382,7 @@ func (s *script) drag(n *node, wait time.Duration) {
 	for range 35 {
 		n.frozen = true
 		for range 5 {
-			k.n.step(Submit{[]*Op{{Conn: k.id, Rec: draftWrite(0, "dragged")}}})
+			k.n.step(Submit{[]*Op{{Conn: k.id, Rec: newWrite(0, "dragged")}}})
 		}
 		s.c.run()
 		s.c.pass(wait)

@@ -28,7 +28,7 @@ func TestMasterNamesTheServerThatDelaysWrites(t *testing.T) {
 		c.pass(time.Second)
 	}
 	write(100, 0)
-	if v := a.r.View(c.now); !v.Slow.Server.IsZero() {
+	if v := a.r.Status(c.now); !v.Slow.Server.IsZero() {
 		t.Fatalf("%v is called slow, and nobody is", v.Slow.Server)
 	}
 	c.pass(10 * time.Second)
@@ -36,7 +36,7 @@ func TestMasterNamesTheServerThatDelaysWrites(t *testing.T) {
 		write(20, 50*time.Millisecond)
 		c.pass(4 * time.Second)
 	}
-	v := a.r.View(c.now)
+	v := a.r.Status(c.now)
 	if v.Slow.Server != slow.id || v.Slow.Wait < 50*time.Millisecond || v.Slow.Others > time.Millisecond {
 		t.Fatalf("%+v is called slow, want c, with 50 ms: %+v", v.Slow, v.Peers)
 	}
@@ -45,7 +45,7 @@ func TestMasterNamesTheServerThatDelaysWrites(t *testing.T) {
 	}
 	c.pass(80 * time.Second)
 	write(100, 0)
-	if v := a.r.View(c.now); !v.Slow.Server.IsZero() {
+	if v := a.r.Status(c.now); !v.Slow.Server.IsZero() {
 		t.Errorf("%v is still called slow", v.Slow.Server)
 	}
 }

@@ -17,14 +17,14 @@ func TestChangeWaitingForSpaceIsDroppedWithItsGeneration(t *testing.T) {
 	c.pass(time.Second)
 	a, b := c.node("a"), c.node("b")
 	old := b.open("db", 1)
-	b.step(Submit{[]*Op{{Conn: old, Rec: draftWrite(0, "w1")}}})
+	b.step(Submit{[]*Op{{Conn: old, Rec: newWrite(0, "w1")}}})
 	c.pass(time.Second)
 	a.step(Space{Free: 1})
-	stale := &Op{Conn: old, Rec: draftWrite(0, "stale")}
+	stale := &Op{Conn: old, Rec: newWrite(0, "stale")}
 	b.step(Submit{[]*Op{stale}})
 	c.pass(time.Second)
 	fresh := a.open("db", 2) // the client goes to the other server
-	op := &Op{Conn: fresh, Rec: draftWrite(0, "fresh")}
+	op := &Op{Conn: fresh, Rec: newWrite(0, "fresh")}
 	a.step(Submit{[]*Op{op}})
 	c.pass(time.Second)
 	a.step(Space{Free: 1 << 40})
@@ -94,7 +94,7 @@ func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
 		n.step(Submit{[]*Op{op}})
 		c.pass(100 * time.Millisecond)
 		n.mustWait(op)
-		if v := a.r.View(c.now); v.State != health.Suspended || facts(v.Reasons) != "no-space b, 116 of 116 MiB in /srv/b" {
+		if v := a.r.Status(c.now); v.State != health.Suspended || facts(v.Reasons) != "no-space b, 116 of 116 MiB in /srv/b" {
 			t.Errorf("a write of 64 KiB on %s waits for space on b; the master is %s: %s", at, v.State, facts(v.Reasons))
 		}
 	}

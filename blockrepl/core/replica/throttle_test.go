@@ -131,7 +131,7 @@ func TestForgetEndsThrottling(t *testing.T) {
 		w.pass()
 	}
 	w.pass()
-	if v := w.a.r.View(w.a.c.now); v.State != health.Degraded || w.wrote > 500 {
+	if v := w.a.r.Status(w.a.c.now); v.State != health.Degraded || w.wrote > 500 {
 		t.Errorf("clients wrote %d records in a second beside a server that takes 500; %s, %s", w.wrote, v.State, facts(v.Reasons))
 	} else {
 		t.Log(facts(v.Reasons))

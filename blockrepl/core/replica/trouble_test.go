@@ -154,7 +154,7 @@ func (w *world) readable() bool {
 // masters are the servers that serve clients.
 func (w *world) masters() (list []*node) {
 	for _, n := range w.nodes {
-		if n.up && n.r.View(w.now).Serving {
+		if n.up && n.r.Status(w.now).Serving {
 			list = append(list, n)
 		}
 	}
@@ -174,7 +174,7 @@ func (w *world) String() string {
 			fmt.Fprintf(&b, "\n    %v is off", n.id)
 			continue
 		}
-		v := n.r.View(w.now)
+		v := n.r.Status(w.now)
 		fmt.Fprintf(&b, "\n    %v %s: %s; next: %s", n.id, v.State, facts(v.Reasons), steps(v.Next))
 	}
 	return b.String()
@@ -304,7 +304,7 @@ func (w *world) drag(n *node) {
 			w.token++
 			conn := m.open("db", w.token)
 			for range 5 {
-				m.step(Submit{[]*Op{{Conn: conn, Rec: draftWrite(0, "dragged")}}})
+				m.step(Submit{[]*Op{{Conn: conn, Rec: newWrite(0, "dragged")}}})
 			}
 		}
 		w.run()

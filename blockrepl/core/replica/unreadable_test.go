@@ -138,7 +138,7 @@ func TestUnappliedDamageEndsTheMastership(t *testing.T) {
 	a.bad, a.hard.Checkpoint = []record.Seq{held, held + 1}, held
 	c.start("a", "b")
 	c.pass(5 * time.Second)
-	v := a.r.View(c.now)
+	v := a.r.Status(c.now)
 	if want := fmt.Sprintf("lacks-record b, %d", held+1); v.State != health.Suspended || facts(v.Reasons) != want {
 		t.Errorf("a is %s, %q, want suspended, %q", v.State, facts(v.Reasons), want)
 	}
@@ -202,11 +202,11 @@ func TestServerThatCannotApplyItsJournalIsNotPromoted(t *testing.T) {
 func TestNoExclusionIsAdvisedDuringARecordRepair(t *testing.T) {
 	c, a, b := rottenEnd(t, roster.Suspend, 20*time.Second)
 	c.pass(10 * time.Second)
-	if v := a.r.View(c.now); v.State != health.Suspended || steps(v.Next) != "wait" {
+	if v := a.r.Status(c.now); v.State != health.Suspended || steps(v.Next) != "wait" {
 		t.Errorf("a is %s: %s; next %s", v.State, facts(v.Reasons), steps(v.Next))
 	}
 	c.pass(20 * time.Second)
-	if v := a.r.View(c.now); steps(v.Next) != "stop; then promote, at b" {
+	if v := a.r.Status(c.now); steps(v.Next) != "stop; then promote, at b" {
 		t.Fatalf("a is %s: %s; next %s", v.State, facts(v.Reasons), steps(v.Next))
 	}
 	c.kill("a")
@@ -229,7 +229,7 @@ func TestMasterYieldsWhenNoPeerCanSendItsRecord(t *testing.T) {
 	c.pass(30 * time.Second)
 	a.want(health.FailedHere)
 	if b.r.role() != wire.RoleMaster {
-		t.Fatalf("b is %v: %s", b.r.role(), facts(b.r.View(c.now).Reasons))
+		t.Fatalf("b is %v: %s", b.r.role(), facts(b.r.Status(c.now).Reasons))
 	}
 	c.kill("a")
 	c.start("a")

@@ -80,7 +80,7 @@ func TestRestartNeedsAMajorityDespiteAnEarlierForce(t *testing.T) {
 		w := a.write(a.open("db1", 0), 0, "a must not")
 		c.pass(5 * time.Second)
 		a.mustWait(w)
-		if v := a.r.View(c.now); !strings.Contains(facts(v.Reasons), "lost-data b") {
+		if v := a.r.Status(c.now); !strings.Contains(facts(v.Reasons), "lost-data b") {
 			t.Errorf("%v: a says %q", policy, facts(v.Reasons))
 		}
 	}

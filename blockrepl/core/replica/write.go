@@ -104,7 +104,7 @@ func (r *Replica) numbering() bool {
 	return r.inService() && !r.frozen() && r.master.throttle.Open() && (r.commit == r.last.Seq || r.keptBytes.Above(r.commit) < tailMax)
 }
 
-// number seals a draft with the next number and appends it. The caller has validated it.
+// number seals a record with the next number and appends it. The caller has validated it.
 func (r *Replica) number(rec *record.Record) {
 	rec.Volume = r.hard.State.UUID
 	rec.Seal(r.epoch(), r.last, cmp.Or(rec.Time, r.wall))
@@ -135,7 +135,7 @@ func (r *Replica) numberPending() {
 	r.master.pendingChecked = len(r.pending)
 }
 
-// admissible validates a draft. It returns code 0 if the draft may be numbered.
+// admissible validates a record. It returns code 0 if the record may be numbered.
 func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 	switch rec.Kind {
 	case record.KindMark:

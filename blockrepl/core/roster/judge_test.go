@@ -105,9 +105,9 @@ func (p *play) judgeLeft(s *server, own *Roster, to *mastership) {
 	}
 }
 
-// goOn checks that the volume is never stuck: some servers, all others being silent from now on,
+// checkProgress checks that the volume is never stuck: some servers, all others being silent from now on,
 // elect one of them that is in sync by their newest roster, if they are a majority of its voters.
-func (p *play) goOn() {
+func (p *play) checkProgress() {
 	var some []*server
 	var ids []Server
 	var r Roster

@@ -142,7 +142,7 @@ func (p *play) run(steps int) string {
 		}
 	}
 	if !p.force {
-		p.goOn()
+		p.checkProgress()
 	}
 	return p.fault
 }

@@ -89,7 +89,7 @@
 //	10 HeartbeatAck   Ack, i64 sent-at, flag ok, i64 lease
 //	11 ReadIndex      epoch, u64 id
 //	12 ReadIndexOK    epoch, u64 id, u64 commit
-//	13 Forward        epoch, u64 index, u32 count; records (drafts: number and epoch 0)
+//	13 Forward        epoch, u64 index, u32 count; records (unnumbered: number and epoch 0)
 //	14 Refuse         epoch, u64 attachment, u64 operation, enum code, text reason
 //	15 StateUpdate    state
 //	16 StateAck       epoch, u64 number

@@ -317,7 +317,7 @@ func (m *Idle) fields(c *coder) {
 	c.epoch("epoch", &m.Epoch)
 	c.u64("attachment", &m.Attachment)
 	c.u64("operation", &m.Operation)
-	c.seq("behind", &m.Behind)
+	c.seq("behind", &m.After)
 }
 
 func (m *Ask) fields(c *coder) {

@@ -73,7 +73,7 @@ type Greeting struct {
 	Committed   record.Seq
 	Role        Role
 	Resyncing   bool
-	Distrusted  bool // its marks show that it has lost records
+	Distrusted  bool // its high-water mark shows that it has lost records
 	SplitBrain  bool
 	Size        int64 // bytes, from the configuration; for creation
 	Memory      []Memory
@@ -219,12 +219,12 @@ type Zeroes struct {
 }
 
 // Idle completes a forwarded operation that changes nothing. The operation gets no number and is ordered
-// after the number Behind.
+// after the number After.
 type Idle struct {
 	Epoch      record.Epoch
 	Attachment uint64
 	Operation  uint64
-	Behind     record.Seq
+	After      record.Seq
 }
 
 // StateUpdate carries a roster to be accepted.

@@ -93,8 +93,8 @@ func surveyed(ctx context.Context, a *archive.Archive) (v client.ArchiveVolume, 
 // from.
 func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Head, error) {
 	if v := d.server.Volume(name); v != nil {
-		if view, err := v.ViewSoon(ctx); err == nil && !view.Blank {
-			if h, err := archive.Find(ctx, store, key, view.Config.UUID.String(), record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
+		if status, err := v.StatusSoon(ctx); err == nil && !status.Blank {
+			if h, err := archive.Find(ctx, store, key, status.Config.UUID.String(), record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
 				return h, err
 			}
 		}

@@ -44,9 +44,9 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		return out, fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
 	}
 	if q.DryRun {
-		view, err := d.servingView(ctx, v)
-		b := client.Bookmark{Name: q.Name, Seq: v.Committed(), Time: d.server.Wall().UTC(), SizeBytes: view.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
-		for _, s := range view.Config.InSync {
+		status, err := d.servingStatus(ctx, v)
+		b := client.Bookmark{Name: q.Name, Seq: v.Committed(), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
+		for _, s := range status.Config.InSync {
 			b.Servers = append(b.Servers, s.ID.String())
 		}
 		if v.Timeline().NoteIgnoredHold(&b); q.Remove {

@@ -166,11 +166,11 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 			return out, err
 		}
 	}
-	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the view times out
-	if view, err := v.ViewSoon(ctx); err == nil {
-		out.OnDegraded, out.KeepBytes = view.Config.OnDegraded.String(), view.Config.Keep
-		out.Label = view.Config.Settings.Text(roster.KeyLabel)
-		out.Placement, out.Settings = placementOf(view.Config.Placement), settingsOf(view.Config.Settings)
+	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the status times out
+	if status, err := v.StatusSoon(ctx); err == nil {
+		out.OnDegraded, out.KeepBytes = status.Config.OnDegraded.String(), status.Config.Keep
+		out.Label = status.Config.Settings.Text(roster.KeyLabel)
+		out.Placement, out.Settings = placementOf(status.Config.Placement), settingsOf(status.Config.Settings)
 	}
 	if out.HistorySeconds = q.HistorySeconds; out.HistorySeconds == nil {
 		if h := v.Timeline().History(); h != nil {

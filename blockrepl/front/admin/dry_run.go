@@ -25,27 +25,27 @@ func isDryRun(body []byte) bool {
 	return json.Unmarshal(body, &q) == nil && q.DryRun
 }
 
-// servingView returns the volume's view, or an error if a record could not be committed now.
-func (d *API) servingView(ctx context.Context, v *server.Volume) (replica.View, error) {
-	view, err := v.ViewSoon(ctx)
+// servingStatus returns the volume's status, or an error if a record could not be committed now.
+func (d *API) servingStatus(ctx context.Context, v *server.Volume) (replica.Status, error) {
+	status, err := v.StatusSoon(ctx)
 	_, noImage := v.ImageSize()
-	switch master := view.Config.Master(); {
+	switch master := status.Config.Master(); {
 	case err != nil:
 	case noImage != nil && !master.IsZero() && master != d.server.ID(): // a witness does not know the size
 		err = &replica.ElsewhereError{Server: master}
-	case view.State == health.Suspended, view.State == health.SplitBrain, view.State == health.FailedHere:
-		err = fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), view.State)
+	case status.State == health.Suspended, status.State == health.SplitBrain, status.State == health.FailedHere:
+		err = fmt.Errorf("%w: volume %s accepts no changes now: its state is %s", replica.ErrRefused, v.Name(), status.State)
 	}
-	return view, err
+	return status, err
 }
 
 func (d *API) planResize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
-	view, err := d.servingView(ctx, v)
+	status, err := d.servingStatus(ctx, v)
 	if err != nil {
 		return out, err
 	}
-	if q.SizeBytes < view.Size {
-		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, view.Size)
+	if q.SizeBytes < status.Size {
+		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, status.Size)
 	}
 	out, _, err = mayResize(ctx, v, q) // a dry run holds nothing
 	return out, err

@@ -86,16 +86,16 @@ func refuse(w http.ResponseWriter, err error) {
 
 // refuseWithAdvice is like refuse, and adds the advice for the volume's state where that may be the cause.
 func (d *API) refuseWithAdvice(ctx context.Context, w http.ResponseWriter, v *server.Volume, err error) {
-	status, e := classify(err)
+	httpStatus, e := classify(err)
 	// If a flag is needed, the advice would suggest the same command without the flag.
 	if e.Needs == "" && e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {
 		// Advice for a healthy volume, such as about a slow server, is unrelated to the refusal.
-		if view, err := v.ViewSoon(ctx); err == nil && view.State != health.Healthy {
-			_, e.Next = explain.View(&view, d.server.Passes)
-			if view.State == health.SplitBrain && e.Code == client.CodeRefused {
+		if status, err := v.StatusSoon(ctx); err == nil && status.State != health.Healthy {
+			_, e.Next = explain.Status(&status, d.server.Passes)
+			if status.State == health.SplitBrain && e.Code == client.CodeRefused {
 				e.Code = client.CodeSplitBrain
 			}
 		}
 	}
-	answerError(w, status, e)
+	answerError(w, httpStatus, e)
 }

@@ -14,11 +14,11 @@ func (d *API) fence(ctx context.Context, v *server.Volume, q client.FenceRequest
 	if !client.ValidClient(q.Client) {
 		return out, fmt.Errorf("%w: client %q: want 1 to %d printable characters", server.ErrBadRequest, q.Client, client.ClientMax)
 	}
-	view, err := d.servingView(ctx, v)
+	status, err := d.servingStatus(ctx, v)
 	if err != nil {
 		return out, err
 	}
-	if master := view.Config.Master(); master != d.server.ID() && !master.IsZero() {
+	if master := status.Config.Master(); master != d.server.ID() && !master.IsZero() {
 		return out, &replica.ElsewhereError{Server: master}
 	}
 	if q.Token != 0 {

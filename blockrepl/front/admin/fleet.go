@@ -121,18 +121,18 @@ func (d *API) setPlacement(ctx context.Context, v *server.Volume, ev *replica.Se
 	if p == (roster.Placement{}) {
 		return err
 	}
-	view, err := v.ViewSoon(ctx)
-	return cmp.Or(err, d.server.CheckPlacement(p, view.Config.MemberIDs()))
+	status, err := v.StatusSoon(ctx)
+	return cmp.Or(err, d.server.CheckPlacement(p, status.Config.MemberIDs()))
 }
 
 // checkNewMember returns an error if a server that is not yet a member could not stay one.
 func (d *API) checkNewMember(ctx context.Context, v *server.Volume, id record.ServerID) error {
-	view, err := v.ViewSoon(ctx)
-	if _, member := view.Config.Member(id); member || err != nil {
+	status, err := v.StatusSoon(ctx)
+	if _, member := status.Config.Member(id); member || err != nil {
 		return err
 	}
 	ids := []record.ServerID{id}
-	return cmp.Or(d.checkNotDraining(id), d.server.CheckPlacement(view.Config.Placement, ids), d.server.CheckSettings(view.Config.Settings, ids))
+	return cmp.Or(d.checkNotDraining(id), d.server.CheckPlacement(status.Config.Placement, ids), d.server.CheckSettings(status.Config.Settings, ids))
 }
 
 func (d *API) checkNotDraining(ids ...record.ServerID) error {

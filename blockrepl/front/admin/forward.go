@@ -32,14 +32,14 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 }
 
 // seek forwards a request for a volume that only a peer has, and reports whether it did.
-func (d *API) seek(w http.ResponseWriter, r *http.Request, mark string, body []byte) bool {
+func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []byte) bool {
 	t, q := targetOf(r), r.URL.Query()
 	if d.isLocal(t) || q.Has(passed) || q.Has(sought) {
 		return false
 	}
 	to, ok := d.holder(r.Context(), t, false)
 	if ok {
-		if q.Set(mark, d.server.ID().String()); t.named {
+		if q.Set(param, d.server.ID().String()); t.named {
 			q.Set(client.UUIDParameter, t.id.String())
 		}
 		d.pass(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")

@@ -20,15 +20,15 @@ import (
 // checkFindings refuses a change that may lose the only intact copy. With accept it returns a warning
 // instead. Role 0 removes the server.
 func checkFindings(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
-	view, err := v.ViewSoon(ctx)
-	if err != nil || !view.Serving { // only the master changes members
+	status, err := v.StatusSoon(ctx)
+	if err != nil || !status.Serving { // only the master changes members
 		return "", err
 	}
-	m, member := view.Config.Member(id)
+	m, member := status.Config.Member(id)
 	has, gets := member && m.Role != roster.Witness, role != 0 && role != roster.Witness
-	live := slices.ContainsFunc(view.Peers, func(p replica.PeerView) bool { return p.Server == id && p.State != health.Down })
+	live := slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State != health.Down })
 	if has && !gets && live {
-		found, _ := v.Findings(ctx, &view.Config.Roster) // a server that hangs must remain removable
+		found, _ := v.Findings(ctx, &status.Config.Roster) // a server that hangs must remain removable
 		if at := outlasting(found, id); len(at) > 0 {
 			warning = fmt.Sprintf("verify found a difference on %s, whose repair may need the copy on %s", roster.Names(at), id)
 		}

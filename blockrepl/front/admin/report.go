@@ -23,7 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: each volume's View, its journal and the server's local state. Does: converts them to the types
+// Comes from: each volume's Status, its journal and the server's local state. Does: converts them to the types
 // of package client. Goes to: GET /v1/status and the metrics.
 
 // Status returns the status of all local volumes.
@@ -147,7 +147,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 	st := client.VolumeStatus{Name: v.Name(), Role: "failed", State: client.StateFailed, Authority: "operator", Clients: here.Clients,
 		InSync: []string{}, Members: []string{}, Roster: []client.MemberStatus{}, Peers: []client.PeerStatus{}, SizeBytes: here.SizeBytes,
 		Work: here.Work, Disk: v.CopyDisk()}
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		why, next := "{at}"+strings.ReplaceAll(err.Error(), "%", "%%"), "look at this server's log and disk"
 		if errors.Is(err, context.DeadlineExceeded) {
@@ -156,14 +156,14 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 		st.Reason, st.Next = say.Text(why), say.Text(next)
 		return st, overview.Words{Seen: []string{away.Text(why)}, Next: away.Text(next)}
 	}
-	copyView(&st, &view)
-	if m, ok := view.Config.Member(d.server.ID()); ok && m.Role == roster.Witness {
+	copyStatus(&st, &status)
+	if m, ok := status.Config.Member(d.server.ID()); ok && m.Role == roster.Witness {
 		st.SizeBytes = 0 // a witness receives no records, so it misses resizes
 	}
-	for i := range view.Peers {
-		p := &view.Peers[i]
+	for i := range status.Peers {
+		p := &status.Peers[i]
 		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Link(p.Server)
-		st.Peers[i].LagSeconds = v.Lag(p, &view).Seconds()
+		st.Peers[i].LagSeconds = v.Lag(p, &status).Seconds()
 	}
 	st.History, st.LogicalVolume = v.Timeline().History(), v.LogicalVolume()
 	if log := v.Journal(); log != nil {
@@ -173,49 +173,49 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 			st.Quarantines = qs
 		}
 	}
-	if view.Resync != nil {
+	if status.Resync != nil {
 		st.Resync = v.Resyncing()
 	}
 	st.Archive, st.Bookmarks = v.Archived(), here.Bookmarks
-	st.Settings, st.Limits = settingsOf(view.Config.Settings), d.limits(v, &view.Config.Roster)
-	st.Label, st.Origin = view.Config.Settings.Text(roster.KeyLabel), view.Config.Settings.Text(roster.KeyOrigin)
-	st.NotFollowing = d.server.Follower().Reason(view.Config.UUID)
-	st.Placement, st.Move = placementOf(view.Config.Placement), d.server.Healer().Status(&view)
+	st.Settings, st.Limits = settingsOf(status.Config.Settings), d.limits(v, &status.Config.Roster)
+	st.Label, st.Origin = status.Config.Settings.Text(roster.KeyLabel), status.Config.Settings.Text(roster.KeyOrigin)
+	st.NotFollowing = d.server.Follower().Reason(status.Config.UUID)
+	st.Placement, st.Move = placementOf(status.Config.Placement), d.server.Healer().Status(&status)
 	there := st
-	words := diagnose(&there, &here, &view, away)
-	diagnose(&st, &here, &view, say)
+	words := diagnose(&there, &here, &status, away)
+	diagnose(&st, &here, &status, say)
 	for what, n := range here.Counters {
 		st.Counters[what] += n
 	}
 	return st, words
 }
 
-// copyView copies the state machine's view into st.
-func copyView(st *client.VolumeStatus, view *replica.View) {
-	c := &view.Config
+// copyStatus copies the state machine's status into st.
+func copyStatus(st *client.VolumeStatus, status *replica.Status) {
+	c := &status.Config
 	st.UUID = c.UUID.String()
-	st.SizeBytes = view.Size
-	st.Role = roleName(view.Role)
-	st.Epoch = view.Epoch.String()
-	st.Last, st.Durable = uint64(view.Last), uint64(view.Durable)
-	st.Committed, st.Applied = uint64(view.Committed), uint64(view.Applied)
-	st.Checkpoint, st.FirstKept = uint64(view.Checkpoint), uint64(view.First)
+	st.SizeBytes = status.Size
+	st.Role = roleName(status.Role)
+	st.Epoch = status.Epoch.String()
+	st.Last, st.Durable = uint64(status.Last), uint64(status.Durable)
+	st.Committed, st.Applied = uint64(status.Committed), uint64(status.Applied)
+	st.Checkpoint, st.FirstKept = uint64(status.Checkpoint), uint64(status.First)
 	for _, m := range c.InSync {
 		st.InSync = append(st.InSync, m.ID.String())
 	}
 	st.Members = append(st.Members, names(c.MemberIDs())...)
 	st.Roster = Members(c)
-	st.Votes = client.VoteStatus{Answer: view.Votes, Of: len(c.Voters()), Needed: view.Needed}
+	st.Votes = client.VoteStatus{Answer: status.Votes, Of: len(c.Voters()), Needed: status.Needed}
 	st.Master = c.Master().String()
 	st.OnDegraded, st.KeepBytes = c.OnDegraded.String(), c.Keep
 	if c.OnDegraded == roster.Majority {
 		st.Authority = "majority"
 	}
-	st.Shared, st.Holder = c.Shared, view.Holder
-	st.Facts = explain.Facts(view.Reasons...)
+	st.Shared, st.Holder = c.Shared, status.Holder
+	st.Facts = explain.Facts(status.Reasons...)
 	st.Counters = map[string]uint64{}
-	maps.Copy(st.Counters, view.Counters)
-	for _, p := range view.Peers {
+	maps.Copy(st.Counters, status.Counters)
+	for _, p := range status.Peers {
 		st.Peers = append(st.Peers, client.PeerStatus{
 			Server: p.Server.String(), State: p.State.String(), Reason: explain.Detail(p.Reason), Facts: explain.Facts(p.Reason),
 			SinceMilli: p.For.Milliseconds(), InSync: p.InSync, Role: roleNames[p.Role],
@@ -224,7 +224,7 @@ func copyView(st *client.VolumeStatus, view *replica.View) {
 			Waits: waitStatus(p.Waits),
 		})
 	}
-	st.Waits = waitStatus(view.Waits)
+	st.Waits = waitStatus(status.Waits)
 }
 
 func waitStatus(w pace.Waits) *client.WaitStatus {

@@ -67,12 +67,12 @@ func (d *API) settingsChanges(ctx context.Context, v *server.Volume, q *client.S
 	if err != nil || changes == "" {
 		return "", err
 	}
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return "", err
 	}
-	members := view.Config.MemberIDs()
-	return changes, cmp.Or(d.server.CheckFollow(changes.Follow(), members), d.server.CheckSettings(view.Config.Settings.Apply(changes), members))
+	members := status.Config.MemberIDs()
+	return changes, cmp.Or(d.server.CheckFollow(changes.Follow(), members), d.server.CheckSettings(status.Config.Settings.Apply(changes), members))
 }
 
 // startSchedule gives a new volume its schedule. The first server is the master, unless it is down.

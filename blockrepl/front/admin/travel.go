@@ -77,9 +77,9 @@ func (t *diagnosis) bookmarks(found []travel.Finding) {
 // checkBookmarks refuses to take away the last copy that has a bookmark. With accept, or if that copy does not answer,
 // it returns a warning instead. Role 0 removes the server.
 func checkBookmarks(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
-	view, err := v.ViewSoon(ctx)
-	m, member := view.Config.Member(id)
-	if err != nil || !view.Serving || !member || id == view.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {
+	status, err := v.StatusSoon(ctx)
+	m, member := status.Config.Member(id)
+	if err != nil || !status.Serving || !member || id == status.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {
 		return "", err
 	}
 	switch lost, sure := v.Keeper().LostWithout(ctx, id); {

@@ -37,13 +37,13 @@ type diagnosis struct {
 
 // diagnose sets the state, reasons and advice in st, and returns the texts. It starts with the state
 // machine's findings and then applies local problems, the worst last.
-func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, say explain.Speaker) overview.Words {
+func diagnose(st *client.VolumeStatus, here *server.Local, status *replica.Status, say explain.Speaker) overview.Words {
 	t := &diagnosis{VolumeStatus: st, say: say}
-	t.State, t.Words.Next = client.VolumeState(view.State), say.Advice(view.Next)
-	if len(view.Reasons) > 0 {
-		t.Seen = []string{say.Reasons(view.Reasons)}
+	t.State, t.Words.Next = client.VolumeState(status.State), say.Advice(status.Next)
+	if len(status.Reasons) > 0 {
+		t.Seen = []string{say.Reasons(status.Reasons)}
 	}
-	if slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
+	if slices.ContainsFunc(status.Reasons, func(r health.Reason) bool { return r.Why == health.WhyRemoved }) {
 		t.Words.Next = fmt.Sprintf("blockrepl volume remove %s --copy %s", t.Name, say.Self) // the volume need not come from a table in the configuration
 	}
 	t.move(st.Move)
@@ -52,7 +52,7 @@ func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, s
 		t.instead(client.StateSuspended, say.Text(journalFull), t.spaceAdvice(here, here.DataDir))
 	}
 	// A new master reports only that it is waiting for its disk.
-	waits := slices.ContainsFunc(view.Reasons, func(r health.Reason) bool { return r.Why == health.WhyAwaitsDisk })
+	waits := slices.ContainsFunc(status.Reasons, func(r health.Reason) bool { return r.Why == health.WhyAwaitsDisk })
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
@@ -64,7 +64,7 @@ func diagnose(st *client.VolumeStatus, here *server.Local, view *replica.View, s
 		t.rollback(here.RollbackStall)
 	}
 	t.late(here)
-	t.unseen(here, view.Reasons)
+	t.unseen(here, status.Reasons)
 	t.hang(here)
 	t.unreadable(&here.Unreadable)
 	t.scrubbed(here)
@@ -173,7 +173,7 @@ func (t *diagnosis) late(here *server.Local) {
 	t.instead(t.State, t.say.Text("{at}%s", here.Late), next)
 }
 
-// unseen replaces the claim that the image has content while the check for a blank image is still running.
+// unseen replaces the statement that the image has content while the check for a blank image is still running.
 func (t *diagnosis) unseen(here *server.Local, reasons []health.Reason) {
 	if here.Unseen != "" && slices.ContainsFunc(reasons, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved && r.Text == here.Unseen }) {
 		t.instead(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")

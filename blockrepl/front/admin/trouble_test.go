@@ -26,7 +26,7 @@ func TestStuckRollbackGivesAdvice(t *testing.T) {
 		{server.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback continues by itself"},
 	} {
 		st := client.VolumeStatus{Name: "vol0", Master: "b"}
-		diagnose(&st, &server.Local{GoesBack: true, RollbackStall: &c.lost}, &replica.View{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
+		diagnose(&st, &server.Local{GoesBack: true, RollbackStall: &c.lost}, &replica.Status{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
 		if st.State != client.StateSuspended || st.Next != c.next {
 			t.Errorf("%+v: %s, next %q, want %q", c.lost, st.State, st.Next, c.next)
 		}
@@ -37,12 +37,12 @@ func TestStuckRollbackGivesAdvice(t *testing.T) {
 // locally.
 func TestProblemsNameTheirServerWhenShownRemotely(t *testing.T) {
 	self := record.MustServerID("zeta")
-	unseen := &replica.View{State: health.Diverged, Reasons: []health.Reason{{Why: health.WhyNotBelieved, Text: "content"}}}
-	becoming := &replica.View{State: health.Suspended, Reasons: []health.Reason{{Why: health.WhyBecoming}, {Why: health.WhyAwaitsDisk}}}
+	unseen := &replica.Status{State: health.Diverged, Reasons: []health.Reason{{Why: health.WhyNotBelieved, Text: "content"}}}
+	becoming := &replica.Status{State: health.Suspended, Reasons: []health.Reason{{Why: health.WhyBecoming}, {Why: health.WhyAwaitsDisk}}}
 	for _, c := range []struct {
-		name string
-		here server.Local
-		view *replica.View
+		name   string
+		here   server.Local
+		status *replica.Status
 	}{
 		{"journal full", server.Local{JournalFull: true, DataDir: "/srv"}, nil},
 		{"image full", server.Local{ImageFull: true, Image: "/srv/vol0"}, nil},
@@ -54,14 +54,14 @@ func TestProblemsNameTheirServerWhenShownRemotely(t *testing.T) {
 		{"finding", server.Local{Verify: &client.VerifyFinding{Source: "b", Different: []client.DifferentExtent{{Length: 1}}}}, nil},
 		{"clash", server.Local{Clash: "two clients have one name"}, nil},
 	} {
-		if c.view == nil {
-			c.view = &replica.View{State: health.Healthy}
+		if c.status == nil {
+			c.status = &replica.Status{State: health.Healthy}
 		}
 		say := explain.Speaker{Volume: "vol0", Self: self}
 		st := client.VolumeStatus{Name: "vol0", Master: "zeta", InSync: []string{"zeta", "b"}}
-		home := diagnose(&st, &c.here, c.view, say)
+		home := diagnose(&st, &c.here, c.status, say)
 		say.Away = true
-		away := diagnose(&st, &c.here, c.view, say)
+		away := diagnose(&st, &c.here, c.status, say)
 		if strings.Contains(home.Reason(), "zeta") || len(home.Local) != 1 || st.LocalReason != away.Reason() {
 			t.Errorf("%s: at home it says %q, %q", c.name, home.Reason(), st.LocalReason)
 		}

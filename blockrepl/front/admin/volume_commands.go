@@ -215,12 +215,12 @@ func (d *API) volumeList(ctx context.Context) client.VolumeList {
 
 func volumeLine(ctx context.Context, v *server.Volume) client.VolumeLine {
 	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.Size(), InSync: []string{}, Members: names(v.Members())}
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return l
 	}
-	c := &view.Config
-	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(view.State), view.Size, c.Master().String(), names(c.MemberIDs())
+	c := &status.Config
+	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), names(c.MemberIDs())
 	l.Label = c.Settings.Text(roster.KeyLabel)
 	for _, m := range c.InSync {
 		l.InSync = append(l.InSync, m.ID.String())

@@ -114,9 +114,9 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 	if old != "" {
 		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no bookmarks", v.Name(), old), Next: "upgrade it first"}
 	}
-	view, err := v.ViewSoon(ctx)
-	plan := &client.Bookmark{Name: a.Name, Seq: v.Committed(), Time: time.Unix(0, a.Time).UTC(), SizeBytes: view.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
-	for _, s := range view.Config.InSync {
+	status, err := v.StatusSoon(ctx)
+	plan := &client.Bookmark{Name: a.Name, Seq: v.Committed(), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
+	for _, s := range status.Config.InSync {
 		plan.Servers = append(plan.Servers, s.ID.String())
 	}
 	return Outcome{Bookmark: a.find(timeline.WithMissing(list)), Plan: plan}, err

@@ -66,7 +66,7 @@ type FoundReport struct {
 // fresh (rule M1).
 func cloneID(partial record.VolumeID, job string) record.VolumeID {
 	sum := sha256.Sum256(append(partial[:], job...))
-	return wire.MarkPrefilled(record.VolumeID(sum[:16]))
+	return wire.AsPrefilled(record.VolumeID(sum[:16]))
 }
 
 // fromDrafts makes the clone from local copies. It returns false and no error if too few members can, and the
@@ -282,12 +282,12 @@ func (s *Service) Found(ctx context.Context, v *server.Volume, q FoundRequest) (
 	if err != nil {
 		return r, err
 	}
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return r, err
 	}
-	st := &view.Config
-	o := server.VolumeOptions{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: view.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
+	st := &status.Config
+	o := server.VolumeOptions{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
 		Shared: st.Shared, Placement: st.Placement, Heritage: datadir.Heritage{Source: job.Source, Settings: st.Settings.Chosen()}}
 	takeMembers(&o, &st.Roster)
 	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
@@ -335,7 +335,7 @@ func (s *Service) sweepPartial(ctx context.Context, v *server.Volume) {
 	if e, _ := s.server.Lifecycle().Entry(cloneID(v.UUID(), job.ID)); e.State != datadir.EntryLiving {
 		return
 	}
-	if view, err := v.ViewSoon(ctx); err == nil && view.Serving && !s.runsAt(ctx, job.Server, job.ID) {
+	if status, err := v.StatusSoon(ctx); err == nil && status.Serving && !s.runsAt(ctx, job.Server, job.ID) {
 		s.deletePartial(ctx, v)
 	}
 }

@@ -95,11 +95,11 @@ func TestServersCloneFromTheirOwnCopies(t *testing.T) {
 		r := cloneGold(c, t.Context(), client.CloneRequest{To: "test"})
 		wantClone(c, "test", want, 0, 1, 2)
 		v := c.Servers[0].Volume("test")
-		view, err := v.View(t.Context())
-		if err != nil || view.Last != 1 || len(view.Config.InSync) != 3 || r.State != "" || r.UUID != v.UUID().String() {
-			t.Errorf("the clone has %d records and %v in sync, and is reported as %+v: %v", view.Last, view.Config.InSync, r, err)
+		status, err := v.Status(t.Context())
+		if err != nil || status.Last != 1 || len(status.Config.InSync) != 3 || r.State != "" || r.UUID != v.UUID().String() {
+			t.Errorf("the clone has %d records and %v in sync, and is reported as %+v: %v", status.Last, status.Config.InSync, r, err)
 		}
-		if st := &view.Config; st.HealAfter != 2*time.Hour || st.Settings != "scrub_every=1h0m0s" || st.OnDegraded != roster.Majority {
+		if st := &status.Config; st.HealAfter != 2*time.Hour || st.Settings != "scrub_every=1h0m0s" || st.OnDegraded != roster.Majority {
 			t.Errorf("the clone has the options %+v and %+v", st.Options, st.Placement)
 		}
 		c.Must(c.Operator(0).Remove(t.Context(), "src", client.RemoveRequest{Force: true}))
@@ -199,8 +199,8 @@ func TestCloneIsPlacedAnewOnRequest(t *testing.T) {
 		}
 		cloneGold(c, t.Context(), client.CloneRequest{To: "far", Servers: []string{"d"}})
 		wantClone(c, "far", want, 3)
-		if view, _ := c.Servers[3].Volume("far").View(t.Context()); view.Config.HealAfter != 2*time.Hour {
-			t.Errorf("the clone heals after %v", view.Config.HealAfter)
+		if status, _ := c.Servers[3].Volume("far").Status(t.Context()); status.Config.HealAfter != 2*time.Hour {
+			t.Errorf("the clone heals after %v", status.Config.HealAfter)
 		}
 		if _, err := c.Operator(0).Clone(t.Context(), "src", client.CloneRequest{At: "gold", To: "fast", Tags: []string{"ssd"}}, nil); err == nil || !strings.Contains(err.Error(), "no tag ssd") {
 			t.Errorf("with a tag that no server has: %v", err)

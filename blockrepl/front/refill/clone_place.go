@@ -28,11 +28,11 @@ const placingWait = 3 * time.Second
 // newPartial creates the partial volume with the settings of v, and adds it to r. o holds the requested servers,
 // if any.
 func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.CloneRequest, o server.VolumeOptions, r *client.CloneReport) error {
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
-	if err := inherit(&o, &view.Config, q); err != nil {
+	if err := inherit(&o, &status.Config, q); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	if o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes; q.Local {
@@ -43,7 +43,7 @@ func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.Cl
 		defer func() { <-s.placing }()
 	case <-time.After(placingWait):
 	}
-	if o, err = s.place(ctx, o, &view.Config.Roster, q, r.Bookmark.Servers); err != nil {
+	if o, err = s.place(ctx, o, &status.Config.Roster, q, r.Bookmark.Servers); err != nil {
 		return err
 	}
 	if !q.Local || !canDraft(&o, r.Bookmark.Servers) {

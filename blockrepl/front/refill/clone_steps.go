@@ -67,11 +67,11 @@ func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *
 	if p == nil {
 		return nil
 	}
-	view, err := p.ViewSoon(ctx)
+	status, err := p.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
-	if copies := copiesOf(&view); len(copies) > 0 {
+	if copies := copiesOf(&status); len(copies) > 0 {
 		r.Servers = copies
 	}
 	if err := checkPartial(p, r.Partial, r.Bookmark.SizeBytes); err != nil {
@@ -85,10 +85,10 @@ func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *
 }
 
 // copiesOf returns the servers that have a copy of a volume, master first.
-func copiesOf(view *replica.View) (names []string) {
-	for _, m := range view.Config.Members {
+func copiesOf(status *replica.Status) (names []string) {
+	for _, m := range status.Config.Members {
 		switch {
-		case m.ID == view.Config.Master():
+		case m.ID == status.Config.Master():
 			names = slices.Insert(names, 0, m.ID.String())
 		case m.Role != roster.Witness:
 			names = append(names, m.ID.String())
@@ -142,8 +142,8 @@ func (s *Service) Reserve(ctx context.Context, v *server.Volume, q ReserveReques
 	if r.Copied, err = s.reserve(ctx, v, q.Job); err != nil {
 		return r, err
 	}
-	view, err := v.ViewSoon(ctx)
-	r.Servers, r.Members, r.Absent = copiesOf(&view), view.Config.Members, words(view.Config.OutOfSync())
+	status, err := v.StatusSoon(ctx)
+	r.Servers, r.Members, r.Absent = copiesOf(&status), status.Config.Members, words(status.Config.OutOfSync())
 	return r, err
 }
 

@@ -141,8 +141,8 @@ func TestCloneHasTheSettingsOfItsSource(t *testing.T) {
 				t.Fatalf("%s: %+v, %v", name, r, err)
 			}
 			v := c.Servers[1].Volume(r.Partial)
-			if view, err := v.View(t.Context()); err != nil || view.Config.Keep != 32<<20 || !view.Config.Shared || view.Config.OnDegraded != roster.Suspend {
-				t.Errorf("%s: keep %d, shared %v, policy %v, %v", name, view.Config.Keep, view.Config.Shared, view.Config.OnDegraded, err)
+			if status, err := v.Status(t.Context()); err != nil || status.Config.Keep != 32<<20 || !status.Config.Shared || status.Config.OnDegraded != roster.Suspend {
+				t.Errorf("%s: keep %d, shared %v, policy %v, %v", name, status.Config.Keep, status.Config.Shared, status.Config.OnDegraded, err)
 			}
 		}
 	})

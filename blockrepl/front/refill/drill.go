@@ -48,21 +48,21 @@ type drill struct {
 // Drill proves that v can be restored from its archive. A fault of the archive is returned in the report's
 // Failure; an error means that the drill could not run.
 func (s *Service) Drill(ctx context.Context, v *server.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return r, err
 	}
-	if master := view.Config.Master(); master != view.Self && !master.IsZero() {
+	if master := status.Config.Master(); master != status.Self && !master.IsZero() {
 		return r, &replica.ElsewhereError{Server: master}
 	}
 	if st := v.Archived(); st == nil {
-		return r, fmt.Errorf("%w: server %s does not archive %s; see docs/archive.md", replica.ErrRefused, view.Self, v.Name())
+		return r, fmt.Errorf("%w: server %s does not archive %s; see docs/archive.md", replica.ErrRefused, status.Self, v.Name())
 	} else if st.Unused {
 		return r, fmt.Errorf("%w: no client has written to %s, so it is not archived", replica.ErrRefused, v.Name())
 	}
-	d := &drill{Service: s, v: v, name: client.DrillName(v.UUID().String()), servers: []record.ServerID{view.Self}, force: q.Force}
-	for _, m := range view.Config.InSync {
-		if m.ID != view.Self {
+	d := &drill{Service: s, v: v, name: client.DrillName(v.UUID().String()), servers: []record.ServerID{status.Self}, force: q.Force}
+	for _, m := range status.Config.InSync {
+		if m.ID != status.Self {
 			d.servers = append(d.servers, m.ID)
 		}
 	}
@@ -71,8 +71,8 @@ func (s *Service) Drill(ctx context.Context, v *server.Volume, q client.DrillReq
 		defer s.running.Delete(d.name)
 	}
 	// A former master may still be running one.
-	runsThere := func(id record.ServerID) bool { return id != view.Self && s.runsAt(ctx, id, d.name) }
-	if running || slices.ContainsFunc(view.Config.MemberIDs(), runsThere) {
+	runsThere := func(id record.ServerID) bool { return id != status.Self && s.runsAt(ctx, id, d.name) }
+	if running || slices.ContainsFunc(status.Config.MemberIDs(), runsThere) {
 		return r, fmt.Errorf("%w: a drill of %s is already running", replica.ErrRefused, v.Name())
 	}
 	if err := d.removeLeftovers(ctx); err != nil {
@@ -97,19 +97,19 @@ func (d *drill) run(ctx context.Context) error {
 	if err := d.v.AwaitArchived(ctx, 0); err != nil { // a bookmark older than the first base is not restorable
 		return drillFailure{err}
 	}
-	mark, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillBookmarkKeep.Seconds())})
+	bookmark, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillBookmarkKeep.Seconds())})
 	if err != nil {
 		return err
 	}
-	d.report.Number, d.report.Time, d.report.SizeBytes = mark.Seq, mark.Time, mark.SizeBytes
-	if err := d.v.AwaitArchived(ctx, mark.Seq); err != nil {
+	d.report.Number, d.report.Time, d.report.SizeBytes = bookmark.Seq, bookmark.Time, bookmark.SizeBytes
+	if err := d.v.AwaitArchived(ctx, bookmark.Seq); err != nil {
 		return drillFailure{err}
 	}
-	scratch, err := d.restore(ctx, mark.Seq)
+	scratch, err := d.restore(ctx, bookmark.Seq)
 	if err != nil {
 		return err
 	}
-	if err := d.compare(ctx, scratch, mark); err != nil {
+	if err := d.compare(ctx, scratch, bookmark); err != nil {
 		return err
 	}
 	d.report.Passed = true
@@ -148,8 +148,8 @@ func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, err
 }
 
 // compare returns a drillFailure at the first byte in which the scratch volume differs from the bookmark.
-func (d *drill) compare(ctx context.Context, scratch *server.Volume, mark client.Bookmark) error {
-	old, err := d.v.Timeline().OpenBookmark(ctx, mark)
+func (d *drill) compare(ctx context.Context, scratch *server.Volume, bookmark client.Bookmark) error {
+	old, err := d.v.Timeline().OpenBookmark(ctx, bookmark)
 	if err != nil {
 		return err
 	}

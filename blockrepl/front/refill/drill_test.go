@@ -38,8 +38,8 @@ func withArchivedVolume(t *testing.T, f func(t *testing.T, c *servertest.Cluster
 		f(t, c, b)
 		time.Sleep(time.Minute) // virtual time
 		for i, s := range c.Servers {
-			if volumes, removed, marks := len(s.Volumes()), s.Lifecycle().Removed(), c.Vol(i).Timeline().Bookmarks(); volumes != 1 || len(removed)+len(marks) > 0 {
-				t.Errorf("server %d is left with %d volumes, removed volumes %v, bookmarks %v", i, volumes, removed, marks)
+			if volumes, removed, bookmarks := len(s.Volumes()), s.Lifecycle().Removed(), c.Vol(i).Timeline().Bookmarks(); volumes != 1 || len(removed)+len(bookmarks) > 0 {
+				t.Errorf("server %d is left with %d volumes, removed volumes %v, bookmarks %v", i, volumes, removed, bookmarks)
 			}
 		}
 		store, _ := b.Snapshot()

@@ -98,8 +98,8 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 	}
 	r.Number, r.Time, r.Done = uint64(end.Seq), time.Unix(0, end.Time).UTC(), true
 	r.Seconds = time.Since(began).Seconds()
-	if view, err := v.ViewSoon(ctx); err == nil { // the restore has succeeded either way
-		r.UUID, r.State, r.Servers = view.Config.UUID.String(), client.VolumeState(view.State), copiesOf(&view)
+	if status, err := v.StatusSoon(ctx); err == nil { // the restore has succeeded either way
+		r.UUID, r.State, r.Servers = status.Config.UUID.String(), client.VolumeState(status.State), copiesOf(&status)
 	}
 	v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
 	return r, nil

@@ -31,17 +31,17 @@ const rollbackPoll = 100 * time.Millisecond
 // RollBack reverts v to a bookmark or moment, or reports the effect of doing so in a dry run. It supersedes a
 // rollback in progress.
 func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.RollbackRequest) (r client.RollbackReport, err error) {
-	view, err := v.ViewSoon(ctx)
+	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return r, err
 	}
 	refuse := func(text string, args ...any) (client.RollbackReport, error) {
 		return r, fmt.Errorf("%w: "+text, append([]any{replica.ErrRefused}, args...)...)
 	}
-	if m := view.Config.Master(); m != s.server.ID() && !m.IsZero() {
+	if m := status.Config.Master(); m != s.server.ID() && !m.IsZero() {
 		return r, &replica.ElsewhereError{Server: m}
 	}
-	if _, err := v.ImageSize(); err != nil || !view.Serving {
+	if _, err := v.ImageSize(); err != nil || !status.Serving {
 		return refuse("volume %s has no master that serves it", v.Name())
 	}
 	r.Volume, r.UUID = v.Name(), v.UUID().String()
@@ -76,7 +76,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		r.Bytes += x.Len()
 	}
 	all, _ := v.Timeline().AllBookmarks(ctx)
-	r.Short = shortOf(all.RoomBytes, view.Config.InSync, r.Bytes)
+	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
 	users, err := v.AwaitUsers(ctx, q.Force)
 	if err != nil {
 		return r, err

@@ -12,7 +12,7 @@ import (
 // Comes from: an answer of the master. Does: names the blocks that the master has lost or cannot vouch for, and marks
 // them in the new copy. Goes to: the image's sums.
 //
-// A copy computes sums from the bytes that it receives. Without the marks, damage would arrive with a valid sum, and
+// A copy computes sums from the bytes that it receives. Without the flaws, damage would arrive with a valid sum, and
 // then outvote the copies that are right.
 
 // remark appends the flaws of the extents to an answer.

@@ -163,7 +163,7 @@ func TestLossOfTheLargestServerFollowsTheRulesOfHealing(t *testing.T) {
 	}
 }
 
-func TestWarningsBeginAtTheirMarks(t *testing.T) {
+func TestWarningsBeginAtTheirThresholds(t *testing.T) {
 	for disk, want := range map[string][]string{
 		"other=84 grew=2 promised=200": nil,
 		"other=85":                     {client.WarnFull},

@@ -109,7 +109,7 @@ var details = map[health.Why]string{
 	health.WhyShrinks:       "the volume has {0} bytes; shrinking would cut off data",
 
 	// Why a server's data is distrusted.
-	health.WhyMarks:          "its own marks say that it held more",
+	health.WhyHighWater:      "its own marks say that it held more",
 	health.WhyDirReplaced:    "its data directory was replaced",
 	health.WhyOldCopy:        "its data directory is an older copy",
 	health.WhyLostRecords:    "it lost records: its journal ends at {0}, and it had acknowledged {1}",

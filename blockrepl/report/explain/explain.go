@@ -24,9 +24,9 @@ type Speaker struct {
 	Away bool
 }
 
-// View returns the reason for a volume's state and the advice; either may be "". For passes, see
+// Status returns the reason for a volume's state and the advice; either may be "". For passes, see
 // Speaker.Passes.
-func View(v *replica.View, passes func(record.ServerID) bool) (reason, next string) {
+func Status(v *replica.Status, passes func(record.ServerID) bool) (reason, next string) {
 	s := Speaker{Volume: v.Name, Self: v.Self, Passes: passes}
 	return s.Reasons(v.Reasons), s.Advice(v.Next)
 }

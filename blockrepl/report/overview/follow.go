@@ -20,8 +20,8 @@ type Following struct {
 }
 
 // following returns v's MasterStays and Hint.
-func following(v *client.ClusterVolume, all []view) (stays, hint string) {
-	var at *view // the server to which the master would go
+func following(v *client.ClusterVolume, all []statement) (stays, hint string) {
+	var at *statement // the server to which the master would go
 	writers := 0
 	for i := range all {
 		w := &all[i]
@@ -36,7 +36,7 @@ func following(v *client.ClusterVolume, all []view) (stays, hint string) {
 	case writers != 1 || at == nil:
 	case own.Setting != "off":
 		stays = "its master follows its writer"
-	case slices.ContainsFunc(all, func(w view) bool { return w.Follow.Setting == "" }): // set would refuse
+	case slices.ContainsFunc(all, func(w statement) bool { return w.Follow.Setting == "" }): // set would refuse
 	case v.State == client.StateHealthy && v.Reason == "" && at.by != v.Master && at.Follow.Settled && !at.Follow.Unfit:
 		hint = fmt.Sprintf("its writer is at the slave %s, and would be faster at the master: blockrepl set %s follow=master", at.by, v.Name)
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// view is a Word together with the server that reported it.
-type view struct {
+// statement is a Word together with the server that reported it.
+type statement struct {
 	*Word
 	by    string
 	epoch record.Epoch
@@ -20,15 +20,15 @@ type view struct {
 // Volumes merges the servers' reports into one entry per volume, sorted by name. asked is the server that the
 // operator queried; its report wins ties.
 func Volumes(asked string, reports []Report) []client.ClusterVolume {
-	words := map[string][]view{} // by uuid
-	uuids := map[string]string{} // by name
-	var without []view           // views without an epoch: the server lacks the volume so far, or cannot report it
+	words := map[string][]statement{} // by uuid
+	uuids := map[string]string{}      // by name
+	var without []statement           // statements without an epoch: the server lacks the volume so far, or cannot report it
 	for i := range reports {
 		r := &reports[i]
 		for j := range r.Volumes {
 			w := &r.Volumes[j]
 			epoch, _ := record.ParseEpoch(w.Epoch) // an invalid epoch counts as none
-			s := view{w, r.Server.Server, epoch}
+			s := statement{w, r.Server.Server, epoch}
 			if epoch.IsZero() {
 				without = append(without, s)
 				continue
@@ -46,18 +46,18 @@ func Volumes(asked string, reports []Report) []client.ClusterVolume {
 	}
 	list := make([]client.ClusterVolume, 0, len(words))
 	for _, all := range words {
-		slices.SortFunc(all, func(a, b view) int { return compareAuthority(asked, b, a) })
+		slices.SortFunc(all, func(a, b statement) int { return compareAuthority(asked, b, a) })
 		list = append(list, merge(all))
 	}
 	slices.SortFunc(list, byName)
 	return list
 }
 
-// compareAuthority is positive if a's view outranks b's. After a reported split brain, the newest epoch ranks
+// compareAuthority is positive if a's statement outranks b's. After a reported split brain, the newest epoch ranks
 // first, because a partitioned old master does not know that it was replaced. Next comes that epoch's master,
 // which alone knows the lags, then in-sync servers, then other copies.
-func compareAuthority(asked string, a, b view) int {
-	truth := func(f func(view) bool) int {
+func compareAuthority(asked string, a, b statement) int {
+	truth := func(f func(statement) bool) int {
 		switch x, y := f(a), f(b); {
 		case x == y:
 			return 0
@@ -67,19 +67,19 @@ func compareAuthority(asked string, a, b view) int {
 		return -1
 	}
 	return cmp.Or(
-		truth(func(s view) bool { return s.State == client.StateSplitBrain }),
+		truth(func(s statement) bool { return s.State == client.StateSplitBrain }),
 		a.epoch.Compare(b.epoch),
-		truth(func(s view) bool { return s.Role == "master" }),
-		truth(func(s view) bool { return s.State != client.StateFailed }),
-		truth(func(s view) bool { return slices.Contains(s.InSync, s.by) }),
-		truth(func(s view) bool { return s.member() != client.RoleWitness }),
-		truth(func(s view) bool { return s.by == asked }),
+		truth(func(s statement) bool { return s.Role == "master" }),
+		truth(func(s statement) bool { return s.State != client.StateFailed }),
+		truth(func(s statement) bool { return slices.Contains(s.InSync, s.by) }),
+		truth(func(s statement) bool { return s.member() != client.RoleWitness }),
+		truth(func(s statement) bool { return s.by == asked }),
 		strings.Compare(b.by, a.by),
 	)
 }
 
 // member returns the reporting server's role, or "" if it is not a member.
-func (s *view) member() string {
+func (s *statement) member() string {
 	for i := range s.Roster {
 		if s.Roster[i].Server == s.by {
 			return s.Roster[i].Role
@@ -88,8 +88,8 @@ func (s *view) member() string {
 	return ""
 }
 
-// merge combines the views of one volume. all[0] is the authoritative one.
-func merge(all []view) client.ClusterVolume {
+// merge combines the statements of one volume. all[0] is the authoritative one.
+func merge(all []statement) client.ClusterVolume {
 	first := all[0]
 	v := client.ClusterVolume{
 		Name: first.Name, UUID: first.UUID, SizeBytes: first.SizeBytes, State: first.State, Server: first.by, Master: leader(&first), Epoch: first.Epoch,
@@ -144,7 +144,7 @@ func merge(all []view) client.ClusterVolume {
 }
 
 // leader returns the active master according to w, or "" if w only remembers a past one.
-func leader(w *view) string {
+func leader(w *statement) string {
 	switch {
 	case w.Role == "master":
 		return w.by
@@ -157,8 +157,8 @@ func leader(w *view) string {
 // rival returns a second master that accepts writes independently of the first, or nil. A master that waits
 // for the first or counts it as in sync is no rival: it cannot commit, and will soon learn that it was
 // replaced.
-func rival(all []view) *view {
-	leads := func(w *view) bool {
+func rival(all []statement) *statement {
+	leads := func(w *statement) bool {
 		return w.Role == "master" && (w.State == client.StateHealthy || w.State == client.StateDegraded)
 	}
 	if !leads(&all[0]) {
@@ -174,7 +174,7 @@ func rival(all []view) *view {
 
 // add appends the problems that only w's server knows: those of its disks and clients, or that it is not a
 // member. For links and lags the master's view is better.
-func add(v *client.ClusterVolume, words *Words, w *view) {
+func add(v *client.ClusterVolume, words *Words, w *statement) {
 	own := w.words()
 	stranger := w.member() == "" && w.State != client.StateHealthy
 	if len(own.Local) == 0 && (w.State == client.StateFailed || stranger) {
@@ -192,7 +192,7 @@ func add(v *client.ClusterVolume, words *Words, w *view) {
 
 // words returns the server's explanation for a reader elsewhere. Older servers word it for a local reader, so
 // their name is prefixed.
-func (s *view) words() Words {
+func (s *statement) words() Words {
 	if s.Away != nil {
 		return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next}
 	}

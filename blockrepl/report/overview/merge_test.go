@@ -134,7 +134,7 @@ func TestVolumesAreDistinguishedByIdentity(t *testing.T) {
 	}{
 		{"one that is being renamed", func(a, b *Word) { b.Name, b.Epoch = "new", "4.b" }, "new"},
 		{"two of one name", func(a, b *Word) { b.UUID = "other" }, "vol0 vol0"},
-		{"one that a server does not have yet", func(a, b *Word) { b.UUID, b.Epoch = "draft", "0" }, "vol0"},
+		{"one that a server does not have yet", func(a, b *Word) { b.UUID, b.Epoch = "unborn", "0" }, "vol0"},
 		{"one that nobody has yet", func(a, b *Word) { a.UUID, a.Epoch, b.UUID, b.Epoch = "x", "0", "y", "0" }, "vol0"},
 	} {
 		list := reports(t, "a master 3.a healthy a,b\nb slave 3.a healthy a,b")

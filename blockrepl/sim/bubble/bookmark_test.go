@@ -16,24 +16,24 @@ import (
 // Bookmarks are taken while faults strike. At the end every server that has one must hold the same
 // for it, and where a journal still has all records, their result.
 
-// unmarked are faults of which schedules with bookmarks have none. Rot in an image is kept as it
+// notWithBookmarks lists the faults that schedules with bookmarks leave out. Rot in an image is kept as it
 // is; the others make fsyncs take time. Old contents are a second writer of a journal, which waits for a
 // mutex while pebble ends a WAL: a bubble's time would stand still.
-var unmarked = []string{"image rot", "hang", "pause", "usurp", stranded}
+var notWithBookmarks = []string{"image rot", "hang", "pause", "usurp", stranded}
 
-// mark decides whether there are bookmarks. Seeds that are played for their coverage have none.
-func (s *schedule) mark() {
+// planBookmarks decides whether there are bookmarks. Seeds that are played for their coverage have none.
+func (s *schedule) planBookmarks() {
 	w := s.w
 	if w.seed <= max(coverSeeds, slices.Max(always)) || w.rand('b').IntN(3) > 0 {
 		return
 	}
-	s.marked, w.slow = true, 0
-	s.names = slices.DeleteFunc(s.names, func(name string) bool { return slices.Contains(unmarked, name) })
+	s.bookmarks, w.slow = true, 0
+	s.names = slices.DeleteFunc(s.names, func(name string) bool { return slices.Contains(notWithBookmarks, name) })
 }
 
 // takeBookmarks takes some until stop is closed. Many are refused: there may be no master.
 func (s *schedule) takeBookmarks(stop <-chan struct{}) {
-	if !s.marked {
+	if !s.bookmarks {
 		return
 	}
 	r := s.w.rand('B')

@@ -213,7 +213,7 @@ func (c *nbdClient) place() (lo, n int) { return c.within(sectors) }
 
 // within is place in a volume of so many sectors.
 func (c *nbdClient) within(sectors int) (lo, n int) {
-	if c.w.clones != nil && c.rng.IntN(3) == 0 {
+	if c.w.reflinks != nil && c.rng.IntN(3) == 0 {
 		return 8 * c.rng.IntN(3), 8 << c.rng.IntN(2) // whole blocks
 	}
 	switch c.rng.IntN(10) {

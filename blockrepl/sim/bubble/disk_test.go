@@ -25,13 +25,13 @@ const (
 	imagePath = dataDir + "/images/vol0.img"
 )
 
-// disk is a machine's file system as one process sees it: journal, image, marks
+// disk is a machine's file system as one process sees it: journal, image, high-water marks
 // and identity together, so that one cut of the power cuts all of them.
 type disk struct {
 	mem  *vfs.MemFS
 	fs   vfs.FS
 	free atomic.Int64 // bytes, as statfs reports
-	slow atomic.Int64 // nanoseconds up to which an fsync of log and marks takes
+	slow atomic.Int64 // nanoseconds up to which an fsync of log and high-water marks takes
 	hung atomic.Int64 // until when none of them ends, in nanoseconds since 1970
 
 	mu     sync.Mutex
@@ -276,23 +276,23 @@ func (d *disk) openImage(o image.Options) (*image.Image, error) {
 	return image.Open(o)
 }
 
-// openCloningImage is openImage on a file system that shares blocks. It adds the clones to count.
-func (d *disk) openCloningImage(o image.Options, count *atomic.Int64) (*image.Image, error) {
+// openReflinkingImage is openImage on a file system that shares blocks. It adds the reflinks to count.
+func (d *disk) openReflinkingImage(o image.Options, count *atomic.Int64) (*image.Image, error) {
 	o.SyncDir = smallFiles{d}.SyncDir
 	o.OpenFile = func() (image.File, error) {
 		f, err := d.fs.OpenReadWrite(o.Path, vfs.WriteCategoryUnspecified)
-		return cloningFile{f, count}, err
+		return reflinkingFile{f, count}, err
 	}
 	return image.Open(o)
 }
 
-// cloningFile takes the bytes of a clone from the payload file, and like a write they are lost without a sync.
-type cloningFile struct {
+// reflinkingFile takes the bytes of a reflink from the payload file, and like a write they are lost without a sync.
+type reflinkingFile struct {
 	vfs.File
 	count *atomic.Int64
 }
 
-func (f cloningFile) Clone(from *image.Origin, off, n int64) error {
+func (f reflinkingFile) Reflink(from *image.Origin, off, n int64) error {
 	p := make([]byte, n)
 	if _, err := from.File.ReadAt(p, from.Off); err != nil {
 		return err

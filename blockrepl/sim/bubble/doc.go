@@ -36,7 +36,7 @@
 // # Rules that make a bubble work
 //
 // No goroutine may sleep while holding a mutex: its waiters are not durably blocked, so virtual time would
-// stop. Slow disks therefore sleep only in the fsyncs of the journal's log file and of the marks, which hold
+// stop. Slow disks therefore sleep only in the fsyncs of the journal's log file and of the high-water marks, which hold
 // none. The driver releases one delivery, waits until every goroutine is blocked, sorts the messages sent
 // meanwhile, and only then draws their delays.
 package bubble

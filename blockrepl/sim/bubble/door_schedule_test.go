@@ -138,7 +138,7 @@ func (d *doorWorld) masterOf(c *doorClient) (master *machine) {
 		if p := m.process(); p != nil && p.paused.Load() == nil {
 			p.use(func(ctx context.Context) {
 				if v := p.srv.Volume(c.export.Volume); v != nil {
-					if view, err := v.ViewSoon(ctx); err == nil && view.Serving && view.Config.Master() == m.id {
+					if status, err := v.StatusSoon(ctx); err == nil && status.Serving && status.Config.Master() == m.id {
 						master = m
 					}
 				}

@@ -128,14 +128,14 @@ func (u *doorUpstream) Attach(ctx context.Context, t server.Trail) (record.Seq, 
 }
 
 func (u *doorUpstream) Layout(ctx context.Context) (door.Layout, error) {
-	view, err := u.volume.ViewSoon(ctx)
-	l := door.Layout{ID: view.Config.UUID, Master: view.Config.Master()}
-	for _, m := range view.Config.Members {
+	status, err := u.volume.StatusSoon(ctx)
+	l := door.Layout{ID: status.Config.UUID, Master: status.Config.Master()}
+	for _, m := range status.Config.Members {
 		if m.Role != roster.Witness {
 			l.Copies = append(l.Copies, m.ID)
 		}
 	}
-	for _, s := range view.Config.InSync {
+	for _, s := range status.Config.InSync {
 		l.InSync = append(l.InSync, s.ID)
 	}
 	return l, forDoor(err)

@@ -31,8 +31,8 @@ type fleetBookmarks struct {
 	sure    map[string]bool   // true: it was taken; false: it was removed; no entry: the outcome is unknown
 }
 
-// mark takes or removes a bookmark now and then. The last write must have been acknowledged.
-func (c *fleetClient) mark(ctx context.Context, p *process) {
+// changeBookmarks takes or removes a bookmark now and then. The last write must have been acknowledged.
+func (c *fleetClient) changeBookmarks(ctx context.Context, p *process) {
 	m := &c.bookmarks
 	if every := m.every.Load(); every == 0 || c.rng.Int64N(every) > 0 {
 		return
@@ -85,11 +85,11 @@ func (f *fleet) wantBookmarks() {
 	}
 	f.until(peerTimeout, func() (open string) {
 		for _, v := range f.all() {
-			view := f.lead(v.name)
-			if len(view.Config.InSync) == 0 {
+			status := f.lead(v.name)
+			if len(status.Config.InSync) == 0 {
 				return v.name + " has no master"
 			}
-			for _, s := range view.Config.InSync {
+			for _, s := range status.Config.InSync {
 				p, why := f.machineOf(s.ID).process(), "it is off"
 				p.use(func(ctx context.Context) { why = v.bookmarks.compare(ctx, f, p.srv.Volume(v.name)) })
 				if why != "" {

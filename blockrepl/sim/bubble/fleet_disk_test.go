@@ -95,8 +95,8 @@ func (f *fleet) undisturbed(volumes []string, body func()) {
 	f.running.Go(func() {
 		for ; ctx.Err() == nil; sleep(ctx, peerTimeout/5) {
 			for _, name := range volumes {
-				if view := f.lead(name); view.State != health.Healthy && ctx.Err() == nil {
-					f.errorf("%s is disturbed: %s %v", name, view.State, view.Reasons)
+				if status := f.lead(name); status.State != health.Healthy && ctx.Err() == nil {
+					f.errorf("%s is disturbed: %s %v", name, status.State, status.Reasons)
 					return
 				}
 			}

@@ -39,10 +39,10 @@ func TestMastersFollowWritersUnderFaults(t *testing.T) {
 
 // drawMaster sends the client of a settled volume to a slave, waits until that leads, and returns it.
 func (s *fleetSchedule) drawMaster(v *fleetVolume) *machine {
-	view := s.lead(v.name)
+	status := s.lead(v.name)
 	slaves := slices.DeleteFunc(slices.Clone(s.machines), func(m *machine) bool {
-		member, _ := view.Config.Member(m.id)
-		return member.Role != roster.Copy || m.id == view.Self
+		member, _ := status.Config.Member(m.id)
+		return member.Role != roster.Copy || m.id == status.Self
 	})
 	slave, began := slaves[s.rng.IntN(len(slaves))], time.Now()
 	v.at.Store(new(slave.name))

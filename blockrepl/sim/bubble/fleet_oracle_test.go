@@ -38,10 +38,10 @@ type verdict struct {
 }
 
 // judge checks a volume whose state has lasted for one step of the watcher.
-func (f *fleet) judge(v *fleetVolume, view *replica.View, step time.Duration) {
+func (f *fleet) judge(v *fleetVolume, status *replica.Status, step time.Duration) {
 	open := ""
 	defer func() { v.open.Store(&open) }()
-	r := &view.Config.Roster
+	r := &status.Config.Roster
 	copies := count(r.InSync, func(s roster.Server) bool { return f.sound(f.machineOf(s.ID)) })
 	witnesses := count(r.Members, func(o roster.Member) bool {
 		m := f.machineOf(o.ID) // a witness writes so rarely that its disk can hang or fill unnoticed
@@ -49,16 +49,16 @@ func (f *fleet) judge(v *fleetVolume, view *replica.View, step time.Duration) {
 	})
 	voters := count(r.Voters(), func(s roster.Server) bool { return f.sound(f.machineOf(s.ID)) })
 	switch {
-	case !view.Serving && count(f.machines, f.sound) >= len(f.machines)-1:
+	case !status.Serving && count(f.machines, f.sound) >= len(f.machines)-1:
 		open = v.name + " has no master"
-	case !view.Serving || 2*voters <= len(r.Voters()): // nothing can move, and the volume's state says so
+	case !status.Serving || 2*voters <= len(r.Voters()): // nothing can move, and the volume's state says so
 	case copies >= v.copies && witnesses >= v.witnesses:
 		v.healable, v.unnamed = 0, 0
 	case !f.massOutage() && slices.ContainsFunc(f.machines, func(m *machine) bool { return f.fits(m, v, r, copies < v.copies) }):
 		v.healable += step
-		open = fmt.Sprintf("%s could be healed: %+v, %+v", v.name, r, f.moveAt(view))
+		open = fmt.Sprintf("%s could be healed: %+v, %+v", v.name, r, f.moveAt(status))
 	default:
-		if m := f.moveAt(view); m.Reason == "" || m.State == client.MoveWaiting {
+		if m := f.moveAt(status); m.Reason == "" || m.State == client.MoveWaiting {
 			v.unnamed += step
 			open = fmt.Sprintf("%s cannot be healed, and its status names no obstacle: %+v, %+v", v.name, r, m)
 		}

@@ -37,8 +37,8 @@ func inFleetOfTwoSSDs(t *testing.T, n int, body func(f *fleet)) {
 }
 
 func (f *fleet) wantCopies(name, want string) {
-	view := f.lead(name)
-	if got := roster.Names(roster.IDs(view.Config.InSync)); got != want {
+	status := f.lead(name)
+	if got := roster.Names(roster.IDs(status.Config.InSync)); got != want {
 		f.errorf("%s is in sync on %q, want %q", name, got, want)
 	}
 }
@@ -214,8 +214,8 @@ func TestFormerCopyIsReusedOrNamed(t *testing.T) {
 		f.host("b").crash(100)
 		f.awaitBlocked("w", "too little space beside former copies or removed volumes (c)")
 		former := c.process().srv.Lifecycle().Removed()[0]
-		if view := f.lead("w"); !strings.HasSuffix(f.moveAt(&view).Next, "volume remove "+former.Aside("v")) {
-			f.errorf("the advice is %q", f.moveAt(&view).Next)
+		if status := f.lead("w"); !strings.HasSuffix(f.moveAt(&status).Next, "volume remove "+former.Aside("v")) {
+			f.errorf("the advice is %q", f.moveAt(&status).Next)
 		}
 		f.must("/v1/volumes/v/set", client.SetRequest{HealAfterSeconds: new(int64(1))})
 		f.judged.Store(true)
@@ -231,8 +231,8 @@ func TestClusterWithoutASpareSaysSo(t *testing.T) {
 	inJudgedFleet(t, 3, on("a b c"), func(f *fleet) {
 		f.host("c").crash(100)
 		time.Sleep(fleetHealAfter / 2)
-		if view := f.lead("v"); f.moveAt(&view) != (client.CopyMove{}) {
-			f.errorf("the status promises %+v", f.moveAt(&view))
+		if status := f.lead("v"); f.moveAt(&status) != (client.CopyMove{}) {
+			f.errorf("the status promises %+v", f.moveAt(&status))
 		}
 		f.awaitBlocked("v", "no other server")
 	})
@@ -284,9 +284,9 @@ func TestWitnessThatCannotMakeAnImageStaysAWitness(t *testing.T) {
 		f.judged.Store(false) // the oracle takes b for fit
 		f.host("c").crash(100)
 		time.Sleep(fleetHealWithin)
-		view := f.lead("v")
-		if m, _ := view.Config.Member(b.id); m.Role != roster.Witness || view.Votes < view.Needed {
-			f.errorf("b has the role %v, and %d of %d needed votes answer", m.Role, view.Votes, view.Needed)
+		status := f.lead("v")
+		if m, _ := status.Config.Member(b.id); m.Role != roster.Witness || status.Votes < status.Needed {
+			f.errorf("b has the role %v, and %d of %d needed votes answer", m.Role, status.Votes, status.Needed)
 		}
 		f.restart(f.host("c"))
 		f.settle()

@@ -164,14 +164,14 @@ func (f *fleet) create(name string, q client.CreateRequest) {
 	f.running.Go(c.run)
 }
 
-// views returns the view of each running server that has the volume.
-func (f *fleet) views(name string) (list []replica.View) {
+// statuses returns the status of each running server that has the volume.
+func (f *fleet) statuses(name string) (list []replica.Status) {
 	for _, m := range f.machines {
 		p := m.process()
 		p.use(func(ctx context.Context) {
 			if v := p.srv.Volume(name); v != nil {
-				if view, err := v.ViewSoon(ctx); err == nil {
-					list = append(list, view)
+				if status, err := v.StatusSoon(ctx); err == nil {
+					list = append(list, status)
 				}
 			}
 		})
@@ -179,9 +179,9 @@ func (f *fleet) views(name string) (list []replica.View) {
 	return list
 }
 
-// lead returns the view of the newest serving master, or a zero view.
-func (f *fleet) lead(name string) (newest replica.View) {
-	for _, v := range f.views(name) {
+// lead returns the status of the newest serving master, or a zero status.
+func (f *fleet) lead(name string) (newest replica.Status) {
+	for _, v := range f.statuses(name) {
 		if v.Serving && newest.Epoch.Less(v.Epoch) {
 			newest = v
 		}
@@ -199,16 +199,16 @@ func (f *fleet) watch() {
 	for ; f.ctx.Err() == nil; sleep(f.ctx, peerTimeout/5) {
 		moves := 0
 		for _, v := range f.all() {
-			view := f.lead(v.name)
-			r := &view.Config.Roster
-			if view.Serving && (r.Count(roster.Copy) < v.copies || r.Count(roster.Witness) < v.witnesses) {
+			status := f.lead(v.name)
+			r := &status.Config.Roster
+			if status.Serving && (r.Count(roster.Copy) < v.copies || r.Count(roster.Witness) < v.witnesses) {
 				f.errorf("%s has lost a member: %+v", v.name, r)
 				return
 			}
 			if f.judged.Load() {
-				f.judge(v, &view, peerTimeout/5)
+				f.judge(v, &status, peerTimeout/5)
 			}
-			if r.Move.Cause != 0 && slices.ContainsFunc(view.Peers, func(p replica.PeerView) bool { return p.Server == r.Move.To && p.State != health.Live }) {
+			if r.Move.Cause != 0 && slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.Server == r.Move.To && p.State != health.Live }) {
 				moves++
 			}
 		}
@@ -233,10 +233,10 @@ func (f *fleet) until(every time.Duration, missing func() string) {
 func (f *fleet) settle(without ...*machine) {
 	f.until(peerTimeout/2, func() string {
 		for _, v := range f.all() {
-			view, running := f.lead(v.name), f.views(v.name)
-			ids := view.Config.MemberIDs()
+			status, running := f.lead(v.name), f.statuses(v.name)
+			ids := status.Config.MemberIDs()
 			stays := slices.ContainsFunc(without, func(m *machine) bool { return slices.Contains(ids, m.id) })
-			if n := v.copies + v.witnesses; stays || view.State != health.Healthy || len(view.Config.Voters()) != n || len(ids) != n || len(running) != n {
+			if n := v.copies + v.witnesses; stays || status.State != health.Healthy || len(status.Config.Voters()) != n || len(ids) != n || len(running) != n {
 				text := v.name + " has not settled"
 				for _, o := range running {
 					text += fmt.Sprintf("\n%s: %s %v, members %v, %+v, %+v", o.Self, o.State, o.Reasons, o.Config.MemberIDs(), o.Config.Healing, f.moveAt(&o))
@@ -261,10 +261,10 @@ func (f *fleet) settle(without ...*machine) {
 }
 
 // moveAt returns the move that a server's status shows.
-func (f *fleet) moveAt(view *replica.View) (m client.CopyMove) {
-	p := f.host(view.Self.String()).process()
+func (f *fleet) moveAt(status *replica.Status) (m client.CopyMove) {
+	p := f.host(status.Self.String()).process()
 	p.use(func(ctx context.Context) {
-		if st, _ := p.door.Volume(ctx, view.Name); st.Move != nil {
+		if st, _ := p.door.Volume(ctx, status.Name); st.Move != nil {
 			m = *st.Move
 		}
 	})
@@ -340,7 +340,7 @@ func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume,
 		if !bytes.Equal(got, c.content[:]) {
 			c.f.errorf("%s on %s differs from the acknowledged writes", c.name, p.m.name)
 		}
-		c.mark(ctx, p)
+		c.changeBookmarks(ctx, p)
 		c.off = c.rng.IntN(fleetSectors) * sector
 		copy(c.content[c.off:], fmt.Sprintf("write %12d", c.verified.Add(1)))
 	}

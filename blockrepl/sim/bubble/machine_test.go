@@ -175,8 +175,8 @@ func (m *machine) options(p *process) server.Options {
 			}
 		},
 	}
-	if w.clones != nil && (uint64(m.i)+m.boots)%4 != 0 { // not on all servers, and not after each start
-		o.OpenImage = func(o image.Options) (*image.Image, error) { return p.disk.openCloningImage(o, w.clones) }
+	if w.reflinks != nil && (uint64(m.i)+m.boots)%4 != 0 { // not on all servers, and not after each start
+		o.OpenImage = func(o image.Options) (*image.Image, error) { return p.disk.openReflinkingImage(o, w.reflinks) }
 	}
 	for _, x := range w.machines {
 		o.Servers = append(o.Servers, server.ServerAddr{ID: x.id, Addr: x.name + ":1"})
@@ -323,8 +323,8 @@ func (m *machine) status() (st client.VolumeStatus, ok bool) {
 	return st, ok && answered
 }
 
-// view returns the status as data; false while the server is off or paused.
-func (m *machine) view() (v replica.View, ok bool) {
+// replicaStatus returns the status as data; false while the server is off or paused.
+func (m *machine) replicaStatus() (v replica.Status, ok bool) {
 	p := m.process()
 	if p == nil || p.paused.Load() != nil {
 		return v, false
@@ -333,7 +333,7 @@ func (m *machine) view() (v replica.View, ok bool) {
 	p.use(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		v, err = p.srv.Volume(volumeName).View(ctx)
+		v, err = p.srv.Volume(volumeName).Status(ctx)
 	})
 	return v, err == nil
 }

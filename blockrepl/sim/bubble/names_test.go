@@ -113,7 +113,7 @@ func (f *fleet) crashAll(servers string) {
 func (f *fleet) replace(volume, old, by string) {
 	f.mustType("a", volume, "member", client.MemberRequest{Server: by, Role: "copy"})
 	f.until(peerTimeout/2, func() string {
-		if view := f.lead(volume); !view.Config.HasInSync(f.host(by).id) || view.Changing {
+		if status := f.lead(volume); !status.Config.HasInSync(f.host(by).id) || status.Changing {
 			return by + " is not in sync"
 		}
 		return ""
@@ -190,7 +190,7 @@ func TestRemovalTypedAtAFormerMemberIsDecidedAtTheMaster(t *testing.T) {
 			}
 		})
 		time.Sleep(11 * time.Minute)
-		if len(f.views("v")) != 3 {
+		if len(f.statuses("v")) != 3 {
 			f.errorf("c has not set its copy aside")
 		}
 	})

@@ -311,7 +311,7 @@ func (w *world) machine(name string) *machine {
 func (o *operator) obey() {
 	for _, m := range o.w.machines {
 		st, ok := m.status()
-		v, answers := m.view()
+		v, answers := m.replicaStatus()
 		if !ok || !answers {
 			continue
 		}
@@ -336,7 +336,7 @@ func (o *operator) obey() {
 	}
 }
 
-func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.View) {
+func (o *operator) do(m *machine, st *client.VolumeStatus, v *replica.Status) {
 	if st.State == client.StateFailed {
 		m.crash(100)
 		o.restart(m)

@@ -132,8 +132,8 @@ func scramble(r *rand.Rand, p []byte) {
 
 // copies returns the machines that are in sync, in random order.
 func (s *rotSchedule) copies() (list []*machine) {
-	view := s.lead(rotVolume)
-	for _, id := range roster.IDs(view.Config.InSync) {
+	status := s.lead(rotVolume)
+	for _, id := range roster.IDs(status.Config.InSync) {
 		list = append(list, s.machineOf(id))
 	}
 	s.rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })

@@ -28,7 +28,7 @@ func (f *fleet) wantMembers(name, want string) {
 
 func (f *fleet) awaitBlocked(name, reason string) {
 	f.until(peerTimeout, func() string {
-		if view := f.lead(name); view.Serving && strings.Contains(f.moveAt(&view).Reason, reason) {
+		if status := f.lead(name); status.Serving && strings.Contains(f.moveAt(&status).Reason, reason) {
 			return ""
 		}
 		return fmt.Sprintf("%s is not blocked by %q", name, reason)
@@ -94,7 +94,7 @@ func TestNextMasterResumesAMove(t *testing.T) {
 	})
 }
 
-// The return of c would cancel the move, but the operator has claimed its new member.
+// The return of c would cancel the move, but the operator has asked for its new member.
 func TestManuallyAddedMemberStays(t *testing.T) {
 	inFleet(t, seedOf(), 4, 2, func(f *fleet) {
 		f.create("v", on("a b c"))

@@ -177,7 +177,7 @@ func TestBitRotInAJournalNeverReachesAnImage(t *testing.T) {
 	}
 }
 
-func TestDamagedMarksDoNotCauseDistrust(t *testing.T) {
+func TestDamagedHighWaterFileDoesNotCauseDistrust(t *testing.T) {
 	row(t, func(w *world, a, b, c *machine, cl *nbdClient) {
 		b.crash(100)
 		f, err := b.mem.OpenReadWrite(dataDir+"/marks", vfs.WriteCategoryUnspecified)
@@ -301,7 +301,7 @@ func TestDuplicateServerIDIsReported(t *testing.T) {
 }
 
 // A bit flips near the end of a live log: pebble takes it for a torn tail and says
-// nothing. The marks beside the journal remember, on the only server of a volume, too.
+// nothing. The high-water marks beside the journal remember, on the only server of a volume, too.
 func TestSilentlyLostTailIsDetected(t *testing.T) {
 	for _, n := range []int{1, 2, 3} {
 		t.Run(string(rune('0'+n))+" servers", func(t *testing.T) {

@@ -124,8 +124,8 @@ func (c *campaign) play(seed uint64) {
 		inBubble(t, seed, 1+min(2, rng.IntN(5)), func(w *world) { s.run(w, rng) })
 		s.hit("undecided sectors", s.w.history.undecided)
 		s.hit("replays of a whole journal", s.w.replayed)
-		if s.w.clones != nil {
-			s.hit("cloned payloads", int(s.w.clones.Load()))
+		if s.w.reflinks != nil {
+			s.hit("reflinked payloads", int(s.w.reflinks.Load()))
 		}
 	})
 	c.played++
@@ -156,8 +156,8 @@ type schedule struct {
 	names []string       // of the faults that this schedule draws from
 	later sync.WaitGroup
 
-	patient bool // clients stay at their server as long as it lets them
-	marked  bool // bookmarks are taken
+	patient   bool // clients stay at their server as long as it lets them
+	bookmarks bool // bookmarks are taken
 }
 
 // run goes through the phases: faults, calm, perhaps a power cut of all, the end.
@@ -189,10 +189,10 @@ func (s *schedule) run(w *world, rng *rand.Rand) {
 		c.readOnly = true
 		clients.Go(func() { c.run(stop, ctx) })
 	}
-	marked := make(chan struct{})
-	clients.Go(func() { s.takeBookmarks(marked) })
+	stopBookmarks := make(chan struct{})
+	clients.Go(func() { s.takeBookmarks(stopBookmarks) })
 	s.faults()
-	close(marked)
+	close(stopBookmarks)
 	s.later.Wait()
 	s.calm()
 	if s.op.careless {
@@ -239,7 +239,7 @@ func (s *schedule) profile() {
 		if w.rand('p').IntN(2) == 0 {
 			w.large = 300 // most writes go into payload files
 			if w.rand('o').IntN(3) > 0 {
-				w.clones = new(atomic.Int64)
+				w.reflinks = new(atomic.Int64)
 			}
 		}
 	}
@@ -272,8 +272,8 @@ func (s *schedule) profile() {
 	if len(w.machines) > 1 && !s.op.careless && w.rand('h').IntN(3) == 0 {
 		s.names = append(s.names, stranded, stranded)
 	}
-	s.mark()
-	w.tracef("witness %t, bookmarks %t, servers %d, shared %v, %v, slow %v, memtable %d, large %d, keep %d, delay %v, patient %v, careless %v, faults %q", w.witness != nil, s.marked, len(w.machines), w.volume.Shared,
+	s.planBookmarks()
+	w.tracef("witness %t, bookmarks %t, servers %d, shared %v, %v, slow %v, memtable %d, large %d, keep %d, delay %v, patient %v, careless %v, faults %q", w.witness != nil, s.bookmarks, len(w.machines), w.volume.Shared,
 		w.volume.OnDegraded, w.slow, w.memTable, w.large, w.volume.Keep, w.net.delay, s.patient, s.op.careless, s.names)
 }
 

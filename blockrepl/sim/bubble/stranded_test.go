@@ -18,7 +18,7 @@ func (s *schedule) strand(m *machine, long time.Duration) {
 	defer w.isolate(m, false)
 	for end := time.Now().Add(long); time.Now().Before(end); time.Sleep(peerTimeout / 2) {
 		st, ok := m.status()
-		v, answers := m.view()
+		v, answers := m.replicaStatus()
 		if !ok || !answers || st.Next == "" || st.Next != said {
 			said = st.Next
 			continue

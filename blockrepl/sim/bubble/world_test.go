@@ -53,7 +53,7 @@ type world struct {
 	ring     int64
 	memTable uint64
 	large    int64         // journal.Options.LargeBytes
-	clones   *atomic.Int64 // counts the payloads that images clone; nil: they cannot
+	reflinks *atomic.Int64 // counts the payloads that images reflink; nil: they cannot
 	slow     time.Duration // fsyncs of a log take up to
 	still    atomic.Bool   // clients ask for nothing new
 	change   func(*machine, *server.Options)
@@ -241,7 +241,7 @@ func (w *world) serving() bool {
 func (w *world) applied(all *record.Seq) bool {
 	least, most := record.Seq(math.MaxUint64), record.Seq(0)
 	for _, m := range w.copies() {
-		v, ok := m.view()
+		v, ok := m.replicaStatus()
 		if !ok {
 			return false
 		}

@@ -9,7 +9,7 @@ var following = area{"blockrepl", []mutation{
 		{"if only != m.writer || f.newest != m.newest {", "if only != m.writer {"},
 	}},
 	{"chase a tunnel", test("TestMasterGoesOnlyToAFitServerWithTheOnlyWriter/tunnel"), edits{
-		{"case w.door.IsZero() || f.view.Config.Shared:", "case w.gen >= 0:"},
+		{"case w.door.IsZero() || f.status.Config.Shared:", "case w.gen >= 0:"},
 	}},
 	{"hand over to a server that has just become slow", test("TestMasterGoesOnlyToAFitServerWithTheOnlyWriter/newly_slow"), edits{
 		{"pace.Slow{Wait: p.Waits.Mean, Others: others}.Severe()", "pace.Slow{Others: others}.Severe()"},

@@ -133,7 +133,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"hand over without the old master's promise", test("replica.TestScripts/rule04_handover"), edits{
 		{"if c.handover && r.promiseOf(r.hard.State.Master()) == nil {", "if false {"},
 	}},
-	{"break the vow of an orderly stop", test("TestReadsContinueAfterAGracefulStop"), edits{
+	{"break the vow of a graceful stop", test("TestReadsContinueAfterAGracefulStop"), edits{
 		{"case !c.Vow.IsZero() && c.Vow == base.Epoch:", "case false:"},
 	}},
 	{"begin without the longest tail", model(2938), edits{

@@ -48,13 +48,13 @@ var shell = area{"blockrepl", []mutation{
 	{"forget the directory of a new identity", test("TestSmallFileOutlivesAPowerCutOnceItIsWritten"), edits{
 		{"err = files.SyncDir(filepath.Dir(path))", "err = nil"},
 	}},
-	{"forget the directory of new marks", test("TestMarksOutliveAPowerCutOnceTheyAreWritten"), edits{
+	{"forget the directory of a new high-water file", test("TestWrittenHighWaterMarksOutliveAPowerCut"), edits{
 		{"if err := o.Files.SyncDir(o.Dir); err != nil {", "if err := error(nil); err != nil {"},
 	}},
-	{"write the marks without an fsync", test("TestMarksOutliveAPowerCutOnceTheyAreWritten"), edits{
+	{"write the high-water marks without an fsync", test("TestWrittenHighWaterMarksOutliveAPowerCut"), edits{
 		{"err = m.file.Sync()", "err = nil"},
 	}},
-	{"write the marks over those that count", test("TestFailedWriteOfMarksLeavesTheOtherSlot"), edits{
+	{"write the high-water marks over those that count", test("TestFailedWriteOfHighWaterMarksLeavesTheOtherSlot"), edits{
 		{"slot := gen % 2", "slot := uint64(0)"},
 	}},
 
@@ -87,7 +87,7 @@ var shell = area{"blockrepl", []mutation{
 
 	// Bad bytes are refused. A damaged record mostly meets a second sum, so the schedules
 	// find these late or never.
-	{"ignore the sum of the marks", test("TestFlippedBitInTheMarksIsFound"), edits{
+	{"ignore the sum of the high-water marks", test("TestFlippedBitInTheHighWaterFileIsFound"), edits{
 		{"|| le.Uint64(b[end:]) != xxh3.Hash(b[:end])", ""},
 	}},
 	{"ignore the sum of the small state", test("TestFlippedBitInTheSmallStateIsFound"), edits{

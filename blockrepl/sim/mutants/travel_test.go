@@ -35,7 +35,7 @@ var travel = area{"blockrepl", []mutation{
 		{"rec.Kind == record.KindTrim && !p.o.Image.Redoing() {", "rec.Kind == record.KindTrim {"},
 	}},
 	{"learn no hold from a peer", test("TestCopyLearnsTheHoldsThatItMissed"), edits{
-		{"holds := p.marks.newerHolds(named)", "holds := p.marks.newerHolds(nil)"},
+		{"holds := p.bookmarks.newerHolds(named)", "holds := p.bookmarks.newerHolds(nil)"},
 	}},
 
 	// B2: a loss is reported.
@@ -46,7 +46,7 @@ var travel = area{"blockrepl", []mutation{
 		{"w.lost = !b.Damaged && len(w.unsure) == 0", "w.lost = !b.Damaged"},
 	}},
 	{"forget a bookmark that was dropped for space", test("TestBookmarkDroppedForSpaceReturnsOnlyWhenThereIsSpace"), edits{
-		{"			default:\n				p.marks.miss(b)\n", ""},
+		{"			default:\n				p.bookmarks.miss(b)\n", ""},
 	}},
 
 	// B4: records before a resync.

@@ -225,7 +225,7 @@ func (c *Cluster) Status(i int) client.VolumeStatus {
 		if st.UUID != "" || ctx.Err() != nil {
 			return st
 		}
-		if _, err := v.View(ctx); errors.Is(err, server.ErrStopped) {
+		if _, err := v.Status(ctx); errors.Is(err, server.ErrStopped) {
 			return st
 		}
 	}

@@ -70,7 +70,7 @@ type Applier struct {
 	changes []image.Change
 	plain   []byte
 	taken   [][]byte        // cached uncompressed payloads, taken from the records
-	loans   []*journal.Loan // payloads that changes clone from
+	loans   []*journal.Loan // payloads that changes reflink from
 }
 
 // Options configures a volume's applier and checkpointer.

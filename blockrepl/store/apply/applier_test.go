@@ -65,13 +65,13 @@ func (v *volume) Mend(error) bool { return false }
 func (v *volume) Unreadable(seq record.Seq, err error) {
 	v.t.Errorf("record %d cannot be read: %v", seq, err)
 }
-func (v *volume) Resize(int64) error                   { return errors.New("no resize is expected") }
-func (v *volume) Full(err error)                       { v.t.Errorf("full: %v", err) }
-func (v *volume) Awaited()                             {}
-func (v *volume) Fits()                                {}
-func (v *volume) Fail(what string, err error)          { v.t.Errorf("%s failed: %v", what, err) }
-func (v *volume) Stored(id uint64)                     { v.note(func() { v.stored = id }) }
-func (v *volume) Mark(k datadir.HighWaterMark, _ bool) { v.note(func() { v.mark = k }) }
+func (v *volume) Resize(int64) error                           { return errors.New("no resize is expected") }
+func (v *volume) Full(err error)                               { v.t.Errorf("full: %v", err) }
+func (v *volume) Awaited()                                     {}
+func (v *volume) Fits()                                        {}
+func (v *volume) Fail(what string, err error)                  { v.t.Errorf("%s failed: %v", what, err) }
+func (v *volume) Stored(id uint64)                             { v.note(func() { v.stored = id }) }
+func (v *volume) SetHighWater(k datadir.HighWaterMark, _ bool) { v.note(func() { v.mark = k }) }
 
 // disks returns an applier whose records are all in memory, and its image.
 func disks(t *testing.T, v *volume, recs []*record.Record) (*Applier, *Checkpointer, *image.Image) {

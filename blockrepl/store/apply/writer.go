@@ -36,7 +36,7 @@ type Writer struct {
 	committer
 	log        func() *journal.Log
 	wall       func() time.Time
-	clones     func() bool
+	reflinks   func() bool
 	pending    backlog
 	checkpoint record.Seq // the last checkpoint written to the journal
 	dead       bool       // failed: another batch would leave a hole in the journal
@@ -55,15 +55,15 @@ type WriterOptions struct {
 	Clock func() replica.Time
 	Wall  func() time.Time
 	Took  func(time.Duration) // receives each batch's commit latency
-	// Clones, if not nil, reports whether the image clones payloads from the journal.
-	Clones func() bool
+	// Reflinks, if not nil, reports whether the image reflinks payloads from the journal.
+	Reflinks func() bool
 }
 
 // NewWriter returns a Writer. The caller must start Run.
 func NewWriter(v Journaled, o WriterOptions) *Writer {
 	hard := &o.Saved.Hard
 	return &Writer{
-		log: o.Log, wall: o.Wall, clones: o.Clones, checkpoint: hard.Checkpoint,
+		log: o.Log, wall: o.Wall, reflinks: o.Reflinks, checkpoint: hard.Checkpoint,
 		committer: committer{
 			v: v, clock: o.Clock, took: o.Took, queue: make(chan storing, storesMax),
 			at: datadir.HighWaterMark{Durable: o.Saved.Last, Following: hard.Following, Promised: hard.Promised},
@@ -101,7 +101,7 @@ func (w *Writer) write(s *saved.Store) error {
 	// Urgent, because numbered records must be stored. Holding back writes that do not fit is the job of the
 	// state machine, which knows every server's free space.
 	b := journal.Batch{Records: s.Records, Meta: datadir.MetaOps(s), Reset: s.Reset, Urgent: true}
-	b.Lend = w.clones != nil && w.clones()
+	b.Lend = w.reflinks != nil && w.reflinks()
 	if s.Cut != nil {
 		now := w.wall()
 		b.Cut = &journal.Cut{After: *s.Cut, Quarantine: datadir.QuarantineID(now, log.Last().Seq), Reason: "another server's past was chosen", Time: now.UnixNano()}
@@ -183,7 +183,7 @@ func (w *Writer) Trim(upto record.Seq) (trimmed record.Seq, err error) {
 // Close ends Run, once all that was written is durable or failed.
 func (w *Writer) Close() { close(w.queue) }
 
-// committer waits, in order, until each batch is fsynced, and reports it to the loop (Stored) and the marks
+// committer waits, in order, until each batch is fsynced, and reports it to the loop (Stored) and the high-water
 // file. It is one goroutine a volume.
 //
 // While one fsync runs, the loop submits further batches, and the next fsync covers them all. Group commit
@@ -193,16 +193,16 @@ type committer struct {
 	clock func() replica.Time
 	took  func(time.Duration)
 	queue chan storing          // closed by the loop, its only sender
-	at    datadir.HighWaterMark // the durable position, for the marks file
-	lower bool                  // the mark may move back, because data was lost or is being resynced
+	at    datadir.HighWaterMark // the durable position, for the high-water file
+	lower bool                  // the high-water mark may move back, because data was lost or is being resynced
 }
 
 // Journaled is the Writer's view of its volume. No method may block.
 type Journaled interface {
 	// Stored reports that a batch and all earlier ones are fsynced.
 	Stored(id uint64)
-	// Mark records the journal's position in the marks file. With lower, it may move back.
-	Mark(k datadir.HighWaterMark, lower bool)
+	// SetHighWater records the journal's position in the high-water file. With lower, it may move back.
+	SetHighWater(k datadir.HighWaterMark, lower bool)
 	// Fail fails the volume on this server. what is "journal".
 	Fail(what string, err error)
 }
@@ -236,7 +236,7 @@ func (c *committer) Run() {
 			c.at.Following, c.at.Promised = s.hard.Following, s.hard.Promised
 			c.lower = s.hard.Resync != nil || s.hard.DistrustReason != ""
 		}
-		c.v.Mark(c.at, c.lower)
+		c.v.SetHighWater(c.at, c.lower)
 		c.v.Stored(s.id)
 	}
 }

@@ -3,7 +3,7 @@
 //
 //	DATA/lock          held while a server runs
 //	DATA/identity      cluster, server, incarnation; written once
-//	DATA/marks         how far each journal was, in two slots of 64 KiB (marks.go)
+//	DATA/marks         how far each journal was, in two slots of 64 KiB (highwater.go)
 //	DATA/journal/      package journal: the records, and the volumes' states (persist.go);
 //	                   with the BALLAST that lets it start on a full disk
 //	DATA/journal.place where the journal is instead, if it has a directory of its own (place.go)
@@ -48,11 +48,11 @@ type Options struct {
 
 // Dir is an open data directory, locked against other processes.
 type Dir struct {
-	Identity Identity
-	Marks    *Marks
-	Catalog  *Catalog
-	Sums     *sums.Store
-	locks    []io.Closer
+	Identity  Identity
+	HighWater *HighWaterFile
+	Catalog   *Catalog
+	Sums      *sums.Store
+	locks     []io.Closer
 }
 
 // Open creates the data directory if necessary, locks it and checks its identity. It returns ErrInUse if it
@@ -72,7 +72,7 @@ func Open(o *Options) (*Dir, error) {
 		d.Identity, err = loadIdentity(o)
 	}
 	if err == nil {
-		d.Marks, err = openMarks(o)
+		d.HighWater, err = openHighWater(o)
 	}
 	if err != nil {
 		return nil, errors.Join(err, d.unlock())
@@ -103,9 +103,9 @@ func (d *Dir) unlock() (err error) {
 	return err
 }
 
-// Close releases the directory. Marks.Run must have returned.
+// Close releases the directory. HighWater.Run must have returned.
 func (d *Dir) Close() error {
-	err := d.Marks.close()
+	err := d.HighWater.close()
 	if err != nil {
 		err = fmt.Errorf("close marks: %w", err)
 	}

@@ -72,13 +72,13 @@ func TestSmallFileOutlivesAPowerCutOnceItIsWritten(t *testing.T) {
 	}
 }
 
-func TestMarksOutliveAPowerCutOnceTheyAreWritten(t *testing.T) {
+func TestWrittenHighWaterMarksOutliveAPowerCut(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	o := Options{Files: memFiles{mem}, Dir: "/data", Logger: slog.New(slog.DiscardHandler)}
 	if err := o.Files.MkdirAll(o.Dir); err != nil {
 		t.Fatal(err)
 	}
-	m, err := openMarks(&o)
+	m, err := openHighWater(&o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestMarksOutliveAPowerCutOnceTheyAreWritten(t *testing.T) {
 		}
 		left := o
 		left.Files = afterCut(mem)
-		again, err := openMarks(&left)
+		again, err := openHighWater(&left)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,12 +119,12 @@ func TestFlippedBitInTheSmallStateIsFound(t *testing.T) {
 	}
 }
 
-func TestFlippedBitInTheMarksIsFound(t *testing.T) {
-	b := encodeMarks(3, map[record.VolumeID]HighWaterMark{{1}: {Durable: record.Pos{Seq: 1234, Sum: 5678}}})
+func TestFlippedBitInTheHighWaterFileIsFound(t *testing.T) {
+	b := encodeHighWater(3, map[record.VolumeID]HighWaterMark{{1}: {Durable: record.Pos{Seq: 1234, Sum: 5678}}})
 	for i := range 8 * len(b) {
 		bad := bytes.Clone(b)
 		bad[i/8] ^= 1 << (i % 8)
-		if gen, byVol, ok := decodeMarks(bad); ok {
+		if gen, byVol, ok := decodeHighWater(bad); ok {
 			t.Fatalf("bit %d flipped: generation %d, %v", i, gen, byVol)
 		}
 	}

@@ -25,7 +25,7 @@ type File interface {
 	Close() error
 }
 
-// Files is the file system for the small files, such as identity, marks and the lock. The simulator provides
+// Files is the file system for the small files, such as identity, high-water marks and the lock. The simulator provides
 // one that loses unsynced data.
 type Files interface {
 	// MkdirAll durably creates dir and its parents.
@@ -104,7 +104,7 @@ func (OSFiles) Free(path string) (int64, error) {
 	return int64(st.Bavail) * st.Bsize, nil
 }
 
-// smallFileMax bounds identity and marks files, in bytes; larger ones are refused.
+// smallFileMax bounds identity and high-water files, in bytes; larger ones are refused.
 const smallFileMax = 1 << 20
 
 // readFile reads a small file whole.

@@ -60,7 +60,7 @@ func TestOverlappingRecordsInvalidateASample(t *testing.T) {
 	}
 }
 
-// Of damaged neighbours the sum was taken to be 0: a mark in the marks file or an
+// Of damaged neighbours the sum was taken to be 0: a mark in the high-water file or an
 // acknowledgement of that number then spoke of another past.
 func TestSumOfADamagedRecordIsCorrectOrUnknown(t *testing.T) {
 	mem, vol := vfs.NewMem(), record.VolumeID{1}

@@ -350,7 +350,7 @@ func (s *Set) Shares(handle string) bool {
 		return d != nil
 	}
 	path := s.pathOf(d, l)
-	shares, _ := ask(g.Run, func() (bool, error) { return image.CanClone(path, filepath.Dir(path)) == nil, nil })
+	shares, _ := ask(g.Run, func() (bool, error) { return image.CanReflink(path, filepath.Dir(path)) == nil, nil })
 	return shares
 }
 

@@ -273,7 +273,7 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 	return added, dropped, nil
 }
 
-// SetDraining durably marks a disk as one that takes no new copies, or clears the mark.
+// SetDraining durably marks a disk as one that takes no new copies, or reverts that.
 func (s *Set) SetDraining(name string, on bool) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()

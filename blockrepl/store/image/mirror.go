@@ -20,7 +20,7 @@ import (
 //
 // The target is never touched under a lock of the source, so a target that hangs cannot stop the volume.
 
-// mirrorWindow is how much of the image the first pass claims at a time, in bytes.
+// mirrorWindow is how much of the image the first pass takes at a time, in bytes.
 const mirrorWindow = 256 << 20
 
 // NoLimit makes Mirror.Throttle release the changes.
@@ -36,9 +36,9 @@ type Mirror struct {
 	dataEnd int64 // the source is known to have no hole between run.Lo and here
 
 	mu       sync.Mutex    // never held over I/O
-	run      record.Extent // claimed, and not yet copied
-	cursor   int64         // the first pass has claimed everything below; MaxInt64 once it has ended
-	dirty    dirtySet      // changed since they were claimed
+	run      record.Extent // taken, and not yet copied
+	cursor   int64         // the first pass has taken everything below; MaxInt64 once it has ended
+	dirty    dirtySet      // changed since they were taken
 	limit    int64         // Apply waits while at least so many bytes are dirty
 	patience time.Duration // but no longer than this
 	eased    chan struct{} // closed to wake that Apply; nil if none waits
@@ -66,7 +66,7 @@ func (m *Mirror) Close() {
 	m.easeLocked()
 }
 
-// changed must be called after the bytes have changed, or may have: whoever claims them later then sees the change.
+// changed must be called after the bytes have changed, or may have: a later copy then sees the change.
 func (im *Image) changed(off, n int64) {
 	if m := im.mirror.Load(); m != nil {
 		m.mu.Lock()
@@ -131,7 +131,7 @@ type Step struct {
 // changed since. After an error the Mirror can only be closed.
 func (m *Mirror) Next() (step Step, err error) {
 	for step.Bytes == 0 {
-		run := m.claim()
+		run := m.next()
 		if size := m.from.Size(); size != m.to.Size() {
 			if err := m.to.Resize(size, nil); err != nil {
 				return step, err
@@ -152,8 +152,8 @@ func (m *Mirror) Next() (step Step, err error) {
 	return step, nil
 }
 
-// claim returns the range to copy next. A change to it from now on makes it dirty.
-func (m *Mirror) claim() record.Extent {
+// next returns the range to copy next. A change to it from now on makes it dirty.
+func (m *Mirror) next() record.Extent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {

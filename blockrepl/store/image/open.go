@@ -39,11 +39,11 @@ type Options struct {
 	// SyncDir, when set, makes a directory's entries durable. It is called if OpenFile returns an empty file,
 	// which counts as new. Without it, nothing is synced.
 	SyncDir func(dir string) error
-	// CloneFrom is the directory of the files that Change.From names. If it is "", or the image cannot share
+	// ReflinkFrom is the directory of the files that Change.From names. If it is "", or the image cannot share
 	// blocks with files there, all changes are copied.
-	CloneFrom string
-	// OnCloneRefused, when set, is called once if the file system turns out to refuse reflinks after all.
-	OnCloneRefused func(error)
+	ReflinkFrom string
+	// OnReflinkRefused, when set, is called once if the file system turns out to refuse reflinks after all.
+	OnReflinkRefused func(error)
 	// OnDamage, when set, reports damage that no reader sees. The caller of Apply calls it, without the image's
 	// locks. With waiting, ReadBefore has met the damage: the function may Repair it before it returns, and the
 	// read is then tried once more. Without, a write of a part has left blocks known bad, and the function should
@@ -74,8 +74,8 @@ func Open(o Options) (*Image, error) {
 	if err != nil {
 		return nil, im.wrap("open", record.Extent{}, err)
 	}
-	im.reflinks.on.Store(o.CloneFrom != "" && im.disk.reflinksFrom(o.CloneFrom) == nil)
-	im.reflinks.refused = o.OnCloneRefused
+	im.reflinks.on.Store(o.ReflinkFrom != "" && im.disk.reflinksFrom(o.ReflinkFrom) == nil)
+	im.reflinks.refused = o.OnReflinkRefused
 	return im, nil
 }
 

@@ -24,9 +24,9 @@ type Origin struct {
 	Off int64 // bytes; a multiple of 4 KiB, as the change's offset and length must be
 }
 
-// Cloner is a File that can reflink bytes from an Origin. The simulator's images implement it.
-type Cloner interface {
-	Clone(from *Origin, off, n int64) error
+// Reflinker is a File that can reflink bytes from an Origin. The simulator's images implement it.
+type Reflinker interface {
+	Reflink(from *Origin, off, n int64) error
 }
 
 // reflinks is an image's use of reflinks.
@@ -36,11 +36,11 @@ type reflinks struct {
 	refused func(error) // may be nil
 }
 
-// Clones reports whether Apply makes use of Change.From.
-func (im *Image) Clones() bool { return im.reflinks.on.Load() }
+// Reflinks reports whether Apply makes use of Change.From.
+func (im *Image) Reflinks() bool { return im.reflinks.on.Load() }
 
-// Cloned returns the bytes that were reflinked since Open.
-func (im *Image) Cloned() int64 { return im.reflinks.bytes.Load() }
+// Reflinked returns the bytes that were reflinked since Open.
+func (im *Image) Reflinked() int64 { return im.reflinks.bytes.Load() }
 
 // reflink tries to reflink a run, and reports whether it succeeded. If not, the caller overwrites whatever part
 // was done. No error is lost that way: a full or broken disk fails that write, too, and a failed writeback the
@@ -123,9 +123,9 @@ func unnamedFile(dir string) (int, error) {
 	return fd, nil
 }
 
-// CanClone returns nil if an image at path could reflink from files in dir, and otherwise the reason. Neither
+// CanReflink returns nil if an image at path could reflink from files in dir, and otherwise the reason. Neither
 // needs to exist yet.
-func CanClone(path, dir string) error {
+func CanReflink(path, dir string) error {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
 	}
@@ -142,11 +142,11 @@ func CanClone(path, dir string) error {
 
 func (d *plain) reflink(from *Origin, off, n int64) error {
 	d.end = max(d.end, off+n)
-	return d.f.(Cloner).Clone(from, off, n)
+	return d.f.(Reflinker).Reflink(from, off, n)
 }
 
 func (d *plain) reflinksFrom(string) error {
-	if _, ok := d.f.(Cloner); !ok {
+	if _, ok := d.f.(Reflinker); !ok {
 		return errNoReflinks
 	}
 	return nil

@@ -14,13 +14,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cloneFile is a memFile that clones by reading. A clone that fails leaves half of the extent as garbage.
-type cloneFile struct {
+// reflinkFile is a memFile that reflinks by reading. A reflink that fails leaves half of the extent as garbage.
+type reflinkFile struct {
 	memFile
 	refuse error
 }
 
-func (f *cloneFile) Clone(from *Origin, off, n int64) error {
+func (f *reflinkFile) Reflink(from *Origin, off, n int64) error {
 	if f.refuse != nil {
 		_, err := f.WriteAt(fill(n/2, 0xee), off)
 		return errors.Join(f.refuse, err)
@@ -33,7 +33,7 @@ func (f *cloneFile) Clone(from *Origin, off, n int64) error {
 	return err
 }
 
-// lender is a file in dir to clone from.
+// lender is a file in dir to reflink from.
 type lender struct {
 	t   testing.TB
 	f   *os.File
@@ -90,38 +90,38 @@ func applyAndCompare(t *testing.T, im *Image, model []byte, changes ...Change) {
 	}
 }
 
-func TestFailedCloneFallsBackToCopying(t *testing.T) {
+func TestFailedReflinkFallsBackToCopying(t *testing.T) {
 	const size = 64 << 10
 	for refuse, final := range map[error]bool{unix.ENOSPC: false, unix.EIO: false, unix.EXDEV: true, unix.EOPNOTSUPP: true, unix.EINVAL: true} {
-		f, from, warned := &cloneFile{refuse: refuse}, newLender(t, t.TempDir()), 0
-		im := at(t, Options{Path: "memory", Size: size, OpenFile: func() (File, error) { return f, nil }, CloneFrom: "journal", OnCloneRefused: func(error) { warned++ }})
+		f, from, warned := &reflinkFile{refuse: refuse}, newLender(t, t.TempDir()), 0
+		im := at(t, Options{Path: "memory", Size: size, OpenFile: func() (File, error) { return f, nil }, ReflinkFrom: "journal", OnReflinkRefused: func(error) { warned++ }})
 		model := make([]byte, size)
 		applyAndCompare(t, im, model, from.write(4096, fill(8192, 1)), from.write(12288, fill(8192, 2)))
 		f.refuse = nil
 		applyAndCompare(t, im, model, from.write(0, fill(8192, 3)))
-		wantWarned, wantCloned := 0, int64(8192)
+		wantWarned, wantReflinked := 0, int64(8192)
 		if final {
-			wantWarned, wantCloned = 1, 0
+			wantWarned, wantReflinked = 1, 0
 		}
-		if im.Clones() == final || warned != wantWarned || im.Cloned() != wantCloned {
-			t.Errorf("after %v: clones %t, %d warnings, %d bytes cloned", refuse, im.Clones(), warned, im.Cloned())
+		if im.Reflinks() == final || warned != wantWarned || im.Reflinked() != wantReflinked {
+			t.Errorf("after %v: reflinks %t, %d warnings, %d bytes reflinked", refuse, im.Reflinks(), warned, im.Reflinked())
 		}
 	}
 }
 
-func TestClonesOnXFS(t *testing.T) {
+func TestReflinksOnXFS(t *testing.T) {
 	const size = 4 << 20
 	dir := xfs(t)
 	open := func(t *testing.T) *Image {
-		im := at(t, Options{Path: filepath.Join(dir, filepath.Base(t.Name())), Size: size, Create: true, CloneFrom: dir})
-		if !im.Clones() || !im.Blank() {
-			t.Fatalf("clones %t, blank %t", im.Clones(), im.Blank())
+		im := at(t, Options{Path: filepath.Join(dir, filepath.Base(t.Name())), Size: size, Create: true, ReflinkFrom: dir})
+		if !im.Reflinks() || !im.Blank() {
+			t.Fatalf("reflinks %t, blank %t", im.Reflinks(), im.Blank())
 		}
 		return im
 	}
 	t.Run("mix with other changes, and leave their origin alone", func(t *testing.T) {
 		im, from, rng := open(t), newLender(t, dir), seeded(t)
-		model, lent, cloned := make([]byte, size), []byte(nil), int64(0)
+		model, lent, reflinked := make([]byte, size), []byte(nil), int64(0)
 		for range 30 {
 			var changes []Change
 			for range 1 + rng.IntN(6) {
@@ -140,13 +140,13 @@ func TestClonesOnXFS(t *testing.T) {
 			}
 			for _, r := range new(plan).runsOf(changes) { // without the writes that later changes cover
 				if r.from != nil {
-					cloned += r.hi - r.lo
+					reflinked += r.hi - r.lo
 				}
 			}
 			applyAndCompare(t, im, model, changes...)
 		}
-		if got, err := os.ReadFile(from.f.Name()); err != nil || !bytes.Equal(got, lent) || im.Cloned() != cloned || cloned == 0 {
-			t.Errorf("%d of %d bytes were cloned; the origin is unchanged: %t, %v", im.Cloned(), cloned, bytes.Equal(got, lent), err)
+		if got, err := os.ReadFile(from.f.Name()); err != nil || !bytes.Equal(got, lent) || im.Reflinked() != reflinked || reflinked == 0 {
+			t.Errorf("%d of %d bytes were reflinked; the origin is unchanged: %t, %v", im.Reflinked(), reflinked, bytes.Equal(got, lent), err)
 		}
 		if err := errors.Join(from.f.Truncate(0), im.Resize(2*size, nil)); err != nil {
 			t.Fatal(err)
@@ -177,7 +177,7 @@ func TestClonesOnXFS(t *testing.T) {
 	t.Run("are copied from another file system", func(t *testing.T) {
 		im := open(t)
 		applyAndCompare(t, im, make([]byte, size), newLender(t, tmpfs(t, 1<<20)).write(0, fill(8192, 1)))
-		if im.Clones() {
+		if im.Reflinks() {
 			t.Error("the image continues trying")
 		}
 	})
@@ -212,7 +212,7 @@ func TestClonesOnXFS(t *testing.T) {
 			{elsewhere + "/a.img", elsewhere, "neither XFS nor btrfs"},
 			{loop(t, 1<<20), dir, "a device"},
 		} {
-			if err := CanClone(c.image, c.journal); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			if err := CanReflink(c.image, c.journal); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s from %s: %v, want %q", c.image, c.journal, err, c.want)
 			}
 		}
@@ -222,10 +222,10 @@ func TestClonesOnXFS(t *testing.T) {
 func TestXFSWithoutReflinkCopies(t *testing.T) {
 	dir := xfs(t, "-m", "reflink=0")
 	path := filepath.Join(dir, "image")
-	if err := CanClone(path, dir); err == nil || !strings.Contains(err.Error(), "without reflink") {
-		t.Errorf("CanClone: %v", err)
+	if err := CanReflink(path, dir); err == nil || !strings.Contains(err.Error(), "without reflink") {
+		t.Errorf("CanReflink: %v", err)
 	}
-	if at(t, Options{Path: path, Size: 1 << 20, Create: true, CloneFrom: dir}).Clones() {
-		t.Error("the image clones")
+	if at(t, Options{Path: path, Size: 1 << 20, Create: true, ReflinkFrom: dir}).Reflinks() {
+		t.Error("the image reflinks")
 	}
 }

@@ -35,10 +35,10 @@ type Arrival struct {
 func (p *Past) Arrival() (Arrival, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.marks.Arrival == nil || p.marks.Arrival.Local {
+	if p.bookmarks.Arrival == nil || p.bookmarks.Arrival.Local {
 		return Arrival{}, false
 	}
-	return *p.marks.Arrival, true
+	return *p.bookmarks.Arrival, true
 }
 
 // Begin starts to fetch a missing or damaged bookmark, and abandons any other. If no newer bookmark is here, it
@@ -54,19 +54,19 @@ func (p *Past) begin(b Bookmark, mayRestOn func(Bookmark) bool, present func() (
 	if err := p.abandon(); err != nil {
 		return Arrival{}, err
 	}
-	missing := slices.ContainsFunc(p.marks.Missing, b.Same)
+	missing := slices.ContainsFunc(p.bookmarks.Missing, b.Same)
 	switch {
-	case !missing && !slices.ContainsFunc(p.marks.List, b.Same):
+	case !missing && !slices.ContainsFunc(p.bookmarks.List, b.Same):
 		return Arrival{}, fmt.Errorf("%w: %s", ErrGone, b.Name)
-	case len(p.marks.Layers) >= layersMax, missing && len(p.marks.List) >= bookmarksMax && !p.marks.List[p.marks.least()].Automatic():
+	case len(p.bookmarks.Layers) >= layersMax, missing && len(p.bookmarks.List) >= bookmarksMax && !p.bookmarks.List[p.bookmarks.least()].Automatic():
 		return Arrival{}, fmt.Errorf("this server has too many bookmarks of the volume: the limit is %d", bookmarksMax)
 	}
 	if err := p.makeFetched(); err != nil {
 		return Arrival{}, err
 	}
 	a := Arrival{layer: layer{Seq: b.Seq}}
-	if i := slices.IndexFunc(p.marks.List, func(o Bookmark) bool { return o.Seq > b.Seq && mayRestOn(o) }); i >= 0 {
-		base := p.marks.List[i]
+	if i := slices.IndexFunc(p.bookmarks.List, func(o Bookmark) bool { return o.Seq > b.Seq && mayRestOn(o) }); i >= 0 {
+		base := p.bookmarks.List[i]
 		a.Through, a.BaseTime, a.Base, a.After, a.Damaged = base.Seq, base.Time, base.Layer, base.After, base.Damaged
 	} else {
 		p.idle.Store(false) // a batch that has passed Keep is then covered by present
@@ -77,7 +77,7 @@ func (p *Past) begin(b Bookmark, mayRestOn func(Bookmark) bool, present func() (
 		}
 		a.After = p.log.Load().Last().Seq
 	}
-	p.change(func() { p.marks.begin(b, missing, new(a)) })
+	p.change(func() { p.bookmarks.begin(b, missing, new(a)) })
 	p.unstored = true
 	return a, nil
 }
@@ -117,17 +117,17 @@ func (p *Past) makeFetched() error {
 func (p *Past) Abandon() error {
 	p.turn <- struct{}{}
 	defer p.leave()
-	if a := p.marks.Arrival; a != nil && a.Local {
+	if a := p.bookmarks.Arrival; a != nil && a.Local {
 		return nil
 	}
 	return p.abandon()
 }
 
 func (p *Past) abandon() error {
-	if p.marks.Arrival == nil {
+	if p.bookmarks.Arrival == nil {
 		return nil
 	}
-	p.change(func() { p.marks.Arrival = nil })
+	p.change(func() { p.bookmarks.Arrival = nil })
 	if err := p.store(nil); err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (p *Past) abandon() error {
 }
 
 // Put stores the arrival's blocks between a.Next and next, and returns once they are durable. recs are ascending
-// drafts; a trim stands for content that no server can read. If next is the bookmark's size, the bookmark is
+// and unnumbered; a trim stands for content that no server can read. If next is the bookmark's size, the bookmark is
 // complete. Put returns ErrGone if a is no longer the arrival. Only one goroutine may call Begin and Put.
 func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) (Arrival, error) {
 	to, w, err := p.putRecords(a, recs, next)
@@ -148,18 +148,18 @@ func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) 
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
-	b, err := p.marks.arriving(a)
+	b, err := p.bookmarks.arriving(a)
 	if err != nil {
 		return a, err
 	}
-	to.Compared, to.Damaged = to.Compared || compared, to.Damaged || p.marks.Arrival.Damaged
+	to.Compared, to.Damaged = to.Compared || compared, to.Damaged || p.bookmarks.Arrival.Damaged
 	p.unstored = true
 	if next < b.Size {
-		p.change(func() { *p.marks.Arrival = to })
+		p.change(func() { *p.bookmarks.Arrival = to })
 		return to, nil
 	}
 	p.unsynced.Store(true)
-	p.change(func() { p.marks.complete(&to) })
+	p.change(func() { p.bookmarks.complete(&to) })
 	if b.Partial {
 		return to, nil
 	}
@@ -179,7 +179,7 @@ func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) 
 func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival, *journal.Pending, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	b, err := p.marks.arriving(a)
+	b, err := p.bookmarks.arriving(a)
 	if err != nil {
 		return a, nil, err
 	}
@@ -261,7 +261,7 @@ func (p *Past) SyncWithin(ctx context.Context) error {
 // pass through other states.
 func (p *Past) LookBelow(a Arrival) (*View, error) {
 	p.mu.Lock()
-	b, err := p.marks.arriving(a)
+	b, err := p.bookmarks.arriving(a)
 	p.mu.Unlock()
 	if err != nil {
 		return nil, err

@@ -60,7 +60,7 @@ func TestFetchedBookmarksKeepContentAndChangesThroughPowerCuts(t *testing.T) {
 		third := second.follower()
 		for _, m := range []*machine{second, third} {
 			m.wantBookmarksOf(first)
-			fetched += len(m.past.marks.Layers)
+			fetched += len(m.past.bookmarks.Layers)
 		}
 		for _, m := range []*machine{first, second, third} {
 			m.off()

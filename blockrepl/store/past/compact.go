@@ -62,7 +62,7 @@ func worthCompacting(stored, needed, least int64, short bool) bool {
 func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
 	p.thinned.Store(false)
 	var list []Bookmark
-	p.change(func() { list = p.marks.compactable() })
+	p.change(func() { list = p.bookmarks.compactable() })
 	if list == nil || p.pinned.Load() {
 		return 0, nil
 	}
@@ -153,18 +153,18 @@ func (p *Past) storeAgain(ctx context.Context, b Bookmark) error {
 func (p *Past) beginLocal(b Bookmark) (a Arrival, there bool, err error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	if now := p.marks.Arrival; now != nil && !now.Local || p.closed {
+	if now := p.bookmarks.Arrival; now != nil && !now.Local || p.closed {
 		return a, false, ErrGone
 	}
-	i := slices.IndexFunc(p.marks.List, b.Same)
-	if i < 0 || i == len(p.marks.List)-1 {
+	i := slices.IndexFunc(p.bookmarks.List, b.Same)
+	if i < 0 || i == len(p.bookmarks.List)-1 {
 		return a, false, nil
 	}
-	chain := p.marks.chain(p.marks.List[i].Layer)
+	chain := p.bookmarks.chain(p.bookmarks.List[i].Layer)
 	mayRestOn := func(o Bookmark) bool { return !o.Damaged && !skips(chain, o.Seq) }
 	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return 0, false })
 	if a.Local = true; err == nil {
-		p.change(func() { p.marks.Arrival.Local = true })
+		p.change(func() { p.bookmarks.Arrival.Local = true })
 	}
 	return a, true, err
 }
@@ -172,7 +172,7 @@ func (p *Past) beginLocal(b Bookmark) (a Arrival, there bool, err error) {
 func (p *Past) abandonLocal() error {
 	p.turn <- struct{}{}
 	defer p.leave()
-	if a := p.marks.Arrival; a == nil || !a.Local || p.closed {
+	if a := p.bookmarks.Arrival; a == nil || !a.Local || p.closed {
 		return nil
 	}
 	return p.abandon()

@@ -107,7 +107,7 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 		m.draw(60 + m.rng.IntN(100))
 		exact := true // an interrupted compaction may make diff report more
 		m.between = func() {
-			list := m.past.marks.compactable()
+			list := m.past.bookmarks.compactable()
 			if list == nil || m.rng.IntN(4) != 0 {
 				return
 			}

@@ -36,8 +36,8 @@ func (p *Past) DeltaEnd(through record.Seq) record.Seq {
 func (p *Past) deltaEnd(through record.Seq) *Bookmark {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.IndexFunc(p.marks.List, func(b Bookmark) bool { return b.Seq >= through && !b.Partial }); i >= 0 {
-		return new(p.marks.List[i])
+	if i := slices.IndexFunc(p.bookmarks.List, func(b Bookmark) bool { return b.Seq >= through && !b.Partial }); i >= 0 {
+		return new(p.bookmarks.List[i])
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (p *Past) localDelta(b Bookmark, through record.Seq) (*Delta, error) {
 // Close releases the delta.
 func (d *Delta) Close() { d.v.Close() }
 
-// Read returns drafts with about limit bytes of content, ascending from off, and the offset to continue from. At the
+// Read returns unnumbered records with about limit bytes of content, ascending from off, and the offset to continue from. At the
 // end that is the bookmark's size.
 func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err error) {
 	v := d.v
@@ -106,19 +106,19 @@ func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err e
 	for _, x := range runs {
 		if x.Len() > pieceBytes {
 			recs = append(recs, record.NewZero(x.Lo, x.Len()))
-		} else if recs, err = v.Drafts(recs, x); err != nil {
+		} else if recs, err = v.Records(recs, x); err != nil {
 			return nil, 0, err
 		}
 	}
 	return recs, next, v.checkGone()
 }
 
-// Drafts appends the view's content in x to recs, in the form that Put takes.
-func (v *View) Drafts(recs []*record.Record, x record.Extent) ([]*record.Record, error) {
-	return v.drafts(recs, x, pieceBytes)
+// Records appends the view's content in x to recs, in the form that Put takes.
+func (v *View) Records(recs []*record.Record, x record.Extent) ([]*record.Record, error) {
+	return v.records(recs, x, pieceBytes)
 }
 
-func (v *View) drafts(recs []*record.Record, x record.Extent, step int64) (_ []*record.Record, err error) {
+func (v *View) records(recs []*record.Record, x record.Extent, step int64) (_ []*record.Record, err error) {
 	for ; x.Lo < x.Hi; x.Lo += step {
 		n := min(step, x.Len())
 		b := make([]byte, n)
@@ -130,7 +130,7 @@ func (v *View) drafts(recs []*record.Record, x record.Extent, step int64) (_ []*
 		case n <= blockBytes:
 			recs = append(recs, record.NewTrim(x.Lo, n))
 		default:
-			if recs, err = v.drafts(recs, record.Extent{Lo: x.Lo, Hi: x.Lo + n}, blockBytes); err != nil {
+			if recs, err = v.records(recs, record.Extent{Lo: x.Lo, Hi: x.Lo + n}, blockBytes); err != nil {
 				return nil, err
 			}
 		}

@@ -82,7 +82,7 @@ func (p *Past) Forgo(seq record.Seq) error {
 		return err
 	}
 	changed := false
-	p.change(func() { changed = p.marks.disableHistory(seq) })
+	p.change(func() { changed = p.bookmarks.disableHistory(seq) })
 	if changed {
 		if err := p.store(nil); err != nil {
 			return err
@@ -108,10 +108,10 @@ type History struct {
 func (p *Past) History() History {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	h := History{Wanted: p.marks.History, Newest: p.auto.seq, Taken: p.auto.at}
-	h.Oldest, _ = p.marks.automatic(0)
+	h := History{Wanted: p.bookmarks.History, Newest: p.auto.seq, Taken: p.auto.at}
+	h.Oldest, _ = p.bookmarks.automatic(0)
 	if p.exact != 0 {
-		h.Exact, _ = p.marks.automatic(p.exact)
+		h.Exact, _ = p.bookmarks.automatic(p.exact)
 	}
 	return h
 }
@@ -126,13 +126,13 @@ func (p *Past) noteAutomatic(b *Bookmark) {
 
 // loadHistory restores the history state from the bookmarks and records of the last run. The caller holds mu.
 func (p *Past) loadHistory() {
-	for _, b := range p.marks.List {
+	for _, b := range p.bookmarks.List {
 		if b.Automatic() {
-			p.auto.seq, p.auto.at = b.Seq, time.Now().Add(min(0, b.Left-p.marks.History))
+			p.auto.seq, p.auto.at = b.Seq, time.Now().Add(min(0, b.Left-p.bookmarks.History))
 		}
 	}
 	if log := p.o.Records(); log != nil {
-		first, _ := p.marks.automatic(log.First() - 1)
+		first, _ := p.bookmarks.automatic(log.First() - 1)
 		p.exact = first.Seq
 	}
 }
@@ -141,7 +141,7 @@ func (p *Past) loadHistory() {
 // caller holds mu.
 func (p *Past) advanceExact() {
 	if p.exact != 0 {
-		b, _ := p.marks.automatic(p.exact)
+		b, _ := p.bookmarks.automatic(p.exact)
 		p.exact = b.Seq
 	}
 }
@@ -152,8 +152,8 @@ func (p *Past) shorten() bool {
 	log := p.o.Records()
 	p.mu.Lock()
 	from, upto := p.retained(), p.spared
-	_, goes := p.marks.back()
-	next, more := p.marks.automatic(from + 1)
+	_, goes := p.bookmarks.back()
+	next, more := p.bookmarks.automatic(from + 1)
 	p.mu.Unlock()
 	if goes || from >= upto || log == nil {
 		return false

@@ -24,7 +24,7 @@ func (b Bookmark) Held() bool { return !b.Partial && (b.Hold || AlwaysHeld(b.Nam
 // SetHold holds or releases a bookmark, as ordered by record seq. A replay does not undo a later order.
 func (p *Past) SetHold(name string, hold bool, seq record.Seq) error {
 	return p.update(func() bool {
-		return p.marks.setHold(hold, seq, func(b Bookmark) bool { return b.Name == name && max(b.Seq, b.HoldSeq) < seq })
+		return p.bookmarks.setHold(hold, seq, func(b Bookmark) bool { return b.Name == name && max(b.Seq, b.HoldSeq) < seq })
 	})
 }
 

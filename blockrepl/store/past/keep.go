@@ -55,7 +55,7 @@ func (p *Past) Keep(from record.Seq, changes []image.Change) error {
 }
 
 func (p *Past) keep(from record.Seq, changes []image.Change) error {
-	if !p.marks.below(from) {
+	if !p.bookmarks.below(from) {
 		return p.settle()
 	}
 	fresh := p.fresh(changes)
@@ -66,7 +66,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if err == nil {
 		err = p.makeSpace(bytes)
 	}
-	if err != nil || !p.marks.below(from) {
+	if err != nil || !p.bookmarks.below(from) {
 		return errors.Join(err, p.settle())
 	}
 	at := p.log.Load().Last().Seq
@@ -86,7 +86,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if err := p.flush(); err != nil {
 		return err
 	}
-	if err := p.settle(); err != nil || len(p.marks.List) == 0 {
+	if err := p.settle(); err != nil || len(p.bookmarks.List) == 0 {
 		return err
 	}
 	for i := range kept {
@@ -227,7 +227,7 @@ func (p *Past) add(rec *record.Record, from record.Seq) error {
 func (p *Past) flush() error {
 	recs := p.batch
 	p.batch, p.bytes = nil, 0
-	if len(recs) == 0 || len(p.marks.List) == 0 {
+	if len(recs) == 0 || len(p.bookmarks.List) == 0 {
 		return nil
 	}
 	p.sealIn(p.log.Load(), recs)
@@ -242,7 +242,7 @@ func (p *Past) flush() error {
 		if !p.shorten() && !p.evict(Bookmark.Automatic) {
 			return ErrWaits
 		}
-		if len(p.marks.List) == 0 {
+		if len(p.bookmarks.List) == 0 {
 			return nil
 		}
 	}
@@ -277,19 +277,19 @@ func (p *Past) publish(kept []content) error {
 
 // makeList writes an index of the newest contents, so that they can be located without reading them.
 func (p *Past) makeList() error {
-	for len(p.tail) > 0 && len(p.marks.List) > 0 {
+	for len(p.tail) > 0 && len(p.bookmarks.List) > 0 {
 		n := min(len(p.tail), record.MaxState/contentBytes-1)
-		p.batch = []*record.Record{record.NewState(record.KindMembers, encodeList(p.marks.Lists, p.tail[:n]))}
-		if err := p.flush(); err != nil || len(p.marks.List) == 0 {
+		p.batch = []*record.Record{record.NewState(record.KindMembers, encodeList(p.bookmarks.Lists, p.tail[:n]))}
+		if err := p.flush(); err != nil || len(p.bookmarks.List) == 0 {
 			return err
 		}
 		p.change(func() {
-			p.marks.Lists = p.log.Load().Last().Seq
+			p.bookmarks.Lists = p.log.Load().Last().Seq
 			p.tail = slices.Clone(p.tail[n:])
 			p.tailBytes = 0
 		})
 	}
-	if len(p.marks.List) == 0 {
+	if len(p.bookmarks.List) == 0 {
 		return nil
 	}
 	return p.store(nil) // durable with the next write; until then a restart rereads the tail
@@ -330,7 +330,7 @@ func decodeList(b []byte) (before record.Seq, list []content, err error) {
 
 // loadTail finds the contents after the newest list.
 func (p *Past) loadTail() error {
-	from := max(p.log.Load().First(), p.marks.Lists+1)
+	from := max(p.log.Load().First(), p.bookmarks.Lists+1)
 	for last := p.log.Load().Last().Seq; from <= last; {
 		next, err := p.log.Load().Read(from, last, listBytes, func(rec *record.Record) error {
 			if rec.Kind.ChangesImage() {

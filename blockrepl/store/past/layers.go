@@ -116,18 +116,18 @@ func (p *Past) loadFetched() error {
 		return fmt.Errorf("open the log of fetched contents: %w", err)
 	}
 	p.fetched.Store(log)
-	if first, last := p.marks.fetchedRange(); first == 0 || log.First() <= first && last <= log.Last().Seq {
+	if first, last := p.bookmarks.fetchedRange(); first == 0 || log.First() <= first && last <= log.Last().Seq {
 		return nil
 	}
 	var gone, kept []Bookmark
-	for _, b := range p.marks.List {
+	for _, b := range p.bookmarks.List {
 		if b.Layer != 0 {
 			gone = append(gone, b)
 		} else {
 			kept = append(kept, b)
 		}
 	}
-	p.change(func() { p.marks.List, p.marks.Arrival = kept, nil })
+	p.change(func() { p.bookmarks.List, p.bookmarks.Arrival = kept, nil })
 	p.reportGone(gone, "its old contents are damaged")
 	return p.store(nil)
 }
@@ -135,11 +135,11 @@ func (p *Past) loadFetched() error {
 // freeFetched frees the records before the first layer and after the last. The bookmarks must have been stored.
 func (p *Past) freeFetched() {
 	log := p.fetched.Load()
-	if log == nil || log.Bytes() == 0 || p.marks.Arrival != nil {
+	if log == nil || log.Bytes() == 0 || p.bookmarks.Arrival != nil {
 		return
 	}
 	before := log.Bytes()
-	first, last := p.marks.fetchedRange()
+	first, last := p.bookmarks.fetchedRange()
 	var err error
 	if first == 0 {
 		first = log.Last().Seq + 1
@@ -219,7 +219,7 @@ func (p *Past) suspect(seq record.Seq, err error) {
 func (p *Past) markDamaged() {
 	p.change(func() {
 		for _, seq := range p.damage {
-			p.unstored = p.marks.damage(seq) || p.unstored
+			p.unstored = p.bookmarks.damage(seq) || p.unstored
 		}
 		p.damage = nil
 	})

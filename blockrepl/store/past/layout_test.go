@@ -67,12 +67,12 @@ func (h *head) readOn(file string, off int64, n int) (more int, there bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	x := record.Extent{Lo: off, Hi: off + int64(n)}
-	goesOn := h.ends[location{file, off}]
+	continues := h.ends[location{file, off}]
 	h.ends[location{file, x.Hi}] = true
 	if has := h.ahead[file]; has.Lo <= x.Lo && x.Hi <= has.Hi {
 		return n, true
 	}
-	if goesOn {
+	if continues {
 		x.Hi = max(x.Hi, x.Lo+headAhead)
 		h.keepLocked(file, x)
 	}

@@ -38,8 +38,8 @@ func (p *Past) Inventory() Inventory {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return Inventory{
-		Have:    slices.DeleteFunc(slices.Clone(p.marks.List), func(b Bookmark) bool { return b.Partial || b.Automatic() }),
-		Missing: slices.Clone(p.marks.Missing), Ended: slices.Clone(p.marks.Ended), Edits: p.edits,
+		Have:    slices.DeleteFunc(slices.Clone(p.bookmarks.List), func(b Bookmark) bool { return b.Partial || b.Automatic() }),
+		Missing: slices.Clone(p.bookmarks.Missing), Ended: slices.Clone(p.bookmarks.Ended), Edits: p.edits,
 	}
 }
 
@@ -47,7 +47,7 @@ func (p *Past) Inventory() Inventory {
 func (p *Past) Lacks() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.marks.Missing) > 0 || slices.ContainsFunc(p.marks.List, func(b Bookmark) bool { return b.Damaged && !b.Automatic() })
+	return len(p.bookmarks.Missing) > 0 || slices.ContainsFunc(p.bookmarks.List, func(b Bookmark) bool { return b.Damaged && !b.Automatic() })
 }
 
 // Adopt notes the unknown ones among another server's bookmarks as missing, takes over newer holds, and drops those
@@ -56,8 +56,8 @@ func (p *Past) Lacks() bool {
 func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	news, over := p.marks.news(named, ended)
-	holds := p.marks.newerHolds(named)
+	news, over := p.bookmarks.news(named, ended)
+	holds := p.bookmarks.newerHolds(named)
 	if len(news)+len(over)+len(holds) == 0 {
 		return true, nil
 	}
@@ -70,12 +70,12 @@ func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, 
 			return
 		}
 		p.idle.Store(false) // before the next removal looks at it
-		p.marks.List = slices.DeleteFunc(slices.Clone(p.marks.List), func(b Bookmark) bool { return slices.ContainsFunc(over, b.Same) })
+		p.bookmarks.List = slices.DeleteFunc(slices.Clone(p.bookmarks.List), func(b Bookmark) bool { return slices.ContainsFunc(over, b.Same) })
 		for _, b := range news {
-			p.marks.miss(b)
+			p.bookmarks.miss(b)
 		}
 		for _, b := range holds {
-			p.marks.setHold(b.Hold, b.HoldSeq, b.Same)
+			p.bookmarks.setHold(b.Hold, b.HoldSeq, b.Same)
 		}
 	})
 	if !current {
@@ -93,11 +93,11 @@ func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, 
 func (p *Past) NoteLost(b Bookmark, lost bool) (changed bool) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	i := slices.IndexFunc(p.marks.Missing, b.Same)
-	if i < 0 || p.marks.Missing[i].Lost == lost {
+	i := slices.IndexFunc(p.bookmarks.Missing, b.Same)
+	if i < 0 || p.bookmarks.Missing[i].Lost == lost {
 		return false
 	}
-	p.change(func() { p.marks.Missing[i].Lost, p.unstored = lost, true })
+	p.change(func() { p.bookmarks.Missing[i].Lost, p.unstored = lost, true })
 	return true
 }
 
@@ -149,10 +149,10 @@ func (p *Past) takeMixed(b Bookmark) error {
 	p.since.clear() // as in Take
 	if b.Automatic() {
 		p.reportGone([]Bookmark{b}, "its image was being copied from another server when it was taken")
-	} else if b.Seq > p.marks.Passed {
+	} else if b.Seq > p.bookmarks.Passed {
 		p.change(func() {
-			p.marks.Passed = b.Seq
-			p.marks.miss(b)
+			p.bookmarks.Passed = b.Seq
+			p.bookmarks.miss(b)
 		})
 		p.owed = true
 	}
@@ -167,9 +167,9 @@ func (p *Past) reportGone(gone []Bookmark, why string) {
 			switch {
 			case b.Automatic() || b.Partial:
 			case why == timeOver || why == tooMany:
-				p.marks.end(b)
+				p.bookmarks.end(b)
 			default:
-				p.marks.miss(b)
+				p.bookmarks.miss(b)
 			}
 		}
 	})

@@ -30,8 +30,8 @@ func (p *Past) LookAt(b Bookmark, seq record.Seq) (*View, error) {
 func (p *Past) current(b Bookmark) Bookmark {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.IndexFunc(p.marks.List, b.Same); i >= 0 && !p.marks.List[i].Partial {
-		return p.marks.List[i]
+	if i := slices.IndexFunc(p.bookmarks.List, b.Same); i >= 0 && !p.bookmarks.List[i].Partial {
+		return p.bookmarks.List[i]
 	}
 	return b
 }
@@ -137,8 +137,8 @@ func (p *Past) retained() record.Seq {
 			from = min(from, v.below.Seq)
 		}
 	}
-	if now, goes := p.marks.back(); goes {
-		if b, ok := p.marks.newest(now.Back); ok && b.Seq < now.Back {
+	if now, goes := p.bookmarks.back(); goes {
+		if b, ok := p.bookmarks.newest(now.Back); ok && b.Seq < now.Back {
 			from = min(from, b.Seq)
 		}
 	}

@@ -81,7 +81,7 @@ type Past struct {
 	layStep     int
 
 	mu        sync.Mutex // guards the fields below, whose writers also hold turn; never held during I/O
-	marks     bookmarks
+	bookmarks bookmarks
 	tail      []content // contents after the newest list
 	tailBytes int64     // bytes of their records
 	usage     usage
@@ -125,8 +125,8 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.log.Store(log)
-	err = p.marks.decode(value)
-	if err == nil && len(p.marks.List) > 0 && broken == "" {
+	err = p.bookmarks.decode(value)
+	if err == nil && len(p.bookmarks.List) > 0 && broken == "" {
 		err = p.loadTail()
 	}
 	if err != nil {
@@ -136,10 +136,10 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 		return err
 	}
 	if broken != "" {
-		return p.drop(broken, bookmarks{Passed: last, History: p.marks.History, Missing: p.marks.Missing, Ended: p.marks.Ended})
+		return p.drop(broken, bookmarks{Passed: last, History: p.bookmarks.History, Missing: p.bookmarks.Missing, Ended: p.bookmarks.Ended})
 	}
-	if a := p.marks.Arrival; a != nil && a.Local {
-		p.change(func() { p.marks.Arrival = nil }) // the next compaction starts over
+	if a := p.bookmarks.Arrival; a != nil && a.Local {
+		p.change(func() { p.bookmarks.Arrival = nil }) // the next compaction starts over
 		p.report(p.store(nil))
 	}
 	p.change(p.loadHistory)
@@ -150,7 +150,7 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 
 // leave releases turn.
 func (p *Past) leave() {
-	p.idle.Store(len(p.marks.List)+len(p.marks.Missing) == 0 && len(p.pending) == 0 && !p.owed)
+	p.idle.Store(len(p.bookmarks.List)+len(p.bookmarks.Missing) == 0 && len(p.pending) == 0 && !p.owed)
 	<-p.turn
 }
 
@@ -158,7 +158,7 @@ func (p *Past) leave() {
 func (p *Past) Bookmarks() []Bookmark {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(append([]Bookmark(nil), p.marks.List...), isPartial)
+	return slices.DeleteFunc(append([]Bookmark(nil), p.bookmarks.List...), isPartial)
 }
 
 // Bytes returns the size of the old contents in the journal.
@@ -187,15 +187,15 @@ func (p *Past) Take(b Bookmark) error {
 	var gone []Bookmark
 	taken := false
 	p.change(func() {
-		p.marks.setRetention(&b)
-		if gone, taken = p.marks.take(b); taken && p.exact == 0 && b.Automatic() {
+		p.bookmarks.setRetention(&b)
+		if gone, taken = p.bookmarks.take(b); taken && p.exact == 0 && b.Automatic() {
 			p.exact = b.Seq
 		}
 	})
 	p.since.clear() // also on a replay, when the bitmap may wrongly show blocks as saved
 	if taken {
 		if p.FreeSpace() < 0 && b.Back == 0 && !b.Held() {
-			p.change(func() { p.marks.remove(b.Name, b.Seq+1) })
+			p.change(func() { p.bookmarks.remove(b.Name, b.Seq+1) })
 			p.reportGone([]Bookmark{b}, noSpace)
 		}
 		p.reportGone(gone, tooMany)
@@ -227,17 +227,17 @@ func (p *Past) Back() (Bookmark, bool) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.marks.back()
+	return p.bookmarks.back()
 }
 
 // Remove removes a bookmark, as ordered by record seq.
 func (p *Past) Remove(name string, seq record.Seq) error {
-	return p.update(func() bool { return p.marks.remove(name, seq) })
+	return p.update(func() bool { return p.bookmarks.remove(name, seq) })
 }
 
 // Arrived marks the rollback from the named bookmark as finished by record seq.
 func (p *Past) Arrived(name string, seq record.Seq) error {
-	return p.update(func() bool { return p.marks.arrived(name, seq) })
+	return p.update(func() bool { return p.bookmarks.arrived(name, seq) })
 }
 
 func (p *Past) update(do func() (changed bool)) error {
@@ -268,16 +268,16 @@ func (p *Past) Drop(why string) {
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
-	p.tellGone(p.marks.List, why)
-	p.change(func() { p.marks.List = nil }) // none is missing: the records that this server skips may remove it
+	p.tellGone(p.bookmarks.List, why)
+	p.change(func() { p.bookmarks.List = nil }) // none is missing: the records that this server skips may remove it
 	p.report(p.drop(why, bookmarks{}))
 }
 
 // drop replaces the state with now, and reports the old bookmarks as gone.
 func (p *Past) drop(why string, now bookmarks) error {
-	gone := p.marks.List
-	now.Lists = p.marks.Lists
-	p.change(func() { p.marks = now })
+	gone := p.bookmarks.List
+	now.Lists = p.bookmarks.Lists
+	p.change(func() { p.bookmarks = now })
 	p.reportGone(gone, why)
 	if err := p.store(nil); err != nil {
 		return err
@@ -294,7 +294,7 @@ func (p *Past) Tidy(passed time.Duration) {
 	p.turn <- struct{}{}
 	defer p.leave()
 	var over []Bookmark
-	p.change(func() { over = p.marks.spend(passed) })
+	p.change(func() { over = p.bookmarks.spend(passed) })
 	p.reportGone(over, timeOver)
 	p.markDamaged()
 	if p.spent += passed; len(over) > 0 || p.spent >= spentMax || p.unstored {
@@ -346,16 +346,16 @@ const (
 // forget trims the contents that no bookmark needs, and ends the views of dropped bookmarks.
 func (p *Past) forget() {
 	there := map[record.Seq]bool{}
-	for _, b := range p.marks.List {
+	for _, b := range p.bookmarks.List {
 		there[b.Seq] = true
 	}
 	log := p.log.Load()
-	upto := p.marks.needs(log.Last().Seq)
+	upto := p.bookmarks.needs(log.Last().Seq)
 	pinned := false
 	for _, v := range p.watchers() {
 		if !there[v.below.Seq] {
 			v.end("bookmark " + v.below.Name + " is gone")
-		} else if !v.Gone() && !slices.ContainsFunc(p.marks.List, v.below.storedAs) {
+		} else if !v.Gone() && !slices.ContainsFunc(p.bookmarks.List, v.below.storedAs) {
 			upto, pinned = min(upto, v.below.After), true
 		}
 	}
@@ -376,8 +376,8 @@ func (p *Past) forget() {
 			p.tailBytes -= p.tail[0].weight()
 			p.tail = p.tail[1:]
 		}
-		if p.marks.Lists <= upto {
-			p.marks.Lists = 0
+		if p.bookmarks.Lists <= upto {
+			p.bookmarks.Lists = 0
 		}
 	})
 }
@@ -395,8 +395,8 @@ func (p *Past) watchers() (list []*View) {
 func (p *Past) store(recs []*record.Record) error {
 	b := journal.Batch{Records: recs, Urgent: true} // the changes are committed, and reads wait for them
 	if recs == nil {
-		p.change(p.marks.prune)
-		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.marks.encode()}}
+		p.change(p.bookmarks.prune)
+		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.bookmarks.encode()}}
 		p.owed = true
 	}
 	w, err := p.log.Load().Write(b)

@@ -36,7 +36,7 @@ type usage struct {
 
 // measure finds the size of the old contents that were saved between each bookmark and the next.
 func (p *Past) measure() {
-	list := p.marks.List
+	list := p.bookmarks.List
 	now := usage{make(map[record.Seq]int64, len(list)), map[span]int64{}}
 	size := func(log *journal.Log, s span) int64 {
 		n, known := p.usage.spans[s]
@@ -57,8 +57,8 @@ func (p *Past) measure() {
 		}
 		now.bytes[b.Seq] = size(p.log.Load(), span{b.After, end})
 	}
-	for _, l := range p.marks.Layers {
-		if b, ok := p.marks.newest(l.Seq); ok { // that of a removed bookmark serves the one before
+	for _, l := range p.bookmarks.Layers {
+		if b, ok := p.bookmarks.newest(l.Seq); ok { // that of a removed bookmark serves the one before
 			now.bytes[b.Seq] += size(p.fetched.Load(), span{l.First - 1, l.Last})
 		}
 	}
@@ -92,9 +92,9 @@ func (p *Past) Offers() (list []reclaim.Offer) {
 		}
 		return n
 	}
-	offer(reclaim.Automatic, sum(p.marks.leading(Bookmark.Automatic)), func() bool { return p.evict(Bookmark.Automatic) })
-	offer(reclaim.Automatic, sum(p.marks.enclosed()), p.evictEnclosed)
-	if unheld := p.marks.leading(notHeld); !p.compacting.Load() && !allAre(unheld, Bookmark.Automatic) {
+	offer(reclaim.Automatic, sum(p.bookmarks.leading(Bookmark.Automatic)), func() bool { return p.evict(Bookmark.Automatic) })
+	offer(reclaim.Automatic, sum(p.bookmarks.enclosed()), p.evictEnclosed)
+	if unheld := p.bookmarks.leading(notHeld); !p.compacting.Load() && !allAre(unheld, Bookmark.Automatic) {
 		offer(reclaim.Named, sum(unheld), func() bool { return p.evict(notHeld) })
 	}
 	return list
@@ -154,18 +154,18 @@ func (p *Past) give(f func() bool) bool {
 
 // evict drops the oldest bookmark if it may go.
 func (p *Past) evict(mayGo func(Bookmark) bool) bool {
-	oldest := p.marks.leading(mayGo)
+	oldest := p.bookmarks.leading(mayGo)
 	return p.dropForSpace(oldest[:min(1, len(oldest))])
 }
 
-func (p *Past) evictEnclosed() bool { return p.dropForSpace(p.marks.enclosed()) }
+func (p *Past) evictEnclosed() bool { return p.dropForSpace(p.bookmarks.enclosed()) }
 
 func (p *Past) dropForSpace(gone []Bookmark) bool {
 	if len(gone) == 0 {
 		return false
 	}
 	p.change(func() {
-		p.marks.List = slices.DeleteFunc(slices.Clone(p.marks.List), func(b Bookmark) bool { return slices.ContainsFunc(gone, b.Same) })
+		p.bookmarks.List = slices.DeleteFunc(slices.Clone(p.bookmarks.List), func(b Bookmark) bool { return slices.ContainsFunc(gone, b.Same) })
 	})
 	p.reportGone(gone, noSpace)
 	if err := p.store(nil); err != nil {
@@ -180,7 +180,7 @@ func (p *Past) dropForSpace(gone []Bookmark) bool {
 func (p *Past) historyBytes() int64 {
 	p.mu.Lock()
 	from, upto := p.retained(), p.spared
-	_, goes := p.marks.back()
+	_, goes := p.bookmarks.back()
 	p.mu.Unlock()
 	log := p.o.Records()
 	if goes || from >= upto || log == nil {
@@ -245,7 +245,7 @@ func (p *Past) makeSpace(bytes int64) error {
 	if bytes < largeSave || bytes <= p.FreeSpace() || others(reclaim.Automatic) {
 		return nil
 	}
-	if len(p.marks.leading(notHeld)) == len(p.marks.List) {
+	if len(p.bookmarks.leading(notHeld)) == len(p.bookmarks.List) {
 		for bytes > p.FreeSpace() && p.evict(notHeld) {
 		}
 		return nil

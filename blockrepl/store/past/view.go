@@ -84,11 +84,11 @@ func (v *View) open() error {
 	p, b := v.p, v.below
 	p.mu.Lock()
 	// A bookmark that was fetched again has other contents than the caller's copy of it names.
-	there := slices.ContainsFunc(p.marks.List, b.storedAs)
-	if a := p.marks.Arrival; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
+	there := slices.ContainsFunc(p.bookmarks.List, b.storedAs)
+	if a := p.bookmarks.Arrival; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
 		there = true
 	}
-	newest, tail, chain := p.marks.Lists, slices.Clone(p.tail), p.marks.chain(b.Layer)
+	newest, tail, chain := p.bookmarks.Lists, slices.Clone(p.tail), p.bookmarks.chain(b.Layer)
 	p.mu.Unlock()
 	if !there {
 		return fmt.Errorf("%w: %s", ErrGone, b.Name)

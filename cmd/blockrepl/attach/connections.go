@@ -46,20 +46,20 @@ func (s sockets) close() {
 
 func (a *attachment) several() bool { return a.Connections > 1 }
 
-// markSeveral begins the mark of a device with several connections; their number and a colon follow.
-const markSeveral = "blockrepl*"
+// backendSeveral begins the backend identifier of a device with several connections; their number and a colon follow.
+const backendSeveral = "blockrepl*"
 
-// adoptConnections takes the number of connections from the mark that an earlier process has left, because the
+// adoptConnections takes the number of connections from the backend identifier that an earlier process has left, because the
 // kernel cannot change it on an attached device.
-func (a *attachment) adoptConnections(mark string) {
+func (a *attachment) adoptConnections(backendID string) {
 	wanted := max(a.Connections, 1)
 	a.Connections = 1
-	if rest, ok := strings.CutPrefix(mark, markSeveral); ok {
+	if rest, ok := strings.CutPrefix(backendID, backendSeveral); ok {
 		number, _, _ := strings.Cut(rest, ":")
 		a.Connections, _ = strconv.Atoi(number) // a bad number fails the comparison below
 	}
 	switch {
-	case mark != a.backend() || a.Connections > client.QueuesMax:
+	case backendID != a.backend() || a.Connections > client.QueuesMax:
 		a.Connections = wanted
 	case a.Connections != wanted:
 		a.logf("%s keeps --connections %d until it is detached", a.device.path, a.Connections)

@@ -32,8 +32,8 @@ func Detach(name string, out io.Writer) error {
 
 // detachForeign detaches a device regardless of which program attached it.
 func (a *attachment) detachForeign() error {
-	mark, _ := a.device.backend()
-	a.foreignMark = &mark
+	backendID, _ := a.device.backend()
+	a.foreignID = &backendID
 	if a.checkOwned() != nil {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("detach: %s was attached by a program that alone can detach it", a.device.path),
 			Next: "end its use (umount), then that program"}

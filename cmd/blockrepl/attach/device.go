@@ -48,7 +48,7 @@ func (d nbdDevice) attached() bool {
 	return err == nil
 }
 
-// backend returns the mark (backend identifier) of an attached device, or false if it has none, as before
+// backend returns the backend identifier of an attached device, or false if it has none, as before
 // Linux 5.14.
 func (d nbdDevice) backend() (string, bool) {
 	text, err := os.ReadFile(d.file("backend"))

@@ -69,7 +69,7 @@ func TestProgramsHoldingADeviceOpenAreListed(t *testing.T) {
 func TestDeviceWithHungRequestsIsNotGrown(t *testing.T) {
 	k := newFakeKernel(t)
 	a := &attachment{device: k.device(), Options: Options{Volume: "vol0", Client: "db1", Out: io.Discard}, kernel: k.open(t.Context())}
-	k.others(func() { k.bound, k.mark, k.size = true, a.backend(), 1<<20 })
+	k.others(func() { k.bound, k.backendID, k.size = true, a.backend(), 1<<20 })
 	for _, tt := range []struct {
 		stat string
 		want int64

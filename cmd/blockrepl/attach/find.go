@@ -8,7 +8,7 @@ func DeviceOf(volume, client string) string {
 	dirs, _ := filepath.Glob("/sys/block/nbd*") // the pattern is valid
 	for _, dir := range dirs {
 		if d, err := parseDevice(filepath.Base(dir)); err == nil && d.attached() {
-			if mark, _ := d.backend(); mark == want {
+			if backendID, _ := d.backend(); backendID == want {
 				return d.path
 			}
 		}

@@ -48,7 +48,7 @@ func TestAttachSuggestsAFreeDeviceInsteadOfABusyOne(t *testing.T) {
 	k := newFakeKernel(t)
 	k.put("sys/nbd0/pid", "7")
 	k.put("sys/nbd0/backend", "blockrepl:other:db1\n")
-	k.others(func() { k.bound, k.mark = true, "blockrepl:other:db1" })
+	k.others(func() { k.bound, k.backendID = true, "blockrepl:other:db1" })
 	code, text := k.attach(false, r.addr).wait()
 	if want := "another program has it attached: device or resource busy; name a free device in its place, " + FreeDevice(); code != term.ExitError || !strings.HasSuffix(text, want) {
 		t.Errorf("exit %d, %q, want %q", code, text, want)

@@ -133,11 +133,11 @@ func to(server client.Addr) string {
 	return " to " + string(server)
 }
 
-// checkOwned returns errDetached unless the device is attached with our mark. It must be polled, because the
+// checkOwned returns errDetached unless the device is attached with our backend identifier. It must be polled, because the
 // kernel sends no event when another program detaches the device.
 func (a *attachment) checkOwned() error {
-	mark, marked := a.device.backend()
-	if !a.device.attached() || marked && mark != a.backend() || !a.kernel.has(a.device.index, a.backend()) {
+	backendID, identified := a.device.backend()
+	if !a.device.attached() || identified && backendID != a.backend() || !a.kernel.has(a.device.index, a.backend()) {
 		return errDetached
 	}
 	return nil

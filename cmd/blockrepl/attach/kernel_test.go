@@ -30,15 +30,15 @@ type fakeKernel struct {
 	dir    string
 	events chan genetlink.Message
 
-	mu      sync.Mutex
-	bound   bool       // attached
-	slots   []*os.File // the connections; nil: dead
-	mark    string
-	size    uint64
-	openers int           // excluding the code under test
-	atClose bool          // disconnect at the last close
-	sockets int           // taken so far
-	timeout time.Duration // of the device; 0: no connection ends by it
+	mu        sync.Mutex
+	bound     bool       // attached
+	slots     []*os.File // the connections; nil: dead
+	backendID string
+	size      uint64
+	openers   int           // excluding the code under test
+	atClose   bool          // disconnect at the last close
+	sockets   int           // taken so far
+	timeout   time.Duration // of the device; 0: no connection ends by it
 }
 
 func newFakeKernel(t *testing.T) *fakeKernel {
@@ -95,9 +95,9 @@ func (k *fakeKernel) open(ctx context.Context) *nbdKernel {
 
 // request is a command's attributes.
 type request struct {
-	numbers map[uint16]uint64
-	mark    string
-	sockets []int
+	numbers   map[uint16]uint64
+	backendID string
+	sockets   []int
 }
 
 func readRequest(data []byte) (r request, err error) {
@@ -111,7 +111,7 @@ func readRequest(data []byte) (r request, err error) {
 		case nbdAttrIndex:
 			r.numbers[nbdAttrIndex] = uint64(d.Uint32())
 		case nbdAttrBackend:
-			r.mark = d.String()
+			r.backendID = d.String()
 		case nbdAttrSockets:
 			d.Nested(func(list *netlink.AttributeDecoder) error {
 				for list.Next() {
@@ -153,15 +153,15 @@ func (k *fakeKernel) serve(m genetlink.Message, _ netlink.Message) ([]genetlink.
 			return nil, genltest.Error(int(unix.EBUSY))
 		}
 		setTimeout()
-		k.bound, k.mark, k.size = true, r.mark, r.numbers[nbdAttrSize]
+		k.bound, k.backendID, k.size = true, r.backendID, r.numbers[nbdAttrSize]
 		k.put("sys/nbd0/pid", "1")
-		k.put("sys/nbd0/backend", k.mark+"\n")
+		k.put("sys/nbd0/backend", k.backendID+"\n")
 		k.slots = make([]*os.File, len(r.sockets))
 		k.take(r.sockets)
 		k.show()
 		return []genetlink.Message{{Header: m.Header}}, nil
 	case nbdReconfigure:
-		if !k.bound || k.mark != "" && k.mark != r.mark {
+		if !k.bound || k.backendID != "" && k.backendID != r.backendID {
 			return nil, genltest.Error(int(unix.EINVAL))
 		}
 		setTimeout()

@@ -30,12 +30,12 @@ const (
 )
 
 // Local is a device whose connection leads to the server on this host. A restarted program needs only
-// its mark. It is not safe for concurrent use.
+// its backend identifier. It is not safe for concurrent use.
 type Local struct {
-	Device string // "/dev/nbd0"
-	Mark   string // stored with the device; see Marks
-	Server client.Addr
-	Export client.ExportName
+	Device    string // "/dev/nbd0"
+	BackendID string // stored with the device; see BackendIDs
+	Server    client.Addr
+	Export    client.ExportName
 	// Locate is called after a failed attempt to connect. It returns the volume's current name, or an error
 	// that wraps client.ErrNoVolume if the volume is gone for good.
 	Locate func(context.Context) (string, error)
@@ -44,18 +44,18 @@ type Local struct {
 	fresh *attachment // from Connect, for Keep
 }
 
-// Marks returns the marks of the attached devices by path.
-func Marks() map[string]string {
-	marks := map[string]string{}
+// BackendIDs returns the backend identifiers of the attached devices by path.
+func BackendIDs() map[string]string {
+	backendIDs := map[string]string{}
 	files, _ := filepath.Glob("/sys/block/nbd*/backend") // the pattern is valid
 	for _, file := range files {
 		if d, err := parseDevice(filepath.Base(filepath.Dir(file))); err == nil {
-			if mark, ok := d.backend(); ok {
-				marks[d.path] = mark
+			if backendID, ok := d.backend(); ok {
+				backendIDs[d.path] = backendID
 			}
 		}
 	}
-	return marks
+	return backendIDs
 }
 
 // Connect attaches a device. It first waits for a server that offers the volume, until ctx ends, and then calls
@@ -148,7 +148,7 @@ func (l *Local) adopt(ctx context.Context, a *attachment) error {
 }
 
 func (l *Local) attachment(d nbdDevice, k *nbdKernel) *attachment {
-	return &attachment{device: d, kernel: k, local: l, foreignMark: &l.Mark,
+	return &attachment{device: d, kernel: k, local: l, foreignID: &l.BackendID,
 		Options: Options{Volume: l.Export.Volume, Timeout: localResend, GiveUp: localGiveUp, Out: logLines{l}}}
 }
 
@@ -182,7 +182,7 @@ func (l Local) Grow(ctx context.Context) (int64, error) {
 	if d.readOne() != nil || !d.progressing() { // see nbdKernel.resize
 		return 0, fmt.Errorf("grow %s: its requests do not complete", l.Device)
 	}
-	if err := k.resize(d.index, l.Mark, conn.info.Size); err != nil {
+	if err := k.resize(d.index, l.BackendID, conn.info.Size); err != nil {
 		return 0, fmt.Errorf("grow %s: %w", l.Device, err)
 	}
 	return conn.info.Size, d.readOne() // runs the partition scan now; see followSize
@@ -197,9 +197,9 @@ func (l *Local) open() (nbdDevice, *nbdKernel, error) {
 	return d, k, err
 }
 
-// cut disconnects the device if it still has our mark. The kernel does not check the mark for this command.
+// cut disconnects the device if it still has our backend identifier. The kernel does not check that for this command.
 func (l *Local) cut(d nbdDevice, k *nbdKernel) error {
-	if !k.has(d.index, l.Mark) {
+	if !k.has(d.index, l.BackendID) {
 		return nil
 	}
 	if err := k.call(nbdDisconnect, netlink.Acknowledge, d.index, func(*netlink.AttributeEncoder) {}); err != nil {

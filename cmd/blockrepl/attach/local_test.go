@@ -17,7 +17,7 @@ func (k *fakeKernel) keepLocal(r *testServer) *program {
 	ctx, stop := context.WithTimeout(k.t.Context(), cmdtest.Timeout)
 	k.t.Cleanup(stop)
 	p := &program{t: k.t, k: k, out: lineWaiter{lines: make(chan string, 64)}, stop: stop, done: make(chan error, 1)}
-	l := &Local{Device: k.device().path, Mark: "driver", Server: r.addr, Export: client.ExportName{Volume: "vol0", Client: "node", Token: 7},
+	l := &Local{Device: k.device().path, BackendID: "driver", Server: r.addr, Export: client.ExportName{Volume: "vol0", Client: "node", Token: 7},
 		Locate: func(context.Context) (string, error) { return "", nil }, Log: slog.New(slog.NewTextHandler(&p.out, nil))}
 	if !k.device().attached() {
 		if err := l.connect(ctx, k.open(ctx), func() (nbdDevice, error) { return k.device(), nil }); err != nil {

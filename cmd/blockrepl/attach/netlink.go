@@ -193,7 +193,7 @@ func (k *nbdKernel) disconnectOnClose(index int, backend string, on bool) error 
 	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrClientFlags, flags) })
 }
 
-// has reports whether the device is attached with this mark. It sends an empty reconfigure, which the kernel
+// has reports whether the device is attached with this backend identifier. It sends an empty reconfigure, which the kernel
 // rejects otherwise.
 func (k *nbdKernel) has(index int, backend string) bool {
 	return !errors.Is(k.change(index, backend, func(*netlink.AttributeEncoder) {}), unix.EINVAL)

@@ -34,17 +34,17 @@ const (
 type attachment struct {
 	Options
 
-	device      nbdDevice
-	export      string  // the export name that the server resolved At to
-	foreignMark *string // the device's mark if Run did not choose it, else nil
-	local       *Local  // if set, it makes the connections, all with one token
-	kernel      *nbdKernel
-	token       uint64
-	goodToken   uint64 // of the last connection that a server accepted
-	admitted    bool   // a server has accepted this process at least once
-	ours        bool   // the device was attached by this process or its predecessor
-	next        int    // index in servers to try first, modulo their number
-	known       client.ServerList
+	device    nbdDevice
+	export    string  // the export name that the server resolved At to
+	foreignID *string // the device's backend identifier if Run did not choose it, else nil
+	local     *Local  // if set, it makes the connections, all with one token
+	kernel    *nbdKernel
+	token     uint64
+	goodToken uint64 // of the last connection that a server accepted
+	admitted  bool   // a server has accepted this process at least once
+	ours      bool   // the device was attached by this process or its predecessor
+	next      int    // index in servers to try first, modulo their number
+	known     client.ServerList
 	// The kernel's current connections. These fields are zero if an earlier process made them.
 	sockets   sockets
 	spare     sockets // those that the kernel has not taken yet
@@ -139,9 +139,9 @@ func (a *attachment) start(ctx context.Context) error {
 
 // begin connects to a server and passes the connection to the kernel.
 func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
-	mark, _ := a.device.backend()
-	a.adoptConnections(mark)
-	again := mark == a.backend() && a.kernel.has(a.device.index, mark)
+	backendID, _ := a.device.backend()
+	a.adoptConnections(backendID)
+	again := backendID == a.backend() && a.kernel.has(a.device.index, backendID)
 	if again {
 		a.size = a.device.size()
 	} else if a.device.attached() {
@@ -175,14 +175,14 @@ func (a *attachment) deviceSize(conn *nbdConn) int64 {
 // be deliberate, so it is an error only if the device was reattached or still has users, whose requests now
 // fail.
 func (a *attachment) exitDetached() error {
-	mark, marked := a.device.backend()
+	backendID, identified := a.device.backend()
 	names, lasting := a.device.users()
 	for began := time.Now(); len(names) > 0 && !lasting && time.Since(began) < detachWait; {
 		_ = pause(context.Background(), detachAgain)
 		names, lasting = a.device.users()
 	}
 	switch {
-	case marked && mark != a.backend():
+	case identified && backendID != a.backend():
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w, and attached to something else", a.device.path, errDetached)}
 	case len(names) > 0:
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach: %s %w while it is in use (%s): requests to it fail", a.device.path, errDetached, usersText(names)),
@@ -220,21 +220,21 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// backend returns the mark that the kernel stores with the device. The kernel rejects changes that carry
-// another mark.
+// backend returns the backend identifier that the kernel stores with the device. The kernel rejects changes that carry
+// another one.
 func (a *attachment) backend() string {
-	if a.foreignMark != nil {
-		return *a.foreignMark
+	if a.foreignID != nil {
+		return *a.foreignID
 	}
-	mark := "blockrepl"
+	backendID := "blockrepl"
 	if a.several() {
-		mark = markSeveral + strconv.Itoa(a.Connections)
+		backendID = backendSeveral + strconv.Itoa(a.Connections)
 	}
-	mark += ":" + a.source() + ":" + a.Client
+	backendID += ":" + a.source() + ":" + a.Client
 	if a.Writable { // a later process must not adopt a layer
-		mark += ":" + strconv.Itoa(os.Getpid())
+		backendID += ":" + strconv.Itoa(os.Getpid())
 	}
-	return mark
+	return backendID
 }
 
 // source names the attached volume and, if any, its bookmark or time.
@@ -247,11 +247,11 @@ func (a *attachment) source() string {
 
 func (a *attachment) kernelFailure(err error) error {
 	f := &term.Failure{Code: term.ExitError, Err: fmt.Errorf("attach %s: %w", a.device.path, err)}
-	switch mark, _ := a.device.backend(); {
+	switch backendID, _ := a.device.backend(); {
 	case errors.Is(err, unix.EPERM):
 		f.Next = "run as root"
 	case !errors.Is(err, unix.EBUSY):
-	case mark == a.backend() || !a.device.attached():
+	case backendID == a.backend() || !a.device.attached():
 		names, _ := a.device.users()
 		f.Err = fmt.Errorf("attach %s: it was detached, but is still in use (%s): %w", a.device.path, usersText(names), err)
 		f.Next = "end that use (umount), or " + freeDeviceHint()

@@ -269,7 +269,7 @@ func TestAttachNoticesThatAnotherProgramDetachedTheDevice(t *testing.T) {
 		k.disconnect()
 		k.bound = true
 		k.put("sys/nbd0/pid", "1")
-		k.put("sys/nbd0/backend", "\n") // nbd-client sets no mark
+		k.put("sys/nbd0/backend", "\n") // nbd-client sets no backend identifier
 	})
 	if code, text := p.wait(); code != term.ExitError || !strings.Contains(text, "attached to something else") {
 		t.Errorf("taken by another program: exit %d, %q", code, text)

@@ -22,8 +22,8 @@ import (
 // The order of units cannot do this: containers outlive kubelet and their runtime, and systemd kills them only
 // after the last unit. Their file systems would then wait for a server that has stopped.
 
-// MarkCSI starts the marks of the CSI driver's devices.
-const MarkCSI = "blockrepl-csi:"
+// BackendCSI starts the backend identifiers of the CSI driver's devices.
+const BackendCSI = "blockrepl-csi:"
 
 const (
 	// shutdownGrace is how long containers have between SIGTERM and SIGKILL, and shutdownWait bounds the whole.
@@ -35,9 +35,9 @@ const (
 
 // OfContainers returns the devices of the CSI driver, and those with a volume whose name has the prefix.
 func OfContainers(prefix string) (paths []string) {
-	for path, mark := range Marks() {
-		program, volume, _ := strings.Cut(mark, ":")
-		if strings.HasPrefix(mark, MarkCSI) || strings.HasPrefix(program, "blockrepl") && strings.HasPrefix(volume, prefix) {
+	for path, backendID := range BackendIDs() {
+		program, volume, _ := strings.Cut(backendID, ":")
+		if strings.HasPrefix(backendID, BackendCSI) || strings.HasPrefix(program, "blockrepl") && strings.HasPrefix(volume, prefix) {
 			paths = append(paths, path)
 		}
 	}
@@ -53,7 +53,7 @@ func Shutdown(ctx context.Context, paths []string, server int, out io.Writer) er
 		return err
 	}
 	defer k.close()
-	marks, s := Marks(), &stack{numbers: map[string]bool{}, server: server}
+	backendIDs, s := BackendIDs(), &stack{numbers: map[string]bool{}, server: server}
 	for _, path := range paths {
 		if s.nbdDevice, err = parseDevice(path); err != nil {
 			return err
@@ -74,7 +74,7 @@ func Shutdown(ctx context.Context, paths []string, server int, out io.Writer) er
 	}
 	for _, path := range paths {
 		d, _ := parseDevice(path) // it was parsed above
-		if failed := (&Local{Device: path, Mark: marks[path]}).cut(d, k); failed != nil {
+		if failed := (&Local{Device: path, BackendID: backendIDs[path]}).cut(d, k); failed != nil {
 			err = errors.Join(err, failed)
 			continue
 		}

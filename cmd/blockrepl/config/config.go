@@ -28,7 +28,7 @@ type Config struct {
 	Insecure bool          `toml:"insecure"`
 	Door     bool          `toml:"door"` // hold no volumes, and only serve clients
 	Pprof    bool          `toml:"pprof"`
-	// WriteOnce allows images to clone large writes from the journal, where the file system can.
+	// WriteOnce allows images to reflink large writes from the journal, where the file system can.
 	WriteOnce bool `toml:"write_once"`
 	// Host and Certificates configure the commands run on this host, not the server.
 	Host         string `toml:"host"`
@@ -80,7 +80,7 @@ type Volume struct {
 	Async      []string `toml:"async"`     // copies that writes do not wait for
 	OnDegraded string   `toml:"on_degraded"`
 	Keep       Size     `toml:"keep"`
-	History    History  `toml:"history"` // initial value; `blockrepl set` changes it
+	History    Period   `toml:"history"` // initial value; `blockrepl set` changes it
 	Shared     bool     `toml:"shared"`
 	Image      string   `toml:"image"`
 }

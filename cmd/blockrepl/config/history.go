@@ -10,11 +10,11 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// History is how long a volume's past states are retained, written "24h" or "7d". Zero is "off".
-type History time.Duration
+// Period is a long duration, written "24h" or "7d". Zero is "off".
+type Period time.Duration
 
-// ParseHistory parses the format of History.String.
-func ParseHistory(text string) (History, error) {
+// ParseHistory parses how long past states are retained, in the format of Period.String.
+func ParseHistory(text string) (Period, error) {
 	if text == "off" {
 		return 0, nil
 	}
@@ -22,21 +22,21 @@ func ParseHistory(text string) (History, error) {
 	if err != nil {
 		return 0, fmt.Errorf(`history %q: use hours or days, such as 24h or 7d, or off`, text)
 	}
-	return History(d), timeline.CheckHistory(d)
+	return Period(d), timeline.CheckHistory(d)
 }
 
-// UnmarshalText reads ParseHistory's form.
-func (h *History) UnmarshalText(b []byte) (err error) {
+// UnmarshalText calls ParseHistory, since history is the only Period in the file.
+func (h *Period) UnmarshalText(b []byte) (err error) {
 	*h, err = ParseHistory(string(b))
 	return err
 }
 
 // MarshalText is the inverse of UnmarshalText.
-func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
+func (h Period) MarshalText() ([]byte, error) { return []byte(h.String()), nil }
 
 // String returns "off", or a form such as "24h" or "7d".
-func (h History) String() string {
-	const day = History(24 * time.Hour)
+func (h Period) String() string {
+	const day = Period(24 * time.Hour)
 	switch {
 	case h == 0:
 		return "off"
@@ -46,8 +46,8 @@ func (h History) String() string {
 	return term.Duration(h).String()
 }
 
-// HistoryOf converts seconds to a History.
-func HistoryOf(seconds int64) History { return History(time.Duration(seconds) * time.Second) }
+// PeriodOf converts seconds to a Period.
+func PeriodOf(seconds int64) Period { return Period(time.Duration(seconds) * time.Second) }
 
 // ParseDays parses a duration such as "12h" or "7d". It returns 0 for "".
 func ParseDays(text string) (time.Duration, error) {

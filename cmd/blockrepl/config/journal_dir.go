@@ -80,7 +80,7 @@ func (c *Config) writesOnce(path string) string {
 	if c.lvm().Holds(path) {
 		return "large writes go to the disk twice, because the image is a logical volume"
 	}
-	if err := image.CanClone(path, c.recordsDir()); err != nil {
+	if err := image.CanReflink(path, c.recordsDir()); err != nil {
 		return fmt.Sprintf("large writes go to the disk twice, because %v. With journal and images on one XFS they are written once", err)
 	}
 	return "large writes go to the disk once: images share blocks with the journal"

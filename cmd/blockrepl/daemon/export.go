@@ -244,10 +244,10 @@ func (e *exports) place(ctx context.Context, t *target) error {
 	}
 	if t.here = v != nil && v.Exported() && !v.IsStale(); t.here {
 		usable := v.Serves() && (t.Export.Stale || !v.Stranded() && e.ready(ctx, v))
-		view, err := v.ViewSoon(ctx)
-		t.layout, t.holder = layoutOf(&view), view.Holder
+		status, err := v.StatusSoon(ctx)
+		t.layout, t.holder = layoutOf(&status), status.Holder
 		t.layout.ID = cmp.Or(v.UUID(), t.ID)
-		if usable && (t.Export.Stale || err == nil && view.Resync == nil) {
+		if usable && (t.Export.Stale || err == nil && status.Resync == nil) {
 			return nil
 		}
 	}

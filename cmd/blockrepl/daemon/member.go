@@ -123,12 +123,12 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 
 // currentLayout returns where the volume is according to this server.
 func currentLayout(ctx context.Context, v *server.Volume) (door.Layout, error) {
-	view, err := v.ViewSoon(ctx)
-	return layoutOf(&view), clientError(err)
+	status, err := v.StatusSoon(ctx)
+	return layoutOf(&status), clientError(err)
 }
 
-func layoutOf(view *replica.View) door.Layout {
-	state := &view.Config
+func layoutOf(status *replica.Status) door.Layout {
+	state := &status.Config
 	l := door.Layout{ID: state.UUID, Master: state.Master(), Shared: state.Shared}
 	for _, m := range state.Members {
 		if m.Role != roster.Witness {

@@ -164,7 +164,7 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	if next.Keep.Sectors() != config.Size(has.KeepBytes).Sectors() { // earlier versions did not round 100MB to sectors
 		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s keep=%s", key("keep"), next.Name, next.Keep))
 	}
-	if next.History != 0 && (has.History == nil || config.HistoryOf(has.History.WantedSeconds) != next.History) {
+	if next.History != 0 && (has.History == nil || config.PeriodOf(has.History.WantedSeconds) != next.History) {
 		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s history=%v", key("history"), next.Name, next.History))
 	}
 	if text := next.MembersWarning(self, l.file, has.Roster); text != "" {

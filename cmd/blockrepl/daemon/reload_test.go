@@ -88,12 +88,12 @@ func TestSignalsDuringAReloadCoalesce(t *testing.T) {
 		default:
 		}
 	}
-	begun, goOn := make(chan int), make(chan struct{})
+	begun, proceed := make(chan int), make(chan struct{})
 	n := 0
 	load := func() (*config.Config, error) {
 		n++
 		begun <- n
-		<-goOn
+		<-proceed
 		return nil, errors.New("nothing new")
 	}
 	r, err := newReloader(config.Default(), slog.New(slog.DiscardHandler), new(slog.LevelVar), load, func(string) {})
@@ -107,12 +107,12 @@ func TestSignalsDuringAReloadCoalesce(t *testing.T) {
 	for range 5 {
 		hup()
 	}
-	goOn <- struct{}{}
+	proceed <- struct{}{}
 	if got := <-begun; got != 2 {
 		t.Errorf("reload %d, want the second", got)
 	}
 	cancel()
-	goOn <- struct{}{}
+	proceed <- struct{}{}
 	<-r.done
 	if n != 2 || len(hups) != 0 {
 		t.Errorf("%d reloads and %d signals left, want 2 and none", n, len(hups))

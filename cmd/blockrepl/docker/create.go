@@ -55,7 +55,7 @@ func parseOptions(options map[string]string) (q client.CreateRequest, err error)
 		case "bandwidth":
 			q.BandwidthBytes, err = units.ParseBandwidth(value)
 		case "history":
-			var history config.History
+			var history config.Period
 			history, err = config.ParseHistory(value)
 			q.HistorySeconds = int64(time.Duration(history).Seconds())
 		default:
@@ -103,24 +103,24 @@ func (p *plugin) createMissing(ctx context.Context, name string, q client.Create
 // create formats a volume under a name that only this host uses, and then renames it. No host ever sees it half made.
 // The cluster refuses the name if another volume has it, even an unreachable one.
 func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest) error {
-	draft := "docker-" + p.state.id + "." + name
-	if err := p.discard(ctx, draft); err != nil { // left by a crash
+	scratch := "docker-" + p.state.id + "." + name
+	if err := p.discard(ctx, scratch); err != nil { // left by a crash
 		return err
 	}
 	limits := client.SetRequest{IOPS: new(q.IOPS), BandwidthBytes: new(q.BandwidthBytes)}
 	q.IOPS, q.BandwidthBytes = 0, 0 // formatting under low limits could outlast the request
-	made, err := p.Admin.Create(ctx, draft, q)
+	made, err := p.Admin.Create(ctx, scratch, q)
 	if err != nil {
 		return err
 	}
-	err = p.format(ctx, draft, q.SizeBytes)
+	err = p.format(ctx, scratch, q.SizeBytes)
 	if err == nil && *limits.IOPS+*limits.BandwidthBytes > 0 {
-		_, err = p.Admin.ByID(made.UUID).Set(ctx, draft, limits)
+		_, err = p.Admin.ByID(made.UUID).Set(ctx, scratch, limits)
 	}
 	if err == nil {
 		// The name is refused while another host is taking it, and that host may yet fail.
 		err = retryBriefly(ctx, func() (again bool, err error) {
-			if _, err = p.Admin.ByID(made.UUID).Rename(ctx, draft, client.RenameRequest{To: Prefix + name}); err == nil {
+			if _, err = p.Admin.ByID(made.UUID).Rename(ctx, scratch, client.RenameRequest{To: Prefix + name}); err == nil {
 				return false, nil
 			}
 			_, lookErr := lookUp(ctx, p.Admin, name)
@@ -136,21 +136,21 @@ func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest
 	if _, lookErr := lookUp(ctx, p.Admin, name); lookErr == nil {
 		err = nil // another host was faster, or only the reply was lost
 	}
-	return errors.Join(err, p.discard(ctx, draft))
+	return errors.Join(err, p.discard(ctx, scratch))
 }
 
-// discard removes a draft, if it exists.
-func (p *plugin) discard(ctx context.Context, draft string) error {
+// discard removes a scratch volume, if it exists.
+func (p *plugin) discard(ctx context.Context, scratch string) error {
 	list, err := p.Admin.Volumes(ctx)
-	// A renamed volume answers to its old name for a while, so only the list is proof of a draft.
-	if i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == draft }); err == nil && i >= 0 {
-		_, err = p.Admin.ByID(list.Volumes[i].UUID).Remove(ctx, draft, client.RemoveRequest{Force: true})
+	// A renamed volume answers to its old name for a while, so only the list is proof of a scratch volume.
+	if i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == scratch }); err == nil && i >= 0 {
+		_, err = p.Admin.ByID(list.Volumes[i].UUID).Remove(ctx, scratch, client.RemoveRequest{Force: true})
 	}
 	return err
 }
 
 // format makes the file system in a sparse file in memory, and copies its data to the new, empty volume.
-func (p *plugin) format(ctx context.Context, draft string, sizeBytes int64) error {
+func (p *plugin) format(ctx context.Context, scratch string, sizeBytes int64) error {
 	fd, err := unix.MemfdCreate("ext4", unix.MFD_CLOEXEC)
 	if err != nil {
 		return fmt.Errorf("make a file in memory: %w", err)
@@ -163,7 +163,7 @@ func (p *plugin) format(ctx context.Context, draft string, sizeBytes int64) erro
 	if err := makeExt4(ctx, image); err != nil {
 		return err
 	}
-	disk, err := (&client.Opener{Client: p.host}).Open(ctx, draft, p.NBD)
+	disk, err := (&client.Opener{Client: p.host}).Open(ctx, scratch, p.NBD)
 	if err != nil {
 		return err
 	}

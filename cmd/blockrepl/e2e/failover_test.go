@@ -133,7 +133,7 @@ func (f *failover) leader() *server {
 	return s
 }
 
-// awaitSteps waits until the program has gone on for a while.
+// awaitSteps waits until the program has continued for a while.
 func (f *failover) awaitSteps() {
 	f.t.Helper()
 	from := f.look(false).Steps

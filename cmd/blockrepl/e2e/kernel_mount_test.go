@@ -85,7 +85,7 @@ func (m *machine) loads(mark bool) map[string]fsLoadState {
 	return states
 }
 
-// awaitSteps waits until all loads have gone on for a while.
+// awaitSteps waits until all loads have continued for a while.
 func (m *machine) awaitSteps() {
 	m.t.Helper()
 	from := m.loads(false)

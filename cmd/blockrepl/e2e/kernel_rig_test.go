@@ -83,7 +83,7 @@ func (r *rig) create(volume, size string) {
 	wantExit(r.t, r.c.servers[0].command("volume", "create", volume, size, "--servers", "a,b,c", "--on-degraded", "majority"), 0)
 }
 
-// upset befalls the server that leads vol0 and has its client, until all loads have gone on.
+// upset befalls the server that leads vol0 and has its client, until all loads have continued.
 func (r *rig) upset(u upset) {
 	r.t.Helper()
 	s := r.c.withClient(volumeName)

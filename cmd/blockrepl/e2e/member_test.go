@@ -41,7 +41,7 @@ func TestTwoCopiesAndAWitnessFailOver(t *testing.T) {
 		t.Error("the witness has an image")
 	}
 	mustDial(t, w, "readonly").close() // as a door
-	c.goesOnWithoutEach(w,
+	c.continuesWithoutEach(w,
 		upset{"is killed", (*server).kill, (*server).start},
 		upset{"hangs", func(s *server) { s.signal(syscall.SIGSTOP) }, func(s *server) { s.signal(syscall.SIGCONT) }})
 }
@@ -52,7 +52,7 @@ func TestTwoCopiesAndAWitnessSurviveOneIsolation(t *testing.T) {
 	n := newNetwork(t, "a", "b", "w")
 	c := startCluster(t, setup{servers: []string{"a", "b"}, witness: "w", size: "16MiB", onDegraded: "majority", peerTimeout: 500 * time.Millisecond,
 		host: n.host, prefix: n.prefix, top: func(*server) string { return "insecure = true\n" }})
-	c.goesOnWithoutEach(c.server("w"), upset{"is isolated", func(s *server) { n.unplug(s.id) }, func(s *server) { n.plug(s.id) }})
+	c.continuesWithoutEach(c.server("w"), upset{"is isolated", func(s *server) { n.unplug(s.id) }, func(s *server) { n.plug(s.id) }})
 }
 
 // upset is a fault of a server and its repair.
@@ -61,9 +61,9 @@ type upset struct {
 	begin, over func(*server)
 }
 
-// goesOnWithoutEach upsets the witness, the master and both copies in turn, while a client writes
+// continuesWithoutEach upsets the witness, the master and both copies in turn, while a client writes
 // and verifies what it reads.
-func (c *cluster) goesOnWithoutEach(w *server, upsets ...upset) {
+func (c *cluster) continuesWithoutEach(w *server, upsets ...upset) {
 	c.t.Helper()
 	rng := newRand(c.t)
 	copies := c.others(w)

@@ -164,7 +164,7 @@ func (s *server) cloned() float64 {
 // Master and slave clone large writes on one file system, and both die at once. Each round grows the volume
 // and takes a bookmark, then writes and trims until the next crash, which mostly falls between a clone and its
 // checkpoint.
-func TestClonedWritesOutliveKillsAndPowerCuts(t *testing.T) {
+func TestReflinkedWritesOutliveKillsAndPowerCuts(t *testing.T) {
 	kinds, rounds := []string{"xfs"}, 2
 	if os.Getenv("BLOCKREPL_CAMPAIGN") != "" {
 		kinds, rounds = []string{"xfs", "btrfs"}, 12

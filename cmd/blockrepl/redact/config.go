@@ -36,7 +36,7 @@ func (r *Redactor) Config(text string) (string, error) {
 			return v
 		case path == "hook.command", strings.HasSuffix(path, ".key"), !known(path):
 			r.learnWords(value)
-			return Mark
+			return Placeholder
 		}
 		return v
 	})
@@ -77,7 +77,7 @@ func (r *Redactor) learnArchive(address string) string {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "s3" && u.Scheme != "file" {
 		r.learnWords(address)
-		return Mark
+		return Placeholder
 	}
 	password, _ := u.User.Password()
 	r.learn(u.User.Username(), password, u.Host, strings.Trim(u.Path, "/"))
@@ -94,7 +94,7 @@ func (r *Redactor) learnArchive(address string) string {
 			}
 		}
 	}
-	return u.Scheme + "://" + Mark
+	return u.Scheme + "://" + Placeholder
 }
 
 // learnFile learns the lines of a key file, and the values of a file with credentials.

@@ -15,8 +15,8 @@ import (
 	"strings"
 )
 
-// Mark replaces a secret.
-const Mark = "(withheld)"
+// Placeholder replaces a secret.
+const Placeholder = "(withheld)"
 
 // secretMin is the length of the shortest text that is searched for. Shorter ones occur by chance.
 const secretMin = 6
@@ -73,13 +73,13 @@ func (r *Redactor) Text(text string) string {
 	if r.replacer == nil {
 		var pairs []string
 		for _, s := range slices.SortedFunc(maps.Keys(r.secrets), func(a, b string) int { return len(b) - len(a) }) {
-			pairs = append(pairs, s, Mark) // the longest match wins
+			pairs = append(pairs, s, Placeholder) // the longest match wins
 		}
 		r.replacer = strings.NewReplacer(pairs...)
 	}
 	text = r.replacer.Replace(text)
 	for _, form := range forms {
-		text = form.ReplaceAllString(text, "${1}"+Mark)
+		text = form.ReplaceAllString(text, "${1}"+Placeholder)
 	}
 	return text
 }

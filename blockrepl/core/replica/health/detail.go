@@ -117,7 +117,7 @@ const (
 
 // Why a server is distrusted.
 const (
-	WhyMarks          Why = "marks"
+	WhyHighWater      Why = "marks"
 	WhyDirReplaced    Why = "dir-replaced"    // its incarnations, number
 	WhyOldCopy        Why = "old-copy"        // epochs
 	WhyLostRecords    Why = "lost-records"    // numbers

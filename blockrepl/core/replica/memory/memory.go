@@ -68,7 +68,7 @@ func (l *List) ToStore() []wire.Memory {
 func Amnesia(known *wire.Memory, in roster.Server, g *wire.Greeting) health.Reason {
 	switch {
 	case g.Distrusted:
-		return health.Fact(health.WhyMarks)
+		return health.Fact(health.WhyHighWater)
 	case known.Server.IsZero():
 		return health.Reason{}
 	case known.Incarnation != g.Incarnation && !in.ID.IsZero() && in.Incarnation == g.Incarnation:

@@ -16,9 +16,9 @@ const (
 	spanParts = 12
 	// recentParts is how many parts, including the current one, decide whether a server has become slow.
 	recentParts = 2
-	// marksMax bounds the marks for uncommitted records. Beyond it the last mark absorbs new records, which
+	// stampsMax bounds the stamps for uncommitted records. Beyond it the last stamp absorbs new records, which
 	// slightly overstates their latency.
-	marksMax = 1024
+	stampsMax = 1024
 	// A server is slow once its mean latency has been at least slowLeast, and slowTimes that of the next
 	// slowest server, for all of slowFor. That rules out warm-up and single stalls. It stays slow until the
 	// minute's mean falls below half of either threshold. A mean needs slowWrites samples.
@@ -44,7 +44,7 @@ type Slow struct {
 // Meter measures write latency per server. The zero value is ready to use.
 type Meter struct {
 	stamps  []stamp    // for uncommitted records, ascending
-	last    record.Seq // the last number covered by a mark
+	last    record.Seq // the last number covered by a stamp
 	servers []*serverWaits
 	looked  time.Duration
 	suspect record.ServerID // holds writes up; zero: none does
@@ -52,7 +52,7 @@ type Meter struct {
 	Slow    Slow            // the last result of Look
 }
 
-// stamp timestamps the records after the previous mark.
+// stamp timestamps the records after the previous stamp.
 type stamp struct {
 	seq record.Seq
 	n   uint64        // how many
@@ -72,7 +72,7 @@ type waitsPart struct {
 	buckets [waitBuckets]uint64
 }
 
-// Numbered timestamps the records through last and drops the marks of committed ones.
+// Numbered timestamps the records through last and drops the stamps of committed ones.
 func (k *Meter) Numbered(last, commit record.Seq, now time.Duration) {
 	if last <= k.last && len(k.stamps) == 0 {
 		return
@@ -88,7 +88,7 @@ func (k *Meter) Numbered(last, commit record.Seq, now time.Duration) {
 		n = 1 // the epoch's first record
 	}
 	k.last = last
-	if len(k.stamps) >= marksMax {
+	if len(k.stamps) >= stampsMax {
 		end := &k.stamps[len(k.stamps)-1]
 		end.seq, end.n = last, end.n+n
 		return

@@ -49,19 +49,19 @@ func TestUncommittedTimestampsAreBounded(t *testing.T) {
 	b := record.MustServerID("b")
 	now := time.Hour
 	k.Numbered(1, 0, now)
-	for seq := record.Seq(2); seq <= 3*marksMax; seq++ {
+	for seq := record.Seq(2); seq <= 3*stampsMax; seq++ {
 		k.Numbered(seq, 0, now)
 	}
-	if len(k.stamps) > marksMax {
-		t.Fatalf("%d marks are kept, want at most %d", len(k.stamps), marksMax)
+	if len(k.stamps) > stampsMax {
+		t.Fatalf("%d stamps are kept, want at most %d", len(k.stamps), stampsMax)
 	}
-	k.Acknowledged(b, 0, 3*marksMax, now+time.Second)
-	if got := k.Of(b, now+time.Second); got.Writes != 3*marksMax || got.Mean != time.Second {
-		t.Errorf("measured %+v, want %d writes of a second", got, 3*marksMax)
+	k.Acknowledged(b, 0, 3*stampsMax, now+time.Second)
+	if got := k.Of(b, now+time.Second); got.Writes != 3*stampsMax || got.Mean != time.Second {
+		t.Errorf("measured %+v, want %d writes of a second", got, 3*stampsMax)
 	}
-	k.Numbered(3*marksMax, 3*marksMax, now)
+	k.Numbered(3*stampsMax, 3*stampsMax, now)
 	if len(k.stamps) != 0 {
-		t.Errorf("%d marks are left when all is committed", len(k.stamps))
+		t.Errorf("%d stamps are left when all is committed", len(k.stamps))
 	}
 }
 

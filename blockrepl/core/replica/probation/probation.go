@@ -30,8 +30,8 @@ type Account struct {
 
 	since time.Duration // start of the probation
 	first record.Seq    // the master's last number at that time, which it must reach
-	mark  record.Seq    // the record being timed; 0: it lacks none
-	given time.Duration // when mark was the last number
+	timed record.Seq    // the record being timed; 0: it lacks none
+	given time.Duration // when timed was the last number
 	late  time.Duration // total lateness during this probation
 
 	term  time.Duration // length of its next probation; 0: the minimum
@@ -116,18 +116,18 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 	if a.At == Behind {
 		a.begin(s)
 	}
-	if a.mark != 0 && s.Durable >= a.mark {
+	if a.timed != 0 && s.Durable >= a.timed {
 		a.Lags(s.Now-a.given, s.Timeout)
-		a.mark = 0
+		a.timed = 0
 	}
-	if a.mark == 0 && s.Durable < s.Last {
-		a.mark, a.given = s.Last, s.Now
+	if a.timed == 0 && s.Durable < s.Last {
+		a.timed, a.given = s.Last, s.Now
 	}
 	most := s.Timeout / Parts
 	if !a.KeptOut && (s.Live > nearFor*s.Timeout || a.At == Awaited && a.term == 0) {
 		most = s.Timeout - most // a write waits for it no longer than for one in sync
 	}
-	if a.mark != 0 && s.Now-a.given > most || a.KeptOut && a.late > a.term/lateShare {
+	if a.timed != 0 && s.Now-a.given > most || a.KeptOut && a.late > a.term/lateShare {
 		if failed = a.At == Awaited; failed {
 			a.taken = s.Now
 			a.Left(s.Now, s.Timeout)
@@ -139,7 +139,7 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 
 // begin starts or restarts the probation.
 func (a *Account) begin(s *Seen) {
-	a.At, a.since, a.first, a.mark, a.late = OnProbation, s.Now, s.Last, 0, 0
+	a.At, a.since, a.first, a.timed, a.late = OnProbation, s.Now, s.Last, 0, 0
 }
 
 // Lags adds the delay of an acknowledgement or heartbeat reply to the server's lateness.

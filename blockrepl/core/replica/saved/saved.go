@@ -28,7 +28,7 @@ type Start struct {
 	// Sums are the header sums of the last records, the newest last: Sums[len-1]
 	// is Last.Sum. At least those above Hard.Checkpoint, as far as kept.
 	Sums []uint64
-	// DistrustReason is the evidence from this server's marks file that its journal once held more, or "".
+	// DistrustReason is the evidence from this server's high-water file that its journal once held more, or "".
 	DistrustReason string
 	// ImageMismatch explains why the image does not belong to the journal, or is "". It is not persisted and the
 	// samples stay unchanged, so the next start accepts the correct image if it is back.

@@ -136,7 +136,7 @@ func BookmarkOf(r *record.Record) *Bookmark {
 // Record encodes the mark as an unsealed record.
 func (m MarkPayload) Record() *record.Record { return record.NewState(record.KindMark, encode(m)) }
 
-// ReadMark is the inverse of Mark.Record.
+// ReadMark is the inverse of MarkPayload.Record.
 func ReadMark(r *record.Record) (MarkPayload, error) {
 	var m MarkPayload
 	b, err := r.Payload(nil)

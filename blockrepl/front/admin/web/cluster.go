@@ -19,7 +19,7 @@ type listing struct {
 }
 
 // newListing describes servers and the volumes that the query selects.
-func newListing(r *http.Request, now *view, servers []client.ServerStatus) (l listing, err error) {
+func newListing(r *http.Request, now *sample, servers []client.ServerStatus) (l listing, err error) {
 	if l.Table, err = newTable(now, r.URL.Query()); err != nil {
 		return l, err
 	}
@@ -50,7 +50,7 @@ type clusterPage struct {
 	Folded               int
 }
 
-func showCluster(r *http.Request, now *view) *frame {
+func showCluster(r *http.Request, now *sample) *frame {
 	s := &now.status
 	l, err := newListing(r, now, s.Servers)
 	if err != nil {
@@ -115,11 +115,11 @@ type quarantine struct {
 	client.ServerQuarantine
 }
 
-func noServer(r *http.Request, now *view, id string) *frame {
+func noServer(r *http.Request, now *sample, id string) *frame {
 	return failure(r, now, http.StatusNotFound, fmt.Sprintf("The cluster has no server %q.", id))
 }
 
-func (p *pages) showServer(r *http.Request, now *view, id string) *frame {
+func (p *pages) showServer(r *http.Request, now *sample, id string) *frame {
 	s := now.servers[id]
 	if s == nil {
 		return noServer(r, now, id)

@@ -79,7 +79,7 @@ func (d *details) get(ctx context.Context, key string, since time.Time, fetch fu
 }
 
 // removed lists the removed volumes and copies of one server, or of all if server is "".
-func (p *pages) removed(ctx context.Context, now *view, server string) detail {
+func (p *pages) removed(ctx context.Context, now *sample, server string) detail {
 	path, since := "/v1/volumes?here", now.at
 	if server == "" {
 		path, since = "/v1/volumes", now.at.Add(-removedEvery)
@@ -94,7 +94,7 @@ func (p *pages) removed(ctx context.Context, now *view, server string) detail {
 }
 
 // volumeDetail asks the members of v, so this server needs no copy.
-func (p *pages) volumeDetail(ctx context.Context, now *view, v *client.ClusterVolume) detail {
+func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.ClusterVolume) detail {
 	return p.details.get(ctx, "volume "+v.Name, now.at, func(ctx context.Context, d, last *detail) {
 		type reply struct {
 			status client.Status

@@ -111,7 +111,7 @@ type form struct {
 }
 
 // newForm returns an error page if the action or its subject does not exist.
-func newForm(r *http.Request, now *view, values url.Values) (*form, *frame) {
+func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
 	a := actions[values.Get("do")]
 	if a == nil {
 		return nil, failure(r, now, http.StatusNotFound, fmt.Sprintf("There is no command %q.", values.Get("do")))
@@ -139,7 +139,7 @@ func newForm(r *http.Request, now *view, values url.Values) (*form, *frame) {
 func link(kind, name string) string { return "?" + kind + "=" + url.QueryEscape(name) }
 
 // showForm returns a form, with the error of its dry run if there was one.
-func showForm(r *http.Request, now *view, values url.Values, refusal error) *frame {
+func showForm(r *http.Request, now *sample, values url.Values, refusal error) *frame {
 	f, missing := newForm(r, now, values)
 	if missing != nil {
 		return missing

@@ -75,7 +75,7 @@ func (s *jobs) find(id string) (*job, job) {
 }
 
 // start marks j as running, or returns the reason not to. Both results are zero for a repeated confirmation.
-func (s *jobs) start(j *job, now *view, typed string) (started bool, refusal string) {
+func (s *jobs) start(j *job, now *sample, typed string) (started bool, refusal string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	replaced := func(v *client.ClusterVolume) bool {
@@ -132,7 +132,7 @@ func failureText(err error) string {
 }
 
 // preview runs the dry run of a form. It returns the new job's id, or an error page.
-func (p *pages) preview(r *http.Request, now *view) (string, *frame) {
+func (p *pages) preview(r *http.Request, now *sample) (string, *frame) {
 	f, missing := newForm(r, now, r.PostForm)
 	if missing != nil {
 		return "", missing
@@ -150,7 +150,7 @@ func (p *pages) preview(r *http.Request, now *view) (string, *frame) {
 }
 
 // confirm starts a job. It returns the job's id, or an error page.
-func (p *pages) confirm(r *http.Request, now *view) (string, *frame) {
+func (p *pages) confirm(r *http.Request, now *sample) (string, *frame) {
 	j, _ := p.jobs.find(r.URL.Query().Get("job"))
 	if j == nil {
 		return "", p.showJob(r, now, "")
@@ -170,7 +170,7 @@ func (p *pages) confirm(r *http.Request, now *view) (string, *frame) {
 }
 
 // showJob returns a job's preview, progress or result. refusal explains a rejected confirmation.
-func (p *pages) showJob(r *http.Request, now *view, refusal string) *frame {
+func (p *pages) showJob(r *http.Request, now *sample, refusal string) *frame {
 	found, j := p.jobs.find(r.URL.Query().Get("job"))
 	if found == nil {
 		return failure(r, now, http.StatusNotFound, "This command is too old, or the server has restarted. If you had confirmed it, check the volume and its events.")

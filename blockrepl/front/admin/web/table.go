@@ -24,11 +24,11 @@ const (
 type row struct {
 	*client.ClusterVolume
 	Rate *client.Rate // nil: not known yet
-	now  *view
+	now  *sample
 	rank int // the worst volume has 0
 }
 
-func newRow(now *view, v *client.ClusterVolume) *row {
+func newRow(now *sample, v *client.ClusterVolume) *row {
 	r := &row{ClusterVolume: v, now: now}
 	if rate, ok := now.rates[v.Name]; ok {
 		r.Rate = &rate
@@ -110,7 +110,7 @@ type table struct {
 }
 
 // newTable applies the parameters on (or server), state, name, sort and page.
-func newTable(now *view, q url.Values) (*table, error) {
+func newTable(now *sample, q url.Values) (*table, error) {
 	filter := client.Filter{Server: cmp.Or(q.Get("server"), q.Get("on")), State: q.Get("state"), Name: strings.TrimSpace(q.Get("name"))}
 	if err := filter.Check(); err != nil {
 		return nil, err

@@ -44,11 +44,11 @@ type attached struct {
 	Rate   *client.Rate
 }
 
-func noVolume(r *http.Request, now *view, name string) *frame {
+func noVolume(r *http.Request, now *sample, name string) *frame {
 	return failure(r, now, http.StatusNotFound, fmt.Sprintf("No server that answers has a volume %q.", name))
 }
 
-func (p *pages) showVolume(r *http.Request, now *view, name string) *frame {
+func (p *pages) showVolume(r *http.Request, now *sample, name string) *frame {
 	v := now.status.ClusterVolume(name)
 	if v == nil {
 		return noVolume(r, now, name)
@@ -100,9 +100,9 @@ func (p *volumePage) addMember(b badge, d *detail) {
 
 // timeline places a volume's bookmarks and history between the oldest of them and now.
 type timeline struct {
-	From, To time.Time
-	Exact    time.Time // some server has every moment since then; may be zero
-	Marks    []client.Bookmark
+	From, To  time.Time
+	Exact     time.Time // some server has every moment since then; may be zero
+	Bookmarks []client.Bookmark
 }
 
 // newTimeline returns nil if there is no past to show.
@@ -110,7 +110,7 @@ func newTimeline(list *client.BookmarkList, now time.Time) *timeline {
 	if len(list.Bookmarks) == 0 {
 		return nil
 	}
-	t := &timeline{From: list.Bookmarks[0].Time, To: now, Marks: list.Bookmarks}
+	t := &timeline{From: list.Bookmarks[0].Time, To: now, Bookmarks: list.Bookmarks}
 	for _, h := range list.History {
 		if !h.ExactSince.IsZero() && (t.Exact.IsZero() || h.ExactSince.Before(t.Exact)) {
 			t.Exact = h.ExactSince

@@ -28,13 +28,13 @@ type watch struct {
 	events   *client.EventReader
 	outdated atomic.Bool   // a command has changed the cluster since the last poll began
 	turn     chan struct{} // a cancellable lock; its token guards the fields below
-	now      view
+	now      sample
 	recent   []client.StateChange // the newest last
 	shown    []client.StateChange // the events on the page
 }
 
-// view is the cluster at one moment. It is shared, and never changed.
-type view struct {
+// sample is the cluster at one moment. It is shared, and never changed.
+type sample struct {
 	at            time.Time
 	status        client.ClusterStatus
 	rates         map[string]client.Rate
@@ -61,22 +61,22 @@ func newWatch(s Source) *watch {
 	return w
 }
 
-// look returns a view newer than last, waiting until one is due.
-func (w *watch) look(ctx context.Context, last time.Time) (view, error) {
+// look returns a sample newer than last, waiting until one is due.
+func (w *watch) look(ctx context.Context, last time.Time) (sample, error) {
 	if d := time.Until(last.Add(pollEvery)); d > 0 {
 		t := time.NewTimer(d)
 		defer t.Stop()
 		select {
 		case <-t.C:
 		case <-ctx.Done():
-			return view{}, ctx.Err()
+			return sample{}, ctx.Err()
 		}
 	}
 	select {
 	case <-w.turn:
 		defer func() { w.turn <- struct{}{} }()
 	case <-ctx.Done():
-		return view{}, ctx.Err()
+		return sample{}, ctx.Err()
 	}
 	if time.Since(w.now.at) < pollEvery && w.now.at.After(last) && !w.outdated.Load() {
 		return w.now, nil
@@ -85,7 +85,7 @@ func (w *watch) look(ctx context.Context, last time.Time) (view, error) {
 	return w.now, ctx.Err()
 }
 
-// poll takes a new view of the cluster.
+// poll takes a new sample of the cluster.
 func (w *watch) poll(ctx context.Context) {
 	outdated := w.outdated.Swap(false)
 	status := w.source.Survey(ctx, "")
@@ -110,14 +110,14 @@ func (w *watch) poll(ctx context.Context) {
 		points = append(slices.Clone(points), measure(at, &status, rates))
 	}
 	points = points[max(0, len(points)-pointsMax):]
-	w.now = view{at: at, status: status, rates: rates, servers: map[string]*client.ServerStatus{}, recent: w.recent, shown: w.shown, points: points}
+	w.now = sample{at: at, status: status, rates: rates, servers: map[string]*client.ServerStatus{}, recent: w.recent, shown: w.shown, points: points}
 	for i := range status.Servers {
 		w.now.servers[status.Servers[i].Server] = &status.Servers[i]
 	}
 }
 
 // away reports whether a server of the cluster is not known to run.
-func (v *view) away(server string) bool {
+func (v *sample) away(server string) bool {
 	s := v.servers[server]
 	return s != nil && !s.Runs()
 }
@@ -130,7 +130,7 @@ func newest(list []client.StateChange) []client.StateChange {
 }
 
 // since returns the points after at.
-func (v *view) since(at time.Time) []point {
+func (v *sample) since(at time.Time) []point {
 	i := slices.IndexFunc(v.points, func(p point) bool { return p.At > at.Unix() })
 	if i < 0 {
 		return []point{}

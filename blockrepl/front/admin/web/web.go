@@ -115,13 +115,13 @@ type frame struct {
 	status          int
 }
 
-func newFrame(r *http.Request, now *view, name, title string, page any) *frame {
+func newFrame(r *http.Request, now *sample, name, title string, page any) *frame {
 	return &frame{Title: title, Cluster: now.status.Cluster, Server: now.status.Server, Operator: authorized(r),
 		Template: name, Page: page, status: http.StatusOK}
 }
 
 // failure returns an error page.
-func failure(r *http.Request, now *view, status int, text string) *frame {
+func failure(r *http.Request, now *sample, status int, text string) *frame {
 	f := newFrame(r, now, "failure", http.StatusText(status), text)
 	f.status = status
 	return f
@@ -153,7 +153,7 @@ func (p *pages) page(w http.ResponseWriter, r *http.Request) {
 }
 
 // show returns the page that the query selects. It never changes anything.
-func (p *pages) show(r *http.Request, now *view) (f *frame) {
+func (p *pages) show(r *http.Request, now *sample) (f *frame) {
 	switch q := r.URL.Query(); {
 	case (q.Has("do") || q.Has("job")) && !authorized(r):
 		return failure(r, now, http.StatusForbidden, readOnly)

@@ -130,7 +130,7 @@ func TestWatchersShareOneSurvey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := unhealthy()
 		w := newWatch(f)
-		var views [3][]view
+		var views [3][]sample
 		for i := range views {
 			go func() {
 				for last := (time.Time{}); len(views[i]) < 3; {
@@ -338,7 +338,7 @@ func TestDetailsAreSharedAndBounded(t *testing.T) {
 }
 
 func TestAsynchronousCopyIsHealthyUnlessItsServerIsAway(t *testing.T) {
-	now := &view{servers: map[string]*client.ServerStatus{"e": {}}}
+	now := &sample{servers: map[string]*client.ServerStatus{"e": {}}}
 	r := newRow(now, &client.ClusterVolume{Master: "a", Lags: []client.ServerLag{{Server: "d", Seconds: 6.2}}, Roster: []client.MemberStatus{
 		{Server: "e", Role: client.RoleAsync}, {Server: "d", Role: client.RoleAsync}, {Server: "c", Role: client.RoleAsync}, {Server: "b", Role: client.RoleCopy}}})
 	want := []badge{{"b", "out", "out of sync"}, {"c", "async", "asynchronous"}, {"d", "async", "7 s behind"}, {"e", "out", "no answer"}}

@@ -24,7 +24,7 @@ import (
 // Comes from: the committers, after each durable batch. Does: records how far each volume's journal has
 // reached, in a file outside the journal. Goes to: saved.Start.Forgot at the next start (see Forgotten).
 //
-// The marks detect a journal that was restored from an old copy or silently lost its end (a flipped bit near
+// The high-water marks detect a journal that was restored from an old copy or silently lost its end (a flipped bit near
 // the end of a live log looks like a torn tail). That works even for a volume with no peer to remember it.
 //
 // The file DATA/marks has two slots of 64 KiB; the one with the older generation
@@ -43,15 +43,15 @@ import (
 //	..  u64  XXH3-64 of all before it
 
 const (
-	marksMagic = 'B' | 'R'<<8 | 'M'<<16 | 1<<24
-	markSlot   = 64 << 10
-	markHead   = 16
-	markSize   = 64
-	// marksEvery is the minimum interval between writes of the file.
-	marksEvery = 200 * time.Millisecond
+	highWaterMagic = 'B' | 'R'<<8 | 'M'<<16 | 1<<24
+	highWaterSlot  = 64 << 10
+	highWaterHead  = 16
+	highWaterSize  = 64
+	// highWaterEvery is the minimum interval between writes of the file.
+	highWaterEvery = 200 * time.Millisecond
 )
 
-// VolumesMax bounds the volumes of one server: the marks file has space for them. More are
+// VolumesMax bounds the volumes of one server: the high-water file has space for them. More are
 // refused at the start.
 const VolumesMax = 1000
 
@@ -62,8 +62,8 @@ type HighWaterMark struct {
 	Promised  record.Epoch
 }
 
-// Marks owns the file. Only Run writes it after open.
-type Marks struct {
+// HighWaterFile owns the file DATA/marks. Only Run writes it after open.
+type HighWaterFile struct {
 	file File
 	log  *slog.Logger
 
@@ -78,10 +78,10 @@ type Marks struct {
 	wake  chan struct{} // capacity 1
 }
 
-// openMarks reads the marks or makes the file.
-func openMarks(o *Options) (*Marks, error) {
+// openHighWater reads the high-water marks or makes the file.
+func openHighWater(o *Options) (*HighWaterFile, error) {
 	path := filepath.Join(o.Dir, "marks")
-	m := &Marks{log: o.Logger, byVol: map[record.VolumeID]HighWaterMark{}, used: map[record.VolumeID]uint64{}, wake: make(chan struct{}, 1)}
+	m := &HighWaterFile{log: o.Logger, byVol: map[record.VolumeID]HighWaterMark{}, used: map[record.VolumeID]uint64{}, wake: make(chan struct{}, 1)}
 	f, err := o.Files.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, m.create(o, path)
@@ -96,8 +96,8 @@ func openMarks(o *Options) (*Marks, error) {
 		return nil, fmt.Errorf("open marks: %w", err)
 	}
 	valid := 0
-	for at := 0; at < 2*markSlot && at < len(b); at += markSlot {
-		gen, byVol, ok := decodeMarks(b[at:min(len(b), at+markSlot)])
+	for at := 0; at < 2*highWaterSlot && at < len(b); at += highWaterSlot {
+		gen, byVol, ok := decodeHighWater(b[at:min(len(b), at+highWaterSlot)])
 		if ok && gen >= m.gen {
 			m.gen, m.byVol = gen, byVol
 		}
@@ -106,14 +106,14 @@ func openMarks(o *Options) (*Marks, error) {
 		}
 	}
 	if valid == 0 {
-		// Missing marks are no reason to reject the journal, since the peers remember too. But a single crash
+		// Missing high-water marks are no reason to reject the journal, since the peers remember too. But a single crash
 		// cannot damage both slots, so warn.
 		o.Logger.Warn("marks file is damaged; what this server once held is known to its peers only", "file", path)
 	}
 	return m, nil
 }
 
-func (m *Marks) create(o *Options, path string) error {
+func (m *HighWaterFile) create(o *Options, path string) error {
 	f, err := o.Files.Create(path)
 	if err != nil {
 		return fmt.Errorf("create marks: %w", err)
@@ -130,15 +130,15 @@ func (m *Marks) create(o *Options, path string) error {
 	return nil
 }
 
-// Get returns a volume's mark, or the zero Mark.
-func (m *Marks) Get(v record.VolumeID) HighWaterMark {
+// Get returns a volume's high-water mark, or the zero value.
+func (m *HighWaterFile) Get(v record.VolumeID) HighWaterMark {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.useLocked(v)
 	return m.byVol[v]
 }
 
-func (m *Marks) useLocked(v record.VolumeID) {
+func (m *HighWaterFile) useLocked(v record.VolumeID) {
 	m.uses++
 	m.used[v] = m.uses
 }
@@ -146,7 +146,7 @@ func (m *Marks) useLocked(v record.VolumeID) {
 // Set records the journal's durable position, without I/O. Within an epoch the mark moves back only with
 // lower, which the server passes if it knows that it lost data or is being resynced. Otherwise a truncated
 // journal would erase the evidence with its first fsync.
-func (m *Marks) Set(v record.VolumeID, k HighWaterMark, lower bool) {
+func (m *HighWaterFile) Set(v record.VolumeID, k HighWaterMark, lower bool) {
 	m.mu.Lock()
 	m.useLocked(v)
 	old := m.byVol[v]
@@ -164,8 +164,8 @@ func (m *Marks) Set(v record.VolumeID, k HighWaterMark, lower bool) {
 	}
 }
 
-// Drop forgets a mark.
-func (m *Marks) Drop(v record.VolumeID) {
+// Drop forgets a high-water mark.
+func (m *HighWaterFile) Drop(v record.VolumeID) {
 	m.mu.Lock()
 	_, had := m.byVol[v]
 	delete(m.byVol, v)
@@ -177,16 +177,16 @@ func (m *Marks) Drop(v record.VolumeID) {
 	}
 }
 
-func (m *Marks) notify() {
+func (m *HighWaterFile) notify() {
 	select {
 	case m.wake <- struct{}{}:
 	default:
 	}
 }
 
-// Run writes the file when something changed, at most every marksEvery, and once
+// Run writes the file when something changed, at most every highWaterEvery, and once
 // more when ctx ends.
-func (m *Marks) Run(ctx context.Context) {
+func (m *HighWaterFile) Run(ctx context.Context) {
 	failing := false
 	note := func(err error) {
 		if err != nil && !failing {
@@ -194,7 +194,7 @@ func (m *Marks) Run(ctx context.Context) {
 		}
 		failing = err != nil
 		if failing {
-			m.notify() // retry after marksEvery
+			m.notify() // retry after highWaterEvery
 		}
 	}
 	timer := time.NewTimer(0)
@@ -207,7 +207,7 @@ func (m *Marks) Run(ctx context.Context) {
 		case <-m.wake:
 		}
 		note(m.write())
-		timer.Reset(marksEvery)
+		timer.Reset(highWaterEvery)
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
@@ -215,7 +215,7 @@ func (m *Marks) Run(ctx context.Context) {
 	}
 }
 
-func (m *Marks) write() error {
+func (m *HighWaterFile) write() error {
 	m.mu.Lock()
 	if !m.dirty && m.gen > 0 {
 		m.mu.Unlock()
@@ -225,14 +225,14 @@ func (m *Marks) write() error {
 	m.gen++
 	gen := m.gen
 	gone := m.evictLocked()
-	b := encodeMarks(gen, m.byVol)
+	b := encodeHighWater(gen, m.byVol)
 	m.mu.Unlock()
 	for _, v := range gone {
 		m.log.Warn("marks file is full; what this server once held of a volume is known to its peers only", "volume", v.String())
 	}
 
 	slot := gen % 2
-	_, err := m.file.WriteAt(b, int64(slot)*markSlot)
+	_, err := m.file.WriteAt(b, int64(slot)*highWaterSlot)
 	if err == nil {
 		err = m.file.Sync()
 	}
@@ -246,9 +246,9 @@ func (m *Marks) write() error {
 	return nil
 }
 
-// evictLocked evicts the least recently used marks that do not fit the file. They belong to volumes that
+// evictLocked evicts the least recently used high-water marks that do not fit the file. They belong to volumes that
 // the server no longer has.
-func (m *Marks) evictLocked() (gone []record.VolumeID) {
+func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 	if len(m.byVol) <= VolumesMax {
 		return nil
 	}
@@ -263,17 +263,17 @@ func (m *Marks) evictLocked() (gone []record.VolumeID) {
 	return gone
 }
 
-func (m *Marks) close() error { return m.file.Close() }
+func (m *HighWaterFile) close() error { return m.file.Close() }
 
-func encodeMarks(gen uint64, byVol map[record.VolumeID]HighWaterMark) []byte {
+func encodeHighWater(gen uint64, byVol map[record.VolumeID]HighWaterMark) []byte {
 	vols := make([]record.VolumeID, 0, len(byVol))
 	for v := range byVol {
 		vols = append(vols, v)
 	}
 	slices.SortFunc(vols, func(a, b record.VolumeID) int { return cmp.Compare(string(a[:]), string(b[:])) })
 	le := binary.LittleEndian
-	b := make([]byte, 0, markHead+len(vols)*markSize+8)
-	b = le.AppendUint32(b, marksMagic)
+	b := make([]byte, 0, highWaterHead+len(vols)*highWaterSize+8)
+	b = le.AppendUint32(b, highWaterMagic)
 	b = le.AppendUint32(b, uint32(len(vols)))
 	b = le.AppendUint64(b, gen)
 	for _, v := range vols {
@@ -289,20 +289,20 @@ func encodeMarks(gen uint64, byVol map[record.VolumeID]HighWaterMark) []byte {
 	return le.AppendUint64(b, xxh3.Hash(b))
 }
 
-// decodeMarks decodes one slot; anything wrong makes it invalid.
-func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]HighWaterMark, ok bool) {
+// decodeHighWater decodes one slot; anything wrong makes it invalid.
+func decodeHighWater(b []byte) (gen uint64, byVol map[record.VolumeID]HighWaterMark, ok bool) {
 	le := binary.LittleEndian
-	if len(b) < markHead+8 || le.Uint32(b) != marksMagic || le.Uint32(b[4:]) > VolumesMax {
+	if len(b) < highWaterHead+8 || le.Uint32(b) != highWaterMagic || le.Uint32(b[4:]) > VolumesMax {
 		return 0, nil, false
 	}
 	n := int(le.Uint32(b[4:]))
-	end := markHead + n*markSize
+	end := highWaterHead + n*highWaterSize
 	if len(b) < end+8 || le.Uint64(b[end:]) != xxh3.Hash(b[:end]) {
 		return 0, nil, false
 	}
 	byVol = make(map[record.VolumeID]HighWaterMark, n)
-	for at := markHead; at < end; at += markSize {
-		e := b[at : at+markSize]
+	for at := highWaterHead; at < end; at += highWaterSize {
+		e := b[at : at+highWaterSize]
 		k := HighWaterMark{Durable: record.Pos{Seq: record.Seq(le.Uint64(e[16:])), Sum: le.Uint64(e[24:])}}
 		for i, ep := range []*record.Epoch{&k.Following, &k.Promised} {
 			ep.Counter = le.Uint64(e[32+16*i:])
@@ -313,7 +313,7 @@ func decodeMarks(b []byte) (gen uint64, byVol map[record.VolumeID]HighWaterMark,
 	return le.Uint64(b[8:]), byVol, true
 }
 
-// forgot compares a mark with the journal and describes the loss, or returns "". sumAt returns a kept
+// forgot compares a high-water mark with the journal and describes the loss, or returns "". sumAt returns a kept
 // record's header sum.
 //
 // A journal is cut only in a batch that also moves it to a newer epoch. So it may be shorter than the mark if
@@ -338,9 +338,9 @@ func (k HighWaterMark) forgot(h *saved.Hard, last record.Pos, sumAt func(record.
 	return ""
 }
 
-// Forgotten describes the loss in a volume's journal since its mark was set, or returns "". It also
+// Forgotten describes the loss in a volume's journal since its high-water mark was set, or returns "". It also
 // protects the mark from eviction.
-func (m *Marks) Forgotten(l *journal.Log, s *saved.Start) string {
+func (m *HighWaterFile) Forgotten(l *journal.Log, s *saved.Start) string {
 	k := m.Get(s.Hard.State.UUID)
 	return k.forgot(&s.Hard, s.Last, func(seq record.Seq) (uint64, bool) {
 		if sum, ok := sumOf(s, seq); ok {

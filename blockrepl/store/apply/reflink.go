@@ -6,11 +6,11 @@ import (
 )
 
 // Comes from: the applier, for each write. Does: borrows its payload from the journal for the length of one
-// batch. Goes to: the image, which clones it instead of writing it a second time.
+// batch. Goes to: the image, which reflinks it instead of writing it a second time.
 
 // borrow returns where the journal has the payload of rec, or nil if the image must copy it.
 func (a *Applier) borrow(rec *record.Record) *image.Origin {
-	if !a.img.Clones() {
+	if !a.img.Reflinks() {
 		return nil
 	}
 	loan := a.log().Lend(rec)

@@ -59,7 +59,7 @@ func TestServerWithAnOlderJournalIsDistrusted(t *testing.T) {
 	})
 }
 
-// A server alone has no peers that remember; its own marks do.
+// A server alone has no peers that remember; its own high-water marks do.
 func TestSoleServerDetectsALostJournalEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
@@ -309,7 +309,7 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 	})
 }
 
-// Each volume had two marks, one under its name from before it existed, and the file
+// Each volume had two high-water marks, one under its name from before it existed, and the file
 // has one slot: with more than 500 volumes some were left out.
 func TestVolumeHasOneHighWaterMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -325,16 +325,16 @@ func TestVolumeHasOneHighWaterMark(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := d.Marks.Get(*uuid); got.Durable.Seq == 0 {
+			if got := d.HighWater.Get(*uuid); got.Durable.Seq == 0 {
 				t.Errorf("the volume has no mark: %+v", got)
 			}
-			if got := d.Marks.Get(named); got != (datadir.HighWaterMark{}) {
+			if got := d.HighWater.Get(named); got != (datadir.HighWaterMark{}) {
 				t.Errorf("its name has a mark, too: %+v", got)
 			}
-			d.Marks.Set(named, datadir.HighWaterMark{Durable: record.Pos{Seq: 1, Sum: 1}}, false) // as an older server did
+			d.HighWater.Set(named, datadir.HighWaterMark{Durable: record.Pos{Seq: 1, Sum: 1}}, false) // as an older server did
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
-			d.Marks.Run(ctx) // it writes once more
+			d.HighWater.Run(ctx) // it writes once more
 			if err := d.Close(); err != nil {
 				t.Fatal(err)
 			}

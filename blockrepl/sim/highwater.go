@@ -5,36 +5,36 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// highWaterMark models the marks file (rule M10), a second record of how far the journal was durable.
+// highWaterMark models the high-water file (rule M10), a second record of how far the journal was durable.
 type highWaterMark struct {
 	durable   record.Pos
 	following record.Epoch
 	promised  record.Epoch
 }
 
-// forgot compares the marks with the journal, as the shell does at a start.
+// forgot compares the high-water marks with the journal, as the shell does at a start.
 func (k *highWaterMark) forgot(saved *saved.Start, j *journal) string {
 	h := &saved.Hard
 	switch {
 	case *k == highWaterMark{}:
 		return ""
 	case h.Promised.Less(k.promised):
-		return "the journal promised less than the marks remember"
+		return "the journal promised less than the high-water file remembers"
 	case h.Following.Less(k.following):
-		return "the journal follows an older epoch than the marks remember"
+		return "the journal follows an older epoch than the high-water file remembers"
 	case k.following.Less(h.Following) || h.Resync != nil:
 		return ""
 	case saved.Last.Seq < k.durable.Seq:
-		return "the journal ends below what the marks remember"
+		return "the journal ends below what the high-water file remembers"
 	}
 	if rec := j.os.get(k.durable.Seq); rec != nil && j.spotAt(k.durable.Seq) == nil && rec.Sum != k.durable.Sum {
-		return "a record has another sum than the marks remember"
+		return "a record has another sum than the high-water file remembers"
 	}
 	return ""
 }
 
-// writeMarks makes the marks durable.
-func (n *node) writeMarks() {
-	n.markFile = n.mark
-	n.sync.marks = false
+// writeHighWater makes the high-water marks durable.
+func (n *node) writeHighWater() {
+	n.highWaterFile = n.highWater
+	n.sync.highWater = false
 }

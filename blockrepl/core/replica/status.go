@@ -14,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// View is a snapshot of the replica for status.
-type View struct {
+// Status describes the replica at one moment, for commands and reports.
+type Status struct {
 	Name    string // of the volume
 	Self    record.ServerID
 	Role    wire.Role
@@ -47,12 +47,12 @@ type View struct {
 	Hangs bool // no fsync of the journal has ended for longer than peer_timeout
 
 	Resync   *saved.Resync
-	Peers    []PeerView
+	Peers    []PeerStatus
 	Counters map[string]uint64
 }
 
-// PeerView is one peer in a View. Durable, Applied, the lags and Waits are set only on the master.
-type PeerView struct {
+// PeerStatus is one peer in a Status. Durable, Applied, the lags and Waits are set only on the master.
+type PeerStatus struct {
 	Server     record.ServerID
 	Role       roster.Role
 	State      health.PeerState
@@ -76,7 +76,7 @@ func (r *Replica) Commit() record.Seq { return r.commit }
 // Epoch returns the epoch that this server leads or follows.
 func (r *Replica) Epoch() record.Epoch { return r.hard.Following }
 
-// Standing returns View.Config's roster and View.Serving. The pointer is valid until the next Step.
+// Standing returns Status.Config's roster and Status.Serving. The pointer is valid until the next Step.
 func (r *Replica) Standing() (now *roster.Roster, serving bool) {
 	return &r.state().Roster, r.role() == wire.RoleMaster && r.master.serving
 }
@@ -142,10 +142,10 @@ func (r *Replica) Rollback() *writers.Rollback {
 	return cmp.Or(r.tables.Numbered.Rollback, r.tables.Applied.Rollback)
 }
 
-// View returns the volume's status on this server.
-func (r *Replica) View(now Time) View {
+// Status returns the volume's status on this server.
+func (r *Replica) Status(now Time) Status {
 	r.now = max(r.now, now)
-	v := View{
+	v := Status{
 		Name: r.cfg.Create.Name, Self: r.cfg.Self, Role: r.role(), Blank: r.blank(), Config: *r.state(), Epoch: r.hard.Following,
 		Size: r.tables.Applied.Size, Holder: r.Holder(), Serving: r.role() == wire.RoleMaster && r.master.serving,
 		First: r.first, Last: r.last.Seq, Durable: r.durable, Committed: r.commit,
@@ -165,7 +165,7 @@ func (r *Replica) View(now Time) View {
 	f := r.facts()
 	v.Votes, v.Needed = f.Votes(&v.Config.Roster)
 	for _, p := range r.peers {
-		w := PeerView{Server: p.id, Role: p.role, State: p.state, Reason: p.reason, For: r.now.Sub(p.since),
+		w := PeerStatus{Server: p.id, Role: p.role, State: p.state, Reason: p.reason, For: r.now.Sub(p.since),
 			Heard: r.silence(p), InSync: inSync(r.state(), p.id), Admissions: p.admissions, Disk: p.disk, Failed: p.failed && p.state == health.Down}
 		if r.role() == wire.RoleMaster {
 			w.Durable, w.Applied = r.reachedBy(p), p.applied

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestMarksRoundTrip(t *testing.T) {
+func TestHighWaterMarksRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		byVol := map[record.VolumeID]HighWaterMark{}
 		for range rapid.IntRange(0, 20).Draw(t, "volumes") {
@@ -26,8 +26,8 @@ func TestMarksRoundTrip(t *testing.T) {
 			}
 		}
 		gen := rapid.Uint64().Draw(t, "gen")
-		b := encodeMarks(gen, byVol)
-		gotGen, got, ok := decodeMarks(append(b, make([]byte, 100)...))
+		b := encodeHighWater(gen, byVol)
+		gotGen, got, ok := decodeHighWater(append(b, make([]byte, 100)...))
 		if !ok || gotGen != gen || len(got) != len(byVol) {
 			t.Fatalf("decode: %v, generation %d, %d entries", ok, gotGen, len(got))
 		}
@@ -37,28 +37,28 @@ func TestMarksRoundTrip(t *testing.T) {
 			}
 		}
 		b[rapid.IntRange(0, len(b)-1).Draw(t, "byte")] ^= 1 << rapid.IntRange(0, 7).Draw(t, "bit")
-		if _, _, ok := decodeMarks(b); ok {
+		if _, _, ok := decodeHighWater(b); ok {
 			t.Fatal("a flipped bit was not found")
 		}
 	})
 }
 
-func FuzzDecodeMarks(f *testing.F) {
-	f.Add(encodeMarks(1, map[record.VolumeID]HighWaterMark{{1}: {Durable: record.Pos{Seq: 7, Sum: 8}}}))
+func FuzzDecodeHighWater(f *testing.F) {
+	f.Add(encodeHighWater(1, map[record.VolumeID]HighWaterMark{{1}: {Durable: record.Pos{Seq: 7, Sum: 8}}}))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		gen, byVol, ok := decodeMarks(b)
+		gen, byVol, ok := decodeHighWater(b)
 		if !ok {
 			return
 		}
-		again, same, ok := decodeMarks(encodeMarks(gen, byVol))
+		again, same, ok := decodeHighWater(encodeHighWater(gen, byVol))
 		if !ok || again != gen || len(same) != len(byVol) {
 			t.Fatalf("decoded marks do not survive a round trip")
 		}
 	})
 }
 
-func TestMarksDetectJournalLoss(t *testing.T) {
+func TestHighWaterMarksDetectJournalLoss(t *testing.T) {
 	e := func(n uint64) record.Epoch { return record.Epoch{Counter: n, Server: record.MustServerID("a")} }
 	k := HighWaterMark{Durable: record.Pos{Seq: 10, Sum: 100}, Following: e(3), Promised: e(4)}
 	sum := func(record.Seq) (uint64, bool) { return 100, true }
@@ -105,9 +105,9 @@ func (f *tornFile) WriteAt(p []byte, off int64) (int, error) {
 
 // A write that failed may have torn its slot. The other slot is the only one that is
 // left, so the next write must not go there.
-func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
+func TestFailedWriteOfHighWaterMarksLeavesTheOtherSlot(t *testing.T) {
 	o := &Options{Dir: t.TempDir(), Files: OSFiles{}, Logger: slog.New(slog.DiscardHandler)}
-	m, err := openMarks(o)
+	m, err := openHighWater(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
 		if err := m.write(); !errors.Is(err, syscall.EIO) {
 			t.Fatalf("write: %v, want EIO", err)
 		}
-		again, err := openMarks(o)
+		again, err := openHighWater(o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +139,7 @@ func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
 	if err := m.write(); err != nil {
 		t.Fatal(err)
 	}
-	if again, err := openMarks(o); err != nil || again.Get(vol).Durable.Seq != 9 {
+	if again, err := openHighWater(o); err != nil || again.Get(vol).Durable.Seq != 9 {
 		t.Errorf("marks that were written at last: %+v, %v", again.Get(vol), err)
 	} else if err := again.close(); err != nil {
 		t.Error(err)
@@ -149,12 +149,12 @@ func TestFailedWriteOfMarksLeavesTheOtherSlot(t *testing.T) {
 	}
 }
 
-// The marks file has space for a thousand volumes, and nothing took out those that the
-// configuration no longer names. From the thousand and first on it lost marks by the
+// The high-water file has space for a thousand volumes, and nothing took out those that the
+// configuration no longer names. From the thousand and first on it lost high-water marks by the
 // order of their ids, without a word: also those of volumes in use.
-func TestMarksOfRemovedVolumesAreEvicted(t *testing.T) {
+func TestHighWaterMarksOfRemovedVolumesAreEvicted(t *testing.T) {
 	o := Options{Dir: t.TempDir(), Files: OSFiles{}, Logger: slog.New(slog.DiscardHandler)}
-	m, err := openMarks(&o)
+	m, err := openHighWater(&o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,7 +163,7 @@ func TestMarksOfRemovedVolumesAreEvicted(t *testing.T) {
 		if err := errors.Join(m.write(), m.close()); err != nil {
 			t.Fatal(err)
 		}
-		if m, err = openMarks(&o); err != nil {
+		if m, err = openHighWater(&o); err != nil {
 			t.Fatal(err)
 		}
 	}
