@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -149,7 +150,7 @@ func newRenewal(c *cli.Context) (n *renewal, err error) {
 	}
 	n.ca, err = cert.OpenCA(n.caPath(), filepath.Join(n.dir, "ca-key.pem"))
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && inPod():
+	case errors.Is(err, fs.ErrNotExist) && pod.Inside():
 		return nil, term.Usagef("cert renew: the pods of the Helm chart renew their own certificates; if one has not, its log says why. For other servers, name the CA's directory with --dir")
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, term.Usagef("cert renew: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name its directory with --dir; if the key is lost, see docs/tls.md", n.dir)

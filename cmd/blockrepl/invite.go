@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -125,14 +126,11 @@ func invite(c *cli.Context) error {
 	return nil
 }
 
-// inPod reports whether the command was typed in a pod of Kubernetes, where advice for hosts leads nowhere.
-func inPod() bool { return os.Getenv("KUBERNETES_SERVICE_HOST") != "" }
-
 // keysFor issues a new server's certificate with the CA in dir, and leaves no copy on disk.
 func keysFor(dir, cluster, id string, addr client.Addr, limit cert.Limit) (ca *cert.Authority, keys []byte, err error) {
 	ca, err = cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && inPod():
+	case errors.Is(err, fs.ErrNotExist) && pod.Inside():
 		return nil, nil, term.Usagef("invite: the servers of the Helm chart need no invitation: add a node to Kubernetes, and its server joins. To replace a dead one, also type: kubectl delete node NAME")
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, nil, term.Usagef("invite: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name the directory to which it was moved, with --dir", filepath.Join(dir, "ca"))

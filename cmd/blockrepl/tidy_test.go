@@ -45,6 +45,7 @@ var layers = map[string][]string{
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units", "blockrepl/report/capacity"},
 	"blockrepl/base/serial":     {},
+	"blockrepl/base/pod":        {},
 	"blockrepl/base/units":      {"blockrepl/core/sizes"},
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
 	"blockrepl":                 {},                                    // only the map of the floors
@@ -84,7 +85,7 @@ var layers = map[string][]string{
 	"blockrepl/core/placement":            {"blockrepl/core/sizes"},
 	"blockrepl/core/sizes":                {},
 	"blockrepl/base/atomicfile":           {},
-	"blockrepl/store/disks":               {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm"},
+	"blockrepl/store/disks":               {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm"},
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
 	"blockrepl/cluster/follow":            {"journal/record", "blockrepl/base/clock", "blockrepl/core/"},
@@ -94,7 +95,7 @@ var layers = map[string][]string{
 	"blockrepl/cluster/trust":             {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/report/capacity", "blockrepl/store/datadir"},
-	"blockrepl/cluster/overcommit":        {"journal/record", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/report/usage"},
+	"blockrepl/cluster/overcommit":        {"journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/report/usage"},
 	"blockrepl/base/logmerge":             {},
 	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
 	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},

@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
@@ -239,8 +240,11 @@ func refusal(id record.ServerID, d placement.Disk, size, from int64) string {
 	if fits := size - d.Excess(size); fits >= from+1<<20 {
 		ways = append(ways, "choose at most "+capacity.AtMost(fits))
 	}
-	ways = append(ways, "remove a volume there",
-		fmt.Sprintf("or set overcommit = %s for it on server %s and type `systemctl reload blockrepl` there", capacity.Times(d.SizeBytes+size, d.TotalBytes), id))
+	where := fmt.Sprintf("on server %s and type `systemctl reload blockrepl` there", id)
+	if pod.Inside() {
+		where = "in the Helm value servers.settings"
+	}
+	ways = append(ways, "remove a volume there", fmt.Sprintf("or set overcommit = %s for it %s", capacity.Times(d.SizeBytes+size, d.TotalBytes), where))
 	text := fmt.Sprintf("disk %s/%s lacks %s: overcommit = %g allows it %s, and %s are promised; ", id, d.Name, units.Bytes(d.Excess(size)),
 		d.Overcommit, units.Bytes(int64(d.Overcommit*float64(d.TotalBytes))), units.Bytes(d.SizeBytes+from))
 	return text + strings.Join(ways, ", ")

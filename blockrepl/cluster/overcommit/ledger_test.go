@@ -85,6 +85,16 @@ func TestRefusalSaysWhatIsMissingAndWhatWouldFit(t *testing.T) {
 	}
 }
 
+func TestRefusalAdvisesHelmInAPodAndSystemdElsewhere(t *testing.T) {
+	for kubernetes, want := range map[string]string{"": "systemctl reload", "10.96.0.1": "servers.settings"} {
+		t.Setenv("KUBERNETES_SERVICE_HOST", kubernetes)
+		h := &host{limit: 1}
+		if _, err := h.holder(t)(1, 150); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
 func TestDiskWithoutALimitWarnsAboveTwiceItsSize(t *testing.T) {
 	h := new(host)
 	h.has(1, 150)

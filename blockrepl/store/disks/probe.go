@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
@@ -132,8 +133,12 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 func (s *Set) failure(c *Config, err error) Condition {
 	next := repair(s.o.Server, c)
 	switch {
+	case errors.Is(err, fs.ErrPermission) && pod.Inside(): // the chart's user has no name
+		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R 65532 %[1]s", c.Path)
 	case errors.Is(err, fs.ErrPermission):
 		next = fmt.Sprintf("give %s and its content to the server's user, as in: chown -R blockrepl %[1]s", c.Path)
+	case errors.Is(err, syscall.EROFS) && pod.Inside():
+		next = fmt.Sprintf("if the node's kernel log shows errors, repair the file system and mount it again; otherwise make %s writable in the Helm value servers.volumeMounts", c.Path)
 	case errors.Is(err, syscall.EROFS):
 		next = fmt.Sprintf("if the kernel's log shows errors, repair the file system and mount it again; otherwise add ReadWritePaths=%s with `systemctl edit blockrepl`, and restart the server", c.Path)
 	case errors.Is(err, syscall.ENOTDIR):
