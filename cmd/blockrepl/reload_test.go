@@ -555,6 +555,10 @@ func TestReloadRespectsVolumeCommands(t *testing.T) {
 			t.Fatalf("%v: exit %d: %s", args, code, errs)
 		}
 	}
+	code, out, errs := runHere(t, "check", "--reload", "--config", s.conf)
+	if code != 0 || !strings.Contains(out, `call it "db" in`) || !strings.Contains(out, "take its [[volume]] table out") {
+		t.Errorf("check --reload does not name both outdated tables: exit %d: %s%s", code, out, errs)
+	}
 	s.reload()
 	text := string(cmdtest.ReadFile(t, s.conf))
 	first, rest, _ := strings.Cut(text, "[[volume]]\nname = \"vol1\"")

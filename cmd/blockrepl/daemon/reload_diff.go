@@ -20,6 +20,7 @@ type unapplied struct {
 	command []string // volume settings, each with the command that changes it
 	created []string // volume settings that cannot be changed to the file's value
 	members []string // messages about volumes whose members differ from the file
+	ignored []string // messages about the tables of removed or renamed volumes, which changeVolumes logs at a reload
 
 	file *config.Config // the newly read configuration
 }
@@ -58,7 +59,7 @@ func (l *unapplied) lines() (lines []string) {
 	if len(l.created) > 0 {
 		lines = append(lines, "a volume keeps its own value, whatever this file says: "+strings.Join(l.created, ", "))
 	}
-	return append(lines, l.members...)
+	return slices.Concat(lines, l.members, l.ignored)
 }
 
 // volumeState returns a volume's status, or nil if the server has no such volume.
@@ -81,8 +82,10 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 	catalog, _ := next.Catalog()
 	for _, v := range will {
 		if text := config.IgnoredTable(catalog, v.Name); text != "" {
-			if has(ctx, v.Name) != nil { // otherwise changeVolumes logs it
+			if has(ctx, v.Name) != nil {
 				l.members = append(l.members, text)
+			} else {
+				l.ignored = append(l.ignored, text)
 			}
 			continue
 		}
