@@ -98,21 +98,21 @@ func journalRemove(c *cli.Context) error {
 }
 
 func (r *removeReport) print(w io.Writer) error {
-	what := fmt.Sprintf("records %d to %d, %s", r.First, r.Last, units.Bytes(r.Bytes))
+	what := "its saved state"
 	switch {
 	case r.Damage != "":
-		what = "damaged records"
-	case r.First > r.Last: // after a clean shutdown
-		what = "its saved state; no records were kept"
+		what += ", damaged records"
+	case r.First <= r.Last: // a clean shutdown may leave none
+		what += fmt.Sprintf(", records %d to %d (%s)", r.First, r.Last, units.Bytes(r.Bytes))
 	}
 	if n := len(r.Quarantines); n > 0 {
 		what += ", " + term.Count(uint64(n), "quarantine")
 	}
-	verb := "would be removed"
+	verb := "would remove"
 	if r.Removed {
 		verb = "removed"
 	}
-	_, err := fmt.Fprintf(w, "%s (%s): %s: %s\n", r.Volume, r.UUID, verb, what)
+	_, err := fmt.Fprintf(w, "%s %s (%s) from the journal: %s\n", verb, r.Volume, r.UUID, what)
 	if err == nil && r.Image != "" {
 		_, err = fmt.Fprintf(w, "its image is still there: %s\n", r.Image)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -47,7 +48,7 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 	if err := catalog.Drop(created.UUID); err != nil {
 		t.Fatal(err)
 	}
-	try(term.ExitOK, "would be removed: records 1 to", "remove", data, "vol0", "--config", conf, "--dry-run")
+	try(term.ExitOK, "would remove vol0 ("+uuid+") from the journal: its saved state, records 1 to", "remove", data, "vol0", "--config", conf, "--dry-run")
 	try(term.ExitOK, "vol0", "list", data)
 	try(term.ExitError, `no volume "vol2"`, "remove", data, "vol2", "--config", conf)
 	try(term.ExitUsage, "DATA and VOLUME", "remove", data)
@@ -56,6 +57,18 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 	try(term.ExitOK, "vol1: records 1 to", "verify", data)
 	if _, out, _ := runHere(t, "journal", "list", data); strings.Contains(out, "vol0") || strings.Contains(out, uuid) {
 		t.Errorf("it is still there: %s", out)
+	}
+}
+
+func TestJournalRemoveListsOnlyWhatWasThere(t *testing.T) {
+	r := removeReport{JournalInfo: client.JournalInfo{Volume: "vol0", UUID: "1a2b", First: 8, Last: 7, Quarantines: make([]client.QuarantineStatus, 1)}, Removed: true}
+	var got strings.Builder
+	if err := r.print(&got); err != nil {
+		t.Fatal(err)
+	}
+	want := "removed vol0 (1a2b) from the journal: its saved state, 1 quarantine\n"
+	if got.String() != want {
+		t.Errorf("got %q, want %q", got.String(), want)
 	}
 }
 
