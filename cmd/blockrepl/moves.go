@@ -39,18 +39,21 @@ func printPlan(c *cli.Context, r *client.MoveReport) error {
 	if c.Bool("json") {
 		return cmp.Or(term.PrintJSON(w, r), blockedError(r.Moves))
 	}
+	var count uint64
 	var bytes int64
-	for i := range r.Moves {
-		fmt.Fprintln(w, moveText(&r.Moves[i]))
-		bytes += r.Moves[i].DataBytes
+	for _, m := range r.Moves {
+		fmt.Fprintln(w, moveText(&m))
+		if m.State != client.MoveBlocked {
+			count, bytes = count+1, bytes+m.DataBytes
+		}
 	}
 	if len(r.Silent) > 0 {
 		fmt.Fprintf(w, "no answer from %s; the volumes led there are missing\n", strings.Join(r.Silent, " "))
 	}
 	if len(r.Moves) == 0 {
 		fmt.Fprintln(w, "nothing to move")
-	} else {
-		fmt.Fprintf(w, "%s, %s to copy\n", term.Count(uint64(len(r.Moves)), "move"), units.Bytes(bytes))
+	} else if count > 0 {
+		fmt.Fprintf(w, "%s, %s to copy\n", term.Count(count, "move"), units.Bytes(bytes))
 	}
 	return blockedError(r.Moves)
 }
