@@ -36,7 +36,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.IntFlag{Name: "copies", Usage: "show the space for volumes with `N` copies (default: 3)"},
+			&cli.IntFlag{Name: "copies", Usage: "show the space for volumes with `N` copies", DefaultText: "3"},
 			&cli.StringSliceFlag{Name: "tag", Usage: "show the space for volumes that need `TAG` (repeat for more)"},
 			&cli.StringFlag{Name: "apart", Usage: "show the space for volumes that are kept apart by `LABEL`"},
 		),

@@ -60,6 +60,9 @@ func TestEveryCommandHasADescriptionAndExitStatus(t *testing.T) {
 				t.Errorf("%v --help lacks %q:\n%s", words, want, out)
 			}
 		}
+		if strings.Contains(out, ") (default: ") {
+			t.Errorf("%v --help gives an option two defaults:\n%s", words, out)
+		}
 		if c.Usage == "" || len(c.Usage) > 66 {
 			t.Errorf("%v: usage %q: want one short line", words, c.Usage)
 		}

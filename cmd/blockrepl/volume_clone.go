@@ -39,7 +39,7 @@ EXAMPLES:
    blockrepl volume clone vol0@-15m test
 ` + volumeExits,
 		Flags: withTimeout(adminFlags(
-			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness (default: as VOLUME)"},
+			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness", DefaultText: "as VOLUME"},
 			&cli.StringSliceFlag{Name: "tag", Usage: "choose servers with `TAG` (repeat for more)"},
 			&cli.StringFlag{Name: "apart", Usage: "choose servers that differ in this `LABEL` of place, such as zone or rack"},
 			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: the servers of VOLUME)"},

@@ -45,7 +45,7 @@ EXAMPLES:
    blockrepl volume create db 1TiB --image /dev/vg0/db
 ` + volumeExits,
 		Flags: adminFlags(
-			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness (default: 3)"},
+			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness", DefaultText: "3"},
 			&cli.StringSliceFlag{Name: "tag", Usage: "put copies only on servers with `TAG` (repeat for more)"},
 			&cli.StringFlag{Name: "apart", Usage: "never put two members in the same `LABEL` of place, such as zone or rack"},
 			&cli.StringFlag{Name: "heal-after", Usage: "replace a member that is away or out of sync for `TIME`, or off (default: 1h; off with --servers or --image)"},
