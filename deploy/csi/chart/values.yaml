@@ -51,7 +51,7 @@ controller:
 snapshots: false
 groupSnapshots: false
 
-# The scheduler then avoids claims that do not fit. It counts free space in the servers' data directories.
+# The scheduler then avoids claims that do not fit. It counts the free space of the servers' disks, within their overcommit.
 storageCapacity: false
 
 # A volume's problems then appear in its claim's events. This adds a sidecar, which may read all pods and events;
@@ -65,7 +65,7 @@ metrics:
   prometheusOperator: false
   labels: {}
 
-# By name. Parameters: copies, tags, apart, heal_after, follow, history, iops, bandwidth, encryption; see docs/kubernetes.md.
+# By name. Parameters: copies, tags, apart, heal_after, follow, history, bookmarks, iops, bandwidth, encryption; see docs/kubernetes.md.
 storageClasses:
   blockrepl:
     default: false
