@@ -37,7 +37,7 @@ var layers = map[string][]string{
 	"blockrepl/store/image":     {"journal/record", "blockrepl/store/sums"},
 	"blockrepl/store/relocate":  {"journal/record", "blockrepl/base/clock", "blockrepl/core/placement", "blockrepl/store/image"},
 	"blockrepl/store/draft":     {"journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
-	"blockrepl/store/sums":      {"journal/record"},
+	"blockrepl/store/sums":      {"journal/record", "blockrepl/base/atomicfile"},
 	"blockrepl/core/wire":       {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/base/clock":      {"blockrepl/core/replica"},
 	"blockrepl/base/pending":    {},
@@ -103,7 +103,7 @@ var layers = map[string][]string{
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
 	"blockrepl/cluster/travel":            {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/link/fair"},
 	"blockrepl/cluster/timeline":          {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
-	"blockrepl/store/archive":             {"journal/record"},                                                 // knows no server: a program can read archives with it
+	"blockrepl/store/archive":             {"journal/record", "blockrepl/base/atomicfile"},                    // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
 
 	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/redact", "cmd/blockrepl/term"},

@@ -2,6 +2,7 @@
 package atomicfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -36,25 +37,40 @@ func Write[F File](files FS[F], path string, content []byte) error {
 	if err != nil {
 		return fmt.Errorf("create %s: %w", temp, err)
 	}
-	_, err = f.WriteAt(content, 0)
-	if err == nil {
-		err = f.Sync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err == nil {
-		err = files.Rename(temp, path)
-	}
-	if err == nil {
-		err = files.SyncDir(filepath.Dir(path))
-	} else {
-		_ = files.Remove(temp) // it may hold secrets; the caller needs the first error
-	}
-	if err != nil {
+	err = install(files, f, path, content)
+	if err = cmp.Or(err, f.Close()); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil
+}
+
+// WriteOpen is like Write, but returns the file still open, so that the caller can append to it. It does not wrap
+// the errors of files.
+func WriteOpen[F File](files FS[F], path string, content []byte) (none F, err error) {
+	f, err := files.Create(path + TempSuffix)
+	if err != nil {
+		return none, err
+	}
+	if err := install(files, f, path, content); err != nil {
+		return none, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// install fills f, the temporary file of path, and durably renames it to path.
+func install[F File](files FS[F], f F, path string, content []byte) error {
+	_, err := f.WriteAt(content, 0)
+	if err == nil {
+		err = f.Sync()
+	}
+	if err == nil {
+		err = files.Rename(path+TempSuffix, path)
+	}
+	if err != nil {
+		_ = files.Remove(path + TempSuffix) // it may hold secrets; the caller needs the first error
+		return err
+	}
+	return files.SyncDir(filepath.Dir(path))
 }
 
 // Host is the host's file system. It creates files that only their owner can read.

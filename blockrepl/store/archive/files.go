@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // files is a Store in a directory, on a local disk or a shared mount.
@@ -69,6 +71,8 @@ func (f *files) failed(what, name string, err error) error {
 	return fmt.Errorf("%s %s: %w", what, name, err)
 }
 
+// put cannot use atomicfile.Write, which allows one writer per path and always replaces. Servers on several hosts may
+// store the same object at once, so each needs a temporary name of its own, and with once only the first may succeed.
 func (f *files) put(dir, path string, b []byte, once bool, moved keepalive) error {
 	tmp, err := os.CreateTemp(dir, unfinished)
 	if err != nil {
@@ -166,13 +170,7 @@ func (f *files) checkRoot() error {
 
 var errUnmounted = errors.New("the archive's directory does not exist")
 
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
+func syncDir(dir string) error { return atomicfile.Host{}.SyncDir(dir) }
 
 func (f *files) Get(ctx context.Context, name string, bytesMax int) ([]byte, error) {
 	b, err := run(ctx, &f.stuck, func(moved keepalive) ([]byte, error) { return f.read(name, bytesMax, moved) })

@@ -2,9 +2,10 @@ package sums
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // comes from: a log that is long, or a Store whose changes take too much memory
@@ -287,7 +288,11 @@ func (t *Table) newLogLocked() error {
 	if b = end.appendFrame(b, root); len(since) > 0 {
 		b = end.appendFrame(b, since)
 	}
-	file, err := f.store.replace(f.path(logSuffix), b)
+	var file File
+	err := f.store.files.MkdirAll(f.store.dir)
+	if err == nil {
+		file, err = atomicfile.WriteOpen(f.store.files, f.path(logSuffix), b)
+	}
 	if err != nil {
 		return fmt.Errorf("replace %s: %w", f.path(logSuffix), err)
 	}
@@ -299,28 +304,4 @@ func (t *Table) newLogLocked() error {
 	f.logBytes.Store(int64(len(since)))
 	f.failed.Store(false)
 	return nil
-}
-
-// replace gives path the content b, so that a crash leaves that or the old content. It returns the open file.
-func (s *Store) replace(path string, b []byte) (File, error) {
-	if err := s.files.MkdirAll(s.dir); err != nil {
-		return nil, err
-	}
-	file, err := s.files.Create(path + newSuffix)
-	if err != nil {
-		return nil, err
-	}
-	if _, err = file.WriteAt(b, 0); err == nil {
-		err = file.Sync()
-	}
-	if err == nil {
-		err = s.files.Rename(path+newSuffix, path)
-	}
-	if err == nil {
-		err = s.files.SyncDir(s.dir)
-	}
-	if err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -40,7 +41,6 @@ type Files interface {
 const (
 	logSuffix   = ".changes"
 	pagesSuffix = ".sums"
-	newSuffix   = ".new" // after logSuffix: a log that is being written
 )
 
 // Store is the directory with the tables of a server. They share its bounds on memory.
@@ -314,7 +314,7 @@ func (t *Table) forgetChanged() {
 
 // Remove durably deletes a table that is not open.
 func (s *Store) Remove(id record.VolumeID) error {
-	for _, suffix := range []string{logSuffix, pagesSuffix, logSuffix + newSuffix} {
+	for _, suffix := range []string{logSuffix, pagesSuffix, logSuffix + atomicfile.TempSuffix} {
 		err := s.files.Remove(*s.baseOf(id) + suffix)
 		if err == nil && suffix == logSuffix {
 			err = s.files.SyncDir(s.dir)
