@@ -13,6 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Comes from: store.go and check.go. Does: runs the program lvm, and parses its list of logical volumes. Goes
@@ -31,7 +33,20 @@ const (
 
 // runLVM runs a command and returns its standard output. A stopping server waits for it, because an
 // interrupted command can leave a device suspended.
-func runLVM(args ...string) ([]byte, error) {
+func runLVM(args ...string) ([]byte, error) { return runAs(privileged(), args...) }
+
+// privileged reports whether lvm may take its locks and use the device mapper. Its exit status cannot tell: that is 5
+// for any command that fails. Unless this process is root, lvm inherits only the ambient capabilities.
+func privileged() bool {
+	has := func(capability uintptr) bool {
+		set, err := unix.PrctlRetInt(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_IS_SET, capability, 0, 0)
+		return set == 1 || err != nil // if it is unknown, the error quotes lvm
+	}
+	return os.Geteuid() == 0 || has(unix.CAP_SYS_ADMIN) && has(unix.CAP_DAC_OVERRIDE)
+}
+
+// runAs is runLVM, and blames a failure on missing privileges unless privileged is set.
+func runAs(privileged bool, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandWait)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "lvm", args...)
@@ -45,7 +60,7 @@ func runLVM(args ...string) ([]byte, error) {
 		return out, nil
 	case errors.Is(err, exec.ErrNotFound):
 		return nil, errors.New("the program lvm is missing: install lvm2")
-	case os.Geteuid() != 0 && strings.Contains(text, "Permission denied"):
+	case !privileged:
 		return nil, fmt.Errorf("lvm %s: permission denied: run as root or, under systemd, install lvm.conf as docs/lvm.md describes", args[0])
 	default:
 		return nil, fmt.Errorf("lvm %s: %w: %s", args[0], err, text[max(0, len(text)-messageMax):])

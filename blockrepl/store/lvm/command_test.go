@@ -21,8 +21,19 @@ func TestErrorQuotesLVMWhereverItPrints(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Setenv("PATH", dir)
-		if _, err := runLVM("lvs"); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := runAs(true, "lvs"); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
+	}
+}
+
+func TestUnprivilegedServerIsToldWhatItNeedsWhateverLVMPrints(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "lvm"), []byte("#!/bin/sh\necho 'Operation not permitted' >&2\nexit 5\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir)
+	if _, err := runAs(false, "lvs"); err == nil || !strings.Contains(err.Error(), "run as root") {
+		t.Errorf("got %v, want the advice to run as root", err)
 	}
 }
