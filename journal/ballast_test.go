@@ -66,7 +66,7 @@ func TestJournalOpensOnAFullDisk(t *testing.T) {
 	})
 }
 
-// Without a ballast, as in an older server's directory, the error states the space needed.
+// Without a ballast, as in a directory of 0.1, the error states the space needed.
 func TestJournalNamesItsRequirementsToOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, recs := fullAfterACrash(t, 100<<20) // too little to spare space for one

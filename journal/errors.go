@@ -11,7 +11,7 @@ import (
 var (
 	// ErrLocked means that another process has the journal open.
 	ErrLocked = errors.New("journal is in use by another process")
-	// ErrFormat means that a directory does not hold a journal of this version.
+	// ErrFormat means that a directory does not hold a journal in a format that this package reads.
 	ErrFormat = errors.New("not a journal of this version")
 	// ErrTrimmed means that a record is no longer kept.
 	ErrTrimmed = errors.New("record is trimmed")

@@ -19,8 +19,7 @@ import (
 
 var newGoldens = flag.Bool("golden.new", false, "write golden files that do not exist yet; existing ones are never changed")
 
-// Older and newer versions depend on the key layout. The file of testdata is never regenerated: another
-// layout gets another format name.
+// Every release depends on the key layout. The golden file is never regenerated: a new layout needs a new format name.
 func TestKeyAndValueLayoutIsStable(t *testing.T) {
 	const path = "testdata/layout-1.txt"
 	j := mustOpen(t, options(t, vfs.NewMem()))

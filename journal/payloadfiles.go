@@ -325,7 +325,7 @@ func (f *payloadFile) entry() fileEntry {
 	return e
 }
 
-// endPayloads resets the format to version 1 if no payload files are left, so that older programs can open the
+// endPayloads resets the format to version 1 if no payload files are left, so that release 0.1 can open the
 // journal.
 func (j *Journal) endPayloads() error {
 	p := &j.payloads

@@ -57,7 +57,7 @@ type BookmarkRequest struct {
 	// if Hold is false. Servers of 0.2.0 reject both.
 	Hold     bool `json:"hold,omitempty"`
 	Existing bool `json:"existing,omitempty"`
-	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 

@@ -24,7 +24,7 @@ type CloneRequest struct {
 	Async     []string `json:"async,omitempty"`
 	Force     bool     `json:"force,omitempty"` // skip the free-space check
 	// Copies, Tags and Apart have the servers chosen again, as in CreateRequest. Those left out are the source's.
-	// Older servers reject them.
+	// Servers of 0.2.0 reject them.
 	Copies int      `json:"copies,omitempty"`
 	Tags   []string `json:"tags,omitempty"`
 	Apart  string   `json:"apart,omitempty"`
@@ -32,7 +32,7 @@ type CloneRequest struct {
 	Local bool `json:"local,omitempty"`
 	// HistorySeconds is as in CreateRequest; nil selects the source's.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
-	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 

@@ -17,7 +17,7 @@ type PromoteRequest struct {
 	Automatic bool `json:"-"`
 }
 
-// AutomaticParameter is the query parameter for PromoteRequest.Automatic. Older servers would reject a field.
+// AutomaticParameter is the query parameter for PromoteRequest.Automatic. Servers of 0.2.0 would reject a field.
 const AutomaticParameter = "automatic"
 
 // Route returns the request's path below /v1/volumes/{name}/, with its query.
@@ -113,7 +113,7 @@ type ResizeRequest struct {
 	SizeBytes int64 `json:"size_bytes"`
 	// Force proceeds even if a server lacks the disk space for the full size, or is unreachable.
 	Force bool `json:"force"`
-	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 

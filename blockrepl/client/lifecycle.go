@@ -39,7 +39,7 @@ type CreateRequest struct {
 	Bookmarks      string `json:"bookmarks,omitempty"`
 	IOPS           int64  `json:"iops,omitempty"`
 	BandwidthBytes int64  `json:"bandwidth_bytes,omitempty"`
-	// DryRun runs the checks and changes nothing. Older servers reject the request.
+	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 

@@ -92,7 +92,7 @@ type statusResponse struct {
 	ignoreArchive bool   // for the exit status
 }
 
-// isCluster reports whether s covers the cluster. With --server, or from an older version, it covers one
+// isCluster reports whether s covers the cluster. With --server, or from a server before 0.2.0, it covers one
 // server.
 func (s *statusResponse) isCluster() bool { return s.Servers != nil }
 

@@ -131,7 +131,7 @@ func serverState(v *client.ServerStatus) string {
 		return "door for " + strings.Join(v.OnlyVolumes, ",") + ", up " + term.Uptime(v.UpSeconds)
 	case v.Door:
 		return "door, up " + term.Uptime(v.UpSeconds)
-	case v.UpSeconds == 0: // older versions do not report it
+	case v.UpSeconds == 0: // servers before 0.2.0 do not report it
 		return "up"
 	}
 	return "up " + term.Uptime(v.UpSeconds)

@@ -51,7 +51,7 @@ const (
 	partFind     = "find"     // is there one of this name, living or removed?
 )
 
-// Answer is the reply to a Request. Fields that do not apply to the request are zero. Only older versions
+// Answer is the reply to a Request. Fields that do not apply to the request are zero. Only servers before 0.2.0
 // place volumes by FreeBytes and Leads.
 type Answer struct {
 	FreeBytes int64          `json:"free_bytes,omitempty"` // where the image would be

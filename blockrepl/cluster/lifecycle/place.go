@@ -89,7 +89,7 @@ func running(servers []placement.Server, chosen []string) int {
 func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, away func(i int) bool) []error {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.PeerTimeout)
 	defer cancel()
-	e.Placement = roster.Placement{} // older versions reject the field
+	e.Placement = roster.Placement{} // servers before 0.2.0 reject the field
 	ids := slices.Concat(e.Servers, e.Witnesses)
 	errs := make([]error, len(ids))
 	var all sync.WaitGroup

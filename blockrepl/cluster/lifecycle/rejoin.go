@@ -216,7 +216,7 @@ func (l *Volumes) CheckWitness(ctx context.Context, e datadir.Entry, id record.S
 	case a.NoImage != "":
 		return fmt.Errorf("%w: the witness %s cannot hold a copy: %s", ErrInUse, id, a.NoImage)
 	case byOperator && !errors.Is(err, context.DeadlineExceeded):
-		return nil // it is down, runs an older version, or rejects the request on this link
+		return nil // it is down, runs 0.2.0 or older, or rejects the request on this link
 	}
 	return err
 }

@@ -109,7 +109,7 @@ func TestResyncedServerGetsItsBookmarksBack(t *testing.T) {
 	})
 }
 
-// An older program changes the image and keeps nothing. The state that it stores reveals that.
+// Release 0.1 changes the image and keeps nothing. The state that it stores reveals that.
 func TestBookmarksAreDroppedIfAnOlderVersionChangedTheImage(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		r := servertest.Seeded(t)
@@ -147,7 +147,7 @@ func offline(c *servertest.Cluster, i int, do func(*journal.Log)) {
 	}
 }
 
-// unsealed stores a volume's small state as older versions did: without its seal. The server is off.
+// unsealed stores a volume's small state as 0.1 did: without its seal. The server is off.
 func unsealed(c *servertest.Cluster, i int) {
 	c.T.Helper()
 	offline(c, i, func(log *journal.Log) {

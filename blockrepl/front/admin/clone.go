@@ -19,7 +19,7 @@ import (
 func (d *API) cloneCommands() {
 	createPartial := stepHandler(d, refill.CreatePartialStep)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		// An older server may relay "wait". A relayed answer is buffered and could show no progress, so that
+		// A server before 0.2.0 may relay "wait". A relayed answer is buffered and could show no progress, so that
 		// server's client requests the steps itself.
 		if q := r.URL.Query(); q.Has("wait") && !q.Has(passed) {
 			d.clone(w, r)

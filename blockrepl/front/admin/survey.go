@@ -122,7 +122,7 @@ func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, 
 }
 
 // reportOf fetches a peer's report or, through the peer, that of the server in path. It falls back to the
-// status endpoint for older versions.
+// status endpoint for servers before 0.2.0.
 func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (overview.Report, error) {
 	r, err := relay.Get[overview.Report](ctx, d.server.Relay, to, path+"report")
 	if isType[*relay.UnsupportedError](err) {

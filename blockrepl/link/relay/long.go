@@ -22,7 +22,7 @@ import (
 //	GET /v1/errands/NAME       polls likewise, over any link
 //	DELETE /v1/errands/NAME    cancels the call; not answered
 //
-// "errand" is the name for a long call in the released protocol. An older server ignores the name,
+// "errand" is the name for a long call in the released protocol. A server before 0.2.0 ignores the name,
 // and answers within askTimeout or not at all.
 
 const (

@@ -190,7 +190,7 @@ func add(v *client.ClusterVolume, words *Words, w *statement) {
 	}
 }
 
-// words returns the server's explanation for a reader elsewhere. Older servers word it for a local reader, so
+// words returns the server's explanation for a reader elsewhere. Servers before 0.2.0 word it for a local reader, so
 // their name is prefixed.
 func (s *statement) words() Words {
 	if s.Away != nil {

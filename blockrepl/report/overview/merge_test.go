@@ -114,7 +114,7 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 	}
 }
 
-// An older server words its reason for a local reader, and does not split it into parts.
+// A server before 0.2.0 words its reason for a local reader, and does not split it into parts.
 func TestOlderServersReasonIsAttributedToIt(t *testing.T) {
 	list := reports(t, "a master 3.a healthy a,b\nb failed 3.a failed a,b")
 	w := &list[1].Volumes[0]

@@ -31,7 +31,7 @@ type Word struct {
 	State     client.VolumeState `json:"state"`
 	Reason    string             `json:"reason,omitempty"`
 	Next      string             `json:"next,omitempty"`
-	// Local is the part of Reason that concerns this server's own disks and clients. Older servers read it,
+	// Local is the part of Reason that concerns this server's own disks and clients. Servers before 0.2.0 read it,
 	// and send no Away.
 	Local string `json:"local,omitempty"`
 	// Away is the explanation worded for a reader on another server.

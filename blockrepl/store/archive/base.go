@@ -34,7 +34,7 @@ type Base struct {
 	Version  int    `json:"version"`
 	Name     string `json:"name"`       // the volume's name at the time
 	Size     int64  `json:"size_bytes"` // the volume's size at the start of the copy
-	// Epoch is that of record At. Earlier versions did not write it.
+	// Epoch is that of record At. Servers before 0.2.0 did not write it.
 	Epoch  record.Epoch `json:"epoch,omitzero"`
 	chunks []chunk
 }

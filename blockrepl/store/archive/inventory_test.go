@@ -257,7 +257,7 @@ func TestHeadIsRarelyReplacedInABucket(t *testing.T) {
 	}
 }
 
-// Earlier versions read only the head, so they may declare a gap in the middle of a stored part.
+// Servers before 0.2.0 read only the head, so they may declare a gap in the middle of a stored part.
 func TestGapOfAnOlderServerIsClosed(t *testing.T) {
 	for _, versioned := range []bool{false, true} {
 		m := newMemoryStore()

@@ -18,7 +18,7 @@ import (
 const (
 	// lockFor is how long a lock lasts without renewal, in case its server has died.
 	lockFor = 3 * time.Minute
-	// lockLong applies to locks without a stated duration, which earlier versions write and rarely renew.
+	// lockLong applies to locks without a stated duration, which servers before 0.2.0 write and rarely renew.
 	lockLong = 30 * time.Minute
 	// lockEvery is the renewal interval. After lockLate without renewal, the holder must acquire the lock
 	// again.
@@ -36,7 +36,7 @@ var ErrLocked = errors.New("another server has locked the archive")
 type Lock struct {
 	a       *Archive
 	server  string
-	name    string // SERVER.RANDOM; earlier versions use SERVER
+	name    string // SERVER.RANDOM; servers before 0.2.0 use SERVER
 	puts    int
 	renewed time.Time
 	// at and taken are the time of acquisition by the store's clock and by the local one.

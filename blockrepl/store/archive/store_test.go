@@ -307,7 +307,7 @@ func TestOneServerAtATimeMakesABase(t *testing.T) {
 	if err := b.Renew(ctx); !errors.Is(err, ErrLocked) {
 		t.Errorf("b, which slept, beside c: %v, want ErrLocked", err)
 	}
-	// Earlier versions rarely renew their locks and state no duration.
+	// Servers before 0.2.0 rarely renew their locks and state no duration.
 	m = newMemoryStore()
 	a.Store = m
 	old, err := a.sealJSON(kindLock, join(a.dir(locksDir), "a"), lockJSON{Server: "a"})

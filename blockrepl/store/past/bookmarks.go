@@ -45,7 +45,7 @@ func (b Bookmark) storedAs(o Bookmark) bool {
 const bookmarksMax = 1024
 
 // The format versions of the meta value "past". The first is written while no content came from another server,
-// so that older programs keep the bookmarks that they can read.
+// so that 0.2.0 keeps the bookmarks that it can read.
 const (
 	plainVersion = 1
 	stateVersion = 2

@@ -47,7 +47,7 @@ func olderServer(t *testing.T, size int64) client.Addr {
 	return client.Addr(listener.Addr().String())
 }
 
-// An older server answers requests beyond the size that was negotiated with an error, which the
+// A server before 0.2.0 answers requests beyond the size that was negotiated with an error, which the
 // file system would not survive.
 func TestDeviceDoesNotGrowWhileAnOlderServerMayServeIt(t *testing.T) {
 	older := olderServer(t, 2<<20)

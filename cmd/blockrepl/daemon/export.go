@@ -206,7 +206,7 @@ func (e *exports) resolveFor(ctx context.Context, c *nbd.Client, name string, de
 		return nil, fmt.Errorf("%w: %q has another id than %s", nbd.ErrUnknownExport, want.Volume, want.ID)
 	}
 	// Every host has a loopback address and a uid 0, so these need the server's id to identify a client. A holder
-	// that attached under an earlier version keeps its name.
+	// that attached before the upgrade to 0.2.0 keeps its name.
 	if t.Unnamed && onThisHost(c.Addr) && !ownAddr(e.config()).Local() && t.holder != t.Identity {
 		t.Identity += "@" + e.server.ID().String()
 	}

@@ -164,7 +164,7 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	if next.OnDegraded != has.OnDegraded {
 		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s on_degraded=%s", key("on_degraded"), next.Name, next.OnDegraded))
 	}
-	if next.Keep.Sectors() != config.Size(has.KeepBytes).Sectors() { // earlier versions did not round 100MB to sectors
+	if next.Keep.Sectors() != config.Size(has.KeepBytes).Sectors() { // servers before 0.2.0 did not round 100MB to sectors
 		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s keep=%s", key("keep"), next.Name, next.Keep))
 	}
 	if next.History != 0 && (has.History == nil || config.PeriodOf(has.History.WantedSeconds) != next.History) {

@@ -70,7 +70,7 @@ func PreviewReload(ctx context.Context, c *config.Config) []string {
 	return left.lines()
 }
 
-// RunningConfig fetches a server's active configuration. Keys unknown to this version are ignored, and keys
+// RunningConfig fetches a server's active configuration. Keys unknown to this program are ignored, and keys
 // unknown to the server keep their defaults.
 func RunningConfig(ctx context.Context, a *client.Client) (*config.Config, error) {
 	body, err := a.Get(ctx, configPath)

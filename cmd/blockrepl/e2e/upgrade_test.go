@@ -179,10 +179,10 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 	c.ended(l)
 }
 
-// releasedCommit is the version that users may upgrade from.
+// releasedCommit is release 0.1.
 const releasedCommit = "99cc3ac"
 
-// wire3Commit is the release whose servers work beside those of this version.
+// wire3Commit speaks wire 3, the oldest that this program can link with. It lies between 0.1 and 0.2.0.
 const wire3Commit = "96d9739"
 
 // releasedProgram builds a commit from the project's history.
