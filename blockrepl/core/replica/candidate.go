@@ -43,6 +43,7 @@ type candidate struct {
 
 	// tailFrom is the server whose longer journal is being fetched, and tailRequestAt the time of the next
 	// request (adopt.go).
+	// Invariant: it is never this server.
 	tailFrom       record.ServerID
 	tailRequestAt  Time
 	tailProgressAt Time              // when the fetch last made progress

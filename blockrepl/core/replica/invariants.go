@@ -14,6 +14,7 @@ import (
 func (r *Replica) CheckInvariants() error {
 	var c checker
 	r.checkNumbers(&c)
+	r.checkTimes(&c)
 	r.checkSaved(&c)
 	r.checkChanges(&c)
 	r.checkResync(&c)
@@ -21,6 +22,9 @@ func (r *Replica) CheckInvariants() error {
 	for i, p := range r.peers {
 		c.that(p.id != r.cfg.Self && (i == 0 || r.peers[i-1].id.Compare(p.id) < 0), "the peers are other servers, ascending by ID")
 		r.checkPeer(&c, p)
+	}
+	for i, s := range r.strangers {
+		c.that(!slices.ContainsFunc(r.strangers[:i], func(o stranger) bool { return o.Peer == s.Peer }), "no server is a stranger twice")
 	}
 	if c.broken == "" {
 		return nil
@@ -59,11 +63,23 @@ func (r *Replica) checkNumbers(c *checker) {
 	}
 }
 
+func (r *Replica) checkTimes(c *checker) {
+	latest := max(r.startedAt, r.promisedAt, r.syncedAt, r.splitPolledAt, r.steppedAt, r.takeover.ledAt, r.takeover.lastBeat)
+	if m := r.master; m != nil {
+		latest = max(latest, m.since, m.proposedAt, m.beatAt, m.freeze.since)
+	}
+	for _, p := range r.peers {
+		latest = max(latest, p.lastHeard, p.since, p.promisedAt, p.progressAt, p.greetedAt, p.declinedAt, p.failedMatch.failedAt)
+	}
+	c.that(latest <= r.now, "no past event is later than now")
+}
+
 func (r *Replica) checkSaved(c *checker) {
 	h := &r.hard
 	c.include(h.State.BrokenInvariant())
 	c.that(!h.State.Epoch.Less(h.Following) && !h.Promised.Less(h.State.Epoch), "Following <= State.Epoch <= Promised")
 	c.that(!h.Promised.Less(r.stable.Promised) && !newer(&r.stable.State, &h.State), "neither the promise nor the roster goes back")
+	c.that(!h.Promised.Less(h.Vow), "Vow <= Promised")
 	if n := len(h.Epochs); n > 1 {
 		c.that(h.Epochs[n-2].Epoch.Less(h.Epochs[n-1].Epoch), "the epochs ascend")
 	}
@@ -81,10 +97,16 @@ func (r *Replica) checkChanges(c *checker) {
 	if n := len(r.pending); n > 0 {
 		op := r.pending[n-1]
 		c.that(op.seq == 0, "a pending change has no number")
+		c.that(op.link <= r.slave.link, "no change was forwarded on a future link")
 		c.that(op.Rec.Origin == r.cfg.Self || r.master != nil || r.failure != "", "only a master holds the changes of other servers")
 	}
 	c.that(len(r.slave.outbox) == 0, "a Step sends the changes that it forwards")
-	for _, a := range r.attachments {
+	c.that(len(r.rejectedClients) <= keptOffMax, "the rejected clients are bounded")
+	for i, a := range r.attachments {
+		twin := func(b *attachment) bool {
+			return !b.ended && b.identity == a.identity && b.token == a.token && b.route == a.route
+		}
+		c.that(a.ended || !slices.ContainsFunc(r.attachments[:i], twin), "an identity, token and route have one live attachment")
 		c.that(len(a.conns) > 0, "an attachment has a connection")
 		c.that(a.gen == 0 || !a.attaching && len(a.pending) == 0, "nothing waits for a generation that is known")
 		c.that(a.gen == 0 || a.ended || r.tables.Numbered.Live(a.gen), "an attachment ends with its generation")
@@ -106,6 +128,7 @@ func (r *Replica) checkResync(c *checker) {
 func (r *Replica) checkRole(c *checker) {
 	c.that(r.master == nil || r.candidate == nil, "a master is not a candidate")
 	c.that(r.survey.open || !r.survey.handoverAsked && len(r.survey.awaited) == 0, "a closed survey waits for nothing")
+	c.that(r.stopID == 0 || !r.successor.IsZero() && r.successor != r.cfg.Self, "a Stop that hands over has a successor")
 	switch {
 	case r.failure != "":
 		c.that(r.master == nil && r.candidate == nil, "a failed server is neither master nor candidate")
@@ -130,6 +153,7 @@ func (r *Replica) checkMaster(c *checker) {
 	c.that(m.start <= r.last.Seq && r.commit <= r.last.Seq, "a master holds its epoch record and every committed record")
 	c.that(!m.serving || m.inForce && r.applied >= m.start, "a master serves once a roster is in force and its epoch record is applied")
 	c.that(m.handover == nil || m.serving, "only a serving master hands over")
+	c.that(m.handover == nil || m.handover.to != r.cfg.Self, "a master hands over to another server")
 	c.that(m.freeze.group == 0 || m.freeze.bookmark == 0, "a freeze ends before its bookmark is numbered")
 	c.that(r.commit < m.start || r.commit <= m.lead.Durable(r.durableAt), "every awaited server has acknowledged the commit number")
 	for _, s := range newest.InSync {
@@ -149,6 +173,7 @@ func (r *Replica) checkCandidate(c *checker) {
 	c.that(k.epoch.Server == r.cfg.Self && k.epoch == r.hard.Promised, "a candidate has promised its own epoch, and no newer one")
 	c.that(!k.ownPromised || r.stable.Promised == k.epoch, "a candidate reveals its epoch only once its promise is durable")
 	c.that((k.vote == nil) == (k.why == creating), "a candidate counts votes unless it creates the volume")
+	c.that(k.tailFrom != r.cfg.Self, "a candidate fetches its tail from another server")
 	if k.vote != nil {
 		c.include(k.vote.BrokenInvariant())
 	}
@@ -159,6 +184,7 @@ func (r *Replica) checkSlave(c *checker) {
 	c.that(s.master == r.epoch().Server && r.takes(r.epoch()), "a joined slave follows the epoch that it has promised")
 	c.that(p != nil && p.session != 0, "a joined slave has a link to its master")
 	c.that(s.acked <= max(r.durable, r.hard.Match), "a slave acknowledges only durable records")
+	c.that(s.epochStart <= s.line, "epochStart <= line")
 	early, ok := s.window.First()
 	c.that(!ok || early > r.last.Seq+1, "a gap precedes the early records")
 }
@@ -166,6 +192,7 @@ func (r *Replica) checkSlave(c *checker) {
 func (r *Replica) checkPeer(c *checker, p *peer) {
 	c.that(p.session != 0 || p.greeting == nil && !p.joined && !p.joining && p.leaseUntil == 0, "a peer without a link has no link state")
 	c.that(!p.joined || !p.joining, "a joined peer is not joining")
+	c.that(p.clients == nil || p.split, "only the other side of a split brain has a writer table here")
 	c.that(p.leaseLength <= r.cfg.PeerTimeout, "no lease is trusted for longer than peer_timeout")
 	if r.master == nil {
 		c.that(!p.joined && !p.joining || r.failure != "", "peers join only a master")

@@ -21,6 +21,9 @@ func TestCheckInvariantsNamesTheBrokenOne(t *testing.T) {
 		{"a", "has no link state", func(r *Replica) { r.peers[1].session = 0 }},
 		{"b", "the master is in sync", func(r *Replica) { r.hard.State.InSync = r.hard.State.InSync[1:] }},
 		{"b", "only durable records", func(r *Replica) { r.slave.acked++ }},
+		{"b", "later than now", func(r *Replica) { r.peers[0].lastHeard = r.now + 1 }},
+		{"b", "epochStart <= line", func(r *Replica) { r.slave.epochStart = r.slave.line + 1 }},
+		{"a", "one live attachment", func(r *Replica) { r.attachments = append(r.attachments, r.attachments[0]) }},
 		{"b", "only while Hard.Resync is set", func(r *Replica) { r.resync.running = true }},
 	} {
 		c := three(t, roster.Suspend)

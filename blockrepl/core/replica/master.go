@@ -73,7 +73,7 @@ type master struct {
 
 // handover is the state of a master that is stepping down for a successor.
 type handover struct {
-	to    record.ServerID
+	to    record.ServerID // Invariant: it is another server.
 	ready bool
 	until Time // when to give up and resume as master
 }

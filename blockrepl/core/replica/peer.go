@@ -36,7 +36,7 @@ type peer struct {
 	promise       *wire.Greeting  // the greeting in its promise to this candidate; nil: no promise
 	promisedAt    Time            // when that promise last arrived
 	split         bool            // it is known to be on the other side of a split brain
-	clients       *writers.Table  // that side's writer table; nil: not received
+	clients       *writers.Table  // that side's writer table; nil: not received. Invariant: it is nil unless split.
 	agreedThrough record.Seq      // through this number the two sides agree
 	sideMaster    record.ServerID // that side's master
 	foreign       bool            // it holds a different or incompatible volume

@@ -18,7 +18,9 @@ import (
 //
 // The invariants on its fields hold between Steps; CheckInvariants asserts them.
 type Replica struct {
-	cfg  Config
+	cfg Config
+	// now is the time of the latest Step or Status. It never falls.
+	// Invariant: no field that records when something happened, here or in a peer or role, is later.
 	now  Time
 	wall int64 // ns since 1970, stamped on the server's own records
 	out  *Effects
@@ -90,6 +92,7 @@ type Replica struct {
 	peers []*peer
 	// strangers are open links to servers not known to be members. A newer roster may name a server that our
 	// configuration lacks.
+	// Invariant: no server appears twice.
 	strangers []stranger
 	awaited   []record.ServerID // see Await
 
@@ -107,13 +110,17 @@ type Replica struct {
 	tables writers.Tables
 
 	// The changes of this server's clients, and of its slaves' as the master.
+	//
+	// Invariant: of the attachments with one identity, token and route, at most one has not ended.
 	attachments []*attachment
 	// pending holds the changes that wait for a master, or for a number.
 	// Invariant: none has a number, and a slave or candidate holds only its own.
+	// Invariant: no Op.link exceeds slave.link.
 	pending []*Op
 	sent    map[opKey]*Op // forwarded or numbered here, and not completed
 	// numbered lists the operations of sent that have a number.
 	// Invariant: the numbers ascend, and lie in (applied, last.Seq].
+	// Invariant: sent holds each of them under its key.
 	numbered []*Op
 	lastID   uint64 // newID
 
@@ -126,17 +133,19 @@ type Replica struct {
 	// givenUp lists the in-sync servers that the operator allows the next epoch to begin without.
 	givenUp []record.ServerID
 
-	lookups         []lookup
-	counters        map[string]uint64
-	memory          memory.List
-	splitBy         record.ServerID
-	splitPolledAt   Time            // when the other side of a split brain was last queried
-	rejectedClients []string        // clients rejected because they wrote on the other side, for status
+	lookups       []lookup
+	counters      map[string]uint64
+	memory        memory.List
+	splitBy       record.ServerID
+	splitPolledAt Time // when the other side of a split brain was last queried
+	// rejectedClients lists the clients rejected because they wrote on the other side, for status.
+	// Invariant: there are at most keptOffMax.
+	rejectedClients []string
 	stopID          uint64          // the Stop command to be answered; 0: none
 	departure       departure       // a Stop that waits for this server's exclusion
 	vowCommand      uint64          // a Stop that waits for the vow to be durable
 	steppedAt       Time            // time of the last Step
-	successor       record.ServerID // the successor chosen for stopID
+	successor       record.ServerID // chosen for stopID. Invariant: it is another server while stopID is set.
 	keptBytes       tail.Bytes      // of records in the journal
 	plainBytes      tail.Bytes      // uncompressed bytes that records write to the image
 }

@@ -14,8 +14,10 @@ type slave struct {
 	master record.ServerID
 	// joined: our journal equals the master's up to last.
 	// Invariant: it implies a link to master, whose epoch is hard.Following, hard.State.Epoch and hard.Promised.
-	joined      bool
-	epochStart  record.Seq // number of the epoch record: commit numbers count from there
+	joined bool
+	// epochStart is the number of the epoch record: commit numbers count from there.
+	// Invariant: epochStart <= line.
+	epochStart  record.Seq
 	line        record.Seq // forwards of earlier links are numbered at or below this, or never
 	lineSettled bool       // settleForwards has settled those forwards
 	// window holds the records that came early.

@@ -32,7 +32,7 @@ type Candidacy struct {
 	// Invariant: newest.Epoch <= epoch.
 	newest Roster
 	// promised lists the servers that have promised.
-	// Invariant: the first is self.
+	// Invariant: the first is self, and each appears once.
 	promised []Server
 }
 

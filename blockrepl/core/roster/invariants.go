@@ -10,23 +10,24 @@ func (r *Roster) BrokenInvariant() string {
 		switch {
 		case i > 0 && r.Members[i-1].ID.Compare(m.ID) >= 0:
 			return "the members ascend by ID"
+		case m.Role < Copy || m.Role > Async:
+			return "a member has a role"
 		case m.Role == Async && m.Votes:
 			return "an asynchronous copy has no vote"
 		case slices.Contains(r.Evicted, m.ID):
 			return "an evicted server is not a member"
 		}
 	}
-	for i, s := range r.InSync {
-		switch {
-		case !slices.Contains(r.Members, Member{s, Copy, true}):
+	for _, s := range r.InSync {
+		if !slices.Contains(r.Members, Member{s, Copy, true}) {
 			return "an in-sync server is a voting copy"
-		case slices.Contains(r.InSync[:i], s):
-			return "no server is in sync twice"
 		}
 	}
 	from, _ := r.Member(r.Move.From)
 	to, _ := r.Member(r.Move.To)
 	switch {
+	case repeats(r.InSync) || repeats(r.Evicted):
+		return "no server is in sync or evicted twice"
 	case r.IsZero() != r.Epoch.IsZero():
 		return "a roster has both an epoch and a number, or neither"
 	case !r.IsZero() && !r.HasInSync(r.Master()):
@@ -37,14 +38,27 @@ func (r *Roster) BrokenInvariant() string {
 		return "forks and evictions are bounded"
 	case r.Move != Move{} && (from.Role == 0 || from.Role != to.Role || from.ID == to.ID):
 		return "a move is between two members of one role"
+	case r.Move != Move{} && r.Move.Cause == 0:
+		return "a move has a cause"
 	}
 	return ""
+}
+
+// BrokenInvariant returns the first invariant that g or its roster violates, or "".
+func (g *Register) BrokenInvariant() string {
+	if g.Promised.Less(g.Accepted.Epoch) {
+		return "Accepted.Epoch <= Promised"
+	}
+	return g.Accepted.BrokenInvariant()
 }
 
 // BrokenInvariant returns the first invariant that l or one of its rosters violates, or "".
 func (l *Leader) BrokenInvariant() string {
 	if len(l.proposals) == 0 {
 		return "a leader has a roster"
+	}
+	if repeats(l.gone) {
+		return "an incarnation ends once"
 	}
 	first := &l.proposals[0]
 	for i := range l.proposals {
@@ -56,6 +70,8 @@ func (l *Leader) BrokenInvariant() string {
 			return "a leader's rosters are consecutive in one epoch"
 		case p.Master() != l.self.ID || !slices.Contains(p.InSync, l.self):
 			return "a leader is the master of its rosters"
+		case repeats(p.accepted):
+			return "a server accepts a roster once"
 		case i > 0 && votersChanged(&first.Roster, &p.Roster) > 1:
 			return "the rosters that may be in force differ in at most one voter"
 		}
@@ -72,6 +88,18 @@ func (c *Candidacy) BrokenInvariant() string {
 		return "no promise carries a roster of a newer epoch"
 	case len(c.promised) == 0 || c.promised[0] != c.self:
 		return "a candidate's first promise is its own"
+	case repeats(c.promised):
+		return "a server's promise counts once"
 	}
 	return c.newest.BrokenInvariant()
+}
+
+// repeats reports whether a list holds a value twice.
+func repeats[T comparable](list []T) bool {
+	for i, v := range list {
+		if slices.Contains(list[:i], v) {
+			return true
+		}
+	}
+	return false
 }

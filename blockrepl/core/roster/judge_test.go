@@ -1,11 +1,27 @@
 package roster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
+
+// checkInvariants asserts the invariants of every register, candidacy and leader.
+func (p *play) checkInvariants() {
+	for _, s := range p.servers {
+		p.fault = cmp.Or(p.fault, s.reg.BrokenInvariant())
+	}
+	for _, m := range p.epochs {
+		if m.cand != nil {
+			p.fault = cmp.Or(p.fault, m.cand.BrokenInvariant())
+		}
+		if m.lead != nil {
+			p.fault = cmp.Or(p.fault, m.lead.BrokenInvariant())
+		}
+	}
+}
 
 // judge advances every master's commit number and checks it against earlier commits.
 func (p *play) judge() {

@@ -32,12 +32,12 @@ type Leader struct {
 	// Invariant: self is the master of each, and in sync in each.
 	// Invariant: each differs from the first in at most one voter (rule R7).
 	proposals []proposal
-	gone      []Server // incarnations that have ended
+	gone      []Server // incarnations that have ended. Invariant: each appears once.
 }
 
 type proposal struct {
 	Roster
-	accepted []Server
+	accepted []Server // Invariant: each appears once.
 }
 
 // Lead returns a Leader for the epoch's first roster. The master must accept that roster like any other

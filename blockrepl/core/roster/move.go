@@ -26,7 +26,7 @@ type Healing struct {
 	Move Move `json:",omitzero"`
 	// Evicted lists the servers that moves have removed, oldest first. They discard their copies, unlike a
 	// server that the operator removed.
-	// Invariant: none is a member, and there are at most EvictedMax.
+	// Invariant: none is a member or appears twice, and there are at most EvictedMax.
 	Evicted []record.ServerID `json:",omitempty"`
 }
 
@@ -51,7 +51,7 @@ const HealAfterMax = 365 * 24 * time.Hour
 
 // Move is a replacement in progress. The zero value means none.
 //
-// Invariant: From and To are two members with the same role.
+// Invariant: From and To are two members with the same role, and Cause is set.
 type Move struct {
 	From, To record.ServerID
 	Cause    Cause

@@ -137,6 +137,7 @@ func (p *play) run(steps int) string {
 		default:
 			p.lease(s, m)
 		}
+		p.checkInvariants()
 		if p.judge(); p.fault != "" {
 			return p.fault
 		}

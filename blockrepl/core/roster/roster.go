@@ -71,7 +71,7 @@ const (
 // Member is a server that the roster names.
 type Member struct {
 	Server
-	Role Role
+	Role Role // Invariant: it is Copy, Witness or Async.
 	// Votes is true if the member counts toward a majority. A member that is new, or was excluded by a
 	// fork, gains its vote once it follows the master.
 	// Invariant: it is false for an asynchronous copy.

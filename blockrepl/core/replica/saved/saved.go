@@ -60,9 +60,11 @@ type Store struct {
 //
 // Invariant: Following <= State.Epoch <= Promised.
 type Hard struct {
-	State     wire.State   // holds the newest accepted roster
-	Promised  record.Epoch // this server rejects all older epochs
-	Following record.Epoch // the epoch of the journal's tail
+	State    wire.State   // holds the newest accepted roster
+	Promised record.Epoch // this server rejects all older epochs
+	// Following is the epoch of the journal's tail.
+	// Invariant: Following <= State.Epoch <= Promised.
+	Following record.Epoch
 	// Epochs lists where each epoch of the journal began.
 	// Invariant: the epochs ascend.
 	Epochs []wire.EpochStart `json:"History"`
@@ -78,6 +80,7 @@ type Hard struct {
 	Match record.Seq
 	// Vow is the epoch in which this server stopped gracefully, or zero. That epoch's master may serve reads
 	// without this server's lease (Leaving.Vow).
+	// Invariant: Vow <= Promised.
 	Vow record.Epoch
 	// Lease bounds the length of any unexpired lease that this server has granted; 0: none. After a restart
 	// it waits this long before a promotion.
