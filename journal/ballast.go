@@ -16,10 +16,9 @@ import (
 // ballastName is a file in the journal's directory that only reserves disk space.
 const ballastName = "BALLAST"
 
-// ballast is a file that is deleted if another writer fills the disk despite the reserve. The freed space keeps
-// pebble alive, which cannot survive a failed log or manifest write, and allows a server to start, which flushes
-// its logs to tables. The janitor recreates it once there is enough free space. A crash may leave all, part or
-// none of it; each is valid.
+// ballast is a file that is deleted if another writer fills the disk despite the reserve. Pebble needs the freed space:
+// it cannot survive a failed write to its log or manifest, and at startup it flushes its logs to tables. The janitor
+// recreates the ballast once there is enough free space. A crash may leave all, part or none of it; each is valid.
 type ballast struct {
 	fs   vfs.FS // below the layer that releases the ballast
 	dir  string

@@ -40,14 +40,14 @@ func seal(b *testing.B, payload []byte, prev record.Pos) *record.Record {
 	return r
 }
 
-// BenchmarkCommit appends 4 KiB records, each a batch of its own, with so many on
-// their way to the disk: the two ways that pebble offers to one goroutine.
+// BenchmarkCommit appends 4 KiB records, one per batch, with a varying number in flight. It compares the two ways in
+// which one goroutine can commit to pebble.
 func BenchmarkCommit(b *testing.B) {
 	payload := one(vol1, record.Pos{}, 4096, 1).StoredPayload()
 	for _, depth := range []int{1, 8, 32, 128} {
 		for _, syncEach := range []bool{false, true} {
 			if syncEach && depth > 1 {
-				continue // one goroutine can wait for one only
+				continue // a goroutine can wait for only one commit
 			}
 			b.Run(fmt.Sprintf("depth=%d/syncEach=%t", depth, syncEach), func(b *testing.B) {
 				_, l := benchLog(b, syncEach)
@@ -90,8 +90,7 @@ func BenchmarkCommit(b *testing.B) {
 }
 
 // BenchmarkWriteTrim streams batches of 32 records and trims those older than
-// keep bytes, as a healthy volume does, and counts the bytes that reach the disk for a byte
-// of records.
+// keep bytes, as a healthy volume does, and counts the bytes that reach the disk per byte of records.
 func BenchmarkWriteTrim(b *testing.B) {
 	for _, size := range []int{4 << 10, 1 << 20} {
 		for _, keep := range []int64{4 << 20, 256 << 20} {
@@ -144,9 +143,8 @@ func BenchmarkWriteTrim(b *testing.B) {
 	}
 }
 
-// BenchmarkLargeRecords writes records one after the other, four on their way, and trims all
-// but the last 64 MiB: in payload files, and through pebble. Each record costs less in a file
-// from largeBytes on.
+// BenchmarkLargeRecords writes records one after the other, with four in flight, and trims all
+// but the last 64 MiB: in payload files, and through pebble. From largeBytes on, a payload file is cheaper.
 func BenchmarkLargeRecords(b *testing.B) {
 	for _, size := range []int{32 << 10, 64 << 10, 128 << 10, 512 << 10, 1 << 20} {
 		for _, least := range []int64{1, -1} {

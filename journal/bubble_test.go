@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The simulator runs journals in bubbles, several after each other in a process:
+// The simulator runs journals in bubbles, one after another in the same process:
 // all goroutines must end with Close, and nothing may be shared between bubbles.
 func TestJournalRunsInSuccessiveBubbles(t *testing.T) {
 	for range 3 {
@@ -67,7 +67,7 @@ func TestTrimFreesTables(t *testing.T) {
 		if rep, err := idle.Verify(t.Context(), nil); err != nil || rep.Err() != nil || rep.Records != 20 {
 			t.Errorf("the other volume: %+v, %v", rep, err)
 		}
-		// A healthy volume trims soon: little reaches a table, and it does not add up.
+		// A healthy volume trims soon: little data reaches a table, and none accumulates.
 		for i := range 400 {
 			mustWrite(t, l, Batch{Records: chain(vol1, l.Last(), 20, 3000), Meta: []MetaOp{{"k", []byte{byte(i)}}}})
 			if err := l.Trim(l.Last().Seq - 10); err != nil {

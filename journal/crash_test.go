@@ -28,7 +28,7 @@ type image struct {
 	meta        map[string]string
 	quarantines map[string][]*record.Record
 
-	// records only were added: a crash may leave the first of them when they are large
+	// the step only added records, so a crash may leave a prefix of them if they are large
 	only, large bool
 }
 
@@ -65,7 +65,7 @@ type crasher struct {
 	wait  []*Pending
 	at    []int // their steps
 	epoch uint64
-	least int64 // from which size on records are large
+	least int64 // the size of the smallest large record
 }
 
 func TestNothingAcknowledgedIsLostAtACrash(t *testing.T) {
@@ -121,7 +121,7 @@ func (c *crasher) step() {
 	case k < 14:
 		c.cut(&b, &now)
 	case k < 17:
-		if k > 14 { // a tail is set aside before all else goes
+		if k > 14 { // the tail is quarantined before the reset drops the rest
 			c.cut(&b, &now)
 		}
 		pos := record.Pos{Seq: 1 + record.Seq(c.rng.Uint64N(1000)), Sum: c.rng.Uint64()}
@@ -168,7 +168,7 @@ func (c *crasher) cut(b *Batch, now *image) {
 	now.recs = slices.Clip(now.recs[:kept])
 }
 
-// waitFor waits for the i-th pending batch: all before it are durable then too.
+// waitFor waits for the i-th pending batch: all earlier ones are then durable too.
 func (c *crasher) waitFor(i int) {
 	if err := c.wait[i].Wait(); err != nil {
 		c.t.Fatal(err)

@@ -47,7 +47,7 @@ func TestCutTailIsQuarantinedAndTheLogContinues(t *testing.T) {
 		t.Errorf("name in use: %v, want ErrQuarantineExists", err)
 	}
 	d := chainOf(vol1, c[1].Pos(), 4, 2000, 4)
-	mustWrite(t, l, Batch{Cut: &Cut{After: c[1].Pos()}, Records: d}) // set aside nowhere
+	mustWrite(t, l, Batch{Cut: &Cut{After: c[1].Pos()}, Records: d}) // without a quarantine
 	all = append(append(a[:30:30], c[:2]...), d...)
 
 	for range 2 {
@@ -135,7 +135,7 @@ func TestCutWithResetQuarantinesTheTail(t *testing.T) {
 		a := chain(vol1, record.Pos{}, 50, 1500)
 		mustWrite(t, l, Batch{Records: a})
 		after := a[39].Pos()
-		if trimmed { // all that both sides have in common is gone here
+		if trimmed { // this side has trimmed every record that both share
 			if err := l.Trim(after.Seq); err != nil {
 				t.Fatal(err)
 			}
@@ -179,8 +179,7 @@ func TestReadDuringACutReportsNoDamage(t *testing.T) {
 	checkHolds(t, l, record.Pos{}, append(recs[:10:10], other...))
 }
 
-// The record that a cut was to be made after had a damaged header: the write failed, and
-// with it the server, at each start.
+// Bug: a cut after a record with a damaged header failed, and so did the server at every start.
 func TestCutAfterADamagedRecord(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	o.Logger = nil

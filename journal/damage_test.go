@@ -162,7 +162,7 @@ func spoilState(t *testing.T, l *Log) {
 	}
 }
 
-// loseAll removes the new segment's records: its first number says that more was there.
+// loseAll removes the new segment's records: its first number shows that records are missing.
 func loseAll(t *testing.T, l *Log) {
 	t.Helper()
 	for seq := record.Seq(30); seq <= 50; seq++ {
@@ -241,8 +241,8 @@ func flipInTables(t *testing.T, fs *vfs.MemFS, dir string, needle []byte) {
 	t.Fatal("no table holds the record")
 }
 
-// A table of small keys holds old values until it is compacted. A flipped bit among them, or at the format's name, which
-// is written once, kept a server from starting although each value that counts was whole in a newer table.
+// A table of small keys holds old values until it is compacted. Bug: a flipped bit in one of them, or in the format's
+// name, kept a server from starting, although a newer table held every current value intact.
 func TestFlippedBitAmongOldSmallKeysHidesNoVolume(t *testing.T) {
 	for name, needle := range map[string]string{"format": formatName, "meta": "the old value"} {
 		t.Run(name, func(t *testing.T) {
@@ -319,7 +319,7 @@ func TestPositionIsReadFromAnyIntactSource(t *testing.T) {
 	}
 }
 
-// A record that is whole, and of another past, under the key of one that was.
+// A record's key holds an intact record from a different history.
 func TestRecordFromAnotherChainIsRefused(t *testing.T) {
 	j := mustOpen(t, options(t, vfs.NewMem()))
 	defer mustClose(t, j)

@@ -31,7 +31,7 @@
 //	'f'                                  "blockrepl journal 1", 2 or 3: see Payload files
 //	'l' volume[16]                       the log's state, below
 //	'm' volume[16] key                   a meta value
-//	'p' file u32                         whose payloads a payload file holds, below
+//	'p' file u32                         the owner of a payload file, below
 //	'q' volume[16] name                  a quarantine: JSON about the cut records, below
 //	'r' volume[16] segment u32 number u64   offset u64 little-endian, then the record verbatim
 //
@@ -50,7 +50,7 @@
 //	 0  u8    version, 1
 //	 1  [3]   zero
 //	 4  u32   highest segment ever used
-//	 8  u64   begin number: records up to here are trimmed (or were never here)
+//	 8  u64   begin number: records up to here are trimmed, or were never stored
 //	16  u64   begin header sum
 //	24  u64   begin offset
 //	32  u32   number of segments, at least 1
@@ -61,7 +61,7 @@
 //
 // A record whose stored payload has 128 KiB or more is stored verbatim in a payload file, starting at a 4 KiB
 // boundary. The value of its key holds the offset, the header, the file's number (u32) and the block (u32),
-// little-endian. Pebble would copy the payload four times.
+// little-endian. This bypasses pebble, which would copy the payload four times.
 //
 //	payload.000007 │ record 812 ··│ record 813 ·····│ record 815 ··│ free │
 //
@@ -82,8 +82,8 @@
 // A payload that an image may reflink (Batch.Lend, Log.Lend) is stored bare: without its header, so that it
 // fills whole blocks. Bit 31 of its block number is set. A file that has lent a payload is removed, not reused.
 //
-// The first large record makes the format "blockrepl journal 2", and the first bare one "blockrepl journal 3".
-// Programs that do not know the name refuse it. Close makes it 1 again if no payload files are left.
+// The first large record raises the format to "blockrepl journal 2", and the first bare one to "blockrepl journal 3".
+// A program refuses a journal whose format it does not know. Close returns to format 1 if no payload files are left.
 //
 // # Trim
 //
@@ -99,8 +99,8 @@
 // Besides pebble's files, the journal's directory holds:
 //
 //	BALLAST       reserved space (ballast.go)
-//	old.N.log     logs that are written again (logfiles.go); removed by each start
-//	payload.N     payload files (payloadfiles.go), up to three of them to be written again
+//	old.N.log     logs that are kept for reuse (logfiles.go); removed by each start
+//	payload.N     payload files (payloadfiles.go), of which up to three are kept for reuse
 //
 // When space gets short, the journal first frees the old logs and the unused parts of payload files, and sends
 // large records through pebble. Next it frees trimmed data in tables and logs. It rejects writes at the reserve

@@ -33,7 +33,7 @@ var (
 	ErrIncomplete = errors.New("there may be more, hidden by damage")
 	// ErrMissing means that a record between First and Last is not there.
 	ErrMissing = errors.New("record is missing")
-	// ErrProof means that Replace was given a record that the chain does not expect.
+	// ErrProof means that the record passed to Replace does not fit the chain of sums.
 	ErrProof = errors.New("record is not the one that the chain expects")
 )
 

@@ -21,8 +21,8 @@ import (
 // throw) and continues after others, and a crash would take down all volumes and lose the reason. This way
 // the journal sees the failure first, rejects later writes, fails every Wait, and can still close cleanly.
 //
-// One error is passed on: a table that does not fit on a full disk. Pebble keeps the data and retries, while
-// the space check holds clients off. That does not apply during Open, which would hang silently.
+// One error is passed on: a table that does not fit on a full disk. Pebble keeps the data and retries, while the space
+// check blocks clients' writes. That does not apply during Open, which would hang silently.
 type failStop struct {
 	vfs.FS
 	failed func(error) // called once, before the failing call returns
@@ -56,7 +56,7 @@ func (f *failStop) fail(err error) {
 	f.dead.Store(true)
 }
 
-// create runs a call that makes a file, or makes one in memory after the failure.
+// create runs a call that creates a file. After the failure, it creates the file in memory instead.
 func (f *failStop) create(op, name string, make func() (vfs.File, error)) (vfs.File, error) {
 	if !f.dead.Load() {
 		file, err := make()
@@ -77,7 +77,7 @@ func (f *failStop) create(op, name string, make func() (vfs.File, error)) (vfs.F
 	return inMemory{file}, nil
 }
 
-// change runs a call that changes names.
+// change runs a call that modifies a directory.
 func (f *failStop) change(op, name string, fn func() error) error {
 	if f.dead.Load() {
 		return nil

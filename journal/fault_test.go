@@ -14,9 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Each changing call of a workload to the file system fails, once or from then on.
-// Whatever happens then: nothing that Wait confirmed is lost, no success follows
-// the failure, and the journal can be closed.
+// Each call that modifies the file system fails in turn, either once or from then on. In every case nothing that Wait
+// confirmed is lost, no success follows the failure, and the journal can be closed.
 func TestErrorAtEveryCall(t *testing.T) {
 	for _, sticky := range []bool{false, true} {
 		hits, results := 0, map[string]int{}
@@ -36,7 +35,7 @@ func TestErrorAtEveryCall(t *testing.T) {
 	}
 }
 
-// faults fails the at-th changing call.
+// faults fails the at-th call that modifies the file system.
 type faults struct {
 	at     int64
 	sticky bool
@@ -127,7 +126,7 @@ func (f *faults) load(t *testing.T, o Options, acked, written *atomic.Uint64) st
 	return "survived"
 }
 
-// nothingSucceeds checks that the first failure was the last word.
+// nothingSucceeds checks that nothing succeeds after the first failure.
 func (f *faults) nothingSucceeds(t *testing.T, j *Journal, l *Log) {
 	for range 3 {
 		if _, err := l.Write(Batch{Records: chain(vol1, l.Last(), 1, 10)}); !errors.Is(err, ErrFailed) {
@@ -145,8 +144,7 @@ func (f *faults) nothingSucceeds(t *testing.T, j *Journal, l *Log) {
 	}
 }
 
-// A sync that fails once and then works again must not make later writes durable
-// by accident: several were on their way.
+// A sync fails once while several writes are in flight. The next sync must not make them durable by accident.
 func TestFailedSyncFailsAllLaterWrites(t *testing.T) {
 	var broken atomic.Bool
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {

@@ -48,7 +48,7 @@ func TestKeyAndValueLayoutIsStable(t *testing.T) {
 	compareGolden(t, path, dump(t, j))
 }
 
-// The same of the second version, which a journal has with its first large record.
+// The same for format 2, which begins with the first large record.
 func TestPayloadFileLayoutIsStable(t *testing.T) {
 	mem := vfs.NewMem()
 	o := options(t, mem)
@@ -153,8 +153,8 @@ func TestMalformedPayloadFileEntryIsRefused(t *testing.T) {
 	}
 }
 
-// Keys that a power cut brought back, or that a crash kept from being deleted, go
-// when the log is opened, and are never read.
+// Keys that a power cut brought back, or whose deletion a crash prevented, are removed when the log is opened, and are
+// never read.
 func TestLeftoversAreRemovedWhenTheLogIsOpened(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, vfs.NewMem())

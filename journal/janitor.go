@@ -20,7 +20,7 @@ import (
 type waste struct {
 	span
 	bytes uint64
-	tomb  bool   // deleted by DeleteRange: in the memtable until the second flush from born on
+	tomb  bool   // deleted by DeleteRange: stays in the memtable for two flushes after born
 	born  uint64 // flushes before it was deleted
 }
 
@@ -60,10 +60,10 @@ func (l *Log) dropped(drop []span, n uint64, tomb bool) {
 	}
 }
 
-// take removes and returns the spans worth excising now: at least a memtable's size in tables, enough small
-// leftovers to slow down reads, or old ones, of which each flush may have made a small table. It skips
-// deletions that may still be in the memtable, because Excise would force a flush, unless they occupy very
-// much space or space is needed now.
+// take removes and returns the spans that are worth excising now. They are if they occupy a memtable's size in tables,
+// if there are enough to slow down reads, or if they are old, since each flush may have added a small table. It skips
+// deletions that may still be in the memtable, because Excise would force a flush, unless they are very large
+// or space is needed now.
 func (g *garbage) take(j *Journal, needed bool) []span {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -172,7 +172,7 @@ func (w *janitor) add(s ...span) {
 
 func (w *janitor) run(ctx context.Context, j *Journal) {
 	defer close(w.done)
-	shrink := time.NewTimer(shrinkEvery) // not a ticker: after a delay, two close ticks would find a busy log quiet
+	shrink := time.NewTimer(shrinkEvery) // not a ticker: after a delay, two ticks in quick succession would make a busy log look quiet
 	defer shrink.Stop()
 	for {
 		select {
@@ -234,8 +234,8 @@ func (w *janitor) excise(ctx context.Context, j *Journal, needed bool) {
 	if len(all) == 0 || j.Err() != nil {
 		return
 	}
-	// Excise is durable at once. The begin positions that make these ranges garbage must be
-	// durable before it, else a crash leaves a log with a hole.
+	// Excise is durable at once. The begin positions that make these ranges garbage must be durable first, or a crash
+	// would leave a log with a hole.
 	if err := j.syncAll(); err != nil {
 		return
 	}

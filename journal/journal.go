@@ -46,9 +46,8 @@ type Journal struct {
 	janitor janitor
 }
 
-// Open opens the journal in o.Dir for this process alone, and creates it when the
-// directory holds none. ErrLocked when another process has it, ErrFormat when the
-// directory holds something else.
+// Open opens the journal in o.Dir for this process alone, and creates it if there is none. It returns ErrLocked if
+// another process has it open, and ErrFormat if the directory holds something else.
 func Open(o Options) (*Journal, error) { return open(o, false) }
 
 // OpenReadOnly opens a stopped server's journal for inspection. It writes nothing, not even recovery's
@@ -250,8 +249,7 @@ func (j *Journal) Log(v record.VolumeID) (*Log, error) {
 	return l, l.broken()
 }
 
-// Volumes lists the volumes that have a log on disk, in order of their ids. With
-// ErrIncomplete there may be more of them.
+// Volumes lists the volumes that have a log on disk, in order of their ids. With ErrIncomplete, the list may lack some.
 func (j *Journal) Volumes() ([]record.VolumeID, error) {
 	var out []record.VolumeID
 	err := j.scan([]byte{keyState}, func(k, _ []byte) error {
@@ -269,8 +267,8 @@ func (j *Journal) Volumes() ([]record.VolumeID, error) {
 	return out, nil
 }
 
-// volumesByRecords lists volumes by their record keys. It is the fallback when damage, perhaps only to an old
-// value, stops the iteration over states.
+// volumesByRecords lists volumes by their record keys. It is the fallback when damage stops the iteration over states,
+// which even a damaged obsolete value can do.
 func (j *Journal) volumesByRecords() (out []record.VolumeID) {
 	if j.readers.enter() != nil {
 		return nil

@@ -32,7 +32,7 @@ const (
 	segmentLen    = 12
 )
 
-// formatNames are the formats by version. Each one includes those before it.
+// formatNames are the formats by version. Each is a superset of the previous one.
 var formatNames = [...]string{1: formatName, 2: formatName2, 3: formatName3}
 
 func volumeKey(prefix byte, v record.VolumeID) []byte {

@@ -11,8 +11,8 @@ import (
 )
 
 // Comes from: Write, with records that follow the log's end. Does: puts the large ones into payload files
-// before pebble gets the batch, and tracks how far they are synced. Goes to: step.commit, which writes the
-// places; Pending.Wait, which syncs file and WAL concurrently.
+// before pebble gets the batch, and tracks how far they are synced. Goes to: step.commit, which writes their locations;
+// Pending.Wait, which syncs file and WAL concurrently.
 //
 // A crash may therefore leave a header without its payload. The log then ends before it, as with any torn
 // tail (beforeTorn). Meta, Cut and Reset cannot be undone that way, so they go to pebble only after all
@@ -33,7 +33,7 @@ type synced struct {
 	upto uint64
 }
 
-// putLarge writes the payloads of large records, and notes their places.
+// putLarge writes the payloads of large records, and records their locations.
 func (s *step) putLarge(b *Batch) error {
 	p := &s.l.j.payloads
 	for i, r := range b.Records {
@@ -152,7 +152,7 @@ func (l *Log) leaveFiles() {
 	l.j.janitor.wake()
 }
 
-// within reports whether a record of the ranges may be in the file.
+// within reports whether the file may hold a record in any of the ranges.
 func (f *payloadFile) within(ranges []keyRange) bool {
 	return f.first <= f.last && slices.ContainsFunc(ranges, func(r keyRange) bool {
 		return r.Segment == f.segment && r.First <= f.last && f.first <= r.Last
@@ -190,7 +190,7 @@ func (l *Log) beforeTorn(segment uint32, last record.Seq) (record.Seq, error) {
 	return last, nil
 }
 
-// syncFound syncs the files of an earlier process.
+// syncFound syncs the files that an earlier process wrote.
 func (f *payloadFile) syncFound() error {
 	if f.last < f.first {
 		return nil

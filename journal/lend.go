@@ -51,7 +51,7 @@ func (l *Log) Lend(r *record.Record) *Loan {
 	segment := l.state.segmentOf(r.Seq)
 	l.mu.RUnlock()
 	at := l.spot(segment, r.Pos())
-	if !at.bare || !p.share(at.file, l.v, segment, r.Seq) || l.j.Err() != nil { // a failed sync counts in synced, too
+	if !at.bare || !p.share(at.file, l.v, segment, r.Seq) || l.j.Err() != nil { // a failed sync also advances synced
 		return nil
 	}
 	f, err := p.fs.Open(p.path(at.file))
@@ -61,7 +61,7 @@ func (l *Log) Lend(r *record.Record) *Loan {
 	return &Loan{File: f, Off: int64(at.block) * payloadBlock}
 }
 
-// spot returns the place of the large record at pos, or the zero spot.
+// spot returns the location of the large record at pos, or the zero spot.
 func (l *Log) spot(segment uint32, pos record.Pos) spot {
 	if l.j.readers.enter() != nil {
 		return spot{}

@@ -20,8 +20,8 @@ const (
 	BatchBytes = memTableSize / 4
 
 	// LendBytes is the smallest payload that Log.Lend lends, in bytes. A lent payload's file is not reused, and
-	// an fsync of new blocks also commits the file system's log; smaller writes lose more by that than the
-	// reflink saves. It also bounds the extents that reflinks leave in an image.
+	// an fsync of new blocks also commits the file system's log; for smaller writes that costs more than the reflink
+	// saves. It also bounds the extents that reflinks leave in an image.
 	LendBytes = 1 << 20
 
 	// segmentsMax bounds the segments of a log and the ranges of a quarantine. Each cut adds one until it is
@@ -42,7 +42,7 @@ const (
 	// added; otherwise it would cache nothing.
 	cacheBytes = 8 << 20
 
-	// largestRecord is the size that a pebble batch must at least hold.
+	// largestRecord is the minimum capacity of a pebble batch.
 	largestRecord = record.HeaderSize + record.MaxPayload
 
 	// batchKeptBytes is the largest batch whose memory is reused, in bytes.
@@ -51,9 +51,8 @@ const (
 	// trimBytes is how much is trimmed between two DeleteRange, in bytes.
 	trimBytes = 1 << 20
 
-	// leftoversMax bounds a log's deleted but unexcised runs. It is also the number of flushes after which
-	// even a few trimmed records are deleted, and deleted ones freed, because each flush makes a table per
-	// active volume.
+	// leftoversMax bounds a log's deleted but unexcised runs. After this many flushes, trimmed records are also deleted
+	// and freed however few they are, because each flush adds a table per active volume.
 	leftoversMax = 64
 
 	// compactEvery is the number of flushes between two compactions of the small keys, whose tables overlap.
@@ -67,12 +66,12 @@ const (
 	// readBytesMax bounds one Read, in bytes, whatever the caller asks for.
 	readBytesMax = 64 << 20
 
-	// aheadMin and aheadMax bound Read's read-ahead, in bytes, and so the work wasted if fn stops early. It
-	// doubles from one to the other.
+	// aheadMin and aheadMax bound Read's read-ahead, in bytes, and so the work wasted if fn stops early. The read-ahead
+	// starts at aheadMin and doubles up to aheadMax.
 	aheadMin = 64 << 10
 	aheadMax = 1 << 20
 
-	// reportMax bounds the damages listed by Verify and by the opening of a log.
+	// reportMax bounds the damaged records that Verify and Log.Damage list.
 	reportMax = 100
 
 	// memTableLeast is the smallest memtable that a small file system gets, in bytes.
@@ -85,9 +84,8 @@ const (
 	// freeingBytes bounds the writes caused by the deletion of a range, in bytes.
 	freeingBytes = 1 << 20
 
-	// logAhead is how far a log is allocated ahead of its end, in bytes. The next stretch is zero-filled if
-	// the previous one saw logSyncs syncs, since writing it twice costs only as much as a few file system
-	// journal commits.
+	// logAhead is how far a log is allocated ahead of its end, in bytes. The next range is zero-filled if the previous
+	// one was synced logSyncs times. Writing it twice costs no more than a few commits of the file system's journal.
 	logAhead = 1 << 20
 	logSyncs = 16
 
@@ -96,7 +94,7 @@ const (
 	cleanBelow = 192 << 20
 	cleanEvery = time.Second
 
-	// spaceEvery and spaceEveryBytes bound the staleness of the free space by which a write is judged.
+	// spaceEvery and spaceEveryBytes bound how stale the figure for free space may be when a write is admitted.
 	spaceEvery      = 100 * time.Millisecond
 	spaceEveryBytes = 4 << 20
 
@@ -118,6 +116,6 @@ const (
 	// fullRetry is how long a flush waits after ENOSPC before it retries.
 	fullRetry = 100 * time.Millisecond
 
-	// logEvery is the shortest time between two logged errors of pebble. Those in between are only counted.
+	// logEvery is the shortest time between two pebble errors in the log. Those in between are only counted.
 	logEvery = time.Second
 )

@@ -25,7 +25,7 @@ type Log struct {
 	deletedOffset uint64
 	deletedAt     uint64 // pebble's flush count at the last deletion by a trim
 	exists        bool   // state is in the database
-	dirty         bool   // state has changes that no batch carries yet
+	dirty         bool   // state has changes that are not in any batch yet
 	known         bool   // the state in the database was intact
 	hidden        bool   // the end is in a damaged block: more records may follow
 	unowned       []span // of a broken log: all keys that no quarantine holds
@@ -40,7 +40,7 @@ type Log struct {
 	damage []*CorruptError
 }
 
-// Volume is the volume whose records these are.
+// Volume returns the id of the log's volume.
 func (l *Log) Volume() record.VolumeID { return l.v }
 
 // First is the lowest number kept; Last().Seq+1 when none is.

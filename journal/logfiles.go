@@ -129,7 +129,7 @@ func (l *logFiles) drop() {
 	_ = syncDir(l.FS, l.dir) // some file systems free the blocks only then
 }
 
-// logFile is one log. One goroutine of pebble writes it, from its beginning.
+// logFile is one log. A single pebble goroutine writes it sequentially.
 type logFile struct {
 	vfs.File
 	all       *logFiles

@@ -34,7 +34,7 @@ func diskBytes(t *testing.T, dir string) (sum int64) {
 }
 
 // Bug: each log was allocated for a whole memtable, 70 MiB, and old ones were kept: 24 MiB of
-// records, all trimmed, took 350 MiB of a small disk, and clients were refused for it.
+// records, all trimmed, took 350 MiB of a small disk, and clients' writes were refused.
 func TestLogFilesHaveLittleOverhead(t *testing.T) {
 	const total = 24 << 20
 	o := options(t, nil)
@@ -118,7 +118,7 @@ func TestTrailingZeroesEndTheLogAfterACrash(t *testing.T) {
 	checkHolds(t, mustLog(t, mustOpen(t, crashed), vol1), record.Pos{}, recs)
 }
 
-// Bug: data written while space was short counted as not written, and got zeroes over it.
+// Bug: data written while space was short counted as not written, and was overwritten with zeroes.
 func TestZeroesNeverOverwriteData(t *testing.T) {
 	tight := false
 	l := newLogFiles(vfs.Default, t.TempDir(), func() bool { return tight })
@@ -147,8 +147,8 @@ func TestZeroesNeverOverwriteData(t *testing.T) {
 	}
 }
 
-// Zeroes spare many small syncs the commits of the file system's journal. Few large ones would
-// only write everything twice.
+// With many small syncs, zero-filling avoids commits of the file system's journal. With a few large ones it would only
+// write everything twice.
 func TestLogIsPrefilledOnlyIfSyncedOften(t *testing.T) {
 	for _, c := range []struct {
 		syncEvery int // KiB

@@ -13,7 +13,7 @@ import (
 // Pebble's manifest is a list of edits to the set of tables. It consists of blocks of manifestBlock bytes, each
 // of which holds whole chunks:
 //
-//	0  u32  sum     CRC-32C of all after length, rotated and offset by manifestSum
+//	0  u32  sum     CRC-32C of the bytes after length, rotated and offset by manifestSum
 //	4  u16  length  of the payload
 //	6  u8   kind    1: an edit; 2, 3, 4: its first, a middle, its last part
 const (

@@ -11,8 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A flipped bit in pebble's list of tables was taken for the end that a crash leaves:
-// records and meta values of newer tables were gone without a word, and the tables deleted.
+// Bug: a flipped bit in pebble's manifest was mistaken for a torn tail. The newer tables were silently deleted, with
+// their records and meta values.
 func TestDamagedManifestIsRefusedAndLosesNoTable(t *testing.T) {
 	fs := vfs.NewMem()
 	o := options(t, fs)
@@ -56,7 +56,7 @@ func flipIn(t *testing.T, fs *vfs.MemFS, dir, kind string, at int64) {
 		}
 		var b [1]byte
 		if _, err := f.ReadAt(b[:], at); errors.Is(err, io.EOF) {
-			f.Close() // an old log that was to be removed when the power went
+			f.Close() // an old log that was to be removed when the power failed
 			continue
 		} else if err != nil {
 			t.Fatal(err)

@@ -11,8 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A power cut while a server started left a marker without its manifest: the journal
-// could not be opened any more.
+// Bug: a power cut during startup left a marker without its manifest, and the journal could no longer be opened.
 func TestMarkersAndTheirManifestsOutliveAnyPowerCut(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	o := options(t, mem)
@@ -21,10 +20,10 @@ func TestMarkersAndTheirManifestsOutliveAnyPowerCut(t *testing.T) {
 	mustWrite(t, mustLog(t, j, vol1), Batch{Records: recs})
 	mustClose(t, j)
 
-	// The worst of cuts, one at each change of the second opening's directory: of
-	// the names that are not synced either all or none are there.
+	// Cut the power at each change that the second Open makes to the directory. In the worst cases, either all or none
+	// of the unsynced names survive.
 	var cuts []*vfs.MemFS
-	var mu sync.Mutex // pebble removes old files beside its opening
+	var mu sync.Mutex // pebble removes old files in the background during Open
 	o.FS = errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		mu.Lock()
 		defer mu.Unlock()

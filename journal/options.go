@@ -19,8 +19,8 @@ type Options struct {
 	// for the file system (SizesOf). A negative value disables both, for tests.
 	ReserveBytes int64
 
-	// FreeBytes returns the free bytes of the directory's file system. If it is nil, FS is queried, and
-	// counts as unlimited if that fails.
+	// FreeBytes returns the free bytes of the directory's file system. If it is nil, the journal asks FS, and assumes
+	// unlimited space if that fails.
 	FreeBytes func() (int64, error)
 
 	// Fatal is called when pebble cannot continue (it calls Fatalf or panics). It must not return; usually it

@@ -34,13 +34,13 @@ var errPayload = fmt.Errorf("%w: its payload is not whole", record.ErrCorrupt)
 // every block is readable.
 func torn(err error) bool { return errors.Is(err, errPayload) && !errors.Is(err, syscall.EIO) }
 
-// spot is the place of a payload.
+// spot is the location of a payload.
 type spot struct {
 	file, block uint32
 	bare        bool // the file holds the payload without the header, so that it can be reflinked (lend.go)
 }
 
-// format returns the first version of the journal that has such places.
+// format returns the lowest journal format that can store this spot.
 func (at spot) format() int32 {
 	switch {
 	case at.bare:
@@ -135,7 +135,7 @@ type fileEntry struct {
 	blocks  uint32     // in use, from the file's beginning
 	first   record.Seq // lowest number in it
 	last    record.Seq // highest
-	whole   record.Seq // payloads up to it were synced when this was written
+	whole   record.Seq // payloads up to this number were synced when the entry was written
 }
 
 func fileKey(number uint32) []byte {

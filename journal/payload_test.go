@@ -128,7 +128,7 @@ func TestPayloadFilesAreReused(t *testing.T) {
 		o.MemTableBytes = trimBytes
 		j := mustOpen(t, o)
 		l := mustLog(t, j, vol1)
-		const most = 4 + payloadSpares // kept, trimmed and not written so, being written
+		const most = 4 + payloadSpares // kept, trimmed but not yet durably, and being written
 		for range 50 {
 			recs := chain(vol1, l.Last(), 8, 100_000)
 			mustWrite(t, l, Batch{Records: recs})
@@ -164,8 +164,8 @@ func TestLargeRecordOutlivesAPowerCutOnceItIsDurable(t *testing.T) {
 	}
 }
 
-// The trim that frees a file may be in memory only. New payloads over the old ones would then be
-// damage, once a crash has brought the old records back.
+// The trim that frees a file may be in memory only. If new payloads overwrote the old ones, a crash would bring the old
+// records back damaged.
 func TestPayloadsOutliveACrashThatUndoesTheirTrim(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mem := vfs.NewCrashableMem()
@@ -196,8 +196,8 @@ func TestPayloadsOutliveACrashThatUndoesTheirTrim(t *testing.T) {
 	})
 }
 
-// A process is killed before it has synced a payload; the next one finds it whole, in the
-// kernel's memory, and builds on it. Then the power goes.
+// A process is killed before it has synced a payload; the next one finds it intact in the page cache, and appends to
+// it. Then the power fails.
 func TestPayloadOfAKilledProcessIsSyncedBeforeOthersFollow(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	o := largeOptions(t, mem)
@@ -319,7 +319,7 @@ func TestQuarantineKeepsPayloadFiles(t *testing.T) {
 	})
 }
 
-// An entry that is damaged hides whose a file is: no file may be taken for free then.
+// A damaged entry hides the owner of a file, so no file may then be treated as free.
 func TestPayloadFilesWithDamagedEntriesAreKept(t *testing.T) {
 	mem := vfs.NewMem()
 	o := largeOptions(t, mem)

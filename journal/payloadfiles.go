@@ -25,10 +25,9 @@ import (
 //	made or a spare ─► filled by one log ─► full ─► nothing in it counts ─► idle ─► spare, or removed
 //	                   (fileEntry says whose)       (Log.leaveFiles)        (recycle)
 //
-// A file grows as it is filled (payloadspace.go) and never changes its number.
-// The deletion that made it idle must be
-// durable before it is reused, because trimmed records that a power cut brings back must be intact. A file
-// that has lent a payload (lend.go) is never reused.
+// A file grows as it is filled (payloadspace.go) and never changes its number. It may be reused only after the deletion
+// that made it idle is durable, because trimmed records that a power cut brings back must be intact. A file that has
+// lent a payload (lend.go) is never reused.
 
 // payloads are the payload files of a journal.
 type payloads struct {
@@ -47,7 +46,7 @@ type payloads struct {
 
 	mu     sync.Mutex // no I/O under it
 	files  map[uint32]*payloadFile
-	idle   []*payloadFile // out of files, but the database may still have their entries
+	idle   []*payloadFile // removed from files, but the database may still have their entries
 	spare  []uint32
 	last   uint32 // highest number ever used
 	hidden bool   // damage hides entries, so seemingly orphaned files may be in use
@@ -59,21 +58,21 @@ type payloadFile struct {
 	all    *payloads
 	number uint32
 
-	// Guarded by the log's write. Field whole is in synced.
+	// Guarded by Log.write. The current value of fileEntry.whole is in synced.
 	fileEntry
-	saved fileEntry // as the database has it
+	saved fileEntry // as stored in the database
 	aside bool      // only quarantines need it
 
 	size atomic.Int64 // bytes on disk
 
-	own    bool // this process began it
+	own    bool // this process started writing it
 	shared bool // an image may share some of its blocks; guarded by all.mu
 
 	written atomic.Uint64 // number of the last record written
 	synced  atomic.Uint64 // all up to this number are on disk. Invariant: synced <= written
 
-	mu   sync.Mutex // held over a sync; guards the fields below, with the log's write
-	file vfs.File   // nil: closed, all is synced
+	mu   sync.Mutex // held over a sync; guards the fields below, together with Log.write
+	file vfs.File   // nil: closed and fully synced
 }
 
 func (p *payloads) init(j *Journal) {

@@ -12,7 +12,7 @@ import (
 // The disk space of payload files follows the load, because a server may have a thousand volumes.
 //
 // A file is allocated before it is written, so that a full disk diverts the record to pebble instead of
-// failing the journal. It is allocated ahead by as much as its log has written since it was last quiet. Only a
+// failing the journal. The amount allocated ahead equals what its log has written since it was last quiet. Only a
 // busy log gets a spare: an fdatasync of overwritten blocks needs no commit of the file system's journal.
 //
 // Every shrinkEvery, the janitor frees the space that quiet logs do not need, and the spares if no log is busy.
@@ -51,7 +51,7 @@ func (f *payloadFile) grow(size int64) bool {
 	file, err := p.plain.OpenReadWrite(p.path(f.number), vfs.WriteCategoryUnspecified)
 	if err == nil {
 		if err = p.allocate(file, old, size); err != nil {
-			_ = truncate(file, old) // a failed fallocate may keep what it got
+			_ = truncate(file, old) // a failed fallocate may leave some blocks allocated
 		}
 		err = errors.Join(err, file.Close())
 	}

@@ -43,8 +43,8 @@ func (l *Log) Position(seq record.Seq) (record.Pos, error) {
 
 // Read calls fn for the records from..to in order, after verifying each one and its link to the previous. It
 // stops after maxBytes (but at least one record) or an error from fn, and returns the number to continue
-// with. fn owns the records. to may exceed the log's end; ErrTrimmed and ErrNotYet concern from, or records
-// that a concurrent trim or cut removed.
+// with. fn owns the records. to may exceed the log's end. Read returns ErrTrimmed or ErrNotYet if from is outside the
+// log, or if a concurrent trim or cut removes records.
 func (l *Log) Read(from, to record.Seq, maxBytes int, fn func(*record.Record) error) (next record.Seq, err error) {
 	if err := l.within(from); err != nil {
 		return from, err
@@ -276,7 +276,7 @@ type cursor struct {
 	aheadBytes int              // the last collect's limit
 }
 
-// run passes on the records of one range through an iterator. After damage it falls back to a Get per record,
+// run reads one range with an iterator and passes its records to fn. After damage it falls back to a Get per record,
 // because a damaged block hides its neighbours from an iterator even after they were replaced.
 func (c *cursor) run(r keyRange) error {
 	err := c.iterate(r)
@@ -316,8 +316,8 @@ func (c *cursor) iterate(r keyRange) error {
 	return nil
 }
 
-// collect reads some records into c.ahead and closes its iterator. One held across fn would pin trimmed data
-// and block Close indefinitely.
+// collect reads some records into c.ahead and closes its iterator. An iterator that stayed open during fn would pin
+// trimmed data and block Close indefinitely.
 func (c *cursor) collect(r keyRange) (err error) {
 	c.ahead = c.ahead[:0]
 	if err := c.l.j.readers.enter(); err != nil {

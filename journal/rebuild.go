@@ -80,7 +80,7 @@ func (l *Log) holds(r keyRange, pos record.Pos) (bool, error) {
 	return err == nil && rec.Pos() == pos, err
 }
 
-// wholeOf returns the place of the run's first or last intact record, or nil.
+// wholeOf returns the location of the run's first or last intact record, or nil.
 func (l *Log) wholeOf(r keyRange, last bool) (*location, error) {
 	for n := range r.Last - r.First + 1 {
 		seq := r.First + n

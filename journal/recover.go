@@ -27,7 +27,7 @@ func (l *Log) open() error {
 	l.large.files = l.j.payloads.of(l.v)
 	err := l.readState()
 	if errors.Is(err, record.ErrVersion) {
-		return fmt.Errorf("open journal of volume %s: %w", l.v, err) // no damage: nothing is swept or salvaged
+		return fmt.Errorf("open journal of volume %s: %w", l.v, err) // this is not damage, so nothing is swept or salvaged
 	}
 	if err == nil {
 		err = l.findEnd()
@@ -123,8 +123,8 @@ func (l *Log) lastKey(id uint32) (record.Seq, error) {
 	return seq, nil
 }
 
-// probeEnd is lastKey for when the last keys are in a damaged block. It can search because only absent
-// numbers yield ErrMissing, not hidden ones, and a log has no holes unless records were lost.
+// probeEnd is lastKey for when the last keys are in a damaged block. A search works because a log has no holes unless
+// records were lost, and because a record that damage hides does not yield ErrMissing.
 func (l *Log) probeEnd(g segment) (record.Seq, error) {
 	there := func(seq record.Seq) (bool, error) {
 		_, _, err := l.j.getRecord(l.v, g.ID, seq)
@@ -217,8 +217,8 @@ func (l *Log) sweep(openErr error) error {
 	}
 	owned, highest, err := l.quarantinedRanges()
 	if openErr == nil && pebble.IsCorruptionError(err) {
-		// Any record might be quarantined, so keep them all, except those above the end, which lies above
-		// every cut segment.
+		// Any record might be quarantined, so delete only those above the end. The end lies above every segment that
+		// was cut.
 		l.j.o.Logger.Error("quarantines cannot be read, or an old value beside them; what they hold stays, and what was trimmed before the start", "volume", l.v, "err", err)
 		return l.clear(span{l.end(), after(volumeKey(keyRecord, l.v))})
 	}

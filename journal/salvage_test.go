@@ -169,10 +169,8 @@ func seqs(first, last record.Seq) (out []record.Seq) {
 	return out
 }
 
-// A bad block at the end of a log's last table hid how far the log went: it was not
-// salvaged, and the server did not start.
-// A newer program's state was taken for a damaged one, and salvaged, where the name of the
-// format, which would have kept this one away, could not be read.
+// Bug: a bad block at the end of a log's last table hid the log's end. The log was not salvaged, and the server did not
+// start. Bug: if the format's name was unreadable, the state of a later release was mistaken for damage and salvaged.
 func TestStateOfANewerVersionIsNotDamage(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	j := mustOpen(t, o)

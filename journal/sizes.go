@@ -11,8 +11,8 @@ type Sizes struct {
 // SizesOf returns the sizes for a file system of total bytes, which is 0 if unknown.
 //
 // Pebble does not survive a full disk, and can free its logs only by flushing them to tables, which needs space
-// for all memtables. So their size determines the reserve, and a small disk gets small ones. Above 4 GiB larger
-// memtables gain nothing; below, more short-lived records reach a table.
+// for all memtables. The memtables' size therefore determines the reserve, and a small disk gets small memtables. Above
+// 4 GiB larger memtables gain nothing; below, more short-lived records reach a table.
 //
 //	file system   memtable   reserve   ballast
 //	    512 MiB      8 MiB    32 MiB    32 MiB

@@ -20,11 +20,11 @@ type space struct {
 	ballast *ballast
 	logged  func() int64 // bytes that pebble has in logs, and writes into tables later
 	work    func()       // wakes the janitor; must not wait
-	short   atomic.Bool  // the last look found less than cleanBelow beyond the reserve
+	short   atomic.Bool  // the last check found less than cleanBelow beyond the reserve
 
 	mu      sync.Mutex
-	known   int64     // free bytes at the last look
-	at      time.Time // of the last look
+	known   int64     // free bytes at the last check
+	at      time.Time // of the last check
 	written int64     // since then
 	disk    bool      // pebble has hit ENOSPC since then
 	worked  time.Time // when the janitor was last woken to free space
@@ -157,7 +157,7 @@ func (j *Journal) diskFull() {
 	j.space.full()
 }
 
-// lacksSpace adds to an ENOSPC from Open the space that it needs to flush the logs to tables.
+// lacksSpace annotates an ENOSPC from Open with the space that is needed to flush the logs to tables.
 func (j *Journal) lacksSpace(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) {
 		return err
@@ -169,6 +169,6 @@ func (j *Journal) lacksSpace(err error) error {
 			need += i.Size()
 		}
 	}
-	free, _ := j.space.ask() // on error 0, which fits a full disk
+	free, _ := j.space.ask() // 0 on error, which is right for a full disk
 	return fmt.Errorf("%w: its file system has %d MiB free, and the start needs up to %d MiB; free some space there, and start the server again, as systemd does by itself", ErrNoSpace, free>>20, need>>20+1)
 }

@@ -30,7 +30,7 @@ func TestFullDiskRefusesClientsFirstAndRecovers(t *testing.T) {
 	}
 
 	free.Store(100<<20 + 500)
-	j.space.full() // no old look counts
+	j.space.full() // discards the cached figure for free space
 	if _, err := l.Write(Batch{Records: recs[1:2]}); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("client's write into the reserve: %v, want ErrNoSpace", err)
 	}
@@ -119,7 +119,7 @@ func TestFullDiskReclaimsSmallTrimsOfManyVolumes(t *testing.T) {
 		}
 		size.Store(j.DiskBytes() + 6<<20)
 		there.Store(j)
-		j.space.full() // no old look counts
+		j.space.full() // discards the cached figure for free space
 		if got := j.Free(); got != 0 {
 			t.Fatalf("Free = %d on a full disk, want 0", got)
 		}
@@ -130,7 +130,7 @@ func TestFullDiskReclaimsSmallTrimsOfManyVolumes(t *testing.T) {
 		}
 		time.Sleep(2 * cleanEvery) // the disk was full, and cleaned, just before
 		j.space.full()
-		j.Free() // finds that it is full still
+		j.Free() // finds that it is still full
 		synctest.Wait()
 		j.space.full()
 		if got := j.Free(); got < volumes*each/2 {

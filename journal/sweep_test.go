@@ -25,7 +25,7 @@ func TestSweptRangeSparesWritesAfterOpen(t *testing.T) {
 	mustClose(t, j)
 
 	j = mustOpen(t, o)
-	j.janitor.stop() // it comes late
+	j.janitor.stop() // the janitor runs late
 	l = mustLog(t, j, vol1)
 	if len(j.janitor.spans) == 0 {
 		t.Fatal("nothing was left to sweep")
@@ -63,12 +63,12 @@ func TestResetOfADamagedLogSparesTheNewRecords(t *testing.T) {
 	checkHolds(t, l, begin, fresh)
 }
 
-// A volume that was dropped and came again lost the records that it wrote before the janitor
+// Bug: a volume that was dropped and recreated lost the records that it wrote before the janitor
 // had freed the old records.
 func TestDroppedVolumeCanBeRecreatedAtOnce(t *testing.T) {
 	j := mustOpen(t, options(t, vfs.NewMem()))
 	mustWrite(t, mustLog(t, j, vol1), Batch{Records: chain(vol1, record.Pos{}, 50, 1000)})
-	j.janitor.stop() // it comes late
+	j.janitor.stop() // the janitor runs late
 	if err := j.DropVolume(vol1); err != nil {
 		t.Fatal(err)
 	}

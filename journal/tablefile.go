@@ -34,7 +34,7 @@ func (f *tableFile) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// flush writes the buffer and keeps any unwritten rest.
+// flush writes the buffer and keeps whatever could not be written.
 func (f *tableFile) flush() error {
 	if len(f.buf) == 0 {
 		return nil

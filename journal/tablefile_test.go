@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// fullFile takes a part of some writes only, as a disk that is full for a while.
+// fullFile accepts only part of some writes, like a disk that is temporarily full.
 type fullFile struct {
 	vfs.File
 	rng   *rand.Rand
@@ -62,7 +62,7 @@ func TestTableIsWrittenInLargePieces(t *testing.T) {
 	if !bytes.Equal(disk.got, want) {
 		t.Errorf("the disk has %d bytes, want %d, or other ones", len(disk.got), len(want))
 	}
-	if disk.calls > 3*len(want)/tableWrite { // two consecutive writes exceed tableWrite, but for a retry
+	if disk.calls > 3*len(want)/tableWrite { // two consecutive writes exceed tableWrite, except after a retry
 		t.Errorf("%d blocks took %d writes", blocks, disk.calls)
 	}
 }

@@ -46,8 +46,8 @@ func (l *Log) trimLocked(upto record.Seq) error {
 }
 
 // deleteTrimmed writes the begin position and the deletion below it in one unsynced batch. The sooner the
-// deletion joins the records in the memtable, the fewer reach a table. Records already in tables are left to
-// the janitor, whose Excise a tombstone would only delay.
+// deletion joins the records in the memtable, the fewer reach a table. Records that are already in tables are left to
+// the janitor: a tombstone would only delay its Excise.
 func (l *Log) deleteTrimmed() error {
 	drop := spans(l.v, l.state.ranges(l.deleted+1, l.state.begin.Seq))
 	size := l.state.beginOffset - l.deletedOffset

@@ -46,14 +46,13 @@ func TestTrimmedRecordsStayGoneAfterReopen(t *testing.T) {
 	mustWrite(t, l, Batch{Records: chain(vol1, recs[1999].Pos(), 1, 10)})
 }
 
-// Each flush makes a table of each volume that wrote since the one before. Those of a
-// volume that writes little beside busy ones were only freed once they were 64 MiB: ten
-// thousands of files for each such volume, in the directory and in memory.
+// Each flush adds a table for every volume that has written since the last flush. Bug: a quiet volume's tables were
+// freed only when they totalled 64 MiB, so beside busy volumes it accumulated tens of thousands of files.
 func TestTrimmedTablesOfAQuietVolumeAreFreed(t *testing.T) {
 	o := options(t, vfs.NewMem())
 	o.MemTableBytes = 4 << 20
 	j := mustOpen(t, o)
-	j.janitor.stop() // the test does its work
+	j.janitor.stop() // the test does the janitor's work
 	l := mustLog(t, j, vol1)
 	most := int64(0)
 	for range 5 * leftoversMax {

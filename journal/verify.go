@@ -11,9 +11,9 @@ import (
 
 // Report is the result of Verify.
 type Report struct {
-	First, Last record.Seq // the log's, when Verify began; Last < First: empty
+	First, Last record.Seq // the log's range when Verify began; Last < First: empty
 	Records     int64      // intact records
-	Bytes       int64      // of them
+	Bytes       int64      // in the intact records
 	Damaged     int64      // records that are damaged, missing or not chained
 	Damage      []*CorruptError
 	Quarantined int64 // intact records in quarantines

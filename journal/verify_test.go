@@ -31,8 +31,8 @@ func TestVerifyStopsWithItsContext(t *testing.T) {
 	}
 }
 
-// An fn that takes its time, as an asker's network may, holds nothing of the database:
-// it can be closed, and later reads are refused. Pebble panicked.
+// A slow fn, such as one that writes to the network, does not keep the database open: Close succeeds, and later reads
+// are refused. Bug: pebble panicked.
 func TestCloseDoesNotWaitForReaders(t *testing.T) {
 	for name, read := range map[string]func(*Log, func(*record.Record) error) error{
 		"read": func(l *Log, fn func(*record.Record) error) error {

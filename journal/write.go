@@ -47,10 +47,10 @@ type Batch struct {
 	Records []*record.Record
 	// Meta changes keys in the same step.
 	Meta []MetaOp
-	// Urgent may use half of the reserve of free space, and all of it when no record changes the image: changes
-	// of state, and records that this server is required to keep. Client writes at the master leave it false.
+	// Urgent is for changes of state, and for records that this server must keep. Such a batch may use half of the
+	// reserved space, or all of it if no record changes the image. Client writes at the master leave it false.
 	Urgent bool
-	// Lend stores the payloads that are worth a reflink so that Log.Lend can lend them.
+	// Lend stores large, aligned payloads in a form that Log.Lend can lend for a reflink.
 	Lend bool
 }
 
@@ -63,7 +63,7 @@ type Pending struct {
 	err error
 }
 
-// Wait returns nil when the batch and all before it in this log are synced. An error wraps ErrFailed and is
+// Wait returns nil when the batch and all earlier ones of this log are synced. An error wraps ErrFailed and is
 // final. It must be called once, from one goroutine; a further call returns the same result.
 func (p *Pending) Wait() error {
 	if p.b == nil {
@@ -152,7 +152,7 @@ func (l *Log) writeLocked(b *Batch) (*Pending, error) {
 	return p, nil
 }
 
-// recordsOnly reports whether a crash may leave the first records of a batch.
+// recordsOnly reports whether a crash may leave only a prefix of the batch's records.
 func recordsOnly(b *Batch) bool { return b.Cut == nil && b.Reset == nil && len(b.Meta) == 0 }
 
 func checkBatch(b *Batch) error {
@@ -210,7 +210,7 @@ func (s *step) begin(b *Batch) error {
 
 func (s *step) reset(begin record.Pos) {
 	if s.l.bad != nil {
-		s.drop = s.l.unowned // the segments may be unknown: all but the quarantines
+		s.drop = s.l.unowned // the segments may be unknown, so delete everything except the quarantines
 	} else {
 		s.drop = append(s.drop, spans(s.l.v, s.state.ranges(s.deleted+1, s.last.Seq))...)
 	}
@@ -317,7 +317,7 @@ func (s *step) commit(b *Batch, size int64) (*Pending, error) {
 		}
 	}
 	if err == nil && pb.Empty() {
-		err = pb.LogData([]byte{0}, nil) // Wait must mean that all before is synced
+		err = pb.LogData([]byte{0}, nil) // Wait must cover all earlier writes
 	}
 	if err != nil {
 		return nil, err

@@ -18,8 +18,8 @@ import (
 //	             └ Alloc's slice: length n, capacity up to the array's end
 //
 // The guard distinguishes such a slice from any other: it holds a number drawn at the start of the process,
-// mixed with the payload's address. A slice that was cut at its front or given a smaller capacity no longer ends
-// in the guard, and is copied.
+// mixed with the payload's address. A slice whose start has moved or whose capacity has shrunk fails that check, and is
+// copied.
 const (
 	guardSize  = 16
 	classBase  = HeaderSize + guardSize + classSpare

@@ -22,7 +22,7 @@ func IsZero(p []byte) bool {
 // does not, and otherwise the stored bytes in a buffer of Alloc, which the caller owns.
 func Pack(data []byte) (Codec, []byte) { return pack(data, minSaving) }
 
-// saving is the least gain for which compression is kept: 1/saving of the payload.
+// Compression is kept only if it saves at least 1/saving of the payload.
 type saving int
 
 func pack(data []byte, least saving) (Codec, []byte) {
@@ -89,7 +89,7 @@ func guess(data []byte, least saving) outlook {
 	switch {
 	case sum > least.mostStored(sampleSize):
 		return dense
-	case rest >= piece && sum > minSaving.mostStored(rest): // a smaller rest is no evidence
+	case rest >= piece && sum > minSaving.mostStored(rest): // a smaller remainder is too short to judge
 		return sparse
 	}
 	return good

@@ -33,7 +33,7 @@ func FuzzDecode(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte, resum bool) {
 		if resum && len(b) >= HeaderSize {
-			b = withSums(b) // else the sums keep the fuzzer out
+			b = withSums(b) // otherwise the checksums would reject nearly every input
 		}
 		check(t, b, Decode)
 		check(t, b, func(b []byte) (*Record, error) {

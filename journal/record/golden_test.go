@@ -102,7 +102,7 @@ func goldens(t *testing.T) map[string]struct {
 	return m
 }
 
-// The layout exists on users' disks. A file of testdata is never regenerated: a change
+// The layout exists on users' disks. A golden file is never regenerated: a change
 // of the format gets a new version and new files, and the old ones still decode.
 func TestRecordsMatchTheGoldenFiles(t *testing.T) {
 	for name, g := range goldens(t) {

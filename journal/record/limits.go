@@ -16,12 +16,12 @@ const (
 	// gain.
 	poolSizeMax = 4 << 20
 
-	// sampleSize is how many bytes of a payload are sampled before all of it is compressed. They are taken in
-	// samples pieces, spread over the payload. Shorter payloads are compressed without sampling.
+	// sampleSize is how many bytes of a payload are sampled before all of it is compressed. The sample is split into
+	// pieces (samples of them), spread over the payload. Shorter payloads are compressed without sampling.
 	sampleSize = 4 << 10
 	samples    = 4
 
-	// minSaving is the least saving for which compression is kept: 1/minSaving of the payload. Less is not
+	// minSaving means that compression must save at least 1/minSaving of the payload. Less is not
 	// worth the decompression at each server.
 	minSaving saving = 8
 

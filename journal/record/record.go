@@ -217,8 +217,8 @@ const (
 	KindWrite   Kind = 1 // payload replaces the extent
 	KindZero    Kind = 2 // the extent reads as zeroes and stays allocated; no payload
 	KindTrim    Kind = 3 // the extent reads as zeroes and may become a hole; no payload
-	KindMembers Kind = 4 // payload: the volume's state c, after a change of the in-sync set
-	KindEpoch   Kind = 5 // first record of an epoch; payload: the volume's state c
+	KindMembers Kind = 4 // payload: the volume's state after a change of the in-sync set
+	KindEpoch   Kind = 5 // first record of an epoch; payload: the volume's state
 	KindResize  Kind = 6 // Length is the volume's new size; no payload
 	KindMark    Kind = 7 // attachment table: an identity attached or detached; payload says which
 )

@@ -174,7 +174,7 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 	}
 }
 
-// A header with right sums is still refused when a field has no meaning: a peer may lie.
+// A header with valid sums is still refused if a field is invalid: a peer may lie.
 func TestMeaninglessRecordFieldsAreRefused(t *testing.T) {
 	cases := map[string]func(h *Header){
 		"number zero":                 func(h *Header) { h.Seq = 0 },

@@ -74,7 +74,7 @@ func isZeroCell(p *[cell]byte) uint64 {
 	return (x|-x)>>63 ^ 1
 }
 
-// nextCell returns the first cell at or after at whose bit differs from the bits of like.
+// nextCell returns the first cell at or after at whose bit does not match like.
 func nextCell(zero []uint64, at int, like uint64) int {
 	for i := at / 64; i < len(zero); i++ {
 		if w := (zero[i] ^ like) >> (at % 64); w != 0 {

@@ -25,8 +25,8 @@ func (c *Change) extent() record.Extent { return record.Extent{Lo: c.Off, Hi: c.
 // Apply applies the changes in order. A concurrent read sees some prefix of them. All extents are checked before
 // the first byte is written.
 //
-// After ErrNoSpace, an unknown part of the changes is applied. Reads are then refused until Apply succeeds with
-// the same changes, which more may follow. Any other disk error is final.
+// After ErrNoSpace, an unknown part of the changes is applied. Reads are then refused until Apply succeeds with a list
+// that begins with the same changes. Any other disk error is final.
 func (im *Image) Apply(changes []Change) error {
 	if m := im.mirror.Load(); m != nil {
 		m.admit()
@@ -175,8 +175,8 @@ func (im *Image) applyGroup(group []Change) error {
 	return im.fail("apply", r.extent(), err)
 }
 
-// writeAll writes the runs of the plan. It stops at an error, and returns the run that failed. If their order is
-// free, trims go first, because on a full disk the writes may need that space.
+// writeAll writes the runs of the plan. It stops at an error, and returns the run that failed. If their order does not
+// matter, trims go first, because on a full disk the writes may need that space.
 func (im *Image) writeAll(runs []run) (*run, error) {
 	if err := im.finishEdges(); err != nil {
 		return &runs[0], err

@@ -92,7 +92,7 @@ func whole(t *testing.T, im *Image, model []byte) {
 	}
 }
 
-// compare looks at a random extent in every way there is.
+// compare checks a random extent with every method that reads.
 func compare(t *testing.T, im *Image, model []byte, rnd *rand.Rand) {
 	t.Helper()
 	off := rnd.Int64N(int64(len(model)))
@@ -251,7 +251,7 @@ func TestStripesOfAnExtent(t *testing.T) {
 	}
 }
 
-// history is changes in order, and which of them touch each sector.
+// history is a sequence of changes, indexed by the sectors that they touch.
 type history struct {
 	changes []Change
 	touch   [][]int // by sector: numbers of the changes, ascending, from 1

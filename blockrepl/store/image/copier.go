@@ -27,8 +27,8 @@ const (
 	extentsLeast = 16
 	extentsMost  = 1024
 	shareTime    = 10 * time.Millisecond
-	// copyStep is the range of one plain copy, in bytes. Two are in flight at most, so that the fsyncs of
-	// journals on the same disk never queue behind more.
+	// copyStep is the range of one plain copy, in bytes. At most two are in flight, which bounds the delay for the
+	// fsyncs of journals on the same disk.
 	copyStep = 4 << 20
 	// readStep is how much of the source is locked for one read, in bytes.
 	readStep = 1 << 20
@@ -53,7 +53,7 @@ type Copier struct {
 // NewCopier returns a Copier. With snapshot, to is a snapshot of from, and lacks only the sums.
 func NewCopier(to, from *Image, snapshot bool) *Copier {
 	c := &Copier{to: to, from: from, snapshot: snapshot, extents: extentsMost / 4}
-	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods do
+	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods are used
 		if d, ok := from.bare().(*file); ok && !d.device && d.holes == nil {
 			c.source, _ = from.reopen(d, os.O_RDONLY)
 			c.sourceOf = d
@@ -64,14 +64,14 @@ func NewCopier(to, from *Image, snapshot bool) *Copier {
 	return c
 }
 
-// Close releases the Copier, and neither image.
+// Close releases the Copier. It closes neither image.
 func (c *Copier) Close() {
 	if c.source != nil {
 		c.from.closeSecond(c.source)
 	}
 }
 
-// Locked returns for how long the last call of Next had the whole source locked.
+// Locked returns how long the last call of Next kept the whole source locked.
 func (c *Copier) Locked() time.Duration { return c.locked }
 
 // Next copies a range that begins at off, and returns its end, at most end. Both must be multiples of BlockBytes.
@@ -135,7 +135,7 @@ func (c *Copier) share(off, end int64) (to int64, err error) {
 			err = writeOut(fd, record.Extent{Lo: off, Hi: to})
 		}
 		if err == nil {
-			to, err = extentsEnd(fd, off, to, extents) // the writing may have split them
+			to, err = extentsEnd(fd, off, to, extents) // the writeback may have split them
 		}
 		return to, err
 	})
@@ -155,7 +155,7 @@ func (c *Copier) share(off, end int64) (to int64, err error) {
 	return to, err
 }
 
-// copy writes the blocks of a range that are not zero, and waits for the range before it.
+// copy writes the non-zero blocks of a range, and waits until the previous range is on disk.
 func (c *Copier) copy(off, end int64) error {
 	if c.buf == nil {
 		c.buf = make([]byte, readStep)
@@ -220,7 +220,7 @@ func (c *Copier) takeSums(off, end int64) error {
 // writeOut writes the dirty pages of x to the disk, and waits for them.
 func writeOut(fd int, x record.Extent) error {
 	if x.Len() == 0 {
-		return nil // to the kernel that would mean all
+		return nil // the kernel would take a length of 0 as the whole file
 	}
 	_, err := ignoringEINTR(func() (int, error) {
 		return 0, unix.SyncFileRange(fd, x.Lo, x.Len(), unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
@@ -240,7 +240,7 @@ type fiemap struct {
 
 const fsIocFiemap = 0xc020660b
 
-// extentsEnd returns where the first n extents from off on end, at most end.
+// extentsEnd returns the end of the first n extents at or after off, at most end.
 func extentsEnd(fd int, off, end int64, n int) (int64, error) {
 	m := &fiemap{start: uint64(off), length: uint64(end - off), count: uint32(n)}
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), fsIocFiemap, uintptr(unsafe.Pointer(m))); errno != 0 {

@@ -207,7 +207,7 @@ func TestInterruptedRepairLeavesTheBlockDamagedOrRight(t *testing.T) {
 	succeed(t, m.cut(false).im.ReadAt(p, 0))
 }
 
-// A resync writes without a journal, so a cut leaves blocks and sums of either age.
+// A resync writes without a journal, so a cut leaves a mix of old and new blocks and sums.
 func TestInterruptedResyncFetchesWhatDisagreesWithItsSum(t *testing.T) {
 	resync := func(im *Image, source []byte) {
 		hashes, err := im.HashBlocks(nil, 0, im.Size(), block)

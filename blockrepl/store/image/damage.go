@@ -16,7 +16,7 @@ import (
 // BlockBytes is the size of the blocks that have a sum each.
 const BlockBytes = sums.BlockBytes
 
-// DamageError names blocks whose content is lost on this copy. It comes within an [*Error], and does not fail the
+// DamageError names blocks whose content is lost on this copy. It is wrapped in an [*Error], and does not fail the
 // image. The extents are ascending, and consist of whole blocks up to the volume's end.
 type DamageError struct {
 	Wrong      []record.Extent // they differ from their sums, or are known bad
@@ -49,7 +49,7 @@ func (e *DamageError) Extents() (all []record.Extent) {
 	return all
 }
 
-// with returns e, which may be nil, with the damage of later, which lies after it.
+// with adds the damage of later to e, which may be nil. All of later must lie after e.
 func (e *DamageError) with(later *DamageError) *DamageError {
 	if e == nil || later == nil {
 		return cmp.Or(e, later)
@@ -86,7 +86,7 @@ func (im *Image) extentOf(lo, hi int64) record.Extent {
 	return record.Extent{Lo: lo * BlockBytes, Hi: min(hi*BlockBytes, im.Size())}
 }
 
-// read fills p and checks it. The caller holds the stripes. After a DamageError, p is right outside the damage.
+// read fills p and checks it. The caller holds the stripes. After a DamageError, p is valid outside the damaged blocks.
 func (im *Image) read(p []byte, off int64) error {
 	if im.sums == nil {
 		return im.disk.readAt(p, off)
@@ -178,8 +178,7 @@ func (im *Image) readNow(p []byte, off int64) (bool, error) {
 	return ok && wrong == nil, nil
 }
 
-// segment is disk.segment, except that a hole which should hold data counts as data, so that it is read and found
-// wrong.
+// segment is disk.segment, except that a hole which should hold data counts as data, so that a read detects the damage.
 func (im *Image) segment(off, end int64) (to int64, hole bool, err error) {
 	to, hole, err = im.disk.segment(off, end)
 	if err != nil || !hole || im.sums == nil {

@@ -49,7 +49,8 @@ func (s *dirtySet) add(lo, hi int64) {
 }
 
 // take removes the next run of the pass and returns its bytes. At the end of the pass it returns an empty extent.
-// Blocks that are added where the pass has been are left to the next one, so a pass ends however fast they come.
+// Blocks added in a range that the pass has already visited wait for the next pass, so a pass ends however fast they
+// are added.
 func (s *dirtySet) take() record.Extent {
 	if !s.passing {
 		s.passing, s.order = true, slices.Sorted(maps.Keys(s.regions))

@@ -10,16 +10,15 @@
 //	ReadAt  any number ────────────────────┤ shared on the stripes of the read
 //	ReadNow any number, never waits ───────┤
 //	Extents, HashBlocks, IsZero ───────────┘
-//	Sync    beside all of them
+//	Sync    concurrently with all of them
 //
 // # Stripes
 //
-// Offset o belongs to stripe (o >> 20) mod 64, a read-write lock. Apply cuts its changes into groups, takes all
-// stripes of a group, in ascending order, before the first byte is written, and releases them after the last. A
-// read takes all of its own before the first byte. A read therefore sees all or nothing of each group that
-// shares a stripe with it, and since groups are applied one by one, it sees a prefix. The locks are held over
-// I/O: that is their purpose. Writes and reads go through the page cache, so that a group is mostly a copy in
-// memory.
+// Offset o belongs to stripe (o >> 20) mod 64, a read-write lock. Apply splits its changes into groups. It locks all
+// stripes of a group, in ascending order, before it writes the first byte, and unlocks them after the last. A read
+// likewise locks all of its stripes first. A read therefore sees all or nothing of each group that shares a stripe with
+// it, and since groups are applied one by one, it sees a prefix. The locks are held over I/O: that is their purpose.
+// Writes and reads go through the page cache, so that a group is mostly a copy in memory.
 //
 // # Sums
 //
@@ -29,31 +28,31 @@
 // false, so that ReadAt reports it. A hole that should hold data counts as data. A block is in one of three states:
 //
 //	with a sum      a read must match it; zeroes have the sum [sums.Zero], in a hole or not
-//	without a sum   any bytes pass; a write of all of it, Repair or Adopt gives it one
+//	without a sum   any bytes pass; a full overwrite, Repair or Adopt gives it one
 //	known bad       every read fails, until all of it is written or repaired
 //
-// A change of a part of a block checks the rest first. If that is damaged, the block becomes known bad, Apply
+// A partial write to a block checks the rest of the block first. If that is damaged, the block becomes known bad, Apply
 // continues, and Options.OnDamage is called. The other calls are for scrubbing, repairs and clones:
 //
 //	Check             reads past the page cache; finds damage, and blocks without a sum
 //	Sums, Digest      the stored sums, to compare copies that have applied the same changes
 //	Repair            replaces whole blocks and their sums
 //	Adopt             gives blocks without a sum the sums of their present bytes
-//	Forget, MarkBad   make blocks without a sum, or known bad
+//	Forget, MarkBad   remove the sums of blocks, or mark them as bad
 //	ReadUnchecked     the bytes as they are
 //	Copier            takes over another image's blocks and sums, for a clone
 //
 // Sync covers the sums. After a crash they agree with the image only when the redo is complete: see BeginRedo. A
 // failure of the table's files is never an error of the image: the blocks lose their sums.
 //
-// # Below
+// # Backing stores
 //
-// A regular file (sparse: holes are punched and found), a block device (opened
-// exclusively; zeroed by the kernel's zero-out or by writing, never by discard
-// alone), a [Thin] device (discarded, then read back), or any [File], which is how tests and the simulator cut
-// its power. After UseGuard, a caller can leave any of them when it hangs.
+// An image is stored in a sparse regular file, a block device, a [Thin] device or any [File]. A block device is opened
+// exclusively, and zeroed by the kernel's zero-out or by writing, never by discard alone. A Thin is discarded and then
+// read back. Tests and the simulator use a File to cut the power. After UseGuard, a caller can abandon a store that
+// hangs.
 //
-// A [Mirror] replaces the store below an image that is in use.
+// A [Mirror] replaces the backing store of an image that is in use.
 //
 // # Reflinks
 //

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Errors that callers test for. All but ErrRange come within an [*Error].
+// Errors that callers test for. All but ErrRange are wrapped in an [*Error].
 var (
 	// ErrInUse means that another process, or this one, has the image open.
 	ErrInUse = errors.New("image is in use")

@@ -55,7 +55,7 @@ func script(im *Image, model []byte) (string, error) {
 	return "", nil
 }
 
-// refuses checks that nothing is done any more, for the reason given.
+// refuses checks that every call fails for the given reason.
 func refuses(t *testing.T, im *Image, want error) {
 	t.Helper()
 	p := make([]byte, 512)
@@ -175,7 +175,7 @@ func TestRetryRepairsNoSpaceAtAnyCall(t *testing.T) {
 		if err := im.Apply(batch[1:]); !errors.Is(err, ErrNoSpace) {
 			t.Fatalf("call %d: the changes without the first: %v", n, err)
 		}
-		for i := range batch { // one by one: only the last lets reads in
+		for i := range batch { // one by one: only the last one allows reads again
 			if err := im.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrNoSpace) {
 				t.Fatalf("call %d: read after %d of %d changes: %v", n, i, len(batch), err)
 			}
@@ -261,8 +261,8 @@ func TestOutOfRangeExtentsAreRefusedUpFront(t *testing.T) {
 	})
 }
 
-// Reads waited while a device that grew was zeroed, for minutes of a large one; and a
-// power cut could bring back its old content, under a size that the journal knew.
+// Bug: reads waited while the new range of a device was zeroed, which can take minutes. And a power cut could bring
+// back the range's old content after the journal had recorded the new size.
 func TestGrownDeviceIsZeroedDurablyWhileReadsContinue(t *testing.T) {
 	const small, size = 1 << 20, 4 << 20
 	backing := filepath.Join(t.TempDir(), "backing")
@@ -303,8 +303,8 @@ func TestGrownDeviceIsZeroedDurablyWhileReadsContinue(t *testing.T) {
 	whole(t, im, append(fill(small, 7), make([]byte, size-small)...))
 }
 
-// The same for a file that is longer than its volume: it lost its end in the page cache
-// only, and a redo after a power cut found the new size there, with the old bytes.
+// The same for a file that is longer than its volume. Bug: it was truncated only in the page cache, so after a power
+// cut the redo found the new size with the old bytes.
 func TestFileIsTruncatedDurablyBeforeItsVolumeGrows(t *testing.T) {
 	const small, size = 1 << 20, 4 << 20
 	path := filepath.Join(t.TempDir(), "image")
@@ -398,7 +398,7 @@ func TestHoldsDoesNotModifyTheImage(t *testing.T) {
 			t.Errorf("%d bytes: %d missing, %v", n, missing, err)
 		}
 	}
-	// More than any file system of a test has: some know no such files.
+	// This is more than any test file system holds, and some do not support files this large.
 	if missing, err := im.Holds(record.MaxSize); missing == 0 && !errors.Is(err, ErrSize) {
 		t.Errorf("%d bytes: %d missing, %v", int64(record.MaxSize), missing, err)
 	}
@@ -410,7 +410,7 @@ func TestHoldsDoesNotModifyTheImage(t *testing.T) {
 	}
 }
 
-// lazyFile reads and writes less than it should without saying why.
+// lazyFile returns short reads and writes without an error.
 type lazyFile struct{ memFile }
 
 func (f *lazyFile) WriteAt(p []byte, off int64) (int, error) {
@@ -425,7 +425,7 @@ func TestSilentShortIOIsAnError(t *testing.T) {
 	}
 }
 
-// racing is a file whose space ends while its fsync fails.
+// racing is a file that runs out of space while its fsync fails.
 type racing struct {
 	memFile
 	im   *Image
@@ -441,7 +441,7 @@ func (f *racing) WriteAt(p []byte, off int64) (int, error) {
 	return f.memFile.WriteAt(p, off)
 }
 
-// Bug: an fsync that failed while changes were out of space was forgotten once they fitted, and the next
+// Bug: an fsync that failed while changes were out of space was forgotten once they fit, and the next
 // fsync was trusted.
 func TestFailedSyncOnAFullDiskStaysFinal(t *testing.T) {
 	f := &racing{}

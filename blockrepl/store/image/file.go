@@ -51,7 +51,7 @@ func (d *file) readAt(p []byte, off int64) error {
 }
 
 // readNow reads from the page cache with RWF_NOWAIT. It cannot block, so it uses a raw system call that
-// bypasses the scheduler. tmpfs rejects that flag; it can wait only for swap, as the process itself can.
+// bypasses the scheduler. tmpfs rejects that flag; a read from it can wait only for swap, like any memory access.
 func (d *file) readNow(p []byte, off int64) (bool, error) {
 	if len(p) == 0 {
 		return true, nil
@@ -240,7 +240,7 @@ func (d *file) deviceHolds(size int64) error {
 	return nil
 }
 
-// holds briefly extends the file, the only way to test the file system's size limit. A crash may leave it
+// holds extends the file for a moment, which is the only way to test the file system's size limit. A crash may leave it
 // longer than its volume, which is allowed.
 func (d *file) holds(size int64) (missing int64, err error) {
 	if d.device {

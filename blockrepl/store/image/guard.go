@@ -10,13 +10,13 @@ import (
 )
 
 // Comes from: every call of an image whose disk may be given up. Does: makes the system call in another goroutine,
-// so that the caller, with its locks, can leave a disk that hangs. Goes to: the file or device.
+// so that the caller can abandon a disk that hangs and release its locks. Goes to: the file or device.
 //
 // An abandoned call may still end at any time, so it shares no memory that it could change: reads go through a
 // buffer of their own. An abandoned write may store anything within its extent. That is harmless, since its record
 // lies above the checkpoint, and the file stays locked until the call has ended.
 
-// Guard runs the calls to one disk, until that is given up. Its methods must be safe for concurrent use.
+// Guard runs the calls to one disk, until the disk is given up. Its methods must be safe for concurrent use.
 type Guard interface {
 	// Run calls f in another goroutine and waits for it. After an error, f may be running or may never run.
 	Run(f func()) error
@@ -61,8 +61,8 @@ func (im *Image) bare() disk {
 	return store
 }
 
-// failed returns the error of an image that has halted for good, or nil. A read that has just failed is then no
-// evidence of damage.
+// failed returns the error of an image that has halted for good, or nil. If it is not nil, a failed read does not
+// indicate damage.
 func (im *Image) failed() error {
 	if h := im.halt.Load(); h != nil && h.final {
 		return h.err
@@ -83,7 +83,7 @@ func (d *guarded) use(f func()) {
 	for n := d.users.Load(); n > 0; n = d.users.Load() {
 		if d.users.CompareAndSwap(n, n+1) {
 			f()
-			_ = d.release() // the caller of close has left
+			_ = d.release() // the caller of close has stopped waiting
 			return
 		}
 	}
@@ -126,7 +126,7 @@ func (im *Image) await(f func() error) error {
 	return err
 }
 
-// readAside fills p by way of buf, which an abandoned read keeps.
+// readAside reads into buf and copies it to p, so that an abandoned read cannot modify p.
 func (im *Image) readAside(p, buf []byte, off int64, readAt func([]byte, int64) error) error {
 	err := im.await(func() error { return readAt(buf, off) })
 	if err == nil {

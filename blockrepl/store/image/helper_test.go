@@ -131,7 +131,7 @@ func loopOver(t testing.TB, backing string) string {
 	return dev
 }
 
-// tmpfs mounts a file system of size bytes, where this machine lets us.
+// tmpfs mounts a file system of size bytes, if this machine permits it.
 func tmpfs(t testing.TB, size int64) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -150,7 +150,7 @@ func tmpfs(t testing.TB, size int64) string {
 	return dir
 }
 
-// unable makes a file or device as one whose kernel can neither punch nor zero.
+// unable makes a file or device behave as if the kernel could neither punch holes nor zero ranges.
 func unable(im *Image) *Image {
 	d := im.disk.(*file)
 	d.noPunch, d.noZero = true, true

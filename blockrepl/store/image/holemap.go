@@ -11,7 +11,7 @@ import (
 // zfsMagic is the type that statfs reports for OpenZFS.
 const zfsMagic = 0x2fc12fc1
 
-// holeMap tracks a file's holes in memory, where asking the file system would stall clients.
+// holeMap tracks a file's holes in memory, on file systems where asking for them would stall clients.
 //
 // OpenZFS finds holes only in blocks that are on disk. So by default (zfs_dmu_offset_next_sync), SEEK_DATA and
 // SEEK_HOLE on a modified file lock all of it against writers until the pool has synced its transaction group;

@@ -46,8 +46,8 @@ type Image struct {
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes
 
-	// halt is nil while the image works, and otherwise says why reads are refused: it is failed, torn or closed.
-	// Check it under a stripe, so that nothing touches disk after Close.
+	// halt is nil while the image works. Otherwise it says why reads are refused: the image has failed, is torn or is
+	// closed. Check it under a stripe, so that nothing touches disk after Close.
 	halt atomic.Pointer[halt]
 
 	// changing guards the fields below, and is held through Apply, Resize and ZeroAll.
@@ -121,13 +121,13 @@ func (im *Image) Device() bool {
 // Created reports whether Open made the file.
 func (im *Image) Created() bool { return im.created }
 
-// Blank reports whether Open knew the whole content to be zero: a file without
-// data. A device other than a Thin never is: see ZeroAll and IsZero.
+// Blank reports whether Open knew the whole content to be zero, as in a file without data. That is never known for a
+// device other than a Thin; see ZeroAll and IsZero.
 func (im *Image) Blank() bool { return im.blank }
 
 // Usage is the space an image takes.
 type Usage struct {
-	Allocated int64 // bytes; all of them for a device, or where it is not known
+	Allocated int64 // bytes; the full size for a device, or if it is unknown
 	Free      int64 // bytes left in the file system below; 0 for a device
 }
 
@@ -205,7 +205,7 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	}
 	old := im.size.Load()
 	if cut := min(old-size, -size&(BlockBytes-1)); cut > 0 && im.sums != nil {
-		// The sum of the new last block counts its end as zeroes.
+		// The sum of a short last block assumes that it is padded with zeroes.
 		if err := im.applyLocked([]Change{{Kind: record.KindZero, Off: size, Len: cut}}); err != nil {
 			return err
 		}
@@ -239,7 +239,7 @@ func (im *Image) Resize(size int64, progress func(done, total int64)) error {
 	return im.fail("resize", x, err)
 }
 
-// resizeSums makes the blocks between two sizes Zero.
+// resizeSums sets the sums of the blocks between two sizes to Zero.
 func (im *Image) resizeSums(old, size int64) {
 	_, lo := blocksOf(0, min(old, size))
 	_, hi := blocksOf(0, max(old, size))

@@ -12,13 +12,13 @@ import (
 // goes to:    package scrub
 
 const (
-	// mendsMax bounds the repairs within one read; then the reader gets the damage.
+	// mendsMax bounds the repairs within one read; after that the read returns the DamageError.
 	mendsMax = 3
 	// unsummedStep is how many bytes Unsummed looks up while changes wait.
 	unsummedStep = 1 << 30
 )
 
-// mending runs read, and again after each repair of the damage that it met.
+// mending calls read, and retries it after each repair of the damage that it found.
 func (im *Image) mending(read func() error) error {
 	for try := 0; ; try++ {
 		err := read()
@@ -31,8 +31,8 @@ func (im *Image) mending(read func() error) error {
 	}
 }
 
-// Inspect reads whole blocks into p, and judges them at the same instant. Wrong blocks are returned as they are, and
-// unreadable ones as zeroes. With fromDisk it reads past the page cache.
+// Inspect reads whole blocks into p, and checks them against their sums atomically. Wrong blocks are returned as they
+// are, and unreadable ones as zeroes. With fromDisk it reads past the page cache.
 func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, err error) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
 	buf, readAt := p, func(p []byte, off int64) error { return im.disk.readAt(p, off) }
@@ -55,8 +55,8 @@ func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, er
 	return found, err
 }
 
-// Unsummed returns the blocks without a sum among the n bytes at off. Once it has about countMax extents, a last one
-// covers all the rest.
+// Unsummed returns the blocks without a sum among the n bytes at off. After about countMax extents, a final extent
+// covers the rest of the range.
 func (im *Image) Unsummed(off, n int64, countMax int) (list []record.Extent, err error) {
 	for end := off + n; off < end && err == nil; off += unsummedStep {
 		if len(list) >= countMax {
@@ -73,14 +73,14 @@ func (im *Image) Unsummed(off, n int64, countMax int) (list []record.Extent, err
 	return list, err
 }
 
-// HasSum reports whether the block at off has a sum that some content matches.
+// HasSum reports whether the block at off has a real sum: neither None nor Bad.
 func (im *Image) HasSum(off int64) bool {
 	list, err := im.Sums(nil, off, 1)
 	return err != nil || list[0] != sums.None && list[0] != sums.Bad
 }
 
 // Restore writes the block at off if p matches its sum, and reports whether it did. Since the sum stays, that is safe
-// beside Apply. It is durable with the next Sync.
+// concurrently with Apply. It is durable with the next Sync.
 func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 	err = im.altering("restore", off, int64(len(p)), func(lo, hi int64) error {
 		x := im.extentOf(lo, hi)
@@ -103,8 +103,8 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 	return done, err
 }
 
-// Vouch gives sums to whole blocks that have none, and are known to hold p. The caller must keep Apply away from them.
-// It is durable with the next Sync.
+// Vouch sets the missing sums of whole blocks that are known to hold p. The caller must ensure that Apply does not
+// change them. It is durable with the next Sync.
 func (im *Image) Vouch(p []byte, off int64) error {
 	return im.altering("adopt", off, int64(len(p)), func(lo, hi int64) error {
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p)})

@@ -11,7 +11,7 @@ const (
 	stripeShift = 20
 
 	// groupBytes and groupChanges bound the changes that Apply writes while it holds its
-	// stripes, and so the wait of a read. A larger change is a group of its own.
+	// stripes, and thus how long a read waits. A larger change is a group of its own.
 	groupBytes   = 4 << 20
 	groupChanges = 1024
 
@@ -20,13 +20,13 @@ const (
 
 	// writeMax is how much one system call writes, in bytes. Kernels with large
 	// folios (ext4 since 6.16) keep a write in the page cache in folios of up to its
-	// size, and every later 4 KiB write into one walks all its blocks: 32 of them
-	// took 80–150 µs after writes of 1 MiB, 21–40 µs after writes of 64 KiB.
+	// size, and every later 4 KiB write into one walks all its blocks: 32 such writes took 80–150 µs after writes of 1
+	// MiB, 21–40 µs after writes of 64 KiB.
 	writeMax = 64 << 10
 	// writeWide replaces writeMax on file systems without that cost.
 	writeWide = 1 << 20
 
-	// scatterLeast is the fewest runs worth one io_submit, and scatterMax the most that it gets.
+	// scatterLeast is the minimum number of runs that is worth an io_submit, and scatterMax the maximum for one call.
 	// queuesMax bounds the images that make such a call at the same time; the others write run by run.
 	scatterLeast = 4
 	scatterMax   = 128
@@ -52,8 +52,7 @@ const (
 	// keep the caller's thread copying for too long.
 	readNowMax = 256 << 10
 
-	// scanBuffer is how much HashBlocks and IsZero read at once, in bytes, and so how
-	// long they keep a stripe.
+	// scanBuffer is how much HashBlocks and IsZero read at once, in bytes, and thus how long they hold a stripe.
 	scanBuffer = 1 << 20
 
 	// blockMax bounds a block of HashBlocks, in bytes.
@@ -79,11 +78,11 @@ const (
 	// holeMapPatience bounds the time that Open spends on a holeMap. The unmapped rest counts as data.
 	holeMapPatience = 2 * time.Second
 
-	// unreadableMax is how many adjacent blocks fail one by one before the rest of a read counts as unreadable
-	// without a try. A dead disk may take half a minute for each.
+	// unreadableMax is how many adjacent blocks fail one by one before the rest of a read is assumed to be unreadable.
+	// A dead disk may take half a minute for each.
 	unreadableMax = 16
 
-	// edgesMax bounds the blocks without a valid sum whose written parts are remembered, 4 KiB each.
+	// edgesMax bounds the partly written blocks without a valid sum that are kept in memory, 4 KiB each.
 	edgesMax = 16
 
 	// suspectsMax bounds the blocks that are checked again at the end of a redo.

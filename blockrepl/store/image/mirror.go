@@ -12,7 +12,7 @@ import (
 )
 
 // Comes from: the move of a copy to another disk of its server. Does: copies the bytes of an image that is in use,
-// tracks the blocks that change meanwhile, and finally exchanges the backing store below the Image. Goes to: the
+// tracks the blocks that change meanwhile, and finally swaps the Image's backing store. Goes to: the
 // new file or device.
 //
 // The Image keeps its table of sums, and no sum is computed from copied bytes. A block that was wrong before the
@@ -23,10 +23,10 @@ import (
 // mirrorWindow is how much of the image the first pass takes at a time, in bytes.
 const mirrorWindow = 256 << 20
 
-// NoLimit makes Mirror.Throttle release the changes.
+// NoLimit turns Mirror.Throttle off.
 const NoLimit = math.MaxInt64
 
-// Mirror brings a second backing store to the content of an image. Left, Throttle and Close are safe for concurrent
+// Mirror copies an image to a second backing store. Left, Throttle and Close are safe for concurrent
 // use; the other methods belong to one caller.
 type Mirror struct {
 	from, to *Image
@@ -57,7 +57,7 @@ func (im *Image) Mirror(to *Image) (*Mirror, error) {
 	return m, nil
 }
 
-// Close ends the tracking and releases the changes. It closes neither image, and does not block.
+// Close ends the tracking and the throttling. It closes neither image, and does not block.
 func (m *Mirror) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -95,7 +95,7 @@ func (m *Mirror) easeLocked() {
 	}
 }
 
-// admit is the wait of Throttle. The caller holds no lock.
+// admit waits as Throttle requires. The caller holds no lock.
 func (m *Mirror) admit() {
 	m.mu.Lock()
 	if m.admitsLocked() {
@@ -201,9 +201,9 @@ func (m *Mirror) copy(x record.Extent) (Step, error) {
 	return step, nil
 }
 
-// read reads the source, even while it is torn: a full disk is a good reason to move. It has damage repaired if it
-// can. Wrong blocks are then copied as they are. Unreadable ones are an error unless they are known bad, since the
-// disk may yet return them.
+// read reads the source, even while it is torn: a full disk is a good reason to move. It first tries to get any damage
+// repaired. Blocks that remain wrong are copied as they are. Unreadable ones are an error unless they are known bad,
+// since a later read may succeed.
 func (m *Mirror) read(p []byte, off int64) (damaged bool, err error) {
 	im := m.from
 	read := func() error { return im.before(off, int64(len(p)), func() error { return im.read(p, off) }) }

@@ -16,13 +16,12 @@ import (
 
 // Options selects the image to open.
 type Options struct {
-	// Path of a regular file or block device; with OpenFile, only a name.
+	// Path names a regular file or block device. With OpenFile it is only a label.
 	Path string
-	// Size of the volume in bytes, a multiple of 512. Zero takes that of the file
-	// or device.
+	// Size of the volume in bytes, a multiple of 512. Zero means the size of the file or device.
 	Size int64
-	// Create creates a sparse file if Path is missing or empty (as a crash during Create leaves it), provided
-	// that MayCreate allows it.
+	// Create creates a sparse file if Path is missing or empty (as a crash during Create leaves it), if MayCreate
+	// allows it.
 	Create bool
 	// OnCreate, when set, is called before Create creates a file or adopts an existing empty one. Open returns
 	// its error.
@@ -45,12 +44,12 @@ type Options struct {
 	// OnReflinkRefused, when set, is called once if the file system turns out to refuse reflinks after all.
 	OnReflinkRefused func(error)
 	// OnDamage, when set, reports damage that no reader sees. The caller of Apply calls it, without the image's
-	// locks. With waiting, ReadBefore has met the damage: the function may Repair it before it returns, and the
-	// read is then tried once more. Without, a write of a part has left blocks known bad, and the function should
-	// return at once.
+	// locks. If waiting is true, ReadBefore has found the damage: the function may Repair it before it returns, and the
+	// read is then retried once. Otherwise a partial write has left blocks known bad, and the function should return at
+	// once.
 	OnDamage func(damage *DamageError, waiting bool)
-	// Mend, when set, is called by a ReadAt or ReadUnlessHole that has met damage, without the image's locks. If it returns true, the
-	// read is tried again.
+	// Mend, when set, is called by a ReadAt or ReadUnlessHole that has found damage, without the image's locks. If it
+	// returns true, the read is tried again.
 	Mend func(damage *DamageError) bool
 
 	asOnZFS bool // for tests

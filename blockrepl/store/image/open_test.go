@@ -19,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// TestMain lets the test binary be the other process that has an image open.
+// TestMain can run the test binary as a second process that holds an image open.
 func TestMain(m *testing.M) {
 	if path := os.Getenv("IMAGE_TEST_HOLD"); path != "" {
 		im, err := Open(Options{Path: path})
@@ -292,8 +292,7 @@ func TestZeroAll(t *testing.T) {
 	})
 }
 
-// A crash between the making of a file and its first size left an empty one, and the
-// server did not start any more.
+// Bug: a crash between creating a file and setting its size left it empty, and the server no longer started.
 func TestEmptyFileCountsAsMissing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "image")
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
@@ -348,9 +347,8 @@ func TestCallbackRunsBeforeAFileIsCreated(t *testing.T) {
 	}
 }
 
-// A device that is not there (not attached, not activated yet, or mistyped) was made: a
-// file in the memory of the host, under the device's name. Everything was healthy, the
-// records were trimmed after its fsync, and the next boot had none of it.
+// Bug: a missing device (detached, not yet activated, or mistyped) was created as a file in /dev, which is in memory.
+// The volume looked healthy, its records were trimmed, and the next boot lost all data.
 func TestMissingDeviceIsNotCreatedAsAFile(t *testing.T) {
 	name := fmt.Sprintf("blockrepl-test-%d", os.Getpid())
 	path := filepath.Join("/dev", name)
@@ -463,7 +461,7 @@ func TestOpenedImageIsReadFromItsDisk(t *testing.T) {
 }
 
 // After a crash a file may be longer than its volume was at the checkpoint: it holds the writes after a resize,
-// which is made again.
+// which the redo repeats.
 func TestFileHidesBytesBeyondItsVolume(t *testing.T) {
 	f := &memFile{b: bytes.Repeat([]byte{1}, 3*4096)}
 	im := mem(t, f, 4096)

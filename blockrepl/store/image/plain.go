@@ -81,7 +81,7 @@ func (d *plain) zero(off, n int64, _ bool) error {
 // concurrently.
 func (d *plain) segment(_, end int64) (int64, bool, error) { return end, false, nil }
 
-// prepare clears what a crash has left beyond the volume's end, as that of a file does.
+// prepare clears any data that a crash left beyond the volume's end, like file.prepare.
 func (d *plain) prepare(size int64, _ func(done, total int64)) (wrote bool, err error) {
 	if size <= d.size || d.end <= d.size {
 		return false, nil
@@ -109,7 +109,7 @@ func (d *plain) sync() error {
 
 func (d *plain) usage() (Usage, error) { return Usage{Allocated: d.size, Free: 0}, nil }
 
-// spaceNeed is unknown, so it assumes that nothing is allocated yet.
+// spaceNeed cannot measure a File, so it assumes that nothing is allocated yet.
 func (d *plain) spaceNeed() (SpaceNeed, error) {
 	return SpaceNeed{Left: d.size, Spare: unknownSpare}, nil
 }

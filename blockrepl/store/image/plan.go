@@ -8,7 +8,7 @@ import (
 )
 
 // comes from: one group of changes
-// does:       finds few calls to the disk that have the same result
+// does:       reduces it to fewer disk calls with the same result
 // goes to:    applyGroup
 
 // run is a sequence of adjacent changes of one kind, which take one call to the disk.
@@ -17,7 +17,7 @@ type run struct {
 	lo, hi  int64
 	bufs    [][]byte // of a write
 	from    *Origin  // of a write that may be reflinked; it is a run of its own
-	written bool     // writeAll has done it
+	written bool     // writeAll has written it
 }
 
 func (r *run) extent() record.Extent { return record.Extent{Lo: r.lo, Hi: r.hi} }

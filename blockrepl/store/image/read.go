@@ -10,8 +10,8 @@ import (
 // does:       locks the stripes of the extent, and reads it
 // goes to:    the reply
 
-// Rejected: replies straight from a mapping of the image. They are 10 to 30 % faster, but the image would lend its
-// memory under its locks, and a page may turn out unreadable when half the reply is sent.
+// Rejected: sending replies straight from a memory mapping of the image. That is 10 to 30 % faster, but the locks would
+// be held while the reply is sent, and a page may turn out to be unreadable halfway through.
 
 // ReadAt fills p from off. It waits for a group of changes that is being applied
 // to the same stripes, for the disk, and for Options.Mend.
@@ -42,9 +42,8 @@ func (im *Image) ReadUnlessHole(p []byte, off int64) (hole bool, err error) {
 }
 
 // ReadNow is ReadAt for callers that must not block. It returns false if it would have to wait for a lock or the
-// disk, if it meets damage, and always for a custom File.
-// The content of p is then undefined, and the caller must use ReadAt where
-// it may block.
+// disk, if it finds damage, and always for a custom File. The content of p is then undefined, and the caller must use
+// ReadAt where it may block.
 func (im *Image) ReadNow(p []byte, off int64) (bool, error) {
 	if len(p) > readNowMax {
 		return false, nil

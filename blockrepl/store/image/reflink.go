@@ -15,7 +15,7 @@ import (
 // Comes from: Apply, with a write whose bytes are durable in another file. Does: makes the image share those
 // blocks (FICLONERANGE). Goes to: the file system; or back to Apply, which copies if that fails.
 
-// Origin is a place in another file. The bytes there must not change while Apply runs.
+// Origin is an offset in another file. The bytes there must not change while Apply runs.
 type Origin struct {
 	File interface {
 		io.ReaderAt
@@ -29,7 +29,7 @@ type Reflinker interface {
 	Reflink(from *Origin, off, n int64) error
 }
 
-// reflinks is an image's use of reflinks.
+// reflinks holds an image's state and counters for reflinks.
 type reflinks struct {
 	on      atomic.Bool
 	bytes   atomic.Int64
@@ -43,7 +43,7 @@ func (im *Image) Reflinks() bool { return im.reflinks.on.Load() }
 func (im *Image) Reflinked() int64 { return im.reflinks.bytes.Load() }
 
 // reflink tries to reflink a run, and reports whether it succeeded. If not, the caller overwrites whatever part
-// was done. No error is lost that way: a full or broken disk fails that write, too, and a failed writeback the
+// was done. No error is lost that way: a full or broken disk fails that write, too, and a failed writeback fails the
 // next Sync.
 func (im *Image) reflink(r *run) bool {
 	c := &im.reflinks

@@ -60,7 +60,7 @@ func (l *lender) write(off int64, data []byte) Change {
 	return c
 }
 
-// xfs mounts a new XFS, where this machine lets us.
+// xfs mounts a new XFS, if this machine permits it.
 func xfs(t testing.TB, options ...string) string {
 	t.Helper()
 	dev, dir := loop(t, 320<<20), t.TempDir()

@@ -111,7 +111,7 @@ func (im *Image) IsZero(off, n int64) (bool, error) {
 	return zero && err == nil, err
 }
 
-// scan passes the extent to see in pieces of len(buf), each read under its stripes. For a hole, p's content
+// scan calls see for the extent, in pieces of len(buf), each read under its stripes. For a hole, p's content
 // is undefined. It stops when see returns false. It passes damaged pieces too, and returns their damage at the end.
 func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, hole bool) bool) error {
 	if err := im.check(op, off, n); err != nil {

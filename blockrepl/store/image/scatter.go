@@ -14,7 +14,7 @@ import (
 // goes to:    writeAll, which writes the rest
 //
 // Through the page cache that call is not asynchronous: it makes the same copies as pwrite, one after the other.
-// It saves only the trips into the kernel. io_uring would hand such writes to other threads on ext4.
+// It only saves system calls. io_uring would hand such writes to other threads on ext4.
 
 // scatter writes the small runs and marks them as written. It leaves out a run that was written only in part,
 // and all runs if the kernel refuses the calls. After an error it starts no further call, and returns the run
@@ -59,8 +59,8 @@ func (d *file) worthScattering(runs []run) bool {
 	return n >= scatterLeast
 }
 
-// settle marks the runs that were written whole, and returns the most serious error. No error may be left to a
-// second attempt, since some file systems report each only once.
+// settle marks the runs that were written whole, and returns the most serious error. It must not rely on a retry to see
+// an error again, since some file systems report each error only once.
 func settle(runs []run, outcomes []outcome) (failed *run, err error) {
 	for _, o := range outcomes {
 		r := &runs[o.index]

@@ -7,7 +7,7 @@ import (
 )
 
 // Comes from: stat and statfs of the image file. Does: computes how much more space the image may need. Goes
-// to: the space watch, which holds clients off before the disk is full.
+// to: the space watch, which blocks clients' writes before the disk is full.
 
 // SpaceNeed is the space that an image may still need from its file system.
 type SpaceNeed struct {

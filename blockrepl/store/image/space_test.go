@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// preallocated makes a file whose blocks are all there, where dir's file system can.
+// preallocated creates a fully allocated file, if dir's file system supports that.
 func preallocated(t *testing.T, dir string, size int64) *Image {
 	t.Helper()
 	path := filepath.Join(dir, "image")
@@ -118,7 +118,7 @@ func TestPreallocatedImageIsWrittenOnAFullFileSystem(t *testing.T) {
 	}
 	im.KeepBlocks(true)
 	changes := []Change{write(0, fill(size, 1)), trim(0, size), write(4096, fill(size-4096, 2))}
-	for i := range changes { // as they come: together the trim would not be seen
+	for i := range changes { // one at a time: in one group the trim would be skipped
 		if err := im.Apply(changes[i : i+1]); err != nil {
 			t.Fatal(err)
 		}

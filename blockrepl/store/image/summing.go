@@ -14,17 +14,17 @@ import (
 // goes to:    the table of sums
 //
 // After a power cut, the sum of a block that changed since the last Sync may be older or newer than its bytes. The
-// redo of a whole block simply replaces both. The redo of a part needs proof that the rest is right, and an older
-// sum cannot give it: the bytes that it covered are gone. So the new sum of such a block is durable before the
-// block changes. The redo keeps a sum that does not match, and replays the parts. The block matches again at the
-// last part whose sum was stored, unless its rest is damaged.
+// redo of a whole block simply replaces both. The redo of a partial write must verify the rest of the block, and an
+// older sum cannot do that, because the bytes that it covered are gone. The new sum of such a block is therefore made
+// durable before the block changes. If the stored sum does not match, the redo keeps it and replays the partial writes.
+// The block matches again after the last write whose sum was stored, unless the rest of it is damaged.
 
-// summer is the state of summing. It belongs to Image.changing.
+// summer is the state of summing. Image.changing guards it.
 type summer struct {
 	updates []sums.Update
 	values  []sums.Sum
-	// edges are the blocks that the group changes in part. A few without a valid sum stay for later groups,
-	// which may cover the rest.
+	// edges are the blocks that the group changes in part. A few that have no valid sum are kept, because later groups
+	// may overwrite the rest of them.
 	edges   map[int64]*edge
 	partial bool // the group has such a change
 	used    bool // some group was summed
@@ -38,9 +38,9 @@ type summer struct {
 type edge struct {
 	bytes      [BlockBytes]byte
 	right      bool     // all of bytes
-	stored     sums.Sum // the block's sum while it is not right
-	covered    uint8    // a bit for each sector that is right because it was written
-	damaged    bool     // found so by this group
+	stored     sums.Sum // the block's stored sum, until right is set
+	covered    uint8    // a bit for each sector that has been overwritten, and so is valid
+	damaged    bool     // this group found the damage
 	unreadable error
 }
 
@@ -65,8 +65,8 @@ func (im *Image) sumGroup(group []Change) {
 	}
 }
 
-// covers reports whether c replaces all of a block. It never does so with a short last block, which a redo may
-// meet after the volume has grown.
+// covers reports whether c replaces all of a block. It is never true for a short last block, since the volume may have
+// grown by the time of a redo.
 func (c *Change) covers(block int64) bool {
 	return c.Off <= block*BlockBytes && (block+1)*BlockBytes <= c.Off+c.Len
 }
@@ -122,7 +122,8 @@ func (e *edge) overlay(block int64, c *Change) {
 	}
 }
 
-// loadEdge returns a block as the earlier changes leave it. None of them is its last change and a partial one.
+// loadEdge returns a block's content after the earlier changes. The last of them that touches the block, if any, must
+// cover all of it.
 func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	e := new(edge)
 	for i := len(earlier) - 1; i >= 0; i-- {
@@ -261,10 +262,10 @@ func (im *Image) halted() bool {
 	return h != nil && h.final
 }
 
-// BeginRedo says that the image may hold changes that are about to be applied again. Call it after Open.
+// BeginRedo declares that the image may hold changes that are about to be applied again. Call it after Open.
 func (im *Image) BeginRedo() { im.redoing.Store(true) }
 
-// EndRedo says that every change that the image may have held at Open has been applied again.
+// EndRedo declares that every change that the image may have held at Open has been applied again.
 func (im *Image) EndRedo() {
 	im.changing.Lock()
 	defer im.finishChange()

@@ -52,16 +52,16 @@ type thin struct {
 	chunk   int64
 	discard func(off, n int64) error
 
-	// Invariant: a chunk that is not in used reads as zeroes on the device itself. The image's writer owns it.
+	// Invariant: a chunk outside the set used reads as zeroes on the device itself. The image's writer owns it.
 	used    chunkSet
-	dataEnd atomic.Int64 // of the last chunk that was ever in used, in bytes
+	dataEnd atomic.Int64 // of the last chunk that used has ever held, in bytes
 
 	mu       sync.Mutex // guards touched and reserved; held over a write, so that no sync releases its reservation early
 	touched  map[int64]struct{}
 	reserved int64 // bytes; more than the chunks in touched after a discard
 
-	// syncing serializes syncs and guards failed. The kernel reports a lost write to one sync only, and that
-	// may be a write's instead of the checkpoint's.
+	// syncing serializes syncs and guards failed. The kernel reports a lost write to only one sync, which may be one
+	// that a write started instead of the checkpoint's.
 	syncing sync.Mutex
 	failed  error
 }
@@ -170,8 +170,8 @@ func (t *thin) prepare(size int64, _ func(done, total int64)) (wrote bool, err e
 	return true, t.zero(t.size, size-t.size, true)
 }
 
-// segment knows one hole, after the last chunk: the kernel reveals no others. It asks the pool as well, so that
-// a comparison of copies sees what another program has written there.
+// segment reports only the hole after the last chunk, because the kernel reveals no others. It asks the pool as well,
+// so that a comparison of copies sees what another program has written there.
 func (t *thin) segment(off, end int64) (int64, bool, error) {
 	if data := t.dataEnd.Load(); off < data {
 		return min(data, end), false, nil

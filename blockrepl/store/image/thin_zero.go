@@ -10,8 +10,8 @@ import (
 )
 
 // The kernel's zero-out would allocate a thin device, so whole chunks are discarded. A discard is only a hint, and
-// may succeed without effect: a read-only pool ignores it, and Linux splits it inside a chunk whose size is no power
-// of two, whereupon the pool ignores both halves. So each chunk that may have held data is read back, and is
+// may succeed without effect: a read-only pool ignores it, and if the chunk size is not a power of two, Linux may split
+// it inside a chunk, and the pool then ignores both halves. So each chunk that may have held data is read back, and is
 // overwritten with zeroes if it still does.
 
 // zero discards first, because on a full pool the writes may need that space.
@@ -114,7 +114,7 @@ func (s *chunkSet) add(lo, hi int64) {
 	}
 }
 
-// remove takes a range that nextRun has returned.
+// remove deletes a range that nextRun has returned.
 func (s chunkSet) remove(lo, hi int64) {
 	for i := lo; i < hi; i++ {
 		s[i/64] &^= 1 << (i % 64)

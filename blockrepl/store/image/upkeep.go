@@ -12,13 +12,13 @@ import (
 )
 
 // comes from: scrubbing and self-repair
-// does:       checks, compares, replaces and forgets sums, beside Apply
+// does:       checks, compares, replaces and forgets sums, concurrently with Apply
 // goes to:    the table of sums
 //
 // Every range here is widened to whole blocks, unless the method says otherwise.
 
-// UseSums makes the image keep and check sums in t, and close t with itself. Call it before any other use.
-// Without it, every block is without a sum for good.
+// UseSums makes the image keep and check sums in t, and Close then closes t. Call it before any other use. Otherwise no
+// block ever has a sum.
 func (im *Image) UseSums(t *sums.Table) {
 	im.sums = t
 	im.summer = summer{edges: map[int64]*edge{}, suspects: map[int64]struct{}{}}
@@ -40,7 +40,7 @@ func (im *Image) SumsLosses() int64 {
 	return im.sums.Losses()
 }
 
-// RenameSums gives the files of the sums the id that a new volume has got.
+// RenameSums renames the files of the sums once a new volume has its id.
 func (im *Image) RenameSums(id record.VolumeID) {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
@@ -49,10 +49,10 @@ func (im *Image) RenameSums(id record.VolumeID) {
 	}
 }
 
-// KnownBlank says that all of the image was read and found zero. If nothing has been written since Open, its
+// KnownBlank declares that the whole image was read and holds only zeroes. If nothing has been written since Open, its
 // blocks get the sum of zeroes.
 func (im *Image) KnownBlank() {
-	_ = im.altering("sum", 0, im.Size(), func(lo, hi int64) error { // after an error they stay without
+	_ = im.altering("sum", 0, im.Size(), func(lo, hi int64) error { // after an error they have no sums
 		if im.sums != nil && im.sums.Digest(lo, hi).None == hi-lo && !im.summer.used {
 			im.sums.Set(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
 		}
@@ -79,7 +79,7 @@ func (im *Image) looking(op string, off, n int64, look func() error) error {
 	return im.failed()
 }
 
-// altering runs alter between two groups of Apply, while nobody reads the extent.
+// altering runs alter between two groups of Apply, while reads of the extent are blocked.
 func (im *Image) altering(op string, off, n int64, alter func(lo, hi int64) error) error {
 	im.changing.Lock()
 	defer im.finishChange()
@@ -138,7 +138,7 @@ type Findings struct {
 }
 
 // Check compares the n bytes at off with their sums. It reads past the page cache where it can. Changes may be
-// applied between its pieces. Damage is no error here. During a redo it returns ErrRedo.
+// applied between its pieces. It reports damage in the Findings, not as an error. During a redo it returns ErrRedo.
 func (im *Image) Check(off, n int64) (found Findings, err error) {
 	err = im.walk("check", off, n, im.looking, func(x record.Extent, p []byte, readAt func([]byte, int64) error) error {
 		for _, r := range im.unsummed(x) {
@@ -156,7 +156,7 @@ func (im *Image) Check(off, n int64) (found Findings, err error) {
 	return found, err
 }
 
-// Adopt gives the blocks without a sum among the n bytes at off the sums of their present bytes. That is durable
+// Adopt computes the missing sums in the n bytes at off from the blocks' current content. That is durable
 // with the next Sync. Unreadable blocks stay without a sum, and are returned as a DamageError at the end. During a
 // redo it returns ErrRedo.
 func (im *Image) Adopt(off, n int64) error {
@@ -190,7 +190,7 @@ func (im *Image) Adopt(off, n int64) error {
 	return err
 }
 
-// sumsOf returns the sums of the blocks in p, of which the first has the number first.
+// sumsOf returns the sums of the blocks in p, which begins at block number first.
 func sumsOf(first int64, p []byte) (list []sums.Sum) {
 	for ; len(p) > 0; p = p[min(len(p), BlockBytes):] {
 		list = append(list, sums.Of(first+int64(len(list)), p[:min(len(p), BlockBytes)]))
@@ -211,8 +211,8 @@ func (im *Image) unsummed(x record.Extent) (list []record.Extent) {
 	return list
 }
 
-// walk calls visit for each piece of whole blocks, within guard. A piece of data comes with a buffer of its size,
-// and a hole with nil. readAt reads past the page cache.
+// walk calls visit for each piece of whole blocks, within guard. visit gets a buffer of the piece's size for data, and
+// nil for a hole. readAt reads past the page cache.
 func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int64, do func() error) error,
 	visit func(x record.Extent, p []byte, readAt func([]byte, int64) error) error) error {
 	if err := im.check(op, off, n); err != nil {
@@ -225,7 +225,7 @@ func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int6
 	defer r.close()
 	var buf []byte
 	for rest := im.extentOf(blocksOf(off, n)); rest.Lo < rest.Hi; {
-		// The first look only chooses the piece, so that data holds few stripes and a hole takes one step.
+		// The first pass only chooses the piece, so that reading data locks few stripes and a hole takes one step.
 		x := record.Extent{Lo: rest.Lo, Hi: min(rest.Hi, rest.Lo+scanBuffer)}
 		if to, hole, err := im.segmentLocked(x.Lo, x.Hi); err != nil {
 			return err
@@ -257,8 +257,8 @@ func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int6
 	return nil
 }
 
-// uncached reads an image with O_DIRECT, because a cached page would hide a bad sector. That also spares the pages
-// of the clients. It falls back to the page cache.
+// uncached reads an image with O_DIRECT, because a cached page would hide a bad sector. That also avoids evicting the
+// clients' pages. It falls back to the page cache.
 type uncached struct {
 	im     *Image
 	direct *file
@@ -317,8 +317,8 @@ func (im *Image) closeSecond(f *os.File) {
 }
 
 // Repair durably replaces whole blocks and their sums. data must be their content after the last applied change,
-// so the caller must keep Apply away from them. It may end at the volume's end. After ErrNoSpace the blocks may
-// still be damaged, but the image works.
+// so the caller must ensure that Apply does not change them. It may end at the volume's end. After ErrNoSpace the
+// blocks may still be damaged, but the image works.
 func (im *Image) Repair(off int64, data []byte) error {
 	x := record.Extent{Lo: off, Hi: off + int64(len(data))}
 	err := im.altering("repair", off, x.Len(), func(lo, hi int64) error {
@@ -337,7 +337,7 @@ func (im *Image) Repair(off int64, data []byte) error {
 		if err != nil {
 			return im.fail("repair", x, err)
 		}
-		if err := im.flush(); err != nil { // first, since no redo would bring the bytes up to a sum that is ahead
+		if err := im.flush(); err != nil { // sync the bytes first: no redo would repair them if their sum were ahead
 			return err
 		}
 		im.setSums(sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, data)})
@@ -352,7 +352,7 @@ func (im *Image) Repair(off int64, data []byte) error {
 // MarkBad durably marks the blocks of the n bytes at off as known bad: reads fail until they are written again.
 func (im *Image) MarkBad(off, n int64) error { return im.fillSums("mark", off, n, sums.Bad) }
 
-// Forget durably leaves the blocks of the n bytes at off without a sum, for content that was changed on purpose.
+// Forget durably removes the sums of the blocks of the n bytes at off, for content that was changed on purpose.
 func (im *Image) Forget(off, n int64) error { return im.fillSums("forget", off, n, sums.None) }
 
 func (im *Image) fillSums(op string, off, n int64, s sums.Sum) error {

@@ -33,7 +33,7 @@ func (d *file) zero(off, n int64, hole bool) error {
 	}
 	if !hole && !d.noZero {
 		err := d.fallocate(unix.FALLOC_FL_ZERO_RANGE, off, n)
-		// Zeroes that do not fit as allocated blocks fit as a hole.
+		// If there is no space to allocate the zeroes, punch a hole instead.
 		if err == nil || !unsupported(err) && !isNoSpace(err) {
 			return err
 		}

@@ -6,8 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// slow is a disk whose zeroing takes as long as it likes: it looks meanwhile whether a
-// read of the first bytes would have to wait.
+// slow is a disk that checks, while it zeroes, whether a read of the first bytes would have to wait.
 type slow struct {
 	disk
 	look func()
@@ -18,11 +17,11 @@ func (s *slow) zero(off, n int64, hole bool) error {
 	return s.disk.zero(off, n, hole)
 }
 
-// A group is bounded by the bytes that are written. Zeroes counted nothing, although a
-// device, or a file system without holes, writes them: 512 trims of 4 GiB, as mkfs
-// sends them, were one group, and reads of all stripes waited for its end.
+// A group is bounded by the bytes that are written. Bug: zeroes did not count, although a device or a file system
+// without holes has to write them. So 512 trims of 4 GiB from mkfs formed one group, and blocked the reads of all
+// stripes.
 func TestReadsInterleaveWithTrimsOnADiskWithoutHoles(t *testing.T) {
-	const each, n = 8 << 20, 8 // on the NBD door one may have 4 GiB
+	const each, n = 8 << 20, 8 // an NBD request may cover 4 GiB
 	im, err := Open(Options{Path: "mem", Size: each * n, OpenFile: func() (File, error) { return new(memFile), nil }})
 	if err != nil {
 		t.Fatal(err)
