@@ -25,8 +25,8 @@ import (
 // The kernel holds a device's socket, so I/O continues while the driver is down. Only a reconnect, after a restart
 // of the host's server, needs the driver; until then requests wait.
 
-// backendPrefix starts the backend identifier that the kernel stores with a device. A backendID in JSON follows. Its number is the
-// version of that format.
+// backendPrefix starts the backend identifier that the kernel stores with a device. A backendID in JSON follows. Its
+// number is the version of that format.
 const backendPrefix = attach.BackendCSI + "1:"
 
 // backendID is all that a restarted driver needs to reconnect a device.

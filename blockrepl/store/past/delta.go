@@ -82,8 +82,8 @@ func (p *Past) localDelta(b Bookmark, through record.Seq) (*Delta, error) {
 // Close releases the delta.
 func (d *Delta) Close() { d.v.Close() }
 
-// Read returns unnumbered records with about limit bytes of content, ascending from off, and the offset to continue from. At the
-// end that is the bookmark's size.
+// Read returns unnumbered records with about limit bytes of content, ascending from off, and the offset to continue
+// from. At the end that is the bookmark's size.
 func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err error) {
 	v := d.v
 	var runs []record.Extent // of data; a hole is longer than pieceBytes

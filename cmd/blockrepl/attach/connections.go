@@ -49,8 +49,8 @@ func (a *attachment) several() bool { return a.Connections > 1 }
 // backendSeveral begins the backend identifier of a device with several connections; their number and a colon follow.
 const backendSeveral = "blockrepl*"
 
-// adoptConnections takes the number of connections from the backend identifier that an earlier process has left, because the
-// kernel cannot change it on an attached device.
+// adoptConnections takes the number of connections from the backend identifier that an earlier process has left,
+// because the kernel cannot change it on an attached device.
 func (a *attachment) adoptConnections(backendID string) {
 	wanted := max(a.Connections, 1)
 	a.Connections = 1

@@ -133,8 +133,8 @@ func to(server client.Addr) string {
 	return " to " + string(server)
 }
 
-// checkOwned returns errDetached unless the device is attached with our backend identifier. It must be polled, because the
-// kernel sends no event when another program detaches the device.
+// checkOwned returns errDetached unless the device is attached with our backend identifier. It must be polled, because
+// the kernel sends no event when another program detaches the device.
 func (a *attachment) checkOwned() error {
 	backendID, identified := a.device.backend()
 	if !a.device.attached() || identified && backendID != a.backend() || !a.kernel.has(a.device.index, a.backend()) {

@@ -193,8 +193,8 @@ func (k *nbdKernel) disconnectOnClose(index int, backend string, on bool) error 
 	return k.change(index, backend, func(e *netlink.AttributeEncoder) { e.Uint64(nbdAttrClientFlags, flags) })
 }
 
-// has reports whether the device is attached with this backend identifier. It sends an empty reconfigure, which the kernel
-// rejects otherwise.
+// has reports whether the device is attached with this backend identifier. It sends an empty reconfigure, which the
+// kernel rejects otherwise.
 func (k *nbdKernel) has(index int, backend string) bool {
 	return !errors.Is(k.change(index, backend, func(*netlink.AttributeEncoder) {}), unix.EINVAL)
 }
