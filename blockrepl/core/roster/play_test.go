@@ -298,7 +298,7 @@ func (p *play) change(m *mastership) {
 		case s.lost:
 			return
 		default:
-			next.Members = append(next.Members, Member{s.Server, s.role, true})
+			next = next.With(Member{s.Server, s.role, true})
 		}
 		if s.role == Copy && p.dice.IntN(2) == 0 {
 			next.InSync = append(next.InSync, s.Server)
