@@ -109,7 +109,7 @@
 //	27 SizeAnswer     u64 id, flag ok, flag force, text reason
 //	28 Disk           size free, size need, text path
 //	29 Zeroes         epoch, u64 at, list(u64) operations
-//	30 Idle           epoch, u64 attachment, u64 operation, u64 behind
+//	30 Idle           epoch, u64 attachment, u64 operation, u64 after ("behind" in the golden file)
 //	31 Ask            u64 id, text method, text path, blob body
 //	32 Answer         u64 id, u16 status, blob body
 //	33 Clients        blob table
