@@ -46,7 +46,7 @@ var shell = area{"blockrepl", []mutation{
 		{"err = f.Sync()", "err = nil"},
 	}},
 	{"forget the directory of a new identity", test("TestSmallFileOutlivesAPowerCutOnceItIsWritten"), edits{
-		{"err = files.SyncDir(filepath.Dir(path))", "err = nil"},
+		{"return files.SyncDir(filepath.Dir(path))", "return nil"},
 	}},
 	{"forget the directory of a new high-water file", test("TestWrittenHighWaterMarksOutliveAPowerCut"), edits{
 		{"if err := o.Files.SyncDir(o.Dir); err != nil {", "if err := error(nil); err != nil {"},
