@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -35,7 +36,7 @@ type creation struct {
 	log      *slog.Logger
 	request  *csi.CreateVolumeRequest
 	name     string
-	origin   string // see identify.go
+	origin   string // a hash of the parameters and the source, by which a repeated request recognizes its volume
 	size     int64
 	progress func(percent int64)
 }
@@ -79,7 +80,7 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 	case v != nil:
 		err = c.checkExisting(v)
 	case source == nil:
-		v, err = c.createEmpty(ctx, s, c.name, c.size, c.settings.HistorySeconds, nil)
+		v, err = c.createEmpty(ctx, s, c.name, c.size, c.settings.HistorySeconds, members{})
 	default:
 		v, err = c.clone(ctx, s)
 	}
@@ -111,15 +112,14 @@ func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) 
 	return v, nil
 }
 
-// createEmpty makes an empty volume, with its master at the preferred place if possible. If it is to become a clone of
-// source, it goes to that volume's servers where the class allows it, since they can copy it locally.
-func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64, source *client.ClusterVolume) (*client.ClusterVolume, error) {
+// createEmpty makes an empty volume on the given members. Without any, its master is at the preferred place if possible.
+func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64, on members) (*client.ClusterVolume, error) {
 	q := client.CreateRequest{SizeBytes: size, Shared: c.shared, Follow: c.settings.Follow, HistorySeconds: *cmp.Or(history, new(int64)),
 		HealAfterSeconds: cmp.Or(c.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))}
 	q.IOPS, q.BandwidthBytes = *cmp.Or(c.settings.IOPS, new(int64)), *cmp.Or(c.settings.BandwidthBytes, new(int64))
 	placed := q
 	placed.Copies, placed.Tags, placed.Apart = c.copies, c.tags(), c.apart()
-	if q.Servers, q.Witnesses = c.membersOfSource(ctx, s, name, size, source); q.Servers == nil {
+	if q.Servers, q.Witnesses, q.CloneOf = on.servers, on.witnesses, on.cloneOf; q.Servers == nil {
 		q.Servers, q.Witnesses = c.membersNearPod(ctx, s, name, placed)
 	}
 	if q.Servers == nil {
@@ -147,20 +147,33 @@ func (c *creation) create(ctx context.Context, name string, q client.CreateReque
 	return c.admin.Create(ctx, name, q)
 }
 
-// membersOfSource returns the members of source if they can have a new volume of this class, or nil.
-func (c *creation) membersOfSource(ctx context.Context, s *clusterState, name string, size int64, source *client.ClusterVolume) (servers, witnesses []string) {
-	if source == nil {
-		return nil, nil
-	}
-	q := client.CreateRequest{SizeBytes: size, DryRun: true}
+// members are the servers that a clone shares with its source.
+type members struct {
+	servers, witnesses []string
+	cloneOf            string // the source's uuid, if they can copy it locally
+}
+
+// membersOfSource returns the members of source if they can have its clone of this class, or none. Only they can copy
+// it without the network.
+func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Bookmark) members {
+	q := client.CreateRequest{SizeBytes: at.SizeBytes, DryRun: true}
 	place := preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements())
 	if q.Servers, q.Witnesses = stayWith(source, s, &c.parameters, place); q.Servers == nil {
-		return nil, nil
+		return members{}
 	}
-	if _, err := c.admin.Create(ctx, name, q); err != nil {
-		return nil, nil
+	if !slices.ContainsFunc(q.Servers, func(id string) bool { return !slices.Contains(at.Servers, id) }) {
+		q.CloneOf = source.UUID
 	}
-	return q.Servers, q.Witnesses
+	_, err := c.admin.Create(ctx, c.name+client.PartialSuffix, q)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeBadRequest && q.CloneOf != "" { // a server of 0.2.0
+		q.CloneOf = ""
+		_, err = c.admin.Create(ctx, c.name+client.PartialSuffix, q)
+	}
+	if err != nil {
+		c.log.Warn("the source's servers cannot take its clone, so it is copied to others", "volume", c.name, "err", err)
+		return members{}
+	}
+	return members{q.Servers, q.Witnesses, q.CloneOf}
 }
 
 // membersNearPod returns the members for a volume near the pod, or nil to leave the choice to the servers.
@@ -206,7 +219,8 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 		return nil, err
 	}
 	if partial == nil {
-		if partial, err = c.createEmpty(ctx, s, c.name+client.PartialSuffix, at.SizeBytes, nil, source); err != nil {
+		on := c.membersOfSource(ctx, s, source, &at)
+		if partial, err = c.createEmpty(ctx, s, c.name+client.PartialSuffix, at.SizeBytes, nil, on); err != nil {
 			return nil, err
 		}
 	}

@@ -159,7 +159,13 @@ type rig struct {
 // a loaded host causes no failover.
 func startRig(t *testing.T, ids string, peerTimeout time.Duration) *rig {
 	t.Helper()
-	r := &rig{t: t, dir: must(os.MkdirTemp("", "csi"))(t), servers: map[string]*process{}} // short, for unix sockets
+	return startRigIn(t, "", ids, peerTimeout)
+}
+
+// startRigIn is startRig below a directory other than the one for temporary files.
+func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration) *rig {
+	t.Helper()
+	r := &rig{t: t, dir: must(os.MkdirTemp(parent, "csi"))(t), servers: map[string]*process{}} // short, for unix sockets
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
 	var members bytes.Buffer
 	var reserved []net.Listener

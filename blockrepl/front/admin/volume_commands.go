@@ -81,6 +81,9 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out client.CreateReport, err error) {
 	name := t.name
 	o, err := volumeOptions(name, &q)
+	if !d.server.CanDraft() { // the clone will pass through the journal, and share nothing
+		o.Heritage.Source = record.VolumeID{}
+	}
 	if err == nil {
 		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
 	}
@@ -137,6 +140,9 @@ func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions
 		return o, err
 	}
 	o.Heritage.Settings = o.Heritage.Settings.Apply(limits)
+	if q.CloneOf != "" && (o.Heritage.Source.UnmarshalText([]byte(q.CloneOf)) != nil || !strings.HasSuffix(name, client.PartialSuffix)) {
+		return o, fmt.Errorf("%w: clone_of %q: want a uuid, and a volume whose name ends in %s", server.ErrBadRequest, q.CloneOf, client.PartialSuffix)
+	}
 	if q.Follow != "" {
 		if o.Follow, err = roster.ParseFollow(q.Follow); err != nil {
 			return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
