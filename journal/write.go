@@ -48,7 +48,7 @@ type Batch struct {
 	// Meta changes keys in the same step.
 	Meta []MetaOp
 	// Urgent is for changes of state, and for records that this server must keep. Such a batch may use half of the
-	// reserved space, or all of it if no record changes the image. Client writes at the master leave it false.
+	// reserved space, or all of it if no record changes the image.
 	Urgent bool
 	// Lend stores large, aligned payloads in a form that Log.Lend can lend for a reflink.
 	Lend bool

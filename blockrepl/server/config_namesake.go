@@ -39,12 +39,8 @@ type heldBack struct {
 	same, other bool
 }
 
-// receive passes a peer's message to the loop, or buffers it until it is known to concern this volume.
-func (v *Volume) receive(m replica.Received, size int) {
-	if (v.published.uuid.Load() != nil || !v.opt.UUID.IsZero()) && v.identityChecks.open.Load() == 0 {
-		v.in.receive(m, size)
-		return
-	}
+// receiveUnconfirmed buffers a peer's message until it is known to concern this volume.
+func (v *Volume) receiveUnconfirmed(m replica.Received, size int) {
 	v.identityChecks.mu.Lock()
 	defer v.identityChecks.mu.Unlock()
 	h := v.identityChecks.held[m.Peer]

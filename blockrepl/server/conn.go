@@ -95,7 +95,7 @@ type Conn struct {
 	reads, writes         atomic.Uint64
 	firstWrite, lastWrite atomic.Int64  // replica.Time; 0: none
 	stamped               atomic.Uint64 // the round for which lastWrite was read
-	habit                 record.Habit
+	habit                 record.Habit  // skips compression while this client's data does not compress
 
 	mu    sync.Mutex
 	dead  bool          // Invariant: once set, head stays nil
@@ -172,7 +172,7 @@ func (c *Conn) Submit(ctx context.Context, w *Write) {
 	}
 	o.Conn, o.Rec = c.id, c.recordOf(w)
 	w.encoded, w.codec, w.stored = true, o.Rec.Codec, o.Rec.StoredPayload()
-	if w.Kind == OpHole {
+	if w.Kind == OpHole { // it needs no record if the range holds no data
 		o.ZeroAt, o.imageGen = c.zeroAt(w.Off, w.Len)
 	}
 	c.enqueue(o)

@@ -69,6 +69,7 @@ func (l peerAdapter) Leaving() *wire.Leaving {
 	return m
 }
 
+// Receive queues a peer's message for the loop, unless it is not for the state machine.
 func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	v, size := l.v, 0
 	if v.transfers.receive(from, msg) {
@@ -95,7 +96,12 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	case *wire.Forward:
 		size = recordBytes(m.Records)
 	}
-	v.receive(replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}, size)
+	ev := replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}
+	if v.published.uuid.Load() == nil && v.opt.UUID.IsZero() || v.identityChecks.open.Load() != 0 {
+		v.receiveUnconfirmed(ev, size) // a [[volume]] table has yet to create it
+		return
+	}
+	v.in.receive(ev, size)
 }
 
 // reportQuiet tells the other members that this volume disturbs quiet ones here.
@@ -134,6 +140,7 @@ func (v *Volume) busy() bool {
 	return v.activity.busy(v.s.opt.Clock())
 }
 
+// Frame returns the next records of a stream: from the ring, or from the journal if the slave is far behind.
 func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
 	v := l.v
 	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)

@@ -87,7 +87,7 @@ func (v *Volume) round() {
 		f()
 	}
 	v.retry()
-	v.finish()
+	v.endBatch()
 }
 
 // tickAfter returns the time until the next Tick. The volumes of a server tick together, so that it wakes once
@@ -145,7 +145,7 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 	if m, ok := ev.(replica.Received); ok {
 		v.times.Received(m, now)
 		if _, join := m.Msg.(*wire.Join); join {
-			v.finish()
+			v.endBatch()
 		}
 	}
 	v.rep.Step(now, ev, &v.eff)
@@ -153,12 +153,12 @@ func (v *Volume) step(now replica.Time, ev replica.Event) {
 		inspect(v.rep)
 	}
 	if n := len(v.eff.Stores); n > 0 && (v.eff.Stores[n-1].Cut != nil || v.eff.Stores[n-1].Reset != nil) || v.eff.Resync != nil {
-		v.finish()
+		v.endBatch()
 	}
 }
 
-// finish publishes the new state, then executes the effects.
-func (v *Volume) finish() {
+// endBatch publishes the new state, then executes the effects.
+func (v *Volume) endBatch() {
 	v.publish()
 	if v.published.updateCircle(v.rep) {
 		v.s.links.Reconsider(peerAdapter{v})
@@ -269,7 +269,7 @@ func (v *Volume) store(s *saved.Store) {
 		v.fail("journal", v.writer.Fail(s, err))
 		return
 	}
-	v.follow(s)
+	v.noteStore(s)
 	if s.Accepts {
 		if err := v.forgetSums(); err != nil {
 			v.fail("image", err)
@@ -302,8 +302,8 @@ func (v *Volume) openLog(s *saved.Store) error {
 	return nil
 }
 
-// follow updates the ring, the applier and the links for a batch.
-func (v *Volume) follow(s *saved.Store) {
+// noteStore updates the ring of recent records, the applier and the links for a journal batch.
+func (v *Volume) noteStore(s *saved.Store) {
 	if s.Hard != nil {
 		v.published.epochs.Store(&s.Hard.Epochs)
 		v.timeline.NoteInSync(s.Hard.State.InSync)

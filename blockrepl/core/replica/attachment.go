@@ -126,15 +126,6 @@ func (r *Replica) attached(a *attachment, gen record.Seq) {
 	}
 }
 
-// dispatch routes an operation whose attachment has a generation. A bare attach is complete at that point.
-func (r *Replica) dispatch(op *Op) {
-	if op.Fence != 0 {
-		r.out.Complete = append(r.out.Complete, Completion{Op: op})
-		return
-	}
-	r.route(r.own(op, op.att.gen))
-}
-
 // Generation returns the generation of a connection, or 0 if it has none.
 func (r *Replica) Generation(conn uint64) record.Seq {
 	if a := r.attachmentOf(conn); a != nil {

@@ -94,7 +94,7 @@ func (r *Replica) complete() {
 				continue
 			}
 		}
-		delete(r.sent, keyOf(op.Rec))
+		delete(r.underWay, keyOf(op.Rec))
 		switch {
 		case op.Conn != 0:
 			r.out.Complete = append(r.out.Complete, Completion{Op: op})

@@ -5,6 +5,7 @@
 //
 // # The walk of a write
 //
+//	step.go     Step, advance: every event begins and ends here
 //	write.go    submit, order: the master numbers a client's change (a slave forwards it: forward.go)
 //	store.go    push, stream, flush: the record goes to the slaves and to the journal
 //	append.go   onAppend, ackDurable: a slave stores and acknowledges it

@@ -18,7 +18,7 @@ import (
 func (r *Replica) forward(op *Op) {
 	op.link, op.Rec.Volume = r.slave.link, r.hard.State.UUID
 	op.Rec.SealDraft()
-	r.sent[keyOf(op.Rec)] = op
+	r.underWay[keyOf(op.Rec)] = op
 	r.slave.outbox = append(r.slave.outbox, op)
 	r.count("forwards", 1)
 }
@@ -81,11 +81,11 @@ func (r *Replica) dropForwards(p *peer) {
 
 // takeForward removes and returns the forward that a Refuse or Idle refers to, or nil if it is not in flight.
 func (r *Replica) takeForward(p *peer, e record.Epoch, key opKey) *Op {
-	op := r.sent[key]
+	op := r.underWay[key]
 	if r.role() != wire.RoleSlave || p.id != r.slave.master || e != r.hard.Following || op == nil || op.seq != 0 {
 		return nil
 	}
-	delete(r.sent, key)
+	delete(r.underWay, key)
 	return op
 }
 
@@ -111,14 +111,14 @@ func (r *Replica) settleForwards() {
 // records because the old link may still be sending them.
 func (r *Replica) retryForwards() {
 	var ops []*Op
-	for _, op := range r.sent {
+	for _, op := range r.underWay {
 		if op.seq == 0 && op.link != r.slave.link {
 			ops = append(ops, op)
 		}
 	}
 	slices.SortFunc(ops, func(a, b *Op) int { return cmp.Compare(a.Rec.Operation, b.Rec.Operation) })
 	for _, op := range ops {
-		delete(r.sent, keyOf(op.Rec))
+		delete(r.underWay, keyOf(op.Rec))
 		if op.Conn != 0 && r.attachmentOf(op.Conn) == nil || op.Conn == 0 && op.att != nil && len(op.att.conns) == 0 {
 			continue // its client is gone, or nobody waits for the attachment
 		}
@@ -139,7 +139,7 @@ func unnumberedCopy(rec *record.Record) *record.Record {
 // records, and retrying one could apply it twice, over newer writes. The clients are disconnected without a
 // reply and resend.
 func (r *Replica) forgetForwards() {
-	maps.DeleteFunc(r.sent, func(_ opKey, op *Op) bool {
+	maps.DeleteFunc(r.underWay, func(_ opKey, op *Op) bool {
 		op.seq = 0
 		return op.att != nil // a detach or resize is safe to repeat
 	})

@@ -33,7 +33,7 @@ func (r *Replica) InFlight() InFlight {
 	h := InFlight{
 		Window: r.slave.window.Len(), Sums: r.sums.Len(),
 		Storing: len(r.storing), Lookups: len(r.lookups), Marks: len(r.tables.Between),
-		Found: len(r.numbered), Sent: len(r.sent), Attachments: len(r.attachments),
+		Found: len(r.numbered), Sent: len(r.underWay), Attachments: len(r.attachments),
 		Strangers: len(r.strangers), Memory: len(r.memory.Servers),
 		Epochs: len(r.hard.Epochs), Kept: r.keptBytes.Len() + r.plainBytes.Len(), Counters: len(r.counters),
 	}

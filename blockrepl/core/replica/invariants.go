@@ -92,7 +92,7 @@ func (r *Replica) checkChanges(c *checker) {
 		newest := r.numbered[n-1]
 		c.that(r.applied < r.numbered[0].seq && newest.seq <= r.last.Seq, "a numbered change is in the journal, and not yet applied")
 		c.that(n == 1 || r.numbered[n-2].seq < newest.seq, "the numbered changes ascend")
-		c.that(r.sent[keyOf(newest.Rec)] == newest, "a numbered change is in sent")
+		c.that(r.underWay[keyOf(newest.Rec)] == newest, "a numbered change is in sent")
 	}
 	if n := len(r.pending); n > 0 {
 		op := r.pending[n-1]

@@ -39,7 +39,7 @@ func (r *Replica) lingers(to record.Seq) bool {
 // imageAwaited reports whether something waits for records to be applied, or soon will.
 func (r *Replica) imageAwaited() bool {
 	_, reads := r.reads.Next()
-	forwarded := r.role() != wire.RoleMaster && len(r.sent) > 0
+	forwarded := r.role() != wire.RoleMaster && len(r.underWay) > 0
 	return reads > 0 || r.now < r.linger.promptUntil || forwarded || r.linger.urgent > r.applyTo || r.redo.pending || r.hard.Resync != nil
 }
 

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
@@ -76,21 +75,6 @@ type handover struct {
 	to    record.ServerID // Invariant: it is another server.
 	ready bool
 	until Time // when to give up and resume as master
-}
-
-// advanceMaster runs after every event on a master.
-func (r *Replica) advanceMaster() {
-	r.commitMore()
-	r.readmit()
-	r.advanceMove()
-	r.beginServing()
-	r.advanceFreeze()
-	r.numberThrottled()
-	r.stream()
-	r.master.pace.Numbered(r.last.Seq, r.commit, time.Duration(r.now))
-	r.sendCommit()
-	r.handOver()
-	r.serveReads()
 }
 
 // tickMaster runs the master's timers: heartbeats, silent peers, a fenced epoch.
@@ -243,12 +227,6 @@ func (r *Replica) stepDown(why health.Reason) {
 		r.refuse(r.candidate.command, why)
 	}
 	r.resetRole(why)
-}
-
-func (r *Replica) result(res Result) {
-	if res.ID != 0 {
-		r.out.Results = append(r.out.Results, res)
-	}
 }
 
 func contains(list []record.ServerID, id record.ServerID) bool { return slices.Contains(list, id) }

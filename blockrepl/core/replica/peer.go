@@ -170,13 +170,6 @@ func (r *Replica) setState(p *peer, s health.PeerState, reason health.Reason) {
 	}
 }
 
-func (r *Replica) send(p *peer, m wire.Message) {
-	if p.session == 0 {
-		return
-	}
-	r.out.Sends = append(r.out.Sends, Send{p.id, p.session, m})
-}
-
 func (r *Replica) closeLink(p *peer, reason health.Reason) {
 	if p.session == 0 {
 		return

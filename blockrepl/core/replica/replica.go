@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"fmt"
-
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/memory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/reads"
@@ -116,11 +114,11 @@ type Replica struct {
 	// pending holds the changes that wait for a master, or for a number.
 	// Invariant: none has a number, and a slave or candidate holds only its own.
 	// Invariant: no Op.link exceeds slave.link.
-	pending []*Op
-	sent    map[opKey]*Op // forwarded or numbered here, and not completed
-	// numbered lists the operations of sent that have a number.
+	pending  []*Op
+	underWay map[opKey]*Op // forwarded or numbered here, and not completed
+	// numbered lists the operations of underWay that have a number.
 	// Invariant: the numbers ascend, and lie in (applied, last.Seq].
-	// Invariant: sent holds each of them under its key.
+	// Invariant: underWay holds each of them under its key.
 	numbered []*Op
 	lastID   uint64 // newID
 
@@ -160,7 +158,7 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 		hard: was.Hard, stable: &was.Hard, first: max(was.First, 1), last: was.Last, durable: was.Last.Seq,
 		freeBytes: was.Free, imageSpace: was.Image, distrustReason: was.DistrustReason,
 		sums: tail.NewSums(was.Last, was.Sums), memory: memory.List{Servers: was.Memory},
-		counters: map[string]uint64{}, sent: map[opKey]*Op{}, lastID: cfg.OpBase,
+		counters: map[string]uint64{}, underWay: map[opKey]*Op{}, lastID: cfg.OpBase,
 	}
 	if m := r.hard.Resync; m != nil && m.Target == 0 {
 		again := *m
@@ -205,110 +203,6 @@ func New(cfg Config, was saved.Start, now Time) *Replica {
 // SetWall sets the wall-clock time for the records that this server creates.
 func (r *Replica) SetWall(ns int64) { r.wall = ns }
 
-// Step handles one event and appends its effects to out.
-func (r *Replica) Step(now Time, ev Event, out *Effects) {
-	r.now, r.out = max(now, r.now), out
-	if r.steppedAt != 0 && r.now.Sub(r.steppedAt) > r.cfg.PeerTimeout/2 {
-		r.afterPause()
-	}
-	r.steppedAt = r.now
-	if r.role() != wire.RoleFailed {
-		if r.distrustReason != r.hard.DistrustReason && !r.imageMismatch {
-			r.hard.DistrustReason = r.distrustReason
-			r.saveHard(r.greetAll) // announces the new incarnation
-		}
-		ev.take(r)
-		r.advance()
-		r.sendForwards()
-	} else {
-		r.stepFailed(ev)
-	}
-	r.flush()
-	r.out = nil
-}
-
-// received dispatches a message to its handler. Messages of an old session are dropped; the sender learns
-// that from the closed link.
-func (r *Replica) received(ev Received) {
-	p := r.peer(ev.Peer)
-	if g, ok := ev.Msg.(*wire.Greeting); ok && p == nil {
-		r.onStranger(ev.Peer, ev.Session, g)
-	}
-	if p == nil || p.session == 0 {
-		r.fromStranger(ev)
-		return
-	}
-	if p.session != ev.Session {
-		return
-	}
-	p.lastHeard = r.now
-	r.keepSettings(p, ev.Msg)
-	switch m := ev.Msg.(type) {
-	case *wire.Append:
-		r.onAppend(p, m)
-	case *wire.Ack:
-		r.onAck(p, m)
-	case *wire.Forward:
-		r.onForward(p, m)
-	case *wire.Heartbeat:
-		r.onHeartbeat(p, m)
-	case *wire.HeartbeatAck:
-		r.onHeartbeatAck(p, m)
-	case *wire.ReadIndex:
-		r.onReadIndex(p, m)
-	case *wire.ReadIndexOK:
-		r.onReadIndexOK(p, m)
-	case *wire.Request:
-		r.onRequest(p, m)
-	case *wire.Refuse:
-		r.onRefuse(p, m)
-	case *wire.Zeroes:
-		r.onZeroes(p, m)
-	case *wire.Idle:
-		r.onIdle(p, m)
-	case *wire.Greeting:
-		r.onGreeting(p, m)
-	case *wire.Query:
-		r.onQuery(p)
-	case *wire.Prepare:
-		r.onPrepare(p, m)
-	case *wire.Promise:
-		r.onPromise(p, m)
-	case *wire.Join:
-		r.onJoin(p, m)
-	case *wire.Joined:
-		r.onJoined(p, m)
-	case *wire.StateUpdate:
-		r.onStateUpdate(p, m)
-	case *wire.StateAck:
-		r.onStateAck(p, m)
-	case *wire.Handover:
-		r.onHandover(p, m)
-	case *wire.HandoverReady:
-		r.onHandoverReady(p, m)
-	case *wire.TakeOver:
-		r.onTakeOver(p, m)
-	case *wire.Leaving:
-		r.onLeaving(p, m)
-	case *wire.Disk:
-		p.disk = *m
-	case *wire.Clients:
-		r.onClients(p, m)
-	}
-}
-
-// advance runs after every event and makes whatever progress is now possible.
-func (r *Replica) advance() {
-	switch r.role() {
-	case wire.RoleMaster:
-		r.advanceMaster()
-	case wire.RoleCandidate:
-		r.tryElect()
-	}
-	r.advanceApply()
-	r.advanceTrim()
-}
-
 // role returns this server's current role.
 func (r *Replica) role() wire.Role {
 	switch {
@@ -346,85 +240,4 @@ func (r *Replica) initialSize() int64 {
 // epoch returns the epoch that this server leads or follows.
 func (r *Replica) epoch() record.Epoch { return r.hard.Following }
 
-func (r *Replica) note(text string, args ...any) {
-	r.out.Notes = append(r.out.Notes, Note{Text: text, Args: args})
-}
-
-func (r *Replica) warn(text string, args ...any) {
-	r.out.Notes = append(r.out.Notes, Note{Text: text, Args: args, Warn: true})
-}
-
 func (r *Replica) count(what string, n int) { r.counters[what] += uint64(n) }
-
-// wake asks for a Tick at t.
-func (r *Replica) wake(t Time) {
-	if r.out.Wake == 0 || t < r.out.Wake {
-		r.out.Wake = t
-	}
-}
-
-// fail takes this server out of service. It stops acknowledging, notifies its peers, and disconnects its
-// clients without a reply so that they fail over.
-func (r *Replica) fail(ev Failed) {
-	text := NoteFailed
-	if ev.Late {
-		text = NoteNoImage
-	}
-	r.warn(text, "what", ev.What, "err", ev.Err)
-	r.failure = fmt.Sprintf("%s: %v", ev.What, ev.Err)
-	for _, p := range r.peers {
-		if p.session != 0 {
-			r.send(p, &wire.Leaving{Reason: r.failure, Failed: true})
-		}
-	}
-	r.abandonFreeze()
-	r.master, r.candidate = nil, nil
-	r.result(Result{ID: r.vowCommand})
-	r.result(Result{ID: r.departure.command})
-	r.batch = nil
-	r.abortAll(health.Quote(r.failure))
-}
-
-// stepFailed handles the few events that a failed replica still answers.
-func (r *Replica) stepFailed(ev Event) {
-	failed := func(id uint64) {
-		r.result(Result{ID: id, Err: ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: r.failure}}})
-	}
-	switch ev := ev.(type) {
-	case Submit:
-		for _, op := range ev.Ops {
-			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Quote(r.failure)})
-		}
-	case LinkUp:
-		if p := r.peer(ev.Peer); p != nil {
-			p.session = ev.Session
-			r.send(p, &wire.Leaving{Reason: r.failure, Failed: true})
-		}
-	case Promote:
-		failed(ev.ID)
-	case Forget:
-		failed(ev.ID)
-	case Resolve:
-		failed(ev.ID)
-	case Resize:
-		failed(ev.ID)
-	case Bookmark:
-		failed(ev.ID)
-	case Freeze:
-		failed(ev.ID)
-	case Thaw:
-		failed(ev.ID)
-	case SetOptions:
-		failed(ev.ID)
-	case SetMember:
-		failed(ev.ID)
-	case Move:
-		failed(ev.ID)
-	case InitStart:
-		failed(ev.ID)
-	case Init:
-		failed(ev.ID)
-	case Stop:
-		r.result(Result{ID: ev.ID})
-	}
-}

@@ -45,7 +45,7 @@ func (r *Replica) push(rec *record.Record) {
 
 // find records the number of rec if it is one of our own changes.
 func (r *Replica) find(rec *record.Record) {
-	if op := r.sent[keyOf(rec)]; op != nil && rec.Origin == r.cfg.Self && op.seq == 0 {
+	if op := r.underWay[keyOf(rec)]; op != nil && rec.Origin == r.cfg.Self && op.seq == 0 {
 		op.seq = rec.Seq
 		r.numbered = append(r.numbered, op)
 	}

@@ -28,7 +28,7 @@ func (r *Replica) submit(ops []*Op) {
 			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyWroteThere, a.otherSide)})
 		case a.ended:
 			r.out.Abort = append(r.out.Abort, Abort{op.Conn, health.Fact(health.WhyNewerClient)})
-		case a.gen != 0:
+		case a.gen != 0: // the client is attached
 			r.dispatch(op)
 		default:
 			op.ZeroAt = 0
@@ -36,6 +36,15 @@ func (r *Replica) submit(ops []*Op) {
 			r.attach(a, op.Fence)
 		}
 	}
+}
+
+// dispatch routes an operation whose attachment has a generation. A bare attach is complete at that point.
+func (r *Replica) dispatch(op *Op) {
+	if op.Fence != 0 {
+		r.out.Complete = append(r.out.Complete, Completion{Op: op})
+		return
+	}
+	r.route(r.own(op, op.att.gen))
 }
 
 // own stamps a local change with the key that identifies it in the log.
@@ -80,7 +89,7 @@ func (r *Replica) order(op *Op) {
 		}
 		if r.hasSpace(rec) && !r.overtakes(rec) {
 			if rec.Origin == r.cfg.Self {
-				r.sent[keyOf(rec)] = op
+				r.underWay[keyOf(rec)] = op
 			}
 			if rec.Kind == record.KindMark {
 				r.noteDisplaced(rec)

@@ -412,7 +412,7 @@ type ImageVersion struct {
 	Resets int // changes whenever the journal is dropped
 }
 
-// ImageVersion returns the image's current Place.
+// ImageVersion returns the image's current version.
 func (a *Applier) ImageVersion() ImageVersion {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -421,7 +421,7 @@ func (a *Applier) ImageVersion() ImageVersion {
 
 func (a *Applier) placeLocked() ImageVersion { return ImageVersion{a.Applied(), a.resets} }
 
-// Hold pauses the applier until Release and returns the image's Place. The caller must not wait for the
+// Hold pauses the applier until Release and returns the image's version. The caller must not wait for the
 // volume's loop in between.
 func (a *Applier) Hold() ImageVersion {
 	a.mu.Lock()
