@@ -275,7 +275,7 @@ func (s *Server) runActivation(ctx context.Context) {
 
 // diskSpace is poolSpace for a server with several disks.
 func (s *Server) diskSpace(e *datadir.Entry, need int64) (free int64, err error) {
-	d, err := s.chooseDisk(s.needOf(e.Size, e.Placement.Tags, e.Heritage.Source))
+	d, err := s.chooseDisk(s.needOf(e.Size, e.Placement.Tags, e.Template.Source))
 	if err != nil {
 		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}

@@ -130,8 +130,8 @@ func (s *Server) takeDraft(o *VolumeOptions) (err error) {
 // needsSpace returns the free space that a new image must find, in bytes. A clone needs none for the blocks that it
 // shares with its source, and a draft has taken its space already.
 func (s *Server) needsSpace(e *datadir.Entry, path string) (bytes int64, err error) {
-	switch source := s.byID(e.Heritage.Source); {
-	case e.Heritage.Source.IsZero():
+	switch source := s.byID(e.Template.Source); {
+	case e.Template.Source.IsZero():
 	case wire.Prefilled(e.UUID) && !s.drafts.Whole(e.UUID):
 		return 0, lifecycle.Errorf("server %s has lost its copy of %s", s.opt.ID, e.Name)
 	case wire.Prefilled(e.UUID):

@@ -53,14 +53,14 @@ func (s *Server) place(ctx context.Context, o *VolumeOptions, e datadir.Entry, f
 		return s.CheckPlacement(o.Placement, o.all())
 	}
 	servers := s.healer.Survey(ctx)
-	iops, bandwidth := o.Heritage.Settings.Limits()
+	iops, bandwidth := o.Template.Settings.Limits()
 	for i := range servers {
 		// An older server can still receive a plain volume. Its load is unknown, so it ranks last.
 		if servers[i].Unfit == heal.MuteOld && o.Placement == (roster.Placement{}) && iops+bandwidth == 0 {
 			servers[i].Unfit = ""
 		}
 	}
-	e.Placement, e.Heritage = o.Placement, o.Heritage
+	e.Placement, e.Template = o.Placement, o.Template
 	var err error
 	if rng := rand.New(rand.NewPCG(s.opt.Rand(), 0)); o.Near {
 		err = s.lifecycle.PlaceNear(ctx, &e, force, servers, rng)
@@ -90,7 +90,7 @@ func (s *Server) CheckPlacement(p roster.Placement, members []record.ServerID) e
 // chooseFollow enters o.Follow or its default in the settings of a new volume. A member of 0.2.0 turns the
 // default off, as well as the setting that a clone inherits.
 func (s *Server) chooseFollow(o *VolumeOptions, placed bool) error {
-	follow := cmp.Or(o.Follow, o.Heritage.Settings.Follow())
+	follow := cmp.Or(o.Follow, o.Template.Settings.Follow())
 	if placed && o.Follow == "" && follow == roster.FollowOff {
 		follow = roster.FollowMaster
 	}
@@ -99,7 +99,7 @@ func (s *Server) chooseFollow(o *VolumeOptions, placed bool) error {
 	} else if err != nil {
 		follow = roster.FollowOff
 	}
-	o.Heritage.Settings = o.Heritage.Settings.With(roster.KeyFollow, follow.Stored()).Apply("")
+	o.Template.Settings = o.Template.Settings.With(roster.KeyFollow, follow.Stored()).Apply("")
 	return nil
 }
 

@@ -87,7 +87,7 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force, dryRun b
 	if err := s.place(ctx, &o, s.entryOf(&some), force); err != nil {
 		return o, err
 	}
-	if err := cmp.Or(s.chooseFollow(&o, placed), s.CheckSettings(o.Heritage.Settings, o.all())); err != nil {
+	if err := cmp.Or(s.chooseFollow(&o, placed), s.CheckSettings(o.Template.Settings, o.all())); err != nil {
 		return o, err
 	}
 	if o.OnDegraded == 0 {
@@ -95,7 +95,7 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force, dryRun b
 	}
 	o = s.opt.withDefaults([]VolumeOptions{o})[0]
 	e := s.entryOf(&o)
-	e.Placement, e.Absent, e.Heritage = o.Placement, o.Absent, o.Heritage
+	e.Placement, e.Absent, e.Template = o.Placement, o.Absent, o.Template
 	if err := s.lifecycle.Muster(ctx, &e); err != nil {
 		return o, err
 	}
@@ -107,7 +107,7 @@ func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force, dryRun b
 	if dryRun {
 		return o, s.lifecycle.CheckCreate(ctx, e, force)
 	}
-	err = s.lifecycle.Establish(ctx, e, force)
+	err = s.lifecycle.Create(ctx, e, force)
 	hold.End(ctx, err)
 	return o, err
 }

@@ -207,7 +207,7 @@ func (s ledgerServer) Ask(ctx context.Context, to record.ServerID, q *overcommit
 // promiseOf returns the promise to a new volume, or false if it needs none: the operator has chosen its image, or it is
 // a clone that takes over the promise to its partial volume.
 func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
-	p = overcommit.Promise{Volume: e.UUID, SizeBytes: e.Size, Tags: placement.Split(e.Placement.Tags), Source: e.Heritage.Source}
+	p = overcommit.Promise{Volume: e.UUID, SizeBytes: e.Size, Tags: placement.Split(e.Placement.Tags), Source: e.Template.Source}
 	return p, !filepath.IsAbs(e.Image) && !wire.Prefilled(e.UUID)
 }
 

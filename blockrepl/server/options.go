@@ -121,9 +121,9 @@ type VolumeOptions struct {
 	Near bool
 	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
 	Absent   []roster.Server
-	Heritage datadir.Heritage
+	Template datadir.Template
 	Warning  string // set by CreateVolume; see overcommit.Hold
-	// Follow overrides that of Heritage.Settings. If it is "", a volume that the cluster places follows its writer.
+	// Follow overrides that of Template.Settings. If it is "", a volume that the cluster places follows its writer.
 	Follow  roster.Follow
 	drafted bool // this run has made the image from a draft
 }

@@ -37,7 +37,7 @@ func (s *Server) optionsOf(e *datadir.Entry) (VolumeOptions, error) {
 	return VolumeOptions{
 		Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
 		OnDegraded: policy, Keep: e.Keep, Shared: e.Shared, Image: e.Path(s.opt.DataDir), table: e.Table,
-		former: e.Former, also: e.Also, Placement: e.Placement, Absent: e.Absent, Heritage: e.Heritage,
+		former: e.Former, also: e.Also, Placement: e.Placement, Absent: e.Absent, Template: e.Template,
 	}, err
 }
 

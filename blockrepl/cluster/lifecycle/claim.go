@@ -19,33 +19,6 @@ import (
 // A claim keeps other commands away while this one prepares. Then a majority stores the volume's entry as pending,
 // and only after that does the name open the volume. If the command dies in between, a member finishes its work.
 
-// Establish reserves the name at a majority of the cluster, calls Create, and lists the volume in the directory.
-// force proceeds without that majority.
-func (l *Volumes) Establish(ctx context.Context, e datadir.Entry, force bool) error {
-	d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
-	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
-		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
-	listed := !l.Directory.IsMute(e.Servers[0]) // a master without the directory would not keep the entry current
-	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID}, force)
-	if err != nil {
-		return err
-	}
-	if listed { // or the master would list it by itself, like a volume from before the directory
-		l.Directory.Tell(ctx, founders(&e), d.Entry())
-	}
-	if err = l.Create(ctx, e, force); err == nil && listed {
-		d.State = core.Living
-		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
-		if err = l.agree(ctx, d, force); err == nil {
-			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
-		}
-	}
-	if err != nil || !listed {
-		release()
-	}
-	return err
-}
-
 // Available returns an error if this server knows that a volume has the name.
 func (l *Volumes) Available(ctx context.Context, name string) error {
 	if len(l.Directory.Table().Holders(name)) > 0 || l.Server.Volume(name) != nil {

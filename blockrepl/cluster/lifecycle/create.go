@@ -7,29 +7,57 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: volume create, on any server. Does: asks all servers of the new volume to check it and then to
-// add it; if one fails, the others withdraw it. Goes to: birth.go, here and on the peers.
+// Comes from: volume create, on any server. Does: asks the founders, the members that answer, to check the new volume
+// and then to add it; if one fails, the others withdraw it. Goes to: add.go, here and on the peers.
 
-// Create creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
-// leaves nothing behind; an unreachable server cleans up after BirthTimeout.
+// Create reserves the name at a majority of the cluster, creates the volume, and lists it in the directory.
+// force proceeds without that majority.
 func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error {
+	d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
+	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
+		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
+	listed := !l.Directory.IsMute(e.Servers[0]) // a master without the directory would not keep the entry current
+	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID}, force)
+	if err != nil {
+		return err
+	}
+	if listed { // or the master would list it by itself, like a volume from before the directory
+		l.Directory.Tell(ctx, founders(&e), d.Entry())
+	}
+	if err = l.createOnFounders(ctx, e, force); err == nil && listed {
+		d.State = core.Living
+		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
+		if err = l.agree(ctx, d, force); err == nil {
+			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
+		}
+	}
+	if err != nil || !listed {
+		release()
+	}
+	return err
+}
+
+// createOnFounders creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
+// leaves nothing behind; an unreachable server cleans up after BirthTimeout.
+func (l *Volumes) createOnFounders(ctx context.Context, e datadir.Entry, force bool) error {
 	release, err := l.reserve(ctx, e.Name, e.UUID)
 	if err != nil {
 		return err
 	}
 	defer release()
-	q := Request{Do: partCheck, Entry: e, Force: force, Heritage: e.Heritage}
+	q := Request{Do: partCheck, Entry: e, Force: force, Template: e.Template}
 	all := founders(&e)
 	if _, err := l.askAll(ctx, all, q); err != nil {
 		return err
 	}
 	q.Do, q.Absent = partAdd, e.Absent
-	_, err = l.askAll(ctx, all, q)
+	_, err = l.askAll(ctx, all, q) // each runs Volumes.add
 	if err == nil {
 		q.Do = partAwait
 		_, err = l.askAll(ctx, l.usable(&e), q)
@@ -42,7 +70,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 
 // CheckCreate asks the founders of a new volume whether they could add it.
 func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, force bool) error {
-	_, err := l.askAll(ctx, founders(&e), Request{Do: partCheck, Entry: e, Force: force, Heritage: e.Heritage})
+	_, err := l.askAll(ctx, founders(&e), Request{Do: partCheck, Entry: e, Force: force, Template: e.Template})
 	return err
 }
 

@@ -20,7 +20,7 @@
 //	founders.go Muster: a majority of the members founds a volume, and the others follow later
 //	create.go   Create: all founders examine the new volume, then add it
 //	place.go    choosing servers if the operator names none; evicting a replaced copy
-//	birth.go    a new volume on one server, until its creation commits or is undone
+//	add.go      a new volume on one server, until its creation commits or is undone
 //	rename.go   Rename, and how long the old name stays valid
 //	table.go    volumes that a table of the configuration makes
 //	remove.go   Remove; the files that are kept, and for how long
@@ -28,7 +28,8 @@
 //	keeper.go   lists volumes in the directory, and notices where this server lags behind it
 //	follow.go   applies the directory to this server's copy
 //	wire4.go    peers and volumes without the directory
-//	rejoin.go   a server that lost its disk, or is new to a volume
+//	invite.go   a server that is to become a member
+//	rejoin.go   a server that lost its disk, or has missed that
 //	files.go    renaming and deleting images
 //
 // The package reaches its server and the running volumes through [Server].

@@ -24,9 +24,9 @@ type Request struct {
 	Entry datadir.Entry `json:"entry"`
 	Force bool          `json:"force,omitempty"`
 	To    string        `json:"to,omitempty"` // another name for the volume
-	// Absent and Heritage are those of a new volume's Entry. Servers of 0.2.0 reject them.
+	// Absent and Template are those of a new volume's Entry. Servers of 0.2.0 reject them.
 	Absent   []roster.Server  `json:"absent,omitempty"`
-	Heritage datadir.Heritage `json:"heritage,omitzero"`
+	Template datadir.Template `json:"template,omitzero"`
 	// They reject these too. Passed is set if the sender takes the receiver for the master.
 	Passed  bool         `json:"passed,omitempty"`
 	Listing *core.Volume `json:"listing,omitempty"` // the volume's entry in the directory
@@ -94,7 +94,7 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 	case e.Name != name || e.UUID.IsZero():
 		return a, fmt.Errorf("%w: part of volume %q for %q", ErrBadRequest, e.Name, name)
 	}
-	switch e.Absent, e.Heritage = q.Absent, q.Heritage; q.Do {
+	switch e.Absent, e.Template = q.Absent, q.Template; q.Do {
 	case partCheck:
 		if l.clearLeftover(ctx, name); l.Server.Volume(name) != nil {
 			l.catchUp(ctx, name)

@@ -96,7 +96,7 @@ func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, aw
 	for i, id := range ids {
 		if !away(i) {
 			all.Go(func() {
-				_, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force, Heritage: datadir.Heritage{Source: e.Heritage.Source}})
+				_, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force, Template: datadir.Template{Source: e.Template.Source}})
 			})
 		}
 	}

@@ -15,7 +15,7 @@ import (
 
 // Comes from: a peer that lists this server as a member of a volume it lacks, because its data directory is
 // new (after a disk loss), it has just been added, or it missed the creation. Does: adds the volume as the peers
-// describe it; they then send the data. Goes to: birth.go.
+// describe it; they then send the data. Goes to: add.go.
 
 // Membership is a peer's assertion that this server is a member of a volume that is not running here.
 type Membership struct {
@@ -177,61 +177,6 @@ func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 	}
 	l.refused[id] = why.Error()
 	return was == ""
-}
-
-// Invite asks a peer to add a volume so that it can become a member. If it never becomes one, it drops the
-// volume again. A server with a [[volume]] table for it needs no invitation, and a server that is down
-// adds the volume when it returns (see Rejoin).
-func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
-	if id != l.ID && !l.Server.Linked(id) {
-		return nil
-	}
-	if e.Table {
-		if a, err := l.ask(ctx, id, Request{Do: partFind, Entry: datadir.Entry{Name: e.Name}}); err != nil || a.Has {
-			return nil
-		}
-	}
-	if own, ok := l.Entry(e.UUID); ok {
-		e.Change = own.Change
-	}
-	setMembers(&e, now)
-	for _, list := range []*[]record.ServerID{&e.Servers, &e.Witnesses, &e.Async} {
-		*list = without(*list, id)
-	}
-	addServer(&e, id, role)
-	q := Request{Do: partHas, Entry: e}
-	if a, err := l.ask(ctx, id, q); err != nil || a.Has {
-		return err
-	}
-	q.Do = partAdd
-	_, err := l.ask(ctx, id, q)
-	return err
-}
-
-// CheckWitness returns an error if a witness could not open an image of e's size. The operator may overwrite an
-// existing image, and may choose a witness that cannot be asked.
-func (l *Volumes) CheckWitness(ctx context.Context, e datadir.Entry, id record.ServerID, byOperator bool) error {
-	a, err := l.ask(ctx, id, Request{Do: partImage, Entry: e, Force: byOperator})
-	switch {
-	case a.NoImage != "":
-		return fmt.Errorf("%w: the witness %s cannot hold a copy: %s", ErrInUse, id, a.NoImage)
-	case byOperator && !errors.Is(err, context.DeadlineExceeded):
-		return nil // it is down, runs 0.2.0 or older, or rejects the request on this link
-	}
-	return err
-}
-
-// tryImage is the witness's part in CheckWitness.
-func (l *Volumes) tryImage(ctx context.Context, e *datadir.Entry, overwrite bool) (why string, err error) {
-	done, err := l.lockNames(ctx, "~trial") // no volume has that name
-	if err != nil {
-		return "", err
-	}
-	defer done()
-	if err := l.Server.TryImage(e, overwrite); err != nil {
-		return err.Error(), nil
-	}
-	return "", nil
 }
 
 // asCreated returns the fields of a peer's entry that are valid on every server. It omits a table's image

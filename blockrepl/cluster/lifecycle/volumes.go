@@ -294,7 +294,7 @@ func (l *Volumes) in(state datadir.EntryState) (list []datadir.Entry) {
 // Keep writes an entry.
 func (l *Volumes) Keep(e datadir.Entry) error {
 	if e.State != datadir.EntryNew {
-		e.Placement, e.Absent, e.Heritage = roster.Placement{}, nil, datadir.Heritage{} // the roster has them now
+		e.Placement, e.Absent, e.Template = roster.Placement{}, nil, datadir.Template{} // the roster has them now
 	}
 	if err := l.Catalog.Put(e); err != nil {
 		return err

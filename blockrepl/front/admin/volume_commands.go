@@ -82,7 +82,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	name := t.name
 	o, err := volumeOptions(name, &q)
 	if !d.server.CanDraft() { // the clone will pass through the journal, and share nothing
-		o.Heritage.Source = record.VolumeID{}
+		o.Template.Source = record.VolumeID{}
 	}
 	if err == nil {
 		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
@@ -139,8 +139,8 @@ func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions
 	if err != nil {
 		return o, err
 	}
-	o.Heritage.Settings = o.Heritage.Settings.Apply(limits)
-	if q.CloneOf != "" && (o.Heritage.Source.UnmarshalText([]byte(q.CloneOf)) != nil || !strings.HasSuffix(name, client.PartialSuffix)) {
+	o.Template.Settings = o.Template.Settings.Apply(limits)
+	if q.CloneOf != "" && (o.Template.Source.UnmarshalText([]byte(q.CloneOf)) != nil || !strings.HasSuffix(name, client.PartialSuffix)) {
 		return o, fmt.Errorf("%w: clone_of %q: want a uuid, and a volume whose name ends in %s", server.ErrBadRequest, q.CloneOf, client.PartialSuffix)
 	}
 	if q.Follow != "" {

@@ -288,7 +288,7 @@ func (s *Service) Found(ctx context.Context, v *server.Volume, q FoundRequest) (
 	}
 	st := &status.Config
 	o := server.VolumeOptions{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
-		Shared: st.Shared, Placement: st.Placement, Heritage: datadir.Heritage{Source: job.Source, Settings: st.Settings.Chosen()}}
+		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
 	takeMembers(&o, &st.Roster)
 	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
 		if !slices.Contains(q.Founders, id) {

@@ -36,7 +36,7 @@ func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.Cl
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	if o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes; q.Local {
-		o.Heritage.Source = v.UUID()
+		o.Template.Source = v.UUID()
 	}
 	select { // clones that start together would all choose the same master
 	case s.placing <- struct{}{}:
@@ -48,7 +48,7 @@ func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.Cl
 	}
 	if !q.Local || !canDraft(&o, r.Bookmark.Servers) {
 		// The partial volume becomes the clone, and the rename does not move its file.
-		o.Image, o.Heritage.Source = filepath.Base(datadir.ImageFile("", q.To)), record.VolumeID{}
+		o.Image, o.Template.Source = filepath.Base(datadir.ImageFile("", q.To)), record.VolumeID{}
 	}
 	create := s.server.CreateVolume
 	if q.DryRun {
@@ -72,7 +72,7 @@ func without(s roster.Settings, keys ...string) roster.Settings {
 func inherit(o *server.VolumeOptions, source *wire.State, q *client.CloneRequest) error {
 	o.Keep, o.Shared, o.Copies, o.Placement = source.Keep, source.Shared, q.Copies, source.Placement
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, server.NoHealing)
-	o.Heritage.Settings = without(source.Settings.Chosen(), roster.KeyBookmarks)
+	o.Template.Settings = without(source.Settings.Chosen(), roster.KeyBookmarks)
 	if o.OnDegraded = source.OnDegraded; o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}
@@ -123,7 +123,7 @@ func (s *Service) place(ctx context.Context, o server.VolumeOptions, source *ros
 	if i := slices.IndexFunc(all, draining); i >= 0 {
 		return o, cmp.Or(err, fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, all[i]))
 	}
-	return o, s.server.CheckSettings(o.Heritage.Settings, all)
+	return o, s.server.CheckSettings(o.Template.Settings, all)
 }
 
 // takeMembers gives o the members of r, the master first. A move adds a member only for a while.

@@ -43,8 +43,8 @@ type Entry struct {
 	// Absent lists the members that the volume is created without. It is neither stored nor sent with the entry;
 	// see replica.Config.Absent.
 	Absent []roster.Server `json:"-"`
-	// Heritage is what a new clone has from its source. Like Absent, it is neither stored nor sent with the entry.
-	Heritage Heritage `json:"-"`
+	// Template, like Absent, is neither stored nor sent with the entry.
+	Template Template `json:"-"`
 	// OwnImage is set if the image was created for the volume, and so is deleted with it.
 	OwnImage bool `json:"own_image,omitempty"`
 	// Table is set if a table in the configuration created the volume. Servers identify such volumes by name,
@@ -73,9 +73,9 @@ type Entry struct {
 	Sum     string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
 
-// Heritage is what a clone has from its source beyond the options of an Entry. Any new volume may have Settings.
-type Heritage struct {
-	Source   record.VolumeID `json:"source,omitzero"` // set if the servers copy it locally
+// Template is what a new volume starts with, beyond the options of an Entry.
+type Template struct {
+	Source   record.VolumeID `json:"source,omitzero"` // of a clone, if the servers copy it locally
 	Settings roster.Settings `json:"settings,omitempty"`
 }
 

@@ -12,8 +12,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: one step of a creation. Does: adds the new volume to this running server, and removes it again
-// if the creation does not commit. Goes to: the server's volumes and the catalog.
+// Comes from: create.go, invite.go and rejoin.go. Does: adds a volume to this running server, and removes it again
+// if its creation does not commit. Goes to: the server's volumes, and its catalog: the list of them on its disk.
+//
+// A volume is born when its first record commits. It is young while the request may not have reached all founders.
 
 // add starts a volume on this server and records it in the catalog. With again, its image may already exist,
 // and an entry that is living is never undone.
@@ -26,14 +28,14 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if kept, ok := l.Entry(e.UUID); ok && kept.State == datadir.EntryRemoved && kept.Left > nothingKept {
 		return l.reuseCopy(&kept, &e)
 	}
-	file, absent, heritage, born := e.Image, e.Absent, e.Heritage, again && e.State == datadir.EntryLiving
+	file, absent, template, born := e.Image, e.Absent, e.Template, again && e.State == datadir.EntryLiving
 	if e = asCreated(&e); again || !e.Table {
 		e.Image = file // the creator may have chosen a file name
 	}
 	if err := l.mayAdd(&e, again); err != nil {
 		return err
 	}
-	e.State, e.Absent, e.Heritage, e.OwnImage = datadir.EntryNew, absent, heritage, !l.IsThere(e.Path(l.Data))
+	e.State, e.Absent, e.Template, e.OwnImage = datadir.EntryNew, absent, template, !l.IsThere(e.Path(l.Data))
 	if e.OwnImage && !again && l.Server.Had(e.UUID) { // the records belong to a lost image, and the new image lacks their data
 		if err := l.Server.DropRecords(e.UUID); err != nil {
 			return err
