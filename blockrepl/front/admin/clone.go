@@ -37,7 +37,7 @@ func (d *API) cloneCommands() {
 	})
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.ReserveStep.Route, stepHandler(d, refill.ReserveStep))
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.DraftStep.Route, stepHandler(d, refill.DraftStep))
-	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.FoundStep.Route, stepHandler(d, refill.FoundStep))
+	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.CreateCloneStep.Route, stepHandler(d, refill.CreateCloneStep))
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.FillStep.Route, stepHandler(d, refill.FillStep))
 	d.mux.HandleFunc("GET "+refill.JobsPath+"{id}", func(w http.ResponseWriter, r *http.Request) {
 		answer(w, d.refill.Runs(r.PathValue("id")))

@@ -19,15 +19,21 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the volume clone command. Does: creates NAME.partial and reserves it. If its servers cannot copy
-// the bookmark locally (clone_local.go), copies the bookmark into it, turns its history on, and renames it to NAME.
-// Goes to: clone_steps.go, on the servers of both volumes.
+// Comes from: the volume clone command. Does: runs the steps of a clone, each on a server that has the volume. Goes to:
+//
+//	clone_partial.go  creates the placeholder NAME.partial, and reserves it for this run
+//	clone_local.go    each server copies the bookmark locally, and NAME is created on those copies
+//	clone_fill.go     if they cannot: the bookmark is written to NAME.partial, which is then renamed
 //
 // Only the first step goes by name. After any interruption the same command resumes the clone, and removing the
 // partial volume abandons it.
 
 // retryDelay is the pause before the next server takes over the copy.
 const retryDelay = time.Second
+
+// partTime is how long one call of Draft or Fill works. It sets the interval of progress reports and the work repeated after a
+// failure.
+const partTime = 2 * time.Second
 
 // Step is a step of a clone. Package admin serves Run at POST /v1/volumes/{name}/{Route}, because the step has
 // to run on a server that has the volume.
@@ -41,7 +47,7 @@ var (
 	CreatePartialStep = Step[client.CloneRequest, client.CloneReport]{"clone", (*Service).CreatePartial}
 	ReserveStep       = Step[ReserveRequest, ReserveReport]{"reserve", (*Service).Reserve}
 	DraftStep         = Step[DraftRequest, client.FillReport]{"draft", (*Service).Draft}
-	FoundStep         = Step[FoundRequest, FoundReport]{"found", (*Service).Found}
+	CreateCloneStep   = Step[CreateCloneRequest, CreateCloneReport]{"create-clone", (*Service).CreateClone}
 	FillStep          = Step[client.FillRequest, client.FillReport]{"fill", (*Service).Fill}
 )
 
@@ -88,7 +94,7 @@ func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneReq
 	}
 	for try := 1; ; try++ {
 		r, err := c.run(ctx, &q, progress)
-		if _, again := errors.AsType[notFounded](err); !again || try == foundTries || ctx.Err() != nil || c.Partial == "" || s.exists(ctx, c.Volume) {
+		if _, again := errors.AsType[notCreated](err); !again || try == createTries || ctx.Err() != nil || c.Partial == "" || s.exists(ctx, c.Volume) {
 			return r, err
 		}
 	}
@@ -184,46 +190,6 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 	return false, cmp.Or(failure, absence, fmt.Errorf("no server has a copy of %s yet", c.Partial))
 }
 
-// fill requests one part after another. When a server fails, the next one continues; the copy fails when all
-// have failed in a row.
-func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) error {
-	began, total := time.Now(), c.Bookmark.SizeBytes
-	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
-	for i, failures := 0, 0; q.Offset < total; {
-		if c.job == "" { // the server goes by names
-			if err := c.checkNames(ctx); err != nil {
-				return err
-			}
-		}
-		part, err := FillStep.call(ctx, c, c.Servers[i], q)
-		if err == nil && (part.Next <= q.Offset || part.Next > total) {
-			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
-		}
-		if err != nil {
-			if failures++; failures > len(c.Servers) || !clock.Sleep(ctx, retryDelay) {
-				return err
-			}
-			i = (i + 1) % len(c.Servers)
-			continue
-		}
-		failures, q.Offset = 0, part.Next
-		left := time.Since(began).Seconds() / float64(q.Offset) * float64(total-q.Offset)
-		progress(client.WorkStatus{What: "clone", DoneBytes: q.Offset, TotalBytes: total, LeftSeconds: left})
-	}
-	if c.job == "" {
-		return c.checkNames(ctx)
-	}
-	return nil
-}
-
-// checkNames returns an error if the name of either volume has passed to another one.
-func (c *clone) checkNames(ctx context.Context) error {
-	if c.s.namePassed(ctx, c.Source, c.sourceID) || c.s.namePassed(ctx, c.Partial, c.partialID) {
-		return fmt.Errorf("the name %s or %s passed to another volume during the copy", c.Source, c.Partial)
-	}
-	return nil
-}
-
 // forgetLostName clears Partial if another volume has that name, so that nobody is advised to remove that one.
 func (c *clone) forgetLostName(ctx context.Context) {
 	if c.s.namePassed(ctx, c.Partial, c.partialID) {
@@ -246,7 +212,7 @@ func (c *clone) startHistory(ctx context.Context) (err error) {
 
 // finishDrafted starts the history of a clone that is complete and has its name.
 func (c *clone) finishDrafted(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), foundTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
 	defer cancel()
 	err := c.startHistory(ctx)
 	for err != nil && clock.Sleep(ctx, retryDelay) { // the same command could not make up for it

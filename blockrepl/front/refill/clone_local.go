@@ -34,10 +34,10 @@ const (
 	// stragglerWait is the least time for which the slower servers may continue once a majority is done. They
 	// get as long as the majority took: a resync would cost them more, and share no blocks.
 	stragglerWait = 2 * time.Second
-	// foundTimeout bounds the creation of the clone and the removal of its partial volume.
-	foundTimeout = 2 * lifecycle.BirthTimeout
-	// foundTries bounds the attempts at that creation, each with a job of its own.
-	foundTries = 3
+	// createTimeout bounds the creation of the clone and the removal of its partial volume.
+	createTimeout = 2 * lifecycle.BirthTimeout
+	// createTries bounds the attempts at that creation, each with a job of its own.
+	createTries = 3
 )
 
 // DraftRequest is the request of DraftStep.
@@ -47,8 +47,8 @@ type DraftRequest struct {
 	Drop bool   `json:"drop,omitempty"` // delete the draft instead
 }
 
-// FoundRequest is the request of FoundStep.
-type FoundRequest struct {
+// CreateCloneRequest is the request of CreateCloneStep.
+type CreateCloneRequest struct {
 	Job      string            `json:"job"`
 	Name     string            `json:"name"`     // of the clone
 	Founders []record.ServerID `json:"founders"` // the members that have a whole draft, or need none
@@ -56,14 +56,14 @@ type FoundRequest struct {
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
 }
 
-// FoundReport is the answer to a FoundRequest.
-type FoundReport struct {
+// CreateCloneReport is the answer to a CreateCloneRequest.
+type CreateCloneReport struct {
 	Servers []string `json:"servers"` // those that have or get a copy, master first
 	Absent  []string `json:"absent"`
 }
 
 // cloneID returns the uuid of the volume that a job makes from drafts. A job tries that once, so the uuid is
-// fresh (rule M1).
+// fresh (rule M1). Some of its bits say that the volume is prefilled: it has content before its first record.
 func cloneID(partial record.VolumeID, job string) record.VolumeID {
 	sum := sha256.Sum256(append(partial[:], job...))
 	return wire.AsPrefilled(record.VolumeID(sum[:16]))
@@ -87,10 +87,10 @@ func (c *clone) fromDrafts(ctx context.Context, progress func(client.WorkStatus)
 			first = cmp.Or(first, server)
 		}
 	}
-	r, err := FoundStep.call(ctx, c, first, FoundRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds})
+	r, err := CreateCloneStep.call(ctx, c, first, CreateCloneRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds})
 	if err != nil {
 		if !c.awaitOutcome(ctx, id) {
-			return false, notFounded{err}
+			return false, notCreated{err}
 		}
 		r.Servers = c.Servers // only the answer was lost
 	}
@@ -99,14 +99,14 @@ func (c *clone) fromDrafts(ctx context.Context, progress func(client.WorkStatus)
 	return true, nil
 }
 
-// notFounded is the error of a creation from drafts. Another job may try again.
-type notFounded struct{ error }
+// notCreated is the error of a creation from drafts. Another job may try again.
+type notCreated struct{ error }
 
-func (e notFounded) Unwrap() error { return e.error }
+func (e notCreated) Unwrap() error { return e.error }
 
 // awaitOutcome waits until a creation whose server gave no answer has committed, or is undone.
 func (c *clone) awaitOutcome(ctx context.Context, id record.VolumeID) (committed bool) {
-	ctx, cancel := context.WithTimeout(ctx, foundTimeout)
+	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	for clock.Sleep(ctx, retryDelay) {
 		if at, err := c.s.server.Lifecycle().Locate(ctx, c.Volume, id); err != nil || at.Usable {
@@ -273,10 +273,10 @@ func (s *Service) Draft(ctx context.Context, v *server.Volume, q DraftRequest) (
 	return r, err
 }
 
-// Found creates the clone from the drafts, with the members and options of the partial volume v, and deletes v.
+// CreateClone creates the clone from the drafts, with the members and options of the partial volume v, and deletes v.
 // It continues if the caller goes away.
-func (s *Service) Found(ctx context.Context, v *server.Volume, q FoundRequest) (r FoundReport, err error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), foundTimeout)
+func (s *Service) CreateClone(ctx context.Context, v *server.Volume, q CreateCloneRequest) (r CreateCloneReport, err error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
 	defer cancel()
 	job, err := owningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
@@ -302,7 +302,7 @@ func (s *Service) Found(ctx context.Context, v *server.Volume, q FoundRequest) (
 		_, _ = relay.Post[client.SetReport](ctx, s.server.Relay, o.Servers[0], relay.VolumePath(o.Name, o.UUID, "set"), client.SetRequest{HistorySeconds: &q.HistorySeconds})
 	}
 	s.deletePartial(ctx, v)
-	return FoundReport{Servers: words(slices.Concat(o.Servers, o.Async)), Absent: words(roster.IDs(o.Absent))}, nil
+	return CreateCloneReport{Servers: words(slices.Concat(o.Servers, o.Async)), Absent: words(roster.IDs(o.Absent))}, nil
 }
 
 func words(ids []record.ServerID) []string { return strings.Fields(roster.Names(ids)) }
@@ -325,7 +325,7 @@ func (s *Service) deletePartial(ctx context.Context, v *server.Volume) {
 
 // sweepPartial deletes a partial volume that a crash has left beside its complete clone.
 func (s *Service) sweepPartial(ctx context.Context, v *server.Volume) {
-	ctx, cancel := context.WithTimeout(ctx, foundTimeout)
+	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	table, _ := v.Writers(ctx) // without it there is no owner
 	job := writerTable(table).owner()

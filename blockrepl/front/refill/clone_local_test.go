@@ -212,7 +212,7 @@ func TestInterruptedCloneKeepsItsDraftsUntilARestart(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
 			ctx, cancel := context.WithCancel(t.Context())
-			c.Before("found", cancel, "/found")
+			c.Before("create-clone", cancel, "/create-clone")
 			if _, err := c.Operator(0).Clone(ctx, "src", client.CloneRequest{At: "gold", To: "test"}, nil); err == nil || c.Servers[0].Volume("test") != nil {
 				t.Fatalf("the clone was not interrupted: %v", err)
 			}
@@ -224,7 +224,7 @@ func TestInterruptedCloneKeepsItsDraftsUntilARestart(t *testing.T) {
 			if drafts, _ := filepath.Glob(filepath.Join(c.Options(1).DataDir, "images", "*.draft")); (len(drafts) == 0) != restart {
 				t.Errorf("after a restart (%v) the drafts are %v", restart, drafts)
 			}
-			c.Before("found", func() {})
+			c.Before("create-clone", func() {})
 			cloneGold(c, t.Context(), client.CloneRequest{To: "test"})
 			wantClone(c, "test", want, 0, 1, 2)
 		})
@@ -236,13 +236,13 @@ func TestCloneOutlivesAFounderAndALostAnswer(t *testing.T) {
 		var once sync.Once
 		next := servertest.APIOf(c.Servers[1])
 		c.Servers[1].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if strings.HasSuffix(r.URL.Path, "/found") {
+			if strings.HasSuffix(r.URL.Path, "/create-clone") {
 				once.Do(func() { w.WriteHeader(http.StatusConflict); r.URL.Path = "/none" })
 			}
 			next.ServeHTTP(w, r)
 		}))
 		cloneGold(c, t.Context(), client.CloneRequest{To: "again", Servers: []string{"b", "a", "c"}})
-		refuse(c, 1, "/found", true)
+		refuse(c, 1, "/create-clone", true)
 		cloneGold(c, t.Context(), client.CloneRequest{To: "unheard", Servers: []string{"b", "a", "c"}})
 		wantClone(c, "again", want, 0, 1, 2)
 		wantClone(c, "unheard", want, 0, 1, 2)
@@ -251,7 +251,7 @@ func TestCloneOutlivesAFounderAndALostAnswer(t *testing.T) {
 
 func TestPartialVolumeBesideItsCompleteCloneIsDeleted(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
-		c.Before("found", func() {}, "/remove")
+		c.Before("create-clone", func() {}, "/remove")
 		cloneGold(c, t.Context(), client.CloneRequest{To: "test"})
 		if c.Servers[0].Volume("test.partial") == nil {
 			t.Fatal("the partial volume was removed")

@@ -112,7 +112,7 @@ func TestInitSparesACloneWhateverItHolds(t *testing.T) {
 
 func TestServerThatDiesDuringACloneKeepsNoPartialVolume(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
-		c.Before("found", func() { c.Kill(2) })
+		c.Before("create-clone", func() { c.Kill(2) })
 		cloneGold(c, t.Context(), client.CloneRequest{To: "test", Servers: []string{"a", "b", "c"}})
 		c.Start(2)
 		wantClone(c, "test", want, 0, 1, 2)

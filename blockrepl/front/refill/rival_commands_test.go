@@ -54,7 +54,7 @@ func withTwoDays(t *testing.T, shared bool, change func(*server.Options), f func
 
 func TestOneOfTwoClonesToOneNameIsRefused(t *testing.T) {
 	for _, race := range []struct{ step, second string }{{"reserve", "friday"}, {"fill", "friday"}, {"fill", "monday"}, {"rename", "friday"},
-		{"draft", "friday"}, {"draft", "monday"}, {"found", "friday"}} {
+		{"draft", "friday"}, {"draft", "monday"}, {"create-clone", "friday"}} {
 		withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
 			var second error
 			before(c, race.step, func() { _, second = cloneDay(c, t.Context(), 1, race.second) })
@@ -97,7 +97,7 @@ func TestCloneThatWasTakenOverStops(t *testing.T) {
 	for _, race := range []struct {
 		step   string
 		shared bool
-	}{{"fill", false}, {"fill", true}, {"found", false}} {
+	}{{"fill", false}, {"fill", true}, {"create-clone", false}} {
 		withTwoDays(t, race.shared, nil, func(t *testing.T, c *servertest.Cluster) {
 			before(c, race.step, func() {
 				c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "monday", Remove: true}))
@@ -134,7 +134,7 @@ func TestCloneFollowsItsSourceWhenTheNameIsReused(t *testing.T) {
 }
 
 func TestCloneLeavesANewVolumeOfItsPartialNameAlone(t *testing.T) {
-	for _, step := range []string{"fill", "rename", "found"} {
+	for _, step := range []string{"fill", "rename", "create-clone"} {
 		withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
 			before(c, step, func() { c.PassName("test.partial", "a", "b", "c") })
 			c.Must(cloneDay(c, t.Context(), 0, "monday"))

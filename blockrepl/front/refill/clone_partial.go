@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -19,11 +22,99 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: clone_steps.go. Does: gives a clone the options of its source, chooses its servers, and creates its
-// partial volume there. Goes to: package lifecycle.
+// Comes from: clone.go, on this server or a peer. Does: creates NAME.partial with the options of the source, and makes
+// a job, one run of the command, its owner. Goes to: package lifecycle, and reserve.go, which stores the job.
 
 // placingWait bounds the wait for other clones to be placed. After it, their masters may be less well spread.
 const placingWait = 3 * time.Second
+
+// CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier run.
+func (s *Service) CreatePartial(ctx context.Context, v *server.Volume, q client.CloneRequest) (r client.CloneReport, err error) {
+	r = client.CloneReport{Volume: q.To, Source: v.Name(), SourceUUID: v.UUID().String(), Partial: q.To + client.PartialSuffix}
+	var o server.VolumeOptions
+	if err := o.SetServers(q.Servers, q.Witnesses, q.Async); err != nil {
+		return r, err
+	}
+	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
+		return r, fmt.Errorf("%w: name %q: %w; while it is copied, it is called %q", server.ErrBadRequest, q.To, server.ErrName, r.Partial)
+	}
+	if q.DryRun {
+		defer func() { r.Partial, r.UUID = "", "" }() // a client would begin to copy into it
+	}
+	back, err := v.Timeline().LookBack(ctx, q.At)
+	if err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	}
+	r.Bookmark = back.Bookmark
+	back.Close()
+	if r.HistorySeconds, err = historyOf(ctx, v, q.HistorySeconds); err != nil {
+		return r, err
+	}
+	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
+		return r, err
+	}
+	if at, there := s.server.Lifecycle().Holder(ctx, q.To, false); there {
+		return r, fmt.Errorf("%w: server %v has %s", server.ErrExists, at, q.To)
+	}
+	if at, err := s.locate(ctx, r.Partial, ""); err == nil {
+		job := s.describeJob(kindClone, v.UUID(), r.Bookmark.Seq, q.At)
+		return r, s.findPartial(ctx, &at, &job, &r)
+	}
+	return r, s.newPartial(ctx, v, &q, o, &r)
+}
+
+// findPartial adds the existing partial volume to r. A server with a copy of it also predicts whether Reserve will
+// admit job, for dry runs and for servers of 0.2.0, which skip that step.
+func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *Job, r *client.CloneReport) error {
+	r.UUID, r.Servers = at.ID.String(), []string{cmp.Or(at.Master, at.Source).String()}
+	p := s.server.VolumeByID(at.ID)
+	if p == nil {
+		return nil
+	}
+	status, err := p.StatusSoon(ctx)
+	if err != nil {
+		return err
+	}
+	if copies := copiesOf(&status); len(copies) > 0 {
+		r.Servers = copies
+	}
+	if err := checkPartial(p, r.Partial, r.Bookmark.SizeBytes); err != nil {
+		return err
+	}
+	table, err := p.Writers(ctx)
+	if err != nil {
+		return err
+	}
+	return s.admit(ctx, p, table, job)
+}
+
+// copiesOf returns the servers that have a copy of a volume, master first.
+func copiesOf(status *replica.Status) (names []string) {
+	for _, m := range status.Config.Members {
+		switch {
+		case m.ID == status.Config.Master():
+			names = slices.Insert(names, 0, m.ID.String())
+		case m.Role != roster.Witness:
+			names = append(names, m.ID.String())
+		}
+	}
+	return names
+}
+
+// historyOf returns the length of the clone's history, which defaults to the source's.
+func historyOf(ctx context.Context, v *server.Volume, wanted *int64) (seconds int64, err error) {
+	if wanted != nil {
+		if err := timeline.CheckHistory(time.Duration(min(*wanted, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
+			return 0, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+		return *wanted, nil
+	}
+	list, _ := v.Timeline().AllBookmarks(ctx)
+	for _, h := range list.History {
+		seconds = max(seconds, h.WantedSeconds)
+	}
+	return seconds, nil
+}
 
 // newPartial creates the partial volume with the settings of v, and adds it to r. o holds the requested servers,
 // if any.
@@ -147,4 +238,51 @@ func takeMembers(o *server.VolumeOptions, r *roster.Roster) {
 func canDraft(o *server.VolumeOptions, have []string) bool {
 	lacking := slices.DeleteFunc(slices.Clone(o.Servers), func(id record.ServerID) bool { return slices.Contains(have, id.String()) })
 	return !slices.Contains(lacking, o.Servers[0]) && roster.CanFound(slices.Concat(roster.Members(roster.Copy, o.Servers...), roster.Members(roster.Witness, o.Witnesses...)), lacking)
+}
+
+// ReserveRequest is the request of ReserveStep.
+type ReserveRequest struct {
+	Job       Job    `json:"job"`
+	Name      string `json:"name"`       // of the partial volume
+	SizeBytes int64  `json:"size_bytes"` // of the bookmark
+}
+
+// ReserveReport is the answer to a ReserveRequest.
+type ReserveReport struct {
+	Servers []string `json:"servers"` // those with a copy, master first
+	Copied  bool     `json:"copied"`  // an earlier run has copied everything
+	// Members and Absent, those out of sync, are omitted by servers that cannot draft.
+	Members []roster.Member `json:"members,omitempty"`
+	Absent  []string        `json:"absent,omitempty"`
+}
+
+// Reserve makes a job the owner of the partial volume v.
+func (s *Service) Reserve(ctx context.Context, v *server.Volume, q ReserveRequest) (r ReserveReport, err error) {
+	if stored, ok := parseJob(q.Job.identity()); !ok || stored != q.Job || q.Job.Kind != kindClone || len(q.Job.identity()) > jobBytesMax {
+		return r, fmt.Errorf("%w: job %q", server.ErrBadRequest, q.Job.identity())
+	}
+	if _, err := v.ImageSize(); err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrNotFound, err)
+	}
+	if err := checkPartial(v, q.Name, q.SizeBytes); err != nil {
+		return r, err
+	}
+	if r.Copied, err = s.reserve(ctx, v, q.Job); err != nil {
+		return r, err
+	}
+	status, err := v.StatusSoon(ctx)
+	r.Servers, r.Members, r.Absent = copiesOf(&status), status.Config.Members, words(status.Config.OutOfSync())
+	return r, err
+}
+
+// checkPartial returns an error unless v is still called name, and has the size of the bookmark.
+func checkPartial(v *server.Volume, name string, sizeBytes int64) error {
+	switch {
+	case v.Name() != name:
+		return fmt.Errorf("%w: %s has just been renamed to %s; see `blockrepl volume list`, then try again", replica.ErrRefused, name, v.Name())
+	case v.Size() != sizeBytes:
+		return fmt.Errorf("%w: %s has %d bytes, and this clone needs %d; choose another name; or, if nobody will finish it: blockrepl volume remove %[2]s",
+			server.ErrExists, name, v.Size(), sizeBytes)
+	}
+	return nil
 }
