@@ -13,7 +13,7 @@ import (
 // Step 1 of a heal: how long has each member been absent? A copy is absent while it is out of sync, for whatever
 // reason, and a witness while it cannot vote.
 //
-// Every member counts, not only the master, so the count survives a failover. It is also saved in DATA/fleet and
+// Every member counts, not only the master, so the count survives a failover. It is also saved in the data directory and
 // sent to a server that has just started, so it survives restarts. Durations are stored rather than dates, because
 // wall clocks jump; time during which no server runs is not counted.
 
@@ -100,6 +100,50 @@ func (o *observed) isAbsent(p *replica.PeerStatus) bool {
 		return !m.Votes || p.State == health.Down
 	}
 	return false
+}
+
+// conditionsLocked fills in the condition of each member of a volume that this server leads.
+func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
+	absent := h.absent[l.ID()]
+	maps.DeleteFunc(l.progress, func(id record.ServerID, _ *progress) bool { _, ok := absent[id]; return !ok })
+	for i := range l.status.Peers {
+		p := &l.status.Peers[i]
+		m := MemberCondition{Trouble: troubleOf(p), Draining: h.Host.Profile(p.Server).Draining}
+		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
+		server := h.peers[p.Server]
+		if server == nil { // it was retired
+			server = &peer{}
+		}
+		h.leavingLocked(&m, l.ID(), server.leaving)
+		if a, ok := absent[p.Server]; ok {
+			// A member that makes progress is spared, however long it has been absent.
+			m.For, m.Stalled = now-a.since, now-h.advancedLocked(now, l, p, server, f.patience(m))
+			if m.Trouble == "" && m.Stalled >= f.MinGrace {
+				m.Trouble = Behind
+			}
+			m.Slow = m.Trouble == "" && p.Role != roster.Witness && now-max(a.since, server.since) >= slowAfter
+		}
+		if m.Trouble != "" && server.Session == 0 {
+			m.Outage, m.Order = server.outage, h.stored.Orders[p.Server]
+			if server.inOutage != 0 {
+				m.Hold = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
+			}
+		}
+		f.Members[p.Server] = m
+	}
+}
+
+// troubleOf returns the trouble that shows at once. Behind takes time to show.
+func troubleOf(p *replica.PeerStatus) Trouble {
+	switch {
+	case p.Failed:
+		return Failed
+	case p.State == health.Down:
+		return Away
+	case p.Role == roster.Copy && !p.InSync && p.Disk.Short():
+		return Full
+	}
+	return ""
 }
 
 // relapseLocked notes that a server has lost its link.

@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 3 of a heal: what should the master do next? This file is pure.
+// Step 2 of a heal: what should the master do next? This file is pure.
 
 // Facts is a master's knowledge of one volume.
 type Facts struct {

@@ -13,26 +13,17 @@
 //
 // # The walk of a heal
 //
-// A volume has copies on a, b and c, and c dies. The master a drops c from the in-sync set, and writes continue.
-// Healer.round in healer.go runs steps 1 to 5.
+// Healer.round in healer.go runs these steps, which ARCHITECTURE.md explains:
 //
-//	 1  absence.go              every member counts how long c has been out of sync
-//	 2  progress.go             a checks that c is not on its way back
-//	 3  decide.go               heal_after has run out: a decides to replace c
-//	 4  slots.go                a waits for a slot, since only a few moves run at a time
-//	 5  start.go                a asks all servers for their load,
-//	    placement/replace.go    and chooses d
-//	 6  reserve.go              d tests its disks and reserves space,
-//	    lifecycle/rejoin.go     and adds the volume, empty (Invite)
-//	 7  replica/move.go         a proposes a roster with d as a member without a vote
-//	 8  replica/join_resync.go  d joins, and gets the data by an ordinary resync, as after the loss of a disk:
-//	    resync/copying.go       d fetches the blocks from a
-//	 9  replica/readmit.go      d has caught up;
-//	    roster/move.go          further rosters remove c, and admit d to the in-sync set
-//	10  travel/fetch.go         d fetches the named bookmarks; a planned move keeps c until then
-//	11  lifecycle/follow.go     if c returns, it sets its copy aside for seven days
+//	1  absence.go  every member counts how long the others have been out of sync
+//	2  decide.go   heal_after has run out, and the master decides to replace one
+//	3  slots.go    it waits for a slot, since only a few moves run at a time
+//	4  start.go    it asks all servers for their load, and chooses one
+//	5  reserve.go  that server tests its disks and reserves space, and then adds the volume, empty
+//	6  start.go    the master proposes a roster with the new member
 //
-// A move has no copying code of its own. A drain or a balance enters at step 3 with another cause.
+// The state machine does the rest: the new member gets the data by an ordinary resync, and further rosters complete the
+// move. A drain or a balance enters at step 2 with another cause.
 //
 // # Words
 //
@@ -43,11 +34,12 @@
 //
 // # Beside the walk
 //
+//	progress.go   spares a member that is on its way back
 //	outage.go     pauses healing if too many servers left at once
 //	findings.go   pauses moves while a finding of verify stands
 //	peers.go      the other servers: links, and the operator's orders
 //	disks.go      moves between this server's disks, and the copies that fit on none
-//	wire4.go      step 11 without the directory
+//	wire4.go      tells a replaced copy so, without the directory
 //	requests.go   requests between servers
 //	report.go     moves as status shows them
 //	commands.go   drain, heal, balance, and the list of moves

@@ -2,7 +2,6 @@ package heal
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -12,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 2 of a heal: is an absent member on its way back? The master spares one that makes progress, however long
+// Beside step 1 of a heal: is an absent member on its way back? The master spares one that makes progress, however long
 // its resync takes. The same test applies to the new member of a move, so no kind of fault can stall a move.
 
 // progress is the master's record of an absent member.
@@ -27,49 +26,6 @@ type Resyncs struct {
 	Offsets map[record.VolumeID]int64 `json:"offsets,omitempty"`
 	// Work changes whenever one of them advances. The others may be waiting for their turn.
 	Work int64 `json:"work"`
-}
-
-// conditionsLocked fills in the condition of each member of a volume that this server leads.
-func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
-	absent := h.absent[l.ID()]
-	maps.DeleteFunc(l.progress, func(id record.ServerID, _ *progress) bool { _, ok := absent[id]; return !ok })
-	for i := range l.status.Peers {
-		p := &l.status.Peers[i]
-		m := MemberCondition{Trouble: troubleOf(p), Draining: h.Host.Profile(p.Server).Draining}
-		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
-		server := h.peers[p.Server]
-		if server == nil { // it was retired
-			server = &peer{}
-		}
-		h.leavingLocked(&m, l.ID(), server.leaving)
-		if a, ok := absent[p.Server]; ok {
-			m.For, m.Stalled = now-a.since, now-h.advancedLocked(now, l, p, server, f.patience(m))
-			if m.Trouble == "" && m.Stalled >= f.MinGrace {
-				m.Trouble = Behind
-			}
-			m.Slow = m.Trouble == "" && p.Role != roster.Witness && now-max(a.since, server.since) >= slowAfter
-		}
-		if m.Trouble != "" && server.Session == 0 {
-			m.Outage, m.Order = server.outage, h.stored.Orders[p.Server]
-			if server.inOutage != 0 {
-				m.Hold = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
-			}
-		}
-		f.Members[p.Server] = m
-	}
-}
-
-// troubleOf returns the trouble that shows at once. Behind takes time to show.
-func troubleOf(p *replica.PeerStatus) Trouble {
-	switch {
-	case p.Failed:
-		return Failed
-	case p.State == health.Down:
-		return Away
-	case p.Role == roster.Copy && !p.InSync && p.Disk.Short():
-		return Full
-	}
-	return ""
 }
 
 // advancedLocked updates the progress of an absent member, and returns when it last advanced.

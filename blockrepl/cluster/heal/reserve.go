@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 6 of a heal, at the chosen server: it checks its disks, and holds space for the new member until that is
+// Step 5 of a heal, at the chosen server: it checks its disks, and holds space for the new member until that is
 // complete. The server receives only a few copies at a time, and this one counts among them.
 
 // Reservation is a request to hold space for a new member.

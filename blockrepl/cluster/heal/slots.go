@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 4 of a heal: the master waits for a slot, so that few copies run at a time and the most urgent go first.
+// Step 3 of a heal: the master waits for a slot, so that few copies run at a time and the most urgent go first.
 
 // slots limits the moves of the whole cluster. The connected server with the lowest id is the arbiter.
 //

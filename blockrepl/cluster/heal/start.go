@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 5 of a heal: the master chooses a server, has it add the volume, and proposes the move. It also cancels
+// Steps 4 to 6 of a heal: the master chooses a server, has it add the volume, and proposes the move. It also cancels
 // moves and hands volumes over here.
 
 // blocked reports whether the last attempt failed for a reason that waiting for a turn does not cure.

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 11 of a heal without the directory: beside peers of 0.2.0, and for volumes that it does not list. The old
+// The end of a move without the directory: beside peers of 0.2.0, and for volumes that it does not list. The old
 // member finds the volume's master, and sets its copy aside if a move has replaced it, even if the volume has been
 // removed since.
 //

@@ -121,7 +121,7 @@ func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
 		err = c.clear(ctx, theirs.holes[i])
 	}
 	if err == nil {
-		err = c.mark(flaws, theirs.Extent)
+		err = c.copyFlaws(flaws, theirs.Extent)
 	}
 	if err != nil {
 		return p, err
@@ -295,7 +295,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 	if !c.order.Flaws {
 		flaws = allUnchecked(chunks)
 	}
-	if err := c.mark(flaws, record.Extent{Lo: w.off, Hi: w.off + w.len}); err != nil {
+	if err := c.copyFlaws(flaws, record.Extent{Lo: w.off, Hi: w.off + w.len}); err != nil {
 		return err
 	}
 	w.done, w.hashes = true, nil

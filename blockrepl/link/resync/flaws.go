@@ -60,8 +60,8 @@ func splitFlaws(chunks []wire.Chunk) (content, flaws []wire.Chunk) {
 	return chunks, nil
 }
 
-// mark applies the flaws of an answer that covers x.
-func (c *copying) mark(flaws []wire.Chunk, x record.Extent) error {
+// copyFlaws applies the flaws of an answer that covers x.
+func (c *copying) copyFlaws(flaws []wire.Chunk, x record.Extent) error {
 	for i := range flaws {
 		k := &flaws[i]
 		err := within(k, x.Lo, x.Len())
