@@ -55,7 +55,7 @@ func (s *Server) place(ctx context.Context, o *VolumeOptions, e datadir.Entry, f
 	servers := s.healer.Survey(ctx)
 	iops, bandwidth := o.Template.Settings.Limits()
 	for i := range servers {
-		// An older server can still receive a plain volume. Its load is unknown, so it ranks last.
+		// A server before 0.2.0 can still receive a plain volume. Its load is unknown, so it ranks last.
 		if servers[i].Unfit == heal.MuteOld && o.Placement == (roster.Placement{}) && iops+bandwidth == 0 {
 			servers[i].Unfit = ""
 		}

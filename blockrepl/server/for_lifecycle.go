@@ -55,7 +55,7 @@ func (v *VolumeOptions) SetServers(servers, witnesses, async []string) error {
 // removed again; unreachable servers clean up later.
 func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
 	for try := 1; ; try++ {
-		made, err := s.newVolume(ctx, o, force, false)
+		made, err := s.createVolume(ctx, o, force, false)
 		if _, lost := errors.AsType[lostRace](err); !lost || try == placeTries || len(o.Servers) > 0 && !o.Near {
 			return made, err
 		}
@@ -64,11 +64,11 @@ func (s *Server) CreateVolume(ctx context.Context, o VolumeOptions, force bool) 
 
 // PlanVolume is the dry run of CreateVolume. A later call may choose other servers.
 func (s *Server) PlanVolume(ctx context.Context, o VolumeOptions, force bool) (VolumeOptions, error) {
-	return s.newVolume(ctx, o, force, true)
+	return s.createVolume(ctx, o, force, true)
 }
 
-// newVolume validates and completes o, and creates the volume.
-func (s *Server) newVolume(ctx context.Context, o VolumeOptions, force, dryRun bool) (VolumeOptions, error) {
+// createVolume validates and completes o, and creates the volume.
+func (s *Server) createVolume(ctx context.Context, o VolumeOptions, force, dryRun bool) (VolumeOptions, error) {
 	if !wire.Prefilled(o.UUID) {
 		o.UUID = record.VolumeID(draw16(s.opt.Rand))
 	}

@@ -19,7 +19,7 @@ import (
 // withoutSums is set only by the linker, for the program that bench compares this one with.
 var withoutSums string
 
-// dropOutdatedSums removes the sums of an image that an older version has changed. That must precede this run's
+// dropOutdatedSums removes the sums of an image that a version without sums, such as 0.2.0, has changed. That must precede this run's
 // first store, which erases the evidence.
 func (v *Volume) dropOutdatedSums(log *journal.Log) error {
 	summed, err := datadir.Summed(log)

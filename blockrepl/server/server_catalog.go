@@ -86,7 +86,7 @@ func (s *Server) openCatalog() error {
 	return nil
 }
 
-// renameDuplicates renames live volumes with duplicate names, which older versions could create.
+// renameDuplicates renames live volumes with duplicate names, which versions before 0.2.0 could create.
 func (s *Server) renameDuplicates(list []datadir.Entry) error {
 	taken := map[string]bool{}
 	for i := range list {
@@ -229,8 +229,8 @@ func (h lifecycleServer) Untabled() (list []datadir.Entry) {
 	return list
 }
 
-// separateWitnesses gives a witness another image path if it shares one in the data directory, which older
-// versions allowed after a rename. Its resync would overwrite the other volume's copy, and its removal move that away.
+// separateWitnesses gives a witness another image path if it shares one in the data directory, which 0.2.0
+// allowed after a rename. Its resync would overwrite the other volume's copy, and its removal move that away.
 func (s *Server) separateWitnesses(list []datadir.Entry) error {
 	users := map[string]int{}
 	for i := range s.opt.Volumes {

@@ -154,7 +154,7 @@ func bareVolume(s *Server, opt VolumeOptions) *Volume {
 func (v *Volume) assemble(saved saved.Start) {
 	s, opt := v.s, &v.opt
 	v.ring.Budget = s.ring
-	s.data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // written by older versions; the file has one slot per volume
+	s.data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // written by versions before 0.2.0; the file has one slot per volume
 	saved.Image.At = saved.Hard.Checkpoint
 	v.newPipeline(&saved)
 	v.timeline, v.travels = v.newTimeline(), v.newTravels()

@@ -20,7 +20,7 @@ import (
 //  2. Without a source, createEmpty asks the servers for the volume, with its master near the pod.
 //  3. With one, clone does the work. A snapshot is a bookmark of its volume, and a source volume gets a temporary one
 //     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content, and NAME takes its
-//     place when that is complete: see "The walk of a command" in ARCHITECTURE.md.
+//     place when that is complete: see "The walk of a clone" in ARCHITECTURE.md.
 //  4. finish grows the volume to the requested size, and sets the rules for placing its copies.
 //
 // A pod then gets the volume through grant.go, stage.go and publish.go.

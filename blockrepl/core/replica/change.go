@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: exclude.go, readmit.go, member.go and options.go. Does: stores a proposed roster, sends it to
+// Comes from: exclude.go, readmit.go, move.go, member.go and options.go. Does: stores a proposed roster, sends it to
 // the peers, and tracks which roster is in force. Goes to: commit.go, which waits for the in-sync set of
 // every roster that may be in force.
 
