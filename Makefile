@@ -111,7 +111,7 @@ campaign: deps fuzz mutants schedules race
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run 'TestFleetsReuseNames|TestRotReachesNoClient' -name-fleets 100 -rots 200
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
 	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestDoorsAndFences -doors 300
-	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestDoorHides|TestClonedWrites'
+	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestDoorHides|TestReflinkedWrites'
 	go run ./bench -fleet $(FLEET) -fleet-timeout 4s -out "$$(mktemp -d)"
 	$(MAKE) kernel
 	$(MAKE) chart
