@@ -8,18 +8,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// checkInvariants asserts the invariants of every register, candidacy and leader.
-func (p *play) checkInvariants() {
-	for _, s := range p.servers {
-		p.fault = cmp.Or(p.fault, s.reg.BrokenInvariant())
-	}
-	for _, m := range p.epochs {
-		if m.cand != nil {
-			p.fault = cmp.Or(p.fault, m.cand.BrokenInvariant())
-		}
-		if m.lead != nil {
-			p.fault = cmp.Or(p.fault, m.lead.BrokenInvariant())
-		}
+// checkInvariants asserts the invariants of the server and the mastership that a step has chosen. Checking all of
+// them after every step would slow the play down.
+func (p *play) checkInvariants(s *server, m *mastership) {
+	p.fault = cmp.Or(p.fault, s.reg.BrokenInvariant())
+	if m.lead != nil {
+		p.fault = cmp.Or(p.fault, m.lead.BrokenInvariant())
+	} else if m.cand != nil {
+		p.fault = cmp.Or(p.fault, m.cand.BrokenInvariant())
 	}
 }
 

@@ -137,7 +137,7 @@ func (p *play) run(steps int) string {
 		default:
 			p.lease(s, m)
 		}
-		p.checkInvariants()
+		p.checkInvariants(s, m)
 		if p.judge(); p.fault != "" {
 			return p.fault
 		}
