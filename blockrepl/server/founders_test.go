@@ -87,6 +87,26 @@ func TestAbsentMemberStandsInForADeadCreator(t *testing.T) {
 	})
 }
 
+// Server c returns just too late to be a founder, so the founders greet it before the volume exists.
+func TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator(t *testing.T) {
+	for _, policy := range []roster.OnDegraded{roster.Majority, roster.Suspend} {
+		withOneDown(t, func(t *testing.T, c *cluster) {
+			c.start(2)
+			time.Sleep(3 * time.Second)
+			c.found(VolumeOptions{OnDegraded: policy, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}, Absent: []roster.Server{{ID: mustID("c")}}})
+			c.kill(0)
+			c.has(2, "vol1")
+			c.awaitOf(c.has(1, "vol1"), "two votes", func(s VolumeStatus) bool { return s.Votes.Answer == 2 })
+			if policy == roster.Suspend {
+				if _, err := c.has(1, "vol1").Command(t.Context(), func(id uint64) replica.Event { return replica.Promote{ID: id} }); err != nil {
+					t.Fatal(err)
+				}
+			}
+			c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+		})
+	}
+}
+
 // Under suspend nobody takes over, so the member stays blank until the operator acts.
 func TestAbsentMemberKeepsItsVoteWhileNobodyLeads(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {

@@ -47,6 +47,29 @@ func (r *Replica) absent(id record.ServerID) (roster.Server, bool) {
 	return r.cfg.Absent[i], true
 }
 
+// greetAgain repeats our greeting to a linked member that has sent none. If it missed the creation, it adds the
+// volume only when a greeting proves a commit (rule M1), and the one at link-up may have come too early. A master
+// repeats its greeting too (resendRoster), but may die first.
+func (r *Replica) greetAgain(p *peer) {
+	if p.session != 0 && p.greeting == nil && !r.blank() {
+		p.greetedAgainAt = r.now
+		r.send(p, r.greeting())
+	}
+}
+
+// seekAbsent greets such members while no master does, so that their votes are ready for a promotion. One that has
+// refused the volume is down, and is left alone.
+func (r *Replica) seekAbsent() {
+	if r.role() == wire.RoleMaster || r.slave.joined {
+		return
+	}
+	for _, p := range r.peers {
+		if p.state == health.Probe && r.now.Sub(max(p.since, p.greetedAgainAt)) >= r.cfg.PeerTimeout/2 {
+			r.greetAgain(p)
+		}
+	}
+}
+
 // initialState returns the volume's state before its first epoch.
 func (r *Replica) initialState() wire.State {
 	base := r.cfg.Create

@@ -1,10 +1,14 @@
 package replica
 
 import (
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestMinorityCreatesNothing(t *testing.T) {
@@ -28,4 +32,30 @@ func TestAbsentMemberVotesOnlyInAKnownIncarnation(t *testing.T) {
 	if !ok || roster.Names(roster.IDs(st.InSync)) != "a b c" || roster.Names(roster.IDs(st.Voters())) != "a b c d" {
 		t.Errorf("the roster in force is %+v", st)
 	}
+}
+
+// Server c has a link but sends nothing, like a member that lacks the volume.
+func TestStatusCountsTheVotesAsTheTakeoverDoes(t *testing.T) {
+	c := newCluster(t, 3, roster.Majority)
+	b, absent := c.node("b"), c.node("c")
+	c.node("a").cfg.Absent = []roster.Server{{ID: absent.id, Incarnation: absent.cfg.Incarnation}}
+	c.start("a", "b")
+	c.pass(time.Second)
+	c.kill("a")
+	c.mangle = func(record.ServerID, wire.Message) []wire.Message { return nil }
+	c.start("c")
+	c.pass(4 * time.Second)
+	wantVotes := func(want int) {
+		t.Helper()
+		st := b.r.Status(c.now)
+		if st.Votes != want || slices.ContainsFunc(st.Reasons, func(why health.Reason) bool { return why.Why == health.WhyVotes && why.Votes.Have != want }) {
+			t.Errorf("status counts %d votes, want %d; its reasons are %+v", st.Votes, want, st.Reasons)
+		}
+	}
+	wantVotes(1)
+	c.mangle = nil
+	c.unlink(b, absent)
+	c.link(b, absent)
+	c.run()
+	wantVotes(2)
 }

@@ -82,6 +82,8 @@ type linkState struct {
 	greetedAt Time // when it came
 	querying  bool // a Query is unanswered
 	askedAt   Time
+	// greetedAgainAt is when we last repeated our greeting for lack of the peer's.
+	greetedAgainAt Time
 	// staleGreeting: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
 	// before it is joined.
 	staleGreeting bool
@@ -275,6 +277,9 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 	if p.foreign = why.Why != ""; p.foreign {
 		r.setState(p, health.Down, why)
 		return
+	}
+	if p.greeting == nil {
+		r.takeover.why = nil // the last attempt was judged without this peer
 	}
 	p.greeting, p.greetedAt, p.incarnation = g, r.now, g.Incarnation
 	p.querying, p.staleGreeting, p.needsCopy = false, false, false

@@ -65,6 +65,7 @@ func (r *Replica) beginSurvey(s survey) {
 				r.survey.awaited = append(r.survey.awaited, p.id)
 			}
 			p.querying = true
+			r.greetAgain(p) // a server that lacks the volume ignores the query
 			r.send(p, &wire.Query{})
 		}
 	}

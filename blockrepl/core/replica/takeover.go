@@ -28,7 +28,7 @@ type takeover struct {
 	// hungMaster is the master that stepped down because its disk hangs. A candidate does not wait for its promise.
 	hungMaster record.ServerID
 	tries      int
-	why        []health.Reason // why the last attempt was refused; nil: none was since led
+	why        []health.Reason // why the last attempt was refused; nil: none was since led, or since a peer returned
 }
 
 const (

@@ -12,6 +12,7 @@ import (
 // tick runs the timers of all roles.
 func (r *Replica) tick() {
 	r.adoptStrangers()
+	r.seekAbsent()
 	r.pollOtherSide()
 	r.departed()
 	r.tickSurvey()

@@ -132,6 +132,19 @@ func TestMemberWithoutADraftGetsAResync(t *testing.T) {
 	}
 }
 
+// Server d has no draft, and the master dies before it has told d of the clone.
+func TestFreshDegradedCloneSurvivesItsMaster(t *testing.T) {
+	withSource(t, 4, func(t *testing.T, c *servertest.Cluster, want []byte) {
+		r := cloneGold(c, t.Context(), client.CloneRequest{To: "test", Servers: []string{"a", "b", "d"}})
+		if !slices.Equal(r.Absent, []string{"d"}) {
+			t.Fatalf("the clone is reported as %+v", r)
+		}
+		master := int(r.Servers[0][0] - 'a')
+		c.Kill(master)
+		wantClone(c, "test", want, 1-master, 3)
+	})
+}
+
 func TestRotOfTheSourceStaysVisibleInTheClone(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
 		c.Must(c.Operator(0).Create(t.Context(), "one", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a"}}))

@@ -15,6 +15,9 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"give an absent member a vote in any incarnation", test("TestAbsentMemberVotesOnlyInAKnownIncarnation"), edits{
 		{"m.Role != roster.Async && !s.Incarnation.IsZero()", "m.Role != roster.Async"},
 	}},
+	{"leave it to the master to tell an absent member", test("TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator"), edits{
+		{"if p.session != 0 && p.greeting == nil && !r.blank() {", "if false {"},
+	}},
 
 	// Acknowledging, committing and applying.
 	{"ack before sync", model(0), edits{

@@ -180,11 +180,12 @@ func (f *Facts) members() []roster.Member {
 	return f.State.Members
 }
 
-// Votes returns how many of a roster's voters are reachable, including this server, and how many are needed.
+// Votes returns how many of a roster's voters are reachable, including this server, and how many are needed. A
+// link alone does not count: the peer may lack the volume.
 func (f *Facts) Votes(ro *roster.Roster) (have, need int) {
 	list := []roster.Server{f.Self}
 	for i := range f.Peers {
-		if p := &f.Peers[i]; p.Linked && p.State != Down {
+		if p := &f.Peers[i]; p.Linked && p.State != Down && (p.State != Probe || p.Greeting != nil) {
 			list = append(list, p.Server)
 		}
 	}
