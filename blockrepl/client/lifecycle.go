@@ -31,6 +31,9 @@ type CreateRequest struct {
 	Copies int      `json:"copies,omitempty"`
 	Tags   []string `json:"tags,omitempty"`
 	Apart  string   `json:"apart,omitempty"`
+	// Chosen says that the caller has chosen Servers by Tags and Apart. The volume keeps both, and its copies go onto
+	// disks with the tags. Servers of 0.2.0 reject it.
+	Chosen bool `json:"chosen,omitempty"`
 	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
 	// Follow is master, copy or off; see Settings. The default is master if Servers is empty, and otherwise off.

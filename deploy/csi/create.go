@@ -133,18 +133,24 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: c.shared}, rpcError(err, refused)
 }
 
-// create gives a volume with named servers the default for follow of one that the servers place. Servers of 0.2.0
-// reject that, and the volume then does without.
+// create sends a request. If that names the servers, the volume still gets the class's tags and apart, and the default
+// for follow of one that the servers place. Beside servers of 0.2.0 it does without, and finish sets the first two.
 func (c *creation) create(ctx context.Context, name string, q client.CreateRequest) (client.CreateReport, error) {
-	if q.Follow == "" && q.Servers != nil {
-		following := q
-		following.Follow = "master"
-		r, err := c.admin.Create(ctx, name, following)
-		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeRefused && e.Code != client.CodeBadRequest {
-			return r, err
-		}
+	if q.Servers == nil {
+		return c.admin.Create(ctx, name, q)
 	}
-	return c.admin.Create(ctx, name, q)
+	full := q
+	full.Chosen, full.Tags, full.Apart, full.Follow = true, c.tags(), c.apart(), cmp.Or(q.Follow, "master")
+	r, err := c.admin.Create(ctx, name, full)
+	switch e, ok := errors.AsType[*client.CommandError](err); {
+	case ok && e.Code == client.CodeBadRequest: // from the server that we ask
+		q.CloneOf = ""
+		return c.admin.Create(ctx, name, q)
+	case ok && e.Code == client.CodeRefused && q.Follow == "": // on behalf of a member
+		full.Follow = ""
+		return c.admin.Create(ctx, name, full)
+	}
+	return r, err
 }
 
 // members are the servers that a clone shares with its source.
@@ -164,12 +170,7 @@ func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source 
 	if !slices.ContainsFunc(q.Servers, func(id string) bool { return !slices.Contains(at.Servers, id) }) {
 		q.CloneOf = source.UUID
 	}
-	_, err := c.admin.Create(ctx, c.name+client.PartialSuffix, q)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeBadRequest && q.CloneOf != "" { // a server of 0.2.0
-		q.CloneOf = ""
-		_, err = c.admin.Create(ctx, c.name+client.PartialSuffix, q)
-	}
-	if err != nil {
+	if _, err := c.create(ctx, c.name+client.PartialSuffix, q); err != nil {
 		c.log.Warn("the source's servers cannot take its clone, so it is copied to others", "volume", c.name, "err", err)
 		return members{}
 	}
@@ -191,7 +192,7 @@ func (c *creation) membersNearPod(ctx context.Context, s *clusterState, name str
 	if q.Servers, q.Witnesses = moveNear(&plan, s, &c.parameters, place); q.Servers == nil {
 		return nil, nil
 	}
-	if near, err := c.admin.Create(ctx, name, q); err != nil || len(near.Absent) > len(plan.Absent) {
+	if near, err := c.create(ctx, name, q); err != nil || len(near.Absent) > len(plan.Absent) {
 		return nil, nil
 	}
 	return q.Servers, q.Witnesses
@@ -278,7 +279,7 @@ func (c *creation) finish(ctx context.Context, s *clusterState, v *client.Cluste
 	if len(c.tags()) == 0 && c.apart() == "" && c.settings.Bookmarks == nil {
 		return nil
 	}
-	// A request that names the servers cannot carry tags and apart, which healing needs. A clone has no schedule.
+	// A clone has no schedule, and servers of 0.2.0 took no tags and apart beside named servers. Healing needs those.
 	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Tags: c.settings.Tags, Apart: c.settings.Apart, Bookmarks: c.settings.Bookmarks})
 	return rpcError(err, codes.Unavailable)
 }

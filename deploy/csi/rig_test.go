@@ -162,8 +162,8 @@ func startRig(t *testing.T, ids string, peerTimeout time.Duration) *rig {
 	return startRigIn(t, "", ids, peerTimeout)
 }
 
-// startRigIn is startRig below a directory other than the one for temporary files.
-func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration) *rig {
+// startRigIn is startRig below parent, unless that is "". Each server gets the given disks, whose names are their tags.
+func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration, disks ...string) *rig {
 	t.Helper()
 	r := &rig{t: t, dir: must(os.MkdirTemp(parent, "csi"))(t), servers: map[string]*process{}} // short, for unix sockets
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
@@ -175,7 +175,11 @@ func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration) *ri
 		fmt.Fprintf(&members, "[[server]]\nid = \"%c\"\naddr = %q\n", id, ln.Addr())
 	}
 	for i, id := range strings.Split(ids, "") {
-		conf := r.path(id + ".toml")
+		conf, tables := r.path(id+".toml"), members.String()
+		for _, disk := range disks {
+			check(t, os.Mkdir(r.path(id+"-"+disk), 0o700))
+			tables += fmt.Sprintf("[[disk]]\nname = %q\npath = %q\ntags = [%[1]q]\n", disk, r.path(id+"-"+disk))
+		}
 		check(t, os.WriteFile(conf, fmt.Appendf(nil, `cluster = "test"
 			id = %[1]q
 			data = %[2]q
@@ -185,7 +189,7 @@ func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration) *ri
 			place = { zone = %[1]q }
 			tags = ["ssd"]
 			peer_timeout = "%[4]v"
-			%[5]s`, id, r.path(id), id == "d", peerTimeout, &members), 0o600))
+			%[5]s`, id, r.path(id), id == "d", peerTimeout, tables), 0o600))
 		r.servers[id] = newProcess(t, r.path(id+".log"), must(program())(t), "serve", "--config", conf)
 		reserved[i].Close()
 	}

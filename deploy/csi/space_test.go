@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,4 +47,23 @@ func TestRestoreNeedsNoSpaceForSharedBlocks(t *testing.T) {
 	}
 	snapshot := d.snapshot(source, "monday")
 	r.wantData(d.create(claim{name: "restored", mib: 2048, snapshot: snapshot}), []byte("monday"))
+}
+
+func TestClaimsNearTheirPodsGoOntoDisksWithTheTagsOfTheirClass(t *testing.T) {
+	t.Parallel()
+	r := startRigIn(t, "", "abc", time.Minute, "hdd", "nvme")
+	d := r.startController("c")
+	source := d.create(claim{name: "source", zone: "a", parameters: map[string]string{"tags": "hdd"}})
+	d.create(claim{name: "new", zone: "b", parameters: map[string]string{"tags": "nvme"}})
+	d.create(claim{name: "restored", snapshot: d.snapshot(source, "monday"), parameters: map[string]string{"tags": "nvme"}})
+	d.create(claim{name: "cloned", clone: source.VolumeId, parameters: map[string]string{"tags": "hdd"}})
+	r.awaitHealthy()
+	for name, disk := range map[string]string{"source": "hdd", "new": "nvme", "restored": "nvme", "cloned": "hdd"} {
+		for id := range r.servers {
+			image := must(filepath.EvalSymlinks(filepath.Join(r.path(id), "images", volumeName(name)+".img")))(t)
+			if !strings.Contains(image, "/"+id+"-"+disk+"/") {
+				t.Errorf("server %s has %s in %s, want it on disk %s", id, name, image, disk)
+			}
+		}
+	}
 }

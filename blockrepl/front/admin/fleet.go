@@ -99,7 +99,7 @@ func createPlacement(o *server.VolumeOptions, q *client.CreateRequest) (err erro
 	switch {
 	case q.Copies < 0 || q.Copies > replica.MembersMax:
 		return fmt.Errorf("%w: %d copies: want 1 to %d", server.ErrBadRequest, q.Copies, replica.MembersMax)
-	case len(q.Servers) > 0 && (q.Copies != 0 || len(q.Tags) > 0 || q.Apart != ""):
+	case len(q.Servers) > 0 && (q.Copies != 0 || !q.Chosen && (len(q.Tags) > 0 || q.Apart != "")):
 		return fmt.Errorf("%w: either name the servers, or have them chosen by copies, tags and apart", server.ErrBadRequest)
 	}
 	o.Copies = q.Copies
