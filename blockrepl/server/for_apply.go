@@ -20,14 +20,14 @@ func (a applyAdapter) SetHighWater(k datadir.HighWaterMark, lower bool) {
 	}
 }
 
-func (a applyAdapter) Generation() uint64 { return a.v.in.generation() }
+func (a applyAdapter) JournalResets() uint64 { return a.v.in.journalResets() }
 
-func (a applyAdapter) Applied(gen uint64, seq record.Seq, missed []*record.Record) {
-	a.v.in.applied(gen, seq, missed)
+func (a applyAdapter) Applied(resets uint64, seq record.Seq, missed []*record.Record) {
+	a.v.in.applied(resets, seq, missed)
 }
 
-func (a applyAdapter) Synced(gen uint64, seq record.Seq, image []saved.Sample) {
-	a.v.in.synced(gen, seq, image)
+func (a applyAdapter) Synced(resets uint64, seq record.Seq, image []saved.Sample) {
+	a.v.in.synced(resets, seq, image)
 }
 
 func (a applyAdapter) Awaited() { a.v.in.post(replica.Awaited{}) }

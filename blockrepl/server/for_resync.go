@@ -136,7 +136,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 	if !o.Stop {
 		v.imageGen.Add(1)
 	}
-	gen := v.in.generation()
+	resets := v.in.journalResets()
 	l := v.s.links.To(o.To)
 	v.transfers.copier.Order(resync.Order{
 		ResyncOrder: *o,
@@ -144,7 +144,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		Flaws:       l != nil && l.Version() >= wire.SumsSince,
 		Gate:        v.transfers.gate,
 		Ask:         func(q *wire.HashQuery) { v.s.links.Send(o.To, o.Session, v.tag, q) },
-		Report:      func(p replica.ResyncProgress) { v.in.postIf(gen, p) },
+		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
 		Failed: func(err error) {
 			if e := (*image.Error)(nil); errors.As(err, &e) {
 				v.fail("image", fmt.Errorf("resync: %w", err))

@@ -26,9 +26,8 @@ type inbox struct {
 	closed bool
 	now    arrivals
 	spare  arrivals // the arrays of the last round, for reuse
-	// gen counts journal resets. Results of the applier and checkpointer from an earlier generation are
-	// dropped.
-	gen uint64
+	// resets counts those of the journal. Results of work that began before the last one are dropped.
+	resets uint64
 	// rounds counts calls of take. stuck is set when the inbox has been full for inboxPatience without one.
 	rounds atomic.Uint64
 	stuck  bool
@@ -104,10 +103,10 @@ func (in *inbox) post(ev replica.Event) {
 	in.notify()
 }
 
-// postIf adds an event unless the journal has been reset since generation gen.
-func (in *inbox) postIf(gen uint64, ev replica.Event) {
+// postIf adds an event unless the journal has been reset since resets was read.
+func (in *inbox) postIf(resets uint64, ev replica.Event) {
 	in.mu.Lock()
-	if !in.closed && gen == in.gen {
+	if !in.closed && resets == in.resets {
 		in.now.events = append(in.now.events, ev)
 	}
 	in.mu.Unlock()
@@ -198,9 +197,9 @@ func (in *inbox) stored(id uint64) {
 	in.notify()
 }
 
-func (in *inbox) applied(gen uint64, seq record.Seq, missed []*record.Record) {
+func (in *inbox) applied(resets uint64, seq record.Seq, missed []*record.Record) {
 	in.mu.Lock()
-	if gen == in.gen {
+	if resets == in.resets {
 		in.now.applied = max(in.now.applied, seq)
 		in.now.missed = append(in.now.missed, missed...)
 	}
@@ -208,26 +207,26 @@ func (in *inbox) applied(gen uint64, seq record.Seq, missed []*record.Record) {
 	in.notify()
 }
 
-func (in *inbox) synced(gen uint64, seq record.Seq, image []saved.Sample) {
+func (in *inbox) synced(resets uint64, seq record.Seq, image []saved.Sample) {
 	in.mu.Lock()
-	if gen == in.gen && seq >= in.now.synced {
+	if resets == in.resets && seq >= in.now.synced {
 		in.now.synced, in.now.image = seq, image
 	}
 	in.mu.Unlock()
 	in.notify()
 }
 
-// generation must be read before starting work that is reported through applied or synced.
-func (in *inbox) generation() uint64 {
+// journalResets must be read before starting work that is reported through applied or synced.
+func (in *inbox) journalResets() uint64 {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return in.gen
+	return in.resets
 }
 
-// reset begins a new generation.
+// reset notes a reset of the journal.
 func (in *inbox) reset() {
 	in.mu.Lock()
-	in.gen++
+	in.resets++
 	in.now.applied, in.now.missed, in.now.synced, in.now.image = 0, nil, 0, nil
 	in.mu.Unlock()
 }

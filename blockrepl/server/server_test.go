@@ -259,7 +259,7 @@ func TestPowerCutAfterAResizeLeavesAShortImage(t *testing.T) {
 		cl.write(0, one)
 		v := c.vol(0)
 		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		gen, before := v.in.generation(), v.applier.Applied()
+		resets, before := v.in.journalResets(), v.applier.Applied()
 		if err := v.syncImage(); err != nil { // the fsync of the checkpoint below
 			t.Fatal(err)
 		}
@@ -269,7 +269,7 @@ func TestPowerCutAfterAResizeLeavesAShortImage(t *testing.T) {
 		c.await(0, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*testSize })
 		cl.write(testSize, one)
 		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		v.in.synced(gen, before, nil)
+		v.in.synced(resets, before, nil)
 		c.await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == uint64(before) })
 		c.kill(0)
 		if err := os.Truncate(c.imagePath(0), testSize); err != nil {

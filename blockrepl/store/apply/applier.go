@@ -186,9 +186,9 @@ func (a *Applier) Run() {
 		if !ok {
 			return
 		}
-		gen, resets := a.v.Generation(), a.ImageVersion().Resets
+		resets, imageResets := a.v.JournalResets(), a.ImageVersion().Resets
 		last, bytes, err := a.step(from, to)
-		if err != nil && a.repair(gen, err.err) {
+		if err != nil && a.repair(resets, err.err) {
 			continue
 		}
 		if err != nil && errors.Is(err.err, image.ErrNoSpace) {
@@ -201,7 +201,7 @@ func (a *Applier) Run() {
 		}
 		var c *journal.CorruptError
 		if err != nil && errors.As(err.err, &c) {
-			a.stick(resets, c.Seq, err.err)
+			a.stick(imageResets, c.Seq, err.err)
 			continue
 		}
 		if err != nil {
@@ -216,7 +216,7 @@ func (a *Applier) Run() {
 			a.redoTo.Store(0)
 			a.img.EndRedo()
 		}
-		a.v.Applied(gen, last, a.found) // report first: the loop ignores a checkpoint above its applied number
+		a.v.Applied(resets, last, a.found) // report first: the loop ignores a checkpoint above its applied number
 		a.applied.Store(uint64(last))
 		a.v.Fits()
 		a.check.Dirtied(bytes)
@@ -241,7 +241,7 @@ type failure struct {
 
 // repair fetches a damaged record from the peers and reports whether to retry. It clears busy meanwhile, so
 // that a Reset does not wait for unresponsive peers. After a Reset the record no longer matters.
-func (a *Applier) repair(gen uint64, err error) bool {
+func (a *Applier) repair(resets uint64, err error) bool {
 	var c *journal.CorruptError
 	if !errors.As(err, &c) {
 		return false
@@ -250,7 +250,7 @@ func (a *Applier) repair(gen uint64, err error) bool {
 	a.busy = false
 	a.wake.Broadcast()
 	a.mu.Unlock()
-	return a.v.Mend(err) || a.v.Generation() != gen
+	return a.v.Mend(err) || a.v.JournalResets() != resets
 }
 
 // step applies one batch, a prefix of the records from..to.
@@ -416,10 +416,10 @@ type ImageVersion struct {
 func (a *Applier) ImageVersion() ImageVersion {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.placeLocked()
+	return a.versionLocked()
 }
 
-func (a *Applier) placeLocked() ImageVersion { return ImageVersion{a.Applied(), a.resets} }
+func (a *Applier) versionLocked() ImageVersion { return ImageVersion{a.Applied(), a.resets} }
 
 // Hold pauses the applier until Release and returns the image's version. The caller must not wait for the
 // volume's loop in between.
@@ -430,7 +430,7 @@ func (a *Applier) Hold() ImageVersion {
 	for a.busy {
 		a.wake.Wait()
 	}
-	return a.placeLocked()
+	return a.versionLocked()
 }
 
 // Release ends one Hold.

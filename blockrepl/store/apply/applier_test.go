@@ -52,7 +52,7 @@ func (v *volume) await(ok func() bool) {
 	}
 }
 
-func (v *volume) Generation() uint64 { return 1 }
+func (v *volume) JournalResets() uint64 { return 1 }
 func (v *volume) Applied(_ uint64, seq record.Seq, _ []*record.Record) {
 	if v.applied != nil {
 		v.applied(seq)

@@ -21,14 +21,14 @@ import (
 
 // Volume is the applier's and checkpointer's view of their volume. Only Mend and Resize may block.
 type Volume interface {
-	// Generation counts the journal's resets. It is read before the work and passed to Applied or Synced, so
+	// JournalResets counts the journal's resets. It is read before the work and passed to Applied or Synced, so
 	// that results from before a reset can be ignored.
-	Generation() uint64
+	JournalResets() uint64
 	// Applied reports that the image holds all records through seq. missed are those that were unreadable at
 	// startup.
-	Applied(gen uint64, seq record.Seq, missed []*record.Record)
+	Applied(resets uint64, seq record.Seq, missed []*record.Record)
 	// Synced reports that the image is fsynced through seq, with samples of its blocks.
-	Synced(gen uint64, seq record.Seq, image []saved.Sample)
+	Synced(resets uint64, seq record.Seq, image []saved.Sample)
 	// Awaited reports that somebody waits for records to be applied.
 	Awaited()
 

@@ -100,13 +100,13 @@ func (c *Checkpointer) Run() {
 
 // Sync fsyncs the image and reports the number that is now durable in it.
 func (c *Checkpointer) Sync() error {
-	gen := c.v.Generation()
+	resets := c.v.JournalResets()
 	c.dirty.Store(0)
 	seq := c.app.Applied()
 	if err := c.img.Sync(); err != nil {
 		return err
 	}
-	c.v.Synced(gen, seq, c.seen.Take())
+	c.v.Synced(resets, seq, c.seen.Take())
 	return nil
 }
 
