@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// mayCreate creates the volume once every founder reports that it never had it and that its image is empty
-// (rule M1). The founders are the members other than Config.Absent. They are fixed before the first promise, so
+// mayCreate begins the first election once every founder reports that it never had the volume, and that its image is
+// empty or a clone's draft (rule M1). The founders are the members other than Config.Absent. They are fixed before the first promise, so
 // a creation that one of them has abandoned can never commit.
 func (r *Replica) mayCreate() {
 	if !r.blank() || r.role() != wire.RoleSlave || r.cfg.First != r.cfg.Self || r.distrustReason != "" ||
