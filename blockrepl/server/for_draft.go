@@ -136,7 +136,7 @@ func (s *Server) needsSpace(e *datadir.Entry, path string) (bytes int64, err err
 		return 0, lifecycle.Errorf("server %s has lost its copy of %s", s.opt.ID, e.Name)
 	case wire.Prefilled(e.UUID):
 		return 0, nil
-	case source != nil && source.img != nil && s.shares(source, path):
+	case source != nil && source.img != nil && s.shares(source, path, e.Placement.Tags):
 		if u, err := source.img.Usage(); err == nil {
 			return max(0, e.Size-u.Allocated), nil
 		}
@@ -144,12 +144,25 @@ func (s *Server) needsSpace(e *datadir.Entry, path string) (bytes int64, err err
 	return e.Size, nil
 }
 
-// shares reports whether a new image at path could share the blocks of v's.
-func (s *Server) shares(v *Volume, path string) bool {
-	if s.disks.Several() || s.disks.Linked(v.opt.Image) {
+// shares reports whether a new image at path, of a volume with these tags, could share the blocks of v's.
+func (s *Server) shares(v *Volume, path, tags string) bool {
+	switch {
+	case s.disks.Several():
+		list, serverTags := diskServer{s}.Fitting()
+		return hasTags(placement.FindDisk(list, s.sharingDisk(v)), serverTags, placement.Split(tags))
+	case s.disks.Linked(v.opt.Image):
 		return s.sharingDisk(v) != ""
 	}
 	return s.sharesInData(v, path)
+}
+
+// hasTags reports whether d or its server has each of the wanted tags. d may be nil.
+func hasTags(d *placement.Disk, serverTags, wanted []string) bool {
+	if d == nil {
+		return false
+	}
+	_, err := placement.ChooseDisk([]placement.Disk{{Tags: d.Tags}}, serverTags, placement.Request{Tags: wanted})
+	return err == nil
 }
 
 // sharingDisk returns the disk of v if a clone may stay there and share its blocks, or "".
@@ -212,10 +225,8 @@ func (s *Server) placeDraft(path string, size int64, source *Volume) error {
 	}
 	q := s.needOf(size, cmp.Or(lifecycleVolume{like}.Standing().Roster.Tags, like.opt.Placement.Tags), record.VolumeID{})
 	list, tags := diskServer{s}.Fitting()
-	if d := placement.FindDisk(list, s.sharingDisk(source)); d != nil && (d.Name == near || d.Excess(size) == 0) {
-		if _, err := placement.ChooseDisk([]placement.Disk{{Tags: d.Tags}}, tags, q); err == nil {
-			return s.disks.Place(path, d.Name)
-		}
+	if d := placement.FindDisk(list, s.sharingDisk(source)); hasTags(d, tags, q.Tags) && (d.Name == near || d.Excess(size) == 0) {
+		return s.disks.Place(path, d.Name)
 	}
 	if q.NearDisk = near; slices.ContainsFunc(list, func(d placement.Disk) bool { return d.Overcommit > 0 }) {
 		q.HeldDisk = near // the clone takes over the promise to its partial volume

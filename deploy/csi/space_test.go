@@ -28,11 +28,12 @@ func mountXFS(t *testing.T, sizeMiB int64) (dir string) {
 	return dir
 }
 
-func TestRestoreNeedsNoSpaceForSharedBlocks(t *testing.T) {
-	t.Parallel()
-	r := startRigIn(t, mountXFS(t, 4000), "abc", time.Minute)
-	d := r.startController("c")
-	source := d.create(claim{name: "source", mib: 2048})
+// startOnTightXFS starts servers whose file system has space for a clone of source only if that shares its blocks.
+func startOnTightXFS(t *testing.T, parameters map[string]string, disks ...string) (r *rig, d *driver, source *claim) {
+	t.Helper()
+	r = startRigIn(t, mountXFS(t, 4000), "abc", time.Minute, disks...)
+	d = r.startController("c")
+	source = d.create(claim{name: "source", mib: 2048, parameters: parameters})
 	r.write(source, []byte("monday"))
 	r.awaitHealthy()
 
@@ -45,8 +46,26 @@ func TestRestoreNeedsNoSpaceForSharedBlocks(t *testing.T) {
 	if _, err := r.admin.Create(t.Context(), "other", client.CreateRequest{SizeBytes: 2048 * mib, Servers: []string{"a", "b", "c"}}); err == nil {
 		t.Fatal("the disk has space for a volume that shares nothing")
 	}
+	return r, d, source
+}
+
+func TestRestoreNeedsNoSpaceForSharedBlocks(t *testing.T) {
+	t.Parallel()
+	r, d, source := startOnTightXFS(t, nil)
 	snapshot := d.snapshot(source, "monday")
 	r.wantData(d.create(claim{name: "restored", mib: 2048, snapshot: snapshot}), []byte("monday"))
+}
+
+func TestRestoreToAnotherDiskNeedsSpaceForAllBlocks(t *testing.T) {
+	t.Parallel()
+	r, _, _ := startOnTightXFS(t, map[string]string{"tags": "hdd"}, "hdd", "nvme")
+	for tag, fits := range map[string]bool{"hdd": true, "nvme": false} {
+		q := client.CreateRequest{SizeBytes: 2048 * mib, Servers: []string{"a", "b", "c"}, Chosen: true, Tags: []string{tag},
+			CloneOf: r.status("source").UUID, DryRun: true}
+		if _, err := r.admin.Create(t.Context(), "restored"+client.PartialSuffix, q); (err == nil) != fits {
+			t.Errorf("a clone on disk %s: got %v, want it to fit: %v", tag, err, fits)
+		}
+	}
 }
 
 func TestClaimsNearTheirPodsGoOntoDisksWithTheTagsOfTheirClass(t *testing.T) {
