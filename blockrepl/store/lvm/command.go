@@ -55,15 +55,16 @@ func runAs(privileged bool, args ...string) ([]byte, error) {
 	var complaints bytes.Buffer
 	cmd.Stderr = &complaints
 	out, err := cmd.Output()
-	switch text := strings.Join(strings.Fields(complaints.String()+" "+loggedErrors(out)), " "); {
+	text := strings.Join(strings.Fields(complaints.String()+" "+loggedErrors(out)), " ")
+	switch text = text[max(0, len(text)-messageMax):]; {
 	case err == nil:
 		return out, nil
 	case errors.Is(err, exec.ErrNotFound):
 		return nil, errors.New("the program lvm is missing: install lvm2")
 	case !privileged:
-		return nil, fmt.Errorf("lvm %s: permission denied: run as root or, under systemd, install lvm.conf as docs/lvm.md describes", args[0])
+		return nil, fmt.Errorf("lvm %s: %w: %s; the server lacks privileges: run as root or, under systemd, install lvm.conf as docs/lvm.md describes", args[0], err, text)
 	default:
-		return nil, fmt.Errorf("lvm %s: %w: %s", args[0], err, text[max(0, len(text)-messageMax):])
+		return nil, fmt.Errorf("lvm %s: %w: %s", args[0], err, text)
 	}
 }
 

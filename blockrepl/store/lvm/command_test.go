@@ -33,7 +33,7 @@ func TestUnprivilegedServerIsToldWhatItNeedsWhateverLVMPrints(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", dir)
-	if _, err := runAs(false, "lvs"); err == nil || !strings.Contains(err.Error(), "run as root") {
-		t.Errorf("got %v, want the advice to run as root", err)
+	if _, err := runAs(false, "lvs"); err == nil || !strings.Contains(err.Error(), "not permitted; the server lacks privileges: run as root") {
+		t.Errorf("got %v, want lvm's words and the advice to run as root", err)
 	}
 }
