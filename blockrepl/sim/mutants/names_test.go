@@ -24,7 +24,7 @@ var names = area{"blockrepl", []mutation{
 		{"			byMaster = proposed\n			cancel()", "			_ = proposed"},
 	}},
 	{"free an old name that the roster still has", test("TestOldNameIsFreeOnlyOnceEveryMasterKnows"), edits{
-		{"			return nil // the roster cannot change now; the keeper tries again", "			_ = err"},
+		{"v.SetSettings(ctx, next.Naming.Settings()); err != nil {", "v.SetSettings(ctx, next.Naming.Settings()); err != nil && false {"},
 	}},
 	{"free the name of a volume that may still get a master", test("TestRemovedVolumeKeepsItsNameUntilHalfOfItsMembersStop"), edits{
 		{"case !force && !d.Blocks(func(id record.ServerID) bool { return slices.Contains(stopped, id) }):", "case len(stopped) < 0:"},
