@@ -41,7 +41,8 @@ sees all but what clients have written, and changes nothing. Neither opens a vol
 nbdinfo and nbdcopy take a client's directory in the URI. nbdfuse and fio look in
 /etc/pki/libnbd as root, and in ~/.pki/libnbd otherwise.
 
-Nothing is overwritten. An existing CA is used again, so that you can add clients later.
+Nothing is overwritten. An existing CA is used again, so that you can add clients later;
+a warning appears if it was made for another cluster.
 With --config only the missing certificates of servers are made. "blockrepl cert renew"
 renews those of running servers. To make any other again, move its directory away.
 
@@ -113,6 +114,10 @@ func runCert(c *cli.Context) error {
 			return err
 		}
 		made = append(made, path)
+	}
+	if own, known := ca.Cluster(); known && own != cluster && len(made) > 0 { // no error: two clusters may share a CA
+		fmt.Fprintf(c.App.ErrWriter, "blockrepl: warning: the CA in %s belongs to cluster %s, not %s; the new certificates work only with servers of %[3]s that trust this CA\n"+
+			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, own, cluster, strings.Join(made, " and "))
 	}
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": ca.Created, "made": made, "kept": keptPaths(kept)})

@@ -82,3 +82,13 @@ func TestMetricsReportTheEarliestCertificateExpiry(t *testing.T) {
 		t.Errorf("with TLS for clients: %v", first("nbd"))
 	}
 }
+
+func TestCAOfAnotherClusterSignsWithAWarning(t *testing.T) {
+	dir := makePKI(t, "lab", "--server", "a=h")
+	for cluster, want := range map[string]bool{"lab": false, "prod": true} {
+		code, _, errs := runHere(t, "cert", "--dir", dir, "--cluster", cluster, "--admin", "of-"+cluster, "--json")
+		if code != term.ExitOK || strings.Contains(errs, "belongs to cluster lab") != want {
+			t.Errorf("--cluster %s: exit %d, %q", cluster, code, errs)
+		}
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
@@ -24,11 +25,19 @@ import (
 // backdate allows for clocks that are behind the host that makes certificates.
 const backdate = time.Hour
 
+// caPrefix precedes the cluster's name in the subject of its CA.
+const caPrefix = "blockrepl CA "
+
 // Authority signs certificates.
 type Authority struct {
 	Cert    *x509.Certificate
 	key     *ecdsa.PrivateKey
 	Created bool // newly created rather than loaded
+}
+
+// Cluster returns the name of the cluster that the authority was made for. It is unknown if another tool made it.
+func (ca *Authority) Cluster() (name string, known bool) {
+	return strings.CutPrefix(ca.Cert.Subject.CommonName, caPrefix)
 }
 
 // IdentityURI returns the URI that identifies a certificate's holder. Peers use it to accept only servers of
@@ -51,7 +60,7 @@ func OpenOrCreateCA(dir, cluster string, valid time.Duration) (*Authority, error
 	if err != nil {
 		return nil, fmt.Errorf("make CA key: %w", err)
 	}
-	template := newTemplate("blockrepl CA "+cluster, valid)
+	template := newTemplate(caPrefix+cluster, valid)
 	template.IsCA = true
 	template.BasicConstraintsValid = true
 	template.MaxPathLenZero = true
