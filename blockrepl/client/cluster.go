@@ -64,6 +64,8 @@ type LinkStatus struct {
 	Up        bool   `json:"up"`
 	UpSeconds int64  `json:"up_seconds"`
 	Reason    string `json:"reason"` // why the link is down or unstable
+	// Next is the advice if one server refuses the other, and otherwise empty.
+	Next string `json:"next,omitempty"`
 }
 
 // Healthy reports whether the link is up and stable.

@@ -140,7 +140,7 @@ func (s *Server) Others() []record.ServerID { return s.links.Others() }
 func (s *Server) Links() []client.LinkStatus {
 	list := []client.LinkStatus{}
 	for _, id := range s.links.Others() {
-		l := client.LinkStatus{Server: id.String()}
+		l := client.LinkStatus{Server: id.String(), Next: s.links.Advice(id)}
 		l.Reason, _ = s.links.Status(id)
 		if up := s.links.To(id); up != nil {
 			l.Up, l.UpSeconds = true, int64(s.opt.Clock().Sub(up.Since()).Seconds())
@@ -153,6 +153,9 @@ func (s *Server) Links() []client.LinkStatus {
 
 // Link returns the reason why the link to a peer is down, or "", and the number of short-lived links.
 func (s *Server) Link(id record.ServerID) (trouble string, flaps uint64) { return s.links.Status(id) }
+
+// LinkAdvice returns the remedy if this server and a peer refuse to link, or "".
+func (s *Server) LinkAdvice(id record.ServerID) string { return s.links.Advice(id) }
 
 // imageHangs returns how long the image has been blocked if that exceeds the I/O timeout, otherwise 0.
 // Peers cannot see that, because the journal still accepts every write. It is only reported, since the disk

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -146,7 +147,7 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 	} else if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
 		if trouble, _ := d.server.Link(id); trouble != "" {
-			st.Reason = trouble
+			st.Reason, st.Next = trouble, cmp.Or(d.server.LinkAdvice(id), st.Next)
 		}
 	} else if errors.Is(err, context.DeadlineExceeded) {
 		st.Reason, st.Next = fmt.Sprintf("server %s has a link, but did not answer within %v", id, surveyWait), "see whether its host is overloaded, or a disk there hangs"

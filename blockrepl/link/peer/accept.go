@@ -87,7 +87,7 @@ func (ls *Links) refused(addr string, err error) {
 		}
 	}
 	level := slog.LevelDebug
-	if _, revoked := errors.AsType[distrusted](err); revoked || expired(err) { // the dialler learns only that it was refused
+	if isDistrusted(err) || expired(err) { // the dialler learns only that it was refused
 		if _, ok := ls.expired.Pass(ls.cfg.Clock(), ""); ok {
 			level = slog.LevelWarn
 		}

@@ -62,8 +62,8 @@ func (ls *Links) announce(p *server) {
 	switch {
 	case errors.As(err, &r) && r.Cause == wire.CauseSameID:
 		p.troubled(ls, err) // the peer dials the other server with this id
-	case isAlert(err):
-		p.troubled(ls, err) // nothing else tells this server that its certificate is refused
+	case isAlert(err), isDistrusted(err):
+		p.troubled(ls, err) // nothing else tells this server whose certificate is refused
 	case err != nil:
 		ls.cfg.Logger.Debug("server not reached; it is waited for", "peer", p.id.String(), "err", err)
 	}

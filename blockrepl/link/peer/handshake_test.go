@@ -3,6 +3,7 @@ package peer
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"strings"
@@ -81,6 +82,31 @@ func TestNotYetValidCertificateBlamesTheClock(t *testing.T) {
 			}
 			if why, _ := sides["a"].Status(mustID("b")); !strings.Contains(why, "clock") {
 				t.Errorf("with the wrong clock at %s a's status says %q", wrong, why)
+			}
+		})
+	}
+}
+
+func TestAdviceForAnUntrustedCertificateNamesTheCA(t *testing.T) {
+	for _, strict := range []string{"a", "b"} { // a dials, and b only announces itself
+		inBubble(t, func(t *testing.T, n *peertest.Net) {
+			keys, sides := newTestKeys(t), map[string]*side{}
+			for _, id := range []string{"a", "b"} {
+				cfg := keys.config(id)
+				if id == strict {
+					cfg.VerifyConnection = func(tls.ConnectionState) error { return errors.New("another CA has signed it") }
+				}
+				sides[id] = newSide(t, buffered{n}, id, withKeys(cfg)).start()
+				time.Sleep(time.Minute)
+				if next := sides["a"].Advice(mustID("b")); id == "a" && next != "" {
+					t.Errorf("the advice for a server that is down is %q", next)
+				}
+			}
+			other := map[string]string{"a": "b", "b": "a"}
+			for _, at := range []string{"a", strict} {
+				if next := sides[at].Advice(mustID(other[at])); !strings.Contains(next, "ca-cert.pem") {
+					t.Errorf("%s refuses, and %s advises %q", strict, at, next)
+				}
 			}
 		})
 	}

@@ -208,3 +208,25 @@ func (ls *Links) Status(id record.ServerID) (trouble string, flaps uint64) {
 	}
 	return "", 0
 }
+
+// Advice returns the remedy if there is no link to a peer because one of the two refuses the other. Otherwise it
+// returns "".
+func (ls *Links) Advice(id record.ServerID) string {
+	p := ls.others()[id]
+	if p == nil || p.link.Load() != nil {
+		return ""
+	}
+	p.mu.Lock()
+	err := p.trouble.now
+	p.mu.Unlock()
+	switch _, refused := errors.AsType[*wire.RefusedError](err); {
+	case refused:
+		return "correct the cause of this refusal; the servers then connect by themselves"
+	case expired(err):
+		return fmt.Sprintf("compare the clocks of %s and %s; if they are right: blockrepl cert renew", ls.cfg.Self, id)
+	case isDistrusted(err), isAlert(err):
+		return fmt.Sprintf("%s and %s need the same ca-cert.pem, and valid certificates from that CA: "+
+			"replace the wrong one (blockrepl cert --server ID=HOST), and reload its server", ls.cfg.Self, id)
+	}
+	return ""
+}

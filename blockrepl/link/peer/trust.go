@@ -3,6 +3,7 @@ package peer
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -16,15 +17,20 @@ type Trust interface {
 	Track(c *x509.Certificate, abort func(error)) (done func())
 }
 
-// distrusted is the error of a handshake that Trust has refused.
+// distrusted is the error of a handshake in which this server has refused the peer's certificate.
 type distrusted struct{ error }
 
 func (e distrusted) Unwrap() error { return e.error }
 
+func isDistrusted(err error) bool {
+	_, ok := errors.AsType[distrusted](err)
+	return ok
+}
+
 // trusting returns the configuration of links and tunnels. It refuses within the handshake, so that the other server
 // never takes the link for established. VerifyConnection also runs for a resumed session.
 func trusting(cfg *tls.Config, trust Trust) *tls.Config {
-	if cfg == nil || trust == nil {
+	if cfg == nil {
 		return cfg
 	}
 	verify := cfg.VerifyConnection
@@ -32,11 +38,11 @@ func trusting(cfg *tls.Config, trust Trust) *tls.Config {
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
 		if verify != nil {
 			if err := verify(s); err != nil {
-				return err
+				return distrusted{err}
 			}
 		}
-		if len(s.PeerCertificates) == 0 {
-			return nil // certified refuses it
+		if trust == nil || len(s.PeerCertificates) == 0 {
+			return nil // certified refuses a peer without one
 		}
 		if err := trust.Check(s.PeerCertificates[0]); err != nil {
 			return distrusted{err}

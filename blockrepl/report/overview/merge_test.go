@@ -168,6 +168,14 @@ func TestMissingLinkIsReportedOnce(t *testing.T) {
 	}
 }
 
+func TestRefusedLinkIsNotBlamedOnTheNetwork(t *testing.T) {
+	refused := client.LinkStatus{Server: "b", Reason: "unknown authority", Next: "replace the certificate"}
+	got := Servers([]Report{{Server: client.ServerStatus{Server: "a", Links: []client.LinkStatus{refused}}}, {Server: client.ServerStatus{Server: "b"}}}, nil)
+	if got[0].Next != refused.Next {
+		t.Errorf("the advice is %q", got[0].Next)
+	}
+}
+
 func TestSlowestServerComesFromTheMaster(t *testing.T) {
 	st := &client.Status{Server: "a", Volumes: []client.VolumeStatus{{Name: "vol0", Role: "master", Waits: &client.WaitStatus{MedianMilli: 1},
 		Peers: []client.PeerStatus{{Server: "b", Waits: &client.WaitStatus{MedianMilli: 9}}, {Server: "c"}}}}}

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -67,7 +68,5 @@ func link(s *client.ServerStatus, l client.LinkStatus) {
 		why = s.Reason + "; " + why
 	}
 	s.Reason = why
-	if s.Next == "" {
-		s.Next = "repair the network between " + s.Server + " and " + l.Server
-	}
+	s.Next = cmp.Or(s.Next, l.Next, "repair the network between "+s.Server+" and "+l.Server)
 }
