@@ -62,6 +62,39 @@ func TestVolumeOfADeadServerIsUnreachable(t *testing.T) {
 	})
 }
 
+func TestStatusDoesNotAdviseStartingAServerThatIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newMemCluster(t, 2, func(o *Options) { o.Cluster = "of-" + o.ID.String() })
+		c.start(0, 1)
+		time.Sleep(time.Minute)
+		if st, _ := c.survey(0); !strings.Contains(st.Servers[1].Next, "correct the cause") {
+			t.Errorf("got %+v", st.Servers[1])
+		}
+	})
+}
+
+func TestForcedRemovalOffersARestoreOnlyIfDataMayBeLeft(t *testing.T) {
+	for name, lost := range map[string]bool{"away": false, "empty": true, "retired": true} {
+		synctest.Test(t, func(t *testing.T) {
+			c := soleCopy(t)
+			if name == "empty" {
+				c.replace(0)
+			} else {
+				c.kill(0)
+			}
+			time.Sleep(time.Minute)
+			if name == "retired" {
+				if no, status := ask[client.CommandError](t, c.servers[1], "POST", "/v1/retire", `{"server":"a","force":true}`); status != 200 {
+					t.Fatal(no.Error())
+				}
+			}
+			if r, status := ask[client.RemoveReport](t, c.servers[1], "POST", "/v1/volumes/vol0/remove", `{"force":true}`); status != 200 || (r.KeptSeconds == 0) != lost {
+				t.Errorf("its server is %s: status %d, %+v", name, status, r)
+			}
+		})
+	}
+}
+
 func TestServerWithoutItsDiskCreatesNoEmptyVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := soleCopy(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,7 +25,7 @@ import (
 
 // Remove stops a volume on all its servers. A server that is down follows when it returns. force disconnects
 // attached clients, proceeds without a majority, and gives up a volume whose master does not answer (rule N5). The
-// data can be restored for RemovedKept; kept is false if the volume's creation never committed.
+// data can be restored for RemovedKept; kept is false if the volume's creation never committed, or no copy is left.
 func (l *Volumes) Remove(ctx context.Context, name string, force bool) (kept bool, err error) {
 	if e, ok := l.lastRemoved(name); ok && isAside(name) {
 		return false, l.discardAll(ctx, &e)
@@ -117,7 +118,23 @@ func (l *Volumes) remove(ctx context.Context, q Request) (kept bool, err error) 
 	l.put(d)
 	err = l.finishRemoval(context.WithoutCancel(ctx), id, q.Force)
 	e, member := l.Entry(id)
-	return e.State == datadir.EntryRemoved || !member, err
+	if e.State == datadir.EntryRemoved && l.KeptImage(&e) != "" && d.Has(l.ID) {
+		return true, err
+	}
+	return (e.State == datadir.EntryRemoved || !member) && l.mayBeKept(ctx, &d), err
+}
+
+// mayBeKept reports whether a member has the data of a removed volume, or may return with it.
+func (l *Volumes) mayBeKept(ctx context.Context, d *core.Volume) bool {
+	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
+	defer cancel()
+	return slices.ContainsFunc(d.Members, func(m core.Seat) bool {
+		if s, _ := l.Directory.Table().Server(m.ID); m.Role == roster.Witness || s.State == core.Retired {
+			return false
+		}
+		a, err := l.ask(ctx, m.ID, Request{Do: partHas, Entry: datadir.Entry{Name: d.Name, UUID: d.ID}})
+		return err != nil || a.Has || a.Entry != nil && a.Entry.State == datadir.EntryRemoved
+	})
 }
 
 // finishRemoval stops a volume whose removal is pending, and then frees its names.
