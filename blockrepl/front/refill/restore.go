@@ -48,7 +48,7 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 		return r, err
 	}
 	if err := writerTable(table).checkUnused(v.Name()); err != nil {
-		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl restore NEW --volume %s; or go back on it: blockrepl rollback %s", err, cmp.Or(q.Volume, v.Name()), v.Name())
+		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl restore NEW --volume %s; or roll it back: blockrepl rollback %s --to NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
 	plan, at, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
 	if err != nil {

@@ -44,3 +44,14 @@ func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusalOfAVolumeInUseAdvisesAWholeRollbackCommand(t *testing.T) {
+	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		c.Connect(0, "db1").Write(0, []byte("1"))
+		_, err := refill.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{})
+		if err == nil || !strings.Contains(err.Error(), "blockrepl rollback vol0 --to ") {
+			t.Errorf("got %v", err)
+		}
+	})
+}
