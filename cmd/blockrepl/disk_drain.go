@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -92,7 +93,7 @@ func drainedText(q client.DiskDrainRequest, kept []client.KeptVolume) string {
 		return fmt.Sprintf("%s can be pulled: it holds only %s\nnext: replace it; or, before you remove its [[disk]] table, delete each of those: blockrepl volume remove %s",
 			name, keptText(kept), kept[0].Name)
 	}
-	return fmt.Sprintf("%s holds nothing, and can be pulled\nnext: replace it, or remove its [[disk]] table and reload %s", name, q.Server)
+	return fmt.Sprintf("%s holds nothing, and can be pulled\nnext: replace it, or %s", name, pod.Reload("remove its [[disk]] table"))
 }
 
 func restorableOf(kept []client.KeptVolume) (list []client.KeptVolume) {

@@ -13,6 +13,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -172,7 +173,7 @@ func judge(want label, dir string, s *sight, others map[string]string) verdict {
 	case l == nil:
 		return verdict{relabel: true}
 	case l.Cluster != want.Cluster || l.Server != want.Server:
-		return refuse(Wrong, mount+", or correct its path and reload the server", "%s holds disk %s of server %s in cluster %s", dir, l.Name, l.Server, l.Cluster)
+		return refuse(Wrong, pod.Reload(mount+", or correct its path"), "%s holds disk %s of server %s in cluster %s", dir, l.Name, l.Server, l.Cluster)
 	case l.Name == want.Name && (l.ID == want.ID || want.ID == "" || replaces):
 		return verdict{id: l.ID}
 	case l.Name == want.Name:
@@ -180,9 +181,9 @@ func judge(want label, dir string, s *sight, others map[string]string) verdict {
 	}
 	switch at, known := others[l.Name]; {
 	case known && want.ID == "":
-		return refuse(Wrong, fmt.Sprintf("give disk %s a directory of its own, and reload the server", want.Name), "%s holds disk %s, whose path is %s", dir, l.Name, at)
+		return refuse(Wrong, pod.Reload(fmt.Sprintf("give disk %s a directory of its own", want.Name)), "%s holds disk %s, whose path is %s", dir, l.Name, at)
 	case known:
-		return refuse(Wrong, fmt.Sprintf("%s and disk %s at %s, or correct their paths and reload the server", mount, l.Name, at), "%s holds disk %s", dir, l.Name)
+		return refuse(Wrong, pod.Reload(fmt.Sprintf("%s and disk %s at %s, or correct their paths", mount, l.Name, at)), "%s holds disk %s", dir, l.Name)
 	case want.ID != "" && !replaces:
 		return refuse(Wrong, mount+"; "+ifReplaced(dir), "%s holds the former disk %s", dir, l.Name)
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
@@ -98,7 +99,7 @@ func (s *Set) locate(l link) (Location, *disk, *gate) {
 			return Location{d.Name, d.Place(), true, &Error{d.Name, Condition{Missing, "it was replaced by an empty one", "wait until the copy is rebuilt"}}}, nil, nil
 		}
 	}
-	return Location{Lost: !unseen, Err: fmt.Errorf("%s is on a disk that this server does not know: add its [[disk]] table, and reload the server", l.target)}, nil, nil
+	return Location{Lost: !unseen, Err: fmt.Errorf("%s is on a disk that this server does not know: %s", l.target, pod.Reload("add its [[disk]] table"))}, nil, nil
 }
 
 // pathOf returns where an image is now. Its disk may be mounted elsewhere since the link was made.

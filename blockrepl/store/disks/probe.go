@@ -142,7 +142,7 @@ func (s *Set) failure(c *Config, err error) Condition {
 	case errors.Is(err, syscall.EROFS):
 		next = fmt.Sprintf("if the kernel's log shows errors, repair the file system and mount it again; otherwise add ReadWritePaths=%s with `systemctl edit blockrepl`, and restart the server", c.Path)
 	case errors.Is(err, syscall.ENOTDIR):
-		next = "correct its path, and reload the server"
+		next = pod.Reload("correct its path")
 	}
 	return Condition{Failed, err.Error(), next}
 }

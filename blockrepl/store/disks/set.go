@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
@@ -434,7 +435,7 @@ func (s *Set) Troubles() (why, next []string) {
 			why, next = append(why, now.Err().Error()), append(next, now.Next)
 		case now.Closed != "":
 			why = append(why, fmt.Sprintf("disk %s at %s holds copies, but has no [[disk]] table", now.Name, now.Place()))
-			next = append(next, "put its table back, and reload the server")
+			next = append(next, pod.Reload("put its table back"))
 		}
 	}
 	return why, next
