@@ -77,6 +77,18 @@ func TestManualShowsThePublishedResults(t *testing.T) {
 	}
 }
 
+func TestAimsRepeatNoFigureOfTheNeighbours(t *testing.T) {
+	busy := busyLoads[0].name
+	r := &result{Samples: []sample{
+		{"neighbours", busy, quietAlone, figures{iops: 1000}},
+		{"neighbours", busy, quietBeside, figures{iops: 410, p99: 5341}},
+	}}
+	got := strings.Join(strings.Fields(r.aimTable()), " ")
+	if !strings.Contains(got, "quiet alone | met |") || !strings.Contains(got, "≤ 5000 | missed |") || strings.Contains(got, "41") {
+		t.Errorf("want verdicts without figures: %s", got)
+	}
+}
+
 func TestPublishingKeepsOnlyOtherPartsOfTheSameMachine(t *testing.T) {
 	root := t.TempDir()
 	check(os.Mkdir(root+"/bench", 0o755))

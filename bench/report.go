@@ -93,12 +93,33 @@ func (r *result) targetTable() string {
 // aimTable is targetTable for the parts of the manual.
 func (r *result) aimTable() string {
 	var rows [][]string
-	for _, a := range aims {
-		if goal, got, verdict := r.of(a.part).judge(a.target); verdict != "" {
+	for _, a := range pathAims {
+		if goal, got, verdict := r.of("paths").judge(a.target); verdict != "" {
 			rows = append(rows, []string{a.text, goal, got, verdict})
 		}
 	}
-	return table([]string{"aim", "goal", "measured", ""}, rows)
+	return table([]string{"aim", "goal", "measured", ""}, rows) + r.of("neighbours").neighbourVerdicts()
+}
+
+// neighbourVerdicts has a column for each busy load. It omits the figures, which the part's own table shows.
+func (r *result) neighbourVerdicts() string {
+	head, rows := []string{"aim beside a busy volume", "goal"}, [][]string{}
+	for _, busy := range busyLoads {
+		head = append(head, busy.name)
+	}
+	for _, a := range neighbourAims {
+		row := []string{a.text, ""}
+		for _, busy := range busyLoads {
+			a.job = busy.name
+			goal, _, verdict := r.judge(a.target)
+			row[1] = goal
+			row = append(row, verdict)
+		}
+		if strings.Join(row[2:], "") != "" {
+			rows = append(rows, row)
+		}
+	}
+	return table(head, rows)
 }
 
 // judge returns the cells of a target's row. The verdict is empty if a figure is missing.

@@ -10,23 +10,22 @@ type target struct {
 
 // aim is a target of a part that the manual shows.
 type aim struct {
-	text, part string
+	text string
 	target
 }
 
-// aims compare with the floor without TLS, since it has none.
-var aims = append([]aim{
-	{"4 KiB writes at depth 1, without TLS", "paths", target{writeLone.name, withoutTLS, iops, "≥", 0.93, floor}},
-	{"their p99", "paths", target{writeLone.name, withoutTLS, p99, "≤", 1.5, floor}},
-	{"4 KiB writes at depth 32, without TLS", "paths", target{writeDeep.name, withoutTLS, iops, "≥", 0.85, floor}},
-}, append(aimsBeside(busyLoads[0]), aimsBeside(busyLoads[1])...)...)
+// pathAims compare with the floor without TLS, since it has none.
+var pathAims = []aim{
+	{"4 KiB writes at depth 1, without TLS", target{writeLone.name, withoutTLS, iops, "≥", 0.93, floor}},
+	{"their p99", target{writeLone.name, withoutTLS, p99, "≤", 1.5, floor}},
+	{"4 KiB writes at depth 32, without TLS", target{writeDeep.name, withoutTLS, iops, "≥", 0.85, floor}},
+}
 
-func aimsBeside(busy load) []aim {
-	return []aim{
-		{"a quiet volume beside " + busy.name, "neighbours", target{busy.name, quietBeside, iops, "≥", 0.25, quietAlone}},
-		{"its p99, µs", "neighbours", target{busy.name, quietBeside, p99, "≤", 5000, ""}},
-		{"the busy volume", "neighbours", target{busy.name, busyBeside, iops, "≥", 0.25, busyAlone}},
-	}
+// neighbourAims have no job, since they apply to each of busyLoads.
+var neighbourAims = []aim{
+	{"the quiet one keeps", target{"", quietBeside, iops, "≥", 0.25, quietAlone}},
+	{"its p99, µs", target{"", quietBeside, p99, "≤", 5000, ""}},
+	{"the busy one keeps", target{"", busyBeside, iops, "≥", 0.25, busyAlone}},
 }
 
 // targets are those of the other parts.
