@@ -40,7 +40,7 @@ var certificates = area{"blockrepl", []mutation{
 		{"c != nil && left > 0 {", "c != nil && left > 0 && false {"},
 	}},
 	{"N7: open a link with a revoked certificate", test(revokedPeer), edits{
-		{"return distrusted{err}", "return nil"},
+		{"trust.Check(s.PeerCertificates[0]); err != nil {\n\t\t\treturn distrusted{err}", "trust.Check(s.PeerCertificates[0]); err != nil {\n\t\t\treturn nil"},
 	}},
 	{"N7: keep the link of a revoked server", test(revokedPeer), edits{
 		{"func(err error) { l.Close(err.Error()) })()", "func(error) {})()"},
