@@ -44,7 +44,7 @@ EXIT STATUS:
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "dir", Usage: "keep data, configurations and logs in `DIR` (default: a temporary one)"},
 			&cli.StringFlag{Name: "size", Value: "1GiB", Usage: "the volume's `SIZE`"},
-			&cli.StringFlag{Name: "on-degraded", Value: devOnDegraded, Usage: "`majority`, suspend or continue, see docs/promises.md"},
+			&cli.StringFlag{Name: "on-degraded", Value: devOnDegraded, Usage: "the `POLICY`: majority, suspend or continue, see docs/promises.md"},
 			&cli.BoolFlag{Name: "logs", Usage: "print the servers' logs too (default: only in files)"},
 		},
 		Action: dev,
