@@ -11,7 +11,7 @@ import (
 // Does: requests the remaining steps one by one. Goes to: the servers of the new volume.
 
 func (c *Client) cloneInSteps(ctx context.Context, r CloneReport, progress func(WorkStatus)) (CloneReport, error) {
-	if err := c.copyParts(ctx, &r, progress); err != nil {
+	if err := c.fill(ctx, &r, progress); err != nil {
 		return r, &CloneError{r.Partial, false, err}
 	}
 	if err := c.beginHistory(ctx, &r); err != nil {
@@ -39,8 +39,8 @@ func (c *Client) beginHistory(ctx context.Context, r *CloneReport) (err error) {
 	return fmt.Errorf("begin its history: %w", err)
 }
 
-// copyParts requests parts until the copy is complete or all servers have failed in a row.
-func (c *Client) copyParts(ctx context.Context, r *CloneReport, progress func(WorkStatus)) error {
+// fill requests parts until the copy is complete or all servers have failed in a row.
+func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkStatus)) error {
 	began, total := time.Now(), r.Bookmark.SizeBytes
 	if len(r.Servers) == 0 {
 		return errors.New("no server has a copy of it yet")

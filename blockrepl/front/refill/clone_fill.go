@@ -83,7 +83,7 @@ func (s *Service) Fill(ctx context.Context, v *server.Volume, q client.FillReque
 	if err != nil {
 		return r, err
 	}
-	r.Next, err = s.copyPart(ctx, v, conn, old, q.Offset)
+	r.Next, err = s.fillPart(ctx, v, conn, old, q.Offset)
 	if err = cmp.Or(err, conn.Close()); err != nil {
 		return r, err
 	}
@@ -124,8 +124,8 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 	return s.server.BorrowBookmark(ctx, source.Name, j.Source, client.Bookmark{Seq: j.Seq, Servers: q.Servers})
 }
 
-// copyPart copies from off on for partTime, and returns the offset that it has reached.
-func (s *Service) copyPart(ctx context.Context, v *server.Volume, conn *server.Conn, old *timeline.LookBack, off int64) (next int64, err error) {
+// fillPart copies from off on for partTime, and returns the offset that it has reached.
+func (s *Service) fillPart(ctx context.Context, v *server.Volume, conn *server.Conn, old *timeline.LookBack, off int64) (next int64, err error) {
 	w, slow, size := &writer{conn: conn}, s.throttle(v), conn.Size()
 	for start := time.Now(); err == nil && off < size && time.Since(start) < partTime; {
 		var c copied
