@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -53,6 +54,12 @@ func TestArchiveHistories(t *testing.T) {
 // historyAudit replaces the hour between two audits.
 const historyAudit = 2 * time.Minute
 
+// historyPeerTimeout is long, because heartbeats dominate the cost of virtual time.
+const historyPeerTimeout = 20 * time.Second
+
+// historyPatience bounds each wait. A server that a history kills again and again gets the longest probation.
+const historyPatience = 15*time.Minute + probation.Most*historyPeerTimeout
+
 // archiveHistory is a cluster, its store, and a model of the volume.
 type archiveHistory struct {
 	*servertest.Cluster
@@ -93,7 +100,7 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 		opt := h.opt
 		opt.Store = archive.WithRetries(h.bucket.At(int(o.ID[0]-'a')), 5*time.Second, nil)
 		o.Archive, o.Rand, o.RingBytes = &opt, rand.Uint64, 64<<10
-		o.PeerTimeout = 20 * time.Second // heartbeats dominate the cost of virtual time
+		o.PeerTimeout = historyPeerTimeout
 	})
 	h.Volume.OnDegraded, h.Volume.Keep = roster.Majority, oneOf[int64](r, 64<<10, 64<<20)
 	h.Volume.Size = oneOf[int64](r, 256<<10, 256<<10, 256<<10, archive.ChunkBytes+128<<10)
@@ -177,7 +184,7 @@ func (h *archiveHistory) running() []int {
 
 // awaitAll waits until ok holds for all running servers at once.
 func (h *archiveHistory) awaitAll(what string, ok func(client.VolumeStatus) bool) {
-	for end := time.Now().Add(15 * time.Minute); ; time.Sleep(2 * time.Second) {
+	for end := time.Now().Add(historyPatience); ; time.Sleep(2 * time.Second) {
 		behind := slices.DeleteFunc(h.running(), func(i int) bool { return ok(h.Status(i)) })
 		if len(behind) == 0 {
 			return
