@@ -21,7 +21,7 @@ import (
 //  3. With one, clone does the work. A snapshot is a bookmark of its volume, and a source volume gets a temporary one
 //     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content, and NAME takes its
 //     place when that is complete: see "The walk of a clone" in ARCHITECTURE.md.
-//  4. finish grows the volume to the requested size, and sets the rules for placing its copies.
+//  4. finish grows the volume to the requested size, and sets its schedule of bookmarks.
 //
 // A pod then gets the volume through grant.go, stage.go and publish.go.
 
