@@ -42,8 +42,8 @@ type CreateRequest struct {
 	Bookmarks      string `json:"bookmarks,omitempty"`
 	IOPS           int64  `json:"iops,omitempty"`
 	BandwidthBytes int64  `json:"bandwidth_bytes,omitempty"`
-	// CloneOf is the uuid of a volume that Clone is about to copy to this one, whose name must end in PartialSuffix.
-	// The blocks that the two can share need no free space. Servers of 0.2.0 reject it.
+	// CloneOf is the source's uuid if this is the partial volume of a clone. Its name must then end in PartialSuffix,
+	// and blocks that it can share with the source need no free space. Servers of 0.2.0 reject the field.
 	CloneOf string `json:"clone_of,omitempty"`
 	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
 	DryRun bool `json:"dry_run,omitempty"`

@@ -38,7 +38,7 @@ func (r *Replica) submit(ops []*Op) {
 	}
 }
 
-// dispatch routes an operation whose attachment has a generation. A bare attach is complete at that point.
+// dispatch routes an operation of an attached client. An operation that only attaches (Op.Fence) completes here.
 func (r *Replica) dispatch(op *Op) {
 	if op.Fence != 0 {
 		r.out.Complete = append(r.out.Complete, Completion{Op: op})

@@ -63,7 +63,7 @@ func (ls *Links) announce(p *server) {
 	case errors.As(err, &r) && r.Cause == wire.CauseSameID:
 		p.troubled(ls, err) // the peer dials the other server with this id
 	case isAlert(err), isDistrusted(err):
-		p.troubled(ls, err) // nothing else tells this server whose certificate is refused
+		p.troubled(ls, err) // only this handshake shows which certificate is refused
 	case err != nil:
 		ls.cfg.Logger.Debug("server not reached; it is waited for", "peer", p.id.String(), "err", err)
 	}
