@@ -183,14 +183,14 @@ spec:
       imagePullSecrets: []
       initContainers:
         - name: modprobe
-          image: blockrepl-csi:0.3.0-dev
+          image: blockrepl-csi:0.4.0-dev
           command: [sh, -c, "test -d /sys/module/nbd || modprobe nbd"]
           securityContext: {privileged: true}
           volumeMounts:
             - {name: modules, mountPath: /lib/modules, readOnly: true}
       containers:
         - name: driver
-          image: blockrepl-csi:0.3.0-dev
+          image: blockrepl-csi:0.4.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --node=$(NODE)
@@ -262,7 +262,7 @@ spec:
       imagePullSecrets: []
       containers:
         - name: server
-          image: blockrepl-csi:0.3.0-dev
+          image: blockrepl-csi:0.4.0-dev
           command: [blockrepl-agent]
           args:
             - --node=$(NODE)
@@ -321,7 +321,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: blockrepl-csi, app.kubernetes.io/component: controller}
       containers:
         - name: driver
-          image: blockrepl-csi:0.3.0-dev
+          image: blockrepl-csi:0.4.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
             - --admin=unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811

@@ -15,7 +15,7 @@ import (
 
 // version, commit and date are stamped by the linker (see the Makefile), or read in version.go.
 var (
-	version = "0.3.0-dev"
+	version = "0.4.0-dev"
 	commit  = ""
 	date    = ""
 )
