@@ -12,22 +12,44 @@ import (
 // A change is numbered only when every in-sync server has disk space for it (rule M11). Until then it waits,
 // as it would for an absent server, and the client sees no error.
 //
+// "Full" is one state, which the function full decides: it holds changes, and excludes the server or makes it hand
+// over where the policy allows. A change that waited at another threshold would wait for ever, since a disk stops
+// filling once changes wait.
+//
 // Comes from: Space of this server, Ack of the others. Does, in this order:
 //
 //	shed         drops records kept for out-of-sync servers
 //	excludeFull  excludes a slave that stays full, or hands over if the master does
-//	hasSpace      makes changes wait
+//	hasSpace     makes changes wait
 //
 // Goes to: floor.go, exclude.go, write.go. A full slave drops incoming records and requests them again once
 // it has space.
 
 // spare returns the free bytes of p (nil: this server) minus the records in flight to it. It returns false if
-// p has not reported its space.
-func (r *Replica) spare(p *peer) (int64, bool) {
-	if p == nil {
-		return r.freeBytes - r.keptBytes.Above(r.durable), true
+// p has not reported its space. A server that calls its disk full has less than the reserve, however much is free:
+// a quota may refuse its writes.
+func (r *Replica) spare(p *peer) (bytes int64, known bool) {
+	bytes, known, disk := r.journalSpare(), true, &r.disk
+	if p != nil {
+		bytes, known, disk = p.freeBytes-r.unstored(p.durable), p.freeBytes > 0, &p.disk
 	}
-	return p.freeBytes - r.keptBytes.Above(p.durable), p.freeBytes > 0
+	if disk.Short() {
+		bytes = min(bytes, SpaceReserve-1)
+	}
+	return bytes, known
+}
+
+// journalSpare returns how many more bytes of records this server can store. It stores them while its image waits for
+// space, since one of them may remove the bookmark that takes that space.
+func (r *Replica) journalSpare() int64 { return r.freeBytes - r.unstored(r.durable) }
+
+// unstored estimates the bytes of the records above durable. It is exact when there are none, so that a master at rest
+// calls a server full only if that server does.
+func (r *Replica) unstored(durable record.Seq) int64 {
+	if durable >= r.last.Seq {
+		return 0
+	}
+	return r.keptBytes.Above(durable)
 }
 
 // short reports whether a server is known to have fewer than least spare bytes.
@@ -71,17 +93,20 @@ func takesSpace(rec *record.Record) bool {
 	return rec.Kind == record.KindWrite || rec.Kind == record.KindZero
 }
 
-// spaceFor returns the spare space required for a change of n bytes, which is stored in both journal and
-// image.
-func spaceFor(n int64) int64 { return SpaceReserve + 2*n }
+// spaceFor returns the spare space required for a change of n bytes. That is the reserve, at which a server
+// calls its disk full, unless the change is so large that the journal could refuse it. The image has a reserve of its own.
+func spaceFor(n int64) int64 { return max(SpaceReserve, SpaceReserve/2+n) }
+
+// full reports whether p (nil: this server) lacks the space for a change of n bytes.
+func (r *Replica) full(p *peer, n int64) bool { return r.short(p, spaceFor(n)) }
 
 // lackingSpace returns the first in-sync server that may lack space for a change of n bytes, or zero.
 func (r *Replica) lackingSpace(n int64) record.ServerID {
-	if r.short(nil, spaceFor(n)) {
+	if r.full(nil, n) {
 		return r.cfg.Self
 	}
 	for _, p := range r.peers {
-		if p.joined && inSync(r.state(), p.id) && r.short(p, spaceFor(n)) {
+		if p.joined && inSync(r.state(), p.id) && r.full(p, n) {
 			return p.id
 		}
 	}
@@ -138,7 +163,7 @@ func (r *Replica) onSpace(ev Space) {
 // dropsForSpace reports whether this slave drops rec for lack of space. It then drops all later records too, which
 // would pile up in memory.
 func (r *Replica) dropsForSpace(rec *record.Record) bool {
-	if !r.slave.full && takesSpace(rec) && r.short(nil, int64(len(rec.Raw))) {
+	if !r.slave.full && takesSpace(rec) && r.journalSpare() < int64(len(rec.Raw)) {
 		r.slave.full = true
 		r.slave.window.Clear()
 		r.count("records_refused", 1)
@@ -148,7 +173,7 @@ func (r *Replica) dropsForSpace(rec *record.Record) bool {
 
 // resume requests the dropped records once this slave has space again.
 func (r *Replica) resume(master *peer) {
-	if !r.slave.full || r.short(nil, SpaceReserve) {
+	if !r.slave.full || r.journalSpare() < SpaceReserve {
 		return
 	}
 	r.slave.full, r.slave.stalled = false, false
@@ -164,7 +189,7 @@ func (r *Replica) Stranded() bool {
 	if r.role() != wire.RoleSlave || !r.slave.joined || inSync(&r.hard.State, r.cfg.Self) {
 		return false
 	}
-	return r.slave.full || r.freeBytes < SpaceReserve || r.diskHangs() > 0
+	return r.slave.full || r.freeBytes < SpaceReserve || r.disk.Short() || r.diskHangs() > 0
 }
 
 // paused reports whether the stream to p is paused because p is full and no write waits for it.
@@ -226,16 +251,16 @@ func (r *Replica) shed() {
 // has just handed over has waited already.
 func (r *Replica) excludeFull() {
 	var to *peer // may take over
-	any := false
+	any, waiting := false, r.largestPending()
 	for p := range r.linkedInSync() {
-		any = any || !r.short(p, SpaceReserve)
+		any = any || !r.full(p, waiting)
 		if p != nil && !r.short(p, spaceAgain) && p.state == health.Live && !p.resyncing && (to == nil || p.declinedAt < to.declinedAt) {
 			to = p
 		}
 	}
-	full := func(p *peer, since *Time) bool {
+	staysFull := func(p *peer, since *Time) bool {
 		switch {
-		case !r.short(p, SpaceReserve):
+		case !r.full(p, waiting):
 			*since = 0
 		case p != nil && p.yieldedAt != 0 && r.now.Sub(p.yieldedAt) <= r.cfg.PeerTimeout:
 			return any
@@ -245,19 +270,19 @@ func (r *Replica) excludeFull() {
 		return *since != 0 && r.now.Sub(*since) > r.cfg.PeerTimeout && any
 	}
 	for _, p := range r.peers {
-		if p.joined && inSync(r.state(), p.id) && full(p, &p.fullSince) {
+		if p.joined && inSync(r.state(), p.id) && staysFull(p, &p.fullSince) {
 			p.excludedFull = true
-			r.autoExclude(p, health.NoSpace(p.id, p.disk, 0))
+			r.autoExclude(p, health.NoSpace(p.id, p.disk, spaceFor(waiting)-SpaceReserve))
 		}
 	}
-	if full(nil, &r.master.fullSince) && to != nil && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > hungParts*r.cfg.PeerTimeout {
+	if staysFull(nil, &r.master.fullSince) && to != nil && r.master.serving && r.master.handover == nil && r.master.lead.Settled() && r.now.Sub(r.master.offeredAt) > hungParts*r.cfg.PeerTimeout {
 		r.master.offeredAt = r.now
 		m, session := r.master, to.session
 		r.saveHard(func() { // proves that we can still store a promise; if not, excludeHung steps down
 			if r.master != m || to.session != session {
 				return
 			}
-			r.warn(NoteNoSpace, "server", to.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, 0)})
+			r.warn(NoteNoSpace, "server", to.id.String(), "reason", []health.Reason{health.NoSpace(r.cfg.Self, r.disk, spaceFor(waiting)-SpaceReserve)})
 			r.send(to, &wire.TakeOver{Epoch: r.epoch()})
 		})
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -42,12 +43,9 @@ func TestChangeWaitingForSpaceIsDroppedWithItsGeneration(t *testing.T) {
 // A client resends over a new connection. The first copy, still waiting for space on the master, must not be
 // ordered after the client's later writes.
 func TestSmallChangeDoesNotOvertakeAnOverlappingLargeOne(t *testing.T) {
-	large := make([]byte, 64<<10)
-	for i := range large {
-		large[i] = byte(i*i>>7 ^ i*31)
-	}
+	large := noise(SpaceReserve * 3 / 4)
 	for _, at := range []string{"a", "b"} { // the master, a slave
-		c := newCluster(t, 2, roster.Suspend)
+		c := newLargeCluster(t, 2, roster.Suspend)
 		c.start("a", "b")
 		c.pass(time.Second)
 		a, n := c.node("a"), c.node(at)
@@ -77,12 +75,9 @@ func TestSmallChangeDoesNotOvertakeAnOverlappingLargeOne(t *testing.T) {
 // The free space suffices for small changes but not for a large one. Bug: that change waited for seconds while
 // the status was healthy.
 func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
-	large := make([]byte, 64<<10)
-	for i := range large {
-		large[i] = byte(i*i>>7 ^ i*31)
-	}
+	large := noise(SpaceReserve * 3 / 4)
 	for _, at := range []string{"a", "b"} { // the master, a slave
-		c := newCluster(t, 2, roster.Suspend)
+		c := newLargeCluster(t, 2, roster.Suspend)
 		c.start("a", "b")
 		c.pass(time.Second)
 		a, b, n := c.node("a"), c.node("b"), c.node(at)
@@ -94,8 +89,79 @@ func TestStatusNamesTheSpaceThatALargeChangeNeeds(t *testing.T) {
 		n.step(Submit{[]*Op{op}})
 		c.pass(100 * time.Millisecond)
 		n.mustWait(op)
-		if v := a.r.Status(c.now); v.State != health.Suspended || facts(v.Reasons) != "no-space b, 116 of 116 MiB in /srv/b" {
-			t.Errorf("a write of 64 KiB on %s waits for space on b; the master is %s: %s", at, v.State, facts(v.Reasons))
+		if v := a.r.Status(c.now); v.State != health.Suspended || facts(v.Reasons) != "no-space b, 116 of 120 MiB in /srv/b" {
+			t.Errorf("a write of 12 MiB on %s waits for space on b; the master is %s: %s", at, v.State, facts(v.Reasons))
 		}
 	}
+}
+
+// newLargeCluster is newCluster with a volume that can take the largest write.
+func newLargeCluster(t *testing.T, n int, policy roster.OnDegraded) *cluster {
+	c := newCluster(t, n, policy)
+	for _, n := range c.nodes {
+		n.cfg.Create.Size = 2 * record.MaxPayload
+	}
+	return c
+}
+
+// noise returns bytes that do not compress.
+func noise(n int) []byte {
+	p := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(p) // it never fails
+	return p
+}
+
+// Bug: a write waited at one threshold, and the server was excluded only at a lower one, which it never reached.
+func TestMajorityContinuesWhateverSpaceOneServerHasLeft(t *testing.T) {
+	small, large := noise(1<<20), noise(SpaceReserve*3/4)
+	for _, x := range []struct {
+		name  string
+		space Space
+		data  []byte
+		stays bool // in sync
+	}{
+		{"at the reserve", Space{Free: SpaceReserve}, small, true},
+		{"below the reserve", Space{Free: SpaceReserve - 1}, small, false},
+		{"too little for a large write", Space{Free: SpaceReserve + 1<<20}, large, false},
+		{"a quota", Space{Free: 1 << 40, Disk: wire.Disk{Need: SpaceReserve}}, small, false},
+	} {
+		for _, at := range []string{"a", "c"} { // the master, a slave
+			t.Run(x.name+" on "+at, func(t *testing.T) {
+				c := newLargeCluster(t, 3, roster.Majority)
+				c.start("a", "b", "c")
+				c.pass(time.Second)
+				b, tight := c.node("b"), c.node(at)
+				conn := b.open("db", 1)
+				tight.step(x.space)
+				c.pass(time.Second / 2)
+				op := &Op{Conn: conn, Rec: record.NewWrite(0, x.data)}
+				b.step(Submit{[]*Op{op}})
+				c.pass(10 * time.Second)
+				b.mustComplete(op)
+				if got := inSync(b.r.state(), tight.id); got != x.stays {
+					t.Errorf("in sync: %v, want %v", got, x.stays)
+				}
+				tight.step(Space{Free: 1 << 40, Disk: wire.Disk{Free: 1 << 40, Need: SpaceReserve}})
+				c.pass(10 * time.Second)
+				b.want(health.Healthy)
+			})
+		}
+	}
+}
+
+// A slave may fill up while a record is on its way. It drops the record, and asks for it when it has space again.
+func TestFullSlaveAsksAgainForWhatItHasDropped(t *testing.T) {
+	c := three(t, roster.Suspend)
+	a, b := c.node("a"), c.node("b")
+	conn := a.open("db", 1)
+	a.mustComplete(a.write(conn, 0, "w1"))
+	b.step(Space{Free: 1})
+	op := a.write(conn, 0, "w2")
+	c.pass(time.Second)
+	if a.mustWait(op); b.r.last.Seq != a.r.last.Seq-1 {
+		t.Fatalf("the full slave has stored %d, and the master %d", b.r.last.Seq, a.r.last.Seq)
+	}
+	b.step(Space{Free: 1 << 40})
+	c.pass(time.Second)
+	a.mustComplete(op)
 }

@@ -59,6 +59,9 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"number what has no space", model(0), edits{
 		{"func (r *Replica) hasSpace(rec *record.Record) bool {", "func (r *Replica) hasSpace(rec *record.Record) bool {\nreturn true"},
 	}},
+	{"hold a write for a server that does not count as full", test("TestMajorityContinuesWhateverSpaceOneServerHasLeft"), edits{
+		{"any, waiting := false, r.largestPending()", "any, waiting := false, int64(0)"},
+	}},
 
 	// Reads.
 	{"read on a slave without asking", model(0), edits{

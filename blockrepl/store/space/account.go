@@ -57,6 +57,7 @@ type Account struct {
 	dir      string // the image's directory
 	reported bool   // the volume has received last
 	last     replica.Space
+	missedAt int              // the check before which a write to the image last ran out of space
 	still    *image.SpaceNeed // how much the image can still grow, as of the last refresh
 }
 
@@ -130,10 +131,24 @@ func (r *Account) Missing(p Part, err error) {
 	}
 	r.w.mu.Lock()
 	now := r.last
-	r.reported = false // the next check must report again
+	r.reported, r.missedAt = false, r.w.checks // the next check must report again
 	r.w.mu.Unlock()
 	now.Free = 1
 	r.volume.Space(now)
+}
+
+// refusing returns the directory of a part that keeps running out of space, or "". A write to the image that is no longer
+// retried has been given up.
+func (r *Account) refusing() string {
+	r.w.mu.Lock()
+	defer r.w.mu.Unlock()
+	switch {
+	case r.Full(InJournal):
+		return r.w.Data
+	case r.Full(InImage) && r.w.checks-r.missedAt <= retryChecks:
+		return r.dir
+	}
+	return ""
 }
 
 // Found records that a write succeeded.

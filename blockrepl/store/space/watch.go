@@ -33,6 +33,8 @@ const (
 	stepDivisor = 16
 	// idleChecks is the number of checks between two refreshes of an idle image.
 	idleChecks = 8
+	// retryChecks is the number of checks within which a write that found no space is retried, even on a busy host.
+	retryChecks = 8
 	// boundless is the space reported for an image that needs none, in bytes.
 	boundless = math.MaxInt64 / 4
 )
@@ -47,7 +49,7 @@ type Watch struct {
 
 	mu       sync.Mutex // guards accounts and their mutable fields
 	accounts []*Account
-	checks   int // checks so far; owned by Run
+	checks   int // checks so far; only Run changes it, under mu
 	// imageNeed is the reserve for the images that share the journal's file system, as of the last check.
 	imageNeed atomic.Int64
 	total     atomic.Int64 // the size of that file system
@@ -71,13 +73,13 @@ func (w *Watch) Run(ctx context.Context) {
 func (w *Watch) check() {
 	w.mu.Lock()
 	accounts := slices.Clone(w.accounts)
+	w.checks++
 	w.mu.Unlock()
 	// Read all applied numbers before measuring, so that the measurement covers at least those records.
 	at := make([]record.Seq, len(accounts))
 	for i, r := range accounts {
 		at[i] = r.volume.Applied()
 	}
-	w.checks++
 	for i, r := range accounts {
 		if r.asked != at[i] || (w.checks+i)%idleChecks == 0 {
 			r.refresh()
@@ -88,6 +90,9 @@ func (w *Watch) check() {
 	for i, r := range accounts {
 		now, takers := w.freeOf(r, seen)
 		now.Image.At = at[i]
+		if dir := r.refusing(); dir != "" && !now.Disk.Short() { // a quota, or metadata that has run out
+			now.Disk.Free, now.Disk.Path = 0, dir
+		}
 		if r.shouldReport(&now, takers) {
 			r.volume.Space(now)
 		}

@@ -122,6 +122,32 @@ func TestWriteWithoutSpaceIsReportedAtOnceAndRetried(t *testing.T) {
 	}
 }
 
+// Bug: a disk that refused writes but showed free space, as under a quota, never counted as full.
+func TestDiskThatRefusesWritesIsFull(t *testing.T) {
+	free := int64(900 * mib)
+	d := &disk{still: image.SpaceNeed{Left: 1 << 40}}
+	w, accounts := watched(&free, d)
+	full := func() bool {
+		w.check()
+		return d.reported[len(d.reported)-1].Disk.Short()
+	}
+	for range 2 * retryChecks {
+		if accounts[0].Missing(InImage, image.ErrNoSpace); !full() || !full() {
+			t.Fatalf("the disk is not full between two retries: %+v", d.reported[len(d.reported)-1])
+		}
+	}
+	if accounts[0].Found(InImage); full() {
+		t.Error("the disk is still full after a write has succeeded")
+	}
+	accounts[0].Missing(InImage, image.ErrNoSpace)
+	for range retryChecks {
+		w.check()
+	}
+	if full() {
+		t.Error("the disk is still full although the write was given up")
+	}
+}
+
 // An image under a symbolic link was taken to lie on the link's file system: the one that
 // fills up was not looked at.
 func TestFreeSpaceFollowsAnImageSymlink(t *testing.T) {
