@@ -245,6 +245,9 @@ func (c *Client) Reconnect(ctx context.Context, q ReconnectRequest) (ReconnectRe
 type InitRequest struct {
 	Content string `json:"content"` // InitKeep, InitZero or InitCopy
 	From    string `json:"from"`    // with InitCopy: a path on the server's host
+	// Raw accepts content that looks like a compressed file or a format such as qcow2. A server of 0.3.0 always
+	// does, and refuses the field.
+	Raw bool `json:"raw,omitempty"`
 }
 
 // The initial content of a volume.

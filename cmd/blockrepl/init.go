@@ -16,7 +16,7 @@ func initCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "init",
 		Usage:     "create a volume from one server's image",
-		UsageText: "blockrepl init VOLUME --keep | --zero | --from FILE [--admin ADDR]",
+		UsageText: "blockrepl init VOLUME --keep | --zero | --from FILE [--raw] [--admin ADDR]",
 		Description: `A volume is created by itself once all its servers are up, none has seen it, and their
 images are empty. This command creates it from the image of the server that you ask: with
 what the image holds (--keep), empty (--zero, which destroys what it holds), or with the
@@ -26,17 +26,21 @@ held.
 It is refused if the volume exists on that server or on one that answers. Only --from also
 fills a volume that exists, as long as no client has written to it.
 
+The content must be a raw disk. A compressed file, or a format such as qcow2 or vmdk, is
+refused with the command that converts it.
+
 EXAMPLES:
    blockrepl init vol0 --keep
    blockrepl init vol0 --from /srv/old-disk.img --admin unix:/run/blockrepl/admin.sock
 
 EXIT STATUS:
-   0 done   1 an error   2 none or several of the three were given   3 refused: the volume exists
-   6 the server does not answer`,
+   0 done   1 an error   2 none or several of the three were given   6 the server does not answer
+   3 refused: the volume exists, or the content is no raw disk`,
 		Flags: withTimeout(adminFlags(
 			&cli.BoolFlag{Name: "keep", Usage: "the volume holds what the server's image holds now"},
 			&cli.BoolFlag{Name: "zero", Usage: "the volume is empty; what the image holds is destroyed"},
 			&cli.StringFlag{Name: "from", Usage: "the volume holds what `FILE`, or a device, holds; the rest is empty"},
+			&cli.BoolFlag{Name: "raw", Usage: "take the bytes as they are, even if they look compressed or like qcow2"},
 		), 24*time.Hour),
 		Action: initVolume,
 	}
@@ -68,7 +72,7 @@ func initVolume(c *cli.Context) error {
 }
 
 func initRequest(c *cli.Context) (client.InitRequest, error) {
-	var q client.InitRequest
+	q := client.InitRequest{Raw: c.Bool("raw")}
 	given := 0
 	for content, yes := range map[string]bool{client.InitKeep: c.Bool("keep"), client.InitZero: c.Bool("zero"), client.InitCopy: c.IsSet("from")} {
 		if yes {

@@ -27,8 +27,13 @@ const initStep = 4 << 20
 
 // Init sets the initial content of a volume.
 func Init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {
+	if q.Content == client.InitKeep && !q.Raw {
+		if err := checkRawImage(ctx, v); err != nil {
+			return client.InitReport{}, err
+		}
+	}
 	return v.Init(ctx, q.Content, loader{v: v, open: func() (*content, error) {
-		src, size, err := openSource(v, q.From)
+		src, size, err := openSource(v, q.From, q.Raw)
 		if err != nil {
 			return nil, err
 		}
@@ -167,8 +172,8 @@ func refuseOverwrite(why string) error {
 	return fmt.Errorf("%w: the volume exists, and %s; give the file a volume of its own", replica.ErrRefused, why)
 }
 
-// openSource opens the file or device to copy, and returns its size in bytes.
-func openSource(v *server.Volume, path string) (src *os.File, size int64, err error) {
+// openSource opens the file or device to copy, and returns its size in bytes. raw accepts a container.
+func openSource(v *server.Volume, path string, raw bool) (src *os.File, size int64, err error) {
 	limit, err := v.ImageSize()
 	if err != nil {
 		return nil, 0, err
@@ -185,11 +190,17 @@ func openSource(v *server.Volume, path string) (src *os.File, size int64, err er
 	if err == nil && !same {
 		size, err = src.Seek(0, io.SeekEnd) // also works for devices
 	}
+	var container error
+	if !raw {
+		container = checkRaw(src)
+	}
 	switch {
 	case err != nil:
 		err = fmt.Errorf("init from %s: %w", path, err)
 	case same:
 		err = fmt.Errorf("%w: %s is the image itself, which would be zeroed first; content %q takes it as it is", replica.ErrRefused, path, client.InitKeep)
+	case container != nil:
+		err = container
 	case size > limit:
 		err = fmt.Errorf("%w: %s has %d bytes, the volume %d", server.ErrBadRequest, path, size, limit)
 	default:
