@@ -71,6 +71,12 @@ func TestConfigurationMistakesAreNamed(t *testing.T) {
 		{"unknown key", `admin   =`, `amdin   =`, `:7: unknown key "amdin" (did you mean "admin"?)`},
 		{"unknown key in a volume", `keep =`, `kep =`, `:19: unknown key "volume.kep" (did you mean "keep"?)`},
 		{"unknown table", "", "[nbdtls]\nmode = \"off\"\n", `:21: unknown key "nbdtls" (did you mean "nbd_tls"?)`},
+		{"array of tables in two cases", "", "[[Volume]]\nname = \"vol1\"\n", `:21: "Volume" and "volume" are the same key`},
+		{"key in two cases", "cluster", "ID = \"b\"\ncluster", `:2: "ID" and "id" are the same key`},
+		{"key of a volume in two cases", "", "Size = \"2GiB\"\n", `:21: "volume.Size" and "volume.size"`},
+		{"key of an inline table in two cases", "cluster", "disk = [{ name = \"a\", Name = \"b\" }]\ncluster", `"disk.Name" and "disk.name"`},
+		{"key in two tables that are merged", "", "[[nbd_tls.client]]\nname = \"a\"\n[[NBD_TLS.client]]\nname = \"b\"\n", `:23: "NBD_TLS.client" and "nbd_tls.client"`},
+		{"place as a text in another case", "cluster", "Place = \"north\"\ncluster", "want labels"},
 		{"wrong type", `shared = false`, `shared = "no"`, `:20: key "volume.shared": want a boolean`},
 		{"not TOML", `cluster = "lab"`, `cluster = lab`, `:2: `},
 		{"no cluster", `cluster = "lab"`, ``, "cluster is missing"},
@@ -139,6 +145,24 @@ func TestConfigurationMistakesAreNamed(t *testing.T) {
 				t.Errorf("got %q, want one line with %q", got, tt.want)
 			}
 		})
+	}
+}
+
+func TestKeysInAnotherCaseCountIfTheyAreUnambiguous(t *testing.T) {
+	cfg, err := parsed(t, `id = "a"
+ID = "a"
+place = { zone = "x", Zone = "y" }
+[Hook]
+Command = "/bin/true"
+[hook]
+timeout = "1s"
+[[Disk]]
+Name = "one"
+[[Disk]]
+name = "two"
+`)
+	if err != nil || len(cfg.Place) != 2 || len(cfg.Disks) != 2 || len(cfg.Hook.Command) != 1 || time.Duration(cfg.Hook.Timeout) != time.Second {
+		t.Errorf("got %+v, %v", cfg, err)
 	}
 }
 

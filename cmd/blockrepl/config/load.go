@@ -119,7 +119,8 @@ func ReadText(path string) (string, error) {
 	return string(text), err
 }
 
-// Parse decodes TOML into c. It rejects unknown keys, reporting the line and the closest valid key.
+// Parse decodes TOML into c. It rejects unknown keys, reporting the line and the closest valid key, and keys that
+// differ only in case.
 func (c *Config) Parse(text string) error {
 	where := c.Source()
 	meta, err := toml.Decode(text, c)
@@ -145,8 +146,12 @@ func (c *Config) Parse(text string) error {
 		}
 		return term.Usagef("%s: %w", where, err)
 	}
-	if kind := meta.Type("place"); kind != "" && kind != "Hash" { // the library ignores such a value
-		return term.Usagef(`%s: key "place": want labels, as { zone = "north", rack = "r7" }`, where)
+	var tables map[string]any
+	_, _ = toml.Decode(text, &tables) // it was decoded above
+	for key := range tables {
+		if _, labels := tables[key].(map[string]any); !labels && strings.EqualFold(key, "place") { // the library ignores such a value
+			return term.Usagef(`%s: key "place": want labels, as { zone = "north", rack = "r7" }`, where)
+		}
 	}
 	for key, n := range map[string]int{"connections": c.Limits.Connections, "handshakes": c.Limits.Handshakes} {
 		if n < 1 && meta.IsDefined("limits", key) {
@@ -154,6 +159,10 @@ func (c *Config) Parse(text string) error {
 		}
 	}
 	var problems []error
+	for _, pair := range clashes(spelled{value: tables}) {
+		problems = append(problems, fmt.Errorf("%s:%d: %q and %q are the same key, and only one of them would count: spell it in lower case everywhere",
+			where, lineOf(text, pair[0]), pair[0].String(), pair[1].String()))
+	}
 	seen := map[string]bool{}
 	for _, key := range meta.Undecoded() {
 		if seen[key.String()] || len(key) > 1 && seen[toml.Key(key[:len(key)-1]).String()] {

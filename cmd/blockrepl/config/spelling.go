@@ -1,0 +1,56 @@
+package config
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/BurntSushi/toml"
+)
+
+// Comes from: Parse. Does: finds settings that a file has twice, in different case. Goes to: the refusal of the file.
+//
+// The decoder ignores case, and visits the keys in random order. It merges [hook] with [Hook], but of [[disk]] and
+// [[Disk]], or id and ID, it keeps either one.
+
+// spelled is a value, and its key as the file spells it.
+type spelled struct {
+	key   toml.Key
+	value any
+}
+
+// clashes returns the pairs of keys of which the decoder would drop one. same holds the values of one setting.
+func clashes(same ...spelled) (pairs [][2]toml.Key) {
+	inner := map[string][]spelled{}
+	for _, s := range same {
+		table, isTable := s.value.(map[string]any)
+		if !isTable && !reflect.DeepEqual(s.value, same[0].value) {
+			return [][2]toml.Key{{same[0].key, s.key}}
+		}
+		for _, name := range slices.Sorted(maps.Keys(table)) {
+			setting := strings.ToLower(name)
+			if len(s.key) == 1 && strings.EqualFold(s.key[0], "place") {
+				setting = name // labels keep their case
+			}
+			inner[setting] = append(inner[setting], spelled{append(slices.Clip(s.key), name), table[name]})
+		}
+	}
+	for _, setting := range slices.Sorted(maps.Keys(inner)) {
+		pairs = append(pairs, clashes(inner[setting]...)...)
+	}
+	for _, item := range items(same[0].value) {
+		pairs = append(pairs, clashes(spelled{same[0].key, item})...)
+	}
+	return pairs
+}
+
+// items returns the elements of an array, or of an array of tables.
+func items(value any) []any {
+	list, _ := value.([]any)
+	tables, _ := value.([]map[string]any)
+	for _, table := range tables {
+		list = append(list, table)
+	}
+	return list
+}
