@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -126,5 +127,43 @@ func TestReportKeepsTheWholeLinesAtTheEndOfALongLog(t *testing.T) {
 	}
 	if got, err := readEnd(path); err != nil || got != "last\n" {
 		t.Errorf("got %d bytes, %v, want the last line", len(got), err)
+	}
+}
+
+// The operator has corrected the file by the time of the report, so only the log has the secret.
+func TestReportOmitsSecretsThatARefusalQuoted(t *testing.T) {
+	dir := t.TempDir()
+	file, log := filepath.Join(dir, "blockrepl.toml"), filepath.Join(dir, "log")
+	good := fmt.Sprintf("cluster = \"lab\"\nid = \"a\"\ndata = \"%s/data\"\nadmin = \"unix:%[1]s/admin\"\n", dir)
+	write := func(path, text string) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	refusals := `hook: stat /bin/true -u ops:planted: no such file or directory
+hook: command "curl -u planted": want an absolute path
+archive: "id:planted@bucket": want file:///path or s3://bucket/prefix
+archive: endpoint "id:planted@host": want https://host:port
+` // as 0.3.0 worded them
+	for _, table := range []string{
+		"[hook]\ncommand = \"/bin/true -u ops:planted\"", "[hook]\ncommand = \"/bin/true \\n-u planted\"", "[hook]\ncommand = [\"TOKEN planted\"]",
+		"[hook]\ncommand = [\"/bin/true\", planted]", "[Archive]\nkey = planted",
+		"[archive]\nurl = \"id:planted@bucket\"", "[archive]\nurl = \"s3://id:planted/x@bucket\"", "[archive]\nurl = \"s3://bucket?planted\"",
+		"[archive]\nurl = \"s3://bucket?endpoint=id:planted@host\"", "[archive]\nurl = \"s3://bucket?credentials=id:planted\"",
+		"[archive]\nurl = \"file:///mnt\"\nkey = \"planted\"", "[peer_tls]\ncert = \"" + file + "\"\nkey = \"planted\"\nca = \"/ca\"",
+	} {
+		write(file, good+table+"\n")
+		code, _, errs := runHere(t, "check", "--reload", "--config", file)
+		if code != term.ExitUsage {
+			t.Errorf("%s: exit %d, %s", table, code, errs)
+		}
+		refusals += errs + strconv.Quote(errs) + "\n" // the server's log quotes it
+	}
+	write(file, good)
+	write(log, refusals)
+	for line := range strings.Lines(reportOf(t, "--config", file, "--log", log)["log-1.txt"]) {
+		if strings.Contains(line, "planted") {
+			t.Errorf("the report has a secret: %s", line)
+		}
 	}
 }

@@ -2,7 +2,9 @@ package archive
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"strings"
 )
@@ -14,6 +16,9 @@ func ReadKey(path string) (Key, error) {
 		return nil, nil
 	}
 	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(path, "/.") { // path may be the key itself
+		return nil, fmt.Errorf("key of the archive: %w; want the path of a file that holds the key", fs.ErrNotExist)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("key of the archive: %w", err)
 	}

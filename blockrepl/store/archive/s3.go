@@ -65,7 +65,7 @@ func openS3(u *url.URL) (Store, error) {
 	}
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" || at.User != nil || at.RawQuery != "" || at.Fragment != "" {
-		return nil, fmt.Errorf("archive: endpoint %q: want https://host:port", endpoint)
+		return nil, errors.New("archive: endpoint: want https://host:port")
 	}
 	if u.Host == "" {
 		return nil, errors.New("archive: the bucket is missing: want s3://bucket/prefix")

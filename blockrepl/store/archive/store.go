@@ -68,10 +68,10 @@ func Open(address string) (Store, error) {
 	switch u.Scheme {
 	case "file":
 		if u.RawQuery != "" || u.ForceQuery {
-			return nil, fmt.Errorf("archive: %q: a directory has no options; write %%3F for a question mark in its name", address)
+			return nil, errors.New("archive: url: a directory has no options; write %3F for a question mark in its name")
 		}
 		if u.Host != "" || !filepath.IsAbs(u.Path) {
-			return nil, fmt.Errorf("archive: %q: want file:///path", address)
+			return nil, errors.New("archive: url: want file:///path")
 		}
 		return WithRetries(&files{root: filepath.Clean(u.Path)}, callPatience, nil), nil
 	case "s3":
@@ -81,7 +81,7 @@ func Open(address string) (Store, error) {
 		}
 		return WithRetries(s, callPatience, nil), nil
 	}
-	return nil, fmt.Errorf("archive: %q: want file:///path or s3://bucket/prefix", address)
+	return nil, errors.New("archive: url: want file:///path or s3://bucket/prefix")
 }
 
 func parse(address string) (*url.URL, error) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"time"
 
@@ -23,6 +24,11 @@ const maxHookTimeout = 10 * time.Minute
 type Command []string
 
 var errCommand = errors.New(`want the path of a program, or a list such as ["/usr/local/bin/notify", "--urgent"]`)
+
+// A command that was mistaken for a shell's line may hold a token, so messages quote only a plainPath.
+var plainPath = regexp.MustCompile(`^[\w./+-]+$`)
+
+const argumentsAdvice = `arguments go into a list: command = ["/path", "argument"]`
 
 // UnmarshalTOML reads both forms.
 func (c *Command) UnmarshalTOML(v any) error {
@@ -58,7 +64,7 @@ func (h *Hook) Options() hook.Options {
 func (c *Config) checkHook(p *problems) {
 	h := &c.Hook
 	if len(h.Command) > 0 && !filepath.IsAbs(h.Command[0]) {
-		p.addf("hook: command %q: want an absolute path; arguments go into a list: command = [\"/path\", \"argument\"]", h.Command[0])
+		p.addf("hook: command: want an absolute path; %s", argumentsAdvice)
 	}
 	if len(h.Command) == 0 && len(h.Events) > 0 {
 		p.addf("hook: events without a command")
@@ -86,6 +92,8 @@ func findHook(s *checker, p *problems) {
 	path := s.Hook.Command[0]
 	st, err := os.Stat(path)
 	switch {
+	case err != nil && !plainPath.MatchString(path):
+		p.addf("hook: command is not the path of a program: %w; %s", errors.Unwrap(err), argumentsAdvice)
 	case err != nil:
 		p.addf("hook: %w", err)
 	case !st.Mode().IsRegular():

@@ -63,6 +63,13 @@ var forms = []*regexp.Regexp{
 	regexp.MustCompile(`()\b[a-z2-7]{56}\b`), // an invitation
 	regexp.MustCompile(`()\bA[KS]IA[A-Z0-9]{16}\b`),
 	regexp.MustCompile(`(hook failed).*`), // the line quotes the program's output
+	// The log may quote a setting that was refused and has been corrected since, so that it cannot be learned.
+	regexp.MustCompile(`(\bhook: ).*`),
+	regexp.MustCompile(`(\b(?:key|credentials) of the archive: ).*`),
+	regexp.MustCompile(`(\barchive: (?:endpoint |unknown option )?)\\?".*`),
+	regexp.MustCompile(`(\barchive: (?:the url cannot be read|options of the url): ).*`),
+	regexp.MustCompile(`(\b(?:nbd|peer)_tls: open )[^/].*`),
+	regexp.MustCompile(`(?i)(\bkey \\?"(?:hook|archive|\w+_tls)\b[\w.]*\\?": ).*`),
 	regexp.MustCompile(`(?i)(\b(?:bearer|basic) )[\w+/=.~-]{8,}`),
 	// A client's token is a number, and no secret.
 	regexp.MustCompile(`(?i)((?:secret|password|passphrase|token|signature|credential|(?:access|api)[_-]?key)\w*\\?"?(?:=|":| = ) ?\\?"?)\d*[^\s\d"\\&,}][^\s"\\]*`),
