@@ -37,7 +37,8 @@ With --restart it only asks the running server for clients on its host that a re
 cut off, unless they reconnect by themselves. Upgrades of the package use it.
 
 With --online it also tries the archive with the server's credentials and key. Run it as the
-server's user, with the environment that the server has.
+server's user, with the environment that the server has. While the server runs, this
+implies --reload.
 
 EXAMPLES:
    blockrepl check --config /etc/blockrepl/blockrepl.toml
@@ -95,10 +96,12 @@ func check(c *cli.Context) error {
 	if c.Bool("online") && !here {
 		return term.Usagef("check: --online looks from this host: it wants one configuration, and no --offline")
 	}
+	// A running server holds the journal and the disks, so only the rules of a reload can be checked.
+	reload := c.Bool("reload") || c.Bool("online") && config.CheckDataFree(configs[0].Data) != nil
 	var notes, disk []string // only a note asks the operator to act
 	if here {
 		problems := []error(nil)
-		if c.Bool("reload") {
+		if reload {
 			notes = append(daemon.PreviewReload(c.Context, configs[0]), configs[0].DiskNotes()...)
 			problems = configs[0].CheckReload(func(string) bool { return true })
 			if !c.Bool("ignore-ended") {
@@ -118,7 +121,7 @@ func check(c *cli.Context) error {
 			return &term.Failure{Code: term.ExitUsage, Err: configs[0].JoinErrors(problems)}
 		}
 		notes = append(notes, configs[0].SpaceWarnings()...)
-		if !c.Bool("reload") {
+		if !reload {
 			disk = configs[0].WriteOnceNotes()
 		}
 	}
@@ -129,7 +132,7 @@ func check(c *cli.Context) error {
 			fmt.Fprintf(c.App.Writer, "%s: soon: %s\n", cfg.Source(), text)
 		}
 	}
-	if len(configs) == 1 && !c.Bool("reload") {
+	if len(configs) == 1 && !reload {
 		for _, text := range configs[0].AccessNotes() {
 			fmt.Fprintf(c.App.Writer, "%s: access: %s\n", configs[0].Source(), text)
 		}
