@@ -1,13 +1,14 @@
 // Package bucket divides a rate of requests and a rate of bytes among those who want them. It has no clock, no
 // goroutine and no lock: callers pass the time, as a duration since any fixed moment.
 //
-// Tokens flow into a [Bucket], and from there in equal parts into the [Account] of everyone who has been active
-// lately. A request starts once its account can pay for it. So a request may be larger than the burst, a small
-// request never waits for another account's large one, and a lone account gets everything. An account that falls
-// idle returns its tokens.
+// Tokens flow into a [Bucket], and from there in equal parts to every client that has been active lately. Each
+// connection has an [Account], and those of one client divide its part. A request starts once its account can pay
+// for it. So a request may be larger than the burst, a small request never waits for another account's large one,
+// and a lone account gets everything. An account that falls idle returns its tokens.
 package bucket
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -46,12 +47,16 @@ type Bucket struct {
 	Patience time.Duration
 
 	rate, level Amount
-	at          time.Duration // of the last Advance
-	accounts    []*Account    // the active ones
+	at          time.Duration  // of the last Advance
+	accounts    []*Account     // the active ones
+	counts      map[string]int // of accounts by client; reused by weigh
 }
 
 // Account is one client connection, or another server's bucket. The zero value is ready.
 type Account struct {
+	// Client is equal for the connections of one client. An account without one is a client of its own.
+	Client string
+
 	credit Amount
 	queue  []*Request    // oldest first
 	since  time.Duration // when queue[0] became the first
@@ -60,6 +65,9 @@ type Account struct {
 
 	asked   Amount // by the other bucket
 	clients int    // of the other bucket; 0 for a connection
+
+	weight  float64 // in clients, as of the last weigh
+	portion float64 // of the rate if all accounts were busy, as of the last share
 }
 
 // Request is a request that waits.
@@ -168,18 +176,18 @@ func (b *Bucket) Lacks() (short Short) {
 func (b *Bucket) Waiting() bool { return slices.ContainsFunc(b.accounts, (*Account).Waits) }
 
 // Needs returns the tokens that fill the reserve, whether it is low enough to ask for them, and the number of
-// accounts that share them.
+// clients that share them.
 func (b *Bucket) Needs() (want Amount, low bool, clients int) {
 	for k := range kinds {
 		full := b.rate[k] * Reserve.Seconds()
 		want[k] = max(0, full-b.level[k])
 		low = low || want[k] > full/2
 	}
-	return want, low, len(b.accounts)
+	return want, low, int(math.Round(b.weigh(everyAccount)))
 }
 
 // Lend answers the Needs of another bucket, whose account a is, with the tokens that it has earned so far. It
-// continues to earn the rest, like that many connections, and collects it with its next call.
+// continues to earn the rest, like that many clients, and collects it with its next call.
 func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (lent Amount) {
 	b.touch(now, a)
 	a.asked, a.clients = want, max(1, clients)
@@ -225,7 +233,7 @@ func (b *Bucket) retire(now time.Duration) {
 			return false
 		}
 		b.Deposit(a.credit)
-		*a = Account{}
+		*a = Account{Client: a.Client}
 		return true
 	})
 }
@@ -237,30 +245,54 @@ func (b *Bucket) earn(now time.Duration) {
 	b.at = now
 }
 
-// share moves tokens to the accounts in equal parts, and divides what one does not want among the others.
+// share moves tokens to the clients in equal parts, and divides what one does not want among the others.
 // Invariant: afterwards tokens are left only if no account wants more, so anyone may spend them.
 func (b *Bucket) share() {
+	clients := b.weigh(everyAccount)
+	for _, a := range b.accounts {
+		a.portion = a.weight / clients
+	}
 	for k := range kinds {
 		for b.level[k] > dust {
-			parts := 0
-			for _, a := range b.accounts {
-				if b.wants(a, k) > dust {
-					parts += max(1, a.clients)
-				}
-			}
+			parts := b.weigh(func(a *Account) bool { return b.wants(a, k) > dust })
 			if parts == 0 {
 				break
 			}
-			part := b.level[k] / float64(parts)
+			part := b.level[k] / parts
 			for _, a := range b.accounts {
-				if want := b.wants(a, k); want > dust {
-					given := min(want, part*float64(max(1, a.clients)))
+				if a.weight > 0 {
+					given := min(b.wants(a, k), part*a.weight)
 					a.credit[k] += given
 					b.level[k] -= given
 				}
 			}
 		}
 	}
+}
+
+func everyAccount(*Account) bool { return true }
+
+// weigh sets the weights of the selected accounts so that each client has 1 in all, and returns their sum. The other
+// accounts weigh nothing.
+func (b *Bucket) weigh(selected func(*Account) bool) (sum float64) {
+	if b.counts == nil {
+		b.counts = map[string]int{}
+	}
+	clear(b.counts)
+	for _, a := range b.accounts {
+		a.weight = 0
+		if selected(a) {
+			a.weight = float64(max(1, a.clients))
+			b.counts[a.Client]++
+		}
+	}
+	for _, a := range b.accounts {
+		if a.weight > 0 && a.Client != "" {
+			a.weight /= float64(b.counts[a.Client])
+		}
+		sum += a.weight
+	}
+	return sum
 }
 
 // wants returns how many more tokens an account accepts. A connection holds some ahead of its requests: a writer
@@ -273,7 +305,7 @@ func (b *Bucket) wants(a *Account, kind int) float64 {
 	case a.Waits():
 		ahead = max(ahead, a.firstCost()[kind])
 	default:
-		ahead /= float64(len(b.accounts))
+		ahead *= a.portion
 	}
 	return ahead - a.credit[kind]
 }

@@ -21,8 +21,11 @@ type Flow struct {
 	held    bool // a request has reached a limit
 }
 
-// NewFlow returns the flow of a new connection. route is its door's, or 0.
-func (g *Gate) NewFlow(route uint64) *Flow { return &Flow{gate: g, route: route} }
+// NewFlow returns the flow of a new connection. route is its door's, or 0. Flows with the same client get
+// one share of the limits together; "" is equal to no other.
+func (g *Gate) NewFlow(route uint64, client string) *Flow {
+	return &Flow{gate: g, route: route, account: bucket.Account{Client: client}}
+}
 
 func costOf(bytes int) bucket.Amount {
 	return bucket.Amount{bucket.Requests: 1, bucket.Bytes: float64(bytes)}

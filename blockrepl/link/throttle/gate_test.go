@@ -74,15 +74,23 @@ type load struct {
 
 // start begins a load. Each request takes 100 µs beyond the gate.
 func (l *lab) start(server string, depth, bytes int) *load {
+	return l.startAs("", server, 1, depth, bytes)
+}
+
+// startAs is like start, for a client with several connections.
+func (l *lab) startAs(client, server string, connections, depth, bytes int) *load {
 	ctx, stop := context.WithCancel(l.ctx)
-	c, f := &load{stop: stop}, l.gates[server].NewFlow(0)
-	for range depth {
-		l.clients.Go(func() {
-			for ctx.Err() == nil && f.Change(ctx, bytes) == nil {
-				c.done.Add(1)
-				time.Sleep(100 * time.Microsecond)
-			}
-		})
+	c := &load{stop: stop}
+	for range connections {
+		f := l.gates[server].NewFlow(0, client)
+		for range depth {
+			l.clients.Go(func() {
+				for ctx.Err() == nil && f.Change(ctx, bytes) == nil {
+					c.done.Add(1)
+					time.Sleep(100 * time.Microsecond)
+				}
+			})
+		}
 	}
 	return c
 }
@@ -149,6 +157,21 @@ func TestClientsOfAllServersShareOneLimitEqually(t *testing.T) {
 	})
 }
 
+func TestMoreConnectionsGetNoLargerShare(t *testing.T) {
+	for _, at := range []string{"aa", "ab", "ba", "bb", "bc"} {
+		for _, depth := range []int{1, 8} {
+			inLab(t, "bandwidth=8388608", func(l *lab) {
+				vm, backup := l.startAs("vm", at[:1], 1, depth, 16*kib), l.startAs("backup", at[1:], 16, 4, 32*kib)
+				time.Sleep(time.Second)
+				l.wantRates(8, map[*load]float64{vm: 256, backup: 128})
+				vm.stop()
+				time.Sleep(time.Second)
+				l.wantRates(4, map[*load]float64{backup: 256})
+			})
+		}
+	}
+}
+
 func TestSmallRequestsDoNotWaitBehindAnotherClientsLargeOne(t *testing.T) {
 	inLab(t, "bandwidth=1048576", func(l *lab) {
 		l.start("a", 4, 32*mib)
@@ -161,7 +184,7 @@ func TestSmallRequestsDoNotWaitBehindAnotherClientsLargeOne(t *testing.T) {
 func TestBurstIsShortAfterALongPause(t *testing.T) {
 	inLab(t, "iops=1000", func(l *lab) {
 		time.Sleep(time.Hour)
-		f, passed := l.gates["a"].NewFlow(0), 0
+		f, passed := l.gates["a"].NewFlow(0, ""), 0
 		for ; passed < 1000; passed++ {
 			if done, _ := f.ReadNow(kib, func() (bool, error) { return true, nil }); !done {
 				break
@@ -175,7 +198,7 @@ func TestBurstIsShortAfterALongPause(t *testing.T) {
 
 func TestReadThatMustBeRepeatedCountsOnce(t *testing.T) {
 	inLab(t, "iops=10", func(l *lab) {
-		f := l.gates["a"].NewFlow(0)
+		f := l.gates["a"].NewFlow(0, "")
 		if _, err := f.ReadNow(4*kib, func() (bool, error) { return false, nil }); err != nil || !l.begin(f, 4*kib)() {
 			l.t.Errorf("the first attempt used up the only token (%v)", err)
 		}
@@ -185,7 +208,7 @@ func TestReadThatMustBeRepeatedCountsOnce(t *testing.T) {
 func TestChangedLimitActsOnWaitingRequests(t *testing.T) {
 	for _, server := range []string{"a", "b"} {
 		inLab(t, "bandwidth=1048576", func(l *lab) {
-			f := l.gates[server].NewFlow(0)
+			f := l.gates[server].NewFlow(0, "")
 			passed := l.begin(f, 32*mib)
 			l.adopt("a", "bandwidth=1073741824")
 			if !passed() {
@@ -241,7 +264,7 @@ func TestProbeOfAClientDoesNotWait(t *testing.T) {
 			l.start("b", 4, kib)
 		}
 		time.Sleep(time.Second)
-		f, began := l.gates["b"].NewFlow(0), time.Now()
+		f, began := l.gates["b"].NewFlow(0, ""), time.Now()
 		if err := f.Read(l.ctx, 512); err != nil || time.Since(began) > 0 {
 			l.t.Errorf("the probe took %v: %v", time.Since(began), err)
 		}
@@ -265,7 +288,7 @@ func TestNoConnectionWaitsForTheWholeIOTimeout(t *testing.T) {
 
 func TestRequestOfAClosedConnectionLeavesItsPlace(t *testing.T) {
 	inLab(t, "bandwidth=1048576", func(l *lab) {
-		f := l.gates["a"].NewFlow(0)
+		f := l.gates["a"].NewFlow(0, "")
 		ctx, cancel := context.WithTimeout(l.ctx, time.Second)
 		defer cancel()
 		if err := f.Change(ctx, 32*mib); !errors.Is(err, context.DeadlineExceeded) {
@@ -280,8 +303,8 @@ func TestRequestOfAClosedConnectionLeavesItsPlace(t *testing.T) {
 func TestHurryFreesOneRouteForAMoment(t *testing.T) {
 	inLab(t, "bandwidth=1048576", func(l *lab) {
 		g := l.gates["b"]
-		f := g.NewFlow(7)
-		own, other := l.begin(f, 32*mib), l.begin(g.NewFlow(9), 32*mib)
+		f := g.NewFlow(7, "")
+		own, other := l.begin(f, 32*mib), l.begin(g.NewFlow(9, ""), 32*mib)
 		g.Hurry(7)
 		if next := l.begin(f, 32*mib); !own() || !next() || other() {
 			l.t.Errorf("passed: the waiting request %v, the next %v, another route's %v", own(), next(), other())
@@ -324,7 +347,7 @@ func TestStatusNamesTheLimitWhileRequestsWait(t *testing.T) {
 func TestWaitsCountFromZeroWhenALimitReturns(t *testing.T) {
 	inLab(t, "bandwidth=1048576", func(l *lab) {
 		g := l.gates["a"]
-		passed := l.begin(g.NewFlow(0), 32*mib)
+		passed := l.begin(g.NewFlow(0, ""), 32*mib)
 		time.Sleep(time.Second)
 		if l.adopt("a", ""); !passed() {
 			l.t.Error("a request waits without a limit")
@@ -338,7 +361,7 @@ func TestWaitsCountFromZeroWhenALimitReturns(t *testing.T) {
 
 func TestVolumeWithoutLimitsTakesNoLock(t *testing.T) {
 	g := New(Options{})
-	f := g.NewFlow(0)
+	f := g.NewFlow(0, "")
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	allocs := testing.AllocsPerRun(10, func() {

@@ -75,7 +75,7 @@ func (m *backend) openPast(ctx context.Context, r *door.Request) (*pastDisk, doo
 	if err != nil {
 		return nil, door.Opened{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err)) // this error's text is sent to the client
 	}
-	d := &pastDisk{LookBack: back, volume: v, flow: v.Throttle().NewFlow(r.Route), dirty: dirty{volume: v, at: back.Name}}
+	d := &pastDisk{LookBack: back, volume: v, flow: flowOf(v, r), dirty: dirty{volume: v, at: back.Name}}
 	if r.Resume != nil && r.Resume.Seen != d.Position() {
 		back.Close()
 		return nil, door.Opened{}, fmt.Errorf("%w: %s names another state now", nbd.ErrNotPermitted, r.Export.At)

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -117,8 +118,14 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 	if err != nil {
 		return nil, nbd.Info{}, clientError(err)
 	}
-	d := &disk{conn: conn, volume: v, flow: v.Throttle().NewFlow(r.Route), resends: r.Route != 0 && r.Via.IsZero(), dirty: dirty{volume: v}}
+	d := &disk{conn: conn, volume: v, flow: flowOf(v, r), resends: r.Route != 0 && r.Via.IsZero(), dirty: dirty{volume: v}}
 	return d, m.info(v, conn.Size(), conn.ReadOnly(), info.StaleOK), nil
+}
+
+// flowOf returns a new connection's way through the volume's limits. A backup may have the identity of the machine
+// whose disk it reads, so the kind of export also tells clients apart.
+func flowOf(v *server.Volume, r *door.Request) *throttle.Flow {
+	return v.Throttle().NewFlow(r.Route, fmt.Sprintf("%s past=%t stale=%t read-only=%t", r.Identity, r.Export.At != "", r.Export.Stale, r.Export.ReadOnly))
 }
 
 // currentLayout returns where the volume is according to this server.
