@@ -25,6 +25,9 @@ type RevokeReport struct {
 	Revocation Revocation `json:"revocation"`
 	Away       []string   `json:"away,omitempty"`     // servers that learn of it when they return
 	Ignoring   []string   `json:"ignoring,omitempty"` // servers whose version knows no revocations
+	// Unseen is set if the server knows no certificate of that holder. The name may be wrong, but it may also be
+	// that of a client which is not connected to this server.
+	Unseen bool `json:"unseen,omitempty"`
 }
 
 // The causes of a Revocation.

@@ -30,7 +30,8 @@ and what they have opened is closed. A server that is down learns of it when it 
 
 A majority of the servers must store the revocation. It cannot be undone, but a certificate
 that you make afterwards for the same name is valid. The command needs no CA. Where the CA's
-directory is, it refuses a name that has no certificate there, unless you give --role.
+directory is, it refuses a name that has no certificate there, unless you give --role. If
+no certificate of NAME is known, it stores the revocation and warns that NAME may be wrong.
 
 A revoked server is cut off, as if it had failed. To keep it running after its key was copied,
 renew it first and then use --older. Retiring or replacing a server revokes its certificate too.
@@ -70,14 +71,15 @@ func certRevoke(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	dir := c.String("dir")
+	issued := issuedHolders(dir)
 	var unknown error // the reason to doubt the name, unless the server knows it
 	if q.Name != "" && q.Role == "" {
 		st, err := a.ClusterStatus(ctx, "")
 		if err != nil {
 			return err
 		}
-		dir := c.String("dir")
-		holders := knownHolders(dir, st.Servers, known)
+		holders := knownHolders(issued, st.Servers, known)
 		if q.Role, err = roleOfHolder(q.Name, holders[q.Name]); err != nil {
 			return err
 		}
@@ -93,6 +95,9 @@ func certRevoke(c *cli.Context) error {
 	}
 	if err != nil {
 		return err
+	}
+	if slices.Contains(issued[q.Name], r.Revocation.Role) {
+		r.Unseen = false
 	}
 	if c.Bool("json") {
 		err = term.PrintJSON(c.App.Writer, r)
@@ -139,7 +144,7 @@ func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, er
 
 // knownHolders returns the roles of each holder that this host can see. Servers do not know their clients' names, so
 // only the CA's directory can expose a typing error.
-func knownHolders(dir string, servers []client.ServerStatus, revoked []client.Revocation) map[string][]string {
+func knownHolders(issued map[string][]string, servers []client.ServerStatus, revoked []client.Revocation) map[string][]string {
 	holders := map[string][]string{}
 	for i := range servers {
 		holders[servers[i].Server] = []string{client.HolderServer}
@@ -147,11 +152,27 @@ func knownHolders(dir string, servers []client.ServerStatus, revoked []client.Re
 	for _, r := range revoked {
 		holders[r.Name] = append(holders[r.Name], r.Role)
 	}
+	for name, roles := range issued {
+		holders[name] = append(holders[name], roles...)
+	}
+	return holders
+}
+
+// issuedHolders returns the roles of each holder that has a certificate in the CA's directory.
+func issuedHolders(dir string) map[string][]string {
+	holders := map[string][]string{}
 	entries, _ := os.ReadDir(dir) // most hosts lack it
 	for _, e := range entries {
-		if role, holder, ok := strings.Cut(e.Name(), "-"); ok && e.IsDir() && slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, role) {
-			holders[holder] = append(holders[holder], role)
+		role, holder, ok := strings.Cut(e.Name(), "-")
+		if !ok || !e.IsDir() || !slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, role) {
+			continue
 		}
+		for _, file := range []string{"client-cert.pem", "server-cert.pem"} {
+			if certs, err := cert.LoadCertificates(filepath.Join(dir, e.Name(), file)); err == nil {
+				holder = cmp.Or(client.HolderOf(certs[0]).Name, holder) // client-db1.old is still db1's
+			}
+		}
+		holders[holder] = append(holders[holder], role)
 	}
 	return holders
 }
@@ -171,7 +192,11 @@ func roleOfHolder(name string, known []string) (string, error) {
 }
 
 func showRevoked(w io.Writer, r *client.RevokeReport) {
-	fmt.Fprintln(w, "revoked "+r.Revocation.Text())
+	if r.Unseen {
+		fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\nif it is right, the servers now refuse %s\n", r.Revocation.Name, r.Revocation.Text())
+	} else {
+		fmt.Fprintln(w, "revoked "+r.Revocation.Text())
+	}
 	if len(r.Away) > 0 {
 		fmt.Fprintf(w, "these servers do not answer, and learn of it when they return: %s\n", strings.Join(r.Away, ", "))
 		if r.Revocation.Role == client.HolderServer {

@@ -67,6 +67,25 @@ func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
 	c.open("a")
 }
 
+func TestRevocationOfAnUnknownNameWarns(t *testing.T) {
+	c := newCertified(t, "a", setupValid)
+	c.start("a")
+	conn, _ := c.open("a")
+	defer conn.Conn.Close()
+	elsewhere := " --dir " + t.TempDir()
+	for _, line := range []string{"db2" + elsewhere, "db2" + elsewhere, "db3 --role client --dir " + c.pki, "z --role server", "eve --role client --dir " + c.pki} {
+		if out := c.do("a", "cert revoke "+line, term.ExitOK, "check the name"); strings.Contains(out, "revoked") {
+			t.Errorf("%s: %s", line, out)
+		}
+	}
+	c.do("a", "cert revoke db1"+elsewhere, term.ExitOK, "revoked all certificates")
+	if err := os.Rename(filepath.Join(c.pki, "admin-eve"), filepath.Join(c.pki, "admin-eve.old")); err != nil {
+		t.Fatal(err)
+	}
+	c.do("a", "cert revoke eve.old --dir "+c.pki, term.ExitUsage, "has no certificate")
+	c.do("a", "cert revoke eve --role admin --dir "+c.pki, term.ExitOK, "revoked all certificates of admin eve")
+}
+
 func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
 	c := newCertified(t, "ab", setupValid)
 	c.start("ab")

@@ -29,6 +29,7 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	if r.Role == core.ServerRole && r.Name == g.opt.ID.String() {
 		return report, fmt.Errorf("server %s cannot revoke its own certificate: type this on the host of another server, or name one with --host", r.Name)
 	}
+	report.Unseen = r.Serial == "" && !g.hasSeen(r) // before the revocation closes the connections
 	if err := g.commit(ctx, r, q.Force); err != nil {
 		return report, err
 	}
@@ -89,15 +90,28 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 	if q.Now.Sub(r.Until) < skewMax {
 		times = append(times, q.Now)
 	}
-	g.mu.Lock()
-	for conn := range g.open {
-		if conn.Name == r.Name && (conn.Role == r.Role || r.Role == "" && conn.Role != core.ServerRole) {
-			times = append(times, conn.Issued)
-		}
-	}
-	g.mu.Unlock()
+	times = append(times, g.connected(r)...)
 	r.Until = slices.MaxFunc(append(times, r.Until), time.Time.Compare).UTC()
 	return r, nil
+}
+
+// connected returns when the certificates were issued with which the holder of r is connected to this server.
+func (g *Guard) connected(r core.Revocation) (issued []time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for conn := range g.open {
+		if conn.Name == r.Name && (conn.Role == r.Role || r.Role == "" && conn.Role != core.ServerRole) {
+			issued = append(issued, conn.Issued)
+		}
+	}
+	return issued
+}
+
+// hasSeen reports whether this server knows that the holder of r has a certificate.
+func (g *Guard) hasSeen(r core.Revocation) bool {
+	id, _ := record.ParseServerID(r.Name) // zero is no server's
+	_, announced := g.opt.Directory.Table().Credential(id)
+	return announced && r.Role == core.ServerRole || len(g.connected(r)) > 0
 }
 
 // Knows reports whether the cluster has or had a server with that id.
