@@ -45,6 +45,20 @@ func (g *Guard) RenewDoor(ctx context.Context, id record.ServerID, c *x509.Certi
 	return g.opt.Directory.Commit(ctx, true, g.doorCredential(id, c, g.DoorAddr(id)))
 }
 
+// MoveDoor records the address that a limited door has announced. It is kept in the directory, because a door whose
+// certificate has ended can announce nothing.
+func (g *Guard) MoveDoor(id record.ServerID, addr string) (moved bool) {
+	c, _ := g.opt.Directory.Table().Credential(id)
+	if !g.IsDoor(id) || c.Addr == addr {
+		return false
+	}
+	c.Version, c.Addr = c.Version+1, addr // a renewal at the same time outranks it, and the door repeats its address
+	if err := g.opt.Directory.Put(c.Entry()); err != nil {
+		g.opt.Logger.Warn("cannot record a door's address", "door", id.String(), "err", err)
+	}
+	return true
+}
+
 func (g *Guard) doorCredential(id record.ServerID, cert *x509.Certificate, addr string) core.Entry {
 	was, _ := g.opt.Directory.Table().Credential(id)
 	c := g.credential(id, record.Incarnation{}, cert)

@@ -67,6 +67,10 @@ func (h limitedHost) Distrusted() (d limited.Distrusted) {
 	return d
 }
 
+func (h limitedHost) MoveDoor(id record.ServerID, addr client.Addr) bool {
+	return h.d.server.Trust().MoveDoor(id, string(addr))
+}
+
 func (h limitedHost) Servers() limited.Addresses {
 	s := h.d.server
 	all := limited.Addresses{s.ID(): {string(ownAddr(h.d.reloads.cfg.Load()))}}

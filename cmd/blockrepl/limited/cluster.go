@@ -44,6 +44,7 @@ const (
 // Options configures a Cluster.
 type Options struct {
 	Self    record.ServerID
+	Addr    func() client.Addr // by which the servers reach this door
 	Limit   func() cert.Limit
 	TLS     func() *tls.Config            // see cert.Rotating.DoorTLS
 	Seeds   func() Addresses              // the configured servers
@@ -120,7 +121,7 @@ func (c *Cluster) Run(ctx context.Context) {
 func (c *Cluster) greet(ctx context.Context) (Addresses, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialWait)
 	defer cancel()
-	q := &question{Ask: askServers, Version: c.o.Version, UpSeconds: int64(time.Since(c.started).Seconds())}
+	q := &question{Ask: askServers, Addr: c.o.Addr(), Version: c.o.Version, UpSeconds: int64(time.Since(c.started).Seconds())}
 	servers := c.servers()
 	replies := make(chan reply, len(servers))
 	for id := range servers {

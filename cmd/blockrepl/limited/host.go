@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -37,6 +38,8 @@ type Server interface {
 	// Await is like Admits, but a server that has just started first asks its peers.
 	Await(ctx context.Context, c *x509.Certificate) error
 	Distrusted() Distrusted
+	// MoveDoor records where a door accepts a renewal, and reports whether that is new. It does not block.
+	MoveDoor(id record.ServerID, addr client.Addr) bool
 	// Servers returns the cluster's servers, this one included.
 	Servers() Addresses
 	// Names returns what this server's copy and its directory call a volume. It does not block.
@@ -71,6 +74,7 @@ type visitor struct {
 	cert     *x509.Certificate // of the last greeting; nil before the first
 	greeting question
 	greeted  time.Time
+	moved    time.Time // when its address last changed
 }
 
 // Serve serves a connection of cert.DoorProtocol until it or ctx ends, and closes it.
@@ -110,6 +114,7 @@ func (h *Host) Serve(ctx context.Context, t *tls.Conn) {
 	a := h.answer(ctx, g, &q)
 	if q.Ask == askServers && a.Refused == "" {
 		h.greeted(v, leaf, &q)
+		h.follow(id, v, q.Addr)
 	}
 	_ = send(conn, a) // the door asks another server
 }
@@ -190,6 +195,21 @@ func (h *Host) greeted(v *visitor, c *x509.Certificate, q *question) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	v.cert, v.greeting, v.greeted = c, *q, time.Now()
+}
+
+// plainAddr matches an address that is safe to store, and to show on the operator's terminal.
+var plainAddr = regexp.MustCompile(`^[\w.:%\[\]-]{1,260}$`)
+
+// follow records the address in a door's greeting. A new one goes to all servers, so it may change only so often.
+func (h *Host) follow(id record.ServerID, v *visitor, addr client.Addr) {
+	if !plainAddr.MatchString(string(addr)) || addr.Check() != nil || !addr.Reachable() {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Since(v.moved) >= greetEvery && h.Server.MoveDoor(id, addr) {
+		v.moved = time.Now()
+	}
 }
 
 // Doors describes the doors that run, by id.

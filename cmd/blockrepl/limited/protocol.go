@@ -50,8 +50,9 @@ type question struct {
 	ID     record.VolumeID `json:"id,omitzero"`
 
 	// A greeting describes the door.
-	Version   string `json:"version,omitempty"`
-	UpSeconds int64  `json:"up_seconds,omitempty"`
+	Version   string      `json:"version,omitempty"`
+	UpSeconds int64       `json:"up_seconds,omitempty"`
+	Addr      client.Addr `json:"addr,omitempty"` // where it accepts a renewal; a door of 0.3.0 does not say
 }
 
 // Addresses says where servers listen for their peers.
