@@ -39,6 +39,9 @@ type CertificateStatus struct {
 	State  CertificateState `json:"state"`
 	// Spare marks a trusted CA that did not sign the server's certificate. It is never due.
 	Spare bool `json:"spare,omitempty"`
+	// OldClients names the connected NBD clients that still use a former CA, and so may be unable to reconnect. Only
+	// the certificate that the server shows its clients has it.
+	OldClients []string `json:"old_clients,omitempty"`
 }
 
 // StateAt returns the certificate's state at a time.
@@ -71,6 +74,7 @@ type CertificateNote struct {
 	Servers      []string
 	State        CertificateState
 	Reason, Next string
+	OldClients   bool // it is about clients with a former CA instead; its state is CertificateEnding
 }
 
 // CertificateNotes returns the notes on the servers' certificates, the worst first.
@@ -104,12 +108,36 @@ func CertificateNotes(servers []ServerStatus) (notes []CertificateNote) {
 	}
 	for k, g := range groups {
 		names := slices.Compact(g.servers)
-		notes = append(notes, CertificateNote{names, k.state, endText(k.state, k.ca, names, g.first), k.next})
+		notes = append(notes, CertificateNote{Servers: names, State: k.state, Reason: endText(k.state, k.ca, names, g.first), Next: k.next})
 	}
 	slices.SortFunc(notes, func(a, b CertificateNote) int {
 		return cmp.Or(slices.Index(certificateStates, b.State)-slices.Index(certificateStates, a.State), cmp.Compare(a.Reason, b.Reason))
 	})
-	return notes
+	return append(notes, oldClientsNote(servers)...)
+}
+
+// oldClientsNote returns the note on the clients that still use a former CA, if there are any.
+func oldClientsNote(servers []ServerStatus) []CertificateNote {
+	const shown = 20
+	n := CertificateNote{State: CertificateEnding, OldClients: true, Next: "give each client its new files, then restart or migrate it: QEMU reads them only when it starts"}
+	var names []string
+	for i := range servers {
+		for _, c := range servers[i].Certificates {
+			if len(c.OldClients) > 0 {
+				n.Servers, names = append(n.Servers, servers[i].Server), append(names, c.OldClients...)
+			}
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	slices.SortFunc(names, ByNumber)
+	names = slices.Compact(names)
+	n.Reason = "these clients still use the old CA, and may be locked out when they reconnect: " + strings.Join(names[:min(shown, len(names))], ", ")
+	if more := len(names) - shown; more > 0 {
+		n.Reason += fmt.Sprintf(" and %d more", more)
+	}
+	return []CertificateNote{n}
 }
 
 // advice says how to replace the certificate. `cert renew` replaces only what servers show each other.

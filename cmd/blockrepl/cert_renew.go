@@ -46,8 +46,8 @@ end before the new certificates, the command extends it first.
 The command names each server that it could not renew, and what to type for that one. It is
 safe to repeat.
 
-To change to a new CA, append its certificate to ca-cert.pem on every server and reload.
-Then name the new CA with --dir, and the certificate of the old one with --old-ca.
+To change to a new CA, follow docs/tls.md: name the new CA with --dir, and the certificate
+of the old one with --old-ca. The command names the connected clients that need a restart.
 
 EXAMPLES:
    blockrepl cert renew
@@ -72,6 +72,8 @@ type renewReport struct {
 	CAEnds     time.Time      `json:"ca_ends"`
 	CAExtended bool           `json:"ca_extended"`
 	Servers    []renewOutcome `json:"servers"`
+	// Warning names the connected clients that still use a former CA.
+	Warning string `json:"warning,omitempty"`
 }
 
 // renewOutcome is the result for one server.
@@ -129,6 +131,9 @@ func certRenew(c *cli.Context) error {
 		return err
 	}
 	n.each(c.Context, n.install)
+	if c.IsSet("old-ca") {
+		n.report.Warning = n.oldClients(c.Context)
+	}
 	if c.Bool("json") {
 		err = term.PrintJSON(c.App.Writer, n.report)
 	} else {
@@ -286,9 +291,25 @@ func (n *renewal) install(ctx context.Context, o *renewOutcome) error {
 	return nil
 }
 
+// oldClients returns the warning about clients that a change of the CA has left behind, or "".
+func (n *renewal) oldClients(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, n.timeout)
+	defer cancel()
+	st, err := n.admin.ClusterStatus(ctx, "")
+	if err != nil {
+		return "restart the clients that still use the old CA; `blockrepl status` names them"
+	}
+	for _, note := range client.CertificateNotes(st.Servers) {
+		if note.OldClients {
+			return note.Reason + "; " + note.Next
+		}
+	}
+	return ""
+}
+
 func (n *renewal) show(w io.Writer) {
 	if n.report.CAExtended {
-		fmt.Fprintf(w, "extended the CA until %s; copy %s to the clients and workstations, in place of their ca-cert.pem\n", n.report.CAEnds.Format(time.DateOnly), n.caPath())
+		fmt.Fprintf(w, "extended the CA until %s; copy %s to the clients and workstations, in place of their ca-cert.pem, and restart the clients before their old copy ends\n", n.report.CAEnds.Format(time.DateOnly), n.caPath())
 	}
 	var done []string
 	var ends time.Time
@@ -304,5 +325,8 @@ func (n *renewal) show(w io.Writer) {
 		if !o.Renewed {
 			fmt.Fprintf(w, "server %s is not renewed: %s\n   next: %s\n", o.Server, o.Reason, o.Next)
 		}
+	}
+	if n.report.Warning != "" {
+		fmt.Fprintf(w, "warning: %s\n", n.report.Warning)
 	}
 }

@@ -251,6 +251,11 @@ func TestLimitedDoorThatWasOffUntilItsCertificateEndedIsRenewed(t *testing.T) {
 	if page := c.get("a", "/"); !strings.Contains(page, "the certificate of server w ends on") {
 		t.Errorf("the page lacks the door's certificate: %s", page)
 	}
+	w.end()
+	moved := strings.Replace(addr, "127.0.0.1", "127.0.0.2", 1)
+	c.write(w.conf, []byte(strings.Replace(string(cmdtest.ReadFile(t, w.conf)), addr, moved, 1)))
+	w.start()
+	runUntil(t, "renewed until", "cert", "renew", "w", "--dir", c.pki, "--admin", c.servers["a"].admin) // once it has greeted
 	c.do("a", "cert revoke w --older --dir "+c.pki, term.ExitOK)
 	c.do("a", "cert renew w --dir "+c.pki, term.ExitOK)
 	c.do("a", "cert revoke w --dir "+c.pki, term.ExitOK, "server w")
@@ -274,7 +279,9 @@ func TestLostCAIsReplacedWhileServersRun(t *testing.T) {
 	c.start("ab")
 	c.await("a", "b")
 	oldCA := cmdtest.ReadFile(t, filepath.Join(c.pki, "ca", "ca-cert.pem"))
+	vm, _ := c.open("b") // it never reads its files again
 	c.pki = makePKI(t, "lab", "--admin", "eve", "--client", "db1")
+	const old = "still use the old CA, and may be locked out when they reconnect: db1"
 	newCA := cmdtest.ReadFile(t, filepath.Join(c.pki, "ca", "ca-cert.pem"))
 	trust := func(id string, cas ...[]byte) {
 		c.write(filepath.Join(c.servers[id].dir, "pki", "ca-cert.pem"), slices.Concat(cas...))
@@ -284,14 +291,22 @@ func TestLostCAIsReplacedWhileServersRun(t *testing.T) {
 	trust("a", oldCA, newCA)
 	c.do("a", renew, term.ExitError, "nothing is renewed", "/ca: b")
 	trust("b", oldCA, newCA)
-	c.do("a", renew, term.ExitOK, ": a, b\n")
+	if out := c.do("a", "status --ignore-archive", term.ExitOK); strings.Contains(out, old) {
+		t.Errorf("a client that can reconnect is named: %s", out)
+	}
+	c.do("a", renew, term.ExitOK, ": a, b\n", old)
 	trust("a", newCA)
 	trust("b", newCA)
+	c.do("a", "status --ignore-archive", term.ExitOK, old, "restart")
+	vm.Conn.Close()
 	c.servers["b"].end()
 	c.do("b", "check --config "+c.servers["b"].conf, term.ExitOK)
 	c.start("b")
 	c.await("b", "a")
 	c.open("b")
+	if out := c.do("a", "status --ignore-archive", term.ExitOK); strings.Contains(out, old) {
+		t.Errorf("a client with the new files is named: %s", out)
+	}
 }
 
 func TestRenewalExtendsAnEndedCA(t *testing.T) {

@@ -23,6 +23,7 @@ type Keys struct {
 	pair       tls.Certificate
 	cas        []*x509.Certificate
 	configured [sha256.Size]byte // hash of the certificate that the configuration names
+	firstCA    signer            // of that certificate
 }
 
 // LoadKeys reads a certificate, its key and, unless caFile is "", the trusted CAs.
@@ -35,6 +36,7 @@ func LoadKeys(certFile, keyFile, caFile string) (*Keys, error) {
 	if k.Chain, err = ParseChain(pair.Certificate); err != nil {
 		return nil, fmt.Errorf("cert %s: %w", certFile, err)
 	}
+	k.firstCA = signerOf(k.Chain[0])
 	if caFile != "" {
 		k.cas, err = LoadCertificates(caFile)
 	}

@@ -40,6 +40,7 @@ type exports struct {
 	door    *door.Door
 	queues  queueSets
 	started time.Time
+	opened  func(context.Context, *nbd.Client) // may be nil
 }
 
 // reach leads to the volumes of other servers.
@@ -130,6 +131,9 @@ func (e *exports) Open(ctx context.Context, c *nbd.Client, name string) (_ nbd.D
 		return nil, info, errors.Join(err, d.Close())
 	}
 	context.AfterFunc(ctx, e.server.Trust().Track(c.TLSCert, c.Abort))
+	if e.opened != nil {
+		e.opened(ctx, c)
+	}
 	if want := &t.Export; want.Queues > 1 {
 		d = e.queues.join(queueKey{want.Volume, t.Identity, want.Token}, want.Queues, d)
 	}

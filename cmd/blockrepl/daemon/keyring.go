@@ -53,6 +53,7 @@ type keyring struct {
 	links             *cert.Rotating // nil: peers speak plain TCP
 	active            atomic.Pointer[keys]
 	changed           chan struct{} // wakes watch; capacity 1
+	connected         tlsClients
 
 	mu         sync.Mutex // one change at a time, until it is on disk and in use; no reader takes it
 	configured keys
@@ -169,7 +170,16 @@ func (r *keyring) install(signed *client.SignedCertificate) (*x509.Certificate, 
 // certificates lists those in use.
 func (r *keyring) certificates() []client.CertificateStatus {
 	k := r.now()
-	return cert.Ends(k.peers, k.clients, time.Now())
+	list := cert.Ends(k.peers, k.clients, time.Now())
+	if i := slices.IndexFunc(list, func(c client.CertificateStatus) bool { return !c.CA && slices.Contains(c.Uses, "nbd") }); i >= 0 {
+		list[i].OldClients = r.connected.leftBehind(k.clients)
+	}
+	return list
+}
+
+// opened notes a client that has opened an export, until ctx ends.
+func (r *keyring) opened(ctx context.Context, c *nbd.Client) {
+	r.connected.track(ctx, c, r.now().clients)
 }
 
 // watch emits an event when a certificate nears its end or passes it, and daily from then on. It returns when ctx ends.
