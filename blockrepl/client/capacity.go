@@ -63,6 +63,15 @@ type Capacity struct {
 	Loss *ServerLoss `json:"loss,omitempty"`
 	// Warnings affect neither the state of a volume nor the exit status of `blockrepl status`.
 	Warnings []DiskWarning `json:"warnings,omitempty"`
+	// Unhealable does not affect them either.
+	Unhealable []Unhealable `json:"unhealable,omitempty"`
+}
+
+// Unhealable lists volumes whose tags or apart leave no server to replace a lost copy, for the same reason.
+type Unhealable struct {
+	Volumes []string `json:"volumes"`
+	Reason  string   `json:"reason"`
+	Next    string   `json:"next"`
 }
 
 // Offer is the space for new volumes of one kind. Unlike DiskSpace, it counts a volume once, not once for each copy.

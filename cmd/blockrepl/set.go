@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -91,7 +93,7 @@ func set(c *cli.Context) error {
 		return err
 	}
 	var r client.SetReport
-	return command(c, a.Set, c.Args().First(), request, &r, func(w io.Writer) {
+	err = command(c, a.Set, c.Args().First(), request, &r, func(w io.Writer) {
 		var now []string // a slow server may omit some
 		if r.OnDegraded != "" {
 			now = append(now, "on_degraded "+r.OnDegraded)
@@ -119,6 +121,34 @@ func set(c *cli.Context) error {
 		}
 		fmt.Fprintf(w, "%s: %s\n", r.Volume, strings.Join(now, ", "))
 	})
+	if err == nil && (request.Tags != nil || request.Apart != nil || request.HealAfterSeconds != nil) {
+		warnUnhealable(c, a, &r)
+	}
+	return err
+}
+
+// warnUnhealable warns if a volume's new options leave no server to heal it. They are not refused, because the
+// operator may be about to tag the servers.
+func warnUnhealable(c *cli.Context, a *client.Client, r *client.SetReport) {
+	if r.Placement == nil || len(r.Placement.Tags) == 0 && r.Placement.Apart == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	st, _ := a.ClusterStatus(ctx, "") // the options are set, and `status` repeats the warning
+	v := st.ClusterVolume(r.Volume)
+	if v == nil {
+		return
+	}
+	w := c.App.Writer
+	if c.Bool("json") {
+		w = c.App.ErrWriter
+	}
+	v.Placement = r.Placement
+	st.ClusterVolumes = []client.ClusterVolume{*v}
+	for _, text := range unhealableTexts(capacity.Unhealable(&st)) {
+		fmt.Fprintln(w, text)
+	}
 }
 
 // parseSet reads KEY=VALUE words.

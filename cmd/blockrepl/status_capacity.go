@@ -26,7 +26,7 @@ func (s *statusResponse) capacityLines(p *page) (lines []string) {
 			lines = append(lines, term.Fold(text, p.width)...)
 		}
 	}
-	for _, text := range warningTexts(s.Capacity.Warnings, warningsShown) {
+	for _, text := range append(warningTexts(s.Capacity.Warnings, warningsShown), unhealableTexts(s.Capacity.Unhealable)...) {
 		for _, line := range term.Fold(text, p.width) {
 			lines = append(lines, p.paint(line, term.Yellow))
 		}
@@ -70,6 +70,17 @@ func warningTexts(all []client.DiskWarning, limit int) (texts []string) {
 		if more := len(list) - len(shown); more > 0 {
 			texts = append(texts, "  and "+term.Count(uint64(more), "more disk")+"; to list them: blockrepl disk list")
 		}
+	}
+	return texts
+}
+
+// unhealableTexts lists the first reasons for which volumes cannot be healed, each with its advice.
+func unhealableTexts(all []client.Unhealable) (texts []string) {
+	for _, u := range all[:min(warningsShown, len(all))] {
+		texts = append(texts, "warning: "+capacity.UnhealableText(&u), "  "+u.Next)
+	}
+	if len(all) > warningsShown {
+		texts = append(texts, "  and more; `blockrepl status --json` lists them as capacity.unhealable")
 	}
 	return texts
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
@@ -350,6 +351,9 @@ func (s *statusResponse) detail(p *page) []string {
 	lines := serverLines(&st, p)
 	for _, text := range slices.Concat(extras(v), copyTexts(v)) {
 		lines = append(lines, p.note("  ", text, "")...)
+	}
+	for _, text := range unhealableTexts(capacity.Unhealable(&s.ClusterStatus)) {
+		lines = append(lines, p.note("  ", text, term.Yellow)...)
 	}
 	for i := range v.Scrubs {
 		lines = append(lines, p.note("  ", "copy on "+v.Scrubs[i].Server+": "+scrubText(&v.Scrubs[i].ScrubStatus, v.SizeBytes, time.Now()), "")...)

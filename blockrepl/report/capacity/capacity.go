@@ -5,6 +5,7 @@
 //	disk.go      the figures and warnings of one disk
 //	offer.go     OfferOf: the space for new volumes
 //	loss.go      whether the copies of the largest server would fit on the others
+//	unhealable.go  the volumes whose tags or apart leave no spare server
 //	text.go      the figures in words
 package capacity
 
@@ -18,7 +19,7 @@ import (
 
 // Of returns the capacity of a cluster.
 func Of(st *client.ClusterStatus) *client.Capacity {
-	c := &client.Capacity{Offer: OfferOf(st.Servers, Wish{}), Loss: lossOfLargest(st)}
+	c := &client.Capacity{Offer: OfferOf(st.Servers, Wish{}), Loss: lossOfLargest(st), Unhealable: Unhealable(st)}
 	var all []client.DiskStatus
 	tagged := map[string][]client.DiskStatus{}
 	for i := range st.Servers {

@@ -79,26 +79,33 @@ func volumesOn(all []client.ClusterVolume, server string) (list []placement.Volu
 		if at < 0 {
 			continue
 		}
-		p := placement.Volume{Name: v.Name, SizeBytes: v.SizeBytes, DataBytes: v.Disks[at].UsedBytes}
-		if v.Placement != nil {
-			p.Tags, p.Apart = v.Placement.Tags, v.Placement.Apart
-		}
-		for _, m := range v.Roster {
-			switch m.Role {
-			case client.RoleWitness:
-				p.Witnesses = append(p.Witnesses, m.Server)
-			case client.RoleAsync:
-				p.Async = append(p.Async, m.Server)
-			default:
-				p.Copies = append(p.Copies, m.Server)
-			}
-		}
+		p := describe(v)
+		p.DataBytes = v.Disks[at].UsedBytes
 		if slices.Contains(p.Copies, server) {
 			list = append(list, p)
 		}
 	}
 	slices.SortStableFunc(list, func(a, b placement.Volume) int { return cmp.Compare(b.DataBytes, a.DataBytes) })
 	return list
+}
+
+// describe returns a volume as placement sees it, without its data.
+func describe(v *client.ClusterVolume) placement.Volume {
+	p := placement.Volume{Name: v.Name, SizeBytes: v.SizeBytes}
+	if v.Placement != nil {
+		p.Tags, p.Apart = v.Placement.Tags, v.Placement.Apart
+	}
+	for _, m := range v.Roster {
+		switch m.Role {
+		case client.RoleWitness:
+			p.Witnesses = append(p.Witnesses, m.Server)
+		case client.RoleAsync:
+			p.Async = append(p.Async, m.Server)
+		default:
+			p.Copies = append(p.Copies, m.Server)
+		}
+	}
+	return p
 }
 
 // heal finds the successor of a lost copy, and charges its disk.

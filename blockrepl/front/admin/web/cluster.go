@@ -56,7 +56,7 @@ func showCluster(r *http.Request, now *sample) *frame {
 	if err != nil {
 		return failure(r, now, http.StatusBadRequest, err.Error())
 	}
-	l.Events = now.shown
+	l.Events, l.Troubles = now.shown, append(l.Troubles, unhealableTroubles(s.Capacity)...)
 	p := &clusterPage{listing: l, Volumes: len(s.ClusterVolumes), All: s.Servers}
 	unhealthy, up := 0, 0
 	for i := range s.ClusterVolumes {

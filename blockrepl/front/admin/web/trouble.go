@@ -86,7 +86,21 @@ func certificateTroubles(servers []client.ServerStatus) (list []*trouble) {
 		case client.CertificateEnded:
 			t.Kind, t.What = client.StateFailed, "certificate ended"
 		}
+		if n.OldClients {
+			t.What = "clients use the old CA"
+		}
 		list = append(list, t)
+	}
+	return list
+}
+
+// unhealableTroubles returns the entries for volumes whose options leave no spare server. c may be nil.
+func unhealableTroubles(c *client.Capacity) (list []*trouble) {
+	if c == nil {
+		return nil
+	}
+	for _, u := range c.Unhealable[:min(len(c.Unhealable), troublesMax)] {
+		list = append(list, &trouble{Of: "volume", Names: u.Volumes, Kind: client.StateHealthy, What: "may not heal", Why: u.Reason, Next: u.Next})
 	}
 	return list
 }

@@ -1,0 +1,101 @@
+package capacity
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+)
+
+// Unhealable returns the volumes whose tags or apart would keep a lost copy from being replaced, by reason. They look
+// healthy until a server fails.
+func Unhealable(st *client.ClusterStatus) (list []client.Unhealable) {
+	servers, tags := labelled(st.Servers)
+	for i := range st.ClusterVolumes {
+		v := &st.ClusterVolumes[i]
+		reason, next := unmet(v, servers, tags)
+		if reason == "" {
+			continue
+		}
+		at := slices.IndexFunc(list, func(u client.Unhealable) bool { return u.Reason == reason })
+		if at < 0 {
+			at, list = len(list), append(list, client.Unhealable{Reason: reason, Next: fmt.Sprintf(next, v.Name)})
+		} else {
+			list[at].Next = fmt.Sprintf(next, "VOLUME")
+		}
+		list[at].Volumes = append(list[at].Volumes, v.Name)
+	}
+	return list
+}
+
+// labelled returns the servers with only their places and tags, and all tags. A server that does not list its disks
+// may have any of those.
+func labelled(all []client.ServerStatus) (servers []placement.Server, tags []string) {
+	for i := range all {
+		if all[i].Door {
+			continue
+		}
+		s := placement.Server{ID: all[i].Server, Place: all[i].Place, Tags: all[i].Tags}
+		tags = append(tags, s.Tags...)
+		for _, d := range all[i].Disks {
+			if d.State != client.DiskJournal {
+				s.Disks, tags = append(s.Disks, placement.Disk{Name: d.Name, Tags: d.Tags}), append(tags, d.Tags...)
+			}
+		}
+		servers = append(servers, s)
+	}
+	slices.Sort(tags)
+	tags = slices.Compact(tags)
+	for i := range servers {
+		servers[i].DiskTags = tags
+	}
+	return servers, tags
+}
+
+// unmet returns why the options of v leave no server for a copy, or "". next has a verb for the volume's name.
+func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (reason, next string) {
+	p := v.Placement
+	if p == nil || len(p.Tags) == 0 && p.Apart == "" {
+		return "", ""
+	}
+	for _, tag := range p.Tags {
+		if !slices.Contains(tags, tag) {
+			return "no disk has the tag " + tag + inUse(tags), "give disks that tag, or type: blockrepl set %s tags=TAGS"
+		}
+	}
+	if p.Apart != "" && !slices.ContainsFunc(servers, func(s placement.Server) bool { return s.Place[p.Apart] != "" }) {
+		return "no server has the label " + p.Apart + " in its place", "add it to the place of each server, or type: blockrepl set %s apart=off"
+	}
+	volume := describe(v)
+	if p.HealAfterSeconds == 0 || !volume.Barred(servers) {
+		return "", ""
+	}
+	var wants, off []string
+	if len(p.Tags) > 0 {
+		wants, off = append(wants, "tags="+strings.Join(p.Tags, ",")), append(off, "tags=off")
+	}
+	if p.Apart != "" {
+		wants, off = append(wants, "apart="+p.Apart), append(off, "apart=off")
+	}
+	return "no spare server meets " + strings.Join(wants, " and "), "add a server that does, or type: blockrepl set %s " + strings.Join(off, " ")
+}
+
+func inUse(tags []string) string {
+	const shown = 8
+	if len(tags) == 0 || len(tags) > shown {
+		return ""
+	}
+	return " (in use: " + strings.Join(tags, ", ") + ")"
+}
+
+// UnhealableText words an entry of Unhealable.
+func UnhealableText(u *client.Unhealable) string {
+	const shown = 3
+	names := strings.Join(u.Volumes[:min(shown, len(u.Volumes))], ", ")
+	if more := len(u.Volumes) - shown; more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+	return "a lost copy of " + names + " may not be replaceable: " + u.Reason
+}
