@@ -4,11 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/url"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -16,12 +15,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -44,7 +44,7 @@ func (s *Server) openDisks() (err error) {
 		Cluster: o.Cluster, Server: o.ID.String(), DataDir: o.DataDir, Pool: o.Pool, LVM: s.lvm, Host: o.DiskHost, PeerTimeout: o.PeerTimeout,
 		Rand: o.Rand, Logger: o.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage,
 	}, o.Disks)
-	s.keeper = disks.NewKeeper(s.disks, diskServer{s})
+	s.keeper, s.leftovers = disks.NewKeeper(s.disks, diskServer{s}), s.newLeftovers()
 	return err
 }
 
@@ -289,10 +289,31 @@ func (s *Server) diskSpace(e *datadir.Entry, need int64) (free int64, err error)
 // explainClosed completes the reason why an image is not open with the present state of its disk. next is "" if
 // that disk works.
 func (v *Volume) explainClosed(reason string) (why, next string) {
-	if e, ok := errors.AsType[*disks.Error](v.s.disks.Locate(v.opt.Image).Err); ok {
+	at, obstacle := v.s.disks.Locate(v.opt.Image), v.s.keeper.Obstacle(v.opt.Image)
+	e, ok := errors.AsType[*disks.Error](at.Err)
+	if ok {
 		reason, next = e.Error(), e.Next
 	}
-	return strings.TrimSuffix(reason+"; "+v.s.keeper.Obstacle(v.opt.Image), "; "), next
+	switch {
+	case ok && at.Lost && errors.Is(obstacle, leftover.ErrUnserved):
+		return v.explainLoss(at)
+	case obstacle != nil:
+		return reason + "; " + obstacle.Error(), next
+	}
+	return reason, next
+}
+
+// explainLoss describes a copy that went with a replaced disk, and has no source for a rebuild.
+func (v *Volume) explainLoss(at disks.Location) (why, next string) {
+	r := lifecycleVolume{v}.Standing().Roster
+	others := slices.DeleteFunc(copiesOf(&r), func(id record.ServerID) bool { return id == v.s.opt.ID })
+	next = fmt.Sprintf("if the old disk still works, %s; otherwise give the volume up: blockrepl volume remove %s --force; then restore it from an archive or a backup",
+		disks.PutBack(at), v.Name())
+	if len(others) == 0 {
+		return fmt.Sprintf("the volume is lost: its only copy was on disk %s, which was replaced by an empty one", at.Disk), next
+	}
+	return fmt.Sprintf("disk %s was replaced by an empty one, and no server serves the volume, so the copy cannot be rebuilt", at.Disk),
+		fmt.Sprintf("bring back a copy (%s); `blockrepl promote %s --dry-run` there says whether it can lead. If none is left: %s", roster.Names(others), v.Name(), next)
 }
 
 // diskServer implements disks.Server.
@@ -314,6 +335,8 @@ func (h diskServer) Fitting() ([]placement.Disk, []string) {
 	}
 	return h.s.fittingDisks(record.VolumeID{}), tags
 }
+
+func (h diskServer) Tend(ctx context.Context) { h.s.leftovers.Round(ctx) }
 
 // diskCopy implements disks.Copy.
 type diskCopy struct{ v *Volume }
@@ -358,26 +381,6 @@ func (c diskCopy) Reopen(ctx context.Context, disk string) error {
 	})
 }
 
-// Survey asks all members at once, since any of them may be the master by now.
-func (c diskCopy) Survey(ctx context.Context) (disks.Survey, error) {
-	v, s, id := c.v, c.v.s, lifecycleVolume(c).ID()
-	ctx, cancel := context.WithTimeout(ctx, 2*s.opt.PeerTimeout)
-	defer cancel()
-	listed, _ := s.directory.Table().Volume(id)
-	standing := lifecycleVolume{v}.Standing()
-	members := slices.Concat(listed.MemberIDs(), standing.Roster.MemberIDs())
-	slices.SortFunc(members, record.ServerID.Compare)
-	members = slices.DeleteFunc(slices.Compact(members), func(m record.ServerID) bool { return m == s.opt.ID })
-	answers := make([]client.VolumeStatus, len(members))
-	var all sync.WaitGroup
-	for i, m := range members {
-		all.Go(func() {
-			st, _ := relay.Get[client.Status](ctx, s.Relay, m, "/v1/status?space&volume="+url.QueryEscape(v.Name()))
-			if w := st.Volume(v.Name()); w != nil && w.UUID == id.String() {
-				answers[i] = *w
-			}
-		})
-	}
-	all.Wait()
-	return disks.Judge(s.opt.ID.String(), answers)
+func (c diskCopy) Case(ctx context.Context) leftover.Case {
+	return c.v.s.caseOf(ctx, leftover.FailedCopy, lifecycleVolume(c).ID())
 }

@@ -1,10 +1,10 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
-	"net/url"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -300,22 +300,16 @@ func (f formerCopies) runOnDisks(ctx context.Context) {
 	}
 }
 
-// discard deletes a former copy if every member reports the volume as healthy.
+// discard deletes a former copy, unless its volume may need it.
 func (f formerCopies) discard(e *datadir.Entry, bytes int64) bool {
 	ctx, cancel := context.WithTimeout(f.s.running, formerCopyWait)
 	defer cancel()
 	now, _ := f.s.directory.Table().Volume(e.UUID)
-	for _, id := range now.MemberIDs() {
-		st, err := relay.Get[client.Status](ctx, f.s.Relay, id, "/v1/status?volume="+url.QueryEscape(now.Name))
-		if v := st.Volume(now.Name); err != nil || v == nil || v.UUID != e.UUID.String() || v.State != client.StateHealthy {
-			return false
-		}
-	}
-	if len(now.Members) == 0 || f.s.lifecycle.DiscardFormerCopy(ctx, e.UUID) != nil {
+	if f.s.lifecycle.DiscardFormerCopy(ctx, e.UUID) != nil {
 		return false
 	}
 	f.s.reclaim.Freed(bytes)
-	f.s.emit(client.StateChange{Volume: now.Name, Kind: client.EventEvicted, Text: "the former copy on this server is deleted early, to free space"})
+	f.s.emit(client.StateChange{Volume: cmp.Or(now.Name, e.Name), Kind: client.EventEvicted, Text: "the former copy on this server is deleted early, to free space"})
 	return true
 }
 

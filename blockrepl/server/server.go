@@ -32,6 +32,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -72,6 +73,7 @@ type Server struct {
 	lvm        *lvm.Store
 	disks      *disks.Set
 	keeper     *disks.Keeper
+	leftovers  *leftover.Keeper
 	drafts     *draft.Drafts
 	logs       atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
 	tables     atomic.Pointer[tables]

@@ -50,7 +50,7 @@ func (s *Server) openCatalog() error {
 	}
 	s.lifecycle = lifecycle.New(lifecycle.Options{
 		ID: s.opt.ID, Server: lifecycleServer{s}, Data: s.opt.DataDir, Catalog: s.data.Catalog, Files: s.opt.Files, Images: s.disks, PeerTimeout: s.opt.PeerTimeout,
-		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.admitNew,
+		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.admitNew, MayDiscard: s.mayDiscard,
 	}, list)
 	for _, t := range slices.Concat(s.opt.Volumes, s.opt.Unlisted) {
 		s.lifecycle.List(t.Name)

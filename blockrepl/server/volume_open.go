@@ -181,7 +181,7 @@ func (v opener) rebuild(start *saved.Start) error {
 	if err := v.distrust(start, "its disk "+v.s.disks.Of(v.opt.Image)+" was given up"); err != nil {
 		return err
 	}
-	return v.s.disks.Rebuild(v.opt.Image, v.rebuildOn)
+	return v.s.disks.Rebuild(v.opt.Image, v.rebuildOn, lifecycleVolume{v.Volume}.ID())
 }
 
 // awaitsResync reports whether a copy on one of the disks is distrusted, so that its content no longer matters.

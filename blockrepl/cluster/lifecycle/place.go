@@ -118,14 +118,28 @@ func setMembers(e *datadir.Entry, r *roster.Roster) {
 	}
 }
 
-// DiscardFormerCopy deletes what Evict has kept, before its time.
+// DiscardFormerCopy deletes what Evict has kept, before its time, unless the volume may need it.
 func (l *Volumes) DiscardFormerCopy(ctx context.Context, id record.VolumeID) error {
 	e, ok := l.Entry(id)
 	if !ok || !e.IsFormerCopy() {
 		return fmt.Errorf("%w: server %s has no former copy of volume %s", ErrNotFound, l.ID, id)
 	}
+	if err := l.mayDiscard(ctx, &e, true); err != nil {
+		return fmt.Errorf("%w: server %s keeps its former copy %s, since %w", ErrInUse, l.ID, e.Aside(e.Name), err)
+	}
 	return l.discardHere(ctx, &e)
 }
+
+// mayDiscard returns an error if e is a former copy with an image that its volume may need.
+func (l *Volumes) mayDiscard(ctx context.Context, e *datadir.Entry, early bool) error {
+	if l.MayDiscard == nil || !e.IsFormerCopy() || e.Left <= nothingKept || l.KeptImage(e) == "" {
+		return nil
+	}
+	return l.MayDiscard(ctx, e.UUID, early)
+}
+
+// IsOverdue reports whether a former copy is kept beyond its time.
+func IsOverdue(e *datadir.Entry) bool { return e.Left == overdueKept }
 
 // Evict removes this server's copy of a volume in which another server has replaced it. The copy is kept for
 // RemovedKept, and the volume itself is unaffected.

@@ -128,6 +128,9 @@ type Options struct {
 	Logger      *slog.Logger
 	// Admit, if not nil, returns an error if a new volume would pass a limit that no flag overrides.
 	Admit func(context.Context, *datadir.Entry) error
+	// MayDiscard, if not nil, returns an error while a volume may need this server's former copy. early means that
+	// the copy's time is not up.
+	MayDiscard func(ctx context.Context, id record.VolumeID, early bool) error
 	// Changed is called after a volume is removed, restored or renamed here, with the entries before and
 	// after. remote is set if the change came from a peer. Changed must not block.
 	Changed func(was, e *datadir.Entry, remote bool)

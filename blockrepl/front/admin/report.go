@@ -74,6 +74,9 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 		r.Server.Reason = strings.TrimSuffix(strings.Join(why, "; ")+"; "+r.Server.Reason, "; ")
 		r.Server.Next = strings.TrimSuffix("on "+st.Server+": "+strings.Join(slices.Compact(next), "; ")+"; "+r.Server.Next, "; ")
 	}
+	if why, next := d.server.Leftovers().Troubles(); why != "" {
+		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; on "+st.Server+": "+next, "; ")
+	}
 	if why, next := bookmarkRisk(d.server.BookmarkSpace()); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
 	}

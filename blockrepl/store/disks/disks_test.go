@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
@@ -91,11 +92,17 @@ func TestCopyIsDispensableOnlyBesideAnIntactMaster(t *testing.T) {
 		"being moved":      func(m *client.VolumeStatus) { m.Move = &client.CopyMove{From: "a", To: "d"} },
 		"lost blocks":      func(m *client.VolumeStatus) { m.Scrub = &client.ScrubStatus{LostBytes: 4096} },
 		"a verify finding": func(m *client.VolumeStatus) { m.Verify = &client.VerifyFinding{} },
+		"lacks a bookmark": func(m *client.VolumeStatus) { m.Bookmarks = &client.BookmarkStatus{Missing: 1} },
 	} {
 		m := client.VolumeStatus{Role: "master", State: client.StateDegraded, Members: []string{"a", "b"}, InSync: []string{"b"}}
 		spoil(&m)
-		if _, err := Judge("a", []client.VolumeStatus{{}, m}); (err == nil) != (name == "") {
+		c := leftover.Case{Kind: leftover.FailedCopy, Holder: "a", Reports: []leftover.Report{{Server: "c"}, {Server: "b", VolumeStatus: m}}}
+		if _, err := Judge(c, false); (err == nil) != (name == "") {
 			t.Errorf("%q: %v", name, err)
+		}
+		pointless := name == "" || m.Scrub != nil || m.Verify != nil || m.Bookmarks != nil
+		if _, err := Judge(c, true); (err == nil) != pointless {
+			t.Errorf("%q, after the disk was replaced: %v", name, err)
 		}
 	}
 }

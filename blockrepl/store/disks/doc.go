@@ -11,7 +11,8 @@
 //	DATA/disks                             the name, id and place of each disk, and whether it is draining
 //	DATA/images/NAME.img                   a copy's handle: the image itself on the disk "data", otherwise a link
 //	DATA/images/.deleted-FILE              a link to an image that is to be deleted once its disk answers
-//	DATA/images/.replaced-FILE=NAME.img    a link to the old image of a copy, until its rebuild is complete
+//	DATA/images/.replaced-FILE=UUID        a link to the old image of a rebuilt copy, until package leftover lets it go;
+//	                                       0.3.0 wrote the copy's handle in place of the volume's id
 //	DIR/blockrepl-disk.json                the disk's label: cluster, server, name and id
 //	DIR/blockrepl-ID/NAME-RANDOM.img       an image; beside it the file .probe
 //	/dev/VG/blockrepl-NAME+ID-RANDOM       an image in a thin pool
@@ -32,6 +33,7 @@
 //	probe.go     notices that a disk fails, hangs or is exchanged
 //	gate.go      calls that can be abandoned
 //	images.go    handles: placing, opening and switching images
+//	old.go       the images that rebuilds have replaced
 //	sweep.go     deletes images
 //	keeper.go    Keeper
 //	check.go     finds problems without changing anything

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a server that opens, moves or deletes an image. Does: follows and changes the link that is its handle.
@@ -193,21 +194,21 @@ func (s *Set) Place(handle, disk string) error {
 	if vacant, _ := s.Vacant(handle); !vacant {
 		return fmt.Errorf("place image %s: %w", handle, fs.ErrExist)
 	}
-	return s.place(handle, disk, deletedPrefix)
+	return s.place(handle, disk, "")
 }
 
-// Rebuild is Place for a handle that is in use. The old image stays until Settle. The caller must have recorded
+// Rebuild is Place for a handle that is in use. The old image stays until DiscardOld. The caller must have recorded
 // durably that the copy is distrusted.
-func (s *Set) Rebuild(handle, disk string) error {
+func (s *Set) Rebuild(handle, disk string, volume record.VolumeID) error {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	if disk == Data || !s.Linked(handle) {
 		return fmt.Errorf("rebuild image %s on disk %s: %w", handle, disk, errors.ErrUnsupported)
 	}
-	return s.place(handle, disk, replacedPrefix)
+	return s.place(handle, disk, volume.String())
 }
 
-func (s *Set) place(handle, disk, oldPrefix string) error {
+func (s *Set) place(handle, disk, keepFor string) error {
 	d := s.find(disk)
 	if disk == Data {
 		return nil
@@ -227,7 +228,7 @@ func (s *Set) place(handle, disk, oldPrefix string) error {
 	if err := s.symlink(target, temp); err != nil {
 		return err
 	}
-	return s.replace(handle, temp, oldPrefix)
+	return s.replace(handle, temp, keepFor)
 }
 
 // symlink makes a link whose name belongs to this package.
@@ -239,12 +240,13 @@ func (s *Set) symlink(target, path string) error {
 }
 
 // replace durably renames from over handle. It first makes a second link to the old image, so that a crash loses
-// track of neither.
-func (s *Set) replace(handle, from, oldPrefix string) error {
+// track of neither. The old image is kept for the volume with the id keepFor, or deleted if that is "".
+func (s *Set) replace(handle, from, keepFor string) error {
 	old, kept := s.read(handle), ""
 	if _, thin := lvm.Target(old.target); old.id != "" || thin {
-		if kept = filepath.Join(s.dir, oldPrefix+old.file()); oldPrefix == replacedPrefix {
-			kept += "=" + filepath.Base(handle)
+		kept = filepath.Join(s.dir, deletedPrefix+old.file())
+		if keepFor != "" { // by id, since a removal or a restore renames the handle
+			kept = filepath.Join(s.dir, replacedPrefix+old.file()+"="+keepFor)
 		}
 		if err := s.symlink(old.target, kept); err != nil {
 			return err
@@ -268,7 +270,7 @@ func (s *Set) replace(handle, from, oldPrefix string) error {
 func (s *Set) Switch(handle, spare string) error {
 	s.changing.Lock()
 	old := s.read(handle)
-	err := s.replace(handle, spare, deletedPrefix)
+	err := s.replace(handle, spare, "")
 	s.changing.Unlock()
 	if _, d, _ := s.locate(old); err == nil && d != nil {
 		s.requestSweep(d)

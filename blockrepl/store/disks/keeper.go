@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 )
 
 // Comes from: a disk that was given up, or an image that failed on one. Does: takes the copy out of service and
@@ -40,8 +41,8 @@ type Copy interface {
 	Close()
 	// Reopen replaces that by one with its image. If disk is not "", the copy is distrusted, and gets a new image there.
 	Reopen(ctx context.Context, disk string) error
-	// Survey asks the other members. It returns an error unless an intact master continues without this copy.
-	Survey(ctx context.Context) (Survey, error)
+	// Case asks the other members.
+	Case(ctx context.Context) leftover.Case
 }
 
 // Health is the condition of a copy's image.
@@ -58,6 +59,8 @@ type Server interface {
 	Copies() []Copy
 	// Fitting returns the disks as placement sees them, and the server's own tags.
 	Fitting() ([]placement.Disk, []string)
+	// Tend looks after the images that the server no longer uses. Calls do not overlap.
+	Tend(ctx context.Context)
 }
 
 // Keeper brings back the copies of disks that have failed.
@@ -65,6 +68,7 @@ type Keeper struct {
 	set     *Set
 	server  Server
 	placing chan struct{} // a lock: a choice of a disk must see the one before
+	tending atomic.Bool   // Server.Tend is running
 
 	mu       sync.Mutex          // guards troubles and their fields
 	troubles map[string]*trouble // by handle
@@ -77,7 +81,7 @@ type trouble struct {
 	pause      time.Duration // until the next attempt
 	busy       bool          // an attempt is under way
 	state      State         // of its disk at the last attempt
-	obstacle   string        // to a rebuild
+	obstacle   error         // to a rebuild
 	coming     int64         // the bytes that its rebuild copies; 0: none is under way
 }
 
@@ -111,6 +115,12 @@ func (k *Keeper) Run(ctx context.Context) {
 		k.forget(copies)
 		if round%4 == 0 && k.set.Several() {
 			k.settle(ctx, copies)
+		}
+		if (round%4 == 0 || wait > every) && k.tending.CompareAndSwap(false, true) {
+			attempts.Go(func() { // it waits for peers
+				defer k.tending.Store(false)
+				k.server.Tend(ctx)
+			})
 		}
 		if round%(4*sweepTimeouts) == 0 {
 			k.set.Sweep()
@@ -168,15 +178,13 @@ func (k *Keeper) forget(copies map[string]Copy) {
 	}
 }
 
-// settle deletes the old images of the copies whose rebuild is complete.
+// settle notes the rebuilds that are complete.
 func (k *Keeper) settle(ctx context.Context, copies map[string]Copy) {
-	k.set.Settle(func(handle string) bool {
-		if c := copies[handle]; c != nil && (c.Health().Failed || !c.InSync(ctx)) {
-			return true
+	for handle, c := range copies {
+		if k.update(handle, func(*trouble) {}).coming > 0 && !c.Health().Failed && c.InSync(ctx) {
+			k.update(handle, func(t *trouble) { t.coming = 0 })
 		}
-		k.update(handle, func(t *trouble) { t.coming = 0 })
-		return false
-	})
+	}
 }
 
 func (k *Keeper) update(handle string, change func(*trouble)) (now trouble) {
@@ -204,7 +212,7 @@ func (k *Keeper) attempt(ctx context.Context, c Copy) {
 		if pause, err = k.rebuild(ctx, c, at, t.down); err == nil {
 			return
 		}
-		k.update(handle, func(t *trouble) { t.obstacle = err.Error() })
+		k.update(handle, func(t *trouble) { t.obstacle = err })
 	}
 	if at.Err == nil {
 		_ = c.Reopen(ctx, "") // the volume reports it
@@ -229,7 +237,7 @@ func wait(down, healAfter time.Duration, givenUp bool) (left time.Duration, ends
 // rebuild gives the copy a new image if that is due and safe. Otherwise it returns the obstacle, and when to try again.
 func (k *Keeper) rebuild(ctx context.Context, c Copy, at Location, down time.Duration) (pause time.Duration, err error) {
 	timeout := k.set.o.PeerTimeout
-	survey, err := c.Survey(ctx)
+	survey, err := Judge(c.Case(ctx), at.Lost)
 	if err != nil {
 		return min(max(down/4, timeout/4), retryTimeouts*timeout), fmt.Errorf("the copy is not rebuilt, since %w", err)
 	}
@@ -256,7 +264,7 @@ func (k *Keeper) rebuild(ctx context.Context, c Copy, at Location, down time.Dur
 	if err != nil {
 		return 2 * timeout, fmt.Errorf("the copy is not rebuilt here: %w", err)
 	}
-	k.update(c.Handle(), func(t *trouble) { t.down, t.tries, t.obstacle, t.coming = 0, 0, "", max(survey.Need.Bytes, 1) })
+	k.update(c.Handle(), func(t *trouble) { t.down, t.tries, t.obstacle, t.coming = 0, 0, nil, max(survey.Need.Bytes, 1) })
 	return 0, nil
 }
 
@@ -288,31 +296,27 @@ func (k *Keeper) choose(q placement.Request, from Location) (string, error) {
 	return d.Name, err
 }
 
-// Obstacle returns why the copy with that handle has not been rebuilt, or "".
-func (k *Keeper) Obstacle(handle string) string { return k.update(handle, func(*trouble) {}).obstacle }
+// Obstacle returns why the copy with that handle has not been rebuilt, or nil.
+func (k *Keeper) Obstacle(handle string) error { return k.update(handle, func(*trouble) {}).obstacle }
 
-// Judge returns an error unless the members' reports show that a server's copy is dispensable: a master serves
-// without it, and has every block.
-func Judge(server string, reports []client.VolumeStatus) (Survey, error) {
-	for _, m := range reports {
-		if m.Role == "master" && slices.Contains(m.InSync, server) {
+// Judge returns an error unless a failed copy may be rebuilt: a master serves without it, and leftover.MayGo agrees.
+// If its disk is lost, the copy has nothing left that the volume could lack.
+func Judge(c leftover.Case, lost bool) (Survey, error) {
+	for _, m := range c.Reports {
+		if m.Role == "master" && slices.Contains(m.InSync, c.Holder) {
 			return Survey{}, errors.New("it still counts as in sync")
 		}
 	}
-	i := slices.IndexFunc(reports, func(m client.VolumeStatus) bool {
-		return m.Role == "master" && (m.State == client.StateHealthy || m.State == client.StateDegraded)
-	})
-	if i < 0 {
-		return Survey{}, errors.New("no other server serves the volume, so it may be the last good one")
-	}
-	m := &reports[i]
-	switch {
-	case !slices.Contains(m.Members, server):
+	m := c.Master()
+	switch hold := leftover.MayGo(c); {
+	case m == nil:
+		return Survey{}, leftover.ErrUnserved
+	case !slices.Contains(m.Members, c.Holder):
 		return Survey{}, errors.New("it was replaced")
-	case m.Move != nil && m.Move.From == server && m.Move.To != "":
+	case m.Move != nil && m.Move.From == c.Holder && m.Move.To != "":
 		return Survey{}, fmt.Errorf("it is being replaced by one on %s", m.Move.To)
-	case m.Verify != nil || m.Scrub != nil && m.Scrub.LostBytes > 0:
-		return Survey{}, fmt.Errorf("it may have blocks that are damaged on %s", m.Master)
+	case hold != nil && !lost:
+		return Survey{}, hold
 	}
 	s := Survey{Need: placement.Request{Bytes: m.SizeBytes, SizeBytes: m.SizeBytes}}
 	if m.Space != nil {

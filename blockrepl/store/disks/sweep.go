@@ -34,20 +34,6 @@ func (s *Set) Discard(handle string) error {
 	return err
 }
 
-// Settle deletes the old images of rebuilt copies. It asks keep for each handle that has one.
-func (s *Set) Settle(keep func(handle string) bool) {
-	names, _ := s.o.Host.List(s.dir) // the next call tries again
-	for _, name := range names {
-		file, handle, ok := strings.Cut(strings.TrimPrefix(name, replacedPrefix), "=")
-		if !ok || !strings.HasPrefix(name, replacedPrefix) || keep(filepath.Join(s.dir, handle)) {
-			continue
-		}
-		if s.o.Host.Rename(filepath.Join(s.dir, name), filepath.Join(s.dir, deletedPrefix+file)) == nil {
-			s.Sweep()
-		}
-	}
-}
-
 // spareFile matches the spare of a move to Data, whose name holds a part of the volume's id. Any other file with that
 // suffix is the operator's.
 var spareFile = regexp.MustCompile(`\.[0-9a-f]{8}\.spare$`)

@@ -1,0 +1,14 @@
+package mutants
+
+// lastBytes holds the rules by which a server neither deletes nor overlooks the last good bytes.
+var lastBytes = area{"blockrepl", []mutation{
+	{"delete an old image although blocks are lost", test("TestOutdatedImageRepairsNothingAndOutlastsEveryChangeOfName"), edits{
+		{"case l.hold == nil && l.Kind == OldImage:", "case c.Master() != nil && !c.rebuilding(c.Master()) && l.Kind == OldImage:"},
+	}},
+	{"keep an old image's blocks from the copies", test("TestOldImageSuppliesTheBlockThatTheRebuildLacked"), edits{
+		{"k.offerAll(ctx, &l.Image, damaged)", "_ = damaged"},
+	}},
+	{"free space with a former copy that is needed", test("TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost"), edits{
+		{"if err := l.mayDiscard(ctx, &e, true); err != nil {", "if err := ctx.Err(); err != nil {"},
+	}},
+}}

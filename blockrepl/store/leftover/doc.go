@@ -1,0 +1,15 @@
+// Package leftover guards the images that a server has stopped using: the old image of a rebuilt copy, and a former
+// copy. Either may hold the last intact version of a block.
+//
+// # Promise
+//
+// A server gives up such an image by itself only if MayGo allows it. Until then it offers the image's bytes to the
+// copies that have lost blocks, and the status names it. The image is outdated, so a copy accepts only bytes that
+// match its own checksum.
+//
+//	judge.go   MayGo: the one decision, also for a failed copy that is about to be rebuilt; pure
+//	keeper.go  Keeper: asks the volumes' servers, offers blocks, and deletes the old images
+//
+// Package lifecycle deletes former copies. A move between two disks needs no verdict: the new image gets every byte of
+// the old one, and keeps its checksums and bookmarks.
+package leftover

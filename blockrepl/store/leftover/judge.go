@@ -1,0 +1,133 @@
+package leftover
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: any code that is about to give up an image or its old contents. Does: decides. This file is pure.
+
+// Kind says why an image is out of use.
+type Kind uint8
+
+// The kinds.
+const (
+	// FailedCopy is a member's copy whose disk has failed. A rebuild keeps its image, but drops its bookmarks.
+	FailedCopy Kind = iota + 1
+	// OldImage is the image that a rebuild has replaced.
+	OldImage
+	// FormerCopy is the copy of a server that has left the volume.
+	FormerCopy
+)
+
+// Fate says what has become of a volume.
+type Fate uint8
+
+// The fates.
+const (
+	Living     Fate = iota
+	Restorable      // it was removed, and can still come back
+	Gone
+)
+
+// Report is one server's status of the volume.
+type Report struct {
+	Server string
+	client.VolumeStatus
+}
+
+func (r *Report) serves() bool {
+	return r.State == client.StateHealthy || r.State == client.StateDegraded
+}
+
+// Case holds the facts about one image.
+type Case struct {
+	Kind   Kind
+	Holder string // the server that has the image
+	Fate   Fate
+	// Reports has one entry for each member that was asked. That of a silent one has no State.
+	Reports []Report
+	// Early is set if the image would go before its time, to free space. The volume must then be healthy.
+	Early bool
+}
+
+// Master returns the report of the master that serves the volume, or nil.
+func (c *Case) Master() *Report {
+	if i := slices.IndexFunc(c.Reports, func(r Report) bool { return r.Role == "master" && r.serves() }); i >= 0 {
+		return &c.Reports[i]
+	}
+	return nil
+}
+
+// Hold is the reason why an image must stay.
+type Hold struct {
+	Why string
+	// Needed is set if the volume is known to lack something that the image may have.
+	Needed bool
+}
+
+func (h *Hold) Error() string { return h.Why }
+
+// ErrUnserved is the Hold of an image whose volume has no master.
+var ErrUnserved = &Hold{Why: "no other server serves the volume, so it may be the last good one"}
+
+// MayGo returns nil if every block and named bookmark that the image may have is intact elsewhere, or if its volume
+// is gone. Silence proves nothing, so it keeps the image.
+func MayGo(c Case) *Hold {
+	master := c.Master()
+	switch {
+	case c.Fate == Gone && !c.Early:
+		return nil
+	case c.Fate == Restorable:
+		return &Hold{Why: "the volume is removed, but can still be restored"}
+	case master == nil:
+		return ErrUnserved
+	}
+	copies := slices.DeleteFunc(slices.Clone(c.Reports), func(r Report) bool { return !r.serves() || !slices.Contains(master.InSync, r.Server) })
+	for _, r := range copies {
+		if r.Verify != nil || r.Scrub != nil && r.Scrub.LostBytes > 0 {
+			return &Hold{fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), true}
+		}
+	}
+	// A copy that was just resynced may not know yet which bookmarks it lacks, so the holder does not vouch for them.
+	if !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
+		return &Hold{fmt.Sprintf("it may have bookmarks that are missing on %s", master.Server), true}
+	}
+	switch {
+	case c.Kind == OldImage && c.rebuilding(master):
+		return &Hold{Why: "the rebuild is not complete"}
+	case c.Kind != FailedCopy && !slices.ContainsFunc(copies, func(r Report) bool { return r.Scrub == nil || !r.Scrub.Unchecked }):
+		return &Hold{Why: "some blocks of the volume have no checksum until its next scrub"}
+	case c.Early && slices.ContainsFunc(c.Reports, func(r Report) bool { return r.State != client.StateHealthy }):
+		return &Hold{Why: "the volume is not healthy"}
+	}
+	return nil
+}
+
+// lacks counts the named bookmarks that r's server lacks, and the holder may have. A bookmark counts as lost only
+// once every member has denied having it.
+func (c *Case) lacks(r *Report) int {
+	switch {
+	case r.Bookmarks == nil:
+		return 0
+	case c.Kind == FormerCopy:
+		return r.Bookmarks.Missing
+	}
+	return r.Bookmarks.Missing - len(r.Bookmarks.Lost)
+}
+
+// rebuilding reports whether the holder is meant to have a copy, and that is not complete.
+func (c *Case) rebuilding(master *Report) bool {
+	for _, m := range master.Roster {
+		switch {
+		case m.Server != c.Holder || m.Role == client.RoleWitness:
+		case m.Role == client.RoleAsync: // it is never in sync
+			return !slices.ContainsFunc(c.Reports, func(r Report) bool { return r.Server == c.Holder && r.serves() && r.Resync == nil })
+		default:
+			return !m.InSync
+		}
+	}
+	return false
+}

@@ -1,0 +1,229 @@
+package leftover
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the rounds of disks.Keeper. Does: has each image judged, and offers its bytes to the copies that have lost
+// blocks. Goes to: package scrub on those copies; the deletion of old images; the status.
+
+const (
+	// Route is the path at which a server takes an Offer from its peers.
+	Route = "/v1/leftover"
+	// OfferMax bounds the data of an Offer, in bytes.
+	OfferMax = 256 << 10
+	// blockBytes is the unit in which an image is read again after an error.
+	blockBytes = 4096
+	// imagesMax bounds the images that one round looks at. Those that have waited longest come first.
+	imagesMax = 8
+	// restTimeouts is the least time between two looks at a former copy that nobody needs, and offerTimeouts between
+	// two offers of the same blocks. Both are in peer timeouts.
+	restTimeouts  = 5
+	offerTimeouts = 150
+)
+
+// Image is an image that its server no longer uses.
+type Image struct {
+	Kind   Kind
+	Handle string // identifies it
+	Volume record.VolumeID
+	Disk   string
+	// Title names it in a sentence. Delete is the command by which the operator gives it up.
+	Title, Delete string
+	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Overdue once its time is up.
+	Away, Absent, Overdue bool
+}
+
+// Offer holds the bytes of an Image at an offset. Without Data it only asks for the first damaged blocks.
+type Offer struct {
+	Volume record.VolumeID `json:"volume"`
+	Offset int64           `json:"offset"`
+	Data   []byte          `json:"data,omitempty"`
+}
+
+// Wanted answers an Offer with the next damaged blocks after it. Length is 0 if there are none.
+type Wanted struct {
+	Offset int64 `json:"offset"`
+	Length int64 `json:"length"`
+}
+
+// Host is the server of a Keeper.
+type Host interface {
+	Images() []Image
+	// Case asks the servers of the image's volume.
+	Case(context.Context, *Image) Case
+	// Read returns n bytes of an image, unchecked.
+	Read(im *Image, off, n int64) ([]byte, error)
+	Offer(ctx context.Context, server string, o *Offer) (Wanted, error)
+	// Discard deletes an OldImage.
+	Discard(*Image)
+}
+
+// Keeper looks after the unused images of one server. It is safe for concurrent use, and has no goroutine.
+type Keeper struct {
+	host    Host
+	timeout time.Duration
+	log     *slog.Logger
+
+	mu    sync.Mutex      // never held while blocking
+	looks map[string]look // by handle
+}
+
+// look is the last examination of an image.
+type look struct {
+	Image
+	at   time.Time
+	hold *Hold
+	// offered describes the damage for which the image was last read, at offeredAt.
+	offered   string
+	offeredAt time.Time
+}
+
+// NewKeeper returns a Keeper.
+func NewKeeper(host Host, peerTimeout time.Duration, log *slog.Logger) *Keeper {
+	return &Keeper{host: host, timeout: peerTimeout, log: log}
+}
+
+// Round examines the images that are due. Calls must not overlap.
+func (k *Keeper) Round(ctx context.Context) {
+	for _, l := range k.due(k.host.Images()) {
+		c := k.host.Case(ctx, &l.Image)
+		if ctx.Err() != nil {
+			return
+		}
+		l.at, l.hold = time.Now(), MayGo(c)
+		k.note(&l)
+		damaged, damage := damageOf(c.Reports)
+		switch {
+		case l.hold == nil && l.Kind == OldImage:
+			k.host.Discard(&l.Image)
+		case l.Away || l.Absent || damage == "":
+			l.offered = ""
+		case damage != l.offered || time.Since(l.offeredAt) > offerTimeouts*k.timeout:
+			k.offerAll(ctx, &l.Image, damaged)
+			l.offered, l.offeredAt = damage, time.Now()
+		}
+		k.note(&l)
+	}
+}
+
+// due forgets the images that are gone, and returns those to examine.
+func (k *Keeper) due(images []Image) (list []look) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	known := k.looks
+	k.looks = make(map[string]look, len(images))
+	for _, im := range images {
+		l := known[im.Handle]
+		l.Image = im
+		k.looks[im.Handle] = l
+		if im.Kind == OldImage || l.hold != nil && l.hold.Needed || time.Since(l.at) >= restTimeouts*k.timeout {
+			list = append(list, l)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b look) int { return a.at.Compare(b.at) })
+	return list[:min(len(list), imagesMax)]
+}
+
+func (k *Keeper) note(l *look) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.looks[l.Handle] = *l
+}
+
+// damageOf returns the servers that have lost blocks, and a text that changes when those blocks do.
+func damageOf(reports []Report) (servers []string, damage string) {
+	for _, r := range reports {
+		if r.Scrub != nil && r.Scrub.LostBytes > 0 {
+			servers, damage = append(servers, r.Server), damage+fmt.Sprint(r.Server, r.Scrub.LostBytes, r.Scrub.Lost)
+		}
+	}
+	return servers, damage
+}
+
+func (k *Keeper) offerAll(ctx context.Context, im *Image, servers []string) {
+	for _, server := range servers {
+		if err := k.offer(ctx, im, server); err != nil && ctx.Err() == nil {
+			k.log.Warn("an unused image could not supply lost blocks; the server tries again", "image", im.Handle, "peer", server, "err", err)
+		}
+	}
+}
+
+// offer sends a server the image's version of each block that it has lost.
+func (k *Keeper) offer(ctx context.Context, im *Image, server string) error {
+	o := Offer{Volume: im.Volume}
+	for {
+		w, err := k.host.Offer(ctx, server, &o)
+		if err != nil || w.Length <= 0 {
+			return err
+		}
+		if w.Offset < o.Offset+int64(len(o.Data)) || w.Offset > record.MaxSize {
+			return fmt.Errorf("it wants the bytes at %d out of order", w.Offset)
+		}
+		o.Offset, o.Data = w.Offset, k.read(im, w.Offset, min(w.Length, OfferMax))
+	}
+}
+
+// read returns zeroes for the blocks that cannot be read, since one bad sector must not hide its neighbours.
+func (k *Keeper) read(im *Image, off, n int64) []byte {
+	p, err := k.host.Read(im, off, n)
+	if err == nil {
+		return p
+	}
+	p = make([]byte, n)
+	for at := int64(0); at < n && n > blockBytes; at += blockBytes {
+		if block, err := k.host.Read(im, off+at, min(blockBytes, n-at)); err == nil {
+			copy(p[at:], block)
+		}
+	}
+	return p
+}
+
+// Held is an image that must stay.
+type Held struct {
+	Image
+	Hold
+}
+
+// Held returns the images that had to stay when they were last examined, in a stable order. It does not block.
+func (k *Keeper) Held() (list []Held) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, handle := range slices.Sorted(maps.Keys(k.looks)) {
+		if l := k.looks[handle]; l.hold != nil && !l.Absent {
+			list = append(list, Held{l.Image, *l.hold})
+		}
+	}
+	return list
+}
+
+// namesMax bounds the images that Troubles names.
+const namesMax = 3
+
+// Troubles describes the images that their volumes need, or that stay beyond their time. It returns "" if there is none.
+func (k *Keeper) Troubles() (why, next string) {
+	held := slices.DeleteFunc(k.Held(), func(h Held) bool { return !h.Needed && !h.Overdue })
+	if len(held) == 0 {
+		return "", ""
+	}
+	var parts []string
+	for _, h := range held[:min(len(held), namesMax)] {
+		parts = append(parts, fmt.Sprintf("%s is kept, since %s", h.Title, h.Why))
+	}
+	if more := len(held) - namesMax; more > 0 {
+		parts = append(parts, fmt.Sprintf("%d more images are kept", more))
+	}
+	if held[0].Away {
+		return strings.Join(parts, "; "), fmt.Sprintf("bring disk %s back, so that its image can supply what it has", held[0].Disk)
+	}
+	return strings.Join(parts, "; "), "the image is deleted once its volume is intact; to give up whatever only it has: " + held[0].Delete
+}
