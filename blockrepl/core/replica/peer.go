@@ -80,8 +80,11 @@ type linkState struct {
 	noSettings            bool // LinkUp.NoSettings
 
 	greetedAt Time // when it came
-	querying  bool // a Query is unanswered
-	askedAt   Time
+	// emptied is set if that greeting was blank although the roster here had the peer in sync. A blank greeting
+	// alone may date from before the volume's creation.
+	emptied  bool
+	querying bool // a Query is unanswered
+	askedAt  Time
 	// greetedAgainAt is when we last repeated our greeting for lack of the peer's.
 	greetedAgainAt Time
 	// staleGreeting: the greeting predates our epoch. The peer may have advanced since, so it is queried (askedAt)
@@ -282,6 +285,7 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 		r.takeover.why = nil // the last attempt was judged without this peer
 	}
 	p.greeting, p.greetedAt, p.incarnation = g, r.now, g.Incarnation
+	p.emptied = g.UUID.IsZero() && r.hard.State.HasInSync(p.id)
 	p.querying, p.staleGreeting, p.needsCopy = false, false, false
 	r.learnMembers(g)
 	r.observeEpoch(g)

@@ -110,6 +110,8 @@ func (s Speaker) place(a *health.Advice) (where string, flags []string) {
 		return "", nil
 	case by >= 0:
 		return "", []string{"--server", a.At[by].String()}
+	case s.Away && a.Highest && a.At[0] == s.Self: // the reader's own server may be blank
+		return "", []string{"--server", s.Self.String()}
 	case len(a.At) == 0:
 		return "", nil
 	case a.Do == health.DoForget || a.Do == health.DoAddMember:

@@ -46,6 +46,8 @@ func factsAt(t *testing.T, self, text string) *Facts {
 			st.Roster = st.Appoint(id, roster.Witness)
 		case "resyncing":
 			st.Roster, f.Resyncing = st.Drop(id, false), true
+		case "blank":
+			p.Greeting, p.Emptied = &wire.Greeting{Incarnation: p.Incarnation}, true
 		case "unjoined":
 			f.Slave.Joined = false
 		default:
@@ -69,6 +71,7 @@ func TestConditionNamesTheCauseAndTheNextStep(t *testing.T) {
 		{"b", "c out", Degraded, WhyOutOfSync, ""},
 		{"b", "b out", CatchingUp, WhyNotYet, ""},
 		{"b", "a dead", Suspended, WhyNoLink, "start [a]; promote []"},
+		{"c", "c out, c unjoined, a blank, b blank", Suspended, WhyNotLeading, "restore [a b]; promote [c]"},
 		{"b", "b out, a dead", Suspended, WhyNoLink, "promote [c]; start [a]"},
 
 		{"b", "b resyncing", Resyncing, WhyResyncing, ""},

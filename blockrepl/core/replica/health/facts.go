@@ -114,6 +114,7 @@ type Peer struct {
 	GreetingOld bool           // Greeting is older than peer_timeout
 	Differs     Reason         // how its configuration differs, before the volume exists
 	Foreign     bool           // it holds a different volume
+	Emptied     bool           // it was in sync, and has since said that it is blank
 	// Newcomer: it is blank, and nothing suggests that it ever had the volume.
 	Newcomer  bool
 	Promised  bool // to this candidate

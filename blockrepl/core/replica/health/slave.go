@@ -75,11 +75,12 @@ func (f *Facts) resyncCondition() (Condition, []Reason, []Advice) {
 	return Suspended, []Reason{leaderless(p), resyncing}, next
 }
 
-// replaced reports whether an in-sync server of st now announces a different incarnation.
+// replaced reports whether an in-sync server of st has lost the volume: it announces a different incarnation, or has
+// deleted the volume and is blank.
 func (f *Facts) replaced(st *wire.State, id record.ServerID) bool {
 	p := f.Peer(id)
 	m, ok := st.Synced(id)
-	return ok && p != nil && p.Greeting != nil && p.Greeting.Incarnation != m.Incarnation
+	return ok && p != nil && p.Greeting != nil && (p.Greeting.Incarnation != m.Incarnation || p.Emptied)
 }
 
 // masterless returns the condition of a slave without a master. If a peer holds a different volume it advises
@@ -140,13 +141,31 @@ func (f *Facts) withoutMaster() ([]Reason, []Advice) {
 	case len(others) > 0:
 		return why, append([]Advice{PromoteAt(others...)}, help...)
 	case f.replaced(st, st.Master()):
-		return append(why, Reason{Why: WhyInSyncLost}), []Advice{{Do: DoRestore, Servers: roster.IDs(st.InSync)}, promoteHighest}
+		return append(why, Reason{Why: WhyInSyncLost}), []Advice{{Do: DoRestore, Servers: roster.IDs(st.InSync)}, f.promoteSurvivor(st)}
 	case p.Linked:
 		return why, look
 	}
 	highest := promoteHighest
 	highest.Off = one(st.Master())
 	return why, []Advice{{Do: DoStart, Servers: one(st.Master())}, highest}
+}
+
+// promoteSurvivor is promoteHighest. If a copy is blank, it names the others.
+func (f *Facts) promoteSurvivor(st *wire.State) Advice {
+	promote, blank := promoteHighest, false
+	for _, m := range st.Members {
+		switch p := f.Peer(m.ID); {
+		case m.Role == roster.Witness:
+		case p != nil && p.Emptied:
+			blank = true
+		default:
+			promote.At = append(promote.At, m.ID)
+		}
+	}
+	if !blank {
+		return promoteHighest
+	}
+	return promote
 }
 
 // leaderless explains why p does not lead this server. An unreachable p may still lead others.

@@ -199,7 +199,7 @@ func (c *Case) verdict(rep *Report, h *Tally) {
 	case !base.HasInSync(c.Self.ID):
 		ifLost(health.Because(health.WhyNotInSync), health.Because(health.WhyInSync, roster.IDs(base.InSync)...))
 		for i := range c.Peers {
-			if p := &c.Peers[i]; p.Answer() != nil && base.HasInSync(p.ID) {
+			if p := &c.Peers[i]; p.Answer() != nil && base.HasInSync(p.ID) && !p.Emptied {
 				rep.Next = []health.Advice{health.PromoteAt(p.ID)}
 				break
 			}
