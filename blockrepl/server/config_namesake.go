@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -17,7 +19,8 @@ import (
 // volume's loop, which would otherwise resync from the wrong volume.
 
 const (
-	// identityTries bounds the queries to the peer. Versions before 0.2.0 do not understand them.
+	// identityTries bounds the queries to a peer that cannot answer them, as before 0.2.0, or that lacks the volume.
+	// Any other peer is asked for as long as its link lasts.
 	identityTries = 3
 	// heldBackMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
 	heldBackMax = 256
@@ -66,18 +69,7 @@ func (v *Volume) receiveUnconfirmed(m replica.Received, size int) {
 // to the loop. If it is another volume with this server as a member, that volume replaces this one.
 func (v *Volume) checkIdentity(ctx context.Context, from record.ServerID, h *heldBack, self roster.Member) {
 	defer v.identityChecks.open.Add(-1)
-	same := true
-	for range identityTries {
-		is, err := v.s.lifecycle.Meet(ctx, v.Name(), h.id, from, self.Role)
-		if err == nil {
-			same = is
-			break
-		}
-		v.logr.Warn("another server has a volume of this name, and does not say whether it is this one", "peer", from.String(), "err", err)
-		if !clock.Sleep(ctx, v.s.opt.PeerTimeout) {
-			return
-		}
-	}
+	same := v.askIdentity(ctx, from, h, self)
 	v.identityChecks.mu.Lock()
 	defer v.identityChecks.mu.Unlock()
 	h.same, h.other = same, !same
@@ -87,4 +79,26 @@ func (v *Volume) checkIdentity(ctx context.Context, from record.ServerID, h *hel
 		}
 	}
 	h.messages = nil
+}
+
+// askIdentity reports whether the peer's volume is this one. A refusal is no answer: the peer may only be busy.
+func (v *Volume) askIdentity(ctx context.Context, from record.ServerID, h *heldBack, self roster.Member) bool {
+	for try := 1; ; try++ {
+		same, err := v.s.lifecycle.Meet(ctx, v.Name(), h.id, from, self.Role)
+		if err == nil {
+			return same
+		}
+		if try == 1 {
+			v.logr.Warn("another server has a volume of this name, and does not say whether it is this one", "peer", from.String(), "err", err)
+		}
+		link := directoryHost{v.s}.Link(from)
+		switch lacks := errors.Is(err, ErrNotFound); {
+		case !clock.Sleep(ctx, v.s.opt.PeerTimeout) || link.Session != h.session || !slices.Contains(v.s.all(), v):
+			return false
+		case v.published.uuid.Load() != nil: // another peer has confirmed a volume
+			return *v.published.uuid.Load() == h.id
+		case try >= identityTries && (lacks || link.Mute):
+			return !lacks
+		}
+	}
 }

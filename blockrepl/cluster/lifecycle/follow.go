@@ -72,9 +72,7 @@ func (l *Volumes) becomeFormer(ctx context.Context, own datadir.Entry) error {
 
 // setFormerAside evicts this server's copy if the directory calls it former (rule N6).
 func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error {
-	l.mu.Lock()
-	_, invited := l.invited[id] // the roster that adds this server is on its way
-	l.mu.Unlock()
+	invited := l.isInvited(id)
 	v := l.Server.ByID(id)
 	d, _ := l.listing(id)
 	if v == nil || !l.isFormer(&d, new(v.Standing())) || invited && d.State == core.Living {
@@ -92,6 +90,46 @@ func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error 
 	return err
 }
 
+// dismissBlank drops a copy that was replaced before it received anything, once the master confirms that.
+func (l *Volumes) dismissBlank(ctx context.Context, id record.VolumeID) error {
+	v := l.Server.ByID(id)
+	if v == nil || l.isInvited(id) {
+		return nil
+	}
+	name := v.Name()
+	if at := l.find(ctx, name, id, fromMaster); !at.Leased || slices.Contains(at.Members, l.ID) {
+		return nil
+	}
+	done, err := l.lockNames(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer done()
+	life, err := v.Life(ctx)
+	e, _ := l.Entry(id)
+	if err != nil || !life.Blank || e.State != datadir.EntryLiving || e.Name != name || l.isInvited(id) {
+		return err
+	}
+	e.Members, e.Unacked = nil, nil
+	return l.removeHere(v, &e)
+}
+
+// keepBlank treats a question about a blank copy as an invitation: a master that finds the volume here sends no
+// other. It waits for a dismissal that has begun, so that the answer stays true.
+func (l *Volumes) keepBlank(ctx context.Context, id record.VolumeID) error {
+	d, _ := l.listing(id)
+	own, _ := l.Entry(id)
+	if v := l.Server.ByID(id); v == nil || !l.isBlankOutside(&d, &own, new(v.Standing())) {
+		return nil
+	}
+	return l.Locked(ctx, own.Name, func() error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.invited[id] = time.Now()
+		return nil
+	})
+}
+
 // noteInvitation records that a master is about to make this server a member again, with the copy that it has kept.
 func (l *Volumes) noteInvitation(id record.VolumeID) {
 	l.mu.Lock()
@@ -99,6 +137,14 @@ func (l *Volumes) noteInvitation(id record.VolumeID) {
 	if e := l.entries[id]; e.IsRemoved() {
 		l.invited[id] = time.Now()
 	}
+}
+
+// isInvited reports whether the roster that adds this server may be on its way.
+func (l *Volumes) isInvited(id record.VolumeID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, invited := l.invited[id]
+	return invited
 }
 
 // endInvitations forgets those that have led to a membership, or are too old.

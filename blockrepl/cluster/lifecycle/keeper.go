@@ -79,6 +79,12 @@ func (l *Volumes) isOutside(d *core.Volume, st *Standing) bool {
 	return !st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID) && (!member || d.CompareRoster(st.Roster.Epoch, st.Roster.Number) > 0)
 }
 
+// isBlankOutside is isOutside for a copy that has never received a roster. The directory may only lag behind the
+// roster that adds this server. A new entry is left to awaitCreation.
+func (l *Volumes) isBlankOutside(d *core.Volume, own *datadir.Entry, st *Standing) bool {
+	return own.State == datadir.EntryLiving && st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID)
+}
+
 // isFormer is isOutside for a copy that holds nothing of its own (rule N6).
 func (l *Volumes) isFormer(d *core.Volume, st *Standing) bool {
 	return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)
@@ -98,6 +104,7 @@ const (
 	choreDiscard                  // set aside the copy of a server that the operator removed from the volume
 	choreSettle                   // finish a command that has died
 	choreFree                     // free old names
+	choreDismiss                  // drop a blank copy that the volume has gone on without
 )
 
 // choreState tracks a chore that has been found.
@@ -125,6 +132,8 @@ func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *Stan
 		return 0
 	case lags(own, d, v):
 		return choreFollow
+	case l.isBlankOutside(d, own, st):
+		return choreDismiss
 	case d.Pending && d.Has(l.ID):
 		return choreSettle
 	case v != nil && len(d.Also) > 0 && l.frees(st):
@@ -259,6 +268,8 @@ func (l *Volumes) doChore(ctx context.Context, id record.VolumeID, c *choreState
 		return l.follow(ctx, id, true)
 	case choreDiscard:
 		return l.setFormerAside(ctx, id)
+	case choreDismiss:
+		return l.dismissBlank(ctx, id)
 	}
 	done, err := l.command(ctx, id)
 	if err != nil {

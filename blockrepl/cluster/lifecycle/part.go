@@ -67,6 +67,8 @@ type Answer struct {
 	NoImage   string         `json:"no_image,omitempty"` // why the witness could not open one
 	Location  Location       `json:"location,omitzero"`
 	Entries   []core.Entry   `json:"entries,omitempty"` // of the directory
+	// Kept lists the restorable volumes of the name; see keptUnder.
+	Kept []record.VolumeID `json:"kept,omitempty"`
 }
 
 // Part runs this server's step of a command that another server coordinates. The error names this server.
@@ -120,6 +122,7 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 	case partWithdraw:
 		a.Born, err = l.withdraw(ctx, e)
 	case partHas:
+		err = l.keepBlank(ctx, e.UUID)
 		own, ok := l.Entry(e.UUID)
 		if v := l.Server.ByID(e.UUID); !ok && v != nil { // a table made it
 			own, ok = v.Entry(), true

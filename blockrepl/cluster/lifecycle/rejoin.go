@@ -142,7 +142,8 @@ func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
 
 // Meet reports whether a peer's volume is the one that a local table has begun to create under that name. If
 // the volume has since been renamed, Meet adds it under its current name in place of the unfinished one. A
-// volume that was removed here is not the same; the peer will be notified of the removal.
+// volume that was removed here is not the same; the peer will be notified of the removal. An error leaves the
+// question open; it is ErrNotFound if the peer no longer has the volume.
 func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error) {
 	if l.Has(id) {
 		return false, nil
@@ -153,10 +154,12 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 	switch {
 	case wait.Err() != nil:
 		return false, fmt.Errorf("ask server %s: %w", from, wait.Err())
-	case err != nil: // the peer rejects the request on this link, or is too old for it: go by the name
+	case err != nil && l.Directory.IsMute(from): // its link carries no requests, or it is too old: go by the name
 		return true, nil
+	case err != nil:
+		return false, fmt.Errorf("ask server %s: %w", from, err)
 	case !a.Has || a.Entry == nil:
-		return false, errors.New("it is being removed there")
+		return false, fmt.Errorf("%w: server %s is removing it", ErrNotFound, from)
 	case a.Entry.Name == name:
 		return true, nil
 	}

@@ -57,6 +57,7 @@ type node struct {
 	hung    bool // it answers no request
 	door    bool
 	old     bool // it runs 0.2.0
+	busy    bool // it refuses every request
 	asked   int  // searches that it has answered
 }
 
@@ -76,6 +77,7 @@ type volume struct {
 	run     *run
 	e       datadir.Entry
 	clients map[string]bool // by the name with which they came
+	blank   bool            // no roster has reached it
 }
 
 func newWorld(t *testing.T, seed uint64, n int) *world {
@@ -218,6 +220,9 @@ func (r *run) Linked(id record.ServerID) bool {
 
 func (r *run) Ask(ctx context.Context, id record.ServerID, q *Request) (Answer, error) {
 	return call(ctx, r, id, func(ctx context.Context, to *run) (Answer, error) {
+		if to.n.busy {
+			return Answer{}, errors.New("busy")
+		}
 		if q.Do == partFind {
 			r.n.w.mu.Lock()
 			to.n.asked++
@@ -421,6 +426,9 @@ func (v *volume) Life(context.Context) (Life, error) {
 // life brings the volume into being when all its servers have it.
 func (v *volume) life() Life {
 	w, servers := v.run.n.w, serversOf(&v.e)
+	if v.blank {
+		return Life{Blank: true, Unborn: true}
+	}
 	born := w.born[v.e.UUID] || !slices.ContainsFunc(founders(&v.e), func(id record.ServerID) bool {
 		r := w.nodes[id].run
 		return r == nil || r.set[v.e.UUID] == nil
