@@ -415,6 +415,13 @@ func (v healVolume) Invite(ctx context.Context, id record.ServerID, role roster.
 }
 
 func (v healVolume) Move(ctx context.Context, m replica.Move) error {
+	if to := m.Start.To; !to.IsZero() {
+		release, err := v.s.directory.Admit(v.UUID(), to)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
 	_, err := v.ask(ctx, func(id uint64) replica.Event {
 		m.ID = id
 		return m

@@ -2,6 +2,7 @@ package directory
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -73,6 +74,38 @@ func (d *Directory) Refresh(ctx context.Context, keys []core.Key, names ...strin
 	return d.askMajority(ctx, d.Voters(), &Request{Keys: keys, Names: names})
 }
 
+// RefreshRemoved is like Refresh for the volumes that were removed under a name.
+func (d *Directory) RefreshRemoved(ctx context.Context, name string) error {
+	return d.askMajority(ctx, d.Voters(), &Request{Removed: name})
+}
+
+// Doubt returns nil if half of the voters answer and count. Otherwise the table may lack any change that a majority
+// has stored. It asks each server once, and waits for at most half of the peer timeout.
+func (d *Directory) Doubt(ctx context.Context) *core.NoMajorityError {
+	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout/2)
+	defer cancel()
+	voters, counts := d.Voters(), map[record.ServerID]bool{}
+	var unmerged []record.ServerID
+	doubt := func() *core.NoMajorityError {
+		few := core.Majority(voters, func(id record.ServerID) bool { return counts[id] || d.IsMute(id) })
+		if few == nil || 2*len(few.Missing) <= few.Voters {
+			return nil
+		}
+		few.Unmerged = slices.SortedFunc(slices.Values(unmerged), record.ServerID.Compare)
+		return few
+	}
+	for a := range d.poll(ctx, voters, &Request{}) {
+		if a.err == nil && !a.Counts {
+			unmerged = append(unmerged, a.from)
+		}
+		counts[a.from] = a.err == nil && a.Counts
+		if doubt() == nil {
+			break
+		}
+	}
+	return doubt()
+}
+
 // Claim holds a name at a majority while a command prepares the volume's entry, for at most core.ClaimKept. The
 // claim ends with release, with the entry, or when this server's links break. Errors are those of CommitNames.
 func (d *Directory) Claim(ctx context.Context, force bool, c core.Claim) (release func(), err error) {
@@ -99,6 +132,33 @@ func (d *Directory) Claim(ctx context.Context, force bool, c core.Claim) (releas
 	return release, nil
 }
 
+// ClaimRetirement is like Claim, and keeps a server from getting a part in a volume. Afterwards the table has the
+// volumes in which a majority knows it as a member.
+func (d *Directory) ClaimRetirement(ctx context.Context, force bool, id record.ServerID) (release func(), err error) {
+	var token record.VolumeID
+	binary.LittleEndian.PutUint64(token[:], d.opt.Rand())
+	return d.Claim(ctx, force, core.Retirement(id, token))
+}
+
+// Admit keeps a server from being retired while this one, a volume's master, makes it a member. It asks no other
+// server, since a volume heals without the cluster's majority; instead a retirement asks all. The error is a
+// *core.TakenError.
+func (d *Directory) Admit(volume record.VolumeID, id record.ServerID) (release func(), err error) {
+	claims := []core.Claim{core.Admission(volume, id)}
+	if taken := d.apply(d.opt.ID, &Request{Claims: claims, Hold: true}); taken != nil {
+		return nil, taken
+	}
+	return func() { d.apply(d.opt.ID, &Request{Release: claims}) }, nil
+}
+
+// CheckStays returns a *core.TakenError if this server knows that id is retired, or is being retired.
+func (d *Directory) CheckStays(id record.ServerID) error {
+	if taken := d.apply(d.opt.ID, &Request{Claims: []core.Claim{core.Admission(record.VolumeID{}, id)}}); taken != nil {
+		return taken
+	}
+	return nil
+}
+
 // StoreAt stores entries on the disks of those servers that are linked, and returns the ones that have them.
 // It waits for at most the peer timeout.
 func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entries ...core.Entry) (stored []record.ServerID) {
@@ -122,11 +182,11 @@ func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries
 
 // askMajority sends q to the voters, and returns as soon as a majority has agreed. It asks again those that have
 // not merged yet, as after a start. Half is enough for a request that only reads. A claim waits a little for the
-// rest, since any of them may have an unlisted volume.
+// rest, since any of them may have a veto.
 func (d *Directory) askMajority(parent context.Context, voters []record.ServerID, q *Request) error {
 	ctx, cancel := context.WithTimeout(parent, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()
-	agreed := map[record.ServerID]bool{}
+	agreed, unmerged := map[record.ServerID]bool{}, map[record.ServerID]bool{}
 	agrees := func(id record.ServerID) bool { return agreed[id] || d.opt.Host.Link(id).Mute }
 	lacking := func() int {
 		few := core.Majority(voters, agrees)
@@ -149,14 +209,14 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 			case a.err != nil:
 			case a.Door:
 				voters = slices.DeleteFunc(slices.Clone(voters), func(id record.ServerID) bool { return id == a.from })
-			case a.Taken != nil && a.Taken.Unlisted:
+			case a.Taken != nil && a.Taken.IsVeto():
 				return a.Taken
 			case a.Taken != nil:
 				taken = a.Taken
 			case a.Counts:
 				agreed[a.from] = true
 			default:
-				again = append(again, a.from)
+				again, unmerged[a.from] = append(again, a.from), true
 			}
 			if lacking() == 0 && !q.Hold {
 				return nil
@@ -177,6 +237,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 		case own != nil && few.Lacking() == 1:
 			return fmt.Errorf("server %s cannot save the directory: %w", d.opt.ID, own)
 		default:
+			few.Unmerged = slices.DeleteFunc(slices.Clone(few.Missing), func(id record.ServerID) bool { return !unmerged[id] })
 			return few
 		}
 	}

@@ -79,6 +79,9 @@ func Open(o Options) (*Directory, error) {
 	if err != nil {
 		return nil, err
 	}
+	if own, _ := table.Server(o.ID); own.Door && !o.Door { // no majority included it, so it joins the voters like a new server
+		d.file.size, d.file.merged = 0, false
+	}
 	d.table.Store(table)
 	d.merged.Store(d.file.merged)
 	d.changed.Store(new(make(chan struct{})))
@@ -97,8 +100,9 @@ func (d *Directory) Table() *core.Table { return d.table.Load() }
 // Changed returns a channel that is closed at the next change of Table or Merged.
 func (d *Directory) Changed() <-chan struct{} { return *d.changed.Load() }
 
-// Merged reports whether this server has merged with a majority since its data directory was made or its file
-// was damaged. Until then the table may lack anything, and the server counts toward no majority.
+// Merged reports whether this server has merged with a majority of the others (core.MayCount) since its data
+// directory was made or its file was damaged. Until then the table may lack anything, and the server counts
+// toward no majority.
 func (d *Directory) Merged() bool { return d.merged.Load() }
 
 // AwaitPeers waits until a server that has just started has merged with a majority again, or has waited long enough
@@ -170,6 +174,9 @@ func (d *Directory) mergeLocked(entries []core.Entry) []core.Entry {
 	d.table.Store(next)
 	for _, e := range changed {
 		d.unwritten[e.Key()] = true
+		if e.Server != nil {
+			signal(d.urgent) // an emptied server learns from these entries whom it must wait for
+		}
 	}
 	if d.rest > d.opt.PeerTimeout {
 		d.rest, d.compareAt = d.opt.PeerTimeout, d.opt.Clock()+d.opt.PeerTimeout

@@ -276,3 +276,36 @@ func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
 		t.Error("a later format is read")
 	}
 }
+
+func TestMasterThatAdmitsAServerVetoesItsRetirement(t *testing.T) {
+	inWorld(t, 5, func(w *world) {
+		a, master, e := w.nodes[0], w.nodes[3], w.nodes[4]
+		release, err := master.Admit(record.VolumeID{1}, e.id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.ClaimRetirement(w.t.Context(), true, e.id); !is[*core.TakenError](err) {
+			t.Errorf("while the master admits it: %v", err)
+		}
+		release()
+		if _, err := a.ClaimRetirement(w.t.Context(), false, e.id); err != nil {
+			t.Errorf("afterwards: %v", err)
+		}
+	})
+}
+
+func TestFormerDoorCountsLikeANewServer(t *testing.T) {
+	inWorld(t, 3, func(w *world) {
+		a := w.nodes[0]
+		if err := a.Commit(w.t.Context(), false, core.Server{ID: a.id, Profile: core.Profile{Version: 1, Door: true}}.Entry()); err != nil {
+			t.Fatal(err)
+		}
+		a.stop()
+		if a.start(); a.Merged() {
+			t.Error("it counts at once")
+		}
+		if a.connect(true, w.nodes...); !a.Merged() {
+			t.Error("it does not count after it has heard the others")
+		}
+	})
+}

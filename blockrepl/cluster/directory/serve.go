@@ -26,6 +26,8 @@ type Request struct {
 
 	Keys  []core.Key `json:"keys,omitempty"`  // send these entries
 	Names []string   `json:"names,omitempty"` // send the volumes that hold these names
+	// Removed asks for the volumes that were removed under this name.
+	Removed string `json:"removed,omitempty"`
 	// Sums asks for the buckets that differ, beginning with bucket From.
 	Sums *core.Sums `json:"sums,omitempty"`
 	From int        `json:"from,omitempty"`
@@ -79,7 +81,24 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 			r.Entries = append(r.Entries, v.Entry())
 		}
 	}
+	for _, v := range wanted(t, q) {
+		r.Entries = append(r.Entries, v.Entry())
+	}
 	return r, nil
+}
+
+// wanted returns the volumes that a request needs to see and cannot name, up to batchMax: the latest removals of a
+// name, or the volumes of a server that is to be retired.
+func wanted(t *core.Table, q *Request) (list []core.Volume) {
+	if q.Removed != "" {
+		list = t.Removals(q.Removed)
+	}
+	for _, c := range q.Claims {
+		if !c.Retire.IsZero() {
+			list = append(list, slices.DeleteFunc(t.Volumes(core.Living), func(v core.Volume) bool { return !v.Has(c.Retire) })...)
+		}
+	}
+	return list[:min(len(list), batchMax)]
 }
 
 // apply grants the claims and merges the entries of q in one step, so that no other request comes between.

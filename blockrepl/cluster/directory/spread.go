@@ -21,6 +21,7 @@ type peer struct {
 	fetch   bool // digests are to be compared, and the peer's differing buckets fetched
 	offer   bool // with fetch: the peer is then asked to fetch in turn
 	fetched bool // that has succeeded on this link
+	intact  bool // and the peer counted toward a majority when it began
 	busy    bool
 	retryAt time.Duration
 }
@@ -94,19 +95,36 @@ func (d *Directory) runSpreader(ctx context.Context) {
 
 // noteMerged reports whether this server has merged with a majority over its present links, and records that.
 func (d *Directory) noteMerged() bool {
-	voters := d.Voters()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	merged := func(id record.ServerID) bool {
-		return id == d.opt.ID || d.peers[id] != nil && d.peers[id].fetched || d.opt.Host.Link(id).Mute
+	voters := d.Voters() // under the lock, so that they include those that the fetches have brought
+	if d.Merged() {
+		return core.Majority(voters, func(id record.ServerID) bool { return d.sourceLocked(id) >= core.Forgetful }) == nil
 	}
-	if core.Majority(voters, merged) != nil {
+	var sources []core.Source
+	for _, id := range voters {
+		sources = append(sources, d.sourceLocked(id))
+	}
+	if !core.MayCount(sources) {
 		return false
 	}
-	if !d.merged.Swap(true) {
-		d.announce()
-	}
+	d.merged.Store(true)
+	d.announce()
+	signal(d.urgent) // after a crash the servers that it has heard may be away
 	return true
+}
+
+func (d *Directory) sourceLocked(id record.ServerID) core.Source {
+	p := d.peers[id]
+	switch s, _ := d.Table().Server(id); {
+	case p != nil && p.intact || d.opt.Host.Link(id).Mute:
+		return core.Intact
+	case p != nil && p.fetched || id == d.opt.ID:
+		return core.Forgetful
+	case s.Version > 0:
+		return core.Silent
+	}
+	return core.Unseen
 }
 
 // startExchangesLocked returns when it must be called again.
@@ -139,9 +157,9 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 		e, _ := d.Table().Get(key)
 		entries = append(entries, e)
 	}
-	err := d.send(ctx, to, entries)
+	intact, err := false, d.send(ctx, to, entries)
 	if err == nil && fetch {
-		err = d.compare(ctx, to, offer)
+		intact, err = d.compare(ctx, to, offer)
 	}
 	if err != nil {
 		d.opt.Logger.Debug("cannot exchange the directory with a server", "peer", to.String(), "err", err)
@@ -150,7 +168,7 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 	defer d.mu.Unlock()
 	if p.busy = false; fetch {
 		d.comparing--
-		p.fetched = p.fetched || err == nil
+		p.fetched, p.intact = p.fetched || err == nil, p.intact || intact && err == nil
 	}
 	if len(keys) > 0 {
 		p.retryAt = d.opt.Clock() + pushPause
@@ -173,19 +191,20 @@ func (d *Directory) send(ctx context.Context, to record.ServerID, entries []core
 }
 
 // compare fetches the buckets in which a peer differs. With offer it asks the peer to do likewise, if the two still
-// differ.
-func (d *Directory) compare(ctx context.Context, to record.ServerID, offer bool) error {
+// differ. It reports whether the peer counted toward a majority from the first bucket on.
+func (d *Directory) compare(ctx context.Context, to record.ServerID, offer bool) (intact bool, err error) {
 	r, err := d.ask(ctx, to, &Request{})
+	intact = r.Counts
 	if err != nil || r.Digest == d.Table().Digest() {
-		return err
+		return intact, err
 	}
 	for from := 0; from < core.Buckets; from = max(r.Next, from+1) {
 		if r, err = d.ask(ctx, to, &Request{Sums: new(d.Table().Sums()), From: from}); err != nil {
-			return err
+			return false, err
 		}
 	}
 	if offer && r.Digest != d.Table().Digest() {
 		_, err = d.ask(ctx, to, &Request{Fetch: true})
 	}
-	return err
+	return intact, err
 }

@@ -3,6 +3,7 @@ package lifecycle
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
@@ -63,7 +64,8 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 // reuseCopy reactivates a copy that was removed from this server but is still kept. The copy then needs only
 // the writes it missed.
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
-	kept.Name, kept.Also, kept.Former, kept.Change, kept.Unacked = e.Name, e.Also, e.Former, e.Change, nil
+	kept.Rename(e.Name) // the image keeps its path
+	kept.Also, kept.Former, kept.Change, kept.Unacked = e.Also, e.Former, e.Change, nil
 	return l.restoreHere(kept)
 }
 
@@ -91,6 +93,9 @@ func (l *Volumes) clearLeftover(ctx context.Context, name string) {
 func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 	if err := l.Free(e.Name, record.VolumeID{}); err != nil {
 		return err
+	}
+	if err := l.Directory.CheckStays(l.ID); err != nil && !again { // so that a placement chooses another server
+		return fmt.Errorf("%w: %w", ErrInUse, err)
 	}
 	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.holder(path) != "" {
 		e.Image = filepath.Base(e.Aside(path))

@@ -52,6 +52,11 @@ func (l *Volumes) claim(ctx context.Context, c core.Claim, force bool) (release 
 	return release, explainTaken(err)
 }
 
+func (l *Volumes) isRetired(id record.ServerID) bool {
+	s, _ := l.Directory.Table().Server(id)
+	return s.State == core.Retired
+}
+
 // HasUnlisted reports whether a volume here has the name although the directory does not list it: it has had no
 // master since the upgrade, or a table has only begun to create it.
 func (l *Volumes) HasUnlisted(c core.Claim) bool {
@@ -124,6 +129,7 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 	var old sync.WaitGroup
 	var oldApplied []record.ServerID
 	old.Go(func() { oldApplied = l.notifyMute(ctx, id) })
+	d.Removal = 0 // a server of 0.3.0 would reject the field; the others get it from the directory
 	q := Request{Do: partFollow, Entry: datadir.Entry{Name: d.Name, UUID: id}, Listing: &d}
 	for from := range l.poll(ctx, slices.DeleteFunc(d.MemberIDs(), l.Directory.IsMute), q) {
 		applied = append(applied, from)

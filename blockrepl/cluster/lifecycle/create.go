@@ -23,7 +23,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
 		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
 	listed := !l.Directory.IsMute(e.Servers[0]) // a master without the directory would not keep the entry current
-	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID}, force)
+	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, force)
 	if err != nil {
 		return err
 	}

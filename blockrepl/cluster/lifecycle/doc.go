@@ -25,6 +25,7 @@
 //	table.go    volumes that a table of the configuration makes
 //	remove.go   Remove; the files that are kept, and for how long
 //	restore.go  Restore
+//	namesakes.go which of several removed volumes had a name last
 //	keeper.go   lists volumes in the directory, and notices where this server lags behind it
 //	follow.go   applies the directory to this server's copy
 //	wire4.go    peers and volumes without the directory

@@ -165,7 +165,7 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 	}
 	last, removed := l.whole(name)
 	if a.Removed = removed || isAside(name) && l.Keeps(name); removed {
-		a.Entry = &last
+		a.Entry, a.Kept = &last, l.keptUnder(name)
 	}
 	l.answerWire4(&a, name, id)
 	return a
@@ -178,11 +178,14 @@ func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id rec
 		return at.Source, err == nil && at.Source != l.ID
 	}
 	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
-		if a.Removed {
+		if a.Entry != nil {
 			return from, true
 		}
+		if a.Removed { // it has only a former copy
+			id, ok = from, true
+		}
 	}
-	return id, false
+	return id, ok
 }
 
 // poll asks the linked peers among servers in parallel, and yields their answers as they arrive. It skips peers

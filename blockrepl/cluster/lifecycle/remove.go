@@ -112,6 +112,9 @@ func (l *Volumes) remove(ctx context.Context, q Request) (kept bool, err error) 
 			return false, err
 		}
 	}
+	if err := l.numberRemoval(ctx, &d); err != nil && !q.Force {
+		return false, err
+	}
 	if d.Change, d.State, d.Pending = d.Change+1, core.Removed, true; q.Force && !at.Leased {
 		d.Change += core.GiveUpStep
 	}
@@ -129,7 +132,7 @@ func (l *Volumes) mayBeKept(ctx context.Context, d *core.Volume) bool {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
 	return slices.ContainsFunc(d.Members, func(m core.Seat) bool {
-		if s, _ := l.Directory.Table().Server(m.ID); m.Role == roster.Witness || s.State == core.Retired {
+		if m.Role == roster.Witness || l.isRetired(m.ID) {
 			return false
 		}
 		a, err := l.ask(ctx, m.ID, Request{Do: partHas, Entry: datadir.Entry{Name: d.Name, UUID: d.ID}})

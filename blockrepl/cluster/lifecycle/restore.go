@@ -17,9 +17,8 @@ import (
 // Comes from: volume restore, at a server that keeps the removed volume. Does: takes its name again. Goes to:
 // claim.go, and follow.go on each member.
 
-// Restore restores a removed volume on all its servers and returns its plain name. If several removed volumes
-// had the name, it picks the latest; a uuid suffix (datadir.Entry.Aside) selects an earlier one. force proceeds
-// without a majority of the cluster.
+// Restore restores a removed volume on all its servers and returns its plain name. A uuid suffix selects one of
+// several that had the name; see LastRemoved. force proceeds without a majority of the cluster.
 func (l *Volumes) Restore(ctx context.Context, name string, force bool) (plain string, err error) {
 	plain, _, _ = strings.Cut(name, "~")
 	e, ok := l.lastRemoved(name)
@@ -69,7 +68,8 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 		return err
 	}
 	defer unreserve()
-	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Restore: true}, force)
+	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // healing replaces those
+	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, force)
 	if err != nil {
 		return err
 	}
@@ -182,19 +182,10 @@ func (l *Volumes) Keeps(name string) bool {
 	return ok
 }
 
-// Restores reports whether this server holds the most recently removed volume of that name. A peer may hold a
-// later one, of which this server had dropped its copy.
-func (l *Volumes) Restores(ctx context.Context, name string) bool {
-	own, ok := l.whole(name)
-	if !ok {
-		return false
-	}
-	for _, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
-		if a.Entry != nil && a.Entry.Removed.After(own.Removed) && !slices.Contains(a.Entry.Members, l.ID) {
-			return false
-		}
-	}
-	return true
+// Restores reports whether this server keeps a removed volume of that name as one of its members.
+func (l *Volumes) Restores(name string) bool {
+	_, ok := l.whole(name)
+	return ok
 }
 
 // whole is like lastRemoved but ignores the leftover copies of a former member.

@@ -136,3 +136,48 @@ func TestOneSideOfASplitBrainCannotDismissTheOthersWitness(t *testing.T) {
 		t.Error("a witness stays although the forced side has replaced it")
 	}
 }
+
+func TestEmptiedServerCountsOnlyIfNoMajorityCanHaveForgotten(t *testing.T) {
+	kinds := map[rune]Source{'?': Unseen, '-': Silent, 'f': Forgetful, 'I': Intact}
+	for voters, want := range map[string]bool{
+		"f": true, "ff?": true, "fI?": true, "f??": false, // a new cluster
+		"fI": true, "f-": false, "fII": true, "fI-": false, "ffI": true, "ff-": false,
+		"fII-": true, "fIII-": true, "fII--": false, "ffII-": false, "fII-?": true,
+		"ffI--": false,             // two [[server]] tables were added on one server of three
+		"II-":   true, "I-": false, // at a door
+	} {
+		var list []Source
+		for _, c := range voters {
+			list = append(list, kinds[c])
+		}
+		if got := MayCount(list); got != want {
+			t.Errorf("%s: got %v, want %v", voters, got, want)
+		}
+	}
+}
+
+func TestRetirementAndMembershipExcludeEachOther(t *testing.T) {
+	retire, create := Retirement(c, record.VolumeID{9}), Claim{Name: "v", Volume: record.VolumeID{1}, Members: []record.ServerID{b, c}}
+	admit, empty := Admission(record.VolumeID{2}, c), new(Table)
+	for _, row := range []struct {
+		first, second Claim
+		refused, veto bool
+	}{
+		{retire, create, true, false}, {create, retire, true, false}, {retire, admit, true, false}, {admit, retire, true, true},
+		{create, admit, false, false}, {create, Retirement(a, record.VolumeID{9}), false, false}, {retire, Retirement(c, record.VolumeID{8}), true, false},
+	} {
+		g := Grants{Alive: func(Claimant) bool { return true }}
+		if err := g.Grant(empty, row.first, Claimant{Server: a}, 0); err != nil {
+			t.Fatal(err)
+		}
+		if err := g.Check(empty, row.second, 0); (err != nil) != row.refused || err != nil && err.IsVeto() != row.veto {
+			t.Errorf("%q after %q: %+v", row.second.Name, row.first.Name, err)
+		}
+		if g.Release(row.first); g.Check(empty, row.second, 0) != nil {
+			t.Errorf("%q is refused after the release of %q", row.second.Name, row.first.Name)
+		}
+	}
+	if new(Grants).Check(tableOf(Server{ID: c, Standing: Standing{Change: 1, State: Retired}}.Entry()), create, 0) == nil {
+		t.Error("a retired server may become a member")
+	}
+}

@@ -6,7 +6,8 @@
 //   - N1. Entries merge. An entry has one part for each of its authorities, each part has a version, and the higher
 //     version wins. The encoding breaks ties, so merging is commutative, associative and idempotent. Nothing is deleted.
 //   - N2. A majority of the servers that are not doors stores a change before its command succeeds. A server grants a
-//     name only if it knows no other volume or claim with that name.
+//     name only if it knows no other volume or claim with that name. A new or emptied server counts only once a
+//     majority of the others has refilled its table.
 //   - N3. Only a volume's serving master confirms a name.
 //   - N4. Two living volumes of one name open only by id.
 //   - N5. A volume whose servers are all away is shown, and only the operator gives it up.
@@ -21,6 +22,6 @@
 //	server.go    a server's entry
 //	certificate.go  revocations, and the certificate that each server uses
 //	table.go     an immutable table, with its digests
-//	grants.go    claims to names
-//	majority.go  counting a majority
+//	grants.go    claims to names and servers
+//	majority.go  counting a majority, and when a new server counts
 package directory

@@ -3,6 +3,7 @@ package directory
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -15,11 +16,27 @@ const (
 	claimsMax = 4096
 )
 
-// Claim asks for a name for a volume.
+// Claim asks for a name for a volume. It also keeps a retirement apart from the commands that give the same server a
+// part in a volume; a server of 0.3.0 ignores that.
 type Claim struct {
 	Name    string          `json:"name"`
 	Volume  record.VolumeID `json:"volume"`
 	Restore bool            `json:"restore,omitempty"` // the volume had the name before
+	// Members must stay in the cluster while the claim lasts.
+	Members []record.ServerID `json:"members,omitempty"`
+	// Retire must get no part in a volume while the claim lasts.
+	Retire record.ServerID `json:"retire,omitzero"`
+	local  bool            // only the claimant knows it
+}
+
+// Retirement returns the claim of a command that retires a server. token tells it from another such command.
+func Retirement(id record.ServerID, token record.VolumeID) Claim {
+	return Claim{Name: "retire " + id.String(), Volume: token, Retire: id} // no volume has that name
+}
+
+// Admission returns the claim of a master that makes a server a member.
+func Admission(volume record.VolumeID, id record.ServerID) Claim {
+	return Claim{Name: fmt.Sprintf("admit %s to %s", id, volume), Volume: volume, Members: []record.ServerID{id}, local: true}
 }
 
 // Claimant is a server that runs a command, on one link session. The claims of a session end with it.
@@ -28,17 +45,32 @@ type Claimant struct {
 	Session uint64
 }
 
-// TakenError means that a volume or another command has a name.
+// TakenError means that a volume or another command has a name, or that a claim on a server is refused.
 type TakenError struct {
 	Name   string          `json:"name"`
 	Holder *Volume         `json:"holder,omitempty"` // nil if a command has claimed the name
 	By     record.ServerID `json:"by,omitzero"`      // the server that runs that command
 	// Unlisted is set if server By has a volume of that name which the directory does not list.
 	Unlisted bool `json:"unlisted,omitempty"`
+	// Leaving is a server that is retired or, if By is set, is being retired.
+	Leaving record.ServerID `json:"leaving,omitzero"`
+	// Joining is a server that By is giving a part in a volume. Local is set if no other server knows that.
+	Joining record.ServerID `json:"joining,omitzero"`
+	Local   bool            `json:"local,omitempty"`
 }
 
+// IsVeto reports whether the refusal stands even if a majority agrees, since only one server can know its cause.
+func (e *TakenError) IsVeto() bool { return e.Unlisted || e.Local }
+
 func (e *TakenError) Error() string {
-	if e.Holder == nil {
+	switch {
+	case !e.Leaving.IsZero() && e.By.IsZero():
+		return fmt.Sprintf("server %s is retired; choose another server", e.Leaving)
+	case !e.Leaving.IsZero():
+		return fmt.Sprintf("a command at server %s is retiring server %s; try again when it has ended", e.By, e.Leaving)
+	case !e.Joining.IsZero():
+		return fmt.Sprintf("server %s is giving server %s a part in a volume; see `blockrepl status`, then try again", e.By, e.Joining)
+	case e.Holder == nil:
 		return fmt.Sprintf("another command at server %s is taking the name %s; see `blockrepl volume list`, then try again", e.By, e.Name)
 	}
 	return fmt.Sprintf("the volume with uuid %s has the name %s", e.Holder.ID, e.Name)
@@ -53,9 +85,9 @@ type Grants struct {
 }
 
 type grant struct {
-	volume record.VolumeID
-	by     Claimant
-	until  time.Duration
+	Claim
+	by    Claimant
+	until time.Duration
 }
 
 func (g *Grants) holds(o grant, now time.Duration) bool { return now < o.until && g.Alive(o.by) }
@@ -68,10 +100,29 @@ func (g *Grants) Check(t *Table, c Claim, now time.Duration) *TakenError {
 			return &TakenError{Name: c.Name, Holder: &v}
 		}
 	}
-	if o, ok := g.byName[c.Name]; ok && o.volume != c.Volume && g.holds(o, now) {
-		return &TakenError{Name: c.Name, By: o.by.Server}
+	if o, ok := g.byName[c.Name]; ok && o.Volume != c.Volume && g.holds(o, now) {
+		return &TakenError{Name: c.Name, By: o.by.Server, Leaving: o.Retire}
 	}
-	return nil
+	return g.checkServers(t, c, now)
+}
+
+// checkServers refuses a member that is leaving the cluster, and the retirement of a server that is becoming one.
+func (g *Grants) checkServers(t *Table, c Claim, now time.Duration) (taken *TakenError) {
+	for _, id := range c.Members {
+		if s, _ := t.Server(id); s.State == Retired {
+			return &TakenError{Name: c.Name, Leaving: id}
+		}
+	}
+	for _, o := range g.byName {
+		switch {
+		case !g.holds(o, now):
+		case slices.Contains(c.Members, o.Retire):
+			return &TakenError{Name: c.Name, By: o.by.Server, Leaving: o.Retire}
+		case slices.Contains(o.Members, c.Retire) && (taken == nil || o.local):
+			taken = &TakenError{Name: c.Name, By: o.by.Server, Joining: c.Retire, Local: o.local}
+		}
+	}
+	return taken
 }
 
 // Grant is like Check, and on success holds the name for ClaimKept.
@@ -86,13 +137,13 @@ func (g *Grants) Grant(t *Table, c Claim, by Claimant, now time.Duration) *Taken
 	if g.byName == nil {
 		g.byName = map[string]grant{}
 	}
-	g.byName[c.Name] = grant{c.Volume, by, now + ClaimKept}
+	g.byName[c.Name] = grant{c, by, now + ClaimKept}
 	return nil
 }
 
 // Release ends a claim.
 func (g *Grants) Release(c Claim) {
-	if g.byName[c.Name].volume == c.Volume {
+	if g.byName[c.Name].Volume == c.Volume {
 		delete(g.byName, c.Name)
 	}
 }

@@ -12,6 +12,8 @@ import (
 type NoMajorityError struct {
 	Voters  int               // the servers that are not doors
 	Missing []record.ServerID // those that did not agree, ascending
+	// Unmerged lists those of Missing that answered, but do not count yet; see MayCount.
+	Unmerged []record.ServerID
 	// Stored is set if some servers have the change, which may then still take effect.
 	Stored bool
 }
@@ -20,19 +22,43 @@ type NoMajorityError struct {
 func (e *NoMajorityError) Lacking() int { return e.Voters/2 + 1 - (e.Voters - len(e.Missing)) }
 
 func (e *NoMajorityError) Error() string {
-	var names []string
-	for _, id := range e.Missing {
-		names = append(names, id.String())
-	}
-	start := strings.Join(names, ", ")
-	if e.Lacking() < len(names) {
-		start = fmt.Sprintf("%d of %s", e.Lacking(), start)
-	}
-	text := fmt.Sprintf("this change needs %d of the cluster's %d servers, and only %d can store it", e.Voters/2+1, e.Voters, e.Voters-len(names))
+	text := fmt.Sprintf("this change needs %d of the cluster's %d servers, and only %d can store it", e.Voters/2+1, e.Voters, e.Voters-len(e.Missing))
 	if e.Stored {
 		text += " (it may still take effect)"
 	}
-	return fmt.Sprintf("%s: start %s; if they are gone for good, add --force", text, start)
+	return fmt.Sprintf("%s%s: %s; if they are gone for good, add --force", text, e.unmergedNote(), e.Next())
+}
+
+// Reason says why a server that lacks the majority may have missed changes.
+func (e *NoMajorityError) Reason() string {
+	return fmt.Sprintf("it reaches the directory of only %d of the cluster's %d servers%s", e.Voters-len(e.Missing), e.Voters, e.unmergedNote())
+}
+
+// Next says which servers to start.
+func (e *NoMajorityError) Next() string {
+	away := slices.DeleteFunc(slices.Clone(e.Missing), func(id record.ServerID) bool { return slices.Contains(e.Unmerged, id) })
+	switch {
+	case len(away) == 0:
+		return "repair the links between the servers"
+	case e.Lacking() < len(away):
+		return fmt.Sprintf("start %d of %s", e.Lacking(), listed(away))
+	}
+	return "start " + listed(away)
+}
+
+func (e *NoMajorityError) unmergedNote() string {
+	if len(e.Unmerged) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (the directory of %s is new or was emptied, and counts only once a majority of the others has refilled it)", listed(e.Unmerged))
+}
+
+func listed(ids []record.ServerID) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, id.String())
+	}
+	return strings.Join(names, ", ")
 }
 
 // Majority returns nil if more than half of the voters agree (rule N2), or if there are no voters.
@@ -43,4 +69,29 @@ func Majority(voters []record.ServerID, agrees func(record.ServerID) bool) *NoMa
 	}
 	slices.SortFunc(e.Missing, record.ServerID.Compare)
 	return e
+}
+
+// Source is a voter, as seen by a server whose directory is new or was emptied.
+type Source uint8
+
+// The kinds of voters.
+const (
+	Unseen    Source = iota // it is silent, and has never announced itself
+	Silent                  // it is silent, and may have stored changes
+	Forgetful               // its table is fetched, but is new or was emptied too; the server itself is one
+	Intact                  // its table is fetched, and it counts
+)
+
+// MayCount reports whether a server with a new or emptied directory has fetched every change that a majority
+// stored, and so may count toward a majority itself (rule N2).
+//
+// A change is missing if all servers that stored it are silent or forgetful, so these must be no majority. If none
+// is silent, waiting could gain nothing: that is how a new cluster begins.
+func MayCount(voters []Source) bool {
+	var n [Intact + 1]int
+	for _, s := range voters {
+		n[s]++
+	}
+	half := len(voters) / 2
+	return len(voters) == 0 || n[Forgetful]+n[Intact] > half && (n[Silent] == 0 || n[Silent]+n[Forgetful] <= half)
 }

@@ -162,6 +162,19 @@ func (t *Table) Holders(name string) (list []Volume) {
 	return list
 }
 
+// Removals returns the volumes that were removed under a name, deleted ones included, the highest Removal first.
+func (t *Table) Removals(name string) (list []Volume) {
+	for e := range t.All() {
+		if v := e.Volume; v != nil && v.Name == name && (v.State == Removed || v.State == Gone) {
+			list = append(list, *v)
+		}
+	}
+	slices.SortFunc(list, func(a, b Volume) int {
+		return cmp.Or(cmp.Compare(b.Removal, a.Removal), bytes.Compare(a.ID[:], b.ID[:]))
+	})
+	return list
+}
+
 // Server returns a server's entry.
 func (t *Table) Server(id record.ServerID) (Server, bool) {
 	if e, ok := t.Get(ServerKey(id)); ok {

@@ -21,6 +21,9 @@ type Volume struct {
 	Seats
 	// Table is the name in the [[volume]] table that created it, or "". It outlasts a rename (rule N8).
 	Table string `json:"table,omitempty"`
+	// Removal orders the removals under one name: it exceeds that of each namesake which was removed earlier. The
+	// larger wins. It is 0 if the volume was never removed, or by a server of 0.3.0.
+	Removal uint64 `json:"removal,omitempty"`
 }
 
 // Naming is the part of a volume's entry that create, rename, remove and restore change.
@@ -179,7 +182,7 @@ func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 
 func (v *Volume) merge(o *Volume) Volume {
 	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), Table: max(v.Table, o.Table),
-		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats)}
+		Removal: max(v.Removal, o.Removal), Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats)}
 }
 
 func (v *Volume) check() error {

@@ -116,6 +116,11 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 			return out, err
 		}
 		if !q.DryRun {
+			release, err := d.server.Directory().Admit(v.UUID(), id)
+			if err != nil {
+				return out, err
+			}
+			defer release()
 			if err := v.Invite(ctx, id, role); err != nil {
 				return out, err
 			}

@@ -80,9 +80,13 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: q.Force})
 		return "", err
 	}
-	if err := d.server.Directory().CheckMajority(); err != nil && !q.Force {
+	release, err := d.server.Directory().ClaimRetirement(ctx, q.Force, id) // before the survey, which must stay true
+	if err != nil {
 		return "", err
 	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, directory.ClaimKept)
+	defer cancel()
 	survey := d.Survey(ctx, "")
 	lost, err := needed(&survey, id, q.Force, d.server.Membership().MayHideVolumes)
 	if err != nil {

@@ -39,7 +39,8 @@ func (d *API) volumeCommands() {
 	cluster(d, "create", d.create, nil)
 	cluster(d, "remove", d.remove, d.removesHere)
 	cluster(d, "rename", d.rename, d.isLocal)
-	cluster(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(context.Background(), t.name) })
+	d.mux.HandleFunc("POST /v1/volumes/{name}/restore",
+		d.lastRemoved(clusterHandler(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(t.name) })))
 	cluster(d, "part", func(ctx context.Context, t target, q lifecycle.Request) (lifecycle.Answer, error) {
 		return d.server.Lifecycle().Part(ctx, t.name, &q)
 	}, nil)
@@ -184,6 +185,19 @@ func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out
 func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
 	also, err := d.server.Rename(ctx, t.name, t.id, q)
 	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
+}
+
+// lastRemoved binds a request to the volume that was removed last under its name, before a server is chosen for it.
+func (d *API) lastRemoved(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name, err := d.server.Lifecycle().LastRemoved(r.Context(), r.PathValue("name"))
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		r.SetPathValue("name", name)
+		next(w, r)
+	}
 }
 
 func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {

@@ -23,6 +23,15 @@ var absences = area{"blockrepl", []mutation{
 	{"retire a server without a majority", test("TestJoinAndRetireNeedAMajority"), edits{
 		{"return s.change(ctx, id, force, func(e core.Server) (core.Server, error) {\n", "return s.change(ctx, id, true, func(e core.Server) (core.Server, error) {\n"},
 	}},
+	{"count an emptied server into the majority that refills it", test("TestEmptiedServerVotesNoNameAway"), edits{
+		{" && (n[Silent] == 0 || n[Silent]+n[Forgetful] <= half)", ""},
+	}},
+	{"give a volume to a server that is being retired", test("TestRetiredServerGetsNoPartInAVolume"), edits{
+		{"return g.checkServers(t, c, now)", "return nil"},
+	}},
+	{"heal onto a server that is being retired", test("TestMoveWaitsForARetirementThatIsThenRefused"), edits{
+		{"case slices.Contains(c.Members, o.Retire):", "case slices.Contains(c.Members, o.Retire) && !c.local:"},
+	}},
 	{"give a new server its vote before it has merged", test("TestNewServerVotesOnlyAfterItHasMerged"), edits{
 		{" || e.Awaited() && !merged", ""},
 	}},

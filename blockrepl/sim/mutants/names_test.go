@@ -9,7 +9,7 @@ var names = area{"blockrepl", []mutation{
 		{` + KeyLabel + "= "`, ""},
 	}},
 	{"grant a claimed name again", test("TestNameIsGrantedOnce"), edits{
-		{"ok && o.volume != c.Volume && g.holds(o, now) {", "ok && o.volume != c.Volume && false {"},
+		{"ok && o.Volume != c.Volume && g.holds(o, now) {", "ok && o.Volume != c.Volume && false {"},
 	}},
 	{"take half of the servers for a majority", test("TestHalfIsNoMajority"), edits{
 		{"return e.Voters/2 + 1 - (e.Voters - len(e.Missing))", "return (e.Voters+1)/2 - (e.Voters - len(e.Missing))"},
@@ -37,6 +37,18 @@ var names = area{"blockrepl", []mutation{
 	}},
 	{"keep a former member's copy", test("TestReturningServerNeverOpensTheOldVolumeByAReusedName"), edits{
 		{"return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)", "return false"},
+	}},
+	{"keep a blank copy that was replaced", test("TestBlankCopyOfANonMemberIsDroppedUnlessItIsInvited"), edits{
+		{"return choreDismiss", "return 0"},
+	}},
+	{"take a peer's refusal for the same volume", test("TestRefusalOfAPeerDoesNotConfirmItsVolume"), edits{
+		{"case err != nil && l.Directory.IsMute(from):", "case err != nil:"},
+	}},
+	{"give a removal no number", test("TestRestoreBringsBackTheNamesakeThatWasRemovedLast"), edits{
+		{"	d.Removal++\n", ""},
+	}},
+	{"lose the image of a former copy in a rename", test("TestRenamedVolumeHealsOntoItsFormerCopy"), edits{
+		{"kept.Rename(e.Name) // the image keeps its path", "kept.Name = e.Name"},
 	}},
 	{"list only the volumes that commands create", test("TestDirectoryIsBuiltFromWhatTheServersHave"), edits{
 		{"if !known && st.Serving || known &&", "if known &&"},

@@ -1,0 +1,117 @@
+package lifecycle
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: volume remove and volume restore. Does: orders the removed volumes of one name. Goes to: restore.go,
+// on a server that keeps the last one.
+//
+// The time in a catalog says only when that server heard of a removal, and by its own clock. So each removal gets a
+// number in the directory, and no two servers' times are compared.
+
+// numberRemoval puts d's removal after those of its namesakes. After an error it may have missed some.
+func (l *Volumes) numberRemoval(ctx context.Context, d *core.Volume) error {
+	err := l.Directory.RefreshRemoved(ctx, d.Name)
+	if earlier := l.Directory.Table().Removals(d.Name); len(earlier) > 0 {
+		d.Removal = max(d.Removal, earlier[0].Removal)
+	}
+	d.Removal++
+	return err
+}
+
+// LastRemoved returns NAME~UUID of the volume that was removed last under a name, among those that a server keeps
+// or may return with. It returns name itself if there is none, or if name selects one already.
+func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) {
+	if isAside(name) {
+		return name, nil
+	}
+	_ = l.Directory.RefreshRemoved(ctx, name) // the restore needs a majority anyway, unless it is forced
+	kept := map[record.ServerID][]record.VolumeID{l.ID: l.keptUnder(name)}
+	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
+		kept[from] = a.Kept
+		if a.Kept == nil && a.Entry != nil { // a server of 0.3.0 names only its last
+			kept[from] = []record.VolumeID{a.Entry.UUID}
+		}
+	}
+	last := lastOf(l.Directory.Table(), name, kept)
+	var names []string
+	for _, id := range last {
+		names = append(names, aside(name, id))
+	}
+	slices.Sort(names)
+	switch {
+	case len(last) == 0:
+		return name, nil
+	case len(last) > 1:
+		return "", fmt.Errorf("%w: no server can tell which of %s was removed last; choose one, as in `blockrepl volume restore %s`", ErrInUse, strings.Join(names, ", "), names[0])
+	case !slices.Contains(slices.Concat(slices.Collect(maps.Values(kept))...), last[0]):
+		d, _ := l.listing(last[0])
+		away := slices.DeleteFunc(d.MemberIDs(), func(id record.ServerID) bool { _, answered := kept[id]; return answered || l.isRetired(id) })
+		return "", fmt.Errorf("%w: %s was removed last, and no server that answers keeps it: start %s; for an earlier volume of that name, take its full name from `blockrepl volume list`",
+			ErrInUse, names[0], inWords(away))
+	}
+	return names[0], nil
+}
+
+// lastOf returns the removed volumes of a name after which no other is known to have been removed. kept has the
+// restorable ones of each server that answered, in the order in which it removed them. That order decides only
+// between removals that lack numbers, or have the same.
+func lastOf(t *core.Table, name string, kept map[record.ServerID][]record.VolumeID) []record.VolumeID {
+	numbers := map[record.VolumeID]uint64{}
+	for _, list := range kept {
+		for _, id := range list {
+			d, _ := t.Volume(id)
+			numbers[id] = d.Removal
+		}
+	}
+	mayReturn := func(id record.ServerID) bool {
+		_, answered := kept[id]
+		s, _ := t.Server(id)
+		return !answered && s.State != core.Retired
+	}
+	for _, d := range t.Removals(name) {
+		if d.State == core.Removed && slices.ContainsFunc(d.MemberIDs(), mayReturn) {
+			numbers[d.ID] = d.Removal
+		}
+	}
+	before := func(a, b record.VolumeID) bool {
+		if x, y := numbers[a], numbers[b]; x != 0 && y != 0 && x != y {
+			return x < y
+		}
+		for _, list := range kept {
+			if i := slices.Index(list, a); i >= 0 && i < slices.Index(list, b) {
+				return true
+			}
+		}
+		return false
+	}
+	all := slices.Collect(maps.Keys(numbers))
+	last := slices.DeleteFunc(slices.Clone(all), func(a record.VolumeID) bool {
+		return slices.ContainsFunc(all, func(b record.VolumeID) bool { return before(a, b) })
+	})
+	if len(last) == 0 { // the servers contradict each other
+		return all
+	}
+	return last
+}
+
+// keptUnder returns the volumes of that name which this server can restore, in the order in which it removed them.
+func (l *Volumes) keptUnder(name string) (ids []record.VolumeID) {
+	list := l.Removed()
+	slices.SortFunc(list, func(a, b datadir.Entry) int { return a.Removed.Compare(b.Removed) })
+	for _, e := range list {
+		if e.Name == name && slices.Contains(e.Members, l.ID) {
+			ids = append(ids, e.UUID)
+		}
+	}
+	return ids
+}

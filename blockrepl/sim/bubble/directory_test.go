@@ -1,0 +1,159 @@
+package bubble
+
+import (
+	"context"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Promise 10, while the servers of the cluster change.
+
+func (f *fleet) retire(at, id string) (err error) {
+	f.at(at, func(ctx context.Context, _ *server.Server) {
+		err = f.host(at).process().post(ctx, "/v1/retire", client.RetireRequest{Server: id}, new(any))
+	})
+	return err
+}
+
+func (f *fleet) awaitMembers(volume, want string) {
+	f.until(peerTimeout/2, func() string {
+		if status := f.lead(volume); f.members(volume) != want || status.Changing || len(status.Config.OutOfSync()) > 0 {
+			return volume + " is on " + f.members(volume)
+		}
+		return ""
+	})
+}
+
+// A hung server makes the retirement slow, so that the other command comes between its check and its end.
+func TestRetiredServerGetsNoPartInAVolume(t *testing.T) {
+	for _, c := range []struct {
+		volume, what string
+		request      any
+	}{
+		{"new", "create", client.CreateRequest{SizeBytes: fleetSectors * sector, Servers: []string{"e"}}},
+		{"v", "member", client.MemberRequest{Server: "e", Role: "copy"}},
+		{"removed", "restore", client.RestoreRequest{}},
+	} {
+		inFleet(t, 1, 5, 1, func(f *fleet) {
+			f.mustCreateOn("v", "bd")
+			f.mustCreateOn("removed", "be")
+			f.mustType("b", "removed", "remove", client.RemoveRequest{})
+			f.net.pause("c", true)
+			var retiring sync.WaitGroup
+			var retired error
+			retiring.Go(func() { retired = f.retire("a", "e") })
+			time.Sleep(peerTimeout / 4)
+			err := f.typed("b", c.volume, record.VolumeID{}, c.what, c.request, new(any))
+			if retiring.Wait(); retired != nil || err == nil || !strings.Contains(err.Error(), "retiring server e") {
+				f.errorf("retire: %v; %s: %v", retired, c.what, err)
+			}
+			f.net.pause("c", false)
+		})
+	}
+}
+
+func TestMoveWaitsForARetirementThatIsThenRefused(t *testing.T) {
+	inFleet(t, 1, 4, 1, func(f *fleet) {
+		f.mustCreateOn("v", "abc")
+		f.at("b", func(ctx context.Context, s *server.Server) {
+			release, err := s.Directory().ClaimRetirement(ctx, false, f.host("d").id)
+			if err != nil {
+				f.errorf("claim: %v", err)
+				return
+			}
+			defer release()
+			f.crashAll("c")
+			if time.Sleep(2 * fleetHealAfter); strings.Contains(f.members("v"), "d") {
+				f.errorf("v was healed onto a server that is being retired")
+			}
+		})
+		f.awaitMembers("v", "a b d")
+	})
+}
+
+func TestEmptiedServerVotesNoNameAway(t *testing.T) {
+	inFleet(t, 1, 3, 1, func(f *fleet) {
+		f.crashAll("c")
+		want := f.mustCreateOn("db", "a")
+		f.crashAll("ab")
+		f.host("b").mem = vfs.NewCrashableMem()
+		for _, name := range []string{"b", "c"} {
+			if err := f.host(name).boot(); err != nil {
+				f.fatalf("start %s: %v", name, err)
+			}
+		}
+		time.Sleep(4 * peerTimeout)
+		for _, at := range []string{"b", "c"} {
+			if _, err := f.createOn(at, "db", "c", false); err == nil || !strings.Contains(err.Error(), "the directory of b is new") || !strings.Contains(err.Error(), "start a;") {
+				f.errorf("create at %s: %v", at, err)
+			}
+		}
+		f.bootAll()
+		time.Sleep(4 * peerTimeout)
+		f.crashAll("a")
+		f.mustCreateOn("other", "bc")
+		if id, err := f.resolve("b", "db"); id != want {
+			f.errorf("b opens %v: %v", id, err)
+		}
+	})
+}
+
+// Server c hears of the first removal after the second, and has never had the second volume.
+func TestRestoreBringsBackTheNamesakeThatWasRemovedLast(t *testing.T) {
+	inFleet(t, 1, 5, 1, func(f *fleet) {
+		f.mustCreateOn("db", "abc")
+		f.crashAll("c")
+		f.mustType("a", "db", "remove", client.RemoveRequest{})
+		f.host("d").wall.Store(int64(-time.Hour))
+		want := f.mustCreateOn("db", "d")
+		f.mustType("a", "db", "remove", client.RemoveRequest{})
+		f.bootAll()
+		f.crashAll("d")
+		if err := f.typed("c", "db", record.VolumeID{}, "restore", client.RestoreRequest{}, new(any)); err == nil || !strings.Contains(err.Error(), "start d") {
+			f.errorf("without the server of the last one: %v", err)
+		}
+		f.bootAll()
+		time.Sleep(4 * peerTimeout)
+		for _, at := range []string{"c", "a", "e"} {
+			f.mustType(at, "db", "restore", client.RestoreRequest{})
+			if id, err := f.resolve(at, "db"); id != want {
+				f.errorf("%s has restored %v: %v", at, id, err)
+			}
+			f.mustType(at, "db", "remove", client.RemoveRequest{})
+		}
+	})
+}
+
+func TestRenamedVolumeHealsOntoItsFormerCopy(t *testing.T) {
+	inFleet(t, 1, 4, 1, func(f *fleet) {
+		id := f.mustCreateOn("db", "abc")
+		f.drain(f.host("c"), true)
+		f.awaitMembers("db", "a b d")
+		time.Sleep(4 * peerTimeout)
+		f.drain(f.host("c"), false)
+		f.mustType("a", "db", "rename", client.RenameRequest{To: "shop"})
+		f.crashAll("d")
+		f.awaitMembers("shop", "a b c")
+		f.at("a", func(_ context.Context, s *server.Server) {
+			if d, _ := s.Directory().Table().Volume(id); d.State != directory.Living || d.Name != "shop" {
+				f.errorf("the directory has %+v", d)
+			}
+		})
+		f.crashAll("c")
+		files, err := f.host("c").mem.List(path.Join(dataDir, "images"))
+		if files = slices.DeleteFunc(files, func(name string) bool { return !strings.Contains(name, ".img") }); len(files) != 1 {
+			f.errorf("c has the images %q: %v", files, err)
+		}
+	})
+}
