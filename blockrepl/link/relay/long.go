@@ -160,6 +160,23 @@ func (s *longCalls) poll(l *peer.Link, q *wire.Ask) bool {
 	return true
 }
 
+// stillWanted reports whether the caller still waits for a command. The request may have lain in a buffer while this
+// server was paused or cut off. A link delivers in order, so any answer follows a cancellation that was sent before.
+func (r *Relay) stillWanted(ctx context.Context, l *peer.Link, e *longCall) bool {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	id, reply := r.answers.Ask()
+	defer r.answers.Drop(id)
+	l.Send(0, &wire.Ask{ID: id, Method: http.MethodGet, Path: longPath}) // every version answers that it has no such call
+	select {
+	case <-reply:
+		return len(e.gone) == 0
+	case <-l.Done():
+	case <-ctx.Done():
+	}
+	return false
+}
+
 // serveLong runs a command until its answer is delivered or the caller stops polling.
 func (r *Relay) serveLong(ctx context.Context, e *longCall, first caller, q *wire.Ask) {
 	done := make(chan *wire.Answer, 1)

@@ -148,9 +148,12 @@ func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 
 // accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
-	refuse := func(status int, text, next string) {
-		body, _ := json.Marshal(client.CommandError{Text: text, Next: next, Code: client.CodeRefused}) // strings only
+	answerError := func(status int, e client.CommandError) {
+		body, _ := json.Marshal(e) // strings only
 		l.Send(0, &wire.Answer{ID: q.ID, Status: uint16(status), Body: body})
+	}
+	refuse := func(status int, text, next string) {
+		answerError(status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
 	}
 	if !l.Private() {
 		refuse(http.StatusForbidden, fmt.Sprintf("server %s takes commands from other servers only over TLS", r.cfg.Self), "configure [peer_tls], or type the command on its own host")
@@ -161,7 +164,8 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 	}
 	if strings.HasPrefix(q.Path, longPath) {
 		if !r.long.poll(l, q) && q.Method != http.MethodDelete {
-			refuse(http.StatusNotFound, fmt.Sprintf("server %s does not carry out this command any more", r.cfg.Self), "look at its log, and type the command again")
+			answerError(http.StatusNotFound, client.CommandError{Code: client.CodeTimeout, Next: "look at its log and at `blockrepl status` before you type the command again",
+				Text: fmt.Sprintf("the outcome is unknown: server %s does not carry out this command any more", r.cfg.Self)})
 		}
 		return
 	}
@@ -182,7 +186,7 @@ func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
 		e := r.long.begin(name)
 		r.cfg.Links().Go(func(ctx context.Context) {
 			defer func() { <-r.busy }()
-			if admitted(ctx) {
+			if admitted(ctx) && (q.Method == http.MethodGet || r.stillWanted(ctx, l, e)) {
 				r.serveLong(ctx, e, caller{l, q.ID}, &wire.Ask{Method: q.Method, Path: path, Body: q.Body})
 			}
 			if ctx.Err() == nil { // a stopping server must not refuse a last poll: the command may have taken effect
