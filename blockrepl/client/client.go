@@ -80,11 +80,13 @@ func (c *Client) Get(ctx context.Context, path string) (io.ReadCloser, error) {
 
 // The codes of a CommandError.
 const (
-	CodeRefused    = "refused"     // the server cannot, or must not, do it now
+	CodeRefused    = "refused"     // the server cannot, or must not, do it now; nothing was changed
 	CodeSplitBrain = "split-brain" // refused until Resolve has chosen a side
 	CodeNotFound   = "not-found"   // no such volume, record or quarantine
 	CodeBadRequest = "bad-request" // the request is invalid
 	CodeTimeout    = "timeout"     // the outcome is unknown; the command may still complete
+	CodeIncomplete = "incomplete"  // the command failed after it had changed something; the text says what
+	CodeDamaged    = "damaged"     // between servers: the content is damaged on the one that answers
 )
 
 // CommandError is an error returned by a server: the JSON body of every non-2xx response.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,20 +11,28 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 )
 
+// Comes from: any command about a volume. Does: passes it to the loop, and tells a refusal from an unknown outcome.
+// Goes to: replica.Step.
+
+// confirmTimeouts is how many peer timeouts a command waits for a master: enough for a takeover.
+const confirmTimeouts = 3
+
 // Command posts the event built by make and waits up to commandTimeout for its Result. It retries a transient
 // refusal for transientRetry, because scripts issue a command while the previous one's change is still in
-// progress. The error explains a refusal to the operator.
+// progress. The error explains a refusal to the operator. It wraps replica.ErrUnknown if the command may have
+// taken effect, or may still do so.
 func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	again := time.NewTicker(transientRetry / 100)
 	defer again.Stop()
-	for tries := 0; ; tries++ {
+	for began := v.s.opt.Clock(); ; {
 		res, err := v.ask(ctx, make)
-		if err == nil && res.Report == nil || tries == 100 || !isTransient(&res) {
+		if err == nil && res.Report == nil || errors.Is(err, replica.ErrUnknown) || !isTransient(&res) || v.s.opt.Clock().Sub(began) >= transientRetry {
 			return res, err
 		}
 		select {
@@ -34,15 +43,95 @@ func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event
 	}
 }
 
+// ask runs a command once. One that needs other servers first checks that they answer. Forget and Promote are
+// meant for servers that do not, and a group bookmark must not wait while it holds writes back.
 func (v *Volume) ask(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
+	var err error
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
-	v.in.post(make(id))
+	ev := make(id)
+	switch ev.(type) {
+	case replica.Bookmark, replica.Resize:
+		_, err = v.Confirm(ctx)
+	case replica.SetOptions, replica.SetMember:
+		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait()})
+	}
+	if err != nil {
+		return replica.Result{}, err
+	}
+	if _, stops := ev.(replica.Stop); ctx.Err() != nil && !stops {
+		return replica.Result{}, v.givenUp()
+	}
+	down := v.fault.reason.Load() != nil || isClosed(v.loopDone)
+	res, err := v.await(ctx, id, ev, answer)
+	unanswered := err != nil && res.Err == nil
+	if unanswered || !down && (errors.Is(err, replica.ErrFailed) || errors.Is(err, ErrStopped)) { // its record may have reached a peer
+		err = fmt.Errorf("%w: %w", replica.ErrUnknown, err)
+	}
+	if errors.Is(err, replica.ErrUnknown) {
+		err = fmt.Errorf("%w; to find out, once the volume has a master that serves it: blockrepl %s %s", err, showsOutcome(ev), v.Name())
+	}
+	return res, err
+}
+
+// showsOutcome returns the command that shows whether ev has taken effect.
+func showsOutcome(ev replica.Event) string {
+	if _, ok := ev.(replica.Bookmark); ok { // a rollback begins with a bookmark too
+		return "bookmark list"
+	}
+	return "status"
+}
+
+// await posts an event and waits for its Result. If ctx ends first, it withdraws the event.
+func (v *Volume) await(ctx context.Context, id uint64, ev replica.Event, answer <-chan replica.Result) (replica.Result, error) {
+	v.in.post(ev)
 	select {
 	case res := <-answer:
 		return res, explain.Speaker{Volume: v.Name()}.Refusal(&res)
 	case <-ctx.Done():
-		return replica.Result{}, fmt.Errorf("volume %q: %w: no outcome: %w", v.Name(), replica.ErrTimeout, ctx.Err())
+		v.in.post(replica.Withdraw{ID: id})
+		return replica.Result{}, fmt.Errorf("volume %s: %w: %w", v.Name(), replica.ErrTimeout, ctx.Err())
+	}
+}
+
+// Confirm waits until this server knows the volume's present state, and returns the basis for a command's record.
+// It waits through a failover, and refuses the command on a server that is cut off.
+func (v *Volume) Confirm(ctx context.Context) (writers.Basis, error) {
+	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Current: true})
+}
+
+// CommitChecked commits a bookmark record, unless the state that the command has checked has changed.
+func (v *Volume) CommitChecked(ctx context.Context, b writers.Bookmark, basis *writers.Basis) error {
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: b, Basis: basis} })
+	return err
+}
+
+func (v *Volume) confirmWait() time.Duration {
+	return min(max(transientRetry, confirmTimeouts*v.s.opt.PeerTimeout), commandTimeout/3)
+}
+
+func (v *Volume) confirm(ctx context.Context, ev replica.Confirm) (writers.Basis, error) {
+	id, answer := v.results.Ask()
+	defer v.results.Drop(id)
+	ev.ID = id
+	res, err := v.await(ctx, id, ev, answer)
+	if errors.Is(err, replica.ErrTimeout) {
+		err = v.givenUp()
+	}
+	return res.Basis, err
+}
+
+// givenUp returns the refusal of a command whose context ended before it changed anything.
+func (v *Volume) givenUp() error {
+	return fmt.Errorf("%w: the command ended before it changed volume %s", replica.ErrRefused, v.Name())
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -53,7 +142,7 @@ func isTransient(res *replica.Result) bool {
 		why = res.Report.Why
 	}
 	return len(why) > 0 && !slices.ContainsFunc(why, func(r health.Reason) bool {
-		return r.Why != health.WhyChanging && r.Why != health.WhyHandsOver && r.Why != health.WhyEnding
+		return r.Why != health.WhyChanging && r.Why != health.WhyHandsOver && r.Why != health.WhyEnding && r.Why != health.WhyNotNow
 	})
 }
 

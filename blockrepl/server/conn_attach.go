@@ -136,6 +136,9 @@ func (w *Write) Payload() []byte {
 
 // Fence raises the highest token of identity to token. It does nothing if that is no increase.
 func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error {
+	if _, err := v.Confirm(ctx); err != nil {
+		return err
+	}
 	if newest, err := v.Token(ctx, identity); err != nil || newest >= token {
 		return err
 	}
@@ -145,7 +148,9 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	}
 	gen, err := c.Attach(ctx, Trail{})
 	c.Leave()
-	if err = errors.Join(err, c.Close()); err != nil {
+	if err = errors.Join(err, c.Close()); errors.Is(err, ErrAborted) { // the attach may have been numbered
+		return fmt.Errorf("%w: %w; repeat the request", replica.ErrUnknown, err)
+	} else if err != nil {
 		return err
 	}
 	// A client that attaches next must not find the volume held by this connection.

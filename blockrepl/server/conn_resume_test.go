@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -111,7 +112,7 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 		master, slave, thaw := c.vol(0), c.vol(1), make(chan struct{})
 		slave.in.call(func() { <-thaw })
 		synctest.Wait()
-		go master.timeline.CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", RollbackTo: 1})
+		master.in.post(replica.Bookmark{Bookmark: writers.Bookmark{Name: "undo", RollbackTo: 1}})
 		synctest.Wait()
 		go func() {
 			synctest.Wait() // until Connect waits for the loop

@@ -25,7 +25,7 @@ import (
 // The identities under which a server writes to its own volumes.
 const (
 	InitIdentity     = "blockrepl init" // also of clone and restore, whose records begin with it
-	RollbackIdentity = "rollback"
+	RollbackIdentity = writers.RollbackIdentity
 )
 
 // ConnectSelf opens a connection under one of these identities. RollbackIdentity takes the

@@ -46,19 +46,27 @@ func jsonFlag() cli.Flag {
 }
 
 // mayStill is the hint for a command that was sent but not answered.
-const mayStill = "it may still be carried out: look at the status and the server's log"
+const mayStill = "the outcome is unknown: it may still be carried out; to find out: blockrepl status, and the server's log"
+
+// mayHaveArrived reports whether a command may have reached the server before it went unanswered.
+func mayHaveArrived(e *client.NoAnswerError) bool {
+	op, failed := errors.AsType[*net.OpError](e.Err)
+	return e.Command && !(failed && op.Op == "dial")
+}
 
 // noAnswer converts a connection error or timeout into a failure with a hint.
 func noAnswer(e *client.NoAnswerError) *term.Failure {
 	switch {
 	case errors.Is(e.Err, context.DeadlineExceeded) && e.Command:
-		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: mayStill + ", or give it more with --timeout"}
+		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: mayStill + "; --timeout gives a command more time"}
 	case errors.Is(e.Err, context.DeadlineExceeded):
 		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: "look at the server's log, or give it more with --timeout"}
 	case errors.Is(e.Err, context.Canceled) && e.Command:
 		return &term.Failure{Code: term.ExitError, Err: errors.New("interrupted"), Next: mayStill}
 	case errors.Is(e.Err, context.Canceled):
 		return &term.Failure{Code: term.ExitError, Err: e.Err}
+	case mayHaveArrived(e):
+		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, mayStill)}
 	case errors.Is(e.Err, os.ErrPermission):
 		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: "run as root or as the server's user"}
 	}
@@ -90,6 +98,7 @@ func command[Request, Report any](c *cli.Context, ask func(context.Context, stri
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
 	if *r, err = ask(ctx, volume, q); err != nil {
+		printOutcome(c, err)
 		return err
 	}
 	if c.Bool("json") {
@@ -97,6 +106,21 @@ func command[Request, Report any](c *cli.Context, ask func(context.Context, stri
 	}
 	show(c.App.Writer)
 	return nil
+}
+
+// printOutcome prints the error of a command that may have changed something, if --json is set. Its code tells
+// a script that from a failure without effect, which has the same exit status.
+func printOutcome(c *cli.Context, err error) {
+	var out client.CommandError
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		out = *e
+	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && mayHaveArrived(e) {
+		f := noAnswer(e)
+		out = client.CommandError{Text: f.Err.Error(), Next: f.Next, Code: client.CodeTimeout}
+	}
+	if (out.Code == client.CodeTimeout || out.Code == client.CodeIncomplete) && c.Bool("json") {
+		_ = term.PrintJSON(c.App.Writer, out) // stderr gets the error too
+	}
 }
 
 // withTimeout changes the default of --timeout for a long-running command.

@@ -72,6 +72,7 @@ func (r *Replica) gone(conn uint64) {
 	a.pending, r.pending = slices.DeleteFunc(a.pending, drop), slices.DeleteFunc(r.pending, drop)
 	if len(a.conns) == 0 {
 		r.attachments = slices.DeleteFunc(r.attachments, func(b *attachment) bool { return a == b })
+		r.pending = slices.DeleteFunc(r.pending, func(op *Op) bool { return op.att == a }) // its attach could displace a later client
 		r.detach(a)
 	}
 }
@@ -83,6 +84,14 @@ func (r *Replica) detach(a *attachment) {
 		r.route(r.mark(writers.MarkPayload{Detach: true}, nil, a.gen))
 	}
 	a.ended = true
+}
+
+// detachRollback ends the attachment of an earlier master's rollback. That server would resend its unanswered
+// writes, perhaps after this master has finished the rollback and let clients in.
+func (r *Replica) detachRollback() {
+	if gen := uint64(r.LastAttached(writers.RollbackIdentity)); r.tables.Numbered.Rollback != nil && r.tables.Numbered.Live(gen) {
+		r.number(r.mark(writers.MarkPayload{Detach: true}, nil, gen).Rec)
+	}
 }
 
 // mark builds an operation that changes the writer table, on behalf of a. It is an ordinary record, so it is

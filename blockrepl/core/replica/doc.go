@@ -13,6 +13,8 @@
 //
 // The image is updated afterwards (Apply, Applied), and reads wait for it (reads.go).
 //
+// A command's record takes the same path, but is never queued or sent again (confirm.go, command.go).
+//
 // # Mastership
 //
 // Package roster defines which server may lead (rules R1 to R10). Rules M1 to M11 are in ARCHITECTURE.md. A

@@ -6,6 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -123,6 +124,7 @@ type Result struct {
 	Err    error             // nil on success, else an error from errors.go
 	Why    []health.Reason   // reasons for a failure, or remarks on a success
 	Report *promotion.Report // of Promote and Resolve
+	Basis  writers.Basis     // of Confirm
 	Frozen time.Duration     // of Thaw: how long no change was numbered
 }
 

@@ -179,6 +179,7 @@ func (r *Replica) beginServing() {
 		r.master.serving = true
 		r.redo.pending = false
 		r.note(NoteServing, "epoch", r.epoch().String(), "seq", uint64(r.master.start))
+		r.detachRollback()
 		r.routePending()
 	}
 }

@@ -13,8 +13,12 @@ var (
 	// ErrNeedsFlag wraps ErrRefused: the operator must assert, with a flag, a fact that this server cannot
 	// verify. The text names the flag, its meaning and its risk.
 	ErrNeedsFlag = fmt.Errorf("%w", ErrRefused)
-	// ErrFenced: another mastership ended this one before the command was done.
-	ErrFenced = errors.New("this server stopped being the master first")
+	// ErrUnknown: the command may have taken effect, or may still do so.
+	ErrUnknown = errors.New("the outcome is unknown")
+	// ErrIncomplete: the command failed after it had changed something; the text says what.
+	ErrIncomplete = errors.New("incomplete")
+	// ErrFenced wraps ErrUnknown: the mastership ended before the command was done. The next one may finish it.
+	ErrFenced = fmt.Errorf("%w: this server stopped being the master first", ErrUnknown)
 	// ErrFailed: this server's journal or image failed; it needs a restart.
 	ErrFailed = errors.New("this server has failed")
 	// ErrHeld: another client identity holds the volume.

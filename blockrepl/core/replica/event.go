@@ -71,7 +71,7 @@ type Open struct {
 // forwarded yet are dropped without completion.
 type Gone struct{ Conn uint64 }
 
-// Read: a read is waiting. Effects.Reads lists ID once it may access the image.
+// Read: a read is waiting. Effects.Reads lists ID once it may access the image. ID is below 1<<63.
 type Read struct{ ID uint64 }
 
 // Awaited: something other than a read waits for the image, such as a verify.
@@ -173,6 +173,18 @@ type Resolve struct {
 	AcceptLoss bool // also abandon writes that this side may have committed without this server
 }
 
+// Confirm: a command is about to make its checks, or its change. A master answers once each voter has been heard
+// since, or counts as down. The Result has the Basis for the command's record.
+type Confirm struct {
+	ID   uint64
+	Wait time.Duration // after this it is refused
+	// Current also waits like a read, until this server has applied every committed record.
+	Current bool
+}
+
+// Withdraw: the caller of the command with this ID no longer waits for its Result.
+type Withdraw struct{ ID uint64 }
+
 // Resize: the operator changes the volume's size.
 type Resize struct {
 	ID   uint64
@@ -183,6 +195,7 @@ type Resize struct {
 type Bookmark struct {
 	ID uint64
 	writers.Bookmark
+	Basis *writers.Basis // nil if the command has checked nothing
 }
 
 // Freeze: the master numbers no change until Thaw, or for FreezeMax. With DryRun it only checks that it could.
@@ -281,6 +294,8 @@ func (ev ResyncProgress) take(r *Replica) { r.resyncProgress(ev) }
 func (ev Promote) take(r *Replica)        { r.promote(ev) }
 func (ev Forget) take(r *Replica)         { r.forget(ev) }
 func (ev Resolve) take(r *Replica)        { r.resolve(ev) }
+func (ev Confirm) take(r *Replica)        { r.confirm(ev) }
+func (ev Withdraw) take(r *Replica)       { r.withdraw(ev.ID) }
 func (ev Resize) take(r *Replica)         { r.resize(ev) }
 func (ev Bookmark) take(r *Replica)       { r.bookmark(ev) }
 func (ev Freeze) take(r *Replica)         { r.freeze(ev) }

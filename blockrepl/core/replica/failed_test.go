@@ -15,7 +15,7 @@ func TestFailedServerAnswersEveryCommand(t *testing.T) {
 	const id = 1 << 40
 	for _, ev := range []Event{
 		Promote{ID: id}, Forget{ID: id}, Resolve{ID: id}, Resize{ID: id}, Bookmark{ID: id}, Freeze{ID: id}, Thaw{ID: id},
-		SetOptions{ID: id}, Move{ID: id}, SetMember{ID: id}, InitStart{ID: id}, Init{ID: id},
+		SetOptions{ID: id}, Move{ID: id}, SetMember{ID: id}, InitStart{ID: id}, Init{ID: id}, Confirm{ID: id},
 	} {
 		delete(a.results, id)
 		a.step(ev)

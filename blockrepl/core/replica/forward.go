@@ -107,12 +107,12 @@ func (r *Replica) settleForwards() {
 	r.retryForwards()
 }
 
-// retryForwards routes the unnumbered forwards of earlier links again, in their original order. It copies the
-// records because the old link may still be sending them.
+// retryForwards routes the clients' unnumbered forwards of earlier links again, in their original order. It copies
+// the records because the old link may still be sending them.
 func (r *Replica) retryForwards() {
 	var ops []*Op
 	for _, op := range r.underWay {
-		if op.seq == 0 && op.link != r.slave.link {
+		if op.seq == 0 && op.link != r.slave.link && !op.command {
 			ops = append(ops, op)
 		}
 	}
@@ -139,9 +139,10 @@ func unnumberedCopy(rec *record.Record) *record.Record {
 // records, and retrying one could apply it twice, over newer writes. The clients are disconnected without a
 // reply and resend.
 func (r *Replica) forgetForwards() {
+	r.forgetCommands()
 	maps.DeleteFunc(r.underWay, func(_ opKey, op *Op) bool {
 		op.seq = 0
-		return op.att != nil // a detach or resize is safe to repeat
+		return op.att != nil // a detach is safe to repeat
 	})
 	r.numbered = nil
 	for _, a := range r.attachments {

@@ -6,6 +6,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/tail"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -61,6 +62,7 @@ type master struct {
 	mending   record.Seq
 	imageWait imageWait
 	recent    tail.Recent
+	bookmarks writers.Recent
 	pace      pace.Meter
 	throttle  pace.Throttle
 

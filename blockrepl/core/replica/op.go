@@ -14,10 +14,12 @@ type Op struct {
 	// generation. See writers.MarkPayload.Fence.
 	Fence record.Seq
 
-	att    *attachment // nil for the server's own operations
-	seq    record.Seq  // 0: not numbered as far as this server knows
-	link   uint64      // slave.link at the time it was forwarded
-	result uint64      // the command to answer, when the operator asked for it
+	att  *attachment // nil for the server's own operations
+	seq  record.Seq  // 0: not numbered as far as this server knows
+	link uint64      // slave.link at the time it was forwarded
+
+	command bool   // it is a local command's, and so is never queued or sent again (command.go)
+	result  uint64 // the command to answer
 }
 
 // opKey names an operation of this server in the log.

@@ -97,7 +97,9 @@ func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
 // readsApplied releases the reads whose commit number is now applied.
 func (r *Replica) readsApplied() {
 	if r.hard.Resync == nil {
-		r.out.Reads = append(r.out.Reads, r.reads.Apply(r.applied)...)
+		for _, id := range r.reads.Apply(r.applied) {
+			r.releaseRead(id)
+		}
 	}
 }
 

@@ -121,6 +121,8 @@ type Replica struct {
 	// Invariant: underWay holds each of them under its key.
 	numbered []*Op
 	lastID   uint64 // newID
+	commands []*Op  // the operations of underWay that belong to commands, oldest first
+	confirms []confirm
 
 	reads    reads.Queue
 	linger   linger

@@ -113,6 +113,8 @@ func (r *Replica) advance() {
 	}
 	r.advanceApply()
 	r.advanceTrim()
+	r.settleCommands()
+	r.advanceConfirms()
 }
 
 // advanceMaster runs after every event on a master.
@@ -200,6 +202,8 @@ func (r *Replica) stepFailed(ev Event) {
 	case Forget:
 		failed(ev.ID)
 	case Resolve:
+		failed(ev.ID)
+	case Confirm:
 		failed(ev.ID)
 	case Resize:
 		failed(ev.ID)

@@ -78,6 +78,10 @@ func (r *Replica) order(op *Op) {
 	if p := r.peer(rec.Origin); rec.Origin != r.cfg.Self && (p == nil || !p.joined && !p.joining) {
 		return // its server is gone, or will forward it again
 	}
+	if isCommand(rec) {
+		r.orderCommand(op)
+		return
+	}
 	if r.numbering() {
 		if code, why := r.admissible(rec); code != 0 {
 			r.refuseOp(op, code, why)
@@ -117,6 +121,9 @@ func (r *Replica) numbering() bool {
 func (r *Replica) number(rec *record.Record) {
 	rec.Volume = r.hard.State.UUID
 	rec.Seal(r.epoch(), r.last, cmp.Or(rec.Time, r.wall))
+	if b := writers.BookmarkOf(rec); b != nil {
+		r.master.bookmarks.Add(rec.Seq, b, r.tables.Numbered.Rollback)
+	}
 	r.push(rec)
 	r.master.recent.Add(rec)
 	r.master.throttle.Spend(int64(len(rec.Raw)))
@@ -149,12 +156,6 @@ func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 	switch rec.Kind {
 	case record.KindMark:
 		return r.admissibleMark(rec)
-	case record.KindResize:
-		// Another resize may have been numbered since this one was first checked.
-		if rec.Length < r.tables.Numbered.Size {
-			return wire.CodeRange, shrinks(r.tables.Numbered.Size)
-		}
-		return 0, health.Reason{}
 	case record.KindWrite, record.KindZero, record.KindTrim:
 	default:
 		return wire.CodeRange, health.Fact(health.WhyNoChange, rec.Kind)
@@ -178,6 +179,12 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	}
 	if m.Detach {
 		return 0, health.Reason{}
+	}
+	// A rollback would undo a client's writes, and a late attach of an ended rollback would displace a client.
+	if own := m.Identity == writers.RollbackIdentity && m.Takeover; r.tables.Numbered.Rollback != nil && !own {
+		return wire.CodeOldGeneration, health.Fact(health.WhyGoesBack)
+	} else if own && (r.tables.Numbered.Rollback == nil || rec.Origin != r.cfg.Self) {
+		return wire.CodeOldGeneration, health.Fact(health.WhyOtherMaster)
 	}
 	if newest := r.tables.Numbered.Token(m.Identity); m.Token != 0 && m.Token < newest {
 		return wire.CodeOldGeneration, health.Fact(health.WhyOldToken, m.Token, newest)
@@ -230,7 +237,9 @@ func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 	}
 	err := map[wire.Code]error{wire.CodeHeld: ErrHeld, wire.CodeRange: ErrRange}[code]
 	switch a := op.att; {
-	case op.result != 0:
+	case op.command && code == wire.CodeHeld:
+		r.refuse(op.result, notNow(why))
+	case op.command:
 		r.refuse(op.result, why)
 	case op.Conn == 0 && a == nil: // a detach: nothing is left to detach
 	case err == nil:
@@ -244,31 +253,4 @@ func (r *Replica) refuseOp(op *Op, code wire.Code, why health.Reason) {
 			r.out.Complete = append(r.out.Complete, Completion{Op: o, Err: fmt.Errorf("%w: %s", err, r.cfg.Say(why))})
 		}
 	}
-}
-
-// resize numbers a change of the volume's size.
-func (r *Replica) resize(ev Resize) {
-	if _, witness := r.witness(&r.hard.State); witness {
-		r.refuseElsewhere(ev.ID) // a witness forwards nothing, so the command would wait forever
-		return
-	}
-	if ev.Size < r.tables.Numbered.Size {
-		r.refuse(ev.ID, shrinks(r.tables.Numbered.Size))
-		return
-	}
-	r.route(r.own(&Op{Rec: record.NewResize(ev.Size), result: ev.ID}, 0))
-}
-
-// bookmark routes a bookmark record. The applier interprets it.
-func (r *Replica) bookmark(ev Bookmark) {
-	if _, witness := r.witness(&r.hard.State); witness {
-		r.refuseElsewhere(ev.ID)
-		return
-	}
-	b := ev.Bookmark
-	r.route(r.own(&Op{Rec: writers.MarkPayload{Detach: true, Bookmark: &b}.Record(), result: ev.ID}, 0))
-}
-
-func shrinks(size int64) health.Reason {
-	return health.Fact(health.WhyShrinks, size)
 }

@@ -26,16 +26,19 @@ var errorCodes = []struct {
 	code    string
 	status  int
 }{
+	{is(replica.ErrUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
 	{isType[*relay.NoReplyError], client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(replica.ErrTimeout), client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(context.DeadlineExceeded), client.CodeTimeout, http.StatusGatewayTimeout},
-	{is(server.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
-	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
+	{is(context.Canceled), client.CodeTimeout, http.StatusGatewayTimeout}, // for example because the server stops
 	{is(archive.ErrKey), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
+	{is(replica.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
+	{is(server.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
+	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
 	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
 }
 

@@ -51,7 +51,7 @@ func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []
 func (d *API) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
 	status, text, err := d.server.AskLong(r.Context(), to, r.Method, path, body)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
-		e := client.CommandError{Text: err.Error() + "; the command may still take effect", Code: client.CodeTimeout}
+		e := client.CommandError{Text: "the outcome is unknown: " + err.Error() + "; the command may still take effect; the status shows whether it did", Code: client.CodeTimeout}
 		if name := r.PathValue("name"); name != "" {
 			e.Next = "blockrepl status " + name
 		}

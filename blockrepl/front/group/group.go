@@ -142,6 +142,7 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 		}
 	}
 	var failures []string
+	outcome := replica.ErrRefused
 	for _, name := range q.Volumes {
 		path := relay.VolumePath(name, ids[name], "bookmark")
 		one, err := relay.PostLong[client.BookmarkReport](ctx, s.server.Relay, s.server.ID(), path, client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun})
@@ -149,11 +150,17 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 			report.Bookmarks = append(report.Bookmarks, one)
 		} else if !ok || e.Code != client.CodeNotFound {
 			failures = append(failures, fmt.Sprintf("volume %s: %v", name, err))
+			if ok && e.Code == client.CodeTimeout {
+				outcome = replica.ErrUnknown
+			}
 		}
+	}
+	if len(report.Bookmarks) > 0 && !q.DryRun && errors.Is(outcome, replica.ErrRefused) {
+		outcome = replica.ErrIncomplete
 	}
 	switch {
 	case len(failures) > 0:
-		return report, fmt.Errorf("%w: bookmark %s may remain; repeat the command: %s", replica.ErrRefused, q.Name, strings.Join(failures, "; "))
+		return report, fmt.Errorf("%w: bookmark %s may remain; repeat the command: %s", outcome, q.Name, strings.Join(failures, "; "))
 	case len(report.Bookmarks) == 0:
 		return report, fmt.Errorf("%w: none of the volumes has a bookmark %q", server.ErrNotFound, q.Name)
 	}

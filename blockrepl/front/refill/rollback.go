@@ -44,6 +44,13 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	if _, err := v.ImageSize(); err != nil || !status.Serving {
 		return refuse("volume %s has no master that serves it", v.Name())
 	}
+	basis, err := v.Confirm(ctx)
+	if err != nil {
+		return r, err
+	}
+	if m := basis.Epoch.Server; m != s.server.ID() {
+		return r, &replica.ElsewhereError{Server: m}
+	}
 	r.Volume, r.UUID = v.Name(), v.UUID().String()
 	if m, err := client.ParseMoment(q.To, s.server.Wall()); err == nil && m.Seq > v.Committed() {
 		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, v.Committed())
@@ -51,7 +58,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	earlier := v.PendingRollback()
 	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
 		if r.Done = !q.DryRun; r.Done {
-			err = v.Timeline().CommitBookmark(ctx, earlier.End())
+			err = v.CommitChecked(ctx, earlier.End(), &basis)
 		}
 		r.To = client.Bookmark{Name: strconv.FormatUint(v.Committed(), 10), Seq: v.Committed(), Time: s.server.Wall().UTC(), SizeBytes: v.Size(), Servers: []string{}}
 		return r, err
@@ -94,7 +101,8 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		}
 	}
 	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq)}
-	if err := v.Timeline().CommitBookmark(ctx, order); err != nil {
+	basis.Unused = !q.Force
+	if err := v.CommitChecked(ctx, order, basis.For(r.To.Name)); err != nil {
 		return r, err
 	}
 	if r.Undo = order.Name; earlier != nil {
@@ -103,7 +111,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		}
 		// Versions before 0.2.0 would otherwise run both rollbacks in turn.
 		if err := v.Timeline().CommitBookmark(ctx, earlier.End()); err != nil {
-			return r, err
+			v.Warn("a superseded rollback could not be ended", "bookmark", earlier.Name, "err", err) // the new one has begun
 		}
 	}
 	return r, awaitRollback(ctx, v, order.Name, &r)
@@ -120,7 +128,7 @@ func awaitRollback(ctx context.Context, v *server.Volume, name string, r *client
 	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
 		b := v.PendingRollback()
 		if b != nil && b.Name != name {
-			return fmt.Errorf("%w: somebody else has %s go back to number %d instead", replica.ErrRefused, v.Name(), b.To)
+			return fmt.Errorf("%w: the rollback began, but another command now takes %s back to number %d; see `blockrepl status %[2]s`", replica.ErrIncomplete, v.Name(), b.To)
 		}
 		r.Done = b == nil
 		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.To == r.To.Seq {

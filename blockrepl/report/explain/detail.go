@@ -107,6 +107,19 @@ var details = map[health.Why]string{
 	health.WhyOldToken:      "token {0} is older than {1}",
 	health.WhyHolder:        "client {0} holds the volume through server {1}",
 	health.WhyShrinks:       "the volume has {0} bytes; shrinking would cut off data",
+	health.WhyGoesBack:      "the volume is going back to an earlier state",
+
+	// Why a command's record is refused.
+	health.WhyNotNow:          "nothing was changed, because the volume accepts no changes now: {cause}",
+	health.WhyUnconfirmed:     "nothing was changed, because the volume's present state is unknown: {cause}",
+	health.WhyNoMasterAnswers: "server {0} reaches no master",
+	health.WhyImageLags:       "server {0} has not applied the newest records",
+	health.WhyFrozen:          "a bookmark of several volumes is being taken",
+	health.WhyManyCommands:    "{0} commands are under way",
+	health.WhyOtherMaster:     "the master changed meanwhile; nothing was changed; type the command again",
+	health.WhyOtherCommand:    "another command changed the bookmark or rolled the volume back meanwhile; nothing was changed; check the bookmarks before you type the command again",
+	health.WhyAttachedSince:   "client {0} attached meanwhile; nothing was changed; unmount and detach there, and type the command again",
+	health.WhyRecordLost:      "the master changed, or its link broke, before the command was committed; nothing was changed; type the command again",
 
 	// Why a server's data is distrusted.
 	health.WhyHighWater:      "its own marks say that it held more",

@@ -19,6 +19,26 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"if p.session != 0 && p.greeting == nil && !r.blank() {", "if false {"},
 	}},
 
+	// Commands.
+	{"send a command's record again", test("TestCommandIsNeverSentAgain"), edits{
+		{"op.link != r.slave.link && !op.command {", "op.link != r.slave.link {"},
+	}},
+	{"number a command's record while writes are blocked", test("TestSuspendedMasterRefusesCommands"), edits{
+		{"if r.waited(p.id) && (!p.joined || p.state == health.Down) {", "if false {"},
+	}},
+	{"ignore what another command did to a bookmark", test("TestRecordIsCheckedAgainstItsBasis"), edits{
+		{"case r.master.bookmarks.Outdates(b):", "case false:"},
+	}},
+	{"roll back under a client that has just attached", test("TestRecordIsCheckedAgainstItsBasis"), edits{
+		{`case b.Unused && table.AttachedAfter(b.AsOf) != "":`, "case false:"},
+	}},
+	{"let a client attach during a rollback", test("TestNoClientAttachesDuringARollback"), edits{
+		{"r.tables.Numbered.Rollback != nil && !own {", "false {"},
+	}},
+	{"accept the writes of a former master's rollback", test("TestRollbackOfAFormerMasterWritesNothing"), edits{
+		{"\t\tr.detachRollback()\n", ""},
+	}},
+
 	// Acknowledging, committing and applying.
 	{"ack before sync", model(0), edits{
 		{"sum, ok := r.sums.At(durable)", "durable = r.last.Seq; sum, ok := r.sums.At(durable)"},

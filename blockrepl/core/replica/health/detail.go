@@ -107,12 +107,27 @@ const (
 	WhyWroteThere    Why = "wrote-there" // server on the other side of a split brain
 	WhyRemovedHere   Why = "removed-here"
 	WhyJournalAnew   Why = "journal-anew"
+	WhyGoesBack      Why = "goes-back"
 	WhyNoChange      Why = "no-change"      // kind of record
 	WhyOldGeneration Why = "old-generation" // generation
 	WhyExtent        Why = "extent"         // extent, size
 	WhyOldToken      Why = "old-token"      // tokens
 	WhyHolder        Why = "holder"         // identity, server
 	WhyShrinks       Why = "shrinks"        // size
+)
+
+// Why a command's record is refused.
+const (
+	WhyNotNow          Why = "not-now"           // Cause
+	WhyUnconfirmed     Why = "unconfirmed"       // Cause
+	WhyNoMasterAnswers Why = "no-master-answers" // server
+	WhyImageLags       Why = "image-lags"        // server
+	WhyFrozen          Why = "frozen"
+	WhyManyCommands    Why = "many-commands" // their number
+	WhyOtherMaster     Why = "other-master"
+	WhyOtherCommand    Why = "other-command"
+	WhyAttachedSince   Why = "attached-since" // identity
+	WhyRecordLost      Why = "record-lost"
 )
 
 // Why a server is distrusted.

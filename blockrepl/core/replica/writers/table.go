@@ -84,6 +84,8 @@ type MarkPayload struct {
 	// Bookmark is sent with Detach set and no attachment, so that servers without bookmark support treat the
 	// mark as a no-op.
 	Bookmark *Bookmark `json:"bookmark,omitempty"`
+	// Basis, if not nil, makes Bookmark conditional. A master of 0.3.0 ignores it.
+	Basis *Basis `json:"basis,omitempty"`
 }
 
 // Displaces reports whether m, sent through a server, takes the volume from another client than its sender. Clients

@@ -1,0 +1,188 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: Resize and Bookmark, here or forwarded by a slave. Does: numbers the command's record at once, or
+// refuses it. Goes to: store.go; commit.go answers the command.
+//
+// A client waits for its write, so a write is queued and resent until it is numbered. An operator gives up, and
+// then acts on the volume as it is. So a command's record is offered to one mastership, once (rule M12).
+
+// commandsMax bounds the commands whose record awaits its outcome. Further ones are refused.
+const commandsMax = 1024
+
+// resize numbers a change of the volume's size.
+func (r *Replica) resize(ev Resize) {
+	if _, witness := r.witness(&r.hard.State); !witness && ev.Size < r.tables.Numbered.Size {
+		r.refuse(ev.ID, shrinks(r.tables.Numbered.Size))
+		return
+	}
+	r.offer(ev.ID, record.NewResize(ev.Size))
+}
+
+func shrinks(size int64) health.Reason { return health.Fact(health.WhyShrinks, size) }
+
+// bookmark numbers a bookmark record. The applier interprets it.
+func (r *Replica) bookmark(ev Bookmark) {
+	if ev.RollbackTo != 0 && r.role() != wire.RoleMaster { // only the master has checked for clients
+		r.refuse(ev.ID, health.Fact(health.WhyOtherMaster))
+		return
+	}
+	r.offer(ev.ID, writers.MarkPayload{Detach: true, Bookmark: &ev.Bookmark, Basis: ev.Basis}.Record())
+}
+
+// offer passes a command's record to the present master, or refuses the command if there is none.
+func (r *Replica) offer(id uint64, rec *record.Record) {
+	op := r.own(&Op{Rec: rec, command: true, result: id}, 0)
+	_, witness := r.witness(&r.hard.State)
+	switch {
+	case witness:
+		r.refuseElsewhere(id)
+	case len(r.commands) >= commandsMax:
+		r.refuse(id, notNow(health.Fact(health.WhyManyCommands, commandsMax)))
+	case r.role() == wire.RoleMaster:
+		r.orderCommand(op)
+	case r.follows():
+		r.forward(op)
+	default:
+		r.refuse(id, notNow(r.masterless()))
+	}
+	if r.underWay[keyOf(rec)] == op {
+		r.commands = append(r.commands, op)
+	}
+}
+
+// follows reports whether this server is the slave of a master that answers.
+func (r *Replica) follows() bool {
+	p := r.peer(r.slave.master)
+	return r.role() == wire.RoleSlave && r.slave.joined && p != nil && r.now.Sub(p.lastHeard) <= r.cfg.PeerTimeout
+}
+
+// masterless explains why a server that neither leads nor follows has no master.
+func (r *Replica) masterless() health.Reason {
+	if r.role() == wire.RoleCandidate {
+		return health.Because(health.WhyBecoming)
+	}
+	return health.Fact(health.WhyNoMasterAnswers, r.cfg.Self)
+}
+
+// notNow wraps a reason that may be over in a moment. The shell repeats such a command while its caller waits.
+func notNow(cause health.Reason) health.Reason {
+	return health.Reason{Why: health.WhyNotNow, Cause: &cause}
+}
+
+// isCommand reports whether a forwarded record is that of a command.
+func isCommand(rec *record.Record) bool {
+	return rec.Kind == record.KindResize || writers.BookmarkOf(rec) != nil
+}
+
+// orderCommand numbers a command's record on the master, or refuses it. The record passes queued writes, none of
+// which is acknowledged.
+func (r *Replica) orderCommand(op *Op) {
+	if why := r.outdated(op.Rec); why.Why != "" {
+		r.refuseOp(op, wire.CodeRange, why)
+		return
+	}
+	if why := r.obstacle(op.Rec); why.Why != "" {
+		r.refuseOp(op, wire.CodeHeld, why)
+		return
+	}
+	if op.command {
+		op.link, r.underWay[keyOf(op.Rec)] = r.slave.link, op
+	}
+	r.number(op.Rec)
+}
+
+// outdated returns why a command's record must never be numbered, or the zero Reason.
+func (r *Replica) outdated(rec *record.Record) health.Reason {
+	table := &r.tables.Numbered
+	if rec.Time != 0 { // an earlier master sealed it, and a server of 0.3.0 sends it again
+		return health.Fact(health.WhyOtherMaster)
+	}
+	if rec.Kind == record.KindResize {
+		if rec.Length < table.Size {
+			return shrinks(table.Size)
+		}
+		return health.Reason{}
+	}
+	m, _ := writers.ReadMark(rec) // it was made here, or isCommand has read it
+	switch b := m.Basis; {
+	case m.Bookmark.RollbackTo != 0 && rec.Origin != r.cfg.Self, b != nil && (b.Epoch != r.epoch() || b.AsOf < r.master.start):
+		return health.Fact(health.WhyOtherMaster)
+	case b == nil:
+	case r.master.bookmarks.Outdates(b):
+		return health.Fact(health.WhyOtherCommand)
+	case b.Unused && table.AttachedAfter(b.AsOf) != "":
+		return health.Fact(health.WhyAttachedSince, health.Name(table.AttachedAfter(b.AsOf)))
+	}
+	return health.Reason{}
+}
+
+// obstacle returns why a record that is numbered now would not commit soon, or the zero Reason. It would lie in
+// the journal, and take effect whenever the obstacle goes.
+func (r *Replica) obstacle(rec *record.Record) health.Reason {
+	switch m := r.master; {
+	case !m.serving:
+		return health.Because(health.WhyBecoming)
+	case m.handover != nil:
+		return health.Because(health.WhyHandsOver, m.handover.to)
+	case r.frozen():
+		return health.Fact(health.WhyFrozen)
+	case rec != nil && !r.hasSpace(rec):
+		return health.Because(health.WhyNoSpace, r.lackingSpace(0))
+	}
+	for _, p := range r.peers {
+		if r.waited(p.id) && (!p.joined || p.state == health.Down) {
+			return health.Because(health.WhySilent, p.id)
+		}
+	}
+	return health.Reason{}
+}
+
+// settleCommands refuses the commands whose record was offered to an earlier mastership, or over an earlier link,
+// and is missing from the log (rule M8). It waits until the present epoch has committed, since until then another
+// server may still become master with that record.
+func (r *Replica) settleCommands() {
+	if len(r.commands) == 0 {
+		return
+	}
+	s := &r.slave
+	settled := r.role() == wire.RoleMaster && r.master.serving || s.joined && s.lineSettled && r.commit >= s.epochStart
+	r.commands = slices.DeleteFunc(r.commands, func(op *Op) bool {
+		if settled && op.seq == 0 && op.link != s.link && r.underWay[keyOf(op.Rec)] == op {
+			delete(r.underWay, keyOf(op.Rec))
+			r.refuse(op.result, health.Fact(health.WhyRecordLost))
+		}
+		return r.underWay[keyOf(op.Rec)] != op
+	})
+}
+
+// forgetCommands gives up the commands in flight when the journal is reset. The skipped records may hold theirs.
+func (r *Replica) forgetCommands() {
+	for _, op := range r.commands {
+		if r.underWay[keyOf(op.Rec)] == op {
+			delete(r.underWay, keyOf(op.Rec))
+			r.result(Result{ID: op.result, Err: ErrUnknown, Why: []health.Reason{health.Fact(health.WhyJournalAnew)}})
+		}
+	}
+	r.commands = nil
+}
+
+// withdraw stops the steps that a command has not taken yet. A numbered record, a proposed roster and a candidacy
+// cannot be taken back.
+func (r *Replica) withdraw(id uint64) {
+	r.confirms = slices.DeleteFunc(r.confirms, func(c confirm) bool { return c.ID == id })
+	if r.survey.open && (r.survey.ask.ID == id || r.survey.resolveID == id) {
+		r.survey = survey{}
+	}
+	if m := r.master; m != nil { // otherwise forceIfStuck could still lead alone for it
+		m.commands = slices.DeleteFunc(m.commands, func(c rosterCommand) bool { return c.command == id })
+	}
+}

@@ -1,0 +1,90 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+)
+
+// Comes from: Confirm, the first step of a command. Does: finds out whether this server is cut off, and changes
+// nothing. Goes to: the command's checks, and then command.go or change.go.
+//
+// A server notices a partition only after peer_timeout. A record or a roster that it made meanwhile would have an
+// unknown outcome. One round trip beforehand turns nearly all of those into plain refusals.
+
+// confirmRead marks the id of a read that belongs to a Confirm.
+const confirmRead = 1 << 63
+
+// confirm is a Confirm that waits.
+type confirm struct {
+	Confirm
+	since   Time
+	reading bool // its read has not been released yet
+}
+
+func (r *Replica) confirm(ev Confirm) {
+	if _, witness := r.witness(&r.hard.State); ev.Current && (witness || r.hard.Resync != nil && r.follows()) {
+		r.refuseElsewhere(ev.ID)
+		return
+	}
+	r.confirms = append(r.confirms, confirm{ev, r.now, ev.Current})
+	if r.role() == wire.RoleMaster {
+		r.heartbeat()
+	}
+	if ev.Current {
+		r.read(ev.ID | confirmRead)
+	}
+}
+
+// releaseRead passes a read that may proceed to its Confirm, or to the shell.
+func (r *Replica) releaseRead(id uint64) {
+	if id&confirmRead == 0 {
+		r.out.Reads = append(r.out.Reads, id)
+	} else if i := slices.IndexFunc(r.confirms, func(c confirm) bool { return c.ID|confirmRead == id }); i >= 0 {
+		r.confirms[i].reading = false
+	}
+}
+
+// advanceConfirms answers those that have succeeded or run out of time.
+func (r *Replica) advanceConfirms() {
+	r.confirms = slices.DeleteFunc(r.confirms, func(c confirm) bool {
+		why, until := r.awaitedBy(&c), c.since.Add(c.Wait)
+		switch {
+		case why.Why == "":
+			r.result(Result{ID: c.ID, Basis: writers.Basis{Epoch: r.epoch(), AsOf: r.applied}})
+		case r.now < until:
+			r.wake(until)
+			return false
+		case r.follows(): // this copy lags, or the master can say what is wrong
+			r.refuseElsewhere(c.ID)
+		default:
+			r.refuse(c.ID, health.Reason{Why: health.WhyUnconfirmed, Cause: &why})
+		}
+		return true
+	})
+}
+
+// awaitedBy returns what c waits for, or the zero Reason.
+func (r *Replica) awaitedBy(c *confirm) health.Reason {
+	if r.role() != wire.RoleMaster {
+		if c.reading {
+			return r.masterless()
+		}
+		return health.Reason{}
+	}
+	for _, p := range r.peers {
+		m, _ := r.hard.State.Member(p.id)
+		if (m.Votes || r.waited(p.id)) && p.session != 0 && p.state != health.Down && p.lastHeard < c.since {
+			return health.Because(health.WhySilent, p.id)
+		}
+	}
+	if !c.Current || !c.reading && r.leased() {
+		return health.Reason{}
+	}
+	if why := r.obstacle(nil); why.Why != "" {
+		return why
+	}
+	return health.Fact(health.WhyImageLags, r.cfg.Self)
+}

@@ -1,0 +1,143 @@
+package bubble
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+var cutOffs = flag.Int("cutoffs", 1, "how often each command is typed at a server that is cut off")
+
+// cutOffCommands each leave a trace in what observe returns.
+var cutOffCommands = []struct {
+	what    string
+	request any
+}{
+	{"rollback", client.RollbackRequest{To: "m"}},
+	{"bookmark", client.BookmarkRequest{Name: "new"}},
+	{"bookmark", client.BookmarkRequest{Name: "m", Remove: true}},
+	{"bookmark", client.BookmarkRequest{Name: "m", Existing: true, Hold: true}},
+	{"resize", client.ResizeRequest{SizeBytes: 2 << 20, Force: true}},
+	{"set", client.SetRequest{KeepBytes: 123 << 20}},
+	{"fence", client.FenceRequest{Client: "old", Token: 7}},
+}
+
+// An operator types a command at a server that is cut off just before or during it, and may interrupt it. The operator
+// then looks at the volume on the other side, and starts a client there. The server's return changes nothing, and
+// the command's answer was true.
+func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
+	answers := map[string]int{}
+	for i := 0; i < *cutOffs*len(cutOffCommands) && !t.Failed(); i++ {
+		inBubble(t, seedOf(), 3, func(w *world) {
+			r, q := w.rand('q'), cutOffCommands[i%len(cutOffCommands)]
+			w.volume.Size, w.volume.OnDegraded = 1<<20, roster.Majority
+			w.bootAll()
+			w.awaitHealthy()
+			at, other := w.machines[r.IntN(4)/3], w.machines[2] // mostly the master
+			w.putSector(other, 1)()
+			w.order(other, "bookmark", client.BookmarkRequest{Name: "m"}, nil)
+			w.putSector(other, 2)()
+			before := w.observe(other)
+
+			w.net.setDelay(10 * time.Millisecond)
+			cutAfter := time.Duration(r.IntN(80)) * time.Millisecond
+			cut := time.AfterFunc(cutAfter, func() {
+				for _, m := range w.machines {
+					w.net.block(at.name, m.name, true)
+					w.net.block(m.name, at.name, true)
+				}
+			})
+			defer cut.Stop()
+			code := at.typeCommand(q.what, q.request, []time.Duration{peerTimeout / 2, 2 * time.Minute}[r.IntN(2)])
+			answers[code]++
+			time.Sleep(cutAfter + 10*peerTimeout)
+
+			seen := w.observe(other)
+			if changed := seen != before; code == "done" && !changed || changed && code != "done" && code != client.CodeTimeout {
+				w.errorf("%s %+v ended with %q, and the volume went from %s to %s", q.what, q.request, code, before, seen)
+			}
+			leave := w.putSector(other, 3)
+			defer leave()
+			seen = w.observe(other)
+			w.net.heal()
+			time.Sleep(10 * peerTimeout)
+			if now := w.observe(other); now != seen {
+				w.errorf("%s %+v had ended with %q, but the volume went from %s to %s later", q.what, q.request, code, seen, now)
+			}
+		})
+	}
+	t.Log(answers)
+}
+
+// typeCommand runs a command for at most patience, and returns the code of its error, or "done".
+func (m *machine) typeCommand(what string, request any, patience time.Duration) string {
+	body, _ := json.Marshal(request) // plain values only
+	p, rec := m.process(), httptest.NewRecorder()
+	var interrupted bool
+	p.use(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		p.door.ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+volumeName+"/"+what, bytes.NewReader(body)))
+		interrupted = ctx.Err() != nil
+	})
+	m.w.tracef("%s: %s %s: %s", m.name, what, body, rec.Body)
+	e := client.CommandError{Code: "done"}
+	if interrupted {
+		e.Code = client.CodeTimeout // the operator gets no answer
+	} else if err := json.Unmarshal(rec.Body.Bytes(), &e); err != nil {
+		m.w.errorf("answer to %s: %v", what, err)
+	}
+	return e.Code
+}
+
+// putSector fills the first sector through m. The client stays attached until leave is called.
+func (w *world) putSector(m *machine, fill byte) (leave func()) {
+	conn, err := m.process().srv.Volume(volumeName).Connect(context.Background(), server.ClientInfo{Identity: "vm", Takeover: true})
+	if err != nil {
+		w.fatalf("connect: %v", err)
+	}
+	p, done := conn.Alloc(sector), make(chan error, 1)
+	copy(p, bytes.Repeat([]byte{fill}, sector))
+	conn.Submit(context.Background(), &server.Write{Kind: server.OpWrite, Len: sector, Data: p, Done: func(err error) { done <- err }})
+	if err := <-done; err != nil {
+		w.fatalf("write: %v", err)
+	}
+	return func() {
+		conn.Leave()
+		conn.Close()
+	}
+}
+
+// observe describes the volume as an operator sees it at m.
+func (w *world) observe(m *machine) string {
+	ctx, v := context.Background(), m.process().srv.Volume(volumeName)
+	conn, err := v.Connect(ctx, server.ClientInfo{Identity: "reader", ReadOnly: true})
+	if err != nil {
+		return err.Error()
+	}
+	defer conn.Close()
+	defer conn.Leave()
+	p := make([]byte, sector)
+	if err := conn.ReadAt(ctx, p, 0); err != nil {
+		return err.Error()
+	}
+	var bookmarks []string
+	for _, b := range v.Timeline().Bookmarks() {
+		bookmarks = append(bookmarks, fmt.Sprint(b.Name, " ", b.Held()))
+	}
+	slices.Sort(bookmarks)
+	token, _ := v.Token(ctx, "old") // the read has just succeeded
+	status, _ := m.replicaStatus()
+	return fmt.Sprintf("{content %d, size %d, keep %d, token %d, bookmarks %q}", p[0], conn.Size(), status.Config.Keep, token, bookmarks)
+}
