@@ -17,6 +17,9 @@ type VolumeGroup struct {
 	// Reason and Next apply to the whole group. If it has several volumes, commands show VOLUME instead of a
 	// name.
 	Reason, Next string
+	// Cause is the server whose failed disk affects the volumes, or "". Only that server's Reason and Next explain
+	// the disk; the texts here and in Volumes refer to it.
+	Cause string
 }
 
 // badness orders the states, the worst first.
@@ -31,11 +34,13 @@ func (s *ClusterStatus) Groups(idleLast bool) (groups []VolumeGroup) {
 		rank  int
 		alike string
 		idle  int
+		cause string
 	}
 	list := make([]entry, len(s.ClusterVolumes))
+	disks := s.failedDisks()
 	for i := range s.ClusterVolumes {
-		v := &s.ClusterVolumes[i]
-		list[i] = entry{ClusterVolume: v, rank: 2 * slices.Index(badness, v.State), alike: alike(v)}
+		v, cause := brief(&s.ClusterVolumes[i], disks)
+		list[i] = entry{ClusterVolume: v, rank: 2 * slices.Index(badness, v.State), alike: alike(v), cause: cause}
 		if v.Reason == "" {
 			list[i].rank++
 		}
@@ -48,7 +53,7 @@ func (s *ClusterStatus) Groups(idleLast bool) (groups []VolumeGroup) {
 	})
 	for i, e := range list {
 		if i == 0 || list[i-1].rank != e.rank || list[i-1].alike != e.alike {
-			groups = append(groups, VolumeGroup{})
+			groups = append(groups, VolumeGroup{Cause: e.cause})
 		}
 		g := &groups[len(groups)-1]
 		g.Volumes = append(g.Volumes, e.ClusterVolume)

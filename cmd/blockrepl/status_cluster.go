@@ -88,15 +88,29 @@ func (s *statusResponse) head(p *page) []string {
 	if len(list) > 0 {
 		lines = append(lines, rows[0])
 	}
+	hurt := s.HurtByDisks()
 	for i, v := range list {
 		lines = append(lines, rows[i+1])
 		lines = append(lines, p.note("  ! ", v.Reason, serverColour(&v))...)
+		lines = append(lines, p.note("    ", affectsText(hurt[v.Server]), "")...)
 		lines = append(lines, p.note("    next: ", v.Next, term.Bold)...)
 	}
 	if n := len(s.Servers) - len(list); n > 0 {
 		lines = append(lines, term.Count(uint64(n), "healthy server")+"; to list them: blockrepl server list")
 	}
 	return lines
+}
+
+// affectsText names the first of the volumes that a cause affects, or returns "" if there are none.
+func affectsText(volumes []string) string {
+	const shown = 10
+	switch {
+	case len(volumes) == 0:
+		return ""
+	case len(volumes) > shown:
+		return fmt.Sprintf("affects %s and %d more", strings.Join(volumes[:shown], ", "), len(volumes)-shown)
+	}
+	return "affects " + strings.Join(volumes, ", ")
 }
 
 // serverBadness is a sort key that puts the worst state first.

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -37,9 +38,28 @@ func renderStatus(w io.Writer, s *client.Status, colour bool) {
 				t.Line("    " + p.Link)
 			}
 		}
-		addNotes(t, v, colour)
+		addNotes(t, withoutRepeats(v, s.Volumes[:i]), colour)
 	}
 	t.Flush()
+}
+
+// withoutRepeats returns v, or a copy that refers to an earlier volume which has failed for the same reason.
+func withoutRepeats(v *client.VolumeStatus, earlier []client.VolumeStatus) *client.VolumeStatus {
+	if v.State != client.StateFailed || v.Reason == "" {
+		return v
+	}
+	cause, _, _ := strings.Cut(v.Reason, "; ")
+	for i := range earlier {
+		if e := &earlier[i]; e.State == v.State && strings.HasPrefix(e.Reason+"; ", cause+"; ") {
+			v = new(*v)
+			v.Reason = "the same cause as for " + e.Name + v.Reason[len(cause):]
+			if v.Next == e.Next {
+				v.Next = ""
+			}
+			break
+		}
+	}
+	return v
 }
 
 // addNotes adds the lines below a volume that are not part of the columns.

@@ -99,7 +99,7 @@ func (s *spaceSection) addDisks(server *client.ServerStatus) {
 	for _, d := range server.Disks {
 		name := server.Server + "/" + d.Name
 		s.Rows = append(s.Rows, spaceRow{name, server.Server, d.State, d.DiskSpace, d.Overcommit, capacity.AtMost(d.LargestBytes)})
-		if d.Reason != "" {
+		if !strings.Contains(server.Reason, d.Reason) { // otherwise the top of the page shows it
 			s.addNote("server " + server.Server + ": " + d.Reason)
 		}
 	}

@@ -50,7 +50,7 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 			ailing = append(ailing, t)
 		}
 	}
-	away = foldServers(away)
+	away, ailing = foldServers(away), foldServers(ailing)
 	var volumes []*trouble
 	for _, g := range groups {
 		first := g.Volumes[0]
@@ -58,7 +58,10 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 		for _, v := range g.Volumes {
 			t.Names = append(t.Names, v.Name)
 		}
-		switch cause := causeOf(first, away); {
+		if g.Cause != "" && t.Next == "" && !slices.ContainsFunc(servers, func(s client.ServerStatus) bool { return s.Server == g.Cause }) {
+			t.Why += "; the page of server " + g.Cause + " says why"
+		}
+		switch cause := causeOf(&g, away, ailing); {
 		case g.Reason == "":
 		case cause != nil:
 			if cause.Degraded += len(t.Names); len(cause.Parts) < troublesMax {
@@ -72,7 +75,7 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 			more += len(t.Names)
 		}
 	}
-	return slices.Concat(certificateTroubles(servers), away, foldServers(ailing), volumes), more
+	return slices.Concat(certificateTroubles(servers), away, ailing, volumes), more
 }
 
 // certificateTroubles returns the entries for certificates that end. They come first: an ended one keeps servers
@@ -127,11 +130,17 @@ func foldServers(list []*trouble) []*trouble {
 	return []*trouble{all}
 }
 
-// causeOf returns the entry of the absent server that leaves v degraded, or nil.
-func causeOf(v *client.ClusterVolume, away []*trouble) *trouble {
+// causeOf returns the entry of the server whose absence or failed disk leaves a group degraded, or nil.
+func causeOf(g *client.VolumeGroup, away, ailing []*trouble) *trouble {
+	v := g.Volumes[0]
 	for _, t := range away {
 		lacks := func(m client.MemberStatus) bool { return !m.InSync && slices.Contains(t.Names, m.Server) }
 		if v.State == client.StateDegraded && slices.ContainsFunc(v.Roster, lacks) {
+			return t
+		}
+	}
+	for _, t := range ailing {
+		if v.State == client.StateDegraded && g.Next == "" && slices.Contains(t.Names, g.Cause) {
 			return t
 		}
 	}
