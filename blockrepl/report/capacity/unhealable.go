@@ -65,6 +65,13 @@ func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (
 			return "no disk has the tag " + tag + inUse(tags), "give disks that tag, or type: blockrepl set %s tags=TAGS"
 		}
 	}
+	hasAll := func(s placement.Server) bool {
+		_, err := placement.ChooseDisk(s.AllDisks(), s.Tags, placement.Request{Tags: p.Tags})
+		return err == nil
+	}
+	if !slices.ContainsFunc(servers, hasAll) {
+		return "no disk has all of the tags " + strings.Join(p.Tags, ","), "give disks all of them, or type: blockrepl set %s tags=TAGS"
+	}
 	if p.Apart != "" && !slices.ContainsFunc(servers, func(s placement.Server) bool { return s.Place[p.Apart] != "" }) {
 		return "no server has the label " + p.Apart + " in its place", "add it to the place of each server, or type: blockrepl set %s apart=off"
 	}

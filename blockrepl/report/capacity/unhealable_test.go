@@ -25,6 +25,7 @@ func TestOptionsThatLeaveNoSpareServerAreNamed(t *testing.T) {
 		{"a spare without the tag", []client.ServerStatus{server("c", "x")}, ssd, "no spare server meets tags=ssd"},
 		{"the same with healing off", []client.ServerStatus{server("c", "x")}, client.Placement{Tags: ssd.Tags}, ""},
 		{"a mistyped tag", []client.ServerStatus{{Server: "c"}}, client.Placement{Tags: []string{"SSD"}}, "no disk has the tag SSD (in use: ssd)"},
+		{"tags of different disks", []client.ServerStatus{server("c", "x", "big")}, client.Placement{Tags: []string{"big", "ssd"}}, "no disk has all of the tags"},
 		{"a mistyped label", nil, client.Placement{Apart: "Zone"}, "no server has the label Zone"},
 		{"a spare in a third zone", []client.ServerStatus{server("c", "z")}, client.Placement{HealAfterSeconds: 1, Apart: "zone"}, ""},
 		{"a spare for one zone only", []client.ServerStatus{server("c", "x")}, client.Placement{HealAfterSeconds: 1, Apart: "zone"}, "no spare server meets apart=zone"},
