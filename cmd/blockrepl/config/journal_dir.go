@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"golang.org/x/sys/unix"
@@ -31,6 +32,9 @@ func (c *Config) checkJournal() error {
 	}
 	if err == nil {
 		err = checkWritableDir("journal", c.journalHome())
+	}
+	if errors.Is(err, unix.EROFS) && pod.Inside() {
+		return fmt.Errorf("%w; make %s writable in the Helm value servers.volumeMounts", err, c.journalHome())
 	}
 	if errors.Is(err, unix.EROFS) {
 		return fmt.Errorf("%w; under systemd add ReadWritePaths=%s with `systemctl edit blockrepl`", err, c.journalHome())
