@@ -20,17 +20,18 @@ import (
 // Journal is the database of one server. Its methods may be called from any
 // goroutine.
 type Journal struct {
-	o        Options
-	fs       vfs.FS
-	logger   *logger
-	readOnly bool
-	lock     *pebble.Lock
-	db       *pebble.DB
-	creating bool // until Open returns; see creatingName
-	space    space
-	ballast  *ballast
-	files    *logFiles
-	payloads payloads
+	o         Options
+	fs        vfs.FS
+	logger    *logger
+	readOnly  bool
+	lock      *pebble.Lock
+	db        *pebble.DB
+	creating  bool // until Open returns; see creatingName
+	space     space
+	ballast   *ballast
+	files     *logFiles
+	inventory *inventory
+	payloads  payloads
 
 	// apply orders the batches in pebble, and keeps callers out after a panic in its commit path, which
 	// leaves pebble's own lock held.
@@ -68,11 +69,14 @@ func open(o Options, readOnly bool) (*Journal, error) {
 	if o.ReserveBytes == 0 {
 		o.ReserveBytes = sizes.Reserve
 	}
+	inventory := &inventory{FS: o.FS}
+	o.FS = inventory
 	j := &Journal{
-		o: o, readOnly: readOnly,
+		o: o, readOnly: readOnly, inventory: inventory,
 		logger: &logger{log: o.Logger, fatal: o.Fatal},
 		logs:   map[record.VolumeID]*Log{},
 	}
+	inventory.take(o.Dir)
 	j.ballast = &ballast{fs: o.FS, dir: o.Dir, want: max(0, o.ReserveBytes), log: o.Logger}
 	j.files = newLogFiles(o.FS, o.Dir, j.space.short.Load)
 	j.files.ahead = o.logAhead

@@ -42,7 +42,7 @@ func (s *Server) openDisks() (err error) {
 	o := &s.opt
 	s.disks, err = disks.Open(disks.Options{
 		Cluster: o.Cluster, Server: o.ID.String(), DataDir: o.DataDir, Pool: o.Pool, LVM: s.lvm, Host: o.DiskHost, PeerTimeout: o.PeerTimeout,
-		Rand: o.Rand, Logger: o.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage,
+		Rand: o.Rand, Logger: o.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: s.holdsDeleted,
 	}, o.Disks)
 	s.keeper, s.leftovers = disks.NewKeeper(s.disks, diskServer{s}), s.newLeftovers()
 	return err

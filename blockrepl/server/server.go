@@ -63,6 +63,7 @@ type Server struct {
 	log        *events.Log     // nil until data is open
 	logMerger  logmerge.Merger // warnings of volumes
 	full       fullDisks
+	files      *fileWatch
 	lifecycle  *lifecycle.Volumes
 	directory  *directory.Directory
 	trust      *trust.Guard
@@ -111,7 +112,7 @@ func NewServer(o Options) (*Server, error) {
 	if err := o.Check(); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
-	s := &Server{opt: o, stopped: make(chan struct{}), givingWay: make(chan struct{}, 1), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
+	s := &Server{opt: o, files: newFileWatch(), stopped: make(chan struct{}), givingWay: make(chan struct{}, 1), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
 	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
 	s.fair = fair.NewServer(func() time.Duration { return time.Duration(o.Clock()) })
@@ -342,6 +343,7 @@ func (s *Server) drain(ctx context.Context, handover bool) {
 	defer cancel()
 	for _, v := range s.all() {
 		all.Go(func() { v.drain(ctx) })
+		all.Go(func() { v.keepImageAtStop(ctx) })
 	}
 	all.Wait()
 }

@@ -57,6 +57,7 @@ type Local struct {
 	RollbackStall *RollbackStall        // set on the master if the rollback cannot proceed
 	Kept          string                // the largest removed volume that this server keeps; "": none
 	Hangs         time.Duration         // how long the image has been hanging, or 0
+	Missing       []Missing             // files that were deleted or moved under the server
 	Unreadable    Unreadable            // read errors of the image
 	Verify        *client.VerifyFinding // differences between copies that no scrub could repair, or nil
 	Scrub         *client.ScrubStatus   // nil without an image
@@ -98,6 +99,7 @@ func (v *Volume) Local() Local {
 	if why := v.fault.openErr.Load(); why != nil {
 		l.Late, l.DiskNext = v.explainClosed(*why)
 	}
+	l.Missing = v.missing()
 	if v.scanning.Load() {
 		l.Unseen = unseen(v.opt.Image)
 	}

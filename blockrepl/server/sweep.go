@@ -33,6 +33,7 @@ func (v *Volume) runSweep() {
 			v.travels.Sweep()
 			v.sweepArchiver()
 			v.scrubber.Tick()
+			v.watchFiles()
 		}
 	}
 }

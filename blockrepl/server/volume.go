@@ -80,6 +80,7 @@ type Volume struct {
 	scanning     atomic.Bool               // scanBlank is running
 	initializing atomic.Bool               // an init or a restore is running, so the content is incomplete
 	sampler      *apply.Sampler
+	file         *fileWatch
 	freeSpace    *space.Account
 	past         *past.Past // nil without an image
 
@@ -139,7 +140,7 @@ func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
 func bareVolume(s *Server, opt VolumeOptions) *Volume {
 	v := &Volume{
 		s: s, tag: opt.tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), stopping: make(chan struct{}), created: make(chan struct{}),
-		fault: fault{happened: make(chan struct{})},
+		fault: fault{happened: make(chan struct{})}, file: newFileWatch(),
 	}
 	v.works.Clock = s.opt.Clock
 	v.times, v.throttle = timing.New(), v.newThrottle()

@@ -69,6 +69,7 @@ func diagnose(st *client.VolumeStatus, here *server.Local, status *replica.Statu
 	t.unreadable(&here.Unreadable)
 	t.scrubbed(here)
 	t.bookmarks(here.BookmarkFindings)
+	t.missing(here.Missing)
 	if here.Clash != "" {
 		t.add(say.Text("{at}%s", here.Clash), "")
 	}
@@ -192,6 +193,17 @@ func (t *diagnosis) hang(here *server.Local) {
 	}
 	t.State, t.Words.Next = client.StateSuspended, ""
 	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes", here.Hangs), next)
+}
+
+// missing reports files that the next start would lack. Their advice comes first, since any other may include a restart.
+func (t *diagnosis) missing(list []server.Missing) {
+	for _, m := range slices.Backward(list) {
+		if t.State == client.StateHealthy {
+			t.State = client.StateDegraded
+		}
+		t.Words.Next = ""
+		t.add(t.say.Text("{at}%s", m.Why), t.say.Text("{on}%s", m.Next))
+	}
 }
 
 // unreadable reports read errors in an image that the volume depends on.

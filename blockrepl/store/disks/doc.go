@@ -34,6 +34,8 @@
 //	gate.go      calls that can be abandoned
 //	images.go    handles: placing, opening and switching images
 //	old.go       the images that rebuilds have replaced
+//	wiped.go     restores links and directories that were deleted under the server
+//	drives.go    finds the disks that share a drive
 //	sweep.go     deletes images
 //	keeper.go    Keeper
 //	check.go     finds problems without changing anything

@@ -124,8 +124,14 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 	if err == nil && f.State == OK {
 		f.Space, err = s.spaceOf(d, c)
 	}
+	if (f.State == Missing || errors.Is(err, fs.ErrNotExist)) && s.wiped(d, c) {
+		return s.refurnish(d, c)
+	}
 	if err != nil {
 		f.Condition = s.failure(c, err)
+	}
+	if f.State == OK {
+		s.findDrives(d, c, f.FileSystem)
 	}
 	return f
 }

@@ -34,6 +34,8 @@ type Options struct {
 	Changed func(Disk)
 	// NameOf returns the name by which the operator knows the volume with that handle.
 	NameOf func(handle string) string
+	// HoldsDeleted, if not nil, reports whether an open image of the disk has been deleted. It may wait for that disk.
+	HoldsDeleted func(disk string) bool
 }
 
 // Set is the disks of a server. It is safe for concurrent use.
@@ -66,6 +68,7 @@ type disk struct {
 	former    []string
 	gate      *gate // shut unless State is OK
 	allocated map[string]int64
+	drives    drives
 }
 
 // closedUnlisted is Disk.Closed of a disk that holds images although its table was removed.

@@ -1,0 +1,152 @@
+package disks
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: the probe of a disk that works. Does: finds the drives below it, through partitions, the device mapper
+// and RAID. Goes to: a drain, which is meant to empty a drive.
+
+const (
+	// drivesKept is how long a disk's drives are remembered. pvmove changes them under a running server.
+	drivesKept = time.Minute
+	// layersMax bounds the devices that are stacked on each other.
+	layersMax = 16
+)
+
+// drives is the last look below a disk. It outlasts the disk's failure.
+type drives struct {
+	names      []string
+	fileSystem uint64
+	at         time.Time
+}
+
+func (s *Set) findDrives(d *disk, c *Config, fileSystem uint64) {
+	s.mu.Lock()
+	was := d.drives
+	s.mu.Unlock()
+	if was.fileSystem == fileSystem && time.Since(was.at) < drivesKept {
+		return
+	}
+	now := drives{drivesOf(c.Path), fileSystem, time.Now()}
+	if !c.Pool.IsZero() {
+		now.names = drivesOfPool(c.Pool)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d.drives = now
+}
+
+func (s *Set) drivesOfDisk(name string) []string {
+	switch {
+	case name == Data && s.o.Pool.IsZero():
+		return drivesOf(s.dir)
+	case name == Data:
+		return drivesOfPool(s.o.Pool)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if d := s.find(name); d != nil {
+		return d.drives.names
+	}
+	return nil
+}
+
+// Beside returns the other disks that share a drive with a disk. It touches no disk but Data.
+func (s *Set) Beside(name string) (others []Disk) {
+	own := s.drivesOfDisk(name)
+	for _, d := range s.Known() {
+		if d.Name != name && overlap(own, s.drivesOfDisk(d.Name)) {
+			others = append(others, d)
+		}
+	}
+	return others
+}
+
+// Carries reports whether a file, directory or device shares a drive with a disk. It may wait for that path.
+func (s *Set) Carries(disk, path string) bool { return overlap(s.drivesOfDisk(disk), drivesOf(path)) }
+
+func overlap(a, b []string) bool {
+	return slices.ContainsFunc(a, func(name string) bool { return slices.Contains(b, name) })
+}
+
+// drivesOfPool looks below the pool's data and metadata. Each has a device while the pool is active.
+func drivesOfPool(pool lvm.Name) (names []string) {
+	mapped := "/dev/mapper/" + strings.ReplaceAll(pool.VG, "-", "--") + "-" + strings.ReplaceAll(pool.LV, "-", "--")
+	return slices.Concat(drivesOf(mapped+"_tdata"), drivesOf(mapped+"_tmeta"))
+}
+
+// drivesOf names the drives that hold a file, or make up a device. Equal names mean one drive. A file system
+// without a device counts as a drive of its own.
+func drivesOf(path string) []string {
+	var st unix.Stat_t
+	if unix.Stat(path, &st) != nil {
+		return nil
+	}
+	dev := st.Dev
+	if st.Mode&unix.S_IFMT == unix.S_IFBLK {
+		dev = st.Rdev
+	}
+	if unix.Major(dev) != 0 {
+		return leaves("/sys/dev/block/"+numberOf(dev), layersMax)
+	}
+	real, _ := filepath.EvalSymlinks(path)
+	table, _ := os.ReadFile("/proc/self/mountinfo") // without it, only the device's number counts
+	switch kind, source := mountOf(string(table), real); {
+	case kind == "zfs":
+		pool, _, _ := strings.Cut(source, "/")
+		return []string{"zfs " + pool}
+	case kind == "btrfs" && unix.Stat(source, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFBLK: // each subvolume has a number
+		return leaves("/sys/dev/block/"+numberOf(st.Rdev), layersMax)
+	case kind == "btrfs":
+		return []string{source}
+	}
+	return []string{numberOf(dev)}
+}
+
+func numberOf(dev uint64) string { return fmt.Sprintf("%d:%d", unix.Major(dev), unix.Minor(dev)) }
+
+// leaves returns the whole drives below a device's directory in sysfs.
+func leaves(dir string, layers int) (names []string) {
+	real, err := filepath.EvalSymlinks(dir)
+	if err != nil || layers == 0 {
+		return []string{dir}
+	}
+	if _, err := os.Stat(filepath.Join(real, "partition")); err == nil {
+		return leaves(filepath.Dir(real), layers-1)
+	}
+	below, _ := os.ReadDir(filepath.Join(real, "slaves")) // a drive has none
+	for _, e := range below {
+		names = append(names, leaves(filepath.Join(real, "slaves", e.Name()), layers-1)...)
+	}
+	if len(names) == 0 {
+		return []string{real}
+	}
+	return names
+}
+
+// mountOf returns the type and the source of the mount that holds path, given the text of proc_pid_mountinfo(5).
+func mountOf(table, path string) (kind, source string) {
+	longest := 0
+	for line := range strings.Lines(table) {
+		before, after, _ := strings.Cut(line, " - ")
+		mount, of := strings.Fields(before), strings.Fields(after)
+		if len(mount) < 5 || len(of) < 2 {
+			continue
+		}
+		at := strings.TrimSuffix(strings.ReplaceAll(mount[4], `\040`, " "), "/") + "/"
+		if strings.HasPrefix(path+"/", at) && len(at) >= longest { // a later mount hides an earlier one
+			longest, kind, source = len(at), of[0], of[1]
+		}
+	}
+	return kind, source
+}

@@ -1,0 +1,36 @@
+package relocate
+
+import (
+	"context"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+)
+
+// Comes from: an image that was deleted while it is open. Does: moves it to a new file under its old path, without
+// waiting for a turn. Goes to: move.go.
+
+// Save returns nil once img uses the twin. It discards the twin in any case. It gives up if fewer than marginBytes stay free.
+func Save(ctx context.Context, img *image.Image, twin *image.Twin, marginBytes int64, patience time.Duration) error {
+	t := saving{img, twin, marginBytes}
+	defer t.Close()
+	return run(ctx, t, patience, new(progress))
+}
+
+// saving implements Target.
+type saving struct {
+	img    *image.Image
+	twin   *image.Twin
+	margin int64
+}
+
+func (t saving) Images() (from, to *image.Image) { return t.img, t.twin.Image }
+func (t saving) Commit() (bool, error)           { return t.twin.Commit() }
+func (t saving) Close()                          { t.twin.Discard() }
+
+func (t saving) CheckSpace() error {
+	if u, err := t.twin.Usage(); err == nil && u.Free < t.margin {
+		return image.ErrNoSpace
+	}
+	return nil
+}

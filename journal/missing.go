@@ -1,0 +1,118 @@
+package journal
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// inventory knows which files the journal's directory should have. A file that another program deletes works for as
+// long as it is open, so nothing else notices the loss before the next start.
+type inventory struct {
+	vfs.FS
+
+	mu    sync.Mutex
+	names map[string]bool // without the directory
+}
+
+// Unwrap is part of vfs.FS.
+func (v *inventory) Unwrap() vfs.FS { return v.FS }
+
+func (v *inventory) note(path string, exists bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if delete(v.names, v.PathBase(path)); exists {
+		v.names[v.PathBase(path)] = true
+	}
+}
+
+// take begins with the files that dir has.
+func (v *inventory) take(dir string) {
+	names, _ := v.List(dir) // a new journal has no directory yet
+	v.names = map[string]bool{}
+	for _, name := range names {
+		v.names[name] = true
+	}
+}
+
+// Create is part of vfs.FS.
+func (v *inventory) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := v.FS.Create(name, c)
+	v.note(name, err == nil)
+	return f, err
+}
+
+// ReuseForWrite is part of vfs.FS.
+func (v *inventory) ReuseForWrite(oldname, newname string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	v.note(oldname, false)
+	f, err := v.FS.ReuseForWrite(oldname, newname, c)
+	v.note(newname, err == nil)
+	return f, err
+}
+
+// Rename is part of vfs.FS.
+func (v *inventory) Rename(oldname, newname string) error {
+	v.note(oldname, false)
+	err := v.FS.Rename(oldname, newname)
+	v.note(newname, err == nil)
+	return err
+}
+
+// Remove is part of vfs.FS.
+func (v *inventory) Remove(name string) error {
+	v.note(name, false)
+	return v.FS.Remove(name)
+}
+
+// RemoveAll is part of vfs.FS.
+func (v *inventory) RemoveAll(name string) error {
+	v.note(name, false)
+	return v.FS.RemoveAll(name)
+}
+
+// missing returns the sorted names of the files that dir lacks.
+func (v *inventory) missing(dir string) []string {
+	v.mu.Lock()
+	before := slices.Sorted(maps.Keys(v.names))
+	v.mu.Unlock()
+	there, err := v.List(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil // the journal fails by itself if its disk does
+	}
+	slices.Sort(there)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.DeleteFunc(before, func(name string) bool {
+		_, found := slices.BinarySearch(there, name)
+		return found || !v.names[name] || !needed(name)
+	})
+}
+
+// needed reports whether the next Open depends on a file.
+func needed(name string) bool {
+	return isLog(name) && !strings.HasPrefix(name, oldPrefix) || strings.HasSuffix(name, ".sst") ||
+		strings.HasPrefix(name, "MANIFEST-") || strings.HasPrefix(name, "marker.") || strings.HasPrefix(name, payloadPrefix)
+}
+
+// Missing returns the paths of the journal's files that another program has deleted or moved. If pebble's log is among
+// them, Missing starts to write its content to a table, after which the log is no longer needed. It may wait for the disk.
+func (j *Journal) Missing() (paths []string) {
+	if j.readers.enter() != nil {
+		return nil
+	}
+	defer j.readers.leave()
+	names := j.inventory.missing(j.o.Dir)
+	onlyLogs := len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return !isLog(name) })
+	if onlyLogs && !j.readOnly && j.Err() == nil && !j.space.short.Load() {
+		_, _ = j.db.AsyncFlush() // the log stays missing otherwise
+	}
+	for _, name := range names {
+		paths = append(paths, j.fs.PathJoin(j.o.Dir, name))
+	}
+	return paths
+}
