@@ -505,11 +505,14 @@ func TestLastInSyncServerSurvivesAnUnreadableSector(t *testing.T) {
 	if err := cl.ReadAt(t.Context(), make([]byte, 4096), 0); errors.Is(err, ErrAborted) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("read: %v, want EIO", err)
 	}
-	on.Store(false)
-	cl.wantRead(0, one)
 	cl.write(4096, one)
 	st := c.status(0)
 	if st.State != StateDegraded || st.Counters["image_reads_failed"] != 1 || !strings.Contains(st.Reason, "reads of 4096 bytes at 0 fail") {
 		t.Errorf("status is %s (%s), counters %v", st.State, st.Reason, st.Counters)
+	}
+	on.Store(false)
+	cl.wantRead(0, one)
+	if s := c.status(0).Scrub; s.LostBytes > 0 || s.RepairedBlocks > 0 {
+		t.Errorf("after the failure has passed: %+v", s)
 	}
 }

@@ -38,16 +38,19 @@ func (s *Scrubber) inspect(p []byte, off int64, fromDisk bool) ([]repair.Conditi
 // the worse of the two. r.Data and r.Past hold the two versions.
 func (s *Scrubber) examine(x record.Extent) (r *reply, err error) {
 	r = &reply{Data: make([]byte, x.Len()), Past: make([]byte, x.Len())}
+	onDisk, err := s.inspect(r.Past, x.Lo, true) // first, so that the image forgets the failures that have passed
+	if err != nil {
+		return nil, err
+	}
 	if r.Conditions, err = s.inspect(r.Data, x.Lo, false); err != nil {
 		return nil, err
 	}
-	onDisk, err := s.inspect(r.Past, x.Lo, true)
 	for i, c := range onDisk {
 		if c.Damaged() {
 			r.Conditions[i] = max(r.Conditions[i], c)
 		}
 	}
-	return r, err
+	return r, nil
 }
 
 // overwrite durably replaces whole blocks. They get sums only if checked is set. The applier is held.

@@ -6,7 +6,7 @@ var relocating = area{"blockrepl", []mutation{
 		{"im.changed(group[i].Off, group[i].Len)", "_ = i"},
 	}},
 	{"miss a repair during a move", test("TestMoveCarriesRepairs"), edits{
-		{"err := im.disk.writev([][]byte{data}, off)\n\t\tim.changed(off, x.Len())", "err := im.disk.writev([][]byte{data}, off)"},
+		{"im.changed(off, x.Len())", ""},
 	}},
 	{"switch disks with blocks left to copy", test("TestSwitchNeedsEveryBlockAndACommit"), edits{
 		{"case m.Left() > 0 || im.Size() != to.Size():", "case im.Size() != to.Size():"},

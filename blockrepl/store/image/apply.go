@@ -187,7 +187,9 @@ func (im *Image) writeAll(runs []run) (*run, error) {
 		}
 		if d, plain := im.bare().(*file); plain {
 			if r, err := im.scatter(d, runs); err != nil {
-				return r, err
+				if err = im.rewrite(r.extent(), err, func() error { return im.write(r) }); err != nil {
+					return r, err
+				}
 			}
 		}
 	}
@@ -201,7 +203,7 @@ func (im *Image) writeEach(runs []run, onlyTrims bool) (*run, error) {
 		if r.written || onlyTrims && r.kind != record.KindTrim {
 			continue
 		}
-		if err := im.write(r); err != nil {
+		if err := im.writing(r.extent(), func() error { return im.write(r) }); err != nil {
 			return r, err
 		}
 		r.written = true

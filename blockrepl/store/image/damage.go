@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -49,7 +50,7 @@ func (e *DamageError) Extents() (all []record.Extent) {
 	return all
 }
 
-// with adds the damage of later to e, which may be nil. All of later must lie after e.
+// with adds the damage of later to e, which may be nil. Each list of later must lie after that of e.
 func (e *DamageError) with(later *DamageError) *DamageError {
 	if e == nil || later == nil {
 		return cmp.Or(e, later)
@@ -96,10 +97,10 @@ func (im *Image) read(p []byte, off int64) error {
 		x := im.extentOf(blocksOf(off, min(int64(len(p)), scanBuffer-off%BlockBytes)))
 		n := min(int64(len(p)), x.Hi-off)
 		if x.Len() == n {
-			damage = damage.with(im.readBlocks(p[:n], off, im.disk.readAt))
+			damage = damage.with(im.readBlocks(p[:n], off, im.fetch))
 		} else {
 			whole := record.Alloc(int(x.Len()))
-			damage = damage.with(im.readBlocks(whole, x.Lo, im.disk.readAt))
+			damage = damage.with(im.readBlocks(whole, x.Lo, im.fetch))
 			copy(p, whole[off-x.Lo:][:n])
 			record.Free(whole)
 		}
@@ -111,28 +112,19 @@ func (im *Image) read(p []byte, off int64) error {
 	return nil
 }
 
-// readBlocks reads whole blocks with readAt, and checks them.
-func (im *Image) readBlocks(p []byte, off int64, readAt func([]byte, int64) error) *DamageError {
-	if readAt(p, off) == nil {
+// fetcher reads whole blocks, and returns those that are unreadable: Image.fetch or uncached.fetch.
+type fetcher func(p []byte, off int64) *DamageError
+
+// readBlocks reads whole blocks with fetch, and checks them.
+func (im *Image) readBlocks(p []byte, off int64, fetch fetcher) *DamageError {
+	damage := fetch(p, off)
+	if damage == nil {
 		wrong, _ := im.compare(p, off, true)
 		return wrong
 	}
-	var damage *DamageError
-	var err error
-	for failures := 0; len(p) > 0; {
-		b := p[:min(len(p), BlockBytes)]
-		if failures < unreadableMax {
-			err = readAt(b, off)
-		}
-		if err == nil {
-			wrong, _ := im.compare(b, off, true)
-			damage, failures = damage.with(wrong), 0
-		} else {
-			clear(b)
-			damage = damage.with(&DamageError{Unreadable: []record.Extent{{Lo: off, Hi: off + int64(len(b))}}, Cause: err})
-			failures++
-		}
-		p, off = p[len(b):], off+int64(len(b))
+	for _, x := range (repair.Set{extentAt(p, off)}).Without(damage.Unreadable...) {
+		wrong, _ := im.compare(p[x.Lo-off:x.Hi-off], x.Lo, true)
+		damage = damage.with(wrong)
 	}
 	return damage
 }
@@ -164,6 +156,9 @@ func (im *Image) readNow(p []byte, off int64) (bool, error) {
 		return im.disk.readNow(p, off)
 	}
 	x, whole := im.extentOf(blocksOf(off, int64(len(p)))), p
+	if im.bad.near(x) {
+		return false, nil // it would start a readahead over the bad blocks
+	}
 	if x.Len() != int64(len(p)) {
 		whole = record.Alloc(int(x.Len()))
 		defer record.Free(whole)

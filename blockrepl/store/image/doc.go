@@ -42,6 +42,9 @@
 //	ReadUnchecked     the bytes as they are
 //	Copier            takes over another image's blocks and sums, for a clone
 //
+// The image remembers unreadable blocks, and reads around them past the page cache (unreadable.go). A write that fails
+// because of such a block nearby is repeated, on ZFS after giving up the block's record (overwrite.go).
+//
 // Sync covers the sums. After a crash they agree with the image only when the redo is complete: see BeginRedo. A
 // failure of the table's files is never an error of the image: the blocks lose their sums.
 //

@@ -13,7 +13,8 @@ import (
 
 // File is a custom backing store, instead of a file or device by path. Bytes beyond its end read as zeroes.
 // pebble's vfs.File satisfies it, so that one simulated power cut takes journal and image together. If it
-// also has a method SyncData() error, that is called instead of Sync.
+// also has a method SyncData() error, that is called instead of Sync. A method RecordBytes() int64 tells the unit that
+// it replaces only as a whole, as ZFS does.
 //
 // ReadAt, and Sync, may be called concurrently with WriteAt. In a synctest bubble a File must not wait for
 // time or events: its callers hold locks, which synctest does not count as waiting. Delays belong around the
@@ -42,6 +43,8 @@ type Image struct {
 	redoing  atomic.Bool
 	onDamage func(*DamageError, bool) // may be nil
 	repair   func(*DamageError) bool  // Options.Mend; may be nil
+
+	bad badBlocks
 
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes

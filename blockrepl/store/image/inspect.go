@@ -32,24 +32,28 @@ func (im *Image) mending(read func() error) error {
 }
 
 // Inspect reads whole blocks into p, and checks them against their sums atomically. Wrong blocks are returned as they
-// are, and unreadable ones as zeroes. With fromDisk it reads past the page cache.
+// are, and unreadable ones as zeroes. With fromDisk it reads past the page cache, and tries the blocks again whose
+// reads have failed lately.
 func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, err error) {
 	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
-	buf, readAt := p, func(p []byte, off int64) error { return im.disk.readAt(p, off) }
-	if fromDisk && im.osFile() != nil {
+	buf, fetch := p, im.fetch
+	if fromDisk {
 		r := uncached{im: im}
 		defer r.close()
-		buf, readAt = pageAligned(x.Len()), r.readAt
-		defer func() { copy(p, buf) }()
+		fetch = r.fetch
+	}
+	if fromDisk && im.osFile() != nil {
+		buf = pageAligned(x.Len())
+		defer copy(p, buf)
 	}
 	err = im.looking("inspect", off, x.Len(), func() error {
 		if x != im.extentOf(blocksOf(off, x.Len())) {
 			return ErrRange
 		}
 		if found.Unsummed, found.ReadBytes = im.unsummed(x), x.Len(); im.sums == nil {
-			return readAt(buf, off)
+			return im.disk.readAt(buf, off)
 		}
-		found.Damage = im.readBlocks(buf, off, readAt)
+		found.Damage = im.readBlocks(buf, off, fetch)
 		return nil
 	})
 	return found, err
@@ -87,11 +91,7 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 		if im.sums == nil || im.unsettled() || x.Lo != off || x.Len() != int64(len(p)) || hi != lo+1 || im.sumOf(lo) != sums.Of(lo, p) {
 			return nil
 		}
-		err := im.disk.writev([][]byte{p}, off)
-		im.changed(off, x.Len())
-		if d := im.osFile(); d != nil {
-			d.holes.record([]Change{{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: p}}, d.size, err == nil)
-		}
+		err := im.put(p, off)
 		switch done = err == nil; {
 		case done:
 			return nil

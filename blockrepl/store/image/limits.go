@@ -78,9 +78,26 @@ const (
 	// holeMapPatience bounds the time that Open spends on a holeMap. The unmapped rest counts as data.
 	holeMapPatience = 2 * time.Second
 
-	// unreadableMax is how many adjacent blocks fail one by one before the rest of a read is assumed to be unreadable.
-	// A dead disk may take half a minute for each.
+	// unreadableMax is how many adjacent blocks fail one by one before only every such block is tried. Those between
+	// count as unreadable, since a dead disk may take half a minute for each.
 	unreadableMax = 16
+
+	// folioMax is the most that the page cache reads or fails as a whole, in bytes.
+	folioMax = 2 << 20
+
+	// badKept is how long after the last failed read the bad blocks are left out of reads. Only a scrub or a repair asks
+	// the disk for them meanwhile. Beyond badExtentsMax the known ones are forgotten.
+	badKept       = 5 * time.Minute
+	badExtentsMax = 256
+
+	// recordMax is the largest record of ZFS, and searchMax the longest failed write in all of which the cause is
+	// sought, in bytes.
+	recordMax = 16 << 20
+	searchMax = 64 << 20
+
+	// rewritesMax bounds the tries of a write beside a bad block, before that is overwritten. A concurrent readahead may
+	// put the unreadable folio back.
+	rewritesMax = 2
 
 	// edgesMax bounds the partly written blocks without a valid sum that are kept in memory, 4 KiB each.
 	edgesMax = 16

@@ -68,6 +68,7 @@ func (m *Mirror) Close() {
 
 // changed must be called after the bytes have changed, or may have: a later copy then sees the change.
 func (im *Image) changed(off, n int64) {
+	im.bad.replace(record.Extent{Lo: off, Hi: off + n}, nil)
 	if m := im.mirror.Load(); m != nil {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -263,6 +264,7 @@ func (m *Mirror) Switch(commit func() (moved bool, err error)) (done bool, err e
 	old := im.disk
 	im.setBacking(to.disk)
 	to.setBacking(old)
+	im.bad.replace(record.Extent{Hi: record.MaxSize}, nil)
 	im.reflinks.on.Store(to.reflinks.on.Load())
 	im.locks.unlock(^stripeSet(0))
 	m.Close()

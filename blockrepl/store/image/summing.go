@@ -136,9 +136,7 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	x := im.extentOf(block, block+1)
 	e.covered = uint8(0xff << (x.Len() / sector)) // the padding of a short block
 	p := e.bytes[:x.Len()]
-	if im.disk.readAt(p, x.Lo) != nil {
-		e.unreadable = im.disk.readAt(p, x.Lo)
-	}
+	e.unreadable = im.readEdge(p, x.Lo)
 	e.stored = im.sumOf(block)
 	switch {
 	case e.unreadable != nil:
@@ -155,6 +153,20 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 		e.stored, e.damaged = sums.Bad, true
 	}
 	return e
+}
+
+// readEdge reads one block. A failure costs the block, so the disk gets another try.
+func (im *Image) readEdge(p []byte, off int64) error {
+	if im.fetch(p, off) == nil {
+		return nil
+	}
+	disk, buf := uncached{im: im}, pageAligned(int64(len(p)))
+	defer disk.close()
+	if unreadable := disk.fetch(buf, off); unreadable != nil {
+		return unreadable.Cause
+	}
+	copy(p, buf)
+	return nil
 }
 
 func (im *Image) sumOf(block int64) sums.Sum {
@@ -192,7 +204,8 @@ func (im *Image) finishEdges() (err error) {
 	for _, b := range slices.Sorted(maps.Keys(s.edges)) {
 		e, x := s.edges[b], im.extentOf(b, b+1)
 		if e.unreadable != nil && err == nil {
-			err = im.disk.writev([][]byte{zeroes[:x.Len()]}, x.Lo)
+			err = im.writing(x, func() error { return im.disk.writev([][]byte{zeroes[:x.Len()]}, x.Lo) })
+			im.changed(x.Lo, x.Len())
 		}
 		if e.damaged && !e.right {
 			s.note(x, e.unreadable)
@@ -232,7 +245,7 @@ func (im *Image) settle() {
 		if x.Len() <= 0 {
 			continue // the volume has shrunk
 		}
-		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.disk.readAt); damage != nil && im.failed() == nil {
+		if damage := im.readBlocks(p[:x.Len()], x.Lo, im.fetch); damage != nil && im.failed() == nil {
 			im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: sums.Bad})
 			s.note(x, damage.Cause)
 		}

@@ -140,7 +140,7 @@ type Findings struct {
 // Check compares the n bytes at off with their sums. It reads past the page cache where it can. Changes may be
 // applied between its pieces. It reports damage in the Findings, not as an error. During a redo it returns ErrRedo.
 func (im *Image) Check(off, n int64) (found Findings, err error) {
-	err = im.walk("check", off, n, im.looking, func(x record.Extent, p []byte, readAt func([]byte, int64) error) error {
+	err = im.walk("check", off, n, im.looking, func(x record.Extent, p []byte, disk *uncached) error {
 		for _, r := range im.unsummed(x) {
 			found.Unsummed = joined(found.Unsummed, r)
 		}
@@ -148,9 +148,9 @@ func (im *Image) Check(off, n int64) (found Findings, err error) {
 			return nil
 		}
 		if im.sums == nil {
-			return readAt(p, x.Lo)
+			return disk.readAt(p, x.Lo)
 		}
-		found.Damage = found.Damage.with(im.readBlocks(p, x.Lo, readAt))
+		found.Damage = found.Damage.with(im.readBlocks(p, x.Lo, disk.fetch))
 		return nil
 	})
 	return found, err
@@ -164,14 +164,14 @@ func (im *Image) Adopt(off, n int64) error {
 	exclusive := func(op string, off, n int64, do func() error) error {
 		return im.altering(op, off, n, func(_, _ int64) error { return do() })
 	}
-	err := im.walk("adopt", off, n, exclusive, func(x record.Extent, p []byte, readAt func([]byte, int64) error) error {
+	err := im.walk("adopt", off, n, exclusive, func(x record.Extent, p []byte, disk *uncached) error {
 		for _, r := range im.unsummed(x) {
 			lo, hi := blocksOf(r.Lo, r.Len())
 			if p == nil || im.sums == nil {
 				im.setSums(sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero})
 				continue
 			}
-			unreadable := im.readBlocks(p[:r.Len()], r.Lo, readAt)
+			unreadable := im.readBlocks(p[:r.Len()], r.Lo, disk.fetch)
 			u := sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p[:r.Len()])}
 			if damage = damage.with(unreadable); unreadable != nil {
 				for _, gap := range unreadable.Unreadable {
@@ -212,9 +212,9 @@ func (im *Image) unsummed(x record.Extent) (list []record.Extent) {
 }
 
 // walk calls visit for each piece of whole blocks, within guard. visit gets a buffer of the piece's size for data, and
-// nil for a hole. readAt reads past the page cache.
+// nil for a hole.
 func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int64, do func() error) error,
-	visit func(x record.Extent, p []byte, readAt func([]byte, int64) error) error) error {
+	visit func(x record.Extent, p []byte, disk *uncached) error) error {
 	if err := im.check(op, off, n); err != nil {
 		return err
 	}
@@ -247,7 +247,7 @@ func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int6
 			if buf == nil {
 				buf = pageAligned(min(rest.Len(), scanBuffer))
 			}
-			return visit(x, buf[:x.Len()], r.readAt)
+			return visit(x, buf[:x.Len()], &r)
 		})
 		if err != nil {
 			return err
@@ -265,7 +265,7 @@ type uncached struct {
 	of     *file // the store that direct was opened for
 }
 
-// readAt must be called under a stripe, so that the image is open.
+// readAt must be called under a stripe or changing, so that the image is open.
 func (u *uncached) readAt(p []byte, off int64) error {
 	d := u.im.osFile()
 	if d != u.of { // at first, and after a move
@@ -290,10 +290,17 @@ func (u *uncached) readAt(p []byte, off int64) error {
 }
 
 func (u *uncached) readDirect(p []byte, off int64) error {
-	if u.im.Guarded() {
-		return u.im.readAside(p, pageAligned(int64(len(p))), off, u.direct.readAt)
+	direct := u.direct
+	read := func(p []byte, off int64) error {
+		for i := 0; i < len(p); i += BlockBytes {
+			p[i] = 0 // btrfs reads through the page cache into memory that is not mapped yet
+		}
+		return direct.readAt(p, off)
 	}
-	return u.direct.readAt(p, off)
+	if u.im.Guarded() {
+		return u.im.readAside(p, pageAligned(int64(len(p))), off, read)
+	}
+	return read(p, off)
 }
 
 func (u *uncached) close() {
@@ -325,12 +332,7 @@ func (im *Image) Repair(off int64, data []byte) error {
 		if x != im.extentOf(lo, hi) {
 			return im.wrap("repair", x, fmt.Errorf("%w: it must consist of whole blocks", ErrRange))
 		}
-		change := Change{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: data}
-		err := im.disk.writev([][]byte{data}, off)
-		im.changed(off, x.Len())
-		if d := im.osFile(); d != nil {
-			d.holes.record([]Change{change}, d.size, err == nil)
-		}
+		err := im.put(data, off)
 		if isNoSpace(err) {
 			return im.wrap("repair", x, err)
 		}

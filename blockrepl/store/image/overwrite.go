@@ -1,0 +1,151 @@
+package image
+
+import (
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// comes from: a write that has failed
+// does:       removes the unreadable data that was in its way, if there is any, and repeats the write
+// goes to:    the writer; Options.OnDamage for the blocks that were given up
+//
+// Some writes must read first. btrfs reads the rest of a folio that is in the page cache, and ZFS the rest of a record.
+// A bad sector nearby then fails the write although the disk works. Any other failure stays final: a file system may
+// report a lost write only once, so the success of a second try would prove nothing.
+
+// writing calls write, which changes x and may be repeated. The caller holds changing and the stripes of x.
+func (im *Image) writing(x record.Extent, write func() error) error {
+	return im.rewrite(x, write(), write)
+}
+
+// rewrite is writing after a first try, which has returned err.
+func (im *Image) rewrite(x record.Extent, err error, write func() error) error {
+	hindered := func() bool { return err != nil && !isNoSpace(err) && im.sums != nil && im.failed() == nil }
+	if !hindered() {
+		return err
+	}
+	unit := im.recordBytes()
+	places := im.reachOf(x, max(unit, folioMax))
+	if im.searchAll(places) == nil {
+		return err
+	}
+	for try := 0; try < rewritesMax && hindered(); try++ {
+		im.evict(places)
+		err = write()
+	}
+	if !hindered() {
+		return err
+	}
+	im.bad.replace(repair.Set(places).Span(), nil) // only the disk's present answer may justify the loss of a block
+	records := im.recordsIn(im.searchAll(places), x, unit)
+	if len(records) == 0 {
+		return err
+	}
+	for _, r := range records {
+		if failure := im.giveUp(r, err); failure != nil {
+			return failure
+		}
+	}
+	return write()
+}
+
+// recordBytes returns the unit that the file system reads and replaces only as a whole: the record size on ZFS.
+func (im *Image) recordBytes() int64 {
+	var n int64
+	switch d := im.bare().(type) {
+	case *file:
+		n, _ = ask(im, func() (int64, error) { // after an error, the block must do
+			var st unix.Stat_t
+			err := unix.Fstat(d.fd, &st)
+			return int64(st.Blksize), err
+		})
+	case *plain:
+		if f, ok := d.f.(interface{ RecordBytes() int64 }); ok {
+			n = f.RecordBytes()
+		}
+	}
+	return widened(record.Extent{Hi: min(max(n, 1), recordMax)}, BlockBytes).Hi
+}
+
+// reachOf returns the bytes that a write of x may have to read. A longer change than any write is a hole or a range of
+// zeroes, of which the file system reads only the ends.
+func (im *Image) reachOf(x record.Extent, unit int64) []record.Extent {
+	if x.Len() <= searchMax {
+		return []record.Extent{im.around(x, unit)}
+	}
+	return []record.Extent{im.around(record.Extent{Lo: x.Lo, Hi: x.Lo + 1}, unit), im.around(record.Extent{Lo: x.Hi - 1, Hi: x.Hi}, unit)}
+}
+
+func (im *Image) searchAll(places []record.Extent) (unreadable *DamageError) {
+	for _, x := range places {
+		unreadable = unreadable.with(im.search(x))
+	}
+	if im.failed() != nil {
+		return nil
+	}
+	return unreadable
+}
+
+// evict drops the clean folios from the page cache, among them those that could not be read. The next write gets one of
+// its own size.
+func (im *Image) evict(places []record.Extent) {
+	d := im.osFile()
+	for i := 0; d != nil && i < len(places); i++ {
+		x := widened(places[i], folioMax)
+		_ = im.await(func() error { return unix.Fadvise(d.fd, x.Lo, x.Len(), unix.FADV_DONTNEED) }) // the write shows the result
+	}
+}
+
+// recordsIn returns the records that x touches and of which no block can be read. damage may be nil.
+func (im *Image) recordsIn(damage *DamageError, x record.Extent, unit int64) (records []record.Extent) {
+	if damage == nil {
+		return nil
+	}
+	for _, bad := range damage.Unreadable {
+		for at := widened(record.Extent{Hi: bad.Lo}, unit).Hi; at < bad.Hi; at += unit {
+			if r := im.around(record.Extent{Lo: at, Hi: at + 1}, unit); r.Hi <= bad.Hi && r.Overlaps(x) {
+				records = append(records, r)
+			}
+		}
+	}
+	return records
+}
+
+// giveUp replaces an unreadable record with zeroes. Its blocks keep their sums, so reads still fail until a repair has
+// restored them. Blocks without a sum durably become known bad first, or the zeroes would pass for their content.
+func (im *Image) giveUp(x record.Extent, cause error) error {
+	if unsummed := im.unsummed(x); len(unsummed) > 0 {
+		for _, r := range unsummed {
+			lo, hi := blocksOf(r.Lo, r.Len())
+			im.sums.Set(sums.Update{Lo: lo, Hi: hi, Fill: sums.Bad})
+		}
+		im.sums.Sync()
+	}
+	for b, e := range im.summer.edges {
+		if e.stored == sums.None && x.Overlaps(im.extentOf(b, b+1)) {
+			e.stored = sums.Bad
+		}
+	}
+	defer im.changed(x.Lo, x.Len())
+	im.summer.note(x, cause)
+	p := make([]byte, x.Len())
+	if d, ok := im.bare().(*file); ok {
+		whole := &file{fd: d.fd, step: len(p)} // in one call, or the file system would read the rest
+		return im.await(func() error { return whole.write(p, x.Lo) })
+	}
+	return im.disk.writev([][]byte{p}, x.Lo)
+}
+
+// put writes whole blocks outside of Apply. The caller is within altering.
+func (im *Image) put(p []byte, off int64) error {
+	x := extentAt(p, off)
+	err := im.writing(x, func() error { return im.disk.writev([][]byte{p}, off) })
+	im.changed(off, x.Len())
+	if d := im.osFile(); d != nil {
+		d.holes.record([]Change{{Kind: record.KindWrite, Off: off, Len: x.Len(), Data: p}}, d.size, err == nil)
+	}
+	return err
+}

@@ -1,0 +1,204 @@
+package image
+
+import (
+	"cmp"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// comes from: every read of whole blocks
+// does:       finds the blocks that the disk cannot read, and asks it for each as rarely as possible
+// goes to:    damage.go, which checks the others against their sums
+//
+// A disk may take seconds to give a sector up. The page cache reads whole folios, so through it one bad sector also
+// fails hundreds of neighbours, and each of them asks the disk for that sector again. After a failure, the surroundings
+// are therefore read past the page cache, and the bad blocks are left out.
+
+// badBlocks remembers the blocks whose reads have failed lately. Forgetting one is always safe.
+type badBlocks struct {
+	known atomic.Pointer[knownBad] // nil if there are none
+	mu    sync.Mutex               // serializes the changes of known
+
+	// searching is held from a failed read until its bad blocks are known, so that concurrent readers search once.
+	searching sync.Mutex
+}
+
+// knownBad is immutable.
+type knownBad struct {
+	blocks repair.Set
+	cause  error // of the latest failure
+	until  time.Time
+}
+
+// current returns the zero value once the failures are too old.
+func (b *badBlocks) current() knownBad {
+	if k := b.known.Load(); k != nil && time.Now().Before(k.until) {
+		return *k
+	}
+	return knownBad{}
+}
+
+// near reports whether the page cache may read a known bad block along with x.
+func (b *badBlocks) near(x record.Extent) bool {
+	return b.current().blocks.Overlaps(widened(x, folioMax))
+}
+
+// replace forgets the blocks that x touches, and then adds those that were found unreadable. found may be nil.
+func (b *badBlocks) replace(x record.Extent, found *DamageError) {
+	if found == nil && b.known.Load() == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	k := b.current()
+	if x = widened(x, BlockBytes); k.blocks.Overlaps(x) {
+		k.blocks = k.blocks.Without(x)
+	}
+	if found != nil {
+		if len(k.blocks) >= badExtentsMax {
+			k.blocks = nil
+		}
+		k = knownBad{k.blocks.With(found.Unreadable...), found.Cause, time.Now().Add(badKept)}
+	}
+	if len(k.blocks) == 0 {
+		b.known.Store(nil)
+	} else {
+		b.known.Store(&k)
+	}
+}
+
+// widened returns the least extent of whole units that covers x.
+func widened(x record.Extent, unit int64) record.Extent {
+	return record.Extent{Lo: x.Lo / unit * unit, Hi: (x.Hi + unit - 1) / unit * unit}
+}
+
+// around is widened within the volume.
+func (im *Image) around(x record.Extent, unit int64) record.Extent {
+	x = widened(x, unit)
+	return record.Extent{Lo: x.Lo, Hi: min(x.Hi, im.Size())}
+}
+
+func extentAt(p []byte, off int64) record.Extent {
+	return record.Extent{Lo: off, Hi: off + int64(len(p))}
+}
+
+// fetch reads whole blocks, from the page cache if it can. It returns the unreadable ones, which it fills with zeroes.
+// The caller holds a stripe or changing.
+func (im *Image) fetch(p []byte, off int64) *DamageError {
+	x := extentAt(p, off)
+	if im.bad.near(x) {
+		return im.fetchAside(p, off, false)
+	}
+	if im.disk.readAt(p, off) == nil {
+		return nil
+	}
+	im.bad.searching.Lock()
+	defer im.bad.searching.Unlock()
+	unreadable := im.fetchAside(p, off, !im.bad.near(x))
+	if !im.bad.near(x) && im.osFile() != nil {
+		im.search(im.around(x, folioMax)) // a neighbour may have failed the read, and would fail the next one too
+	}
+	im.evict([]record.Extent{x})
+	return unreadable
+}
+
+// fetchAside is fetch past the page cache. failed means that a read of all of p has just failed.
+func (im *Image) fetchAside(p []byte, off int64, failed bool) *DamageError {
+	u, buf := uncached{im: im}, pageAligned(int64(len(p)))
+	defer u.close()
+	defer copy(p, buf)
+	return u.salvage(buf, off, failed, im.readCached)
+}
+
+// readCached reads a block if the page cache has it, and may thus hold its last good bytes. It looks first, since even
+// a read that does not wait starts a readahead.
+func (im *Image) readCached(p []byte, off int64) bool {
+	d, page := im.osFile(), unix.Getpagesize()
+	if d == nil {
+		return false
+	}
+	view, err := unix.Mmap(d.fd, off/int64(page)*int64(page), page, unix.PROT_NONE, unix.MAP_SHARED)
+	if err != nil {
+		return false
+	}
+	defer unix.Munmap(view)
+	var resident byte
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&view[0])), uintptr(page), uintptr(unsafe.Pointer(&resident)))
+	if errno != 0 || resident&1 == 0 {
+		return false
+	}
+	done, _ := im.disk.readNow(p, off) // the block stays unreadable
+	return done
+}
+
+// search returns the unreadable blocks of x. It does not ask the disk for those that are known.
+func (im *Image) search(x record.Extent) (unreadable *DamageError) {
+	u, buf := uncached{im: im}, pageAligned(min(x.Len(), scanBuffer))
+	defer u.close()
+	for off := x.Lo; off < x.Hi && im.failed() == nil; off += scanBuffer {
+		unreadable = unreadable.with(u.salvage(buf[:min(x.Hi-off, scanBuffer)], off, false, func([]byte, int64) bool { return false }))
+	}
+	return unreadable
+}
+
+// fetch is Image.fetch from the disk itself. It asks once for each known bad block too, since a failure may pass. p must
+// be aligned to a page.
+func (u *uncached) fetch(p []byte, off int64) *DamageError { return u.salvage(p, off, false, nil) }
+
+// salvage reads the known bad blocks one by one, and each run between them at once. A run that fails is read block by
+// block, and so is all of p if failed is set. instead, unless it is nil, replaces the disk for the known bad blocks.
+func (u *uncached) salvage(p []byte, off int64, failed bool, instead func(b []byte, at int64) bool) (unreadable *DamageError) {
+	x, bad := extentAt(p, off), &u.im.bad
+	known, streak := bad.current(), 0
+	for at := x.Lo; at < x.Hi; {
+		end, isKnown := known.run(at, x.Hi)
+		if !isKnown && !failed && streak < unreadableMax && end-at > BlockBytes && u.readAt(p[at-off:end-off], at) == nil {
+			at, streak = end, 0
+			continue
+		}
+		var fresh *DamageError
+		run, asks := record.Extent{Lo: at, Hi: end}, !isKnown || instead == nil
+		for ; at < end; at += BlockBytes {
+			b, err := p[at-off:min(at+BlockBytes, end)-off], known.cause
+			switch {
+			case !asks && instead(b, at):
+				err = nil
+			case !asks:
+			case streak >= unreadableMax && at/BlockBytes%unreadableMax != 0:
+				err = cmp.Or(fresh, unreadable).Cause
+			default:
+				err = u.readAt(b, at)
+			}
+			if err == nil {
+				streak = 0
+				continue
+			}
+			clear(b)
+			fresh, streak = fresh.with(&DamageError{Unreadable: []record.Extent{extentAt(b, at)}, Cause: err}), streak+1
+		}
+		if asks {
+			bad.replace(run, fresh)
+		}
+		unreadable = unreadable.with(fresh)
+	}
+	return unreadable
+}
+
+// run returns the end of the blocks from off on, up to end, that are all known to be bad or all not.
+func (k knownBad) run(off, end int64) (to int64, bad bool) {
+	switch next := k.blocks.Within(record.Extent{Lo: off, Hi: end}); {
+	case len(next) == 0:
+		return end, false
+	case next[0].Lo > off:
+		return next[0].Lo, false
+	default:
+		return min(widened(next[0], BlockBytes).Hi, end), true // the volume may have grown past a short last block
+	}
+}
