@@ -38,8 +38,8 @@ EXAMPLES:
    blockrepl verify vol0 --repair --from b
 
 EXIT STATUS:
-   0 all copies that could be checked were right, or with --repair are right now
-   4 a copy was wrong, or with --repair still is
+   0 all copies were checked and were right, or with --repair are right now
+   4 a copy was not checked, or was wrong, or with --repair still is
    1 an error   3 refused   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
 			&cli.BoolFlag{Name: "all", Usage: "verify every volume of the cluster, one after the other"},
@@ -135,7 +135,7 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 	f := &term.Failure{Code: term.ExitUnhealthy}
 	switch {
 	case r.DifferentBytes == 0, r.Repaired && (q.Repair || q.Accept != ""):
-		return nil
+		return uncheckedFailure(r)
 	case r.Repaired:
 		var wrong []string
 		for _, c := range r.Copies {
@@ -149,6 +149,21 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 		f.Next = cmp.Or(r.Next, "verify the other slaves too, and check the files through each server; repair this one only if the master's are whole")
 	}
 	return f
+}
+
+// uncheckedFailure returns an error if a copy was down, or has failed during the verify.
+func uncheckedFailure(r *client.VerifyReport) error {
+	var unchecked []string
+	for _, c := range r.Copies {
+		if c.Skipped != "" {
+			unchecked = append(unchecked, c.Server)
+		}
+	}
+	if len(unchecked) == 0 {
+		return nil
+	}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("verify %s: the data on %s was not checked", r.Volume, strings.Join(unchecked, " and ")),
+		Next: fmt.Sprintf("blockrepl status %s shows why; verify again once all copies are in sync", r.Volume)}
 }
 
 func showVerify(w io.Writer, r *client.VerifyReport) {

@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -27,5 +28,15 @@ func TestVerifyOfAllVolumesDecidesNoTie(t *testing.T) {
 	})
 	if code, _, errs := runHere(t, "verify", "--all", "--repair", "--admin", admin); code != term.ExitOK {
 		t.Errorf("exit status %d after a repair: %s", code, errs)
+	}
+}
+
+func TestVerifyFailsIfACopyWasNotChecked(t *testing.T) {
+	copies := []client.VerifiedCopy{{Server: "a"}, {Server: "b", Skipped: "its copy is failed"}}
+	for _, r := range []client.VerifyReport{{Copies: copies}, {Copies: copies, DifferentBytes: 4096, Repaired: true}} {
+		code, _, errs := runHere(t, "verify", "vol0", "--repair", "--admin", adminServer(t, answering(r)))
+		if code != term.ExitUnhealthy || !strings.Contains(errs, "the data on b was not checked") {
+			t.Errorf("exit status %d for %+v: %s", code, r, errs)
+		}
 	}
 }
