@@ -271,6 +271,31 @@ func TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks(t *testing.T) {
 	}
 }
 
+// A mount of the image changes scattered blocks once, and clients find them one by one. A rotting disk damages them one by
+// one.
+func TestOnlyNewDamageCondemnsADisk(t *testing.T) {
+	for _, atOnce := range []bool{true, false} {
+		withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
+			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":0}`)
+			const blocks, apart = 10, 3 * 4096
+			for b := int64(0); atOnce && b < blocks; b++ {
+				l.flip(1, b*apart)
+			}
+			c := l.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true})
+			for b := range int64(blocks) {
+				if !atOnce {
+					l.flip(1, b*apart)
+				}
+				c.wantRead(b*apart, l.data[b*apart:][:4096])
+				time.Sleep(11 * time.Second)
+			}
+			if s := l.status(1).Scrub; s.RepairedBlocks != blocks || s.Rotting == atOnce {
+				t.Errorf("damaged at once: %v; %+v", atOnce, s)
+			}
+		})
+	}
+}
+
 func TestScrubRunsByItselfUnlessItIsOff(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"scrub_every_seconds":0}`)

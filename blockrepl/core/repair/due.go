@@ -11,6 +11,8 @@ const (
 	uncheckedEvery = 3 * 24 * time.Hour
 	// doubtedPause gives the operator time to accept an image that was changed on purpose.
 	doubtedPause = 10 * time.Minute
+	// inquiryPause keeps an inquiry from starting a second scrub beside one that is under way.
+	inquiryPause = 5 * time.Second
 )
 
 // Schedule holds the facts that decide when a copy begins a scrub.
@@ -20,13 +22,17 @@ type Schedule struct {
 	Quiet     time.Duration // since the server started, or last took part in a scrub of the volume
 	Master    bool
 	Begun     bool // a scrub was interrupted
-	Doubted   bool // the image was changed while the server was down
+	Doubted   bool // the image was changed while the server was down, or the last scrub must be repeated
+	Inquiring bool // see Wear.Inquiring; it needs its scrub even if Every is 0
 	Unchecked bool // some blocks have no sum
 	Tried     bool // the last scrub left such blocks too
 }
 
 // Due reports whether the copy should begin or resume a scrub.
 func (s Schedule) Due() bool {
+	if s.Inquiring {
+		return s.Quiet >= inquiryPause
+	}
 	every, pause := s.Every, min(masterPause, s.Every/2)
 	if s.Unchecked {
 		every = min(every, uncheckedEvery)

@@ -141,17 +141,50 @@ func TestRedoAppliesOnlyTheOverlap(t *testing.T) {
 }
 
 func TestOneAccidentIsNoRottingDisk(t *testing.T) {
-	rots := func(apart time.Duration, step int64) bool {
+	for name, c := range map[string]struct {
+		apart     time.Duration
+		blocks    int64 // that the 50 repairs go round
+		fresh     bool
+		scrubsEnd bool // an inquiry ends before the next repair
+		rots      bool
+	}{
+		"one accident, found at once":          {apart: time.Millisecond, blocks: 50},
+		"one accident, found during its scrub": {apart: time.Hour, blocks: 50},
+		"the same accident twice":              {apart: time.Millisecond, blocks: 25},
+		"rare damage":                          {apart: 48 * time.Hour, blocks: 50, fresh: true},
+		"new damage after each scrub":          {apart: time.Hour, blocks: 50, scrubsEnd: true, rots: true},
+		"failed reads, or damage behind it":    {apart: time.Hour, blocks: 50, fresh: true, rots: true},
+		"one block again and again":            {apart: time.Millisecond, blocks: 1, rots: true},
+		"a few blocks again and again":         {apart: time.Millisecond, blocks: 4, rots: true},
+	} {
 		var w Wear
 		now := time.Unix(0, 0)
 		for i := range int64(50) {
-			now = now.Add(apart)
-			w = w.After(now, Set{{Lo: i * step, Hi: i*step + Block}})
+			now = now.Add(c.apart)
+			at := i % c.blocks * 2 * Block
+			if w = w.After(now, Set{{Lo: at, Hi: at + Block}}, c.fresh); c.scrubsEnd && w.Inquiring(now) {
+				w, _ = w.Scrubbed(w.Blocks)
+			}
 		}
-		return w.Rotting(now)
+		if w.Rotting(now) != c.rots {
+			t.Errorf("%s: want rotting %v: %+v", name, c.rots, w)
+		}
 	}
-	if rots(time.Millisecond, Block) || rots(48*time.Hour, Block) || !rots(time.Hour, Block) || !rots(time.Millisecond, 0) {
-		t.Error("want rot only for frequent separate repairs, and for one block that fails again and again")
+}
+
+// Nobody reads the volume, so only scrubs find the damage.
+func TestScrubsFollowEachOtherUntilTheyHaveShownRot(t *testing.T) {
+	var w Wear
+	now, at := time.Unix(0, 0), int64(0)
+	for again := true; again && !w.Rotting(now); {
+		for range 5 {
+			now, at = now.Add(time.Hour), at+2*Block
+			w = w.After(now, Set{{Lo: at, Hi: at + Block}}, false)
+		}
+		w, again = w.Scrubbed(0)
+	}
+	if !w.Rotting(now) {
+		t.Errorf("the scrubs have ended: %+v", w)
 	}
 }
 
@@ -160,6 +193,7 @@ func TestScrubIsDue(t *testing.T) {
 	for want, list := range map[bool][]Schedule{
 		true: {
 			{Every: day, Age: day, Quiet: day, Master: true},
+			{Quiet: time.Minute, Doubted: true, Inquiring: true},
 			{Every: day, Age: day + time.Hour, Quiet: day},
 			{Every: day, Quiet: time.Minute, Master: true, Begun: true},
 			{Every: 30 * day, Quiet: time.Minute, Master: true, Unchecked: true},

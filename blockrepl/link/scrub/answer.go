@@ -284,8 +284,8 @@ func (s *Scrubber) advance(q *request, before uint64) error {
 		if st.Next == 0 { // the image has no data
 			st.Before = before
 		}
-		st.Checked, st.Next, st.Unchecked, st.Tried, st.Wear.Cleared = s.v.Wall().UTC(), 0, lacks, lacks, st.Before
-		st.Doubted, st.PastNext = false, max(st.PastNext, 1)
+		st.Checked, st.Next, st.Unchecked, st.Tried, st.PastNext = s.v.Wall().UTC(), 0, lacks, lacks, max(st.PastNext, 1)
+		st.Wear, st.Doubted = st.Wear.Scrubbed(st.Before)
 		st.Dispute.end(repair.Set{{Lo: q.Range.Hi, Hi: record.MaxSize}}) // the volume has shrunk
 		if q.Hurry && st.Wear.Blocks == st.Before {
 			st.Wear.Strikes = nil // the operator has checked the disk

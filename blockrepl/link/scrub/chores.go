@@ -60,6 +60,7 @@ func (n *news) due() []any {
 
 // Tick starts the work that is due. It does not block.
 func (s *Scrubber) Tick() {
+	s.saveAgain()
 	p := s.v.Position()
 	if s.img == nil || !p.Whole || !slices.Contains(copiesOf(p.Roster), s.self) {
 		return
@@ -91,6 +92,16 @@ func (s *Scrubber) Tick() {
 	}
 	if s.scheduleLocked(p, now).Due() {
 		s.startLocked(&c.scrubbing, s.scrub)
+	}
+}
+
+// saveAgain repeats a save that has failed. That cannot wait for the end of a resync, which saves the origin of its
+// blocks.
+func (s *Scrubber) saveAgain() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.unsaved {
+		s.startLocked(&s.chores.saving, s.save)
 	}
 }
 
@@ -206,7 +217,7 @@ func (s *Scrubber) scheduleLocked(p Position, now time.Time) repair.Schedule {
 		since = st.Since
 	}
 	return repair.Schedule{Every: p.Roster.Settings.ScrubEvery(), Age: now.Sub(since), Quiet: time.Since(s.heard), Master: p.Epoch.Server == s.self,
-		Begun: st.Next > 0, Doubted: st.Doubted, Unchecked: st.Unchecked, Tried: st.Tried}
+		Begun: st.Next > 0, Doubted: st.Doubted, Inquiring: st.Wear.Inquiring(now), Unchecked: st.Unchecked, Tried: st.Tried}
 }
 
 var errOff = errors.New("scrubbing was turned off")
@@ -228,7 +239,7 @@ func (s *Scrubber) scrub() {
 	}
 	p := s.newPass()
 	p.progress = func(int64) error {
-		if s.v.Position().Roster.Settings.ScrubEvery() == 0 {
+		if s.v.Position().Roster.Settings.ScrubEvery() == 0 && !s.now().Wear.Inquiring(s.v.Wall()) {
 			return errOff
 		}
 		return nil

@@ -168,7 +168,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	if left = damagedIn(x, own.Conditions); len(left) == 0 {
 		return nil, true, nil // another reader or a write was faster
 	}
-	m.x, m.left = left.Span(), left
+	m.x, m.left, m.unreadable = left.Span(), left, slices.Contains(own.Conditions, repair.Missing)
 	if err := m.restore(part(own.Data, x, m.x), part(own.Past, x, m.x)); err != nil {
 		return m.left, false, err
 	}
@@ -221,6 +221,8 @@ type mending struct {
 	left    repair.Set
 	heard   []record.ServerID // the sources whose bytes could be brought to our number
 	counted repair.Set        // repaired by other attempts since this one began; guarded by Scrubber.mu
+
+	unreadable bool // the disk has failed a read
 }
 
 // beginMending must precede the attempt's first look at the image.
@@ -380,18 +382,18 @@ func (m *mending) count(done repair.Set) {
 		}
 	}
 	m.mu.Unlock()
-	m.repaired(done, m.before.Whole)
+	m.repaired(done, m.before.Whole, m.unreadable)
 }
 
 // repaired records a repair. wear is false if the damage says nothing about the disk.
-func (s *Scrubber) repaired(done repair.Set, wear bool) {
+func (s *Scrubber) repaired(done repair.Set, wear, unreadable bool) {
 	if len(done) == 0 {
 		return
 	}
 	s.v.Changed(done.Bytes(), false)
 	s.update(func(st *State) {
 		if wear && s.accepting == 0 {
-			st.Wear = st.Wear.After(s.v.Wall().UTC(), done)
+			st.Wear = st.Wear.After(s.v.Wall().UTC(), done, unreadable || st.passed(done))
 			s.chores.repaired.add(done)
 		}
 		st.Lost, st.Waiting = st.Lost.Without(done...), st.Waiting.Without(done...)
@@ -439,7 +441,7 @@ func (s *Scrubber) take(ctx context.Context, from record.ServerID, x record.Exte
 			break
 		}
 		if err = s.takeOnce(ctx, from, x); err == nil {
-			s.repaired(repair.Set{x}, true)
+			s.repaired(repair.Set{x}, true, false)
 			break
 		}
 	}

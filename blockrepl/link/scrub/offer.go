@@ -40,7 +40,7 @@ func (s *Scrubber) TakeOffer(p []byte, off int64) (next record.Extent, err error
 		if err := s.v.Sync(); err != nil {
 			return next, fmt.Errorf("make the repairs durable: %w", err)
 		}
-		s.repaired(done, true)
+		s.repaired(done, true, false)
 	}
 	// A copy that got the damage by a resync has no sums for it. It must fetch the blocks from a copy that had.
 	s.update(func(*State) { s.chores.retryAt = time.Time{} })

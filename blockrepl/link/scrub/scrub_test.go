@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -119,6 +120,36 @@ func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 	s.wg.Wait()
 	if st := s.now(); !st.Unchecked || st.Tried {
 		t.Errorf("%+v", st)
+	}
+}
+
+// resyncing is a copy in a resync, whose journal fails for a while.
+type resyncing struct {
+	underOldMaster
+	failure error
+	stored  State
+}
+
+func (*resyncing) Position() Position { return Position{} }
+
+func (v *resyncing) Save(st *State) error {
+	if v.failure == nil {
+		v.stored = *st
+	}
+	return v.failure
+}
+
+func TestFailedSaveIsRepeated(t *testing.T) {
+	for how, repeat := range map[string]func(*Scrubber){"tick": (*Scrubber).Tick, "stop": (*Scrubber).Stop} {
+		v := &resyncing{failure: syscall.ENOSPC}
+		s := New(Options{Self: slave, Volume: v, Logger: slog.New(slog.DiscardHandler)})
+		s.Copying(master)
+		v.failure = nil
+		repeat(s)
+		s.wg.Wait()
+		if v.stored.Origin != master {
+			t.Errorf("after a %s the stored state is %+v", how, v.stored)
+		}
 	}
 }
 

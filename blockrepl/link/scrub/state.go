@@ -25,7 +25,8 @@ type State struct {
 	Unchecked bool `json:"unchecked,omitempty"`
 	Tried     bool `json:"tried,omitempty"`
 	Probed    bool `json:"probed,omitempty"`
-	// Doubted means that the image was found changed at a start, and no scrub has read it since.
+	// Doubted means that the image was found changed at a start and no scrub has read it since, or that the last scrub
+	// must be repeated (repair.Wear.Scrubbed).
 	Doubted bool `json:"doubted,omitempty"`
 	// Next is the offset below which the current scrub has read everything, and Before is Wear.Blocks at its start.
 	Next   int64       `json:"next,omitempty"`
@@ -40,6 +41,10 @@ type State struct {
 	Waiting repair.Set `json:"waiting,omitempty"` // damaged here, and not all of those copies have answered
 	Dispute Dispute    `json:"dispute,omitzero"`
 }
+
+// passed reports whether the scrub under way has found the blocks intact. Its last window is left out, since the vote on
+// it comes after the position has moved.
+func (st *State) passed(blocks repair.Set) bool { return blocks[0].Hi <= st.Next-windowBytes }
 
 // Dispute holds the differences between copies that a scrub could not repair.
 type Dispute struct {
@@ -115,11 +120,12 @@ type Scrubber struct {
 	mends, fetches, steps chan struct{} // semaphores
 	saving                chan struct{} // held while the state is stored
 
-	mu     sync.Mutex // guards the fields below; never held while blocking
-	state  State
-	dirty  bool // state has changes that are not stored
-	stands replica.Compared
-	chores chores
+	mu      sync.Mutex // guards the fields below; never held while blocking
+	state   State
+	dirty   bool // state has changed since the last save began
+	unsaved bool // that save has failed
+	stands  replica.Compared
+	chores  chores
 	// heard is the last step of any scrub, or the start.
 	heard, savedAt, vettedAt time.Time
 	rotting                  map[record.ServerID]time.Time // the peers that reported it, and when
@@ -208,20 +214,24 @@ func (s *Scrubber) standLocked(p Position) {
 	}
 }
 
-// save stores the state if it has changed. If that fails, it is remembered only until the next restart.
+// save stores the state if it has changed. If that fails, the next Tick tries again.
 func (s *Scrubber) save() {
 	s.saving <- struct{}{}
 	defer func() { <-s.saving }()
 	s.mu.Lock()
-	st, dirty := s.state, s.dirty
+	st, dirty, failedBefore := s.state, s.dirty || s.unsaved, s.unsaved
 	s.dirty, s.savedAt = false, time.Now()
 	s.mu.Unlock()
 	if !dirty {
 		return
 	}
-	if err := s.v.Save(&st); err != nil {
-		s.log.Warn("the state of scrubbing was not stored", "err", err)
+	err := s.v.Save(&st)
+	if err != nil && !failedBefore {
+		s.log.Warn("the state of scrubbing was not stored; the server keeps trying", "err", err)
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unsaved = err != nil
 }
 
 // Finding returns the differences that scrubs have left unrepaired, or nil.
@@ -247,7 +257,8 @@ func (s *Scrubber) Status() *client.ScrubStatus {
 // Doubts returns the bytes of x on which the copies disagree.
 func (s *Scrubber) Doubts(x record.Extent) repair.Set { return s.now().Dispute.Undecided.Within(x) }
 
-// Copying records that a resync is taking unchecked blocks from source. It returns once that is durable.
+// Copying records that a resync is taking unchecked blocks from source. It returns once that is durable, or
+// the first try has failed.
 func (s *Scrubber) Copying(source record.ServerID) {
 	if st := s.now(); st.Origin != source || st.Tried || !st.Unchecked {
 		s.update(func(st *State) { st.Origin, st.Unchecked, st.Tried = source, true, false })

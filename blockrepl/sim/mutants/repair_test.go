@@ -30,6 +30,24 @@ var repairs = area{"blockrepl", []mutation{
 	{"count a repair for each reader", test("TestReadersOfOneDamagedBlockCountAsOneRepair"), edits{
 		{"done = done.Without(m.counted...)", ""},
 	}},
+	{"condemn a disk for one accident", test("TestOnlyNewDamageCondemnsADisk"), edits{
+		{"return w.Unproven >= inquiryAfter && !w.Rotting(now)", "return false"},
+	}},
+	{"excuse damage after the inquiry", test("TestOnlyNewDamageCondemnsADisk"), edits{
+		{"return s.Quiet >= inquiryPause", "return false"},
+	}},
+
+	// Unreadable blocks.
+	{"ask the disk for a bad sector at every read", test("TestBadSectorIsNotReadAgainAndAgain"), edits{
+		{"bad.replace(run, fresh)", "_ = run"},
+	}},
+	{"serve the zeroes of a record that was given up", test("TestSmallWriteIntoABadRecordCostsOnlyThatRecord"), edits{
+		{"unsummed := im.unsummed(x); len(unsummed) > 0", "unsummed := im.unsummed(x); false"},
+	}},
+	{"give up a record with readable blocks", test("TestFailedWriteGivesUpNoReadableBlock"), edits{
+		{"at := widened(record.Extent{Hi: bad.Lo}, unit).Hi;", "at := bad.Lo;"},
+		{"r.Hi <= bad.Hi && r.Overlaps(x)", "r.Overlaps(x)"},
+	}},
 
 	// Resyncs and moves.
 	{"copy a lost block as data", test("TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite"), edits{
