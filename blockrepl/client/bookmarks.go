@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -19,7 +20,7 @@ type Bookmark struct {
 	Time      time.Time `json:"time"`
 	SizeBytes int64     `json:"size_bytes"` // the volume's size at that time
 	// LeftSeconds is the minimum remaining retention; 0 means until removed. The bookmark is dropped earlier
-	// if the disk has no space for old contents.
+	// if the disk has no space for old contents. That of a held one stops at 1, and it goes once it is released.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
 	// Servers lists the servers that answered and have its content. It may be empty.
 	Servers []string `json:"servers"`
@@ -27,7 +28,7 @@ type Bookmark struct {
 	Lost bool `json:"lost,omitempty"`
 	// Automatic is set if the bookmark was taken for the volume's history, not by an operator.
 	Automatic bool `json:"automatic,omitempty"`
-	// Held is set if the bookmark is never dropped for space. A server counts as full instead.
+	// Held is set if the bookmark neither expires nor is dropped for space. A server counts as full instead.
 	Held bool `json:"held,omitempty"`
 	// HoldIgnoredBy lists those of Servers that run 0.2.0, and so may drop it although it is held.
 	HoldIgnoredBy []string `json:"hold_ignored_by,omitempty"`
@@ -53,6 +54,8 @@ type BookmarkRequest struct {
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
 	Remove      bool  `json:"remove,omitempty"` // remove the bookmark instead of taking it
+	// UnlessHeld makes Remove refuse a held bookmark. Servers before 0.4.0 reject it.
+	UnlessHeld bool `json:"unless_held,omitempty"`
 	// Hold makes the bookmark Held. With Existing, no bookmark is taken: that of this name is held, or released
 	// if Hold is false. Servers of 0.2.0 reject both.
 	Hold     bool `json:"hold,omitempty"`
@@ -85,6 +88,8 @@ type BookmarkList struct {
 	// Moment is the moment requested with at=, such as at=-15m, or the latest earlier one that is available.
 	// It is nil if that is a bookmark.
 	Moment *Bookmark `json:"moment,omitempty"`
+	// Disorder says why the requested time names no moment, or is "": a wrong clock has dated the records around it.
+	Disorder string `json:"disorder,omitempty"`
 	// History is how far back each server's history reaches, if history is enabled.
 	History map[string]HistoryStatus `json:"history,omitempty"`
 	// RoomBytes is how much more old content each server could keep.
@@ -132,7 +137,7 @@ type Moment struct {
 	Time time.Time
 }
 
-// ParseMoment parses a record number, a local time such as 2026-01-31T15:04, or a relative time such as -15m.
+// ParseMoment parses a record number, a time as ParseTime does in the zone of now, or a relative time such as -15m.
 func ParseMoment(at string, now time.Time) (Moment, error) {
 	if seq, err := strconv.ParseUint(at, 10, 64); err == nil && seq > 0 {
 		return Moment{Seq: seq}, nil
@@ -140,15 +145,13 @@ func ParseMoment(at string, now time.Time) (Moment, error) {
 	if ago, isAgo := strings.CutPrefix(at, "-"); isAgo {
 		days, isDays := strings.CutSuffix(ago, "d")
 		if n, err := strconv.ParseUint(days, 10, 16); isDays && err == nil {
-			return Moment{Time: now.AddDate(0, 0, -int(n))}, nil
+			return Moment{Time: now.Add(-time.Duration(n) * 24 * time.Hour)}, nil
 		} else if d, err := time.ParseDuration(ago); err == nil && d >= 0 {
 			return Moment{Time: now.Add(-d)}, nil
 		}
 	}
-	for _, form := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", time.DateOnly} {
-		if t, err := time.ParseInLocation(form, at, now.Location()); err == nil {
-			return Moment{Time: t}, nil
-		}
+	if t, err := ParseTime(at, now.Location()); err == nil || errors.Is(err, ErrUnclearTime) {
+		return Moment{Time: t}, err
 	}
 	return Moment{}, fmt.Errorf("%q: want the name of a bookmark, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", at)
 }
@@ -195,7 +198,7 @@ func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 		}
 	}
 	if m.Seq == 0 {
-		at = m.Time.Local().Format(time.DateTime)
+		at = FormatTime(m.Time)
 	}
 	return Bookmark{}, fmt.Errorf("volume %s has no bookmark of %s or earlier; those that it has: %s", l.Volume, at, l.names())
 }

@@ -52,6 +52,9 @@ type ServerStatus struct {
 	MaxConnections int `json:"max_connections,omitempty"`
 	// Disks is empty for a door, and for a server of 0.2.0.
 	Disks []DiskStatus `json:"disks,omitempty"`
+	// ClockAheadSeconds is set if its clock is off: by how much it is ahead of most servers or, if they do not agree, of
+	// the queried one. It is negative for a clock that is behind.
+	ClockAheadSeconds float64 `json:"clock_ahead_seconds,omitempty"`
 	// Unfit is why it accepts no new volume although it answers, such as "too many volumes", or "".
 	Unfit string `json:"unfit,omitempty"`
 	// Certificates lists those that it depends on: its own, and those of its CAs.

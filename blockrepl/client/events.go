@@ -73,6 +73,8 @@ const (
 	EventRolledBack EventKind = "rolled-back" // the volume went back to a bookmark (bookmark, before)
 	// EventBookmarkGone: the server could not keep a bookmark, or its retention has ended (bookmark, reason).
 	EventBookmarkGone EventKind = "bookmark-gone"
+	// EventBookmarkRemoved: a command or the schedule removed a bookmark (bookmark, held).
+	EventBookmarkRemoved EventKind = "bookmark-removed"
 	// EventBookmarkLost: no copy has the content of a named bookmark (bookmark).
 	EventBookmarkLost EventKind = "bookmark-lost"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
@@ -80,6 +82,9 @@ const (
 
 	// EventCameBackEmpty: the server started with a new data directory, and its former one had volumes (held).
 	EventCameBackEmpty EventKind = "came-back-empty"
+
+	EventClockWrong EventKind = "clock-wrong" // the server's clock is off, and it uses the time of the others (ahead_seconds)
+	EventClockRight EventKind = "clock-right" // it uses its own clock again
 
 	EventDiskFailed EventKind = "disk-failed" // one of the server's disks is missing, wrong, failed or hung (disk, state, reason, next)
 	EventDiskBack   EventKind = "disk-back"   // it works again, or was replaced (disk)
@@ -112,8 +117,8 @@ var EventKinds = []EventKind{
 	EventStarted, EventStopped, EventDiskFull, EventDiskRoom,
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
-	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkLost, EventArchiveGap,
-	EventSettings,
+	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkRemoved, EventBookmarkLost, EventArchiveGap,
+	EventSettings, EventClockWrong, EventClockRight,
 	EventDiskFailed, EventDiskBack, EventRebuild,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 	EventDiskDraining, EventDiskUndrained, EventRelocated, EventNotRelocated,
