@@ -76,6 +76,7 @@ var layers = map[string][]string{
 	"blockrepl/store/reclaim":             {},
 	"blockrepl/core/bucket":               {},
 	"blockrepl/link/throttle":             {"journal/record", "blockrepl/client", "blockrepl/core/"},
+	"blockrepl/core/stamps":               {},
 	"blockrepl/core/schedule":             {},
 	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/cluster/directory":         {"journal/record", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/core/directory", "blockrepl/store/datadir"},
@@ -104,8 +105,8 @@ var layers = map[string][]string{
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
 	"blockrepl/cluster/travel":            {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/link/fair"},
 	"blockrepl/cluster/timeline":          {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
-	"blockrepl/store/archive":             {"journal/record", "blockrepl/base/atomicfile"},                    // knows no server: a program can read archives with it
-	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"}, // merges the servers' reports
+	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/stamps", "blockrepl/base/atomicfile"}, // knows no server: a program can read archives with it
+	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                           // merges the servers' reports
 
 	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},

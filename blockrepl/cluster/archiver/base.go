@@ -36,7 +36,7 @@ func (a *Archiver) baseDue(now time.Time) bool {
 		return false // a newer base may just not be fully listed yet
 	}
 	end, _ := a.up.End()
-	return !ok || end.Pos != base.At && now.Sub(time.Unix(0, base.Time)) >= a.o.Bases
+	return !ok || end.Pos != base.At && a.host.Wall().Sub(time.Unix(0, base.Time)).Abs() >= a.o.Bases // a wrong clock may have dated it in the future
 }
 
 // makeBase starts a base that is due, or publishes one whose copy has finished.

@@ -166,6 +166,7 @@ func TestWrongClocksLoseNoBases(t *testing.T) {
 	}{
 		{"none", nil, now, 31},
 		{"a master a year behind for three days", map[int]time.Duration{20: -365 * day, 21: -365 * day, 22: -365 * day}, now, 31},
+		{"a master a year behind where the retention ends", map[int]time.Duration{10: -365 * day}, now, 31},
 		{"a master a year ahead for a day", map[int]time.Duration{35: 365 * day}, now, 31},
 		{"host and store a year ahead", nil, now.Add(365 * day), 30},
 		{"host a year behind", nil, now.Add(-365 * day), 40},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -64,19 +65,20 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 const pruneShare = 4
 
 // split separates the expired bases: those before the newest base that is older than k.Age. Base times come
-// from masters whose clocks may have been wrong, so split first makes them monotonic and ignores future ones.
+// from masters whose clocks may have been wrong, so a base that is dated in the future or before a predecessor
+// counts as being as new as the next one.
 func (k Keep) split(bases []BaseName, now time.Time) (old, kept []BaseName) {
 	bases = slices.Clone(bases)
 	slices.SortStableFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.At.Seq, b.At.Seq) })
-	times, next := make([]int64, len(bases)), now.UnixNano()
-	for i, b := range slices.Backward(bases) {
-		if b.Time <= now.UnixNano() {
-			next = b.Time
+	times, latest := make([]int64, len(bases)), int64(math.MinInt64)
+	for i, b := range bases {
+		times[i] = now.UnixNano()
+		if latest <= b.Time && b.Time <= now.UnixNano() {
+			times[i], latest = b.Time, b.Time
 		}
-		times[i] = next
 	}
-	for i := 1; i < len(times); i++ {
-		times[i] = max(times[i], times[i-1])
+	for i := len(times) - 2; i >= 0; i-- {
+		times[i] = min(times[i], times[i+1])
 	}
 	since := now.Add(-k.Age).UnixNano()
 	n := 0

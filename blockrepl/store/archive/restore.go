@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -32,6 +33,7 @@ type Plan struct {
 	parts []Part
 	bases []BaseName // all bases in the store
 	until Until
+	check func(*record.Record) error // nil, or may refuse a record that until includes
 	a     *Archive
 }
 
@@ -44,11 +46,19 @@ var ErrGap = errors.New("the archive has a gap")
 // Plan plans the restore of the newest state that until includes. Plan and Restore both ride out store
 // outages of up to workPatience.
 func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
-	a = &Archive{Store: WithRetries(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume}
+	a = a.patient()
 	inv, err := a.Inventory(ctx)
 	if err != nil {
 		return nil, err
 	}
+	return a.plan(ctx, inv, until)
+}
+
+func (a *Archive) patient() *Archive {
+	return &Archive{Store: WithRetries(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume}
+}
+
+func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Plan, err error) {
 	head, chains := inv.Head, index(inv.Parts)
 	if inv.present, err = a.stored(ctx); err != nil {
 		return nil, err
@@ -184,8 +194,7 @@ func gapError(h *Head, before TimedPos, after string) error {
 		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), after)
 }
 
-// moment formats a time with its zone, because local times repeat when daylight saving ends.
-func moment(ns int64) string { return time.Unix(0, ns).Local().Format("2006-01-02 15:04:05 MST") }
+func moment(ns int64) string { return client.FormatTime(time.Unix(0, ns)) }
 
 // onChain reports whether a base belongs to a line, that is, only records of the chain produced its content.
 func (a *Archive) onChain(ctx context.Context, chain []Part, line Line, b BaseName) (bool, error) {
@@ -274,6 +283,11 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 			}
 			if !p.until(r.Seq, r.Time) && r.Seq > p.Base.At.Seq {
 				return errEnough
+			}
+			if p.check != nil {
+				if err := p.check(r); err != nil {
+					return err
+				}
 			}
 			if err := apply(to, r, &size); err != nil {
 				return fmt.Errorf("record %d: %w", r.Seq, err)

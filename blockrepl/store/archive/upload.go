@@ -279,7 +279,7 @@ func (u *Uploader) join(ctx context.Context, h *Head) (gap string, err error) {
 	}
 	if common, diverged := u.diverged(h); diverged {
 		if !u.mayCut(h) {
-			return "", fmt.Errorf("%w: server %s, at %s", ErrNewer, h.Server, h.Written.Format(time.DateTime))
+			return "", fmt.Errorf("%w: server %s, at %s", ErrNewer, h.Server, moment(h.Written.UnixNano()))
 		}
 		gap = fmt.Sprintf("the volume went back to number %d, and the archive had %d", common, h.End().Seq)
 		if err := u.Archive.cut(ctx, h, common); err != nil {

@@ -1,0 +1,83 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a restore to a time. Does: finds the numbers between which the time lies, although wrong clocks may
+// have dated some records. Goes to: restore.go.
+
+// PlanAt plans the restore of the state at a time. If that has no certain place, PlanAt or Plan.Restore returns
+// stamps.ErrOutOfOrder.
+func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) {
+	a = a.patient()
+	inv, err := a.Inventory(ctx)
+	if err != nil {
+		return nil, err
+	}
+	span, err := a.place(ctx, inv, at, now)
+	if err != nil {
+		return nil, err
+	}
+	p, err := a.plan(ctx, inv, func(seq record.Seq, ns int64) bool {
+		return uint64(seq) <= span.Before || uint64(seq) < span.After && ns <= at.UnixNano()
+	})
+	if err != nil {
+		return nil, err
+	}
+	p.check = func(r *record.Record) error { // place has read only the parts around at
+		if s := stampOf(r.Seq, r.Time); r.Kind.ChangesImage() && s.Seq <= span.Before && s.Time.Sub(at) > stamps.Slack && !s.Future(now) {
+			return stamps.Disorder(s, stampOf(p.End.Seq, p.End.Time), s.Seq-1, client.FormatTime)
+		}
+		return nil
+	}
+	return p, nil
+}
+
+// place finds at among the times in the names of the parts, and then among the records of the parts next to it.
+func (a *Archive) place(ctx context.Context, inv *Inventory, at, now time.Time) (stamps.Span, error) {
+	var parts []Part
+	var list []stamps.Stamp
+	chains := index(inv.Parts)
+	for _, line := range inv.Head.Lines {
+		parts = append(parts, chains.to(line.To.Pos, line.From.Seq)...)
+		list = append(list, stampOf(line.To.Seq, line.To.Time))
+	}
+	for _, p := range parts {
+		list = append(list, stampOf(p.To.Seq, p.Time))
+	}
+	place := func() (stamps.Span, error) {
+		slices.SortFunc(list, func(a, b stamps.Stamp) int { return cmp.Compare(a.Seq, b.Seq) })
+		return stamps.Place(list, at, now, client.FormatTime)
+	}
+	span, err := place()
+	if err != nil {
+		return span, err
+	}
+	for _, p := range parts {
+		if end := uint64(p.To.Seq); end != span.Before && end != span.After {
+			continue
+		}
+		recs, err := a.records(ctx, p)
+		if err != nil && !damaged(err) { // the restore reports damage if it needs the part
+			return span, err
+		}
+		for _, r := range recs {
+			if r.Kind.ChangesImage() {
+				list = append(list, stampOf(r.Seq, r.Time))
+			}
+		}
+	}
+	return place()
+}
+
+func stampOf(seq record.Seq, ns int64) stamps.Stamp {
+	return stamps.Stamp{Seq: uint64(seq), Time: time.Unix(0, ns)}
+}

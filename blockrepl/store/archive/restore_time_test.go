@@ -1,0 +1,60 @@
+package archive
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Bug: a base or a part that a wrong clock had dated made a restore to a time succeed with another state.
+func TestRestoreToATimeIsRightOrRefused(t *testing.T) {
+	for _, wrong := range []time.Duration{0, -2 * time.Hour, 2 * time.Hour, 40 * 24 * time.Hour} {
+		for _, endsPart := range []bool{false, true} {
+			w := newWorld(t, 1, nil, newMemoryStore())
+			w.busy = 0
+			times := map[record.Seq]int64{} // the true ones
+			write := func(off time.Duration) {
+				for range 3 {
+					w.clock += int64(time.Minute + off)
+					w.add(record.NewZero(0, 512))
+					w.clock -= int64(off)
+					times[w.last().Seq] = w.clock
+				}
+				w.commitTo(w.last().Seq)
+			}
+			w.send(0, false)
+			w.base()
+			w.base()
+			write(0)
+			w.send(0, false)
+			if write(wrong); endsPart {
+				w.send(0, false)
+				w.base()
+				w.base()
+			}
+			for range 3 {
+				write(0)
+				w.send(0, false)
+			}
+			restored := 0
+			for want, ns := range times {
+				p, err := w.up[0].Archive.PlanAt(t.Context(), time.Unix(0, ns+1), time.Unix(0, w.clock).Add(3*time.Hour))
+				var got TimedPos
+				if err == nil {
+					got, err = p.Restore(t.Context(), new(memory), func(int) {})
+				}
+				if err == nil && got.Seq == want {
+					restored++
+				} else if wrong == 0 || !errors.Is(err, stamps.ErrOutOfOrder) {
+					t.Errorf("a clock was off by %v: the time of number %d restores %d, %v", wrong, want, got.Seq, err)
+				}
+			}
+			if restored == 0 {
+				t.Errorf("a clock was off by %v: every time is refused", wrong)
+			}
+		}
+	}
+}
