@@ -7,11 +7,13 @@ import (
 )
 
 // A wrong clock can neither flood nor wipe the bookmarks. They expire by count, never by age. The wall clock only
-// says when a period begins, and two bookmarks of one period are at least half a period apart in uptime.
+// says when a period begins, and two bookmarks of one period are at least half a period apart in uptime. A server that
+// has just started knows no such age, so a bookmark whose time is implausible displaces no other; see counted.
 
 // Bookmark is a bookmark of the volume, scheduled or not.
 type Bookmark struct {
 	Name string
+	Seq  uint64
 	Time time.Time // by the wall clock of the server that took it
 	Held bool
 	Lost bool // no copy has its content
@@ -28,11 +30,13 @@ type Now struct {
 type Schedule struct {
 	newest [periods]sighting
 	taken  [periods]sighting // by this server, even if no server could keep them
+	looked bool              // Due has been called
 }
 
 // sighting dates a bookmark in uptime. An empty name means none.
 type sighting struct {
 	name string
+	seq  uint64
 	at   time.Duration // negative if it was taken before this server started
 }
 
@@ -68,8 +72,9 @@ func (s *Schedule) Due(plan Plan, list []Bookmark, now Now) (take, remove []stri
 		if name := p.String() + "." + now.Wall.UTC().Format(timeForm); s.isDue(p, of[p], now) && !names[name] {
 			take = append(take, name)
 		}
-		remove = append(remove, surplus(of[p], plan[p])...)
+		remove = append(remove, surplus(of[p], counted(p, of[p], now.Wall), plan[p])...)
 	}
+	s.looked = true
 	return take, remove
 }
 
@@ -80,9 +85,15 @@ func (s *Schedule) isDue(p Period, list []Bookmark, now Now) bool {
 		return !recent(s.taken[p])
 	}
 	newest := list[len(list)-1]
-	if s.newest[p].name != newest.Name {
+	if newest.Seq > s.newest[p].seq {
 		// A time in the future counts as old, or it would stop the schedule of a server that often restarts.
-		s.newest[p] = sighting{newest.Name, now.Uptime - min(now.Wall.Sub(newest.Time).Abs(), p.shortest())}
+		age := min(now.Wall.Sub(newest.Time).Abs(), p.shortest())
+		if own := s.taken[p]; own.name == newest.Name {
+			age = now.Uptime - own.at
+		} else if s.looked { // it was not there before, whatever its time says
+			age = 0
+		}
+		s.newest[p] = sighting{newest.Name, newest.Seq, now.Uptime - age}
 	}
 	return !p.start(now.Wall).Equal(p.start(newest.Time)) && !recent(s.newest[p]) && !recent(s.taken[p])
 }
@@ -90,23 +101,43 @@ func (s *Schedule) isDue(p Period, list []Bookmark, now Now) bool {
 // Took records that this server has taken a bookmark that Due named.
 func (s *Schedule) Took(name string, now Now) {
 	if p, ok := periodOf(name); ok {
-		s.taken[p] = sighting{name, now.Uptime}
+		s.taken[p] = sighting{name: name, at: now.Uptime}
 	}
 }
 
-// surplus names all but the newest keep of the bookmarks that are not held, oldest first. A lost one expires in its
-// turn, but displaces none that can be read.
-func surplus(list []Bookmark, keep int) (names []string) {
-	newer, readable := 0, 0
-	for _, b := range slices.Backward(list) {
+// counted reports for each bookmark of a period whether it may displace an older one. It may not if it is lost, dated
+// in the future, or in no later period than its predecessors. After a gap, which a clock that is ahead causes just as an
+// outage does, it counts once it has a successor.
+func counted(p Period, list []Bookmark, now time.Time) []bool {
+	counts := make([]bool, len(list))
+	var latest time.Time
+	for i, b := range list {
+		if b.Lost || b.Time.Sub(now) > p.shortest()/2 || !p.start(b.Time).After(latest) {
+			continue
+		}
+		gap := !latest.IsZero() && b.Time.Sub(latest) >= 3*p.shortest()
+		counts[i], latest = !gap || i < len(list)-1, b.Time
+	}
+	return counts
+}
+
+// surplus names the bookmarks that keep newer ones have displaced, oldest first. Held ones stay. One that does not
+// count expires in its turn, and so do all if the clock stays wrong for long.
+func surplus(list []Bookmark, counts []bool, keep int) (names []string) {
+	newer, readable, displacing := 0, 0, 0
+	for i, b := range slices.Backward(list) {
 		if b.Held {
 			continue
 		}
-		if readable >= keep || b.Lost && newer >= keep {
+		if displacing >= keep || b.Lost && newer >= keep || readable >= 2*keep+2 {
 			names = append(names, b.Name)
 		}
-		if newer++; !b.Lost {
+		newer++
+		if !b.Lost {
 			readable++
+		}
+		if counts[i] {
+			displacing++
 		}
 	}
 	slices.Reverse(names)

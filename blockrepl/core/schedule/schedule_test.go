@@ -14,6 +14,7 @@ type volume struct {
 	list  []Bookmark
 	now   Now
 	taken int
+	seq   uint64
 }
 
 func newVolume(t *testing.T, text string) *volume {
@@ -29,7 +30,8 @@ func (v *volume) run(d time.Duration, jump func(minute int) time.Duration) {
 	for minute := range int(d.Minutes()) {
 		take, remove := v.Due(v.plan, v.list, v.now)
 		for _, name := range take {
-			v.list = append(v.list, Bookmark{Name: name, Time: v.now.Wall})
+			v.seq++
+			v.list = append(v.list, Bookmark{Name: name, Seq: v.seq, Time: v.now.Wall})
 			v.Took(name, v.now)
 			v.taken++
 		}
@@ -69,7 +71,7 @@ func TestJumpingClockNeitherFloodsNorWipes(t *testing.T) {
 		v.run(30*time.Hour, steady)
 		v.taken = 0
 		v.run(3*time.Hour, jump)
-		if len(v.list) < 24 || v.taken < 3 || v.taken > 6 {
+		if len(v.list) < 24 || len(v.list) > 30 || v.taken < 3 || v.taken > 6 {
 			t.Errorf("%s: %d bookmarks were taken in three hours, and %d are left", name, v.taken, len(v.list))
 		}
 	}
@@ -77,7 +79,8 @@ func TestJumpingClockNeitherFloodsNorWipes(t *testing.T) {
 
 func TestRestartsNeitherAddNorSkipBookmarks(t *testing.T) {
 	v := newVolume(t, "daily:9")
-	v.list = []Bookmark{{Name: "daily.20300101-000000", Time: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}}
+	v.list = []Bookmark{{Name: "daily.20300101-000000", Seq: 1, Time: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}}
+	v.seq = 1
 	for range 48 {
 		v.Schedule, v.now.Uptime = Schedule{}, 0
 		v.run(time.Hour, steady)
@@ -109,4 +112,39 @@ func TestLostBookmarksExpireButDisplaceNoOthers(t *testing.T) {
 	v.plan[Hourly] = 2
 	v.run(time.Minute, steady)
 	v.want(t, "hourly.20260129-092000 hourly.20260129-110000 hourly.20260129-120000")
+}
+
+// Bug: a server whose clock was 40 days ahead led for some seconds, and the bookmarks of all periods were replaced.
+func TestRestartsWithAWrongClockRemoveNothing(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, wrong := range []time.Duration{40 * day, -40 * day, 3650 * day} {
+		v := newVolume(t, "daily:2")
+		v.run(3*day, steady)
+		before := slices.Clone(v.list)
+		for _, jump := range []time.Duration{wrong, -wrong} {
+			v.Schedule, v.now = Schedule{}, Now{Wall: v.now.Wall.Add(jump)}
+			v.run(2*time.Minute, steady)
+		}
+		if !slices.Equal(v.list[:2], before) {
+			t.Errorf("a clock that was off by %v has left %v of %v", wrong, v.list, before)
+		}
+		v.run(4*day, steady)
+		v.want(t, "daily.20260204-000000 daily.20260205-000000")
+	}
+}
+
+func TestBookmarkThatAppearsIsNewWhateverItsTime(t *testing.T) {
+	v := newVolume(t, "daily:2")
+	v.Due(v.plan, nil, v.now)
+	other := Bookmark{Name: "daily.20251220-092000", Seq: 1, Time: v.now.Wall.AddDate(0, 0, -40)}
+	if take, _ := v.Due(v.plan, []Bookmark{other}, v.now); len(take) > 0 {
+		t.Errorf("%v follows at once", take)
+	}
+}
+
+func TestClockThatStaysWrongKeepsTheListBounded(t *testing.T) {
+	v := newVolume(t, "hourly:3")
+	if v.run(24*time.Hour, func(int) time.Duration { return -24 * time.Hour }); len(v.list) > 9 {
+		t.Errorf("%d bookmarks are kept", len(v.list))
+	}
 }

@@ -182,7 +182,7 @@ func planSchedule(ctx context.Context, in *input, p *plan) error {
 	list, err := in.bound().Bookmarks(ctx, in.Volume.Name)
 	var have []schedule.Bookmark
 	for _, b := range list.Bookmarks {
-		have = append(have, schedule.Bookmark{Name: b.Name, Time: b.Time, Held: b.Held})
+		have = append(have, schedule.Bookmark{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held})
 	}
 	if _, remove := new(schedule.Schedule).Due(wanted, have, schedule.Now{Wall: time.Now()}); len(remove) > 0 {
 		p.Danger = fmt.Sprintf("This removes %d scheduled bookmarks, beginning with %s.", len(remove), remove[0])
