@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -38,6 +39,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Gone: func(b *past.Bookmark, why string) {
 			v.PostNote(&replica.Note{Text: replica.NoteBookmarkGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
+		Removed: v.emitBookmarkRemoved,
 	})
 	if v.published.uuid.Load() == nil {
 		return nil
@@ -59,6 +61,17 @@ func (v *Volume) openPast(start *saved.Start) error {
 		return fmt.Errorf("take up bookmarks: %w", err)
 	}
 	return nil
+}
+
+// emitBookmarkRemoved is called on every copy. The fact lets a reader show the event once.
+func (v *Volume) emitBookmarkRemoved(b *past.Bookmark) {
+	e := client.StateChange{Kind: client.EventBookmarkRemoved, Text: "bookmark " + b.Name + " was removed", Heard: !v.published.hasLease(),
+		Args: map[string]string{"bookmark": b.Name, "held": strconv.FormatBool(b.Held())},
+		Fact: fmt.Sprintf("%v bookmark %d=removed", v.UUID(), b.Seq)}
+	if b.Held() {
+		e.Text, e.Warn = "the held "+e.Text, true
+	}
+	v.emit(e)
 }
 
 // pastLog opens a log of old contents. It discards a log whose end is damaged.

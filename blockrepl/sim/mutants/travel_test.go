@@ -16,7 +16,7 @@ var travel = area{"blockrepl", []mutation{
 		{"if r.spared.All &&", "if false &&"},
 	}},
 	{"revive a bookmark that has expired", test("TestListOfAnotherServerRevivesNothing"), edits{
-		{"!names[b.Name] && !ours[b.Seq] &&", "!names[b.Name] && len(ours) >= 0 &&"},
+		{"(!ours[b.Seq] || b.Held()) &&", "len(ours) >= 0 &&"},
 	}},
 	{"believe the list of a server that lags", test("TestOnlyAnUpToDateListCounts"), edits{
 		{"r.Epoch == s.own().Epoch && r.Applied >= s.floor &&", "r.Epoch == s.own().Epoch &&"},

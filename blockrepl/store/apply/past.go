@@ -29,6 +29,8 @@ func (a *Applier) bookmark(rec *record.Record) *failure {
 		return nil
 	case b.Remove && b.Name == past.NoHistory:
 		return pastFailed(a.past.Forgo(rec.Seq))
+	case b.Remove && b.UnlessHeld:
+		return pastFailed(a.past.RemoveUnlessHeld(b.Name, rec.Seq))
 	case b.Remove:
 		return pastFailed(a.past.Remove(b.Name, rec.Seq))
 	case b.Existing != "":

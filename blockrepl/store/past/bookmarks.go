@@ -16,7 +16,7 @@ type Bookmark struct {
 	Time int64      `json:"time"` // when it was taken, in ns since 1970; informational
 	Size int64      `json:"size"` // of the volume then, in bytes
 	// Left is the remaining retention. It counts uptime, so that a wrong clock cannot expire it. 0 keeps the
-	// bookmark until it is removed or space runs out.
+	// bookmark until it is removed or space runs out. That of a held one stops at 1 until its release.
 	Left time.Duration `json:"left,omitempty"`
 	// After is the end of the past's log when the bookmark was taken. Its old contents follow that number.
 	After record.Seq `json:"after"`
@@ -41,7 +41,7 @@ func (b Bookmark) storedAs(o Bookmark) bool {
 	return b.Seq == o.Seq && b.After == o.After && b.Layer == o.Layer
 }
 
-// bookmarksMax bounds a volume's bookmarks. Beyond it one is evicted; see least.
+// bookmarksMax bounds a volume's bookmarks. Commands refuse a further named one; for records, see least.
 const bookmarksMax = 1024
 
 // The format versions of the meta value "past". The first is written while no content came from another server,
@@ -76,6 +76,9 @@ func (s *bookmarks) take(b Bookmark) (gone []Bookmark, taken bool) {
 		return nil, false
 	}
 	s.Passed = b.Seq
+	if s.holds(b.Name) && b.Back == 0 { // two commands have raced for the name
+		return nil, true
+	}
 	s.List = slices.DeleteFunc(slices.Clone(s.List), func(o Bookmark) bool { return o.Name == b.Name })
 	s.Missing = slices.DeleteFunc(s.Missing, func(o Bookmark) bool { return o.Name == b.Name })
 	if b.Back != 0 { // supersedes an earlier rollback
@@ -84,24 +87,20 @@ func (s *bookmarks) take(b Bookmark) (gone []Bookmark, taken bool) {
 		}
 	}
 	s.List = append(s.List, b)
-	if len(s.List) > bookmarksMax {
-		i := s.least()
+	if i := s.least(); len(s.List) > bookmarksMax && s.List[i].Back == 0 { // a rollback needs its bookmark
 		gone = []Bookmark{s.List[i]}
 		s.List = slices.Delete(s.List, i, i+1)
 	}
 	return gone, true
 }
 
-// least returns the index of the bookmark to evict: the oldest automatic one, or else the oldest, but never
-// one that is held or that a rollback needs. If all are, it is the newest.
+// least returns the index of the bookmark to evict: the oldest automatic one that no rollback needs, or else the
+// newest. So a further bookmark never costs a named one.
 func (s *bookmarks) least() int {
 	back, goes := s.back()
 	to, _ := s.newest(back.Back)
-	free := func(b Bookmark) bool { return !b.Held() && (!goes || b.Seq != back.Seq && b.Seq != to.Seq) }
+	free := func(b Bookmark) bool { return !goes || b.Seq != back.Seq && b.Seq != to.Seq }
 	if i := slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Automatic() && free(b) }); i >= 0 {
-		return i // prefer to keep the operator's bookmarks
-	}
-	if i := slices.IndexFunc(s.List, free); i >= 0 {
 		return i
 	}
 	return len(s.List) - 1
@@ -147,8 +146,8 @@ func (s *bookmarks) newest(seq record.Seq) (Bookmark, bool) {
 	return Bookmark{}, false
 }
 
-// spend deducts d from each retention, and removes and returns the expired bookmarks. The newest expired
-// automatic one stays, so that history covers its full length.
+// spend deducts d from each retention, and removes and returns the expired bookmarks. Held ones stay, and so does the
+// newest expired automatic one, so that history covers its full length.
 func (s *bookmarks) spend(d time.Duration) (over []Bookmark) {
 	if _, goes := s.back(); goes {
 		return nil
@@ -162,7 +161,7 @@ func (s *bookmarks) spend(d time.Duration) (over []Bookmark) {
 	}
 	for i, b := range s.List {
 		switch {
-		case i == stays:
+		case i == stays, b.Left > 0 && b.Left <= d && s.holds(b.Name):
 			b.Left = 1
 		case b.Left > 0 && b.Left <= d:
 			over = append(over, b)
@@ -176,6 +175,8 @@ func (s *bookmarks) spend(d time.Duration) (over []Bookmark) {
 	for i := range s.Missing {
 		if b := &s.Missing[i]; b.Left > d {
 			b.Left -= d
+		} else if b.Left > 0 && b.Held() {
+			b.Left = 1
 		} else if b.Left > 0 {
 			over = append(over, *b)
 		}

@@ -2,8 +2,12 @@ package past
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func (r *rig) wantHeld(want string) {
@@ -43,4 +47,61 @@ func TestCopyLearnsTheHoldsThatItMissed(t *testing.T) {
 		t.Fatal(err)
 	}
 	to.wantHeld("ac")
+}
+
+func TestHeldBookmarkOutlivesItsRetentionUntilItIsReleased(t *testing.T) {
+	s := bookmarks{
+		List:    []Bookmark{{Name: "here", Seq: 1, Left: time.Second, Hold: true}, {Name: "fetched", Seq: 2, Partial: true}},
+		Missing: []Bookmark{{Name: "fetched", Seq: 2, Left: time.Second, Hold: true}},
+	}
+	if over := s.spend(time.Hour); len(over) > 0 {
+		t.Errorf("%+v expired", over)
+	}
+	s.setHold(false, 3, func(b Bookmark) bool { return b.Name == "here" })
+	if over := s.spend(time.Second); len(over) != 1 || over[0].Name != "here" {
+		t.Errorf("after the release, %+v expired", over)
+	}
+}
+
+func TestHoldOutranksTheEndOnAnotherServer(t *testing.T) {
+	held := Bookmark{Name: "held", Seq: 1, Hold: true}
+	has, ended := bookmarks{List: []Bookmark{held}}, bookmarks{Ended: []record.Seq{1}}
+	if _, over := has.news(nil, ended.Ended); len(over) > 0 {
+		t.Errorf("%+v is dropped", over)
+	}
+	if news, _ := ended.news(has.List, nil); len(news) != 1 {
+		t.Error("the server that expired it does not fetch it again")
+	}
+}
+
+func TestNamesakeDoesNotReplaceAHeldBookmark(t *testing.T) {
+	var s bookmarks
+	s.take(Bookmark{Name: "a", Seq: 1, Hold: true})
+	if s.take(Bookmark{Name: "a", Seq: 2}); len(s.List) != 1 || s.List[0].Seq != 1 {
+		t.Errorf("the list is %+v", s.List)
+	}
+}
+
+func TestRemovalUnlessHeldSparesALateHoldAlsoInAReplay(t *testing.T) {
+	r := fileRig(t, 1<<20)
+	r.take("a")
+	if err := errors.Join(r.SetHold("a", true, 5), r.RemoveUnlessHeld("a", 6), r.SetHold("a", false, 7), r.RemoveUnlessHeld("a", 6)); err != nil || len(r.Bookmarks()) != 1 {
+		t.Fatalf("the bookmarks are %+v, %v", r.Bookmarks(), err)
+	}
+	if err := r.RemoveUnlessHeld("a", 8); err != nil || len(r.Bookmarks()) != 0 {
+		t.Errorf("after the release, the bookmarks are %+v, %v", r.Bookmarks(), err)
+	}
+}
+
+func TestLimitCostsNoNamedBookmarkAndNoRollback(t *testing.T) {
+	var s bookmarks
+	for i := range record.Seq(bookmarksMax + 1) {
+		s.take(Bookmark{Name: fmt.Sprint("b", i), Seq: i + 1})
+	}
+	if len(s.List) != bookmarksMax || s.List[0].Name != "b0" {
+		t.Errorf("%d bookmarks, the first is %+v", len(s.List), s.List[0])
+	}
+	if gone, _ := s.take(Bookmark{Name: "undo", Seq: 2000, Back: 5}); len(gone) > 0 {
+		t.Errorf("a rollback costs %+v", gone)
+	}
 }

@@ -102,16 +102,17 @@ func (p *Past) NoteLost(b Bookmark, lost bool) (changed bool) {
 }
 
 // news returns the bookmarks of another server that are unknown here, and the known ones that have ended there.
+// A hold outranks an end: a server may have expired the bookmark before it applied the hold, or may run 0.3.0.
 func (s *bookmarks) news(named []Bookmark, ended []record.Seq) (news, over []Bookmark) {
 	names, theirs, ours := map[string]bool{}, setOf(ended), setOf(s.Ended)
 	_, goesBack := s.back()
 	for _, b := range slices.Concat(s.List, s.Missing) {
-		if names[b.Name] = true; theirs[b.Seq] && !b.Partial && !goesBack {
+		if names[b.Name] = true; theirs[b.Seq] && !b.Partial && !b.Held() && !goesBack {
 			over = append(over, b)
 		}
 	}
 	for _, b := range named {
-		if !names[b.Name] && !ours[b.Seq] && !b.Automatic() {
+		if !names[b.Name] && (!ours[b.Seq] || b.Held()) && !b.Automatic() {
 			names[b.Name], news = true, append(news, b)
 		}
 	}
@@ -152,7 +153,9 @@ func (p *Past) takeMixed(b Bookmark) error {
 	} else if b.Seq > p.bookmarks.Passed {
 		p.change(func() {
 			p.bookmarks.Passed = b.Seq
-			p.bookmarks.miss(b)
+			if !p.bookmarks.holds(b.Name) {
+				p.bookmarks.miss(b)
+			}
 		})
 		p.owed = true
 	}

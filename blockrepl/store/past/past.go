@@ -44,6 +44,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Gone is called with the reason when a bookmark is dropped without a command. It must not block.
 	Gone func(b *Bookmark, why string)
+	// Removed, if not nil, is called when a record has removed a bookmark. It must not block.
+	Removed func(b *Bookmark)
 }
 
 // Past holds one volume's bookmarks and old contents on one server. Only the applier may call Keep, Take and
@@ -194,7 +196,7 @@ func (p *Past) Take(b Bookmark) error {
 	})
 	p.since.clear() // also on a replay, when the bitmap may wrongly show blocks as saved
 	if taken {
-		if p.FreeSpace() < 0 && b.Back == 0 && !b.Held() {
+		if p.FreeSpace() < 0 && b.Back == 0 && !p.bookmarks.holds(b.Name) {
 			p.change(func() { p.bookmarks.remove(b.Name, b.Seq+1) })
 			p.reportGone([]Bookmark{b}, noSpace)
 		}
@@ -228,11 +230,6 @@ func (p *Past) Back() (Bookmark, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.bookmarks.back()
-}
-
-// Remove removes a bookmark, as ordered by record seq.
-func (p *Past) Remove(name string, seq record.Seq) error {
-	return p.update(func() bool { return p.bookmarks.remove(name, seq) })
 }
 
 // Arrived marks the rollback from the named bookmark as finished by record seq.

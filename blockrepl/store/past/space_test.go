@@ -90,7 +90,7 @@ func TestHeldBookmarksSurviveTheLimitOnTheirCount(t *testing.T) {
 	for i := range bookmarksMax {
 		s.take(Bookmark{Name: string(rune('a' + i)), Seq: record.Seq(i + 2)})
 	}
-	if len(s.List) != bookmarksMax || s.List[0].Name != "held" || s.List[1].Name != "b" {
+	if len(s.List) != bookmarksMax || s.List[0].Name != "held" || s.List[1].Name != "a" {
 		t.Errorf("%d bookmarks, the first are %+v", len(s.List), s.List[:2])
 	}
 }

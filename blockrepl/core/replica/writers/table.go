@@ -107,11 +107,13 @@ type Bookmark struct {
 	Name   string        `json:"name"`
 	Keep   time.Duration `json:"keep,omitempty"` // 0: until it is removed
 	Remove bool          `json:"remove,omitempty"`
+	// UnlessHeld makes Remove spare a held bookmark. Servers before 0.4.0 ignore it.
+	UnlessHeld bool `json:"unless_held,omitempty"`
 	// RollbackTo starts a rollback to that number. The volume is inconsistent until a record with the same name
 	// sets Done or Remove.
 	RollbackTo record.Seq `json:"back,omitempty"`
 	Done       bool       `json:"done,omitempty"`
-	// Hold protects the bookmark from being dropped for space.
+	// Hold protects the bookmark from everything but a removal by its name.
 	Hold bool `json:"hold,omitempty"`
 	// Existing names a bookmark that gets Hold; see ChangeHold.
 	Existing string `json:"existing,omitempty"`
