@@ -55,7 +55,7 @@ func (t *Timeline) OwnBookmarks() client.BookmarkList {
 	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
 	for _, b := range t.Bookmarks() {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
-			SizeBytes: b.Size, LeftSeconds: int64(b.Left.Seconds()), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
+			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
 	}
 	if t.o.Store != nil {
 		t.addLacked(&list)
@@ -70,6 +70,21 @@ func (t *Timeline) OwnBookmarks() client.BookmarkList {
 	return list
 }
 
+// leftSeconds never rounds down to 0, which would mean no limit.
+func leftSeconds(b past.Bookmark) int64 {
+	return max(int64(b.Left.Seconds()), min(int64(b.Left), 1))
+}
+
+// CheckRoom returns an error if a volume with this list may have no further named bookmark.
+func CheckRoom(list client.BookmarkList) error {
+	named := slices.DeleteFunc(slices.Concat(list.Bookmarks, list.Missing), func(b client.Bookmark) bool { return b.Automatic })
+	if len(named) < past.NamedMax {
+		return nil
+	}
+	return fmt.Errorf("volume %s has %d bookmarks, and may have no more; choose one from `blockrepl bookmark list %[1]s`, and remove it: blockrepl snapshot remove %[1]s@NAME",
+		list.Volume, len(named))
+}
+
 // AllBookmarks queries all copies of the volume in parallel. Those that none can read are in all.Missing. old names a server whose version lacks
 // bookmarks, if one was found.
 func (t *Timeline) AllBookmarks(ctx context.Context) (all client.BookmarkList, old string) {
@@ -79,7 +94,7 @@ func (t *Timeline) AllBookmarks(ctx context.Context) (all client.BookmarkList, o
 // BookmarksAt is like AllBookmarks, and also finds the readable state closest to a moment.
 func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
 	all = t.OwnBookmarks()
-	all.Moment = t.OwnMoment(at)
+	t.AddOwnMoment(&all, at)
 	status, err := t.v.StatusSoon(ctx)
 	if err != nil {
 		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
@@ -156,6 +171,7 @@ func join(all, list *client.BookmarkList) {
 	default:
 		all.Moment.Servers = append(all.Moment.Servers, m.Servers...)
 	}
+	all.Disorder = cmp.Or(all.Disorder, list.Disorder)
 	all.History = merged(all.History, list.History)
 	all.RoomBytes = merged(all.RoomBytes, list.RoomBytes)
 	all.Clients = merged(all.Clients, list.Clients)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -34,14 +33,14 @@ const changesMax = 1 << 15
 // Changes compares two moments, in either order. Each is a bookmark name or a client.Moment; an empty to
 // means the present. Moments between bookmarks are rounded outwards, so no change is missed.
 func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, error) {
-	list, _ := t.AllBookmarks(ctx)
 	c := &Changes{t: t}
-	below, above, err := around(&list, from)
+	below, above, err := t.bookmarksAround(ctx, from)
 	if err == nil && to != "" {
 		var low, high client.Bookmark
-		if low, high, err = around(&list, to); low.Seq < below.Seq {
+		if low, high, err = t.bookmarksAround(ctx, to); low.Seq < below.Seq {
 			below = low
-		} else {
+		}
+		if high.Name == "" || above.Name != "" && high.Seq > above.Seq {
 			above = high
 		}
 	} else {
@@ -63,20 +62,19 @@ func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, erro
 	return c, err
 }
 
-// around returns the last bookmark at or before a moment, and the first at or after it. above is unnamed if
-// there is none yet.
-func around(list *client.BookmarkList, at string) (below, above client.Bookmark, err error) {
-	now := time.Now()
-	if below, err = list.Find(at, now); err != nil || client.ValidBookmark(at) {
+// bookmarksAround is around for the name of a bookmark or a client.Moment.
+func (t *Timeline) bookmarksAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
+	if client.ValidBookmark(at) {
+		list, _ := t.AllBookmarks(ctx)
+		below, err = list.Find(at, t.Now())
 		return below, below, err
 	}
-	m, err := client.ParseMoment(at, now)
-	for _, b := range list.Bookmarks {
-		if m.Seq != 0 && b.Seq >= m.Seq || m.Seq == 0 && !b.Time.Before(m.Time) {
-			return below, b, err
-		}
+	m, err := client.ParseMoment(at, t.Now())
+	if err != nil {
+		return below, above, err
 	}
-	return below, above, err
+	list, _ := t.BookmarksAt(ctx, m)
+	return around(&list, m, t.Now())
 }
 
 // Extents returns up to limit possibly changed extents from off on, in ascending order. next is the offset

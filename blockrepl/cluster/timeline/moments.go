@@ -2,13 +2,14 @@ package timeline
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"strconv"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -17,27 +18,38 @@ import (
 // Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
 // a bookmark, or a bookmark plus retained records. Goes to: read.go.
 
-// OwnMoment returns the latest state between bookmarks, at or before m, that this server can read. It returns
-// nil if a bookmark is as close or m is zero.
-func (t *Timeline) OwnMoment(m client.Moment) *client.Bookmark {
+// AddOwnMoment sets list.Moment to the latest state between bookmarks, at or before m, that this server can read, or
+// list.Disorder if m is a time without a certain place. It sets neither if a bookmark is as close or m is zero.
+func (t *Timeline) AddOwnMoment(list *client.BookmarkList, m client.Moment) {
 	log := t.v.Journal()
 	if m == (client.Moment{}) || log == nil || t.o.Store == nil {
-		return nil
+		return
 	}
-	list := t.Bookmarks()
+	marks := t.Bookmarks()
+	seq := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // LookAt waits until it is applied
+	if m.Seq != 0 {
+		list.Moment = t.stateAfter(log, marks, min(seq, record.Seq(m.Seq)))
+		return
+	}
+	switch seq, err := numberAt(log, marks, seq, m.Time, t.o.Wall()); {
+	case errors.Is(err, stamps.ErrOutOfOrder):
+		list.Disorder = err.Error()
+	case err == nil: // otherwise the records were just trimmed, or are damaged
+		list.Moment = t.stateAfter(log, marks, seq)
+	}
+}
+
+// stateAfter returns the state after record seq, or nil if that is a bookmark or this server cannot read it.
+func (t *Timeline) stateAfter(log *journal.Log, list []past.Bookmark, seq record.Seq) *client.Bookmark {
 	i := len(list) - 1
-	for i >= 0 && !m.Before(uint64(list[i].Seq), time.Unix(0, list[i].Time)) {
+	for i >= 0 && list[i].Seq > seq {
 		i--
 	}
-	if i < 0 || log.First() > list[i].Seq+1 {
+	if i < 0 || list[i].Seq == seq || log.First() > list[i].Seq+1 {
 		return nil
 	}
-	last := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // LookAt waits until it is applied
-	if m.Seq != 0 {
-		last = min(last, record.Seq(m.Seq))
-	}
-	h, err := newestBefore(log, m, list[i].Seq, last)
-	if err != nil || h.Seq == 0 {
+	h, err := log.Header(seq)
+	if err != nil {
 		return nil
 	}
 	size := t.o.Image.Size()
@@ -59,52 +71,39 @@ func (t *Timeline) OwnMoment(m client.Moment) *client.Bookmark {
 		SizeBytes: size, Servers: []string{t.o.Self.String()}}
 }
 
-// newestBefore returns the last record in (above, last] at or before m, or a zero header. If the clock was
-// set back, it returns one of the possible matches.
-func newestBefore(log *journal.Log, m client.Moment, above, last record.Seq) (found record.Header, err error) {
-	if last <= above {
-		return found, nil
-	}
-	sort.Search(int(last-above), func(i int) bool { // backwards
-		h, e := log.Header(last - record.Seq(i))
-		if e != nil {
-			err = e
-			return true
-		}
-		fits := m.Before(uint64(h.Seq), time.Unix(0, h.Time))
-		if fits && h.Seq > found.Seq {
-			found = h
-		}
-		return fits
-	})
-	return found, err
-}
-
-// ClockSkew is how far in the future a requested moment may be, to allow for the caller's clock.
-const ClockSkew = time.Minute
-
 // FindMoment resolves at to a bookmark by name, or else to the latest state up to that moment that any server
 // can read. below is the last bookmark up to then.
 func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
 	var m client.Moment
 	if !client.ValidBookmark(at) {
-		now := time.Now()
-		if m, err = client.ParseMoment(at, now); err != nil {
+		if m, err = client.ParseMoment(at, t.Now()); err != nil {
 			return found, below, err
 		}
-		if m.Time.Sub(now) > ClockSkew {
-			return found, below, fmt.Errorf("%s is in the future: it is %s now", m.Time.Local().Format(time.DateTime), now.Local().Format(time.DateTime))
+		if err := CheckPast(m, t.o.Wall()); err != nil {
+			return found, below, err
 		}
-		at = m.String()
 	}
 	list, _ := t.BookmarksAt(ctx, m)
-	if below, err = list.Find(at, time.Now()); err != nil {
-		return found, below, err
+	if m == (client.Moment{}) {
+		below, err = list.Find(at, t.o.Wall())
+	} else {
+		below, _, err = around(&list, m, t.o.Wall())
 	}
-	if list.Moment != nil && list.Moment.Seq > below.Seq {
+	if err == nil && list.Moment != nil && list.Moment.Seq > below.Seq {
 		return *list.Moment, below, nil
 	}
-	return below, below, nil
+	return below, below, err
+}
+
+// Now returns the cluster's time in this server's zone, which is how the server reads a client.Moment.
+func (t *Timeline) Now() time.Time { return t.o.Wall().Local() }
+
+// CheckPast refuses a moment that lies in the future.
+func CheckPast(m client.Moment, now time.Time) error {
+	if m.Time.Sub(now) > stamps.FutureMax {
+		return fmt.Errorf("%s is in the future: it is %s now", client.FormatTime(m.Time), client.FormatTime(now))
+	}
+	return nil
 }
 
 // LookAt opens the local state after record seq. That must be a bookmark, or follow one with all records in

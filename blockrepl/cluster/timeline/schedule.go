@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
@@ -70,12 +71,22 @@ func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error
 	state := &t.scheduler.state
 	var own []schedule.Bookmark
 	for _, b := range t.Bookmarks() {
-		own = append(own, schedule.Bookmark{Name: b.Name, Time: time.Unix(0, b.Time), Held: b.Held()})
+		own = append(own, schedule.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time), Held: b.Held()})
 	}
 	if take, remove := state.Due(plan, own, t.scheduleNow()); len(take)+len(remove) == 0 || !t.v.State().Leads {
 		return nil
 	}
-	take, _ := state.Due(plan, t.scheduledAnywhere(ctx), t.scheduleNow())
+	all, _ := t.AllBookmarks(ctx)
+	list := scheduled(all)
+	take, _ := state.Due(plan, list, t.scheduleNow())
+	if CheckRoom(all) != nil { // no server would keep a further one, so the old ones go first
+		for _, name := range take {
+			list = append(list, schedule.Bookmark{Name: name, Time: t.o.Wall()})
+		}
+		if err := t.removeSurplus(ctx, plan, list); err != nil {
+			return err
+		}
+	}
 	for _, name := range take {
 		if err := t.CommitBookmark(ctx, writers.Bookmark{Name: name}); err != nil {
 			return fmt.Errorf("take bookmark %s: %w", name, err)
@@ -83,24 +94,28 @@ func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error
 		state.Took(name, t.scheduleNow())
 	}
 	// Listed again, so that an old bookmark goes only if some server could keep the new one.
-	_, remove := state.Due(plan, t.scheduledAnywhere(ctx), t.scheduleNow())
+	all, _ = t.AllBookmarks(ctx)
+	return t.removeSurplus(ctx, plan, scheduled(all))
+}
+
+func (t *Timeline) removeSurplus(ctx context.Context, plan schedule.Plan, list []schedule.Bookmark) error {
+	_, remove := t.scheduler.state.Due(plan, list, t.scheduleNow())
 	for _, name := range remove {
 		if err := t.v.CheckNoRollback(); err != nil {
 			return err // it may need any bookmark
 		}
-		if err := t.CommitBookmark(ctx, writers.Bookmark{Name: name, Remove: true}); err != nil {
+		if err := t.CommitBookmark(ctx, writers.Bookmark{Name: name, Remove: true, UnlessHeld: true}); err != nil {
 			return fmt.Errorf("remove bookmark %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// scheduledAnywhere lists the bookmarks of all copies, since this one may lack some, and the lost ones.
-func (t *Timeline) scheduledAnywhere(ctx context.Context) (list []schedule.Bookmark) {
-	all, _ := t.AllBookmarks(ctx)
+// scheduled converts the bookmarks of all copies, since this one may lack some, and the lost ones.
+func scheduled(all client.BookmarkList) (list []schedule.Bookmark) {
 	for _, b := range WithMissing(all).Bookmarks {
 		if b.Lost || len(b.Servers) > 0 { // any other counts again when its server returns
-			list = append(list, schedule.Bookmark{Name: b.Name, Time: b.Time, Held: b.Held, Lost: b.Lost})
+			list = append(list, schedule.Bookmark{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})
 		}
 	}
 	return list

@@ -1,14 +1,19 @@
 package timeline_test
 
 import (
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 )
 
 func wantBookmarks(t *testing.T, c *servertest.Cluster, want ...string) {
@@ -71,6 +76,79 @@ func TestHoldReachesAllCopiesAndOutlivesARestart(t *testing.T) {
 					t.Errorf("server %s: bookmark %s is held: %v", c.Addrs[i].ID, b.Name, b.Held())
 				}
 			}
+		}
+	})
+}
+
+func TestOnlyACommandThatNamesItRemovesAHeldBookmark(t *testing.T) {
+	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		do := func(q client.BookmarkRequest) error {
+			_, err := c.Operator(1).Bookmark(t.Context(), c.Volume.Name, q)
+			return err
+		}
+		c.Must(nil, errors.Join(do(client.BookmarkRequest{Name: "monday", KeepSeconds: 5}), do(client.BookmarkRequest{Name: "monday", Existing: true, Hold: true})))
+		time.Sleep(15 * time.Second)
+		if err := do(client.BookmarkRequest{Name: "monday", Remove: true, UnlessHeld: true}); err == nil || !strings.Contains(err.Error(), "bookmark release vol0 monday") {
+			t.Errorf("the removal of a held bookmark: %v", err)
+		}
+		wantBookmarks(t, c, "monday")
+
+		want := []string{"monday"}
+		c.Must(nil, do(client.BookmarkRequest{Name: "monday", Remove: true}))
+		for i := range 20 { // more than the log lets pass of one topic
+			want = append(want, fmt.Sprint("b", i))
+			c.Must(nil, errors.Join(do(client.BookmarkRequest{Name: want[i+1]}), do(client.BookmarkRequest{Name: want[i+1], Remove: true, UnlessHeld: true})))
+		}
+		time.Sleep(time.Second)
+		wantBookmarks(t, c)
+		events, _, err := c.Operator(2).ReadEvents(client.EventQuery{}).Next(t.Context())
+		var got []string
+		for _, e := range events {
+			if e.Kind == client.EventBookmarkRemoved {
+				got = append(got, e.Args["bookmark"])
+			}
+		}
+		if slices.Sort(got); err != nil || !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+			t.Errorf("the events name %v, %v; want %v", got, err, want)
+		}
+	})
+}
+
+func TestOnlyNamedBookmarksCountForTheLimit(t *testing.T) {
+	list := client.BookmarkList{Bookmarks: make([]client.Bookmark, past.NamedMax-1), Missing: []client.Bookmark{{}}}
+	if timeline.CheckRoom(list) == nil {
+		t.Error("a further bookmark is accepted")
+	}
+	list.Bookmarks[0].Automatic = true
+	if err := timeline.CheckRoom(list); err != nil {
+		t.Error(err)
+	}
+}
+
+// Bug: the bookmark after the 1024th destroyed the oldest, and its command did not say so.
+func TestFullListRefusesCommandsButTheScheduleContinues(t *testing.T) {
+	servertest.InBubble(t, 1, func(o *server.Options) { o.PeerTimeout = 30 * time.Second }, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		c.AwaitHealthy(0)
+		op := c.Operator(0)
+		c.Must(op.Set(t.Context(), c.Volume.Name, client.SetRequest{Bookmarks: new("hourly:1")}))
+		time.Sleep(5 * time.Second)
+		for i := range past.NamedMax - 1 {
+			c.Bookmark(0, fmt.Sprint("b", i))
+		}
+		_, one := op.Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "more"})
+		_, group := op.GroupBookmark(t.Context(), client.GroupBookmarkRequest{Volumes: []string{c.Volume.Name}, Name: "more"})
+		for _, err := range []error{one, group} {
+			if err == nil || !strings.Contains(err.Error(), "has 1024 bookmarks") {
+				t.Errorf("a further bookmark: %v", err)
+			}
+		}
+		time.Sleep(time.Hour + time.Minute)
+		list := c.Vol(0).Timeline().Bookmarks()
+		if last := list[len(list)-1].Name; len(list) != past.NamedMax || list[0].Name != "b0" || !strings.HasPrefix(last, "hourly.20000101-01") {
+			t.Errorf("%d bookmarks, from %s to %s", len(list), list[0].Name, last)
 		}
 	})
 }

@@ -4,6 +4,7 @@
 //	bookmarks.go  collects the bookmarks of all servers
 //	lacked.go     adds those that are missing or damaged
 //	moments.go    resolves a time or a number to a state that a server can read
+//	times.go      finds the number that a time means
 //	read.go       LookBack: reads such a state, here or from a peer
 //	diff.go       Changes: lists the extents that differ between two states
 //	history.go    takes the automatic bookmarks

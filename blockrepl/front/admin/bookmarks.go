@@ -37,11 +37,16 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		return out, fmt.Errorf("%w: volume %s has no bookmark %q", server.ErrNotFound, v.Name(), q.Name)
 	case q.Existing:
 		return changeHold(ctx, v, q, list.Bookmarks[there])
+	case q.UnlessHeld && list.Bookmarks[there].Held:
+		return out, heldError(v, q.Name)
 	case !q.Remove && there >= 0:
 		return out, fmt.Errorf("%w: there is a bookmark %q of %s; take another name; or, if nobody needs that bookmark, remove it first: blockrepl bookmark remove %s %s",
-			replica.ErrRefused, q.Name, list.Bookmarks[there].Time.Local().Format(time.DateTime), v.Name(), q.Name)
+			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name)
 	case !q.Remove && old != "":
 		return out, fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
+	}
+	if err := timeline.CheckRoom(list); err != nil && !q.Remove {
+		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
 	if q.DryRun {
 		status, err := d.servingStatus(ctx, v)
@@ -54,13 +59,16 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		}
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 	}
-	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, Hold: q.Hold}
+	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: order} }); err != nil {
 		return out, err
 	}
 	out.Volume = v.Name()
 	if q.Remove {
 		out.Bookmark = list.Bookmarks[there]
+		if q.UnlessHeld && isHeld(ctx, v, out.Bookmark) { // it was held after the check
+			return out, heldError(v, q.Name)
+		}
 		return out, nil
 	}
 	list, _ = v.Timeline().AllBookmarks(ctx)
@@ -78,13 +86,29 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 	return out, fmt.Errorf("%w: no server could keep bookmark %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
 }
 
+// isHeld reports whether a server lists b as held.
+func isHeld(ctx context.Context, v *server.Volume, b client.Bookmark) bool {
+	list, _ := v.Timeline().AllBookmarks(ctx)
+	return slices.ContainsFunc(timeline.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
+}
+
+func heldError(v *server.Volume, name string) error {
+	if past.AlwaysHeld(name) {
+		return fmt.Errorf("%w: bookmark %s is a snapshot of Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name)
+	}
+	return fmt.Errorf("%w: bookmark %s of %s is held; if nobody needs it, release it first: blockrepl bookmark release %[3]s %[2]s", replica.ErrRefused, name, v.Name())
+}
+
 // changeHold holds or releases b.
 func changeHold(ctx context.Context, v *server.Volume, q client.BookmarkRequest, b client.Bookmark) (out client.BookmarkReport, err error) {
 	if !q.Hold && past.AlwaysHeld(b.Name) {
-		return out, fmt.Errorf("%w: bookmark %s is a snapshot of Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, b.Name)
+		return out, heldError(v, b.Name)
 	}
 	if !q.DryRun {
 		err = v.Timeline().CommitBookmark(ctx, writers.ChangeHold(b.Name, q.Hold))
+	}
+	if err == nil && q.Hold && !q.DryRun && !isHeld(ctx, v, b) {
+		return out, fmt.Errorf("%w: bookmark %s of %s went before it could be held", server.ErrNotFound, b.Name, v.Name())
 	}
 	b.Held = q.Hold
 	v.Timeline().NoteIgnoredHold(&b)
@@ -99,7 +123,7 @@ func checkBookmark(q client.BookmarkRequest) error {
 	if past.IsAutomaticName(q.Name) && !q.Remove {
 		return fmt.Errorf("%w: bookmark %q: such names are for automatic ones", server.ErrBadRequest, q.Name)
 	}
-	if q.Remove && (q.Hold || q.Existing) || q.Existing && q.KeepSeconds != 0 {
+	if q.Remove && (q.Hold || q.Existing) || q.Existing && q.KeepSeconds != 0 || q.UnlessHeld && !q.Remove {
 		return fmt.Errorf("%w: a request takes a bookmark, removes it or changes its hold, but only one of these", server.ErrBadRequest)
 	}
 	if q.KeepSeconds < 0 || q.KeepSeconds > int64(keepMax.Seconds()) {
@@ -127,7 +151,7 @@ func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Vo
 	var at client.Moment
 	if text := r.URL.Query().Get(timeline.AtMoment); text != "" {
 		var err error
-		if at, err = client.ParseMoment(text, time.Now()); err != nil {
+		if at, err = client.ParseMoment(text, v.Timeline().Now()); err != nil {
 			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 		}
 	}
@@ -136,7 +160,7 @@ func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Vo
 			v.Timeline().AwaitApplied(r.Context(), record.Seq(seq))
 		}
 		list := v.Timeline().OwnBookmarks()
-		list.Moment = v.Timeline().OwnMoment(at)
+		v.Timeline().AddOwnMoment(&list, at)
 		answer(w, list)
 		return nil
 	}

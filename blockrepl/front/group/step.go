@@ -114,6 +114,9 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 	if old != "" {
 		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no bookmarks", v.Name(), old), Next: "upgrade it first"}
 	}
+	if err := timeline.CheckRoom(list); err != nil {
+		return Outcome{}, &failure{Text: err.Error()}
+	}
 	status, err := v.StatusSoon(ctx)
 	plan := &client.Bookmark{Name: a.Name, Seq: v.Committed(), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
 	for _, s := range status.Config.InSync {
@@ -197,6 +200,6 @@ func checkNoRollback(v *server.Volume) error {
 }
 
 func exists(volume string, b *client.Bookmark) *failure {
-	return &failure{Text: fmt.Sprintf("volume %s has a bookmark %q of %s", volume, b.Name, b.Time.Local().Format(time.DateTime)),
+	return &failure{Text: fmt.Sprintf("volume %s has a bookmark %q of %s", volume, b.Name, client.FormatTime(b.Time)),
 		Next: fmt.Sprintf("choose another name, or if you no longer need that bookmark: blockrepl bookmark remove %s %s", volume, b.Name)}
 }

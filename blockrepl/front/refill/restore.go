@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -111,17 +112,19 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 	if err != nil {
 		return nil, "", err
 	}
-	until, number := func(uint64, time.Time) bool { return true }, record.Seq(0)
+	var m client.Moment
+	now := s.server.Wall().Local()
 	if q.To != "" {
-		m, err := client.ParseMoment(q.To, time.Now())
+		if m, err = client.ParseMoment(q.To, now); err == nil {
+			err = timeline.CheckPast(m, now)
+		} else if !errors.Is(err, client.ErrUnclearTime) {
+			err = fmt.Errorf("an archive has no %q: want a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", q.To)
+		}
 		if err != nil {
-			return nil, "", fmt.Errorf("%w: an archive has no %q: want a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", server.ErrBadRequest, q.To)
+			return nil, "", fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 		}
-		if now := time.Now(); m.Time.Sub(now) > timeline.ClockSkew {
-			return nil, "", fmt.Errorf("%w: %s is in the future: it is %s now", server.ErrBadRequest, m.Time.Local().Format("2006-01-02 15:04:05 MST"), now.Local().Format("2006-01-02 15:04:05 MST"))
-		}
-		until, number = m.Before, record.Seq(m.Seq)
 	}
+	number := record.Seq(m.Seq)
 	if q.Volume != "" {
 		name = q.Volume
 	}
@@ -130,7 +133,11 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 		return nil, "", notFound(err)
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: head.Volume}
-	plan, err = a.Plan(ctx, func(seq record.Seq, at int64) bool { return until(uint64(seq), time.Unix(0, at)) })
+	if q.To != "" && number == 0 {
+		plan, err = a.PlanAt(ctx, m.Time, now)
+	} else {
+		plan, err = a.Plan(ctx, func(seq record.Seq, _ int64) bool { return number == 0 || seq <= number })
+	}
 	if err != nil {
 		return nil, "", notFound(err)
 	}
@@ -144,7 +151,7 @@ func notFound(err error) error {
 	switch {
 	case errors.Is(err, archive.ErrMissing), errors.Is(err, archive.ErrNoPoint), errors.Is(err, archive.ErrGap):
 		return fmt.Errorf("%w: %w", server.ErrNotFound, err)
-	case errors.Is(err, archive.ErrSeveral), errors.Is(err, archive.ErrKey):
+	case errors.Is(err, archive.ErrSeveral), errors.Is(err, archive.ErrKey), errors.Is(err, stamps.ErrOutOfOrder):
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	return err
