@@ -36,9 +36,6 @@ See docs/archive.md.
 	}
 }
 
-// momentFormat includes the zone, because local times repeat when daylight saving ends.
-const momentFormat = "2006-01-02 15:04:05 MST"
-
 // placeFlags returns the flags that select an archive other than the configured one.
 func placeFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{

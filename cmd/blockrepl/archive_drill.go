@@ -78,7 +78,7 @@ func printDrill(w io.Writer, r *client.DrillReport) {
 	if !r.Passed {
 		return
 	}
-	fmt.Fprintf(w, "%s passed: the restore of number %d, %s, matches byte for byte\n", r.Volume, r.Number, r.Time.Local().Format(momentFormat))
+	fmt.Fprintf(w, "%s passed: the restore of number %d, %s, matches byte for byte\n", r.Volume, r.Number, client.FormatTime(r.Time))
 	fmt.Fprintf(w, "a real restore takes about %s: %s written to %s\n",
 		term.HumanDuration(time.Duration(r.RestoreSeconds*float64(time.Second))), units.Bytes(r.WrittenBytes), strings.Join(r.Servers, " "))
 }

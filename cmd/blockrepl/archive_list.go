@@ -57,7 +57,7 @@ func printArchives(w io.Writer, list *client.ArchiveList) {
 		fmt.Fprintf(w, "%s has no volumes\n", list.Archive)
 	}
 	t := term.NewTable(w)
-	at := func(when time.Time) string { return when.Local().Format(momentFormat) }
+	at := client.FormatTime
 	for _, v := range list.Volumes {
 		switch {
 		case len(v.Spans) > 0:

@@ -105,7 +105,7 @@ func archiveReach(a *client.ArchiveStatus) string {
 	case a.Oldest.IsZero():
 		return "cannot restore it before the first base is there"
 	}
-	return "back to " + a.Oldest.Local().Format(momentFormat)
+	return "back to " + client.FormatTime(a.Oldest)
 }
 
 func archiveSender(a *client.ArchiveStatus) string {

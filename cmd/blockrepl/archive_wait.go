@@ -114,7 +114,7 @@ func showWaited(c *cli.Context, volume string, a *client.ArchiveStatus) error {
 		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive need not have it\n", volume)
 		return err
 	}
-	_, err := fmt.Fprintf(c.App.Writer, "%s can be restored from the archive as it is at number %d, %s\n", volume, a.Number, a.Newest.Local().Format(momentFormat))
+	_, err := fmt.Fprintf(c.App.Writer, "%s can be restored from the archive as it is at number %d, %s\n", volume, a.Number, client.FormatTime(a.Newest))
 	return err
 }
 

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,8 +41,9 @@ one line of these for each server; --all names them. For named bookmarks by the 
 "blockrepl set VOLUME bookmarks=hourly:24,daily:7".
 
 Old contents take space beside the journal. A bookmark goes when its --keep is over, such as
-12h or 7d. A server whose disk fills up drops history first, and named bookmarks last. It never
-drops a held one, and counts as full instead. Snapshots of Kubernetes and Proxmox are held.
+12h or 7d. A server whose disk fills up drops history first, and named bookmarks last. A held
+one stays until it is released, also past its --keep; a server counts as full instead. On a
+terminal, "remove" asks before it removes a held one. Snapshots of Kubernetes and Proxmox are held.
 
 EXAMPLES:
    blockrepl bookmark vol0 before-upgrade
@@ -56,7 +59,8 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "keep", Usage: "remove it after `TIME`, such as 12h or 7d; without it, it stays until it is removed"},
-			&cli.BoolFlag{Name: "hold", Usage: "never drop it to free space"},
+			&cli.BoolFlag{Name: "hold", Usage: "keep it until it is released"},
+			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "remove a held one without asking"},
 			dryRunFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"},
 		),
@@ -84,11 +88,41 @@ EXIT STATUS:
 					return err
 				}
 				volumes, name := splitLast(c.Args().Tail())
+				if term.IsTerminal(os.Stdin) && !c.Bool("yes") && !c.Bool("dry-run") {
+					if err := confirmHeld(c, a, volumes, name, os.Stdin); err != nil {
+						return err
+					}
+				}
 				return changeBookmark(c, a, volumes, client.BookmarkRequest{Name: name, Remove: true})
 			}
 			return takeBookmark(c, a)
 		},
 	}
+}
+
+// confirmHeld asks for the bookmark's name if one of the volumes holds it.
+func confirmHeld(c *cli.Context, a *client.Client, volumes []string, name string, answers io.Reader) error {
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	var holders []string
+	for _, volume := range volumes {
+		list, err := a.Bookmarks(ctx, volume)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == name && b.Held }) {
+			holders = append(holders, volume)
+		}
+	}
+	if len(holders) == 0 {
+		return nil
+	}
+	q := term.NewPrompt(answers, c.App.ErrWriter)
+	answer := q.Ask(fmt.Sprintf("Bookmark %s of %s is held. Type its name to remove it:", name, strings.Join(holders, " ")), func(string) error { return nil })
+	if q.Err == nil && answer != name {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("bookmark remove: %q is not %q; nothing was removed", answer, name)}
+	}
+	return q.Err
 }
 
 func takeBookmark(c *cli.Context, a *client.Client) error {
@@ -122,6 +156,9 @@ func changeBookmark(c *cli.Context, a *client.Client, volumes []string, q client
 		case q.Existing:
 			verb := map[bool]string{true: "would be", false: "is"}[q.DryRun]
 			fmt.Fprintf(w, "bookmark %s of %s %s %s\n", q.Name, volume, verb, map[bool]string{true: "held", false: "released"}[q.Hold])
+			if !q.Hold && r.Bookmark.LeftSeconds == 1 {
+				fmt.Fprintln(w, "its --keep time is over, so it goes with its release")
+			}
 		case q.DryRun && q.Remove:
 			fmt.Fprintf(w, "bookmark %s of %s would be removed\n", q.Name, volume)
 		case q.DryRun:
@@ -211,13 +248,16 @@ func printBookmarks(w io.Writer, list *client.BookmarkList) {
 		if b.LeftSeconds > 0 {
 			kept = "for " + term.Retention(b.LeftSeconds)
 		}
+		if b.Held && b.LeftSeconds == 1 {
+			kept = "until it is released"
+		}
 		if b.Held {
 			kept += ", held"
 		}
 		if len(b.HoldIgnoredBy) > 0 {
 			kept += " except on " + strings.Join(b.HoldIgnoredBy, " ")
 		}
-		t.Row(b.Name, b.Time.Local().Format(time.DateTime), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+kept, holdersText(&b))
+		t.Row(b.Name, client.FormatTime(b.Time), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+kept, holdersText(&b))
 	}
 	t.Flush()
 }
@@ -232,20 +272,27 @@ func holdersText(b *client.Bookmark) string {
 	return "on " + strings.Join(b.Servers, " ")
 }
 
-// momentHere resolves a time of day in this host's time zone, which may differ from the server's.
+// localMoment resolves a time of day in this host's time zone, which may differ from the server's. It refuses
+// a time that has two meanings here or none, and leaves all other texts to the server.
+func localMoment(at string) (string, error) {
+	switch t, err := client.ParseTime(at, time.Local); {
+	case err == nil:
+		return t.UTC().Format(time.RFC3339Nano), nil
+	case errors.Is(err, client.ErrUnclearTime):
+		return "", term.Usagef("%w", err)
+	}
+	return at, nil
+}
+
+// momentHere is localMoment without the refusal.
 func momentHere(at string) string {
-	if strings.HasPrefix(at, "-") { // relative to now
-		return at
-	}
-	if m, err := client.ParseMoment(at, time.Now()); err == nil && m.Seq == 0 {
-		return m.Time.Format(time.RFC3339Nano)
-	}
-	return at
+	here, _ := localMoment(at)
+	return cmp.Or(here, at)
 }
 
 // historyText describes how far back a server's history reaches.
 func historyText(h *client.HistoryStatus) string {
-	stamp := func(t time.Time) string { return t.Local().Format(time.DateTime) }
+	stamp := client.FormatTime
 	switch {
 	case h.Since.IsZero():
 		return fmt.Sprintf("none yet of %v, or its disk has no space", config.PeriodOf(h.WantedSeconds))

@@ -19,6 +19,7 @@ func TestServersWithTheSameHistoryShareALine(t *testing.T) {
 history on b: none yet of 24h, or its disk has no space
 history on d: back to any moment since 2026-01-31 13:00:00, to automatic bookmarks since 2026-01-31 12:00:00
 `
+	want = strings.ReplaceAll(want, ":00:00", ":00:00"+noon.Format("-07:00"))
 	if out.String() != want {
 		t.Errorf("printed:\n%s\nwant:\n%s", out.String(), want)
 	}

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -38,16 +37,22 @@ EXIT STATUS:
 				return err
 			}
 			var r client.DiffReport
-			q := client.DiffRequest{From: momentHere(c.Args().Get(1)), To: momentHere(c.Args().Get(2))}
+			var q client.DiffRequest
+			if q.From, err = localMoment(c.Args().Get(1)); err != nil {
+				return err
+			}
+			if q.To, err = localMoment(c.Args().Get(2)); err != nil {
+				return err
+			}
 			return command(c, a.Diff, c.Args().First(), q, &r, func(w io.Writer) { printDiff(w, &r) })
 		},
 	}
 }
 
 func printDiff(w io.Writer, r *client.DiffReport) {
-	span := fmt.Sprintf("since %s (%s)", r.From.Name, r.From.Time.Local().Format(time.DateTime))
+	span := fmt.Sprintf("since %s (%s)", r.From.Name, client.FormatTime(r.From.Time))
 	if r.To.Name != "" {
-		span = fmt.Sprintf("between %s (%s) and %s (%s)", r.From.Name, r.From.Time.Local().Format(time.DateTime), r.To.Name, r.To.Time.Local().Format(time.DateTime))
+		span = fmt.Sprintf("between %s (%s) and %s (%s)", r.From.Name, client.FormatTime(r.From.Time), r.To.Name, client.FormatTime(r.To.Time))
 	}
 	if len(r.Extents) == 0 {
 		fmt.Fprintf(w, "%s was not written %s\n", r.Volume, span)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -168,7 +169,7 @@ func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
 	if e.Warn && term.UseColour(w) {
 		text = term.Paint(text, term.Yellow)
 	}
-	_, err := fmt.Fprintf(w, "%s  %-*s  %-*s  %s\n", e.Time.Local().Format(time.DateTime), p.server, e.Server, p.volume, volume, text)
+	_, err := fmt.Fprintf(w, "%s  %-*s  %-*s  %s\n", client.FormatTime(e.Time), p.server, e.Server, p.volume, volume, text)
 	return err
 }
 
@@ -190,10 +191,10 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 	if d, err := time.ParseDuration(text); err == nil {
 		return now.Add(-d.Abs()), nil
 	}
-	for _, form := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", time.DateOnly} {
-		if t, err := time.ParseInLocation(form, text, now.Location()); err == nil {
-			return t, nil
-		}
+	if t, err := client.ParseTime(text, now.Location()); err == nil {
+		return t, nil
+	} else if errors.Is(err, client.ErrUnclearTime) {
+		return t, term.Usagef("--since: %w", err)
 	}
 	for _, form := range []string{"15:04", time.TimeOnly} {
 		if t, err := time.Parse(form, text); err == nil {

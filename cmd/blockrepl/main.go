@@ -63,7 +63,7 @@ func newApp(stdout, stderr io.Writer) *cli.App {
 		Commands: []*cli.Command{
 			setupCommand(), serveCommand(), checkCommand(), devCommand(), certCommand(), inviteCommand(), joinCommand(), serverCommand(), diskCommand(), retireCommand(),
 			ofVolume(statusCommand()), ofVolume(eventsCommand()), ofVolume(promoteCommand()), ofVolume(forgetCommand()), ofVolume(resolveCommand()),
-			volumeCommand(), ofVolume(resizeCommand()), ofVolume(setCommand()), memberCommand(), balanceCommand(), healCommand(), ofVolume(bookmarkCommand()), ofVolume(diffCommand()), ofVolume(rollbackCommand()), ofVolume(initCommand()), ofVolume(verifyCommand()),
+			volumeCommand(), ofVolume(resizeCommand()), ofVolume(setCommand()), memberCommand(), balanceCommand(), healCommand(), ofVolume(bookmarkCommand()), snapshotCommand(), ofVolume(diffCommand()), ofVolume(rollbackCommand()), ofVolume(initCommand()), ofVolume(verifyCommand()),
 			archiveCommand(), ofVolume(restoreCommand()),
 			journalCommand(), attachCommand(), detachCommand(), dockerCommand(),
 			reportCommand(), versionCommand(), completionCommand(), manCommand(),

@@ -62,7 +62,11 @@ func restore(c *cli.Context) error {
 	if !client.ValidName(volume) {
 		return term.Usagef("restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
 	}
-	q := client.FromArchiveRequest{ArchivePlace: at, Volume: c.String("volume"), To: momentHere(c.String("to")), DryRun: c.Bool("dry-run")}
+	to, err := localMoment(c.String("to"))
+	if err != nil {
+		return err
+	}
+	q := client.FromArchiveRequest{ArchivePlace: at, Volume: c.String("volume"), To: to, DryRun: c.Bool("dry-run")}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
@@ -94,7 +98,7 @@ func restore(c *cli.Context) error {
 }
 
 func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
-	moment := fmt.Sprintf("%s, number %d", r.Time.Local().Format(momentFormat), r.Number)
+	moment := fmt.Sprintf("%s, number %d", client.FormatTime(r.Time), r.Number)
 	if r.Done {
 		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, use)
 	} else {

@@ -103,7 +103,7 @@ func (w *watch) print(at time.Time) error {
 	case w.c.Bool("json"):
 		return term.PrintJSONLine(out, w.now.json())
 	}
-	fmt.Fprintln(out, at.Format(time.DateTime))
+	fmt.Fprintln(out, client.FormatTime(at))
 	for _, line := range slices.Concat(w.now.lines(&page{rates: w.rates}), w.changes) {
 		if _, err := fmt.Fprintln(out, line); err != nil {
 			return err

@@ -61,7 +61,11 @@ func volumeClone(c *cli.Context) error {
 	if !ok || at == "" {
 		return term.Usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a bookmark: blockrepl bookmark %s NAME", c.Args().First(), volume)
 	}
-	q := client.CloneRequest{At: momentHere(at), To: c.Args().Get(1), Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
+	at, err := localMoment(at)
+	if err != nil {
+		return err
+	}
+	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async"))}
 	if !client.ValidName(q.To + client.PartialSuffix) {
 		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
@@ -100,11 +104,11 @@ func volumeClone(c *cli.Context) error {
 		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
 		if q.DryRun {
 			fmt.Fprintf(w, "%s would hold what %s held at %s, with copies on %s\n", r.Volume, r.Source,
-				r.Bookmark.Time.Local().Format(time.DateTime), strings.Join(r.Servers, " "))
+				client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "))
 			return
 		}
 		fmt.Fprintf(w, "%s holds what %s held at %s, with copies on %s; %s\n", r.Volume, r.Source,
-			r.Bookmark.Time.Local().Format(time.DateTime), strings.Join(r.Servers, " "), toUse(c, r.Volume, r.Servers...))
+			client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "), toUse(c, r.Volume, r.Servers...))
 	})
 	half, ok := errors.AsType[*client.CloneError](err)
 	if !ok {

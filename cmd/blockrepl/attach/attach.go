@@ -3,6 +3,7 @@ package attach
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"os"
 	"time"
@@ -98,6 +99,8 @@ func (a *attachment) check() (err error) {
 	}
 	if m, err := client.ParseMoment(a.At, time.Now()); err == nil {
 		a.At = m.String() // pin a relative time, so that reconnects see the same moment
+	} else if errors.Is(err, client.ErrUnclearTime) { // a server in another time zone would accept it
+		return term.Usagef("attach: --at: %w", err)
 	}
 	switch {
 	case a.Writable && a.At == "":

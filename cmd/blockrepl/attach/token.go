@@ -29,7 +29,7 @@ func (a *attachment) raiseToken(err error) bool {
 	}
 	a.token = token
 	fmt.Fprintf(a.Out, "client %s has written with a token from the future (%s), so a clock was ahead; a higher token is used\n",
-		a.Client, time.Unix(0, int64(old.Newest)).UTC().Format(time.DateTime))
+		a.Client, client.FormatTime(time.Unix(0, int64(old.Newest))))
 	return true
 }
 

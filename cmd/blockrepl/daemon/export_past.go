@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"syscall"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
@@ -99,7 +98,7 @@ func (m *backend) pastInfo(v *server.Volume, b *client.Bookmark) nbd.Info {
 	}
 	return nbd.Info{
 		Name:        v.Name() + "?at=" + b.Name,
-		Description: client.DescriptionPrefix + fmt.Sprintf("%s as it was at %s (%s %s), %s", v.Name(), b.Time.Local().Format(time.DateTime), what, b.Name, m.about),
+		Description: client.DescriptionPrefix + fmt.Sprintf("%s as it was at %s (%s %s), %s", v.Name(), client.FormatTime(b.Time), what, b.Name, m.about),
 		Size:        b.SizeBytes,
 		ReadOnly:    true,
 		MultiConn:   true,

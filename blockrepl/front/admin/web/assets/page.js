@@ -26,9 +26,16 @@ function sync(old, next) {
   while (old.childNodes.length > want.length) old.lastChild.remove();
 }
 
+// withOffset formats a time as the commands do, because local times repeat when daylight saving ends.
+function withOffset(date) {
+  const ahead = -date.getTimezoneOffset() * 60000;
+  const shown = (ms) => new Date(ms).toISOString().slice(0, 19).replace("T", " ");
+  return shown(+date + ahead) + (ahead < 0 ? "-" : "+") + shown(Math.abs(ahead)).slice(11, 16);
+}
+
 // local writes times as they are where the reader is.
 function local(root) {
-  for (const t of root.querySelectorAll("time")) t.textContent = new Date(t.dateTime).toLocaleString();
+  for (const t of root.querySelectorAll("time")) t.textContent = withOffset(new Date(t.dateTime));
 }
 
 // copy also works where the page has no TLS, and browsers offer no clipboard.
@@ -60,15 +67,29 @@ function showMoment() {
   if (!slider) return;
   const output = slider.form.querySelector("output");
   output.ariaLive = "off"; // the slider announces its own value
-  output.value = slider.ariaValueText = new Date(1000 * slider.value).toLocaleString();
+  output.value = slider.ariaValueText = withOffset(new Date(1000 * slider.value));
 }
 main.addEventListener("input", showMoment);
 
+// meanings returns the moments that a time without an offset names in the browser's zone, or null for any other text.
+function meanings(text) {
+  const typed = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d?)(:[\d:.]+))?$/.exec(text.trim());
+  const shown = typed && Date.parse(`${typed[1]}T${(typed[2] ?? "").padStart(2, "0")}${typed[3] ?? ":00"}Z`);
+  if (!shown) return null;
+  const behind = (ms) => new Date(ms).getTimezoneOffset() * 60000;
+  return [...new Set([shown - 864e5, shown + 864e5].map(behind))].filter((ms) => behind(shown + ms) === ms).map((ms) => new Date(shown + ms));
+}
+
+main.addEventListener("input", ({ target }) => {
+  if (target.name !== "at") return;
+  const unclear = (meanings(target.value)?.length ?? 1) !== 1;
+  target.setCustomValidity(unclear ? "The clocks change at that time. Add the offset, as in 2026-01-31 15:04+01:00." : "");
+});
+
 // A typed time without a zone is the browser's. Empty filters stay out of the address.
 main.addEventListener("formdata", ({ formData }) => {
-  const typed = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d?)(:[\d:.]+))?$/.exec(formData.get("at")?.trim() ?? "");
-  const at = typed && new Date(`${typed[1]}T${(typed[2] ?? "").padStart(2, "0")}${typed[3] ?? ":00"}`);
-  if (at && !isNaN(at)) formData.set("at", at.toISOString());
+  const at = meanings(formData.get("at") ?? "")?.[0];
+  if (at) formData.set("at", at.toISOString());
   for (const [name, value] of [...formData]) if (value === "") formData.delete(name);
 });
 
