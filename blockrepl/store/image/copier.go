@@ -234,17 +234,28 @@ type fiemap struct {
 	flags, mapped, count, _ uint32
 	extents                 [extentsMost]struct {
 		logical, physical, length uint64
-		_                         [32]byte
+		_                         [16]byte
+		flags                     uint32
+		_                         [12]byte
 	}
 }
 
 const fsIocFiemap = 0xc020660b
 
+// read maps the first n extents of a file between off and end.
+func (m *fiemap) read(fd int, off, end int64, n int) error {
+	m.start, m.length, m.count = uint64(off), uint64(end-off), uint32(n)
+	if err := ioctl(fd, fsIocFiemap, unsafe.Pointer(m)); err != nil {
+		return fmt.Errorf("map extents: %w", err)
+	}
+	return nil
+}
+
 // extentsEnd returns the end of the first n extents at or after off, at most end.
 func extentsEnd(fd int, off, end int64, n int) (int64, error) {
-	m := &fiemap{start: uint64(off), length: uint64(end - off), count: uint32(n)}
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), fsIocFiemap, uintptr(unsafe.Pointer(m))); errno != 0 {
-		return off, fmt.Errorf("map extents: %w", errno)
+	m := new(fiemap)
+	if err := m.read(fd, off, end, n); err != nil {
+		return off, err
 	}
 	if int(m.mapped) < n {
 		return end, nil

@@ -337,6 +337,9 @@ func (im *Image) use(d *file) {
 	dropCache(d.fd)
 	d.probe()
 	d.adapt()
+	if !d.device {
+		limitCopyOnWrite(d.fd)
+	}
 	im.disk = d
 	im.size.Store(d.size)
 }

@@ -45,7 +45,10 @@ type Watch struct {
 	Volumes int                             // expected number of volumes, used until all are registered
 	Journal func() (free, reserve int64)    // journal.Journal.Space
 	Free    func(dir string) (int64, error) // of dir's file system or of a thin pool, in bytes
+	Release func(dir string)                // replaces image.ReleaseSetAside, unless it is nil
 	Logger  *slog.Logger
+
+	releases releases
 
 	mu       sync.Mutex // guards accounts and their mutable fields
 	accounts []*Account
@@ -101,6 +104,7 @@ func (w *Watch) check() {
 		w.imageNeed.Store(seen.reserve[own.ID])
 		w.total.Store(own.Total)
 	}
+	w.releases.start(w.low(seen), w.checks, w.release)
 }
 
 // JournalDisk describes the journal's file system for package reclaim.
@@ -202,7 +206,7 @@ func (w *Watch) freeOf(r *Account, seen *checkCache) (now replica.Space, takers 
 	if isPool(dir) {
 		takers *= poolParts
 	}
-	// When space is short, keep a fully allocated image allocated. Blocks freed by TRIM could be taken by
+	// When space is short, keep a preallocated image allocated. Blocks freed by TRIM could be taken by
 	// others before they are rewritten.
 	most := ImageReserve(still.Total)
 	r.image.KeepBlocks(still.Left == 0 && reserve < most && n < 2*most)
