@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -246,25 +245,10 @@ func (h healHost) largestKept(except record.VolumeID) (name string) {
 	return name
 }
 
-// imageBytes returns the allocated size of an image in the data directory, or 0 if there is none. If the
-// allocation is unknown, it returns the full size.
+// imageBytes returns the space that deleting an image in the data directory would free.
 func (h healHost) imageBytes(e *datadir.Entry) int64 {
-	path := h.s.handleOf(e)
-	if filepath.Dir(path) != h.s.opt.imageDir() || !h.s.lifecycle.IsThere(path) {
-		return 0
-	}
-	if h.s.disks.Linked(path) {
-		if bytes, ok := h.s.disks.Allocated(path); ok {
-			return bytes
-		}
-	} else if lv, ok := lvm.Linked(path); ok {
-		if bytes, err := h.s.lvm.Allocated(lv); err == nil {
-			return bytes
-		}
-	} else if info, err := os.Stat(path); err == nil { // the entry's size predates any resize
-		return info.Size() - image.SpaceNeedOf(path, info.Size()).Left
-	}
-	return e.Size
+	own, _ := h.s.imageUse(e)
+	return own
 }
 
 func (h healHost) Go(f func(context.Context)) { h.s.Go(f) }

@@ -269,18 +269,31 @@ const formerCopyWait = 2 * time.Second
 // formerCopies implements reclaim.Source.
 type formerCopies struct{ s *Server }
 
-func (f formerCopies) Offers() (list []reclaim.Offer) {
+func (f formerCopies) Offers() []reclaim.Offer {
 	images, err := space.Below(f.s.opt.imageDir())
 	if journal, _ := space.Below(f.s.opt.journalHome()); err != nil || images.ID != journal.ID {
 		return nil
 	}
-	for _, e := range f.s.lifecycle.Removed() {
-		if _, thin := lvm.Linked(e.Aside(e.Path(f.s.opt.DataDir))); e.IsFormerCopy() && !thin && !f.s.disks.Linked(f.s.handleOf(&e)) {
-			bytes := healHost(f).imageBytes(&e)
-			list = append(list, reclaim.Offer{Class: reclaim.Former, Bytes: bytes, Give: func() bool { return f.discard(&e, bytes) }})
-		}
+	return f.offers(slices.DeleteFunc(slices.Clone(f.s.lifecycle.Removed()), func(e datadir.Entry) bool {
+		_, thin := lvm.Linked(e.Aside(e.Path(f.s.opt.DataDir)))
+		return !e.IsFormerCopy() || thin || f.s.disks.Linked(f.s.handleOf(&e))
+	}), f.s.reclaim.Freed)
+}
+
+// offers returns the offers for former copies on one disk. freed receives the bytes of each that is deleted.
+func (f formerCopies) offers(copies []datadir.Entry, freed func(bytes int64)) []reclaim.Offer {
+	var images []reclaim.Image
+	for _, e := range copies {
+		own, shared := f.s.imageUse(&e)
+		images = append(images, reclaim.Image{Own: own, Shared: shared, Delete: func() bool {
+			deleted := f.discard(&e)
+			if deleted {
+				freed(own)
+			}
+			return deleted
+		}})
 	}
-	return list
+	return reclaim.FormerOffers(images)
 }
 
 // runOnDisks deletes the former copies on each disk that is nearly full, until ctx ends.
@@ -289,26 +302,43 @@ func (f formerCopies) runOnDisks(ctx context.Context) {
 		if !f.s.disks.Several() {
 			continue
 		}
+		byDisk := map[string][]datadir.Entry{}
 		for _, e := range f.s.lifecycle.Removed() {
 			if handle := f.s.handleOf(&e); e.IsFormerCopy() && f.s.disks.Linked(handle) {
-				d, _ := f.s.disks.Get(f.s.disks.Of(handle))
-				if d.State == disks.OK && d.FreeBytes < 2*space.ImageReserve(d.TotalBytes) {
-					f.discard(&e, 0) // the journal's disk gains nothing
+				name := f.s.disks.Of(handle)
+				byDisk[name] = append(byDisk[name], e)
+			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(byDisk)) {
+			for _, o := range f.offersOn(name, byDisk[name]) {
+				if f.nearlyFull(name) {
+					o.Give()
 				}
 			}
 		}
 	}
 }
 
+func (f formerCopies) offersOn(disk string, copies []datadir.Entry) []reclaim.Offer {
+	if !f.nearlyFull(disk) {
+		return nil
+	}
+	return f.offers(copies, func(int64) {}) // the journal's disk gains nothing
+}
+
+func (f formerCopies) nearlyFull(disk string) bool {
+	d, _ := f.s.disks.Get(disk)
+	return d.State == disks.OK && d.FreeBytes < 2*space.ImageReserve(d.TotalBytes)
+}
+
 // discard deletes a former copy, unless its volume may need it.
-func (f formerCopies) discard(e *datadir.Entry, bytes int64) bool {
+func (f formerCopies) discard(e *datadir.Entry) bool {
 	ctx, cancel := context.WithTimeout(f.s.running, formerCopyWait)
 	defer cancel()
 	now, _ := f.s.directory.Table().Volume(e.UUID)
 	if f.s.lifecycle.DiscardFormerCopy(ctx, e.UUID) != nil {
 		return false
 	}
-	f.s.reclaim.Freed(bytes)
 	f.s.emit(client.StateChange{Volume: cmp.Or(now.Name, e.Name), Kind: client.EventEvicted, Text: "the former copy on this server is deleted early, to free space"})
 	return true
 }
