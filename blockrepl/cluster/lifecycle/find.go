@@ -82,9 +82,37 @@ func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (
 		return at, nil
 	}
 	if d.State == core.Living {
-		return at, cmp.Or(ctx.Err(), fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrNotFound, d.Name, inWords(d.MemberIDs())))
+		return at, cmp.Or(ctx.Err(), errUnreachable(&d))
 	}
 	return at, cmp.Or(ctx.Err(), errNoVolume(name))
+}
+
+// WhyMissing explains why no server was found for a volume, if it exists or may exist. It goes by name if id is
+// zero, and returns nil if the cluster has no such volume or one of its servers is linked.
+func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeID) error {
+	d, listed := l.listing(id)
+	if holders := l.Directory.Table().Holders(name); id.IsZero() && len(holders) > 0 {
+		d, listed = holders[0], true
+	}
+	switch {
+	case !listed:
+		return l.doubt(ctx, "there is a volume "+name)
+	case d.State == core.Living && !slices.ContainsFunc(d.MemberIDs(), l.Server.Linked):
+		return errUnreachable(&d)
+	}
+	return nil
+}
+
+// doubt returns an error if too few servers answer for this one to deny something.
+func (l *Volumes) doubt(ctx context.Context, what string) error {
+	if few := l.Directory.Doubt(ctx); few != nil {
+		return fmt.Errorf("server %s cannot know whether %s: %s; %s", l.ID, what, few.Reason(), few.Next())
+	}
+	return nil
+}
+
+func errUnreachable(d *core.Volume) error {
+	return fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrNotFound, d.Name, inWords(d.MemberIDs()))
 }
 
 func errNoVolume(name string) error {

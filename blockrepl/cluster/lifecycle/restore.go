@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,7 @@ func (l *Volumes) Restore(ctx context.Context, name string, force bool) (plain s
 	plain, _, _ = strings.Cut(name, "~")
 	e, ok := l.lastRemoved(name)
 	if !ok {
-		return plain, fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name)
+		return plain, cmp.Or(l.doubt(ctx, "there is a removed volume "+name), fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name))
 	}
 	if now, at := l.findLive(ctx, &e); now != "" {
 		return plain, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)

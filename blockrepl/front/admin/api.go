@@ -201,6 +201,8 @@ func (d *API) find(w http.ResponseWriter, r *http.Request) *server.Volume {
 	if q := r.URL.Query(); !q.Has(passed) && !q.Has(sought) {
 		if has, ok := d.holder(r.Context(), t, false); ok {
 			e.Next = fmt.Sprintf("server %s has it: add --server %[1]s", has)
+		} else if why := d.server.Lifecycle().WhyMissing(r.Context(), t.name, t.id); why != nil {
+			status, e = classify(why)
 		}
 	}
 	answerError(w, status, e)

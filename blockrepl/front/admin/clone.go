@@ -49,7 +49,7 @@ func stepHandler[Request, Report any](d *API, step refill.Step[Request, Report])
 	return clusterHandler(d, step.Route, func(ctx context.Context, t target, q Request) (none Report, err error) {
 		v, err := d.mustBeLocal(t)
 		if err != nil {
-			return none, err
+			return none, cmp.Or(d.server.Lifecycle().WhyMissing(ctx, t.name, t.id), err)
 		}
 		return step.Run(d.refill, ctx, v, q)
 	}, d.isLocal)
