@@ -124,7 +124,7 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 		if handle := s.lifecycle.KeptImage(&e); handle != "" {
 			at := s.disks.Locate(handle)
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: handle, Volume: e.UUID, Disk: at.Disk, Away: at.Err != nil, Absent: at.Lost,
-				Overdue: lifecycle.IsOverdue(&e), Title: "the former copy " + e.Aside(e.Name),
+				Due: lifecycle.IsDue(&e), Title: "the former copy " + e.Aside(e.Name),
 				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s", e.Aside(e.Name), s.opt.ID)})
 		}
 	}

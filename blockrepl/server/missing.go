@@ -287,8 +287,8 @@ func describeMissing(state, sums []string) *Missing {
 	switch {
 	case len(state) > 0:
 		return &Missing{"files that the next start needs were deleted or moved: " + list(state),
-			"keep the server running, and move them back if they still exist. Otherwise make sure that an unharmed server has each volume in sync, " +
-				"or back the volumes up; then start this one with an empty data directory"}
+			"keep the server running, and move them back if they still exist. Otherwise back up each volume that no unharmed server has in sync, " +
+				"or copy its image away if it has failed; only then start this server with an empty data directory"}
 	case len(sums) > 0:
 		return &Missing{"checksums were deleted or moved: " + list(sums), "run `blockrepl verify VOLUME` while the server still has them open; then restart it, and a scrub makes them anew"}
 	}

@@ -8,9 +8,6 @@ const (
 	// nothingKept is the retention of a volume whose creation never committed. It is not zero because a crash
 	// may come between the removal and the cleanup.
 	nothingKept = time.Duration(1)
-	// overdueKept is the retention of a former copy whose time is up, but whose volume may need it. Each expiry asks
-	// again.
-	overdueKept = time.Minute
 	// BirthTimeout is how long a creation may take to commit before the volume is removed again. creationPoll
 	// is the initial polling interval, which then grows.
 	BirthTimeout = 30 * time.Second

@@ -138,8 +138,8 @@ func (l *Volumes) mayDiscard(ctx context.Context, e *datadir.Entry, early bool) 
 	return l.MayDiscard(ctx, e.UUID, early)
 }
 
-// IsOverdue reports whether a former copy is kept beyond its time.
-func IsOverdue(e *datadir.Entry) bool { return e.Left == overdueKept }
+// IsDue reports whether the next expiry would delete a removed volume or a former copy.
+func IsDue(e *datadir.Entry) bool { return e.Left <= expiryEvery }
 
 // Evict removes this server's copy of a volume in which another server has replaced it. The copy is kept for
 // RemovedKept, and the volume itself is unaffected.

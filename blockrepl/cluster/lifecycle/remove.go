@@ -340,19 +340,24 @@ func (l *Volumes) runExpiry(ctx context.Context) {
 	}
 }
 
-// Expire deducts passed from the retention of each removed volume and deletes the expired ones. If an entry
-// cannot be written, its retention stays unchanged.
+// Expire deducts passed from the retention of each removed volume and deletes the expired ones, except former
+// copies that their volumes may need. If an entry cannot be written, its retention stays unchanged.
 func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	for _, e := range l.in(datadir.EntryRemoved) {
 		if passed == 0 && e.Left > nothingKept {
 			continue
 		}
+		held := e.Left <= passed && l.mayDiscard(ctx, &e, false) != nil // before the lock, since it asks the members
 		done, err := l.lockNames(ctx, e.Name)
 		if err != nil {
 			return
 		}
 		if now, ok := l.Entry(e.UUID); ok && now.State == datadir.EntryRemoved {
-			if now.Left -= max(passed, nothingKept); now.Left > 0 {
+			now.Left -= max(passed, nothingKept)
+			if held {
+				now.Left = expiryEvery // the next call asks again
+			}
+			if now.Left > 0 {
 				err = l.Keep(now)
 			} else {
 				err = l.discard(&now)

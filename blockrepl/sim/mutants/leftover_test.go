@@ -11,4 +11,13 @@ var lastBytes = area{"blockrepl", []mutation{
 	{"free space with a former copy that is needed", test("TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost"), edits{
 		{"if err := l.mayDiscard(ctx, &e, true); err != nil {", "if err := ctx.Err(); err != nil {"},
 	}},
+	{"expire a former copy that is needed", test("TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost"), edits{
+		{"held := e.Left <= passed && l.mayDiscard(ctx, &e, false) != nil", "held := false"},
+	}},
+	{"overlook a deleted image", test("TestImageThatLosesItsPathIsSavedWhileItIsOpen"), edits{
+		{"v.watchFiles()", ""},
+	}},
+	{"close the deleted images of a wiped disk", test("TestImageThatLosesItsPathIsSavedWhileItIsOpen"), edits{
+		{"return now.FileSystem == was.FileSystem && s.o.HoldsDeleted(d.Name)", "return now.FileSystem == 0"},
+	}},
 }}

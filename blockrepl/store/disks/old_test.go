@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -106,6 +107,21 @@ func TestOutdatedImageRepairsNothingAndOutlastsEveryChangeOfName(t *testing.T) {
 	})
 }
 
+func TestOldImageOfARemovedVolumeExpiresWithIt(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		disk := l.pair()
+		l.rebuildBesideRot(disk, func() {})
+		l.Must(l.Operator(1).Remove(t.Context(), "v", client.RemoveRequest{}))
+		l.repair(disk)
+		time.Sleep(5 * time.Second)
+		if len(l.drives[disk].Images()) != 1 {
+			t.Fatal("the old image is gone while the volume can be restored")
+		}
+		l.Servers[0].Lifecycle().Expire(t.Context(), lifecycle.RemovedKept)
+		l.await("the old image is deleted", func() bool { return len(l.drives[disk].Images()) == 0 })
+	})
+}
+
 // leave makes a's copy a former one.
 func (l *lab) leave() {
 	l.T.Helper()
@@ -143,12 +159,16 @@ func TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost(t *testing.T) {
 		l.write(1, "v", "second")
 		l.findRot()
 		l.drives[disk].Fill(0)
+		l.Servers[0].Lifecycle().Expire(t.Context(), lifecycle.RemovedKept)
 		l.names("is kept, since it may have blocks that are damaged on b")
 		time.Sleep(5 * time.Second)
 		if len(l.drives[disk].Images()) != 1 {
 			t.Fatal("the former copy is gone")
 		}
+		l.repair(disk)
 		l.write(1, "v", "third")
+		l.await("nothing is lost", func() bool { return l.status(1, "v").Scrub.LostBytes == 0 })
+		l.Servers[0].Lifecycle().Expire(t.Context(), time.Hour)
 		l.await("the former copy is deleted", func() bool { return len(l.drives[disk].Images()) == 0 })
 	})
 }

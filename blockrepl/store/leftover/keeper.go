@@ -29,6 +29,8 @@ const (
 	// two offers of the same blocks. Both are in peer timeouts.
 	restTimeouts  = 5
 	offerTimeouts = 150
+	// quietFor is how long an old image may stay for any reason before the status names it.
+	quietFor = 24 * time.Hour
 )
 
 // Image is an image that its server no longer uses.
@@ -39,8 +41,8 @@ type Image struct {
 	Disk   string
 	// Title names it in a sentence. Delete is the command by which the operator gives it up.
 	Title, Delete string
-	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Overdue once its time is up.
-	Away, Absent, Overdue bool
+	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Due once its time is up.
+	Away, Absent, Due bool
 }
 
 // Offer holds the bytes of an Image at an offset. Without Data it only asks for the first damaged blocks.
@@ -81,8 +83,8 @@ type Keeper struct {
 // look is the last examination of an image.
 type look struct {
 	Image
-	at   time.Time
-	hold *Hold
+	since, at time.Time // of the first examination, and of the last
+	hold      *Hold
 	// offered describes the damage for which the image was last read, at offeredAt.
 	offered   string
 	offeredAt time.Time
@@ -124,7 +126,11 @@ func (k *Keeper) due(images []Image) (list []look) {
 	k.looks = make(map[string]look, len(images))
 	for _, im := range images {
 		l := known[im.Handle]
+		if l.since.IsZero() {
+			l.since = time.Now()
+		}
 		l.Image = im
+		l.Due = l.Due || im.Kind == OldImage && time.Since(l.since) > quietFor
 		k.looks[im.Handle] = l
 		if im.Kind == OldImage || l.hold != nil && l.hold.Needed || time.Since(l.at) >= restTimeouts*k.timeout {
 			list = append(list, l)
@@ -206,12 +212,27 @@ func (k *Keeper) Held() (list []Held) {
 	return list
 }
 
+// HeldOn returns an image on a disk that must stay, or false. It asks again about those that were not free to go at
+// the last examination, since a drain has just changed their volumes.
+func (k *Keeper) HeldOn(ctx context.Context, disk string) (Held, bool) {
+	images := slices.DeleteFunc(k.host.Images(), func(im Image) bool { return im.Disk != disk || im.Absent })
+	k.mu.Lock()
+	images = slices.DeleteFunc(images, func(im Image) bool { return k.looks[im.Handle].hold == nil && !k.looks[im.Handle].at.IsZero() })
+	k.mu.Unlock()
+	for _, im := range images {
+		if hold := MayGo(k.host.Case(ctx, &im)); hold != nil {
+			return Held{im, *hold}, true
+		}
+	}
+	return Held{}, false
+}
+
 // namesMax bounds the images that Troubles names.
 const namesMax = 3
 
 // Troubles describes the images that their volumes need, or that stay beyond their time. It returns "" if there is none.
 func (k *Keeper) Troubles() (why, next string) {
-	held := slices.DeleteFunc(k.Held(), func(h Held) bool { return !h.Needed && !h.Overdue })
+	held := slices.DeleteFunc(k.Held(), func(h Held) bool { return !h.Needed && !h.Due })
 	if len(held) == 0 {
 		return "", ""
 	}
@@ -225,5 +246,5 @@ func (k *Keeper) Troubles() (why, next string) {
 	if held[0].Away {
 		return strings.Join(parts, "; "), fmt.Sprintf("bring disk %s back, so that its image can supply what it has", held[0].Disk)
 	}
-	return strings.Join(parts, "; "), "the image is deleted once its volume is intact; to give up whatever only it has: " + held[0].Delete
+	return strings.Join(parts, "; "), fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", held[0].Delete)
 }
