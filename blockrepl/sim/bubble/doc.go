@@ -5,9 +5,9 @@
 //
 // # Promise
 //
-// A schedule is generated from a seed, which a failure prints with the end of the trace. Faults, delays,
-// damage and losses depend on the seed alone. Goroutines at the same virtual instant may still interleave
-// differently, so a seed usually, but not always, reproduces a failure.
+// A run follows from its seed. A failure prints the end of the trace, and the command that plays it again.
+// Under `go run ./blockrepl/sim/replay` that is exact; under plain `go test` goroutines at the same virtual
+// instant interleave differently each time. Tests start at seed 1, unless -fresh draws one.
 //
 // # Shape
 //
@@ -25,6 +25,7 @@
 //	upset     one disk loses what it had called durable     upset_test.go
 //	careless  an operator who does not look                 careless_test.go
 //	cover     which fault met which state                   cover_test.go
+//	replay    seeds, traces, and the proof that they repeat replay_test.go
 //	shorten   what a failing schedule needs                 shorten_test.go
 //	refill    clones and rollbacks under these faults       refill_test.go
 //	group     bookmarks of several volumes at one instant   group_test.go

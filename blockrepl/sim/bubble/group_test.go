@@ -39,9 +39,9 @@ type chain struct {
 	intercept atomic.Pointer[func(m *machine, q *group.Step) bool]
 }
 
-func inChain(t *testing.T, body func(c *chain)) {
+func inChain(t *testing.T, seed uint64, body func(c *chain)) {
 	t.Helper()
-	inFleet(t, seedOf(), 4, 1, func(f *fleet) {
+	inFleet(t, seed, 4, 1, func(f *fleet) {
 		c := &chain{fleet: f}
 		for i, name := range groupVolumes {
 			servers := []string{"a", "b", "c", "a", "b"}[i : i+3]
@@ -221,7 +221,7 @@ func (c *chain) wantRefusal(err error, code, text string) {
 
 // The bookmarks show one instant although a master gets each step late, and though a freeze runs out.
 func TestGroupBookmarkIsOneInstant(t *testing.T) {
-	inChain(t, func(c *chain) {
+	inChain(t, seedOf(), func(c *chain) {
 		for i, step := range []string{"check", "freeze", "take"} {
 			for _, late := range []time.Duration{100 * time.Millisecond, replica.FreezeMax + 200*time.Millisecond} {
 				c.once("b", step, func() bool { time.Sleep(late); return true })
@@ -235,7 +235,7 @@ func TestGroupBookmarkIsOneInstant(t *testing.T) {
 }
 
 func TestGroupBookmarkIsRetriedAfterAMasterChanged(t *testing.T) {
-	inChain(t, func(c *chain) {
+	inChain(t, seedOf(), func(c *chain) {
 		c.once("b", "take", func() bool {
 			c.must("/v1/servers/c/volumes/v1/promote", client.PromoteRequest{})
 			time.Sleep(200 * time.Millisecond)
@@ -249,7 +249,7 @@ func TestGroupBookmarkIsRetriedAfterAMasterChanged(t *testing.T) {
 
 // The coordinator a has taken its own bookmark when it dies, and b never gets the step.
 func TestGroupBookmarkOfADeadCoordinatorIsUndone(t *testing.T) {
-	inChain(t, func(c *chain) {
+	inChain(t, seedOf(), func(c *chain) {
 		c.once("b", "take", func() bool {
 			time.Sleep(100 * time.Millisecond)
 			c.wantGroup("half", 2)
@@ -268,7 +268,7 @@ func TestGroupBookmarkOfADeadCoordinatorIsUndone(t *testing.T) {
 
 // A complete group stays although no master learns the outcome.
 func TestGroupBookmarkOutlivesItsCoordinator(t *testing.T) {
-	inChain(t, func(c *chain) {
+	inChain(t, seedOf(), func(c *chain) {
 		see := func(_ *machine, q *group.Step) bool { return q.Do != "end" }
 		c.intercept.Store(&see)
 		c.mustTake("d", "whole")
@@ -278,7 +278,7 @@ func TestGroupBookmarkOutlivesItsCoordinator(t *testing.T) {
 }
 
 func TestHungCoordinatorBlocksWritesForASecond(t *testing.T) {
-	inChain(t, func(c *chain) {
+	inChain(t, seedOf(), func(c *chain) {
 		c.once("a", "freeze", func() bool { return c.host("d").process().pause(3 * time.Second) })
 		var command sync.WaitGroup
 		command.Go(func() { c.mustTake("d", "late") })
@@ -292,7 +292,7 @@ func TestHungCoordinatorBlocksWritesForASecond(t *testing.T) {
 }
 
 func TestGroupBookmarkIsRefusedAsAWhole(t *testing.T) {
-	inChain(t, func(c *chain) {
+	inChain(t, seedOf(), func(c *chain) {
 		try := func(name string, volumes ...string) error {
 			_, err := c.command("d", client.GroupBookmarkRequest{Name: name, Volumes: volumes})
 			return err
@@ -321,7 +321,7 @@ func TestGroupBookmarkIsRefusedAsAWhole(t *testing.T) {
 
 // Commands with different names all succeed. Of those with the same name, exactly one does.
 func TestConcurrentGroupBookmarks(t *testing.T) {
-	inChain(t, func(c *chain) {
+	inChain(t, seedOf(), func(c *chain) {
 		var all sync.WaitGroup
 		var won atomic.Int64
 		for _, m := range c.machines {
@@ -343,8 +343,9 @@ func TestConcurrentGroupBookmarks(t *testing.T) {
 // gone, and all show one instant.
 func TestGroupBookmarksUnderFaults(t *testing.T) {
 	outcomes := map[bool]int{}
-	for i := 0; i < *groups && !t.Failed(); i++ {
-		inChain(t, func(c *chain) {
+	first := seedOf()
+	for seed := first; seed < first+uint64(*groups) && !t.Failed(); seed++ {
+		inChain(t, seed, func(c *chain) {
 			rng, taken := c.rand('g'), map[string]bool{}
 			c.net.setDelay(20 * time.Millisecond)
 			for n := range 6 {

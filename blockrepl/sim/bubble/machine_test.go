@@ -103,6 +103,7 @@ func (m *machine) start(prepare func(*process)) error {
 		return errRuns
 	}
 	m.boots++
+	seedRuntime(generator(m.w.seed, fmt.Sprint(m.name, " start ", m.boots)).Uint64())
 	p := &process{m: m, gone: make(chan struct{}), closing: make(chan struct{}, 1), port: m.w.net.port(m.name)}
 	p.idle.L = &p.using
 	p.ctx, p.cancel = context.WithCancel(context.Background())

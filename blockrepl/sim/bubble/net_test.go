@@ -17,8 +17,9 @@ const socketBytes = 256 << 10
 // network carries the links between machines. One goroutine, drive, moves bytes;
 // everything else happens under mu.
 type network struct {
-	rng  *rand.Rand    // the driver's own
-	wake chan struct{} // capacity 1: something was sent
+	seed uint64
+	tap  func(half string, data []byte) // sees each delivery; may be nil
+	wake chan struct{}                  // capacity 1: something was sent
 
 	mu        sync.Mutex
 	listeners map[string]*listener
@@ -42,7 +43,8 @@ type network struct {
 type half struct {
 	key      string
 	from, to string
-	cond     sync.Cond // on network.mu; both ends wait here
+	rng      *rand.Rand // its own, so that its delays do not depend on the traffic of others
+	cond     sync.Cond  // on network.mu; both ends wait here
 
 	fresh  []byte // written, not seen by the driver
 	fin    bool   // the writer closed
@@ -95,7 +97,7 @@ func (d *deliveries) Pop() any {
 
 func newNetwork(seed uint64) *network {
 	return &network{
-		rng: rand.New(rand.NewPCG(seed, 'n')), wake: make(chan struct{}, 1), delay: time.Millisecond,
+		seed: seed, wake: make(chan struct{}, 1), delay: time.Millisecond,
 		listeners: map[string]*listener{}, pairs: map[[2]string]int{}, live: map[string]*connection{}, blocked: map[[2]string]bool{}, paused: map[string]bool{},
 	}
 }
@@ -138,13 +140,13 @@ func (n *network) collect() {
 		h.rejoin()
 		for len(h.fresh) > 0 {
 			k := len(h.fresh)
-			if n.rng.IntN(4) == 0 {
-				k = 1 + n.rng.IntN(k)
+			if h.rng.IntN(4) == 0 {
+				k = 1 + h.rng.IntN(k)
 			}
 			data := slices.Clone(h.fresh[:k])
 			h.fresh = h.fresh[k:]
-			if n.corrupt > 0 && n.rng.Float64() < n.corrupt {
-				data[n.rng.IntN(k)] ^= 1 << n.rng.IntN(8)
+			if n.corrupt > 0 && h.rng.Float64() < n.corrupt {
+				data[h.rng.IntN(k)] ^= 1 << h.rng.IntN(8)
 				n.flips++
 			}
 			h.queue = append(h.queue, segment{data: data})
@@ -177,7 +179,7 @@ func (n *network) armLocked(h *half) {
 		return
 	}
 	h.armed = true
-	at := time.Now().Add(time.Duration(n.rng.Int64N(int64(n.delay) + 1)))
+	at := time.Now().Add(time.Duration(h.rng.Int64N(int64(n.delay) + 1)))
 	if rate := n.narrow[h.to]; rate > 0 {
 		at = at.Add(time.Duration(float64(len(h.queue[0].data)) / float64(rate) * float64(time.Second)))
 	}
@@ -207,6 +209,9 @@ func (n *network) deliver() (time.Duration, bool) {
 	s := h.queue[0]
 	h.queue = h.queue[1:]
 	h.queued -= len(s.data)
+	if n.tap != nil {
+		n.tap(h.key, s.data)
+	}
 	if s.fin {
 		h.eof = true
 	} else {

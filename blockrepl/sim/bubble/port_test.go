@@ -89,8 +89,8 @@ func (p *port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	pair := [2]string{p.name, to}
 	n.pairs[pair]++
 	key := fmt.Sprintf("%s-%s-%06d", p.name, to, n.pairs[pair])
-	there := &half{key: key + ">", from: p.name, to: to}
-	back := &half{key: key + "<", from: to, to: p.name}
+	there := &half{key: key + ">", from: p.name, to: to, rng: generator(n.seed, key+">")}
+	back := &half{key: key + "<", from: to, to: p.name, rng: generator(n.seed, key+"<")}
 	there.cond.L, back.cond.L = &n.mu, &n.mu
 	w := &connection{key: key, halves: [2]*half{there, back}, ends: 2}
 	mine := &conn{p: p, w: w, in: back, out: there, remote: memAddr(addr)}

@@ -37,8 +37,9 @@ const (
 // volume after a rollback.
 func TestClonesAndRollbacksUnderFaults(t *testing.T) {
 	hits := map[string]int{}
-	for i := 0; i < *refills && !t.Failed(); i++ {
-		inBubble(t, seedOf(), 3, func(w *world) {
+	first := seedOf()
+	for seed := first; seed < first+uint64(*refills) && !t.Failed(); seed++ {
+		inBubble(t, seed, 3, func(w *world) {
 			s := &schedule{w: w, op: newOperator(w), names: refillFaults, hits: hits, cover: cover{}}
 			w.volume.Size, w.volume.OnDegraded, s.op.majority = refillBytes, roster.Majority, true
 			w.bootAll()

@@ -15,14 +15,6 @@ import (
 // answerMax is how long a row waits for an answer that must come.
 const answerMax = 30 * time.Second
 
-// seedOf draws a row's seed, or takes the one that -seed names.
-func seedOf() uint64 {
-	if *oneSeed != 0 {
-		return *oneSeed
-	}
-	return rand.Uint64()
-}
-
 // some returns the cases 0 to n-1. With -short it returns every fourth, from a random one on.
 func some(n int) (cases []int) {
 	first, step := 0, 1

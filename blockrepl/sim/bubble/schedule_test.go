@@ -1,6 +1,7 @@
 package bubble
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -20,8 +21,7 @@ import (
 var (
 	schedules = flag.Int("schedules", 60, "how many random schedules run")
 	length    = flag.Duration("length", 0, "run random schedules for so long, however many; 0: -schedules of them")
-	oneSeed   = flag.Uint64("seed", 0, "the one schedule to run; 0 draws some")
-	fromFlag  = flag.Uint64("from", 0, "the first seed; 0: drawn")
+	fromFlag  = flag.Uint64("from", 0, "the first of the schedules; 0: see -seed and -fresh")
 	shortenIt = flag.Bool("shorten", true, "look which faults a failing seed needs, for 2 minutes")
 	live      = flag.Bool("live", false, "print what happens when it happens, for a schedule that hangs")
 	offFlag   = flag.String("off", "", "faults that never strike, by name, separated by commas")
@@ -40,10 +40,7 @@ func TestSchedules(t *testing.T) {
 	if testing.Short() {
 		*schedules = min(*schedules, 3)
 	}
-	first := *fromFlag
-	if first == 0 {
-		first = rand.Uint64()
-	}
+	first := cmp.Or(*fromFlag, seedOf())
 	if *oneSeed != 0 {
 		c.play(*oneSeed)
 	} else {
@@ -137,11 +134,8 @@ func (c *campaign) play(seed uint64) {
 			c.cover.add(fault, state, n)
 		}
 	}
-	if !ok {
-		c.t.Logf("repeat with %s", replay(seed, *offFlag, *faultsFor))
-		if *shortenIt {
-			c.t.Log(shorten(seed, s.cover))
-		}
+	if !ok && *shortenIt {
+		c.t.Log(shorten(seed, s.cover))
 	}
 }
 

@@ -17,9 +17,9 @@ const (
 	childMax   = 40 * time.Second
 )
 
-// replay is the command that plays a seed again.
-func replay(seed uint64, off string, faultsFor time.Duration) string {
-	line := fmt.Sprintf("go test ./blockrepl/sim/bubble -run TestSchedules -v -seed %d", seed)
+// shortFlags returns the flags that leave faults out of a schedule.
+func shortFlags(off string, faultsFor time.Duration) string {
+	line := ""
 	if faultsFor > 0 {
 		line += fmt.Sprintf(" -faults-for %v", faultsFor)
 	}
@@ -57,7 +57,7 @@ func shorten(seed uint64, met cover) string {
 	if !left {
 		return "nothing of it can be left out"
 	}
-	return "shortened: " + replay(seed, strings.Join(off, ","), ends)
+	return "shortened: " + replayCommand("TestSchedules", seed) + shortFlags(strings.Join(off, ","), ends)
 }
 
 // fails reports whether a seed fails with some faults switched off.

@@ -73,12 +73,16 @@ type world struct {
 func inBubble(t *testing.T, seed uint64, n int, body func(w *world)) {
 	t.Helper()
 	var w *world
+	seedRuntime(seed)
 	synctest.Test(t, func(*testing.T) {
 		w = &world{seed: seed, begin: time.Now(), net: newNetwork(seed), logs: map[string]int{}, ring: 1 << 20, memTable: 1 << 20}
 		w.volume = server.VolumeOptions{Name: volumeName, Size: sectors * sector, OnDegraded: roster.Suspend}
 		for i := range n {
 			name := string(rune('a' + i))
 			w.machines = append(w.machines, &machine{w: w, i: i, id: record.MustServerID(name), name: name, mem: vfs.NewCrashableMem()})
+		}
+		if *tracesTo != "" {
+			w.net.tap = w.traceDelivery
 		}
 		quit := make(chan struct{})
 		var drive sync.WaitGroup
@@ -124,6 +128,9 @@ func (w *world) report(t *testing.T) {
 	t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if *tracesTo != "" {
+		w.saveTrace(t)
+	}
 	if len(w.failed) == 0 {
 		return
 	}
@@ -131,7 +138,8 @@ func (w *world) report(t *testing.T) {
 	if !*showAll {
 		shown = shown[max(0, len(shown)-150):]
 	}
-	t.Errorf("seed %d:\n%s\n--- what happened last\n%s", w.seed, strings.Join(w.failed, "\n"), strings.Join(shown, "\n"))
+	t.Errorf("seed %d:\n%s\n--- what happened last\n%s\n--- repeat with\n%s%s", w.seed, strings.Join(w.failed, "\n"), strings.Join(shown, "\n"),
+		replayCommand(t.Name(), w.seed), shortFlags(*offFlag, *faultsFor))
 }
 
 // tracef adds a line to the trace.
@@ -143,7 +151,7 @@ func (w *world) tracef(format string, args ...any) {
 		fmt.Println(line)
 	}
 	w.trace = append(w.trace, line)
-	if len(w.trace) > 2*traceMax {
+	if len(w.trace) > 2*traceMax && *tracesTo == "" {
 		w.trace = slices.Clone(w.trace[traceMax:])
 	}
 }

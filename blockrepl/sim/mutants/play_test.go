@@ -61,7 +61,11 @@ func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 			return "", err
 		}
 		for try := range testTries {
-			said, err := ps.run(ctx, pkg, m.rule, testTime, "-test.run", exactly(test), "-test.v")
+			args := []string{"-test.run", exactly(test), "-test.v"}
+			if filepath.Clean(pkg) == bubble(0).in {
+				args = append(args, "-fresh") // or each try would play the same seeds
+			}
+			said, err := ps.run(ctx, pkg, m.rule, testTime, args...)
 			if said != "" || err != nil {
 				return fmt.Sprintf("%s, try %d: %s", f.test, try+1, said), err
 			}

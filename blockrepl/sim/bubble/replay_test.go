@@ -1,0 +1,116 @@
+package bubble
+
+import (
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"hash/fnv"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var (
+	oneSeed  = flag.Uint64("seed", 0, "the seed to play first; TestSchedules plays no other")
+	fresh    = flag.Bool("fresh", false, "draw the first seed, instead of starting at 1")
+	tracesTo = flag.String("traces", "", "write the whole trace of each run, with its traffic, to this directory, as TEST.SEED")
+	replays  = flag.Int("replays", 50, "how many schedules TestSeedsReplay plays twice")
+)
+
+// seedOf returns a test's first seed. It is fixed by default, so that a test which begins to fail points at a change.
+func seedOf() uint64 {
+	switch {
+	case *oneSeed != 0:
+		return *oneSeed
+	case *fresh:
+		return rand.Uint64()
+	}
+	return 1
+}
+
+// generator returns the generator of one named thing in a run, such as a connection.
+func generator(seed uint64, name string) *rand.Rand {
+	h := fnv.New64a()
+	h.Write([]byte(name))
+	return rand.New(rand.NewPCG(seed, h.Sum64()))
+}
+
+// replayCommand returns the command that plays a test again from a seed.
+func replayCommand(test string, seed uint64) string {
+	if top, _, _ := strings.Cut(test, "/"); top == "TestSchedules" || top == "TestSaved" || top == "TestCoverage" {
+		test = "TestSchedules" // all three play its schedules
+	}
+	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(test), "/", "$/^") + "$"
+	return fmt.Sprintf("go run ./blockrepl/sim/replay -run '%s' -seed %d", pattern, seed)
+}
+
+// traceDelivery adds a segment of the network to the trace.
+func (w *world) traceDelivery(half string, data []byte) {
+	w.tracef("net: %s %d bytes, sum %08x", half, len(data), crc32.ChecksumIEEE(data))
+}
+
+// address matches a printed pointer, which differs from run to run.
+var address = regexp.MustCompile(`0x[0-9a-f]{9,12}\b`)
+
+// saveTrace writes a run's trace to its file in the directory of -traces.
+func (w *world) saveTrace(t *testing.T) {
+	name := fmt.Sprintf("%s.%d", strings.ReplaceAll(t.Name(), "/", "."), w.seed)
+	text := strings.Join(w.trace, "\n") + "\n"
+	if err := os.WriteFile(filepath.Join(*tracesTo, name), []byte(address.ReplaceAllString(text, "0x…")), 0o644); err != nil {
+		t.Error(err)
+	}
+}
+
+// Two processes play the same seeds. The second differs in all that must not matter: its addresses, the
+// rhythm of its garbage collector, and the tests that it has run before.
+func TestSeedsReplay(t *testing.T) {
+	if !exact {
+		t.Skip("needs the edited runtime: go run ./blockrepl/sim/replay")
+	}
+	tests := []string{"TestSchedules", "TestFleetsHealAndDrain", "TestRotReachesNoClient", "TestDoorsAndFencesUnderFaults"}
+	args := []string{"-test.run=^(" + strings.Join(tests, "|") + ")$", fmt.Sprint("-from=", seedOf()), fmt.Sprint("-schedules=", *replays),
+		"-fleets=1", "-rots=1", "-doors=1", "-shorten=false"}
+	first := traces(t, "GOGC=400", args...)
+	second := traces(t, "GOGC=250", append(args, "-test.shuffle=on")...)
+	if want := *replays + len(tests) - 1; len(first) != want || len(second) != want {
+		t.Fatalf("got %d and %d traces, want %d", len(first), len(second), want)
+	}
+	for name, a := range first {
+		if b := second[name]; !slices.Equal(a, b) {
+			i := 0
+			for i < min(len(a), len(b))-1 && a[i] == b[i] {
+				i++
+			}
+			t.Errorf("%s differs from line %d on:\n%s\n%s", name, i+1, a[i], b[i])
+		}
+	}
+}
+
+// traces runs tests in a process of their own, and returns the lines of each run's trace.
+func traces(t *testing.T, env string, args ...string) map[string][]string {
+	t.Helper()
+	dir := t.TempDir()
+	cmd := exec.CommandContext(t.Context(), os.Args[0], append(args, "-traces="+dir)...)
+	cmd.Env = append(os.Environ(), env)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %v\n%s", args, err, out)
+	}
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := map[string][]string{}
+	for _, f := range files {
+		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all[f.Name()] = strings.Split(strings.TrimSpace(string(b)), "\n")
+	}
+	return all
+}

@@ -1,0 +1,65 @@
+package main
+
+import _ "embed"
+
+// The files that the overlay adds.
+var (
+	//go:embed runtime.go.txt
+	runtimeSource string
+	//go:embed maps.go.txt
+	mapsSource string
+	//go:embed bubble.go.txt
+	bubbleSource string
+)
+
+// An edit replaces a text in a file of the standard library, where it must stand so many times.
+type edit struct {
+	file     string
+	times    int
+	old, new string
+}
+
+const (
+	hasher = "typ.Hasher("
+	hash   = "replayHash(typ, "
+)
+
+// edits call the code of the added files. They fit Go 1.26.
+var edits = []edit{
+	{"runtime/runtime2.go", 1, "\tbubble  *synctestBubble\n", "\tbubble  *synctestBubble\n\treplay replayG\n"},
+	{"runtime/synctest.go", 1, "type synctestBubble struct {\n", "type synctestBubble struct {\n\treplay replayBubble\n"},
+
+	// Turns.
+	{"runtime/synctest.go", 1, "\tgp.bubble = bubble\n", "\tgp.bubble = bubble\n\treplayBegin(gp)\n"},
+	{"runtime/synctest.go", 1, "runqput(pp, bubble.main, true)", "replayPut(pp, bubble.main, true)"},
+	{"runtime/proc.go", 1, "runqput(pp, newg, true)", "replayPut(pp, newg, true)"},
+	{"runtime/proc.go", 1, "\trunqput(mp.p.ptr(), gp, next)\n", "\treplayPut(mp.p.ptr(), gp, next)\n"},
+	{"runtime/proc.go", 1, "\tif bubble != nil {\n\t\tbubble.decActive()\n\t}\n\n\tschedule()", "\tif bubble != nil {\n\t\treplayPark(gp, bubble)\n\t}\n\n\tschedule()"},
+	{"runtime/proc.go", 1, "\tgdestroy(gp)\n\tschedule()", "\tbubble := gp.bubble\n\tgdestroy(gp)\n\treplayPass(bubble)\n\tschedule()"},
+	{"runtime/proc.go", 1, "\tcheckTimeouts()\n\tmcall(gosched_m)", "\tcheckTimeouts()\n\tmcall(replayYield)"},
+	{"internal/sync/mutex.go", 1, "starvationThresholdNs = 1e6", "starvationThresholdNs = 1 << 62"},
+
+	// Generators.
+	{"runtime/proc.go", 1, "\t\tnewg.bubble = callergp.bubble\n", "\t\tnewg.bubble = callergp.bubble\n\t\treplayInherit(newg, callergp, parked)\n"},
+	{"runtime/select.go", 1, "cheaprandn(uint32(norder + 1))", "uint32(replayRand() % uint64(norder+1))"},
+	// A timer draws when it is made, since a select arms its timers in the order of their addresses.
+	{"runtime/time.go", 2, "t.isFake = true\n", "t.isFake, t.rand = true, uint32(replayRand())\n"},
+	{"runtime/time.go", 1, "t.rand = cheaprand()", "t.rand = uint32(replayMix(uint64(t.rand) + 1))"},
+	{"runtime/time.go", 1, "\t\tgp.bubble = bubble\n", "\t\tgp.bubble = bubble\n\t\tgp.replay.rand = uint64(t.rand) ^ uint64(now)\n"},
+	{"math/rand/rand.go", 1, "runtime_rand runtime.rand\n", "runtime_rand runtime.replayRand\n"},
+	{"math/rand/v2/rand.go", 1, "runtime_rand runtime.rand\n", "runtime_rand runtime.replayRand\n"},
+	{"crypto/internal/sysrand/rand.go", 1, "func Read(b []byte) {\n", "func Read(b []byte) {\n\tif replayRead(b) {\n\t\treturn\n\t}\n"},
+	{"crypto/internal/sysrand/rand.go", 1, "func fatal(string)\n", "func fatal(string)\n\n//go:linkname replayRead runtime.replayRead\n//go:noescape\nfunc replayRead([]byte) bool\n"},
+
+	// Maps.
+	{"runtime/alg.go", 2, "bootstrapRand()", "replayMix(uint64(i) + 1)"},
+	{"runtime/rand.go", 1, "func maps_rand() uint64 {\n\treturn rand()", "func maps_rand() uint64 {\n\treturn replayMapRand()"},
+	{"internal/runtime/maps/map.go", 5, hasher, hash},
+	{"internal/runtime/maps/runtime.go", 3, hasher, hash},
+	{"internal/runtime/maps/runtime_fast32.go", 4, hasher, hash},
+	{"internal/runtime/maps/runtime_fast64.go", 4, hasher, hash},
+	{"internal/runtime/maps/runtime_faststr.go", 4, hasher, hash},
+	{"internal/runtime/maps/table.go", 4, hasher, hash},
+	{"internal/runtime/maps/table.go", 1, "const maxTableCapacity = 1024", "const maxTableCapacity = 8192"},
+	{"internal/runtime/maps/table.go", 1, "\tt.split(typ, m)\n", "\treplayMaySplit(typ)\n\tt.split(typ, m)\n"},
+}
