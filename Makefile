@@ -92,29 +92,22 @@ test-all: deps $(if $(CI),s3 uml)
 	@BLOCKREPL_KERNEL=$(KERNEL) .ci/test all -p $(TESTPACKAGES) -timeout $(TESTTIME) $(TESTFLAGS); status=$$?; \
 	.ci/deps list $(PACKAGES) && exit $$status
 
-## ci: the checks that a change must pass. .ci/schedules plays the random schedules, so test-all skips them
+## ci: the checks that a change must pass. The simulators play fixed seeds, so a failure points at the change
 ci: export CI := true
 ci: deps fmt vet lint api cross build alerts s3 uml
 	.ci/try
 	$(MAKE) test
-	.ci/schedules 30s 30s
-	$(MAKE) test-all TESTFLAGS='-skip ^TestSchedules $(TESTFLAGS)'
+	$(MAKE) test-all
 
-## campaign: searches for rare faults for an hour or more. Run it before a release, and after a change to
-## elections, durability or the wire. For a longer run: make campaign SIMTIME=20m BUBBLETIME=20m
+## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability
+## or the wire. It resumes after an interruption; PARTS='names rot' runs some again. Longer: SIMTIME=20m BUBBLETIME=20m
 campaign: PACKAGES += btrfs-progs
-campaign: deps fuzz mutants schedules race
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/cluster/archiver -run TestArchiveHistories -archive-histories 1000
-	CI=true BLOCKREPL_CHAOS=$(CHAOSTIME) go test -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run TestChaos
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestFleetsHealAndDrain -fleets 200
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run 'TestFleetsOutliveTheirDisks|TestMastersFollowWritersUnderFaults' -fleets 200
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run 'TestFleetsReuseNames|TestRotReachesNoClient' -name-fleets 100 -rots 200
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestGroupBookmarksUnderFaults -groups 100
-	go test -count=1 -timeout $(TESTTIME) ./blockrepl/sim/bubble -run TestDoorsAndFences -doors 300
-	CI=true BLOCKREPL_CAMPAIGN=1 go test -v -count=1 -timeout $(TESTTIME) ./cmd/blockrepl/e2e -run 'TestDoorHides|TestReflinkedWrites'
-	go run ./bench -fleet $(FLEET) -fleet-timeout 4s -out "$$(mktemp -d)"
-	$(MAKE) kernel
-	$(MAKE) chart
+campaign: deps
+	SIMTIME=$(SIMTIME) BUBBLETIME=$(BUBBLETIME) CHAOSTIME=$(CHAOSTIME) FLEET=$(FLEET) TESTTIME=$(TESTTIME) .ci/campaign $(PARTS)
+
+## campaign-kube: the same for Kubernetes: the chart, its scenarios with both kinds of servers, and Kubernetes' own tests
+.PHONY: campaign-kube
+campaign-kube: chart
 	$(MAKE) kube
 	$(MAKE) kube SERVERS=hosts
 	$(MAKE) kube SCENARIOS=e2e
@@ -124,10 +117,10 @@ campaign: deps fuzz mutants schedules race
 mutants:
 	go test -count=1 -v -timeout $(TESTTIME) ./blockrepl/sim/mutants -run "TestMutants/$(RULE)" -play
 
-## schedules: fresh random schedules against the state machines alone (SIMTIME) and against
-## whole servers in a bubble (BUBBLETIME), in parallel. The race detector is off: it is ten times slower
+## schedules: fresh random schedules against the state machines alone (SIMTIME) and against whole servers (BUBBLETIME)
 schedules:
-	.ci/schedules $(SIMTIME) $(BUBBLETIME)
+	GOGC=400 go test -count=1 -timeout 0 ./blockrepl/sim -run '^TestSchedules$$' -from 0 -length $(SIMTIME)
+	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestSchedules$$' -fresh -length $(BUBBLETIME)
 
 ## e2e: only the tests with real processes and real clients
 e2e: deps

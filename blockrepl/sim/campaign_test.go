@@ -13,7 +13,7 @@ import (
 var (
 	schedules    = flag.Int("schedules", 0, "how many schedules to play; 0: as many as -length allows")
 	lengthFlag   = flag.Duration("length", freshSeconds*time.Second, "how long to play schedules")
-	fromFlag     = flag.Uint64("from", 0, "the first seed; 0: drawn from the clock")
+	fromFlag     = flag.Uint64("from", absentFrom, "the first seed; 0: drawn from the clock")
 	shortenFlag  = flag.Bool("shorten", true, "look which faults a failing seed needs")
 	failuresFlag = flag.String("failures", "", "append what fails to this file (an absolute path) at once, and continue with the next schedule")
 )
@@ -31,7 +31,7 @@ const (
 	progressEvery = 5 * time.Minute
 )
 
-// TestSchedules plays fresh seeds and prints any that fails, with its minimized form. With -failures it first
+// TestSchedules plays seeds and prints any that fails, with its minimized form. With -failures it first
 // saves the seed, and then continues.
 func TestSchedules(t *testing.T) {
 	c := &campaign{t: t, began: time.Now(), coverage: &Coverage{}, first: *fromFlag}
