@@ -47,23 +47,25 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 	var refuser string
 	for { // each round rules out at least one server
 		names, err := placement.Initial(servers, q, copies, witnesses, rng)
-		switch {
-		case err != nil && q.SizeBytes != 0:
+		if err != nil && q.SizeBytes != 0 {
 			q.SizeBytes = 0 // if an overcommit limit is the obstacle, its server says best what is missing
 			continue
-		case err != nil && refusal != nil && len(servers) == 1:
-			return refusal
-		case err != nil:
-			return fmt.Errorf("volume %s needs %d servers, but only %d can have it: %w", e.Name, copies+witnesses, running(servers, names), cmp.Or(refusal, err))
 		}
 		var ids []record.ServerID
 		for _, name := range names {
 			ids = append(ids, record.MustServerID(name))
 		}
-		e.Servers, e.Witnesses = ids[:copies:copies], ids[copies:]
+		n := min(copies, len(ids)) // if they are too few, they are still asked, so that the refusal counts only those that agree
+		e.Servers, e.Witnesses = ids[:n:n], ids[n:]
 		errs := l.checkEach(ctx, *e, force, func(i int) bool { return placement.Find(servers, names[i]).Away })
-		if cmp.Or(errs...) == nil {
+		switch {
+		case cmp.Or(errs...) != nil:
+		case err == nil:
 			return nil
+		case refusal != nil && len(servers) == 1:
+			return refusal
+		default:
+			return fmt.Errorf("volume %s needs %d servers, but %s can have it: %w", e.Name, copies+witnesses, only(running(servers, names)), cmp.Or(refusal, err))
 		}
 		for i, err := range errs {
 			if s := placement.Find(servers, names[i]); err != nil && ids[i] != l.ID && !l.Server.Linked(ids[i]) {
@@ -78,6 +80,13 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 			}
 		}
 	}
+}
+
+func only(n int) string {
+	if n == 0 {
+		return "none"
+	}
+	return fmt.Sprint("only ", n)
 }
 
 // running counts the chosen servers that are not away.
