@@ -35,6 +35,28 @@ func (d *Disk) Excess(sizeBytes int64) int64 {
 	return max(0, d.SizeBytes+sizeBytes-int64(limit))
 }
 
+// Cramped reports whether a thin volume of that size would fill the disk before it is written in full.
+func (d *Disk) Cramped(sizeBytes int64) bool { return d.TotalBytes > 0 && sizeBytes > d.FreeBytes }
+
+// tooSmall reports whether a volume of that size could not be written in full even on the empty disk. An operator who
+// sets an overcommit limit has accepted that.
+func (d *Disk) tooSmall(sizeBytes int64) bool {
+	return d.Overcommit <= 0 && d.TotalBytes > 0 && sizeBytes > d.TotalBytes
+}
+
+// strain ranks the risk of a further copy of that size. It is below strains.
+func (d *Disk) strain(sizeBytes int64) int {
+	switch {
+	case d.Excess(sizeBytes) > 0 || d.tooSmall(sizeBytes):
+		return 2
+	case d.Cramped(sizeBytes):
+		return 1
+	}
+	return 0
+}
+
+const strains = 3
+
 // overcommitMax bounds the limit, so that a typed percentage or size is noticed.
 const overcommitMax = 100
 
@@ -91,9 +113,10 @@ func FindDisk(disks []Disk, name string) *Disk {
 // SizeBytes, Heal, NearDisk and HeldDisk. The error is a *NoDiskError.
 //
 // The disk must be fit, have the tags that the server lacks, have space for the data, and keep its overcommit limit.
-// A heal passes the limit if every disk would; Disk.Excess then says by how much. NearDisk comes first, then the
-// disk that is least full afterwards. The choice is deterministic, so the server that creates the image
-// arrives at the disk by which the cluster has ranked it.
+// Without a limit it must be as large as the volume. A heal passes both if every disk would; Disk.Excess then says by
+// how much. NearDisk comes first, then a disk with free space for the whole volume, then the one that is least full
+// afterwards. The choice is deterministic, so the server that creates the image arrives at the disk by which the
+// cluster has ranked it.
 func ChooseDisk(disks []Disk, serverTags []string, q Request) (Disk, error) {
 	if d := FindDisk(disks, q.HeldDisk); q.HeldDisk != "" && d != nil && d.Unfit == "" && !d.Draining {
 		return *d, nil
@@ -116,15 +139,13 @@ func ChooseDisk(disks []Disk, serverTags []string, q Request) (Disk, error) {
 
 func (q *Request) compareDisks(a, b *Disk) int {
 	rank := func(d *Disk) int {
-		switch {
-		case d.Excess(q.SizeBytes) > 0:
-			return 2
-		case d.Name != q.NearDisk:
-			return 1
+		if d.Name == q.NearDisk && d.Excess(q.SizeBytes) == 0 {
+			return -1
 		}
-		return 0
+		return d.strain(q.SizeBytes)
 	}
-	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.with(q.SizeBytes, q.Bytes).fullness(), b.with(q.SizeBytes, q.Bytes).fullness()),
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Excess(q.SizeBytes), b.Excess(q.SizeBytes)),
+		cmp.Compare(a.with(q.SizeBytes, q.Bytes).fullness(), b.with(q.SizeBytes, q.Bytes).fullness()),
 		cmp.Compare(a.share(q.SizeBytes), b.share(q.SizeBytes)))
 }
 
@@ -159,6 +180,8 @@ func (q *Request) lack(d *Disk, serverTags []string) Lack {
 		return Lack{d.Name, LacksSpace, "too little space", q.Bytes - d.FreeBytes}
 	case !q.Heal && d.Excess(q.SizeBytes) > 0:
 		return Lack{d.Name, LacksOvercommit, "over the overcommit limit", d.Excess(q.SizeBytes)}
+	case !q.Heal && d.tooSmall(q.SizeBytes):
+		return Lack{d.Name, LacksOvercommit, "disk smaller than the volume, and no overcommit set for it", q.SizeBytes - d.TotalBytes}
 	}
 	return Lack{}
 }

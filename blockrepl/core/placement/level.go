@@ -10,7 +10,8 @@ const levelMargin = 0.95
 
 // Level returns at most one move between servers per volume, and at most one move per copy. It first moves members
 // that break their volume's constraints or share a zone or rack needlessly, then copies from the fullest disks to the
-// emptiest. Every move is a strict improvement, so repeated plans end with an empty one.
+// emptiest that have free space for the whole volume. Every move is a strict improvement, so repeated plans end
+// with an empty one.
 //
 // Volume.Fixed does not prevent a move between the disks of one server, which changes no member.
 func Level(servers []Server, volumes []Volume) []Move {
@@ -80,7 +81,8 @@ func (l *leveler) try(m member, forLoad bool) {
 		gain = closeness(m.server, staying) - closeness(to, staying)
 	}
 	lacksTag := !q.Witness && q.missingTag(m.server.Tags, from) != ""
-	lowers := func(to *Disk, share float64) bool { return to != nil && to.share(m.SizeBytes) < levelMargin*share }
+	roomy := func(to *Disk) bool { return to != nil && !to.Cramped(m.SizeBytes) }
+	lowers := func(to *Disk, share float64) bool { return roomy(to) && to.share(m.SizeBytes) < levelMargin*share }
 	move := Move{Volume: m.Volume, From: m.server.ID}
 	switch {
 	case to != nil && (gain > 0 || q.violation(m.server, staying) != "" || lacksTag && here == nil),

@@ -5,7 +5,7 @@
 // a value of that label that no other member has. Among such servers the preferences are, in order:
 //
 //  1. a zone with fewer of the volume's members, then a rack with fewer;
-//  2. for a heal, a disk that keeps its overcommit limit; other copies must keep it;
+//  2. a disk with free space for the whole volume, then one that keeps its overcommit limit, which only a heal may pass;
 //  3. a less full disk, in steps of 5%, counting thin volumes at their full size;
 //  4. fewer volumes, then fewer masters.
 //
@@ -208,9 +208,9 @@ func candidates(servers []Server, q *Request) (best []*Server, err error) {
 			rejected.reject(q, s, why, staying)
 			continue
 		}
-		n := 2 * closeness(s, staying)
-		if d, _ := q.diskOf(s); !q.Witness && d.Excess(q.SizeBytes) > 0 {
-			n++
+		n := strains * closeness(s, staying)
+		if d, _ := q.diskOf(s); !q.Witness {
+			n += d.strain(q.SizeBytes)
 		}
 		if len(best) == 0 || n < least {
 			best, least = append(best[:0], s), n

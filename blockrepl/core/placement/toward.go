@@ -46,9 +46,12 @@ func (v *Volume) copyToward(servers []Server, to *Server, master string) (Step, 
 		}
 		staying := q.staying(servers)
 		gain := closeness(from, staying) - closeness(to, staying)
+		disk, _ := q.diskOf(to)
 		switch why := q.rejects(to, staying); {
 		case why != "":
 			obstacle = cmp.Or(obstacle, why)
+		case disk.Cramped(v.SizeBytes):
+			obstacle = cmp.Or(obstacle, "too little space for the whole volume")
 		case to.Avoid:
 			obstacle = "a move to it has failed lately"
 		case gain < 0:

@@ -3,6 +3,7 @@
 //
 //	capacity.go  Of: the sums for the cluster and for each tag
 //	disk.go      the figures and warnings of one disk
+//	cramped.go   the warning about a disk that one volume can fill
 //	offer.go     OfferOf: the space for new volumes
 //	loss.go      whether the copies of the largest server would fit on the others
 //	unhealable.go  the volumes whose tags or apart leave no spare server
@@ -27,7 +28,7 @@ func Of(st *client.ClusterStatus) *client.Capacity {
 		if s.Door {
 			continue
 		}
-		c.Warnings = append(c.Warnings, Warnings(s)...)
+		c.Warnings = slices.Concat(c.Warnings, Warnings(s), cramped(s, st.ClusterVolumes))
 		why := whyUncounted(s)
 		if why != "" {
 			c.Uncounted = append(c.Uncounted, client.Uncounted{Name: s.Server, Reason: why})

@@ -1,0 +1,33 @@
+package capacity
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// cramped warns about each disk of a server that a single thin volume can fill. `volume create` refuses that, but a
+// heal, a rebuild or a resize may bring it about. An operator who has set an overcommit limit has accepted it.
+func cramped(s *client.ServerStatus, volumes []client.ClusterVolume) (list []client.DiskWarning) {
+	for _, d := range s.Disks {
+		if d.State == client.DiskFailed || d.SizeBytes <= 0 || d.Overcommit > 0 {
+			continue
+		}
+		name, most := "", d.FreeBytes
+		for i := range volumes {
+			v := &volumes[i]
+			at := slices.IndexFunc(v.Disks, func(c client.CopyDisk) bool { return c.Server == s.Server && c.Disk == d.Name })
+			if at >= 0 && v.SizeBytes-v.Disks[at].UsedBytes > most {
+				name, most = v.Name, v.SizeBytes-v.Disks[at].UsedBytes
+			}
+		}
+		if name != "" {
+			list = append(list, client.DiskWarning{Server: s.Server, Disk: d.Name, Kind: client.WarnPromised,
+				Text: fmt.Sprintf("volume %s can grow by %s, but disk %s/%s has only %s free", name, units.Bytes(most), s.Server, d.Name, units.Bytes(d.FreeBytes)),
+				Next: "writes wait once it is full; add space, or accept the risk with `overcommit` in the server's configuration"})
+		}
+	}
+	return list
+}
