@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -120,7 +121,7 @@ func needed(s *client.ClusterStatus, id record.ServerID, force bool, mayHide fun
 		switch v := &s.ClusterVolumes[i]; {
 		case !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id.String() }):
 		case v.State != client.StateUnreachable:
-			return nil, fmt.Errorf("server %s has a part in volume %s: type `blockrepl member remove %s %s` first", id, v.Name, v.Name, id)
+			return nil, fmt.Errorf("server %s has a part in volume %s: %s", id, v.Name, overview.BeforeRetiring(s, id.String(), v))
 		case !force:
 			return nil, fmt.Errorf("server %s has a part in volume %s, which is unreachable: %s", id, v.Name, v.Next)
 		default:

@@ -23,7 +23,7 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		}
 		if has(server) {
 			member = true
-			spare = spare || slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Answers && !o.Door && !o.Draining && !has(o.Server) })
+			spare = spare || hasSpare(s, v)
 		}
 	}
 	heal := fmt.Sprintf("blockrepl heal %s --all-volumes; then: blockrepl retire %[1]s", server)
@@ -34,4 +34,23 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		return fmt.Sprintf("if it is gone for good, replace its machine: blockrepl invite %s ADDRESS; or add a server, and: %s", server, heal)
 	}
 	return "if it is gone for good: " + heal
+}
+
+// BeforeRetiring returns how to take a server out of its volumes, of which v is one.
+func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVolume) string {
+	drain := "blockrepl server drain " + server
+	switch {
+	case !slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == server && o.Runs() }):
+		return fmt.Sprintf("start it and type `%s` first; %s", drain, IfGone(s, server))
+	case !hasSpare(s, v):
+		return fmt.Sprintf("no other server can take its place, so add one with `blockrepl invite` and type `%s` first; to keep fewer copies instead, see `blockrepl member remove --help`", drain)
+	}
+	return fmt.Sprintf("type `%s` first", drain)
+}
+
+// hasSpare reports whether a server that is no member of v could become one.
+func hasSpare(s *client.ClusterStatus, v *client.ClusterVolume) bool {
+	return slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool {
+		return o.Answers && !o.Door && !o.Draining && !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == o.Server })
+	})
 }
