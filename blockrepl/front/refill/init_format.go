@@ -78,7 +78,7 @@ func checkRaw(f *os.File) error {
 // checkRawImage is checkRaw for an image that is to become the volume as it is.
 func checkRawImage(ctx context.Context, v *server.Volume) error {
 	status, err := v.StatusSoon(ctx)
-	if err != nil || !status.Blank { // Volume.Init refuses one that exists, whatever it holds
+	if err != nil || !status.Blank || v.Local().Late != "" { // Volume.Init refuses one that exists or has no open image
 		return err
 	}
 	f, err := os.Open(v.Local().Image)
