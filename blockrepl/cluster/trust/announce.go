@@ -71,6 +71,17 @@ func (g *Guard) credential(id record.ServerID, inc record.Incarnation, cert *x50
 	return core.Credential{Server: id, Version: uint64(g.opt.Wall().UnixMilli()), Incarnation: inc, Serial: c.Serial, Issued: c.Issued}
 }
 
+// ShutsOut reports whether a command has revoked the certificate that a server used last.
+func (g *Guard) ShutsOut(id record.ServerID) bool {
+	t := g.opt.Directory.Table()
+	c, ok := t.Credential(id)
+	if !ok {
+		return false
+	}
+	r := t.Revokes(c.Certificate())
+	return r != nil && !r.Replaced // after a replacement c is the old machine's
+}
+
 // Explain adds what the directory knows of the certificate of a server that does not answer.
 func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
 	t := g.opt.Directory.Table()
@@ -78,12 +89,10 @@ func (g *Guard) Explain(st *client.ServerStatus, id record.ServerID) {
 	if !ok || st.Runs() {
 		return
 	}
-	if r := t.Revokes(c.Certificate()); r != nil {
-		if !r.Replaced { // then c is the old machine's
-			e := &RefusedError{Role: client.HolderServer, Name: id.String(), Why: "is revoked"}
-			st.Reason, st.Next = e.Error(), e.Next()
-		}
-	} else if !c.Ends.IsZero() {
+	if g.ShutsOut(id) {
+		e := &RefusedError{Role: client.HolderServer, Name: id.String(), Why: "is revoked"}
+		st.Reason, st.Next = e.Error(), e.Next()
+	} else if t.Revokes(c.Certificate()) == nil && !c.Ends.IsZero() {
 		last := client.CertificateStatus{Name: id.String(), Uses: []string{"peers"}, Begins: c.Begins, Ends: c.Ends}
 		last.State = last.StateAt(g.opt.Wall())
 		st.Certificates = []client.CertificateStatus{last}

@@ -143,7 +143,7 @@ func (d *API) volume(ctx context.Context, v *server.Volume) client.VolumeStatus 
 // inspect returns a volume's status, and its explanation worded for other servers. A volume whose loop does
 // not respond is blocked on its disk, and is reported as failed.
 func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatus, overview.Words) {
-	say := explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
+	say := explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes, Refused: d.refused}
 	away := say
 	away.Away = true
 	here := v.Local()
@@ -191,6 +191,11 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 		st.Counters[what] += n
 	}
 	return st, words
+}
+
+// refused implements explain.Speaker.Refused.
+func (d *API) refused(id record.ServerID) bool {
+	return d.server.LinkAdvice(id) != "" || d.server.Trust().ShutsOut(id)
 }
 
 // copyStatus copies the state machine's status into st.

@@ -25,10 +25,10 @@ var commands = map[health.Do]string{
 var acts = map[health.Do]string{
 	health.DoWait:         "wait for a minute",
 	health.DoStopClients:  "stop the clients of {volume} and compare both sides",
-	health.DoStart:        "start {servers}",
+	health.DoStart:        "{start}",
 	health.DoStartMore:    "start or repair more servers",
 	health.DoStartAll:     "find out why servers restart, and start all of them",
-	health.DoReach:        "see whether one is the master, on {any}: blockrepl status {volume}; then start {servers}, or repair the network",
+	health.DoReach:        "see whether one is the master, on {any}: blockrepl status {volume}; then {start}, or repair the network",
 	health.DoRestart:      "repair or restart {server}",
 	health.DoCheck:        "check the disk of {server} and the network to it",
 	health.DoCheckDisk:    "check this server's disk",
@@ -89,8 +89,28 @@ func (s Speaker) advice(a *health.Advice) string {
 	}
 	return strings.NewReplacer(
 		"{volume}", s.Volume, "{server}", first, "{other}", other, "{id}", id, "{servers}", s.list(a.Servers, "and"), "{any}", s.list(a.Servers, "or"),
-		"{number}", fmt.Sprint(a.Seq), "{path}", path,
+		"{number}", fmt.Sprint(a.Seq), "{path}", path, "{start}", s.start(a.Servers),
 	).Replace(s.template(text))
+}
+
+// start advises bringing absent servers back. The cluster's status has the remedy for each refusal.
+func (s Speaker) start(ids []record.ServerID) string {
+	var off, refused []record.ServerID
+	for _, id := range ids {
+		if s.Refused != nil && s.Refused(id) {
+			refused = append(refused, id)
+		} else {
+			off = append(off, id)
+		}
+	}
+	start, admit := "start "+s.list(off, "and"), "repair the refused link to "+s.list(refused, "and")+" (`blockrepl status` says how)"
+	switch {
+	case refused == nil:
+		return start
+	case off == nil:
+		return admit
+	}
+	return start + ", and " + admit
 }
 
 // place returns where to run a command: as text, or as flags if this server can forward it.

@@ -20,6 +20,9 @@ type Speaker struct {
 	Self   record.ServerID // if zero, the text names every server and can be read anywhere
 	// Passes reports whether this server can forward commands to a peer. If nil, it forwards none.
 	Passes func(record.ServerID) bool
+	// Refused reports whether a peer has no link because one side refuses it, so that starting it would not help. It
+	// may be nil.
+	Refused func(record.ServerID) bool
 	// Away is set if the text will be read on another server.
 	Away bool
 }

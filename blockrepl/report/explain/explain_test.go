@@ -238,3 +238,14 @@ func TestEveryKindHasASentence(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceDoesNotStartAServerWhoseLinkIsRefused(t *testing.T) {
+	s := speaker
+	s.Refused = func(id record.ServerID) bool { return id.String() == "c" }
+	const repair = "repair the refused link to c (`blockrepl status` says how)"
+	for ids, want := range map[string]string{"b": "start b", "c": repair, "b c": "start b, and " + repair} {
+		if got := s.Advice([]health.Advice{{Do: health.DoStart, Servers: servers(ids)}}); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
