@@ -52,7 +52,7 @@ func (v *Volume) ask(ctx context.Context, make func(id uint64) replica.Event) (r
 	ev := make(id)
 	switch ev.(type) {
 	case replica.Bookmark, replica.Resize:
-		_, err = v.Confirm(ctx)
+		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true})
 	case replica.SetOptions, replica.SetMember:
 		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait()})
 	}
@@ -97,7 +97,7 @@ func (v *Volume) await(ctx context.Context, id uint64, ev replica.Event, answer 
 // Confirm waits until this server knows the volume's present state, and returns the basis for a command's record.
 // It waits through a failover, and refuses the command on a server that is cut off.
 func (v *Volume) Confirm(ctx context.Context) (writers.Basis, error) {
-	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Current: true})
+	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true, Apply: v.s.opt.PeerTimeout})
 }
 
 // CommitChecked commits a bookmark record, unless the state that the command has checked has changed.

@@ -148,9 +148,11 @@ func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error
 	}
 	gen, err := c.Attach(ctx, Trail{})
 	c.Leave()
-	if err = errors.Join(err, c.Close()); errors.Is(err, ErrAborted) { // the attach may have been numbered
+	err = errors.Join(err, c.Close())
+	if errors.Is(err, ErrAborted) { // the attach may have been numbered
 		return fmt.Errorf("%w: %w; repeat the request", replica.ErrUnknown, err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	// A client that attaches next must not find the volume held by this connection.

@@ -38,7 +38,7 @@ func (n *node) must(make func(id uint64) Event) *Result {
 
 func (n *node) basis() writers.Basis {
 	n.c.t.Helper()
-	return n.must(func(id uint64) Event { return Confirm{ID: id, Wait: time.Second, Current: true} }).Basis
+	return n.must(func(id uint64) Event { return Confirm{ID: id, Wait: time.Second, Master: true, Apply: time.Second} }).Basis
 }
 
 // isolate cuts n off, and returns the function that links it again.
@@ -119,9 +119,29 @@ func TestConfirmNoticesAPartitionBeforeTheLeaseEnds(t *testing.T) {
 		c := three(t, roster.Suspend)
 		c.mute(true)
 		c.pass(time.Millisecond)
-		res := c.node(at).command(func(id uint64) Event { return Confirm{ID: id, Wait: 4 * time.Second, Current: true} })
+		res := c.node(at).command(func(id uint64) Event { return Confirm{ID: id, Wait: 4 * time.Second, Master: true} })
 		if res == nil || !errors.Is(res.Err, ErrRefused) {
 			t.Errorf("at %s: got %+v, want a refusal", at, res)
+		}
+	}
+}
+
+// An image that waits for the space of a held bookmark must not block the command that removes it.
+func TestCommandIsNumberedWhileTheImageIsStuck(t *testing.T) {
+	for _, at := range []string{"a", "b"} {
+		c := three(t, roster.Suspend)
+		a, n := c.node("a"), c.node(at)
+		conn := a.open("vm", 0)
+		a.mustComplete(a.write(conn, 0, "x"))
+		for _, o := range c.nodes {
+			o.still = true
+		}
+		a.mustComplete(a.write(conn, 0, "y"))
+		basis := n.basis()
+		n.begin(bookmarkWith(writers.Bookmark{Name: "m", Remove: true}, basis.For("m")))
+		c.pass(time.Second)
+		if last := a.log[len(a.log)-1]; !isCommand(last) || a.r.commit != last.Seq || n.r.applied >= basis.AsOf {
+			t.Errorf("at %s: the last record is %v, %d are committed and %d applied", at, last.Kind, a.r.commit, n.r.applied)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -22,18 +23,19 @@ type confirm struct {
 	Confirm
 	since   Time
 	reading bool // its read has not been released yet
+	heardAt Time // when only that read was left to wait for; 0: not yet
 }
 
 func (r *Replica) confirm(ev Confirm) {
-	if _, witness := r.witness(&r.hard.State); ev.Current && (witness || r.hard.Resync != nil && r.follows()) {
+	if _, witness := r.witness(&r.hard.State); ev.Master && (witness || r.hard.Resync != nil && r.follows()) {
 		r.refuseElsewhere(ev.ID)
 		return
 	}
-	r.confirms = append(r.confirms, confirm{ev, r.now, ev.Current})
+	r.confirms = append(r.confirms, confirm{Confirm: ev, since: r.now, reading: ev.Master})
 	if r.role() == wire.RoleMaster {
 		r.heartbeat()
 	}
-	if ev.Current {
+	if ev.Master {
 		r.read(ev.ID | confirmRead)
 	}
 }
@@ -49,27 +51,42 @@ func (r *Replica) releaseRead(id uint64) {
 
 // advanceConfirms answers those that have succeeded or run out of time.
 func (r *Replica) advanceConfirms() {
-	r.confirms = slices.DeleteFunc(r.confirms, func(c confirm) bool {
-		why, until := r.awaitedBy(&c), c.since.Add(c.Wait)
-		switch {
-		case why.Why == "":
-			r.result(Result{ID: c.ID, Basis: writers.Basis{Epoch: r.epoch(), AsOf: r.applied}})
-		case r.now < until:
-			r.wake(until)
-			return false
-		case r.follows(): // this copy lags, or the master can say what is wrong
-			r.refuseElsewhere(c.ID)
-		default:
-			r.refuse(c.ID, health.Reason{Why: health.WhyUnconfirmed, Cause: &why})
+	waiting := r.confirms[:0]
+	for _, c := range r.confirms {
+		if !r.answerConfirm(&c) {
+			waiting = append(waiting, c)
 		}
-		return true
-	})
+	}
+	r.confirms = waiting
 }
 
-// awaitedBy returns what c waits for, or the zero Reason.
+// answerConfirm answers c, or returns false if c must wait.
+func (r *Replica) answerConfirm(c *confirm) bool {
+	why, until := r.awaitedBy(c), c.since.Add(c.Wait)
+	if why.Why == "" {
+		c.heardAt = cmp.Or(c.heardAt, r.now)
+		until = c.heardAt.Add(c.Apply)
+	}
+	switch {
+	case why.Why == "" && !c.reading:
+		r.result(Result{ID: c.ID, Basis: writers.Basis{Epoch: r.epoch(), AsOf: r.applied}})
+	case r.now < until:
+		r.wake(until)
+		return false
+	case why.Why == "":
+		r.result(Result{ID: c.ID, Basis: writers.Basis{Epoch: r.epoch(), AsOf: r.commit}})
+	case r.follows(): // the master can say what is wrong
+		r.refuseElsewhere(c.ID)
+	default:
+		r.refuse(c.ID, health.Reason{Why: health.WhyUnconfirmed, Cause: &why})
+	}
+	return true
+}
+
+// awaitedBy returns which answer c still lacks, or the zero Reason.
 func (r *Replica) awaitedBy(c *confirm) health.Reason {
 	if r.role() != wire.RoleMaster {
-		if c.reading {
+		if c.Master && (!r.follows() || r.slave.confirmedAt < c.since) {
 			return r.masterless()
 		}
 		return health.Reason{}
@@ -80,11 +97,11 @@ func (r *Replica) awaitedBy(c *confirm) health.Reason {
 			return health.Because(health.WhySilent, p.id)
 		}
 	}
-	if !c.Current || !c.reading && r.leased() {
+	if !c.Master || r.leased() {
 		return health.Reason{}
 	}
 	if why := r.obstacle(nil); why.Why != "" {
 		return why
 	}
-	return health.Fact(health.WhyImageLags, r.cfg.Self)
+	return health.Fact(health.WhyNoLease, r.cfg.Self)
 }

@@ -178,8 +178,11 @@ type Resolve struct {
 type Confirm struct {
 	ID   uint64
 	Wait time.Duration // after this it is refused
-	// Current also waits like a read, until this server has applied every committed record.
-	Current bool
+	// Master also demands a master that holds its lease.
+	Master bool
+	// Apply is how long to wait, after that, until this server has applied every committed record. Giving up is no
+	// error: the image may be waiting for the space that the command frees.
+	Apply time.Duration
 }
 
 // Withdraw: the caller of the command with this ID no longer waits for its Result.

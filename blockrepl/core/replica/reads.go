@@ -88,6 +88,7 @@ func (r *Replica) onReadIndexOK(p *peer, m *wire.ReadIndexOK) {
 	if r.role() != wire.RoleSlave || !r.slave.joined || p.id != r.slave.master || m.Epoch != r.hard.Following || m.ID == 0 || m.ID != r.reads.Asked() {
 		return
 	}
+	r.slave.confirmedAt = r.now
 	r.learnCommit(m.Commit)
 	r.reads.Answer(m.Commit)
 	r.readsApplied()

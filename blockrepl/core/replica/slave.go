@@ -29,6 +29,7 @@ type slave struct {
 	requested      record.Seq      // the last number requested after a gap
 	requestAgainAt Time            // when to repeat that request
 	beat           *wire.Heartbeat // the newest, for status
+	confirmedAt    Time            // when the master last answered a read round
 	forwards       uint64          // Forwards sent on this link
 	link           uint64          // incremented for each new master or link to it
 	// outbox holds the changes forwarded in this Step.

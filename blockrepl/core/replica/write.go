@@ -181,9 +181,11 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 		return 0, health.Reason{}
 	}
 	// A rollback would undo a client's writes, and a late attach of an ended rollback would displace a client.
-	if own := m.Identity == writers.RollbackIdentity && m.Takeover; r.tables.Numbered.Rollback != nil && !own {
+	own := m.Identity == writers.RollbackIdentity && m.Takeover
+	if r.tables.Numbered.Rollback != nil && !own {
 		return wire.CodeOldGeneration, health.Fact(health.WhyGoesBack)
-	} else if own && (r.tables.Numbered.Rollback == nil || rec.Origin != r.cfg.Self) {
+	}
+	if own && (r.tables.Numbered.Rollback == nil || rec.Origin != r.cfg.Self) {
 		return wire.CodeOldGeneration, health.Fact(health.WhyOtherMaster)
 	}
 	if newest := r.tables.Numbered.Token(m.Identity); m.Token != 0 && m.Token < newest {

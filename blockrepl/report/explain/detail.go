@@ -113,7 +113,7 @@ var details = map[health.Why]string{
 	health.WhyNotNow:          "nothing was changed, because the volume accepts no changes now: {cause}",
 	health.WhyUnconfirmed:     "nothing was changed, because the volume's present state is unknown: {cause}",
 	health.WhyNoMasterAnswers: "server {0} reaches no master",
-	health.WhyImageLags:       "server {0} has not applied the newest records",
+	health.WhyNoLease:         "the other servers have not confirmed that {0} is still the master",
 	health.WhyFrozen:          "a bookmark of several volumes is being taken",
 	health.WhyManyCommands:    "{0} commands are under way",
 	health.WhyOtherMaster:     "the master changed meanwhile; nothing was changed; type the command again",

@@ -121,7 +121,7 @@ const (
 	WhyNotNow          Why = "not-now"           // Cause
 	WhyUnconfirmed     Why = "unconfirmed"       // Cause
 	WhyNoMasterAnswers Why = "no-master-answers" // server
-	WhyImageLags       Why = "image-lags"        // server
+	WhyNoLease         Why = "no-lease"          // server
 	WhyFrozen          Why = "frozen"
 	WhyManyCommands    Why = "many-commands" // their number
 	WhyOtherMaster     Why = "other-master"
