@@ -86,7 +86,7 @@ const (
 	CodeBadRequest = "bad-request" // the request is invalid
 	CodeTimeout    = "timeout"     // the outcome is unknown; the command may still complete
 	CodeIncomplete = "incomplete"  // the command failed after it had changed something; the text says what
-	CodeDamaged    = "damaged"     // between servers: the content is damaged on the one that answers
+	CodeDamaged    = "damaged"     // old content is damaged; repeating the request does not help
 )
 
 // CommandError is an error returned by a server: the JSON body of every non-2xx response.

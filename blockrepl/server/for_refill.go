@@ -234,7 +234,7 @@ func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) err
 }
 
 // RollbackFunc writes the old content of b and commits the record that ends the rollback. It returns
-// a RollbackStall with its error if no reachable server has that content.
+// a RollbackStall with its error if it cannot read that content.
 type RollbackFunc func(ctx context.Context, v *Volume, b *writers.Rollback) (*RollbackStall, error)
 
 // OnRollback registers the function that a master calls, repeatedly if it fails, while a rollback is pending.
@@ -290,15 +290,28 @@ func (v *Volume) driveRollback() {
 	}
 	ctx, cancel := v.untilStop()
 	defer cancel()
+	was := v.rollbackStall.Load()
 	stall, err := (*run)(ctx, v, b)
+	if stall != nil {
+		stall.Repeated = was != nil && was.Name == stall.Name
+	}
 	v.rollbackStall.Store(stall)
 	if err != nil {
 		v.logLimited(slog.LevelWarn, "rollback is interrupted; the master tries again", "bookmark", b.Name, "err", err)
 	}
 }
 
+// RollbackProceeds reports that the cause of a stall is gone. The rest of the rollback may take hours.
+func (v *Volume) RollbackProceeds() { v.rollbackStall.Store(nil) }
+
 // RollbackStall describes a rollback whose target no reachable server can read.
 type RollbackStall struct {
+	Name     string // of the rollback
+	Repeated bool   // the attempt before has stalled too
+	// If the target was found, one of these says why it cannot be read.
+	Lost  record.Extent // the first block that is damaged everywhere
+	Cause string
+
 	To     uint64   // the target's number
 	Undo   string   // the undo bookmark; "" if that is unavailable too
 	Others bool     // other bookmarks are available

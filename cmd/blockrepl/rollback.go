@@ -43,8 +43,8 @@ EXAMPLES:
    blockrepl rollback vol0 --to before-upgrade
 
 EXIT STATUS:
-   0 done   1 an error   2 wrong usage   3 refused, the message says why
-   6 the server does not answer`,
+   0 done   1 an error, the rollback has stalled, or the outcome is unknown   2 wrong usage
+   3 refused, and nothing was changed   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
 			&cli.StringFlag{Name: "to", Usage: "go back to the bookmark `NAME`, or to a time"},
 			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would change"},
@@ -84,10 +84,9 @@ func rollback(c *cli.Context) error {
 	q.DryRun = false
 	stop := showProgress(c, a, volume)
 	defer stop()
-	return command(c, a.Rollback, volume, q, &r, func(w io.Writer) {
+	err = command(c, a.Rollback, volume, q, &r, func(w io.Writer) {
 		stop()
 		if !r.Done {
-			fmt.Fprintf(w, "%s is still going back to %s; `blockrepl status %s` says how far it is\n", volume, r.To.Name, volume)
 			return
 		}
 		text := fmt.Sprintf("%s holds what it held at %s", volume, r.To.Time.Local().Format(time.DateTime))
@@ -96,6 +95,11 @@ func rollback(c *cli.Context) error {
 		}
 		fmt.Fprintln(w, text)
 	})
+	if err == nil && !r.Done {
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the rollback of %s to %s has begun but not finished, and no client is let in meanwhile", volume, r.To.Name),
+			Next: fmt.Sprintf("`blockrepl status %s` says why, and names the way out", volume)}
+	}
+	return err
 }
 
 // confirmRollback shows the plan of the dry run q, and binds a and q to its volume and its moment. While the

@@ -97,6 +97,9 @@ func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
 		if id, bad := record.ParseServerID(name); bad == nil && id != self {
 			l.from = id
 			_, err = askRange[relay.Bytes](ctx, l, id, "past", 0, 1) // makes the peer open its view
+			if errors.Is(err, ErrDamaged) {                          // it concerns only the first block
+				err = nil
+			}
 		}
 	}
 	return err
@@ -127,12 +130,17 @@ func (l *LookBack) Close() {
 	}
 }
 
-// ReadAt reads the old content at off into p. After an error it tries the other servers that have it.
+// ReadAt reads the old content at off into p. After an error it tries the other servers that have it. It returns
+// ErrDamaged if all of them found damage in that range.
 func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
 	err := l.readFrom(ctx, l.from, p, off)
 	for _, name := range l.Servers { // a damaged record or a dropped bookmark concerns one server alone
-		if id, bad := record.ParseServerID(name); err != nil && ctx.Err() == nil && bad == nil && id != l.from && id != l.self && l.readFrom(ctx, id, p, off) == nil {
-			return nil
+		if id, bad := record.ParseServerID(name); err != nil && ctx.Err() == nil && bad == nil && id != l.from && id != l.self {
+			other := l.readFrom(ctx, id, p, off)
+			if other == nil {
+				return nil
+			}
+			err = worse(err, other)
 		}
 	}
 	return err
@@ -204,6 +212,9 @@ func askRange[Answer any](ctx context.Context, l *LookBack, from record.ServerID
 	a, err := relay.Get[Answer](ctx, l.peers, from, path)
 	if e, refused := errors.AsType[*client.CommandError](err); refused {
 		err = fmt.Errorf("server %v cannot read number %d of %s: %s", from, l.Seq, l.volumeName(), e.Text)
+		if e.Code == client.CodeDamaged {
+			err = damageError{err}
+		}
 	}
 	return a, err
 }
@@ -216,7 +227,7 @@ func (t *Timeline) readView(ctx context.Context, view *past.View, p []byte, off 
 	for {
 		err := view.ReadAt(p, off)
 		if !errors.Is(err, image.ErrNoSpace) {
-			return err
+			return markDamage(err)
 		}
 		if err := t.v.Pause(ctx); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -36,6 +37,7 @@ var errorCodes = []struct {
 	{is(archive.ErrKey), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrSeveral), client.CodeBadRequest, http.StatusBadRequest},
 	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
+	{is(timeline.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
 	{is(replica.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
 	{is(server.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},

@@ -122,7 +122,14 @@ func (t *diagnosis) rollback(lost *server.RollbackStall) {
 	case next == nil:
 		next = append(next, fmt.Sprintf("restore it from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl rollback %s --to -0s --force", t.Name))
 	}
-	t.instead(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which no server that answers can show", lost.To), strings.Join(next, "; "))
+	why := "no server that answers can show"
+	switch {
+	case lost.Lost.Len() > 0:
+		why = fmt.Sprintf("is damaged at offset %d on every server that answers", lost.Lost.Lo)
+	case lost.Cause != "":
+		why = "cannot be read: " + lost.Cause
+	}
+	t.instead(client.StateSuspended, fmt.Sprintf("no client is let in: the volume is going back to what it held at number %d, which %s", lost.To, why), strings.Join(next, "; "))
 }
 
 // spaceAdvice returns advice on freeing space at path. A removed volume occupies its space for days.

@@ -31,6 +31,9 @@ func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) erro
 		if err == nil && (part.Next <= q.Offset || part.Next > total) {
 			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
 		}
+		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeDamaged {
+			return err // every server that has the bookmark was asked
+		}
 		if err != nil {
 			if failures++; failures > len(c.Servers) || !clock.Sleep(ctx, retryDelay) {
 				return err

@@ -75,7 +75,15 @@ func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
 	if err := img.ZeroAll(ctx, nil); err != nil {
 		return err
 	}
-	return c.copy(ctx, func(change image.Change) error { return img.Apply([]image.Change{change}) })
+	return l.incomplete(c.copy(ctx, func(change image.Change) error { return img.Apply([]image.Change{change}) }))
+}
+
+// incomplete wraps an error that struck after the first write, unless it is nil.
+func (l loader) incomplete(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %s holds only a part of the content, so do not use it: %w", replica.ErrIncomplete, l.v.Name(), err)
 }
 
 func (l loader) LoadVolume(ctx context.Context) error {
@@ -92,7 +100,7 @@ func (l loader) LoadVolume(ctx context.Context) error {
 	// The trim discards the content of an earlier attempt.
 	w := &writer{conn: conn}
 	if err := cmp.Or(w.submit(ctx, server.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
-		return fmt.Errorf("init from %s: %w", c.from, err)
+		return l.incomplete(fmt.Errorf("init from %s: %w", c.from, err))
 	}
 	err = c.copy(ctx, func(change image.Change) error {
 		kind := server.OpTrim
@@ -108,7 +116,7 @@ func (l loader) LoadVolume(ctx context.Context) error {
 		err = fmt.Errorf("init from %s: write: %w; run it again", c.from, last)
 	}
 	if err != nil {
-		return err
+		return l.incomplete(err)
 	}
 	if err = conn.Close(); err == nil && job != "" {
 		return complete(ctx, l.v, job)

@@ -1,13 +1,12 @@
 package refill
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -22,8 +21,7 @@ import (
 )
 
 // Comes from: the rollback command. Does: commits an undo bookmark whose record names the target;
-// from then on all servers keep clients out. The master's sweep then calls runRollback, which
-// writes the old content. Goes to: a final record that ends the rollback.
+// from then on all servers keep clients out. Goes to: rollback_run.go, which writes the old content.
 
 // rollbackPoll is the interval at which the command checks for completion.
 const rollbackPoll = 100 * time.Millisecond
@@ -83,6 +81,9 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		r.Bytes += x.Len()
 	}
 	all, _ := v.Timeline().AllBookmarks(ctx)
+	if err := checkReadable(ctx, v, back, &q, &r, slices.Sorted(maps.Keys(all.Silent))); err != nil {
+		return r, err
+	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
 	users, err := v.AwaitUsers(ctx, q.Force)
 	if err != nil {
@@ -117,6 +118,26 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	return r, awaitRollback(ctx, v, order.Name, &r)
 }
 
+// checkReadable refuses a rollback that would stall at damaged old content, and so keep all clients out. It reads
+// everything that the rollback will write. A dry run must be quick, and reads only a bookmark that is known to be damaged.
+func checkReadable(ctx context.Context, v *server.Volume, back *timeline.LookBack, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
+	if q.DryRun && !slices.ContainsFunc(v.Timeline().Bookmarks(), func(b past.Bookmark) bool { return b.Damaged }) {
+		return nil
+	}
+	lost, err := findLost(ctx, v, back, r.Bytes)
+	if err != nil {
+		return fmt.Errorf("%w: nothing was changed, because %s of %s cannot be read: %v", replica.ErrRefused, back.Name, v.Name(), err)
+	}
+	if lost.bytes == 0 {
+		return nil
+	}
+	next := "choose another from `blockrepl bookmark list " + v.Name() + "`"
+	if len(silent) > 0 {
+		next = "start " + strings.Join(silent, " and ") + ", which may have them; or " + next
+	}
+	return fmt.Errorf("%w: nothing was changed, because %s of %s is damaged: %v; %s", replica.ErrRefused, back.Name, v.Name(), &lost, next)
+}
+
 // isNow reports whether at means the present.
 func isNow(at string, now time.Time) bool {
 	m, err := client.ParseMoment(at, now)
@@ -131,7 +152,7 @@ func awaitRollback(ctx context.Context, v *server.Volume, name string, r *client
 			return fmt.Errorf("%w: the rollback began, but another command now takes %s back to number %d; see `blockrepl status %[2]s`", replica.ErrIncomplete, v.Name(), b.To)
 		}
 		r.Done = b == nil
-		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.To == r.To.Seq {
+		if stall := v.Local().RollbackStall; !r.Done && stall != nil && stall.Name == name && stall.Repeated {
 			break // the status shows the reason
 		}
 	}
@@ -169,93 +190,4 @@ func least(short map[string]int64) (id string, free int64) {
 		}
 	}
 	return id, free
-}
-
-// errSuperseded stops a rollback that the operator has replaced with another one.
-var errSuperseded = errors.New("the rollback was superseded")
-
-// runRollback implements server.RollbackFunc.
-func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*server.RollbackStall, error) {
-	old, stall, err := openTarget(ctx, v, b)
-	if err != nil {
-		return stall, err
-	}
-	defer old.Close()
-	conn, err := v.ConnectSelf(ctx, server.RollbackIdentity)
-	if err != nil {
-		return nil, err
-	}
-	// The first write takes the volume from its holder. The next pass finds whatever the holder
-	// wrote until then. Holes are punched in every pass, so only those of the first one count.
-	w := &writer{conn: conn}
-	for first, again := true, true; again && err == nil; first = false {
-		var pass copied
-		pass, err = rollbackPass(ctx, v, b, w, old)
-		err = cmp.Or(err, w.flush())
-		again = pass.differed || first && pass.hole
-	}
-	if err = errors.Join(err, conn.Close()); errors.Is(err, errSuperseded) {
-		return nil, nil
-	} else if err != nil {
-		return nil, err
-	}
-	if err := v.Timeline().CommitBookmark(ctx, b.End()); err != nil {
-		return nil, err
-	}
-	v.PostNote(&replica.Note{Text: replica.NoteRolledBack, Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})
-	return nil, nil
-}
-
-// openTarget opens the rollback's target state, locally if possible.
-func openTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (*timeline.LookBack, *server.RollbackStall, error) {
-	to := client.Moment{Seq: uint64(b.To)}
-	list, _ := v.Timeline().BookmarksAt(ctx, to)
-	stall := &server.RollbackStall{To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
-	for i := range list.Bookmarks {
-		if name := list.Bookmarks[i].Name; name == b.Undo() {
-			stall.Undo = name
-		} else if name != b.Name {
-			stall.Others = true
-		}
-	}
-	if m := list.Moment; m != nil {
-		list.Bookmarks = append(list.Bookmarks, *m)
-	}
-	i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Seq == to.Seq })
-	if i < 0 {
-		return nil, stall, fmt.Errorf("%w: no server that answers can show number %d", past.ErrGone, b.To)
-	}
-	l, err := v.Timeline().OpenBookmark(ctx, list.Bookmarks[i])
-	return l, nil, err // the sweep retries
-}
-
-// rollbackPass copies the old content over every extent that has changed since.
-func rollbackPass(ctx context.Context, v *server.Volume, b *writers.Rollback, w *writer, old *timeline.LookBack) (sum copied, err error) {
-	var total int64
-	for x, err := range old.Changed(ctx) {
-		if err != nil {
-			return sum, err
-		}
-		total += x.Len()
-	}
-	work := v.BeginWork("rollback", total)
-	defer work.End()
-	for x, err := range old.Changed(ctx) {
-		if err != nil {
-			return sum, err
-		}
-		for x.Lo < x.Hi {
-			if now := v.PendingRollback(); now == nil || *now != *b {
-				return sum, errSuperseded
-			}
-			c, err := w.copyOld(ctx, old, x.Lo, x.Hi)
-			if err != nil {
-				return sum, err
-			}
-			x.Lo += c.bytes
-			sum = copied{sum.bytes + c.bytes, sum.hole || c.hole, sum.differed || c.differed}
-			work.Reach(sum.bytes)
-		}
-	}
-	return sum, nil
 }

@@ -32,6 +32,8 @@ type writer struct {
 	inflight []inflight // oldest first
 	bytes    int64      // of their payloads
 	err      error      // the first failure; nothing is submitted after it
+
+	acceptLoss bool // old content that no server can read is written as zeroes
 }
 
 type inflight struct {
@@ -97,7 +99,7 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 	}
 	n = min(chunkBytes, end-off)
 	want, have := make([]byte, n), make([]byte, n)
-	if err := old.ReadAt(ctx, want, off); err != nil {
+	if err := readOld(ctx, old, want, off, w.acceptLoss); err != nil {
 		return c, err
 	}
 	err = w.conn.ReadAt(ctx, have, off)
