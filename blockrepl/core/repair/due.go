@@ -18,7 +18,7 @@ const (
 // Schedule holds the facts that decide when a copy begins a scrub.
 type Schedule struct {
 	Every     time.Duration // 0: never
-	Age       time.Duration // since the last scrub ended or, without one, since the copy was first seen
+	Age       time.Duration // since the last scrub ended or, without one, since the copy was first seen; negative after a wrong clock
 	Quiet     time.Duration // since the server started, or last took part in a scrub of the volume
 	Master    bool
 	Begun     bool // a scrub was interrupted
@@ -44,5 +44,5 @@ func (s Schedule) Due() bool {
 	if s.Doubted {
 		every, pause = 0, min(doubtedPause, 2*s.Every)
 	}
-	return s.Every > 0 && s.Quiet >= pause && (s.Begun || s.Unchecked && !s.Tried || s.Age >= every)
+	return s.Every > 0 && s.Quiet >= pause && (s.Begun || s.Unchecked && !s.Tried || s.Age.Abs() >= every)
 }

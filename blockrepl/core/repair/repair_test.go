@@ -193,6 +193,7 @@ func TestScrubIsDue(t *testing.T) {
 	for want, list := range map[bool][]Schedule{
 		true: {
 			{Every: day, Age: day, Quiet: day, Master: true},
+			{Every: day, Age: -400 * day, Quiet: day, Master: true},
 			{Quiet: time.Minute, Doubted: true, Inquiring: true},
 			{Every: day, Age: day + time.Hour, Quiet: day},
 			{Every: day, Quiet: time.Minute, Master: true, Begun: true},
