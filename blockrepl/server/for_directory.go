@@ -65,12 +65,24 @@ const (
 // Trust returns the guard that decides which certificates this server accepts. The server must have been started.
 func (s *Server) Trust() *trust.Guard { return s.trust }
 
+// Clocks returns the comparison of the servers' clocks.
+func (s *Server) Clocks() *trust.Clocks { return s.clocks }
+
+// followClusterTime replaces the host's clock in the options with the cluster's time. It needs the relay, and must
+// precede every other use of that clock.
+func (s *Server) followClusterTime() {
+	o := &s.opt
+	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Peers: s.trustPeers, Wall: o.Wall, Emit: s.emit,
+		Clock: func() time.Duration { return time.Duration(o.Clock()) },
+		WallOf: func(ctx context.Context, id record.ServerID) (time.Time, error) {
+			return relay.Post[time.Time](ctx, s.Relay, id, clockRoute, struct{}{})
+		}})
+	relay.Route(s.Relay, clockRoute, func(context.Context, record.ServerID, *struct{}) (time.Time, error) { return s.clocks.Host(), nil })
+	o.Wall = s.clocks.Now
+}
+
 func (s *Server) newTrust() *trust.Guard {
 	o := &s.opt
-	relay.Route(s.Relay, clockRoute, func(context.Context, record.ServerID, *struct{}) (time.Time, error) { return o.Wall(), nil })
-	wallOf := func(ctx context.Context, id record.ServerID) (time.Time, error) {
-		return relay.Post[time.Time](ctx, s.Relay, id, clockRoute, struct{}{})
-	}
 	relay.Route(s.Relay, refusesRoute, func(_ context.Context, _ record.ServerID, c *core.Certificate) (bool, error) {
 		return s.trust.Refuses(*c), nil
 	})
@@ -78,7 +90,7 @@ func (s *Server) newTrust() *trust.Guard {
 		return relay.Post[bool](ctx, s.Relay, id, refusesRoute, c)
 	}
 	return trust.New(trust.Options{ID: o.ID, Incarnation: s.data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.emit,
-		Wall: o.Wall, WallOf: wallOf, Clock: func() time.Duration { return time.Duration(o.Clock()) }, Logger: o.Logger,
+		Wall: s.clocks.Host, Clocks: s.clocks, Clock: func() time.Duration { return time.Duration(o.Clock()) }, Logger: o.Logger,
 		PeerTimeout: o.PeerTimeout, RefusedBy: refusedBy})
 }
 

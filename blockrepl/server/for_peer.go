@@ -28,7 +28,7 @@ func (s *Server) newLinks() *peer.Links {
 		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
 		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin,
-		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp() },
+		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck() },
 		Volumes: func() (list []peer.Volume) {
 			for _, v := range s.all() {
 				list = append(list, peerAdapter{v})

@@ -79,7 +79,7 @@ type Options struct {
 	OnEvent func(client.StateChange)
 
 	Clock       func() replica.Time // boot-time clock
-	Wall        func() time.Time    // for display
+	Wall        func() time.Time    // the host's clock; the server replaces it with the cluster's time
 	Rand        func() uint64
 	Files       datadir.Files
 	Net         Net

@@ -66,6 +66,7 @@ type Server struct {
 	files      *fileWatch
 	lifecycle  *lifecycle.Volumes
 	directory  *directory.Directory
+	clocks     *trust.Clocks
 	trust      *trust.Guard
 	healer     *heal.Healer
 	follower   *follow.Follower
@@ -114,6 +115,7 @@ func NewServer(o Options) (*Server, error) {
 	}
 	s := &Server{opt: o, files: newFileWatch(), stopped: make(chan struct{}), givingWay: make(chan struct{}, 1), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
+	s.followClusterTime()
 	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
 	s.fair = fair.NewServer(func() time.Duration { return time.Duration(o.Clock()) })
 	s.archiveSlots = archiver.NewSlots()
@@ -175,6 +177,7 @@ func (s *Server) start(ctx context.Context) error {
 	}
 	s.directory.Start()
 	s.Go(s.trust.Run)
+	s.Go(s.clocks.Run)
 	s.lifecycle.Start()
 	s.Go(s.runDrafts)
 	s.Go(s.keeper.Run)

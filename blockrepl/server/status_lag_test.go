@@ -24,7 +24,12 @@ func TestLagIsTheAgeOfTheOldestMissingRecord(t *testing.T) {
 		conn.write(0, noise(seeded(t), 4096))
 		c.awaitHealthy(0, 1)
 		c.kill(1)
-		later.Store(int64(24 * time.Hour)) // while nothing is written
+		pass := func(d time.Duration) {
+			later.Add(int64(d))
+			c.servers[0].Wall() // notices the jump, which counts once no peer has contradicted it
+			synctest.Wait()
+		}
+		pass(24 * time.Hour) // while nothing is written
 		conn.write(0, noise(seeded(t), 4096))
 		c.await(0, "continuing without b", func(s VolumeStatus) bool { return s.State == StateDegraded })
 		lag := func(what string, least time.Duration) {
@@ -35,7 +40,7 @@ func TestLagIsTheAgeOfTheOldestMissingRecord(t *testing.T) {
 			}
 		}
 		lag("a write behind", 0)
-		later.Add(int64(time.Hour))
+		pass(time.Hour)
 		conn.write(0, noise(seeded(t), 4096))
 		lag("an hour later, with another write", time.Hour)
 		c.kill(0)

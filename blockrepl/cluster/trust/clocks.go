@@ -3,56 +3,249 @@ package trust
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// A revocation covers the certificates issued up to some time, and is never taken back. A clock that is far ahead would
-// lock a name out until that time, and one that is far behind would miss certificates. So no single clock decides.
+// Comes from: this host's clock, and those of the peers. Does: finds the time that most servers agree on, and carries
+// it forward on the monotonic clock. Goes to: whatever the server dates, such as records, bookmarks and events; the
+// status; and revocations.
 
-// clockWait bounds the question for the peers' clocks.
-const clockWait = time.Second
+const (
+	// clockWait bounds the question for the peers' clocks, and so the error of an answer.
+	clockWait = time.Second
+	// clockTolerance is the difference from which two clocks disagree.
+	clockTolerance = 2 * time.Second
+	// clocksValid is how long a comparison is used. A jump of this host's clock or a new link ends it earlier.
+	clocksValid = time.Minute
+	// clocksRetry replaces clocksValid if a linked peer did not answer, and the others made no majority.
+	clocksRetry = 5 * time.Second
+)
 
-// now returns the cluster's time, and whether most of the servers that answer agree on it.
-func (g *Guard) now(ctx context.Context) (time.Time, bool) {
-	ctx, cancel := context.WithTimeout(ctx, clockWait)
-	defer cancel()
-	var all sync.WaitGroup
-	peers := g.opt.Peers()
-	clocks := make([]time.Time, len(peers))
-	for i, p := range peers {
-		if p.Linked && !p.Older {
-			all.Go(func() { clocks[i], _ = g.opt.WallOf(ctx, p.ID) }) // a silent server has no say
-		}
-	}
-	all.Wait()
-	return agreedTime(g.opt.Wall(), slices.DeleteFunc(clocks, time.Time.IsZero))
+// ClockOptions configures Clocks.
+type ClockOptions struct {
+	ID     record.ServerID
+	Peers  func() []Peer
+	Wall   func() time.Time                                          // this host's clock
+	WallOf func(context.Context, record.ServerID) (time.Time, error) // asks a peer for that of its host
+	Clock  func() time.Duration                                      // monotonic
+	Emit   func(client.StateChange)
 }
 
+// Clocks provides the cluster's time, so that one wrong clock dates nothing. It is safe for concurrent use.
+type Clocks struct {
+	opt  ClockOptions
+	last atomic.Pointer[comparison] // nil before the first
+	wake chan struct{}              // capacity 1
+
+	mu    sync.Mutex // guards wrong and the writers of last
+	wrong bool       // the last event said that this host's clock is wrong
+}
+
+// comparison is an immutable reading of all clocks, as of one instant.
+type comparison struct {
+	at, until time.Duration // on the monotonic clock
+	own       time.Time
+	others    map[record.ServerID]time.Time
+	silent    bool // a linked peer did not answer
+
+	now       time.Time // the cluster's time
+	majority  bool      // most clocks, and at least two, show now
+	confirmed bool      // now comes from a majority, of this comparison or an earlier one
+}
+
+// NewClocks returns a Clocks. It follows this host's clock until it has compared.
+func NewClocks(o ClockOptions) *Clocks { return &Clocks{opt: o, wake: make(chan struct{}, 1)} }
+
+// Now returns the cluster's time without blocking. That is this host's time, unless the other servers contradict it.
+// A jump of this host's clock counts only after they were asked.
+func (c *Clocks) Now() time.Time {
+	own, last := c.opt.Wall(), c.last.Load()
+	if last == nil {
+		return own
+	}
+	at := c.opt.Clock()
+	if at >= last.until || last.jumped(own, at) {
+		c.Recheck()
+	}
+	if now := last.now.Add(at - last.at); last.confirmed && !agree(own, now) {
+		return now
+	}
+	return own
+}
+
+// Host returns the time of this host's clock, right or wrong.
+func (c *Clocks) Host() time.Time { return c.opt.Wall() }
+
+// Recheck requests a comparison. It does not block.
+func (c *Clocks) Recheck() {
+	select {
+	case c.wake <- struct{}{}:
+	default: // Run is due already
+	}
+}
+
+// Run compares the clocks on request, until ctx ends.
+func (c *Clocks) Run(ctx context.Context) {
+	for {
+		select {
+		case <-c.wake:
+			c.compare(ctx)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Offset says how far a server's clock is off.
+type Offset struct {
+	Ahead time.Duration // negative if it is behind
+	// Of is zero if a majority contradicts the clock. Otherwise Ahead is relative to this server, which may be the wrong one.
+	Of record.ServerID
+}
+
+// Offsets compares the clocks now, and returns those that are off.
+func (c *Clocks) Offsets(ctx context.Context) map[record.ServerID]Offset {
+	r := c.compare(ctx)
+	right, of := r.now, record.ServerID{}
+	if !r.majority {
+		right, of = r.own, c.opt.ID
+	}
+	all := maps.Clone(r.others)
+	all[c.opt.ID] = r.own
+	off := map[record.ServerID]Offset{}
+	for id, t := range all {
+		if !agree(t, right) {
+			off[id] = Offset{t.Sub(right), of}
+		}
+	}
+	return off
+}
+
+// String words the offset for a sentence that begins with "its clock is".
+func (o Offset) String() string {
+	const day = 24 * time.Hour
+	d := o.Ahead.Abs().Round(time.Second)
+	amount, side := d.String(), "ahead of"
+	if d >= 2*day {
+		amount = fmt.Sprintf("%d days", d.Round(day)/day)
+	}
+	if o.Ahead < 0 {
+		side = "behind"
+	}
+	if o.Of.IsZero() {
+		return fmt.Sprintf("%s %s the other servers", amount, side)
+	}
+	return fmt.Sprintf("%s %s that of server %s", amount, side, o.Of)
+}
+
+// compare reads the clocks and adopts the result.
+func (c *Clocks) compare(ctx context.Context) *comparison {
+	r := c.read(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	last := c.last.Load()
+	r.decide(last)
+	if last != nil && last.at > r.at || ctx.Err() != nil {
+		return r
+	}
+	c.last.Store(r)
+	if wrong := !agree(r.own, r.now); wrong != c.wrong {
+		c.wrong = wrong
+		c.opt.Emit(clockEvent(wrong, r.own.Sub(r.now)))
+	}
+	return r
+}
+
+func clockEvent(wrong bool, ahead time.Duration) client.StateChange {
+	if !wrong {
+		return client.StateChange{Kind: client.EventClockRight, Text: "the server uses the clock of its host again"}
+	}
+	return client.StateChange{Kind: client.EventClockWrong, Warn: true, Args: map[string]string{"ahead_seconds": fmt.Sprintf("%.0f", ahead.Seconds())},
+		Text: fmt.Sprintf("the clock of this host is %v; the server uses their time", Offset{Ahead: ahead})}
+}
+
+// read asks the linked peers for their clocks. A silent one has no say.
+func (c *Clocks) read(ctx context.Context) *comparison {
+	ctx, cancel := context.WithTimeout(ctx, clockWait)
+	defer cancel()
+	type answer struct {
+		wall time.Time
+		at   time.Duration
+	}
+	peers := slices.DeleteFunc(slices.Clone(c.opt.Peers()), func(p Peer) bool { return !p.Linked || p.Older })
+	answers := make([]answer, len(peers))
+	var all sync.WaitGroup
+	for i, p := range peers {
+		all.Go(func() {
+			asked := c.opt.Clock()
+			wall, err := c.opt.WallOf(ctx, p.ID)
+			if took := c.opt.Clock() - asked; err == nil && took <= clockWait { // this process may have been paused
+				answers[i] = answer{wall, asked + took/2}
+			}
+		})
+	}
+	all.Wait()
+	r := &comparison{at: c.opt.Clock(), own: c.opt.Wall().Round(0), others: map[record.ServerID]time.Time{}}
+	for i, a := range answers {
+		if a.wall.IsZero() {
+			r.silent = true
+		} else {
+			r.others[peers[i].ID] = a.wall.Round(0).Add(r.at - a.at)
+		}
+	}
+	return r
+}
+
+// decide finds the cluster's time. Without a majority it continues the time that the last one agreed on, unless this
+// host's clock has jumped and no peer shows that time either.
+func (r *comparison) decide(last *comparison) {
+	others := slices.Collect(maps.Values(r.others))
+	r.now, r.majority = agreedTime(r.own, others, clockTolerance)
+	r.majority = r.majority && len(others) > 0
+	r.confirmed, r.until = r.majority, r.at+clocksValid
+	if r.majority {
+		return
+	}
+	if r.silent {
+		r.until = r.at + clocksRetry
+	}
+	r.now = r.own
+	if last == nil || !last.confirmed {
+		return
+	}
+	carried := last.now.Add(r.at - last.at)
+	supports := func(t time.Time) bool { return agree(t, carried) }
+	if !last.jumped(r.own, r.at) || supports(r.own) || slices.ContainsFunc(others, supports) {
+		r.now, r.confirmed = carried, true
+	}
+}
+
+// jumped reports whether this host's clock was set since r.
+func (r *comparison) jumped(own time.Time, at time.Duration) bool {
+	return !agree(own, r.own.Add(at-r.at))
+}
+
+func agree(a, b time.Time) bool { return a.Sub(b).Abs() < clockTolerance }
+
 // agreedTime returns own if that is near the median of all clocks, and otherwise the median. Of two middle clocks it
-// takes the later, which revokes more.
-func agreedTime(own time.Time, others []time.Time) (now time.Time, agreed bool) {
+// takes the later, which revokes more. agreed is set if most clocks are near the median.
+func agreedTime(own time.Time, others []time.Time, tolerance time.Duration) (now time.Time, agreed bool) {
 	all := slices.SortedFunc(slices.Values(append(slices.Clone(others), own)), time.Time.Compare)
 	now, near := all[len(all)/2], 0
 	for _, t := range all {
-		if t.Sub(now).Abs() < skewMax {
+		if t.Sub(now).Abs() < tolerance {
 			near++
 		}
 	}
-	if own.Sub(now).Abs() < skewMax {
+	if own.Sub(now).Abs() < tolerance {
 		now = own
 	}
 	return now, 2*near > len(all)
-}
-
-// checkIssued refuses a new machine's certificate from the future, whose replacement would lock the id out until then.
-func (g *Guard) checkIssued(ctx context.Context, c core.Certificate) error {
-	if now, _ := g.now(ctx); c.Issued.Sub(now) >= skewMax {
-		return fmt.Errorf("the new certificate is dated %s, but most servers say that it is %s: correct the clock of the CA's host",
-			c.Issued.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
-	}
-	return nil
 }

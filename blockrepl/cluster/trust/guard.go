@@ -7,7 +7,8 @@
 //
 //	guard.go     the check, and the open connections
 //	announce.go  publishes which certificate a server uses
-//	clocks.go    agrees on the time of a revocation
+//	clocks.go    compares the servers' clocks, and provides the cluster's time
+//	issued.go    agrees on the time of a revocation
 //	door.go      limited doors
 //	vouch.go     asks other peers about a peer's certificate
 //	revoke.go    the commands: revoke, list, and the replacement of a server
@@ -64,9 +65,9 @@ type Options struct {
 	Directory   Directory
 	Peers       func() []Peer
 	Emit        func(client.StateChange)
-	Wall        func() time.Time
-	WallOf      func(context.Context, record.ServerID) (time.Time, error) // asks a peer
-	Clock       func() time.Duration                                      // monotonic
+	Wall        func() time.Time // this host's clock, by which TLS goes
+	Clocks      *Clocks
+	Clock       func() time.Duration // monotonic
 	Logger      *slog.Logger
 	PeerTimeout time.Duration
 	// RefusedBy calls Refuses on a peer.

@@ -65,8 +65,10 @@ func newGuard(t *testing.T, skews ...time.Duration) (*Guard, *table) {
 	wallOf := func(_ context.Context, id record.ServerID) (time.Time, error) { return time.Now().Add(ahead[id]), nil }
 	d, began := &table{changed: make(chan struct{}, 1)}, time.Now()
 	d.now.Store(new(core.Table))
-	g := New(Options{ID: a, Directory: d, Peers: func() []Peer { return peers }, Emit: func(client.StateChange) {}, Wall: time.Now, WallOf: wallOf,
-		Clock: func() time.Duration { return time.Since(began) }, Logger: slog.New(slog.DiscardHandler)})
+	uptime := func() time.Duration { return time.Since(began) }
+	clocks := NewClocks(ClockOptions{ID: a, Peers: func() []Peer { return peers }, Wall: time.Now, WallOf: wallOf, Clock: uptime})
+	g := New(Options{ID: a, Directory: d, Peers: func() []Peer { return peers }, Emit: func(client.StateChange) {}, Wall: time.Now, Clocks: clocks,
+		Clock: uptime, Logger: slog.New(slog.DiscardHandler)})
 	go g.Run(t.Context())
 	return g, d
 }

@@ -7,9 +7,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
@@ -40,15 +43,35 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// withDoors is the API as the status and the page show it: its survey also lists the limited doors.
+// withDoors is the API as the status and the page show it: its survey also lists the limited doors and wrong clocks.
 type withDoors struct{ *API }
 
 func (d withDoors) Survey(ctx context.Context, detail string) client.ClusterStatus {
+	var clocks map[record.ServerID]trust.Offset
+	var compared sync.WaitGroup
+	compared.Go(func() { clocks = d.server.Clocks().Offsets(ctx) })
 	st := d.API.Survey(ctx, detail)
+	compared.Wait()
+	for i := range st.Servers {
+		id, _ := record.ParseServerID(st.Servers[i].Server)
+		if off, wrong := clocks[id]; wrong {
+			noteClock(&st.Servers[i], off)
+		}
+	}
 	if d.opt.LimitedDoors != nil {
 		st.Servers = append(st.Servers, d.opt.LimitedDoors()...)
 	}
 	return st
+}
+
+// noteClock adds a wrong clock to a server's reason.
+func noteClock(s *client.ServerStatus, off trust.Offset) {
+	next := fmt.Sprintf("synchronize the clock of server %s, for example with NTP", s.Server)
+	if !off.Of.IsZero() {
+		next = fmt.Sprintf("either may be wrong: synchronize the clocks of servers %s and %s, for example with NTP", off.Of, s.Server)
+	}
+	s.ClockAheadSeconds = off.Ahead.Round(time.Second).Seconds()
+	s.Reason, s.Next = strings.TrimPrefix(s.Reason+"; its clock is "+off.String(), "; "), strings.TrimPrefix(s.Next+"; "+next, "; ")
 }
 
 // Survey collects the status of all servers and volumes. Unresponsive servers are listed as such. The volume

@@ -31,7 +31,7 @@ var certificates = area{"blockrepl", []mutation{
 		{"ok && was.Serial != next.Serial &&", "ok && false &&"},
 	}},
 	{"N7: date a revocation by one clock", test("TestOneWrongClockNeitherLocksANameOutNorMissesIt"), edits{
-		{"if p.Linked && !p.Older {", "if p.Linked && p.Older {"},
+		{"agreedTime(r.own, slices.Collect(maps.Values(r.others)), skewMax)", "agreedTime(r.own, slices.Collect(maps.Values(r.others))[:0], skewMax)"},
 	}},
 	{"N7: leave open what a revoked certificate has opened", test(openConnections), edits{
 		{"TrustChanges(); n != swept {", "TrustChanges(); n != swept && false {"},

@@ -1,0 +1,72 @@
+package trust
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Each round lists how far the clocks of a and its linked peers are ahead, in hours.
+func TestClusterTimeFollowsTheMajority(t *testing.T) {
+	for name, c := range map[string]struct {
+		rounds [][]int
+		want   int // how far a's time is ahead
+		named  string
+	}{
+		"all agree":                     {[][]int{{0, 0, 0}}, 0, "map[]"},
+		"this one is ahead":             {[][]int{{960, 0, 0}}, 0, "map[a:40 days ahead of the other servers]"},
+		"a peer is behind":              {[][]int{{0, -2, 0}}, 0, "map[b:2h0m0s behind the other servers]"},
+		"two disagree from the start":   {[][]int{{0, 2}}, 0, "map[b:2h0m0s ahead of that of server a]"},
+		"of two, this one jumps":        {[][]int{{0, 0}, {-2, 0}}, 0, "map[b:2h0m0s ahead of that of server a]"},
+		"of two, the peer jumps":        {[][]int{{0, 0}, {0, 2}}, 0, "map[b:2h0m0s ahead of that of server a]"},
+		"the wrong one loses its links": {[][]int{{2, 0, 0}, {2}}, 0, "map[]"},
+		"alone, this one is set":        {[][]int{{0, 0, 0}, {2}}, 2, "map[]"},
+		"all are set":                   {[][]int{{0, 0, 0}, {2, 0, 0}, {2, 2, 2}}, 2, "map[]"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var hours []int
+			began := time.Now()
+			wall := func(i int) time.Time { return time.Now().Add(time.Duration(hours[i]) * time.Hour) }
+			clocks := NewClocks(ClockOptions{ID: record.MustServerID("a"), Emit: func(client.StateChange) {},
+				Wall: func() time.Time { return wall(0) }, Clock: func() time.Duration { return time.Since(began) },
+				WallOf: func(_ context.Context, id record.ServerID) (time.Time, error) { return wall(int(id[0] - 'a')), nil },
+				Peers: func() (list []Peer) {
+					for i := range hours[1:] {
+						list = append(list, Peer{ID: record.ServerID{byte('b' + i)}, Linked: true})
+					}
+					return list
+				}})
+			named := ""
+			for _, hours = range c.rounds {
+				named = fmt.Sprint(clocks.Offsets(t.Context()))
+				time.Sleep(time.Hour)
+			}
+			if got := time.Until(clocks.Now()); got != time.Duration(c.want)*time.Hour || named != c.named {
+				t.Errorf("%s: the time is %v ahead, and %s is off; want %dh and %s", name, got, named, c.want, c.named)
+			}
+		})
+	}
+}
+
+// The time that an answer takes must not pass for a difference of the clocks.
+func TestSlowPeerIsNotCalledWrong(t *testing.T) {
+	for _, delay := range []time.Duration{clockWait - time.Millisecond, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			clocks := NewClocks(ClockOptions{ID: record.MustServerID("a"), Wall: time.Now, Clock: func() time.Duration { return time.Since(began) },
+				Peers: func() []Peer { return []Peer{{ID: record.MustServerID("b"), Linked: true}} },
+				WallOf: func(context.Context, record.ServerID) (time.Time, error) {
+					defer time.Sleep(delay)
+					return time.Now(), nil
+				}})
+			if off := clocks.Offsets(t.Context()); len(off) > 0 {
+				t.Errorf("after %v: %v", delay, off)
+			}
+		})
+	}
+}
