@@ -85,6 +85,8 @@ type BookmarkList struct {
 	Damaged []Bookmark `json:"damaged,omitempty"`
 	// Silent are the servers of the volume that did not answer, and why.
 	Silent map[string]string `json:"silent,omitempty"`
+	// Stale is set if those servers may have taken or removed bookmarks without the one that made the list.
+	Stale bool `json:"stale,omitempty"`
 	// Moment is the moment requested with at=, such as at=-15m, or the latest earlier one that is available.
 	// It is nil if that is a bookmark.
 	Moment *Bookmark `json:"moment,omitempty"`
@@ -172,6 +174,9 @@ func (m Moment) String() string {
 	return m.Time.UTC().Format(time.RFC3339Nano)
 }
 
+// ErrNoBookmark means that a BookmarkList lacks the bookmark. If the list is Stale, the volume may have it.
+var ErrNoBookmark = errors.New("no bookmark")
+
 // Find returns the bookmark named at or, if at is a Moment, the newest bookmark at or before it.
 func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 	if ValidBookmark(at) {
@@ -186,7 +191,7 @@ func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 				return b, nil
 			}
 		}
-		return Bookmark{}, fmt.Errorf("volume %s has no bookmark %q; those that it has: %s", l.Volume, at, l.names())
+		return Bookmark{}, fmt.Errorf("volume %s has %w %q; those that it has: %s", l.Volume, ErrNoBookmark, at, l.names())
 	}
 	m, err := ParseMoment(at, now)
 	if err != nil {
@@ -200,7 +205,7 @@ func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 	if m.Seq == 0 {
 		at = FormatTime(m.Time)
 	}
-	return Bookmark{}, fmt.Errorf("volume %s has no bookmark of %s or earlier; those that it has: %s", l.Volume, at, l.names())
+	return Bookmark{}, fmt.Errorf("volume %s has %w of %s or earlier; those that it has: %s", l.Volume, ErrNoBookmark, at, l.names())
 }
 
 func (l *BookmarkList) names() string {
@@ -219,6 +224,8 @@ type RollbackRequest struct {
 	To     string `json:"to"` // the name of a bookmark, or a Moment
 	DryRun bool   `json:"dry_run"`
 	Force  bool   `json:"force"` // proceed even if clients are attached
+	// AcceptLoss writes zeroes in place of old content that no server can read. Servers before 0.4.0 reject it.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
 // RollbackReport is the response to a RollbackRequest.
@@ -235,6 +242,9 @@ type RollbackReport struct {
 	// Short maps the servers that may lack space for the undo data to the bytes they have available.
 	// Compressible data needs less than Bytes.
 	Short map[string]int64 `json:"short,omitempty"`
+	// LostBytes counts the old content that no server can read. Lost lists its first 64 extents, ascending.
+	LostBytes int64             `json:"lost_bytes,omitempty"`
+	Lost      []DifferentExtent `json:"lost,omitempty"`
 	// Undo is the bookmark taken before the rollback; rolling back to it undoes the rollback. It is "" after
 	// a dry run.
 	Undo string `json:"undo,omitempty"`

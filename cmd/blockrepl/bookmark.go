@@ -235,11 +235,14 @@ func bookmarkList(c *cli.Context, a *client.Client) error {
 	for _, server := range slices.Sorted(maps.Keys(list.Silent)) {
 		fmt.Fprintf(c.App.ErrWriter, "blockrepl: bookmarks of server %s are missing: %s\n", server, list.Silent[server])
 	}
+	if list.Stale {
+		fmt.Fprintf(c.App.ErrWriter, "blockrepl: the list may be out of date, since this server reaches no master that serves %s\n", list.Volume)
+	}
 	return nil
 }
 
 func printBookmarks(w io.Writer, list *client.BookmarkList) {
-	if len(list.Bookmarks)+len(list.History) == 0 {
+	if len(list.Bookmarks)+len(list.History) == 0 && !list.Stale {
 		fmt.Fprintf(w, "no bookmarks; to take one: blockrepl bookmark %s NAME\n", list.Volume)
 	}
 	t := term.NewTable(w)

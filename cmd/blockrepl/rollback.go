@@ -20,7 +20,7 @@ func rollbackCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rollback",
 		Usage:     "give a volume the content back that it had before",
-		UsageText: "blockrepl rollback VOLUME --to NAME|TIME [--dry-run] [--yes] [--force] [--admin ADDR]",
+		UsageText: "blockrepl rollback VOLUME --to NAME|TIME [--dry-run] [--yes] [--force] [--accept-loss] [--admin ADDR]",
 		Description: `Writes back what VOLUME held at a bookmark; "blockrepl bookmark list VOLUME" names them. TIME
 is such as -15m or 2026-01-31T15:04. Where the records of that time are not kept any more, it
 means the newest bookmark before; --dry-run says which moment it is.
@@ -30,6 +30,7 @@ only read. One whose connection broke has 15 seconds to come back. --force cuts 
 good: requests of a file system that is still mounted there wait until that host is restarted.
 It is refused, too, where the disk of a journal may lack space for what VOLUME holds now, which
 is kept, to undo the rollback; with --force clients wait until there is space.
+It reads the old contents first, and is refused if no server can read a block of them.
 No client is let in until all is written. If the master dies meanwhile, the next one continues,
 with the old contents of any server that has them.
 
@@ -50,6 +51,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would change"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
 			&cli.BoolFlag{Name: "force", Usage: "cut off clients that are attached, and wait for space where a disk lacks it"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "write zeroes in place of old blocks that no server can read"},
 		), 24*time.Hour),
 		Action: rollback,
 	}
@@ -60,7 +62,7 @@ func rollback(c *cli.Context) error {
 		return err
 	}
 	volume := c.Args().First()
-	q := client.RollbackRequest{To: momentHere(c.String("to")), DryRun: true, Force: c.Bool("force")}
+	q := client.RollbackRequest{To: momentHere(c.String("to")), DryRun: true, Force: c.Bool("force"), AcceptLoss: c.Bool("accept-loss")}
 	if q.To == "" {
 		return term.Usagef("rollback: needs --to; `blockrepl bookmark list %s` names the bookmarks", volume)
 	}
@@ -90,6 +92,7 @@ func rollback(c *cli.Context) error {
 			return
 		}
 		text := fmt.Sprintf("%s holds what it held at %s", volume, r.To.Time.Local().Format(time.DateTime))
+		text += lostText(&r)
 		if r.Undo != "" {
 			text += fmt.Sprintf("; to undo it: blockrepl rollback %s --to %s", volume, r.Undo)
 		}
@@ -130,6 +133,7 @@ func wouldChange(r *client.RollbackReport) string {
 	}
 	text := fmt.Sprintf("%s would go back to %s of %s: %s in %s changed since, by %s", r.Volume, name,
 		r.To.Time.Local().Format(time.DateTime), units.Bytes(r.Bytes), term.Count(uint64(r.Extents), "range"), term.Count(r.Records, "record"))
+	text += lostText(r)
 	if len(r.Attached) > 0 {
 		text += "; attached: " + strings.Join(r.Attached, ", ")
 	}
@@ -137,6 +141,14 @@ func wouldChange(r *client.RollbackReport) string {
 		text += fmt.Sprintf("; server %s has space for %s of what would be kept, to undo it", id, units.Bytes(r.Short[id]))
 	}
 	return text
+}
+
+// lostText returns the clause about old content that no server can read, or "".
+func lostText(r *client.RollbackReport) string {
+	if len(r.Lost) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; zeroes take the place of %s that no server can read, the first at offset %d", units.Bytes(r.LostBytes), r.Lost[0].Offset)
 }
 
 // confirm asks the user to type the volume's name. It fails without a terminal.

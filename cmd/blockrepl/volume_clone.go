@@ -115,7 +115,13 @@ func volumeClone(c *cli.Context) error {
 		return err
 	}
 	f := asFailure(half.Err)
+	if f.Code == term.ExitRefused { // that would promise that nothing was changed
+		f.Code = term.ExitError
+	}
 	next := fmt.Sprintf("type the same command again to continue, or give it up: blockrepl volume remove %s", half.Partial)
+	if e, ok := errors.AsType[*client.CommandError](half.Err); ok && e.Code == client.CodeDamaged {
+		next = fmt.Sprintf("give it up: blockrepl volume remove %s; then clone another bookmark, or attach this one with --at to read the rest", half.Partial)
+	}
 	if half.Copied {
 		next = fmt.Sprintf("once that is fixed: blockrepl volume rename %s %s", half.Partial, q.To)
 	}

@@ -184,7 +184,11 @@ sub disk {
 # The list also has the bookmarks whose content is lost, or on servers that are down.
 sub find_bookmark {
     my ($scfg, $volume, $bookmark) = @_;
-    return first { $_->{name} eq $bookmark } @{ run($scfg, qw(bookmark list), $volume)->{bookmarks} // [] };
+    my $list = run($scfg, qw(bookmark list), $volume);
+    my $found = first { $_->{name} eq $bookmark } @{ $list->{bookmarks} // [] };
+    die "blockrepl: this server is cut off, and cannot know whether $volume has $bookmark; see: blockrepl status $volume\n"
+        if !$found && $list->{stale};
+    return $found;
 }
 
 sub has_bookmark { return defined(find_bookmark(@_)) }

@@ -67,14 +67,15 @@ func (t *Timeline) bookmarksAround(ctx context.Context, at string) (below, above
 	if client.ValidBookmark(at) {
 		list, _ := t.AllBookmarks(ctx)
 		below, err = list.Find(at, t.Now())
-		return below, below, err
+		return below, below, t.doubt(ctx, &list, at, err)
 	}
 	m, err := client.ParseMoment(at, t.Now())
 	if err != nil {
 		return below, above, err
 	}
 	list, _ := t.BookmarksAt(ctx, m)
-	return around(&list, m, t.Now())
+	below, above, err = around(&list, m, t.Now())
+	return below, above, t.doubt(ctx, &list, at, err)
 }
 
 // Extents returns up to limit possibly changed extents from off on, in ascending order. next is the offset

@@ -92,7 +92,7 @@ func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below clie
 	if err == nil && list.Moment != nil && list.Moment.Seq > below.Seq {
 		return *list.Moment, below, nil
 	}
-	return below, below, err
+	return below, below, t.doubt(ctx, &list, at, err)
 }
 
 // Now returns the cluster's time in this server's zone, which is how the server reads a client.Moment.

@@ -26,6 +26,10 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 	if err := checkBookmark(q); err != nil {
 		return out, err
 	}
+	basis, err := v.Confirm(ctx)
+	if err != nil {
+		return out, err
+	}
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // the content is inconsistent, and any bookmark may be needed to recover
 	}
@@ -36,7 +40,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no bookmark %q", server.ErrNotFound, v.Name(), q.Name)
 	case q.Existing:
-		return changeHold(ctx, v, q, list.Bookmarks[there])
+		return changeHold(ctx, v, q, list.Bookmarks[there], basis)
 	case q.UnlessHeld && list.Bookmarks[there].Held:
 		return out, heldError(v, q.Name)
 	case !q.Remove && there >= 0:
@@ -60,7 +64,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 	}
 	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}
-	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: order} }); err != nil {
+	if err := v.CommitChecked(ctx, order, basis.For(q.Name)); err != nil {
 		return out, err
 	}
 	out.Volume = v.Name()
@@ -78,10 +82,11 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 			return out, nil
 		}
 	}
-	if len(list.Silent) == 0 { // otherwise it would count as lost; a silent server may have it
-		if err := v.Timeline().CommitBookmark(ctx, writers.Bookmark{Name: q.Name, Remove: true}); err != nil {
-			return out, err
-		}
+	if len(list.Silent) > 0 {
+		return out, fmt.Errorf("%w: no server that answers could keep bookmark %q, but another may have it; to find out, once all answer: blockrepl bookmark list %s", replica.ErrUnknown, q.Name, v.Name())
+	}
+	if err := v.Timeline().CommitBookmark(ctx, writers.Bookmark{Name: q.Name, Remove: true}); err != nil {
+		return out, fmt.Errorf("%w: no server could keep bookmark %q, and it may be listed as lost: %w", replica.ErrIncomplete, q.Name, err)
 	}
 	return out, fmt.Errorf("%w: no server could keep bookmark %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
 }
@@ -100,12 +105,12 @@ func heldError(v *server.Volume, name string) error {
 }
 
 // changeHold holds or releases b.
-func changeHold(ctx context.Context, v *server.Volume, q client.BookmarkRequest, b client.Bookmark) (out client.BookmarkReport, err error) {
+func changeHold(ctx context.Context, v *server.Volume, q client.BookmarkRequest, b client.Bookmark, basis writers.Basis) (out client.BookmarkReport, err error) {
 	if !q.Hold && past.AlwaysHeld(b.Name) {
 		return out, heldError(v, b.Name)
 	}
 	if !q.DryRun {
-		err = v.Timeline().CommitBookmark(ctx, writers.ChangeHold(b.Name, q.Hold))
+		err = v.CommitChecked(ctx, writers.ChangeHold(b.Name, q.Hold), basis.For(b.Name))
 	}
 	if err == nil && q.Hold && !q.DryRun && !isHeld(ctx, v, b) {
 		return out, fmt.Errorf("%w: bookmark %s of %s went before it could be held", server.ErrNotFound, b.Name, v.Name())
@@ -165,6 +170,7 @@ func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Vo
 		return nil
 	}
 	list, _ := v.Timeline().BookmarksAt(r.Context(), at)
+	list.Stale = v.Timeline().IsStale(r.Context(), &list)
 	answer(w, timeline.WithMissing(list))
 	return nil
 }

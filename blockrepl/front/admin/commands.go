@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
@@ -57,7 +58,8 @@ func (d *API) forget(ctx context.Context, v *server.Volume, q client.ForgetReque
 		return replica.Forget{ID: id, Server: server, Force: q.Force, Undo: q.Undo}
 	})
 	if errors.Is(err, replica.ErrTimeout) && ctx.Err() == nil {
-		return out, fmt.Errorf("%w: %v is excluded once every other server in sync has noted it; now: %s", replica.ErrTimeout, server, d.volume(ctx, v).Reason)
+		return out, fmt.Errorf("%w: %w: %v is excluded once every other server in sync has noted it; now: %s; to find out: blockrepl status %s",
+			replica.ErrUnknown, replica.ErrTimeout, server, d.volume(ctx, v).Reason, v.Name())
 	}
 	if err != nil {
 		return out, err
@@ -158,6 +160,11 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 	if change.Settings, err = d.settingsChanges(ctx, v, &q); err != nil {
 		return out, err
 	}
+	if q.HistorySeconds != nil { // a bad value must not leave the other options changed
+		if err := timeline.CheckHistory(historyOf(*q.HistorySeconds)); err != nil {
+			return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+	}
 	if q.HistorySeconds == nil || change != (replica.SetOptions{}) {
 		if _, err = v.Command(ctx, func(id uint64) replica.Event {
 			change.ID = id
@@ -167,7 +174,11 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 		}
 	}
 	if q.HistorySeconds != nil {
-		if err := setHistory(ctx, v, *q.HistorySeconds); err != nil {
+		err := setHistory(ctx, v, *q.HistorySeconds)
+		if err != nil && change != (replica.SetOptions{}) {
+			return out, fmt.Errorf("%w: the other options are set; as for the history: %w", replica.ErrIncomplete, err)
+		}
+		if err != nil {
 			return out, err
 		}
 	}
@@ -190,7 +201,11 @@ func setHistory(ctx context.Context, v *server.Volume, seconds int64) error {
 	if _, old := v.Timeline().AllBookmarks(ctx); old != "" && seconds > 0 {
 		return fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
 	}
-	return v.Timeline().SetHistory(ctx, time.Duration(min(seconds, math.MaxInt64/int64(time.Second)))*time.Second)
+	return v.Timeline().SetHistory(ctx, historyOf(seconds))
+}
+
+func historyOf(seconds int64) time.Duration {
+	return time.Duration(min(seconds, math.MaxInt64/int64(time.Second))) * time.Second
 }
 
 // resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every

@@ -28,6 +28,7 @@ var errorCodes = []struct {
 	status  int
 }{
 	{is(replica.ErrUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
+	{is(timeline.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
 	{isType[*relay.NoReplyError], client.CodeTimeout, http.StatusGatewayTimeout},

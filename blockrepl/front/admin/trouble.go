@@ -112,6 +112,7 @@ func (t *diagnosis) rollback(lost *server.RollbackStall) {
 	if len(lost.Silent) > 0 {
 		next = append(next, fmt.Sprintf("start %s, or repair the network to it: then the rollback continues by itself", strings.Join(lost.Silent, " or ")))
 	}
+	damaged := lost.Lost.Len() > 0
 	switch {
 	case lost.Undo != "" && next != nil:
 		next = append(next, fmt.Sprintf("if it is gone for good, bring back what the volume held before: blockrepl rollback %s --to %s", t.Name, lost.Undo))
@@ -119,12 +120,13 @@ func (t *diagnosis) rollback(lost *server.RollbackStall) {
 		next = append(next, fmt.Sprintf("bring back what the volume held before: blockrepl rollback %s --to %s", t.Name, lost.Undo))
 	case lost.Others:
 		next = append(next, fmt.Sprintf("go back to another bookmark: blockrepl bookmark list %s", t.Name))
-	case next == nil:
+	case next == nil && !damaged:
 		next = append(next, fmt.Sprintf("restore it from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl rollback %s --to -0s --force", t.Name))
 	}
 	why := "no server that answers can show"
 	switch {
-	case lost.Lost.Len() > 0:
+	case damaged:
+		next = append(next, fmt.Sprintf("to finish it with zeroes in place of the damaged blocks: blockrepl rollback %s --to %d --accept-loss", t.Name, lost.To))
 		why = fmt.Sprintf("is damaged at offset %d on every server that answers", lost.Lost.Lo)
 	case lost.Cause != "":
 		why = "cannot be read: " + lost.Cause

@@ -12,14 +12,17 @@ import (
 // Comes from: a rollback or a clone. Does: reads old content, and reports the blocks that no server can read. Goes to:
 // writer.go, or the command's refusal.
 
+// lostListed bounds the lost blocks that a report lists.
+const lostListed = 64
+
 // lostError means that blocks of old content are damaged on every server that answers and has the bookmark.
 type lostError struct {
-	first record.Extent
-	bytes int64 // of all that were found
+	list  []record.Extent // the first lostListed, ascending
+	bytes int64           // of all that were found
 }
 
 func (e *lostError) Error() string {
-	return fmt.Sprintf("no server that answers can read %d bytes of it, the first at offset %d", e.bytes, e.first.Lo)
+	return fmt.Sprintf("no server that answers can read %d bytes of it, the first at offset %d", e.bytes, e.list[0].Lo)
 }
 
 // Unwrap returns timeline.ErrDamaged.
@@ -27,8 +30,8 @@ func (e *lostError) Unwrap() error { return timeline.ErrDamaged }
 
 func (e *lostError) add(lost []record.Extent) {
 	for _, x := range lost {
-		if e.bytes == 0 {
-			e.first = x
+		if len(e.list) < lostListed {
+			e.list = append(e.list, x)
 		}
 		e.bytes += x.Len()
 	}

@@ -3,6 +3,7 @@ package refill_test
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -55,6 +56,27 @@ func TestRollbackToADamagedBookmarkIsRefused(t *testing.T) {
 		wantCode(t, err, client.CodeRefused, "4096 bytes of it, the first at offset 1228800")
 		c.WantVolume(now, 0)
 	})
+}
+
+func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
+	for _, stalled := range []bool{false, true} {
+		withRottenBookmark(t, func(t *testing.T, c *servertest.Cluster, old, now []byte) {
+			to := c.Vol(0).Timeline().Bookmarks()[0].Seq
+			if stalled {
+				c.Must(nil, c.Vol(0).Timeline().CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", RollbackTo: to}))
+				advice := fmt.Sprintf("blockrepl rollback vol0 --to %d --accept-loss", to)
+				c.Await(0, "naming the way out", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, advice) })
+			}
+			r, err := rollback(c, 0, fmt.Sprintf(`{"to":"%d","accept_loss":true}`, to))
+			if err != nil || !r.Done || r.LostBytes != 4096 || r.Lost[0].Offset != rottenAt {
+				t.Fatalf("rollback: %+v, %v", r, err)
+			}
+			clear(old[rottenAt:][:4096])
+			c.WantVolume(old, 0)
+			c.Must(rollback(c, 0, `{"to":"`+r.Undo+`"}`))
+			c.WantVolume(now, 0)
+		})
+	}
 }
 
 // The damage may strike after the check, or a master of 0.3.0 may have begun the rollback.

@@ -67,7 +67,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	}
 	defer back.Close()
 	r.To, r.Records = back.Bookmark, v.Committed()-back.Seq
-	if earlier != nil && uint64(earlier.To) == r.To.Seq { // a retry, perhaps after a lost reply
+	if earlier != nil && uint64(earlier.To) == r.To.Seq && (earlier.AcceptLoss || !q.AcceptLoss) { // a retry, perhaps after a lost reply
 		if r.Undo = earlier.Undo(); !q.DryRun {
 			err = awaitRollback(ctx, v, earlier.Name, &r)
 		}
@@ -101,7 +101,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 				id, n>>20, v.Name(), r.Bytes>>20)
 		}
 	}
-	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq)}
+	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
 	basis.Unused = !q.Force
 	if err := v.CommitChecked(ctx, order, basis.For(r.To.Name)); err != nil {
 		return r, err
@@ -119,19 +119,23 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 }
 
 // checkReadable refuses a rollback that would stall at damaged old content, and so keep all clients out. It reads
-// everything that the rollback will write. A dry run must be quick, and reads only a bookmark that is known to be damaged.
+// everything that the rollback will write. A dry run must be quick, and reads only if there is a sign of damage.
 func checkReadable(ctx context.Context, v *server.Volume, back *timeline.LookBack, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
-	if q.DryRun && !slices.ContainsFunc(v.Timeline().Bookmarks(), func(b past.Bookmark) bool { return b.Damaged }) {
+	if q.DryRun && !q.AcceptLoss && !slices.ContainsFunc(v.Timeline().Bookmarks(), func(b past.Bookmark) bool { return b.Damaged }) {
 		return nil
 	}
 	lost, err := findLost(ctx, v, back, r.Bytes)
 	if err != nil {
 		return fmt.Errorf("%w: nothing was changed, because %s of %s cannot be read: %v", replica.ErrRefused, back.Name, v.Name(), err)
 	}
-	if lost.bytes == 0 {
+	r.LostBytes = lost.bytes
+	for _, x := range lost.list {
+		r.Lost = append(r.Lost, client.DifferentExtent{Offset: x.Lo, Length: x.Len()})
+	}
+	if lost.bytes == 0 || q.AcceptLoss {
 		return nil
 	}
-	next := "choose another from `blockrepl bookmark list " + v.Name() + "`"
+	next := "choose another from `blockrepl bookmark list " + v.Name() + "`; or, to go back with zeroes in their place, add --accept-loss"
 	if len(silent) > 0 {
 		next = "start " + strings.Join(silent, " and ") + ", which may have them; or " + next
 	}

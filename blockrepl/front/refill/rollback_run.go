@@ -35,7 +35,7 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*s
 	case errors.Is(err, server.ErrAborted), errors.Is(err, replica.ErrRefused), errors.Is(err, replica.ErrUnknown), ctx.Err() != nil:
 		return nil, err // the volume's own state explains these
 	case damaged:
-		stall.Lost = lost.first
+		stall.Lost = lost.list[0]
 	default:
 		stall.Cause = err.Error()
 	}
@@ -84,7 +84,7 @@ func writeBack(ctx context.Context, v *server.Volume, b *writers.Rollback, targe
 	}
 	// The first write takes the volume from its holder. The next pass finds whatever the holder
 	// wrote until then. Holes are punched in every pass, so only those of the first one count.
-	w := &writer{conn: conn}
+	w := &writer{conn: conn, acceptLoss: b.AcceptLoss}
 	for first, again := true, true; again && err == nil; first = false {
 		var pass copied
 		pass, err = rollbackPass(ctx, v, b, w, old)

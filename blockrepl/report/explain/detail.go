@@ -111,7 +111,7 @@ var details = map[health.Why]string{
 
 	// Why a command's record is refused.
 	health.WhyNotNow:          "nothing was changed, because the volume accepts no changes now: {cause}",
-	health.WhyUnconfirmed:     "nothing was changed, because the volume's present state is unknown: {cause}",
+	health.WhyUnconfirmed:     "nothing was changed, because the volume accepts no changes now: {cause}",
 	health.WhyNoMasterAnswers: "server {0} reaches no master",
 	health.WhyNoLease:         "the other servers have not confirmed that {0} is still the master",
 	health.WhyFrozen:          "a bookmark of several volumes is being taken",

@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,11 +21,13 @@ import (
 
 var cutOffs = flag.Int("cutoffs", 1, "how often each command is typed at a server that is cut off")
 
-// cutOffCommands each leave a trace in what observe returns.
-var cutOffCommands = []struct {
+type typed struct {
 	what    string
 	request any
-}{
+}
+
+// cutOffCommands each leave a trace in what observe returns.
+var cutOffCommands = []typed{
 	{"rollback", client.RollbackRequest{To: "m"}},
 	{"bookmark", client.BookmarkRequest{Name: "new"}},
 	{"bookmark", client.BookmarkRequest{Name: "m", Remove: true}},
@@ -52,12 +56,7 @@ func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
 
 			w.net.setDelay(10 * time.Millisecond)
 			cutAfter := time.Duration(r.IntN(80)) * time.Millisecond
-			cut := time.AfterFunc(cutAfter, func() {
-				for _, m := range w.machines {
-					w.net.block(at.name, m.name, true)
-					w.net.block(m.name, at.name, true)
-				}
-			})
+			cut := time.AfterFunc(cutAfter, func() { w.cutOff(at) })
 			defer cut.Stop()
 			code := at.typeCommand(q.what, q.request, []time.Duration{peerTimeout / 2, 2 * time.Minute}[r.IntN(2)])
 			answers[code]++
@@ -78,6 +77,47 @@ func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
 		})
 	}
 	t.Log(answers)
+}
+
+// Bug: a server that was cut off said "has no bookmark" of one that the others had taken.
+func TestCutOffServerCannotKnowABookmark(t *testing.T) {
+	inBubble(t, seedOf(), 3, func(w *world) {
+		w.volume.OnDegraded = roster.Majority
+		w.bootAll()
+		w.awaitHealthy()
+		at, other := w.machines[w.rand('q').IntN(2)], w.machines[2]
+		w.cutOff(at)
+		time.Sleep(10 * peerTimeout)
+		w.order(other, "bookmark", client.BookmarkRequest{Name: "m"}, nil)
+
+		for _, q := range []typed{
+			{"bookmark", client.BookmarkRequest{Name: "m", Remove: true}},
+			{"bookmark", client.BookmarkRequest{Name: "m", Existing: true, Hold: true, DryRun: true}},
+			{"rollback", client.RollbackRequest{To: "m"}},
+			{"clone", client.CloneRequest{At: "m", To: "copy"}},
+			{"diff?from=m", nil},
+			{"diff?from=-1s", nil},
+		} {
+			if e, ok := errors.AsType[commandError](at.command(q.what, q.request, nil)); !ok || e.Code != client.CodeRefused || strings.Contains(e.Text, "no bookmark") {
+				w.errorf("%s at %s: got %+v, want a refusal", q.what, at.name, e)
+			}
+		}
+		for _, m := range []*machine{at, other} {
+			_, _, err := m.process().srv.Volume(volumeName).Timeline().FindMoment(context.Background(), "typo")
+			var list client.BookmarkList
+			if e := m.command("bookmarks", nil, &list); e != nil || list.Stale != (m == at) || errors.Is(err, client.ErrNoBookmark) == (m == at) {
+				w.errorf("%s lists %+v, %v; it says of a missing bookmark: %v", m.name, list, e, err)
+			}
+		}
+		w.net.heal()
+	})
+}
+
+func (w *world) cutOff(at *machine) {
+	for _, m := range w.machines {
+		w.net.block(at.name, m.name, true)
+		w.net.block(m.name, at.name, true)
+	}
 }
 
 // typeCommand runs a command for at most patience, and returns the code of its error, or "done".

@@ -45,7 +45,8 @@ type Rollback struct {
 	Name string     // the bookmark taken at the start of the rollback
 	To   record.Seq // the number whose state is being restored
 	// Mixed: an earlier rollback was unfinished, so the bookmark is inconsistent too.
-	Mixed bool `json:",omitempty"`
+	Mixed      bool `json:",omitempty"`
+	AcceptLoss bool `json:",omitempty"` // as in Bookmark
 }
 
 // Undo returns the bookmark that undoes the rollback, or "" if it is inconsistent.
@@ -113,6 +114,9 @@ type Bookmark struct {
 	// sets Done or Remove.
 	RollbackTo record.Seq `json:"back,omitempty"`
 	Done       bool       `json:"done,omitempty"`
+	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read. A master of 0.3.0
+	// ignores it, and stalls there.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
 	// Hold protects the bookmark from everything but a removal by its name.
 	Hold bool `json:"hold,omitempty"`
 	// Existing names a bookmark that gets Hold; see ChangeHold.
@@ -280,7 +284,7 @@ func (t *Table) bookmark(b *Bookmark, at int64) {
 	switch {
 	case b.RollbackTo != 0:
 		t.endAll(uint64(max(0, at)))
-		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil}
+		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil, AcceptLoss: b.AcceptLoss}
 	case t.Rollback != nil && t.Rollback.Name == b.Name && (b.Done || b.Remove):
 		t.Rollback = nil
 	}
