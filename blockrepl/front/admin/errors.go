@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -28,6 +29,7 @@ var errorCodes = []struct {
 	status  int
 }{
 	{is(replica.ErrUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
+	{isStored, client.CodeTimeout, http.StatusGatewayTimeout},
 	{is(timeline.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
@@ -52,11 +54,22 @@ func isType[E error](err error) bool {
 	return ok
 }
 
+// isStored reports whether a change of the directory missed its majority, but may still spread from the servers
+// that have it.
+func isStored(err error) bool {
+	few, ok := errors.AsType[*directory.NoMajorityError](err)
+	return ok && few.Stored
+}
+
 // classify returns the answer for an error. Another server's refusal keeps its code.
 func classify(err error) (status int, e client.CommandError) {
 	e.Text = err.Error()
 	for _, kind := range []error{server.ErrBadRequest, server.ErrNotFound} {
 		e.Text = strings.TrimPrefix(e.Text, kind.Error()+": ") // the code conveys it
+	}
+	if isStored(err) {
+		e.Text = replica.ErrUnknown.Error() + ": " + strings.TrimPrefix(e.Text, replica.ErrRefused.Error()+": ")
+		e.Next = "to find out, once they answer: blockrepl status"
 	}
 	if c, ok := errors.AsType[*lifecycle.ConflictError](err); ok {
 		e.Text, e.Next = c.Reason(), c.Next()

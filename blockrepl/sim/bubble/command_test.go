@@ -79,6 +79,31 @@ func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
 	t.Log(answers)
 }
 
+// Bug: the master began a rollback that a slave had passed on, after the operator had interrupted it there.
+func TestPassedCommandNeedsItsCaller(t *testing.T) {
+	inBubble(t, seedOf(), 3, func(w *world) {
+		w.volume.OnDegraded = roster.Majority
+		w.bootAll()
+		w.awaitHealthy()
+		master, at, other := w.machines[0], w.machines[1], w.machines[2]
+		w.putSector(other, 1)()
+		w.order(other, "bookmark", client.BookmarkRequest{Name: "m"}, nil)
+		w.putSector(other, 2)()
+		before, id := w.observe(other), at.process().srv.Volume(volumeName).UUID()
+
+		w.net.block(master.name, at.name, true)
+		cut := time.AfterFunc(peerTimeout/10, func() { w.cutOff(at) }) // the request arrives, its cancellation does not
+		defer cut.Stop()
+		at.typeCommand("rollback?uuid="+id.String(), client.RollbackRequest{To: "m", Force: true}, peerTimeout/5)
+		time.Sleep(20 * peerTimeout)
+		w.net.heal()
+		time.Sleep(5 * peerTimeout)
+		if now := w.observe(other); now != before {
+			w.errorf("the volume went from %s to %s", before, now)
+		}
+	})
+}
+
 // Bug: a server that was cut off said "has no bookmark" of one that the others had taken.
 func TestCutOffServerCannotKnowABookmark(t *testing.T) {
 	inBubble(t, seedOf(), 3, func(w *world) {

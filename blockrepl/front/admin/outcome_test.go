@@ -1,0 +1,34 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+)
+
+// Bug: commands that could still take effect, or had changed something, were reported as refused.
+func TestRefusedMeansThatNothingHappened(t *testing.T) {
+	for _, c := range []struct {
+		err  error
+		code string
+	}{
+		{replica.ErrFenced, client.CodeTimeout},
+		{fmt.Errorf("%w: %w", replica.ErrUnknown, replica.ErrFailed), client.CodeTimeout},
+		{fmt.Errorf("%w: %w", replica.ErrUnknown, server.ErrStopped), client.CodeTimeout},
+		{context.Canceled, client.CodeTimeout},
+		{fmt.Errorf("%w: %w", replica.ErrRefused, &directory.NoMajorityError{Voters: 3, Stored: true}), client.CodeTimeout},
+		{fmt.Errorf("%w: %w", replica.ErrIncomplete, replica.ErrRefused), client.CodeIncomplete},
+		{&directory.NoMajorityError{Voters: 3}, client.CodeRefused},
+		{replica.ErrFailed, client.CodeRefused},
+	} {
+		if _, e := classify(c.err); e.Code != c.code || c.code != client.CodeRefused && strings.HasPrefix(e.Text, "refused") {
+			t.Errorf("%v: got %+v, want code %s", c.err, e, c.code)
+		}
+	}
+}
