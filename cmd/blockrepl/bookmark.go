@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -285,12 +284,6 @@ func localMoment(at string) (string, error) {
 		return "", term.Usagef("%w", err)
 	}
 	return at, nil
-}
-
-// momentHere is localMoment without the refusal.
-func momentHere(at string) string {
-	here, _ := localMoment(at)
-	return cmp.Or(here, at)
 }
 
 // historyText describes how far back a server's history reaches.

@@ -62,7 +62,11 @@ func rollback(c *cli.Context) error {
 		return err
 	}
 	volume := c.Args().First()
-	q := client.RollbackRequest{To: momentHere(c.String("to")), DryRun: true, Force: c.Bool("force"), AcceptLoss: c.Bool("accept-loss")}
+	to, err := localMoment(c.String("to"))
+	if err != nil {
+		return err
+	}
+	q := client.RollbackRequest{To: to, DryRun: true, Force: c.Bool("force"), AcceptLoss: c.Bool("accept-loss")}
 	if q.To == "" {
 		return term.Usagef("rollback: needs --to; `blockrepl bookmark list %s` names the bookmarks", volume)
 	}
@@ -91,7 +95,7 @@ func rollback(c *cli.Context) error {
 		if !r.Done {
 			return
 		}
-		text := fmt.Sprintf("%s holds what it held at %s", volume, r.To.Time.Local().Format(time.DateTime))
+		text := fmt.Sprintf("%s holds what it held at %s", volume, client.FormatTime(r.To.Time))
 		text += lostText(&r)
 		if r.Undo != "" {
 			text += fmt.Sprintf("; to undo it: blockrepl rollback %s --to %s", volume, r.Undo)
@@ -132,7 +136,7 @@ func wouldChange(r *client.RollbackReport) string {
 		name = "number " + name
 	}
 	text := fmt.Sprintf("%s would go back to %s of %s: %s in %s changed since, by %s", r.Volume, name,
-		r.To.Time.Local().Format(time.DateTime), units.Bytes(r.Bytes), term.Count(uint64(r.Extents), "range"), term.Count(r.Records, "record"))
+		client.FormatTime(r.To.Time), units.Bytes(r.Bytes), term.Count(uint64(r.Extents), "range"), term.Count(r.Records, "record"))
 	text += lostText(r)
 	if len(r.Attached) > 0 {
 		text += "; attached: " + strings.Join(r.Attached, ", ")

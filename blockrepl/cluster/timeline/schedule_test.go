@@ -140,7 +140,8 @@ func TestFullListRefusesCommandsButTheScheduleContinues(t *testing.T) {
 		}
 		_, one := op.Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "more"})
 		_, group := op.GroupBookmark(t.Context(), client.GroupBookmarkRequest{Volumes: []string{c.Volume.Name}, Name: "more"})
-		for _, err := range []error{one, group} {
+		_, rollback := op.Rollback(t.Context(), c.Volume.Name, client.RollbackRequest{To: "b5", Force: true})
+		for _, err := range []error{one, group, rollback} {
 			if err == nil || !strings.Contains(err.Error(), "has 1024 bookmarks") {
 				t.Errorf("a further bookmark: %v", err)
 			}

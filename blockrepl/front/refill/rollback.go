@@ -84,6 +84,9 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	if err := checkReadable(ctx, v, back, &q, &r, slices.Sorted(maps.Keys(all.Silent))); err != nil {
 		return r, err
 	}
+	if err := timeline.CheckRoom(all); err != nil && earlier == nil { // none can be removed while a rollback runs
+		return refuse("the rollback needs a bookmark to undo it, but %w", err)
+	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
 	users, err := v.AwaitUsers(ctx, q.Force)
 	if err != nil {

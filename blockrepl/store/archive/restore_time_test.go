@@ -58,3 +58,13 @@ func TestRestoreToATimeIsRightOrRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreToATimeInAGapIsRefused(t *testing.T) {
+	w, before, after := gapWorld(t)
+	for n := before; n <= after; n++ {
+		_, err := w.up[0].Archive.PlanAt(t.Context(), time.Unix(0, w.recs[n-1].Time), time.Unix(0, w.clock).Add(time.Hour))
+		if inside := n > before && n < after; inside != errors.Is(err, ErrGap) || !inside && err != nil {
+			t.Errorf("the time of number %d, with a gap from %d to %d: %v", n, before, after, err)
+		}
+	}
+}
