@@ -90,6 +90,9 @@ const (
 	EventDiskBack   EventKind = "disk-back"   // it works again, or was replaced (disk)
 	EventRebuild    EventKind = "rebuild"     // the server rebuilds its copy on another of its disks (disk)
 
+	EventFileMissing EventKind = "file-missing" // a file that the server has open was deleted or moved (reason, next)
+	EventFileSaved   EventKind = "file-saved"   // an image is at its path again (path; aside: the new name of a file that was in the way)
+
 	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks, follow, iops, bandwidth_bytes).
 	EventSettings EventKind = "settings"
 
@@ -119,7 +122,7 @@ var EventKinds = []EventKind{
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkRemoved, EventBookmarkLost, EventArchiveGap,
 	EventSettings, EventClockWrong, EventClockRight,
-	EventDiskFailed, EventDiskBack, EventRebuild,
+	EventDiskFailed, EventDiskBack, EventRebuild, EventFileMissing, EventFileSaved,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
 	EventDiskDraining, EventDiskUndrained, EventRelocated, EventNotRelocated,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,

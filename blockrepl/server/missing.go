@@ -67,7 +67,7 @@ func (w *fileWatch) start(background func(func()), look func()) {
 func (w *fileWatch) note(m *Missing) bool { return w.missing.Swap(m) == nil && m != nil }
 
 func missingEvent(m *Missing) client.StateChange {
-	return client.StateChange{Kind: "file-missing", Text: m.Why, Warn: true, Args: map[string]string{"reason": m.Why, "next": m.Next}}
+	return client.StateChange{Kind: client.EventFileMissing, Text: m.Why, Warn: true, Args: map[string]string{"reason": m.Why, "next": m.Next}}
 }
 
 // watchFiles is the sweep's part. Files in memory have no other owner who could delete them.
@@ -238,7 +238,7 @@ func (v *Volume) imageMissing(why, next string) {
 }
 
 func (v *Volume) imageSaved(path, format, aside string) {
-	e := client.StateChange{Kind: "file-saved", Text: fmt.Sprintf(format, path), Warn: true, Args: map[string]string{"path": path}}
+	e := client.StateChange{Kind: client.EventFileSaved, Text: fmt.Sprintf(format, path), Warn: true, Args: map[string]string{"path": path}}
 	if aside != "" {
 		e.Text, e.Args["aside"] = e.Text+"; the file that was there is now "+aside, aside
 	}

@@ -91,7 +91,7 @@ func TestImageThatLosesItsPathIsSavedWhileItIsOpen(t *testing.T) {
 			onHost(t, c.withDisk, func(t *testing.T, h *host) {
 				h.Must(nil, c.harm(h))
 				time.Sleep(3 * time.Second)
-				if got, _ := os.ReadFile(h.handle); !bytes.Contains(got, block("first")) || !h.told("file-saved") {
+				if got, _ := os.ReadFile(h.handle); !bytes.Contains(got, block("first")) || !h.told(client.EventFileSaved) {
 					t.Fatalf("after three seconds the path has %d bytes; the status is %q", len(got), h.status(0, "v").Reason)
 				}
 				if found, _ := filepath.Glob(h.image + ".found-*"); len(found) == 0 == strings.Contains(c.name, "replaced") {
@@ -108,12 +108,12 @@ func TestStatusNamesFilesThatTheNextStartWouldLack(t *testing.T) {
 	for _, pattern := range []string{"identity", "volumes/*", "sums/*", "journal/MANIFEST-*", "journal"} {
 		t.Run(pattern, func(t *testing.T) {
 			onHost(t, false, func(t *testing.T, h *host) {
-				if st := h.status(0, "v"); st.State != client.StateHealthy || h.told("file-missing") {
+				if st := h.status(0, "v"); st.State != client.StateHealthy || h.told(client.EventFileMissing) {
 					t.Fatalf("before: %s: %s", st.State, st.Reason)
 				}
 				h.Must(nil, removeAll(filepath.Join(h.data, pattern)))
 				time.Sleep(6 * time.Second)
-				if st := h.status(0, "v"); st.State == client.StateHealthy || !strings.Contains(st.Reason, strings.TrimSuffix(pattern, "*")) || !h.told("file-missing") {
+				if st := h.status(0, "v"); st.State == client.StateHealthy || !strings.Contains(st.Reason, strings.TrimSuffix(pattern, "*")) || !h.told(client.EventFileMissing) {
 					t.Errorf("%s: %s", st.State, st.Reason)
 				}
 			})
