@@ -14,6 +14,7 @@ import (
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -28,7 +29,7 @@ import (
 // data can be restored for RemovedKept; kept is false if the volume's creation never committed, or no copy is left.
 func (l *Volumes) Remove(ctx context.Context, name string, force bool) (kept bool, err error) {
 	if e, ok := l.lastRemoved(name); ok && isAside(name) {
-		return false, l.discardAll(ctx, &e)
+		return false, l.discardNamed(ctx, &e, force)
 	}
 	id, err := l.toRemove(ctx, name, force)
 	if v := l.Server.Volume(name); err == nil && id.IsZero() && v != nil {
@@ -160,7 +161,7 @@ func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force b
 // itself is unaffected.
 func (l *Volumes) RemoveCopy(ctx context.Context, name string, force bool) (kept bool, err error) {
 	if e, ok := l.lastRemoved(name); ok && isAside(name) {
-		return false, l.discardAll(ctx, &e)
+		return false, l.discardNamed(ctx, &e, force)
 	}
 	if v := l.Server.Volume(name); v != nil {
 		return l.removeCopy(ctx, v, force)
@@ -368,6 +369,18 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 			l.Logger.Warn("removed volume", "volume", e.Name, "uuid", e.UUID.String(), "err", err)
 		}
 	}
+}
+
+// discardNamed is discardAll for a command. Advice for a full disk names former copies, so one that the volume is known
+// to need takes force.
+func (l *Volumes) discardNamed(ctx context.Context, e *datadir.Entry, force bool) error {
+	if !force {
+		if hold, ok := errors.AsType[*leftover.Hold](l.mayDiscard(ctx, e, false)); ok && hold.Needed {
+			return fmt.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `blockrepl status %s` advises; or, to destroy the data that only this copy has, add --force",
+				ErrInUse, e.Aside(e.Name), hold, e.Name)
+		}
+	}
+	return l.discardAll(ctx, e)
 }
 
 // discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server
