@@ -52,6 +52,9 @@ type MoveReport struct {
 	// Removed is set by `server drain`. It lists the restorable volumes that stay on the server. In a report
 	// about a disk it includes former copies.
 	Removed []KeptVolume `json:"removed,omitempty"`
+	// Stays says why a disk without copies cannot be pulled, such as another disk on its drive. Next is the advice.
+	Stays string `json:"stays,omitempty"`
+	Next  string `json:"next,omitempty"`
 }
 
 // CopyMoves returns the cluster's unfinished moves. If from names a server, it instead returns one entry for

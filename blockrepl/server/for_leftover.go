@@ -24,6 +24,7 @@ import (
 
 func (s *Server) newLeftovers() *leftover.Keeper {
 	relay.Route(s.Relay, leftover.Route, s.takeOffer)
+	relay.Route(s.Relay, staysRoute, s.serveStays)
 	return leftover.NewKeeper(leftoverHost{s}, s.opt.PeerTimeout, s.opt.Logger)
 }
 
@@ -125,7 +126,7 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 			at := s.disks.Locate(handle)
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: handle, Volume: e.UUID, Disk: at.Disk, Away: at.Err != nil, Absent: at.Lost,
 				Due: lifecycle.IsDue(&e), Title: "the former copy " + e.Aside(e.Name),
-				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s", e.Aside(e.Name), s.opt.ID)})
+				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --force", e.Aside(e.Name), s.opt.ID)})
 		}
 	}
 	return list

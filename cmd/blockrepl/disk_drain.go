@@ -77,18 +77,20 @@ func drainDisk(c *cli.Context, undo bool) error {
 		return conclude(c, r, name+" is being drained; to watch: blockrepl disk drain "+name, nil)
 	}
 	r, err = followMoves(c, a, name, func(*client.CopyMove) bool { return true })
-	return conclude(c, r, drainedText(q, r.Removed), err)
+	return conclude(c, r, drainedText(q, &r), err)
 }
 
 // drainedText says whether a disk without copies can be pulled.
-func drainedText(q client.DiskDrainRequest, kept []client.KeptVolume) string {
-	name, restorable := q.Server+"/"+q.Disk, restorableOf(kept)
+func drainedText(q client.DiskDrainRequest, r *client.MoveReport) string {
+	name, kept, restorable := q.Server+"/"+q.Disk, r.Removed, restorableOf(r.Removed)
 	switch {
 	case len(restorable) > 0:
 		return fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it in place until then; or restore them (blockrepl volume restore %[3]s) and repeat the drain; "+
 			"or delete them for good (blockrepl volume remove %[3]s)", name, keptText(kept), restorable[0].Name)
 	case q.Disk == "data":
 		return name + " serves no volume; the server still needs its data directory"
+	case r.Stays != "":
+		return fmt.Sprintf("%s serves no volume, but must stay in place: %s\nnext: %s", name, r.Stays, r.Next)
 	case len(kept) > 0:
 		return fmt.Sprintf("%s can be pulled: it holds only %s\nnext: replace it; or, before you remove its [[disk]] table, delete each of those: blockrepl volume remove %s",
 			name, keptText(kept), kept[0].Name)

@@ -36,7 +36,7 @@ func (d *API) fleetCommands() {
 		answerOrRefuse(w, reply, err)
 	})
 	d.mux.HandleFunc("GET /v1/moves", func(w http.ResponseWriter, r *http.Request) {
-		report, err := d.server.Healer().Moves(r.Context(), r.URL.Query().Get("from"))
+		report, err := d.moves(r.Context(), r.URL.Query().Get("from"))
 		answerOrRefuse(w, report, err)
 	})
 	fleetCommand(d, "drain", (*heal.Healer).Drain)

@@ -102,6 +102,10 @@ func TestOutdatedImageRepairsNothingAndOutlastsEveryChangeOfName(t *testing.T) {
 		if lost := l.status(1, "w").Scrub.LostBytes; lost != 4096 {
 			t.Errorf("b has lost %d bytes, want the block that the old image has in an earlier version", lost)
 		}
+		l.Must(nil, l.set().SetDraining(disk, true))
+		if r, err := l.Operator(1).CopyMoves(t.Context(), "a/"+disk); err != nil || !strings.Contains(r.Stays, "the old image of w") {
+			t.Errorf("the drain of its disk ends with %+v, %v", r, err)
+		}
 		l.write(1, "w", "third")
 		l.await("the old image is deleted", func() bool { return len(l.drives[disk].Images()) == 0 })
 	})
@@ -161,6 +165,9 @@ func TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost(t *testing.T) {
 		l.drives[disk].Fill(0)
 		l.Servers[0].Lifecycle().Expire(t.Context(), lifecycle.RemovedKept)
 		l.names("is kept, since it may have blocks that are damaged on b")
+		if _, err := l.Operator(0).Remove(t.Context(), "v~"+l.status(1, "v").UUID[:8], client.RemoveRequest{}); err == nil || !strings.Contains(err.Error(), "--force") {
+			t.Errorf("volume remove: %v", err)
+		}
 		time.Sleep(5 * time.Second)
 		if len(l.drives[disk].Images()) != 1 {
 			t.Fatal("the former copy is gone")

@@ -1,0 +1,56 @@
+package disks_test
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+)
+
+// "Can be pulled" was said after the only copy had moved to another directory of the same drive.
+func TestDiskCannotBePulledWhileItsDriveIsInUse(t *testing.T) {
+	drive, err := os.MkdirTemp("/dev/shm", "drive")
+	if err != nil {
+		t.Skip("needs a second file system:", err)
+	}
+	defer os.RemoveAll(drive)
+	synctest.Test(t, func(t *testing.T) {
+		l := &lab{tables: []disks.Config{{Name: "x", Path: drive + "/x"}, {Name: "y", Path: drive + "/y"}}}
+		l.Cluster = servertest.NewDiskCluster(t, 1, func(o *server.Options) { o.Volumes, o.Disks = nil, l.tables })
+		for _, d := range l.tables {
+			l.Must(nil, os.Mkdir(d.Path, 0o700))
+		}
+		l.Start(0)
+		if l.set().Carries("x", l.Options(0).DataDir) {
+			t.Skip("the temporary directory is in /dev/shm")
+		}
+		l.Must(l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "v", Size: 1 << 20}, true))
+		l.write(0, "v", "first")
+		drain := func(disk string) (r client.MoveReport) {
+			l.Must(l.Operator(0).DrainDisk(t.Context(), client.DiskDrainRequest{Server: "a", Disk: disk}))
+			l.await(disk+" is drained", func() bool {
+				r, err = l.Operator(0).CopyMoves(t.Context(), "a/"+disk)
+				return err == nil && len(r.Moves) == 0
+			})
+			return r
+		}
+		first := l.diskOf("v")
+		second := map[string]string{"x": "y", "y": "x"}[first]
+		if r := drain(first); l.diskOf("v") != second || !strings.HasSuffix(r.Next, "disk drain a/"+second) {
+			t.Errorf("the copy is on %s, and the drain ends with %+v", l.diskOf("v"), r)
+		}
+		l.Must(nil, l.Servers[0].UseDisks(append(l.tables, disks.Config{Name: "other", Path: t.TempDir()})))
+		if r := drain(second); l.diskOf("v") != "other" || r.Stays != "" {
+			t.Errorf("the copy is on %s, and the last drain of the drive ends with %+v", l.diskOf("v"), r)
+		}
+		if stays, _ := l.Servers[0].DiskStays(t.Context(), l.Addrs[0].ID, "other"); !strings.Contains(stays.Why, "data directory") {
+			t.Errorf("a disk beside the data directory: %+v", stays)
+		}
+		l.Kill(0)
+	})
+}
