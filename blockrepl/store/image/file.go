@@ -25,7 +25,9 @@ type file struct {
 
 	holes *holeMap // nil unless the file is on ZFS
 
-	keeps atomic.Bool // zero must not deallocate blocks
+	keeps      atomic.Bool // zero must not deallocate blocks
+	allocation allocation
+	fileSystem uint64 // see SpaceNeed.FileSystem
 
 	// Features that the kernel has rejected are not tried again.
 	punches  bool // asked once, when it is opened
@@ -272,6 +274,7 @@ func (d *file) truncate(size int64) error {
 }
 
 func (d *file) sync() error {
+	d.allocation.store(d.fd)
 	_, err := ignoringEINTR(func() (int, error) { return 0, unix.Fdatasync(d.fd) })
 	return err
 }

@@ -46,6 +46,8 @@ type Image struct {
 
 	bad badBlocks
 
+	changedBytes atomic.Int64 // of all changes since Open, and a block more for each
+
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes
 

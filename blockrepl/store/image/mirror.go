@@ -68,6 +68,7 @@ func (m *Mirror) Close() {
 
 // changed must be called after the bytes have changed, or may have: a later copy then sees the change.
 func (im *Image) changed(off, n int64) {
+	im.changedBytes.Add(n + BlockBytes)
 	im.bad.replace(record.Extent{Lo: off, Hi: off + n}, nil)
 	if m := im.mirror.Load(); m != nil {
 		m.mu.Lock()

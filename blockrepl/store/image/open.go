@@ -338,6 +338,7 @@ func (im *Image) use(d *file) {
 	d.probe()
 	d.adapt()
 	if !d.device {
+		d.loadAllocation()
 		limitCopyOnWrite(d.fd)
 	}
 	im.disk = d

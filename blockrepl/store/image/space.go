@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: stat and statfs of the image file. Does: computes how much more space the image may need. Goes
@@ -22,8 +24,12 @@ type SpaceNeed struct {
 }
 
 // SpaceNeed returns the image's SpaceNeed without blocking. It returns false during an apply or if the image has
-// halted.
+// halted. It also notices that the image has been preallocated.
 func (im *Image) SpaceNeed() (SpaceNeed, bool) {
+	quiet := im.changing.TryLock()
+	if quiet {
+		defer im.changing.Unlock()
+	}
 	if !im.locks.tryRLock(1) {
 		return SpaceNeed{}, false
 	}
@@ -32,13 +38,24 @@ func (im *Image) SpaceNeed() (SpaceNeed, bool) {
 		return SpaceNeed{}, false
 	}
 	r, err := im.disk.spaceNeed()
+	if d := im.regularFile(); quiet && err == nil && d != nil {
+		d.allocation.observe(r.Left, im.changedBytes.Load())
+	}
 	return r, err == nil
 }
 
-// KeepBlocks sets whether zeroes and trims keep blocks allocated. It has no effect on a device.
+// KeepBlocks sets whether zeroes and trims keep blocks allocated. It affects only a file that the operator has
+// preallocated.
 func (im *Image) KeepBlocks(keep bool) { im.backing().keepBlocks(keep) }
 
-func (d *file) keepBlocks(keep bool) { d.keeps.Store(keep) }
+func (d *file) keepBlocks(keep bool) { d.keeps.Store(keep && d.allocation.preallocated()) }
+
+// CanFree reports whether a trim in the place of a change of that kind would give space to a file system. Zeroes never
+// take the blocks of a preallocated image.
+func (im *Image) CanFree(kind record.Kind, fileSystem uint64) bool {
+	d := im.regularFile()
+	return d != nil && d.fileSystem == fileSystem && d.punches && !d.keeps.Load() && (kind == record.KindTrim || !d.allocation.preallocated())
+}
 
 func (d *file) spaceNeed() (SpaceNeed, error) {
 	if d.device {
