@@ -196,7 +196,7 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	switch {
 	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
 		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a bookmark of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
-	case a.Local && bytes > p.compactSpace(), !a.Local && bytes > p.FreeSpace():
+	case a.Local && bytes > compactSpace(p.o.Space.Disk()), !a.Local && bytes > p.FreeSpace():
 		return a, nil, ErrNoSpace
 	}
 	if a.Next = next; len(recs) == 0 && a.First != 0 {

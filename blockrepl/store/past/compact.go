@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -11,8 +12,8 @@ import (
 )
 
 // Comes from: a timer, after bookmarks have gone. Does: frees the old contents that only a removed bookmark needed,
-// when an older one keeps the log from being trimmed. It stores the older bookmarks again as layers, as if they came
-// from another server. Goes to: arrival.go.
+// when an older one keeps the log from being trimmed. It stores the remaining bookmarks again as layers, as if they
+// came from another server. Goes to: arrival.go.
 //
 // Without it, one old bookmark would retain the contents of every hourly or automatic bookmark taken since.
 
@@ -23,83 +24,71 @@ const (
 	compactYield = 3
 )
 
-// Thinned reports whether bookmarks have changed since the last Compact.
-func (p *Past) Thinned() bool { return p.thinned.Load() }
+// present stands for the image in a result of compactable.
+var present = Bookmark{Seq: math.MaxUint64}
 
-// compactable returns the bookmarks that a compaction stores again, followed by the one that they then rest on. That
-// is the oldest automatic one, since history frees itself, or else the newest. It returns nil if now is no time for it.
+// Thinned reports whether Compact may have work: bookmarks have changed, or a compaction that was put off is due.
+func (p *Past) Thinned() bool {
+	_, due := p.due()
+	return due || p.thinned.Load()
+}
+
+// compactable returns the bookmarks that a compaction stores again, followed by the state that they then rest on. That
+// is the oldest automatic one, since history frees itself, or else the present. It returns nil if now is no time for it.
 func (s *bookmarks) compactable() []Bookmark {
 	_, goes := s.back()
-	if goes || len(s.List) < 2 || s.Arrival != nil && !s.Arrival.Local || slices.ContainsFunc(s.List, func(b Bookmark) bool { return b.Damaged }) {
+	if goes || s.fetches() || slices.ContainsFunc(s.List, func(b Bookmark) bool { return b.Damaged }) {
 		return nil
 	}
 	base := slices.IndexFunc(s.List, Bookmark.Automatic)
 	if base < 0 {
-		base = len(s.List) - 1
+		base = len(s.List)
 	}
 	for i, b := range s.List {
 		if b.Layer != 0 {
 			base = max(base, i+1) // or its layer would keep the log of layers from being trimmed
 		}
 	}
-	if base == 0 || base == len(s.List) {
+	if base == 0 {
 		return nil
 	}
-	return slices.Clone(s.List[:base+1])
+	return append(slices.Clone(s.List), present)[:base+1]
 }
 
-// worthCompacting reports whether copying the needed bytes is worth freeing the rest of the stored ones. With little
-// space left, a smaller gain is.
-func worthCompacting(stored, needed, least int64, short bool) bool {
-	if short {
-		return stored-needed > max(needed/8, least/4)
-	}
-	return stored-needed > max(needed, least)
-}
+// fetches reports whether a bookmark is arriving from another server.
+func (s *bookmarks) fetches() bool { return s.Arrival != nil && !s.Arrival.Local }
 
 // Compact frees the contents of removed bookmarks if that is worth it, and returns their size. It may take long. A
 // bookmark that starts to arrive from another server interrupts it.
 func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
-	p.thinned.Store(false)
 	var list []Bookmark
-	p.change(func() { list = p.bookmarks.compactable() })
+	p.change(func() {
+		list = p.bookmarks.compactable()
+		p.thinned.Store(p.bookmarks.fetches()) // the end of a fetch does not set it
+	})
+	var putOff *waste
+	defer func() { p.putOff.Store(putOff) }()
 	if list == nil || p.pinned.Load() {
 		return 0, nil
 	}
-	d, log := p.o.Space.Disk(), p.log.Load()
-	stored, err := log.BytesThrough(list[len(list)-1].After)
-	stored += p.Bytes() - log.Bytes()
-	worth := func(needed int64) bool { return worthCompacting(stored, needed, d.Reserve/4, d.Free < d.Ample()) }
-	needed := int64(0)
-	for i := 0; i+1 < len(list) && err == nil && worth(needed); i++ {
-		var delta *Delta
-		if delta, err = p.localDelta(list[i], list[i+1].Seq); err == nil {
-			needed += delta.Bytes
-			delta.Close()
-			err = ctx.Err()
-		}
-	}
-	if err != nil || !worth(needed) {
+	d := p.o.Space.Disk()
+	list, w, err := p.estimate(ctx, list, d)
+	switch {
+	case err != nil || len(list) < 2 || !w.gains(d, partsMost):
 		return 0, err
-	}
-	if needed > p.compactSpace() {
+	case !w.worthwhile(d, p.rested()):
+		putOff = &w
+		return 0, nil
+	case !w.fits(d):
+		putOff = &w
 		p.thinned.Store(true)
 		return 0, ErrNoSpace
 	}
 	if err := p.storeAllAgain(ctx, list); err != nil {
 		return 0, err
 	}
-	return stored - needed, nil
-}
-
-// compactSpace returns how many bytes a compaction may write. It does not make space scarce, which would cost named
-// bookmarks. Once space is scarce it may use all but the reserve, or removing a bookmark could never end that.
-func (p *Past) compactSpace() int64 {
-	d := p.o.Space.Disk()
-	if d.Free < d.Scarce() {
-		return d.Free - d.Reserve
-	}
-	return d.Free - d.Scarce()
+	p.restsUntil.Store(new(time.Now().Add(max(restLeast, time.Duration(w.needed>>20)*restPerMiB))))
+	return w.gain(), nil
 }
 
 // storeAllAgain stores the result of compactable again, newest first.
@@ -115,7 +104,7 @@ func (p *Past) storeAllAgain(ctx context.Context, list []Bookmark) error {
 	return p.Sync()
 }
 
-// storeAgain makes b a new layer over the next bookmark. The old contents stay until it is complete.
+// storeAgain makes b a new layer over the next bookmark, or over the present. The old contents stay until it is complete.
 func (p *Past) storeAgain(ctx context.Context, b Bookmark) error {
 	a, there, err := p.beginLocal(b)
 	if err != nil || !there {
@@ -153,16 +142,22 @@ func (p *Past) storeAgain(ctx context.Context, b Bookmark) error {
 func (p *Past) beginLocal(b Bookmark) (a Arrival, there bool, err error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	if now := p.bookmarks.Arrival; now != nil && !now.Local || p.closed {
+	if p.bookmarks.fetches() || p.closed {
 		return a, false, ErrGone
 	}
 	i := slices.IndexFunc(p.bookmarks.List, b.Same)
-	if i < 0 || i == len(p.bookmarks.List)-1 {
+	if i < 0 {
 		return a, false, nil
 	}
 	chain := p.bookmarks.chain(p.bookmarks.List[i].Layer)
 	mayRestOn := func(o Bookmark) bool { return !o.Damaged && !skips(chain, o.Seq) }
-	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return 0, false })
+	through := b.Seq // the layer also gets all blocks that were written since
+	for _, l := range chain {
+		through = max(through, l.Through)
+	}
+	saved := p.since // these blocks go into the layer, so they need not be saved again
+	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return through, i == len(p.bookmarks.List)-1 })
+	p.since = saved
 	if a.Local = true; err == nil {
 		p.change(func() { p.bookmarks.Arrival.Local = true })
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -111,6 +112,9 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 			if list == nil || m.rng.IntN(4) != 0 {
 				return
 			}
+			if last := len(list) - 1; last > 1 && list[last] == present && list[last-1].Layer == 0 && m.rng.IntN(2) == 0 {
+				list = list[:last] // the newest stays as it is
+			}
 			before := m.changes()
 			m.must(m.past.storeAllAgain(t.Context(), list))
 			for i, after := range m.changes() {
@@ -190,5 +194,84 @@ func TestRemovingBookmarksAfterAHeldOneFreesAFullDisk(t *testing.T) {
 	_, err := r.Compact(t.Context())
 	if r.Tidy(time.Second); err != nil || r.Bytes() > 70<<10 {
 		t.Errorf("bookmarks %q take %d bytes, want 64 KiB: %v", r.names(), r.Bytes(), err)
+	}
+}
+
+// compactAll compacts as a volume does, until nothing is left to do.
+func (r *rig) compactAll() {
+	r.t.Helper()
+	for tries := 0; r.Thinned(); tries++ {
+		if _, err := r.Compact(r.t.Context()); err != nil || tries == 4 {
+			r.t.Fatalf("compaction %d: %v", tries, err)
+		}
+		r.Tidy(time.Second)
+	}
+}
+
+// Bug: the space of the newest bookmarks came back only after another was taken, and never if they compressed well.
+func TestRemovedBookmarksGiveTheirSpaceBack(t *testing.T) {
+	const size = 512 << 10
+	for _, order := range []string{"7654321", "1234567", "4716253"} {
+		for _, noise := range []int{size, size / 16} {
+			t.Run(fmt.Sprint(order, ", ", noise, " bytes of noise"), func(t *testing.T) {
+				r := fileRig(t, size)
+				rewrite := func() []byte {
+					data := make([]byte, size)
+					for off := 0; off < size; off += size / 8 {
+						rand.NewChaCha8([32]byte{byte(r.seq), byte(off >> 16)}).Read(data[off:][:noise/8])
+					}
+					r.apply(image.Change{Kind: record.KindWrite, Len: size, Data: data})
+					return data
+				}
+				want := rewrite()
+				for _, name := range "01234567" {
+					r.take(string(name))
+					rewrite()
+				}
+				one := r.Bytes() / 8
+				for _, name := range order {
+					r.remove(string(name))
+					r.restsUntil.Store(nil)
+					r.compactAll()
+				}
+				if rewrite(); r.Bytes() > one*5/4 {
+					t.Errorf("the only bookmark takes %d bytes, want %d", r.Bytes(), one)
+				}
+				v, err := r.Look(r.Bookmarks()[0])
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer v.Close()
+				got := make([]byte, size)
+				if err := v.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+					t.Errorf("the bookmark differs: %v", err)
+				}
+			})
+		}
+	}
+}
+
+// Bug: a gain that was too small at the removal was never looked at again, and a bookmark went instead.
+func TestCompactionThatWasPutOffComesBeforeAnyLoss(t *testing.T) {
+	r := fileRig(t, 1<<20)
+	r.writeNoise(0, 1<<20)
+	r.take("a")
+	r.writeNoise(0, 1<<20)
+	r.take("b")
+	r.writeNoise(0, 192<<10)
+	r.remove("b")
+	r.compactAll()
+	before := r.Bytes()
+	coming := func() bool {
+		return slices.ContainsFunc(r.Offers(), func(o reclaim.Offer) bool { return o.Class == reclaim.Coming })
+	}
+	if coming() || before < 1200<<10 {
+		t.Fatalf("%d bytes are kept with ample space; a gain is announced: %v", before, coming())
+	}
+	if r.free.Store(-1 << 20); !coming() {
+		t.Error("no gain is announced once space is scarce")
+	}
+	if r.compactAll(); coming() || r.Bytes() > before-180<<10 {
+		t.Errorf("%d of %d bytes are left; a gain is still announced: %v", r.Bytes(), before, coming())
 	}
 }

@@ -20,9 +20,11 @@ type Delta struct {
 	v *View
 	// Until is the number of the bookmark at which it ends, or 0 for the present.
 	Until record.Seq
-	// Bytes estimates the space that it takes.
-	Bytes    int64
-	compared bool // see layer.Compared
+	// Bytes estimates the space that it takes, at most.
+	Bytes int64
+	// stored is the size of the records that it draws on, and likely its own size if it compresses as well as they do.
+	stored, likely int64
+	compared       bool // see layer.Compared
 }
 
 // DeltaEnd returns the number of the first bookmark at or above through, or 0.
@@ -61,7 +63,7 @@ func (p *Past) localDelta(b Bookmark, through record.Seq) (*Delta, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, stored := &Delta{v: v}, v.storedBytes()
+	d := &Delta{v: v, stored: v.storedBytes()}
 	if until != nil {
 		d.Until = until.Seq
 	}
@@ -71,12 +73,20 @@ func (p *Past) localDelta(b Bookmark, through record.Seq) (*Delta, error) {
 			v.Close()
 			return nil, v.goneOr(err)
 		}
-		if d.Bytes += record.HeaderSize + contentBytes; e.Len() <= pieceBytes {
-			d.Bytes += e.Len()
-		}
+		d.Bytes += e.plainBytes()
 	}
-	d.Bytes = min(d.Bytes, stored)
+	share := float64(d.Bytes) / float64(max(v.plainBytes.Load(), d.Bytes, 1))
+	d.Bytes = min(d.Bytes, d.stored)
+	d.likely = min(d.Bytes, int64(share*float64(d.stored)))
 	return d, nil
+}
+
+// plainBytes returns the space that a piece takes in a log without compression.
+func (e piece) plainBytes() int64 {
+	if e.Len() > pieceBytes { // a hole
+		return record.HeaderSize + contentBytes
+	}
+	return record.HeaderSize + contentBytes + e.Len()
 }
 
 // Close releases the delta.

@@ -26,7 +26,7 @@
 //	Arrival    stores the blocks that come from another server       arrival.go, layers.go
 //	Check      reads all old contents after a scrub                  check.go
 //	Offers     what may go when the server needs space               space.go, hold.go
-//	Compact    frees the contents of removed bookmarks               compact.go
+//	Compact    frees the contents of removed bookmarks               compact.go, waste.go
 //
 // blocks, pieces and bookmarks are pure.
 //

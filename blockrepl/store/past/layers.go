@@ -178,6 +178,7 @@ func (v *View) addLayers(chain []layer) error {
 			found := make([]piece, len(list))
 			for i, c := range list {
 				found[i] = c.piece
+				v.plainBytes.Add(c.plainBytes())
 			}
 			if at = before; v.where.add(found...) {
 				v.move(&v.where)

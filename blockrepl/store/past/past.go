@@ -61,6 +61,9 @@ type Past struct {
 	// thinned is set when Compact may have work, and compacting while it copies.
 	thinned, compacting atomic.Bool
 	pinned              atomic.Bool // a view reads contents that a compaction has replaced
+	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
+	putOff     atomic.Pointer[waste]
+	restsUntil atomic.Pointer[time.Time] // after a compaction; see waste.worthwhile
 
 	// turn is the lock for changing the bookmarks or the log, and guards the fields below. It is held across
 	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.

@@ -34,6 +34,9 @@ type View struct {
 	alone    bool      // it is not shared
 	until    *Bookmark // if not nil, where ends at this bookmark
 
+	// plainBytes sums up all pieces that were added to where, including those that an older one covers.
+	plainBytes atomic.Int64
+
 	users  int           // guarded by the past's mu
 	opened chan struct{} // closed once the view is open or err is set
 	err    error
@@ -159,6 +162,7 @@ func (v *View) add(list []content) (long bool) {
 	for _, c := range list {
 		if c.Seq > v.below.After && c.From > v.below.Seq {
 			found = append(found, c.piece)
+			v.plainBytes.Add(c.plainBytes())
 		}
 	}
 	return v.where.add(found...)

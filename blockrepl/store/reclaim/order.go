@@ -3,7 +3,7 @@
 //	free space     what goes
 //	below Ample    unused journal files; former copies; history; automatic bookmarks
 //	               records for absent servers: the volume's master drops them (replica/space.go)
-//	below Scarce   named bookmarks that are not held
+//	below Scarce   the contents of removed bookmarks, if a compaction fits; then named bookmarks that are not held
 //	below Need     nothing: clients wait, and the server counts as full
 //
 // Within a class the volume that has the most gives first, and none gives what gains next to nothing.
@@ -21,6 +21,8 @@ const (
 	History                    // the records between automatic bookmarks
 	Automatic                  // automatic bookmarks
 	Named                      // named bookmarks that are not held
+	// Coming is space that a volume is about to free without loss. It cannot be accepted, but named bookmarks wait for it.
+	Coming
 )
 
 // Offer is what one volume could give up of a class.

@@ -109,7 +109,7 @@ func (r *Reclaimer) Check() time.Duration {
 	}
 	// A former copy goes only in the place of something else, or to keep clients writing.
 	d := r.Disk()
-	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class != Named && d.gains(o) }) {
+	if slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class != Former && o.Class < Named && d.gains(o) }) {
 		r.accept(offers, Automatic, Disk.Ample)
 	}
 	switch {
@@ -117,6 +117,8 @@ func (r *Reclaimer) Check() time.Duration {
 		r.scarceSince = time.Time{}
 	case r.scarceSince.IsZero():
 		r.scarceSince = time.Now()
+	case slices.ContainsFunc(offers.list, func(o Offer) bool { return o.Class == Coming }):
+		r.scarceSince = time.Now() // its space shows only after the journal's cleanup
 	case time.Since(r.scarceSince) >= grace:
 		r.accept(offers, Named, Disk.Scarce)
 	}

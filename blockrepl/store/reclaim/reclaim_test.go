@@ -146,3 +146,14 @@ func TestWarningComesLongBeforeABookmarkGoes(t *testing.T) {
 		}
 	}
 }
+
+func TestNamedBookmarksWaitForSpaceThatIsComing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(150*mib, holding{name: "named", class: Named, parts: 1, size: 20 * mib})
+		compaction := &holding{class: Coming}
+		s.Add(compaction)
+		s.want(t, time.Minute, "")
+		s.Remove(compaction)
+		s.want(t, 5*time.Second, "named")
+	})
+}
