@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"golang.org/x/sys/unix"
@@ -28,11 +29,12 @@ import (
 
 // openPast loads the bookmarks of the previous run.
 func (v *Volume) openPast(start *saved.Start) error {
+	on, _ := space.Below(v.s.opt.journalHome()) // if it is unknown, no image counts as sharing it
 	v.past = past.New(past.Options{
 		Image: v.img, Self: v.s.opt.ID, Records: v.log.Load, Wall: v.s.opt.Wall, Logger: v.logr,
 		Log:     func() (*journal.Log, error) { return v.pastLog(datadir.PastID) },
 		Fetched: func() (*journal.Log, error) { return v.pastLog(datadir.FetchedID) },
-		Space:   v.s.reclaim,
+		Space:   v.s.reclaim, FileSystem: on.ID,
 		Trim:    func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
 		Scratch: v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },

@@ -65,6 +65,8 @@ type Applier struct {
 
 	ahead record.Seq // removeAhead has read the records through it
 
+	erasure erasure
+
 	// Scratch of the goroutine.
 	recs    []*record.Record
 	changes []image.Change
@@ -134,7 +136,9 @@ func (a *Applier) Reset(seq record.Seq) {
 	if a.img != nil {
 		a.img.ForgetTorn() // a change that ran out of space will not be retried
 		a.img.AbandonRedo()
+		a.img.Withhold(record.Extent{})
 	}
+	a.erasure = erasure{}
 	a.redoTo.Store(0)
 	a.target, a.stuck, a.ahead = seq, false, 0
 	a.applied.Store(uint64(seq))
@@ -267,6 +271,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.BookmarkOf(rec) != nil }); i >= 0 {
 		recs = recs[:max(1, i)]
 	}
+	recs = a.limitErasing(recs)
 	last = recs[len(recs)-1].Seq
 	a.applying.Store(uint64(last))
 	a.changes, a.plain, a.found = a.changes[:0], a.plain[:0], nil
@@ -286,7 +291,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 			}
 			continue
 		}
-		c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}
+		c := image.Change{Kind: a.kindOf(rec), Off: rec.Offset, Len: rec.Length}
 		if rec.Kind == record.KindWrite {
 			if c.Data, err = a.payload(rec); err != nil {
 				return 0, 0, &failure{"journal", err}
@@ -296,10 +301,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 		a.changes = append(a.changes, c)
 		bytes += int64(len(c.Data)) + 4096
 	}
-	if err := a.keep(recs[0].Seq); err != nil {
-		return 0, 0, err
-	}
-	if err := a.flush(); err != nil {
+	if err := a.change(recs[0].Seq); err != nil {
 		return 0, 0, err
 	}
 	if own {

@@ -17,7 +17,7 @@ import (
 const (
 	// windowBytes bounds one read of old contents. Changes that lie within it are read together.
 	windowBytes = 1 << 20
-	// redoPoll is the pause while the source is redone after a restart.
+	// redoPoll is the pause while the source is redone after a restart, or trimmed in parts.
 	redoPoll = 50 * time.Millisecond
 )
 
@@ -38,7 +38,10 @@ type copying struct {
 func (ds *Drafts) copy(ctx context.Context, d *draft, from Source, limit time.Duration) error {
 	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.snapshot), make([]byte, windowBytes), time.Now().Add(limit)}
 	defer c.copier.Close()
-	if err := c.ranges(ctx); !errors.Is(err, errTimeUp) {
+	switch err := c.ranges(ctx); {
+	case errors.Is(err, image.ErrWithheld): // the next call continues
+		clock.Sleep(ctx, redoPoll)
+	case !errors.Is(err, errTimeUp):
 		return err
 	}
 	return nil

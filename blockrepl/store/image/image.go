@@ -46,7 +46,8 @@ type Image struct {
 
 	bad badBlocks
 
-	changedBytes atomic.Int64 // of all changes since Open, and a block more for each
+	changedBytes atomic.Int64                  // of all changes since Open, and a block more for each
+	withheld     atomic.Pointer[record.Extent] // see Withhold
 
 	locks stripeLocks
 	size  atomic.Int64 // changes under all stripes

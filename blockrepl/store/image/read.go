@@ -110,5 +110,8 @@ func (im *Image) readable(op string, off, n int64) error {
 	if h := im.halt.Load(); h != nil {
 		return h.err
 	}
+	if err := im.checkWithheld(op, record.Extent{Lo: off, Hi: off + n}); err != nil {
+		return err
+	}
 	return im.check(op, off, n)
 }

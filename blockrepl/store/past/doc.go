@@ -27,6 +27,7 @@
 //	Check      reads all old contents after a scrub                  check.go
 //	Offers     what may go when the server needs space               space.go, hold.go
 //	Compact    frees the contents of removed bookmarks               compact.go, waste.go
+//	Part       cuts a large trim, so that it needs no net space      erase.go
 //
 // blocks, pieces and bookmarks are pure.
 //

@@ -89,6 +89,9 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if err := p.settle(); err != nil || len(p.bookmarks.List) == 0 {
 		return err
 	}
+	if bytes > 0 {
+		p.noteErased(changes)
+	}
 	for i := range kept {
 		at++
 		kept[i].Seq = at

@@ -35,6 +35,8 @@ type Options struct {
 	Wall func() time.Time
 	// Space frees the journal's disk. The Past is one of its sources until Close.
 	Space *reclaim.Reclaimer
+	// FileSystem is the journal's; see image.SpaceNeed.
+	FileSystem uint64
 	// Mixed returns the number through which the image is inconsistent, as during a resync, or 0.
 	Mixed func() record.Seq
 	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
@@ -64,6 +66,8 @@ type Past struct {
 	// putOff is the estimate of a compaction that waits for space or for a better gain, or nil.
 	putOff     atomic.Pointer[waste]
 	restsUntil atomic.Pointer[time.Time] // after a compaction; see waste.worthwhile
+	// freeingUntil is the time by which the disk shows the space of the last trim.
+	freeingUntil atomic.Pointer[time.Time]
 
 	// turn is the lock for changing the bookmarks or the log, and guards the fields below. It is held across
 	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.

@@ -83,7 +83,7 @@ func (p *Past) Offers() (list []reclaim.Offer) {
 			list = append(list, reclaim.Offer{Class: class, Bytes: bytes, Give: func() bool { return p.give(give) }})
 		}
 	}
-	if _, due := p.due(); due || p.compacting.Load() {
+	if _, due := p.due(); due || p.compacting.Load() || p.freeing() {
 		list = append(list, reclaim.Offer{Class: reclaim.Coming})
 	}
 	offer(reclaim.History, p.historyBytes()+p.layoutBytes(), func() bool { return p.dropLayouts() || p.shorten() })
