@@ -16,6 +16,9 @@ type ClusterStatus struct {
 	ClusterVolumes []ClusterVolume `json:"cluster_volumes"`
 	// Capacity is the space of the cluster. A server of 0.2.0 omits it.
 	Capacity *Capacity `json:"capacity,omitempty"`
+	// Incomplete says why ClusterVolumes may lack volumes, and which servers to start. It is "" if the queried server
+	// reaches half of the cluster.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // ServerStatus is the status of one server. For an unresponsive one, only Server, Reason, Next, Lost, Listed and its

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -90,7 +91,8 @@ func masterStatus(ctx context.Context, a *client.Client, volume string) (*client
 		for _, v := range list.Volumes {
 			names = append(names, v.Name)
 		}
-		return nil, noVolume("the cluster", volume, names)
+		cluster, _ := a.ClusterStatus(ctx, "") // it only improves the error
+		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, names))
 	}
 	asked := a.Server
 	defer func() { a.Server = asked }()

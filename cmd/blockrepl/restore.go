@@ -71,7 +71,7 @@ func restore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	there, err := findVolume(c, a, volume)
+	there, err := findRestored(c, a, volume, q.DryRun)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -134,7 +135,7 @@ func (s *statusResponse) narrow() error {
 		if s.isCluster() {
 			subject = "cluster " + s.Cluster
 		}
-		return noVolume(subject, s.volume, names)
+		return cmp.Or(cannotKnow(&s.ClusterStatus, s.volume), noVolume(subject, s.volume, names))
 	}
 	s.Volumes = []client.VolumeStatus{}
 	if own != nil {

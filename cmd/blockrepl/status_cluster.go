@@ -51,7 +51,7 @@ func (s *statusResponse) lines(p *page) []string {
 	case s.volume != "":
 		return slices.Concat(s.detail(p), s.certificateLines(p))
 	}
-	return slices.Concat(s.head(p), s.volumes(p), s.capacityLines(p), s.certificateLines(p))
+	return slices.Concat(s.head(p), s.volumes(p), p.note("! ", incompleteNote(&s.ClusterStatus), term.Yellow), s.capacityLines(p), s.certificateLines(p))
 }
 
 func serverLines(st *client.Status, p *page) []string {
@@ -180,6 +180,8 @@ func (s *statusResponse) summary() string {
 		servers = fmt.Sprintf("%d of %s answer", len(s.Servers)-away, servers)
 	}
 	switch {
+	case len(s.ClusterVolumes) == 0 && s.Incomplete != "":
+		volumes = "its volumes are unknown"
 	case len(s.ClusterVolumes) == 0:
 		volumes = "no volumes"
 	case len(s.ClusterVolumes) == 1:
@@ -206,6 +208,9 @@ const labelColumn = 2
 
 // volumes renders the table of volumes. Volumes with the same problem are grouped above its reason.
 func (s *statusResponse) volumes(p *page) (lines []string) {
+	if len(s.ClusterVolumes) == 0 && s.Incomplete != "" {
+		return nil
+	}
 	if len(s.ClusterVolumes) == 0 {
 		return []string{s.noVolumes("to make a volume: blockrepl volume create NAME SIZE")}
 	}
@@ -382,4 +387,20 @@ func (s *statusResponse) detail(p *page) []string {
 		lines = append(lines, fmt.Sprintf("  %s writes/s, %s reads/s, %s/s", writes, reads, bytes))
 	}
 	return lines
+}
+
+// incompleteNote warns that a list of volumes may be incomplete, or returns "".
+func incompleteNote(s *client.ClusterStatus) string {
+	if s.Incomplete == "" {
+		return ""
+	}
+	return fmt.Sprintf("server %s cannot know all volumes: %s", s.Server, s.Incomplete)
+}
+
+// cannotKnow returns the error for a volume that a status lacks although it may exist, or nil.
+func cannotKnow(s *client.ClusterStatus, volume string) error {
+	if s.Incomplete == "" {
+		return nil
+	}
+	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("server %s cannot know whether there is a volume %s: %s", s.Server, volume, s.Incomplete)}
 }

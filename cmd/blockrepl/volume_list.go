@@ -66,7 +66,9 @@ func volumeList(c *cli.Context) error {
 		return term.PrintJSON(w, list)
 	}
 	printTroubles(w, cluster.Servers)
-	if len(list.Volumes) == 0 {
+	if note := incompleteNote(&cluster); note != "" {
+		fmt.Fprintln(w, "! "+note)
+	} else if len(list.Volumes) == 0 {
 		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: blockrepl volume create NAME SIZE"))
 	}
 	terminal := term.IsTerminal(w) // a script that looks for a volume needs every line

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -50,8 +51,13 @@ func (d withDoors) Survey(ctx context.Context, detail string) client.ClusterStat
 	var clocks map[record.ServerID]trust.Offset
 	var compared sync.WaitGroup
 	compared.Go(func() { clocks = d.server.Clocks().Offsets(ctx) })
+	var few *directory.NoMajorityError
+	compared.Go(func() { few = d.server.Directory().Doubt(ctx) })
 	st := d.API.Survey(ctx, detail)
 	compared.Wait()
+	if few != nil && slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Runs() }) {
+		st.Incomplete = few.Reason() + "; " + few.Next()
+	}
 	for i := range st.Servers {
 		id, _ := record.ParseServerID(st.Servers[i].Server)
 		if off, wrong := clocks[id]; wrong {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -154,6 +155,40 @@ func TestRenamedVolumeHealsOntoItsFormerCopy(t *testing.T) {
 		files, err := f.host("c").mem.List(path.Join(dataDir, "images"))
 		if files = slices.DeleteFunc(files, func(name string) bool { return !strings.Contains(name, ".img") }); len(files) != 1 {
 			f.errorf("c has the images %q: %v", files, err)
+		}
+	})
+}
+
+func TestServerThatIsCutOffDeniesNothing(t *testing.T) {
+	inFleet(t, 1, 3, 1, func(f *fleet) {
+		f.mustCreateOn("known", "a")
+		time.Sleep(peerTimeout)
+		f.cutOff("c")
+		time.Sleep(4 * peerTimeout)
+		f.mustCreateOn("new", "a")
+		f.mustCreateOn("removed", "a")
+		f.mustType("a", "removed", "remove", client.RemoveRequest{})
+		for _, c := range []struct {
+			at, volume, what string
+			request          any
+			want             string
+		}{
+			{"c", "known", "bookmark", client.BookmarkRequest{Name: "b"}, "none of the servers of volume known answers"},
+			{"c", "new", "bookmark", client.BookmarkRequest{Name: "b"}, "cannot know whether there is a volume new"},
+			{"c", "removed", "restore", client.RestoreRequest{}, "cannot know whether there is a removed volume"},
+			{"a", "typo", "bookmark", client.BookmarkRequest{Name: "b"}, "has no volume"},
+		} {
+			if err := f.typed(c.at, c.volume, record.VolumeID{}, c.what, c.request, new(any)); err == nil || !strings.Contains(err.Error(), c.want) {
+				f.errorf("%s %s at %s: got %v, want %q", c.what, c.volume, c.at, err, c.want)
+			}
+		}
+		for at, doubts := range map[string]bool{"a": false, "c": true} {
+			f.at(at, func(ctx context.Context, s *server.Server) {
+				got, err := relay.Get[client.ClusterStatus](ctx, s.Relay, s.ID(), "/v1/status?cluster=1")
+				if err != nil || (got.Incomplete != "") != doubts {
+					f.errorf("the status at %s is incomplete: %q, %v", at, got.Incomplete, err)
+				}
+			})
 		}
 	})
 }
