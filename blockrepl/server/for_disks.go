@@ -13,17 +13,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
-	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -44,7 +41,8 @@ func (s *Server) openDisks() (err error) {
 		Cluster: o.Cluster, Server: o.ID.String(), DataDir: o.DataDir, Pool: o.Pool, LVM: s.lvm, Host: o.DiskHost, PeerTimeout: o.PeerTimeout,
 		Rand: o.Rand, Logger: o.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: s.holdsDeleted,
 	}, o.Disks)
-	s.keeper, s.leftovers = disks.NewKeeper(s.disks, diskServer{s}), s.newLeftovers()
+	s.book = book.New(bookServer{s}, func() time.Duration { return time.Duration(o.Clock()) })
+	s.keeper, s.leftovers = disks.NewKeeper(s.disks, s.book, diskServer{s}), s.newLeftovers()
 	return err
 }
 
@@ -68,74 +66,12 @@ func (s *Server) nameOfImage(handle string) string {
 	return cmp.Or(lifecycleServer{s}.ImageOf(handle), disks.NameIn(s.lifecycle.Removed(), s.opt.DataDir, handle))
 }
 
-// fittingDisks returns the disks as placement sees them. The free space includes a former copy of the given volume.
-func (s *Server) fittingDisks(volume record.VolumeID) (list []placement.Disk) {
-	type promise struct{ size, unallocated int64 }
-	promised := map[string]promise{}
-	for _, v := range s.all() {
-		if name := s.disks.Of(v.opt.Image); v.Exported() && (name != disks.Data || v.pool() == s.opt.Pool) {
-			size, p := max(v.Size(), v.opt.Size), promised[name]
-			promised[name] = promise{p.size + size, p.unallocated + v.freeSpace.Left(size)}
-		}
-	}
-	former, full := "", s.FullDisks()
-	if e, ok := s.lifecycle.Entry(volume); ok {
-		former = s.disks.Of(s.handleOf(&e))
-	}
-	for _, d := range s.disks.List() {
-		p := promised[d.Name]
-		fit := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.TotalBytes, FreeBytes: max(0, d.FreeBytes-space.ImageReserve(d.TotalBytes)),
-			SizeBytes: p.size, Unfit: d.Unfit(), Draining: d.Draining, Overcommit: s.overcommitOf(&d)}
-		if d.TotalBytes > d.FreeBytes && fit.Overcommit == 0 { // the disk counts blocks that clones share once, but a limit does not
-			fit.SizeBytes = min(p.size, d.TotalBytes-d.FreeBytes+p.unallocated)
-		}
-		if fit.Unfit == "" && slices.ContainsFunc(full, func(f wire.Disk) bool { return f.Path == d.Place() && d.Name != disks.Data && d.FreeBytes < f.Need }) {
-			fit.Unfit = "full disk"
-		}
-		if d.Name == former {
-			fit.FreeBytes += healHost{s}.formerCopy(volume)
-		}
-		list = append(list, fit)
-	}
-	return list
-}
-
 // handleOf returns the path that a volume's image has now.
 func (s *Server) handleOf(e *datadir.Entry) string {
 	if e.IsRemoved() {
 		return e.Aside(e.Path(s.opt.DataDir))
 	}
 	return e.Path(s.opt.DataDir)
-}
-
-// chooseDisk returns the disk for a new image. The decision to create it here has been made, so if no disk has the
-// space, the one with the most takes it. Likewise, tags that no disk has do not count.
-func (s *Server) chooseDisk(q placement.Request) (placement.Disk, error) {
-	list, tags := diskServer{s}.Fitting()
-	q.Bytes, q.Heal = q.SizeBytes, true
-	for {
-		d, err := placement.ChooseDisk(list, tags, q)
-		none, _ := errors.AsType[*placement.NoDiskError](err)
-		switch {
-		case none == nil:
-			return d, err
-		case none.Closest().Kind == placement.LacksSpace:
-			q.Bytes -= none.Closest().Bytes
-		case none.Closest().Kind == placement.LacksTag && len(q.Tags) > 0:
-			q.Tags = nil
-		default:
-			return d, err
-		}
-	}
-}
-
-// needOf describes a new image of a volume. A clone prefers the disk of its source if that shares blocks.
-func (s *Server) needOf(size int64, tags string, source record.VolumeID) placement.Request {
-	q := placement.Request{SizeBytes: size, Tags: placement.Split(tags)}
-	if v := s.byID(source); !source.IsZero() && v != nil && v.img != nil && s.disks.Shares(v.opt.Image) {
-		q.NearDisk = s.disks.Of(v.opt.Image)
-	}
-	return q
 }
 
 // needsDisk reports whether an image that is created at path would go onto a disk other than disks.Data.
@@ -148,11 +84,11 @@ func (s *Server) needsDisk(path string) bool {
 }
 
 // placeAndOpen is openImage, but first chooses a disk for an image that is to be created.
-func (s *Server) placeAndOpen(o image.Options, q placement.Request) (*image.Image, lvm.Name, error) {
+func (s *Server) placeAndOpen(o image.Options, c book.Claim) (*image.Image, lvm.Name, error) {
 	if !s.needsDisk(o.Path) {
 		return s.openImage(o)
 	}
-	d, err := s.chooseDisk(q)
+	d, err := s.book.Sheet(c.Volume).Take(c) // from now on the book sees the copy itself
 	if _, empty := s.disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {
 		err, o.OnCreate = o.OnCreate(empty), func(bool) error { return nil }
 	}
@@ -248,12 +184,15 @@ func (v *Volume) LogicalVolume() string {
 	return ""
 }
 
-// poolSpace returns the free bytes of the pool for new images, and an error if they are fewer than size.
-func (s *Server) poolSpace(size int64) (free int64, err error) {
+// poolSpace returns the free bytes of the pool for new images, less those that are booked, and an error if they are
+// fewer than size.
+func (s *Server) poolSpace(size, booked int64) (free int64, err error) {
 	if err := s.lvm.Activate(); err != nil {
 		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
-	if free, _, err = s.lvm.Space(s.opt.Pool); err == nil && free < size {
+	free, _, err = s.lvm.Space(s.opt.Pool)
+	free = max(0, free-booked)
+	if err == nil && free < size {
 		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have space", s.opt.ID, s.opt.Pool, (size-free)>>20+1)
 	}
 	return free, err
@@ -275,12 +214,12 @@ func (s *Server) runActivation(ctx context.Context) {
 
 // diskSpace is poolSpace for a server with several disks.
 func (s *Server) diskSpace(e *datadir.Entry, need int64) (free int64, err error) {
-	d, err := s.chooseDisk(s.needOf(e.Size, e.Placement.Tags, e.Template.Source))
+	d, err := s.book.Sheet(e.UUID).Take(s.claimOf(e.UUID, e.Size, e.Placement.Tags, e.Template.Source))
 	if err != nil {
 		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
 	now, _ := s.disks.Get(d.Name)
-	if free = now.FreeBytes; free < need {
+	if free = max(0, now.FreeBytes-d.ComingBytes); free < need {
 		err = lifecycle.Errorf("server %s: disk %s lacks %d MiB to take all of it; add --force if it will have space", s.opt.ID, d.Name, (need-free)>>20+1)
 	}
 	return free, err
@@ -328,31 +267,19 @@ func (h diskServer) Copies() (list []disks.Copy) {
 	return list
 }
 
-func (h diskServer) Fitting() ([]placement.Disk, []string) {
-	tags := h.s.opt.Fleet.Tags
-	if h.s.healer != nil {
-		tags = h.s.healer.Profile(h.s.opt.ID).Tags
-	}
-	return h.s.fittingDisks(record.VolumeID{}), tags
-}
-
 func (h diskServer) Tend(ctx context.Context) { h.s.leftovers.Round(ctx) }
 
 // diskCopy implements disks.Copy.
 type diskCopy struct{ v *Volume }
 
-func (c diskCopy) Handle() string { return c.v.opt.Image }
+func (c diskCopy) Handle() string      { return c.v.opt.Image }
+func (c diskCopy) ID() record.VolumeID { return lifecycleVolume(c).ID() }
 
 func (c diskCopy) Health() disks.Health {
 	if v := c.v; v.img != nil && v.img.GivenUp() != nil {
 		v.fail("image", v.img.GivenUp())
 	}
 	return disks.Health{Failed: c.v.fault.onlyImage(), Open: c.v.img != nil}
-}
-
-func (c diskCopy) InSync(ctx context.Context) bool {
-	status, err := c.v.StatusSoon(ctx)
-	return err == nil && c.v.published.consistent.Load() && status.Resync == nil && (status.State == health.Healthy || status.State == health.Degraded)
 }
 
 // Close is like replaceWitness: the successor must see everything that the volume has stored.

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
@@ -148,8 +149,7 @@ func (s *Server) needsSpace(e *datadir.Entry, path string) (bytes int64, err err
 func (s *Server) shares(v *Volume, path, tags string) bool {
 	switch {
 	case s.disks.Several():
-		list, serverTags := diskServer{s}.Fitting()
-		return hasTags(placement.FindDisk(list, s.sharingDisk(v)), serverTags, placement.Split(tags))
+		return hasTags(placement.FindDisk(s.book.Sheet(record.VolumeID{}).Disks(), s.sharingDisk(v)), s.ownTags(), placement.Split(tags))
 	case s.disks.Linked(v.opt.Image):
 		return s.sharingDisk(v) != ""
 	}
@@ -185,12 +185,27 @@ func (s *Server) sharesInData(v *Volume, path string) bool {
 type draftServer struct{ s *Server }
 
 func (h draftServer) List(dir string) ([]string, error) { return h.s.opt.Files.List(dir) }
-func (h draftServer) Move(from, to string) error        { return h.s.lifecycle.MoveImage(from, to) }
-func (h draftServer) Remove(path string) error          { return h.s.lifecycle.RemoveImage(path) }
 func (h draftServer) Has(id record.VolumeID) bool       { return h.s.lifecycle.Has(id) }
+
+func draftKey(path string) string { return book.Key("draft", path) }
+
+func (h draftServer) Move(from, to string) error {
+	h.s.book.Return(draftKey(from))
+	return h.s.lifecycle.MoveImage(from, to)
+}
+
+func (h draftServer) Remove(path string) error {
+	h.s.book.Return(draftKey(path))
+	return h.s.lifecycle.RemoveImage(path)
+}
 
 func (h draftServer) Open(path string, size int64, from *image.Image) (img *image.Image, snapshot bool, err error) {
 	s := h.s
+	defer func() {
+		if err != nil {
+			s.book.Return(draftKey(path))
+		}
+	}()
 	all := s.all()
 	i := slices.IndexFunc(all, func(v *Volume) bool { return v.img == from })
 	if i < 0 {
@@ -213,26 +228,30 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 }
 
 // placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
-// of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is.
+// of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is, and books the
+// data that it will copy.
 func (s *Server) placeDraft(path string, size int64, source *Volume) error {
-	if !s.disks.Several() {
-		return nil
-	}
-	like, near := source, ""
+	like, near, id := source, "", record.VolumeID{}
 	name, _, _ := strings.Cut(filepath.Base(path), ".img~")
 	if partial := s.Volume(name + client.PartialSuffix); partial != nil {
-		like, near = partial, s.disks.Of(partial.opt.Image)
+		like, near, id = partial, s.disks.Of(partial.opt.Image), lifecycleVolume{partial}.ID()
 	}
-	q := s.needOf(size, cmp.Or(lifecycleVolume{like}.Standing().Roster.Tags, like.opt.Placement.Tags), record.VolumeID{})
-	list, tags := diskServer{s}.Fitting()
-	if d := placement.FindDisk(list, s.sharingDisk(source)); hasTags(d, tags, q.Tags) && (d.Name == near || d.Excess(size) == 0) {
-		return s.disks.Place(path, d.Name)
+	c := s.claimOf(id, size, cmp.Or(lifecycleVolume{like}.Standing().Roster.Tags, like.opt.Placement.Tags), record.VolumeID{})
+	list := s.book.Sheet(id).Disks()
+	sharing := placement.FindDisk(list, s.sharingDisk(source))
+	switch {
+	case !s.disks.Several() && sharing != nil:
+		return nil
+	case !s.disks.Several():
+		c.On = disks.Data
+	case hasTags(sharing, s.ownTags(), c.Tags) && (sharing.Name == near || sharing.Excess(size) == 0):
+		return s.disks.Place(path, sharing.Name)
+	case slices.ContainsFunc(list, func(d placement.Disk) bool { return d.Overcommit > 0 }):
+		c.HeldDisk = near // the clone takes over the promise to its partial volume
 	}
-	if q.NearDisk = near; slices.ContainsFunc(list, func(d placement.Disk) bool { return d.Overcommit > 0 }) {
-		q.HeldDisk = near // the clone takes over the promise to its partial volume
-	}
-	d, err := s.chooseDisk(q)
-	if err != nil {
+	c.NearDisk, c.Bytes, c.Arrived = near, healVolume{source}.DataBytes(), func() int64 { return s.allocatedAt(path, size) }
+	d, err := s.book.Take(draftKey(path), c)
+	if err != nil || !s.disks.Several() {
 		return err
 	}
 	return s.disks.Place(path, d.Name)

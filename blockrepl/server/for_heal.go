@@ -37,7 +37,7 @@ func (s *Server) Healer() *heal.Healer { return s.healer }
 func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
-		ID: o.ID, Door: o.Door, Host: healHost{s}, Storage: healStorage{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		ID: o.ID, Door: o.Door, Host: healHost{s}, Storage: healStorage{s}, Book: s.book, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Redundant: s.lifecycle.Redundant,
 		Disks:     []string{o.journalHome(), o.imageDir()},
 		Clock:     func() time.Duration { return time.Duration(o.Clock()) },
@@ -186,7 +186,7 @@ func (h healHost) Load(volume record.VolumeID) (load placement.Load, unfit strin
 		}
 		free = min(free, imageFree)
 	}
-	load.Disks = s.fittingDisks(volume)
+	load.Disks = s.book.Sheet(volume).Disks()
 	for _, d := range load.Disks { // a master of 0.2.0 sees the disk with the most space
 		if len(load.Disks) == 1 && d.Name == disks.Data || d.Unfit == "" && !d.Draining && d.FreeBytes >= load.FreeBytes {
 			load.TotalBytes, load.FreeBytes, load.SizeBytes = d.TotalBytes, d.FreeBytes, d.SizeBytes
@@ -252,14 +252,6 @@ func (h healHost) imageBytes(e *datadir.Entry) int64 {
 }
 
 func (h healHost) Go(f func(context.Context)) { h.s.Go(f) }
-
-// asReserved directs a new image to the disk on which the healer holds space for it.
-func (s *Server) asReserved(q placement.Request, volume record.VolumeID) placement.Request {
-	if s.healer != nil { // the volumes are opened first
-		q.NearDisk = cmp.Or(s.healer.ReservedDisk(volume), q.NearDisk)
-	}
-	return q
-}
 
 // healStorage implements heal.Storage.
 type healStorage struct{ s *Server }

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -257,9 +258,14 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (free int64, err error) {
 	if s.needsDisk(path) || s.disks.Linked(path) {
 		return s.diskSpace(e, need)
 	}
-	if s.lvm.Holds(path) && !s.opt.Pool.IsZero() {
-		return s.poolSpace(need)
+	var booked int64
+	if filepath.Dir(path) == s.opt.imageDir() {
+		booked = s.book.Sheet(e.UUID).Coming(disks.Data)
 	}
+	if s.lvm.Holds(path) && !s.opt.Pool.IsZero() {
+		return s.poolSpace(need, booked)
+	}
+	free = max(0, free-booked)
 	if err := image.CanHold(path, e.Size); err != nil {
 		return free, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}

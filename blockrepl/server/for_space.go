@@ -22,7 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
@@ -77,11 +77,15 @@ type fullDisks struct {
 	by map[string]*fullDisk // by fileSystemOf
 }
 
-// fullDisk is a full file system, under the path of the first volume that noticed.
+// fullDisk is a file system between the events disk-full and disk-room.
 type fullDisk struct {
-	wire.Disk
-	found map[*Volume]bool // the volumes whose last check found it full
+	path  string                // of the first volume that noticed
+	found map[*Volume]wire.Disk // the last check of each volume that has found it full
 }
+
+// roomMargin is how much more than its need a disk must have free for the event disk-room, in bytes. An excluded copy
+// returns at the same level. Without it, each trim of the journal on a full disk would cause two events.
+const roomMargin = 3 * replica.SpaceReserve
 
 // fileSystemOf returns the same key for all directories on one file system, such as the journal's and an
 // image's.
@@ -101,7 +105,10 @@ func (s *Server) FullDisks() (list []wire.Disk) {
 	s.full.mu.Lock()
 	defer s.full.mu.Unlock()
 	for _, f := range s.full.by {
-		list = append(list, f.Disk)
+		worst := slices.MinFunc(slices.Collect(maps.Values(f.found)), func(a, b wire.Disk) int { return cmp.Compare(a.Free-a.Need, b.Free-b.Need) })
+		if worst.Short() {
+			list = append(list, wire.Disk{Free: worst.Free, Need: worst.Need, Path: f.path})
+		}
 	}
 	slices.SortFunc(list, func(a, b wire.Disk) int { return strings.Compare(a.Path, b.Path) })
 	return list
@@ -121,12 +128,15 @@ func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 	}
 	at := s.fileSystemOf(d.Path)
 	for on, f := range s.full.by {
-		maps.DeleteFunc(f.found, func(by *Volume, _ bool) bool {
-			return by == v && (on != at || !d.Short()) || s.volumesNow().byTag[by.tag] != by // it was removed
+		if _, ok := f.found[v]; ok {
+			f.found[v] = d
+		}
+		maps.DeleteFunc(f.found, func(by *Volume, _ wire.Disk) bool {
+			return by == v && (on != at || d.Free >= d.Need+roomMargin) || s.volumesNow().byTag[by.tag] != by // it was removed
 		})
 		if len(f.found) == 0 {
 			delete(s.full.by, on)
-			emit(client.EventDiskRoom, f.Path, f.Path+" has space again", map[string]string{})
+			emit(client.EventDiskRoom, f.path, f.path+" has space again", map[string]string{})
 		}
 	}
 	if !d.Short() {
@@ -137,13 +147,12 @@ func (s *Server) emitDiskState(v *Volume, d wire.Disk) {
 		if s.full.by == nil {
 			s.full.by = map[string]*fullDisk{}
 		}
-		f = &fullDisk{Disk: d, found: map[*Volume]bool{}}
+		f = &fullDisk{path: d.Path, found: map[*Volume]wire.Disk{}}
 		s.full.by[at] = f
 		emit(client.EventDiskFull, d.Path, fmt.Sprintf("%s has no space: %s are free, and writes need %s", d.Path, units.BytesInText(d.Free), units.BytesInText(d.Need)),
 			map[string]string{"free_bytes": strconv.FormatInt(d.Free, 10), "need_bytes": strconv.FormatInt(d.Need, 10)})
 	}
-	f.Free, f.Need = d.Free, d.Need
-	f.found[v] = true
+	f.found[v] = d
 }
 
 // placeTries bounds how often the servers of a new volume are chosen, while other commands take their space.
@@ -154,39 +163,24 @@ type lostRace struct{ error }
 
 func (e lostRace) Unwrap() error { return e.error }
 
-func (s *Server) newLedger() *overcommit.Ledger {
-	l := &overcommit.Ledger{ID: s.opt.ID, Server: ledgerServer{usageServer{s}}, Timeout: 2 * s.opt.PeerTimeout, Clock: s.meter.Clock}
-	relay.Route(s.Relay, overcommit.Path, l.Serve)
-	return l
+func (s *Server) newGuard() *overcommit.Guard {
+	g := &overcommit.Guard{ID: s.opt.ID, Server: guardServer{s}, Book: s.book, Timeout: 2 * s.opt.PeerTimeout}
+	relay.Route(s.Relay, overcommit.Path, g.Serve)
+	return g
 }
 
-// ledgerServer implements overcommit.Server.
-type ledgerServer struct{ usageServer }
+// guardServer implements overcommit.Server.
+type guardServer struct{ *Server }
 
-func (s ledgerServer) Disks(ctx context.Context) (list []placement.Disk) {
-	for _, d := range s.meter.Disks(ctx) {
-		if d.ReserveBytes = 0; d.State != client.DiskJournal { // a new volume may be promised the reserve
-			list = append(list, capacity.ForPlacement(&d))
-		}
-	}
-	return list
-}
-
-func (s ledgerServer) Need(p *overcommit.Promise) (q placement.Request, serverTags []string, needsDisk bool) {
+func (s guardServer) Claim(p *overcommit.Promise) (c book.Claim, needsDisk bool) {
 	v := s.byID(p.Volume)
-	q = s.needOf(p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
-	if e, kept := s.lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // its image comes back where it is
-		q.HeldDisk = s.diskOf(s.handleOf(&e))
+	c = s.claimOf(p.Volume, p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
+	if v != nil {
+		c.On = v.copy().Disk
+	} else if e, kept := s.lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // its image comes back where it is
+		c.On = s.diskOf(s.handleOf(&e))
 	}
-	return q, s.healer.Profile(s.opt.ID).Tags, v == nil || v.inDataDir()
-}
-
-// heldDisk returns the disk on which a command holds space for a volume, or "".
-func (s *Server) heldDisk(id record.VolumeID) string {
-	if s.ledger == nil { // the volumes are opened first
-		return ""
-	}
-	return s.ledger.DiskOf(id)
+	return c, !s.opt.Door && (v == nil || v.inDataDir())
 }
 
 // overcommitOf returns the limit of a disk.
@@ -200,7 +194,7 @@ func (s *Server) overcommitOf(d *disks.Disk) float64 {
 	return s.healer.Overcommit()
 }
 
-func (s ledgerServer) Ask(ctx context.Context, to record.ServerID, q *overcommit.Request) (overcommit.Answer, error) {
+func (s guardServer) Ask(ctx context.Context, to record.ServerID, q *overcommit.Request) (overcommit.Answer, error) {
 	return relay.Post[overcommit.Answer](ctx, s.Relay, to, overcommit.Path, q)
 }
 
@@ -214,7 +208,7 @@ func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
 // admitNew is lifecycle.Options.Admit.
 func (s *Server) admitNew(ctx context.Context, e *datadir.Entry) error {
 	if p, needed := promiseOf(e); needed && !slices.Contains(e.Witnesses, s.opt.ID) {
-		if err := s.ledger.Check(ctx, p); err != nil {
+		if err := s.guard.Check(ctx, p); err != nil {
 			return lifecycle.Errorf("%w", err)
 		}
 	}
@@ -224,7 +218,7 @@ func (s *Server) admitNew(ctx context.Context, e *datadir.Entry) error {
 func (s *Server) holdForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (h overcommit.Hold, err error) {
 	if p, needed := promiseOf(e); needed {
 		absent := func(id record.ServerID) bool { return slices.Contains(roster.IDs(e.Absent), id) }
-		if h, err = s.ledger.Hold(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun); err != nil {
+		if h, err = s.guard.Hold(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun); err != nil {
 			err = lostRace{err}
 		}
 	}
@@ -242,14 +236,14 @@ func (s *Server) HoldForRestore(ctx context.Context, name string) (overcommit.Ho
 			}
 		}
 	}
-	return s.ledger.Hold(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, false)
+	return s.guard.Hold(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, false)
 }
 
 // HoldForSize holds the space for the volume to grow on the given servers.
 func (v *Volume) HoldForSize(ctx context.Context, size int64, at []record.ServerID, dryRun bool) (overcommit.Hold, error) {
 	r := lifecycleVolume{v}.Standing().Roster
 	at = slices.DeleteFunc(at, func(id record.ServerID) bool { m, _ := r.Member(id); return m.Role == roster.Witness })
-	return v.s.ledger.Hold(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
+	return v.s.guard.Hold(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
 }
 
 // HoldForMember holds the space for a server to take a role in the volume.
@@ -259,8 +253,11 @@ func (v *Volume) HoldForMember(ctx context.Context, id record.ServerID, role ros
 		return overcommit.Hold{}, nil
 	}
 	d, _ := v.s.directory.Table().Volume(v.UUID()) // a witness does not know the size
-	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.Size(), v.opt.Size, d.Size), Tags: placement.Split(r.Placement.Tags)}
-	return v.s.ledger.Hold(ctx, p, []record.ServerID{id}, dryRun)
+	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.Size(), v.opt.Size, d.Size), Tags: placement.Split(r.Placement.Tags), DataBytes: 1}
+	if v.img != nil && v.published.consistent.Load() { // otherwise the new member asks the master later
+		p.DataBytes = max(1, healVolume{v}.DataBytes())
+	}
+	return v.s.guard.Hold(ctx, p, []record.ServerID{id}, dryRun)
 }
 
 // formerCopyWait bounds the check and the deletion of one former copy.

@@ -190,7 +190,7 @@ func (v *Volume) Keeper() *travel.Keeper { return v.travels.Keeper }
 // newTravels needs the applier.
 func (v *Volume) newTravels() travels {
 	return travels{borrower: travel.NewBorrower(travelAdapter{v}), Keeper: travel.New(travelAdapter{v}, travel.Options{
-		Self: v.s.opt.ID, Relay: v.s.Relay, Store: v.past, Applier: v.applier, Logger: v.logr, Turns: &v.s.travelTurns,
+		Self: v.s.opt.ID, Relay: v.s.Relay, Store: v.past, Applier: v.applier, Logger: v.logr, Turns: &v.s.travelTurns, Book: v.s.book,
 		Gate:  &v.activity.share.Background,
 		Limit: func() int { return v.s.healer.MovesPerServer() },
 		Reserve: func() int64 {

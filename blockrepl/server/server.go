@@ -29,6 +29,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
@@ -71,7 +72,8 @@ type Server struct {
 	healer     *heal.Healer
 	follower   *follow.Follower
 	meter      *usage.Meter
-	ledger     *overcommit.Ledger
+	book       *book.Book
+	guard      *overcommit.Guard
 	lvm        *lvm.Store
 	disks      *disks.Set
 	keeper     *disks.Keeper
@@ -163,7 +165,7 @@ func (s *Server) start(ctx context.Context) error {
 	s.healer = s.newHealer()
 	s.follower = s.newFollower()
 	s.meter = s.newMeter()
-	s.ledger = s.newLedger()
+	s.guard = s.newGuard()
 	run, cancel := context.WithCancel(context.Background())
 	s.quit = cancel
 	s.running, s.stopRunning = context.WithCancel(run)

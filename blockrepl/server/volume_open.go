@@ -140,9 +140,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if err := v.rebuild(start); err != nil {
 		return err
 	}
-	need := v.s.needOf(size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
-	need.HeldDisk = v.s.heldDisk(lifecycleVolume{v.Volume}.ID())
-	img, pool, err := v.s.placeAndOpen(o, v.s.asReserved(need, cmp.Or(start.Hard.State.UUID, v.opt.UUID)))
+	claim := v.s.claimOf(cmp.Or(start.Hard.State.UUID, v.opt.UUID), size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
+	img, pool, err := v.s.placeAndOpen(o, claim)
 	if err != nil {
 		return err
 	}

@@ -215,14 +215,14 @@ func (h lifecycleServer) TryImage(e *datadir.Entry, overwrite bool) error {
 	} else if _, err := os.Readlink(path); err == nil {
 		return fmt.Errorf("image %s is a link to a missing file", path)
 	}
-	return s.tryNewImage(filepath.Join(filepath.Dir(path), trialImage), e.Size, e.Placement.Tags)
+	return s.tryNewImage(filepath.Join(filepath.Dir(path), trialImage), e)
 }
 
-func (s *Server) tryNewImage(path string, size int64, tags string) error {
+func (s *Server) tryNewImage(path string, e *datadir.Entry) error {
 	if err := s.lifecycle.RemoveImage(path); err != nil { // a crash may have left it
 		return err
 	}
-	img, _, err := s.placeAndOpen(image.Options{Path: path, Size: size, Create: true}, s.needOf(size, tags, record.VolumeID{}))
+	img, _, err := s.placeAndOpen(image.Options{Path: path, Size: e.Size, Create: true}, s.claimOf(e.UUID, e.Size, e.Placement.Tags, record.VolumeID{}))
 	if err == nil {
 		err = img.Close()
 	}

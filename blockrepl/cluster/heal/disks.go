@@ -122,8 +122,9 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 
 // serveDisk answers the requests about one disk.
 func (h *Healer) serveDisk(ctx context.Context, do string, q DiskRequest) (r DiskReport, err error) {
-	disks, tags := moverHost{h}.Disks()
-	if placement.FindDisk(disks, q.Name) == nil && q.Name != placement.DefaultDisk { // that one is not listed while it is unused
+	sheet := h.Book.Sheet(record.VolumeID{})
+	moves := h.mover.Moves()
+	if placement.FindDisk(sheet.Disks(), q.Name) == nil && q.Name != placement.DefaultDisk { // that one is not listed while it is unused
 		return r, fmt.Errorf("%w: server %s has no disk %q; see `blockrepl disk list`", lifecycle.ErrNotFound, h.ID, q.Name)
 	}
 	r.Name, r.Draining = q.Name, slices.Contains(h.Storage.Draining(), q.Name)
@@ -138,15 +139,7 @@ func (h *Healer) serveDisk(ctx context.Context, do string, q DiskRequest) (r Dis
 		}
 		return r, nil
 	}
-	moves := h.mover.Moves()
-	copies := h.copies(ctx, func(im Image) bool { return im.Disk == q.Name })
-	h.mover.Charge(disks)
-	for _, st := range relocate.Plan(disks, tags, copies) {
-		if i := slices.IndexFunc(moves, func(m relocate.Status) bool { return m.ID == st.ID && m.From == q.Name }); i >= 0 {
-			st = moves[i]
-		}
-		r.Copies = append(r.Copies, st)
-	}
+	r.Copies = relocate.Plan(sheet, h.copies(ctx, func(im Image) bool { return im.Disk == q.Name }), moves)
 	r.Strays = h.Storage.Strays(q.Name)
 	for _, im := range h.Storage.Images() {
 		if im.Disk == q.Name && im.Kept != nil {
@@ -173,11 +166,6 @@ type moverHost struct{ *Healer }
 
 func (h moverHost) Draining() []string         { return h.Storage.Draining() }
 func (h moverHost) Go(f func(context.Context)) { h.Host.Go(f) }
-
-func (h moverHost) Disks() ([]placement.Disk, []string) {
-	r := h.loadBesideMoves(record.VolumeID{})
-	return (&placement.Server{Load: r.Load}).AllDisks(), r.Profile.Tags
-}
 
 func (h moverHost) Copies(ctx context.Context, disks []string) []relocate.Copy {
 	return h.copies(ctx, func(im Image) bool { return slices.Contains(disks, im.Disk) })

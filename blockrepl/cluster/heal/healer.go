@@ -29,26 +29,27 @@ type Healer struct {
 	started                        time.Duration
 	requested                      bool // the arbiter holds a SlotRequest of this server; owned by Run
 
-	mu           sync.Mutex // guards the fields below and all they point to; never held while blocking
-	settings     Settings
-	revision     uint64 // counts changes of this server's profile
-	stored       stored
-	unsaved      bool
-	leaving      []record.VolumeID                               // the copies that must leave this server; nil until that is known
-	diskTags     []string                                        // of this server
-	absent       map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
-	heals        bool                                            // one of them has heal_after
-	avoid        map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
-	diskCheck    *diskCheck                                      // the latest, or nil
-	changed      bool                                            // links, profiles or orders have changed since the last round
-	peers        map[record.ServerID]*peer
-	led          map[record.VolumeID]*ledVolume
-	balancing    map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
-	acting       int                             // tasks at work on volumes
-	reservations map[record.VolumeID]*heldReservation
-	unconfirmed  map[record.VolumeID]*backoff
-	confirming   bool
-	slots        slots
+	mu          sync.Mutex // guards the fields below and all they point to; never held while blocking
+	settings    Settings
+	revision    uint64 // counts changes of this server's profile
+	stored      stored
+	unsaved     bool
+	leaving     []record.VolumeID                               // the copies that must leave this server; nil until that is known
+	diskTags    []string                                        // of this server
+	absent      map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
+	heals       bool                                            // one of them has heal_after
+	avoid       map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
+	diskCheck   *diskCheck                                      // the latest, or nil
+	changed     bool                                            // links, profiles or orders have changed since the last round
+	peers       map[record.ServerID]*peer
+	led         map[record.VolumeID]*ledVolume
+	balancing   map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
+	acting      int                             // tasks at work on volumes
+	turns       map[record.VolumeID]*turn
+	booking     bool // the masters are being asked for the data of resyncs
+	unconfirmed map[record.VolumeID]*backoff
+	confirming  bool
+	slots       slots
 }
 
 // observed is a volume with a recent status.
@@ -92,11 +93,11 @@ func New(o Options, s Settings) *Healer {
 		Options: o, wake: make(chan struct{}, 1), wakeAnnouncer: make(chan struct{}, 1), saving: make(chan struct{}, 1),
 		stored: stored{Orders: map[record.ServerID]Order{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
-		reservations: map[record.VolumeID]*heldReservation{}, unconfirmed: map[record.VolumeID]*backoff{},
+		turns: map[record.VolumeID]*turn{}, unconfirmed: map[record.VolumeID]*backoff{},
 		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
-	h.wakeMover, h.mover = make(chan struct{}, 1), relocate.New(relocate.Options{Host: moverHost{h}, Patience: o.PeerTimeout, Clock: o.Clock})
+	h.wakeMover, h.mover = make(chan struct{}, 1), relocate.New(relocate.Options{Host: moverHost{h}, Book: o.Book, Patience: o.PeerTimeout, Clock: o.Clock})
 	if h.diskTags = o.Storage.Tags(); len(o.Storage.Draining()) == 0 {
 		h.leaving = []record.VolumeID{}
 	}
@@ -154,7 +155,7 @@ func (h *Healer) leading() []Volume {
 func (h *Healer) beginRound() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	news := h.changed || len(h.reservations) > 0
+	news := h.changed || len(h.turns) > 0
 	for _, l := range h.led {
 		if l.done {
 			l.acting, l.done, news = false, false, true
@@ -174,7 +175,8 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	now := h.Clock()
 	h.watchAbsencesLocked(now, volumes)
 	h.watchOutagesLocked(now)
-	h.watchReservationsLocked(now, volumes)
+	h.watchTurnsLocked(now, volumes)
+	h.bookResyncsLocked(ctx, volumes)
 	h.watchFormerCopiesLocked(ctx, now, volumes)
 	events := h.decideLocked(ctx, now, volumes)
 	h.pollResyncsLocked(ctx, now)
@@ -210,7 +212,7 @@ func (h *Healer) pauseLocked(volumes []observed) time.Duration {
 	if len(h.unconfirmed)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.status.State != health.Healthy }) {
 		pause = h.PeerTimeout
 	}
-	active := len(h.reservations) > 0
+	active := len(h.turns) > 0
 	for _, l := range h.led {
 		active = active || l.decision.Action >= Start && !l.blocked()
 	}

@@ -12,11 +12,13 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// emptyHost has 100 free bytes, no volumes, and a peer b that is away. Package bubble tests whole servers.
+// emptyHost has no volumes, and a peer b that is away. Package bubble tests whole servers.
 type emptyHost struct{}
 
 func (emptyHost) Links() map[record.ServerID]LinkState {
@@ -26,7 +28,7 @@ func (emptyHost) Volumes() []Volume        { return nil }
 func (emptyHost) Unserved() []string       { return nil }
 func (emptyHost) Event(client.StateChange) {}
 func (emptyHost) Load(record.VolumeID) (placement.Load, string) {
-	return placement.Load{FreeBytes: 100}, ""
+	return placement.Load{}, ""
 }
 
 func (emptyHost) Profile(record.ServerID) (p Profile) { return p }
@@ -56,22 +58,32 @@ func (noStorage) Images() []Image    { return nil }
 func healerIn(dir string, now *time.Duration) *Healer { return healerOn(emptyHost{}, dir, now) }
 
 func healerOn(host Host, dir string, now *time.Duration) *Healer {
-	return New(Options{ID: id("a"), Host: host, Storage: noStorage{}, Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
-		Clock: func() time.Duration { return *now }, Logger: slog.New(slog.DiscardHandler)}, Settings{})
+	return healerWith(emptyDisks{{Name: "data", FreeBytes: 100}}, host, dir, now)
 }
 
-// twoDisks is an emptyHost with disks of 100 bytes that must not be overcommitted.
-type twoDisks struct{ emptyHost }
+func healerWith(disks book.Server, host Host, dir string, now *time.Duration) *Healer {
+	clock := func() time.Duration { return *now }
+	return New(Options{ID: id("a"), Host: host, Storage: noStorage{}, Book: book.New(disks, clock), Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
+		Clock: clock, Logger: slog.New(slog.DiscardHandler)}, Settings{})
+}
 
-func (twoDisks) Load(record.VolumeID) (placement.Load, string) {
-	disk := placement.Disk{Name: "hdd", TotalBytes: 100, FreeBytes: 100, Overcommit: 1}
-	ssd := disk
-	ssd.Name, ssd.Tags = "nvme", []string{"ssd"}
-	return placement.Load{FreeBytes: 200, Disks: []placement.Disk{disk, ssd}}, ""
+// emptyDisks implements book.Server.
+type emptyDisks []placement.Disk
+
+func (emptyDisks) Copies() []book.Copy                     { return nil }
+func (emptyDisks) Allocated(record.VolumeID, string) int64 { return 0 }
+
+func (disks emptyDisks) Disks(record.VolumeID) (list []book.Disk, _ []string) {
+	for _, d := range disks {
+		list = append(list, book.Disk{Disk: d})
+	}
+	return list, nil
 }
 
 func TestReservationsCountAgainstTheirOwnDisk(t *testing.T) {
-	h, ssd := healerOn(twoDisks{}, t.TempDir(), new(time.Duration)), []string{"ssd"}
+	ssd := []string{"ssd"}
+	disks := emptyDisks{{Name: "hdd", TotalBytes: 100, FreeBytes: 100, Overcommit: 1}, {Name: "nvme", TotalBytes: 100, FreeBytes: 100, Overcommit: 1, Tags: ssd}}
+	h := healerWith(disks, emptyHost{}, t.TempDir(), new(time.Duration))
 	h.Configure(Settings{MovesPerServer: 9})
 	for i, c := range []struct {
 		Reservation
@@ -87,7 +99,8 @@ func TestReservationsCountAgainstTheirOwnDisk(t *testing.T) {
 	} {
 		c.Volume = record.VolumeID{byte(i + 1)}
 		r := h.reserve(t.Context(), &c.Reservation)
-		if got := h.ReservedDisk(c.Volume) + "," + r.Unfit + "," + r.Overcommitted; got != c.want {
+		disk, _ := h.Book.Booked(c.Volume)
+		if got := disk + "," + r.Unfit + "," + r.Overcommitted; got != c.want {
 			t.Errorf("%+v: got %q, want %q", c.Reservation, got, c.want)
 		}
 	}
@@ -115,6 +128,41 @@ func TestReservationsHoldSpaceAndSlotsForAMinute(t *testing.T) {
 	reserve(4, 0, "draining", false)
 	h.Door = true
 	reserve(4, 0, "only a door", false)
+}
+
+// resyncHost has the volume v, which b leads and which holds 70 bytes.
+type resyncHost struct {
+	emptyHost
+	noStorage
+}
+
+func (resyncHost) Links() map[record.ServerID]LinkState {
+	return map[record.ServerID]LinkState{id("b"): {Session: 1}}
+}
+func (resyncHost) Images() []Image { return []Image{{ID: record.VolumeID{'v'}, Disk: "data"}} }
+
+func (resyncHost) Ask(context.Context, record.ServerID, Request) (Reply, error) {
+	return Reply{Report: Report{Led: []Led{{ID: record.VolumeID{'v'}, Volume: placement.Volume{DataBytes: 70}}}}}, nil
+}
+
+type resyncDisks struct{ emptyDisks }
+
+func (resyncDisks) Copies() []book.Copy {
+	return []book.Copy{{Volume: record.VolumeID{'v'}, Disk: "data"}}
+}
+
+func TestResyncBooksItsDataAgainAfterARestart(t *testing.T) {
+	h := healerWith(resyncDisks{emptyDisks{{Name: "data", FreeBytes: 100}}}, resyncHost{}, t.TempDir(), new(time.Duration))
+	h.Storage = resyncHost{}
+	v := observed{Volume: namedVolume{name: "v"}}
+	v.status.Config.Epoch.Server, v.status.Resync = id("b"), new(saved.Resync)
+	h.mu.Lock()
+	h.bookResyncsLocked(t.Context(), []observed{v})
+	h.mu.Unlock()
+	h.tasks.Wait()
+	if r := h.reserve(t.Context(), &Reservation{Volume: record.VolumeID{1}, Bytes: 31}); r.Unfit != "too little space" {
+		t.Errorf("got %+v, want too little space", r)
+	}
 }
 
 // recallingHost keeps the profiles that a Healer finds in its file.

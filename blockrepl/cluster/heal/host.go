@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -20,6 +21,7 @@ type Options struct {
 	Door        bool // the server holds no volumes
 	Host        Host
 	Storage     Storage
+	Book        *book.Book
 	Data        string   // the data directory
 	Disks       []string // a directory on each file system that a new member writes to
 	Files       datadir.Files
@@ -75,8 +77,8 @@ type Host interface {
 	Unserved() []string
 	// Entry returns a volume's catalog entry, which outlasts its removal.
 	Entry(record.VolumeID) (datadir.Entry, bool)
-	// Load returns the server's load and, if it can take no further volume, the reason. If volume is not zero,
-	// the space of its former copy counts as free, and Load.Kept is set.
+	// Load returns the server's load by its book and, if it can take no further volume, the reason. If volume is not
+	// zero, the space of its former copy counts as free, and Load.Kept is set.
 	Load(volume record.VolumeID) (load placement.Load, unfit string)
 	// Go runs f in a goroutine that the server waits for, unless the server is stopping.
 	Go(f func(context.Context))

@@ -38,7 +38,7 @@ type Request struct {
 const (
 	doAnnounce = "announce" // Profile, DiskTags, Leaving, Absences
 	doLoad     = "load"     // Reservation.Volume, Resyncs → Profile, Load, Unfit, Resyncs
-	doReserve  = "reserve"  // Reservation → as doLoad, and Swaps, Overcommitted
+	doReserve  = "reserve"  // Reservation → as doLoad, and Swaps, Overcommitted, Cramped
 	doRelease  = "release"  // Reservation
 	doSlots    = "claim"    // SlotRequest → Granted
 	doRosters  = "rosters"  // Volumes → Rosters, Removed
@@ -66,6 +66,8 @@ type Reply struct {
 	Disk    DiskReport                        `json:"disk,omitzero"`
 	// Overcommitted names the disk of the reservation, if the copy passes its overcommit limit.
 	Overcommitted string `json:"overcommitted,omitempty"`
+	// Cramped names it if it has no limit, and too little free space for the whole volume.
+	Cramped string `json:"cramped,omitempty"`
 }
 
 // Serve answers a request.
@@ -122,7 +124,7 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 		}
 		h.adoptLocked(h.Clock(), q.Absences)
 	case doRelease:
-		delete(h.reservations, q.Reservation.Volume)
+		h.endTurnLocked(q.Reservation.Volume)
 	case doSlots:
 		r.Granted = h.slots.request(h.Clock(), q.From, q.SlotRequest, h.settings.MovesPerCluster)
 	case doOrder:

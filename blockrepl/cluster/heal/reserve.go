@@ -7,11 +7,11 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -33,48 +33,38 @@ type Reservation struct {
 	Heal      bool     `json:"heal,omitempty"`
 }
 
-type heldReservation struct {
+// turn is one of the few copies that this server receives at a time. The book holds its space.
+type turn struct {
 	Reservation
 	until time.Duration
-	disk  string // "" for a witness, and after a restart
+}
+
+func turnKey(volume record.VolumeID) string { return book.Key("heal", volume) }
+
+// endTurnLocked ends the turn of a volume, if it has one, and returns its space.
+func (h *Healer) endTurnLocked(volume record.VolumeID) {
+	delete(h.turns, volume)
+	h.Book.Return(turnKey(volume))
 }
 
 // load returns this server's profile and load, less the space that it has promised. The free space includes a
 // former copy of the given volume, which a new copy would overwrite.
-func (h *Healer) load(volume record.VolumeID) Reply {
-	r := h.loadBesideMoves(volume)
-	h.mover.Charge(r.Load.Disks)
-	return r
-}
-
-// loadBesideMoves is load without the moves between this server's disks.
-func (h *Healer) loadBesideMoves(volume record.VolumeID) (r Reply) {
+func (h *Healer) load(volume record.VolumeID) (r Reply) {
 	r.Load, r.Unfit = h.Host.Load(volume)
-	arrived := h.arrived()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.deductLocked(&r, volume, arrived)
+	h.completeLocked(&r, volume)
 	if r.Load.Busy && !volume.IsZero() {
 		h.checkDisksLocked() // the turns of a hung disk never end, and masters must not queue for them
 	}
 	return r
 }
 
-// deductLocked completes a reply with the reservations of the volumes other than the given one.
-func (h *Healer) deductLocked(r *Reply, volume record.VolumeID, arrived map[record.VolumeID]arrival) {
-	turns := 0
-	for id, held := range h.reservations {
-		if id == volume {
-			continue
-		}
-		a := arrived[id]
-		missing := max(0, held.Bytes-a.bytes)
-		r.Load.FreeBytes, turns = max(0, r.Load.FreeBytes-missing), turns+1
-		if d := placement.FindDisk(r.Load.Disks, cmp.Or(a.disk, held.disk)); d != nil {
-			if d.FreeBytes = max(0, d.FreeBytes-missing); a.disk == "" { // otherwise the load includes its image
-				d.SizeBytes += held.SizeBytes
-			}
-		}
+// completeLocked adds to a reply what the Healer knows. The turn of the given volume does not count.
+func (h *Healer) completeLocked(r *Reply, volume record.VolumeID) {
+	turns := len(h.turns)
+	if h.turns[volume] != nil {
+		turns--
 	}
 	r.Profile, r.Load.Busy = h.profileLocked(h.ID), turns >= h.settings.MovesPerServer
 	if c := h.diskCheck; c != nil && c.ended == 0 && h.Clock()-c.began > askTimeouts*h.PeerTimeout {
@@ -85,53 +75,50 @@ func (h *Healer) deductLocked(r *Reply, volume record.VolumeID, arrived map[reco
 	}
 }
 
-// reserve is load, but if the reply is neither unfit nor busy, the space is now reserved.
+// reserve is load, but if the reply is neither unfit nor busy, the volume now has a turn and its space.
 func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.makeWay(ctx, want))
 	r.Load, r.Unfit = h.Host.Load(want.Volume)
 	r.Swaps = true
-	h.mover.Charge(r.Load.Disks)
-	arrived := h.arrived()
+	t := h.beginTurn(&r, want, refusal)
+	if t == nil || want.Bytes == 0 && want.SizeBytes == 0 { // a witness needs no disk
+		return r
+	}
+	q := placement.Request{Tags: want.Tags, Bytes: want.Bytes, SizeBytes: want.SizeBytes, Heal: want.Heal}
+	disk, err := h.Book.Take(turnKey(want.Volume), book.Claim{Volume: want.Volume, Request: q})
+	none, _ := errors.AsType[*placement.NoDiskError](err)
+	switch {
+	case none != nil:
+		r.Unfit = none.Closest().Why
+	case err != nil:
+		r.Unfit = err.Error()
+	case disk.Excess(want.SizeBytes) > 0:
+		r.Overcommitted = disk.Name
+	case disk.Cramped(want.SizeBytes) && disk.Overcommit == 0:
+		r.Cramped = disk.Name
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	delete(h.reservations, want.Volume)
-	switch h.deductLocked(&r, want.Volume, arrived); {
-	case r.Unfit != "":
-	case refusal != nil:
-		r.Unfit = refusal.Error()
-	case r.Load.Busy:
-	default:
-		if disk := want.chooseDisk(&r); r.Unfit == "" {
-			h.reservations[want.Volume] = &heldReservation{*want, h.Clock() + reservationTime, disk}
-			signal(h.wake)
-		}
+	if now := h.turns[want.Volume]; now == nil || now == t && err != nil { // the master may have released it meanwhile
+		h.endTurnLocked(want.Volume)
 	}
 	return r
 }
 
-// chooseDisk returns the disk for the new member, or sets r.Unfit. A witness gets none.
-func (want *Reservation) chooseDisk(r *Reply) string {
-	if want.Bytes == 0 && want.SizeBytes == 0 {
-		return ""
-	}
-	q := placement.Request{Tags: want.Tags, Bytes: want.Bytes, SizeBytes: want.SizeBytes, Heal: want.Heal}
-	d, err := placement.ChooseDisk((&placement.Server{Load: r.Load}).AllDisks(), r.Profile.Tags, q)
-	if none := new(placement.NoDiskError); errors.As(err, &none) {
-		r.Unfit = none.Closest().Why
-	} else if d.Excess(want.SizeBytes) > 0 {
-		r.Overcommitted = d.Name
-	}
-	return d.Name
-}
-
-// ReservedDisk returns the disk on which this server holds space for a new copy of the volume, or "".
-func (h *Healer) ReservedDisk(volume record.VolumeID) string {
+// beginTurn completes the reply. It returns the volume's new turn, or nil if the reply is unfit or busy.
+func (h *Healer) beginTurn(r *Reply, want *Reservation, refusal error) *turn {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if held := h.reservations[volume]; held != nil {
-		return held.disk
+	h.endTurnLocked(want.Volume)
+	h.completeLocked(r, want.Volume)
+	if r.Unfit == "" && refusal != nil {
+		r.Unfit = refusal.Error()
 	}
-	return ""
+	if r.Unfit == "" && !r.Load.Busy {
+		h.turns[want.Volume] = &turn{*want, h.Clock() + reservationTime}
+		signal(h.wake)
+	}
+	return h.turns[want.Volume]
 }
 
 // makeWay returns an error if the volume still runs here. A copy that was replaced is set aside first.
@@ -147,25 +134,11 @@ func (h *Healer) makeWay(ctx context.Context, want *Reservation) error {
 	return nil
 }
 
-// arrival is the image of an incoming copy so far.
-type arrival struct {
-	bytes int64
-	disk  string
-}
-
-func (h *Healer) arrived() map[record.VolumeID]arrival {
-	arrived, disks := map[record.VolumeID]arrival{}, sync.OnceValue(h.diskOfEach)
-	for _, v := range h.incoming() {
-		arrived[v.ID()] = arrival{v.DataBytes(), disks()[v.ID()]}
-	}
-	return arrived
-}
-
-// incoming returns the local volumes that hold a reservation.
+// incoming returns the local volumes that have a turn.
 func (h *Healer) incoming() []Volume {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.find(slices.Collect(maps.Keys(h.reservations))...)
+	return h.find(slices.Collect(maps.Keys(h.turns))...)
 }
 
 // find returns those of the volumes that run here.
@@ -176,22 +149,63 @@ func (h *Healer) find(ids ...record.VolumeID) []Volume {
 	return slices.DeleteFunc(h.Host.Volumes(), func(v Volume) bool { return !slices.Contains(ids, v.ID()) })
 }
 
-// watchReservationsLocked renews the reservations of copies that are arriving, and ends the others.
-func (h *Healer) watchReservationsLocked(now time.Duration, volumes []observed) {
+// watchTurnsLocked renews the turns of copies that are arriving, and ends the others.
+func (h *Healer) watchTurnsLocked(now time.Duration, volumes []observed) {
 	for i := range volumes {
 		o := &volumes[i]
-		r, held := &o.status.Config.Roster, h.reservations[o.ID()]
+		r, held := &o.status.Config.Roster, h.turns[o.ID()]
 		switch arriving := r.Move.To == h.ID || held != nil && held.Witness && slices.Contains(r.OutOfSync(), h.ID); {
 		case arriving && (o.status.Resync == nil || o.mayBeReplaced()):
-		case arriving && held == nil: // this server has restarted, and no longer knows how much is to come
-			h.reservations[o.ID()] = &heldReservation{Reservation{Volume: o.ID(), Bytes: o.status.Size}, now + reservationTime, ""}
+		case arriving && held == nil: // this server has restarted
+			h.turns[o.ID()] = &turn{Reservation{Volume: o.ID()}, now + reservationTime}
 		case arriving:
 			held.until = now + reservationTime
 		case held != nil && r.Compare(&roster.Roster{Epoch: held.Epoch, Number: held.Number}) > 0:
-			delete(h.reservations, o.ID())
+			h.endTurnLocked(o.ID())
 		}
 	}
-	maps.DeleteFunc(h.reservations, func(_ record.VolumeID, r *heldReservation) bool { return now > r.until })
+	for id, t := range h.turns {
+		if now > t.until {
+			h.endTurnLocked(id)
+		}
+	}
+}
+
+// bookResyncsLocked books the data of the resyncs for which nobody has: those that began before this server's start,
+// and those of members that were absent. Only their masters know how much it is.
+func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
+	var masters []record.ServerID
+	unbooked := map[record.VolumeID]bool{}
+	for _, o := range volumes {
+		master := o.status.Config.Master()
+		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || p.Session == 0 || p.Mute != "" || h.booking {
+			continue
+		}
+		if _, data := h.Book.Booked(o.ID()); !data {
+			unbooked[o.ID()], masters = true, append(masters, master)
+		}
+	}
+	if len(masters) == 0 {
+		return
+	}
+	h.booking = true
+	slices.SortFunc(masters, record.ServerID.Compare)
+	h.tasks.Go(func() {
+		replies, _ := h.askAll(ctx, slices.Compact(masters), Request{Do: doReport, Query: Query{Member: h.ID}}) // the next round asks again
+		disks := h.diskOfEach()
+		for _, r := range replies {
+			for _, v := range r.Report.Led {
+				claim := book.Claim{Volume: v.ID, On: disks[v.ID], Request: placement.Request{Bytes: max(v.DataBytes, 1)}}
+				if key := book.Key("resync", v.ID); unbooked[v.ID] && claim.On != "" {
+					_, _ = h.Book.Take(key, claim) // it fails only if the disk is gone, or the book is full
+					h.Book.Keep(key)
+				}
+			}
+		}
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.booking = false
+	})
 }
 
 // diskCheck is a test write to the server's disks. A spare writes nothing else, so its disk can hang or fail

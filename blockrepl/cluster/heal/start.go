@@ -79,10 +79,10 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 		if q := v.Replacing(step.From); !q.Witness {
 			want = Reservation{Bytes: q.Bytes, Tags: q.Tags, SizeBytes: q.SizeBytes, Heal: leaver.Heal}
 		}
-		var overcommitted string
-		switch overcommitted, err = h.invite(ctx, l, next, want); {
+		var warning string
+		switch warning, err = h.invite(ctx, l, next, want); {
 		case err == nil:
-			return h.propose(ctx, l, next, overcommitted)
+			return h.propose(ctx, l, next, warning)
 		case ctx.Err() != nil:
 			return err
 		case errors.Is(err, placement.ErrBusy):
@@ -115,8 +115,8 @@ func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Serv
 }
 
 // invite reserves space on the move's new server, and has it add the volume or, if it is the witness, try out an
-// image. A server that fails to is avoided. It returns Reply.Overcommitted.
-func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want Reservation) (overcommitted string, err error) {
+// image. A server that fails to is avoided. The warning is about its disk.
+func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want Reservation) (warning string, err error) {
 	r := &l.status.Config
 	from, _ := r.Member(m.From)
 	_, witness := r.Member(m.To)
@@ -146,14 +146,20 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "", errors.New("no answer in time")
 	}
-	return reply.Overcommitted, err
+	switch {
+	case reply.Overcommitted != "":
+		warning = fmt.Sprintf("the new copy passes the overcommit limit of %s/%s", m.To, reply.Overcommitted)
+	case reply.Cramped != "":
+		warning = fmt.Sprintf("disk %s/%s has too little free space for the whole volume", m.To, reply.Cramped)
+	}
+	return warning, err
 }
 
 func (h *Healer) release(ctx context.Context, l *ledVolume, at record.ServerID) {
 	_, _ = h.ask(ctx, at, Request{Do: doRelease, Reservation: Reservation{Volume: l.ID()}}) // otherwise it expires
 }
 
-func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, overcommitted string) error {
+func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warning string) error {
 	if err := l.Move(ctx, replica.Move{Start: m, Epoch: l.status.Config.Epoch, Number: l.status.Config.Number}); err != nil {
 		h.release(ctx, l, m.To)
 		return err
@@ -167,12 +173,12 @@ func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, overc
 	} else if m.From != l.decision.Move.From {
 		why += fmt.Sprintf(", and only %s can take its copy", m.From)
 	}
-	if overcommitted != "" {
-		why += fmt.Sprintf("; the new copy passes the overcommit limit of %s/%s", m.To, overcommitted)
+	if warning != "" {
+		why += "; " + warning
 	}
 	h.Logger.Info("replacing a member", "volume", l.Name(), "from", m.From.String(), "to", m.To.String(), "reason", why)
 	e := l.event(client.EventMove, m, text, why)
-	e.Warn = overcommitted != ""
+	e.Warn = warning != ""
 	h.Host.Event(e)
 	return nil
 }

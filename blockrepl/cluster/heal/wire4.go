@@ -38,7 +38,7 @@ func (h *Healer) watchFormerCopiesLocked(ctx context.Context, now time.Duration,
 	var due []observed
 	unconfirmed := map[record.VolumeID]*backoff{}
 	for _, o := range volumes {
-		if !o.mayBeReplaced() || h.reservations[o.ID()] != nil {
+		if !o.mayBeReplaced() || h.turns[o.ID()] != nil {
 			continue
 		}
 		b := h.unconfirmed[o.ID()]

@@ -12,9 +12,9 @@ import (
 )
 
 // Comes from: create, clone, resize, restore and member add. Does: has the servers of the copies hold the promise.
-// Goes to: their ledgers.
+// Goes to: their books.
 
-// Error is a refusal because of a disk's overcommit limit.
+// Error is a refusal because of a disk's overcommit limit, or its lack of space for a new member's data.
 type Error struct{ Text string }
 
 func (e *Error) Error() string { return e.Text }
@@ -24,7 +24,7 @@ type Hold struct {
 	// Warning names a disk that is promised much more than its size, or is "".
 	Warning string
 
-	l      *Ledger
+	guard  *Guard
 	ticket uint64
 	at     []record.ServerID
 }
@@ -34,14 +34,14 @@ type Hold struct {
 //
 // All commands ask the servers one by one and in the same order. Otherwise two commands could each take the last space
 // of a different server, and both fail.
-func (l *Ledger) Hold(ctx context.Context, p Promise, servers []record.ServerID, dryRun bool) (Hold, error) {
-	h := Hold{l: l, ticket: l.tickets.Add(1)}
+func (g *Guard) Hold(ctx context.Context, p Promise, servers []record.ServerID, dryRun bool) (Hold, error) {
+	h := Hold{guard: g, ticket: g.tickets.Add(1)}
 	q := Request{Do: doHold, Ticket: h.ticket, Promise: p}
 	if dryRun {
 		q.Do = doTry
 	}
 	for _, id := range slices.SortedFunc(slices.Values(servers), func(a, b record.ServerID) int { return strings.Compare(a.String(), b.String()) }) {
-		a, err := l.ask(ctx, id, &q)
+		a, err := g.ask(ctx, id, &q)
 		if a.Held || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) { // it may hold it without having answered
 			h.at = append(h.at, id)
 		}
@@ -65,16 +65,16 @@ func (h Hold) End(ctx context.Context, err error) {
 	}
 	var all sync.WaitGroup
 	for _, id := range h.at {
-		all.Go(func() { _, _ = h.l.ask(context.WithoutCancel(ctx), id, &q) }) // otherwise it expires
+		all.Go(func() { _, _ = h.guard.ask(context.WithoutCancel(ctx), id, &q) }) // otherwise it expires
 	}
 	all.Wait()
 }
 
-func (l *Ledger) ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error) {
-	if to == l.ID {
-		return l.Serve(ctx, to, q)
+func (g *Guard) ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error) {
+	if to == g.ID {
+		return g.Serve(ctx, to, q)
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, g.Timeout)
 	defer cancel()
-	return l.Server.Ask(ctx, to, q)
+	return g.Server.Ask(ctx, to, q)
 }

@@ -8,11 +8,14 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -157,6 +160,7 @@ func (k *Keeper) fetch(ctx context.Context, w *want, t *tries) (err error) {
 		return errDroppedAgain
 	}
 	x := &transfer{Keeper: k, want: w}
+	defer k.o.Book.Return(x.key())
 	ok := false
 	if x.a, ok = k.o.Store.Arrival(); !ok || x.a.Seq != w.Seq {
 		x.a, err = k.o.Store.Begin(w.Bookmark, w.flawed, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
@@ -194,7 +198,7 @@ type transfer struct {
 	*Keeper
 	want   *want
 	a      past.Arrival
-	stored int64 // bytes in this attempt
+	stored atomic.Int64 // bytes in this attempt
 }
 
 // list fetches the blocks that were written between the bookmark and the state that it will rest on.
@@ -283,18 +287,27 @@ func (x *transfer) step(ctx context.Context, from record.ServerID, q Query) (don
 		return false, fmt.Errorf("server %s continues at byte %d after byte %d", from, p.next, q.Off)
 	case !w.flawed && slices.ContainsFunc(p.recs, func(r *record.Record) bool { return r.Kind == record.KindTrim }):
 		return false, fmt.Errorf("server %s: %w", from, past.ErrLost)
-	case q.Off == 0 && !x.o.Store.Fits(x.withMargin(p.bytes)):
+	case q.Off == 0 && !x.takeSpace(p.bytes):
 		return false, &spaceError{x.withMargin(p.bytes)}
 	}
-	x.stored += int64(len(body))
+	x.stored.Add(int64(len(body)))
 	if x.a, err = x.o.Store.Put(x.a, p.recs, p.next, q.End != 0); errors.Is(err, past.ErrNoSpace) {
-		return false, &spaceError{x.withMargin(max(p.bytes, x.stored))}
+		return false, &spaceError{x.withMargin(max(p.bytes, x.stored.Load()))}
 	} else if err != nil {
 		return false, err
 	}
 	x.noteProgress(progress{name: w.Name, source: from, done: p.next, total: w.Size, at: time.Now()})
 	x.received.Add(uint64(len(body)))
 	return p.next == w.Size, nil
+}
+
+// key names the transfer in the book.
+func (x *transfer) key() string { return book.Key("bookmark", fmt.Sprintf("%p", x)) }
+
+// takeSpace books the bytes of the bookmark, and reports whether they fit beside those that others have booked.
+func (x *transfer) takeSpace(bytes int64) bool {
+	grant, err := x.o.Book.Take(x.key(), book.Claim{On: book.Journal, Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
+	return err == nil && x.o.Store.Fits(x.withMargin(bytes)+grant.ComingBytes)
 }
 
 // withMargin returns the free space that a bookmark of that size requires. Dropping it frees less than that, so it

@@ -30,6 +30,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -113,6 +114,7 @@ type Options struct {
 	Relay   *relay.Relay
 	Store   *past.Past // nil on a witness, or if the volume could not be opened
 	Applier *apply.Applier
+	Book    *book.Book
 	Turns   *Turns     // shared by the server's volumes
 	Gate    *fair.Gate // paces fetches beside quiet volumes; may be nil
 	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.

@@ -1,11 +1,20 @@
 package mutants
 
-// promising holds the rules by which commands keep to a disk's overcommit limit.
+// promising holds the rules by which a disk's space is promised once, and within its overcommit limit.
 var promising = area{"blockrepl", []mutation{
 	{"hold no promise for a running command", test("TestHoldCountsUntilItsCommandFailsOrDies"), edits{
-		{`d.Name != "" && limited; !a.Held`, `d.Name != "" && limited && false; !a.Held`},
+		{"grant, err := g.Book.Take(key, c)", "grant, err := g.Book.Sheet(c.Volume).Take(c)"},
 	}},
 	{"forget a resize that the copy has not applied", test("TestResizeCountsBeforeTheCopyHasLearnedOfIt"), edits{
-		{"h.kept && (!runs || c.SizeBytes >= h.SizeBytes)", "h.kept && (!runs || c.SizeBytes >= 0)"},
+		{"c.Disk == e.disk && c.SizeBytes >= e.SizeBytes", "c.Disk == e.disk"},
+	}},
+	{"forget the data of a long resync", test("TestKeptEntryLastsUntilItsCopyIsWhole"), edits{
+		{"e.kept && e.fills(c)", "e.kept && e.fills(c) && false"},
+	}},
+	{"rebuild without booking the space", test("TestRebuildAndOtherWorkNeverGetTheSameSpace"), edits{
+		{"k.book.Take(key, claimOf(", "k.book.Sheet(c.ID()).Take(claimOf("},
+	}},
+	{"drain onto a disk that is smaller than the volume", test("TestThinVolumeGoesWhereAllOfItFits"), edits{
+		{"case !q.Heal && d.tooSmall(q.SizeBytes):", "case false:"},
 	}},
 }}

@@ -30,7 +30,7 @@ var relocating = area{"blockrepl", []mutation{
 		{"defer context.AfterFunc(ctx, m.mirror.Close)()", ""},
 	}},
 	{"move all copies of a disk at once", test("TestDrainMovesAFewAtATimeAndNamesTheCopyThatFitsNowhere"), edits{
-		{"limit -= m.superviseLocked(disks)", "m.superviseLocked(disks)"},
+		{"limit -= m.superviseLocked(sheet.Disks())", "m.superviseLocked(sheet.Disks())"},
 	}},
 	{"keep the image of a move that a crash has ended", test("TestOnlyCopySurvivesAPowerCutAtAnyCallOfItsMove"), edits{
 		{"case !strings.HasSuffix(path, spareSuffix):", "case true:"},
@@ -40,7 +40,7 @@ var relocating = area{"blockrepl", []mutation{
 		{"leaving = append(leaving, m.ID)", ""},
 	}},
 	{"reserve space on no disk", test("TestReservationsCountAgainstTheirOwnDisk"), edits{
-		{"cmp.Or(a.disk, held.disk)", "a.disk"},
+		{"s.charge(r, growth, missing)", "s.charge(r, growth, 0*missing)"},
 	}},
 	{"pass the overcommit limit in a planned move", test("TestReservationsCountAgainstTheirOwnDisk"), edits{
 		{"Heal: want.Heal}", "Heal: true}"},

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a disk that was given up, or an image that failed on one. Does: takes the copy out of service and
@@ -32,11 +34,10 @@ const (
 
 // Copy is a volume on this server, as the Keeper sees it. Its methods may be called after the volume was removed.
 type Copy interface {
+	ID() record.VolumeID
 	Handle() string
 	// Health does not block. It fails the volume if the disk of its image has been given up.
 	Health() Health
-	// InSync reports whether the copy is complete.
-	InSync(ctx context.Context) bool
 	// Close replaces a failed volume by one without an image.
 	Close()
 	// Reopen replaces that by one with its image. If disk is not "", the copy is distrusted, and gets a new image there.
@@ -57,8 +58,6 @@ type Survey struct {
 // Server is the server whose copies a Keeper keeps.
 type Server interface {
 	Copies() []Copy
-	// Fitting returns the disks as placement sees them, and the server's own tags.
-	Fitting() ([]placement.Disk, []string)
 	// Tend looks after the images that the server no longer uses. Calls do not overlap.
 	Tend(ctx context.Context)
 }
@@ -67,8 +66,8 @@ type Server interface {
 type Keeper struct {
 	set     *Set
 	server  Server
-	placing chan struct{} // a lock: a choice of a disk must see the one before
-	tending atomic.Bool   // Server.Tend is running
+	book    *book.Book
+	tending atomic.Bool // Server.Tend is running
 
 	mu       sync.Mutex          // guards troubles and their fields
 	troubles map[string]*trouble // by handle
@@ -82,12 +81,11 @@ type trouble struct {
 	busy       bool          // an attempt is under way
 	state      State         // of its disk at the last attempt
 	obstacle   error         // to a rebuild
-	coming     int64         // the bytes that its rebuild copies; 0: none is under way
 }
 
 // NewKeeper returns a Keeper that does nothing before Run.
-func NewKeeper(set *Set, server Server) *Keeper {
-	return &Keeper{set: set, server: server, placing: make(chan struct{}, 1), troubles: map[string]*trouble{}}
+func NewKeeper(set *Set, b *book.Book, server Server) *Keeper {
+	return &Keeper{set: set, server: server, book: b, troubles: map[string]*trouble{}}
 }
 
 // Run keeps the copies until ctx ends. Each failed copy has at most one goroutine.
@@ -113,9 +111,6 @@ func (k *Keeper) Run(ctx context.Context) {
 			}
 		}
 		k.forget(copies)
-		if round%4 == 0 && k.set.Several() {
-			k.settle(ctx, copies)
-		}
 		if (round%4 == 0 || wait > every) && k.tending.CompareAndSwap(false, true) {
 			attempts.Go(func() { // it waits for peers
 				defer k.tending.Store(false)
@@ -172,17 +167,8 @@ func (k *Keeper) forget(copies map[string]Copy) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for handle, t := range k.troubles {
-		if !t.busy && (copies[handle] == nil || t.coming == 0 && t.well > wellTimeouts*k.set.o.PeerTimeout) {
+		if !t.busy && (copies[handle] == nil || t.well > wellTimeouts*k.set.o.PeerTimeout) {
 			delete(k.troubles, handle)
-		}
-	}
-}
-
-// settle notes the rebuilds that are complete.
-func (k *Keeper) settle(ctx context.Context, copies map[string]Copy) {
-	for handle, c := range copies {
-		if k.update(handle, func(*trouble) {}).coming > 0 && !c.Health().Failed && c.InSync(ctx) {
-			k.update(handle, func(t *trouble) { t.coming = 0 })
 		}
 	}
 }
@@ -248,52 +234,31 @@ func (k *Keeper) rebuild(ctx context.Context, c Copy, at Location, down time.Dur
 	case left > 0:
 		return min(left, retryTimeouts*timeout), fmt.Errorf("the copy is rebuilt on another disk after %v", min(survey.HealAfter/2, graceMax))
 	}
-	select {
-	case k.placing <- struct{}{}:
-		defer func() { <-k.placing }()
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	}
-	to, err := k.choose(survey.Need, at)
+	key := book.Key("rebuild", c.ID())
+	to, err := k.book.Take(key, claimOf(c.ID(), survey.Need, at))
 	if err == nil && k.set.Locate(c.Handle()).Err == nil && at.Err != nil {
 		err = fmt.Errorf("disk %s has returned", at.Disk)
 	}
 	if err == nil {
-		err = c.Reopen(ctx, to)
+		err = c.Reopen(ctx, to.Name)
 	}
 	if err != nil {
+		k.book.Return(key)
 		return 2 * timeout, fmt.Errorf("the copy is not rebuilt here: %w", err)
 	}
-	k.update(c.Handle(), func(t *trouble) { t.down, t.tries, t.obstacle, t.coming = 0, 0, nil, max(survey.Need.Bytes, 1) })
+	k.book.Keep(key)
+	k.update(c.Handle(), func(t *trouble) { t.down, t.tries, t.obstacle = 0, 0, nil })
 	return 0, nil
 }
 
-// choose returns the disk for a rebuild. The space that earlier ones still need is not free.
-func (k *Keeper) choose(q placement.Request, from Location) (string, error) {
-	coming := map[string]int64{}
-	k.mu.Lock()
-	for handle, t := range k.troubles {
-		if t.coming > 0 {
-			coming[handle] = t.coming
-		}
-	}
-	k.mu.Unlock()
-	all, tags := k.server.Fitting()
-	for handle, bytes := range coming {
-		if d := placement.FindDisk(all, k.set.Of(handle)); d != nil {
-			arrived, _ := k.set.Allocated(handle)
-			d.FreeBytes -= max(0, bytes-arrived)
-		}
-	}
-	var others []placement.Disk
-	for _, d := range all {
-		if d.Name != Data && (d.Name != from.Disk || from.Lost) {
-			others = append(others, d)
-		}
-	}
+// claimOf asks for the disk of a rebuild: the one that has replaced its own, or else another.
+func claimOf(volume record.VolumeID, q placement.Request, from Location) book.Claim {
 	q.Heal, q.NearDisk = true, from.Disk
-	d, err := placement.ChooseDisk(others, tags, q)
-	return d.Name, err
+	c := book.Claim{Volume: volume, Request: q, Except: []string{Data}}
+	if !from.Lost {
+		c.Except = append(c.Except, from.Disk)
+	}
+	return c
 }
 
 // Obstacle returns why the copy with that handle has not been rebuilt, or nil.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -31,8 +32,6 @@ const (
 type Host interface {
 	// Draining returns the disks that are being drained. It does not block.
 	Draining() []string
-	// Disks returns the disks, less the space that is reserved for copies from other servers.
-	Disks() (disks []placement.Disk, serverTags []string)
 	// Copies returns the copies on the given disks.
 	Copies(ctx context.Context, disks []string) []Copy
 	// Prepare creates a blank image for a copy on another disk.
@@ -46,6 +45,7 @@ type Host interface {
 // Options configures a Mover.
 type Options struct {
 	Host Host
+	Book *book.Book
 	// Patience bounds each wait of a change to the image, and is the first pause after a failure.
 	Patience time.Duration
 	Clock    func() time.Duration // monotonic
@@ -109,36 +109,44 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	if len(copies)+len(known) == 0 {
 		return false
 	}
-	disks, tags := m.Host.Disks()
+	sheet := m.Book.Sheet(record.VolumeID{})
 	largestFirst(copies)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	waiting := m.updateLocked(copies, draining, known)
-	limit -= m.superviseLocked(disks)
+	limit -= m.superviseLocked(sheet.Disks())
 	for _, j := range waiting {
-		if m.assignLocked(j, disks, tags) && limit > 0 && m.Clock() >= j.retryAt {
-			m.startLocked(j)
+		if m.assignLocked(j, sheet) && limit > 0 && m.Clock() >= j.retryAt {
+			m.startLocked(j, j.claimOf(j.to, sheet))
 			limit--
 		}
 	}
 	return len(m.jobs) > 0
 }
 
-// assignLocked chooses the disk of a waiting job and charges it. It reports whether the move could start.
-func (m *Mover) assignLocked(j *job, disks []placement.Disk, serverTags []string) bool {
-	allowed := disks
-	if j.ordered != "" {
-		allowed = slices.DeleteFunc(slices.Clone(disks), func(d placement.Disk) bool { return d.Name != j.ordered })
+// claimOf is the job's claim to one of the sheet's disks, or to any if disk is "".
+func (j *job) claimOf(disk string, sheet *book.Sheet) book.Claim {
+	c := j.claim(j.failedOn)
+	for _, d := range sheet.Disks() {
+		if disk != "" && d.Name != disk {
+			c.Except = append(c.Except, d.Name)
+		}
 	}
-	j.to, j.noDisk = j.choose(allowed, serverTags, j.failedOn)
+	return c
+}
+
+// assignLocked plans the disk of a waiting job. It reports whether the move could start.
+func (m *Mover) assignLocked(j *job, sheet *book.Sheet) bool {
 	if j.Unreadable == "" {
 		j.readableAt = m.Clock()
-	} else if m.Clock()-j.readableAt > rebuildWaits*m.Patience {
-		j.noDisk = errors.New(j.Unreadable)
 	}
-	if j.noDisk == nil {
-		j.charge(disks, j.to, 0)
-	} else if j.ordered != "" { // the plan is out of date
+	if m.Clock()-j.readableAt > rebuildWaits*m.Patience {
+		j.noDisk = errors.New(j.Unreadable)
+	} else {
+		to, err := sheet.Take(j.claimOf(j.ordered, sheet))
+		j.to, j.noDisk = to.Name, err
+	}
+	if j.noDisk != nil && j.ordered != "" { // the plan is out of date
 		j.failure, j.failures, j.retryAt = j.noDisk, triesMax, m.Clock()+blockedKept
 	}
 	return j.noDisk == nil && j.Unreadable == ""
@@ -215,7 +223,7 @@ func (j *job) leaves() int {
 	return 0
 }
 
-// superviseLocked cancels the attempts whose target has become unfit, charges the others to their targets, and counts them.
+// superviseLocked cancels the attempts whose target has become unfit, and counts the others.
 func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {
 	for _, j := range m.jobs {
 		a := j.attempt
@@ -229,7 +237,6 @@ func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {
 			a.stop(errors.New(d.Unfit))
 		}
 		if !a.canceled {
-			j.charge(disks, j.to, a.written.Load())
 			running++
 		}
 	}
@@ -242,7 +249,7 @@ func (a *attempt) stop(why error) {
 	}
 }
 
-func (m *Mover) startLocked(j *job) {
+func (m *Mover) startLocked(j *job, claim book.Claim) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	a := &attempt{began: m.Clock(), cancel: cancel}
 	j.attempt = a
@@ -250,13 +257,7 @@ func (m *Mover) startLocked(j *job) {
 	m.Host.Go(func(running context.Context) {
 		defer context.AfterFunc(running, func() { cancel(errors.New("the server stops")) })()
 		defer cancel(nil)
-		t, err := m.Host.Prepare(ctx, c, st.To)
-		if err == nil {
-			if err = run(ctx, t, m.Patience, &a.progress); err != nil {
-				err = cmp.Or(context.Cause(ctx), err)
-			}
-			t.Close()
-		}
+		err := m.move(ctx, c, claim, &a.progress)
 		defer m.Host.Ended(st, err)
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -264,15 +265,26 @@ func (m *Mover) startLocked(j *job) {
 	})
 }
 
-// Charge deducts the moves under way from their targets.
-func (m *Mover) Charge(disks []placement.Disk) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, j := range m.jobs {
-		if a := j.attempt; a != nil && !a.ended && !a.canceled {
-			j.charge(disks, j.to, a.written.Load())
-		}
+// move books the space that the round has planned, and moves the copy. A canceled move returns its space at once, even
+// if it is stuck.
+func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, p *progress) error {
+	key := book.Key("move", c.ID)
+	claim.Arrived = p.written.Load
+	to, err := m.Book.Take(key, claim)
+	if err != nil {
+		return err
 	}
+	defer m.Book.Return(key)
+	defer context.AfterFunc(ctx, func() { m.Book.Return(key) })()
+	t, err := m.Host.Prepare(ctx, c, to.Name)
+	if err != nil {
+		return err
+	}
+	defer t.Close()
+	if err := run(ctx, t, m.Patience, p); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
 }
 
 // Moves returns the unfinished moves, by volume.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -22,22 +23,9 @@ type Copy struct {
 	Silent bool
 }
 
-// choose returns the disk for c. It takes one of those to avoid only if no other fits.
-func (c *Copy) choose(disks []placement.Disk, serverTags, avoid []string) (string, error) {
-	q := placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}
-	others := slices.DeleteFunc(slices.Clone(disks), func(d placement.Disk) bool { return d.Name == c.Disk })
-	d, err := placement.ChooseDisk(slices.DeleteFunc(slices.Clone(others), func(d placement.Disk) bool { return slices.Contains(avoid, d.Name) }), serverTags, q)
-	if err != nil {
-		d, err = placement.ChooseDisk(others, serverTags, q)
-	}
-	return d.Name, err
-}
-
-// charge deducts a copy from a disk, of which written bytes have arrived.
-func (c *Copy) charge(disks []placement.Disk, to string, written int64) {
-	if d := placement.FindDisk(disks, to); d != nil {
-		d.SizeBytes, d.FreeBytes = d.SizeBytes+c.SizeBytes, max(0, d.FreeBytes-max(0, c.DataBytes-written))
-	}
+// claim asks for another disk. It takes one of those to avoid only if no other fits.
+func (c *Copy) claim(avoid []string) book.Claim {
+	return book.Claim{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: avoid}
 }
 
 // largestFirst sorts copies so that small ones fill the gaps. The data grows, so it would not give a stable order.
@@ -59,14 +47,21 @@ type Status struct {
 	LeftSeconds int64  `json:"left_seconds,omitempty"`
 }
 
-// Plan returns the moves that would empty the disks of the copies. Each accounts for the space of the earlier ones.
-func Plan(disks []placement.Disk, serverTags []string, copies []Copy) (plan []Status) {
-	disks, copies = slices.Clone(disks), slices.Clone(copies)
+// Plan returns the moves that would empty the disks of the copies. Each accounts for the space of the earlier ones,
+// and one that is under way has its space already.
+func Plan(sheet *book.Sheet, copies []Copy, moves []Status) (plan []Status) {
+	copies = slices.Clone(copies)
 	largestFirst(copies)
 	for _, c := range copies {
-		to, err := c.choose(disks, serverTags, nil)
-		c.charge(disks, to, 0)
-		plan = append(plan, c.status(to, err))
+		i := slices.IndexFunc(moves, func(m Status) bool { return m.ID == c.ID && m.From == c.Disk })
+		if i >= 0 && (moves[i].Running || moves[i].Obstacle != "") {
+			plan = append(plan, moves[i])
+			continue
+		}
+		to, err := sheet.Take(c.claim(nil))
+		if plan = append(plan, c.status(to.Name, err)); i >= 0 {
+			plan[len(plan)-1] = moves[i]
+		}
 	}
 	return plan
 }

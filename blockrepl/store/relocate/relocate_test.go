@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -188,7 +189,8 @@ func inHost(t *testing.T, names string, sizes []int64, body func(h *host)) {
 		for i, size := range sizes {
 			h.copies = append(h.copies, Copy{ID: record.VolumeID{byte(i + 1)}, Name: fmt.Sprint("v", i), Disk: h.disks[0].Name, SizeBytes: size, DataBytes: size})
 		}
-		h.Mover = New(Options{Host: h, Patience: patience, Clock: func() time.Duration { return time.Since(began) }})
+		clock := func() time.Duration { return time.Since(began) }
+		h.Mover = New(Options{Host: h, Book: book.New(hostDisks{h}, clock), Patience: patience, Clock: clock})
 		body(h)
 		h.moving.Wait()
 	})
@@ -211,14 +213,30 @@ func (h *host) Draining() (names []string) {
 	return names
 }
 
-func (h *host) Disks() (disks []placement.Disk, _ []string) {
-	disks = slices.Clone(h.disks)
+// hostDisks implements book.Server.
+type hostDisks struct{ *host }
+
+func (h hostDisks) Allocated(record.VolumeID, string) int64 { return 0 }
+
+func (h hostDisks) Copies() (list []book.Copy) {
 	h.with(func() {
 		for _, c := range h.copies {
-			c.charge(disks, c.Disk, 0)
+			list = append(list, book.Copy{Volume: c.ID, Disk: c.Disk, SizeBytes: c.SizeBytes, UsedBytes: c.DataBytes, Whole: true})
 		}
 	})
-	return disks, nil
+	return list
+}
+
+func (h hostDisks) Disks(record.VolumeID) (list []book.Disk, _ []string) {
+	for _, d := range h.disks {
+		for _, c := range h.Copies() {
+			if c.Disk == d.Name {
+				d.FreeBytes -= c.UsedBytes
+			}
+		}
+		list = append(list, book.Disk{Disk: d})
+	}
+	return list, nil
 }
 
 func (h *host) Copies(_ context.Context, disks []string) (list []Copy) {
@@ -278,6 +296,26 @@ func TestDrainMovesAFewAtATimeAndNamesTheCopyThatFitsNowhere(t *testing.T) {
 		h.want("a b old b a [no disk fits: too little space (a lacks 0.1 KiB, b lacks 0.1 KiB)]")
 		if h.top != 2 {
 			h.t.Errorf("%d moves ran at a time", h.top)
+		}
+	})
+}
+
+func TestMoveAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
+	inHost(t, "old a", []int64{60}, func(h *host) {
+		other := book.Claim{Request: placement.Request{Bytes: 60}}
+		if _, err := h.Book.Take("other", other); err != nil {
+			t.Fatal(err)
+		}
+		h.rounds(1)
+		h.want("old [no disk fits: too little space (a lacks 0.1 KiB)]")
+		h.Book.Return("other")
+		h.rounds(1)
+		if _, err := h.Book.Take("other", other); err == nil {
+			t.Error("the space of a running move is granted again")
+		}
+		h.rounds(10)
+		if h.want("a"); h.Book.Sheet(record.VolumeID{}).Coming("a") != 0 {
+			t.Error("the move has not returned its space")
 		}
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -17,30 +17,33 @@ const mib = 1 << 20
 // host has one disk of 100 MiB, and reaches no other server.
 type host struct {
 	limit  float64
-	copies []usage.Copy
+	copies []book.Copy
 	now    time.Duration
 }
 
-func (h *host) Disks(context.Context) []placement.Disk {
-	return []placement.Disk{{Name: "data", TotalBytes: 100 * mib, Overcommit: h.limit}}
+func (h *host) Disks(record.VolumeID) ([]book.Disk, []string) {
+	return []book.Disk{{Disk: placement.Disk{Name: "data", TotalBytes: 100 * mib, FreeBytes: 100 * mib, Overcommit: h.limit}}}, nil
 }
-func (h *host) Copies() []usage.Copy { return h.copies }
-func (h *host) Need(p *Promise) (placement.Request, []string, bool) {
-	return placement.Request{SizeBytes: p.SizeBytes}, nil, true
-}
+func (h *host) Copies() []book.Copy                     { return h.copies }
+func (h *host) Allocated(record.VolumeID, string) int64 { return 0 }
+func (h *host) Claim(*Promise) (book.Claim, bool)       { return book.Claim{}, true }
 func (h *host) Ask(context.Context, record.ServerID, *Request) (Answer, error) {
 	return Answer{}, errors.New("no link")
 }
 
 func (h *host) has(volume byte, sizeMiB int64) {
-	h.copies = []usage.Copy{{Volume: record.VolumeID{volume}, Disk: "data", SizeBytes: sizeMiB * mib}}
+	h.copies = []book.Copy{{Volume: record.VolumeID{volume}, Disk: "data", SizeBytes: sizeMiB * mib}}
+}
+
+func (h *host) guard() *Guard {
+	return &Guard{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Book: book.New(h, func() time.Duration { return h.now })}
 }
 
 // holder returns a function that holds a size for a volume on h and on an absent server.
 func (h *host) holder(t *testing.T) func(volume byte, sizeMiB int64) (Hold, error) {
-	l := &Ledger{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Clock: func() time.Duration { return h.now }}
+	g := h.guard()
 	return func(volume byte, sizeMiB int64) (Hold, error) {
-		return l.Hold(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib}, []record.ServerID{record.MustServerID("b"), l.ID}, false)
+		return g.Hold(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib}, []record.ServerID{record.MustServerID("b"), g.ID}, false)
 	}
 }
 
@@ -102,5 +105,18 @@ func TestDiskWithoutALimitWarnsAboveTwiceItsSize(t *testing.T) {
 		if got, err := h.holder(t)(2, size); err != nil || got.Warning != want {
 			t.Errorf("got %q, %v, want %q", got.Warning, err, want)
 		}
+	}
+}
+
+func TestNewMemberNeedsSpaceForItsData(t *testing.T) {
+	g := new(host).guard()
+	add := func(volume byte, sizeMiB, dataMiB int64) (Hold, error) {
+		return g.Hold(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib, DataBytes: dataMiB * mib}, []record.ServerID{g.ID}, false)
+	}
+	if h, err := add(1, 101, 60); err != nil || !strings.Contains(h.Warning, "has space for only 100 MiB") {
+		t.Errorf("a volume larger than the disk: got %q, %v, want a warning", h.Warning, err)
+	}
+	if _, err := add(2, 50, 50); err == nil || !strings.Contains(err.Error(), "disk a/data lacks 10 MiB") {
+		t.Errorf("got %v, want a refusal, since the first member's data is still to come", err)
 	}
 }

@@ -1,0 +1,169 @@
+// Package overcommit keeps commands from promising more on a disk than its limit allows.
+//
+// A command that adds or enlarges a copy first has each server hold the promise (hold.go). The server checks it and
+// enters it in its book in one step (guard.go), so commands that run at once cannot pass the limit together.
+package overcommit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// Path is the route at which a server answers a Request.
+	Path = "/v1/overcommit"
+	// holdTime is how long a hold lasts if its command dies.
+	holdTime = 2 * time.Minute
+)
+
+// Server is the server that a Guard runs on.
+type Server interface {
+	// Claim describes the image for the promise. needsDisk is false if the image belongs on none of the disks.
+	Claim(*Promise) (c book.Claim, needsDisk bool)
+	Ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error)
+}
+
+// Promise is the size that a copy of a volume is to have.
+type Promise struct {
+	Volume    record.VolumeID `json:"volume"`
+	SizeBytes int64           `json:"size_bytes"`
+	// DataBytes is what a new member must copy. Servers of 0.3.0 ignore it.
+	DataBytes int64 `json:"data_bytes,omitempty"`
+	// Tags and Source, the volume of which it is a clone, guide the choice of a disk for a new copy.
+	Tags   []string        `json:"tags,omitempty"`
+	Source record.VolumeID `json:"source,omitzero"`
+}
+
+// Request is a step of a command at one server.
+type Request struct {
+	Do     string `json:"do"`
+	Ticket uint64 `json:"ticket,omitempty"` // identifies one command of the sender
+	Promise
+}
+
+// The values of Request.Do.
+const (
+	doTry  = "try"  // answer as for doHold, but hold nothing
+	doHold = "hold" // check the promise, and count it
+	doKeep = "keep" // the command has succeeded
+	doDrop = "drop" // it has failed
+)
+
+// Answer is the reply to a Request.
+type Answer struct {
+	Held    bool   `json:"held,omitempty"`
+	Refusal string `json:"refusal,omitempty"`
+	Warning string `json:"warning,omitempty"`
+}
+
+// Guard is one server's part in the promises of commands.
+type Guard struct {
+	ID      record.ServerID
+	Server  Server
+	Book    *book.Book
+	Timeout time.Duration // for a peer's answer
+
+	tickets atomic.Uint64
+}
+
+// Serve answers a request.
+func (g *Guard) Serve(_ context.Context, from record.ServerID, q *Request) (Answer, error) {
+	key := book.Key("command of "+from.String(), q.Ticket)
+	switch q.Do {
+	case doTry:
+		return g.answer(&q.Promise, func(c book.Claim) (book.Grant, error) { return g.Book.Sheet(c.Volume).Take(c) }), nil
+	case doHold:
+		var held bool
+		a := g.answer(&q.Promise, func(c book.Claim) (book.Grant, error) {
+			grant, err := g.Book.Take(key, c)
+			held = err == nil
+			return grant, err
+		})
+		a.Held = held
+		return a, nil
+	case doKeep:
+		g.Book.Keep(key) // this copy may learn of its new size later
+	case doDrop:
+		g.Book.Return(key)
+	default:
+		return Answer{}, errors.New("this version does not know the request " + q.Do)
+	}
+	return Answer{}, nil
+}
+
+// Check returns an *Error if this server would refuse the promise.
+func (g *Guard) Check(ctx context.Context, p Promise) error {
+	if a, _ := g.Serve(ctx, g.ID, &Request{Do: doTry, Promise: p}); a.Refusal != "" {
+		return &Error{a.Refusal}
+	}
+	return nil
+}
+
+// answer claims the promise by take. Free space for a thin image and tags only guide the choice of its disk: other checks
+// enforce them, and the operator can override those.
+func (g *Guard) answer(p *Promise, take func(book.Claim) (book.Grant, error)) Answer {
+	c, needsDisk := g.Server.Claim(p)
+	if !needsDisk {
+		return Answer{}
+	}
+	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, holdTime
+	c.Accept = func(d book.Grant) error { return judge(g.ID, p, d) }
+	d, err := take(c)
+	if _, none := errors.AsType[*placement.NoDiskError](err); none {
+		return Answer{} // other checks refuse a disk that cannot be used
+	}
+	if err != nil {
+		return Answer{Refusal: err.Error()}
+	}
+	return Answer{Warning: warning(g.ID, p, d)}
+}
+
+// judge returns an error if the disk cannot keep the promise.
+func judge(id record.ServerID, p *Promise, d book.Grant) error {
+	switch {
+	case d.TotalBytes <= 0: // other checks refuse a disk that cannot be measured
+	case p.SizeBytes > d.OwnBytes && d.Excess(p.SizeBytes) > 0:
+		return errors.New(refusal(id, d.Disk, p.SizeBytes, d.OwnBytes))
+	case p.DataBytes > d.FreeBytes:
+		return fmt.Errorf("disk %s/%s lacks %s for the volume's data; choose another server, or see what takes the space: blockrepl disk list",
+			id, d.Name, units.Bytes(p.DataBytes-d.FreeBytes))
+	}
+	return nil
+}
+
+// warning returns a sentence about a disk that has accepted a promise which it may not keep, or "".
+func warning(id record.ServerID, p *Promise, d book.Grant) string {
+	d.SizeBytes = d.PromisedBytes + max(p.SizeBytes, d.OwnBytes)
+	text := capacity.Overpromised(id.String(), d.Disk)
+	if text == "" && p.DataBytes > 0 && d.Overcommit == 0 && d.Cramped(p.SizeBytes) {
+		return fmt.Sprintf("the volume has %s, but disk %s/%s has space for only %s", units.Bytes(p.SizeBytes), id, d.Name, units.Bytes(d.FreeBytes))
+	}
+	return text
+}
+
+// refusal words the lack of a disk for a copy that is to grow from one size to another. d omits that copy.
+func refusal(id record.ServerID, d placement.Disk, size, from int64) string {
+	var ways []string
+	if fits := size - d.Excess(size); fits >= from+1<<20 {
+		ways = append(ways, "choose at most "+capacity.AtMost(fits))
+	}
+	where := fmt.Sprintf("on server %s and type `systemctl reload blockrepl` there", id)
+	if pod.Inside() {
+		where = "in the Helm value servers.settings"
+	}
+	ways = append(ways, "remove a volume there", fmt.Sprintf("or set overcommit = %s for it %s", capacity.Times(d.SizeBytes+size, d.TotalBytes), where))
+	text := fmt.Sprintf("disk %s/%s lacks %s: overcommit = %g allows it %s, and %s are promised; ", id, d.Name, units.Bytes(d.Excess(size)),
+		d.Overcommit, units.Bytes(int64(d.Overcommit*float64(d.TotalBytes))), units.Bytes(d.SizeBytes+from))
+	return text + strings.Join(ways, ", ")
+}

@@ -1,0 +1,241 @@
+// Package book is a server's one account of the disk space that it has promised.
+//
+// Whatever will put an image or old contents on a disk gets the disk and the bytes in one call, Book.Take, and
+// returns them when it ends. So no two pieces of work count on the same bytes. A plan makes the same call on a Sheet.
+//
+//	work                                   takes                               ends by
+//	create, clone, resize, restore         the size                            Keep, or Return if it fails
+//	member add, rebuild, any other resync  the size, and the master's data     the same
+//	heal, drain, balance                   the same                            Return
+//	the draft of a clone                   the source's data, unless shared    Return
+//	the fetch of a bookmark                its old contents, on Journal        Return
+//
+// The book is not stored. After a restart, the work that continues takes its space again.
+//
+// It does not book the writes of clients, since volumes are thin. Package space holds those when a disk is full.
+package book
+
+import (
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// Journal names the journal's file system, for Claim.On. No disk can have that name.
+	Journal = "~journal"
+	// keptTime is how long a kept entry waits for its copy to appear on the disk, or to grow.
+	keptTime = 2 * time.Minute
+	// entriesMax bounds the entries. Further claims get ErrTooMany.
+	entriesMax = 4096
+)
+
+// ErrTooMany is returned if the book is full.
+var ErrTooMany = errors.New("space is held for too many commands and moves; try again")
+
+// Server is the server whose disks a Book accounts for.
+type Server interface {
+	// Disks measures the disks, and lists Journal too. A former copy of the given volume counts as free space.
+	Disks(volume record.VolumeID) (disks []Disk, serverTags []string)
+	// Copies returns the volumes that run here. It does not block.
+	Copies() []Copy
+	// Allocated returns the bytes that a volume's image takes on a disk, or 0 if it is elsewhere.
+	Allocated(volume record.VolumeID, disk string) int64
+}
+
+// Disk is a disk as measured. Its SizeBytes is ignored.
+type Disk struct {
+	placement.Disk
+	UsedBytes  int64
+	FileSystem uint64 // equal for disks that share their space; 0: unknown
+}
+
+// Copy is a volume that runs on the server.
+type Copy struct {
+	Volume               record.VolumeID // zero while a table creates it
+	Disk                 string          // "" for a witness, and for an image that the operator has placed
+	SizeBytes, UsedBytes int64
+	Whole                bool // it has all the volume's data
+}
+
+// Book holds the space that one server has granted. It is safe for concurrent use.
+type Book struct {
+	server Server
+	clock  func() time.Duration
+
+	mu      sync.Mutex // guards entries and their fields; never held while blocking
+	entries map[string]*entry
+}
+
+type entry struct {
+	Claim
+	disk  string
+	until time.Duration // 0: it has no lease
+	kept  bool
+}
+
+// New returns an empty Book. clock is monotonic.
+func New(server Server, clock func() time.Duration) *Book {
+	return &Book{server: server, clock: clock, entries: map[string]*entry{}}
+}
+
+// Sheet returns the disks as a claim for the volume would find them. The volume may be zero.
+func (b *Book) Sheet(volume record.VolumeID) *Sheet {
+	m := b.measure(volume)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.sheetLocked(m, volume)
+}
+
+// Take is Sheet.Take, but the space stays booked under key until Return or Keep. It replaces an earlier entry of that key.
+func (b *Book) Take(key string, c Claim) (Grant, error) {
+	m := b.measure(c.Volume)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.entries, key)
+	grant, err := b.sheetLocked(m, c.Volume).Take(c)
+	switch {
+	case err != nil:
+		return grant, err
+	case len(b.entries) >= entriesMax:
+		return Grant{}, ErrTooMany
+	}
+	e := &entry{Claim: c, disk: grant.Name}
+	if c.Lease != 0 {
+		e.until = b.clock() + c.Lease
+	}
+	b.entries[key] = e
+	return grant, nil
+}
+
+// Return ends an entry, if there is one.
+func (b *Book) Return(key string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.entries, key)
+}
+
+// Keep leaves an entry to the book, which ends it when the copy has its size and its data, or is gone. The volume
+// must run here by now.
+func (b *Book) Keep(key string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if e := b.entries[key]; e != nil {
+		e.kept, e.until = true, b.clock()+keptTime
+	}
+}
+
+// Booked returns the disk on which space is booked for a volume, or "", and whether any data is expected.
+func (b *Book) Booked(volume record.VolumeID) (disk string, data bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if volume.IsZero() || len(b.entries) == 0 {
+		return "", false
+	}
+	b.tidyLocked(b.server.Copies())
+	for _, e := range b.entries {
+		if e.Volume == volume {
+			disk, data = e.disk, data || e.Bytes > 0
+		}
+	}
+	return disk, data
+}
+
+// measurement is the part of a sheet that takes I/O.
+type measurement struct {
+	disks      []Disk
+	serverTags []string
+	arrived    map[*entry]int64
+}
+
+// measure reads the progress before the free space. Bytes that arrive in between then count twice, rather than not at all.
+func (b *Book) measure(volume record.VolumeID) (m measurement) {
+	m.arrived = map[*entry]int64{}
+	b.mu.Lock()
+	for _, e := range b.entries {
+		if e.Bytes > 0 {
+			m.arrived[e] = 0
+		}
+	}
+	b.mu.Unlock()
+	for e := range m.arrived { // its claim and disk never change
+		if e.Arrived != nil {
+			m.arrived[e] = e.Arrived()
+		} else {
+			m.arrived[e] = b.server.Allocated(e.Volume, e.disk)
+		}
+	}
+	m.disks, m.serverTags = b.server.Disks(volume)
+	return m
+}
+
+// tidyLocked drops the entries that have ended, and returns the copies by volume.
+func (b *Book) tidyLocked(list []Copy) map[record.VolumeID]Copy {
+	now, copies := b.clock(), make(map[record.VolumeID]Copy, len(list))
+	for _, c := range list {
+		if !c.Volume.IsZero() {
+			copies[c.Volume] = c
+		}
+	}
+	maps.DeleteFunc(b.entries, func(_ string, e *entry) bool {
+		c, runs := copies[e.Volume]
+		if e.kept && e.fills(c) {
+			return false // for as long as its resync takes
+		}
+		return e.until != 0 && now > e.until || e.kept && (!runs || c.Disk == e.disk && c.SizeBytes >= e.SizeBytes)
+	})
+	return copies
+}
+
+// fills reports whether the entry's data is on its way into c.
+func (e *entry) fills(c Copy) bool { return e.Bytes > 0 && c.Disk == e.disk && !c.Whole }
+
+// sheetLocked enters the copies and the entries, apart from those of the given volume. It reads the copies under the
+// lock, so that a volume that is being created counts exactly once.
+func (b *Book) sheetLocked(m measurement, volume record.VolumeID) *Sheet {
+	list := b.server.Copies()
+	copies := b.tidyLocked(list)
+	own := func(id record.VolumeID) bool { return id == volume && !id.IsZero() }
+	type place struct {
+		volume record.VolumeID
+		disk   string
+	}
+	sizes := map[place]int64{} // the largest of a volume's copy and entries
+	s := &Sheet{serverTags: m.serverTags}
+	for _, d := range m.disks {
+		r, unwritten := row{Grant{Disk: d.Disk}, d.FileSystem}, int64(0)
+		for _, c := range list {
+			if c.Disk != d.Name {
+				continue
+			}
+			sizes[place{c.Volume, c.Disk}] = c.SizeBytes
+			if !own(c.Volume) {
+				r.PromisedBytes, unwritten = r.PromisedBytes+c.SizeBytes, unwritten+c.SizeBytes-c.UsedBytes
+			}
+		}
+		r.SizeBytes = r.PromisedBytes
+		if d.UsedBytes > 0 && d.Overcommit == 0 { // the disk counts blocks that clones share once, but a limit does not
+			r.SizeBytes = min(r.SizeBytes, d.UsedBytes+unwritten)
+		}
+		s.rows = append(s.rows, r)
+	}
+	for _, e := range b.entries {
+		at, missing := place{e.Volume, e.disk}, max(0, e.Bytes-m.arrived[e])
+		growth := max(0, e.SizeBytes-sizes[at])
+		sizes[at] += growth
+		if c := copies[e.Volume]; e.Arrived == nil && c.Disk == e.disk && c.Whole {
+			missing = 0 // it may take less space than its source
+		}
+		if r := s.find(e.disk); r != nil && !own(e.Volume) {
+			s.charge(r, growth, missing)
+		}
+	}
+	for i := 0; i < len(s.rows) && !volume.IsZero(); i++ {
+		s.rows[i].OwnBytes = sizes[place{volume, s.rows[i].Name}]
+	}
+	return s
+}
