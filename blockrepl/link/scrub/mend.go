@@ -393,7 +393,7 @@ func (s *Scrubber) repaired(done repair.Set, wear, unreadable bool) {
 	s.v.Changed(done.Bytes(), false)
 	s.update(func(st *State) {
 		if wear && s.accepting == 0 {
-			st.Wear = st.Wear.After(s.v.Wall().UTC(), done, unreadable || st.passed(done))
+			st.Wear = st.Wear.After(s.v.Wall().UTC(), done, unreadable || s.passedLocked(done))
 			s.chores.repaired.add(done)
 		}
 		st.Lost, st.Waiting = st.Lost.Without(done...), st.Waiting.Without(done...)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -120,6 +121,17 @@ func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 	s.wg.Wait()
 	if st := s.now(); !st.Unchecked || st.Tried {
 		t.Errorf("%+v", st)
+	}
+}
+
+func TestOnlyDamageBehindTheRunningScrubCountsDuringAnInquiry(t *testing.T) {
+	for at, strikes := range map[int64]int{1 << 30: 0, 3 << 30: 1, 5 << 30: 0} { // read before the start, since, and not yet
+		s := New(Options{Self: slave, Volume: underOldMaster{}, Saved: State{Next: 2 << 30, Wear: repair.Wear{Unproven: 3}}})
+		s.state.Next = 4 << 30
+		s.repaired(repair.Set{{Lo: at, Hi: at + repair.Block}}, true, false)
+		if w := s.now().Wear; len(w.Strikes) != strikes {
+			t.Errorf("damage at %d: %+v, want %d strikes", at, w, strikes)
+		}
 	}
 }
 

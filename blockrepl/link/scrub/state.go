@@ -42,10 +42,6 @@ type State struct {
 	Dispute Dispute    `json:"dispute,omitzero"`
 }
 
-// passed reports whether the scrub under way has found the blocks intact. Its last window is left out, since the vote on
-// it comes after the position has moved.
-func (st *State) passed(blocks repair.Set) bool { return blocks[0].Hi <= st.Next-windowBytes }
-
 // Dispute holds the differences between copies that a scrub could not repair.
 type Dispute struct {
 	Undecided repair.Set        `json:"undecided,omitempty"` // there is no majority
@@ -122,8 +118,9 @@ type Scrubber struct {
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	state   State
-	dirty   bool // state has changed since the last save began
-	unsaved bool // that save has failed
+	dirty   bool  // state has changed since the last save began
+	unsaved bool  // that save has failed
+	resumed int64 // State.Next at the start, until that scrub ends
 	stands  replica.Compared
 	chores  chores
 	// heard is the last step of any scrub, or the start.
@@ -136,7 +133,7 @@ type Scrubber struct {
 
 // New returns the Scrubber of a copy.
 func New(o Options) *Scrubber {
-	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, turns: o.Turns, gate: o.Gate, log: o.Logger, state: o.Saved, heard: time.Now(),
+	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, turns: o.Turns, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -201,6 +198,12 @@ func (s *Scrubber) update(change func(*State)) {
 	}
 	s.dirty = true
 	s.standLocked(p)
+}
+
+// passedLocked reports whether the scrub under way has found the blocks intact since the server started; before that,
+// somebody may have changed the image. Its last window is left out, since the vote on it follows the change of position.
+func (s *Scrubber) passedLocked(blocks repair.Set) bool {
+	return s.resumed <= blocks[0].Lo && blocks[0].Hi <= s.state.Next-windowBytes
 }
 
 // standLocked tells the state machine if this copy's fitness to lead has changed. A master of 0.2.0 would not
