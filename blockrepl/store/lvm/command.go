@@ -35,18 +35,40 @@ const (
 // interrupted command can leave a device suspended.
 func runLVM(args ...string) ([]byte, error) { return runAs(privileged(), args...) }
 
+// ErrUnprivileged is added to a failure of lvm that missing privileges may have caused.
+var ErrUnprivileged = errors.New("this process lacks the privileges for LVM: run as root or, under systemd, install lvm.conf as docs/lvm.md describes")
+
 // privileged reports whether lvm may take its locks and use the device mapper. Its exit status cannot tell: that is 5
-// for any command that fails. Unless this process is root, lvm inherits only the ambient capabilities.
+// for any command that fails. lvm inherits the bounding set of root, as in a container, and otherwise only the ambient
+// capabilities.
 func privileged() bool {
 	has := func(capability uintptr) bool {
 		set, err := unix.PrctlRetInt(unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_IS_SET, capability, 0, 0)
+		if os.Geteuid() == 0 {
+			set, err = unix.PrctlRetInt(unix.PR_CAPBSET_READ, capability, 0, 0, 0)
+		}
 		return set == 1 || err != nil // if it is unknown, the error quotes lvm
 	}
-	return os.Geteuid() == 0 || has(unix.CAP_SYS_ADMIN) && has(unix.CAP_DAC_OVERRIDE)
+	return has(unix.CAP_SYS_ADMIN) && has(unix.CAP_DAC_OVERRIDE)
 }
 
-// runAs is runLVM, and blames a failure on missing privileges unless privileged is set.
+// exitFailed is lvm's exit status for a command that it has understood, and could not carry out.
+const exitFailed = 5
+
+// runAs is runLVM. Unless privileged is set, it blames missing privileges if lvm also fails to show the volume
+// groups, or shows none. Otherwise lvm has its rights in another way, and the failure another cause.
 func runAs(privileged bool, args ...string) ([]byte, error) {
+	out, err := run(args...)
+	if exit, ok := errors.AsType[*exec.ExitError](err); privileged || !ok || exit.ExitCode() != exitFailed {
+		return out, err
+	}
+	if groups, failure := run("vgs", "--noheadings", "--options", "vg_name"); failure == nil && len(bytes.TrimSpace(groups)) > 0 {
+		return nil, err
+	}
+	return nil, fmt.Errorf("%w; %w", err, ErrUnprivileged)
+}
+
+func run(args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandWait)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "lvm", args...)
@@ -61,8 +83,6 @@ func runAs(privileged bool, args ...string) ([]byte, error) {
 		return out, nil
 	case errors.Is(err, exec.ErrNotFound):
 		return nil, errors.New("the program lvm is missing: install lvm2")
-	case !privileged:
-		return nil, fmt.Errorf("lvm %s: %w: %s; the server lacks privileges: run as root or, under systemd, install lvm.conf as docs/lvm.md describes", args[0], err, text)
 	default:
 		return nil, fmt.Errorf("lvm %s: %w: %s", args[0], err, text)
 	}

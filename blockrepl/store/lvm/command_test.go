@@ -1,6 +1,7 @@
 package lvm
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,13 +28,24 @@ func TestErrorQuotesLVMWhereverItPrints(t *testing.T) {
 	}
 }
 
-func TestUnprivilegedServerIsToldWhatItNeedsWhateverLVMPrints(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "lvm"), []byte("#!/bin/sh\necho 'Operation not permitted' >&2\nexit 5\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("PATH", dir)
-	if _, err := runAs(false, "lvs"); err == nil || !strings.Contains(err.Error(), "not permitted; the server lacks privileges: run as root") {
-		t.Errorf("got %v, want lvm's words and the advice to run as root", err)
+func TestPrivilegesAreBlamedOnlyIfLVMCannotWorkAtAll(t *testing.T) {
+	const fail = "echo its words >&2; exit "
+	for name, c := range map[string]struct {
+		script string
+		blamed bool
+	}{
+		"every command fails": {fail + "5", true},
+		"it sees no disk":     {`[ $1 != vgs ] || exit 0; ` + fail + "5", true},
+		"it sees a group":     {`[ $1 != vgs ] || { echo vg1; exit 0; }; ` + fail + "5", false},
+		"wrong usage":         {fail + "3", false},
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "lvm"), []byte("#!/bin/sh\n"+c.script+"\n"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		t.Setenv("PATH", dir)
+		if _, err := runAs(false, "lvs"); err == nil || !strings.Contains(err.Error(), "its words") || errors.Is(err, ErrUnprivileged) != c.blamed {
+			t.Errorf("%s: got %v", name, err)
+		}
 	}
 }
