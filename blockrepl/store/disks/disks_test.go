@@ -217,31 +217,6 @@ func TestStartKeepsTheOperatorsFileThatIsNamedLikeASpare(t *testing.T) {
 	}
 }
 
-func TestPoolsFindTheirImagesAfterTheListOfDisksIsLost(t *testing.T) {
-	o, _ := onFiles(t)
-	s, pools := newSet(o), map[lvm.Name]string{}
-	for i, name := range []string{"empty", "p1", "p2"} {
-		pool := lvm.Name{VG: "vg", LV: name}
-		if s.disks = append(s.disks, s.newDisk(Config{Name: name, Pool: pool})); i > 0 {
-			target := lvm.LinkFor(pool, name, fmt.Sprintf("%012x", i), 0)
-			must(t, os.Symlink(target, datadir.ImageFile(o.DataDir, name)))
-			lv, _ := lvm.Target(target)
-			pools[lv] = name
-		}
-	}
-	for _, d := range s.disks {
-		if s.identifyPool(d, d.Pool, func(lvm.Name) (bool, error) { return false, errors.New("lvm fails") }) == nil {
-			t.Errorf("pool %s got an id without an answer from LVM", d.Name)
-		}
-		must(t, s.identifyPool(d, d.Pool, func(lv lvm.Name) (bool, error) { return pools[lv] == d.Name, nil }))
-	}
-	for _, name := range pools {
-		if at := s.Locate(datadir.ImageFile(o.DataDir, name)); at.Disk != name || at.Lost {
-			t.Errorf("the image in pool %s is at %+v", name, at)
-		}
-	}
-}
-
 func TestTwoNamesForOneDirectoryGiveOneDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, list := onFiles(t)

@@ -14,7 +14,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
 // Comes from: a timer. Does: checks a disk's label, and writes one block to it. Goes to: the disk's gate, which
@@ -151,37 +150,6 @@ func (s *Set) failure(c *Config, err error) Condition {
 		next = pod.Reload("correct its path")
 	}
 	return Condition{Failed, err.Error(), next}
-}
-
-func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
-	if err := d.lvm.Activate(); err != nil {
-		return Condition{Missing, err.Error(), "attach the disk of the pool; the server activates it by itself"}, nil
-	}
-	if _, total, err := d.lvm.Space(c.Pool); err == nil && total == 0 {
-		return Condition{}, fmt.Errorf("thin pool %s is in the state Fail", c.Pool)
-	}
-	err := d.lvm.Probe(c.Pool)
-	if want, _ := s.expected(d); err == nil && want.ID == "" {
-		err = s.identifyPool(d, c.Pool, d.lvm.InPool)
-	}
-	return Condition{State: OK}, err
-}
-
-// identifyPool gives a pool its id. A pool has no label, so after the loss of DATA/disks only the names of its
-// logical volumes hold that id. With a new one, its images would count as lost.
-func (s *Set) identifyPool(d *disk, pool lvm.Name, inPool func(lvm.Name) (bool, error)) error {
-	for path, l := range s.scan() {
-		lv, thin := lvm.Target(l.target)
-		if at, _, _ := s.locate(l); !thin || lv.VG != pool.VG || at.Disk != "" || !isHandle(path) {
-			continue
-		}
-		if in, err := inPool(lv); err != nil {
-			return err
-		} else if in {
-			return s.identify(d, l.id)
-		}
-	}
-	return s.identify(d, s.drawID())
 }
 
 func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, error) {

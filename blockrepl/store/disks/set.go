@@ -61,6 +61,8 @@ type disk struct {
 	sweeps chan chan struct{}
 	lvm    *lvm.Store // nil for a directory
 
+	poolUUID string // of the pool that has the id; owned by the probe
+
 	// Guarded by Set.mu.
 	Disk
 	reported  State // by Options.Changed

@@ -19,6 +19,7 @@ const sectorBytes = 512
 // target is the first target of a mapped device.
 type target struct {
 	device uint64
+	uuid   string
 	kind   string
 	params string
 }
@@ -46,13 +47,14 @@ func askMapper(device string, table bool) (target, error) {
 	if q.Target_count == 0 || q.Flags&unix.DM_BUFFER_FULL_FLAG != 0 || q.Data_start != unix.SizeofDmIoctl {
 		return target{}, fmt.Errorf("device %s has no table that can be read", device)
 	}
-	return target{q.Dev, unix.ByteSliceToString(q.Target_type[:]), unix.ByteSliceToString(q.params[:])}, nil
+	return target{q.Dev, unix.ByteSliceToString(q.Uuid[:]), unix.ByteSliceToString(q.Target_type[:]), unix.ByteSliceToString(q.params[:])}, nil
 }
 
 // poolSpace is a measurement of a pool, in bytes.
 type poolSpace struct {
 	free, total, chunk int64
 	device             uint64
+	uuid               string // of the volume group and the pool
 }
 
 // measurePool asks the device mapper. LVM puts a layer above a pool once it has thin volumes.
@@ -89,6 +91,7 @@ func parsePool(status, table target) (poolSpace, error) {
 		return poolSpace{}, fmt.Errorf("unexpected table: %s %s", table.kind, table.params)
 	}
 	s := poolSpace{chunk: sectors * sectorBytes, device: status.device}
+	s.uuid, _, _ = strings.Cut(strings.TrimPrefix(status.uuid, "LVM-"), "-") // the suffix names the layer
 	if status.params == "Fail" || status.params == "Error" {
 		return s, nil
 	}

@@ -3,6 +3,7 @@ package lvm
 import (
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -54,6 +55,34 @@ func (s *Store) poolOf(name Name) *pool {
 func (s *Store) Space(pool Name) (free, total int64, err error) {
 	space, err := s.poolOf(pool).measure(measureKept)
 	return space.free, space.total, err
+}
+
+// UUID identifies the pool for new images, which must be active. A pool that is created again has another. It runs no
+// program.
+func (s *Store) UUID() (string, error) {
+	space, err := s.poolOf(s.pool).measure(measureKept)
+	return space.uuid, err
+}
+
+// Disks returns the ids of disks in the names of this server's logical volumes: of those in the pool for new images, and
+// of all in its volume group.
+func (s *Store) Disks() (inPool, inGroup []string, err error) {
+	s.commands.Lock()
+	defer s.commands.Unlock()
+	if err := s.findPool(s.pool, 0); err != nil {
+		return nil, nil, err
+	}
+	for name, v := range s.listings[s.pool.VG].volumes {
+		id := Name{s.pool.VG, name}.Disk()
+		if id == "" || !v.has(s.tag) {
+			continue
+		}
+		if inGroup = append(inGroup, id); v.Pool == s.pool.LV {
+			inPool = append(inPool, id)
+		}
+	}
+	slices.Sort(inPool)
+	return inPool, inGroup, nil
 }
 
 // Probe reads the first block of a pool's data past the page cache, which shows whether the disk below answers. It

@@ -139,16 +139,10 @@ func (s *Store) CanSnapshot(path string) bool {
 	if !linked {
 		return false
 	}
-	in, _ := s.InPool(lv) // without a snapshot it is copied
-	return in
-}
-
-// InPool reports whether a logical volume of this server is in the pool for new images.
-func (s *Store) InPool(lv Name) (bool, error) {
 	s.commands.Lock()
 	defer s.commands.Unlock()
-	v, err := s.findOwn(lv, listKept)
-	return v != nil && (Name{lv.VG, v.Pool}) == s.pool, err
+	v, _ := s.findOwn(lv, listKept) // without a snapshot it is copied
+	return v != nil && (Name{lv.VG, v.Pool}) == s.pool
 }
 
 // Snapshot makes a new image at path that shares all chunks with the image at from. Each of the two can be changed
@@ -229,6 +223,9 @@ func (s *Store) Discard(path string) error {
 	return s.change(lv.VG, "lvremove", "--yes", lv.String())
 }
 
+// ErrInactive means that the pool exists, and LVM refuses to activate it.
+var ErrInactive = errors.New("the thin pool cannot be activated")
+
 // Activate activates the pool for new images unless it is active, so that it can be measured.
 func (s *Store) Activate() error {
 	if _, err := s.poolOf(s.pool).measure(0); err == nil {
@@ -240,7 +237,7 @@ func (s *Store) Activate() error {
 		return err
 	}
 	if _, err := s.run("lvchange", "--activate", "y", s.pool.String()); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrInactive, err)
 	}
 	_, err := s.poolOf(s.pool).measure(0)
 	return err

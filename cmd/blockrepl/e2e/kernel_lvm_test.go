@@ -6,16 +6,9 @@ import (
 )
 
 // TestRecipeImagesInAThinPool runs a server with images = "lvm:…" on real LVM, as docs/lvm.md describes it, and
-// takes it through every way to get and lose a copy. Each step builds on the one before.
+// takes it through every way to get and lose a copy.
 func TestRecipeImagesInAThinPool(t *testing.T) {
-	inCampaign(t)
-	need(t, "qemu-io", "setpriv", "losetup")
-	functions, err := filepath.Abs("testdata/kernel/lvm.sh")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := newNetwork(t).boot(new(cluster), "new", "host1", "mem=1400M")
-	for _, step := range []struct{ name, script string }{
+	runOnLVM(t, []lvmStep{
 		{"PoolIsChecked", `prepare
 			blockrepl check --config /fs/a.toml
 			says 'there is no thin pool vg-0/none' blockrepl check --config /fs/a.toml --images lvm:vg-0/none
@@ -94,7 +87,74 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 			await uses odd 9
 			io odd -c 'discard 192k 16192k'
 			crash a; start a; healthy odd; io odd -c 'read -P 7 0 192k' -c 'read -P 0 192k 16192k'; await uses odd 0`},
-	} {
+	})
+}
+
+// TestRecipeThinPoolsAsDisks runs a server with two thin pools as [[disk]] tables on real LVM, as docs/disks.md describes
+// them.
+func TestRecipeThinPoolsAsDisks(t *testing.T) {
+	runOnLVM(t, []lvmStep{
+		{"PoolsAreChecked", `prepare; sed -i '/^images/d' /fs/a.toml; sed -i s/20s/4s/ /fs/?.toml
+			group vg1; disk one vg1/thin; disk two vg2/thin
+			says 'vg2' blockrepl check --config /fs/a.toml
+			says 'lacks the privileges' setpriv --reuid 65534 --regid 65534 --clear-groups /fs/bin/blockrepl check --config /fs/a.toml
+			start b; start a; await says 'link up" peer=b' cat /fs/a.log; start c
+			await says 'disk two .*missing' blockrepl status; if grep privileges /fs/said; then exit 1; fi`},
+		{"Create", `blockrepl volume create db 32MiB --servers a,b,c --heal-after off; on db vg1
+			io db -c 'write -P 1 0 16M'; await uses db 16
+			says 'a/one' blockrepl disk list`},
+		{"Clone", `group vg2; await says 'a/two  *ok' blockrepl disk list; healthy
+			blockrepl bookmark db monday; io db -c 'write -P 2 0 1M'; blockrepl volume clone db@monday copy --servers a,b
+			on copy vg1; says blockrepl-db lvm lvs -o origin vg1; io copy -c 'read -P 1 0 16M'; healthy copy; blockrepl verify copy`},
+		{"Drain", `blockrepl disk drain a/one
+			on db vg2; on copy vg2; await holds vg1 0; await uses db 16
+			io db -c 'read -P 2 0 1M' -c 'read -P 1 1M 15M'; blockrepl verify db
+			blockrepl volume remove --yes copy; discard copy; await holds vg2 1`},
+		{"DrainOutlastsAReboot", `crash a; lvm vgchange --activate n vg1 vg2
+			sed -i 's,executable = "",executable = "/bin/false",' /etc/lvm/lvmlocal.conf; start a
+			await says 'cannot be activated' blockrepl status
+			sed -i s,/bin/false,, /etc/lvm/lvmlocal.conf; healthy db
+			says 'a/one.*drain' blockrepl disk list`},
+		{"EmptyPoolIsReplaced", `lvm lvremove --yes vg1/thin; pool vg1
+			await says 'a/one  *ok' blockrepl disk list`},
+		{"FullPoolHoldsOnlyItsOwnWrites", `blockrepl volume create big 256MiB --servers a --force; on big vg1
+			(qemu-img bench -f raw -w --pattern 5 -c 3200 -d 32 -s 4k -S 64k 'nbd://127.0.0.1:10001/big%3Fclient=test' && touch /fs/written) >/fs/bench.log 2>&1 &
+			await says 'vg1/thin' blockrepl status big
+			io db -c 'write -P 3 16M 1M'; test ! -e /fs/written
+			truncate -s 300M /fs/more; lvm vgextend vg1 "$(losetup --find --show /fs/more)"; lvm lvextend --size 400M vg1/thin
+			await test -e /fs/written; healthy big; io big -c 'read -P 5 204736k 4k'
+			if dmesg | grep 'out-of-data-space\|I/O error'; then exit 1; fi
+			blockrepl volume remove --yes big; discard big; await holds vg1 0`},
+		{"PoolIsReplacedWhileTheServerIsDown", `crash a; lvm lvremove --yes vg2/thin; pool vg2; start a
+			healthy db; await uses db 17; blockrepl verify db`},
+		{"DriveFailsAndIsReplaced", `healthy; vg=$(readlink /fs/a/data/images/db.img | cut -d/ -f3)
+			dmsetup wipe_table --force drive-$vg
+			await says 'disk .* has failed' blockrepl status
+			io db -c 'write -P 4 17M 1M'
+			await unplug $vg; rm /fs/$vg; group $vg
+			healthy db; await uses db 18; blockrepl verify db; healthy`},
+		{"EarlierPoolReturnsWithAnOnlyCopy", `blockrepl volume remove --yes db; discard db
+			blockrepl disk drain a/one; blockrepl volume create only 8MiB --servers a; on only vg2
+			io only -c 'write -P 6 0 1M'; crash a
+			lvm vgchange --activate n vg2; lvm vgrename vg2 away; mv /fs/vg2 /fs/away; dmsetup rename drive-vg2 drive-away; group vg2
+			start a; await says 'replaced' blockrepl status only; crash a
+			lvm vgremove --yes vg2; lvm vgrename away vg2
+			start a; healthy only; io only -c 'read -P 6 0 1M'`},
+	})
+}
+
+// lvmStep is a script with the functions of lvm.sh. It builds on the steps before it.
+type lvmStep struct{ name, script string }
+
+func runOnLVM(t *testing.T, steps []lvmStep) {
+	inCampaign(t)
+	need(t, "qemu-io", "setpriv", "losetup")
+	functions, err := filepath.Abs("testdata/kernel/lvm.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := newNetwork(t).boot(new(cluster), "new", "host1", "mem=1400M")
+	for _, step := range steps {
 		if out, err := m.try(". " + functions + "\n" + step.script); err != nil {
 			log, _ := m.try("tail -n 30 /fs/a.log")
 			t.Fatalf("%s: %v\n%s\nthe log of a:\n%s", step.name, err, out, log)

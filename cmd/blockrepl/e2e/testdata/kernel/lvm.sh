@@ -1,4 +1,4 @@
-# lvm.sh - functions for TestRecipeImagesInAThinPool, whose servers run inside the machine. Server a has its
+# lvm.sh - functions for the tests of thin pools, whose servers run inside the machine. Server a has its
 # images in vg-0/thin, b and c have files.
 set -e
 export DM_DISABLE_UDEV=1 BLOCKREPL_ADMIN=127.0.0.1:11001 LVM_SUPPRESS_FD_WARNINGS=1
@@ -26,6 +26,31 @@ prepare() {
 	printf '#!/bin/sh\n/usr/sbin/lvm "$@" || exit\n! rm "/fs/die-after-$1" 2>/dev/null || kill -9 $PPID\n' >/fs/bin/lvm
 	chmod 755 /fs/bin/lvm
 }
+
+# disk NAME GROUP/POOL gives server a that pool as a [[disk]].
+disk() { printf '[[disk]]\nname = "%s"\npool = "%s"\n' $1 $2 >>/fs/a.toml; }
+
+# group NAME creates a volume group with the pool "thin", on a drive of its own.
+group() {
+	truncate -s 301M /fs/$1
+	loop=$(losetup --find --show /fs/$1)
+	dmsetup create drive-$1 --table "0 614400 linear $loop 2048" # at an offset, or LVM would see the group twice
+	lvm vgcreate $1 /dev/mapper/drive-$1
+	pool $1
+}
+pool() { lvm lvcreate --yes --type thin-pool --zero y --size 160M --name thin $1; }
+
+# unplug GROUP removes the devices of a group whose drive has died, as a reboot would.
+unplug() {
+	for device in $(dmsetup ls | grep -o "^$1-[^[:space:]]*") drive-$1; do dmsetup remove "$device" || true; done
+	! dmsetup ls | grep "^$1-\|^drive-$1" && rm -rf /dev/$1
+}
+
+# holds GROUP N succeeds if the group has N logical volumes of a server.
+holds() { [ "$(lvm lvs --noheadings --options lv_name $1 | grep -c blockrepl-)" = $2 ]; }
+
+# on VOLUME GROUP succeeds if a's image of the volume is a logical volume of that group.
+on() { says "^/dev/$2/" readlink /fs/a/data/images/$1.img && test -b /fs/a/data/images/$1.img; }
 
 # start ID runs a server with the capabilities of deploy/systemd/lvm.conf. Without udev, lvm needs two more to
 # make device nodes.

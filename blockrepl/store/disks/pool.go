@@ -1,0 +1,132 @@
+package disks
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+)
+
+// Comes from: the probe of a disk that is a thin pool. Does: activates and reads the pool, and finds out whether it is
+// still the one that the disk had. Goes to: the disk's state and id.
+//
+// A pool has no label. The names of its logical volumes hold the disk's id, and DATA/pools holds the pool's UUID, which
+// also identifies an empty one. Unlike a directory it needs no marker: nobody creates a pool by forgetting to mount one.
+
+// poolMemory is the file DATA/pools.
+type poolMemory struct {
+	UUIDs map[string]string `json:"uuids"` // by the id of the disk
+}
+
+func (s *Set) poolsPath() string { return filepath.Join(s.o.DataDir, "pools") }
+
+// thinPool is the part of an lvm.Store that identifies its pool.
+type thinPool interface {
+	UUID() (string, error)
+	Disks() (inPool, inGroup []string, err error)
+}
+
+func (s *Set) probePool(d *disk, c *Config) (Condition, error) {
+	err := d.lvm.Activate()
+	if _, total, unmeasured := d.lvm.Space(c.Pool); err == nil && unmeasured == nil && total == 0 {
+		return Condition{}, fmt.Errorf("thin pool %s is in the state Fail", c.Pool)
+	}
+	switch {
+	case errors.Is(err, lvm.ErrUnprivileged):
+		return Condition{Failed, err.Error(), "grant them, and restart the server"}, nil
+	case errors.Is(err, lvm.ErrInactive):
+		return Condition{Failed, err.Error(), "correct the cause that lvm names, see lvmthin(7); the server then activates the pool by itself"}, nil
+	case err != nil:
+		return Condition{Missing, err.Error(), "attach the disk of the pool, or create the pool again if it is lost; the server notices either by itself"}, nil
+	}
+	if err := d.lvm.Probe(c.Pool); err != nil {
+		return Condition{}, err
+	}
+	return Condition{State: OK}, s.identifyPool(d, d.lvm)
+}
+
+// poolSight holds the facts that decide a pool's id.
+type poolSight struct {
+	want       string // the disk's id; "" if it was never seen
+	uuid, knew string // of the pool now, and when it got that id; knew is "" if it was not recorded
+	inGroup    []string
+	inPool     []string // the ids in the names of this server's logical volumes
+	linked     []string // the ids that handles refer to, without those of other disks
+}
+
+// judgePool returns the id that a pool has, or "" if it needs a new one. The images under any other id are lost.
+func judgePool(p poolSight) string {
+	if p.want != "" && (p.uuid == p.knew || slices.Contains(p.inGroup, p.want)) { // images also work in a renamed pool
+		return p.want
+	}
+	for _, id := range p.inPool { // an earlier pool has returned, or DATA/disks was lost
+		if slices.Contains(p.linked, id) {
+			return id
+		}
+	}
+	if p.knew == "" && !slices.Contains(p.linked, p.want) {
+		return p.want
+	}
+	return ""
+}
+
+// identifyPool gives the disk a new id if its pool was replaced. It runs lvm only if the pool's UUID is new to it.
+func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
+	var p poolSight
+	if p.uuid, err = pool.UUID(); err != nil || p.uuid == d.poolUUID {
+		return err
+	}
+	want, _ := s.expected(d)
+	if p.want, p.knew = want.ID, s.readPools()[want.ID]; p.uuid != p.knew {
+		if p.inPool, p.inGroup, err = pool.Disks(); err != nil {
+			return err
+		}
+	}
+	for path, l := range s.scan() {
+		if at, _, _ := s.locate(l); isHandle(path) && l.id != "" && (at.Disk == "" || at.Disk == want.Name) {
+			p.linked = append(p.linked, l.id)
+		}
+	}
+	id := judgePool(p)
+	if id == "" {
+		id = s.drawID()
+	}
+	if id != p.want {
+		if err := s.identify(d, id); err != nil {
+			return err
+		}
+	}
+	if err := s.rememberPool(id, p.uuid); err != nil { // a full data directory must not fail the disk
+		s.o.Logger.Debug("the pool's UUID is not saved; the next probe tries again", "disk", want.Name, "err", err)
+		return nil
+	}
+	d.poolUUID = p.uuid
+	return nil
+}
+
+// readPools returns no UUIDs if the file cannot be read. The logical volumes then decide alone.
+func (s *Set) readPools() map[string]string {
+	if m, _ := readSealed[poolMemory](s.o.Host, s.poolsPath()); m != nil {
+		return m.UUIDs
+	}
+	return nil
+}
+
+// rememberPool durably records a pool's UUID, and forgets those of the disks that are gone.
+func (s *Set) rememberPool(id, uuid string) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	was, now := s.readPools(), map[string]string{id: uuid}
+	for _, r := range s.memoryOf(s.disks) {
+		if r.ID != id && was[r.ID] != "" {
+			now[r.ID] = was[r.ID]
+		}
+	}
+	if maps.Equal(was, now) {
+		return nil
+	}
+	return writeSealed(s.o.Host, s.poolsPath(), poolMemory{now})
+}
