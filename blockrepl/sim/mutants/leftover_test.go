@@ -20,4 +20,7 @@ var lastBytes = area{"blockrepl", []mutation{
 	{"close the deleted images of a wiped disk", test("TestImageThatLosesItsPathIsSavedWhileItIsOpen"), edits{
 		{"return now.FileSystem == was.FileSystem && s.o.HoldsDeleted(d.Name)", "return now.FileSystem == 0"},
 	}},
+	{"trust the new disk of a move", test("TestMoveReadsBackWhatItWrote"), edits{
+		{"m.unread.note(changes)", ""},
+	}},
 }}

@@ -32,6 +32,7 @@ type Mirror struct {
 	from, to *Image
 
 	buf     []byte
+	unread  unread
 	fresh   bool  // the target has never been written within run
 	dataEnd int64 // the source is known to have no hole between run.Lo and here
 
@@ -50,7 +51,7 @@ func (im *Image) Mirror(to *Image) (*Mirror, error) {
 	if !to.Blank() || to.sums != nil {
 		return nil, to.wrap("move to", record.Extent{}, errors.New("it is not empty"))
 	}
-	m := &Mirror{from: im, to: to, limit: NoLimit, buf: make([]byte, readStep)}
+	m := &Mirror{from: im, to: to, limit: NoLimit, unread: unread{}, buf: make([]byte, readStep)}
 	if !im.mirror.CompareAndSwap(nil, m) {
 		return nil, im.wrap("move", record.Extent{}, errors.New("it is being moved already"))
 	}
@@ -135,6 +136,7 @@ func (m *Mirror) Next() (step Step, err error) {
 	for step.Bytes == 0 {
 		run := m.next()
 		if size := m.from.Size(); size != m.to.Size() {
+			clear(m.unread) // the resize may cut or pad them
 			if err := m.to.Resize(size, nil); err != nil {
 				return step, err
 			}
@@ -200,6 +202,7 @@ func (m *Mirror) copy(x record.Extent) (Step, error) {
 	if err := m.to.Apply(changes); err != nil {
 		return Step{}, err
 	}
+	m.unread.note(changes)
 	return step, nil
 }
 
@@ -229,8 +232,13 @@ func (m *Mirror) read(p []byte, off int64) (damaged bool, err error) {
 	return true, nil
 }
 
-// Sync makes the copied bytes durable.
-func (m *Mirror) Sync() error { return m.to.Sync() }
+// Sync makes the copied bytes durable, and reads them back. Call it every few MiB, since it needs memory until then.
+func (m *Mirror) Sync() error {
+	if err := m.to.Sync(); err != nil {
+		return err
+	}
+	return m.unread.check(m.to)
+}
 
 // Switch makes the target the image's backing store, unless blocks are left to copy. The target Image then holds the
 // old store, and the Mirror is closed.
