@@ -30,6 +30,8 @@ type Storage interface {
 	Images() []Image
 	// Strays names the other images on a disk: of volumes that do not run, and of unfinished clones.
 	Strays(disk string) []string
+	// Beside names the other disks on the drive of a disk.
+	Beside(disk string) []string
 	// Prepare creates a blank image for a running copy on another disk.
 	Prepare(ctx context.Context, volume record.VolumeID, disk string) (relocate.Target, error)
 }
@@ -112,8 +114,13 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 		}
 		known[o.ID()] = c
 	}
+	beside := map[string][]string{}
 	for _, im := range images {
+		if _, asked := beside[im.Disk]; !asked {
+			beside[im.Disk] = h.Storage.Beside(im.Disk)
+		}
 		c, ok := known[im.ID]
+		c.Beside = beside[im.Disk]
 		c.ID, c.Name, c.Disk, c.Silent = im.ID, im.Name, im.Disk, !ok
 		list = append(list, c)
 	}

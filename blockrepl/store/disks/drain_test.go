@@ -1,12 +1,14 @@
 package disks_test
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -44,9 +46,20 @@ func TestDiskCannotBePulledWhileItsDriveIsInUse(t *testing.T) {
 		if r := drain(first); l.diskOf("v") != second || !strings.HasSuffix(r.Next, "disk drain a/"+second) {
 			t.Errorf("the copy is on %s, and the drain ends with %+v", l.diskOf("v"), r)
 		}
-		l.Must(nil, l.Servers[0].UseDisks(append(l.tables, disks.Config{Name: "other", Path: t.TempDir()})))
+		other := disks.Config{Name: "other", Path: t.TempDir()}
+		l.Must(nil, l.Servers[0].UseDisks(append(l.tables, other)))
 		if r := drain(second); l.diskOf("v") != "other" || r.Stays != "" {
 			t.Errorf("the copy is on %s, and the last drain of the drive ends with %+v", l.diskOf("v"), r)
+		}
+		// The empty disk beside it looks better than the other drive, which has a copy.
+		l.Must(nil, errors.Join(l.set().SetDraining("x", false), l.set().SetDraining("y", false)))
+		l.Must(nil, l.Servers[0].UseDisks([]disks.Config{{Name: "x", Path: drive + "/x", Tags: []string{"t"}}, l.tables[1], other}))
+		l.Must(l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "w", Size: 1 << 20, Placement: roster.Placement{Tags: "t"}}, true))
+		other.Tags = []string{"t"}
+		l.Must(nil, l.Servers[0].UseDisks([]disks.Config{l.tables[0], {Name: "y", Path: drive + "/y", Tags: other.Tags}, other}))
+		drain("x")
+		if l.diskOf("w") != "other" {
+			t.Errorf("the copy has moved to %s, although another drive had space", l.diskOf("w"))
 		}
 		if stays, _ := l.Servers[0].DiskStays(t.Context(), l.Addrs[0].ID, "other"); !strings.Contains(stays.Why, "data directory") {
 			t.Errorf("a disk beside the data directory: %+v", stays)

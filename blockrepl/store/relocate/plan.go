@@ -17,6 +17,8 @@ type Copy struct {
 	Name, Disk           string
 	Tags                 []string
 	SizeBytes, DataBytes int64
+	// Beside lists the disks that share a drive with Disk. A drain is meant to empty that drive, so they come last.
+	Beside []string
 	// Unreadable is why the image cannot be copied, or "".
 	Unreadable string
 	// Silent is set if the volume has not answered in time, so that its tags and sizes are unknown.
@@ -25,7 +27,7 @@ type Copy struct {
 
 // claim asks for another disk. It takes one of those to avoid only if no other fits.
 func (c *Copy) claim(avoid []string) book.Claim {
-	return book.Claim{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: avoid}
+	return book.Claim{Volume: c.ID, Request: placement.Request{Tags: c.Tags, Bytes: c.DataBytes, SizeBytes: c.SizeBytes}, Except: []string{c.Disk}, Avoid: slices.Concat(avoid, c.Beside)}
 }
 
 // largestFirst sorts copies so that small ones fill the gaps. The data grows, so it would not give a stable order.
