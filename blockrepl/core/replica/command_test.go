@@ -184,6 +184,17 @@ func TestRecordIsCheckedAgainstItsBasis(t *testing.T) {
 	}
 }
 
+func TestLateResizeDoesNotShrink(t *testing.T) {
+	c := three(t, roster.Majority)
+	a, b := c.node("a"), c.node("b")
+	b.step(Resize{ID: 1, Size: 2 << 20})
+	a.step(Resize{ID: 2, Size: 3 << 20}) // before the forward arrives
+	c.pass(time.Second)
+	if err := b.results[1].Err; !errors.Is(err, ErrRefused) || a.r.tables.Applied.Size != 3<<20 {
+		t.Errorf("the smaller resize: %v; the volume has %d bytes", err, a.r.tables.Applied.Size)
+	}
+}
+
 // A server of 0.3.0 still sends its commands again.
 func TestMasterRefusesResentCommands(t *testing.T) {
 	sealed := record.NewResize(2 << 20)

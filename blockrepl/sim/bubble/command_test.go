@@ -19,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
-var cutOffs = flag.Int("cutoffs", 1, "how often each command is typed at a server that is cut off")
+var cutOffs = flag.Int("cutoffs", 2, "how often each command is typed at a server that is cut off")
 
 type typed struct {
 	what    string
@@ -41,10 +41,10 @@ var cutOffCommands = []typed{
 // then looks at the volume on the other side, and starts a client there. The server's return changes nothing, and
 // the command's answer was true.
 func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
-	answers := map[string]int{}
+	answers, first := map[string]int{}, seedOf()
 	for i := 0; i < *cutOffs*len(cutOffCommands) && !t.Failed(); i++ {
-		inBubble(t, seedOf(), 3, func(w *world) {
-			r, q := w.rand('q'), cutOffCommands[i%len(cutOffCommands)]
+		inBubble(t, first+uint64(i), 3, func(w *world) {
+			r, q := w.rand('q'), cutOffCommands[w.seed%uint64(len(cutOffCommands))]
 			w.volume.Size, w.volume.OnDegraded = 1<<20, roster.Majority
 			w.bootAll()
 			w.awaitHealthy()
@@ -58,7 +58,7 @@ func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
 			cutAfter := time.Duration(r.IntN(80)) * time.Millisecond
 			cut := time.AfterFunc(cutAfter, func() { w.cutOff(at) })
 			defer cut.Stop()
-			code := at.typeCommand(q.what, q.request, []time.Duration{peerTimeout / 2, 2 * time.Minute}[r.IntN(2)])
+			code := at.typeCommand(q.what, q.request, []time.Duration{peerTimeout / 2, 5 * peerTimeout, 2 * time.Minute}[r.IntN(3)])
 			answers[code]++
 			time.Sleep(cutAfter + 10*peerTimeout)
 
@@ -70,7 +70,8 @@ func TestCommandAtACutOffServerDoesNothingLater(t *testing.T) {
 			defer leave()
 			seen = w.observe(other)
 			w.net.heal()
-			time.Sleep(10 * peerTimeout)
+			w.awaitHealthy()
+			time.Sleep(2 * peerTimeout)
 			if now := w.observe(other); now != seen {
 				w.errorf("%s %+v had ended with %q, but the volume went from %s to %s later", q.what, q.request, code, seen, now)
 			}

@@ -104,8 +104,8 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"forward anew before the line", model(34), edits{
 		{"if r.slave.lineSettled || r.last.Seq < r.slave.line {", "if r.slave.lineSettled {"},
 	}},
-	{"shrink by a late resize", model(425), edits{
-		{"if rec.Length < r.tables.Numbered.Size {", "if false {"},
+	{"shrink by a late resize", test("TestLateResizeDoesNotShrink"), edits{
+		{"if rec.Length < table.Size {", "if false {"},
 	}},
 	{"overtake what waits for space", test("TestSmallChangeDoesNotOvertakeAnOverlappingLargeOne"), edits{
 		{"func (r *Replica) overtakes(rec *record.Record) bool {", "func (r *Replica) overtakes(rec *record.Record) bool {\nreturn false"},
