@@ -68,10 +68,10 @@ var shell = area{"blockrepl", []mutation{
 
 	// One order, equal images.
 	{"apply no trim beside other records", bubble(0), edits{
-		{"c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}", "if rec.Kind == record.KindTrim && len(recs) > 1 { continue }; c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}"},
+		{"c := image.Change{Kind: a.kindOf(rec), Off: rec.Offset, Len: rec.Length}", "if rec.Kind == record.KindTrim && len(recs) > 1 { continue }; c := image.Change{Kind: a.kindOf(rec), Off: rec.Offset, Len: rec.Length}"},
 	}},
 	{"apply no zeroes", bubble(0), edits{
-		{"c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}", "if rec.Kind == record.KindZero { continue }; c := image.Change{Kind: rec.Kind, Off: rec.Offset, Len: rec.Length}"},
+		{"c := image.Change{Kind: a.kindOf(rec), Off: rec.Offset, Len: rec.Length}", "if rec.Kind == record.KindZero { continue }; c := image.Change{Kind: a.kindOf(rec), Off: rec.Offset, Len: rec.Length}"},
 	}},
 	{"apply on over a reset", test("TestServerThatLostItsDataIsResynced"), edits{
 		{"v.applier.Reset(s.Reset.Seq)", ""},
