@@ -1,8 +1,6 @@
 package timeline_test
 
 import (
-	"bytes"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -59,27 +57,29 @@ func TestBookmarkThatTakesNothingOutlastsAFullDisk(t *testing.T) {
 	})
 }
 
-// The removal is a later record than the write that waits for it.
+// The removal is a later record than the trim that waits for it. The journal has no space for even a part of the trim.
 func TestRemovingAHeldBookmarkEndsTheWaitForItsSpace(t *testing.T) {
 	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
-		cl := c.Connect(0, "db1")
-		for off := int64(0); off < c.Volume.Size; off += mib {
-			cl.Write(off, bytes.Repeat([]byte{1}, mib))
+		r, cl := servertest.Seeded(t), c.Connect(0, "db1")
+		for off := int64(0); off < 8*mib; off += mib {
+			cl.Write(off, servertest.Noise(r, mib))
 		}
 		c.Must(c.Operator(0).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Hold: true}))
-		free.Store(30 * mib)
+		free.Store(3 * mib)
 		time.Sleep(time.Second)
-		want := slices.Concat(bytes.Repeat([]byte{2}, 32*mib), bytes.Repeat([]byte{1}, 32*mib))
-		written := make(chan error, 1)
-		go func() { written <- cl.Change(server.OpWrite, 0, want[:32*mib], 0) }()
+		c.Must(nil, cl.Change(server.OpTrim, 0, nil, c.Volume.Size))
 		time.Sleep(5 * time.Second)
 		if st := c.Status(0); st.Applied == st.Committed || len(c.Vol(0).Timeline().Bookmarks()) != 1 {
-			t.Fatalf("the write did not wait for the held bookmark: %+v", st)
+			t.Fatalf("the trim did not wait for the held bookmark: %+v", st)
 		}
 		c.Must(c.Operator(1).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Remove: true}))
-		c.Must(nil, <-written)
+		time.Sleep(time.Second)
+		if st := c.Status(0); st.Applied != st.Committed {
+			t.Errorf("the trim still waits: %+v", st)
+		}
+		free.Store(50 * mib)
 		c.AwaitHealthy(0, 1)
-		c.WantVolume(want, 0, 1)
+		c.WantVolume(make([]byte, c.Volume.Size), 0, 1)
 	})
 }
 
