@@ -53,13 +53,6 @@ func (h bookServer) Copies() (list []book.Copy) {
 	return list
 }
 
-func (h bookServer) Allocated(volume record.VolumeID, disk string) int64 {
-	if v := h.s.byID(volume); v != nil && v.img != nil && v.copy().Disk == disk {
-		return h.s.allocatedAt(v.opt.Image, v.Size())
-	}
-	return 0
-}
-
 // allocatedAt returns the bytes that the image at a handle takes, or 0 if that is unknown.
 func (s *Server) allocatedAt(handle string, size int64) (bytes int64) {
 	if s.disks.Linked(handle) {
@@ -84,7 +77,7 @@ func (s *Server) ownTags() []string {
 // its source, if that shares blocks.
 func (s *Server) claimOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) book.Claim {
 	c := book.Claim{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
-	c.HeldDisk, _ = s.book.Booked(volume)
+	c.HeldDisk = s.book.Bookings()[volume].Disk
 	if v := s.byID(source); !source.IsZero() && v != nil && v.img != nil && s.disks.Shares(v.opt.Image) {
 		c.NearDisk = s.disks.Of(v.opt.Image)
 	}

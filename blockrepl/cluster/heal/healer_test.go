@@ -70,8 +70,7 @@ func healerWith(disks book.Server, host Host, dir string, now *time.Duration) *H
 // emptyDisks implements book.Server.
 type emptyDisks []placement.Disk
 
-func (emptyDisks) Copies() []book.Copy                     { return nil }
-func (emptyDisks) Allocated(record.VolumeID, string) int64 { return 0 }
+func (emptyDisks) Copies() []book.Copy { return nil }
 
 func (disks emptyDisks) Disks(record.VolumeID) (list []book.Disk, _ []string) {
 	for _, d := range disks {
@@ -99,7 +98,7 @@ func TestReservationsCountAgainstTheirOwnDisk(t *testing.T) {
 	} {
 		c.Volume = record.VolumeID{byte(i + 1)}
 		r := h.reserve(t.Context(), &c.Reservation)
-		disk, _ := h.Book.Booked(c.Volume)
+		disk := h.Book.Bookings()[c.Volume].Disk
 		if got := disk + "," + r.Unfit + "," + r.Overcommitted; got != c.want {
 			t.Errorf("%+v: got %q, want %q", c.Reservation, got, c.want)
 		}

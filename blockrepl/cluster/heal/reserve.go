@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -175,13 +176,13 @@ func (h *Healer) watchTurnsLocked(now time.Duration, volumes []observed) {
 // and those of members that were absent. Only their masters know how much it is.
 func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
 	var masters []record.ServerID
-	unbooked := map[record.VolumeID]bool{}
+	unbooked, booked := map[record.VolumeID]bool{}, sync.OnceValue(h.Book.Bookings)
 	for _, o := range volumes {
 		master := o.status.Config.Master()
 		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || p.Session == 0 || p.Mute != "" || h.booking {
 			continue
 		}
-		if _, data := h.Book.Booked(o.ID()); !data {
+		if !booked()[o.ID()].Data {
 			unbooked[o.ID()], masters = true, append(masters, master)
 		}
 	}
@@ -195,10 +196,8 @@ func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
 		disks := h.diskOfEach()
 		for _, r := range replies {
 			for _, v := range r.Report.Led {
-				claim := book.Claim{Volume: v.ID, On: disks[v.ID], Request: placement.Request{Bytes: max(v.DataBytes, 1)}}
-				if key := book.Key("resync", v.ID); unbooked[v.ID] && claim.On != "" {
-					_, _ = h.Book.Take(key, claim) // it fails only if the disk is gone, or the book is full
-					h.Book.Keep(key)
+				if unbooked[v.ID] && disks[v.ID] != "" {
+					h.Book.Expect(v.ID, disks[v.ID], v.DataBytes)
 				}
 			}
 		}

@@ -24,9 +24,8 @@ type host struct {
 func (h *host) Disks(record.VolumeID) ([]book.Disk, []string) {
 	return []book.Disk{{Disk: placement.Disk{Name: "data", TotalBytes: 100 * mib, FreeBytes: 100 * mib, Overcommit: h.limit}}}, nil
 }
-func (h *host) Copies() []book.Copy                     { return h.copies }
-func (h *host) Allocated(record.VolumeID, string) int64 { return 0 }
-func (h *host) Claim(*Promise) (book.Claim, bool)       { return book.Claim{}, true }
+func (h *host) Copies() []book.Copy               { return h.copies }
+func (h *host) Claim(*Promise) (book.Claim, bool) { return book.Claim{}, true }
 func (h *host) Ask(context.Context, record.ServerID, *Request) (Answer, error) {
 	return Answer{}, errors.New("no link")
 }

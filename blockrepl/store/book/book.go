@@ -5,8 +5,9 @@
 //
 //	work                                   takes                               ends by
 //	create, clone, resize, restore         the size                            Keep, or Return if it fails
-//	member add, rebuild, any other resync  the size, and the master's data     the same
+//	member add, rebuild                    the size, and the master's data     the same
 //	heal, drain, balance                   the same                            Return
+//	any other resync                       the master's data, by Expect        itself
 //	the draft of a clone                   the source's data, unless shared    Return
 //	the fetch of a bookmark                its old contents, on Journal        Return
 //
@@ -43,8 +44,6 @@ type Server interface {
 	Disks(volume record.VolumeID) (disks []Disk, serverTags []string)
 	// Copies returns the volumes that run here. It does not block.
 	Copies() []Copy
-	// Allocated returns the bytes that a volume's image takes on a disk, or 0 if it is elsewhere.
-	Allocated(volume record.VolumeID, disk string) int64
 }
 
 // Disk is a disk as measured. Its SizeBytes is ignored.
@@ -58,8 +57,8 @@ type Disk struct {
 type Copy struct {
 	Volume               record.VolumeID // zero while a table creates it
 	Disk                 string          // "" for a witness, and for an image that the operator has placed
-	SizeBytes, UsedBytes int64
-	Whole                bool // it has all the volume's data
+	SizeBytes, UsedBytes int64           // UsedBytes may lag by seconds
+	Whole                bool            // it has all the volume's data
 }
 
 // Book holds the space that one server has granted. It is safe for concurrent use.
@@ -129,20 +128,36 @@ func (b *Book) Keep(key string) {
 	}
 }
 
-// Booked returns the disk on which space is booked for a volume, or "", and whether any data is expected.
-func (b *Book) Booked(volume record.VolumeID) (disk string, data bool) {
+// Expect books the data of a resync that runs already, and so cannot be refused. The entry ends like a kept one.
+func (b *Book) Expect(volume record.VolumeID, disk string, bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if volume.IsZero() || len(b.entries) == 0 {
-		return "", false
+	if c := (Claim{Volume: volume, Request: placement.Request{Bytes: max(bytes, 1)}}); len(b.entries) < entriesMax {
+		b.entries[Key("resync", volume)] = &entry{Claim: c, disk: disk, until: b.clock() + keptTime, kept: true}
+	}
+}
+
+// Booking is the space that is booked for a volume.
+type Booking struct {
+	Disk string
+	Data bool // data is expected, beside the promise of a size
+}
+
+// Bookings returns the volumes for which space is booked.
+func (b *Book) Bookings() map[record.VolumeID]Booking {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.entries) == 0 {
+		return nil
 	}
 	b.tidyLocked(b.server.Copies())
+	all := map[record.VolumeID]Booking{}
 	for _, e := range b.entries {
-		if e.Volume == volume {
-			disk, data = e.disk, data || e.Bytes > 0
+		if !e.Volume.IsZero() {
+			all[e.Volume] = Booking{e.disk, all[e.Volume].Data || e.Bytes > 0}
 		}
 	}
-	return disk, data
+	return all
 }
 
 // measurement is the part of a sheet that takes I/O.
@@ -157,17 +172,13 @@ func (b *Book) measure(volume record.VolumeID) (m measurement) {
 	m.arrived = map[*entry]int64{}
 	b.mu.Lock()
 	for _, e := range b.entries {
-		if e.Bytes > 0 {
+		if e.Arrived != nil {
 			m.arrived[e] = 0
 		}
 	}
 	b.mu.Unlock()
-	for e := range m.arrived { // its claim and disk never change
-		if e.Arrived != nil {
-			m.arrived[e] = e.Arrived()
-		} else {
-			m.arrived[e] = b.server.Allocated(e.Volume, e.disk)
-		}
+	for e := range m.arrived { // its claim never changes
+		m.arrived[e] = e.Arrived()
 	}
 	m.disks, m.serverTags = b.server.Disks(volume)
 	return m
@@ -193,6 +204,17 @@ func (b *Book) tidyLocked(list []Copy) map[record.VolumeID]Copy {
 
 // fills reports whether the entry's data is on its way into c.
 func (e *entry) fills(c Copy) bool { return e.Bytes > 0 && c.Disk == e.disk && !c.Whole }
+
+// missing returns how many of the entry's bytes have yet to arrive. c is its volume's copy.
+func (e *entry) missing(c Copy, arrived int64) int64 {
+	switch {
+	case e.Arrived != nil || c.Disk != e.disk:
+		return max(0, e.Bytes-arrived)
+	case c.Whole: // it may take less space than its source
+		return 0
+	}
+	return max(0, e.Bytes-c.UsedBytes)
+}
 
 // sheetLocked enters the copies and the entries, apart from those of the given volume. It reads the copies under the
 // lock, so that a volume that is being created counts exactly once.
@@ -224,12 +246,10 @@ func (b *Book) sheetLocked(m measurement, volume record.VolumeID) *Sheet {
 		s.rows = append(s.rows, r)
 	}
 	for _, e := range b.entries {
-		at, missing := place{e.Volume, e.disk}, max(0, e.Bytes-m.arrived[e])
+		at := place{e.Volume, e.disk}
 		growth := max(0, e.SizeBytes-sizes[at])
 		sizes[at] += growth
-		if c := copies[e.Volume]; e.Arrived == nil && c.Disk == e.disk && c.Whole {
-			missing = 0 // it may take less space than its source
-		}
+		missing := e.missing(copies[e.Volume], m.arrived[e])
 		if r := s.find(e.disk); r != nil && !own(e.Volume) {
 			s.charge(r, growth, missing)
 		}

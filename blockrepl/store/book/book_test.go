@@ -19,9 +19,9 @@ type host struct {
 
 func (h *host) Copies() []Copy { return h.copies }
 
-func (h *host) Allocated(volume record.VolumeID, disk string) (bytes int64) {
+func (h *host) used(disk string) (bytes int64) {
 	for _, c := range h.copies {
-		if c.Disk == disk && (c.Volume == volume || volume.IsZero()) {
+		if c.Disk == disk {
 			bytes += c.UsedBytes
 		}
 	}
@@ -30,7 +30,7 @@ func (h *host) Allocated(volume record.VolumeID, disk string) (bytes int64) {
 
 func (h *host) Disks(record.VolumeID) (list []Disk, _ []string) {
 	for i, name := range []string{"one", "two", Journal} {
-		used := h.Allocated(record.VolumeID{}, name)
+		used := h.used(name)
 		list = append(list, Disk{placement.Disk{Name: name, TotalBytes: 100, FreeBytes: 100 - used}, used, uint64(1 + i%2)})
 	}
 	return list, nil
@@ -96,7 +96,7 @@ func TestKeptEntryLastsUntilItsCopyIsWhole(t *testing.T) {
 	wantOne(t, b, "in a long resync", 40, 60)
 	h.copies[0].Whole = true
 	wantOne(t, b, "after it", 80, 60)
-	if disk, _ := b.Booked(record.VolumeID{1}); disk != "" {
+	if disk := b.Bookings()[record.VolumeID{1}].Disk; disk != "" {
 		t.Errorf("space is still booked on %s", disk)
 	}
 }

@@ -28,7 +28,7 @@ func TestRebuildAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 		id, booked := l.Servers[0].Volume("hit").UUID(), make(chan string, 1)
 		l.opened.Store(new(func() {
 			l.opened.Store(nil)
-			disk, _ := b.Booked(id)
+			disk := b.Bookings()[id].Disk
 			booked <- disk
 		}))
 		b.Return("move")
@@ -36,7 +36,7 @@ func TestRebuildAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 		if got := <-booked; got != other {
 			t.Errorf("the rebuild has booked space on %q, want %s", got, other)
 		}
-		if disk, _ := b.Booked(id); disk != "" {
+		if disk := b.Bookings()[id].Disk; disk != "" {
 			t.Errorf("the finished rebuild still holds space on %s", disk)
 		}
 	})

@@ -216,8 +216,6 @@ func (h *host) Draining() (names []string) {
 // hostDisks implements book.Server.
 type hostDisks struct{ *host }
 
-func (h hostDisks) Allocated(record.VolumeID, string) int64 { return 0 }
-
 func (h hostDisks) Copies() (list []book.Copy) {
 	h.with(func() {
 		for _, c := range h.copies {
