@@ -39,7 +39,7 @@ var disks = area{"blockrepl/store/disks", []mutation{
 		{`case l == nil && want.ID != "" && !replaces:`, "case false:"},
 	}},
 	{"rebuild a copy that writes still wait for", test("TestCopyIsDispensableOnlyBesideAnIntactMaster"), edits{
-		{"slices.Contains(m.InSync, server)", "false"},
+		{"slices.Contains(m.InSync, c.Holder)", "false"},
 	}},
 	{"delete an image that has a handle", test("TestStartAfterACrashInASwitchKeepsTheCopyAndDeletesTheSpare"), edits{
 		{"case used[l.file()]:", "case false:"},
