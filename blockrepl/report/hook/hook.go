@@ -122,15 +122,14 @@ func (r *Runner) Close(ctx context.Context) {
 
 func (r *Runner) run(ctx context.Context) {
 	for {
+		ended := r.hasEnded() // before next, which releases the held events only after the end
 		e, o, ok, due := r.next()
 		if ok && ctx.Err() == nil {
 			r.once(ctx, &o, &e)
 			continue
 		}
-		select {
-		case <-r.ends:
+		if ended {
 			return
-		default:
 		}
 		select {
 		case <-r.wake:
@@ -138,6 +137,12 @@ func (r *Runner) run(ctx context.Context) {
 		case <-r.ends:
 		}
 	}
+}
+
+func (r *Runner) hasEnded() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.ended
 }
 
 // next dequeues an event, and logs the dropped ones once the queue has space again. If the queue is empty, due
