@@ -144,7 +144,8 @@ func TestScheduleNamesTheBookmarksThatItRemoves(t *testing.T) {
 		commands := o.api
 		o.api = func(r *http.Request) any {
 			if strings.HasSuffix(r.URL.Path, "/bookmarks") {
-				return client.BookmarkList{Bookmarks: []client.Bookmark{{Name: "daily.20260101-000000"}, {Name: "daily.20260102-000000"}}}
+				return client.BookmarkList{Bookmarks: []client.Bookmark{
+					{Name: "daily.20260101-000000", Seq: 1, Time: time.Now().AddDate(0, 0, -1)}, {Name: "daily.20260102-000000", Seq: 2, Time: time.Now()}}}
 			}
 			return commands(r)
 		}
