@@ -42,7 +42,8 @@ one line of these for each server; --all names them. For named bookmarks by the 
 Old contents take space beside the journal. A bookmark goes when its --keep is over, such as
 12h or 7d. A server whose disk fills up drops history first, and named bookmarks last. A held
 one stays until it is released, also past its --keep; a server counts as full instead. On a
-terminal, "remove" asks before it removes a held one. Snapshots of Kubernetes and Proxmox are held.
+terminal, "remove" asks before it removes a held one. Snapshots of Kubernetes and Proxmox
+are held.
 
 EXAMPLES:
    blockrepl bookmark vol0 before-upgrade
