@@ -206,8 +206,8 @@ func (l *Volumes) keep(slow bool) {
 		look(v.ID(), own, v, st)
 	}
 	for _, own := range append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...) {
-		if d, listed := l.listing(own.UUID); listed && own.Change > d.Change && l.removedAsMember(&own, &d) {
-			d.Naming = namingOf(&own) // a server of 0.2.0 has removed it
+		if d, known := l.Directory.Table().Volume(own.UUID); known && own.Change > d.Change && l.removedAsMember(&own, &d) {
+			d.Naming = namingOf(&own) // a crash has cost the directory the removal, or a server of 0.2.0 made it
 			l.put(d)
 		}
 		if own.State == datadir.EntryRemoved {

@@ -13,7 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -261,6 +263,30 @@ func (w *world) play(ctx context.Context, r *rand.Rand, c int) {
 		}
 		time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 	}
+}
+
+// Bug: a server died after it had removed its copy, but before its directory was saved or spread. The directory then
+// called the volume new for good, and the other members kept it running.
+func TestRemovalOfANewVolumeOutlastsALostDirectoryEntry(t *testing.T) {
+	inWorld(t, 1, 3, func(t *testing.T, w *world) {
+		a := w.at(0).manager()
+		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{1}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
+		d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
+		d.Seats = core.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, e.Servers...)})
+		a.Directory.Tell(t.Context(), w.ids(), d.Entry())
+		if err := a.createOnFounders(t.Context(), e, false); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		e.Change, e.Members = 1, w.ids()
+		if err := a.removeHere(a.Server.ByID(e.UUID), &e); err != nil {
+			t.Fatal(err)
+		}
+		w.settle()
+		if names := w.names(); len(names) > 0 {
+			t.Errorf("the servers still run %q", names)
+		}
+	})
 }
 
 func TestImagePathAfterRename(t *testing.T) {
