@@ -100,7 +100,7 @@ ci: deps fmt vet lint api cross build alerts s3 uml
 	$(MAKE) test-all
 
 ## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability
-## or the wire. It resumes after an interruption; PARTS='names rot' runs some again. Longer: SIMTIME=20m BUBBLETIME=20m
+## or the wire. It resumes after an interruption; PARTS='names rot' runs only some. Longer: SIMTIME=20m BUBBLETIME=20m
 campaign: PACKAGES += btrfs-progs
 campaign: deps
 	SIMTIME=$(SIMTIME) BUBBLETIME=$(BUBBLETIME) CHAOSTIME=$(CHAOSTIME) FLEET=$(FLEET) TESTTIME=$(TESTTIME) .ci/campaign $(PARTS)
@@ -119,7 +119,7 @@ mutants:
 
 ## schedules: fresh random schedules against the state machines alone (SIMTIME) and against whole servers (BUBBLETIME)
 schedules:
-	GOGC=400 go test -count=1 -timeout 0 ./blockrepl/sim -run '^TestSchedules$$' -from 0 -length $(SIMTIME)
+	GOGC=400 go test -count=1 -timeout 0 ./blockrepl/sim -run '^TestSchedules$$' -fresh -length $(SIMTIME)
 	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestSchedules$$' -fresh -length $(BUBBLETIME)
 
 ## e2e: only the tests with real processes and real clients

@@ -13,7 +13,8 @@ import (
 var (
 	schedules    = flag.Int("schedules", 0, "how many schedules to play; 0: as many as -length allows")
 	lengthFlag   = flag.Duration("length", freshSeconds*time.Second, "how long to play schedules")
-	fromFlag     = flag.Uint64("from", absentFrom, "the first seed; 0: drawn from the clock")
+	fromFlag     = flag.Uint64("from", 0, "the first seed; 0: a fixed one")
+	freshFlag    = flag.Bool("fresh", false, "draw the first seed from the clock")
 	shortenFlag  = flag.Bool("shorten", true, "look which faults a failing seed needs")
 	failuresFlag = flag.String("failures", "", "append what fails to this file (an absolute path) at once, and continue with the next schedule")
 )
@@ -35,8 +36,11 @@ const (
 // saves the seed, and then continues.
 func TestSchedules(t *testing.T) {
 	c := &campaign{t: t, began: time.Now(), coverage: &Coverage{}, first: *fromFlag}
-	if c.first == 0 {
+	switch {
+	case *freshFlag:
 		c.first = uint64(c.began.UnixNano())
+	case c.first == 0:
+		c.first = absentFrom
 	}
 	if testing.Short() {
 		*lengthFlag = min(*lengthFlag, 3*time.Second)

@@ -46,7 +46,7 @@ func TestRetiredServerGetsNoPartInAVolume(t *testing.T) {
 		{"v", "member", client.MemberRequest{Server: "e", Role: "copy"}},
 		{"removed", "restore", client.RestoreRequest{}},
 	} {
-		inFleet(t, 1, 5, 1, func(f *fleet) {
+		inFleet(t, seedOf(), 5, 1, func(f *fleet) {
 			f.mustCreateOn("v", "bd")
 			f.mustCreateOn("removed", "be")
 			f.mustType("b", "removed", "remove", client.RemoveRequest{})
@@ -65,7 +65,7 @@ func TestRetiredServerGetsNoPartInAVolume(t *testing.T) {
 }
 
 func TestMoveWaitsForARetirementThatIsThenRefused(t *testing.T) {
-	inFleet(t, 1, 4, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 4, 1, func(f *fleet) {
 		f.mustCreateOn("v", "abc")
 		f.at("b", func(ctx context.Context, s *server.Server) {
 			release, err := s.Directory().ClaimRetirement(ctx, false, f.host("d").id)
@@ -84,7 +84,7 @@ func TestMoveWaitsForARetirementThatIsThenRefused(t *testing.T) {
 }
 
 func TestEmptiedServerVotesNoNameAway(t *testing.T) {
-	inFleet(t, 1, 3, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 3, 1, func(f *fleet) {
 		f.crashAll("c")
 		want := f.mustCreateOn("db", "a")
 		f.crashAll("ab")
@@ -112,7 +112,7 @@ func TestEmptiedServerVotesNoNameAway(t *testing.T) {
 
 // Server c hears of the first removal after the second, and has never had the second volume.
 func TestRestoreBringsBackTheNamesakeThatWasRemovedLast(t *testing.T) {
-	inFleet(t, 1, 5, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 5, 1, func(f *fleet) {
 		f.mustCreateOn("db", "abc")
 		f.crashAll("c")
 		f.mustType("a", "db", "remove", client.RemoveRequest{})
@@ -137,7 +137,7 @@ func TestRestoreBringsBackTheNamesakeThatWasRemovedLast(t *testing.T) {
 }
 
 func TestRenamedVolumeHealsOntoItsFormerCopy(t *testing.T) {
-	inFleet(t, 1, 4, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 4, 1, func(f *fleet) {
 		id := f.mustCreateOn("db", "abc")
 		f.drain(f.host("c"), true)
 		f.awaitMembers("db", "a b d")
@@ -160,7 +160,7 @@ func TestRenamedVolumeHealsOntoItsFormerCopy(t *testing.T) {
 }
 
 func TestServerThatIsCutOffDeniesNothing(t *testing.T) {
-	inFleet(t, 1, 3, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 3, 1, func(f *fleet) {
 		f.mustCreateOn("known", "a")
 		time.Sleep(peerTimeout)
 		f.cutOff("c")

@@ -36,7 +36,7 @@ type doorWorld struct {
 // fences pass a volume on.
 func TestDoorsAndFencesUnderFaults(t *testing.T) {
 	first := seedOf()
-	if testing.Short() || *oneSeed != 0 {
+	if testing.Short() {
 		*doorSchedules = 1
 	}
 	for seed := first; seed < first+uint64(*doorSchedules) && !t.Failed(); seed++ {

@@ -123,7 +123,7 @@ func (f *fleet) replace(volume, old, by string) {
 
 func TestReturningServerNeverOpensTheOldVolumeByAReusedName(t *testing.T) {
 	for _, what := range []string{"rename", "remove"} {
-		inFleet(t, 1, 5, 1, func(f *fleet) {
+		inFleet(t, seedOf(), 5, 1, func(f *fleet) {
 			old := f.mustCreateOn("v", "abc")
 			f.crashAll("c")
 			f.replace("v", "c", "d")
@@ -154,7 +154,7 @@ func TestReturningServerNeverOpensTheOldVolumeByAReusedName(t *testing.T) {
 }
 
 func TestVolumeOpensWithItsOwnMajorityButChangesNeedTheClusters(t *testing.T) {
-	inFleet(t, 1, 5, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 5, 1, func(f *fleet) {
 		want := f.mustCreateOn("v", "abc")
 		f.crashAll("ade")
 		time.Sleep(4 * peerTimeout)
@@ -173,7 +173,7 @@ func TestVolumeOpensWithItsOwnMajorityButChangesNeedTheClusters(t *testing.T) {
 }
 
 func TestRemovalTypedAtAFormerMemberIsDecidedAtTheMaster(t *testing.T) {
-	inFleet(t, 1, 4, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 4, 1, func(f *fleet) {
 		id := f.mustCreateOn("v", "abc")
 		f.replace("v", "c", "d")
 		f.at("d", func(ctx context.Context, s *server.Server) {
@@ -197,7 +197,7 @@ func TestRemovalTypedAtAFormerMemberIsDecidedAtTheMaster(t *testing.T) {
 }
 
 func TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict(t *testing.T) {
-	inFleet(t, 1, 5, 1, func(f *fleet) {
+	inFleet(t, seedOf(), 5, 1, func(f *fleet) {
 		lost := f.mustCreateOn("v", "de")
 		time.Sleep(peerTimeout)
 		f.cutOff("de")
@@ -241,7 +241,7 @@ func TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict(t *testing.T) {
 
 // The data directories of 0.2.0 lack the file.
 func TestDirectoryIsBuiltFromWhatTheServersHave(t *testing.T) {
-	inBubble(t, 1, 3, func(w *world) {
+	inBubble(t, seedOf(), 3, func(w *world) {
 		f := &fleet{world: w}
 		w.bootAll()
 		w.awaitHealthy()

@@ -73,7 +73,7 @@ func TestSeedsReplay(t *testing.T) {
 		t.Skip("needs the edited runtime: go run ./blockrepl/sim/replay")
 	}
 	tests := []string{"TestSchedules", "TestFleetsHealAndDrain", "TestRotReachesNoClient", "TestDoorsAndFencesUnderFaults"}
-	args := []string{"-test.run=^(" + strings.Join(tests, "|") + ")$", fmt.Sprint("-from=", seedOf()), fmt.Sprint("-schedules=", *replays),
+	args := []string{"-test.run=^(" + strings.Join(tests, "|") + ")$", fmt.Sprint("-from=", firstSchedule()), fmt.Sprint("-schedules=", *replays),
 		"-fleets=1", "-rots=1", "-doors=1", "-shorten=false"}
 	first := traces(t, "GOGC=400", args...)
 	second := traces(t, "GOGC=250", append(args, "-test.shuffle=on")...)

@@ -40,7 +40,7 @@ func TestSchedules(t *testing.T) {
 	if testing.Short() {
 		*schedules = min(*schedules, 3)
 	}
-	first := cmp.Or(*fromFlag, seedOf())
+	first := cmp.Or(*fromFlag, firstSchedule())
 	if *oneSeed != 0 {
 		c.play(*oneSeed)
 	} else {
@@ -51,6 +51,9 @@ func TestSchedules(t *testing.T) {
 	}
 	c.end()
 }
+
+// firstSchedule is seedOf, but above the seeds that TestSaved and TestCoverage play, which have no bookmarks.
+func firstSchedule() uint64 { return max(seedOf(), slices.Max(always)+1) }
 
 // TestSaved plays the seeds that are kept.
 func TestSaved(t *testing.T) {

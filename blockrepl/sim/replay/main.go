@@ -13,11 +13,12 @@
 //	select, timers that fire   each goroutine has a generator, split from that of its parent. A server
 //	together, math/rand and    gets a new one at each start, so a fault that is left out of a schedule
 //	crypto/rand                changes no choice on the servers that it did not touch
-//	the order of a map         it follows from the seed and the map's history, never from an address
+//	the order of a map         it follows from the seed and the map's history. Only a struct or an array
+//	                           with a pointer in it must not be a key
 //	a starving mutex           it never starves, since that depends on real time
 //
-// The edits need one processor (GOMAXPROCS=1), and no race detector. A seed replays on the same commit,
-// version of Go and architecture.
+// The edits need one processor (GOMAXPROCS=1), no race detector, and no call of runtime.GC in a bubble. A seed
+// replays on the same commit, version of Go and architecture.
 package main
 
 import (
