@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -18,12 +19,31 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// 0.3.0 ended the name of the link with the copy's handle, and later versions with the volume's id.
+func TestLinksToOldImagesAreReadInBothForms(t *testing.T) {
+	o, _ := onFiles(t)
+	s := newSet(o)
+	const id = "74c62023-0100-0000-0000-000000000000"
+	for _, name := range []string{".replaced-a-00000000002a.img=vol0.img", ".replaced-b-00000000002b.img=" + id} {
+		must(t, os.Symlink("/srv/blockrepl-0123456789ab/vol0-00000000002a.img", filepath.Join(s.dir, name)))
+	}
+	var got []string
+	for _, old := range s.OldImages() {
+		got = append(got, old.Volume.String()+" "+filepath.Base(old.Of))
+	}
+	slices.Sort(got)
+	if want := []string{record.VolumeID{}.String() + " vol0.img", id + " ."}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
