@@ -132,7 +132,8 @@ func TestDiskThatRefusesWritesIsFull(t *testing.T) {
 		return d.reported[len(d.reported)-1].Disk.Short()
 	}
 	for range 2 * retryChecks {
-		if accounts[0].Missing(InImage, image.ErrNoSpace); !full() || !full() {
+		accounts[0].Missing(InImage, image.ErrNoSpace)
+		if first, second := full(), full(); !first || !second {
 			t.Fatalf("the disk is not full between two retries: %+v", d.reported[len(d.reported)-1])
 		}
 	}
