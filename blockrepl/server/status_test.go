@@ -61,7 +61,7 @@ func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 		if rep.Already || rep.Allowed {
 			t.Errorf("promote with a full disk: %+v", rep)
 		}
-		return strings.Contains(rep.Reason, "no space for the journal") // once the next look has found space
+		return strings.Contains(rep.Reason, "refuses writes") // once the next look has found space
 	})
 	c.vol(0).freeSpace.Found(space.InJournal)
 	c.kill(2)

@@ -205,6 +205,9 @@ func diskUsage(d *wire.Disk) string {
 	if d.Need == 0 {
 		return ""
 	}
+	if d.Free == 0 { // df may show free space all the same
+		return fmt.Sprintf(": %s is full, or refuses writes as under a quota", d.Path)
+	}
 	return fmt.Sprintf(": %d MiB are free in %s, %d MiB are needed", d.Free/mib, d.Path, (d.Need+mib-1)/mib)
 }
 
