@@ -208,7 +208,8 @@ func (f *fleet) watch() {
 			if f.judged.Load() {
 				f.judge(v, &status, peerTimeout/5)
 			}
-			if r.Move.Cause != 0 && slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.Server == r.Move.To && p.State != health.Live }) {
+			to, _ := r.Member(r.Move.To) // a witness copies nothing
+			if r.Move.Cause != 0 && to.Role == roster.Copy && slices.ContainsFunc(status.Peers, func(p replica.PeerStatus) bool { return p.Server == r.Move.To && p.State != health.Live }) {
 				moves++
 			}
 		}
