@@ -24,6 +24,9 @@ func (d *API) living(before *directory.Table) (list []overview.Known) {
 		k := overview.Known{Name: v.Name, UUID: v.ID.String(), SizeBytes: v.Size, Members: []client.MemberStatus{}}
 		for _, m := range v.Members {
 			k.Members = append(k.Members, client.MemberStatus{Server: m.ID.String(), Role: roleNames[m.Role]})
+			if d.refused(m.ID) {
+				k.Refused = append(k.Refused, m.ID.String())
+			}
 		}
 		list = append(list, k)
 	}

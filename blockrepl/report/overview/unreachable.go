@@ -15,6 +15,7 @@ type Known struct {
 	Name, UUID string
 	SizeBytes  int64
 	Members    []client.MemberStatus
+	Refused    []string // members whose link is refused, so that starting them would not help
 }
 
 // Line returns k as an unreachable volume in a list.
@@ -66,13 +67,15 @@ func notAsked(servers []client.ServerStatus, id string) bool {
 }
 
 func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
-	var away, empty, retired []string
+	var away, refused, empty, retired []string
 	for _, m := range k.Members {
 		switch i := slices.IndexFunc(servers, func(s client.ServerStatus) bool { return s.Server == m.Server }); {
 		case i < 0:
 			retired = append(retired, m.Server)
 		case servers[i].Answers:
 			empty = append(empty, m.Server)
+		case slices.Contains(k.Refused, m.Server):
+			refused = append(refused, m.Server)
 		default:
 			away = append(away, m.Server)
 		}
@@ -80,6 +83,10 @@ func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
 	var why, next []string
 	if len(away) > 0 {
 		why, next = append(why, "no answer from "+join(away)), append(next, "start "+join(away))
+	}
+	if len(refused) > 0 {
+		why = append(why, "the link to "+join(refused)+" is refused")
+		next = append(next, "repair the refused link to "+join(refused)+" (`blockrepl status` says how)")
 	}
 	if len(empty) > 0 {
 		why = append(why, "it is missing from the data directory of "+join(empty))
