@@ -180,13 +180,23 @@ func (l *Volumes) removeCopy(ctx context.Context, v Volume, force bool) (kept bo
 	if slices.Contains(life.Members, l.ID) {
 		l.refresh(ctx, "", v.ID())
 		if d, _ := l.listing(v.ID()); !l.isOutside(&d, new(v.Standing())) {
-			return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; first type `blockrepl member remove %[3]s %[2]s`", ErrInUse, l.ID, v.Name())
+			return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; %s", ErrInUse, l.ID, v.Name(), howToLeave(v.Name(), l.ID, life.Master == l.ID))
 		}
 	}
 	if err := inUse(v.Name(), v.Clients()); err != nil && !force {
 		return false, err
 	}
 	return l.removeOwn(ctx, v, nil)
+}
+
+// howToLeave returns the commands that take a server out of a volume. A replacement comes first, since a volume may
+// need all its votes.
+func howToLeave(volume string, id record.ServerID, master bool) string {
+	steps := fmt.Sprintf("first put another server in its place with `blockrepl member add %s SERVER`", volume)
+	if master {
+		steps += fmt.Sprintf(", make another copy the master with `blockrepl promote %s --server SERVER`", volume)
+	}
+	return steps + fmt.Sprintf(", then type `blockrepl member remove %s %s`", volume, id)
 }
 
 // removeUncreated removes a volume that awaits its creation, which the directory does not list.
