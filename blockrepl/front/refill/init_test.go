@@ -6,9 +6,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
 func TestInitStoresAContainerOnlyOnPurpose(t *testing.T) {
@@ -37,6 +39,28 @@ func TestInitStoresAContainerOnlyOnPurpose(t *testing.T) {
 		}
 		c.Must(nil, load("QFI\xfb", true))
 		if got := c.ConnectTo(0, "vm").Read(0, 512); !bytes.HasPrefix(got, []byte("QFI\xfb\x00")) {
+			t.Errorf("the volume begins with %q", got[:8])
+		}
+	})
+}
+
+func TestInitKeepsAContainerOnlyOnPurpose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := servertest.NewDiskCluster(t, 2, nil)
+		const magic = "QFI\xfb"
+		path := datadir.ImageFile(c.Options(0).DataDir, c.Volume.Name)
+		c.Must(nil, os.MkdirAll(filepath.Dir(path), 0o700))
+		c.Must(nil, os.WriteFile(path, []byte(magic), 0o600))
+		c.Must(nil, os.Truncate(path, c.Volume.Size))
+		c.Start(0, 1)
+		keep := func(raw bool) error {
+			_, err := c.Operator(0).Init(t.Context(), c.Volume.Name, client.InitRequest{Content: client.InitKeep, Raw: raw})
+			return err
+		}
+		wantRefusal(c, keep(false), "qcow2 image, not a raw disk: convert it with `qemu-img convert -O raw "+path)
+		c.Must(nil, keep(true))
+		c.AwaitHealthy(0, 1)
+		if got := c.Connect(1, "reader").Read(0, 512); !bytes.HasPrefix(got, []byte(magic)) {
 			t.Errorf("the volume begins with %q", got[:8])
 		}
 	})
