@@ -229,7 +229,7 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 
 // placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
 // of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is, and books the
-// data that it will copy.
+// data that it will copy, if that fits.
 func (s *Server) placeDraft(path string, size int64, source *Volume) error {
 	like, near, id := source, "", record.VolumeID{}
 	name, _, _ := strings.Cut(filepath.Base(path), ".img~")
@@ -250,6 +250,12 @@ func (s *Server) placeDraft(path string, size int64, source *Volume) error {
 		c.HeldDisk = near // the clone takes over the promise to its partial volume
 	}
 	c.NearDisk, c.Bytes, c.Arrived = near, healVolume{source}.DataBytes(), func() int64 { return s.allocatedAt(path, size) }
+	c.Accept = func(g book.Grant) error {
+		if g.Cramped(c.Bytes) {
+			return fmt.Errorf("%w: disk %s lacks %d MiB", image.ErrNoSpace, g.Name, (c.Bytes-g.FreeBytes)>>20+1)
+		}
+		return nil
+	}
 	d, err := s.book.Take(draftKey(path), c)
 	if err != nil || !s.disks.Several() {
 		return err

@@ -14,12 +14,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -70,11 +72,16 @@ func cloneID(partial record.VolumeID, job string) record.VolumeID {
 }
 
 // fromDrafts makes the clone from local copies. It returns false and no error if too few members can, and the
-// partial volume must be filled instead.
-func (c *clone) fromDrafts(ctx context.Context, progress func(client.WorkStatus)) (made bool, err error) {
+// partial volume must be filled instead. If they lack space, that takes force: it would fill their disks, and so stop
+// their other volumes.
+func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(client.WorkStatus)) (made bool, err error) {
 	founders, err := c.draftAll(ctx, progress)
 	if ctx.Err() != nil {
 		return false, ctx.Err()
+	}
+	if lacksSpace(err) && !force {
+		c.dropDrafts(ctx)
+		return false, err
 	}
 	if err != nil {
 		c.s.server.Logger().Info("a clone is copied through the journal", "volume", c.Volume, "reason", err)
@@ -97,6 +104,12 @@ func (c *clone) fromDrafts(ctx context.Context, progress func(client.WorkStatus)
 	c.UUID, c.Servers, c.Degraded = id.String(), r.Servers, client.DegradedBy(r.Absent)
 	c.Partial, c.partialID = "", id
 	return true, nil
+}
+
+// lacksSpace reports whether DraftStep has failed for lack of space, which is its only refusal that a flag overrides.
+func lacksSpace(err error) bool {
+	refusal, ok := errors.AsType[*client.CommandError](err)
+	return ok && refusal.Needs != ""
 }
 
 // notCreated is the error of a creation from drafts. Another job may try again.
@@ -193,7 +206,7 @@ type tally struct {
 	members []roster.Member
 	size    int64
 	done    map[record.ServerID]int64 // bytes; a member that has failed is missing
-	failure error                     // the first
+	failure error                     // a lack of space, or else the first
 }
 
 func newTally(members []roster.Member, size int64) *tally {
@@ -209,7 +222,9 @@ func newTally(members []roster.Member, size int64) *tally {
 func (t *tally) note(n drafted) {
 	if t.done[n.server] = n.done; n.err != nil {
 		delete(t.done, n.server)
-		t.failure = cmp.Or(t.failure, n.err)
+		if t.failure == nil || lacksSpace(n.err) {
+			t.failure = n.err
+		}
 	}
 }
 
@@ -270,6 +285,10 @@ func (s *Service) Draft(ctx context.Context, v *server.Volume, q DraftRequest) (
 	}
 	o := draft.Order{Key: v.UUID(), Volume: cloneID(v.UUID(), job.ID), Name: q.Name, Source: job.Source}
 	r.Next, err = s.server.AdvanceDraft(ctx, o, record.Seq(job.Seq), partTime)
+	if errors.Is(err, image.ErrNoSpace) {
+		err = fmt.Errorf("%w: server %s: %w; free some space there; or add --force, although the writes to its other volumes may then wait",
+			replica.ErrNeedsFlag, s.server.ID(), err)
+	}
 	return r, err
 }
 
