@@ -25,6 +25,7 @@ import (
 func (s *Server) newLeftovers() *leftover.Keeper {
 	relay.Route(s.Relay, leftover.Route, s.takeOffer)
 	relay.Route(s.Relay, staysRoute, s.serveStays)
+	relay.Route(s.Relay, astrayRoute, s.serveAstray)
 	return leftover.NewKeeper(leftoverHost{s}, s.opt.PeerTimeout, s.opt.Logger)
 }
 

@@ -133,6 +133,21 @@ func (v *Volume) keepImage(ctx context.Context) {
 	}
 }
 
+// astray says why the next start would not find the open image, or returns "". It looks now, unlike the status.
+func (v *Volume) astray() (why string) {
+	if _, real := v.s.opt.Files.(datadir.OSFiles); !real || v.img == nil {
+		return ""
+	}
+	v.img.HoldFile(func() { // a move to another disk may be switching the files
+		if path, linked, standing := v.findImage(); !linked {
+			why = fmt.Sprintf("the link %s to its image was deleted or replaced", v.opt.Image)
+		} else if standing != image.InPlace {
+			why = fmt.Sprintf("its image %s was deleted or moved; keep the server running until it has saved it", path)
+		}
+	})
+	return why
+}
+
 // findImage returns the path that the image should have, and how it stands there. linked is false if the handle
 // should be a link to that path, and is not.
 func (v *Volume) findImage() (path string, linked bool, standing image.Standing) {

@@ -54,7 +54,37 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 		return report, fmt.Errorf("verify volume %q: %w", v.Name(), err)
 	}
 	report.Volume, report.AcceptedBytes = v.Name(), accepted
+	v.doubtAstray(ctx, report.Copies)
 	return report, nil
+}
+
+// astrayRoute is the path at which a server answers a volume's id with the result of Volume.astray.
+const astrayRoute = "/v1/image-astray"
+
+func (s *Server) serveAstray(_ context.Context, _ record.ServerID, id *record.VolumeID) (string, error) {
+	if v := s.byID(*id); v != nil {
+		return v.astray(), nil
+	}
+	return "", nil
+}
+
+// doubtAstray marks as unchecked each copy whose image is not at its path. The scrub has read the open file, which says
+// nothing about what the next start finds. A server that does not answer, such as one of 0.3.0, keeps its result.
+func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) {
+	ctx, cancel := context.WithTimeout(ctx, findingsWait)
+	defer cancel()
+	var all sync.WaitGroup
+	for i := range copies {
+		c := &copies[i]
+		switch id := record.MustServerID(c.Server); {
+		case c.Skipped != "":
+		case id == v.s.opt.ID:
+			c.Skipped = v.astray()
+		case v.s.Passes(id):
+			all.Go(func() { c.Skipped, _ = relay.Post[string](ctx, v.s.Relay, id, astrayRoute, v.UUID()) })
+		}
+	}
+	all.Wait()
 }
 
 // choiceOf returns the copy that the operator has chosen as the right one, if any.

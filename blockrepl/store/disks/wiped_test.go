@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // host is one server with real files, and the only copy of a volume.
@@ -102,6 +103,37 @@ func TestImageThatLosesItsPathIsSavedWhileItIsOpen(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A verify reads the open files, and called a deleted image intact.
+func TestVerifyDoesNotVouchForADeletedImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &lab{Cluster: servertest.NewDiskCluster(t, 3, func(o *server.Options) { o.Volumes = nil })}
+		l.Start(0, 1, 2)
+		l.Must(l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID, l.Addrs[1].ID, l.Addrs[2].ID}}, false))
+		l.healthy("v")
+		l.write(0, "v", "first")
+		unchecked := func() (servers []string) {
+			report, err := l.Servers[0].Volume("v").Verify(t.Context(), client.VerifyRequest{})
+			l.Must(nil, err)
+			for _, c := range report.Copies {
+				if c.Skipped != "" {
+					servers = append(servers, c.Server)
+				}
+			}
+			return servers
+		}
+		for i := range 2 {
+			path := l.Servers[i].Volume("v").Local().Image
+			dir := filepath.Dir(path)
+			l.Must(nil, errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600))) // the file keeps the server from saving it
+			if got := unchecked(); !slices.Equal(got, []string{l.Addrs[i].ID.String()}) {
+				t.Errorf("with the image of %s deleted, verify doubts %q", l.Addrs[i].ID, got)
+			}
+			l.Must(nil, os.Remove(dir))
+			l.await("verify finds the saved image", func() bool { return len(unchecked()) == 0 })
+		}
+	})
 }
 
 func TestStatusNamesFilesThatTheNextStartWouldLack(t *testing.T) {
