@@ -130,6 +130,13 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --force", e.Aside(e.Name), s.opt.ID)})
 		}
 	}
+	for _, v := range s.all() {
+		if r := v.published.roster.Load(); r != nil && v.img != nil {
+			if m, _ := r.Member(s.opt.ID); m.Role == roster.Witness {
+				list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: v.opt.Image, Volume: v.UUID(), Open: true})
+			}
+		}
+	}
 	return list
 }
 

@@ -156,6 +156,17 @@ func TestFormerCopySuppliesALostBlock(t *testing.T) {
 	})
 }
 
+// The image of a copy that had become a witness was intact, and nobody asked it.
+func TestCopyThatBecameAWitnessSuppliesALostBlock(t *testing.T) {
+	inLab(t, func(t *testing.T, l *lab) {
+		l.pair()
+		l.Must(servertest.Command[client.MemberReport](t.Context(), l.Servers[1].Volume("v"), "member", `{"server":"a","role":"witness","yes":true}`))
+		l.findRot()
+		l.await("the block is repaired", func() bool { return l.status(1, "v").Scrub.LostBytes == 0 })
+		l.reads(1, "v", "first")
+	})
+}
+
 func TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		disk := l.pair()

@@ -43,6 +43,8 @@ type Image struct {
 	Title, Delete string
 	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Due once its time is up.
 	Away, Absent, Due bool
+	// Open is set if the server has become the volume's witness. Nothing deletes that image, so it is only offered.
+	Open bool
 }
 
 // Offer holds the bytes of an Image at an offset. Without Data it only asks for the first damaged blocks.
@@ -205,7 +207,7 @@ func (k *Keeper) Held() (list []Held) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, handle := range slices.Sorted(maps.Keys(k.looks)) {
-		if l := k.looks[handle]; l.hold != nil && !l.Absent {
+		if l := k.looks[handle]; l.hold != nil && !l.Absent && !l.Open {
 			list = append(list, Held{l.Image, *l.hold})
 		}
 	}
@@ -215,7 +217,7 @@ func (k *Keeper) Held() (list []Held) {
 // HeldOn returns an image on a disk that must stay, or false. It asks again about those that were not free to go at
 // the last examination, since a drain has just changed their volumes.
 func (k *Keeper) HeldOn(ctx context.Context, disk string) (Held, bool) {
-	images := slices.DeleteFunc(k.host.Images(), func(im Image) bool { return im.Disk != disk || im.Absent })
+	images := slices.DeleteFunc(k.host.Images(), func(im Image) bool { return im.Disk != disk || im.Absent || im.Open })
 	k.mu.Lock()
 	images = slices.DeleteFunc(images, func(im Image) bool { return k.looks[im.Handle].hold == nil && !k.looks[im.Handle].at.IsZero() })
 	k.mu.Unlock()
