@@ -43,7 +43,7 @@ EXIT STATUS:
 func memberFlags(more ...cli.Flag) []cli.Flag {
 	return adminFlags(append([]cli.Flag{
 		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
-		&cli.BoolFlag{Name: "yes", Usage: "continue although only the master will hold all of the data, or a bookmark is lost"},
+		&cli.BoolFlag{Name: "yes", Usage: "continue although only the master will hold all of the data, or a bookmark that is not held is lost"},
 		&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference that is not repaired"},
 	}, more...)...)
 }

@@ -6,25 +6,31 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: member remove on the master, and a replaced copy that is about to be set aside. Does: finds the
 // bookmarks that would go with that copy. Goes to: a refusal or a warning.
 
-// LostWithout names the bookmarks that no other copy is known to have, or returns "". sure is false if server id
-// does not answer, and so may lack them too.
-func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (bookmarks string, sure bool) {
+// LostWithout names the bookmarks that no other copy is known to have, and the held ones among them; either may be "".
+// sure is false if server id does not answer, and so may lack them too.
+func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (bookmarks, held string, sure bool) {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
-		return "", false
+		return "", "", false
 	}
 	s := k.newSurvey(own, &status)
 	k.ask(ctx, s, own.Copies)
-	if lost := s.lostWithout(id); len(lost) > 0 {
-		return names(lost), s.reports[id] != nil
+	lost := s.lostWithout(id)
+	if len(lost) == 0 {
+		return "", "", false
 	}
-	return "", false
+	bookmarks = names(lost)
+	if lost = slices.DeleteFunc(lost, func(b past.Bookmark) bool { return !b.Held() }); len(lost) > 0 {
+		held = names(lost)
+	}
+	return bookmarks, held, s.reports[id] != nil
 }
 
 // MayLeave returns an error while the members of the volume need a bookmark of this former copy. They ask the

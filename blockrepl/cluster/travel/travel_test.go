@@ -249,6 +249,23 @@ func TestRemovingTheLastHolderNamesItsBookmark(t *testing.T) {
 	})
 }
 
+// --yes is also needed to leave a single copy, and gave up a held bookmark on the way.
+func TestLastHolderOfAHeldBookmarkStaysUntilThatIsRemoved(t *testing.T) {
+	inLab(t, nil, func(l *lab) {
+		l.soleHolder()
+		l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: "old", Hold: true, Existing: true}))
+		l.Await(2, "with the hold", func(client.VolumeStatus) bool { return l.Vol(2).Timeline().Bookmarks()[0].Hold })
+		for _, role := range []string{"", client.RoleWitness} {
+			_, err := l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Role: role, Yes: true})
+			if err == nil || !strings.Contains(err.Error(), "held bookmark old") {
+				l.T.Fatalf("role %q: %v", role, err)
+			}
+		}
+		l.remove(0, "old")
+		l.Must(l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Yes: true}))
+	})
+}
+
 // outrun writes more than the servers keep for one that is away.
 func (l *lab) outrun() {
 	first := l.Status(0).Last

@@ -75,18 +75,22 @@ func (t *diagnosis) bookmarks(found []travel.Finding) {
 }
 
 // checkBookmarks refuses to take away the last copy that has a bookmark. With accept, or if that copy does not answer,
-// it returns a warning instead. Role 0 removes the server.
+// it returns a warning instead. accept does not cover a held bookmark, which only a command that names it removes.
+// Role 0 removes the server.
 func checkBookmarks(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	status, err := v.StatusSoon(ctx)
 	m, member := status.Config.Member(id)
 	if err != nil || !status.Serving || !member || id == status.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {
 		return "", err
 	}
-	switch lost, sure := v.Keeper().LostWithout(ctx, id); {
+	switch lost, held, sure := v.Keeper().LostWithout(ctx, id); {
 	case lost == "":
 		return "", nil
 	case !sure:
 		return fmt.Sprintf("%s may be the last server with the content of %s", id, lost), nil
+	case held != "":
+		return "", fmt.Errorf("%w: only %s has the content of the held %s; wait until `blockrepl bookmark list %s` shows another server, or give it up first: blockrepl bookmark remove %[4]s NAME",
+			replica.ErrRefused, id, held, v.Name())
 	case accept:
 		return fmt.Sprintf("this loses %s, whose content no other copy has", lost), nil
 	default:
