@@ -85,7 +85,7 @@ type clone struct {
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
 // once the partial volume is reserved, and then every few seconds; from the first call on, errors are of type
-// *client.CloneError.
+// *client.CloneError. So is the loss of the source before that.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
 	q.Local = s.server.CanDraft() && (from.Replace || !s.exists(ctx, q.To+client.PartialSuffix))
@@ -146,7 +146,7 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 	}
 	source, err := c.s.locate(ctx, c.Source, c.SourceUUID)
 	if err != nil {
-		return err
+		return &client.CloneError{Partial: c.Partial, Err: err}
 	}
 	partial, err := c.s.locate(ctx, c.Partial, c.UUID)
 	c.sourceID, c.partialID, c.members = source.ID, partial.ID, partial.Members

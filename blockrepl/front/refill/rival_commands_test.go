@@ -241,3 +241,22 @@ func TestDrillWaitsForAFormerMastersDrill(t *testing.T) {
 		}
 	})
 }
+
+// Bug: the clone said only that its source does not exist, and left the partial volume behind without a word.
+func TestCloneWhoseSourceIsRemovedNamesItsPartialVolume(t *testing.T) {
+	withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
+		var removeOnceCreated func()
+		removeOnceCreated = func() {
+			if c.Servers[0].Volume("test.partial") == nil {
+				c.Before("part", removeOnceCreated)
+				return
+			}
+			c.Must(c.Operator(0).Remove(t.Context(), "vol0", client.RemoveRequest{}))
+		}
+		c.Before("part", removeOnceCreated)
+		_, err := cloneDay(c, t.Context(), 0, "monday")
+		if half, ok := errors.AsType[*client.CloneError](err); !ok || half.Partial != "test.partial" {
+			t.Errorf("got %v, want an error that names test.partial", err)
+		}
+	})
+}
