@@ -165,7 +165,11 @@ func (s *Server) byID(id record.VolumeID) *Volume {
 // Ask relays one step of a command to a peer.
 func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (lifecycle.Answer, error) {
 	path := relay.VolumePath(q.Entry.Name, record.VolumeID{}, "part") // the body has the uuid
-	return relay.Post[lifecycle.Answer](ctx, h.s.Relay, to, path, q)
+	a, err := relay.Post[lifecycle.Answer](ctx, h.s.Relay, to, path, q)
+	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && q.Passed { // a whole command, not one of its checks
+		err = fmt.Errorf("%w: %w; the command may still take effect; to find out: blockrepl volume list", replica.ErrUnknown, err)
+	}
+	return a, err
 }
 
 func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {

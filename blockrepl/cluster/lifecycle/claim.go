@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -136,6 +137,16 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 	}
 	old.Wait()
 	return append(slices.Concat(applied, oldApplied), l.ID), nil
+}
+
+// unfinished returns the error of a step that follows the decision of a change, or nil. That is no refusal, because the
+// change stands.
+func unfinished(change string, err error) error {
+	few, short := errors.AsType[*core.NoMajorityError](err)
+	if err == nil || errors.Is(err, directory.ErrOvertaken) || short && few.Stored { // these say so themselves
+		return err
+	}
+	return fmt.Errorf("%w: the %s has begun, and the servers will finish it: %w", ErrIncomplete, change, err)
 }
 
 // command runs one command about a volume at a time on this server. The keeper leaves the volume alone meanwhile.

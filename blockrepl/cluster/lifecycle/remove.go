@@ -120,7 +120,7 @@ func (l *Volumes) remove(ctx context.Context, q Request) (kept bool, err error) 
 		d.Change += core.GiveUpStep
 	}
 	l.put(d)
-	err = l.finishRemoval(context.WithoutCancel(ctx), id, q.Force)
+	err = unfinished("removal", l.finishRemoval(context.WithoutCancel(ctx), id, q.Force))
 	e, member := l.Entry(id)
 	if e.State == datadir.EntryRemoved && l.KeptImage(&e) != "" && d.Has(l.ID) {
 		return true, err

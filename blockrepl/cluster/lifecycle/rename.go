@@ -82,7 +82,7 @@ func (l *Volumes) rename(ctx context.Context, q Request) error {
 		return err
 	}
 	if _, err := l.spread(ctx, id); err != nil {
-		return err
+		return unfinished("rename", err)
 	}
 	if err := l.freeNames(ctx, id, new(oldNameUsers)); err != nil {
 		l.Logger.Info("the old name of a volume is not free yet", "volume", q.To, "reason", err)
@@ -111,9 +111,9 @@ func (l *Volumes) adopt(ctx context.Context, at *Location, a *Answer, err error)
 		return serverError{err}
 	}
 	if err := l.Directory.Merge(at.Master, a.Entries); err != nil {
-		return err
+		return unfinished("change", err)
 	}
-	return l.follow(ctx, at.ID, true)
+	return unfinished("change", l.follow(ctx, at.ID, true))
 }
 
 func (l *Volumes) mayRename(ctx context.Context, d *core.Volume, at *Location, q *Request) error {

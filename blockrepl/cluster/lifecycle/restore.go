@@ -81,7 +81,7 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 		return err
 	}
 	_, err = l.spread(ctx, e.UUID)
-	return err
+	return unfinished("restore", err)
 }
 
 // errFormerCopy refuses to restore a copy that is no member of its volume: it could never lead.

@@ -25,6 +25,8 @@ var (
 	ErrBadRequest = errors.New("bad request")
 	// ErrInUse is returned if clients are, or may be, attached.
 	ErrInUse = errors.New("refused")
+	// ErrIncomplete is returned if a change was decided, but has not been applied everywhere. The servers keep trying.
+	ErrIncomplete = errors.New("incomplete")
 	// ErrStopped is returned while the server shuts down. Either nothing was done, or the next start finishes
 	// the change.
 	ErrStopped = errors.New("the server stops")

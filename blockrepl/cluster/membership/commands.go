@@ -83,8 +83,13 @@ func (s *Servers) commit(ctx context.Context, e core.Server, force bool) error {
 	d := s.opt.Directory
 	agreed := e.State == core.Retired && len(d.StoreAt(ctx, []record.ServerID{e.ID}, e.Entry())) > 0
 	err := d.Commit(ctx, force, e.Entry())
-	if few, ok := errors.AsType[*core.NoMajorityError](err); ok && agreed && few.Stored && few.Lacking() == 1 && slices.Contains(few.Missing, e.ID) {
+	few, ok := errors.AsType[*core.NoMajorityError](err)
+	if !ok || e.State != core.Retired {
+		return err
+	}
+	if agreed && few.Stored && few.Lacking() == 1 && slices.Contains(few.Missing, e.ID) {
 		return nil
 	}
+	few.Stored = true // the server itself may have the entry, even if its answer was lost, and would spread it
 	return err
 }

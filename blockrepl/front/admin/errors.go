@@ -30,6 +30,7 @@ var errorCodes = []struct {
 }{
 	{is(replica.ErrUnknown), client.CodeTimeout, http.StatusGatewayTimeout},
 	{isStored, client.CodeTimeout, http.StatusGatewayTimeout},
+	{is(lifecycle.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
 	{is(timeline.ErrStale), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(server.ErrBadRequest), client.CodeBadRequest, http.StatusBadRequest},
 	{is(server.ErrNotFound), client.CodeNotFound, http.StatusNotFound},
