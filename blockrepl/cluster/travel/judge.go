@@ -129,10 +129,12 @@ func (s *survey) unsure(b past.Bookmark) []record.ServerID {
 	})
 }
 
-// spare returns the servers whose resync must wait, because they may have a bookmark that no copy in sync has. holds
-// is set if one of them is known to.
+// spare returns the servers whose resync must wait, because they may have a bookmark that no copy in sync has, or has
+// intact. holds is set if one of them is known to.
 func (s *survey) spare() (ev replica.Spare, holds bool) {
-	rare := slices.DeleteFunc(slices.Clone(s.own().Missing), func(b past.Bookmark) bool { return slices.ContainsFunc(s.holders(b), s.roster.HasInSync) })
+	rare := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b past.Bookmark) bool {
+		return s.own().has(b, true) || slices.ContainsFunc(s.holders(b), func(id record.ServerID) bool { return s.roster.HasInSync(id) && s.reports[id].has(b, b.Damaged) })
+	})
 	if len(rare) == 0 {
 		return ev, false
 	}
@@ -140,7 +142,7 @@ func (s *survey) spare() (ev replica.Spare, holds bool) {
 	for _, id := range s.own().Copies {
 		switch r := s.reports[id]; {
 		case r == nil:
-		case !r.old && slices.ContainsFunc(rare, r.serves):
+		case !r.old && slices.ContainsFunc(rare, func(b past.Bookmark) bool { return r.serves(b) && r.has(b, b.Damaged) }):
 			holds = true
 		default:
 			ev.Except = append(ev.Except, id)

@@ -1,6 +1,7 @@
 package travel
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -57,6 +58,27 @@ func TestMoveWaitsForEveryBookmarkThatCanArrive(t *testing.T) {
 	} {
 		if got := draining(words).moveWait(); got != want {
 			t.Errorf("%s: %q, want %q", words, got, want)
+		}
+	}
+}
+
+func TestResyncWaitsForTheOnlyIntactContent(t *testing.T) {
+	for words, want := range map[string]bool{ // c is out of sync
+		"has has has":             false,
+		"lacks lacks has":         true,
+		"lacks lacks damaged":     true,
+		"lacks has has":           false,
+		"damaged damaged has":     true,
+		"damaged lacks has":       true,
+		"damaged has has":         false,
+		"damaged damaged damaged": false,
+		"damaged damaged lacks":   false,
+	} {
+		s := draining(words)
+		s.roster.InSync = s.roster.InSync[:2]
+		ev, holds := s.spare()
+		if waits := ev.All && !slices.Contains(ev.Except, c); waits != want || holds != want {
+			t.Errorf("%s: the resync of c waits: %v, a holder is known: %v; want %v", words, waits, holds, want)
 		}
 	}
 }
