@@ -125,9 +125,11 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 		}
 		if handle := s.lifecycle.KeptImage(&e); handle != "" {
 			at := s.disks.Locate(handle)
+			listed, _ := s.directory.Table().Volume(e.UUID)
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: handle, Volume: e.UUID, Disk: at.Disk, Away: at.Err != nil, Absent: at.Lost,
 				Due: lifecycle.IsDue(&e), Title: "the former copy " + e.Aside(e.Name),
-				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --force", e.Aside(e.Name), s.opt.ID)})
+				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --force", e.Aside(e.Name), s.opt.ID),
+				Rejoin: fmt.Sprintf("blockrepl member add %s %s", cmp.Or(listed.Name, e.Name), s.opt.ID)})
 		}
 	}
 	for _, v := range s.all() {

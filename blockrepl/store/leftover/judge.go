@@ -66,6 +66,8 @@ type Hold struct {
 	Why string
 	// Needed is set if the volume is known to lack something that the image may have.
 	Needed bool
+	// Bookmarks is set if that is a bookmark, which only a member can send.
+	Bookmarks bool
 }
 
 func (h *Hold) Error() string { return h.Why }
@@ -88,12 +90,12 @@ func MayGo(c Case) *Hold {
 	copies := slices.DeleteFunc(slices.Clone(c.Reports), func(r Report) bool { return !r.serves() || !slices.Contains(master.InSync, r.Server) })
 	for _, r := range copies {
 		if r.Verify != nil || r.Scrub != nil && r.Scrub.LostBytes > 0 {
-			return &Hold{fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), true}
+			return &Hold{Why: fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), Needed: true}
 		}
 	}
 	// A copy that was just resynced may not know yet which bookmarks it lacks, so the holder does not vouch for them.
 	if !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
-		return &Hold{fmt.Sprintf("it may have bookmarks that are missing on %s", master.Server), true}
+		return &Hold{Why: fmt.Sprintf("it may have bookmarks that are missing on %s", master.Server), Needed: true, Bookmarks: true}
 	}
 	switch {
 	case c.Kind == OldImage && c.rebuilding(master):

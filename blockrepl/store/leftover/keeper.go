@@ -41,6 +41,8 @@ type Image struct {
 	Disk   string
 	// Title names it in a sentence. Delete is the command by which the operator gives it up.
 	Title, Delete string
+	// Rejoin is the command that makes a former copy a member again.
+	Rejoin string
 	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Due once its time is up.
 	Away, Absent, Due bool
 	// Open is set if the server has become the volume's witness. Nothing deletes that image, so it is only offered.
@@ -247,6 +249,9 @@ func (k *Keeper) Troubles() (why, next string) {
 	}
 	if held[0].Away {
 		return strings.Join(parts, "; "), fmt.Sprintf("bring disk %s back, so that its image can supply what it has", held[0].Disk)
+	}
+	if h := held[0]; h.Bookmarks && h.Rejoin != "" {
+		return strings.Join(parts, "; "), fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
 	}
 	return strings.Join(parts, "; "), fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", held[0].Delete)
 }
