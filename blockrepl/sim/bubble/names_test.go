@@ -282,6 +282,7 @@ func TestFleetsReuseNames(t *testing.T) {
 				s.episode()
 			}
 			f.bootAll()
+			s.outlastOldNames()
 			f.until(peerTimeout, s.unsettled)
 			if s.judged == 0 {
 				f.errorf("no client has opened a volume")
@@ -440,6 +441,17 @@ func (s *nameSchedule) command(crashes bool) {
 			s.doubtful[id] = true
 		} else if was != nil && was.id == id {
 			s.setHolder(before.Name, was)
+		}
+	}
+}
+
+// outlastOldNames waits as long as an old name may stay. A member that restarts during a rename keeps it for clients
+// that may reconnect.
+func (s *nameSchedule) outlastOldNames() {
+	for end := time.Now().Add(lifecycle.OldNameKept); time.Now().Before(end); time.Sleep(peerTimeout) {
+		living := s.machines[0].process().srv.Directory().Table().Volumes(directory.Living)
+		if !slices.ContainsFunc(living, func(d directory.Volume) bool { return len(d.Also) > 0 }) {
+			return
 		}
 	}
 }
