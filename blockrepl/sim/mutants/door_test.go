@@ -16,7 +16,7 @@ var door = area{"blockrepl", []mutation{
 	{"pass the end of an upstream on to the client", test(doorSchedules), edits{
 		{"w.disk.park(w)", "w.finish(fmt.Errorf(\"%v\", err))"},
 	}},
-	{"take a volume on a silent server for gone", test(doorSchedules), edits{
+	{"take a volume on a silent server for gone", test("TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt"), edits{
 		{"(removed || len(silent) == 0)", "true"},
 	}},
 }}

@@ -2,7 +2,7 @@ package mutants
 
 // image are the rules of the file or device that holds the bytes of a volume.
 var image = area{"blockrepl/store/image", []mutation{
-	{"forget the directory of a new image", bubble(22), edits{
+	{"forget the directory of a new image", test("TestNewImageIsRefusedUnlessItsDirectoryIsSynced"), edits{
 		{"return syncDir(filepath.Dir(o.Path))", "return nil"},
 	}},
 	{"call a failed fsync of the image done", test("TestSlaveWithAFailedDiskLeavesWithAReason/image_fsync_fails_once"), edits{

@@ -4,7 +4,7 @@ const powerCutOfSums = "TestPowerCutAtAnyCallLeavesNoFalseAlarmAndNoUncheckedBlo
 
 // summing are the rules S1 and S2: each block has a sum, and whatever reads an image checks.
 var summing = area{"blockrepl/store/image", []mutation{
-	{"S1: leave the sums out of a checkpoint", test(powerCutOfSums), edits{
+	{"S1: leave the sums out of a checkpoint", test("TestRedoOfAPartialWriteDoesNotLaunderRot"), edits{
 		{"im.sums.Sync()\n\t\tim.sums.Tidy()", "im.sums.Tidy()"},
 	}},
 	{"S1: change a part of a block before its sum is durable", test(powerCutOfSums), edits{

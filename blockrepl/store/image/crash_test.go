@@ -262,3 +262,17 @@ func TestPowerCutInTheRedoAfterAKillLeavesNoFalseAlarm(t *testing.T) {
 		m.redo()
 	}
 }
+
+func TestNewImageIsRefusedUnlessItsDirectoryIsSynced(t *testing.T) {
+	disk := sumstest.New()
+	_, err := Open(Options{Path: "/images/db.img", Size: firstSize, OpenFile: func() (File, error) { return disk.Create("image") },
+		SyncDir: func(dir string) error {
+			if dir != "/images" {
+				t.Errorf("Open syncs the directory %s", dir)
+			}
+			return syscall.EIO
+		}})
+	if !errors.Is(err, syscall.EIO) {
+		t.Errorf("Open returned %v, want the directory's error", err)
+	}
+}
