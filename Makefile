@@ -129,7 +129,7 @@ e2e: deps
 ## units: the systemd units under a manager of the test's own, which makes control groups
 ## on this host (root, systemd installed)
 units:
-	BLOCKREPL_SYSTEMD=1 go test -v -count=1 ./cmd/blockrepl -run TestUnits
+	BLOCKREPL_SYSTEMD=1 go test -v -count=1 ./cmd/blockrepl/commands -run TestUnits
 
 ## kernel: ext4 and xfs on the kernel's own NBD client, as in each run of ci, and what docs/recipes.md has: LUKS, LVM,
 ## OCFS2, GFS2 and Ansible (root, Debian on amd64)
@@ -143,7 +143,7 @@ kernel vm: deps
 ## alerts: Prometheus' own tool reads the alerts and the dashboard's queries (needs apt)
 alerts:
 	.ci/promtool bin/promtool
-	BLOCKREPL_PROMTOOL=$(CURDIR)/bin/promtool/promtool go test -v -count=1 ./cmd/blockrepl -run TestPromtool
+	BLOCKREPL_PROMTOOL=$(CURDIR)/bin/promtool/promtool go test -v -count=1 ./cmd/blockrepl/commands -run TestPromtool
 
 ## s3: an S3 server, in bin/s3; the archive's tests talk to it if it is there
 s3:

@@ -1,14 +1,14 @@
 // Command blockrepl serves replicated volumes over NBD, and provides the commands that inspect and
 // change them.
 //
-// Each command has a file of its name with its help text, flags and output; main.go lists them. Most send
-// one request to a running server, which admin.go selects. The larger parts are packages:
+// Its parts are packages:
 //
-//	daemon  a running server: listeners, NBD exports, reload, invitations
-//	attach  the kernel's NBD client, kept attached across failovers
-//	config  the configuration file, flags and environment, and their validation
-//	cert    certificates and TLS configurations
-//	term    tables, the live screen, help, and errors with an exit status
+//	commands  the command line: help, flags and output
+//	daemon    a running server: listeners, NBD exports, reload, invitations
+//	attach    the kernel's NBD client, kept attached across failovers
+//	config    the configuration file, flags and environment, and their validation
+//	cert      certificates and TLS configurations
+//	term      tables, the live screen, help, and errors with an exit status
 //
 // # Exit status
 //
@@ -21,5 +21,5 @@
 //	6  the server does not answer at its admin address
 //	78 serve: wrong usage or configuration; restarting does not help until it is corrected
 //
-// Only main exits the process.
+// Only commands.Main exits the process.
 package main

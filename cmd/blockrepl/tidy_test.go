@@ -11,9 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
-	"github.com/urfave/cli/v2"
 )
 
 const (
@@ -109,13 +106,14 @@ var layers = map[string][]string{
 	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/stamps", "blockrepl/base/atomicfile"}, // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                           // merges the servers' reports
 
-	"cmd/blockrepl":        {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
-	"cmd/blockrepl/daemon": {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
-	"cmd/blockrepl/config": {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
-	"cmd/blockrepl/attach": {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
-	"cmd/blockrepl/docker": {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
-	"cmd/blockrepl/cert":   {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/serial", "cmd/blockrepl/term"},
-	"cmd/blockrepl/term":   {"blockrepl/base/units"},
+	"cmd/blockrepl":          {"cmd/blockrepl/commands"},
+	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
+	"cmd/blockrepl/daemon":   {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
+	"cmd/blockrepl/config":   {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
+	"cmd/blockrepl/attach":   {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
+	"cmd/blockrepl/docker":   {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
+	"cmd/blockrepl/cert":     {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/serial", "cmd/blockrepl/term"},
+	"cmd/blockrepl/term":     {"blockrepl/base/units"},
 
 	"cmd/blockrepl/loopback":         {},
 	"cmd/blockrepl/redact":           {"cmd/blockrepl/config"},
@@ -267,83 +265,4 @@ func TestTidyFiles(t *testing.T) {
 	if looked < 20 {
 		t.Errorf("looked at %d files, want all", looked)
 	}
-}
-
-func TestTidyDocumentsNameCommandsAndOptionsThatExist(t *testing.T) {
-	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
-	found := 0
-	for _, doc := range manual(t) {
-		for _, line := range codeLines(readDoc(t, doc)) {
-			words := strings.Fields(line)
-			for i, w := range words {
-				if strings.Trim(w, "`(") != "blockrepl" || i+1 == len(words) || i > 0 && !slices.Contains([]string{"&&", "|", "--"}, words[i-1]) {
-					continue
-				}
-				found++
-				c := term.FindCommand(app.Commands, strings.Trim(words[i+1], "`).,"))
-				if c == nil {
-					t.Errorf("%s: no command in %q", doc, line)
-					continue
-				}
-				flags := c.Flags
-				if sub := term.FindCommand(c.Subcommands, strings.Trim(words[min(i+2, len(words)-1)], "`")); sub != nil {
-					flags = sub.Flags
-				}
-				for _, option := range words[i+2:] {
-					if option == "#" || option == "&&" {
-						break
-					}
-					name, isOption := strings.CutPrefix(strings.Trim(option, "`)."), "--")
-					if name, _, _ = strings.Cut(name, "="); isOption && name != "" && !hasFlag(flags, name) {
-						t.Errorf("%s: %s has no option --%s: %q", doc, c.Name, name, line)
-					}
-				}
-			}
-		}
-	}
-	if found < 50 {
-		t.Errorf("found %d commands, want more: does the test still read them?", found)
-	}
-}
-
-// codeLines returns the indented lines and the back-quoted commands.
-func codeLines(text string) []string {
-	var lines []string
-	for _, line := range strings.Split(text, "\n") {
-		if strings.HasPrefix(line, "    ") {
-			lines = append(lines, line)
-			continue
-		}
-		for i, part := range strings.Split(line, "`") {
-			if i%2 == 1 && strings.HasPrefix(part, "blockrepl ") {
-				lines = append(lines, part)
-			}
-		}
-	}
-	return lines
-}
-
-func TestTidyExamplesAreValid(t *testing.T) {
-	paths, err := filepath.Glob(filepath.Join(repository, "deploy/examples/*.toml"))
-	if err != nil || len(paths) < 4 {
-		t.Fatalf("found %d examples, %v", len(paths), err)
-	}
-	for _, path := range paths {
-		if code, _, errs := runHere(t, "check", "--offline", "--config", path); code != 0 {
-			t.Errorf("%s: exit %d: %s", path, code, errs)
-		}
-	}
-	three := filepath.Join(repository, "deploy/examples/three-")
-	if code, _, errs := runHere(t, "check", three+"a.toml", three+"b.toml", three+"c.toml"); code != 0 {
-		t.Errorf("the three together: exit %d: %s", code, errs)
-	}
-}
-
-func hasFlag(flags []cli.Flag, name string) bool {
-	for _, f := range flags {
-		if slices.Contains(f.Names(), name) {
-			return true
-		}
-	}
-	return name == "help"
 }

@@ -1,0 +1,275 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// adminFlags returns the flags shared by all commands that contact a running server.
+func adminFlags(more ...cli.Flag) []cli.Flag {
+	return append([]cli.Flag{
+		&cli.StringFlag{Name: "admin", Aliases: []string{"a"}, EnvVars: config.Env("ADMIN"),
+			Usage: "ask the server at `ADDR`, host:port or unix:/path (default: the config's, else 127.0.0.1:10811)"},
+		&cli.StringFlag{Name: "host", EnvVars: config.Env("HOST"),
+			Usage: "ask the server on another host, at `HOST` or HOST:PORT, by certificate (see `blockrepl cert --admin`)"},
+		&cli.StringFlag{Name: "certificates", EnvVars: config.Env("CERTIFICATES"),
+			Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"},
+		&cli.StringFlag{Name: "server", Usage: "have server `ID` answer, whichever is asked"},
+		config.FileFlag(),
+		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+		jsonFlag(),
+	}, more...)
+}
+
+func dryRunFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "run the checks and print the outcome, but change nothing"}
+}
+
+func jsonFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "json", Usage: "print JSON for machines; its shape is stable"}
+}
+
+// mayStill is the hint for a command that was sent but not answered.
+const mayStill = "the outcome is unknown: it may still be carried out; to find out: blockrepl status, and the server's log"
+
+// mayHaveArrived reports whether a command may have reached the server before it went unanswered.
+func mayHaveArrived(e *client.NoAnswerError) bool {
+	op, failed := errors.AsType[*net.OpError](e.Err)
+	return e.Command && !(failed && op.Op == "dial")
+}
+
+// noAnswer converts a connection error or timeout into a failure with a hint.
+func noAnswer(e *client.NoAnswerError) *term.Failure {
+	switch {
+	case errors.Is(e.Err, context.DeadlineExceeded) && e.Command:
+		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: mayStill + "; --timeout gives a command more time"}
+	case errors.Is(e.Err, context.DeadlineExceeded):
+		return &term.Failure{Code: term.ExitUnreachable, Err: fmt.Errorf("no answer from %s in time", e.Addr), Next: "look at the server's log, or give it more with --timeout"}
+	case errors.Is(e.Err, context.Canceled) && e.Command:
+		return &term.Failure{Code: term.ExitError, Err: errors.New("interrupted"), Next: mayStill}
+	case errors.Is(e.Err, context.Canceled):
+		return &term.Failure{Code: term.ExitError, Err: e.Err}
+	case mayHaveArrived(e):
+		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, mayStill)}
+	case errors.Is(e.Err, os.ErrPermission):
+		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: "run as root or as the server's user"}
+	}
+	if next := config.SetupHint(); next != "" && e.Addr == client.DefaultAddr {
+		return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: next + "; name a server elsewhere with --host or --admin"}
+	}
+	return &term.Failure{Code: term.ExitUnreachable, Err: e, Next: cmp.Or(e.Next, "is `blockrepl serve` running there? name another with --admin")}
+}
+
+// refusal converts a server's error into a failure with the matching exit status.
+func refusal(e *client.CommandError) *term.Failure {
+	f := &term.Failure{Code: term.ExitError, Err: errors.New(e.Text), Next: e.Next}
+	switch e.Code {
+	case client.CodeRefused:
+		f.Code = term.ExitRefused
+	case client.CodeSplitBrain:
+		f.Code = term.ExitSplitBrain
+	case client.CodeBadRequest:
+		f.Code = term.ExitUsage
+	}
+	return f
+}
+
+// command calls ask, a method of client.Client, for a volume and prints the report as JSON or with show.
+// Ctrl-C cancels the request.
+func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) (err error) {
+	ctx, stop := term.Interruptible(c.Context)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	defer cancel()
+	if *r, err = ask(ctx, volume, q); err != nil {
+		printOutcome(c, err)
+		return err
+	}
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, r)
+	}
+	show(c.App.Writer)
+	return nil
+}
+
+// printOutcome prints the error of a command that may have changed something, if --json is set. Its code tells
+// a script that from a failure without effect, which has the same exit status.
+func printOutcome(c *cli.Context, err error) {
+	var out client.CommandError
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		out = *e
+	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && mayHaveArrived(e) {
+		f := noAnswer(e)
+		out = client.CommandError{Text: f.Err.Error(), Next: f.Next, Code: client.CodeTimeout}
+	}
+	if (out.Code == client.CodeTimeout || out.Code == client.CodeIncomplete) && c.Bool("json") {
+		_ = term.PrintJSON(c.App.Writer, out) // stderr gets the error too
+	}
+}
+
+// withTimeout changes the default of --timeout for a long-running command.
+func withTimeout(flags []cli.Flag, d time.Duration) []cli.Flag {
+	for _, f := range flags {
+		if t, ok := f.(*term.DurationFlag); ok && t.Name == "timeout" {
+			t.Value = d
+		}
+	}
+	return flags
+}
+
+// asFailure is like term.AsFailure, but also translates the errors of package client.
+func asFailure(err error) *term.Failure {
+	if f, ok := errors.AsType[*term.Failure](err); ok {
+		return f
+	}
+	if e, ok := errors.AsType[*client.NoAnswerError](err); ok {
+		return noAnswer(e)
+	}
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		return refusal(e)
+	}
+	return &term.Failure{Code: term.ExitError, Err: err}
+}
+
+// noVolume returns the error for a volume that subject, a server or cluster, lacks. It lists the existing
+// names.
+func noVolume(subject, volume string, names []string) error {
+	const shown = 12
+	slices.SortFunc(names, client.ByNumber)
+	names = slices.Compact(names)
+	next := "it has " + strings.Join(names[:min(len(names), shown)], ", ")
+	switch more := len(names) - shown; {
+	case len(names) == 0:
+		next = "it has none yet"
+	case more > 0:
+		next += fmt.Sprintf(" and %d more", more)
+	}
+	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has no volume %q%s", subject, volume, term.DidYouMean(volume, names)), Next: next}
+}
+
+// target is the server that a command contacts: locally at Admin, or with a certificate at Host.
+type target struct {
+	Admin        client.Addr `toml:"admin"`
+	Host         string      `toml:"host"`
+	Certificates string      `toml:"certificates"`
+}
+
+// newAdmin returns a client for the command's target server.
+func newAdmin(c *cli.Context) (*client.Client, error) {
+	w, err := targetOf(c)
+	if err != nil {
+		return nil, err
+	}
+	a, err := w.client()
+	if err != nil {
+		return nil, err
+	}
+	a.Server = c.String("server")
+	a.Passed = func(server string) {
+		fmt.Fprintf(term.Remarks(c.App.ErrWriter), "blockrepl: server %s carried it out\n", server)
+	}
+	return a, nil
+}
+
+// targetOf resolves the target from flags, then the environment, then the configuration file.
+func targetOf(c *cli.Context) (w target, err error) {
+	w = target{client.Addr(c.String("admin")), c.String("host"), c.String("certificates")}
+	typed := func(option, value string) bool {
+		return value != "" && value != os.Getenv(config.EnvPrefix+strings.ToUpper(option))
+	}
+	switch {
+	case typed("admin", string(w.Admin)) && typed("host", w.Host):
+		return w, term.Usagef("--admin and --host: name one server")
+	case typed("admin", string(w.Admin)):
+		w.Host = ""
+	case w.Host != "":
+		w.Admin = ""
+	}
+	if w.Admin != "" || w.Host != "" && w.Certificates != "" {
+		return w, nil
+	}
+	configured, err := configuredTarget(c.String("config"))
+	if err != nil {
+		return w, err
+	}
+	w.Certificates = cmp.Or(w.Certificates, configured.Certificates)
+	if w.Host == "" {
+		w.Admin, w.Host = configured.Admin, configured.Host
+	}
+	return w, nil
+}
+
+func (w *target) client() (*client.Client, error) {
+	if w.Host == "" {
+		if err := w.Admin.Check(); err != nil {
+			return nil, term.Usagef("--admin: %w", err)
+		}
+		return client.New(w.Admin), nil
+	}
+	addr, err := config.RemoteAddr(w.Host)
+	if err != nil {
+		return nil, term.Usagef("--host: %w", err)
+	}
+	dir := w.Certificates
+	if dir == "" {
+		if dir, err = os.UserConfigDir(); err != nil {
+			return nil, term.Usagef("--host: name the directory with your certificate, --certificates DIR: %w", err)
+		}
+		dir = filepath.Join(dir, "blockrepl")
+	}
+	a, err := client.NewRemote(addr, dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, term.Usagef("--host: there is no certificate in %s: make one with `blockrepl cert --admin NAME` where the CA is, and name its directory with --certificates", dir)
+	} else if err != nil {
+		return nil, term.Usagef("--host: %w", err)
+	}
+	return a, nil
+}
+
+// plainHost validates a host without a port, and strips the brackets from an IPv6 address.
+func plainHost(text string) (string, error) {
+	host := strings.TrimSuffix(strings.TrimPrefix(text, "["), "]")
+	if host == "" || client.Addr(net.JoinHostPort(host, client.PeersPort)).Check() != nil || strings.ContainsAny(host, "\"\\") {
+		return "", fmt.Errorf("%q is not an address: use a host without a port, such as 10.0.0.1 or 2001:db8::1", text)
+	}
+	return host, nil
+}
+
+// configuredTarget decodes only the keys it needs, so that an unrelated mistake in the file does not block
+// `status`. An explicitly named file must be readable, because falling back to the default could send the
+// command to the wrong server.
+func configuredTarget(path string) (w target, err error) {
+	named := path != ""
+	text, err := config.ReadText(cmp.Or(path, config.DefaultFile))
+	if err != nil && !named {
+		return target{Admin: client.DefaultAddr}, nil
+	}
+	if err == nil {
+		_, err = toml.Decode(text, &w)
+	}
+	if err != nil {
+		next := "name the server to ask with --admin"
+		if bare := config.SetupHint(); bare != "" && errors.Is(err, fs.ErrNotExist) {
+			next += "; " + bare
+		}
+		return w, term.Usagef("config %s: %w; %s", cmp.Or(path, config.DefaultFile), err, next)
+	}
+	w.Admin = cmp.Or(w.Admin, client.DefaultAddr)
+	return w, nil
+}

@@ -1,0 +1,95 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func archiveDrillCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "drill",
+		Usage:     "rehearse a restore, check the result, and time it",
+		UsageText: "blockrepl archive drill VOLUME [options]",
+		Description: `Takes a bookmark of VOLUME, restores that moment from the archive into a scratch volume, and
+compares the two byte for byte. It prints how long the restore took. Clients keep working.
+
+The scratch volume, drill-UUID, needs as much space as VOLUME on each server in sync. The
+master deletes it and the bookmark afterwards, even if you interrupt the command.
+
+EXAMPLES:
+   blockrepl archive drill vol0
+   blockrepl archive drill vol0 --json | jq .restore_seconds
+
+EXIT STATUS:
+   0 passed   1 an error   2 wrong usage   3 refused, the message says why
+   4 the restore failed, or its result differs   6 the server does not answer`,
+		Flags: withTimeout(adminFlags(
+			&cli.BoolFlag{Name: "force", Usage: "run even if a file system lacks space for the volume's full size"},
+		), 7*24*time.Hour),
+		Action: archiveDrill,
+	}
+}
+
+func archiveDrill(c *cli.Context) error {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, min(findWait, c.Duration("timeout")))
+	defer cancel()
+	v, err := masterStatus(ctx, a, c.Args().First())
+	if err != nil {
+		return err
+	}
+	a.UUID = v.UUID
+	a.Passed = nil // its notice would land in the progress line
+	master := *a
+	master.Server = v.Master
+	stop := showProgress(c, &master, client.DrillName(v.UUID))
+	defer stop()
+	drill := func(ctx context.Context, volume string, q client.DrillRequest) (client.DrillReport, error) {
+		defer stop()
+		return a.Drill(ctx, volume, q)
+	}
+	var r client.DrillReport
+	err = command(c, drill, v.Name, client.DrillRequest{Force: c.Bool("force")}, &r, func(w io.Writer) { printDrill(w, &r) })
+	if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
+		return errors.New("archive drill: interrupted; the master deletes the scratch volume and the bookmark")
+	}
+	if err != nil {
+		return err
+	}
+	return drillExit(&r)
+}
+
+func printDrill(w io.Writer, r *client.DrillReport) {
+	if !r.Passed {
+		return
+	}
+	fmt.Fprintf(w, "%s passed: the restore of number %d, %s, matches byte for byte\n", r.Volume, r.Number, client.FormatTime(r.Time))
+	fmt.Fprintf(w, "a real restore takes about %s: %s written to %s\n",
+		term.HumanDuration(time.Duration(r.RestoreSeconds*float64(time.Second))), units.Bytes(r.WrittenBytes), strings.Join(r.Servers, " "))
+}
+
+func drillExit(r *client.DrillReport) error {
+	switch {
+	case !r.Passed:
+		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("archive drill: %s failed: %s", r.Volume, r.Failure),
+			Next: fmt.Sprintf("check the archive with `blockrepl archive verify %s --data`, and the copies with `blockrepl verify %[1]s`", r.Volume)}
+	case r.CleanupError != "":
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("archive drill: %s", r.CleanupError), Next: "run the drill again, which cleans up first"}
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func archiveVerifyCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "verify",
+		Usage:     "check that an archive has everything a restore needs",
+		UsageText: "blockrepl archive verify VOLUME [--data] [--from URL] [options]",
+		Description: `Checks that every object needed to restore any moment exists. --data also downloads each one
+and verifies its checksum.
+
+EXAMPLES:
+   blockrepl archive verify vol0
+   blockrepl archive verify vol0 --data
+` + archiveExits,
+		Flags: withTimeout(adminFlags(placeFlags(&cli.BoolFlag{Name: "data", Usage: "read and check everything"})...), 24*time.Hour),
+		Action: func(c *cli.Context) error {
+			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
+				return err
+			}
+			at, err := placeOf(c)
+			if err != nil {
+				return err
+			}
+			a, err := newAdmin(c)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+			defer cancel()
+			r, err := a.VerifyArchive(ctx, at, c.Args().First(), c.Bool("data"))
+			if err != nil {
+				return err
+			}
+			return showArchiveCheck(c, &r)
+		},
+	}
+}
+
+func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
+	if c.Bool("json") {
+		if err := term.PrintJSON(c.App.Writer, r); err != nil {
+			return err
+		}
+	} else {
+		read := ""
+		if r.ReadBytes > 0 {
+			read = fmt.Sprintf("; %s were read", units.Bytes(r.ReadBytes))
+		}
+		fmt.Fprintf(c.App.Writer, "%s: %s, %s, %s%s\n", r.Volume, term.Count(uint64(r.Bases), "base"), term.Count(uint64(r.Chunks), "chunk"), term.Count(uint64(r.Records), "object")+" of records", read)
+		for _, d := range r.Damage {
+			fmt.Fprintln(c.App.Writer, "  ! "+d)
+		}
+	}
+	if len(r.Damage) == 0 {
+		return nil
+	}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive of %s is not whole", r.Volume), Next: "the next base makes the newest state whole again; older moments may be lost"}
+}

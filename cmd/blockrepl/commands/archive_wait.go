@@ -1,0 +1,129 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func archiveWaitCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "wait",
+		Usage:     "wait until an archive has everything written until now",
+		UsageText: "blockrepl archive wait VOLUME [options]",
+		Description: `Returns when everything written to VOLUME so far can be restored from the archive.
+Use it before you switch a cluster off: stop the clients first, so that they flush their
+caches.
+
+EXAMPLES:
+   blockrepl archive wait vol0
+   blockrepl archive wait vol0 --timeout 10m
+` + archiveExits,
+		Flags:  withTimeout(adminFlags(), 24*time.Hour),
+		Action: archiveWait,
+	}
+}
+
+// archiveAsk is the polling interval.
+const archivePoll = time.Second
+
+func archiveWait(c *cli.Context) error {
+	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, stop := term.Interruptible(c.Context)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	defer cancel()
+	volume := c.Args().First()
+	leader, err := masterStatus(ctx, a, volume)
+	if err != nil {
+		return err
+	}
+	upto, master := leader.Last, leader.Master // covers every acknowledged write
+	tick := time.NewTicker(archivePoll)
+	defer tick.Stop()
+	var seen *client.ArchiveStatus
+	for {
+		s, err := a.Status(ctx)
+		if err != nil && ctx.Err() == nil {
+			return err
+		}
+		if err == nil {
+			v := s.Volume(volume)
+			if lacks := v == nil || v.Archive == nil; lacks && a.Server == "" && s.Server != master {
+				a.Server = master // the first server has no copy
+				continue
+			} else if lacks {
+				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", s.Server, volume), Next: "see blockrepl status " + volume + ", and docs/archive.md"}
+			}
+			if seen = v.Archive; seen.Has(upto) {
+				return showWaited(c, volume, seen)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return stillLacks(volume, seen)
+		case <-tick.C:
+		}
+	}
+}
+
+// masterStatus returns the status of a volume as its master sees it.
+func masterStatus(ctx context.Context, a *client.Client, volume string) (*client.VolumeStatus, error) {
+	list, err := a.Volumes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == volume })
+	if i < 0 {
+		var names []string
+		for _, v := range list.Volumes {
+			names = append(names, v.Name)
+		}
+		cluster, _ := a.ClusterStatus(ctx, "") // it only improves the error
+		return nil, cmp.Or(cannotKnow(&cluster, volume), noVolume("the cluster", volume, names))
+	}
+	asked := a.Server
+	defer func() { a.Server = asked }()
+	a.Server = list.Volumes[i].Master
+	s, err := a.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := s.Volume(volume)
+	if v == nil {
+		return nil, noVolume("server "+s.Server, volume, nil)
+	}
+	return v, nil
+}
+
+func showWaited(c *cli.Context, volume string, a *client.ArchiveStatus) error {
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, a)
+	}
+	if a.Unused {
+		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive need not have it\n", volume)
+		return err
+	}
+	_, err := fmt.Fprintf(c.App.Writer, "%s can be restored from the archive as it is at number %d, %s\n", volume, a.Number, client.FormatTime(a.Newest))
+	return err
+}
+
+func stillLacks(volume string, a *client.ArchiveStatus) error {
+	why := ""
+	if a != nil && a.Failure != "" {
+		why = ": " + a.Failure
+	}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("archive wait: the archive does not yet have all of %s%s", volume, why), Next: "look at blockrepl archive status, and type the same command again"}
+}

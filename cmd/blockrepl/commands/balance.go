@@ -1,0 +1,202 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func balanceCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "balance",
+		Usage:     "spread the masters or the copies of volumes over the servers",
+		UsageText: "blockrepl balance [--copies] [--dry-run] [--admin ADDR] [--json]",
+		Description: `Moves masters until each server leads about as many volumes as the others. Each volume
+counts the same. A master hands over gracefully, one volume after the other; nothing is lost,
+and clients wait a few milliseconds. It stops at the first error; what has moved stays.
+
+A volume that is not healthy stays where it is, and only a server in sync gets one. A master
+that follows its writer ("blockrepl set") stays too. Any server can be asked.
+
+With balance = "auto" in the configuration of the servers they do so by themselves, once a
+server has returned and all volumes are healthy again.
+
+With --copies it moves data instead: first members that break their volume's tags or apart or
+share a zone needlessly, then copies from the fullest disks to the emptiest. A copy at which
+clients are attached stays on its server. Each run moves a copy at most once, and at most one
+member of a volume to another server. The servers carry on if you interrupt the command.
+
+EXAMPLES:
+   blockrepl balance --copies --dry-run
+   blockrepl balance --dry-run
+   blockrepl balance
+
+EXIT STATUS:
+   0 done, or nothing to do   1 an error   3 a server refused a move, the message says why
+   6 the server does not answer`,
+		Flags: adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print the moves"},
+			&cli.BoolFlag{Name: "copies", Usage: "move copies instead of masters"}, noWaitFlag()),
+		Action: func(c *cli.Context) error {
+			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+				return err
+			}
+			if c.Bool("copies") {
+				return levelCopies(c)
+			}
+			if c.Bool("no-wait") {
+				return term.Usagef("balance: --no-wait needs --copies")
+			}
+			return spreadMasters(c)
+		},
+	}
+}
+
+// balanceReport is the output of --json.
+type balanceReport struct {
+	Moves []doneMove     `json:"moves"`
+	Leads map[string]int `json:"leads"` // volumes led by each server after the moves
+}
+
+type doneMove struct {
+	client.Move
+	Done   bool  `json:"done"`
+	TookMS int64 `json:"took_ms"` // the whole command; clients waited for a part of it
+}
+
+func spreadMasters(c *cli.Context) error {
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	a.Passed = nil // each move already prints its destination
+	ctx, stop := term.Interruptible(c.Context)
+	defer stop()
+	bounded := func(do func(context.Context) error) error {
+		ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+		defer cancel()
+		return do(ctx)
+	}
+	var st client.ClusterStatus
+	err = bounded(func(ctx context.Context) (err error) {
+		st, err = a.ClusterStatus(ctx, "")
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if st.Servers == nil {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s runs an older version, which shows only itself", st.Server), Next: "upgrade it, or ask another one with --admin"}
+	}
+	out, say := c.App.Writer, !c.Bool("json")
+	r := balanceReport{Moves: []doneMove{}, Leads: st.Leads()}
+	for _, m := range st.Moves() {
+		began := time.Now()
+		if !c.Bool("dry-run") {
+			if err = bounded(func(ctx context.Context) error { return a.Move(ctx, m) }); err != nil {
+				break
+			}
+		}
+		r.Leads[m.From]--
+		r.Leads[m.To]++
+		r.Moves = append(r.Moves, doneMove{Move: m, Done: !c.Bool("dry-run"), TookMS: time.Since(began).Milliseconds()})
+		if say {
+			fmt.Fprintf(out, "%s: %s -> %s\n", m.Volume, m.From, m.To)
+		}
+	}
+	if !say {
+		if perr := term.PrintJSON(out, r); perr != nil {
+			return perr
+		}
+		return err
+	}
+	showLeads(out, &st, &r, c.Bool("dry-run"))
+	return err
+}
+
+// showLeads prints how many volumes each server leads, and why some were not moved.
+func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun bool) {
+	for _, s := range st.Servers {
+		if !s.Answers {
+			fmt.Fprintf(w, "server %s does not answer, so no volume moves there\n", s.Server)
+		}
+	}
+	staying := map[string][]string{} // by reason
+	for i := range st.ClusterVolumes {
+		if v := &st.ClusterVolumes[i]; v.State != client.StateHealthy {
+			fmt.Fprintf(w, "%s is %s, so it stays where it is\n", v.Name, v.State)
+		} else if v.MasterStays != "" {
+			staying[v.MasterStays] = append(staying[v.MasterStays], v.Name)
+		}
+	}
+	for _, why := range slices.Sorted(maps.Keys(staying)) {
+		names := staying[why]
+		if fmt.Fprintf(w, "%s stays where it is: %s", names[0], why); len(names) > 1 {
+			fmt.Fprintf(w, " (and %d more like it)", len(names)-1)
+		}
+		fmt.Fprintln(w)
+	}
+	var leads []string
+	for _, server := range slices.Sorted(maps.Keys(r.Leads)) {
+		leads = append(leads, fmt.Sprintf("%s %d", server, r.Leads[server]))
+	}
+	text := "volumes that each server leads: "
+	switch {
+	case len(r.Moves) == 0:
+		text = "nothing to move; " + text
+	case dryRun:
+		text = "volumes that each server would lead: "
+	}
+	fmt.Fprintln(w, text+strings.Join(leads, ", "))
+}
+
+func levelCopies(c *cli.Context) error {
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	plan, err := askOnce(c, a.Level, client.LevelRequest{DryRun: c.Bool("dry-run")})
+	if err != nil {
+		return err
+	}
+	if err := printPlan(c, &plan); err != nil || c.Bool("dry-run") || c.Bool("no-wait") || len(plan.Moves) == 0 {
+		return err
+	}
+	if _, err := followMoves(c, a, "", func(m *client.CopyMove) bool { return m.Cause == "balance" }); err != nil {
+		return err
+	}
+	st, err := askOnce(c, a.ClusterStatus, "")
+	if err != nil {
+		return err
+	}
+	var again client.MoveReport // a copy that has failed to change its disk is planned again
+	if slices.ContainsFunc(plan.Moves, func(m client.CopyMove) bool { return m.From == m.To }) {
+		if again, err = askOnce(c, a.Level, client.LevelRequest{DryRun: true}); err != nil {
+			return err
+		}
+	}
+	left := slices.DeleteFunc(plan.Moves, func(m client.CopyMove) bool {
+		v := st.ClusterVolume(m.Volume)
+		if m.From == m.To {
+			return v == nil || !slices.ContainsFunc(again.Moves, func(o client.CopyMove) bool {
+				return o.Volume == m.Volume && o.From == m.From && o.FromDisk == m.FromDisk
+			})
+		}
+		return v == nil || !slices.ContainsFunc(v.Roster, func(o client.MemberStatus) bool { return o.Server == m.From })
+	})
+	if len(left) > 0 {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s did not move, such as %s", term.Count(uint64(len(left)), "volume"), left[0].Volume),
+			Next: "see `blockrepl events`, then repeat the command"}
+	}
+	if !c.Bool("json") {
+		fmt.Fprintln(c.App.Writer, "all moves are done")
+	}
+	return nil
+}

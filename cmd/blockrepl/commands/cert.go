@@ -1,0 +1,226 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/urfave/cli/v2"
+)
+
+func certCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "cert",
+		Usage:     "make a CA and certificates for servers, clients and admins",
+		UsageText: "blockrepl cert --dir DIR --cluster NAME --server ID=HOST,… --client NAME …\n   blockrepl cert --dir DIR --config FILE --client NAME …\n   blockrepl cert renew|revoke|revoked [options]",
+		Description: `Makes a certificate authority below DIR, and a directory for each server and each client,
+with the file names that blockrepl, QEMU, libnbd and nbdkit expect:
+
+   ca/ca-cert.pem, ca/ca-key.pem          the authority; keep the key off the servers
+   server-a/ca-cert.pem, server-cert.pem, server-key.pem
+   client-db1/ca-cert.pem, client-cert.pem, client-key.pem
+   admin-eve/, view-wall/                 the same files
+
+Keys are ECDSA P-256, files have mode 0600. A server uses its certificate towards clients
+and other servers; it names the cluster and the id, so that no client can pass for a
+server. A client's name is its identity: its permissions go by it, and it holds a volume
+under that name.
+
+With an admin's certificate every command works from a workstation, by --host; one for --view
+sees all but what clients have written, and changes nothing. Neither opens a volume.
+
+nbdinfo and nbdcopy take a client's directory in the URI. nbdfuse and fio look in
+/etc/pki/libnbd as root, and in ~/.pki/libnbd otherwise.
+
+Nothing is overwritten. An existing CA is used again, so that you can add clients later;
+a warning appears if it was made for another cluster.
+With --config only the missing certificates of servers are made. "blockrepl cert renew"
+renews those of running servers. To make any other again, move its directory away.
+
+EXAMPLES:
+   blockrepl cert --dir pki --cluster lab --server a=10.0.0.1,host-a --client db1
+   blockrepl cert --dir pki --config blockrepl.toml --client db1 --client backup
+   blockrepl cert --dir pki --config blockrepl.toml                 (with a new server in it)
+   blockrepl cert --dir pki --cluster lab --client db2              (the CA is there already)
+   nbdinfo 'nbds://host-a/vol0?tls-certificates=pki/client-db1'
+   blockrepl cert --dir pki --cluster lab --admin eve
+   blockrepl status --host host-a --certificates pki/admin-eve
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage, or something would be overwritten`,
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "dir", Value: "pki", Usage: "write below `DIR`"},
+			&cli.StringFlag{Name: "cluster", EnvVars: config.Env("CLUSTER"), Usage: "cluster `NAME`, the same as in the configuration"},
+			config.FileFlag(),
+			&cli.StringSliceFlag{Name: "server", Usage: "a server as `ID=HOST,HOST`: names and addresses that clients use (repeat)"},
+			&cli.StringSliceFlag{Name: "client", Usage: "a client's `NAME` (repeat)"},
+			&cli.StringSliceFlag{Name: "admin", Usage: "`NAME` of an admin, who gives commands from another host (repeat)"},
+			&cli.StringSliceFlag{Name: "view", Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
+			jsonFlag(),
+		},
+		Subcommands: []*cli.Command{certRenewCommand(), certRevokeCommand(), certRevokedCommand()},
+		Action:      runCert,
+	}
+}
+
+func runCert(c *cli.Context) error {
+	if word := c.Args().First(); word != "" {
+		return term.Usagef("cert: no command %q%s", word, term.DidYouMean(word, []string{"renew", "revoke", "revoked"}))
+	}
+	cluster, requests, err := certRequests(c)
+	if err != nil {
+		return err
+	}
+	dir := c.String("dir")
+	var missing, there []cert.Request
+	for _, r := range requests { // check all before writing any
+		path := filepath.Join(dir, r.Dir)
+		_, err := os.Lstat(path)
+		switch {
+		case err != nil:
+			missing = append(missing, r)
+		case r.Listed:
+			there = append(there, r)
+		default:
+			return term.Usagef("cert: %s exists, and nothing is overwritten: move it away to renew it", path)
+		}
+	}
+	kept, err := cert.CheckExisting(dir, cluster, there)
+	if err != nil {
+		return err
+	}
+	valid := c.Duration("valid")
+	if valid < time.Hour {
+		return term.Usagef("cert: --valid %s: want at least 1h", valid)
+	}
+	ca, err := cert.OpenOrCreateCA(filepath.Join(dir, "ca"), cluster, 2*valid)
+	if err != nil {
+		return err
+	}
+	made := []string{}
+	for _, r := range missing {
+		path := filepath.Join(dir, r.Dir)
+		if err := ca.Issue(path, cluster, r, valid); err != nil {
+			return err
+		}
+		made = append(made, path)
+	}
+	if own, known := ca.Cluster(); known && own != cluster && len(made) > 0 { // no error: two clusters may share a CA
+		fmt.Fprintf(c.App.ErrWriter, "blockrepl: warning: the CA in %s belongs to cluster %s, not %s; the new certificates work only with servers of %[3]s that trust this CA\n"+
+			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, own, cluster, strings.Join(made, " and "))
+	}
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": ca.Created, "made": made, "kept": keptPaths(kept)})
+	}
+	showCerts(c.App.Writer, dir, ca, missing, kept)
+	return nil
+}
+
+// certRequests builds the requests from the flags and --config.
+func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err error) {
+	cluster = c.String("cluster")
+	servers, typed := c.StringSlice("server"), len(c.StringSlice("server"))
+	if path := c.String("config"); path != "" {
+		cfg := config.Default()
+		if err := cfg.ReadFile(path); err != nil {
+			return "", nil, err
+		}
+		if cluster == "" {
+			cluster = cfg.Cluster
+		}
+		for _, s := range cfg.Servers {
+			if err := s.Addr.Check(); err != nil {
+				return "", nil, term.Usagef("cert: %s: server %q: %w", path, s.ID, err)
+			}
+			host, _, err := net.SplitHostPort(string(s.Addr))
+			if err != nil {
+				return "", nil, term.Usagef("cert: %s: server %q: addr %q: want \"host:port\"", path, s.ID, s.Addr)
+			}
+			servers = append(servers, s.ID+"="+host)
+		}
+	}
+	if !client.ValidName(cluster) {
+		return "", nil, term.Usagef("cert: --cluster %q: want the cluster's name, as in the configuration", cluster)
+	}
+	for i, s := range servers {
+		id, hosts, _ := strings.Cut(s, "=")
+		if _, err := record.ParseServerID(id); err != nil {
+			return "", nil, term.Usagef("cert: --server %q: %w", s, err)
+		}
+		r := cert.Request{Dir: "server-" + id, Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1"}, Listed: i >= typed} // peers verify the id
+		for _, h := range strings.Split(hosts, ",") {
+			if h == "" {
+				continue
+			}
+			if host, _, err := net.SplitHostPort(h); err == nil {
+				h = host
+			}
+			if h, err = plainHost(h); err != nil {
+				return "", nil, term.Usagef("cert: --server %q: %w", s, err)
+			}
+			r.Hosts = append(r.Hosts, h)
+		}
+		requests = append(requests, r)
+	}
+	for _, role := range []string{client.HolderClient, client.HolderAdmin, client.HolderView} {
+		for _, name := range c.StringSlice(role) {
+			if !client.ValidName(name) {
+				return "", nil, term.Usagef("cert: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", role, name)
+			}
+			requests = append(requests, cert.Request{Dir: role + "-" + name, Role: role, Name: name})
+		}
+	}
+	if len(requests) == 0 {
+		return "", nil, term.Usagef("cert: nothing to make: name --server ID=HOST, --client NAME, --admin NAME or --view NAME")
+	}
+	seen := map[string]bool{}
+	for _, r := range requests {
+		if seen[r.Dir] {
+			return "", nil, term.Usagef("cert: %s %q is named twice", r.Role, r.Name)
+		}
+		seen[r.Dir] = true
+	}
+	return cluster, requests, nil
+}
+
+func showCerts(w io.Writer, dir string, ca *cert.Authority, requests []cert.Request, kept []cert.Existing) {
+	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
+	if ca.Created {
+		fmt.Fprintf(w, "made the CA %s; keep ca-key.pem, beside it, off the servers\n", caPath)
+	} else {
+		fmt.Fprintf(w, "used the CA %s\n", caPath)
+	}
+	for _, k := range kept {
+		fmt.Fprintf(w, "kept %s, which ends %s%s\n", k.Path, k.Cert.NotAfter.UTC().Format("2006-01-02"), k.HostWarning())
+	}
+	for _, r := range requests {
+		path := filepath.Join(dir, r.Dir)
+		if r.Role == client.HolderServer {
+			fmt.Fprintf(w, "made %s; on server %s:\n   blockrepl serve --config FILE --nbd-tls require --nbd-tls-certificates DIR --peer-tls-certificates DIR\n", path, r.Name)
+			continue
+		}
+		if r.Role != client.HolderClient {
+			fmt.Fprintf(w, "made %s; on the workstation:\n   blockrepl status --host HOST --certificates %s\n", path, path)
+			continue
+		}
+		fmt.Fprintf(w, "made %s; on the client:\n   nbdinfo 'nbds://HOST/VOLUME?tls-certificates=%s'\n", path, path)
+	}
+}
+
+func keptPaths(kept []cert.Existing) []string {
+	paths := []string{}
+	for _, k := range kept {
+		paths = append(paths, k.Path)
+	}
+	return paths
+}

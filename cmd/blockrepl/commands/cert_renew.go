@@ -1,0 +1,332 @@
+package commands
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: an operator on the host with the CA. Does: collects the servers' signing requests, verifies and signs
+// them. Goes to: the servers, through the one that is asked (daemon/renew.go).
+
+const (
+	// renewAtOnce bounds the servers that are asked at one time.
+	renewAtOnce = 16
+	// caMargin is how long the CA must outlast new certificates, so that it never causes the first warning.
+	caMargin = 30 * 24 * time.Hour
+)
+
+func certRenewCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "renew",
+		Usage:     "renew the certificates of running servers and doors",
+		UsageText: "blockrepl cert renew [SERVER …] [--dir DIR] [--valid TIME] [--old-ca FILE] [--admin ADDR | --host HOST]",
+		Description: `Renews the certificate of every server and door, or of those named, even if it has ended.
+Each server makes a new key, which never leaves it, and keeps the result in its data
+directory. Nothing restarts, and no connection is closed.
+
+Type it where the CA is: that is the host on which "blockrepl setup" was typed, unless you
+have moved its directory since. From elsewhere, ask a server with --host. If the CA would
+end before the new certificates, the command extends it first.
+
+The command names each server that it could not renew, and what to type for that one. It is
+safe to repeat.
+
+To change to a new CA, follow docs/tls.md: name the new CA with --dir, and the certificate
+of the old one with --old-ca. The command names the connected clients that need a restart.
+
+EXAMPLES:
+   blockrepl cert renew
+   blockrepl cert renew c
+   blockrepl cert renew --dir pki --host 10.0.0.1
+   blockrepl cert renew --dir new --old-ca /etc/blockrepl/pki/ca-cert.pem
+
+EXIT STATUS:
+   0 all are renewed   1 one is not, or an error   2 wrong usage, or there is no CA
+   6 the server does not answer`,
+		Flags: adminFlags(
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: setupValid, Usage: "the certificates are valid for `TIME`, five years by default"}},
+			&cli.StringFlag{Name: "old-ca", Usage: "also renew certificates that a CA in `FILE` signed"},
+		),
+		Action: certRenew,
+	}
+}
+
+// renewReport is the output of --json.
+type renewReport struct {
+	CAEnds     time.Time      `json:"ca_ends"`
+	CAExtended bool           `json:"ca_extended"`
+	Servers    []renewOutcome `json:"servers"`
+	// Warning names the connected clients that still use a former CA.
+	Warning string `json:"warning,omitempty"`
+}
+
+// renewOutcome is the result for one server.
+type renewOutcome struct {
+	Server  string    `json:"server"`
+	Renewed bool      `json:"renewed"`
+	Ends    time.Time `json:"ends,omitzero"`
+	Reason  string    `json:"reason,omitempty"`
+	Next    string    `json:"next,omitempty"`
+
+	applicant *cert.Applicant // nil unless its request is genuine
+}
+
+// renewal is one run of the command.
+type renewal struct {
+	admin   *client.Client
+	timeout time.Duration // of each request
+	valid   time.Duration
+	dir     string
+	cluster string
+	ca      *cert.Authority
+	signers []*x509.Certificate // of the present certificates
+	report  renewReport
+}
+
+// checkCertOrder refuses options before a subcommand, which would be those of `cert` and be ignored.
+func checkCertOrder(c *cli.Context) error {
+	if c.Lineage()[1].NumFlags() > 0 {
+		return term.Usagef("cert %s: type the options after the word %[1]s", c.Command.Name)
+	}
+	return nil
+}
+
+// checkCertOptions also refuses --server, which a reader would take for the server whose certificate is meant.
+func checkCertOptions(c *cli.Context) error {
+	if err := checkCertOrder(c); err != nil {
+		return err
+	}
+	if c.String("server") != "" {
+		return term.Usagef("cert %s: --server cannot be used here; name the server to ask with --host", c.Command.Name)
+	}
+	return nil
+}
+
+func certRenew(c *cli.Context) error {
+	n, err := newRenewal(c)
+	if err != nil {
+		return err
+	}
+	if err := n.choose(c.Context, c.Args().Slice()); err != nil {
+		return err
+	}
+	n.each(c.Context, n.collect)
+	if err := n.prepareCA(); err != nil {
+		return err
+	}
+	n.each(c.Context, n.install)
+	if c.IsSet("old-ca") {
+		n.report.Warning = n.oldClients(c.Context)
+	}
+	if c.Bool("json") {
+		err = term.PrintJSON(c.App.Writer, n.report)
+	} else {
+		n.show(c.App.Writer)
+	}
+	if err == nil && slices.ContainsFunc(n.report.Servers, func(o renewOutcome) bool { return !o.Renewed }) {
+		err = term.QuietExit(term.ExitError)
+	}
+	return err
+}
+
+func newRenewal(c *cli.Context) (n *renewal, err error) {
+	if err := checkCertOptions(c); err != nil {
+		return nil, err
+	}
+	n = &renewal{timeout: c.Duration("timeout"), valid: c.Duration("valid"), dir: filepath.Join(c.String("dir"), "ca")}
+	if n.valid < time.Hour || n.valid > 20*setupValid {
+		return nil, term.Usagef("cert renew: --valid %s: want 1h to 100 years", n.valid)
+	}
+	n.ca, err = cert.OpenCA(n.caPath(), filepath.Join(n.dir, "ca-key.pem"))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && pod.Inside():
+		return nil, term.Usagef("cert renew: the pods of the Helm chart renew their own certificates; if one has not, its log says why. For other servers, name the CA's directory with --dir")
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, term.Usagef("cert renew: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name its directory with --dir; if the key is lost, see docs/tls.md", n.dir)
+	case errors.Is(err, fs.ErrPermission):
+		return nil, term.Usagef("cert renew: %w: run as root", err)
+	case err != nil:
+		return nil, term.Usagef("cert renew: %w", err)
+	}
+	if path := c.String("old-ca"); path != "" {
+		if n.signers, err = cert.LoadCertificates(path); err != nil {
+			return nil, term.Usagef("cert renew: --old-ca: %w", err)
+		}
+	}
+	n.signers = append(n.signers, n.ca.Cert)
+	n.admin, err = newAdmin(c)
+	return n, err
+}
+
+func (n *renewal) caPath() string { return filepath.Join(n.dir, "ca-cert.pem") }
+
+// choose lists the named servers in the report, or all.
+func (n *renewal) choose(ctx context.Context, names []string) error {
+	ctx, cancel := context.WithTimeout(ctx, n.timeout)
+	defer cancel()
+	st, err := n.admin.ClusterStatus(ctx, "")
+	if err != nil {
+		return err
+	}
+	if len(st.Certificates) == 0 {
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("server %s reports no certificate: it uses no TLS, or its version cannot renew one", st.Server),
+			Next: "upgrade it, or make certificates with `blockrepl cert` and install them"}
+	}
+	n.cluster = st.Cluster
+	all, err := n.admin.LimitedDoors(ctx)
+	if err != nil {
+		return err
+	}
+	for i := range st.Servers {
+		all = append(all, st.Servers[i].Server)
+	}
+	slices.SortFunc(all, client.ByNumber)
+	for _, id := range slices.Compact(slices.Clone(all)) {
+		if len(names) == 0 || slices.Contains(names, id) {
+			n.report.Servers = append(n.report.Servers, renewOutcome{Server: id})
+		}
+	}
+	for _, id := range names {
+		if !slices.Contains(all, id) {
+			return term.Usagef("cert renew: cluster %s has no server %q%s", st.Cluster, id, term.DidYouMean(id, all))
+		}
+	}
+	return nil
+}
+
+// each runs a step for every server that has not failed, and notes the failures.
+func (n *renewal) each(ctx context.Context, step func(context.Context, *renewOutcome) error) {
+	var all sync.WaitGroup
+	running := make(chan struct{}, renewAtOnce)
+	for i := range n.report.Servers {
+		o := &n.report.Servers[i]
+		if o.Reason != "" {
+			continue
+		}
+		running <- struct{}{}
+		all.Go(func() {
+			defer func() { <-running }()
+			ctx, cancel := context.WithTimeout(ctx, n.timeout)
+			defer cancel()
+			if err := step(ctx, o); err != nil {
+				f := asFailure(err)
+				if o.Reason, o.Next = f.Err.Error(), f.Next; o.Next == "" {
+					o.Next = "see its log, then type: blockrepl cert renew " + o.Server
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
+func (n *renewal) collect(ctx context.Context, o *renewOutcome) error {
+	q, err := n.admin.RequestCertificate(ctx, o.Server)
+	if err != nil {
+		return err
+	}
+	o.applicant, err = cert.CheckRequest(&q, n.signers, n.cluster, o.Server)
+	if errors.Is(err, cert.ErrOtherCA) {
+		return &term.Failure{Err: fmt.Errorf("the CA in %s did not sign its certificate", n.dir),
+			Next: "name that CA with --dir; to change from it to this one, name its certificate with --old-ca"}
+	}
+	return err
+}
+
+// prepareCA checks that all servers trust the CA, or those that are renewed would lose their links to the rest.
+// It then extends the CA if necessary.
+func (n *renewal) prepareCA() error {
+	var wary []string
+	needed := false
+	for _, o := range n.report.Servers {
+		if o.applicant == nil {
+			continue
+		}
+		if needed = true; !o.applicant.Trusts(n.ca) {
+			wary = append(wary, o.Server)
+		}
+	}
+	if len(wary) > 0 {
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("nothing is renewed, because these servers do not trust the CA in %s: %s", n.dir, strings.Join(wary, ", ")),
+			Next: "append " + n.caPath() + " to ca-cert.pem on each, reload them, and type this again"}
+	}
+	if now := time.Now(); needed && n.ca.Cert.NotAfter.Before(now.Add(n.valid+caMargin)) {
+		if err := n.ca.Extend(n.caPath(), now.Add(2*max(n.valid, setupValid))); err != nil {
+			return err
+		}
+		n.report.CAExtended = true
+	}
+	n.report.CAEnds = n.ca.Cert.NotAfter
+	return nil
+}
+
+func (n *renewal) install(ctx context.Context, o *renewOutcome) error {
+	signed, err := n.ca.Renew(o.applicant, n.valid)
+	if err != nil {
+		return err
+	}
+	made, err := x509.ParseCertificate(signed.Certificate)
+	if err != nil {
+		return err
+	}
+	if err := n.admin.InstallCertificate(ctx, o.Server, signed); err != nil {
+		return err
+	}
+	o.Renewed, o.Ends = true, made.NotAfter
+	return nil
+}
+
+// oldClients returns the warning about clients that a change of the CA has left behind, or "".
+func (n *renewal) oldClients(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, n.timeout)
+	defer cancel()
+	st, err := n.admin.ClusterStatus(ctx, "")
+	if err != nil {
+		return "restart the clients that still use the old CA; `blockrepl status` names them"
+	}
+	for _, note := range client.CertificateNotes(st.Servers) {
+		if note.OldClients {
+			return note.Reason + "; " + note.Next
+		}
+	}
+	return ""
+}
+
+func (n *renewal) show(w io.Writer) {
+	if n.report.CAExtended {
+		fmt.Fprintf(w, "extended the CA until %s; copy %s to the clients and workstations, in place of their ca-cert.pem, and restart the clients before their old copy ends\n", n.report.CAEnds.Format(time.DateOnly), n.caPath())
+	}
+	var done []string
+	var ends time.Time
+	for _, o := range n.report.Servers {
+		if o.Renewed {
+			done, ends = append(done, o.Server), o.Ends
+		}
+	}
+	if len(done) > 0 {
+		fmt.Fprintf(w, "renewed until %s: %s\n", ends.Format(time.DateOnly), strings.Join(done, ", "))
+	}
+	for _, o := range n.report.Servers {
+		if !o.Renewed {
+			fmt.Fprintf(w, "server %s is not renewed: %s\n   next: %s\n", o.Server, o.Reason, o.Next)
+		}
+	}
+	if n.report.Warning != "" {
+		fmt.Fprintf(w, "warning: %s\n", n.report.Warning)
+	}
+}

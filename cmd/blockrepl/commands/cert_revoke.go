@@ -1,0 +1,262 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func certRevokeCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "revoke",
+		Usage:     "make every server refuse the certificates of one holder",
+		UsageText: "blockrepl cert revoke NAME [--role ROLE] [--older] [--force]\n   blockrepl cert revoke --file FILE [--force]",
+		Description: `Revokes all certificates that NAME has been issued so far. NAME is a server, door, client,
+admin or viewer. Within seconds they open no link, volume, command or page on any server,
+and what they have opened is closed. A server that is down learns of it when it returns.
+
+A majority of the servers must store the revocation. It cannot be undone, but a certificate
+that you make afterwards for the same name is valid. The command needs no CA. Where the CA's
+directory is, it refuses a name that has no certificate there, unless you give --role. If
+no certificate of NAME is known, it stores the revocation and warns that NAME may be wrong.
+
+A revoked server is cut off, as if it had failed. To keep it running after its key was copied,
+renew it first and then use --older. Retiring or replacing a server revokes its certificate too.
+
+EXAMPLES:
+   blockrepl cert revoke db1
+   blockrepl cert revoke eve --role admin
+   blockrepl cert renew c && blockrepl cert revoke c --older
+   blockrepl cert revoke --file pki/client-db1.old/client-cert.pem
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   3 refused, as without a majority
+   4 stored, but a server's version ignores it   6 the server does not answer`,
+		Flags: adminFlags(
+			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin or view"},
+			&cli.BoolFlag{Name: "older", Usage: "spare the certificate that the server NAME uses"},
+			&cli.StringFlag{Name: "file", Usage: "revoke only the certificate in `FILE`"},
+			&cli.BoolFlag{Name: "force", Usage: "proceed without a majority; the other servers follow when they return"},
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "look NAME up in `DIR`, as setup and cert leave it"},
+		),
+		Action: certRevoke,
+	}
+}
+
+func certRevoke(c *cli.Context) error {
+	q, err := revokeRequest(c)
+	if err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	known, err := revocations(ctx, a)
+	if err != nil {
+		return err
+	}
+	dir := c.String("dir")
+	issued := issuedHolders(dir)
+	var unknown error // the reason to doubt the name, unless the server knows it
+	if q.Name != "" && q.Role == "" {
+		st, err := a.ClusterStatus(ctx, "")
+		if err != nil {
+			return err
+		}
+		holders := knownHolders(issued, st.Servers, known)
+		if q.Role, err = roleOfHolder(q.Name, holders[q.Name]); err != nil {
+			return err
+		}
+		if q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca")); q.OnlyServer {
+			unknown = term.Usagef("cert revoke: %q is no server or door, and has no certificate in %s%s; if the name is right, add --role client, admin or view",
+				q.Name, dir, term.DidYouMean(q.Name, slices.Sorted(maps.Keys(holders))))
+		}
+	}
+	q.Now = time.Now()
+	r, err := a.Revoke(ctx, q)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeNotFound && unknown != nil {
+		return unknown
+	}
+	if err != nil {
+		return err
+	}
+	if slices.Contains(issued[q.Name], r.Revocation.Role) {
+		r.Unseen = false
+	}
+	if c.Bool("json") {
+		err = term.PrintJSON(c.App.Writer, r)
+	} else {
+		showRevoked(c.App.Writer, &r)
+	}
+	if err == nil && len(r.Ignoring) > 0 {
+		err = term.QuietExit(term.ExitUnhealthy)
+	}
+	return err
+}
+
+func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
+	q = client.RevokeRequest{Name: c.Args().First(), Role: c.String("role"), Older: c.Bool("older"), Force: c.Bool("force")}
+	if err := checkCertOptions(c); err != nil {
+		return q, err
+	}
+	path := c.String("file")
+	if path == "" {
+		if strings.Contains(q.Name, "/") {
+			return q, term.Usagef("cert revoke: %q is a path: name the holder, or give the certificate with --file", q.Name)
+		}
+		return q, term.CheckArgs(c, 1, 1, "NAME")
+	}
+	if c.NArg() > 0 || q.Role != "" || q.Older {
+		return q, term.Usagef("cert revoke: --file takes no NAME, --role or --older")
+	}
+	certs, err := cert.LoadCertificates(path)
+	if err != nil {
+		return q, term.Usagef("cert revoke: --file: %w", err)
+	}
+	q.Certificate = certs[0].Raw
+	return q, nil
+}
+
+// revocations fetches the list, and explains why a server has none.
+func revocations(ctx context.Context, a *client.Client) ([]client.Revocation, error) {
+	list, err := a.Revocations(ctx)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" {
+		e.Text, e.Next = "this address knows no revocations: "+e.Text, "upgrade the server, or ask another at its address for commands"
+	}
+	return list, err
+}
+
+// knownHolders returns the roles of each holder that this host can see. Servers do not know their clients' names, so
+// only the CA's directory can expose a typing error.
+func knownHolders(issued map[string][]string, servers []client.ServerStatus, revoked []client.Revocation) map[string][]string {
+	holders := map[string][]string{}
+	for i := range servers {
+		holders[servers[i].Server] = []string{client.HolderServer}
+	}
+	for _, r := range revoked {
+		holders[r.Name] = append(holders[r.Name], r.Role)
+	}
+	for name, roles := range issued {
+		holders[name] = append(holders[name], roles...)
+	}
+	return holders
+}
+
+// issuedHolders returns the roles of each holder that has a certificate in the CA's directory.
+func issuedHolders(dir string) map[string][]string {
+	holders := map[string][]string{}
+	entries, _ := os.ReadDir(dir) // most hosts lack it
+	for _, e := range entries {
+		role, holder, ok := strings.Cut(e.Name(), "-")
+		if !ok || !e.IsDir() || !slices.Contains([]string{client.HolderServer, client.HolderClient, client.HolderAdmin, client.HolderView}, role) {
+			continue
+		}
+		for _, file := range []string{"client-cert.pem", "server-cert.pem"} {
+			if certs, err := cert.LoadCertificates(filepath.Join(dir, e.Name(), file)); err == nil {
+				holder = cmp.Or(client.HolderOf(certs[0]).Name, holder) // client-db1.old is still db1's
+			}
+		}
+		holders[holder] = append(holders[holder], role)
+	}
+	return holders
+}
+
+// roleOfHolder picks among the known roles of a name. "" leaves the choice to the server.
+func roleOfHolder(name string, known []string) (string, error) {
+	roles := slices.Compact(slices.Sorted(slices.Values(known)))
+	switch {
+	case len(roles) > 1 && roles[0] == "" && !slices.Contains(roles, client.HolderServer):
+		return "", nil
+	case len(roles) > 1:
+		return "", term.Usagef("cert revoke: several holders are called %s; choose with --role %s", name, strings.Join(slices.DeleteFunc(roles, func(r string) bool { return r == "" }), " or --role "))
+	case len(roles) == 1:
+		return roles[0], nil
+	}
+	return "", nil
+}
+
+func showRevoked(w io.Writer, r *client.RevokeReport) {
+	if r.Unseen {
+		fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\nif it is right, the servers now refuse %s\n", r.Revocation.Name, r.Revocation.Text())
+	} else {
+		fmt.Fprintln(w, "revoked "+r.Revocation.Text())
+	}
+	if len(r.Away) > 0 {
+		fmt.Fprintf(w, "these servers do not answer, and learn of it when they return: %s\n", strings.Join(r.Away, ", "))
+		if r.Revocation.Role == client.HolderServer {
+			fmt.Fprintln(w, "until then they accept the revoked key; if it was stolen, open their peer port only to the remaining servers before they return")
+		}
+	}
+	if len(r.Ignoring) > 0 {
+		fmt.Fprintf(w, "these servers still accept them until you upgrade them: %s\n", strings.Join(r.Ignoring, ", "))
+	}
+}
+
+func certRevokedCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "revoked",
+		Usage:     "list the certificates that the cluster refuses",
+		UsageText: "blockrepl cert revoked [--admin ADDR | --host HOST] [--server ID] [--json]",
+		Description: `Lists what "blockrepl cert revoke" has revoked, and the certificates of servers that were
+retired or replaced. With --server it shows what that server knows.
+
+EXAMPLES:
+   blockrepl cert revoked
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   6 the server does not answer`,
+		Flags:  adminFlags(),
+		Action: certRevoked,
+	}
+}
+
+func certRevoked(c *cli.Context) error {
+	if err := cmp.Or(checkCertOrder(c), term.CheckArgs(c, 0, 0, "")); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	list, err := revocations(ctx, a)
+	switch {
+	case err != nil:
+		return err
+	case c.Bool("json"):
+		return term.PrintJSON(c.App.Writer, list)
+	case len(list) == 0:
+		fmt.Fprintln(c.App.Writer, "no certificate is revoked")
+		return nil
+	}
+	t := term.NewTable(c.App.Writer)
+	t.Row("NAME", "ROLE", "CAUSE", "CERTIFICATES")
+	for _, r := range list {
+		which := "all"
+		if r.Serial != "" {
+			which = "serial " + r.Serial
+		} else if !r.Until.IsZero() {
+			which = "issued until " + r.Until.UTC().Format("2006-01-02 15:04:05 MST")
+		}
+		t.Row(r.Name, cmp.Or(r.Role, "not server"), r.Cause, which)
+	}
+	t.Flush()
+	return nil
+}

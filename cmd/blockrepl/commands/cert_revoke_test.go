@@ -1,0 +1,144 @@
+package commands
+
+import (
+	"crypto/tls"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// refuses checks that a server opens no volume with that TLS configuration.
+func (c *certified) refuses(at string, cfg *tls.Config, why string) {
+	c.t.Helper()
+	if _, err := c.servers[at].dial(cfg, "vol0"); err == nil || !strings.Contains(err.Error(), why) {
+		c.t.Errorf("server %s: %v, want a refusal with %q", at, err, why)
+	}
+}
+
+func TestRevokedClientIsClosedAndRefusedEverywhere(t *testing.T) {
+	c := newCertified(t, "abc", setupValid)
+	c.start("abc")
+	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin) // its table waits for a majority
+	c.await("b", "ac")
+	c.await("c", "ab")
+	c.servers["c"].end()
+	dir := filepath.Join(c.pki, "client-db1")
+	db1 := c.clientTLS(dir, client.HolderClient)
+	db1.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+	resumed := false
+	db1.VerifyConnection = func(s tls.ConnectionState) error { resumed = s.DidResume; return nil }
+	conn, err := c.servers["b"].dial(db1, "vol0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.do("a", "cert revoke db2 --dir "+c.pki, term.ExitUsage, "db1")
+	c.do("a", "cert revoke db1 --dir "+c.pki, term.ExitOK, "revoked all certificates of client db1", "when they return: c")
+	if _, err := conn.Recv(); err == nil || os.IsTimeout(err) {
+		t.Errorf("the open connection is not closed: %v", err)
+	}
+	if c.refuses("b", db1, "is revoked"); !resumed {
+		t.Error("the session was not resumed")
+	}
+	c.start("c")
+	c.refuses("c", db1, "is revoked")
+
+	remote := []string{"status", "vol0", "--host", c.addrs["a"], "--certificates", filepath.Join(c.pki, "admin-eve")}
+	runUntil(t, "vol0", remote...)
+	c.do("b", "cert revoke eve --dir "+t.TempDir(), term.ExitOK)
+	runUntil(t, "eve", "cert", "revoked", "--admin", c.servers["a"].admin)
+	c.servers["b"].end()
+	c.servers["c"].end()
+	c.servers["a"].end()
+	c.start("a")
+	c.refuses("a", db1, "is revoked")
+	if code, _, errs := runHere(t, remote...); code != term.ExitRefused || !strings.Contains(errs, "admin eve is revoked") {
+		t.Errorf("a revoked admin: exit %d, %s", code, errs)
+	}
+	c.do("a", "cert revoke db3 --role client", term.ExitRefused, "start 1 of b, c")
+	c.do("a", "cert revoke db3 --role client --force", term.ExitOK)
+	c.start("b")
+	c.issue(dir, cert.Request{Role: client.HolderClient, Name: "db1"}, time.Hour)
+	c.open("a")
+}
+
+func TestRevocationOfAnUnknownNameWarns(t *testing.T) {
+	c := newCertified(t, "a", setupValid)
+	c.start("a")
+	conn, _ := c.open("a")
+	defer conn.Conn.Close()
+	elsewhere := " --dir " + t.TempDir()
+	for _, line := range []string{"db2" + elsewhere, "db2" + elsewhere, "db3 --role client --dir " + c.pki, "z --role server", "eve --role client --dir " + c.pki} {
+		if out := c.do("a", "cert revoke "+line, term.ExitOK, "check the name"); strings.Contains(out, "revoked") {
+			t.Errorf("%s: %s", line, out)
+		}
+	}
+	c.do("a", "cert revoke db1"+elsewhere, term.ExitOK, "revoked all certificates")
+	if err := os.Rename(filepath.Join(c.pki, "admin-eve"), filepath.Join(c.pki, "admin-eve.old")); err != nil {
+		t.Fatal(err)
+	}
+	c.do("a", "cert revoke eve.old --dir "+c.pki, term.ExitUsage, "has no certificate")
+	c.do("a", "cert revoke eve --role admin --dir "+c.pki, term.ExitOK, "revoked all certificates of admin eve")
+}
+
+func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
+	c := newCertified(t, "ab", setupValid)
+	c.start("ab")
+	c.await("a", "b")
+	b := c.servers["b"]
+	first := c.clientTLS(filepath.Join(b.dir, "pki"), client.HolderServer)
+	c.do("a", "cert renew b --dir "+c.pki, term.ExitOK)
+	if _, err := c.servers["a"].dial(first, "vol0"); err != nil {
+		t.Errorf("a renewal alone voids the configured certificate: %v", err)
+	}
+	c.do("a", "cert revoke b --older", term.ExitOK)
+	c.refuses("a", first, "is revoked")
+	runUntil(t, "renewed", "cert", "renew", "b", "--dir", c.pki, "--admin", c.servers["a"].admin)
+
+	c.do("a", "cert revoke a", term.ExitRefused, "cannot revoke its own")
+	c.do("a", "cert revoke b", term.ExitOK, "server b")
+	c.await("a", "")
+	c.do("a", "status", term.ExitOK, "the certificate of server b is revoked", "blockrepl cert --server b=HOST")
+	b.end()
+	b.start()
+	runUntil(t, "may be revoked", "status", "--admin", b.admin, "--on", "b")
+	c.do("a", "cert renew b --dir "+c.pki, term.ExitError, "is revoked")
+	c.do("b", "cert renew a --dir "+c.pki, term.ExitError, "is revoked")
+	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), setupValid)
+	b.reload()
+	c.await("a", "b")
+}
+
+func TestReplacedServerOpensNoVolume(t *testing.T) {
+	c := newCertified(t, "ab", setupValid)
+	c.start("ab")
+	c.await("a", "b")
+	runUntil(t, "revoked", "cert", "revoke", "b", "--older", "--admin", c.servers["a"].admin) // succeeds once the certificate of b is known
+	b := c.servers["b"]
+	old := c.clientTLS(filepath.Join(b.dir, "pki"), client.HolderServer)
+	b.end()
+	if err := os.RemoveAll(filepath.Join(b.dir, "data")); err != nil {
+		t.Fatal(err)
+	}
+	c.issue(filepath.Join(b.dir, "pki"), cert.ServerRequest("b", "127.0.0.1"), setupValid)
+	c.start("b")
+	runUntil(t, "replaced", "cert", "revoked", "--admin", c.servers["a"].admin)
+	c.refuses("a", old, "another machine has replaced")
+
+	old = c.clientTLS(filepath.Join(b.dir, "pki"), client.HolderServer)
+	b.end()
+	c.await("a", "")
+	line := strings.Fields(c.do("a", "invite b "+c.addrs["b"]+" --force --dir "+c.pki, term.ExitOK))
+	if _, err := c.servers["a"].dial(old, "vol0"); err != nil {
+		t.Errorf("an invitation alone voids the certificate: %v", err)
+	}
+	if code, _, errs := runHere(t, "join", c.addrs["a"], line[len(line)-1], "--dir", t.TempDir()); code != term.ExitOK {
+		t.Fatal(errs)
+	}
+	c.refuses("a", old, "another machine has replaced")
+}

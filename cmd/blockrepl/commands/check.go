@@ -1,0 +1,155 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func checkCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "check",
+		Usage:     "check a configuration without starting",
+		UsageText: "blockrepl check --config FILE\n   blockrepl check FILE FILE FILE",
+		Description: `Checks the configuration by the rules of "serve": first the text, then what it names on
+this host, such as the data directory, disks, keys, certificates and images. A mistake in
+one volume or disk fails the check, although "serve" would start the others.
+
+It reads the journal as a start does. That may take a while after a crash, and no server
+can start on it meanwhile. Nothing is created or changed.
+
+It also notes file systems that are too small for the images, certificates that end soon,
+volumes whose servers have changed since the file was written, and whether large writes go
+to the disk once or twice. It says who may use each port for clients and commands.
+
+Given several files, one for each server, it checks only their text, and what must be equal
+in all: the servers' addresses, cluster, peer_timeout, and the volumes with their members.
+
+With --reload it says what "systemctl reload" would refuse, and what the running server
+would need a restart or a command for. It also fails if a certificate has ended.
+
+With --restart it only asks the running server for clients on its host that a restart would
+cut off, unless they reconnect by themselves. Upgrades of the package use it.
+
+With --online it also tries the archive with the server's credentials and key. Run it as the
+server's user, with the environment that the server has. While the server runs, this
+implies --reload.
+
+EXAMPLES:
+   blockrepl check --config /etc/blockrepl/blockrepl.toml
+   blockrepl check --online --config /etc/blockrepl/blockrepl.toml
+   blockrepl check --reload --config /etc/blockrepl/blockrepl.toml
+   blockrepl check a.toml b.toml c.toml
+
+EXIT STATUS:
+   0 the configuration is good   2 it is not: a line for each mistake
+   with --restart:   0 there is no such client   3 there is one`,
+		Flags: append(config.Flags(),
+			&cli.BoolFlag{Name: "reload", Usage: "check what a reload of the running server would do"},
+			&cli.BoolFlag{Name: "ignore-ended", Usage: "with --reload: pass even if a certificate has ended, as the reload itself does"},
+			&cli.BoolFlag{Name: "restart", Usage: "check whether a restart of the running server would cut off clients"},
+			&cli.BoolFlag{Name: "online", Usage: "try the archive, too: store an object there, read and delete it"},
+			&cli.BoolFlag{Name: "offline", Usage: "check only the text, not the files, devices and locks of this host"}),
+		Action: check,
+	}
+}
+
+func check(c *cli.Context) error {
+	var configs []*config.Config
+	if c.NArg() == 0 {
+		cfg, err := config.Load(c)
+		if err != nil {
+			return err
+		}
+		configs = append(configs, cfg)
+	}
+	var bad []error
+	for _, path := range c.Args().Slice() {
+		if err := c.Set("config", path); err != nil {
+			return term.Usagef("check: %w", err)
+		}
+		cfg, err := config.Load(c)
+		if err != nil {
+			bad = append(bad, err)
+			continue
+		}
+		configs = append(configs, cfg)
+	}
+	if len(bad) > 0 {
+		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(bad...)}
+	}
+	if c.Bool("restart") {
+		if len(configs) > 1 {
+			return term.Usagef("check: --restart needs one configuration")
+		}
+		return daemon.CheckRestart(c.Context, configs[0].Admin)
+	}
+	if problems := config.Compare(configs); len(problems) > 0 {
+		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(problems...)}
+	}
+	here := len(configs) == 1 && !c.Bool("offline")
+	if c.Bool("online") && !here {
+		return term.Usagef("check: --online looks from this host: it wants one configuration, and no --offline")
+	}
+	// A running server holds the journal and the disks, so only the rules of a reload can be checked.
+	reload := c.Bool("reload") || c.Bool("online") && config.CheckDataFree(configs[0].Data) != nil
+	var notes, disk []string // only a note asks the operator to act
+	if here {
+		problems := []error(nil)
+		if reload {
+			notes = append(daemon.PreviewReload(c.Context, configs[0]), configs[0].DiskNotes()...)
+			problems = configs[0].CheckReload(func(string) bool { return true })
+			if !c.Bool("ignore-ended") {
+				problems = append(problems, configs[0].InvalidCertificates(time.Now())...)
+			}
+		} else {
+			problems, notes = configs[0].CheckHost()
+		}
+		if c.Bool("online") && len(problems) == 0 {
+			note, err := configs[0].Archive.Probe(c.Context)
+			if err != nil {
+				problems = append(problems, err)
+			}
+			notes = append(notes, note)
+		}
+		if len(problems) > 0 {
+			return &term.Failure{Code: term.ExitUsage, Err: configs[0].JoinErrors(problems)}
+		}
+		notes = append(notes, configs[0].SpaceWarnings()...)
+		if !reload {
+			disk = configs[0].WriteOnceNotes()
+		}
+	}
+	for _, cfg := range configs {
+		fmt.Fprintf(c.App.Writer, "%s: good: cluster %s, server %s, %s, %s%s\n", cfg.Source(), cfg.Cluster, cfg.ID,
+			term.Count(uint64(len(cfg.Servers)), "server"), term.Count(uint64(len(cfg.Volumes)), "volume"), elsewhere(cfg))
+		for _, text := range cfg.ExpiryWarnings(time.Now()) {
+			fmt.Fprintf(c.App.Writer, "%s: soon: %s\n", cfg.Source(), text)
+		}
+	}
+	if len(configs) == 1 && !reload {
+		for _, text := range configs[0].AccessNotes() {
+			fmt.Fprintf(c.App.Writer, "%s: access: %s\n", configs[0].Source(), text)
+		}
+	}
+	for _, text := range disk {
+		fmt.Fprintf(c.App.Writer, "%s: disk: %s\n", configs[0].Source(), text)
+	}
+	for _, text := range notes {
+		fmt.Fprintf(c.App.Writer, "%s: note: %s\n", configs[0].Source(), text)
+	}
+	return nil
+}
+
+// elsewhere returns a message suffix if the server holds only some of the file's volumes.
+func elsewhere(cfg *config.Config) string {
+	if own := len(cfg.LocalVolumes()); own < len(cfg.Volumes) {
+		return fmt.Sprintf(", %d of them here", own)
+	}
+	return ""
+}

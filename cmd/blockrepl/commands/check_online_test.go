@@ -1,0 +1,23 @@
+package commands
+
+import (
+	"os"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// The manual tests the archive's settings before the restart that applies them.
+func TestArchiveIsTriedWhileTheServerRuns(t *testing.T) {
+	c := newCertified(t, "a", setupValid)
+	c.start("a")
+	file, store := c.servers["a"].conf, t.TempDir()
+	c.write(file, append(cmdtest.ReadFile(t, file), "[archive]\nurl = \"file://"+store+"\"\n"...))
+	c.do("a", "check --online --config "+file, term.ExitOK, "takes objects", "restart")
+	if err := os.RemoveAll(store); err != nil {
+		t.Fatal(err)
+	}
+	c.write(store, nil)
+	c.do("a", "check --online --config "+file, term.ExitUsage, "archive: ")
+}

@@ -1,0 +1,74 @@
+package commands
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/docker"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func detachCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "detach",
+		Usage:     "detach a block device that nobody uses",
+		UsageText: "blockrepl detach DEVICE",
+		Description: `Detaches DEVICE, such as /dev/nbd0, from its volume. A "blockrepl attach" that runs for it ends.
+
+A device in use stays attached, and the command names its user: a mount, swap, LVM, LUKS,
+multipath, RAID or a loop device on top of it, or a program that has it open. End that use
+first. It also stays when no server answers, since the check needs one.
+
+The server's unit runs it with --at-shutdown and no DEVICE. That does nothing unless systemd
+is shutting the host down. Then it stops the containers that still use volumes of the CSI
+driver or the Docker plugin, by SIGKILL after 20 s, and unmounts and detaches those volumes.
+
+EXAMPLES:
+   umount /srv && blockrepl detach /dev/nbd0
+
+EXIT STATUS:
+   0 detached, or not attached   1 an error, or in use   2 wrong usage`,
+		Flags:  []cli.Flag{&cli.BoolFlag{Name: "at-shutdown", Usage: "release the volumes of containers, if the host is shutting down"}},
+		Action: detach,
+	}
+}
+
+func detach(c *cli.Context) error {
+	if c.Bool("at-shutdown") {
+		return detachAtShutdown(c)
+	}
+	if err := term.CheckArgs(c, 1, 1, "DEVICE"); err != nil {
+		return err
+	}
+	return attach.Detach(c.Args().First(), c.App.Writer)
+}
+
+func detachAtShutdown(c *cli.Context) error {
+	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+		return err
+	}
+	devices := attach.OfContainers(docker.Prefix)
+	if len(devices) == 0 || !shuttingDown(c.Context) {
+		return nil
+	}
+	server, _ := strconv.Atoi(os.Getenv("MAINPID")) // systemd sets it while the server runs
+	return attach.Shutdown(c.Context, devices, server, c.App.Writer)
+}
+
+// shuttingDown tells the shutdown of the host from a stop or restart of the server alone.
+func shuttingDown(ctx context.Context) bool {
+	// In its last phase systemd has become this program, which answers no systemctl. The kernel cuts the name.
+	if name, _ := os.ReadFile("/proc/1/comm"); strings.HasPrefix(string(name), "systemd-shutdow") {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
+	defer cancel()
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails in every state but "running"
+	return strings.TrimSpace(string(state)) == "stopping"
+}

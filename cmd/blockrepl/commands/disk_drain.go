@@ -1,0 +1,125 @@
+package commands
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func diskDrainCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "drain",
+		Usage:     "move all copies off a disk",
+		UsageText: "blockrepl disk drain SERVER/DISK [--dry-run] [--no-wait] [--admin ADDR] [--json]",
+		Description: `Empties a disk while its volumes stay in use. Each copy moves to another disk of the same
+server, with its checksums and bookmarks, and stays in sync. If none fits, another server
+replaces the copy. Removed volumes and former copies do not move; the command names them.
+
+The servers carry on if you interrupt the command; repeat it to watch again. The disk accepts
+no copies, even after a restart, until you type "blockrepl disk undrain".
+
+EXAMPLES:
+   blockrepl disk drain c/nvme2 --dry-run
+   blockrepl disk drain c/nvme2
+` + moveExits,
+		Flags:  adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print where the copies could go"}, noWaitFlag()),
+		Action: func(c *cli.Context) error { return drainDisk(c, false) },
+	}
+}
+
+func diskUndrainCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "undrain",
+		Usage:     "stop a drain, and allow copies on the disk again",
+		UsageText: "blockrepl disk undrain SERVER/DISK [--admin ADDR] [--json]",
+		Description: `Cancels the unfinished moves off the disk. Copies that have left do not return by themselves;
+"blockrepl balance --copies" fills the disk again.
+
+EXAMPLES:
+   blockrepl disk undrain c/nvme2
+
+EXIT STATUS:
+   0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
+		Flags:  adminFlags(),
+		Action: func(c *cli.Context) error { return drainDisk(c, true) },
+	}
+}
+
+func drainDisk(c *cli.Context, undo bool) error {
+	if err := term.CheckArgs(c, 1, 1, "SERVER/DISK"); err != nil {
+		return err
+	}
+	name := c.Args().First()
+	q := client.DiskDrainRequest{DryRun: c.Bool("dry-run"), Undo: undo}
+	if q.Server, q.Disk, _ = strings.Cut(name, "/"); q.Server == "" || q.Disk == "" {
+		return term.Usagef("%q: name the server and its disk, as in c/nvme2; see `blockrepl disk list`", name)
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	r, err := askOnce(c, a.DrainDisk, q)
+	switch {
+	case err != nil:
+		return err
+	case q.DryRun:
+		if len(r.Removed) > 0 && !c.Bool("json") {
+			fmt.Fprintf(c.App.Writer, "%s keeps %s; a drain does not move those\n", name, keptText(r.Removed))
+		}
+		return printPlan(c, &r)
+	case undo:
+		return conclude(c, r, name+" accepts copies again", nil)
+	case c.Bool("no-wait"):
+		return conclude(c, r, name+" is being drained; to watch: blockrepl disk drain "+name, nil)
+	}
+	r, err = followMoves(c, a, name, func(*client.CopyMove) bool { return true })
+	return conclude(c, r, drainedText(q, &r), err)
+}
+
+// drainedText says whether a disk without copies can be pulled.
+func drainedText(q client.DiskDrainRequest, r *client.MoveReport) string {
+	name, kept, restorable := q.Server+"/"+q.Disk, r.Removed, restorableOf(r.Removed)
+	switch {
+	case len(restorable) > 0:
+		return fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it in place until then; or restore them (blockrepl volume restore %[3]s) and repeat the drain; "+
+			"or delete them for good (blockrepl volume remove %[3]s)", name, keptText(kept), restorable[0].Name)
+	case q.Disk == "data":
+		return name + " serves no volume; the server still needs its data directory"
+	case r.Stays != "":
+		return fmt.Sprintf("%s serves no volume, but must stay in place: %s\nnext: %s", name, r.Stays, r.Next)
+	case len(kept) > 0:
+		return fmt.Sprintf("%s can be pulled: it holds only %s\nnext: replace it; or, before you remove its [[disk]] table, delete each of those: blockrepl volume remove %s",
+			name, keptText(kept), kept[0].Name)
+	}
+	return fmt.Sprintf("%s holds nothing, and can be pulled\nnext: replace it, or %s", name, pod.Reload("remove its [[disk]] table"))
+}
+
+func restorableOf(kept []client.KeptVolume) (list []client.KeptVolume) {
+	for _, k := range kept {
+		if !k.Copy {
+			list = append(list, k)
+		}
+	}
+	return list
+}
+
+// keptText describes the removed volumes and former copies on a disk.
+func keptText(kept []client.KeptVolume) string {
+	var parts, former []string
+	if restorable := restorableOf(kept); len(restorable) > 0 {
+		parts = append(parts, removedText(restorable))
+	}
+	for _, k := range kept {
+		if k.Copy {
+			former = append(former, k.Name)
+		}
+	}
+	if len(former) > 0 {
+		parts = append(parts, "outdated copies of volumes that have moved: "+someOf(former))
+	}
+	return strings.Join(parts, "; and ")
+}

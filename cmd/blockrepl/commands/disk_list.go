@@ -1,0 +1,147 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func diskListCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "list the disks of all servers, and what takes their space",
+		UsageText: "blockrepl disk list [--copies N] [--tag TAG] [--apart LABEL] [--admin ADDR] [--json]",
+		Description: `Prints a line for each disk, each tag and the cluster. IMAGES, BOOKMARKS, JOURNAL, REMOVED
+(removed volumes and former copies), OTHER and FREE add up to SIZE. PROMISED is the sum of
+the copies' full sizes. LARGEST is the largest volume that "volume create" accepts there.
+See docs/capacity.md.
+
+With --copies, --tag or --apart it also prints the space for volumes with those options.
+
+EXAMPLES:
+   blockrepl disk list
+   blockrepl disk list --copies 2 --tag ssd
+   blockrepl disk list --json | jq .offer.largest_bytes
+
+EXIT STATUS:
+   0 done   1 an error   6 the server does not answer`,
+		Flags: adminFlags(
+			&cli.IntFlag{Name: "copies", Usage: "show the space for volumes with `N` copies", DefaultText: "3"},
+			&cli.StringSliceFlag{Name: "tag", Usage: "show the space for volumes that need `TAG` (repeat for more)"},
+			&cli.StringFlag{Name: "apart", Usage: "show the space for volumes that are kept apart by `LABEL`"},
+		),
+		Action: diskList,
+	}
+}
+
+// diskLine is a row of `disk list`.
+type diskLine struct {
+	Server string `json:"server"`
+	client.DiskStatus
+}
+
+// diskListing is the output of `disk list --json`. Offer is for the options of the command.
+type diskListing struct {
+	Disks    []diskLine       `json:"disks"`
+	Capacity *client.Capacity `json:"capacity"`
+	Offer    client.Offer     `json:"offer"`
+}
+
+func diskList(c *cli.Context) error {
+	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+		return err
+	}
+	var q client.CreateRequest
+	if err := placementFlags(c, &q); err != nil {
+		return term.Usagef("disk list: %w", err)
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	st, err := a.ClusterStatus(ctx, "")
+	if err != nil {
+		return err
+	}
+	out := diskListing{Disks: []diskLine{}, Capacity: st.Capacity, Offer: capacity.OfferOf(st.Servers, capacity.Wish{Copies: q.Copies, Tags: q.Tags, Apart: q.Apart})}
+	if out.Capacity == nil { // from a server of 0.2.0, or a limited door
+		out.Capacity = capacity.Of(&st)
+	}
+	for i := range st.Servers {
+		for _, d := range st.Servers[i].Disks {
+			out.Disks = append(out.Disks, diskLine{st.Servers[i].Server, d})
+		}
+	}
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, out)
+	}
+	printDisks(c.App.Writer, st.Servers, out.Capacity)
+	if q.Copies != 0 || len(q.Tags) > 0 || q.Apart != "" {
+		fmt.Fprintf(c.App.Writer, "with these options, %s, and %s fit in all\n", capacity.OfferText(out.Offer), capacity.AtMost(out.Offer.AvailableBytes))
+	}
+	return nil
+}
+
+func printDisks(w io.Writer, servers []client.ServerStatus, c *client.Capacity) {
+	t := term.NewTable(w)
+	t.Row("DISK", "STATE", "TAGS", "COPIES", "SIZE", "USED", "IMAGES", "BOOKMARKS", "JOURNAL", "REMOVED", "OTHER", "FREE", "PROMISED", "LARGEST")
+	row := func(s client.DiskSpace, limit float64, largest int64, first ...string) {
+		if s.SizeBytes == 0 {
+			t.Row(append(first, slices.Repeat([]string{"-"}, 10)...)...)
+			return
+		}
+		t.Row(append(first, units.Bytes(s.SizeBytes), usedText(s), units.Bytes(s.ImageBytes), units.Bytes(s.BookmarkBytes), units.Bytes(s.JournalBytes),
+			units.Bytes(s.RemovedBytes), units.Bytes(s.OtherBytes), units.Bytes(s.FreeBytes), promisedText(s, limit), capacity.AtMost(largest))...)
+	}
+	var notes []string
+	for i := range servers {
+		s := &servers[i]
+		for _, d := range s.Disks {
+			name, tags := s.Server+"/"+d.Name, slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Tags, d.Tags))))
+			row(d.DiskSpace, d.Overcommit, d.LargestBytes, name, string(d.State), cmp.Or(strings.Join(tags, ","), "-"), strconv.Itoa(d.Copies))
+			if d.Reason != "" {
+				notes = append(notes, "server "+s.Server+": "+d.Reason)
+			}
+			if d.Next != "" {
+				notes = append(notes, "  next: "+d.Next)
+			}
+		}
+	}
+	for _, tag := range c.Tags {
+		row(tag.DiskSpace, 0, tag.LargestBytes, "tag "+tag.Tag, "", "", "")
+	}
+	row(c.DiskSpace, 0, c.LargestBytes, "cluster", "", "", "")
+	t.Flush()
+	for _, text := range slices.Concat(notes, sharedStores(servers), capacityNotes(c), warningTexts(c.Warnings, len(c.Warnings))) {
+		fmt.Fprintln(w, text)
+	}
+}
+
+// sharedStores names the disks that share their space, which explains why the rows do not add up.
+func sharedStores(servers []client.ServerStatus) (texts []string) {
+	var order []string
+	names := map[string][]string{}
+	for i := range servers {
+		for _, d := range servers[i].Disks {
+			if names[d.Store] = append(names[d.Store], servers[i].Server+"/"+d.Name); d.Store != "" && len(names[d.Store]) == 2 {
+				order = append(order, d.Store)
+			}
+		}
+	}
+	for _, store := range order {
+		texts = append(texts, strings.Join(names[store], ", ")+" share their space, which counts once")
+	}
+	return texts
+}

@@ -1,0 +1,160 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+
+	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/docker"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func dockerCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "docker",
+		Usage:     "the volume plugin for Docker and Podman",
+		UsageText: "blockrepl docker serve|release [NAME] [options]",
+		Description: `Gives containers volumes that every host of the cluster can mount, one host at a time.
+See docs/docker.md.
+
+EXAMPLES:
+   systemctl enable --now blockrepl-docker
+   docker volume create -d blockrepl -o size=10GiB data
+   blockrepl docker release data
+` + volumeExits,
+		Subcommands: []*cli.Command{dockerServeCommand(), dockerReleaseCommand()},
+		Action: func(*cli.Context) error {
+			return term.Usagef("docker: wants serve or release; see `blockrepl docker --help`")
+		},
+	}
+}
+
+func dockerNBDFlag() cli.Flag {
+	return &cli.StringFlag{Name: "nbd", EnvVars: config.Env("DOCKER_NBD"),
+		Usage: "open volumes at `ADDR`, host:port or unix:/path (default: the config's, else " + string(localNBD) + ")"}
+}
+
+func dockerServeCommand() *cli.Command {
+	flags := slices.DeleteFunc(adminFlags(), func(f cli.Flag) bool { return slices.Contains([]string{"json", "timeout", "server"}, f.Names()[0]) })
+	return &cli.Command{
+		Name:      "serve",
+		Usage:     "run the plugin",
+		UsageText: "blockrepl docker serve [options]",
+		Description: `Answers Docker and Podman on a unix socket, and keeps the devices of mounted volumes
+connected. It needs root, the nbd module, e2fsprogs, and a server or door on this host.
+
+SIGINT or SIGTERM ends it and leaves all mounts in place. The next start adopts them.
+
+EXAMPLES:
+   blockrepl docker serve
+   blockrepl docker serve --admin 127.0.0.1:10811 --nbd 127.0.0.1:10809
+
+EXIT STATUS:
+   0 ended by a signal   1 an error   2 wrong usage`,
+		Flags: append(flags, dockerNBDFlag(),
+			&cli.StringFlag{Name: "socket", Value: "/run/docker/plugins/blockrepl.sock", EnvVars: config.Env("DOCKER_SOCKET"),
+				Usage: "listen on `PATH`, after which Docker names the driver"},
+			&cli.StringFlag{Name: "state", Value: "/var/lib/blockrepl-docker", EnvVars: config.Env("DOCKER_STATE"),
+				Usage: "keep mount points and their counts in `DIR`"}),
+		Action: dockerServe,
+	}
+}
+
+func dockerServe(c *cli.Context) (err error) {
+	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+		return err
+	}
+	o := docker.Options{Socket: c.String("socket"), Log: slog.New(slog.NewTextHandler(c.App.ErrWriter, nil))}
+	if o.Admin, o.NBD, err = dockerServer(c); err != nil {
+		return err
+	}
+	if o.StateDir, err = filepath.Abs(c.String("state")); err != nil {
+		return err
+	}
+	ctx, stop := term.Interruptible(c.Context)
+	defer stop()
+	return docker.Serve(ctx, o)
+}
+
+func dockerReleaseCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "release",
+		Usage:     "take a volume from a dead host, so that another can mount it",
+		UsageText: "blockrepl docker release NAME [--force]",
+		Description: `Frees the Docker volume NAME, which a host has mounted and cannot unmount any more. If that
+host is alive after all, its mount can never write again: its requests wait until it is
+restarted. The volume holds what a power cut of that host would leave.
+
+EXAMPLES:
+   blockrepl docker release data
+` + volumeExits,
+		Flags:  adminFlags(dockerNBDFlag(), &cli.BoolFlag{Name: "force", Usage: "even if the host is still connected"}),
+		Action: dockerRelease,
+	}
+}
+
+func dockerRelease(c *cli.Context) error {
+	if err := term.CheckArgs(c, 1, 1, "NAME"); err != nil {
+		return err
+	}
+	admin, nbd, err := dockerServer(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	name := c.Args().First()
+	by, err := docker.Release(ctx, admin, nbd, name, c.Bool("force"))
+	switch {
+	case errors.Is(err, docker.ErrConnected):
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("docker release: %s has %s mounted, and is still connected", by, name),
+			Next: "stop its containers there; if they may lose their unsaved writes and hang, add --force"}
+	case err != nil:
+		return fmt.Errorf("docker release %s: %w", name, err)
+	case c.Bool("json"):
+		return term.PrintJSON(c.App.Writer, map[string]string{"name": name, "taken_from": by})
+	case by == "":
+		fmt.Fprintf(c.App.Writer, "%s is not mounted on any host\n", name)
+	default:
+		fmt.Fprintf(c.App.Writer, "%s is taken from %s; any host can mount it now\n", name, by)
+	}
+	return nil
+}
+
+const localNBD = client.Addr("127.0.0.1:10809")
+
+// dockerServer returns the two addresses of this host's server. Of the configured NBD addresses it prefers a unix
+// socket.
+func dockerServer(c *cli.Context) (*client.Client, client.Addr, error) {
+	admin, err := newAdmin(c)
+	if err != nil {
+		return nil, "", err
+	}
+	admin.Passed = nil
+	var file struct {
+		NBD []client.Addr `toml:"nbd"`
+	}
+	if text, err := config.ReadText(cmp.Or(c.String("config"), config.DefaultFile)); err == nil {
+		_, _ = toml.Decode(text, &file) // the server reports a bad file
+	}
+	first := func(ok func(client.Addr) bool) client.Addr {
+		if i := slices.IndexFunc(file.NBD, ok); i >= 0 {
+			return file.NBD[i]
+		}
+		return ""
+	}
+	nbd := cmp.Or(client.Addr(c.String("nbd")), first(func(a client.Addr) bool { return a.Network() == "unix" }),
+		first(client.Addr.Local), first(client.Addr.Reachable), localNBD)
+	if err := nbd.Check(); err != nil {
+		return nil, "", term.Usagef("--nbd: %w", err)
+	}
+	return admin, nbd, nil
+}

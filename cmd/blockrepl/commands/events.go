@@ -1,0 +1,210 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func eventsCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "events",
+		Usage:     "show what happened to volumes and servers",
+		UsageText: "blockrepl events [VOLUME] [--follow] [--since TIME] [--admin ADDR] [--json]",
+		Description: `Prints a line for each event, the oldest first: a new master and the reason, a server that
+left the in-sync set or came back, a full disk, a finding of verify. Each server keeps its
+newest events, also over a restart. The command reads those of all servers, whichever is
+asked, and prints an event once even if several saw it. --server ID reads the log of one.
+What happens to many volumes for one reason is one line, which names them.
+
+--since takes a time that has passed, such as 90m or 24h, or a date and time of this host:
+"2026-01-31", "2026-01-31 15:04", 15:04.
+
+--json prints one object a line, for each volume its own. Programs branch on its "kind";
+docs/monitoring.md lists the kinds, and how to run a program at each event.
+
+EXAMPLES:
+   blockrepl events vol0 --since 2h
+   blockrepl events --follow
+   blockrepl events --json | jq -r 'select(.kind == "master") | .args.master'
+
+EXIT STATUS:
+   0 done   1 an error, or no such volume   2 wrong usage   6 the server does not answer`,
+		Flags: adminFlags(
+			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "continue with what happens, until interrupted; begins with the last 10 events unless --since is given"},
+			&cli.StringFlag{Name: "since", Usage: "begin at `TIME`"},
+		),
+		Action: events,
+	}
+}
+
+const (
+	// followEvery is the poll interval of --follow.
+	followEvery = time.Second
+	// followShown is the number of past events that --follow starts with.
+	followShown = 10
+	// followHeld bounds how many consecutive non-empty polls are buffered so that events of many volumes can
+	// be merged.
+	followHeld = 5
+)
+
+func events(c *cli.Context) error {
+	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
+		return err
+	}
+	since, err := parseSince(c.String("since"), time.Now())
+	if err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, stop := term.Interruptible(c.Context)
+	defer stop()
+	p := eventPrinter{c: c}
+	r := a.ReadEvents(client.EventQuery{Volume: c.Args().First(), Since: since})
+	next := func() ([]client.StateChange, error) {
+		ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+		defer cancel()
+		list, silent, err := r.Next(ctx)
+		if err == nil {
+			p.silent(silent)
+		}
+		return list, err
+	}
+	list, err := next()
+	if err == nil && len(list) == 0 && c.Args().Present() { // only now check that it exists: a removed volume still has events
+		_, err = askStatus(ctx, c, a)
+	}
+	if err != nil {
+		return err
+	}
+	list = p.gathered(list)
+	if !c.Bool("follow") {
+		return p.print(list)
+	}
+	if n := len(list) - followShown; n > 0 && since.IsZero() {
+		list = list[n:]
+	}
+	if err := p.print(list); err != nil {
+		return err
+	}
+	tick := time.NewTicker(followEvery)
+	defer tick.Stop()
+	away := false // the last poll failed, and the error was printed
+	var held []client.StateChange
+	for turns := 0; ; turns++ {
+		select {
+		case <-ctx.Done():
+			return p.print(p.gathered(held))
+		case <-tick.C:
+		}
+		list, err = next()
+		if err != nil && !away && ctx.Err() == nil {
+			report(c.App.ErrWriter, err)
+		}
+		away = err != nil
+		held = append(held, list...)
+		if len(list) > 0 && turns < followHeld && !c.Bool("json") {
+			continue
+		}
+		if err := p.print(p.gathered(held)); err != nil {
+			return err
+		}
+		held, turns = nil, 0
+	}
+}
+
+// eventPrinter prints events as JSON, or in columns that only ever widen.
+type eventPrinter struct {
+	c              *cli.Context
+	server, volume int
+	reported       map[string]string // the last printed error of each unreachable server
+}
+
+// gathered merges events that affected many volumes, except in JSON output.
+func (p *eventPrinter) gathered(list []client.StateChange) []client.StateChange {
+	if p.c.Bool("json") {
+		return list
+	}
+	return client.Gather(list)
+}
+
+func (p *eventPrinter) print(list []client.StateChange) error {
+	for i := range list {
+		p.server, p.volume = max(p.server, len(list[i].Server)), max(p.volume, len(list[i].Volume), 1)
+	}
+	for i := range list {
+		if p.c.Bool("json") {
+			if err := term.PrintJSONLine(p.c.App.Writer, &list[i]); err != nil {
+				return err
+			}
+			continue
+		}
+		if err := p.line(p.c.App.Writer, &list[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
+	volume, text := e.Volume, strings.Join(strings.Fields(e.Text), " ")
+	if volume == "" {
+		volume = "-"
+	}
+	if n := e.Args["unlogged"]; n != "" {
+		text += " (" + n + " before it are left out)"
+	}
+	if e.Warn && term.UseColour(w) {
+		text = term.Paint(text, term.Yellow)
+	}
+	_, err := fmt.Fprintf(w, "%s  %-*s  %-*s  %s\n", client.FormatTime(e.Time), p.server, e.Server, p.volume, volume, text)
+	return err
+}
+
+// silent reports the servers whose events are missing, once per reason.
+func (p *eventPrinter) silent(now map[string]string) {
+	for _, server := range slices.Sorted(maps.Keys(now)) {
+		if p.reported[server] != now[server] {
+			fmt.Fprintf(p.c.App.ErrWriter, "blockrepl: events of server %s are missing: %s\n", server, now[server])
+		}
+	}
+	p.reported = now
+}
+
+// parseSince parses a duration before now, a time of day or a date. It returns the zero time for "".
+func parseSince(text string, now time.Time) (time.Time, error) {
+	if text == "" {
+		return time.Time{}, nil
+	}
+	if d, err := time.ParseDuration(text); err == nil {
+		return now.Add(-d.Abs()), nil
+	}
+	if t, err := client.ParseTime(text, now.Location()); err == nil {
+		return t, nil
+	} else if errors.Is(err, client.ErrUnclearTime) {
+		return t, term.Usagef("--since: %w", err)
+	}
+	for _, form := range []string{"15:04", time.TimeOnly} {
+		if t, err := time.Parse(form, text); err == nil {
+			y, m, d := now.Date()
+			at := time.Date(y, m, d, t.Hour(), t.Minute(), t.Second(), 0, now.Location())
+			if at.After(now) { // it was yesterday
+				at = at.AddDate(0, 0, -1)
+			}
+			return at, nil
+		}
+	}
+	return time.Time{}, term.Usagef("--since %q: want a time that has passed, such as 2h, or a date and time, such as \"2026-01-31 15:04\"", text)
+}

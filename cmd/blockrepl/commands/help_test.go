@@ -1,0 +1,147 @@
+package commands
+
+import (
+	"bytes"
+	"errors"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func exitStatusOf(err error) string {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return strconv.Itoa(exit.ExitCode())
+	}
+	return err.Error()
+}
+
+// runHere runs the program in this process.
+func runHere(t *testing.T, args ...string) (code int, stdout, stderr string) {
+	t.Helper()
+	var out, errs bytes.Buffer
+	code = run(t.Context(), append([]string{"blockrepl"}, args...), &out, &errs)
+	return code, out.String(), errs.String()
+}
+
+// usageStatus is the exit status of wrong usage: of serve not 2, with which a crash ends.
+func usageStatus(c *cli.Command) int {
+	if strings.HasPrefix(c.UsageText, "blockrepl serve ") {
+		return term.ExitConfig
+	}
+	return term.ExitUsage
+}
+
+// walk calls f for every command and subcommand with its words.
+func walk(commands []*cli.Command, words []string, f func(words []string, c *cli.Command)) {
+	for _, c := range commands {
+		own := append(append([]string{}, words...), c.Name)
+		f(own, c)
+		walk(c.Subcommands, own, f)
+	}
+}
+
+func TestEveryCommandHasADescriptionAndExitStatus(t *testing.T) {
+	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
+	count := 0
+	walk(app.Commands, nil, func(words []string, c *cli.Command) {
+		count++
+		code, out, errs := runHere(t, append(words, "--help")...)
+		if code != 0 || errs != "" {
+			t.Errorf("%v --help: exit %d, stderr %q", words, code, errs)
+		}
+		for _, want := range []string{"USAGE:\n   blockrepl " + strings.Join(words, " "), "EXIT STATUS:"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("%v --help lacks %q:\n%s", words, want, out)
+			}
+		}
+		if strings.Contains(out, ") (default: ") {
+			t.Errorf("%v --help gives an option two defaults:\n%s", words, out)
+		}
+		if c.Usage == "" || len(c.Usage) > 66 {
+			t.Errorf("%v: usage %q: want one short line", words, c.Usage)
+		}
+		for i, line := range strings.Split(c.Description, "\n") {
+			if len(line) > 100 || strings.HasSuffix(line, " ") {
+				t.Errorf("%v --help: line %d of the description is longer than 100 or ends with a space: %q", words, i, line)
+			}
+		}
+		for _, f := range c.Flags {
+			d, ok := f.(cli.DocGenerationFlag)
+			if !ok || d.GetUsage() == "" {
+				t.Errorf("%v: option %v has no description", words, f.Names())
+			}
+		}
+	})
+	if count < 10 {
+		t.Errorf("looked at %d commands, want all", count)
+	}
+}
+
+func TestHelpFlagWorksInAnyPosition(t *testing.T) {
+	t.Setenv("BLOCKREPL_PEER_TIMEOUT", "2") // refused; the message names the help
+	walk(newApp(&bytes.Buffer{}, &bytes.Buffer{}).Commands, nil, func(words []string, c *cli.Command) {
+		_, want, _ := runHere(t, append(slices.Clone(words), "--help")...)
+		line := strings.Join(words, " ")
+		lines := []string{"--help " + line, "help " + line, line + " -h", line + " --no-such-option --help", line + " --admin --help"}
+		if len(c.Subcommands) == 0 {
+			lines = append(lines, line+" vol0 --help", line+" list b --help --json", line+" --admin x:1 help -h c", "help "+line+" vol0")
+		}
+		if len(words) > 1 {
+			lines = append(lines, words[0]+" --help "+words[1], words[0]+" help "+words[1])
+		}
+		for _, line := range lines {
+			if code, out, errs := runHere(t, strings.Fields(line)...); code != 0 || errs != "" || out != want || !strings.HasPrefix(out, "blockrepl "+strings.Join(words, " ")+" - ") {
+				t.Errorf("%s: exit %d, stderr %q, stdout %.80q, want the help of %v", line, code, errs, out, words)
+			}
+		}
+	})
+	for _, line := range []string{"frob --help", "help frob", "volume frob --help"} {
+		if code, out, errs := runHere(t, strings.Fields(line)...); code != term.ExitUsage || out != "" || !strings.Contains(errs, `command "frob"`) {
+			t.Errorf("%s: exit %d, stdout %q, stderr %q, want the unknown command refused", line, code, out, errs)
+		}
+	}
+	if code, _, errs := runHere(t, "promote", "--admin", "unix:"+filepath.Join(t.TempDir(), "none"), "--", "--help"); code == 0 || strings.Contains(errs, "USAGE") {
+		t.Errorf("an argument after -- is taken for an option: exit %d, %q", code, errs)
+	}
+}
+
+func TestEveryCommandRefusesAnUnknownOptionInOneLine(t *testing.T) {
+	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
+	walk(app.Commands, nil, func(words []string, c *cli.Command) {
+		if len(c.Subcommands) > 0 {
+			return
+		}
+		code, out, errs := runHere(t, append(words, "--no-such-option")...)
+		if code != usageStatus(c) || out != "" || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "--help") {
+			t.Errorf("%v --no-such-option: exit %d, stdout %q, stderr %q", words, code, out, errs)
+		}
+	})
+}
+
+func TestOptionsMayFollowArguments(t *testing.T) {
+	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
+	tests := []struct{ in, want string }{
+		{"promote vol0 --dry-run", "promote --dry-run -- vol0"},
+		{"promote vol0 --admin x:1 -n", "promote --admin x:1 -n -- vol0"},
+		{"promote --admin=x:1 vol0", "promote --admin=x:1 -- vol0"},
+		{"forget vol0 c --admin x:1", "forget --admin x:1 -- vol0 c"},
+		{"forget -- vol0 --admin", "forget vol0 --admin"},
+		{"promote vol0 --dry-run --admin", "promote --dry-run --admin"}, // whose value is missing, and must not be found after it
+		{"status", "status"},
+		{"status --watch", "status --watch"},
+		{"promote vol0 --generate-bash-completion", "promote vol0 --generate-bash-completion"},
+		{"--help", "--help"},
+	}
+	for _, tt := range tests {
+		got := strings.Join(term.Permute(app, strings.Fields("blockrepl "+tt.in)), " ")
+		if got != "blockrepl "+tt.want {
+			t.Errorf("permute %q = %q, want %q", tt.in, got, "blockrepl "+tt.want)
+		}
+	}
+}

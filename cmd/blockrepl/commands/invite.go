@@ -1,0 +1,159 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: an operator on the host with the CA. Does: issues a new server's certificate and deposits it
+// with a running server. Goes to: the command to run on the new host (join.go).
+
+func inviteCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "invite",
+		Usage:     "let a new server join the cluster",
+		UsageText: "blockrepl invite SERVER ADDRESS [--volumes PATTERNS] [--dir DIR] [--valid TIME] [--force] [--admin ADDR | --host HOST]",
+		Description: `Makes the certificate of a new server, and prints the line to type on its host. SERVER is
+its id, such as d, and ADDRESS is where the others reach it: a host, and a port unless it is
+10810. The line works once, and for an hour unless --valid says otherwise. Keep it secret:
+whoever types it first joins in place of the new server.
+
+To replace a server, invite the new machine by the id of the old one, which must be off. The
+others give it all its volumes back.
+
+With --volumes the new host becomes a limited door: it opens only the volumes whose names
+match, and gives no commands. The other servers enforce that, so its host need not be trusted.
+
+Type it where the CA is: that is the host on which "blockrepl setup" was typed, unless you
+have moved its directory since. From elsewhere, ask a server with --host. The servers need
+[peer_tls], and a majority of them must answer, now and when the line is typed.
+
+EXAMPLES:
+   blockrepl invite d 10.0.0.4
+   blockrepl invite d 10.0.0.4 --valid 24h
+   blockrepl invite w 10.0.0.5 --volumes 'web-*,cache'
+   blockrepl invite a 10.0.0.9              # a new machine in the place of a
+   blockrepl invite d 10.0.0.4 --dir pki --host 10.0.0.1
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage, or there is no CA   3 refused, the message says why
+   6 the server does not answer`,
+		Flags: adminFlags(
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
+			&cli.StringFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
+			&cli.BoolFlag{Name: "force", Usage: "continue although no majority of the servers answers"},
+		),
+		Action: invite,
+	}
+}
+
+// inviteReport is the output of --json.
+type inviteReport struct {
+	Server string      `json:"server"`
+	Addr   client.Addr `json:"addr"` // of the server that invites
+	Token  string      `json:"token"`
+	Ends   time.Time   `json:"ends"`
+}
+
+func invite(c *cli.Context) error {
+	if err := term.CheckArgs(c, 2, 2, "SERVER and ADDRESS"); err != nil {
+		return err
+	}
+	id := c.Args().First()
+	_, err := record.ParseServerID(id)
+	if err == nil {
+		err = checkNewServer(id)
+	}
+	if err != nil {
+		return term.Usagef("invite: %w", err)
+	}
+	addr, err := config.RemoteAddr(c.Args().Get(1))
+	if err != nil {
+		return term.Usagef("invite: %w", err)
+	}
+	if c.String("server") != "" {
+		return term.Usagef("invite: --server cannot be used here; name the server to ask with --host")
+	}
+	var limit cert.Limit
+	if c.IsSet("volumes") { // an empty value must not invite a server with all rights
+		if limit, err = cert.ParseLimit(c.String("volumes")); err != nil {
+			return term.Usagef("invite: --volumes: %w", err)
+		}
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	running, err := daemon.RunningConfig(ctx, a)
+	if err != nil {
+		return err
+	}
+	if running.PeerTLS.Cert == "" {
+		return &term.Failure{Code: term.ExitRefused, Err: daemon.NoPeerTLSError(running.ID)}
+	}
+	ca, keys, err := keysFor(c.String("dir"), running.Cluster, id, addr, limit)
+	if err != nil {
+		return err
+	}
+	token, valid := client.NewJoinToken(ca.Cert), c.Duration("valid")
+	r, err := a.Invite(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds()),
+		Force: c.Bool("force")})
+	if err != nil {
+		return err
+	}
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)})
+	}
+	fmt.Fprintf(c.App.Writer, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, term.Duration(valid), r.Addr, token.Text())
+	return nil
+}
+
+// keysFor issues a new server's certificate with the CA in dir, and leaves no copy on disk.
+func keysFor(dir, cluster, id string, addr client.Addr, limit cert.Limit) (ca *cert.Authority, keys []byte, err error) {
+	ca, err = cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && pod.Inside():
+		return nil, nil, term.Usagef("invite: the servers of the Helm chart need no invitation: add a node to Kubernetes, and its server joins. To replace a dead one, also type: kubectl delete node NAME")
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil, term.Usagef("invite: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name the directory to which it was moved, with --dir", filepath.Join(dir, "ca"))
+	case errors.Is(err, fs.ErrPermission):
+		return nil, nil, term.Usagef("invite: %w: run as root", err)
+	case err != nil:
+		return nil, nil, term.Usagef("invite: %w", err)
+	}
+	temp, err := os.MkdirTemp(dir, ".invite-")
+	if err != nil {
+		return nil, nil, fmt.Errorf("invite: %w", err)
+	}
+	defer os.RemoveAll(temp) // if this fails, only the owner can read the leftovers
+	host, _, err := net.SplitHostPort(string(addr))
+	if err != nil {
+		return nil, nil, term.Usagef("invite: %w", err)
+	}
+	own := filepath.Join(temp, "server-"+id)
+	request := cert.ServerRequest(id, host)
+	request.Limit, request.Addr = limit, string(addr)
+	if err := ca.Issue(own, cluster, request, setupValid); err != nil {
+		return nil, nil, fmt.Errorf("invite: %w", err)
+	}
+	keys, err = readAll(own)
+	return ca, keys, err
+}

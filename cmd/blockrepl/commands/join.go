@@ -1,0 +1,229 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: the line that `blockrepl invite` printed. Does: fetches keys and configuration from the server
+// that it names, and writes them as setup does. Goes to: the operator, who starts the server.
+
+func joinCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "join",
+		Usage:     "make this host a server of a cluster that runs",
+		UsageText: "blockrepl join ADDRESS TOKEN [--door] [--dir DIR]",
+		Description: `Type the line that "blockrepl invite" printed. It fetches this server's keys, and the
+addresses of the others, and writes its configuration. From then on the others know this
+server, also after a restart; nobody has to edit their files. It starts nothing, and prints
+the command to type next.
+
+The configuration has what the others have: permissions of clients, [archive], [hook] and
+balance. Files that these name, such as the archive's key, stay where they are: the command
+says which ones this host lacks, and how to copy them. A volume brings its own settings,
+history among them.
+
+With --door the server holds no volumes. It exports those of the cluster to the clients on
+this host, and hides the failures of other servers from them. Without --door it accepts NBD
+clients from other hosts if the inviting server does. An invitation with --volumes implies
+--door.
+
+TOKEN names the cluster's CA, so the command trusts no server but one of that cluster.
+Nothing is overwritten.
+
+EXAMPLES:
+   blockrepl join 10.0.0.1:10810 TOKEN
+   blockrepl join 10.0.0.1:10810 TOKEN --door
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage, or something would be overwritten
+   3 refused, as when TOKEN was used or has expired   6 the server does not answer`,
+		Flags: []cli.Flag{
+			&cli.BoolFlag{Name: "door", Usage: "hold no volumes, and only serve this host's clients"},
+			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+		},
+		Action: join,
+	}
+}
+
+func join(c *cli.Context) error {
+	if err := term.CheckArgs(c, 2, 2, "ADDRESS and TOKEN"); err != nil {
+		return err
+	}
+	addr, err := config.RemoteAddr(c.Args().First())
+	if err != nil {
+		return term.Usagef("join: %w", err)
+	}
+	token, err := client.ParseJoinToken(c.Args().Get(1))
+	if err != nil {
+		return term.Usagef("join: %w", err)
+	}
+	p := &plan{Dir: c.String("dir"), Systemd: underSystemd()}
+	if p.Dir, err = filepath.Abs(p.Dir); err != nil {
+		return term.Usagef("join: --dir: %w", err)
+	}
+	configFile := filepath.Join(p.Dir, "blockrepl.toml")
+	// Check local preconditions before spending the token.
+	if err := errors.Join(absent(configFile), absent(filepath.Join(p.Dir, "pki"))); err != nil {
+		return err
+	}
+	if _, _, err := serverIDs(); err != nil {
+		return err
+	}
+	if err := makeReadable(p.Dir); err != nil {
+		return fmt.Errorf("join: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	r, err := client.Join(ctx, addr, token)
+	if err != nil {
+		return err
+	}
+	limit, limited := cert.LimitIn([]byte(r.Keys))
+	door := limited || c.Bool("door")
+	text, shared, err := p.joined(&r, door)
+	if err == nil {
+		err = install(p.Dir, text, []byte(r.Keys))
+	}
+	if err != nil {
+		return fmt.Errorf("join: %w; the token works only once: %s", err, daemon.InviteAgain)
+	}
+	fmt.Fprintf(c.App.Writer, "wrote %s and the keys beside it: server %s of cluster %s\n", configFile, r.Server, r.Cluster)
+	if limited {
+		fmt.Fprintf(c.App.Writer, "note: this door opens only the volumes %s, and gives no commands\n", limit)
+	}
+	p.printClientNote(c.App.Writer, p.Hosts[0])
+	host, _, _ := net.SplitHostPort(string(addr)) // validated by RemoteAddr
+	printPrerequisites(c.App.Writer, &shared, host, p.Systemd)
+	fmt.Fprintf(c.App.Writer, "\nnext, here:\n   %s\n", startCommand(configFile))
+	if door {
+		fmt.Fprintln(c.App.Writer, "then, to use a volume:\n   blockrepl attach /dev/nbd0 VOLUME 127.0.0.1:10809")
+		return nil
+	}
+	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   blockrepl member add VOLUME %[1]s\n", r.Server)
+	return nil
+}
+
+// joined renders the joining server's configuration, including the cluster-wide settings.
+func (p *plan) joined(r *client.JoinReport, door bool) (text string, shared config.Shared, err error) {
+	host, _, err := net.SplitHostPort(string(r.Addr))
+	if err == nil {
+		shared, err = config.ParseShared(r.Shared)
+	}
+	if err != nil {
+		return "", shared, err
+	}
+	if shared.Mode == "" { // the other servers accept clients without TLS, so this one must too
+		shared.Mode, shared.CA = "allow", config.SharedCA
+	}
+	p.Cluster, p.OpenNBD, p.Hosts = r.Cluster, !r.LocalNBD, []planHost{{r.Server, host, door}}
+	s := serverPlan{plan: p, Self: p.Hosts[0], Shared: shared}
+	for _, o := range append(r.Servers, client.ServerAddress{Server: r.Server, Addr: r.Addr}) {
+		s.Servers = append(s.Servers, config.Server{ID: o.Server, Addr: o.Addr})
+	}
+	if t := term.Duration(time.Duration(r.PeerTimeoutMS) * time.Millisecond); t != config.Default().PeerTimeout {
+		s.PeerTimeout = t.String()
+	}
+	text, err = s.text()
+	return text, shared, err
+}
+
+// missingFiles returns the files named in s that this host lacks.
+func missingFiles(s *config.Shared) (files []string) {
+	if s.CA != config.SharedCA {
+		files = append(files, s.CA)
+	}
+	if s.Hook != nil && len(s.Hook.Command) > 0 {
+		files = append(files, s.Hook.Command[0])
+	}
+	if s.Archive != nil {
+		files = append(files, s.Archive.Key)
+		if u, err := url.Parse(s.Archive.URL); err == nil && u.Scheme == "s3" {
+			files = append(files, u.Query().Get("credentials"))
+		}
+	}
+	return slices.DeleteFunc(files, func(path string) bool { return path == "" || exists(path) })
+}
+
+// archiveDir returns the directory of a file:// archive, or "".
+func archiveDir(s *config.Shared) string {
+	if s.Archive == nil {
+		return ""
+	}
+	u, err := url.Parse(s.Archive.URL)
+	if err != nil || u.Scheme != "file" {
+		return ""
+	}
+	return u.Path
+}
+
+// needsEnvCredentials reports whether the archive's credentials are in the environment of the other servers.
+func needsEnvCredentials(s *config.Shared) bool {
+	if s.Archive == nil {
+		return false
+	}
+	u, err := url.Parse(s.Archive.URL)
+	return err == nil && u.Scheme == "s3" && u.Query().Get("credentials") == ""
+}
+
+// printPrerequisites prints the steps required before the server can start. host is an existing server to
+// copy from.
+func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool) {
+	files, directory := missingFiles(s), archiveDir(s)
+	mount := directory != "" && !exists(directory)
+	if len(files) == 0 && !mount && (directory == "" || !systemd) && !needsEnvCredentials(s) {
+		return
+	}
+	at := host
+	if strings.Contains(host, ":") {
+		at = "[" + host + "]"
+	}
+	fmt.Fprint(w, "\nfirst, here, what the configuration names and this host lacks:\n")
+	for _, path := range files {
+		fmt.Fprintf(w, "   mkdir -p %s && scp -p root@%s:%s %[1]s/\n", shellWord(filepath.Dir(path)), at, shellWord(path))
+		if systemd && (s.Hook == nil || path != s.Hook.Command[0]) {
+			fmt.Fprintf(w, "   chown %s %s\n", setupUser, shellWord(path))
+		}
+	}
+	if mount {
+		fmt.Fprintf(w, "   mount the disk of the archive as on %s, so that there is %s\n", host, directory)
+	}
+	if directory != "" && systemd {
+		fmt.Fprintf(w, "   let the server write there, by `systemctl edit blockrepl`: ReadWritePaths=%s below [Service]\n", directory)
+	}
+	if needsEnvCredentials(s) {
+		how := "in the server's environment"
+		if systemd {
+			how = "by `systemctl edit blockrepl`"
+		}
+		fmt.Fprintf(w, "   set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the archive as on %s, %s\n", host, how)
+	}
+}
+
+// plainWord matches words that need no shell quoting.
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// shellWord quotes word for a shell if necessary.
+func shellWord(word string) string {
+	if plainWord.MatchString(word) {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

@@ -1,0 +1,379 @@
+package commands
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func journalCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "journal",
+		Usage:     "look into a server's journal",
+		UsageText: "blockrepl journal list|show|verify|dump|drop [--admin ADDR] [VOLUME] …\n   blockrepl journal list|show|verify|dump|remove DATA [VOLUME] …\n   blockrepl journal move DATA DIR",
+		Description: `Shows the journal of a running server, or of a stopped one if you name its data directory,
+DATA. Only drop, remove and move change anything.
+
+VOLUME is a name; on a stopped server its uuid will do, too.
+
+EXAMPLES:
+   blockrepl journal list
+   blockrepl journal show vol0 1230 1240 --admin 127.0.0.1:10821
+   blockrepl journal show /var/lib/blockrepl vol0 1240
+   blockrepl journal verify /var/lib/blockrepl vol0
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   4 damage was found   6 the server does not answer`,
+		Subcommands: []*cli.Command{journalListCommand(), journalShowCommand(), journalVerifyCommand(), journalDumpCommand(), journalDropCommand(), journalRemoveCommand(), journalMoveCommand()},
+		Action: func(c *cli.Context) error {
+			if c.NArg() > 0 {
+				return term.Usagef("journal: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"list", "show", "verify", "dump", "drop", "remove", "move"}))
+			}
+			return term.Usagef("journal: needs a command: list, show, verify, dump, drop, remove or move; see `blockrepl journal --help`")
+		},
+	}
+}
+
+const journalExits = `
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   4 damage was found   6 the server does not answer`
+
+func quarantineFlag() cli.Flag {
+	return &cli.StringFlag{Name: "quarantine", Usage: "the records of the quarantine `NAME` instead of the log's"}
+}
+
+func journalListCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "volumes, numbers kept, quarantines",
+		UsageText: "blockrepl journal list [DATA] [--admin ADDR] [--json]",
+		Description: `Prints the first and last record that is kept of each volume, their size, and the
+quarantines: diverged records that were set aside. On a stopped server it also names
+volumes whose log is damaged as a whole.` + journalExits,
+		Flags:  adminFlags(),
+		Action: journalList,
+	}
+}
+
+func journalShowCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "show",
+		Usage:     "records, down to one",
+		UsageText: "blockrepl journal show [DATA] VOLUME [FROM [TO]] [--quarantine NAME] [--data] [--json]",
+		Description: `Prints a line for each record: number, epoch, kind, extent, codec, sizes, time, origin and
+sums. Without FROM it prints the last 20, without TO only FROM. --data adds the payload,
+uncompressed, as a hex dump (in JSON: base64).` + journalExits,
+		Flags: adminFlags(quarantineFlag(),
+			&cli.BoolFlag{Name: "data", Usage: "print payloads too"}),
+		Action: journalShow,
+	}
+}
+
+func journalVerifyCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "verify",
+		Usage:     "check every record and the chain of sums",
+		UsageText: "blockrepl journal verify [DATA] [VOLUME] [--json]",
+		Description: `Reads every record of VOLUME, or of all volumes, quarantines included. It checks the sums of
+payloads and headers, and that each record names the one before it. A running server goes
+on with its work meanwhile.` + journalExits,
+		Flags:  withTimeout(adminFlags(), 24*time.Hour),
+		Action: journalVerify,
+	}
+}
+
+func journalDumpCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "dump",
+		Usage:     "write records as they are stored",
+		UsageText: "blockrepl journal dump [DATA] VOLUME [FROM [TO]] [--quarantine NAME] --output FILE",
+		Description: `Writes the encoded records one after the other to FILE ("-" = standard output, but not a
+terminal). "go doc ./journal/record" describes the layout. Without FROM it writes all. Use
+it to keep a quarantine before you drop it.
+
+EXAMPLES:
+   blockrepl journal dump vol0 --quarantine 20261128T144007.204-8 -o lost.records` + journalExits,
+		Flags: withTimeout(withoutJSON(adminFlags(quarantineFlag(),
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "-", Usage: "`FILE` to make; it must not exist"})), 24*time.Hour),
+		Action: journalDump,
+	}
+}
+
+func journalDropCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "drop",
+		Usage:     "remove a quarantine for ever",
+		UsageText: "blockrepl journal drop VOLUME QUARANTINE [--admin ADDR]",
+		Description: `Removes the records that were set aside as QUARANTINE from the running server that is asked,
+for ever. They may hold writes that were once acknowledged and are nowhere else. Look first
+with "blockrepl journal show --quarantine", and keep them with "blockrepl journal dump".
+
+EXAMPLES:
+   blockrepl journal drop vol0 20261128T144007.204-8
+
+EXIT STATUS:
+   0 done   1 an error, or no such quarantine   2 wrong usage   6 the server does not answer`,
+		Flags:  adminFlags(),
+		Action: journalDrop,
+	}
+}
+
+func withoutJSON(flags []cli.Flag) []cli.Flag {
+	return slices.DeleteFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "json") })
+}
+
+// showLast is how many records show prints when no number is given.
+const showLast = 20
+
+func journalList(c *cli.Context) error {
+	s, _, err := openJournal(c, 0, 0, "")
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	list, err := s.infos(c.Context)
+	if err != nil {
+		return err
+	}
+	damaged := slices.ContainsFunc(list, func(i client.JournalInfo) bool { return i.Damage != "" })
+	if err := printInfos(c.App.Writer, c.Bool("json"), list); err != nil || !damaged {
+		return err
+	}
+	return term.QuietExit(term.ExitUnhealthy)
+}
+
+func journalShow(c *cli.Context) error {
+	s, args, err := openJournal(c, 1, 3, "VOLUME [FROM [TO]]")
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	q, err := newRecordQuery(c, s, args, showLast)
+	if err != nil {
+		return err
+	}
+	p := &recordPrinter{w: c.App.Writer, json: c.Bool("json")}
+	return s.records(c.Context, q, p.print)
+}
+
+// newRecordQuery parses VOLUME [FROM [TO]] and the flags. Without FROM it selects the last records of the
+// log, or a whole quarantine.
+func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64) (recordQuery, error) {
+	q := recordQuery{volume: args[0], quarantine: c.String("quarantine"), data: c.Bool("data")}
+	var n [2]uint64
+	for i, arg := range args[1:] {
+		var err error
+		if n[i], err = strconv.ParseUint(arg, 10, 64); err != nil || n[i] == 0 {
+			return q, term.Usagef("journal: %q is not a record's number", arg)
+		}
+	}
+	if len(args) == 2 {
+		n[1] = n[0]
+	}
+	if n[1] < n[0] {
+		return q, term.Usagef("journal: the range %d to %d is empty", n[0], n[1])
+	}
+	q.from, q.to = n[0], n[1]
+	info, err := s.info(c.Context, q.volume)
+	if q.quarantine != "" {
+		if f, ok := errors.AsType[*term.Failure](err); ok && f.Code == term.ExitUnhealthy {
+			return q, nil // a damaged log's quarantines may be intact
+		}
+		if err == nil {
+			err = checkQuarantined(&info, &q)
+		}
+		return q, err
+	}
+	switch {
+	case err != nil:
+		return q, err
+	case info.First > info.Last:
+		return q, fmt.Errorf("journal: no records of volume %s are kept at present; the next one is %d", q.volume, info.First)
+	case q.from == 0:
+		q.from, q.to = max(info.First, info.Last-min(info.Last, last-1)), info.Last
+	case q.from < info.First || q.from > info.Last:
+		return q, fmt.Errorf("journal: volume %s has no record %d; it keeps %d to %d", q.volume, q.from, info.First, info.Last)
+	}
+	q.to = min(q.to, info.Last)
+	return q, nil
+}
+
+// checkQuarantined returns an error unless the quarantine exists and overlaps the requested range.
+func checkQuarantined(info *client.JournalInfo, q *recordQuery) error {
+	var names []string
+	for _, have := range info.Quarantines {
+		if have.ID == q.quarantine && q.from != 0 && (q.to < have.First || q.from > have.Last) {
+			return fmt.Errorf("journal: quarantine %s has no record %d; it has %d to %d", have.ID, q.from, have.First, have.Last)
+		}
+		if have.ID == q.quarantine {
+			return nil
+		}
+		names = append(names, have.ID)
+	}
+	return fmt.Errorf("journal: volume %s has no quarantine %q; there are: %s", q.volume, q.quarantine, term.OrNone(strings.Join(names, " ")))
+}
+
+func journalVerify(c *cli.Context) error {
+	s, args, err := openJournal(c, 0, 1, "[VOLUME]")
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	damaged := false
+	err = s.verify(c.Context, append(args, "")[0], func(r *client.JournalVerify) error {
+		damaged = damaged || r.Damaged > 0
+		return printVerify(c.App.Writer, c.Bool("json"), r)
+	})
+	if err == nil && damaged {
+		return term.QuietExit(term.ExitUnhealthy)
+	}
+	return err
+}
+
+func journalDump(c *cli.Context) (err error) {
+	s, args, err := openJournal(c, 1, 3, "VOLUME [FROM [TO]]")
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	q, err := newRecordQuery(c, s, args, math.MaxUint64)
+	if err != nil {
+		return err
+	}
+	out, finish, err := dumpOutput(c)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, finish()) }()
+	return s.dump(c.Context, q, out)
+}
+
+func journalDrop(c *cli.Context) error {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and QUARANTINE"); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	var r client.DropReport
+	request := client.DropRequest{Quarantine: c.Args().Get(1)}
+	return command(c, a.DropQuarantine, c.Args().First(), request, &r, func(w io.Writer) {
+		fmt.Fprintf(w, "%s: dropped the quarantine %s\n", r.Volume, r.Quarantine)
+	})
+}
+
+// dumpOutput opens the --output destination. finish syncs and closes a file.
+func dumpOutput(c *cli.Context) (w io.Writer, finish func() error, err error) {
+	path := c.String("output")
+	if path != "-" {
+		f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if errors.Is(err, fs.ErrExist) {
+			return nil, nil, term.Usagef("journal dump: %s exists and is not overwritten; name another with --output", path)
+		}
+		if err != nil {
+			return nil, nil, term.Usagef("journal dump: %w", err)
+		}
+		return f, func() error { return errors.Join(f.Sync(), f.Close()) }, nil
+	}
+	if term.IsTerminal(c.App.Writer) {
+		return nil, nil, term.Usagef("journal dump: records are binary; name a file with --output")
+	}
+	return c.App.Writer, func() error { return nil }, nil
+}
+
+// recordPrinter prints records as they come: aligned, or JSON, one a line.
+type recordPrinter struct {
+	w     io.Writer
+	json  bool
+	begun bool // the header has been printed
+}
+
+const recordColumns = "%9s  %-7s %-7s %14s %9s  %-5s %9s  %-24s  %-8s  %-20s  %-8s  %-16s  %-16s"
+
+func (p *recordPrinter) print(r *client.JournalRecord) error {
+	if p.json {
+		return term.PrintJSONLine(p.w, r)
+	}
+	if !p.begun {
+		p.begun = true
+		if err := p.line("NUMBER", "EPOCH", "KIND", "OFFSET", "LENGTH", "CODEC", "STORED", "TIME", "ORIGIN", "ATT.OP", "PAYLOAD", "SUM", "PREV"); err != nil {
+			return err
+		}
+	}
+	err := p.line(fmt.Sprint(r.Seq), r.Epoch, r.Kind, fmt.Sprint(r.Offset), fmt.Sprint(r.Length), r.Codec, fmt.Sprint(r.StoredBytes),
+		r.Time.UTC().Format("2006-01-02T15:04:05.000Z"), r.Origin, fmt.Sprintf("%d.%d", r.Attachment, r.Operation), r.PayloadSum, r.Sum, r.Prev)
+	if err != nil || len(r.Data) == 0 {
+		return err
+	}
+	_, err = io.WriteString(p.w, hex.Dump(r.Data))
+	return err
+}
+
+func (p *recordPrinter) line(cells ...any) error {
+	_, err := io.WriteString(p.w, strings.TrimRight(fmt.Sprintf(recordColumns, cells...), " ")+"\n")
+	return err
+}
+
+// printInfos prints one line per volume.
+func printInfos(w io.Writer, asJSON bool, list []client.JournalInfo) error {
+	if asJSON {
+		return term.PrintJSON(w, list)
+	}
+	t := term.NewTable(w)
+	t.Row("VOLUME", "UUID", "FIRST", "LAST", "BYTES")
+	for _, v := range list {
+		if v.Damage != "" {
+			t.Row(v.Volume, v.UUID, "?", "?", "?")
+			t.Line("  DAMAGED: " + strings.ReplaceAll(v.Damage, "\n", "; ") + "; " + config.DamagedLogHint(v.Volume == v.UUID))
+		} else {
+			t.Row(v.Volume, v.UUID, fmt.Sprint(v.First), fmt.Sprint(v.Last), fmt.Sprint(v.Bytes))
+		}
+		for _, q := range v.Quarantines {
+			of := "" // unknown if the first record is damaged
+			if q.Epoch != "" {
+				of = " of epoch " + q.Epoch
+			}
+			t.Line(fmt.Sprintf("  quarantine %s: records %d to %d%s are set aside", q.ID, q.First, q.Last, of))
+		}
+	}
+	t.Flush()
+	return nil
+}
+
+func printVerify(w io.Writer, asJSON bool, r *client.JournalVerify) error {
+	if asJSON {
+		return term.PrintJSONLine(w, r)
+	}
+	verdict := "good"
+	if r.Damaged > 0 {
+		verdict = fmt.Sprintf("%d DAMAGED", r.Damaged)
+	}
+	kept := fmt.Sprintf("records %d to %d, %d whole, %s", r.First, r.Last, r.Records, units.Bytes(r.Bytes))
+	switch {
+	case r.First == 0 && r.Damaged > 0: // a readable log starts at 1 or later
+		kept = "records are not known"
+	case r.First > r.Last:
+		kept = fmt.Sprintf("no records are kept; the next one is %d", r.First)
+	}
+	_, err := fmt.Fprintf(w, "%s: %s, %d in quarantines: %s\n", r.Volume, kept, r.Quarantined, verdict)
+	for _, d := range r.Damage {
+		fmt.Fprintf(w, "   %s\n", d)
+	}
+	return err
+}

@@ -1,0 +1,243 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/urfave/cli/v2"
+)
+
+// recordQuery selects records.
+type recordQuery struct {
+	volume     string // name; for a stopped server also the uuid
+	quarantine string // "" = the log
+	from, to   uint64 // inclusive; 0, 0 selects a whole quarantine
+	data       bool
+}
+
+// journalSource is a server's journal, stopped or running.
+type journalSource interface {
+	infos(ctx context.Context) ([]client.JournalInfo, error)
+	info(ctx context.Context, volume string) (client.JournalInfo, error)
+	records(ctx context.Context, q recordQuery, f func(*client.JournalRecord) error) error
+	// dump writes the selected records in their stored encoding.
+	dump(ctx context.Context, q recordQuery, w io.Writer) error
+	verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error
+	close()
+}
+
+// openJournal opens a stopped server's journal if the first argument is a data directory, and otherwise
+// contacts the running server. It returns the remaining arguments.
+func openJournal(c *cli.Context, least, most int, names string) (journalSource, []string, error) {
+	if !namesData(c.Args().First()) {
+		if err := term.CheckArgs(c, least, most, term.OrNone(names)+", after DATA for a stopped server"); err != nil {
+			return nil, nil, err
+		}
+		a, err := newAdmin(c)
+		if err != nil {
+			return nil, nil, err
+		}
+		return &runningJournal{a, c.Duration("timeout")}, c.Args().Slice(), nil
+	}
+	if err := term.CheckArgs(c, least+1, most+1, strings.TrimSpace("DATA "+names)); err != nil {
+		return nil, nil, err
+	}
+	s, err := openStopped(c.Args().First())
+	return s, c.Args().Slice()[1:], err
+}
+
+// namesData reports whether arg is a data directory rather than a volume name, which cannot contain a slash.
+func namesData(arg string) bool {
+	if arg == "" {
+		return false
+	}
+	_, err := os.Stat(datadir.JournalDir(arg))
+	return err == nil || strings.Contains(arg, "/") || strings.HasPrefix(arg, ".")
+}
+
+// stoppedJournal reads the journal's files directly, holding their lock.
+type stoppedJournal struct {
+	data    string
+	dir     string // of the journal's files
+	journal *journal.Journal
+}
+
+func openStopped(data string) (*stoppedJournal, error) {
+	dir, err := datadir.FindJournal(datadir.OSFiles{}, data)
+	if err != nil {
+		return nil, fmt.Errorf("journal: %w", err)
+	}
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+		return nil, term.Usagef("journal: %s has no journal; name a server's data directory", data)
+	} else if err != nil {
+		return nil, fmt.Errorf("journal: %w", err)
+	}
+	j, err := journal.OpenReadOnly(journal.Options{Dir: dir})
+	if errors.Is(err, journal.ErrLocked) {
+		return nil, &term.Failure{Code: term.ExitError, Err: fmt.Errorf("journal of %s: %w", data, journal.ErrLocked), Next: "if its server is running, ask that: use --admin ADDR instead of " + data}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("journal: %w", err)
+	}
+	return &stoppedJournal{data: data, dir: dir, journal: j}, nil
+}
+
+// close releases the lock. Nothing was written, so nothing can be lost.
+func (s *stoppedJournal) close() { _ = s.journal.Close() }
+
+// logs returns the volumes' logs sorted by name.
+func (s *stoppedJournal) logs() ([]datadir.NamedLog, error) {
+	logs, err := datadir.NamedLogs(s.journal)
+	if err != nil { // a partial list would look complete
+		return nil, fmt.Errorf("journal: %w", err)
+	}
+	if _, err := datadir.OpenCatalog(s.data, datadir.OSFiles{}).ResolveNames(logs); err != nil {
+		return nil, fmt.Errorf("journal: %w", err)
+	}
+	return logs, nil
+}
+
+func (s *stoppedJournal) log(volume string) (*datadir.NamedLog, error) {
+	logs, err := s.logs()
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for i := range logs {
+		if logs[i].Name == volume || logs[i].Log.Volume().String() == volume {
+			return &logs[i], nil
+		}
+		names = append(names, logs[i].Name)
+	}
+	return nil, fmt.Errorf("journal: %s has no volume %q%s", s.data, volume, term.DidYouMean(volume, names))
+}
+
+func (s *stoppedJournal) infos(context.Context) ([]client.JournalInfo, error) {
+	logs, err := s.logs()
+	if err != nil {
+		return nil, err
+	}
+	list := []client.JournalInfo{}
+	for i := range logs {
+		if logs[i].Err != nil {
+			list = append(list, admin.DamagedInfoOf(&logs[i]))
+			continue
+		}
+		info, err := admin.InfoOf(logs[i].Name, logs[i].Log)
+		if err != nil {
+			return nil, fmt.Errorf("journal: volume %s: %w", logs[i].Name, err)
+		}
+		list = append(list, info)
+	}
+	return list, nil
+}
+
+func (s *stoppedJournal) info(_ context.Context, volume string) (client.JournalInfo, error) {
+	log, err := s.log(volume)
+	if err == nil && log.Err != nil {
+		err = &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("journal: volume %s: %w", log.Name, log.Err), Next: config.DamagedLogHint(log.Name == log.Log.Volume().String())}
+	}
+	if err != nil {
+		return client.JournalInfo{}, err
+	}
+	return admin.InfoOf(volume, log.Log)
+}
+
+func (s *stoppedJournal) dump(ctx context.Context, q recordQuery, w io.Writer) error {
+	return s.raw(ctx, q, func(r *record.Record) error {
+		_, err := w.Write(r.Raw)
+		return err
+	})
+}
+
+func (s *stoppedJournal) records(ctx context.Context, q recordQuery, f func(*client.JournalRecord) error) error {
+	return s.raw(ctx, q, func(rec *record.Record) error {
+		r, err := admin.RecordOf(rec, q.data)
+		if err != nil {
+			return fmt.Errorf("record %d: %w", rec.Seq, err)
+		}
+		return f(&r)
+	})
+}
+
+// raw calls f for each selected record.
+func (s *stoppedJournal) raw(ctx context.Context, q recordQuery, f func(*record.Record) error) error {
+	named, err := s.log(q.volume)
+	if err != nil {
+		return err
+	}
+	log := named.Log
+	if q.quarantine != "" {
+		return readQuarantine(log, q, f)
+	}
+	for from, to := record.Seq(q.from), record.Seq(q.to); from <= to; {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		const bytesAtOnce = 8 << 20
+		next, err := log.Read(from, to, bytesAtOnce, f)
+		if err != nil {
+			return fmt.Errorf("journal: %w", err)
+		}
+		from = next
+	}
+	return nil
+}
+
+func readQuarantine(log *journal.Log, q recordQuery, f func(*record.Record) error) error {
+	err := log.ReadQuarantine(q.quarantine, func(r *record.Record) error {
+		if q.from != 0 && (uint64(r.Seq) < q.from || uint64(r.Seq) > q.to) {
+			return nil
+		}
+		return f(r)
+	})
+	if !errors.Is(err, journal.ErrNoQuarantine) {
+		return err
+	}
+	list, listErr := log.Quarantines()
+	var names []string
+	for _, q := range list {
+		names = append(names, q.Name)
+	}
+	return errors.Join(fmt.Errorf("journal: %w; there are: %s", err, term.OrNone(strings.Join(names, " "))), listErr)
+}
+
+func (s *stoppedJournal) verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error {
+	logs, err := s.logs()
+	if err != nil {
+		return err
+	}
+	if volume != "" {
+		log, err := s.log(volume)
+		if err != nil {
+			return err
+		}
+		logs = []datadir.NamedLog{*log}
+	}
+	for _, l := range logs {
+		r := client.JournalVerify{Volume: l.Name, Damaged: 1}
+		if l.Err != nil {
+			r.Damage = []string{l.Err.Error()}
+		} else if report, err := l.Log.Verify(ctx, nil); err != nil {
+			return err
+		} else {
+			r = admin.VerifyOf(l.Name, &report)
+		}
+		if err := f(&r); err != nil {
+			return err
+		}
+	}
+	return nil
+}

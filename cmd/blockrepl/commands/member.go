@@ -1,0 +1,197 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func memberCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "member",
+		Usage:     "add a server to a volume in use, or remove one",
+		UsageText: "blockrepl member add|remove|list VOLUME [SERVER] [options]",
+		Description: `Changes the servers of a volume while clients use it. The servers in the configuration
+count only when a volume is created. To replace a server by a new machine with the same id
+you need no command.
+
+EXAMPLES:
+   blockrepl member add vol0 d
+   blockrepl member add vol0 w --witness
+   blockrepl member remove vol0 a --dry-run
+   blockrepl member list vol0
+
+EXIT STATUS:
+   0 done   1 an error   3 refused   6 the server does not answer`,
+		Subcommands: []*cli.Command{ofVolume(memberAddCommand()), ofVolume(memberRemoveCommand()), ofVolume(memberListCommand())},
+		Action: func(c *cli.Context) error {
+			if c.NArg() > 0 {
+				return term.Usagef("member: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"add", "remove", "list"}))
+			}
+			return term.Usagef("member: needs a command: add, remove or list; see `blockrepl member --help`")
+		},
+	}
+}
+
+const memberExits = `
+EXIT STATUS:
+   0 done   1 an error   3 refused, the message says why   6 the server does not answer`
+
+func memberFlags(more ...cli.Flag) []cli.Flag {
+	return adminFlags(append([]cli.Flag{
+		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
+		&cli.BoolFlag{Name: "yes", Usage: "continue although only the master will hold all of the data, or a bookmark that is not held is lost"},
+		&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference that is not repaired"},
+	}, more...)...)
+}
+
+func memberAddCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "add",
+		Usage:     "add a server to a volume, or change what it does there",
+		UsageText: "blockrepl member add VOLUME SERVER [--witness | --async] [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
+		Description: `Asks the master of VOLUME to add SERVER. SERVER gets all data first; writes wait for it
+only once it has everything. A new server joins the cluster before, by "blockrepl invite".
+Where servers have no TLS, SERVER needs a [[volume]] table of VOLUME.
+
+With --witness it votes and holds no data: two copies and a witness on a small machine fail
+over by themselves. With --async it gets a copy that no write waits for, as far away as you
+like. That one does not vote, and may lack the newest writes.
+
+Without an option, a witness or an asynchronous copy becomes a full copy. If the change
+would leave a single full copy, the command asks for --yes.
+
+EXAMPLES:
+   blockrepl member add vol0 d
+   blockrepl member add vol0 w --witness
+   blockrepl member add vol0 far --async --dry-run` + memberExits,
+		Flags: memberFlags(
+			&cli.BoolFlag{Name: "witness", Usage: "it votes and holds no data"},
+			&cli.BoolFlag{Name: "async", Usage: "it gets a copy that nobody waits for"},
+		),
+		Action: func(c *cli.Context) error {
+			role := client.RoleCopy
+			switch {
+			case c.Bool("witness") && c.Bool("async"):
+				return term.Usagef("--witness and --async exclude each other")
+			case c.Bool("witness"):
+				role = client.RoleWitness
+			case c.Bool("async"):
+				role = client.RoleAsync
+			}
+			return changeMember(c, role)
+		},
+	}
+}
+
+func memberRemoveCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "remove",
+		Usage:     "take a server out of a volume",
+		UsageText: "blockrepl member remove VOLUME SERVER [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
+		Description: `Asks the master of VOLUME to continue without SERVER for good: it no longer votes, no write
+waits for it, and no records are kept for it. Its data stays on its disks until you type
+"blockrepl volume remove VOLUME --copy SERVER".
+
+The master cannot be removed: promote another server first. If the change would leave a
+single full copy, or lose a bookmark that no other copy has yet, the command says so and
+asks for --yes. If too few servers answer, run "blockrepl forget" first for those that are
+off for good. While a difference that verify found is not repaired, removing a running copy
+other than the outvoted one needs --accept-damage.
+
+EXAMPLES:
+   blockrepl member remove vol0 a
+   blockrepl member remove vol0 a --dry-run --json` + memberExits,
+		Flags:  memberFlags(),
+		Action: func(c *cli.Context) error { return changeMember(c, "") },
+	}
+}
+
+func changeMember(c *cli.Context, role string) error {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	request := client.MemberRequest{Server: c.Args().Get(1), Role: role, DryRun: c.Bool("dry-run"), Yes: c.Bool("yes"),
+		AcceptDamage: c.Bool("accept-damage")}
+	var r client.MemberReport
+	return command(c, a.Member, c.Args().First(), request, &r, func(w io.Writer) {
+		fmt.Fprintln(w, r.Note)
+		printMembers(w, r.Roster)
+	})
+}
+
+func memberListCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "the servers of a volume",
+		UsageText: "blockrepl member list VOLUME [--admin ADDR] [--json]",
+		Description: `Prints what each server of VOLUME does.
+
+EXAMPLES:
+   blockrepl member list vol0
+   blockrepl member list vol0 --json | jq -r '.[].server'
+
+EXIT STATUS:
+   0 done   1 an error   6 the server does not answer`,
+		Flags: adminFlags(),
+		Action: func(c *cli.Context) error {
+			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
+				return err
+			}
+			a, err := newAdmin(c)
+			if err != nil {
+				return err
+			}
+			s, err := askStatus(c.Context, c, a)
+			if err != nil {
+				return err
+			}
+			list := s.roster()
+			if c.Bool("json") {
+				return term.PrintJSON(c.App.Writer, list)
+			}
+			printMembers(c.App.Writer, list)
+			return nil
+		},
+	}
+}
+
+// roster returns the members of the requested volume. The responding server need not be one of them.
+func (s *statusResponse) roster() []client.MemberStatus {
+	if v := s.ClusterVolume(s.volume); v != nil {
+		return v.Roster
+	}
+	return s.Volumes[0].Roster
+}
+
+func printMembers(w io.Writer, list []client.MemberStatus) {
+	t := term.NewTable(w)
+	for _, m := range list {
+		votes, sync := "no vote", ""
+		if m.Votes {
+			votes = "votes"
+		}
+		if m.InSync {
+			sync = "in sync"
+		}
+		t.Row(m.Server, m.Role, votes, sync)
+	}
+	t.Flush()
+}
+
+// roleOf returns a server's current role in the volume, or "" if it is not a member.
+func roleOf(v *client.VolumeStatus, id string) string {
+	for _, m := range v.Roster {
+		if m.Server == id {
+			return m.Role
+		}
+	}
+	return ""
+}

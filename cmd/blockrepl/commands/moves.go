@@ -1,0 +1,158 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// The output that drain, heal and balance --copies share.
+
+// stuckPolls is the number of consecutive polls without any prospect of progress after which a command stops
+// waiting. A failover blocks moves for a few seconds.
+const stuckPolls = 10
+
+func noWaitFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "no-wait", Usage: "start the moves and return at once"}
+}
+
+// askOnce sends one request, bounded by --timeout.
+func askOnce[Request, Report any](c *cli.Context, ask func(context.Context, Request) (Report, error), q Request) (Report, error) {
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	return ask(ctx, q)
+}
+
+// printPlan prints moves that have not started. It fails if one is blocked.
+func printPlan(c *cli.Context, r *client.MoveReport) error {
+	w := c.App.Writer
+	if c.Bool("json") {
+		return cmp.Or(term.PrintJSON(w, r), blockedError(r.Moves))
+	}
+	var count uint64
+	var bytes int64
+	for _, m := range r.Moves {
+		fmt.Fprintln(w, moveText(&m))
+		if m.State != client.MoveBlocked {
+			count, bytes = count+1, bytes+m.DataBytes
+		}
+	}
+	if len(r.Silent) > 0 {
+		fmt.Fprintf(w, "no answer from %s; the volumes led there are missing\n", strings.Join(r.Silent, " "))
+	}
+	if len(r.Moves) == 0 {
+		fmt.Fprintln(w, "nothing to move")
+	} else if count > 0 {
+		fmt.Fprintf(w, "%s, %s to copy\n", term.Count(count, "move"), units.Bytes(bytes))
+	}
+	return blockedError(r.Moves)
+}
+
+func moveText(m *client.CopyMove) string {
+	from, to := path.Join(m.From, m.FromDisk), path.Join(m.To, m.ToDisk)
+	if m.State == client.MoveBlocked || m.To == "" {
+		return fmt.Sprintf("%s: still on %s: %s", m.Volume, from, m.Reason)
+	}
+	return fmt.Sprintf("%s: %s -> %s, %s", m.Volume, from, to, units.Bytes(m.DataBytes))
+}
+
+func blockedError(moves []client.CopyMove) error {
+	n, next := uint64(0), ""
+	for _, m := range moves {
+		if m.State == client.MoveBlocked {
+			n, next = n+1, cmp.Or(next, m.Next)
+		}
+	}
+	if n == 0 {
+		return nil
+	}
+	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s cannot move", term.Count(n, "volume")),
+		Next: cmp.Or(next, "remove the obstacle, then repeat the command")}
+}
+
+// followMoves shows progress on a terminal until the selected moves are done or all are blocked. from is as in
+// client.Client.CopyMoves. It returns the moves that are left.
+func followMoves(c *cli.Context, a *client.Client, from string, selected func(*client.CopyMove) bool) (r client.MoveReport, err error) {
+	p := moveProgress{w: term.Remarks(c.App.ErrWriter), began: time.Now()}
+	defer p.erase()
+	for stuck := 0; stuck < stuckPolls; {
+		select { // the masters need a moment to act on an order
+		case <-time.After(progressEvery):
+		case <-c.Context.Done():
+			return r, c.Context.Err()
+		}
+		if r, err = askOnce(c, a.CopyMoves, from); err != nil {
+			return r, err
+		}
+		r.Moves = slices.DeleteFunc(r.Moves, func(m client.CopyMove) bool { return !selected(&m) })
+		if len(r.Moves) == 0 && len(r.Silent) == 0 {
+			return r, nil
+		}
+		if stuck++; slices.ContainsFunc(r.Moves, func(m client.CopyMove) bool { return m.State != client.MoveBlocked }) {
+			stuck = 0
+		}
+		p.show(r.Moves)
+	}
+	p.erase()
+	for i := range r.Moves {
+		fmt.Fprintln(c.App.ErrWriter, moveText(&r.Moves[i]))
+	}
+	return r, cmp.Or(blockedError(r.Moves), fmt.Errorf("no answer from %s, so moves may be left", strings.Join(r.Silent, " ")))
+}
+
+// moveProgress rewrites one line on a terminal.
+type moveProgress struct {
+	w     io.Writer
+	began time.Time
+	most  int64 // the largest amount of work seen
+}
+
+// moveOverhead is the fixed cost of a move, expressed in bytes of copying.
+const moveOverhead = 64 << 20
+
+func (p *moveProgress) show(moves []client.CopyMove) {
+	var bytes, running, work int64
+	var left time.Duration
+	for _, m := range moves {
+		if bytes += m.DataBytes; m.State != client.MoveBlocked {
+			work += m.DataBytes + moveOverhead
+		}
+		if m.State == client.MoveRunning {
+			running, left = running+1, max(left, time.Duration(m.LeftSeconds)*time.Second)
+		}
+	}
+	bound := "at least"
+	if p.most = max(p.most, work); running == int64(len(moves)) {
+		bound = "about"
+	} else if work < p.most {
+		bound, left = "about", max(left, time.Duration(float64(time.Since(p.began))*float64(work)/float64(p.most-work)))
+	}
+	text := fmt.Sprintf("%s to go (%s), %d moving", term.Count(uint64(len(moves)), "volume"), units.Bytes(bytes), running)
+	if left >= time.Second {
+		text += fmt.Sprintf(", %s %s left", bound, term.HumanDuration(left.Round(time.Second)))
+	}
+	fmt.Fprint(p.w, eraseLine+text)
+}
+
+func (p *moveProgress) erase() { fmt.Fprint(p.w, eraseLine) }
+
+// conclude prints the report with --json, and otherwise text if the command succeeded. It returns err.
+func conclude(c *cli.Context, report any, text string, err error) error {
+	if c.Bool("json") {
+		return cmp.Or(err, term.PrintJSON(c.App.Writer, report))
+	}
+	if err == nil {
+		fmt.Fprintln(c.App.Writer, text)
+	}
+	return err
+}

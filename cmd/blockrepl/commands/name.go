@@ -1,0 +1,41 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: commands that name something new. Does: rejects invalid names, and names that would be parsed
+// as a subcommand. Goes to: the command. Existing volumes keep such names; see isVolume.
+
+func checkNewVolume(name string) error {
+	if !client.ValidName(name) {
+		return fmt.Errorf("volume name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", name)
+	}
+	return checkWord(name)
+}
+
+func checkWord(name string) error {
+	if slices.Contains(client.ReservedNames, name) {
+		return fmt.Errorf("name %q: commands take it for a word of their own; choose another name", name)
+	}
+	return nil
+}
+
+// checkNewServer rejects reserved words and ids that look like a flag.
+func checkNewServer(id string) error {
+	if strings.HasPrefix(id, "-") {
+		return fmt.Errorf("server id %q: begin it with a letter or digit, since commands take it for an option", id)
+	}
+	return checkWord(id)
+}
+
+// isVolume reports whether a word of the command line is the name of a volume.
+func isVolume(ctx context.Context, a *client.Client, word string) bool {
+	list, err := a.Volumes(ctx)
+	return err == nil && slices.ContainsFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == word })
+}

@@ -1,0 +1,77 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+const (
+	progressEvery = time.Second
+	progressWait  = 5 * time.Second // timeout of one poll
+	eraseLine     = "\r\x1b[K"
+)
+
+// showProgress shows the progress of the volume's long-running operation on one line of stderr, if that is a
+// terminal, until stop is called. stop is idempotent.
+func showProgress(c *cli.Context, a *client.Client, volume string) (stop func()) {
+	w := c.App.ErrWriter
+	if !term.IsTerminal(w) {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(c.Context)
+	done := make(chan struct{})
+	go func() { // ends with ctx
+		defer close(done)
+		tick := time.NewTicker(progressEvery)
+		defer tick.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				fmt.Fprint(w, eraseLine)
+				return
+			case <-tick.C:
+				printProgress(ctx, w, a, volume)
+			}
+		}
+	}()
+	return sync.OnceFunc(func() {
+		cancel()
+		<-done
+	})
+}
+
+func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume string) {
+	ctx, cancel := context.WithTimeout(ctx, progressWait)
+	defer cancel()
+	s, err := a.Status(ctx)
+	if err != nil {
+		return // the command itself reports errors
+	}
+	if v := s.Volume(volume); v != nil && v.Work != nil {
+		fmt.Fprint(w, eraseLine+workText(v.Work))
+	} else if v == nil || v.Scrub == nil { // a server with a copy does the work
+		cluster, _ := a.ClusterStatus(ctx, volume)
+		if v := cluster.ClusterVolume(volume); v != nil && v.Detail != nil && v.Detail.Work != nil {
+			fmt.Fprint(w, eraseLine+workText(v.Detail.Work))
+		}
+	}
+}
+
+func workText(s *client.WorkStatus) string {
+	text := fmt.Sprintf("%s: %s of %s", s.What, units.Bytes(s.DoneBytes), units.Bytes(s.TotalBytes))
+	if s.Waits != "" {
+		return text + ", waits for the archive" // the log says why
+	}
+	if s.DoneBytes > 0 {
+		text += fmt.Sprintf(", %s left", term.HumanDuration(time.Duration(s.LeftSeconds*float64(time.Second))))
+	}
+	return text
+}

@@ -1,0 +1,81 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func resizeCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "resize",
+		Usage:     "make a volume larger",
+		UsageText: "blockrepl resize VOLUME SIZE [--admin ADDR] [--dry-run] [--force]",
+		Description: `Gives VOLUME a new SIZE, such as 2GiB, on all its servers. Devices of "blockrepl attach"
+grow within seconds, mounted or not; other clients must attach again. The server that is
+asked disconnects its clients with the export option "reconnects" for that. Then grow the
+file system (resize2fs, xfs_growfs).
+
+No volume can shrink. The command is refused if an image cannot grow so far: enlarge block
+devices on all servers first. Without --force it is also refused if a file system lacks the
+space. A member that is absent and out of sync follows when it returns, provided that a
+majority runs. If the images are block devices, that takes --force: a server fails if its
+device is too small.
+
+EXAMPLES:
+   blockrepl resize vol0 2GiB
+
+EXIT STATUS:
+   0 done   1 an error   2 not a size   3 refused, the message may name the flag
+   6 the server does not answer`,
+		Flags: append(adminFlags(),
+			dryRunFlag(),
+			&cli.BoolFlag{Name: "force", Usage: "continue although a file system lacks space, or a server cannot be asked"}),
+		Action: resize,
+	}
+}
+
+func resize(c *cli.Context) error {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME and SIZE"); err != nil {
+		return err
+	}
+	v := config.Volume{Name: c.Args().First(), Keep: config.DefaultKeep}
+	var err error
+	if v.Size, err = config.ParseSize(c.Args().Get(1)); err == nil {
+		err = v.CheckSizes()
+	}
+	if err != nil {
+		return term.Usagef("resize: %w", err)
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	grow := func(ctx context.Context, volume string, q client.ResizeRequest) (client.ResizeReport, error) {
+		r, err := a.Resize(ctx, volume, q)
+		if err == nil && !q.DryRun {
+			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume}) // a server before 0.2.0 refuses, and has no such clients
+		}
+		return r, err
+	}
+	var r client.ResizeReport
+	return command(c, grow, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: c.Bool("force"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+		defer warnOverpromised(w, r.Overpromised)
+		if c.Bool("dry-run") {
+			fmt.Fprintf(w, "%s would have %s\n", v.Name, v.Size)
+			if r.Warning != "" {
+				fmt.Fprintln(w, "warning:", r.Warning)
+			}
+			return
+		}
+		fmt.Fprintf(w, "%s has %s now; devices of `blockrepl attach` grow within seconds, other clients must attach again\n", v.Name, v.Size)
+		if r.Warning != "" {
+			fmt.Fprintln(w, "warning: it was resized although", r.Warning)
+		}
+	})
+}

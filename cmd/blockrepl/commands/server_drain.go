@@ -1,0 +1,125 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+const moveExits = `
+EXIT STATUS:
+   0 done   1 an error   3 refused, or a volume cannot move; the message says why
+   6 the server does not answer`
+
+func serverDrainCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "drain",
+		Usage:     "move all volumes off a server",
+		UsageText: "blockrepl server drain SERVER [--dry-run] [--no-wait] [--admin ADDR] [--json]",
+		Description: `Empties SERVER while its volumes stay in use. It hands over the volumes that it leads at once.
+Then other servers replace its copies and witnesses, a few at a time. A copy leaves only when
+its replacement is in sync, and its data is deleted seven days later. Removed volumes that can
+still be restored do not move; the command names them.
+
+The servers carry on if you interrupt the command; repeat it to watch again. SERVER accepts no
+volumes, even after a restart, until you type "blockrepl server undrain". A restart or an
+upgrade needs no drain.
+
+EXAMPLES:
+   blockrepl server drain c --dry-run
+   blockrepl server drain c
+` + moveExits,
+		Flags:  adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print where the volumes could go"}, noWaitFlag()),
+		Action: func(c *cli.Context) error { return drainServer(c, false) },
+	}
+}
+
+func serverUndrainCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "undrain",
+		Usage:     "stop a drain, and allow volumes on the server again",
+		UsageText: "blockrepl server undrain SERVER [--admin ADDR] [--json]",
+		Description: `Cancels the unfinished moves off SERVER. Volumes that have left do not return by themselves;
+"blockrepl balance --copies" fills the server again.
+
+EXAMPLES:
+   blockrepl server undrain c
+
+EXIT STATUS:
+   0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
+		Flags:  adminFlags(),
+		Action: func(c *cli.Context) error { return drainServer(c, true) },
+	}
+}
+
+func drainServer(c *cli.Context, undo bool) error {
+	if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	q := client.DrainRequest{Server: c.Args().First(), DryRun: c.Bool("dry-run"), Undo: undo}
+	r, err := askOnce(c, a.Drain, q)
+	switch {
+	case err != nil:
+		return err
+	case q.DryRun:
+		if r.Removed, err = removedOn(c, a, q.Server); err != nil {
+			return err
+		}
+		if len(r.Removed) > 0 && !c.Bool("json") {
+			fmt.Fprintf(c.App.Writer, "%s keeps %s; a drain does not move those\n", q.Server, removedText(r.Removed))
+		}
+		return printPlan(c, &r)
+	case undo:
+		return conclude(c, r, q.Server+" accepts volumes again", nil)
+	case c.Bool("no-wait"):
+		return conclude(c, r, q.Server+" is being drained; to watch: blockrepl server drain "+q.Server, nil)
+	}
+	r, err = followMoves(c, a, q.Server, func(*client.CopyMove) bool { return true })
+	if err == nil {
+		r.Removed, err = removedOn(c, a, q.Server)
+	}
+	text := q.Server + " holds nothing: retire it, or stop it"
+	if len(r.Removed) > 0 {
+		text = fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it running until then; or restore them (blockrepl volume restore %[3]s) and repeat the drain; "+
+			"or delete them for good (blockrepl volume remove %[3]s)", q.Server, removedText(r.Removed), r.Removed[0].Name)
+	}
+	return conclude(c, r, text, err)
+}
+
+// removedOn returns the restorable volumes that a server keeps. It asks that server, because the list of any other
+// omits a slow peer.
+func removedOn(c *cli.Context, a *client.Client, server string) ([]client.KeptVolume, error) {
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	there := *a
+	there.Server = server
+	list, err := there.Volumes(ctx)
+	return list.RemovedOn(server), err
+}
+
+// removedText describes some of the removed volumes.
+func removedText(list []client.KeptVolume) string {
+	var names []string
+	var longest int64
+	for _, k := range list {
+		names, longest = append(names, k.Name), max(longest, k.KeptSeconds)
+	}
+	return fmt.Sprintf("removed volumes that can be restored for up to %s: %s", term.Retention(longest), someOf(names))
+}
+
+// someOf lists the first names, and counts the rest.
+func someOf(names []string) string {
+	const shown = 12
+	if len(names) > shown {
+		return fmt.Sprintf("%s, %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+	}
+	return strings.Join(names, ", ")
+}

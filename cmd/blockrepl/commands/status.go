@@ -1,0 +1,204 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func statusCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "status",
+		Usage:     "show all servers and volumes, and what to do",
+		UsageText: "blockrepl status [VOLUME] [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--watch] [--json]",
+		Description: `Prints a line for each server and each volume of the cluster, whichever server is asked.
+Problems come first, with the reason and the next command. CLIENTS names the client that may
+write, or counts connections. SLOWEST is the server for which writes waited longest in the
+last minute, and half of them for how long. The cluster's space follows. Warnings about disks
+that fill up do not affect the exit status.
+
+With a VOLUME it prints all that the volume's master knows, such as how far others are behind.
+With --server ID it prints what that server sees of its volumes.
+
+` + filterHelp + `
+The exit status covers the selected volumes.
+
+Volume states: healthy; degraded (clients are served, but a member is missing, or verify
+found damage in an image); catching-up (the server lacks records); resyncing (its image is
+being copied); suspended (writes wait); diverged; split-brain; failed; unreachable (no
+server that answers has it).
+
+--watch redraws until Ctrl-C, with requests and bytes a second and what has changed.
+--json prints the answer to GET /v1/status?cluster, with --watch as one object a line:
+"volumes" is what the asked server sees, "servers" and "cluster_volumes" are the cluster.
+
+EXAMPLES:
+   blockrepl status
+   blockrepl status vol0
+   blockrepl status --on c --state unhealthy
+   blockrepl status --watch
+   blockrepl status --json | jq -r '.cluster_volumes[] | .name + " " + .state'
+
+EXIT STATUS:
+   0 all volumes are healthy   4 one is not, or its archive is late   5 one is in split brain
+   4 also if a certificate has ended, or is due: in its last 30 days and last third of its life
+   1 an error, or no such volume   6 the server does not answer`,
+		Flags: adminFlags(append(filterFlags(),
+			&cli.BoolFlag{Name: "ignore-archive", Usage: "exit with 0 even if an archive is late or a certificate is due, as a rolling restart needs"},
+			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
+		)...),
+		Action: status,
+	}
+}
+
+func status(c *cli.Context) error {
+	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
+		return err
+	}
+	if sel, err := selectionOf(c); err != nil {
+		return err
+	} else if sel.filters() && c.NArg() > 0 {
+		return term.Usagef("status: name a VOLUME, or select several with --on, --state and --name, but not both")
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	if c.Bool("watch") {
+		return watchStatus(c, a)
+	}
+	s, err := askStatus(c.Context, c, a)
+	if err != nil {
+		return err
+	}
+	if err := s.print(c.App.Writer, c.Bool("json")); err != nil {
+		return err
+	}
+	return s.exit()
+}
+
+// statusResponse is a status response, for the cluster or for one server.
+type statusResponse struct {
+	client.ClusterStatus
+	selection
+	volume        string // the requested volume; "" for all
+	ignoreArchive bool   // for the exit status
+}
+
+// isCluster reports whether s covers the cluster. With --server, or from a server before 0.2.0, it covers one
+// server.
+func (s *statusResponse) isCluster() bool { return s.Servers != nil }
+
+// askStatus fetches the status, restricted to the volume argument if there is one.
+func askStatus(ctx context.Context, c *cli.Context, a *client.Client) (s *statusResponse, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	defer cancel()
+	s = &statusResponse{volume: c.Args().First(), ignoreArchive: c.Bool("ignore-archive")}
+	if s.selection, err = selectionOf(c); err != nil {
+		return s, err
+	}
+	if a.Server != "" {
+		s.Status, err = a.Status(ctx)
+	} else {
+		s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume)
+	}
+	switch {
+	case err != nil:
+		return s, err
+	case s.volume != "":
+		return s, s.narrow()
+	}
+	s.ClusterStatus = s.Select(s.filter)
+	return s, s.checkServer(s.Servers)
+}
+
+// narrow drops all volumes but the one that was asked for.
+func (s *statusResponse) narrow() error {
+	var names []string
+	for i := range s.Volumes {
+		names = append(names, s.Volumes[i].Name)
+	}
+	for i := range s.ClusterVolumes {
+		names = append(names, s.ClusterVolumes[i].Name)
+	}
+	own, all := s.Status.Volume(s.volume), s.ClusterVolume(s.volume)
+	if own == nil && all == nil {
+		subject := "server " + s.Server
+		if s.isCluster() {
+			subject = "cluster " + s.Cluster
+		}
+		return cmp.Or(cannotKnow(&s.ClusterStatus, s.volume), noVolume(subject, s.volume, names))
+	}
+	s.Volumes = []client.VolumeStatus{}
+	if own != nil {
+		s.Volumes = append(s.Volumes, *own)
+	}
+	if all != nil {
+		s.ClusterVolumes = []client.ClusterVolume{*all}
+	}
+	return nil
+}
+
+// json returns the value for --json, without the cluster fields if s covers one server.
+func (s *statusResponse) json() any {
+	if s.isCluster() {
+		return &s.ClusterStatus
+	}
+	return &s.Status
+}
+
+func (s *statusResponse) print(w io.Writer, asJSON bool) error {
+	if asJSON {
+		return term.PrintJSON(w, s.json())
+	}
+	for _, line := range s.lines(&page{width: term.Width(w), colour: term.UseColour(w)}) {
+		if _, err := fmt.Fprintln(w, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// exit returns the exit status for the worst volume state.
+func (s *statusResponse) exit() error {
+	var states []client.VolumeState
+	for i := range s.ClusterVolumes {
+		states = append(states, s.ClusterVolumes[i].State)
+	}
+	if !s.isCluster() {
+		for i := range s.Volumes {
+			states = append(states, s.Volumes[i].State)
+		}
+	}
+	code := term.ExitOK
+	if s.archiveLate() && !s.ignoreArchive || s.certificatesFail() {
+		code = term.ExitUnhealthy
+	}
+	for _, state := range states {
+		switch state {
+		case client.StateHealthy:
+		case client.StateSplitBrain:
+			return term.QuietExit(term.ExitSplitBrain)
+		default:
+			code = term.ExitUnhealthy
+		}
+	}
+	if code == term.ExitOK {
+		return nil
+	}
+	return term.QuietExit(code)
+}
+
+// archiveLate reports whether the archive of a displayed volume needs attention.
+func (s *statusResponse) archiveLate() bool {
+	return slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.ArchiveLate }) ||
+		!s.isCluster() && slices.ContainsFunc(s.Volumes, func(v client.VolumeStatus) bool { return v.Archive != nil && v.Archive.Late })
+}

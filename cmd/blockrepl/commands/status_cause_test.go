@@ -1,0 +1,37 @@
+package commands
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+func TestStatusShowsAFailedDiskOnce(t *testing.T) {
+	const why, next = "disk d1 has failed: open /d1: input/output error", "look for the cause in the kernel's log"
+	var s statusResponse
+	s.Servers = []client.ServerStatus{{Server: "c", Answers: true, Reason: why, Next: "on c: " + next,
+		Disks: []client.DiskStatus{{Name: "d1", State: client.DiskFailed, Reason: why, Next: next}}}}
+	volume := func(name, seen, local, advice string) {
+		s.ClusterVolumes = append(s.ClusterVolumes, client.ClusterVolume{Name: name, State: client.StateDegraded, Reason: seen + "; c: " + why + local, Next: advice})
+		s.Volumes = append(s.Volumes, client.VolumeStatus{Name: name, State: client.StateFailed, Reason: why + local, Next: next})
+	}
+	volume("db", "c is not in sync: image: apply image /d1/db.img: input/output error", "", "c: "+next)
+	volume("web", "c is not in sync: image: "+why, "", "c: "+next+"; or promote another one")
+	volume("mail", "b is down", "; the copy waits for its disk", "start b")
+	check := func(want ...string) {
+		t.Helper()
+		got := strings.Join(s.lines(&page{}), "\n")
+		for _, text := range append(want, "input/output error", next, "the copy waits for its disk") {
+			if strings.Count(got, text) != 1 {
+				t.Errorf("want %q once in:\n%s", text, got)
+			}
+		}
+	}
+	check("affects db, mail, web", "both: the copy on disk c/d1 cannot be used", "b is down", "start b")
+	if !strings.Contains(s.ClusterVolumes[0].Reason, why) {
+		t.Errorf("the JSON has lost the cause: %s", s.ClusterVolumes[0].Reason)
+	}
+	s.Servers = nil // as with --server c
+	check()
+}

@@ -1,0 +1,30 @@
+package commands
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+func TestStatusNamesTheLimitThatIsReached(t *testing.T) {
+	v := client.ClusterVolume{Name: "vol0", Limits: &client.LimitStatus{IOPS: 2000, BandwidthBytes: 100 << 20}}
+	if got := extras(&v); len(got) > 0 {
+		t.Errorf("an idle volume has the notes %q", got)
+	}
+	v.Limits.Limited, v.Limits.AtBandwidth, v.Limits.Unenforced = true, true, []string{"c"}
+	want := []string{"vol0: limited: requests wait for bandwidth 100MiB/s", "vol0: the limits do not apply to clients at c before an upgrade there"}
+	if got := extras(&v); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSetReadsLimits(t *testing.T) {
+	q, err := parseSet([]string{"iops=off", "bandwidth=100MiB"})
+	if err != nil || *q.IOPS != 0 || *q.BandwidthBytes != 100<<20 {
+		t.Errorf("got %+v, %v", q, err)
+	}
+	if _, err := parseSet([]string{"iops=1"}); err == nil {
+		t.Error("iops=1 is accepted")
+	}
+}

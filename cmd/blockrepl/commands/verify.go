@@ -1,0 +1,244 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func verifyCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "verify",
+		Usage:     "check and repair all copies of a volume now",
+		UsageText: "blockrepl verify VOLUME|--all [--admin ADDR] [--repair] [--from SERVER] [--accept SERVER]",
+		Description: `Scrubs a volume now, while clients keep working; the servers also do so once in scrub_every.
+Each copy reads all its data and checks it against its checksums, and then the copies are
+compared. A block that a checksum or a majority shows to be wrong is repaired from another
+copy. The answer names the copies that were wrong. Any server takes the command.
+
+Where copies differ without a majority, nothing is overwritten until you choose: check the
+files through each server, and name the intact one with --repair --from SERVER. On the slave
+of a volume with two copies, --repair alone chooses the master, except with --all.
+
+If you changed a stopped server's image on purpose, start the server and type --accept SERVER
+before a client attaches. That writes the changes to all copies; a read would undo them.
+
+EXAMPLES:
+   blockrepl verify vol0
+   blockrepl verify --all --repair
+   blockrepl verify vol0 --repair --from b
+
+EXIT STATUS:
+   0 all copies were checked and were right, or with --repair are right now
+   4 a copy was not checked, or was wrong, or with --repair still is
+   1 an error   3 refused   6 the server does not answer`,
+		Flags: withTimeout(adminFlags(
+			&cli.BoolFlag{Name: "all", Usage: "verify every volume of the cluster, one after the other"},
+			&cli.BoolFlag{Name: "repair", Usage: "exit with 0 if all damage was repaired"},
+			&cli.StringFlag{Name: "from", Usage: "with --repair: the copy on `SERVER` is right where there is no majority"},
+			&cli.StringFlag{Name: "accept", Usage: "the image on `SERVER` was changed on purpose, and replaces the others"},
+		), 24*time.Hour),
+		Action: verify,
+	}
+}
+
+func verify(c *cli.Context) error {
+	least := 1
+	if c.Bool("all") {
+		least = 0
+	}
+	if err := term.CheckArgs(c, least, least, "VOLUME or --all"); err != nil {
+		return err
+	}
+	q := client.VerifyRequest{Repair: c.Bool("repair"), From: c.String("from"), Accept: c.String("accept")}
+	if c.Bool("all") && q.From+q.Accept != "" {
+		return &term.Failure{Code: term.ExitUsage, Err: errors.New("verify: --from and --accept need the name of one volume, not --all")}
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	if c.Bool("all") {
+		return verifyAll(c, a, q)
+	}
+	volume := c.Args().First()
+	var r client.VerifyReport
+	if err := command(c, verifier(c, a), volume, q, &r, func(w io.Writer) { showVerify(w, &r) }); err != nil {
+		return err
+	}
+	return verifyFailure(&r, q)
+}
+
+// verifier returns Client.Verify with a line of progress.
+func verifier(c *cli.Context, a *client.Client) func(context.Context, string, client.VerifyRequest) (client.VerifyReport, error) {
+	return func(ctx context.Context, volume string, q client.VerifyRequest) (client.VerifyReport, error) {
+		defer showProgress(c, a, volume)()
+		return a.Verify(ctx, volume, q)
+	}
+}
+
+// verifyAll continues past a volume that fails. Damage outranks other failures in its exit status. --timeout applies to
+// each volume.
+func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
+	ctx, stop := term.Interruptible(c.Context)
+	defer stop()
+	listing, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	defer cancel()
+	cluster, err := a.ClusterStatus(listing, "")
+	if err != nil {
+		return err
+	}
+	reports, worst := []client.VerifyReport{}, error(nil)
+	var bad []string
+	for _, v := range cluster.ClusterVolumes {
+		one, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+		// On the slave of two copies, Repair would decide a tie for the master. That choice needs a volume's name.
+		r, err := verifier(c, a)(one, v.Name, client.VerifyRequest{})
+		if cancel(); ctx.Err() != nil {
+			return cmp.Or(err, ctx.Err())
+		}
+		if err != nil {
+			fmt.Fprintf(c.App.ErrWriter, "%s: not verified: %v\n", v.Name, err)
+			bad, worst = append(bad, v.Name), cmp.Or(worst, err)
+			continue
+		}
+		if reports = append(reports, r); !c.Bool("json") {
+			showVerify(c.App.Writer, &r)
+		}
+		if err := verifyFailure(&r, q); err != nil {
+			bad, worst = append(bad, v.Name), err
+		}
+	}
+	if c.Bool("json") {
+		if err := term.PrintJSON(c.App.Writer, reports); err != nil {
+			return err
+		}
+	}
+	if len(bad) > 1 {
+		return &term.Failure{Code: asFailure(worst).Code, Err: fmt.Errorf("verify: %s were damaged or not verified", strings.Join(bad, ", ")), Next: "blockrepl status"}
+	}
+	return worst
+}
+
+// verifyFailure returns the error that a report calls for, or nil. Without --repair even repaired damage is one, so
+// that a nightly job raises an alarm.
+func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
+	f := &term.Failure{Code: term.ExitUnhealthy}
+	switch {
+	case r.DifferentBytes == 0, r.Repaired && (q.Repair || q.Accept != ""):
+		return uncheckedFailure(r)
+	case r.Repaired:
+		var wrong []string
+		for _, c := range r.Copies {
+			if c.WrongBytes > 0 {
+				wrong = append(wrong, c.Server)
+			}
+		}
+		f.Err, f.Next = fmt.Errorf("verify %s: the images differed, and are repaired", r.Volume), "check the disk of "+strings.Join(wrong, " and ")
+	default: // a server of 0.2.0 sends neither a reason nor advice
+		f.Err = fmt.Errorf("verify %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ"))
+		f.Next = cmp.Or(r.Next, "verify the other slaves too, and check the files through each server; repair this one only if the master's are whole")
+	}
+	return f
+}
+
+// uncheckedFailure returns an error if a copy was down, or has failed during the verify.
+func uncheckedFailure(r *client.VerifyReport) error {
+	var unchecked []string
+	for _, c := range r.Copies {
+		if c.Skipped != "" {
+			unchecked = append(unchecked, c.Server)
+		}
+	}
+	if len(unchecked) == 0 {
+		return nil
+	}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("verify %s: the data on %s was not checked", r.Volume, strings.Join(unchecked, " and ")),
+		Next: fmt.Sprintf("blockrepl status %s shows why; verify again once all copies are in sync", r.Volume)}
+}
+
+func showVerify(w io.Writer, r *client.VerifyReport) {
+	if r.Copies == nil {
+		showComparison(w, r)
+		return
+	}
+	if r.AcceptedBytes > 0 {
+		fmt.Fprintf(w, "%s: %s of changes on server %s were written to all copies\n", r.Volume, units.Bytes(r.AcceptedBytes), r.Server)
+	}
+	fmt.Fprintf(w, "%s: %s checked\n", r.Volume, units.Bytes(r.ComparedBytes))
+	for _, c := range r.Copies {
+		fmt.Fprintf(w, "  %s: %s\n", c.Server, copyOutcome(&c, r.Left))
+		showExtents(w, "    ", c.Wrong)
+	}
+	if r.Left != nil && r.Left.UndecidedBytes > 0 {
+		fmt.Fprintf(w, "  %s differ between the copies\n", units.Bytes(r.Left.UndecidedBytes))
+		showExtents(w, "    ", r.Left.Different)
+	}
+}
+
+func copyOutcome(c *client.VerifiedCopy, left *client.VerifyFinding) string {
+	var parts []string
+	switch {
+	case c.WrongBytes > 0 && c.RepairedBytes == c.WrongBytes:
+		parts = append(parts, units.Bytes(c.WrongBytes)+" were wrong, and are repaired: copied from another server")
+	case c.WrongBytes > 0 && c.RepairedBytes == 0:
+		parts = append(parts, units.Bytes(c.WrongBytes)+" are wrong, and could not be repaired")
+	case c.WrongBytes > 0:
+		parts = append(parts, fmt.Sprintf("%s were wrong, of which %s are repaired", units.Bytes(c.WrongBytes), units.Bytes(c.RepairedBytes)))
+	case c.Skipped != "":
+	case left != nil && left.UndecidedBytes > 0:
+		parts = append(parts, "checked")
+	default:
+		parts = append(parts, "intact")
+	}
+	if c.Skipped != "" {
+		parts = append(parts, "not checked: "+c.Skipped)
+	}
+	return strings.Join(parts, "; ")
+}
+
+// showComparison prints the reports of servers of 0.2.0, each of which compares its image with the master's.
+func showComparison(w io.Writer, r *client.VerifyReport) {
+	outcome, whose := "differ", ""
+	if r.Repaired {
+		outcome = "differed and were copied"
+	}
+	if r.Server != "" {
+		whose = " of server " + r.Server
+	}
+	fmt.Fprintf(w, "%s: %s%s compared with server %s, %s %s\n", r.Volume, units.Bytes(r.ComparedBytes), whose, r.Source, units.Bytes(r.DifferentBytes), outcome)
+	showExtents(w, "  ", r.Different)
+	for i := range r.Others {
+		showComparison(w, &r.Others[i])
+	}
+}
+
+func showExtents(w io.Writer, indent string, list []client.DifferentExtent) {
+	for _, x := range list {
+		fmt.Fprintf(w, "%s%d bytes at %d\n", indent, x.Length, x.Offset)
+	}
+}
+
+// scrubText describes a copy's last scrub and its repairs.
+func scrubText(s *client.ScrubStatus, size int64, now time.Time) string {
+	text := "not scrubbed yet"
+	if !s.Checked.IsZero() {
+		text = "checked " + term.HumanDuration(max(0, now.Sub(s.Checked))) + " ago"
+	}
+	if s.DoneBytes > 0 {
+		text += fmt.Sprintf(", scrub at %s of %s", units.Bytes(s.DoneBytes), units.Bytes(size))
+	}
+	if s.Unchecked {
+		text += ", some blocks have no checksum yet"
+	}
+	return text + ", " + term.Count(s.RepairedBlocks, "block") + " repaired"
+}

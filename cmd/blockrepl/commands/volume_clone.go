@@ -1,0 +1,129 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func volumeCloneCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "clone",
+		Usage:     "create a volume with what another one held at a bookmark",
+		UsageText: "blockrepl volume clone VOLUME@BOOKMARK NAME [options]",
+		Description: `Creates the volume NAME with what VOLUME held at BOOKMARK, and copies it while VOLUME stays in
+use. Afterwards neither depends on the other. The new volume can be used when the command
+ends. It has the options and the healing of VOLUME, but not its schedule of bookmarks, and a
+history of the same length, which begins now.
+
+It is on the servers of VOLUME, except any that is draining, full or down and can be replaced.
+Each copies it locally; on XFS, btrfs and thin LVM the two volumes share their blocks. With
+--servers, --copies, --tag or --apart it may go elsewhere, and is then copied over the network.
+
+While it is copied it is called NAME.partial. If that is interrupted, the same command
+continues it; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of
+anything else to NAME is refused.
+
+EXAMPLES:
+   blockrepl bookmark vol0 monday && blockrepl volume clone vol0@monday test
+   blockrepl volume clone vol0@monday test --servers d,e
+   blockrepl volume clone vol0@monday test --copies 2 --tag ssd
+   blockrepl volume clone vol0@-15m test
+` + volumeExits,
+		Flags: withTimeout(adminFlags(
+			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness", DefaultText: "as VOLUME"},
+			&cli.StringSliceFlag{Name: "tag", Usage: "choose servers with `TAG` (repeat for more)"},
+			&cli.StringFlag{Name: "apart", Usage: "choose servers that differ in this `LABEL` of place, such as zone or rack"},
+			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: the servers of VOLUME)"},
+			&cli.StringFlag{Name: "witness", Usage: "beside --servers: these `IDS` vote and hold no data"},
+			&cli.StringFlag{Name: "async", Usage: "beside --servers: a copy on these `IDS`, too, for which no write waits"},
+			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h, or off (default: as VOLUME)"},
+			dryRunFlag(),
+			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has less free space than its size"},
+		), 7*24*time.Hour),
+		Action: volumeClone,
+	}
+}
+
+func volumeClone(c *cli.Context) error {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME@BOOKMARK and NAME"); err != nil {
+		return err
+	}
+	volume, at, ok := strings.Cut(c.Args().First(), "@")
+	if !ok || at == "" {
+		return term.Usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a bookmark: blockrepl bookmark %s NAME", c.Args().First(), volume)
+	}
+	at, err := localMoment(at)
+	if err != nil {
+		return err
+	}
+	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
+		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async"))}
+	if !client.ValidName(q.To + client.PartialSuffix) {
+		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
+	}
+	if err := checkWord(q.To); err != nil {
+		return term.Usagef("volume clone: %w", err)
+	}
+	placed := client.CreateRequest{Servers: q.Servers}
+	if err := placementFlags(c, &placed); err != nil {
+		return term.Usagef("volume clone: %w", err)
+	}
+	q.Copies, q.Tags, q.Apart = placed.Copies, placed.Tags, placed.Apart
+	if text := c.String("history"); text != "" {
+		history, err := config.ParseHistory(text)
+		if err != nil {
+			return term.Usagef("volume clone: %w", err)
+		}
+		seconds := int64(time.Duration(history).Seconds())
+		q.HistorySeconds = &seconds
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	clone := func(ctx context.Context, volume string, q client.CloneRequest) (client.CloneReport, error) {
+		progress := func(client.WorkStatus) {}
+		if w := c.App.ErrWriter; term.IsTerminal(w) {
+			progress = func(s client.WorkStatus) { fmt.Fprint(w, eraseLine+workText(&s)) }
+			defer fmt.Fprint(w, eraseLine)
+		}
+		return a.Clone(ctx, volume, q, progress)
+	}
+	var r client.CloneReport
+	err = command(c, clone, volume, q, &r, func(w io.Writer) {
+		defer warnOverpromised(w, r.Warning)
+		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
+		if q.DryRun {
+			fmt.Fprintf(w, "%s would hold what %s held at %s, with copies on %s\n", r.Volume, r.Source,
+				client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "))
+			return
+		}
+		fmt.Fprintf(w, "%s holds what %s held at %s, with copies on %s; %s\n", r.Volume, r.Source,
+			client.FormatTime(r.Bookmark.Time), strings.Join(r.Servers, " "), toUse(c, r.Volume, r.Servers...))
+	})
+	half, ok := errors.AsType[*client.CloneError](err)
+	if !ok {
+		return err
+	}
+	f := asFailure(half.Err)
+	if f.Code == term.ExitRefused { // that would promise that nothing was changed
+		f.Code = term.ExitError
+	}
+	next := fmt.Sprintf("type the same command again to continue, or give it up: blockrepl volume remove %s", half.Partial)
+	if e, ok := errors.AsType[*client.CommandError](half.Err); ok && e.Code == client.CodeDamaged {
+		next = fmt.Sprintf("give it up: blockrepl volume remove %s; then clone another bookmark, or attach this one with --at to read the rest", half.Partial)
+	}
+	if half.Copied {
+		next = fmt.Sprintf("once that is fixed: blockrepl volume rename %s %s", half.Partial, q.To)
+	}
+	return &term.Failure{Code: f.Code, Err: fmt.Errorf("volume clone: %w", &client.CloneError{Partial: half.Partial, Copied: half.Copied, Err: f.Err}), Next: next}
+}

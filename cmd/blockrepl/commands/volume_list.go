@@ -1,0 +1,155 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func volumeListCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "the volumes, and those that can be restored",
+		UsageText: "blockrepl volume list [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--json]",
+		Description: `Prints a line for each volume of the cluster: its size, how it is
+doing, which server leads it, and where its copies are, those in sync first. Servers that
+are in trouble stand above, marked with "!", then volumes that are not healthy. "blockrepl
+status" shows more. Below are removed volumes that can be restored.
+
+` + filterHelp + `
+
+EXAMPLES:
+   blockrepl volume list
+   blockrepl volume list --on c --name 'db-*'
+   blockrepl volume list --json | jq -r '.volumes[].name'
+
+EXIT STATUS:
+   0 done   1 an error   6 the server does not answer`,
+		Flags:  adminFlags(filterFlags()...),
+		Action: volumeList,
+	}
+}
+
+func volumeList(c *cli.Context) error {
+	sel, err := selectionOf(c)
+	if err = cmp.Or(term.CheckArgs(c, 0, 0, ""), err); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	list, err := a.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	list = list.Select(sel.filter)
+	var cluster client.ClusterStatus
+	if !c.Bool("json") || sel.filter.Server != "" {
+		cluster, _ = a.ClusterStatus(ctx, "") // on error, print the list alone
+	}
+	if err := sel.checkServer(cluster.Servers); err != nil {
+		return err
+	}
+	w := c.App.Writer
+	if c.Bool("json") {
+		return term.PrintJSON(w, list)
+	}
+	printTroubles(w, cluster.Servers)
+	if note := incompleteNote(&cluster); note != "" {
+		fmt.Fprintln(w, "! "+note)
+	} else if len(list.Volumes) == 0 {
+		fmt.Fprintln(w, sel.noVolumes("no volumes; to make one: blockrepl volume create NAME SIZE"))
+	}
+	terminal := term.IsTerminal(w) // a script that looks for a volume needs every line
+	printVolumes(w, list.Volumes, terminal && sel.mayFold(len(list.Volumes)))
+	if terminal && sel.mayFold(len(list.Removed)) {
+		fmt.Fprintf(w, "%d removed volumes and former copies; --all lists them\n", len(list.Removed))
+	} else {
+		printRemoved(w, list.Removed)
+	}
+	return nil
+}
+
+// printTroubles lists servers with problems, which may explain those of the volumes.
+func printTroubles(w io.Writer, servers []client.ServerStatus) {
+	p := page{width: term.Width(w), colour: term.UseColour(w)}
+	for i := range servers {
+		s := &servers[i]
+		if s.Reason == "" || s.Linked {
+			continue
+		}
+		for _, line := range p.note("! ", "server "+s.Server+": "+s.Reason, serverColour(s)) {
+			fmt.Fprintln(w, line)
+		}
+	}
+}
+
+func printVolumes(w io.Writer, list []client.VolumeLine, fold bool) {
+	slices.SortStableFunc(list, func(a, b client.VolumeLine) int {
+		return cmp.Or(cmp.Compare(badness(a.State), badness(b.State)), client.ByNumber(a.Name, b.Name))
+	})
+	t, folded := term.NewTable(w), 0
+	for i := range list {
+		if v := &list[i]; fold && v.State == client.StateHealthy {
+			folded++
+		} else {
+			t.Row(v.Name, units.Bytes(v.SizeBytes), string(v.State), volumeMaster(v), volumePlaces(v), v.Label)
+		}
+	}
+	t.Flush()
+	if folded > 0 {
+		fmt.Fprintln(w, foldedLine(0, folded, client.StateHealthy))
+	}
+}
+
+func printRemoved(w io.Writer, list []client.KeptVolume) {
+	t := term.NewTable(w)
+	for _, v := range list {
+		if v.Copy {
+			t.Row(v.Name, units.Bytes(v.SizeBytes), "former copy", "is deleted in "+term.Retention(v.KeptSeconds))
+			continue
+		}
+		t.Row(v.Name, units.Bytes(v.SizeBytes), "removed", "can be restored for "+term.Retention(v.KeptSeconds))
+	}
+	t.Flush()
+}
+
+func volumeMaster(v *client.VolumeLine) string {
+	if v.Master == "" {
+		return "no master"
+	}
+	return "master " + v.Master
+}
+
+// volumePlaces names the servers in sync, then the others.
+func volumePlaces(v *client.VolumeLine) string {
+	if v.State == client.StateUnreachable {
+		return "last on " + strings.Join(v.Members, " ") + "; see: blockrepl status " + v.Name
+	}
+	text := "in sync: " + term.OrNone(strings.Join(v.InSync, " "))
+	in := map[string]bool{}
+	for _, id := range v.InSync {
+		in[id] = true
+	}
+	var others []string
+	for _, id := range v.Members {
+		if !in[id] {
+			others = append(others, id)
+		}
+	}
+	if len(others) > 0 {
+		text += "; also " + strings.Join(others, " ")
+	}
+	return text
+}

@@ -1,0 +1,37 @@
+package commands
+
+import (
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+func TestVolumeListShowsProblemsFirst(t *testing.T) {
+	all := clusterOf(1, true)
+	all.Servers[1].Reason = "the disk of /data is full"
+	addr := adminServer(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/v1/status" {
+			answering(all)(w, r)
+			return
+		}
+		answering(client.VolumeList{Volumes: []client.VolumeLine{{Name: "v1", State: client.StateHealthy}, {Name: "v10", State: client.StateDegraded},
+			{Name: "v2", State: client.StateDegraded}, {Name: "v3", State: client.StateSuspended}}})(w, r)
+	})
+	code, out, errs := runHere(t, "volume", "list", "--admin", addr)
+	first := strings.Join(regexp.MustCompile(`(?m)^(! server .|v\d+)`).FindAllString(out, -1), ", ")
+	if code != term.ExitOK || errs != "" || first != "! server b, ! server c, v3, v2, v10, v1" || !strings.Contains(out, "/data is full") {
+		t.Errorf("exit %d, %s%s", code, out, errs)
+	}
+}
+
+func TestVolumeListFoldsHealthyVolumesForATerminal(t *testing.T) {
+	var out strings.Builder
+	printVolumes(&out, []client.VolumeLine{{Name: "v1", State: client.StateHealthy}, {Name: "v2", State: client.StateDegraded}}, true)
+	if got := out.String(); strings.Contains(got, "v1") || !strings.HasPrefix(got, "v2") || !strings.Contains(got, "1 healthy volume;") {
+		t.Errorf("got %q, want v2 and a count", got)
+	}
+}

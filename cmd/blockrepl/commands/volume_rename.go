@@ -1,0 +1,53 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func volumeRenameCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "rename",
+		Usage:     "give a volume another name",
+		UsageText: "blockrepl volume rename VOLUME NAME [--force]",
+		Description: `Renames VOLUME to NAME. A server that is away follows when it is back. Attached clients notice
+nothing: the old name keeps working for them, also when they reconnect. It is free once they have
+detached, or ten minutes after a client was cut off and did not come back.
+
+If two volumes have one name, "blockrepl status" shows how to tell them apart: vol1~1a2b3c4d.
+
+Afterwards correct what names the volume: its [[volume]] table, the clients' permissions in
+[nbd_tls], mount units and alerts.
+
+EXAMPLES:
+   blockrepl volume rename vol1 db
+` + volumeExits,
+		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although most servers are gone for good"}),
+		Action: func(c *cli.Context) error {
+			if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
+				return err
+			}
+			name, to := c.Args().First(), c.Args().Get(1)
+			if err := checkNewVolume(to); err != nil {
+				return term.Usagef("volume rename: %w", err)
+			}
+			a, err := newAdmin(c)
+			if err != nil {
+				return err
+			}
+			var r client.RenameReport
+			return command(c, a.Rename, name, client.RenameRequest{To: to, Force: c.Bool("force")}, &r, func(w io.Writer) {
+				fmt.Fprintf(w, "%s is called %s now", name, to)
+				if slices.Contains(r.OldNames, name) {
+					fmt.Fprintf(w, "; its clients can continue using %s until they detach", name)
+				}
+				fmt.Fprintln(w)
+			})
+		},
+	}
+}

@@ -1,0 +1,45 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func volumeRestoreCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "restore",
+		Usage:     "bring a removed volume back",
+		UsageText: "blockrepl volume restore VOLUME [--force]",
+		Description: `Brings VOLUME back on all its servers, as it was when it was removed. Of several
+that had the name it is the last one; "blockrepl volume list" names the others. A former
+copy, which a server keeps after it has left a volume, is outdated and cannot be restored.
+
+EXAMPLES:
+   blockrepl volume restore vol1
+   blockrepl volume restore vol1~1a2b3c4d
+` + volumeExits,
+		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although most servers are gone for good"}),
+		Action: func(c *cli.Context) error {
+			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
+				return err
+			}
+			a, err := newAdmin(c)
+			if err != nil {
+				return err
+			}
+			var r client.RestoreReport
+			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{Force: c.Bool("force")}, &r, func(w io.Writer) {
+				defer warnOverpromised(w, r.Warning)
+				if r.Waits != "" {
+					fmt.Fprintf(w, "%s is restored, but clients cannot use it yet: %s\nnext: blockrepl status %[1]s\n", r.Volume, r.Waits)
+					return
+				}
+				fmt.Fprintf(w, "%s is back; %s\n", r.Volume, toUse(c, r.Volume))
+			})
+		},
+	}
+}
