@@ -97,7 +97,7 @@ func forward(from, to net.Conn, delay time.Duration) {
 	}
 }
 
-// past measures the cost of a fresh bookmark: each block is saved before its first overwrite.
+// past measures the cost of a fresh snapshot: each block is saved before its first overwrite.
 func (b *bench) past(servers int) {
 	c := b.newCluster(servers)
 	defer c.remove()
@@ -105,7 +105,7 @@ func (b *bench) past(servers int) {
 	defer unpin()
 	c.up(volume{})
 	b.preload(&peer{cluster: c}, c[0].uri())
-	b.pairs(fmt.Sprint("fresh bookmark, servers: ", servers), pastPairs, func(had, with bool) figures {
+	b.pairs(fmt.Sprint("fresh snapshot, servers: ", servers), pastPairs, func(had, with bool) figures {
 		if had {
 			must(c[0].api.Bookmark(b.brief(), "vol0", client.BookmarkRequest{Name: "past", Remove: true}))
 		}

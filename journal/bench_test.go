@@ -228,7 +228,7 @@ func BenchmarkRead(b *testing.B) {
 	})
 }
 
-// BenchmarkLookUp reads records at random that were written long ago, as a reader of a bookmark does.
+// BenchmarkLookUp reads records at random that were written long ago, as a reader of a snapshot does.
 func BenchmarkLookUp(b *testing.B) {
 	const records = 80_000
 	j, l := benchLog(b, false)

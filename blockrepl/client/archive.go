@@ -188,7 +188,7 @@ type DrillReport struct {
 	// RestoreSeconds is the duration of the restore alone, and Seconds that of the whole drill.
 	RestoreSeconds float64 `json:"restore_seconds"`
 	Seconds        float64 `json:"seconds"`
-	// CleanupError is set if the scratch volume or the bookmark remains. The next drill removes them.
+	// CleanupError is set if the scratch volume or the snapshot remains. The next drill removes them.
 	CleanupError string `json:"cleanup_error,omitempty"`
 }
 
@@ -198,5 +198,5 @@ func (c *Client) Drill(ctx context.Context, volume string, q DrillRequest) (Dril
 	return command[DrillReport](ctx, c, volume, "drill", q)
 }
 
-// DrillName returns the name of the scratch volume and the bookmark for a drill of the volume with this UUID.
+// DrillName returns the name of the scratch volume and the snapshot for a drill of the volume with this UUID.
 func DrillName(uuid string) string { return "drill-" + uuid }

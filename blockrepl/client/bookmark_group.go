@@ -14,9 +14,9 @@ type GroupBookmarkRequest struct {
 	Name    string   `json:"name"`
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
-	// Hold makes the bookmarks Held.
+	// Hold makes the snapshots Held.
 	Hold bool `json:"hold,omitempty"`
-	// Remove removes the bookmark from the volumes that have it. The code is CodeNotFound if none has.
+	// Remove removes the snapshot from the volumes that have it. The code is CodeNotFound if none has.
 	Remove bool `json:"remove,omitempty"`
 	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing
 }
@@ -29,15 +29,15 @@ type GroupBookmarkReport struct {
 	HeldSeconds float64 `json:"held_seconds"`
 }
 
-// GroupBookmark takes a bookmark of several volumes at one instant, or of none: no bookmark contains a write
-// that began after the completion of a write that another one lacks. Each is then an ordinary bookmark.
+// GroupBookmark takes a snapshot of several volumes at one instant, or of none: no snapshot contains a write
+// that began after the completion of a write that another one lacks. Each is then an ordinary snapshot.
 //
-// The bookmarks of a group have exactly the same Time. After an unknown outcome, the group is complete if every
-// volume has the bookmark with that Time. The servers remove an incomplete group by themselves.
+// The snapshots of a group have exactly the same Time. After an unknown outcome, the group is complete if every
+// volume has the snapshot with that Time. The servers remove an incomplete group by themselves.
 func (c *Client) GroupBookmark(ctx context.Context, q GroupBookmarkRequest) (GroupBookmarkReport, error) {
 	report, err := post[GroupBookmarkReport](ctx, c, "/v1/bookmarks", q)
 	if e, ok := errors.AsType[*CommandError](err); ok && e.Code == "" {
-		e.Next = "a server of an older version cannot take bookmarks of several volumes at once: upgrade it first; otherwise, " + e.Next
+		e.Next = "a server of an older version cannot take snapshots of several volumes at once: upgrade it first; otherwise, " + e.Next
 		e.Code = CodeRefused
 	}
 	return report, err

@@ -10,39 +10,39 @@ import (
 	"time"
 )
 
-// A bookmark names a past state of a volume, which can be read while the volume is in use. Servers that still
-// have the records after a bookmark can also show every moment that they cover.
+// A snapshot names a past state of a volume, which can be read while the volume is in use. Servers that still
+// have the records after a snapshot can also show every moment that they cover.
 
-// Bookmark describes a bookmark, or a moment between two, whose name is then its number.
+// Bookmark describes a snapshot, or a moment between two, whose name is then its number.
 type Bookmark struct {
 	Name      string    `json:"name"`
 	Seq       uint64    `json:"seq"` // the number of the last record before it
 	Time      time.Time `json:"time"`
 	SizeBytes int64     `json:"size_bytes"` // the volume's size at that time
-	// LeftSeconds is the minimum remaining retention; 0 means until removed. The bookmark is dropped earlier
+	// LeftSeconds is the minimum remaining retention; 0 means until removed. The snapshot is dropped earlier
 	// if the disk has no space for old contents. That of a held one stops at 1, and it goes once it is released.
 	LeftSeconds int64 `json:"left_seconds,omitempty"`
 	// Servers lists the servers that answered and have its content. It may be empty.
 	Servers []string `json:"servers"`
 	// Lost is set if every copy answered, and none has its content. It stays listed until it is removed.
 	Lost bool `json:"lost,omitempty"`
-	// Automatic is set if the bookmark was taken for the volume's history, not by an operator.
+	// Automatic is set if the snapshot was taken for the volume's history, not by an operator.
 	Automatic bool `json:"automatic,omitempty"`
-	// Held is set if the bookmark neither expires nor is dropped for space. A server counts as full instead.
+	// Held is set if the snapshot neither expires nor is dropped for space. A server counts as full instead.
 	Held bool `json:"held,omitempty"`
 	// HoldIgnoredBy lists those of Servers that run 0.2.0, and so may drop it although it is held.
 	HoldIgnoredBy []string `json:"hold_ignored_by,omitempty"`
-	// UsedBytes is the size of the old contents that were saved between it and the next bookmark, on the server
-	// where that is largest. Older bookmarks may need them too.
+	// UsedBytes is the size of the old contents that were saved between it and the next snapshot, on the server
+	// where that is largest. Older snapshots may need them too.
 	UsedBytes int64 `json:"used_bytes,omitempty"`
-	// BackTo is the target number of a rollback that started at this bookmark; 0 once it has finished.
+	// BackTo is the target number of a rollback that started at this snapshot; 0 once it has finished.
 	BackTo uint64 `json:"back_to,omitempty"`
 }
 
 // absent reports whether a list names b although no server that answered has it.
 func (b *Bookmark) absent() bool { return b.Servers != nil && len(b.Servers) == 0 }
 
-// ValidBookmark reports whether s is a valid bookmark name: a valid volume name that starts with a letter, so
+// ValidBookmark reports whether s is a valid snapshot name: a valid volume name that starts with a letter, so
 // that it cannot be mistaken for a number or a time.
 func ValidBookmark(s string) bool {
 	return ValidName(s) && (s[0] < '0' || s[0] > '9')
@@ -53,10 +53,10 @@ type BookmarkRequest struct {
 	Name string `json:"name"`
 	// KeepSeconds is the retention; 0 means until removed.
 	KeepSeconds int64 `json:"keep_seconds,omitempty"`
-	Remove      bool  `json:"remove,omitempty"` // remove the bookmark instead of taking it
-	// UnlessHeld makes Remove refuse a held bookmark. Servers before 0.4.0 reject it.
+	Remove      bool  `json:"remove,omitempty"` // remove the snapshot instead of taking it
+	// UnlessHeld makes Remove refuse a held snapshot. Servers before 0.4.0 reject it.
 	UnlessHeld bool `json:"unless_held,omitempty"`
-	// Hold makes the bookmark Held. With Existing, no bookmark is taken: that of this name is held, or released
+	// Hold makes the snapshot Held. With Existing, no snapshot is taken: that of this name is held, or released
 	// if Hold is false. Servers of 0.2.0 reject both.
 	Hold     bool `json:"hold,omitempty"`
 	Existing bool `json:"existing,omitempty"`
@@ -70,7 +70,7 @@ type BookmarkReport struct {
 	Bookmark Bookmark `json:"bookmark"`
 }
 
-// Bookmark takes or removes a bookmark. It has the same number on all servers, and clients may keep writing.
+// Bookmark takes or removes a snapshot. It has the same number on all servers, and clients may keep writing.
 func (c *Client) Bookmark(ctx context.Context, volume string, q BookmarkRequest) (BookmarkReport, error) {
 	return command[BookmarkReport](ctx, c, volume, "bookmark", q)
 }
@@ -79,16 +79,16 @@ func (c *Client) Bookmark(ctx context.Context, volume string, q BookmarkRequest)
 type BookmarkList struct {
 	Volume    string     `json:"volume"`
 	Bookmarks []Bookmark `json:"bookmarks"` // the oldest first
-	// Missing and Damaged are set only between servers. They list the named bookmarks whose content a server
+	// Missing and Damaged are set only between servers. They list the named snapshots whose content a server
 	// lacks, or cannot read in full.
 	Missing []Bookmark `json:"missing,omitempty"`
 	Damaged []Bookmark `json:"damaged,omitempty"`
 	// Silent are the servers of the volume that did not answer, and why.
 	Silent map[string]string `json:"silent,omitempty"`
-	// Stale is set if those servers may have taken or removed bookmarks without the one that made the list.
+	// Stale is set if those servers may have taken or removed snapshots without the one that made the list.
 	Stale bool `json:"stale,omitempty"`
 	// Moment is the moment requested with at=, such as at=-15m, or the latest earlier one that is available.
-	// It is nil if that is a bookmark.
+	// It is nil if that is a snapshot.
 	Moment *Bookmark `json:"moment,omitempty"`
 	// Disorder says why the requested time names no moment, or is "": a wrong clock has dated the records around it.
 	Disorder string `json:"disorder,omitempty"`
@@ -97,7 +97,7 @@ type BookmarkList struct {
 	// RoomBytes is how much more old content each server could keep.
 	RoomBytes map[string]int64 `json:"room_bytes,omitempty"`
 	// Differing lists the servers, fewer than half, whose image a verify found to differ from the master's. A
-	// bookmark's Servers omits them if another server has the bookmark.
+	// snapshot's Servers omits them if another server has the snapshot.
 	Differing []string `json:"differing,omitempty"`
 	// Clients lists, per server, the clients that have the live volume open, even read-only.
 	Clients map[string][]string `json:"clients,omitempty"`
@@ -108,7 +108,7 @@ type BookmarkList struct {
 	UpSeconds map[string]float64 `json:"up_seconds,omitempty"`
 }
 
-// BookmarkStatus describes the named bookmarks that a server lacks.
+// BookmarkStatus describes the named snapshots that a server lacks.
 type BookmarkStatus struct {
 	Missing int      `json:"missing"`        // the lost and the damaged ones included
 	Lost    []string `json:"lost,omitempty"` // the names of those that no copy has
@@ -122,13 +122,13 @@ type BookmarkStatus struct {
 // HistoryStatus is how far back a server's automatic history reaches.
 type HistoryStatus struct {
 	WantedSeconds int64 `json:"wanted_seconds"`
-	// Since is the time of the oldest automatic bookmark. Every moment after ExactSince is available. Either
+	// Since is the time of the oldest automatic snapshot. Every moment after ExactSince is available. Either
 	// may be zero if the disk is full.
 	Since      time.Time `json:"since,omitzero"`
 	ExactSince time.Time `json:"exact_since,omitzero"`
 }
 
-// Bookmarks returns a volume's bookmarks from all its servers.
+// Bookmarks returns a volume's snapshots from all its servers.
 func (c *Client) Bookmarks(ctx context.Context, volume string) (BookmarkList, error) {
 	return get[BookmarkList](ctx, c, volumePath(volume, "bookmarks"))
 }
@@ -155,7 +155,7 @@ func ParseMoment(at string, now time.Time) (Moment, error) {
 	if t, err := ParseTime(at, now.Location()); err == nil || errors.Is(err, ErrUnclearTime) {
 		return Moment{Time: t}, err
 	}
-	return Moment{}, fmt.Errorf("%q: want the name of a bookmark, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", at)
+	return Moment{}, fmt.Errorf("%q: want the name of a snapshot, a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", at)
 }
 
 // Before reports whether a record with this number and time is at or before the moment.
@@ -174,19 +174,19 @@ func (m Moment) String() string {
 	return m.Time.UTC().Format(time.RFC3339Nano)
 }
 
-// ErrNoBookmark means that a BookmarkList lacks the bookmark. If the list is Stale, the volume may have it.
-var ErrNoBookmark = errors.New("no bookmark")
+// ErrNoBookmark means that a BookmarkList lacks the snapshot. If the list is Stale, the volume may have it.
+var ErrNoBookmark = errors.New("no snapshot")
 
-// Find returns the bookmark named at or, if at is a Moment, the newest bookmark at or before it.
+// Find returns the snapshot named at or, if at is a Moment, the newest snapshot at or before it.
 func (l *BookmarkList) Find(at string, now time.Time) (Bookmark, error) {
 	if ValidBookmark(at) {
 		for _, b := range slices.Concat(l.Bookmarks, l.Missing) {
 			switch {
 			case b.Name != at:
 			case b.Lost:
-				return Bookmark{}, fmt.Errorf("bookmark %s of %s is lost: no copy has its content", at, l.Volume)
+				return Bookmark{}, fmt.Errorf("snapshot %s of %s is lost: no copy has its content", at, l.Volume)
 			case b.absent():
-				return Bookmark{}, fmt.Errorf("no server that answers has the content of bookmark %s of %s: start the others", at, l.Volume)
+				return Bookmark{}, fmt.Errorf("no server that answers has the content of snapshot %s of %s: start the others", at, l.Volume)
 			default:
 				return b, nil
 			}
@@ -221,7 +221,7 @@ func (l *BookmarkList) names() string {
 
 // RollbackRequest is the body of POST /v1/volumes/{name}/rollback.
 type RollbackRequest struct {
-	To     string `json:"to"` // the name of a bookmark, or a Moment
+	To     string `json:"to"` // the name of a snapshot, or a Moment
 	DryRun bool   `json:"dry_run"`
 	Force  bool   `json:"force"` // proceed even if clients are attached
 	// AcceptLoss writes zeroes in place of old content that no server can read. Servers before 0.4.0 reject it.
@@ -245,7 +245,7 @@ type RollbackReport struct {
 	// LostBytes counts the old content that no server can read. Lost lists its first 64 extents, ascending.
 	LostBytes int64             `json:"lost_bytes,omitempty"`
 	Lost      []DifferentExtent `json:"lost,omitempty"`
-	// Undo is the bookmark taken before the rollback; rolling back to it undoes the rollback. It is "" after
+	// Undo is the snapshot taken before the rollback; rolling back to it undoes the rollback. It is "" after
 	// a dry run.
 	Undo string `json:"undo,omitempty"`
 	// Done is set if the rollback has finished. Otherwise it continues in the background, and clients cannot
@@ -253,7 +253,7 @@ type RollbackReport struct {
 	Done bool `json:"done"`
 }
 
-// Rollback restores a volume to its content at a bookmark. The master does the work, and resumes it after a
+// Rollback restores a volume to its content at a snapshot. The master does the work, and resumes it after a
 // crash.
 func (c *Client) Rollback(ctx context.Context, volume string, q RollbackRequest) (RollbackReport, error) {
 	return command[RollbackReport](ctx, c, volume, "rollback", q)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestBookmarkIsFoundByNameNumberAndTime(t *testing.T) {
+func TestSnapshotIsFoundByNameNumberAndTime(t *testing.T) {
 	now := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)
 	l := BookmarkList{Volume: "vol0", Bookmarks: []Bookmark{
 		{Name: "week", Seq: 10, Time: now.Add(-7 * 24 * time.Hour)},

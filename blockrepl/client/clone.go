@@ -16,7 +16,7 @@ const PartialSuffix = ".partial"
 
 // CloneRequest is the body of POST /v1/volumes/{name}/clone.
 type CloneRequest struct {
-	At string `json:"at"` // a bookmark or moment; see BookmarkList.Find
+	At string `json:"at"` // a snapshot or moment; see BookmarkList.Find
 	To string `json:"to"` // the new volume's name
 	// Servers, Witnesses and Async are as in CreateRequest, and default to those of the source.
 	Servers   []string `json:"servers,omitempty"`
@@ -58,7 +58,7 @@ type CloneReport struct {
 // FillRequest is the body of POST /v1/volumes/{name}/fill: copies a part of a clone.
 type FillRequest struct {
 	Source string `json:"source"`
-	Seq    uint64 `json:"seq"` // of the bookmark
+	Seq    uint64 `json:"seq"` // of the snapshot
 	// Servers can read the source at that number.
 	Servers []string `json:"servers"`
 	Offset  int64    `json:"offset"`
@@ -99,7 +99,7 @@ type CloneUpdate struct {
 	Copied  bool          `json:"copied,omitempty"` // as in CloneError
 }
 
-// Clone creates a volume with the content of a bookmark, and returns when it is ready for use. Until
+// Clone creates a volume with the content of a snapshot, and returns when it is ready for use. Until
 // then its name is To plus PartialSuffix. progress, if not nil, is called every few seconds.
 // Canceling ctx stops the copy. Clone is refused while another one to that name runs, or if the partial volume
 // holds other content. The clone need not have the UUID of its partial volume.

@@ -146,7 +146,7 @@ type SetRequest struct {
 type Settings struct {
 	// ScrubEverySeconds is the time in which each copy reads all its data once; 0 is off. The default is 30 days.
 	ScrubEverySeconds int64 `json:"scrub_every_seconds"`
-	// Bookmarks is the schedule of bookmarks, such as "hourly:24,daily:7"; "" is off.
+	// Bookmarks is the schedule of snapshots, such as "hourly:24,daily:7"; "" is off.
 	Bookmarks string `json:"bookmarks,omitempty"`
 	// IOPS and BandwidthBytes limit the requests and the bytes per second of all clients together; 0 is off. The
 	// lowest limits are 10 and 1 MiB.

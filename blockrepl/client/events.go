@@ -70,12 +70,12 @@ const (
 	EventFailed     EventKind = "failed"      // a disk failed, or cannot be opened yet: the volume takes no part on the server (what, err)
 	EventRecovered  EventKind = "recovered"   // the image opened on a retry
 	EventTakeover   EventKind = "takeover"    // a client took the volume from another (client, holder, server)
-	EventRolledBack EventKind = "rolled-back" // the volume went back to a bookmark (bookmark, before)
-	// EventBookmarkGone: the server could not keep a bookmark, or its retention has ended (bookmark, reason).
+	EventRolledBack EventKind = "rolled-back" // the volume went back to a snapshot (snapshot, before)
+	// EventBookmarkGone: the server could not keep a snapshot, or its retention has ended (snapshot, reason).
 	EventBookmarkGone EventKind = "bookmark-gone"
-	// EventBookmarkRemoved: a command or the schedule removed a bookmark (bookmark, held).
+	// EventBookmarkRemoved: a command or the schedule removed a snapshot (snapshot, held).
 	EventBookmarkRemoved EventKind = "bookmark-removed"
-	// EventBookmarkLost: no copy has the content of a named bookmark (bookmark).
+	// EventBookmarkLost: no copy has the content of a named snapshot (snapshot).
 	EventBookmarkLost EventKind = "bookmark-lost"
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
@@ -93,7 +93,7 @@ const (
 	EventFileMissing EventKind = "file-missing" // a file that the server has open was deleted or moved (reason, next)
 	EventFileSaved   EventKind = "file-saved"   // an image is at its path again (path; aside: the new name of a file that was in the way)
 
-	// EventSettings: the volume's settings changed (scrub_every_seconds, bookmarks, follow, iops, bandwidth_bytes).
+	// EventSettings: the volume's settings changed (scrub_every_seconds, snapshots, follow, iops, bandwidth_bytes).
 	EventSettings EventKind = "settings"
 
 	EventPlacement    EventKind = "placement"     // the volume's placement options changed (heal_after_seconds, tags, apart)

@@ -18,7 +18,7 @@ type ExportName struct {
 	Takeover bool   // takeover: take the volume from the identity that holds it
 	ReadOnly bool   // readonly: never write
 	Stale    bool   // stale=ok: read-only, answers at once from this server's own prefix
-	At       string // at=NAME: read-only, the volume's content at a bookmark (BookmarkList.Find)
+	At       string // at=NAME: read-only, the volume's content at a snapshot (BookmarkList.Find)
 	ID       string // id=UUID: refuse if the name belongs to another volume
 	Servers  bool   // servers: NBD_OPT_INFO describes the export with a Directory
 	// queues=N: this is one of N connections of Linux's driver, which share the token. Each write that the driver

@@ -28,7 +28,7 @@ type Opener struct {
 	ReadOnly bool
 	// Stale implies ReadOnly. Reads are served at once from the server's own copy, which may lag.
 	Stale bool
-	// At implies ReadOnly, and selects the volume's content at a bookmark or another Moment.
+	// At implies ReadOnly, and selects the volume's content at a snapshot or another Moment.
 	At string
 	// TLS is used if it is set; see LoadTLS.
 	TLS *tls.Config

@@ -92,7 +92,7 @@ type VolumeStatus struct {
 	Space *SpaceStatus `json:"space,omitempty"`
 	// History is how far back this server's history reaches, or nil if it is disabled.
 	History *HistoryStatus `json:"history,omitempty"`
-	// Bookmarks is nil unless a named bookmark is missing or damaged on this server.
+	// Bookmarks is nil unless a named snapshot is missing or damaged on this server.
 	Bookmarks *BookmarkStatus `json:"bookmarks,omitempty"`
 	// Waits is how long writes waited for this server's own journal; nil unless it is the
 	// master and something was written in the last minute.

@@ -44,14 +44,14 @@ func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event
 }
 
 // ask runs a command once. One that needs other servers first checks that they answer. Forget and Promote are
-// meant for servers that do not, and a group bookmark must not wait while it holds writes back.
+// meant for servers that do not, and a group snapshot must not wait while it holds writes back.
 func (v *Volume) ask(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
 	var err error
 	id, answer := v.results.Ask()
 	defer v.results.Drop(id)
 	ev := make(id)
 	switch ev.(type) {
-	case replica.Bookmark, replica.Resize:
+	case replica.Snapshot, replica.Resize:
 		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true})
 	case replica.SetOptions, replica.SetMember:
 		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait()})
@@ -76,8 +76,8 @@ func (v *Volume) ask(ctx context.Context, make func(id uint64) replica.Event) (r
 
 // showsOutcome returns the command that shows whether ev has taken effect.
 func showsOutcome(ev replica.Event) string {
-	if _, ok := ev.(replica.Bookmark); ok { // a rollback begins with a bookmark too
-		return "bookmark list"
+	if _, ok := ev.(replica.Snapshot); ok { // a rollback begins with a snapshot too
+		return "snapshot list"
 	}
 	return "status"
 }
@@ -100,9 +100,9 @@ func (v *Volume) Confirm(ctx context.Context) (writers.Basis, error) {
 	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true, Apply: v.s.opt.PeerTimeout})
 }
 
-// CommitChecked commits a bookmark record, unless the state that the command has checked has changed.
-func (v *Volume) CommitChecked(ctx context.Context, b writers.Bookmark, basis *writers.Basis) error {
-	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: b, Basis: basis} })
+// CommitChecked commits a snapshot record, unless the state that the command has checked has changed.
+func (v *Volume) CommitChecked(ctx context.Context, b writers.Snapshot, basis *writers.Basis) error {
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b, Basis: basis} })
 	return err
 }
 
@@ -155,7 +155,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 			return replica.Result{}, err
 		}
 		var attached []string
-		all, _ := v.timeline.AllBookmarks(ctx)
+		all, _ := v.timeline.AllSnapshots(ctx)
 		for _, id := range there {
 			if why, silent := all.Silent[id.String()]; silent && v.s.links.To(id) != nil { // a server without a link may be gone for good
 				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --force", replica.ErrRefused, id, why)

@@ -112,7 +112,7 @@ func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 		master, slave, thaw := c.vol(0), c.vol(1), make(chan struct{})
 		slave.in.call(func() { <-thaw })
 		synctest.Wait()
-		master.in.post(replica.Bookmark{Bookmark: writers.Bookmark{Name: "undo", RollbackTo: 1}})
+		master.in.post(replica.Snapshot{Snapshot: writers.Snapshot{Name: "undo", RollbackTo: 1}})
 		synctest.Wait()
 		go func() {
 			synctest.Wait() // until Connect waits for the loop

@@ -42,7 +42,7 @@ func TestClientOfADeadServerIsNotAttached(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1, 2)
 		c.connect(1, "db1").write(0, []byte("old"))
-		c.bookmark(0, "old")
+		c.snapshot(0, "old")
 		restart := func() {
 			for i := range 3 {
 				c.kill(i)

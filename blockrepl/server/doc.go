@@ -20,7 +20,7 @@
 //	        │    ├─ replica.Replica   decides; owned by the loop
 //	        │    ├─ journal.Log       records, on disk; ring: the newest in memory
 //	        │    ├─ image.Image       the bytes that clients read
-//	        │    ├─ timeline.Timeline bookmarks and history
+//	        │    ├─ timeline.Timeline snapshots and history
 //	        │    ├─ archiver.Archiver sends to the archive
 //	        │    └─ Conn …            one for each client's connection
 //	        ├─ peer.Link …  one for each other server: reader, writer, watch
@@ -44,7 +44,7 @@
 //	for_X.go      the adapter for package X. for_directory.go also serves trust, for_space.go overcommit and
 //	              reclaim, and for_timeline.go past and travel
 //
-// Package timeline has a volume's bookmarks, history and old contents, and package archiver sends it to
+// Package timeline has a volume's snapshots, history and old contents, and package archiver sends it to
 // the archive. Package relay carries commands between servers. Package refill, above this one,
 // implements clone, rollback, restore and init.
 //

@@ -34,7 +34,7 @@ const (
 	// draftTimeouts is how long a whole draft outlives its partial volume, in peer timeouts. A master tells a member
 	// that missed the creation within two.
 	draftTimeouts = 5
-	// sourceWait bounds the wait for a copy that lags behind the bookmark.
+	// sourceWait bounds the wait for a copy that lags behind the snapshot.
 	sourceWait = 10 * time.Second
 )
 
@@ -71,7 +71,7 @@ func (s *Server) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Seq
 	}
 	defer view.Close()
 	if done, err = s.drafts.Advance(ctx, o, draft.Source{Image: v.img, View: view}, limit); err == nil && done < view.Size {
-		_, _ = v.timeline.BorrowBookmark(ctx, client.Bookmark{Seq: uint64(seq), Servers: []string{s.opt.ID.String()}}) // keeps the view open for the next call
+		_, _ = v.timeline.BorrowSnapshot(ctx, client.Bookmark{Seq: uint64(seq), Servers: []string{s.opt.ID.String()}}) // keeps the view open for the next call
 	}
 	return done, err
 }
@@ -199,7 +199,7 @@ func (h draftServer) Remove(path string) error {
 	return h.s.lifecycle.RemoveImage(path)
 }
 
-func (h draftServer) Open(path string, size int64, from *image.Image) (img *image.Image, snapshot bool, err error) {
+func (h draftServer) Open(path string, size int64, from *image.Image) (img *image.Image, thin bool, err error) {
 	s := h.s
 	defer func() {
 		if err != nil {
@@ -215,16 +215,16 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 	if err := s.placeDraft(path, size, source); err != nil {
 		return nil, false, err
 	}
-	if snapshot = !source.pool().IsZero() && s.disks.CanSnapshot(source.opt.Image, path); snapshot {
-		if err := from.Sync(); err != nil { // a snapshot does not see the page cache
+	if thin = !source.pool().IsZero() && s.disks.CanThinCopy(source.opt.Image, path); thin {
+		if err := from.Sync(); err != nil { // an LVM snapshot does not see the page cache
 			return nil, false, err
 		}
-		if err := s.disks.Snapshot(source.opt.Image, path); err != nil {
+		if err := s.disks.ThinCopy(source.opt.Image, path); err != nil {
 			return nil, false, err
 		}
 	}
-	img, _, err = s.openImage(image.Options{Path: path, Size: size, Create: !snapshot})
-	return img, snapshot, err
+	img, _, err = s.openImage(image.Options{Path: path, Size: size, Create: !thin})
+	return img, thin, err
 }
 
 // placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one

@@ -118,7 +118,7 @@ func (s *Server) CheckSettings(settings roster.Settings, members []record.Server
 	settings = settings.Apply(roster.KeyFollow + "=")
 	for _, id := range members {
 		if l := s.links.To(id); l != nil && l.Version() < wire.SettingsSince && settings.Chosen() != "" {
-			return fmt.Errorf("%w: server %s runs an older version, which has no scrub_every, bookmarks, iops or bandwidth; upgrade it first", replica.ErrRefused, id)
+			return fmt.Errorf("%w: server %s runs an older version, which has no scrub_every, snapshots, iops or bandwidth; upgrade it first", replica.ErrRefused, id)
 		}
 	}
 	return nil

@@ -246,7 +246,7 @@ func (v *Volume) PendingRollback() *writers.Rollback {
 	if b := v.published.rollback.Load(); b != nil || v.past == nil {
 		return b
 	}
-	// Versions before 0.2.0 record a rollback only in the bookmark, not in the table that they store or send.
+	// Versions before 0.2.0 record a rollback only in the snapshot, not in the table that they store or send.
 	if b, ok := v.past.Back(); ok {
 		return &writers.Rollback{Name: b.Name, To: b.Back}
 	}
@@ -267,7 +267,7 @@ func (v *Volume) rollbackAbort() error {
 	if b == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: volume %q is going back to an earlier state; what it held before is bookmark %s", ErrAborted, v.Name(), b.Name)
+	return fmt.Errorf("%w: volume %q is going back to an earlier state; what it held before is snapshot %s", ErrAborted, v.Name(), b.Name)
 }
 
 // driveRollback disconnects clients during a rollback and, on the master, runs it. It returns when the
@@ -313,7 +313,7 @@ type RollbackStall struct {
 	Cause string
 
 	To     uint64   // the target's number
-	Undo   string   // the undo bookmark; "" if that is unavailable too
-	Others bool     // other bookmarks are available
+	Undo   string   // the undo snapshot; "" if that is unavailable too
+	Others bool     // other snapshots are available
 	Silent []string // unreachable servers, which may have the target
 }

@@ -105,8 +105,8 @@ func (a *scrubAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
 	return a.v.records(nil, from, to, apply.RecordsMax, apply.BytesMax)
 }
 
-func (a *scrubAdapter) Bookmark() (newest record.Seq) {
-	for _, b := range a.v.timeline.Bookmarks() {
+func (a *scrubAdapter) Snapshot() (newest record.Seq) {
+	for _, b := range a.v.timeline.Snapshots() {
 		if b.Seq <= a.v.applier.Applied() {
 			newest = max(newest, b.Seq)
 		}

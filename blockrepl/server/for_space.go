@@ -340,11 +340,11 @@ func (f formerCopies) discard(e *datadir.Entry) bool {
 	return true
 }
 
-// BookmarkSpace sums up the named bookmarks of all volumes. It does not wait for a disk.
-func (s *Server) BookmarkSpace() reclaim.Outlook {
+// SnapshotSpace sums up the named snapshots of all volumes. It does not wait for a disk.
+func (s *Server) SnapshotSpace() reclaim.Outlook {
 	o := reclaim.Outlook{Disk: s.reclaim.Disk()}
 	for _, v := range s.all() {
-		for _, b := range v.timeline.Bookmarks() {
+		for _, b := range v.timeline.Snapshots() {
 			o.Add(v.Name(), v.past.BytesOf(b), b.Automatic(), b.Held())
 		}
 		if log := v.Journal(); log != nil {

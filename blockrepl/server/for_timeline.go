@@ -23,11 +23,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Comes from: the volume's startup. Does: connects its bookmarks to the journal, the disk, the loop and the links,
+// Comes from: the volume's startup. Does: connects its snapshots to the journal, the disk, the loop and the links,
 // and invalidates their old contents if the image is distrusted. Goes to: package past, which stores them, timeline,
 // which takes and reads them, and travel, which fetches those that this server lacks.
 
-// openPast loads the bookmarks of the previous run.
+// openPast loads the snapshots of the previous run.
 func (v *Volume) openPast(start *saved.Start) error {
 	on, _ := space.Below(v.s.opt.journalHome()) // if it is unknown, no image counts as sharing it
 	v.past = past.New(past.Options{
@@ -38,10 +38,10 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Trim:    func() { v.in.call(func() { v.trim(v.past.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
 		Scratch: v.scratch, Busy: func() bool { return v.s.BusyBeside(nil) },
-		Gone: func(b *past.Bookmark, why string) {
-			v.PostNote(&replica.Note{Text: replica.NoteBookmarkGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
+		Gone: func(b *past.Snapshot, why string) {
+			v.PostNote(&replica.Note{Text: replica.NoteSnapshotGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},
-		Removed: v.emitBookmarkRemoved,
+		Removed: v.emitSnapshotRemoved,
 	})
 	if v.published.uuid.Load() == nil {
 		return nil
@@ -60,16 +60,16 @@ func (v *Volume) openPast(start *saved.Start) error {
 		broken = cmp.Or(broken, "the image is being copied from another server")
 	}
 	if err := v.past.Load(log, start.Last.Seq, broken); err != nil && !errors.Is(err, journal.ErrNoSpace) { // retried later
-		return fmt.Errorf("take up bookmarks: %w", err)
+		return fmt.Errorf("take up snapshots: %w", err)
 	}
 	return nil
 }
 
-// emitBookmarkRemoved is called on every copy. The fact lets a reader show the event once.
-func (v *Volume) emitBookmarkRemoved(b *past.Bookmark) {
-	e := client.StateChange{Kind: client.EventBookmarkRemoved, Text: "bookmark " + b.Name + " was removed", Heard: !v.published.hasLease(),
+// emitSnapshotRemoved is called on every copy. The fact lets a reader show the event once.
+func (v *Volume) emitSnapshotRemoved(b *past.Snapshot) {
+	e := client.StateChange{Kind: client.EventBookmarkRemoved, Text: "snapshot " + b.Name + " was removed", Heard: !v.published.hasLease(),
 		Args: map[string]string{"bookmark": b.Name, "held": strconv.FormatBool(b.Held())},
-		Fact: fmt.Sprintf("%v bookmark %d=removed", v.UUID(), b.Seq)}
+		Fact: fmt.Sprintf("%v snapshot %d=removed", v.UUID(), b.Seq)}
 	if b.Held() {
 		e.Text, e.Warn = "the held "+e.Text, true
 	}
@@ -83,7 +83,7 @@ func (v *Volume) pastLog(idOf func(record.VolumeID) record.VolumeID) (*journal.L
 	if c := (*journal.CorruptError)(nil); !errors.As(err, &c) {
 		return log, err
 	}
-	v.logr.Warn("old contents are damaged in the journal: the volume's bookmarks are gone from this server", "err", err)
+	v.logr.Warn("old contents are damaged in the journal: the volume's snapshots are gone from this server", "err", err)
 	if err := v.s.journal.DropVolume(id); err != nil {
 		return nil, err
 	}
@@ -106,13 +106,13 @@ func (f scratchFile) Ahead(off, n int64) {
 	_ = unix.Fadvise(int(f.Fd()), off, n, unix.FADV_WILLNEED) // it is a hint
 }
 
-// Timeline returns the volume's bookmarks, history and old contents.
+// Timeline returns the volume's snapshots, history and old contents.
 func (v *Volume) Timeline() *timeline.Timeline { return v.timeline }
 
-// BorrowBookmark is Timeline.BorrowBookmark for a volume that this server need not have.
-func (s *Server) BorrowBookmark(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*timeline.LookBack, error) {
+// BorrowSnapshot is Timeline.BorrowSnapshot for a volume that this server need not have.
+func (s *Server) BorrowSnapshot(ctx context.Context, volume string, id record.VolumeID, b client.Bookmark) (*timeline.LookBack, error) {
 	if v := s.VolumeByID(id); v != nil {
-		return v.timeline.BorrowBookmark(ctx, b)
+		return v.timeline.BorrowSnapshot(ctx, b)
 	}
 	return timeline.OpenRemote(ctx, s.opt.ID, s.Relay, volume, id, b)
 }
@@ -130,7 +130,7 @@ func (v *Volume) newTimeline() *timeline.Timeline {
 	})
 }
 
-// holdsSince is the first wire version whose servers hold bookmarks.
+// holdsSince is the first wire version whose servers hold snapshots.
 const holdsSince = 5
 
 // timelineAdapter implements timeline.Volume.
@@ -178,13 +178,13 @@ func (v timelineAdapter) Present(ctx context.Context) (client.Bookmark, error) {
 	return client.Bookmark{Seq: uint64(v.applier.Applied()), Time: v.s.opt.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
 }
 
-// travels keeps the volume's bookmarks on this server.
+// travels keeps the volume's snapshots on this server.
 type travels struct {
 	*travel.Keeper
 	borrower *travel.Borrower
 }
 
-// Keeper returns the part of the volume that fetches missing bookmarks, and serves those of other servers.
+// Keeper returns the part of the volume that fetches missing snapshots, and serves those of other servers.
 func (v *Volume) Keeper() *travel.Keeper { return v.travels.Keeper }
 
 // newTravels needs the applier.
@@ -222,7 +222,7 @@ func (v travelAdapter) Busy() bool                { return v.s.BusyBeside(nil) }
 func (v travelAdapter) Others() []record.ServerID { return v.s.links.Others() }
 func (v travelAdapter) Restream()                 { v.s.links.Restream(peerAdapter{v.Volume}) }
 
-// travelSince is the first wire version whose servers send and fetch bookmarks.
+// travelSince is the first wire version whose servers send and fetch snapshots.
 const travelSince = 5
 
 func (v travelAdapter) Link(id record.ServerID) travel.LinkKind {
@@ -237,8 +237,8 @@ func (v travelAdapter) Link(id record.ServerID) travel.LinkKind {
 	return travel.LinkCurrent
 }
 
-func (v travelAdapter) Lost(b past.Bookmark) {
-	v.PostNote(&replica.Note{Text: replica.NoteBookmarkLost, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
+func (v travelAdapter) Lost(b past.Snapshot) {
+	v.PostNote(&replica.Note{Text: replica.NoteSnapshotLost, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
 }
 
 func (v travelAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {

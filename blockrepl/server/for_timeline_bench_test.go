@@ -40,19 +40,19 @@ func settle(b *testing.B, v *Volume) {
 	}
 }
 
-func takeBookmark(b *testing.B, v *Volume, name string, keep time.Duration) {
+func takeSnapshot(b *testing.B, v *Volume, name string, keep time.Duration) {
 	if _, err := v.Command(b.Context(), func(id uint64) replica.Event {
-		return replica.Bookmark{ID: id, Bookmark: writers.Bookmark{Name: name, Keep: keep}}
+		return replica.Snapshot{ID: id, Snapshot: writers.Snapshot{Name: name, Keep: keep}}
 	}); err != nil {
 		b.Fatal(err)
 	}
 	settle(b, v)
 }
 
-// BenchmarkWriteAfterBookmark is BenchmarkWrite where each block is overwritten for the first time since a
-// bookmark, as far as N is at most 65,536; with history the records stay, too. The time ends when all is in the
+// BenchmarkWriteAfterSnapshot is BenchmarkWrite where each block is overwritten for the first time since a
+// snapshot, as far as N is at most 65,536; with history the records stay, too. The time ends when all is in the
 // image of the master.
-func BenchmarkWriteAfterBookmark(b *testing.B) {
+func BenchmarkWriteAfterSnapshot(b *testing.B) {
 	for _, servers := range []int{1, 2} {
 		for _, what := range []string{"none", "bookmark", "history"} {
 			b.Run(fmt.Sprintf("servers=%d/%s", servers, what), func(b *testing.B) {
@@ -60,9 +60,9 @@ func BenchmarkWriteAfterBookmark(b *testing.B) {
 				fill(b, conn)
 				switch what {
 				case "bookmark":
-					takeBookmark(b, conn.v, "noon", 0)
+					takeSnapshot(b, conn.v, "noon", 0)
 				case "history":
-					takeBookmark(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
+					takeSnapshot(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
 				}
 				order := rand.New(rand.NewPCG(4, 4)).Perm(pastBytes / 4096)
 				b.SetBytes(4096)
@@ -74,7 +74,7 @@ func BenchmarkWriteAfterBookmark(b *testing.B) {
 	}
 }
 
-// BenchmarkReadPast reads the volume as it is, at a bookmark and at a moment after it, in turn: N rounds.
+// BenchmarkReadPast reads the volume as it is, at a snapshot and at a moment after it, in turn: N rounds.
 func BenchmarkReadPast(b *testing.B) {
 	for _, replaced := range []struct {
 		name    string
@@ -88,7 +88,7 @@ func BenchmarkReadPast(b *testing.B) {
 		b.Run("replaced="+replaced.name, func(b *testing.B) {
 			conn := benchCluster(b, 1)
 			fill(b, conn)
-			takeBookmark(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
+			takeSnapshot(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
 			order := make([]int, pastBytes/replaced.block)
 			for i := range order {
 				order[i] = i
@@ -115,7 +115,7 @@ func benchReadPast(b *testing.B, conn *Conn, backup bool) {
 		size, depth, reads = 256<<10, 4, pastBytes/(256<<10)
 	}
 	names := []string{"now", "bookmark", "moment"}
-	at := []string{"", conn.v.timeline.Bookmarks()[0].Name, fmt.Sprint(conn.v.published.commit.Load() - 1)}
+	at := []string{"", conn.v.timeline.Snapshots()[0].Name, fmt.Sprint(conn.v.published.commit.Load() - 1)}
 	open := func(i int) (reader, func()) {
 		if i == 0 {
 			return conn, func() {}

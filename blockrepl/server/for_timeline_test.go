@@ -20,12 +20,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 )
 
-// bookmarksWait is how long a list waits for other servers.
-const bookmarksWait = 1500 * time.Millisecond
+// snapshotsWait is how long a list waits for other servers.
+const snapshotsWait = 1500 * time.Millisecond
 
-// A bookmark that was just removed must not be found at a server that has yet to apply that: its name would be
+// A snapshot that was just removed must not be found at a server that has yet to apply that: its name would be
 // refused to the next one.
-func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
+func TestSnapshotListWaitsForTheCallersPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
@@ -35,7 +35,7 @@ func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 			ahead uint64 // of the applied records
 			write time.Duration
 			want  time.Duration
-		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, bookmarksWait, bookmarksWait / 2}} {
+		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, snapshotsWait, snapshotsWait / 2}} {
 			synctest.Wait()
 			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", timeline.OwnOnly, timeline.After, uint64(v.applier.Applied())+q.ahead)
 			if q.ahead > 0 {
@@ -47,13 +47,13 @@ func TestBookmarkListWaitsForTheCallersPosition(t *testing.T) {
 			if took := time.Since(began); rec.Code != http.StatusOK || took < q.want || took > q.want+10*time.Millisecond {
 				t.Errorf("%+v: answer %d after %v", q, rec.Code, took)
 			}
-			time.Sleep(2 * bookmarksWait) // in the bubble: the write is over
+			time.Sleep(2 * snapshotsWait) // in the bubble: the write is over
 		}
 	})
 }
 
 // A clone or a backup right after a write must see it on every server, although nobody has applied it yet.
-func TestBookmarkListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
+func TestSnapshotListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
@@ -66,7 +66,7 @@ func TestBookmarkListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 		if got := c.vol(0).applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}
-		if list, _ := c.vol(0).timeline.AllBookmarks(t.Context()); len(list.Silent) > 0 {
+		if list, _ := c.vol(0).timeline.AllSnapshots(t.Context()); len(list.Silent) > 0 {
 			t.Fatal(list.Silent)
 		}
 		if got := c.vol(1).applier.Applied(); got < answered {
@@ -75,32 +75,32 @@ func TestBookmarkListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 	})
 }
 
-// bookmark has the cluster take one by way of server i.
-func (c *cluster) bookmark(i int, name string) {
+// snapshot has the cluster take one by way of server i.
+func (c *cluster) snapshot(i int, name string) {
 	c.t.Helper()
 	if _, err := c.vol(i).Command(c.t.Context(), func(id uint64) replica.Event {
-		return replica.Bookmark{ID: id, Bookmark: writers.Bookmark{Name: name}}
+		return replica.Snapshot{ID: id, Snapshot: writers.Snapshot{Name: name}}
 	}); err != nil {
-		c.t.Fatalf("bookmark %s by way of %s: %v", name, c.addrs[i].ID, err)
+		c.t.Fatalf("snapshot %s by way of %s: %v", name, c.addrs[i].ID, err)
 	}
 }
 
 // Every server reports the same changes, even one that must query a peer.
-func TestAnyServerReportsChangesBetweenBookmarks(t *testing.T) {
+func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
 		r := seeded(t)
 		c.start(0, 1, 2)
 		cl := c.connect(1, "client")
 		cl.write(0, noise(r, 64<<10))
-		c.bookmark(0, "a")
+		c.snapshot(0, "a")
 		cl.write(8<<10, noise(r, 4<<10))
 		cl.write(32<<10, noise(r, 512))
-		c.bookmark(0, "b")
+		c.snapshot(0, "b")
 		cl.write(8<<10, noise(r, 8<<10))
 		c.vol(2).past.Drop("a test wants it")
 		first, second := client.DifferentExtent{Offset: 8 << 10, Length: 4 << 10}, client.DifferentExtent{Offset: 32 << 10, Length: 4 << 10}
 		both := client.DifferentExtent{Offset: 8 << 10, Length: 8 << 10}
-		between := strconv.FormatUint(uint64(c.vol(0).timeline.Bookmarks()[0].Seq)+1, 10)
+		between := strconv.FormatUint(uint64(c.vol(0).timeline.Snapshots()[0].Seq)+1, 10)
 		for i := range 3 {
 			for _, d := range []struct {
 				from, to string
@@ -119,8 +119,8 @@ func TestAnyServerReportsChangesBetweenBookmarks(t *testing.T) {
 					t.Errorf("server %s, %q to %q: %+v, %v; want %v", c.addrs[i].ID, d.from, d.to, got, err, d.want)
 				}
 			}
-			if _, err := c.vol(i).timeline.Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no bookmark "c"`) {
-				t.Errorf("server %s, a bookmark that is not there: %v", c.addrs[i].ID, err)
+			if _, err := c.vol(i).timeline.Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no snapshot "c"`) {
+				t.Errorf("server %s, a snapshot that is not there: %v", c.addrs[i].ID, err)
 			}
 		}
 	})
@@ -131,8 +131,8 @@ func TestChangesFromALostPeerFailAsALostLink(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1)
 		c.connect(0, "db1").write(0, []byte("1"))
-		c.bookmark(0, "a")
-		c.await(1, "the bookmark", func(VolumeStatus) bool { return len(c.vol(1).timeline.Bookmarks()) > 0 })
+		c.snapshot(0, "a")
+		c.await(1, "the snapshot", func(VolumeStatus) bool { return len(c.vol(1).timeline.Snapshots()) > 0 })
 		c.vol(0).past.Drop("a test wants it")
 		changes, err := c.vol(0).timeline.Changes(t.Context(), "a", "")
 		if err != nil {

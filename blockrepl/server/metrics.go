@@ -171,8 +171,8 @@ func (s usageServer) Copies() (list []usage.Copy) {
 func (s usageServer) Measure(st client.DiskStatus) (r usage.Reading, err error) {
 	if st.State == client.DiskJournal {
 		r.Free, err = s.opt.Files.Free(st.Path)
-		r.Store, r.Bookmarks = usage.FileSystemOf(st.Path), s.BookmarkSpace().All
-		r.Journal = s.journal.DiskBytes() - r.Bookmarks
+		r.Store, r.Snapshots = usage.FileSystemOf(st.Path), s.SnapshotSpace().All
+		r.Journal = s.journal.DiskBytes() - r.Snapshots
 		return r, err
 	}
 	d, _ := s.disks.Get(st.Name)

@@ -19,7 +19,7 @@ type longDoor struct {
 }
 
 func (d *longDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == heal.Path || strings.HasSuffix(r.URL.Path, travel.ReportRoute) { // a peer announces itself, or asks for bookmarks
+	if r.URL.Path == heal.Path || strings.HasSuffix(r.URL.Path, travel.ReportRoute) { // a peer announces itself, or asks for snapshots
 		_, _ = w.Write([]byte("{}"))
 		return
 	}

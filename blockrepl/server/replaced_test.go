@@ -236,7 +236,7 @@ func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
 	})
 }
 
-// It had no history before the next automatic bookmark, and none at all where nobody wrote.
+// It had no history before the next automatic snapshot, and none at all where nobody wrote.
 func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)

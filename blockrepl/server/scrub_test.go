@@ -16,12 +16,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
-// wantPast expects content at the oldest bookmark of server i.
+// wantPast expects content at the oldest snapshot of server i.
 func (l *lab) wantPast(i int, want []byte) {
 	l.t.Helper()
 	got, t := make([]byte, len(want)), l.vol(i).timeline
-	if err := t.PastAt(l.t.Context(), t.Bookmarks()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
-		l.t.Errorf("the bookmark of server %d has other content: %v", i, err)
+	if err := t.PastAt(l.t.Context(), t.Snapshots()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
+		l.t.Errorf("the snapshot of server %d has other content: %v", i, err)
 	}
 }
 
@@ -108,9 +108,9 @@ func TestRepairWaitsForTheWritesThatAPeerHasApplied(t *testing.T) {
 	})
 }
 
-func TestBookmarkStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
+func TestSnapshotStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		l.bookmark(0, "monday")
+		l.snapshot(0, "monday")
 		l.equalImages(0, 1)
 		before := bytes.Clone(l.data)
 		l.flip(0, 70000)
@@ -167,7 +167,7 @@ func TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite(t *testing.T) {
 
 func TestRollbackOverwritesALostBlock(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		l.bookmark(0, "monday")
+		l.snapshot(0, "monday")
 		c := l.connect(0, "client")
 		c.write(69632, make([]byte, 4096))
 		c.Close()
@@ -415,7 +415,7 @@ func TestScrubUndoesNothingThatIsBeingAccepted(t *testing.T) {
 func TestCloneOfUncheckedBlocksGetsSums(t *testing.T) {
 	withLab(t, 1, 1, false, func(t *testing.T, l *lab) {
 		l.withoutSums(0)
-		l.bookmark(0, "gold")
+		l.snapshot(0, "gold")
 		rec := httptest.NewRecorder()
 		apiOf(l.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "POST", "/v1/volumes/vol0/clone?wait", strings.NewReader(`{"at":"gold","to":"test"}`)))
 		clone := l.servers[0].Volume("test")

@@ -62,8 +62,8 @@ type Local struct {
 	Verify        *client.VerifyFinding // differences between copies that no scrub could repair, or nil
 	Scrub         *client.ScrubStatus   // nil without an image
 
-	Bookmarks        *client.BookmarkStatus // nil unless this server lacks a named bookmark
-	BookmarkFindings []travel.Finding
+	Snapshots        *client.BookmarkStatus // nil unless this server lacks a named snapshot
+	SnapshotFindings []travel.Finding
 
 	Counters map[string]uint64 // in addition to those of replica.Status
 }
@@ -93,7 +93,7 @@ func (v *Volume) Local() Local {
 		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.transfers.answerer.Sent(), "records_mended": v.transfers.mender.Count(),
 			"resync_queries_dropped": v.transfers.answerer.Dropped()},
 	}
-	l.Bookmarks, l.BookmarkFindings = v.travels.Status()
+	l.Snapshots, l.SnapshotFindings = v.travels.Status()
 	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil {

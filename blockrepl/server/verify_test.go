@@ -244,7 +244,7 @@ func TestResyncEndsAFinding(t *testing.T) {
 
 func TestAcceptWritesAChangedImageToAllCopies(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
-		l.bookmark(0, "before")
+		l.snapshot(0, "before")
 		l.equalImages(0, 1, 2)
 		before := bytes.Clone(l.data)
 		l.flip(1, 70000)
@@ -317,9 +317,9 @@ func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 		c.awaitHealthy(0, 1, 2)
 		c.inheritFinding(1)
 		c.connect(0, "db1").write(0, []byte("1"))
-		c.bookmark(0, "monday")
+		c.snapshot(0, "monday")
 		for i := range 3 {
-			list, _ := c.vol(i).timeline.AllBookmarks(t.Context())
+			list, _ := c.vol(i).timeline.AllSnapshots(t.Context())
 			if b, err := list.Find("monday", time.Now()); err != nil || !slices.Equal(b.Servers, []string{"a", "c"}) {
 				t.Errorf("server %d: %+v, %v", i, b, err)
 			}

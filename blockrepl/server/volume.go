@@ -169,7 +169,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
 	cfg := replica.Config{
 		Self: s.opt.ID, Incarnation: s.data.Identity.Incarnation, PeerTimeout: s.opt.PeerTimeout,
-		First: opt.Servers[0], Absent: opt.Absent, Drafted: opt.drafted, OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, KeepsBookmarks: true, Say: explain.Detail,
+		First: opt.Servers[0], Absent: opt.Absent, Drafted: opt.drafted, OpBase: s.opt.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),

@@ -174,7 +174,7 @@ func (c cluster) snapshots(ctx context.Context, s *clusterState, volume, id stri
 		}
 		snapshot := snapshotOf(v, b)
 		snapshot.SnapshotId = id // it may lack the number
-		return []*csi.Snapshot{snapshot}, nil
+		return []*csi.Snapshot{bookmark}, nil
 	}
 	volumes := s.ClusterVolumes
 	if volume != "" {

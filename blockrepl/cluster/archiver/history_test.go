@@ -212,7 +212,7 @@ func (h *archiveHistory) settle(f archivetest.Faults) {
 	h.logf("faults of all servers: %+v", f)
 	h.bucket.SetFaults(f, 0, 1, 2)
 	time.Sleep(archivetest.DelayMax + historyAudit + time.Minute + time.Minute)
-	_, h.noticed = h.bucket.Snapshot()
+	_, h.noticed = h.bucket.Copy()
 	h.check()
 }
 
@@ -247,7 +247,7 @@ func (h *archiveHistory) check() {
 	if h.announced = slices.Compact(append(h.announced, announced...)); len(h.announced) > 0 {
 		announced = append(announced, oneOf(rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0)), h.announced...))
 	}
-	store, losses := h.bucket.Snapshot()
+	store, losses := h.bucket.Copy()
 	a := &archive.Archive{Store: store, Key: h.opt.Key, Volume: h.uuid}
 	for _, c := range slices.Compact(announced) {
 		expired := h.opt.Keep.Age > 0 && time.Since(c.time) > h.opt.Keep.Age && c.seq < h.Vol(h.running()[0]).Journal().Last().Seq

@@ -94,7 +94,7 @@ func (d *Directory) Start() {
 	d.opt.Host.Go(d.runSpreader)
 }
 
-// Table returns the present snapshot.
+// Table returns the present table.
 func (d *Directory) Table() *core.Table { return d.table.Load() }
 
 // Changed returns a channel that is closed at the next change of Table or Merged.

@@ -3,7 +3,7 @@
 //
 // # Reading
 //
-// [Directory.Table] returns an immutable snapshot and takes no lock. It may lag behind the cluster;
+// [Directory.Table] returns an immutable copy and takes no lock. It may lag behind the cluster;
 // [Directory.Refresh] first asks half of the cluster. A watcher takes the channel before it looks:
 //
 //	for {
@@ -41,7 +41,7 @@
 // server has merged with a majority. A change is appended, and the file is rewritten when most of it is outdated.
 // A damaged line is skipped; the server then counts toward no majority until it has merged with one again.
 //
-//	directory.go  Directory: the snapshot, and changes to it
+//	directory.go  Directory: the table, and changes to it
 //	file.go       the file, and the goroutine that writes it
 //	serve.go      requests between servers
 //	spread.go     pushing changes and comparing digests

@@ -26,7 +26,7 @@ type Facts struct {
 	Balance  record.ServerID                     // the member that the operator asked to move, or zero
 	// BalanceWhy is the reason for that move if the operator did not ask for it, or "".
 	BalanceWhy string
-	// Awaited says which bookmarks the new member of a move lacks, and AwaitedNext what the operator must do about it.
+	// Awaited says which snapshots the new member of a move lacks, and AwaitedNext what the operator must do about it.
 	Awaited, AwaitedNext string
 	// NoServer returns why no server could replace a member, whatever the loads, or nil. It may be nil itself.
 	NoServer func(placement.Leaver) error

@@ -125,6 +125,6 @@ type Volume interface {
 
 	Invite(context.Context, record.ServerID, roster.Role) error
 	Move(context.Context, replica.Move) error
-	// Evict stops the local copy and keeps it as a removed volume. It fails while the members need one of its bookmarks.
+	// Evict stops the local copy and keeps it as a removed volume. It fails while the members need one of its snapshots.
 	Evict(context.Context) error
 }

@@ -97,7 +97,7 @@ type Volume interface {
 	Uses(name string) bool
 	// HasWriterAt reports whether a client may be attached for writing at a server.
 	HasWriterAt(ctx context.Context, server record.ServerID) bool
-	// MayLeave returns an error while the members need a bookmark that only this former copy has.
+	// MayLeave returns an error while the members need a snapshot that only this former copy has.
 	MayLeave(ctx context.Context) error
 	// Standing does not block. The server calls Wake when it changes, apart from Leased.
 	Standing() Standing

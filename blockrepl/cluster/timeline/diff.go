@@ -30,14 +30,14 @@ type Changes struct {
 // changesMax bounds the extents of one answer.
 const changesMax = 1 << 15
 
-// Changes compares two moments, in either order. Each is a bookmark name or a client.Moment; an empty to
-// means the present. Moments between bookmarks are rounded outwards, so no change is missed.
+// Changes compares two moments, in either order. Each is a snapshot name or a client.Moment; an empty to
+// means the present. Moments between snapshots are rounded outwards, so no change is missed.
 func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, error) {
 	c := &Changes{t: t}
-	below, above, err := t.bookmarksAround(ctx, from)
+	below, above, err := t.snapshotsAround(ctx, from)
 	if err == nil && to != "" {
 		var low, high client.Bookmark
-		if low, high, err = t.bookmarksAround(ctx, to); low.Seq < below.Seq {
+		if low, high, err = t.snapshotsAround(ctx, to); low.Seq < below.Seq {
 			below = low
 		}
 		if high.Name == "" || above.Name != "" && high.Seq > above.Seq {
@@ -62,10 +62,10 @@ func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, erro
 	return c, err
 }
 
-// bookmarksAround is around for the name of a bookmark or a client.Moment.
-func (t *Timeline) bookmarksAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
+// snapshotsAround is around for the name of a snapshot or a client.Moment.
+func (t *Timeline) snapshotsAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
 	if client.ValidBookmark(at) {
-		list, _ := t.AllBookmarks(ctx)
+		list, _ := t.AllSnapshots(ctx)
 		below, err = list.Find(at, t.Now())
 		return below, below, t.doubt(ctx, &list, at, err)
 	}
@@ -73,7 +73,7 @@ func (t *Timeline) bookmarksAround(ctx context.Context, at string) (below, above
 	if err != nil {
 		return below, above, err
 	}
-	list, _ := t.BookmarksAt(ctx, m)
+	list, _ := t.SnapshotsAt(ctx, m)
 	below, above, err = around(&list, m, t.Now())
 	return below, above, t.doubt(ctx, &list, at, err)
 }
@@ -107,7 +107,7 @@ func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int)
 
 // ChangesQuery requests changed extents from a peer.
 type ChangesQuery struct {
-	Since uint64 `json:"since"` // the number of a bookmark
+	Since uint64 `json:"since"` // the number of a snapshot
 	Until uint64 `json:"until"` // of a later one; 0: the present
 	Reach uint64 `json:"reach"` // answer when everything through it is applied
 	Off   int64  `json:"off"`
@@ -130,10 +130,10 @@ func (t *Timeline) ChangesFor(ctx context.Context, q *ChangesQuery) (a ChangesAn
 }
 
 func (t *Timeline) changesHere(ctx context.Context, q *ChangesQuery, view *past.View) ([]record.Extent, int64, error) {
-	var until *past.Bookmark
+	var until *past.Snapshot
 	if q.Until != 0 {
-		own := t.Bookmarks()
-		i := slices.IndexFunc(own, func(b past.Bookmark) bool { return uint64(b.Seq) == q.Until })
+		own := t.Snapshots()
+		i := slices.IndexFunc(own, func(b past.Snapshot) bool { return uint64(b.Seq) == q.Until })
 		if i < 0 {
 			return nil, 0, fmt.Errorf("%w: number %d", past.ErrGone, q.Until)
 		}

@@ -19,29 +19,29 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// Comes from: the sweep and the history setting. Does: takes automatic bookmarks, and reports how far back
-// the history reaches. Goes to: the replicated log, so that all servers take the same bookmarks; package past
+// Comes from: the sweep and the history setting. Does: takes automatic snapshots, and reports how far back
+// the history reaches. Goes to: the replicated log, so that all servers take the same snapshots; package past
 // retains the records between them.
 
 const (
 	// historyMin and historyMax bound the history of a volume.
 	historyMin = 10 * time.Minute
 	historyMax = 366 * 24 * time.Hour
-	// Automatic bookmarks are historyEvery apart, or 1/historyParts of the history if that is longer.
+	// Automatic snapshots are historyEvery apart, or 1/historyParts of the history if that is longer.
 	historyEvery = 10 * time.Minute
 	historyParts = 500
-	// historyRecords is the number of records that triggers an early bookmark. Opening a moment reads the
+	// historyRecords is the number of records that triggers an early snapshot. Opening a moment reads the
 	// headers of all records since the previous one.
 	historyRecords = 1 << 20
-	// historyStandIn is how long a slave waits before taking a bookmark that the master has missed. A
+	// historyStandIn is how long a slave waits before taking a snapshot that the master has missed. A
 	// resynced master may not know that history is on.
 	historyStandIn = time.Minute
 	// historyRetry is the retry interval.
 	historyRetry = 10 * time.Second
 )
 
-// autoBookmark takes an automatic bookmark if one is due. It does not block the sweep.
-func (t *Timeline) autoBookmark() {
+// autoSnapshot takes an automatic snapshot if one is due. It does not block the sweep.
+func (t *Timeline) autoSnapshot() {
 	if t.o.Store == nil || t.v.State().Size == 0 || t.o.Image == nil {
 		return
 	}
@@ -56,19 +56,19 @@ func (t *Timeline) autoBookmark() {
 		ctx, cancel := context.WithTimeout(context.Background(), historyRetry)
 		defer cancel()
 		if err := t.takeAutomatic(ctx, wanted); err != nil && !errors.Is(err, apply.ErrStopped) {
-			t.o.Logger.Debug("no automatic bookmark; tried again", "err", err)
+			t.o.Logger.Debug("no automatic snapshot; tried again", "err", err)
 		}
 	})
 }
 
-// historyDue reports whether a bookmark is due, and how long to keep it.
+// historyDue reports whether a snapshot is due, and how long to keep it.
 func (t *Timeline) historyDue(h past.History, now replica.Time) (wanted time.Duration, due bool) {
 	leads := t.v.State().Leads
 	if t.taking.at != 0 && now.Sub(t.taking.at) < historyRetry {
 		return 0, false
 	}
 	if h.Wanted == 0 {
-		return t.o.InitialHistory, leads && t.o.InitialHistory > 0 // the first automatic bookmark turns the history on
+		return t.o.InitialHistory, leads && t.o.InitialHistory > 0 // the first automatic snapshot turns the history on
 	}
 	if t.v.PendingRollback() != nil || h.Wanted < 0 {
 		return 0, false
@@ -90,7 +90,7 @@ func (t *Timeline) historyDue(h past.History, now replica.Time) (wanted time.Dur
 	return h.Wanted, time.Since(h.Taken) >= every
 }
 
-// NoteInSync detects servers that are new in the in-sync set. They learn from the next automatic bookmark
+// NoteInSync detects servers that are new in the in-sync set. They learn from the next automatic snapshot
 // that history is on.
 func (t *Timeline) NoteInSync(inSync []roster.Server) {
 	first := len(t.seenInSync) == 0
@@ -104,7 +104,7 @@ func (t *Timeline) NoteInSync(inSync []roster.Server) {
 }
 
 // canRestartHistory reports whether this server dropped its history for lack of space and can now restart it. The master
-// may be unaware and has taken no bookmark since.
+// may be unaware and has taken no snapshot since.
 func (t *Timeline) canRestartHistory(h past.History, now replica.Time) bool {
 	d := t.o.Space.Disk()
 	if h.Exact.Name != "" || t.v.State().Mixed != 0 || d.Free < d.Ample()+d.Reserve {
@@ -116,11 +116,11 @@ func (t *Timeline) canRestartHistory(h past.History, now replica.Time) bool {
 }
 
 func (t *Timeline) takeAutomatic(ctx context.Context, keep time.Duration) error {
-	b := writers.Bookmark{Name: past.AutomaticName(t.o.Wall()), Keep: keep}
+	b := writers.Snapshot{Name: past.AutomaticName(t.o.Wall()), Keep: keep}
 	if keep == 0 {
-		b = writers.Bookmark{Name: past.NoHistory, Remove: true}
+		b = writers.Snapshot{Name: past.NoHistory, Remove: true}
 	}
-	return t.CommitBookmark(ctx, b)
+	return t.CommitSnapshot(ctx, b)
 }
 
 // SetHistory sets how far back all servers of the volume keep every moment. Zero turns the history off.

@@ -17,7 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// The servers take automatic bookmarks and retain the records between them. The next master continues.
+// The servers take automatic snapshots and retain the records between them. The next master continues.
 func TestHistoryShowsEveryMomentInItsWindow(t *testing.T) {
 	servertest.InBubble(t, 3, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.History = 20 * time.Minute
@@ -62,18 +62,18 @@ func TestHistoryShowsEveryMomentInItsWindow(t *testing.T) {
 		for i := range 3 {
 			c.Await(i, "without history", func(client.VolumeStatus) bool {
 				v := c.Vol(i)
-				return len(v.Timeline().Bookmarks()) == 0 && v.Timeline().History() == nil && v.Journal().Last().Seq-v.Journal().First() < 20
+				return len(v.Timeline().Snapshots()) == 0 && v.Timeline().History() == nil && v.Journal().Last().Seq-v.Journal().First() < 20
 			})
 		}
 		cl.Write(0, held[:512])
 		time.Sleep(15 * time.Minute)
-		if n := len(c.Vol(master).Timeline().Bookmarks()); n != 0 {
-			t.Errorf("%d bookmarks are taken though nobody wants history", n)
+		if n := len(c.Vol(master).Timeline().Snapshots()); n != 0 {
+			t.Errorf("%d snapshots are taken though nobody wants history", n)
 		}
 	})
 }
 
-// Bug: after a short lack of space one could go back to no moment until the next automatic bookmark was due.
+// Bug: after a short lack of space one could go back to no moment until the next automatic snapshot was due.
 func TestHistoryResumesWhenSpaceIsFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 2, nil)
@@ -108,8 +108,8 @@ func TestHistoryResumesWhenSpaceIsFreed(t *testing.T) {
 		t.Logf("after %v", time.Since(began))
 		time.Sleep(5 * time.Minute)
 		for i := range 2 {
-			if n := len(c.Vol(i).Timeline().Bookmarks()); n > 2 {
-				t.Errorf("server %d has %d bookmarks", i, n)
+			if n := len(c.Vol(i).Timeline().Snapshots()); n > 2 {
+				t.Errorf("server %d has %d snapshots", i, n)
 			}
 		}
 	})
@@ -123,7 +123,7 @@ func TestRestartDoesNotCountHistoryAsPeerBacklog(t *testing.T) {
 		r := servertest.Seeded(t)
 		c.Start(0, 1)
 		cl := c.Connect(0, "db1")
-		c.Await(0, "with history", func(client.VolumeStatus) bool { return len(c.Vol(0).Timeline().Bookmarks()) > 0 })
+		c.Await(0, "with history", func(client.VolumeStatus) bool { return len(c.Vol(0).Timeline().Snapshots()) > 0 })
 		early := servertest.Noise(r, 64<<10)
 		cl.Write(0, early)
 		seq := c.Vol(0).Committed()

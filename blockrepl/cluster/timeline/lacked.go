@@ -8,10 +8,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: bookmarks.go. Does: lists the named bookmarks whose content is missing or damaged on a server. Goes to:
+// Comes from: snapshots.go. Does: lists the named snapshots whose content is missing or damaged on a server. Goes to:
 // the operator's list, and the choice of a server to read from.
 
-// addLacked adds the bookmarks that this server lacks to its part of the list.
+// addLacked adds the snapshots that this server lacks to its part of the list.
 func (t *Timeline) addLacked(list *client.BookmarkList) {
 	own := t.o.Store.Inventory()
 	for _, b := range own.Missing {
@@ -25,7 +25,7 @@ func (t *Timeline) addLacked(list *client.BookmarkList) {
 	}
 }
 
-// settleLacked reduces all.Missing to the bookmarks that no server has, and omits the servers of a damaged one
+// settleLacked reduces all.Missing to the snapshots that no server has, and omits the servers of a damaged one
 // unless no others remain.
 func settleLacked(all *client.BookmarkList) {
 	there, lost, damaged := map[string]bool{}, map[string]bool{}, map[uint64][]string{}
@@ -48,7 +48,7 @@ func settleLacked(all *client.BookmarkList) {
 	all.Missing, all.Damaged = missing, nil
 }
 
-// WithMissing returns the list as the operator sees it: with the missing bookmarks among the others.
+// WithMissing returns the list as the operator sees it: with the missing snapshots among the others.
 func WithMissing(list client.BookmarkList) client.BookmarkList {
 	list.Bookmarks, list.Missing = append(slices.Clip(list.Bookmarks), list.Missing...), nil
 	slices.SortStableFunc(list.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })

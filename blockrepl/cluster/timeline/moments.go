@@ -16,16 +16,16 @@ import (
 )
 
 // Comes from: a request for the state at a time or number. Does: finds the latest readable state up to then:
-// a bookmark, or a bookmark plus retained records. Goes to: read.go.
+// a snapshot, or a snapshot plus retained records. Goes to: read.go.
 
-// AddOwnMoment sets list.Moment to the latest state between bookmarks, at or before m, that this server can read, or
-// list.Disorder if m is a time without a certain place. It sets neither if a bookmark is as close or m is zero.
+// AddOwnMoment sets list.Moment to the latest state between snapshots, at or before m, that this server can read, or
+// list.Disorder if m is a time without a certain place. It sets neither if a snapshot is as close or m is zero.
 func (t *Timeline) AddOwnMoment(list *client.BookmarkList, m client.Moment) {
 	log := t.v.Journal()
 	if m == (client.Moment{}) || log == nil || t.o.Store == nil {
 		return
 	}
-	marks := t.Bookmarks()
+	marks := t.Snapshots()
 	seq := max(t.o.Applier.Applied(), min(t.v.State().Committed, log.Last().Seq)) // LookAt waits until it is applied
 	if m.Seq != 0 {
 		list.Moment = t.stateAfter(log, marks, min(seq, record.Seq(m.Seq)))
@@ -39,8 +39,8 @@ func (t *Timeline) AddOwnMoment(list *client.BookmarkList, m client.Moment) {
 	}
 }
 
-// stateAfter returns the state after record seq, or nil if that is a bookmark or this server cannot read it.
-func (t *Timeline) stateAfter(log *journal.Log, list []past.Bookmark, seq record.Seq) *client.Bookmark {
+// stateAfter returns the state after record seq, or nil if that is a snapshot or this server cannot read it.
+func (t *Timeline) stateAfter(log *journal.Log, list []past.Snapshot, seq record.Seq) *client.Bookmark {
 	i := len(list) - 1
 	for i >= 0 && list[i].Seq > seq {
 		i--
@@ -71,8 +71,8 @@ func (t *Timeline) stateAfter(log *journal.Log, list []past.Bookmark, seq record
 		SizeBytes: size, Servers: []string{t.o.Self.String()}}
 }
 
-// FindMoment resolves at to a bookmark by name, or else to the latest state up to that moment that any server
-// can read. below is the last bookmark up to then.
+// FindMoment resolves at to a snapshot by name, or else to the latest state up to that moment that any server
+// can read. below is the last snapshot up to then.
 func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below client.Bookmark, err error) {
 	var m client.Moment
 	if !client.ValidBookmark(at) {
@@ -83,7 +83,7 @@ func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below clie
 			return found, below, err
 		}
 	}
-	list, _ := t.BookmarksAt(ctx, m)
+	list, _ := t.SnapshotsAt(ctx, m)
 	if m == (client.Moment{}) {
 		below, err = list.Find(at, t.o.Wall())
 	} else {
@@ -106,7 +106,7 @@ func CheckPast(m client.Moment, now time.Time) error {
 	return nil
 }
 
-// LookAt opens the local state after record seq. That must be a bookmark, or follow one with all records in
+// LookAt opens the local state after record seq. That must be a snapshot, or follow one with all records in
 // between retained. After a restart it waits for the redo to reach seq.
 func (t *Timeline) LookAt(ctx context.Context, seq record.Seq) (*past.View, error) {
 	if t.o.Store == nil {
@@ -115,7 +115,7 @@ func (t *Timeline) LookAt(ctx context.Context, seq record.Seq) (*past.View, erro
 	if err := t.o.Applier.Reach(ctx, seq); err != nil {
 		return nil, err
 	}
-	for _, b := range slices.Backward(t.Bookmarks()) {
+	for _, b := range slices.Backward(t.Snapshots()) {
 		if b.Seq <= seq {
 			return t.o.Store.LookAt(b, seq)
 		}

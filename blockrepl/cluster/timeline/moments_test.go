@@ -35,7 +35,7 @@ func wantMoment(c *servertest.Cluster, i int, at string, want *state, name strin
 	}
 }
 
-// An open view after a bookmark retains the records from there on, so every later moment stays readable until
+// An open view after a snapshot retains the records from there on, so every later moment stays readable until
 // the last view closes.
 func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
@@ -62,7 +62,7 @@ func TestEachMomentIsShownAsLongAsItsRecordsAreKept(t *testing.T) {
 			write()
 			pause()
 		}
-		c.Bookmark(0, "noon")
+		c.Snapshot(0, "noon")
 		noon := state{time.Now(), c.Vol(0).Committed(), bytes.Clone(held)}
 		time.Sleep(time.Millisecond)
 		states := []state{write()}

@@ -22,7 +22,7 @@ import (
 // Comes from: an NBD client that opens a past state, a clone, or a rollback. Does: reads that state
 // locally, or from a peer if this server lacks it. Goes to: package past, here or on the peer.
 
-// LookBack reads a volume as it was at a bookmark, or between two. It is safe for concurrent use.
+// LookBack reads a volume as it was at a snapshot, or between two. It is safe for concurrent use.
 type LookBack struct {
 	client.Bookmark
 	self   record.ServerID
@@ -38,7 +38,7 @@ type LookBack struct {
 }
 
 // openTriesMax bounds the attempts to open a moment whose records are being trimmed concurrently. The last
-// attempt falls back to the preceding bookmark.
+// attempt falls back to the preceding snapshot.
 const openTriesMax = 3
 
 // LookBack opens the past state that FindMoment resolves at to.
@@ -51,15 +51,15 @@ func (t *Timeline) LookBack(ctx context.Context, at string) (*LookBack, error) {
 		if try == openTriesMax {
 			found = below
 		}
-		l, err := t.OpenBookmark(ctx, found)
+		l, err := t.OpenSnapshot(ctx, found)
 		if err == nil || found.Seq == below.Seq || ctx.Err() != nil {
 			return l, err
 		}
 	}
 }
 
-// OpenBookmark opens b on the first of b.Servers that can read it, preferring this server.
-func (t *Timeline) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+// OpenSnapshot opens b on the first of b.Servers that can read it, preferring this server.
+func (t *Timeline) OpenSnapshot(ctx context.Context, b client.Bookmark) (*LookBack, error) {
 	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() (err error) {
 		l.view, err = t.LookAt(ctx, record.Seq(b.Seq))
@@ -67,9 +67,9 @@ func (t *Timeline) OpenBookmark(ctx context.Context, b client.Bookmark) (*LookBa
 	})
 }
 
-// BorrowBookmark is like OpenBookmark, but a local view stays cached after Close. It suits a series of short
+// BorrowSnapshot is like OpenSnapshot, but a local view stays cached after Close. It suits a series of short
 // requests.
-func (t *Timeline) BorrowBookmark(ctx context.Context, b client.Bookmark) (*LookBack, error) {
+func (t *Timeline) BorrowSnapshot(ctx context.Context, b client.Bookmark) (*LookBack, error) {
 	l := &LookBack{Bookmark: b, self: t.o.Self, peers: t.o.Relay, id: t.v.UUID(), t: t}
 	return l, l.open(ctx, func() error {
 		_, err := l.localView(ctx)
@@ -134,7 +134,7 @@ func (l *LookBack) Close() {
 // ErrDamaged if all of them found damage in that range.
 func (l *LookBack) ReadAt(ctx context.Context, p []byte, off int64) error {
 	err := l.readFrom(ctx, l.from, p, off)
-	for _, name := range l.Servers { // a damaged record or a dropped bookmark concerns one server alone
+	for _, name := range l.Servers { // a damaged record or a dropped snapshot concerns one server alone
 		if id, bad := record.ParseServerID(name); err != nil && ctx.Err() == nil && bad == nil && id != l.from && id != l.self {
 			other := l.readFrom(ctx, id, p, off)
 			if other == nil {
@@ -303,7 +303,7 @@ func (t *Timeline) heldView(ctx context.Context, seq record.Seq) (*past.View, er
 		return there.View, nil
 	}
 	if len(h.list) >= heldMax {
-		return nil, fmt.Errorf("%d bookmarks are being read for other servers, try again later", heldMax)
+		return nil, fmt.Errorf("%d snapshots are being read for other servers, try again later", heldMax)
 	}
 	h.mu.Unlock()
 	view, err := t.LookAt(ctx, seq)

@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a rollback or a clone whose read of old content has failed. Does: collects the blocks from all servers
-// that have the bookmark, and names those that none can read. Goes to: package refill.
+// that have the snapshot, and names those that none can read. Goes to: package refill.
 
 // ErrDamaged means that a server has some old content, but cannot read it. Repeating the read does not help.
 var ErrDamaged = errors.New("damaged")

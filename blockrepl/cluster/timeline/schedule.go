@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 )
 
-// Comes from: the sweep and the setting "bookmarks". Does: takes and removes the bookmarks that package schedule
+// Comes from: the sweep and the setting "bookmarks". Does: takes and removes the snapshots that package schedule
 // names, on the master. Goes to: the replicated log.
 
 const (
@@ -37,7 +37,7 @@ type scheduler struct {
 
 // NoteSettings adopts the roster's schedule. It ignores one that only a later version can read.
 func (t *Timeline) NoteSettings(s roster.Settings) {
-	plan, _ := schedule.Parse(s.Get(roster.KeyBookmarks))
+	plan, _ := schedule.Parse(s.Get(roster.KeySnapshots))
 	if old := t.scheduler.plan.Swap(&plan); old == nil || *old != plan {
 		t.scheduler.changed.Store(true)
 	}
@@ -61,7 +61,7 @@ func (t *Timeline) sweepSchedule() {
 		defer cancel()
 		err := t.followSchedule(ctx, *plan)
 		if err != nil && !s.failing && running.Err() == nil && !errors.Is(err, apply.ErrStopped) {
-			t.o.Logger.Warn("the schedule of bookmarks is delayed", "err", err)
+			t.o.Logger.Warn("the schedule of snapshots is delayed", "err", err)
 		}
 		s.failing = err != nil
 	})
@@ -69,53 +69,53 @@ func (t *Timeline) sweepSchedule() {
 
 func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error {
 	state := &t.scheduler.state
-	var own []schedule.Bookmark
-	for _, b := range t.Bookmarks() {
-		own = append(own, schedule.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time), Held: b.Held()})
+	var own []schedule.Snapshot
+	for _, b := range t.Snapshots() {
+		own = append(own, schedule.Snapshot{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time), Held: b.Held()})
 	}
 	if take, remove := state.Due(plan, own, t.scheduleNow()); len(take)+len(remove) == 0 || !t.v.State().Leads {
 		return nil
 	}
-	all, _ := t.AllBookmarks(ctx)
+	all, _ := t.AllSnapshots(ctx)
 	list := scheduled(all)
 	take, _ := state.Due(plan, list, t.scheduleNow())
 	if CheckRoom(all) != nil { // no server would keep a further one, so the old ones go first
 		for _, name := range take {
-			list = append(list, schedule.Bookmark{Name: name, Time: t.o.Wall()})
+			list = append(list, schedule.Snapshot{Name: name, Time: t.o.Wall()})
 		}
 		if err := t.removeSurplus(ctx, plan, list); err != nil {
 			return err
 		}
 	}
 	for _, name := range take {
-		if err := t.CommitBookmark(ctx, writers.Bookmark{Name: name}); err != nil {
-			return fmt.Errorf("take bookmark %s: %w", name, err)
+		if err := t.CommitSnapshot(ctx, writers.Snapshot{Name: name}); err != nil {
+			return fmt.Errorf("take snapshot %s: %w", name, err)
 		}
 		state.Took(name, t.scheduleNow())
 	}
-	// Listed again, so that an old bookmark goes only if some server could keep the new one.
-	all, _ = t.AllBookmarks(ctx)
+	// Listed again, so that an old snapshot goes only if some server could keep the new one.
+	all, _ = t.AllSnapshots(ctx)
 	return t.removeSurplus(ctx, plan, scheduled(all))
 }
 
-func (t *Timeline) removeSurplus(ctx context.Context, plan schedule.Plan, list []schedule.Bookmark) error {
+func (t *Timeline) removeSurplus(ctx context.Context, plan schedule.Plan, list []schedule.Snapshot) error {
 	_, remove := t.scheduler.state.Due(plan, list, t.scheduleNow())
 	for _, name := range remove {
 		if err := t.v.CheckNoRollback(); err != nil {
-			return err // it may need any bookmark
+			return err // it may need any snapshot
 		}
-		if err := t.CommitBookmark(ctx, writers.Bookmark{Name: name, Remove: true, UnlessHeld: true}); err != nil {
-			return fmt.Errorf("remove bookmark %s: %w", name, err)
+		if err := t.CommitSnapshot(ctx, writers.Snapshot{Name: name, Remove: true, UnlessHeld: true}); err != nil {
+			return fmt.Errorf("remove snapshot %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// scheduled converts the bookmarks of all copies, since this one may lack some, and the lost ones.
-func scheduled(all client.BookmarkList) (list []schedule.Bookmark) {
+// scheduled converts the snapshots of all copies, since this one may lack some, and the lost ones.
+func scheduled(all client.BookmarkList) (list []schedule.Snapshot) {
 	for _, b := range WithMissing(all).Bookmarks {
 		if b.Lost || len(b.Servers) > 0 { // any other counts again when its server returns
-			list = append(list, schedule.Bookmark{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})
+			list = append(list, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held, Lost: b.Lost})
 		}
 	}
 	return list

@@ -16,15 +16,15 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 )
 
-func wantBookmarks(t *testing.T, c *servertest.Cluster, want ...string) {
+func wantSnapshots(t *testing.T, c *servertest.Cluster, want ...string) {
 	t.Helper()
 	for i := range 3 {
 		var got []string
-		for _, b := range c.Vol(i).Timeline().Bookmarks() {
+		for _, b := range c.Vol(i).Timeline().Snapshots() {
 			got = append(got, b.Name[:min(len(b.Name), len("hourly.20000101-00"))])
 		}
 		if !slices.Equal(got, want) {
-			t.Errorf("server %s has the bookmarks %v, want %v", c.Addrs[i].ID, got, want)
+			t.Errorf("server %s has the snapshots %v, want %v", c.Addrs[i].ID, got, want)
 		}
 	}
 }
@@ -34,10 +34,10 @@ func TestScheduleOutlivesRestartsAndFailovers(t *testing.T) {
 	servertest.InBubble(t, 3, slowBeats, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
-		c.Bookmark(0, "mine")
+		c.Snapshot(0, "mine")
 		c.Must(c.Operator(0).Set(t.Context(), c.Volume.Name, client.SetRequest{Bookmarks: new("hourly:2")}))
 		time.Sleep(5 * time.Second)
-		wantBookmarks(t, c, "mine", "hourly.20000101-00")
+		wantSnapshots(t, c, "mine", "hourly.20000101-00")
 
 		c.Stop(1, false)
 		c.Start(1)
@@ -46,7 +46,7 @@ func TestScheduleOutlivesRestartsAndFailovers(t *testing.T) {
 		c.Must(c.Promote(1, replica.Promote{OldMasterDead: true}))
 		c.Start(0)
 		time.Sleep(2*time.Hour + time.Minute)
-		wantBookmarks(t, c, "mine", "hourly.20000101-01", "hourly.20000101-02")
+		wantSnapshots(t, c, "mine", "hourly.20000101-01", "hourly.20000101-02")
 	})
 }
 
@@ -69,18 +69,18 @@ func TestHoldReachesAllCopiesAndOutlivesARestart(t *testing.T) {
 		c.Start(2)
 		c.AwaitHealthy(0, 1, 2)
 		c.EqualImages(0, 1, 2)
-		wantBookmarks(t, c, "held", "released", "later", "plain", "csi-snapshot")
+		wantSnapshots(t, c, "held", "released", "later", "plain", "csi-snapshot")
 		for i := range 3 {
-			for _, b := range c.Vol(i).Timeline().Bookmarks() {
+			for _, b := range c.Vol(i).Timeline().Snapshots() {
 				if want := b.Name != "released" && b.Name != "plain"; b.Held() != want {
-					t.Errorf("server %s: bookmark %s is held: %v", c.Addrs[i].ID, b.Name, b.Held())
+					t.Errorf("server %s: snapshot %s is held: %v", c.Addrs[i].ID, b.Name, b.Held())
 				}
 			}
 		}
 	})
 }
 
-func TestOnlyACommandThatNamesItRemovesAHeldBookmark(t *testing.T) {
+func TestOnlyACommandThatNamesItRemovesAHeldSnapshot(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
@@ -90,10 +90,10 @@ func TestOnlyACommandThatNamesItRemovesAHeldBookmark(t *testing.T) {
 		}
 		c.Must(nil, errors.Join(do(client.BookmarkRequest{Name: "monday", KeepSeconds: 5}), do(client.BookmarkRequest{Name: "monday", Existing: true, Hold: true})))
 		time.Sleep(15 * time.Second)
-		if err := do(client.BookmarkRequest{Name: "monday", Remove: true, UnlessHeld: true}); err == nil || !strings.Contains(err.Error(), "bookmark release vol0 monday") {
-			t.Errorf("the removal of a held bookmark: %v", err)
+		if err := do(client.BookmarkRequest{Name: "monday", Remove: true, UnlessHeld: true}); err == nil || !strings.Contains(err.Error(), "snapshot release vol0 monday") {
+			t.Errorf("the removal of a held snapshot: %v", err)
 		}
-		wantBookmarks(t, c, "monday")
+		wantSnapshots(t, c, "monday")
 
 		want := []string{"monday"}
 		c.Must(nil, do(client.BookmarkRequest{Name: "monday", Remove: true}))
@@ -102,7 +102,7 @@ func TestOnlyACommandThatNamesItRemovesAHeldBookmark(t *testing.T) {
 			c.Must(nil, errors.Join(do(client.BookmarkRequest{Name: want[i+1]}), do(client.BookmarkRequest{Name: want[i+1], Remove: true, UnlessHeld: true})))
 		}
 		time.Sleep(time.Second)
-		wantBookmarks(t, c)
+		wantSnapshots(t, c)
 		events, _, err := c.Operator(2).ReadEvents(client.EventQuery{}).Next(t.Context())
 		var got []string
 		for _, e := range events {
@@ -116,10 +116,10 @@ func TestOnlyACommandThatNamesItRemovesAHeldBookmark(t *testing.T) {
 	})
 }
 
-func TestOnlyNamedBookmarksCountForTheLimit(t *testing.T) {
+func TestOnlyNamedSnapshotsCountForTheLimit(t *testing.T) {
 	list := client.BookmarkList{Bookmarks: make([]client.Bookmark, past.NamedMax-1), Missing: []client.Bookmark{{}}}
 	if timeline.CheckRoom(list) == nil {
-		t.Error("a further bookmark is accepted")
+		t.Error("a further snapshot is accepted")
 	}
 	list.Bookmarks[0].Automatic = true
 	if err := timeline.CheckRoom(list); err != nil {
@@ -127,7 +127,7 @@ func TestOnlyNamedBookmarksCountForTheLimit(t *testing.T) {
 	}
 }
 
-// Bug: the bookmark after the 1024th destroyed the oldest, and its command did not say so.
+// Bug: the snapshot after the 1024th destroyed the oldest, and its command did not say so.
 func TestFullListRefusesCommandsButTheScheduleContinues(t *testing.T) {
 	servertest.InBubble(t, 1, func(o *server.Options) { o.PeerTimeout = 30 * time.Second }, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
@@ -136,20 +136,20 @@ func TestFullListRefusesCommandsButTheScheduleContinues(t *testing.T) {
 		c.Must(op.Set(t.Context(), c.Volume.Name, client.SetRequest{Bookmarks: new("hourly:1")}))
 		time.Sleep(5 * time.Second)
 		for i := range past.NamedMax - 1 {
-			c.Bookmark(0, fmt.Sprint("b", i))
+			c.Snapshot(0, fmt.Sprint("b", i))
 		}
 		_, one := op.Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "more"})
 		_, group := op.GroupBookmark(t.Context(), client.GroupBookmarkRequest{Volumes: []string{c.Volume.Name}, Name: "more"})
 		_, rollback := op.Rollback(t.Context(), c.Volume.Name, client.RollbackRequest{To: "b5", Force: true})
 		for _, err := range []error{one, group, rollback} {
-			if err == nil || !strings.Contains(err.Error(), "has 1024 bookmarks") {
-				t.Errorf("a further bookmark: %v", err)
+			if err == nil || !strings.Contains(err.Error(), "has 1024 snapshots") {
+				t.Errorf("a further snapshot: %v", err)
 			}
 		}
 		time.Sleep(time.Hour + time.Minute)
-		list := c.Vol(0).Timeline().Bookmarks()
+		list := c.Vol(0).Timeline().Snapshots()
 		if last := list[len(list)-1].Name; len(list) != past.NamedMax || list[0].Name != "b0" || !strings.HasPrefix(last, "hourly.20000101-01") {
-			t.Errorf("%d bookmarks, from %s to %s", len(list), list[0].Name, last)
+			t.Errorf("%d snapshots, from %s to %s", len(list), list[0].Name, last)
 		}
 	})
 }

@@ -34,31 +34,31 @@ func withFreeSpace(t *testing.T, test func(t *testing.T, c *servertest.Cluster, 
 	})
 }
 
-func TestBookmarkThatTakesNothingOutlastsAFullDisk(t *testing.T) {
+func TestSnapshotThatTakesNothingOutlastsAFullDisk(t *testing.T) {
 	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
 		r, cl := servertest.Seeded(t), c.Connect(0, "db1")
 		cl.Write(0, servertest.Noise(r, mib))
-		c.Bookmark(0, "large")
+		c.Snapshot(0, "large")
 		cl.Write(0, servertest.Noise(r, mib))
-		c.Bookmark(0, "tiny")
+		c.Snapshot(0, "tiny")
 		cl.Write(0, servertest.Noise(r, 4096))
 		free.Store(400 * mib)
 		time.Sleep(time.Minute)
-		if st, err := c.Operator(1).ClusterStatus(t.Context(), ""); err != nil || !strings.Contains(st.Servers[0].Next, "bookmark list vol0") {
+		if st, err := c.Operator(1).ClusterStatus(t.Context(), ""); err != nil || !strings.Contains(st.Servers[0].Next, "snapshot list vol0") {
 			t.Errorf("no warning comes first: %+v, %v", st.Servers, err)
 		}
 		free.Store(30 * mib)
 		time.Sleep(time.Minute)
 		for i := range 2 {
-			if list := c.Vol(i).Timeline().Bookmarks(); len(list) != 1 || list[0].Name != "tiny" {
-				t.Errorf("server %d has the bookmarks %+v, want tiny", i, list)
+			if list := c.Vol(i).Timeline().Snapshots(); len(list) != 1 || list[0].Name != "tiny" {
+				t.Errorf("server %d has the snapshots %+v, want tiny", i, list)
 			}
 		}
 	})
 }
 
 // The removal is a later record than the trim that waits for it. The journal has no space for even a part of the trim.
-func TestRemovingAHeldBookmarkEndsTheWaitForItsSpace(t *testing.T) {
+func TestRemovingAHeldSnapshotEndsTheWaitForItsSpace(t *testing.T) {
 	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
 		r, cl := servertest.Seeded(t), c.Connect(0, "db1")
 		for off := int64(0); off < 8*mib; off += mib {
@@ -69,8 +69,8 @@ func TestRemovingAHeldBookmarkEndsTheWaitForItsSpace(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Must(nil, cl.Change(server.OpTrim, 0, nil, c.Volume.Size))
 		time.Sleep(5 * time.Second)
-		if st := c.Status(0); st.Applied == st.Committed || len(c.Vol(0).Timeline().Bookmarks()) != 1 {
-			t.Fatalf("the trim did not wait for the held bookmark: %+v", st)
+		if st := c.Status(0); st.Applied == st.Committed || len(c.Vol(0).Timeline().Snapshots()) != 1 {
+			t.Fatalf("the trim did not wait for the held snapshot: %+v", st)
 		}
 		c.Must(c.Operator(1).Bookmark(t.Context(), c.Volume.Name, client.BookmarkRequest{Name: "held", Remove: true}))
 		time.Sleep(time.Second)
@@ -83,11 +83,11 @@ func TestRemovingAHeldBookmarkEndsTheWaitForItsSpace(t *testing.T) {
 	})
 }
 
-func TestScheduleExpiresTheBookmarksThatAFullDiskCost(t *testing.T) {
+func TestScheduleExpiresTheSnapshotsThatAFullDiskCost(t *testing.T) {
 	withFreeSpace(t, func(t *testing.T, c *servertest.Cluster, free *atomic.Int64) {
 		free.Store(60 * mib)
 		time.Sleep(time.Second)
-		c.Bookmark(0, "hourly.19990101-000000")
+		c.Snapshot(0, "hourly.19990101-000000")
 		c.Await(0, "reporting the loss", func(s client.VolumeStatus) bool { return s.Bookmarks != nil && len(s.Bookmarks.Lost) == 1 })
 		free.Store(1 << 40)
 		time.Sleep(5 * time.Second)

@@ -1,13 +1,13 @@
 // Package timeline gives access to a volume's earlier states, on whichever of its servers has them. Package
 // past stores those states on one server.
 //
-//	bookmarks.go  collects the bookmarks of all servers
+//	snapshots.go  collects the snapshots of all servers
 //	lacked.go     adds those that are missing or damaged
 //	moments.go    resolves a time or a number to a state that a server can read
 //	times.go      finds the number that a time means
 //	read.go       LookBack: reads such a state, here or from a peer
 //	diff.go       Changes: lists the extents that differ between two states
-//	history.go    takes the automatic bookmarks
+//	history.go    takes the automatic snapshots
 //	schedule.go   takes and removes the scheduled ones
 //
 // The package sees the running volume through Volume. It starts goroutines only from Sweep, through Volume.Go.
@@ -96,7 +96,7 @@ type Timeline struct {
 	tidying      job
 	compacting   job
 	compactPause atomic.Int64    // a time.Duration
-	taking       job             // takes an automatic bookmark
+	taking       job             // takes an automatic snapshot
 	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
 	seenInSync   []roster.Server // owned by NoteInSync
 	hasNewInSync atomic.Bool     // one of them is new and unaware of the history
@@ -111,10 +111,10 @@ type job struct {
 // New returns the timeline of v.
 func New(v Volume, o Options) *Timeline { return &Timeline{v: v, o: o} }
 
-// Sweep takes and ages bookmarks, closes idle views and drives a pending rollback. The volume calls it about
+// Sweep takes and ages snapshots, closes idle views and drives a pending rollback. The volume calls it about
 // once a second. It never blocks on a disk.
 func (t *Timeline) Sweep() {
-	t.autoBookmark()
+	t.autoSnapshot()
 	t.sweepSchedule()
 	now := t.o.Clock()
 	t.held.release(now)
@@ -135,7 +135,7 @@ func (t *Timeline) Sweep() {
 	})
 }
 
-// compact starts a compaction if bookmarks have gone. The pause after one is long enough to keep their cost small.
+// compact starts a compaction if snapshots have gone. The pause after one is long enough to keep their cost small.
 func (t *Timeline) compact(now replica.Time) {
 	if !t.o.Store.Thinned() || t.compacting.busy.Load() || now.Sub(t.compacting.at) < max(compactEvery, time.Duration(t.compactPause.Load())) {
 		return
@@ -149,11 +149,11 @@ func (t *Timeline) compact(now replica.Time) {
 		freed, err := t.o.Store.Compact(ctx)
 		switch {
 		case freed > 0:
-			t.o.Logger.Info("the space of removed bookmarks is freed", "bytes", freed)
+			t.o.Logger.Info("the space of removed snapshots is freed", "bytes", freed)
 			t.compactPause.Store(0)
 			return
 		case err != nil:
-			t.o.Logger.Debug("the space of removed bookmarks is not freed yet", "err", err)
+			t.o.Logger.Debug("the space of removed snapshots is not freed yet", "err", err)
 		}
 		t.compactPause.Store(int64(compactShare * t.o.Clock().Sub(now)))
 	})

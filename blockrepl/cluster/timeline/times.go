@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: moments.go and diff.go, with a time. Does: collects the times of bookmarks and records, from which
+// Comes from: moments.go and diff.go, with a time. Does: collects the times of snapshots and records, from which
 // package stamps finds the number that it means. Goes to: the same files.
 
 // A history may have millions of records, so only a sample of their times is checked for order.
@@ -25,7 +25,7 @@ const (
 )
 
 // numberAt returns the last number up to last that is dated at or before at, or 0.
-func numberAt(log *journal.Log, marks []past.Bookmark, last record.Seq, at, now time.Time) (record.Seq, error) {
+func numberAt(log *journal.Log, marks []past.Snapshot, last record.Seq, at, now time.Time) (record.Seq, error) {
 	if len(marks) == 0 {
 		return 0, nil
 	}
@@ -51,7 +51,7 @@ func numberAt(log *journal.Log, marks []past.Bookmark, last record.Seq, at, now 
 	return s.search(at, now)
 }
 
-// sample holds the times of bookmarks, and of some of the records first..last.
+// sample holds the times of snapshots, and of some of the records first..last.
 type sample struct {
 	log         *journal.Log
 	first, last record.Seq
@@ -99,8 +99,8 @@ func (s *sample) search(at, now time.Time) (record.Seq, error) {
 	return found, err
 }
 
-// around returns the last readable bookmark at or before a moment, and the first at or after it. above is unnamed if
-// there is none yet. list must come from BookmarksAt for that moment.
+// around returns the last readable snapshot at or before a moment, and the first at or after it. above is unnamed if
+// there is none yet. list must come from SnapshotsAt for that moment.
 func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, above client.Bookmark, err error) {
 	lo, hi := m.Seq, m.Seq
 	if m.Seq == 0 {
@@ -108,7 +108,7 @@ func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, a
 			return below, above, fmt.Errorf("volume %s has no certain moment of %s: %w", list.Volume, client.FormatTime(m.Time), err)
 		}
 	}
-	at := m.String() // no bookmark is early enough, and Find says so
+	at := m.String() // no snapshot is early enough, and Find says so
 	if lo != 0 {
 		at = strconv.FormatUint(lo, 10)
 	}
@@ -119,7 +119,7 @@ func around(list *client.BookmarkList, m client.Moment, now time.Time) (below, a
 	return below, above, err
 }
 
-// placeAmong returns numbers between which a time lies, with no bookmark between them. They are equal if it names one.
+// placeAmong returns numbers between which a time lies, with no snapshot between them. They are equal if it names one.
 func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, err error) {
 	if list.Disorder != "" {
 		return 0, 0, peerError(list.Disorder)
@@ -129,11 +129,11 @@ func placeAmong(list *client.BookmarkList, at, now time.Time) (lo, hi uint64, er
 		marks = append(marks, stamps.Stamp{Seq: b.Seq, Time: b.Time})
 	}
 	span, err := stamps.Place(marks, at, now, client.FormatTime)
-	if m := list.Moment; err != nil && m != nil { // the records have settled what the bookmarks leave open
+	if m := list.Moment; err != nil && m != nil { // the records have settled what the snapshots leave open
 		return m.Seq, m.Seq, nil
 	}
 	for _, b := range marks {
-		// Times are printed in whole seconds. Without a history, the printed time of a bookmark would otherwise
+		// Times are printed in whole seconds. Without a history, the printed time of a snapshot would otherwise
 		// open the one before, which may be days older.
 		printed := b.Seq == span.After && b.Time.Truncate(time.Second).Equal(at) && !hasExact(list, at)
 		if printed || b.Seq == span.Before && b.Time.Equal(at) && list.Moment == nil {
@@ -153,7 +153,7 @@ func hasExact(list *client.BookmarkList, at time.Time) bool {
 	return false
 }
 
-// peerError is the text of a stamps.ErrOutOfOrder that came in a list of bookmarks.
+// peerError is the text of a stamps.ErrOutOfOrder that came in a list of snapshots.
 type peerError string
 
 func (e peerError) Error() string { return string(e) }

@@ -38,7 +38,7 @@ func TestWrongClockNeverOpensAnotherState(t *testing.T) {
 					time.Sleep(2 * time.Second)
 					cl.Write(0, make([]byte, 4096))
 					if ahead != 0 {
-						c.Bookmark(0, "b"+strconv.Itoa(len(times)))
+						c.Snapshot(0, "b"+strconv.Itoa(len(times)))
 					}
 					time.Sleep(time.Second)
 					times[c.Vol(0).Committed()] = time.Now()
@@ -99,16 +99,16 @@ func TestStatusNamesAWrongClockOnEveryServer(t *testing.T) {
 	})
 }
 
-func TestPrintedTimeOfABookmarkOpensIt(t *testing.T) {
+func TestPrintedTimeOfASnapshotOpensIt(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		cl, line := c.Connect(0, "db1"), c.Vol(0).Timeline()
 		for _, name := range []string{"monday", "tuesday"} {
 			time.Sleep(2300 * time.Millisecond)
 			cl.Write(0, make([]byte, 512))
-			c.Bookmark(0, name)
+			c.Snapshot(0, name)
 		}
-		for _, b := range line.OwnBookmarks().Bookmarks {
+		for _, b := range line.OwnSnapshots().Bookmarks {
 			if got, _, err := line.FindMoment(t.Context(), client.FormatTime(b.Time)); err != nil || got.Name != b.Name {
 				t.Errorf("the time of %s opens %s, %v", b.Name, got.Name, err)
 			}
@@ -127,7 +127,7 @@ func TestDiffTakesItsMomentsInEitherOrder(t *testing.T) {
 			cl.Write(int64(i)<<16, make([]byte, 4096))
 			at := []string{strconv.FormatUint(c.Vol(0).Committed(), 10), time.Now().Format(time.RFC3339Nano)}[i%2]
 			if name != "" {
-				c.Bookmark(0, name)
+				c.Snapshot(0, name)
 				at = name
 			}
 			moments = append(moments, at)

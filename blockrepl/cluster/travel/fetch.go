@@ -20,15 +20,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a survey that found a source for a bookmark that this server lacks. Does: fetches it page by page.
+// Comes from: a survey that found a source for a snapshot that this server lacks. Does: fetches it page by page.
 // Goes to: past.Put, which keeps the position across restarts.
 
 // fetcher remembers earlier attempts, so that none repeats in a loop.
 type fetcher struct {
-	tries map[record.Seq]*tries // of the bookmarks that this server knows
+	tries map[record.Seq]*tries // of the snapshots that this server knows
 }
 
-// tries is the record of one bookmark.
+// tries is the record of one snapshot.
 type tries struct {
 	failures int   // in a row
 	needs    int64 // the free space without which a further attempt is pointless
@@ -36,16 +36,16 @@ type tries struct {
 	at       time.Time
 }
 
-// spaceError means that a bookmark does not fit.
+// spaceError means that a snapshot does not fit.
 type spaceError struct{ needs int64 }
 
 func (e *spaceError) Error() string {
 	return fmt.Sprintf("the journal's disk has no space for %s of old contents", units.BytesInText(e.needs))
 }
 
-var errDroppedAgain = errors.New("the bookmark was fetched and then dropped again, so the next attempt waits")
+var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
 
-// startFetch starts to fetch the wanted bookmarks that have a source, unless that is under way or has just failed.
+// startFetch starts to fetch the wanted snapshots that have a source, unless that is under way or has just failed.
 func (k *Keeper) startFetch(ctx context.Context, fetches *sync.WaitGroup, wants []want) {
 	a, arriving := k.o.Store.Arrival()
 	k.mu.Lock()
@@ -87,7 +87,7 @@ func (k *Keeper) endFetch(failures int, err error) {
 	}
 }
 
-// fetchAll fetches bookmarks in order, so that each can rest on the one before. It stops at a failure, unless that
+// fetchAll fetches snapshots in order, so that each can rest on the one before. It stops at a failure, unless that
 // keeps happening.
 func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
 	if err := k.o.Turns.fetches.take(ctx, k.o.Limit); err != nil {
@@ -97,7 +97,7 @@ func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, firs
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.fetcher.forgetUnknown(own.Inventory)
 	for _, w := range wants {
-		if own.has(w.Bookmark, true) {
+		if own.has(w.Snapshot, true) {
 			continue // it arrived during the survey
 		}
 		t := k.fetcher.of(w.Seq)
@@ -110,14 +110,14 @@ func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, firs
 		case err == nil:
 			*t = tries{fetched: t.fetched + 1, at: time.Now()}
 		case errors.Is(err, past.ErrGone): // removed or dropped meanwhile
-			if now := (&Report{Inventory: k.o.Store.Inventory()}); now.lists(w.Bookmark) {
+			if now := (&Report{Inventory: k.o.Store.Inventory()}); now.lists(w.Snapshot) {
 				t.fetched, t.at = t.fetched+1, time.Now()
 				return 1, err
 			}
 		case errors.Is(err, errDroppedAgain):
 			return 0, err
 		default:
-			k.o.Logger.Debug("bookmark is not fetched yet", "bookmark", w.Name, "err", err)
+			k.o.Logger.Debug("snapshot is not fetched yet", "bookmark", w.Name, "err", err)
 			if t.failures++; t.failures < skipAfter || ctx.Err() != nil {
 				return t.failures, err
 			}
@@ -137,7 +137,7 @@ func (f *fetcher) of(seq record.Seq) *tries {
 	return f.tries[seq]
 }
 
-// forgetUnknown drops the records of removed bookmarks.
+// forgetUnknown drops the records of removed snapshots.
 func (f *fetcher) forgetUnknown(own past.Inventory) {
 	known := map[record.Seq]bool{}
 	for _, b := range slices.Concat(own.Have, own.Missing) {
@@ -146,12 +146,12 @@ func (f *fetcher) forgetUnknown(own past.Inventory) {
 	maps.DeleteFunc(f.tries, func(seq record.Seq, _ *tries) bool { return !known[seq] })
 }
 
-// rests reports whether the bookmark has come and gone too recently. Once may be chance.
+// rests reports whether the snapshot has come and gone too recently. Once may be chance.
 func (t *tries) rests(now time.Time) bool {
 	return t.fetched > 1 && now.Sub(t.at) < min(againMin<<min(t.fetched-2, 16), againMax)
 }
 
-// fetch fetches one bookmark, from the first source that can send it.
+// fetch fetches one snapshot, from the first source that can send it.
 func (k *Keeper) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	if needs := max(t.needs, blockBytes); !k.o.Store.Fits(needs) {
 		return &spaceError{needs}
@@ -163,7 +163,7 @@ func (k *Keeper) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	defer k.o.Book.Return(x.key())
 	ok := false
 	if x.a, ok = k.o.Store.Arrival(); !ok || x.a.Seq != w.Seq {
-		x.a, err = k.o.Store.Begin(w.Bookmark, w.flawed, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
+		x.a, err = k.o.Store.Begin(w.Snapshot, w.flawed, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
 		if err != nil {
 			return err
 		}
@@ -193,7 +193,7 @@ func settles(err error) bool {
 	return err == nil || full || errors.Is(err, past.ErrGone)
 }
 
-// transfer is one attempt at a bookmark.
+// transfer is one attempt at a snapshot.
 type transfer struct {
 	*Keeper
 	want   *want
@@ -201,7 +201,7 @@ type transfer struct {
 	stored atomic.Int64 // bytes in this attempt
 }
 
-// list fetches the blocks that were written between the bookmark and the state that it will rest on.
+// list fetches the blocks that were written between the snapshot and the state that it will rest on.
 func (x *transfer) list(ctx context.Context, from record.ServerID) error {
 	status, err := x.v.StatusSoon(ctx)
 	for done := false; err == nil && !done; {
@@ -304,12 +304,12 @@ func (x *transfer) step(ctx context.Context, from record.ServerID, q Query) (don
 // key names the transfer in the book.
 func (x *transfer) key() string { return book.Key("bookmark", fmt.Sprintf("%p", x)) }
 
-// takeSpace books the bytes of the bookmark, and reports whether they fit beside those that others have booked.
+// takeSpace books the bytes of the snapshot, and reports whether they fit beside those that others have booked.
 func (x *transfer) takeSpace(bytes int64) bool {
 	grant, err := x.o.Book.Take(x.key(), book.Claim{On: book.Journal, Request: placement.Request{Bytes: x.stored.Load() + bytes}, Arrived: x.stored.Load})
 	return err == nil && x.o.Store.Fits(x.withMargin(bytes)+grant.ComingBytes)
 }
 
-// withMargin returns the free space that a bookmark of that size requires. Dropping it frees less than that, so it
+// withMargin returns the free space that a snapshot of that size requires. Dropping it frees less than that, so it
 // does not come back until other space is freed.
 func (k *Keeper) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }

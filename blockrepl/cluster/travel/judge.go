@@ -30,16 +30,16 @@ func (s *survey) current(r *Report) bool {
 	return r.old || r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing
 }
 
-func find(list []past.Bookmark, b past.Bookmark) (past.Bookmark, bool) {
-	i, ok := slices.BinarySearchFunc(list, b.Seq, func(o past.Bookmark, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
+func find(list []past.Snapshot, b past.Snapshot) (past.Snapshot, bool) {
+	i, ok := slices.BinarySearchFunc(list, b.Seq, func(o past.Snapshot, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
 	if !ok || !list[i].Same(b) {
-		return past.Bookmark{}, false
+		return past.Snapshot{}, false
 	}
 	return list[i], true
 }
 
 // has reports whether the server has b, and unless intact is false, without damage.
-func (r *Report) has(b past.Bookmark, intact bool) bool {
+func (r *Report) has(b past.Snapshot, intact bool) bool {
 	if r == nil {
 		return false
 	}
@@ -48,13 +48,13 @@ func (r *Report) has(b past.Bookmark, intact bool) bool {
 }
 
 // lists reports whether the server knows of b.
-func (r *Report) lists(b past.Bookmark) bool {
+func (r *Report) lists(b past.Snapshot) bool {
 	_, missing := find(r.Missing, b)
 	return missing || r.has(b, false)
 }
 
 // holders returns the servers that have b, the best source first: intact, up to date, and not the master.
-func (s *survey) holders(b past.Bookmark) []record.ServerID {
+func (s *survey) holders(b past.Snapshot) []record.ServerID {
 	rank := func(id record.ServerID) (n int) {
 		r := s.reports[id]
 		for _, worse := range []bool{!r.has(b, true), !s.current(r), id == s.roster.Master()} {
@@ -69,15 +69,15 @@ func (s *survey) holders(b past.Bookmark) []record.ServerID {
 	return list
 }
 
-// want is a bookmark that is missing or damaged here.
+// want is a snapshot that is missing or damaged here.
 type want struct {
-	past.Bookmark
+	past.Snapshot
 	fate
 	sources []record.ServerID
 	flawed  bool // it is damaged on all of them
 }
 
-// fate says why a wanted bookmark has no source. The zero value means that it has one.
+// fate says why a wanted snapshot has no source. The zero value means that it has one.
 type fate struct {
 	lost   bool              // every copy answered, and none has it
 	old    []record.ServerID // have it, but cannot send it
@@ -86,14 +86,14 @@ type fate struct {
 	beyond bool              // it is damaged here, and no other server has it intact
 }
 
-// wants returns the bookmarks that this server should fetch, newest first.
+// wants returns the snapshots that this server should fetch, newest first.
 func (s *survey) wants() (list []want) {
 	own := s.own()
 	for _, b := range slices.Concat(own.Have, own.Missing) {
 		if own.has(b, true) {
 			continue
 		}
-		w := want{Bookmark: b}
+		w := want{Snapshot: b}
 		for _, id := range s.holders(b) {
 			switch r := s.reports[id]; {
 			case id == s.self || b.Damaged && !r.has(b, true):
@@ -118,7 +118,7 @@ func (s *survey) wants() (list []want) {
 
 // unsure returns the copies whose reports leave open whether b is lost: silent ones, those that have yet to take it,
 // and those that may have applied its removal.
-func (s *survey) unsure(b past.Bookmark) []record.ServerID {
+func (s *survey) unsure(b past.Snapshot) []record.ServerID {
 	own := s.own()
 	return slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
 		r := s.reports[id]
@@ -129,10 +129,10 @@ func (s *survey) unsure(b past.Bookmark) []record.ServerID {
 	})
 }
 
-// spare returns the servers whose resync must wait, because they may have a bookmark that no copy in sync has, or has
+// spare returns the servers whose resync must wait, because they may have a snapshot that no copy in sync has, or has
 // intact. holds is set if one of them is known to.
 func (s *survey) spare() (ev replica.Spare, holds bool) {
-	rare := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b past.Bookmark) bool {
+	rare := slices.DeleteFunc(slices.Concat(s.own().Have, s.own().Missing), func(b past.Snapshot) bool {
 		return s.own().has(b, true) || slices.ContainsFunc(s.holders(b), func(id record.ServerID) bool { return s.roster.HasInSync(id) && s.reports[id].has(b, b.Damaged) })
 	})
 	if len(rare) == 0 {
@@ -142,7 +142,7 @@ func (s *survey) spare() (ev replica.Spare, holds bool) {
 	for _, id := range s.own().Copies {
 		switch r := s.reports[id]; {
 		case r == nil:
-		case !r.old && slices.ContainsFunc(rare, func(b past.Bookmark) bool { return r.serves(b) && r.has(b, b.Damaged) }):
+		case !r.old && slices.ContainsFunc(rare, func(b past.Snapshot) bool { return r.serves(b) && r.has(b, b.Damaged) }):
 			holds = true
 		default:
 			ev.Except = append(ev.Except, id)
@@ -152,7 +152,7 @@ func (s *survey) spare() (ev replica.Spare, holds bool) {
 }
 
 // serves reports whether the server can read b without a master. After a crash it may first have to redo records.
-func (r *Report) serves(b past.Bookmark) bool { return r.has(b, false) && b.Seq <= r.Applied }
+func (r *Report) serves(b past.Snapshot) bool { return r.has(b, false) && b.Seq <= r.Applied }
 
 // moveEnds reports whether a planned move has only the removal of its old member left.
 func (s *survey) moveEnds() bool {
@@ -162,44 +162,44 @@ func (s *survey) moveEnds() bool {
 // moveWait says why a move does not end yet. next is set if the operator must act.
 type moveWait struct{ why, next string }
 
-// moveWait returns the zero value once the new member has every bookmark that another copy has. Those that cannot
+// moveWait returns the zero value once the new member has every snapshot that another copy has. Those that cannot
 // arrive count only if the old member alone has them.
 func (s *survey) moveWait() moveWait {
 	from, to := s.roster.Move.From, s.roster.Move.To
 	for _, id := range []record.ServerID{to, from} {
 		if r := s.reports[id]; s.roster.HasInSync(id) && (r == nil || !s.current(r)) {
-			return moveWait{why: fmt.Sprintf("%s has not listed its bookmarks yet", id)}
+			return moveWait{why: fmt.Sprintf("%s has not listed its snapshots yet", id)}
 		}
 	}
 	r := s.reports[to]
 	lacked := s.lackedBy(r)
 	// A move in progress keeps other members from being healed, so it must not wait in vain then.
 	urgent := r.Stuck != "" && slices.ContainsFunc(s.roster.OutOfSync(), func(id record.ServerID) bool { return id != from })
-	lacked = slices.DeleteFunc(lacked, func(b past.Bookmark) bool { return (r.old || urgent || !s.canBeSent(b)) && !s.onlyOn(from, b) })
+	lacked = slices.DeleteFunc(lacked, func(b past.Snapshot) bool { return (r.old || urgent || !s.canBeSent(b)) && !s.onlyOn(from, b) })
 	if len(lacked) == 0 {
 		return moveWait{}
 	}
 	what := names(lacked)
 	switch {
 	case r.old:
-		return moveWait{fmt.Sprintf("only %s has %s, and %s runs a version that cannot fetch bookmarks", from, what, to), "upgrade " + to.String()}
+		return moveWait{fmt.Sprintf("only %s has %s, and %s runs a version that cannot fetch snapshots", from, what, to), "upgrade " + to.String()}
 	case !s.canBeSent(lacked[0]):
-		return moveWait{fmt.Sprintf("%s lacks %s, and %s runs a version that cannot send bookmarks", to, what, from), "upgrade " + from.String()}
+		return moveWait{fmt.Sprintf("%s lacks %s, and %s runs a version that cannot send snapshots", to, what, from), "upgrade " + from.String()}
 	case r.Stuck != "":
-		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair that on %s, or remove bookmarks that you no longer need", to)}
+		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair that on %s, or remove snapshots that you no longer need", to)}
 	}
 	return moveWait{why: fmt.Sprintf("%s is still fetching %s", to, what)}
 }
 
-// canBeSent reports whether a server that has b runs a version that sends bookmarks.
-func (s *survey) canBeSent(b past.Bookmark) bool {
+// canBeSent reports whether a server that has b runs a version that sends snapshots.
+func (s *survey) canBeSent(b past.Snapshot) bool {
 	return slices.ContainsFunc(s.holders(b), func(id record.ServerID) bool { return !s.reports[id].old })
 }
 
-// lackedBy returns the bookmarks of which another copy has a better content than r, oldest first. It omits those
+// lackedBy returns the snapshots of which another copy has a better content than r, oldest first. It omits those
 // that r's server will take by itself.
-func (s *survey) lackedBy(r *Report) []past.Bookmark {
-	lacked := map[record.Seq]past.Bookmark{}
+func (s *survey) lackedBy(r *Report) []past.Snapshot {
+	lacked := map[record.Seq]past.Snapshot{}
 	for _, id := range s.own().Copies {
 		if other := s.reports[id]; other != nil {
 			for _, b := range other.Have {
@@ -209,28 +209,28 @@ func (s *survey) lackedBy(r *Report) []past.Bookmark {
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Values(lacked), func(a, b past.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
+	return slices.SortedFunc(maps.Values(lacked), func(a, b past.Snapshot) int { return cmp.Compare(a.Seq, b.Seq) })
 }
 
 // onlyOn reports whether server id has a better content of b than every other server that answered.
-func (s *survey) onlyOn(id record.ServerID, b past.Bookmark) bool {
+func (s *survey) onlyOn(id record.ServerID, b past.Snapshot) bool {
 	intact := s.reports[id].has(b, true)
 	return s.reports[id].has(b, false) && !slices.ContainsFunc(s.holders(b), func(o record.ServerID) bool { return o != id && s.reports[o].has(b, intact) })
 }
 
-// lostWithout returns the bookmarks that no remaining copy is known to have if server id leaves. If id is silent,
+// lostWithout returns the snapshots that no remaining copy is known to have if server id leaves. If id is silent,
 // they are those that it may have.
-func (s *survey) lostWithout(id record.ServerID) []past.Bookmark {
+func (s *survey) lostWithout(id record.ServerID) []past.Snapshot {
 	r := s.reports[id]
 	if r == nil {
-		return slices.DeleteFunc(slices.Clone(s.own().Missing), func(b past.Bookmark) bool { return b.Lost || len(s.holders(b)) > 0 })
+		return slices.DeleteFunc(slices.Clone(s.own().Missing), func(b past.Snapshot) bool { return b.Lost || len(s.holders(b)) > 0 })
 	}
-	return slices.DeleteFunc(slices.Clone(r.Have), func(b past.Bookmark) bool { return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) })
+	return slices.DeleteFunc(slices.Clone(r.Have), func(b past.Snapshot) bool { return !s.onlyOn(id, b) || !s.current(r) && !s.own().lists(b) })
 }
 
-// neededHere returns the bookmarks of this former copy that a member lists, and none has.
-func (s *survey) neededHere() []past.Bookmark {
-	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b past.Bookmark) bool {
+// neededHere returns the snapshots of this former copy that a member lists, and none has.
+func (s *survey) neededHere() []past.Snapshot {
+	return slices.DeleteFunc(slices.Clone(s.own().Have), func(b past.Snapshot) bool {
 		listed := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].lists(b) })
 		held := slices.ContainsFunc(s.members(), func(id record.ServerID) bool { return s.reports[id].has(b, !b.Damaged) })
 		return !s.own().serves(b) || !listed || held
@@ -245,15 +245,15 @@ func (s *survey) members() []record.ServerID {
 	})
 }
 
-// namesMax bounds the bookmarks that a message names.
+// namesMax bounds the snapshots that a message names.
 const namesMax = 3
 
-// names returns "bookmark a", "bookmarks a, b", or "bookmarks a, b, c and 7 more".
-func names(list []past.Bookmark) string {
+// names returns "snapshot a", "snapshots a, b", or "snapshots a, b, c and 7 more".
+func names(list []past.Snapshot) string {
 	if len(list) == 1 {
-		return "bookmark " + list[0].Name
+		return "snapshot " + list[0].Name
 	}
-	text := "bookmarks " + list[0].Name
+	text := "snapshots " + list[0].Name
 	for _, b := range list[1:min(len(list), namesMax)] {
 		text += ", " + b.Name
 	}

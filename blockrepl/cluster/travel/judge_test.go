@@ -13,7 +13,7 @@ import (
 
 var (
 	a, b, c = record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("c")
-	monday  = past.Bookmark{Name: "monday", Seq: 5}
+	monday  = past.Snapshot{Name: "monday", Seq: 5}
 )
 
 // draining returns a's survey at number 10, while c replaces b. Each word describes one of the three: it has monday,
@@ -25,36 +25,36 @@ func draining(words string) *survey {
 	for i, word := range strings.Fields(words) {
 		s.roster.InSync = append(s.roster.InSync, roster.Server{ID: ids[i]})
 		word, suffix, _ := strings.Cut(word, ",")
-		r, bookmark := &Report{Applied: 10, Copies: ids, old: suffix == "old"}, monday
-		if bookmark.Damaged = word == "damaged"; suffix == "stuck" {
+		r, snapshot := &Report{Applied: 10, Copies: ids, old: suffix == "old"}, monday
+		if snapshot.Damaged = word == "damaged"; suffix == "stuck" {
 			r.Stuck = "no space"
 		}
 		switch word {
 		case "silent":
 			continue
 		case "lacks":
-			r.Missing = []past.Bookmark{bookmark}
+			r.Missing = []past.Snapshot{bookmark}
 		default:
-			r.Have = []past.Bookmark{bookmark}
+			r.Have = []past.Snapshot{bookmark}
 		}
 		s.reports[ids[i]] = r
 	}
 	return s
 }
 
-func TestMoveWaitsForEveryBookmarkThatCanArrive(t *testing.T) {
+func TestMoveWaitsForEverySnapshotThatCanArrive(t *testing.T) {
 	for words, want := range map[string]moveWait{
 		"has has has":             {},
 		"lacks lacks lacks":       {},
 		"damaged damaged damaged": {},
 		"has,old has,old lacks":   {},
 		"has has lacks,old":       {},
-		"has has lacks":           {why: "c is still fetching bookmark monday"},
-		"has has damaged":         {why: "c is still fetching bookmark monday"},
-		"has silent has":          {why: "b has not listed its bookmarks yet"},
-		"lacks has lacks,old":     {"only b has bookmark monday, and c runs a version that cannot fetch bookmarks", "upgrade c"},
-		"lacks has,old lacks":     {"c lacks bookmark monday, and b runs a version that cannot send bookmarks", "upgrade b"},
-		"has has lacks,stuck":     {"c cannot fetch bookmark monday: no space", "repair that on c, or remove bookmarks that you no longer need"},
+		"has has lacks":           {why: "c is still fetching snapshot monday"},
+		"has has damaged":         {why: "c is still fetching snapshot monday"},
+		"has silent has":          {why: "b has not listed its snapshots yet"},
+		"lacks has lacks,old":     {"only b has snapshot monday, and c runs a version that cannot fetch snapshots", "upgrade c"},
+		"lacks has,old lacks":     {"c lacks snapshot monday, and b runs a version that cannot send snapshots", "upgrade b"},
+		"has has lacks,stuck":     {"c cannot fetch snapshot monday: no space", "repair that on c, or remove snapshots that you no longer need"},
 	} {
 		if got := draining(words).moveWait(); got != want {
 			t.Errorf("%s: %q, want %q", words, got, want)
@@ -96,7 +96,7 @@ func TestOnlyAnUpToDateListCounts(t *testing.T) {
 	}
 }
 
-func TestBookmarkThatAPeerHasRemovedIsNotLost(t *testing.T) {
+func TestSnapshotThatAPeerHasRemovedIsNotLost(t *testing.T) {
 	s := draining("lacks lacks lacks")
 	if !s.wants()[0].lost {
 		t.Error("no copy has it, but it is not lost")
@@ -107,7 +107,7 @@ func TestBookmarkThatAPeerHasRemovedIsNotLost(t *testing.T) {
 	}
 }
 
-func TestBookmarkThatKeepsBeingDroppedWaitsLongerEachTime(t *testing.T) {
+func TestSnapshotThatKeepsBeingDroppedWaitsLongerEachTime(t *testing.T) {
 	at := time.Unix(1000, 0)
 	for fetched, wait := range map[int]time.Duration{1: 0, 2: againMin, 4: 4 * againMin, 100: againMax} {
 		tr := tries{fetched: fetched, at: at}

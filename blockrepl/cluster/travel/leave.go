@@ -11,11 +11,11 @@ import (
 )
 
 // Comes from: member remove on the master, and a replaced copy that is about to be set aside. Does: finds the
-// bookmarks that would go with that copy. Goes to: a refusal or a warning.
+// snapshots that would go with that copy. Goes to: a refusal or a warning.
 
-// LostWithout names the bookmarks that no other copy is known to have, and the held ones among them; either may be "".
+// LostWithout names the snapshots that no other copy is known to have, and the held ones among them; either may be "".
 // sure is false if server id does not answer, and so may lack them too.
-func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (bookmarks, held string, sure bool) {
+func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (snapshots, held string, sure bool) {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return "", "", false
@@ -26,14 +26,14 @@ func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (bookmarks
 	if len(lost) == 0 {
 		return "", "", false
 	}
-	bookmarks = names(lost)
-	if lost = slices.DeleteFunc(lost, func(b past.Bookmark) bool { return !b.Held() }); len(lost) > 0 {
+	snapshots = names(lost)
+	if lost = slices.DeleteFunc(lost, func(b past.Snapshot) bool { return !b.Held() }); len(lost) > 0 {
 		held = names(lost)
 	}
-	return bookmarks, held, s.reports[id] != nil
+	return snapshots, held, s.reports[id] != nil
 }
 
-// MayLeave returns an error while the members of the volume need a bookmark of this former copy. They ask the
+// MayLeave returns an error while the members of the volume need a snapshot of this former copy. They ask the
 // evicted servers for whatever they all lack.
 func (k *Keeper) MayLeave(ctx context.Context) error {
 	if k.o.Store == nil || len(k.o.Store.Inventory().Have) == 0 {
@@ -62,7 +62,7 @@ func (k *Keeper) MayLeave(ctx context.Context) error {
 		k.silentSince = time.Now()
 	}
 	if len(s.members()) == 0 && silent && time.Since(k.silentSince) < silenceMax {
-		return fmt.Errorf("it stays for up to %v, because no server of the volume has said whether it needs a bookmark", silenceMax)
+		return fmt.Errorf("it stays for up to %v, because no server of the volume has said whether it needs a snapshot", silenceMax)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // PageRoute is the route of a volume at which a server answers a Query with a page.
 const PageRoute = "bookmark-page"
 
-// Query asks for the next blocks of a bookmark.
+// Query asks for the next blocks of a snapshot.
 type Query struct {
 	Name string     `json:"name"`
 	Seq  record.Seq `json:"seq"`
@@ -21,7 +21,7 @@ type Query struct {
 	Off  int64      `json:"off"`
 
 	// The asker has the state after record Through of Epoch's history, and wants the blocks that were written up
-	// to there. BaseTime is the time of its bookmark of that number, or 0.
+	// to there. BaseTime is the time of its snapshot of that number, or 0.
 	Epoch    record.Epoch `json:"epoch"`
 	Through  record.Seq   `json:"through"`
 	BaseTime int64        `json:"base_time,omitempty"`
@@ -32,8 +32,8 @@ type Query struct {
 	Hashes []byte `json:"hashes,omitempty"`
 }
 
-func (q *Query) bookmark() past.Bookmark {
-	return past.Bookmark{Name: q.Name, Seq: q.Seq, Time: q.Time}
+func (q *Query) snapshot() past.Snapshot {
+	return past.Snapshot{Name: q.Name, Seq: q.Seq, Time: q.Time}
 }
 
 // blockBytes is the range of one hash.
@@ -54,7 +54,7 @@ func appendHash(hashes, block []byte) []byte {
 type page struct {
 	unlisted bool  // the server does not know which blocks were written; the rest is empty
 	next     int64 // the offset for the next query
-	bytes    int64 // the estimated size of all pages of the bookmark; 0 for a comparison
+	bytes    int64 // the estimated size of all pages of the snapshot; 0 for a comparison
 	recs     []*record.Record
 }
 

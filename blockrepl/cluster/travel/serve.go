@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: fetch.go on another server. Does: reads the blocks of a bookmark that were written before the asker's
+// Comes from: fetch.go on another server. Does: reads the blocks of a snapshot that were written before the asker's
 // state, or that differ from its hashes. Goes to: that server, as a page.
 
 // Serve answers a query. It waits for one of the server's turns, and yields to clients as a resync does.
@@ -24,15 +24,15 @@ func (k *Keeper) Serve(ctx context.Context, q *Query) ([]byte, error) {
 	if k.o.Store == nil {
 		return nil, fmt.Errorf("%w: %s", past.ErrGone, q.Name)
 	}
-	own := k.o.Store.Bookmarks()
-	b, ok := find(own, q.bookmark())
+	own := k.o.Store.Snapshots()
+	b, ok := find(own, q.snapshot())
 	blocks := (q.End - q.Off + blockBytes - 1) / blockBytes
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("%w: %s", past.ErrGone, q.Name)
 	case q.Off < 0 || q.Off > b.Size || q.End != 0 && (q.End <= q.Off || q.End > b.Size),
 		len(q.Hashes) > 0 && (int64(len(q.Hashes)) != 8*blocks || q.End-q.Off > compareBytes):
-		return nil, fmt.Errorf("%w: bytes %d to %d of bookmark %s, with %d bytes of hashes", lifecycle.ErrBadRequest, q.Off, q.End, q.Name, len(q.Hashes))
+		return nil, fmt.Errorf("%w: bytes %d to %d of snapshot %s, with %d bytes of hashes", lifecycle.ErrBadRequest, q.Off, q.End, q.Name, len(q.Hashes))
 	case q.End == 0 && !k.knowsChanges(ctx, q, own):
 		return (&page{unlisted: true}).encode(k.v.UUID()), nil
 	case q.End != 0 && k.o.Applier.Applied() < b.Seq:
@@ -65,8 +65,8 @@ func (k *Keeper) yield(ctx context.Context, bytes int64) {
 }
 
 // knowsChanges reports whether this server has seen every write through the asker's state.
-func (k *Keeper) knowsChanges(ctx context.Context, q *Query, own []past.Bookmark) bool {
-	if slices.ContainsFunc(own, func(b past.Bookmark) bool { return b.Seq == q.Through && b.Time == q.BaseTime }) {
+func (k *Keeper) knowsChanges(ctx context.Context, q *Query, own []past.Snapshot) bool {
+	if slices.ContainsFunc(own, func(b past.Snapshot) bool { return b.Seq == q.Through && b.Time == q.BaseTime }) {
 		return true
 	}
 	if status, err := k.v.StatusSoon(ctx); err != nil || status.Epoch != q.Epoch {
@@ -77,9 +77,9 @@ func (k *Keeper) knowsChanges(ctx context.Context, q *Query, own []past.Bookmark
 	return k.o.Applier.Reach(ctx, q.Through) == nil
 }
 
-// listed reads the blocks that were written. It reads again if a bookmark is taken meanwhile, since the writes after
+// listed reads the blocks that were written. It reads again if a snapshot is taken meanwhile, since the writes after
 // that one must not count as changes before it.
-func (k *Keeper) listed(b past.Bookmark, q *Query) (p page, err error) {
+func (k *Keeper) listed(b past.Snapshot, q *Query) (p page, err error) {
 	end := func() record.Seq { return k.o.Store.DeltaEnd(max(q.Through, b.Seq+1)) }
 	for range 2 {
 		d, ok := k.open.take(sourceKey{b.Seq, end(), false}).(*past.Delta)
@@ -99,7 +99,7 @@ func (k *Keeper) listed(b past.Bookmark, q *Query) (p page, err error) {
 }
 
 // compared reads the blocks that differ from the asker's.
-func (k *Keeper) compared(b past.Bookmark, q *Query) (p page, err error) {
+func (k *Keeper) compared(b past.Snapshot, q *Query) (p page, err error) {
 	key := sourceKey{b.Seq, 0, true}
 	v, ok := k.open.take(key).(*past.View)
 	if !ok {
@@ -164,7 +164,7 @@ func appendDiffering(list []*record.Record, rec *record.Record, q *Query) ([]*re
 	return list, err
 }
 
-// openSources keeps bookmarks open between two queries, because opening one indexes all its blocks.
+// openSources keeps snapshots open between two queries, because opening one indexes all its blocks.
 type openSources struct {
 	mu   sync.Mutex // no I/O under it
 	list []openSource

@@ -58,17 +58,17 @@ func (k *Keeper) MoveWaits() (why, next string) {
 	return k.move.why, k.move.next
 }
 
-// Received returns the bytes of bookmarks that this server has fetched since its start.
+// Received returns the bytes of snapshots that this server has fetched since its start.
 func (k *Keeper) Received() uint64 { return k.received.Load() }
 
-// Finding is a line of the status. Next is set unless the bookmarks are on their way.
+// Finding is a line of the status. Next is set unless the snapshots are on their way.
 type Finding struct {
 	Why, Next string
 	// WhyAt and NextAt are the placeholders of package explain that name this server before the texts, or "".
 	WhyAt, NextAt string
 }
 
-// Status describes the named bookmarks that this server lacks. It returns nil if there are none.
+// Status describes the named snapshots that this server lacks. It returns nil if there are none.
 func (k *Keeper) Status() (*client.BookmarkStatus, []Finding) {
 	if k.o.Store == nil || !k.o.Store.Lacks() {
 		return nil, nil
@@ -77,12 +77,12 @@ func (k *Keeper) Status() (*client.BookmarkStatus, []Finding) {
 	k.mu.Lock()
 	fates, p := k.fates, k.progress
 	k.mu.Unlock()
-	return status(k.v.Name(), slices.Concat(own.Missing, slices.DeleteFunc(own.Have, func(b past.Bookmark) bool { return !b.Damaged })), fates, p)
+	return status(k.v.Name(), slices.Concat(own.Missing, slices.DeleteFunc(own.Have, func(b past.Snapshot) bool { return !b.Damaged })), fates, p)
 }
 
-func status(volume string, lacked []past.Bookmark, fates map[record.Seq]fate, p progress) (*client.BookmarkStatus, []Finding) {
+func status(volume string, lacked []past.Snapshot, fates map[record.Seq]fate, p progress) (*client.BookmarkStatus, []Finding) {
 	st := &client.BookmarkStatus{Missing: len(lacked), Fetching: p.name, Source: p.source.String(), DoneBytes: p.done, TotalBytes: p.total}
-	var lost, beyond, old, unsure, coming []past.Bookmark
+	var lost, beyond, old, unsure, coming []past.Snapshot
 	for _, b := range lacked {
 		switch f, judged := fates[b.Seq]; {
 		case f.lost || !judged && b.Lost:
@@ -98,7 +98,7 @@ func status(volume string, lacked []past.Bookmark, fates map[record.Seq]fate, p 
 		}
 	}
 	var found []Finding
-	add := func(list []past.Bookmark, whyAt, nextAt string, describe func(what string, first fate) (why, next string)) {
+	add := func(list []past.Snapshot, whyAt, nextAt string, describe func(what string, first fate) (why, next string)) {
 		if len(list) > 0 {
 			why, next := describe(names(list), fates[list[0].Seq])
 			found = append(found, Finding{why, next, whyAt, nextAt})
@@ -118,7 +118,7 @@ func status(volume string, lacked []past.Bookmark, fates map[record.Seq]fate, p 
 	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
 		next := fmt.Sprintf("start %s, or repair the network", roster.Names(f.unsure))
 		if f.plain {
-			next = "configure [peer_tls]: bookmarks travel only over TLS"
+			next = "configure [peer_tls]: snapshots travel only over TLS"
 		}
 		return fmt.Sprintf("%s cannot be fetched: only %s may have the content", what, roster.Names(f.unsure)), next
 	})
@@ -126,12 +126,12 @@ func status(volume string, lacked []past.Bookmark, fates map[record.Seq]fate, p 
 	return st, found
 }
 
-// describe returns the line for bookmarks that have a source, and advice if they do not arrive.
+// describe returns the line for snapshots that have a source, and advice if they do not arrive.
 func (p progress) describe(what string, _ fate) (why, next string) {
 	_, full := errors.AsType[*spaceError](p.obstacle)
 	switch {
 	case full || errors.Is(p.obstacle, errDroppedAgain):
-		next = "free space on the journal's disk, or remove bookmarks that you no longer need"
+		next = "free space on the journal's disk, or remove snapshots that you no longer need"
 	case p.obstacle != nil:
 		next = "look at the server's log"
 	case p.name == "":

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a start, a new roster, a resync, or a bookmark that is missing here. Does: collects the other
+// Comes from: a start, a new roster, a resync, or a snapshot that is missing here. Does: collects the other
 // servers' reports and adopts their lists. Goes to: judge.go, and with its verdicts to the state machine and fetch.go.
 
 // ReportRoute is the route of a volume at which a server answers with its Report. ReachParameter delays the answer
@@ -25,13 +25,13 @@ const (
 	ReachParameter = "reach"
 )
 
-// Report is what one server knows about a volume's named bookmarks.
+// Report is what one server knows about a volume's named snapshots.
 type Report struct {
 	past.Inventory
 	Epoch   record.Epoch      `json:"epoch,omitzero"` // that the server leads or follows
 	Applied record.Seq        `json:"applied"`        // the lists reflect every record through it
 	Copies  []record.ServerID `json:"copies"`         // the members that hold data, in its roster
-	// Resyncing is set while the server's image is being copied. It then has no bookmark, and its list is unreliable.
+	// Resyncing is set while the server's image is being copied. It then has no snapshot, and its list is unreliable.
 	Resyncing bool `json:"resyncing,omitempty"`
 	// Stuck says why the server cannot fetch what it lacks.
 	Stuck string `json:"stuck,omitempty"`
@@ -39,7 +39,7 @@ type Report struct {
 	old bool // LinkOld
 }
 
-// Report answers another server. Every bookmark in it is durable here.
+// Report answers another server. Every snapshot in it is durable here.
 func (k *Keeper) Report(ctx context.Context, reach record.Seq) (*Report, error) {
 	wait, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
@@ -166,7 +166,7 @@ func (k *Keeper) reportOf(ctx context.Context, id record.ServerID, reach record.
 func (k *Keeper) path(what string) string { return relay.VolumePath(k.v.Name(), k.v.UUID(), what) }
 
 // adopt merges the lists of the servers that have applied all that this one has. Any other may still list a
-// removed bookmark.
+// removed snapshot.
 func (k *Keeper) adopt(s *survey) {
 	own := s.own()
 	for id, r := range s.reports {
@@ -174,16 +174,16 @@ func (k *Keeper) adopt(s *survey) {
 			continue
 		}
 		named := slices.Concat(r.Have, r.Missing)
-		applied := slices.DeleteFunc(slices.Clone(named), func(b past.Bookmark) bool { return b.Seq > own.Applied })
+		applied := slices.DeleteFunc(slices.Clone(named), func(b past.Snapshot) bool { return b.Seq > own.Applied })
 		ok, err := k.o.Store.Adopt(applied, r.Ended, own.Edits)
 		if err != nil {
-			k.o.Logger.Debug("the list of bookmarks is not stored yet", "err", err)
+			k.o.Logger.Debug("the list of snapshots is not stored yet", "err", err)
 		}
 		k.heard[id] = k.heard[id] || ok && len(applied) == len(named)
 	}
 }
 
-// spare keeps the master from resyncing a server that has the last content of a bookmark.
+// spare keeps the master from resyncing a server that has the last content of a snapshot.
 func (k *Keeper) spare(s *survey) {
 	ev, holds := s.spare()
 	switch {
@@ -197,7 +197,7 @@ func (k *Keeper) spare(s *survey) {
 	k.v.Post(ev)
 }
 
-// confirmLosses returns the fate of each wanted bookmark. The master reports a loss, once.
+// confirmLosses returns the fate of each wanted snapshot. The master reports a loss, once.
 func (k *Keeper) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 	fates, unheld := map[record.Seq]fate{}, map[record.Seq]time.Time{}
 	for _, w := range wants {
@@ -214,8 +214,8 @@ func (k *Keeper) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 			w.lost = true // a copy that has fallen silent since had none either
 		}
 		fates[w.Seq] = w.fate
-		if (master || w.Lost) && w.Lost != w.lost && k.o.Store.NoteLost(w.Bookmark, w.lost) && w.lost {
-			k.v.Lost(w.Bookmark)
+		if (master || w.Lost) && w.Lost != w.lost && k.o.Store.NoteLost(w.Snapshot, w.lost) && w.lost {
+			k.v.Lost(w.Snapshot)
 		}
 	}
 	k.unheld = unheld

@@ -1,12 +1,12 @@
-// Package travel brings a volume's named bookmarks to every copy, and reports those that no copy has.
+// Package travel brings a volume's named snapshots to every copy, and reports those that no copy has.
 //
-// Each copy looks after itself. It learns the list of bookmarks from the log and from its peers, and fetches the
+// Each copy looks after itself. It learns the list of snapshots from the log and from its peers, and fetches the
 // content that it lacks once its image is complete: newest first, from any server that has it, and only the blocks
-// that were written before the next newer bookmark. Package past stores them.
+// that were written before the next newer snapshot. Package past stores them.
 //
 //	survey.go  asks the other servers what they have, and adopts their lists
 //	judge.go   decides what to fetch from where, what is lost, and when a move may end; pure
-//	fetch.go   fetches bookmarks
+//	fetch.go   fetches snapshots
 //	serve.go   answers a server that fetches
 //	page.go    the messages of those two
 //	leave.go   tells a copy that leaves whether the others still need it
@@ -46,8 +46,8 @@ const (
 	// asksMax bounds a server's open questions to one other. A further one waits for up to queueWait.
 	asksMax   = 4
 	queueWait = 20 * time.Second
-	// lostAfter is how long no copy must have a bookmark before it counts as lost. A command that no server could
-	// carry out removes its bookmark meanwhile.
+	// lostAfter is how long no copy must have a snapshot before it counts as lost. A command that no server could
+	// carry out removes its snapshot meanwhile.
 	lostAfter = time.Second
 	// spareMax is how long a resync waits for a fetch that makes no progress. The volume then comes first.
 	spareMax = 5 * time.Minute
@@ -58,21 +58,21 @@ const (
 	pageBytes = 1 << 20
 	// compareBytes is the range whose hashes one query carries.
 	compareBytes = 4 << 20
-	// pageWait bounds one answer, which may have to index a large bookmark first.
+	// pageWait bounds one answer, which may have to index a large snapshot first.
 	pageWait = 2 * time.Minute
 	// A failed fetch is repeated after an interval that doubles from retryMin to retryMax. From the attempt after
 	// compareAfter failures on, it compares contents if no server can list the changes. After skipAfter failures
-	// older bookmarks go ahead, and the status names the obstacle.
+	// older snapshots go ahead, and the status names the obstacle.
 	retryMin     = 250 * time.Millisecond
 	retryMax     = 30 * time.Second
 	compareAfter = 2
 	skipAfter    = 5
 	// spaceRetry is the interval between two looks for free space.
 	spaceRetry = 5 * time.Second
-	// A bookmark that was fetched and then dropped waits for an interval that doubles from againMin to againMax.
+	// A snapshot that was fetched and then dropped waits for an interval that doubles from againMin to againMax.
 	againMin = 10 * time.Second
 	againMax = 6 * time.Hour
-	// openMax bounds the bookmarks that stay open between two queries of other servers, and openFor their idle time.
+	// openMax bounds the snapshots that stay open between two queries of other servers, and openFor their idle time.
 	openMax = 8
 	openFor = time.Minute
 )
@@ -94,8 +94,8 @@ type Volume interface {
 	Others() []record.ServerID
 	// Link describes the connection to another server.
 	Link(record.ServerID) LinkKind
-	// Lost reports that no copy has a bookmark. It does not block.
-	Lost(past.Bookmark)
+	// Lost reports that no copy has a snapshot. It does not block.
+	Lost(past.Snapshot)
 }
 
 // LinkKind is the kind of connection to another server.
@@ -104,7 +104,7 @@ type LinkKind uint8
 // The kinds. Zero means that there is none.
 const (
 	LinkCurrent LinkKind = 1
-	LinkOld     LinkKind = 2 // the server lists its bookmarks, but neither sends nor fetches any
+	LinkOld     LinkKind = 2 // the server lists its snapshots, but neither sends nor fetches any
 	LinkPlain   LinkKind = 3 // without TLS it carries no requests
 )
 
@@ -124,7 +124,7 @@ type Options struct {
 	Logger  *slog.Logger
 }
 
-// Keeper looks after the named bookmarks of one volume on this server. It is safe for concurrent use.
+// Keeper looks after the named snapshots of one volume on this server. It is safe for concurrent use.
 type Keeper struct {
 	v       Volume
 	o       Options
@@ -139,8 +139,8 @@ type Keeper struct {
 	// Owned by Run.
 	heard      map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
 	heardAt    uint64                   // resets at that time
-	unheld     map[record.Seq]time.Time // since when no copy has had a bookmark
-	spareSince time.Time                // since when a server with a wanted bookmark has awaited its resync
+	unheld     map[record.Seq]time.Time // since when no copy has had a snapshot
+	spareSince time.Time                // since when a server with a wanted snapshot has awaited its resync
 
 	fetcher fetcher // owned by the goroutine that fetches
 
@@ -189,7 +189,7 @@ func (k *Keeper) Run(ctx context.Context) {
 	}
 }
 
-// Sweep notices a bookmark that was dropped, and closes idle ones. The volume calls it about once a second.
+// Sweep notices a snapshot that was dropped, and closes idle ones. The volume calls it about once a second.
 func (k *Keeper) Sweep() {
 	k.open.closeIdle(openFor)
 	if k.o.Store != nil && k.resting.Load() && k.o.Store.Lacks() {

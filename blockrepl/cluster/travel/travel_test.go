@@ -27,7 +27,7 @@ import (
 
 const volumeBytes = 8 << 20
 
-// lab is three servers with a model of their volume and its bookmarks. a leads at first.
+// lab is three servers with a model of their volume and its snapshots. a leads at first.
 type lab struct {
 	*servertest.Cluster
 	r     *rand.Rand
@@ -56,7 +56,7 @@ func (l *lab) write(off int64, n int) {
 }
 
 func (l *lab) take(i int, name string) {
-	l.Bookmark(i, name)
+	l.Snapshot(i, name)
 	l.held[name] = bytes.Clone(l.now)
 }
 
@@ -81,19 +81,19 @@ func (l *lab) awaitInSync(master, i int) {
 	l.Await(master, "with the server", func(s client.VolumeStatus) bool { return slices.Contains(s.InSync, l.Addrs[i].ID.String()) })
 }
 
-// wantAll waits until server i has exactly the model's bookmarks, and compares their contents.
+// wantAll waits until server i has exactly the model's snapshots, and compares their contents.
 func (l *lab) wantAll(i int) {
 	l.T.Helper()
 	own := l.Vol(i).Timeline()
-	l.Await(i, "with all bookmarks", func(s client.VolumeStatus) bool { return s.Bookmarks == nil && len(own.Bookmarks()) == len(l.held) })
-	for _, b := range own.Bookmarks() {
+	l.Await(i, "with all snapshots", func(s client.VolumeStatus) bool { return s.Bookmarks == nil && len(own.Snapshots()) == len(l.held) })
+	for _, b := range own.Snapshots() {
 		v, err := own.LookAt(l.T.Context(), b.Seq)
 		if err != nil {
 			l.T.Fatal(err)
 		}
 		got := make([]byte, v.Size)
 		if err := v.ReadAt(got, 0); err != nil || !bytes.Equal(got, l.held[b.Name]) {
-			l.T.Errorf("bookmark %s on %s is not what the volume held: %v", b.Name, l.Addrs[i].ID, err)
+			l.T.Errorf("snapshot %s on %s is not what the volume held: %v", b.Name, l.Addrs[i].ID, err)
 		}
 		v.Close()
 	}
@@ -121,7 +121,7 @@ func (l *lab) remove(i int, name string) {
 	delete(l.held, name)
 }
 
-func TestNewCopyGetsBookmarksWithTheirChangesAndHolds(t *testing.T) {
+func TestNewCopyGetsSnapshotsWithTheirChangesAndHolds(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
 		l.write(0, 2<<20)
 		const count = 12
@@ -138,8 +138,8 @@ func TestNewCopyGetsBookmarksWithTheirChangesAndHolds(t *testing.T) {
 		if got, most := l.Vol(1).Keeper().Received(), uint64(count*10<<10+16<<10); got > most {
 			l.T.Errorf("%d bytes were fetched, want at most %d", got, most)
 		}
-		if !slices.EqualFunc(l.Vol(0).Timeline().Bookmarks(), l.Vol(1).Timeline().Bookmarks(), func(a, b past.Bookmark) bool { return a.Same(b) && a.Hold == b.Hold }) {
-			l.T.Errorf("b has %+v", l.Vol(1).Timeline().Bookmarks())
+		if !slices.EqualFunc(l.Vol(0).Timeline().Snapshots(), l.Vol(1).Timeline().Snapshots(), func(a, b past.Snapshot) bool { return a.Same(b) && a.Hold == b.Hold }) {
+			l.T.Errorf("b has %+v", l.Vol(1).Timeline().Snapshots())
 		}
 		for _, pair := range [][2]string{{"m1", "m2"}, {"m0", "m11"}, {"m5", ""}} {
 			want, err1 := l.Vol(0).Timeline().Diff(l.T.Context(), pair[0], pair[1], 0)
@@ -160,8 +160,8 @@ func TestFetchContinuesAfterARestartAndFromAnotherServer(t *testing.T) {
 		l.servePages(2, 4)
 		l.renew(1)
 		st := l.Await(1, "stuck", func(s client.VolumeStatus) bool { return s.State == client.StateDegraded && s.Bookmarks != nil })
-		if !strings.Contains(st.Reason, "bookmark old cannot be fetched") || len(l.Vol(1).Timeline().Bookmarks()) > 0 {
-			l.T.Errorf("with a part of the bookmark: %q, %+v", st.Reason, l.Vol(1).Timeline().Bookmarks())
+		if !strings.Contains(st.Reason, "snapshot old cannot be fetched") || len(l.Vol(1).Timeline().Snapshots()) > 0 {
+			l.T.Errorf("with a part of the snapshot: %q, %+v", st.Reason, l.Vol(1).Timeline().Snapshots())
 		}
 		l.Kill(1)
 		l.Hide(2, travel.PageRoute)
@@ -173,7 +173,7 @@ func TestFetchContinuesAfterARestartAndFromAnotherServer(t *testing.T) {
 	})
 }
 
-// soleHolder leaves c as the only server with the content of bookmark "old". a leads.
+// soleHolder leaves c as the only server with the content of snapshot "old". a leads.
 func (l *lab) soleHolder() {
 	l.write(0, 1<<20)
 	l.take(0, "old")
@@ -201,13 +201,13 @@ func (l *lab) offline(i int, change func(*journal.Journal, record.VolumeID) erro
 	l.Must(nil, errors.Join(change(j, l.Vol((i+1)%3).UUID()), j.Close()))
 }
 
-func TestLostBookmarkIsReportedUntilItIsRemoved(t *testing.T) {
+func TestLostSnapshotIsReportedUntilItIsRemoved(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
 		l.soleHolder()
 		l.exclude(2)
 		l.Await(0, "naming c", func(s client.VolumeStatus) bool { return strings.Contains(s.Reason, "only c may have") })
 		if time.Sleep(time.Minute); len(l.eventsOf(0, client.EventBookmarkLost)) > 0 {
-			l.T.Error("a bookmark counts as lost while its server is only away")
+			l.T.Error("a snapshot counts as lost while its server is only away")
 		}
 		l.Must(nil, os.RemoveAll(l.Options(2).DataDir))
 		l.Start(2)
@@ -231,7 +231,7 @@ func TestLostBookmarkIsReportedUntilItIsRemoved(t *testing.T) {
 	})
 }
 
-func TestRemovingTheLastHolderNamesItsBookmark(t *testing.T) {
+func TestRemovingTheLastHolderNamesItsSnapshot(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
 		l.soleHolder()
 		remove := func(q client.MemberRequest) (string, error) {
@@ -242,22 +242,22 @@ func TestRemovingTheLastHolderNamesItsBookmark(t *testing.T) {
 			l.T.Errorf("dry run for b: %s", text)
 		}
 		for _, q := range []client.MemberRequest{{Server: "c", DryRun: true}, {Server: "c"}, {Server: "c", Yes: true}} {
-			if text, err := remove(q); !strings.Contains(text, "bookmark old") || (err == nil) != (q.DryRun || q.Yes) {
+			if text, err := remove(q); !strings.Contains(text, "snapshot old") || (err == nil) != (q.DryRun || q.Yes) {
 				l.T.Errorf("%+v: %s", q, text)
 			}
 		}
 	})
 }
 
-// --yes is also needed to leave a single copy, and gave up a held bookmark on the way.
-func TestLastHolderOfAHeldBookmarkStaysUntilThatIsRemoved(t *testing.T) {
+// --yes is also needed to leave a single copy, and gave up a held snapshot on the way.
+func TestLastHolderOfAHeldSnapshotStaysUntilThatIsRemoved(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
 		l.soleHolder()
 		l.Must(l.Operator(0).Bookmark(l.T.Context(), l.Volume.Name, client.BookmarkRequest{Name: "old", Hold: true, Existing: true}))
-		l.Await(2, "with the hold", func(client.VolumeStatus) bool { return l.Vol(2).Timeline().Bookmarks()[0].Hold })
+		l.Await(2, "with the hold", func(client.VolumeStatus) bool { return l.Vol(2).Timeline().Snapshots()[0].Hold })
 		for _, role := range []string{"", client.RoleWitness} {
 			_, err := l.Operator(0).Member(l.T.Context(), l.Volume.Name, client.MemberRequest{Server: "c", Role: role, Yes: true})
-			if err == nil || !strings.Contains(err.Error(), "held bookmark old") {
+			if err == nil || !strings.Contains(err.Error(), "held snapshot old") {
 				l.T.Fatalf("role %q: %v", role, err)
 			}
 		}
@@ -278,7 +278,7 @@ func (l *lab) outrun() {
 func keepLittle(c *servertest.Cluster) { c.Volume.Keep = 1 << 20 }
 
 // The returning server has missed the writes, so the contents are compared.
-func TestResyncWaitsForABookmarkThatOnlyItsServerHas(t *testing.T) {
+func TestResyncWaitsForASnapshotThatOnlyItsServerHas(t *testing.T) {
 	inLab(t, keepLittle, func(l *lab) {
 		l.soleHolder()
 		l.Stop(2, false)
@@ -294,7 +294,7 @@ func TestResyncWaitsForABookmarkThatOnlyItsServerHas(t *testing.T) {
 	})
 }
 
-func TestServerThatWasAwayRevivesNoBookmark(t *testing.T) {
+func TestServerThatWasAwayRevivesNoSnapshot(t *testing.T) {
 	for name, resynced := range map[string]bool{"catches up": false, "is resynced": true} {
 		t.Run(name, func(t *testing.T) {
 			inLab(t, keepLittle, func(l *lab) {
@@ -312,7 +312,7 @@ func TestServerThatWasAwayRevivesNoBookmark(t *testing.T) {
 				l.AwaitHealthy(0, 1, 2)
 				time.Sleep(10 * time.Second)
 				for i := range 3 {
-					if list := l.Vol(i).Timeline().OwnBookmarks(); len(list.Bookmarks) != 1 || len(list.Missing) > 0 {
+					if list := l.Vol(i).Timeline().OwnSnapshots(); len(list.Bookmarks) != 1 || len(list.Missing) > 0 {
 						l.T.Errorf("server %s has %+v, and misses %+v", l.Addrs[i].ID, list.Bookmarks, list.Missing)
 					}
 				}
@@ -321,8 +321,8 @@ func TestServerThatWasAwayRevivesNoBookmark(t *testing.T) {
 	}
 }
 
-// damageBookmarkOnB takes the bookmark "old", and spoils its old contents on b.
-func (l *lab) damageBookmarkOnB() {
+// damageSnapshotOnB takes the snapshot "old", and spoils its old contents on b.
+func (l *lab) damageSnapshotOnB() {
 	l.write(0, 64<<10)
 	l.take(0, "old")
 	l.write(0, 64<<10)
@@ -344,9 +344,9 @@ func (l *lab) damageBookmarkOnB() {
 	l.AwaitHealthy(0, 1, 2)
 }
 
-func TestScrubFindsADamagedBookmarkThatNobodyReads(t *testing.T) {
+func TestScrubFindsADamagedSnapshotThatNobodyReads(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
-		l.damageBookmarkOnB()
+		l.damageSnapshotOnB()
 		time.Sleep(time.Minute)
 		if n := l.Vol(1).Keeper().Received(); n > 0 {
 			l.T.Fatalf("b fetched %d bytes before the scrub", n)
@@ -359,9 +359,9 @@ func TestScrubFindsADamagedBookmarkThatNobodyReads(t *testing.T) {
 	})
 }
 
-func TestDamagedBookmarkIsReadElsewhereAndFetchedAgain(t *testing.T) {
+func TestDamagedSnapshotIsReadElsewhereAndFetchedAgain(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
-		l.damageBookmarkOnB()
+		l.damageSnapshotOnB()
 		old, err := l.Vol(1).Timeline().LookBack(l.T.Context(), "old")
 		if err != nil {
 			l.T.Fatal(err)
@@ -399,7 +399,7 @@ func TestMasterBorrowsTheRecordsThatAReturningServerLacks(t *testing.T) {
 	})
 }
 
-func TestBookmarkDroppedForSpaceReturnsOnlyWhenThereIsSpace(t *testing.T) {
+func TestSnapshotDroppedForSpaceReturnsOnlyWhenThereIsSpace(t *testing.T) {
 	var free atomic.Int64 // on c
 	free.Store(1 << 40)
 	inLab(t, func(c *servertest.Cluster) {
@@ -418,7 +418,7 @@ func TestBookmarkDroppedForSpaceReturnsOnlyWhenThereIsSpace(t *testing.T) {
 		l.wantAll(2)
 		free.Store(64 << 20)
 		l.Await(2, "short of space", func(s client.VolumeStatus) bool {
-			return s.State == client.StateDegraded && strings.Contains(s.Next, "free space") && len(l.Vol(2).Timeline().Bookmarks()) == 0
+			return s.State == client.StateDegraded && strings.Contains(s.Next, "free space") && len(l.Vol(2).Timeline().Snapshots()) == 0
 		})
 		if time.Sleep(time.Minute); len(l.eventsOf(2, client.EventBookmarkGone)) != 1 || l.Vol(2).Keeper().Received() > 0 {
 			l.T.Errorf("c fetched %d bytes, and dropped %+v", l.Vol(2).Keeper().Received(), l.eventsOf(2, client.EventBookmarkGone))
@@ -428,9 +428,9 @@ func TestBookmarkDroppedForSpaceReturnsOnlyWhenThereIsSpace(t *testing.T) {
 	})
 }
 
-func TestEachOfAThousandBookmarksCostsOneSmallPage(t *testing.T) {
+func TestEachOfAThousandSnapshotsCostsOneSmallPage(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes a thousand bookmarks")
+		t.Skip("takes a thousand snapshots")
 	}
 	inLab(t, func(c *servertest.Cluster) { c.Volume.Size = 4 << 20 }, func(l *lab) {
 		const count = 1000
@@ -438,13 +438,13 @@ func TestEachOfAThousandBookmarksCostsOneSmallPage(t *testing.T) {
 		l.exclude(2)
 		l.exclude(1)
 		for i := range count {
-			l.Bookmark(0, fmt.Sprint("m", i))
+			l.Snapshot(0, fmt.Sprint("m", i))
 			l.write(int64(i)*4096, 4096)
 		}
 		l.servePages(0, 2*count)
 		l.Must(nil, os.RemoveAll(l.Options(1).DataDir))
 		l.Start(1)
-		l.Await(1, "with all bookmarks", func(client.VolumeStatus) bool { return len(l.Vol(1).Timeline().Bookmarks()) == count })
+		l.Await(1, "with all snapshots", func(client.VolumeStatus) bool { return len(l.Vol(1).Timeline().Snapshots()) == count })
 		time.Sleep(time.Minute)
 		if bytes := l.Vol(1).Keeper().Received(); l.pages.Load() != count || bytes > count*4500 {
 			l.T.Errorf("%d pages had %d bytes", l.pages.Load(), bytes)

@@ -14,7 +14,7 @@ import (
 )
 
 // Comes from: this host's clock, and those of the peers. Does: finds the time that most servers agree on, and carries
-// it forward on the monotonic clock. Goes to: whatever the server dates, such as records, bookmarks and events; the
+// it forward on the monotonic clock. Goes to: whatever the server dates, such as records, snapshots and events; the
 // status; and revocations.
 
 const (

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Resize and Bookmark, here or forwarded by a slave. Does: numbers the command's record at once, or
+// Comes from: Resize and Snapshot, here or forwarded by a slave. Does: numbers the command's record at once, or
 // refuses it. Goes to: store.go; commit.go answers the command.
 //
 // A client waits for its write, so a write is queued and resent until it is numbered. An operator gives up, and
@@ -29,13 +29,13 @@ func (r *Replica) resize(ev Resize) {
 
 func shrinks(size int64) health.Reason { return health.Fact(health.WhyShrinks, size) }
 
-// bookmark numbers a bookmark record. The applier interprets it.
-func (r *Replica) bookmark(ev Bookmark) {
+// snapshot numbers a snapshot record. The applier interprets it.
+func (r *Replica) snapshot(ev Snapshot) {
 	if ev.RollbackTo != 0 && r.role() != wire.RoleMaster { // only the master has checked for clients
 		r.refuse(ev.ID, health.Fact(health.WhyOtherMaster))
 		return
 	}
-	r.offer(ev.ID, writers.MarkPayload{Detach: true, Bookmark: &ev.Bookmark, Basis: ev.Basis}.Record())
+	r.offer(ev.ID, writers.MarkPayload{Detach: true, Snapshot: &ev.Snapshot, Basis: ev.Basis}.Record())
 }
 
 // offer passes a command's record to the present master, or refuses the command if there is none.
@@ -80,7 +80,7 @@ func notNow(cause health.Reason) health.Reason {
 
 // isCommand reports whether a forwarded record is that of a command.
 func isCommand(rec *record.Record) bool {
-	return rec.Kind == record.KindResize || writers.BookmarkOf(rec) != nil
+	return rec.Kind == record.KindResize || writers.SnapshotOf(rec) != nil
 }
 
 // orderCommand numbers a command's record on the master, or refuses it. The record passes queued writes, none of
@@ -114,10 +114,10 @@ func (r *Replica) outdated(rec *record.Record) health.Reason {
 	}
 	m, _ := writers.ReadMark(rec) // it was made here, or isCommand has read it
 	switch b := m.Basis; {
-	case m.Bookmark.RollbackTo != 0 && rec.Origin != r.cfg.Self, b != nil && (b.Epoch != r.epoch() || b.AsOf < r.master.start):
+	case m.Snapshot.RollbackTo != 0 && rec.Origin != r.cfg.Self, b != nil && (b.Epoch != r.epoch() || b.AsOf < r.master.start):
 		return health.Fact(health.WhyOtherMaster)
 	case b == nil:
-	case r.master.bookmarks.Outdates(b):
+	case r.master.snapshots.Outdates(b):
 		return health.Fact(health.WhyOtherCommand)
 	case b.Unused && table.AttachedAfter(b.AsOf) != "":
 		return health.Fact(health.WhyAttachedSince, health.Name(table.AttachedAfter(b.AsOf)))

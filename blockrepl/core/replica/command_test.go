@@ -13,11 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func bookmarkWith(b writers.Bookmark, basis *writers.Basis) func(uint64) Event {
-	return func(id uint64) Event { return Bookmark{ID: id, Bookmark: b, Basis: basis} }
+func snapshotWith(b writers.Snapshot, basis *writers.Basis) func(uint64) Event {
+	return func(id uint64) Event { return Snapshot{ID: id, Snapshot: b, Basis: basis} }
 }
 
-var rollBack = writers.Bookmark{Name: "undo", RollbackTo: 1}
+var rollBack = writers.Snapshot{Name: "undo", RollbackTo: 1}
 
 // begin issues a command without waiting for its result.
 func (n *node) begin(make func(id uint64) Event) uint64 {
@@ -75,10 +75,10 @@ func (c *cluster) wantNoCommandInTheLog() {
 func TestCommandIsNeverSentAgain(t *testing.T) {
 	for _, at := range []string{"a", "c"} {
 		for _, command := range []func(uint64) Event{
-			bookmarkWith(rollBack, nil),
-			bookmarkWith(writers.Bookmark{Name: "m"}, nil),
-			bookmarkWith(writers.Bookmark{Name: "m", Remove: true}, nil),
-			bookmarkWith(writers.ChangeHold("m", false), nil),
+			snapshotWith(rollBack, nil),
+			snapshotWith(writers.Snapshot{Name: "m"}, nil),
+			snapshotWith(writers.Snapshot{Name: "m", Remove: true}, nil),
+			snapshotWith(writers.ChangeHold("m", false), nil),
 			func(id uint64) Event { return Resize{ID: id, Size: 2 << 20} },
 		} {
 			c := three(t, roster.Majority)
@@ -105,7 +105,7 @@ func TestSuspendedMasterRefusesCommands(t *testing.T) {
 	c := three(t, roster.Suspend)
 	c.kill("c")
 	for _, at := range []string{"a", "b"} {
-		if res := c.node(at).command(bookmarkWith(writers.Bookmark{Name: "m"}, nil)); res == nil || !errors.Is(res.Err, ErrRefused) || res.Why[0].Why != health.WhyNotNow {
+		if res := c.node(at).command(snapshotWith(writers.Snapshot{Name: "m"}, nil)); res == nil || !errors.Is(res.Err, ErrRefused) || res.Why[0].Why != health.WhyNotNow {
 			t.Errorf("at %s: got %+v, want a refusal for now", at, res)
 		}
 	}
@@ -126,7 +126,7 @@ func TestConfirmNoticesAPartitionBeforeTheLeaseEnds(t *testing.T) {
 	}
 }
 
-// An image that waits for the space of a held bookmark must not block the command that removes it.
+// An image that waits for the space of a held snapshot must not block the command that removes it.
 func TestCommandIsNumberedWhileTheImageIsStuck(t *testing.T) {
 	for _, at := range []string{"a", "b"} {
 		c := three(t, roster.Suspend)
@@ -138,7 +138,7 @@ func TestCommandIsNumberedWhileTheImageIsStuck(t *testing.T) {
 		}
 		a.mustComplete(a.write(conn, 0, "y"))
 		basis := n.basis()
-		n.begin(bookmarkWith(writers.Bookmark{Name: "m", Remove: true}, basis.For("m")))
+		n.begin(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, basis.For("m")))
 		c.pass(time.Second)
 		if last := a.log[len(a.log)-1]; !isCommand(last) || a.r.commit != last.Seq || n.r.applied >= basis.AsOf {
 			t.Errorf("at %s: the last record is %v, %d are committed and %d applied", at, last.Kind, a.r.commit, n.r.applied)
@@ -148,7 +148,7 @@ func TestCommandIsNumberedWhileTheImageIsStuck(t *testing.T) {
 
 func TestRecordIsCheckedAgainstItsBasis(t *testing.T) {
 	take := func(name string) func(*cluster) {
-		return func(c *cluster) { c.node("c").must(bookmarkWith(writers.Bookmark{Name: name}, nil)) }
+		return func(c *cluster) { c.node("c").must(snapshotWith(writers.Snapshot{Name: name}, nil)) }
 	}
 	for _, tc := range []struct {
 		name, at  string
@@ -156,11 +156,11 @@ func TestRecordIsCheckedAgainstItsBasis(t *testing.T) {
 		refused   bool
 	}{
 		{"nothing", "b", func(*cluster) {}, false},
-		{"another bookmark", "b", take("other"), false},
+		{"another snapshot", "b", take("other"), false},
 		{"the name is taken anew", "a", take("m"), true},
 		{"the name is taken anew, forwarded", "b", take("m"), true},
-		{"it is held", "b", func(c *cluster) { c.node("a").must(bookmarkWith(writers.ChangeHold("m", true), nil)) }, true},
-		{"a rollback begins", "b", func(c *cluster) { c.node("a").must(bookmarkWith(rollBack, nil)) }, true},
+		{"it is held", "b", func(c *cluster) { c.node("a").must(snapshotWith(writers.ChangeHold("m", true), nil)) }, true},
+		{"a rollback begins", "b", func(c *cluster) { c.node("a").must(snapshotWith(rollBack, nil)) }, true},
 		{"another master", "b", func(c *cluster) { c.node("c").must(func(id uint64) Event { return Promote{ID: id} }) }, true},
 		{"a client comes and goes", "a", func(c *cluster) {
 			b := c.node("b")
@@ -177,7 +177,7 @@ func TestRecordIsCheckedAgainstItsBasis(t *testing.T) {
 		basis.Unused = true
 		tc.meanwhile(c)
 		c.pass(time.Second)
-		res := n.command(bookmarkWith(writers.Bookmark{Name: "m", Remove: true}, basis.For("m")))
+		res := n.command(snapshotWith(writers.Snapshot{Name: "m", Remove: true}, basis.For("m")))
 		if res == nil || errors.Is(res.Err, ErrRefused) != tc.refused {
 			t.Errorf("%s: got %+v, want refused = %t", tc.name, res, tc.refused)
 		}
@@ -199,7 +199,7 @@ func TestLateResizeDoesNotShrink(t *testing.T) {
 func TestMasterRefusesResentCommands(t *testing.T) {
 	sealed := record.NewResize(2 << 20)
 	sealed.Time = 1
-	for _, rec := range []*record.Record{sealed, writers.MarkPayload{Detach: true, Bookmark: &rollBack}.Record()} {
+	for _, rec := range []*record.Record{sealed, writers.MarkPayload{Detach: true, Snapshot: &rollBack}.Record()} {
 		c := three(t, roster.Majority)
 		b := c.node("b")
 		b.r.pending = append(b.r.pending, b.r.own(&Op{Rec: rec}, 0))
@@ -217,7 +217,7 @@ func TestNoClientAttachesDuringARollback(t *testing.T) {
 	c := three(t, roster.Majority)
 	b := c.node("b")
 	conn := b.open("vm", 0)
-	c.node("a").must(bookmarkWith(rollBack, nil))
+	c.node("a").must(snapshotWith(rollBack, nil))
 	op := b.write(conn, 0, "x")
 	c.pass(time.Second)
 	if done, _ := b.completed(op); done || b.aborted[conn] == "" {
@@ -230,7 +230,7 @@ func TestRollbackOfAFormerMasterWritesNothing(t *testing.T) {
 	for _, attached := range []bool{false, true} {
 		c := three(t, roster.Majority)
 		a, b := c.node("a"), c.node("b")
-		a.must(bookmarkWith(rollBack, nil))
+		a.must(snapshotWith(rollBack, nil))
 		const conn = 1 << 40
 		a.step(Open{Conn: conn, Identity: writers.RollbackIdentity, Takeover: true, Own: true})
 		if attached {
@@ -239,7 +239,7 @@ func TestRollbackOfAFormerMasterWritesNothing(t *testing.T) {
 		heal := a.isolate()
 		a.write(conn, 512, "old")
 		c.pass(10 * time.Second)
-		b.must(bookmarkWith(b.r.Rollback().End(), nil))
+		b.must(snapshotWith(b.r.Rollback().End(), nil))
 		ended := b.r.last.Seq
 		heal()
 		c.pass(10 * time.Second)

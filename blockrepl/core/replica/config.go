@@ -40,8 +40,8 @@ type Config struct {
 	Linger time.Duration
 	// Imageless: this server opened no image of the volume, since it is a witness.
 	Imageless bool
-	// KeepsBookmarks: the shell sends Carried and Spare, and answers a Lookup with Borrow (bookmarks.go).
-	KeepsBookmarks bool
+	// KeepsSnapshots: the shell sends Carried and Spare, and answers a Lookup with Borrow (snapshots.go).
+	KeepsSnapshots bool
 	// OpBase is a random base for operation IDs, so that they cannot collide with those of an earlier run.
 	OpBase uint64
 	// Say renders a reason for messages and the saved state. It must be pure and return "" for the zero

@@ -25,12 +25,12 @@ var (
 	ErrHeld = errors.New("another client holds the volume")
 	// ErrRange: the extent lies outside the volume.
 	ErrRange = errors.New("outside the volume")
-	// ErrFrozen: another group's Freeze is in force, or its bookmark is not applied yet.
-	ErrFrozen = errors.New("another bookmark of several volumes is being taken")
+	// ErrFrozen: another group's Freeze is in force, or its snapshot is not applied yet.
+	ErrFrozen = errors.New("another snapshot of several volumes is being taken")
 	// ErrNotReady: the master cannot commit now, so it does not freeze.
 	ErrNotReady = errors.New("its master cannot complete writes now")
 	// ErrThawed: the Freeze ran out, or its mastership ended.
-	ErrThawed = errors.New("its writes resumed before the bookmark could be taken")
+	ErrThawed = errors.New("its writes resumed before the snapshot could be taken")
 	// ErrTimeout: the others did not answer in time.
 	ErrTimeout = errors.New("timed out")
 )

@@ -194,26 +194,26 @@ type Resize struct {
 	Size int64
 }
 
-// Bookmark: the operator creates or removes a bookmark.
-type Bookmark struct {
+// Snapshot: the operator creates or removes a snapshot.
+type Snapshot struct {
 	ID uint64
-	writers.Bookmark
+	writers.Snapshot
 	Basis *writers.Basis // nil if the command has checked nothing
 }
 
 // Freeze: the master numbers no change until Thaw, or for FreezeMax. With DryRun it only checks that it could.
 type Freeze struct {
 	ID     uint64 // answered by a Result
-	Group  int64  // not 0; names the freeze, and is the time of its bookmark in ns since 1970
+	Group  int64  // not 0; names the freeze, and is the time of its snapshot in ns since 1970
 	DryRun bool
 }
 
-// Thaw ends the Freeze of Group. If Bookmark is not nil, it is numbered first, and the Result follows once it is
+// Thaw ends the Freeze of Group. If Snapshot is not nil, it is numbered first, and the Result follows once it is
 // applied.
 type Thaw struct {
 	ID       uint64
 	Group    int64
-	Bookmark *writers.Bookmark
+	Snapshot *writers.Snapshot
 }
 
 // SetOptions: the operator changes options of the volume.
@@ -300,7 +300,7 @@ func (ev Resolve) take(r *Replica)        { r.resolve(ev) }
 func (ev Confirm) take(r *Replica)        { r.confirm(ev) }
 func (ev Withdraw) take(r *Replica)       { r.withdraw(ev.ID) }
 func (ev Resize) take(r *Replica)         { r.resize(ev) }
-func (ev Bookmark) take(r *Replica)       { r.bookmark(ev) }
+func (ev Snapshot) take(r *Replica)       { r.snapshot(ev) }
 func (ev Freeze) take(r *Replica)         { r.freeze(ev) }
 func (ev Thaw) take(r *Replica)           { r.thaw(ev) }
 func (ev SetOptions) take(r *Replica)     { r.setOptions(ev) }

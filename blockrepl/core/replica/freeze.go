@@ -8,32 +8,32 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: Freeze and Thaw, the steps of a bookmark across several volumes. Does: numbers no change between
-// the two, and then numbers the bookmark. Goes to: write.go, where changes queue meanwhile.
+// Comes from: Freeze and Thaw, the steps of a snapshot across several volumes. Does: numbers no change between
+// the two, and then numbers the snapshot. Goes to: write.go, where changes queue meanwhile.
 //
-// A bookmark that is committed this way holds the volume's state at every instant of its freeze. Clocks only
+// A snapshot that is committed this way holds the volume's state at every instant of its freeze. Clocks only
 // bound the wait of clients; they play no part in that promise. It rests on two rules:
 //
-//   - The bookmark is numbered by the mastership that froze, before any change that waited.
+//   - The snapshot is numbered by the mastership that froze, before any change that waited.
 //   - Unlike other commands, it is never forwarded or retried, so it cannot get a later number.
 
-// freeze is a master's part in a bookmark across volumes.
+// freeze is a master's part in a snapshot across volumes.
 type freeze struct {
 	group int64 // Freeze.Group; 0: changes are numbered
 	since Time
-	// bookmark is the number of a bookmark that is not applied yet, or 0. result is its answer.
-	// Invariant: bookmark or group is 0.
-	bookmark record.Seq
+	// snapshot is the number of a snapshot that is not applied yet, or 0. result is its answer.
+	// Invariant: snapshot or group is 0.
+	snapshot record.Seq
 	result   Result
 }
 
-// freeze stops numbering changes. It requires a lease, so that clients do not wait for a bookmark that could
+// freeze stops numbering changes. It requires a lease, so that clients do not wait for a snapshot that could
 // not be committed.
 func (r *Replica) freeze(ev Freeze) {
 	switch {
 	case r.role() != wire.RoleMaster:
 		r.refuseElsewhere(ev.ID)
-	case r.frozen() || r.master.freeze.bookmark != 0:
+	case r.frozen() || r.master.freeze.snapshot != 0:
 		r.result(Result{ID: ev.ID, Err: ErrFrozen})
 	case !r.leased():
 		r.result(Result{ID: ev.ID, Err: ErrNotReady})
@@ -47,7 +47,7 @@ func (r *Replica) freeze(ev Freeze) {
 
 func (r *Replica) frozen() bool { return r.master.freeze.group != 0 }
 
-// thaw ends a group's freeze and numbers its bookmark, if any. advanceMaster then numbers the queued changes.
+// thaw ends a group's freeze and numbers its snapshot, if any. advanceMaster then numbers the queued changes.
 func (r *Replica) thaw(ev Thaw) {
 	if r.role() != wire.RoleMaster || !r.frozen() || r.master.freeze.group != ev.Group {
 		r.result(Result{ID: ev.ID, Err: ErrThawed})
@@ -56,24 +56,24 @@ func (r *Replica) thaw(ev Thaw) {
 	f := &r.master.freeze
 	f.group, f.result = 0, Result{ID: ev.ID, Frozen: r.now.Sub(f.since)}
 	switch {
-	case ev.Bookmark == nil:
+	case ev.Snapshot == nil:
 		r.result(f.result)
 	case !r.inService(): // the successor may already know the journal's end
 		r.result(Result{ID: ev.ID, Err: ErrThawed})
 	default:
-		rec := r.own(&Op{Rec: writers.MarkPayload{Detach: true, Bookmark: ev.Bookmark}.Record()}, 0).Rec
+		rec := r.own(&Op{Rec: writers.MarkPayload{Detach: true, Snapshot: ev.Snapshot}.Record()}, 0).Rec
 		rec.Time = ev.Group
 		r.number(rec)
-		f.bookmark = rec.Seq
+		f.snapshot = rec.Seq
 	}
 }
 
-// advanceFreeze ends a freeze after FreezeMax, and answers a Thaw once its bookmark is applied.
+// advanceFreeze ends a freeze after FreezeMax, and answers a Thaw once its snapshot is applied.
 func (r *Replica) advanceFreeze() {
 	f := &r.master.freeze
 	switch {
-	case f.bookmark != 0 && r.applied >= f.bookmark:
-		f.bookmark = 0
+	case f.snapshot != 0 && r.applied >= f.snapshot:
+		f.snapshot = 0
 		r.result(f.result)
 	case r.frozen() && r.now.Sub(f.since) >= FreezeMax:
 		f.group = 0
@@ -83,9 +83,9 @@ func (r *Replica) advanceFreeze() {
 	}
 }
 
-// abandonFreeze answers a pending Thaw when the mastership ends. The next master may still commit its bookmark.
+// abandonFreeze answers a pending Thaw when the mastership ends. The next master may still commit its snapshot.
 func (r *Replica) abandonFreeze() {
-	if r.master != nil && r.master.freeze.bookmark != 0 {
+	if r.master != nil && r.master.freeze.snapshot != 0 {
 		r.result(Result{ID: r.master.freeze.result.ID, Err: ErrFenced})
 	}
 }

@@ -154,7 +154,7 @@ func (r *Replica) checkMaster(c *checker) {
 	c.that(!m.serving || m.inForce && r.applied >= m.start, "a master serves once a roster is in force and its epoch record is applied")
 	c.that(m.handover == nil || m.serving, "only a serving master hands over")
 	c.that(m.handover == nil || m.handover.to != r.cfg.Self, "a master hands over to another server")
-	c.that(m.freeze.group == 0 || m.freeze.bookmark == 0, "a freeze ends before its bookmark is numbered")
+	c.that(m.freeze.group == 0 || m.freeze.snapshot == 0, "a freeze ends before its snapshot is numbered")
 	c.that(r.commit < m.start || r.commit <= m.lead.Durable(r.durableAt), "every awaited server has acknowledged the commit number")
 	for _, s := range newest.InSync {
 		c.that(slices.Contains(m.waitsFor, s.ID), "writes wait for the newest in-sync set")

@@ -55,7 +55,7 @@ const (
 // pastAgain*peer_timeout.
 const pastAgain = 4
 
-// FreezeMax bounds a Freeze. After it the master numbers changes again, and refuses the bookmark.
+// FreezeMax bounds a Freeze. After it the master numbers changes again, and refuses the snapshot.
 const FreezeMax = time.Second
 
 // trimStep is the minimum number of records in a regular trim.

@@ -62,7 +62,7 @@ type master struct {
 	mending   record.Seq
 	imageWait imageWait
 	recent    tail.Recent
-	bookmarks writers.Recent
+	snapshots writers.Recent
 	pace      pace.Meter
 	throttle  pace.Throttle
 

@@ -10,7 +10,7 @@ import (
 // Comes from: package heal, which starts and cancels moves, and the progress of a move's new member. Does:
 // proposes the rosters of roster/move.go. Goes to: change.go.
 
-// move handles a Move command. The caller decided on a snapshot, so the command is refused if the roster has
+// move handles a Move command. The caller decided on an earlier roster, so the command is refused if the roster has
 // changed since.
 func (r *Replica) move(ev Move) {
 	if !r.mayChange(ev.ID) {
@@ -62,7 +62,7 @@ func (r *Replica) admission(p *peer) (roster.Roster, bool) {
 // advanceMove takes the steps that do not depend on a copy catching up; readmit takes that one.
 func (r *Replica) advanceMove() {
 	m := r.master
-	if r.hard.State.Move.Cause == 0 || !m.serving || !m.lead.Settled() || m.handover != nil || r.awaitsBookmarks() {
+	if r.hard.State.Move.Cause == 0 || !m.serving || !m.lead.Settled() || m.handover != nil || r.awaitsSnapshots() {
 		return
 	}
 	to := r.me()

@@ -46,7 +46,7 @@ const (
 	NoteSlowOver   = "no server in sync is slow any more"
 	NoteSlowed     = "writes are slowed down until a server has caught up; it takes them more slowly than clients write"
 	NoteSlowedOver = "writes are no longer slowed down"
-	NoteThawed     = "writes were held for a bookmark of several volumes that did not arrive; they resume"
+	NoteThawed     = "writes were held for a snapshot of several volumes that did not arrive; they resume"
 	NoteNoSpace    = "this server has no space; another one is asked to take over"
 	NoteShed       = "the records that a server out of sync lacks are deleted to free some space; it will be resynced"
 )
@@ -90,11 +90,11 @@ const (
 	NoteImageFull       = "no space for the image; what is committed waits until there is"
 	NoteImageHasSpace   = "there is space for the image again"
 
-	NoteBookmarkGone = "bookmark is gone from this server"
-	NoteBookmarkLost = "bookmark is lost: no copy has its content"
+	NoteSnapshotGone = "snapshot is gone from this server"
+	NoteSnapshotLost = "snapshot is lost: no copy has its content"
 	NoteRestored     = "volume was restored from an archive"
 	NoteArchiveGap   = "the archive has a gap; a new base ends it"
-	NoteRolledBack   = "volume went back to a bookmark"
+	NoteRolledBack   = "volume went back to a snapshot"
 )
 
 // AsksToPromote is the argument "why" of NoteAsks in a promotion, a handover or a takeover.

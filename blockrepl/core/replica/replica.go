@@ -66,7 +66,7 @@ type Replica struct {
 	imageDiffers bool
 	// imageRepaired: this image is right, but its disk has damaged it lately, so the server leads only if no other does.
 	imageRepaired bool
-	// The shell's latest reports about bookmarks.
+	// The shell's latest reports about snapshots.
 	carried   Carried
 	spared    Spare
 	hole      record.Seq // a record that can never be applied here; 0: none

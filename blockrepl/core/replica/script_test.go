@@ -47,7 +47,7 @@ import (
 //	forget a b [force] [undo] at a, forget b
 //	member a d ROLE [dry-run] [yes]   at a, d becomes: copy, witness, async; or remove
 //	resolve a [accept-loss], resize a N, stop a, init-start a, init a
-//	hold a G [dry-run], release a G [bookmark]   Freeze and Thaw of group G
+//	hold a G [dry-run], release a G [snapshot]   Freeze and Thaw of group G
 //	set a [POLICY] [keep N]   POLICY: suspend, continue, majority
 //	forge a b ack EPOCH N [bad-sum] [other-incarnation]   as a, to b
 //	forge a b beat EPOCH LAST COMMIT
@@ -292,7 +292,7 @@ func (s *script) ask(n *node, what string, args []string, has func(string) bool)
 	case "release":
 		ev := Thaw{ID: id, Group: s.number(args[0])}
 		if has("bookmark") {
-			ev.Bookmark = &writers.Bookmark{Name: "monday"}
+			ev.Snapshot = &writers.Snapshot{Name: "monday"}
 		}
 		n.step(ev)
 	case "set":

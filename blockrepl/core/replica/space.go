@@ -40,7 +40,7 @@ func (r *Replica) spare(p *peer) (bytes int64, known bool) {
 }
 
 // journalSpare returns how many more bytes of records this server can store. It stores them while its image waits for
-// space, since one of them may remove the bookmark that takes that space.
+// space, since one of them may remove the snapshot that takes that space.
 func (r *Replica) journalSpare() int64 { return r.freeBytes - r.unstored(r.durable) }
 
 // unstored estimates the bytes of the records above durable. It is exact when there are none, so that a master at rest

@@ -207,7 +207,7 @@ func (r *Replica) stepFailed(ev Event) {
 		failed(ev.ID)
 	case Resize:
 		failed(ev.ID)
-	case Bookmark:
+	case Snapshot:
 		failed(ev.ID)
 	case Freeze:
 		failed(ev.ID)

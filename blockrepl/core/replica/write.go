@@ -121,8 +121,8 @@ func (r *Replica) numbering() bool {
 func (r *Replica) number(rec *record.Record) {
 	rec.Volume = r.hard.State.UUID
 	rec.Seal(r.epoch(), r.last, cmp.Or(rec.Time, r.wall))
-	if b := writers.BookmarkOf(rec); b != nil {
-		r.master.bookmarks.Add(rec.Seq, b, r.tables.Numbered.Rollback)
+	if b := writers.SnapshotOf(rec); b != nil {
+		r.master.snapshots.Add(rec.Seq, b, r.tables.Numbered.Rollback)
 	}
 	r.push(rec)
 	r.master.recent.Add(rec)

@@ -18,7 +18,7 @@ const SettingsMax = 2048
 // The keys of Settings.
 const (
 	KeyScrubEvery = "scrub_every" // a time.Duration; 0s is off
-	KeyBookmarks  = "bookmarks"   // a schedule.Plan
+	KeySnapshots  = "bookmarks"   // a schedule.Plan
 	KeyIOPS       = "iops"        // requests per second, in decimal
 	KeyBandwidth  = "bandwidth"   // bytes per second, in decimal
 	KeyNames      = "names"       // the names that a renamed volume has kept; see package directory

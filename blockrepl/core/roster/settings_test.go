@@ -6,7 +6,7 @@ import (
 )
 
 func TestSettingsKeepUnknownKeys(t *testing.T) {
-	s := Settings("later=1 scrub_every=1h0m0s").Apply(Settings("").With(KeyScrubEvery, "").With(KeyBookmarks, "daily:7"))
+	s := Settings("later=1 scrub_every=1h0m0s").Apply(Settings("").With(KeyScrubEvery, "").With(KeySnapshots, "daily:7"))
 	if s != "bookmarks=daily:7 later=1" {
 		t.Errorf("settings are %q", s)
 	}

@@ -1,4 +1,4 @@
-// Package schedule decides when a volume's scheduled bookmarks are taken and removed. It is pure.
+// Package schedule decides when a volume's scheduled snapshots are taken and removed. It is pure.
 package schedule
 
 import (
@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Period is one kind of scheduled bookmark.
+// Period is one kind of scheduled snapshot.
 type Period int
 
 // The periods, shortest first.
@@ -40,10 +40,10 @@ func (p Period) start(t time.Time) time.Time {
 	return t.Truncate(p.shortest()) // the zero time is the midnight before a Monday
 }
 
-// Plan says how many bookmarks of each period are kept. The zero value takes none.
+// Plan says how many snapshots of each period are kept. The zero value takes none.
 type Plan [periods]int
 
-// KeptMax bounds the sum of a Plan, so that scheduled bookmarks leave space in a volume's list for others.
+// KeptMax bounds the sum of a Plan, so that scheduled snapshots leave space in a volume's list for others.
 const KeptMax = 500
 
 // Parse reads a plan such as "hourly:24,daily:7". "" and "off" are the zero plan.
@@ -59,11 +59,11 @@ func Parse(text string) (Plan, error) {
 		n, err := strconv.Atoi(count)
 		switch {
 		case p < 0:
-			return Plan{}, fmt.Errorf("bookmarks %q: %q is no period; use hourly, daily, weekly or monthly, as in hourly:24,daily:7, or off", text, name)
+			return Plan{}, fmt.Errorf("snapshots %q: %q is no period; use hourly, daily, weekly or monthly, as in hourly:24,daily:7, or off", text, name)
 		case err != nil || n < 1 || n > KeptMax-sum:
-			return Plan{}, fmt.Errorf("bookmarks %q: each period needs the number to keep, as in %s:7; together at most %d", text, name, KeptMax)
+			return Plan{}, fmt.Errorf("snapshots %q: each period needs the number to keep, as in %s:7; together at most %d", text, name, KeptMax)
 		case plan[p] != 0:
-			return Plan{}, fmt.Errorf("bookmarks %q: %s is given twice", text, name)
+			return Plan{}, fmt.Errorf("snapshots %q: %s is given twice", text, name)
 		}
 		plan[p], sum = n, sum+n
 	}

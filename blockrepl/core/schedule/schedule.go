@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// A wrong clock can neither flood nor wipe the bookmarks. They expire by count, never by age. The wall clock only
-// says when a period begins, and two bookmarks of one period are at least half a period apart in uptime. A server that
-// has just started knows no such age, so a bookmark whose time is implausible displaces no other; see counted.
+// A wrong clock can neither flood nor wipe the snapshots. They expire by count, never by age. The wall clock only
+// says when a period begins, and two snapshots of one period are at least half a period apart in uptime. A server that
+// has just started knows no such age, so a snapshot whose time is implausible displaces no other; see counted.
 
-// Bookmark is a bookmark of the volume, scheduled or not.
-type Bookmark struct {
+// Snapshot is a snapshot of the volume, scheduled or not.
+type Snapshot struct {
 	Name string
 	Seq  uint64
 	Time time.Time // by the wall clock of the server that took it
@@ -25,7 +25,7 @@ type Now struct {
 	Uptime time.Duration // monotonic
 }
 
-// Schedule is one server's memory of when a volume's newest scheduled bookmarks were taken. The zero value is
+// Schedule is one server's memory of when a volume's newest scheduled snapshots were taken. The zero value is
 // ready for use.
 type Schedule struct {
 	newest [periods]sighting
@@ -33,7 +33,7 @@ type Schedule struct {
 	looked bool              // Due has been called
 }
 
-// sighting dates a bookmark in uptime. An empty name means none.
+// sighting dates a snapshot in uptime. An empty name means none.
 type sighting struct {
 	name string
 	seq  uint64
@@ -42,7 +42,7 @@ type sighting struct {
 
 const timeForm = "20060102-150405"
 
-// periodOf returns the period of a scheduled bookmark's name, such as hourly.20260131-150000.
+// periodOf returns the period of a scheduled snapshot's name, such as hourly.20260131-150000.
 func periodOf(name string) (Period, bool) {
 	word, stamp, _ := strings.Cut(name, ".")
 	for p := range periods {
@@ -54,11 +54,11 @@ func periodOf(name string) (Period, bool) {
 	return 0, false
 }
 
-// Due returns the names to take and to remove. list holds the volume's bookmarks in the order of their numbers.
-// Every copy calls it regularly, so that a new master knows the ages. Held bookmarks stay and are not counted,
+// Due returns the names to take and to remove. list holds the volume's snapshots in the order of their numbers.
+// Every copy calls it regularly, so that a new master knows the ages. Held snapshots stay and are not counted,
 // and so do those of a period that the plan lacks.
-func (s *Schedule) Due(plan Plan, list []Bookmark, now Now) (take, remove []string) {
-	var of [periods][]Bookmark
+func (s *Schedule) Due(plan Plan, list []Snapshot, now Now) (take, remove []string) {
+	var of [periods][]Snapshot
 	names := map[string]bool{}
 	for _, b := range list {
 		if p, ok := periodOf(b.Name); ok {
@@ -78,9 +78,9 @@ func (s *Schedule) Due(plan Plan, list []Bookmark, now Now) (take, remove []stri
 	return take, remove
 }
 
-func (s *Schedule) isDue(p Period, list []Bookmark, now Now) bool {
+func (s *Schedule) isDue(p Period, list []Snapshot, now Now) bool {
 	recent := func(b sighting) bool { return b.name != "" && now.Uptime-b.at < p.shortest()/2 }
-	list = slices.DeleteFunc(slices.Clone(list), func(b Bookmark) bool { return b.Lost })
+	list = slices.DeleteFunc(slices.Clone(list), func(b Snapshot) bool { return b.Lost })
 	if len(list) == 0 {
 		return !recent(s.taken[p])
 	}
@@ -98,17 +98,17 @@ func (s *Schedule) isDue(p Period, list []Bookmark, now Now) bool {
 	return !p.start(now.Wall).Equal(p.start(newest.Time)) && !recent(s.newest[p]) && !recent(s.taken[p])
 }
 
-// Took records that this server has taken a bookmark that Due named.
+// Took records that this server has taken a snapshot that Due named.
 func (s *Schedule) Took(name string, now Now) {
 	if p, ok := periodOf(name); ok {
 		s.taken[p] = sighting{name: name, at: now.Uptime}
 	}
 }
 
-// counted reports for each bookmark of a period whether it may displace an older one. It may not if it is lost, dated
+// counted reports for each snapshot of a period whether it may displace an older one. It may not if it is lost, dated
 // in the future, or in no later period than its predecessors. After a gap, which a clock that is ahead causes just as an
 // outage does, it counts once it has a successor.
-func counted(p Period, list []Bookmark, now time.Time) []bool {
+func counted(p Period, list []Snapshot, now time.Time) []bool {
 	counts := make([]bool, len(list))
 	var latest time.Time
 	for i, b := range list {
@@ -121,9 +121,9 @@ func counted(p Period, list []Bookmark, now time.Time) []bool {
 	return counts
 }
 
-// surplus names the bookmarks that keep newer ones have displaced, oldest first. Held ones stay. One that does not
+// surplus names the snapshots that keep newer ones have displaced, oldest first. Held ones stay. One that does not
 // count expires in its turn, and so do all if the clock stays wrong for long.
-func surplus(list []Bookmark, counts []bool, keep int) (names []string) {
+func surplus(list []Snapshot, counts []bool, keep int) (names []string) {
 	newer, readable, displacing := 0, 0, 0
 	for i, b := range slices.Backward(list) {
 		if b.Held {

@@ -11,7 +11,7 @@ import (
 type volume struct {
 	Schedule
 	plan  Plan
-	list  []Bookmark
+	list  []Snapshot
 	now   Now
 	taken int
 	seq   uint64
@@ -31,11 +31,11 @@ func (v *volume) run(d time.Duration, jump func(minute int) time.Duration) {
 		take, remove := v.Due(v.plan, v.list, v.now)
 		for _, name := range take {
 			v.seq++
-			v.list = append(v.list, Bookmark{Name: name, Seq: v.seq, Time: v.now.Wall})
+			v.list = append(v.list, Snapshot{Name: name, Seq: v.seq, Time: v.now.Wall})
 			v.Took(name, v.now)
 			v.taken++
 		}
-		v.list = slices.DeleteFunc(v.list, func(b Bookmark) bool { return slices.Contains(remove, b.Name) })
+		v.list = slices.DeleteFunc(v.list, func(b Snapshot) bool { return slices.Contains(remove, b.Name) })
 		v.now = Now{v.now.Wall.Add(time.Minute + jump(minute)), v.now.Uptime + time.Minute}
 	}
 }
@@ -49,7 +49,7 @@ func (v *volume) want(t *testing.T, want string) {
 		names = append(names, b.Name)
 	}
 	if got := strings.Join(names, " "); got != want {
-		t.Errorf("the bookmarks are %s\nwant %s", got, want)
+		t.Errorf("the snapshots are %s\nwant %s", got, want)
 	}
 }
 
@@ -72,14 +72,14 @@ func TestJumpingClockNeitherFloodsNorWipes(t *testing.T) {
 		v.taken = 0
 		v.run(3*time.Hour, jump)
 		if len(v.list) < 24 || len(v.list) > 30 || v.taken < 3 || v.taken > 6 {
-			t.Errorf("%s: %d bookmarks were taken in three hours, and %d are left", name, v.taken, len(v.list))
+			t.Errorf("%s: %d snapshots were taken in three hours, and %d are left", name, v.taken, len(v.list))
 		}
 	}
 }
 
-func TestRestartsNeitherAddNorSkipBookmarks(t *testing.T) {
+func TestRestartsNeitherAddNorSkipSnapshots(t *testing.T) {
 	v := newVolume(t, "daily:9")
-	v.list = []Bookmark{{Name: "daily.20300101-000000", Seq: 1, Time: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}}
+	v.list = []Snapshot{{Name: "daily.20300101-000000", Seq: 1, Time: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)}}
 	v.seq = 1
 	for range 48 {
 		v.Schedule, v.now.Uptime = Schedule{}, 0
@@ -88,9 +88,9 @@ func TestRestartsNeitherAddNorSkipBookmarks(t *testing.T) {
 	v.want(t, "daily.20300101-000000 daily.20260129-092000 daily.20260130-000000 daily.20260131-000000")
 }
 
-func TestScheduleLeavesOtherBookmarksAlone(t *testing.T) {
+func TestScheduleLeavesOtherSnapshotsAlone(t *testing.T) {
 	v := newVolume(t, "hourly:1")
-	v.list = []Bookmark{{Name: "hourly-20250101-000000"}, {Name: "hourly.old"}, {Name: "daily.20250101-000000"}, {Name: "hourly.20250101-000000", Held: true}}
+	v.list = []Snapshot{{Name: "hourly-20250101-000000"}, {Name: "hourly.old"}, {Name: "daily.20250101-000000"}, {Name: "hourly.20250101-000000", Held: true}}
 	v.run(3*time.Hour, steady)
 	v.want(t, "hourly-20250101-000000 hourly.old daily.20250101-000000 hourly.20250101-000000 hourly.20260129-120000")
 }
@@ -103,7 +103,7 @@ func TestBadPlansAreRefused(t *testing.T) {
 	}
 }
 
-func TestLostBookmarksExpireButDisplaceNoOthers(t *testing.T) {
+func TestLostSnapshotsExpireButDisplaceNoOthers(t *testing.T) {
 	v := newVolume(t, "hourly:4")
 	v.run(3*time.Hour, steady)
 	for i := range v.list {
@@ -114,7 +114,7 @@ func TestLostBookmarksExpireButDisplaceNoOthers(t *testing.T) {
 	v.want(t, "hourly.20260129-092000 hourly.20260129-110000 hourly.20260129-120000")
 }
 
-// Bug: a server whose clock was 40 days ahead led for some seconds, and the bookmarks of all periods were replaced.
+// Bug: a server whose clock was 40 days ahead led for some seconds, and the snapshots of all periods were replaced.
 func TestRestartsWithAWrongClockRemoveNothing(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, wrong := range []time.Duration{40 * day, -40 * day, 3650 * day} {
@@ -133,11 +133,11 @@ func TestRestartsWithAWrongClockRemoveNothing(t *testing.T) {
 	}
 }
 
-func TestBookmarkThatAppearsIsNewWhateverItsTime(t *testing.T) {
+func TestSnapshotThatAppearsIsNewWhateverItsTime(t *testing.T) {
 	v := newVolume(t, "daily:2")
 	v.Due(v.plan, nil, v.now)
-	other := Bookmark{Name: "daily.20251220-092000", Seq: 1, Time: v.now.Wall.AddDate(0, 0, -40)}
-	if take, _ := v.Due(v.plan, []Bookmark{other}, v.now); len(take) > 0 {
+	other := Snapshot{Name: "daily.20251220-092000", Seq: 1, Time: v.now.Wall.AddDate(0, 0, -40)}
+	if take, _ := v.Due(v.plan, []Snapshot{other}, v.now); len(take) > 0 {
 		t.Errorf("%v follows at once", take)
 	}
 }
@@ -145,6 +145,6 @@ func TestBookmarkThatAppearsIsNewWhateverItsTime(t *testing.T) {
 func TestClockThatStaysWrongKeepsTheListBounded(t *testing.T) {
 	v := newVolume(t, "hourly:3")
 	if v.run(24*time.Hour, func(int) time.Duration { return -24 * time.Hour }); len(v.list) > 9 {
-		t.Errorf("%d bookmarks are kept", len(v.list))
+		t.Errorf("%d snapshots are kept", len(v.list))
 	}
 }

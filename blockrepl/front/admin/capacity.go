@@ -22,7 +22,7 @@ func newSpaceMetrics(prefix, of string, labels ...string) spaceMetrics {
 	return spaceMetrics{
 		size:     metric(prefix+"_size_bytes", "The size of "+of+".", labels...),
 		free:     metric(prefix+"_free_bytes", "The free space of "+of+".", labels...),
-		used:     metric(prefix+"_used_bytes", "The space of "+of+" that is used by: images, bookmarks, journals, removed, other.", append(slices.Clone(labels), "by")...),
+		used:     metric(prefix+"_used_bytes", "The space of "+of+" that is used by: images, snapshots, journals, removed, other.", append(slices.Clone(labels), "by")...),
 		promised: metric(prefix+"_promised_bytes", "The full sizes of the copies on "+of+".", labels...),
 	}
 }

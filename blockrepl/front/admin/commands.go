@@ -101,7 +101,7 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
-	loss, err := checkBookmarks(ctx, v, id, role, q.Yes || q.DryRun)
+	loss, err := checkSnapshots(ctx, v, id, role, q.Yes || q.DryRun)
 	if err != nil {
 		return out, err
 	}
@@ -196,10 +196,10 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 	return out, nil
 }
 
-// setHistory sets the history's length. Enabling it requires that all servers support bookmarks.
+// setHistory sets the history's length. Enabling it requires that all servers support snapshots.
 func setHistory(ctx context.Context, v *server.Volume, seconds int64) error {
-	if _, old := v.Timeline().AllBookmarks(ctx); old != "" && seconds > 0 {
-		return fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
+	if _, old := v.Timeline().AllSnapshots(ctx); old != "" && seconds > 0 {
+		return fmt.Errorf("%w: server %s runs an older version, which knows no snapshots; upgrade it first", replica.ErrRefused, old)
 	}
 	return v.Timeline().SetHistory(ctx, historyOf(seconds))
 }

@@ -31,7 +31,7 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	q := r.URL.Query()
 	off, err := strconv.ParseInt(cmp.Or(q.Get("off"), "0"), 10, 64)
 	if err != nil || q.Get("from") == "" {
-		return fmt.Errorf("%w: want from, a bookmark, and off, a number of bytes", server.ErrBadRequest)
+		return fmt.Errorf("%w: want from, a snapshot, and off, a number of bytes", server.ErrBadRequest)
 	}
 	report, err := v.Timeline().Diff(r.Context(), q.Get("from"), q.Get("to"), off)
 	if err != nil {
@@ -41,7 +41,7 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	return nil
 }
 
-// changes serves peers that lack a bookmark which this server has.
+// changes serves peers that lack a snapshot which this server has.
 func changes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	var q timeline.ChangesQuery
 	if err := json.Unmarshal([]byte(r.URL.Query().Get("q")), &q); err != nil {

@@ -13,7 +13,7 @@ func TestDryRunsCheckButChangeNothing(t *testing.T) {
 		c.Start(0, 1, 2)
 		c.AwaitLinks(1) // it places the new volumes
 		c.Connect(0, "db1").Write(0, []byte("1"))
-		c.Bookmark(0, "monday")
+		c.Snapshot(0, "monday")
 		name, before := c.Vol(0).Name(), c.Vol(0).Committed()
 		for _, tt := range []struct {
 			path, fields string

@@ -77,7 +77,7 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	if why, next := d.server.Leftovers().Troubles(); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; on "+st.Server+": "+next, "; ")
 	}
-	if why, next := bookmarkRisk(d.server.BookmarkSpace()); why != "" {
+	if why, next := snapshotRisk(d.server.SnapshotSpace()); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
 	}
 	for i, v := range volumes {
@@ -103,8 +103,8 @@ func (d *API) fullDisks(volumes []*server.Volume) (why, next string) {
 	return strings.Join(whys, "; "), spaceAdviceAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
 }
 
-// bookmarkRisk warns that a server's disk will soon have no space for its named bookmarks.
-func bookmarkRisk(o reclaim.Outlook) (why, next string) {
+// snapshotRisk warns that a server's disk will soon have no space for its named snapshots.
+func snapshotRisk(o reclaim.Outlook) (why, next string) {
 	if !o.AtRisk() {
 		return "", ""
 	}
@@ -112,8 +112,8 @@ func bookmarkRisk(o reclaim.Outlook) (why, next string) {
 	if o.Held {
 		then = "those that are not held are dropped, and then writes wait"
 	}
-	return fmt.Sprintf("bookmarks take %s, and the journal's disk has %s left for them; after that %s", units.BytesInText(o.Named), units.BytesInText(o.Left()), then),
-		"add space, or remove the oldest bookmarks; see `blockrepl bookmark list " + o.Largest + "`"
+	return fmt.Sprintf("snapshots take %s, and the journal's disk has %s left for them; after that %s", units.BytesInText(o.Named), units.BytesInText(o.Left()), then),
+		"add space, or remove the oldest snapshots; see `blockrepl bookmark list " + o.Largest + "`"
 }
 
 // about returns a status without volumes.
@@ -179,7 +179,7 @@ func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatu
 	if status.Resync != nil {
 		st.Resync = v.Resyncing()
 	}
-	st.Archive, st.Bookmarks = v.Archived(), here.Bookmarks
+	st.Archive, st.Bookmarks = v.Archived(), here.Snapshots
 	st.Settings, st.Limits = settingsOf(status.Config.Settings), d.limits(v, &status.Config.Roster)
 	st.Label, st.Origin = status.Config.Settings.Text(roster.KeyLabel), status.Config.Settings.Text(roster.KeyOrigin)
 	st.NotFollowing = d.server.Follower().Reason(status.Config.UUID)

@@ -49,7 +49,7 @@ func parseSettings(q *client.SetRequest) (changes roster.Settings, err error) {
 		if err != nil {
 			return "", fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 		}
-		changes = changes.With(roster.KeyBookmarks, plan.String())
+		changes = changes.With(roster.KeySnapshots, plan.String())
 	}
 	if q.Follow != "" {
 		follow, err := roster.ParseFollow(q.Follow)
@@ -94,5 +94,5 @@ func settingsOf(s roster.Settings) *client.Settings {
 	}
 	iops, bandwidth := s.Limits()
 	return &client.Settings{IOPS: iops, BandwidthBytes: bandwidth,
-		ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeyBookmarks), Follow: s.Follow().Stored()}
+		ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored()}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the servers that fetch bookmarks, the status, and member remove. Does: passes each to package travel.
+// Comes from: the servers that fetch snapshots, the status, and member remove. Does: passes each to package travel.
 // Goes to: their answers.
 
 func (d *API) travelRoutes() {
@@ -30,11 +30,11 @@ func (d *API) travelRoutes() {
 			}
 		})
 	}
-	route(http.MethodGet, travel.ReportRoute, bookmarkReport)
-	route(http.MethodPost, travel.PageRoute, bookmarkPage)
+	route(http.MethodGet, travel.ReportRoute, snapshotReport)
+	route(http.MethodPost, travel.PageRoute, snapshotPage)
 }
 
-func bookmarkReport(w http.ResponseWriter, r *http.Request, k *travel.Keeper) error {
+func snapshotReport(w http.ResponseWriter, r *http.Request, k *travel.Keeper) error {
 	reach, err := strconv.ParseUint(r.URL.Query().Get(travel.ReachParameter), 10, 64)
 	if err != nil {
 		return fmt.Errorf("%w: want %s, a number", server.ErrBadRequest, travel.ReachParameter)
@@ -46,7 +46,7 @@ func bookmarkReport(w http.ResponseWriter, r *http.Request, k *travel.Keeper) er
 	return err
 }
 
-func bookmarkPage(w http.ResponseWriter, r *http.Request, k *travel.Keeper) error {
+func snapshotPage(w http.ResponseWriter, r *http.Request, k *travel.Keeper) error {
 	var q travel.Query
 	if err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q); err != nil {
 		return err
@@ -59,9 +59,9 @@ func bookmarkPage(w http.ResponseWriter, r *http.Request, k *travel.Keeper) erro
 	return err
 }
 
-// bookmarks reports the named bookmarks that this server lacks. Those of a server that is being resynced are on
+// snapshots reports the named snapshots that this server lacks. Those of a server that is being resynced are on
 // their way, like its image.
-func (t *diagnosis) bookmarks(found []travel.Finding) {
+func (t *diagnosis) snapshots(found []travel.Finding) {
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
 	}
@@ -74,10 +74,10 @@ func (t *diagnosis) bookmarks(found []travel.Finding) {
 	}
 }
 
-// checkBookmarks refuses to take away the last copy that has a bookmark. With accept, or if that copy does not answer,
-// it returns a warning instead. accept does not cover a held bookmark, which only a command that names it removes.
+// checkSnapshots refuses to take away the last copy that has a snapshot. With accept, or if that copy does not answer,
+// it returns a warning instead. accept does not cover a held snapshot, which only a command that names it removes.
 // Role 0 removes the server.
-func checkBookmarks(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
+func checkSnapshots(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	status, err := v.StatusSoon(ctx)
 	m, member := status.Config.Member(id)
 	if err != nil || !status.Serving || !member || id == status.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {

@@ -56,7 +56,7 @@ func diagnose(st *client.VolumeStatus, here *server.Local, status *replica.Statu
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
-		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a bookmark, and finds no space to keep what it held before"), t.spaceAdvice(here, here.DataDir))
+		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep what it held before"), t.spaceAdvice(here, here.DataDir))
 	default:
 		t.instead(client.StateSuspended, say.Text("the image finds no space for what is committed; reads here wait for it"), t.spaceAdvice(here, here.ImagePlace))
 	}
@@ -68,7 +68,7 @@ func diagnose(st *client.VolumeStatus, here *server.Local, status *replica.Statu
 	t.hang(here)
 	t.unreadable(&here.Unreadable)
 	t.scrubbed(here)
-	t.bookmarks(here.BookmarkFindings)
+	t.snapshots(here.SnapshotFindings)
 	t.missing(here.Missing)
 	if here.Clash != "" {
 		t.add(say.Text("{at}%s", here.Clash), "")
@@ -119,7 +119,7 @@ func (t *diagnosis) rollback(lost *server.RollbackStall) {
 	case lost.Undo != "":
 		next = append(next, fmt.Sprintf("bring back what the volume held before: blockrepl rollback %s --to %s", t.Name, lost.Undo))
 	case lost.Others:
-		next = append(next, fmt.Sprintf("go back to another bookmark: blockrepl bookmark list %s", t.Name))
+		next = append(next, fmt.Sprintf("go back to another snapshot: blockrepl bookmark list %s", t.Name))
 	case next == nil && !damaged:
 		next = append(next, fmt.Sprintf("restore it from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl rollback %s --to -0s --force", t.Name))
 	}

@@ -68,7 +68,7 @@ type Upstream interface {
 // Opened is a member's answer to Connect.
 type Opened struct {
 	Info   nbd.Info
-	At     string // the bookmark or number that Export.At resolved to
+	At     string // the snapshot or number that Export.At resolved to
 	Layout Layout
 }
 

@@ -158,7 +158,7 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 
 // seen returns the trail without its generation, which is stable only during the group's turn.
 func (d *Disk) seen() *server.Trail {
-	trail, _ := d.group.snapshot()
+	trail, _ := d.group.current()
 	return &server.Trail{Seen: trail.Seen}
 }
 
@@ -234,7 +234,7 @@ func (d *Disk) run() {
 
 // keepHolding attaches on a new upstream if the client has written, even though it is idle now.
 func (d *Disk) keepHolding() {
-	if trail, _ := d.group.snapshot(); trail.Gen != 0 && !d.request.Export.ReadOnly {
+	if trail, _ := d.group.current(); trail.Gen != 0 && !d.request.Export.ReadOnly {
 		signal(d.wake)
 	}
 }
@@ -332,7 +332,7 @@ func (d *Disk) hopeless(failed *searchError) bool {
 
 // reachable reports whether another server with a copy accepts tunnels.
 func (d *Disk) reachable() bool {
-	_, layout := d.group.snapshot()
+	_, layout := d.group.current()
 	return slices.ContainsFunc(layout.Copies, func(id record.ServerID) bool { return d.door.cfg.Peers.CheckTunnel(id) == nil })
 }
 

@@ -104,7 +104,7 @@ func (g *group) liveRoute() *route {
 	return g.route
 }
 
-func (g *group) snapshot() (server.Trail, Layout) {
+func (g *group) current() (server.Trail, Layout) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.trail, g.layout
@@ -144,7 +144,7 @@ func (g *group) attach(l *upstream) error {
 	if at := l.disk.calm.Load(); time.Since(at.time) > calmFor {
 		g.pin(l.disk)
 	}
-	trail, _ := g.snapshot()
+	trail, _ := g.current()
 	trail.AsOf = asOf
 	gen, err := l.Attach(l.ctx, trail)
 	if err == nil {

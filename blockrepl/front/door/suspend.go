@@ -41,7 +41,7 @@ func (d *Disk) Hurry(ctx context.Context) {
 
 // State implements nbd.Suspender.
 func (d *Disk) State() []byte {
-	trail, layout := d.group.snapshot()
+	trail, layout := d.group.current()
 	text, err := json.Marshal(State{stateVersion, d.request, trail, layout})
 	if err != nil {
 		panic(fmt.Sprintf("blockrepl: bug: encode the state of a door's client: %v", err))

@@ -75,7 +75,7 @@ func (d *Disk) watch() {
 			d.cancel(fmt.Errorf("a request has waited for %v", stalled.Round(time.Second)))
 		case l.ctx.Err() != nil:
 		case probe:
-			_, layout := d.group.snapshot()
+			_, layout := d.group.current()
 			if to := d.probe(l, layout.order(l.route.member, record.ServerID{})); d.finished.Load() == p.finished {
 				d.move(l, to, "does not answer")
 			}

@@ -19,10 +19,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the bookmark command with several volumes. Does: runs attempts until one succeeds, and undoes the
+// Comes from: the snapshot command with several volumes. Does: runs attempts until one succeeds, and undoes the
 // others. Goes to: round.go.
 
-// Service is one server's part in group bookmarks, as coordinator and as master. It is safe for concurrent use.
+// Service is one server's part in group snapshots, as coordinator and as master. It is safe for concurrent use.
 type Service struct {
 	server *server.Server
 	log    *slog.Logger
@@ -36,9 +36,9 @@ func New(server *server.Server, log *slog.Logger) *Service {
 	return &Service{server: server, log: log, watches: map[int64]chan struct{}{}}
 }
 
-// Attempt is one try to take a group's bookmarks.
+// Attempt is one try to take a group's snapshots.
 type Attempt struct {
-	Time        int64    `json:"time"` // of its bookmarks, in ns since 1970; identifies the attempt
+	Time        int64    `json:"time"` // of its snapshots, in ns since 1970; identifies the attempt
 	Name        string   `json:"name"`
 	KeepSeconds int64    `json:"keep_seconds,omitempty"`
 	Volumes     []string `json:"volumes"`
@@ -66,7 +66,7 @@ func CheckVolumes(volumes []string) error {
 	return nil
 }
 
-// Take takes the bookmarks of a valid request, or none. It cleans up even after ctx has ended.
+// Take takes the snapshots of a valid request, or none. It cleans up even after ctx has ended.
 func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
 	ids := map[string]record.VolumeID{} // the first attempt fills it
 	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {
@@ -84,12 +84,12 @@ func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (cli
 	}
 }
 
-// try runs one attempt. After a *failure no volume has a bookmark of it.
+// try runs one attempt. After a *failure no volume has a snapshot of it.
 func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.GroupBookmarkReport, err error) {
 	checked := r.run(ctx, stepCheck, stepWait, r.Volumes)
 	for i, o := range checked {
-		if o.Bookmark != nil {
-			checked[i].Failure = exists(o.Volume, o.Bookmark)
+		if o.Snapshot != nil {
+			checked[i].Failure = exists(o.Volume, o.Snapshot)
 		}
 	}
 	if f := worst(checked); f != nil {
@@ -97,7 +97,7 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 	}
 	if dryRun {
 		for i := range checked {
-			checked[i].Bookmark = checked[i].Plan
+			checked[i].Snapshot = checked[i].Plan
 		}
 		return r.report(checked), nil
 	}
@@ -116,7 +116,7 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 	}
 	if left := r.undo(detached, undoFor); len(left) > 0 { // without end, so the masters keep trying
 		return none, &client.CommandError{Code: client.CodeTimeout,
-			Text: fmt.Sprintf("the group is incomplete: %s; bookmark %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
+			Text: fmt.Sprintf("the group is incomplete: %s; snapshot %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
 			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl bookmark remove %s %s", strings.Join(r.Volumes, " "), r.Name)}
 	}
 	r.end(detached)
@@ -126,17 +126,17 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 func (r *round) report(outcomes []Outcome) client.GroupBookmarkReport {
 	report := client.GroupBookmarkReport{Name: r.Name}
 	for _, o := range outcomes {
-		report.Bookmarks = append(report.Bookmarks, client.BookmarkReport{Volume: o.Volume, Bookmark: *o.Bookmark})
+		report.Bookmarks = append(report.Bookmarks, client.BookmarkReport{Volume: o.Volume, Bookmark: *o.Snapshot})
 		report.HeldSeconds = max(report.HeldSeconds, o.Frozen.Seconds())
 	}
 	return report
 }
 
-// Remove removes a bookmark from those volumes of a valid request that have it.
+// Remove removes a snapshot from those volumes of a valid request that have it.
 func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
 	report := client.GroupBookmarkReport{Name: q.Name}
 	ids := map[string]record.VolumeID{}
-	for _, name := range q.Volumes { // a mistyped volume must not look like one without the bookmark
+	for _, name := range q.Volumes { // a mistyped volume must not look like one without the snapshot
 		if _, err := s.locate(ctx, name, ids); err != nil {
 			return report, err
 		}
@@ -160,9 +160,9 @@ func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (c
 	}
 	switch {
 	case len(failures) > 0:
-		return report, fmt.Errorf("%w: bookmark %s may remain; repeat the command: %s", outcome, q.Name, strings.Join(failures, "; "))
+		return report, fmt.Errorf("%w: snapshot %s may remain; repeat the command: %s", outcome, q.Name, strings.Join(failures, "; "))
 	case len(report.Bookmarks) == 0:
-		return report, fmt.Errorf("%w: none of the volumes has a bookmark %q", server.ErrNotFound, q.Name)
+		return report, fmt.Errorf("%w: none of the volumes has a snapshot %q", server.ErrNotFound, q.Name)
 	}
 	return report, nil
 }

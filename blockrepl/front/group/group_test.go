@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
-func TestGroupBookmarkFollowsAVolumeWhoseNameIsReused(t *testing.T) {
+func TestGroupSnapshotFollowsAVolumeWhoseNameIsReused(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Must(c.Operator(0).Create(t.Context(), "log", client.CreateRequest{SizeBytes: c.Volume.Size, Servers: []string{"a"}}))
@@ -15,7 +15,7 @@ func TestGroupBookmarkFollowsAVolumeWhoseNameIsReused(t *testing.T) {
 		c.Must(c.Operator(0).GroupBookmark(t.Context(), client.GroupBookmarkRequest{Name: "x", Volumes: []string{"vol0", "log"}}))
 		for name, want := range map[string]int{"vol0": 1, "moved": 1, "log": 0} {
 			if list, err := c.Operator(0).Bookmarks(t.Context(), name); len(list.Bookmarks) != want || err != nil {
-				t.Errorf("%s has bookmarks %v (%v), want %d", name, list.Bookmarks, err, want)
+				t.Errorf("%s has snapshots %v (%v), want %d", name, list.Bookmarks, err, want)
 			}
 		}
 	})

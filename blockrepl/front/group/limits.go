@@ -9,7 +9,7 @@ import (
 const (
 	// freezeWait bounds the wait for all masters to freeze. The other half of the freeze is left for take.
 	freezeWait = replica.FreezeMax / 2
-	// stepWait bounds check and undo, takeWait the commit of the bookmarks, and endWait the last step. A master
+	// stepWait bounds check and undo, takeWait the commit of the snapshots, and endWait the last step. A master
 	// that answers later has failed the step.
 	stepWait = 3 * time.Second
 	takeWait = 8 * time.Second

@@ -32,7 +32,7 @@ type failure struct {
 func (f *failure) Error() string { return f.Text }
 
 func (f *failure) refusal() *client.CommandError {
-	return &client.CommandError{Text: "no bookmark was taken: " + f.Text, Next: f.Next, Code: cmp.Or(f.Code, client.CodeRefused)}
+	return &client.CommandError{Text: "no snapshot was taken: " + f.Text, Next: f.Next, Code: cmp.Or(f.Code, client.CodeRefused)}
 }
 
 // transient returns a failure that may be over at the next attempt.
@@ -136,7 +136,7 @@ func (r *round) ask(ctx context.Context, to record.ServerID, q *Step) []Outcome 
 		if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 			f = &failure{Text: fmt.Sprintf("volume %s: %s", name, e.Why), Next: e.Next, Transient: !e.Linked}
 		} else if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-			f = &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which cannot take bookmarks of several volumes at once", name, to), Next: "upgrade it first"}
+			f = &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which cannot take snapshots of several volumes at once", name, to), Next: "upgrade it first"}
 		}
 		outcomes[i].Failure = f
 	}
@@ -154,7 +154,7 @@ func (r *round) end(ctx context.Context) {
 	all.Wait()
 }
 
-// undo removes the attempt's bookmarks, retrying for the given time. It returns the volumes that may still have one.
+// undo removes the attempt's snapshots, retrying for the given time. It returns the volumes that may still have one.
 func (r *round) undo(ctx context.Context, patience time.Duration) (left []string) {
 	left = r.Volumes
 	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {

@@ -39,7 +39,7 @@ type Step struct {
 type Outcome struct {
 	Volume   string           `json:"-"`
 	Failure  *failure         `json:"failure,omitempty"`
-	Bookmark *client.Bookmark `json:"bookmark,omitempty"` // check: an existing one of that name; take: the new one
+	Snapshot *client.Bookmark `json:"bookmark,omitempty"` // check: an existing one of that name; take: the new one
 	Plan     *client.Bookmark `json:"plan,omitempty"`     // check: the one that would be taken now
 	Frozen   time.Duration    `json:"frozen,omitempty"`   // take: how long writes waited
 }
@@ -47,7 +47,7 @@ type Outcome struct {
 // answeredBy reports whether a peer's answer has everything that the step promises.
 func (q *Step) answeredBy(outcomes []Outcome) bool {
 	return len(outcomes) == len(q.Here) && !slices.ContainsFunc(outcomes, func(o Outcome) bool {
-		return o.Failure == nil && (q.Do == stepCheck && o.Plan == nil || q.Do == stepTake && !q.took(o.Bookmark))
+		return o.Failure == nil && (q.Do == stepCheck && o.Plan == nil || q.Do == stepTake && !q.took(o.Snapshot))
 	})
 }
 
@@ -110,9 +110,9 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	list, old := v.Timeline().AllBookmarks(ctx)
+	list, old := v.Timeline().AllSnapshots(ctx)
 	if old != "" {
-		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no bookmarks", v.Name(), old), Next: "upgrade it first"}
+		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no snapshots", v.Name(), old), Next: "upgrade it first"}
 	}
 	if err := timeline.CheckRoom(list); err != nil {
 		return Outcome{}, &failure{Text: err.Error()}
@@ -122,16 +122,16 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 	for _, s := range status.Config.InSync {
 		plan.Servers = append(plan.Servers, s.ID.String())
 	}
-	return Outcome{Bookmark: a.find(timeline.WithMissing(list)), Plan: plan}, err
+	return Outcome{Snapshot: a.find(timeline.WithMissing(list)), Plan: plan}, err
 }
 
-// settled succeeds if this server leads the volume, and has applied every bookmark that an earlier freeze led to.
+// settled succeeds if this server leads the volume, and has applied every snapshot that an earlier freeze led to.
 func settled(ctx context.Context, v *server.Volume) error {
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, DryRun: true} })
 	return err
 }
 
-// find returns the newest bookmark with the attempt's name, or nil. A lagging server may list an older one too.
+// find returns the newest snapshot with the attempt's name, or nil. A lagging server may list an older one too.
 func (a *Attempt) find(list client.BookmarkList) *client.Bookmark {
 	for _, b := range slices.Backward(list.Bookmarks) {
 		if b.Name == a.Name {
@@ -145,29 +145,29 @@ func (a *Attempt) freeze(ctx context.Context, v *server.Volume) (Outcome, error)
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, Group: a.Time} }); err != nil {
 		return Outcome{}, err
 	}
-	// Another command may have taken the name since the check, and take would replace its bookmark.
-	for _, b := range v.Timeline().Bookmarks() {
+	// Another command may have taken the name since the check, and take would replace its snapshot.
+	for _, b := range v.Timeline().Snapshots() {
 		if b.Name == a.Name {
-			return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken bookmark %s", a.Name))
+			return Outcome{}, transient(v.Name(), fmt.Errorf("another command has just taken snapshot %s", a.Name))
 		}
 	}
 	return Outcome{}, nil
 }
 
 func (a *Attempt) take(ctx context.Context, v *server.Volume) (Outcome, error) {
-	order := &writers.Bookmark{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
-	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Bookmark: order} })
+	order := &writers.Snapshot{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
+	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Snapshot: order} })
 	if err == nil {
 		err = checkNoRollback(v) // one may have begun since the check
 	}
 	if err != nil {
 		return Outcome{}, err
 	}
-	list, _ := v.Timeline().AllBookmarks(ctx)
+	list, _ := v.Timeline().AllSnapshots(ctx)
 	if b := a.find(list); a.took(b) {
-		return Outcome{Bookmark: b, Frozen: res.Frozen}, nil
+		return Outcome{Snapshot: b, Frozen: res.Frozen}, nil
 	}
-	return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: no server could keep bookmark %s", v.Name(), a.Name), Next: "see `blockrepl events " + v.Name() + "`"}
+	return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: no server could keep snapshot %s", v.Name(), a.Name), Next: "see `blockrepl events " + v.Name() + "`"}
 }
 
 // undo thaws first, so that a delayed take cannot follow it.
@@ -178,10 +178,10 @@ func (a *Attempt) undo(ctx context.Context, v *server.Volume) (Outcome, error) {
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	if list, _ := v.Timeline().AllBookmarks(ctx); !a.took(a.find(timeline.WithMissing(list))) {
+	if list, _ := v.Timeline().AllSnapshots(ctx); !a.took(a.find(timeline.WithMissing(list))) {
 		return Outcome{}, nil
 	}
-	return Outcome{}, v.Timeline().CommitBookmark(ctx, writers.Bookmark{Name: a.Name, Remove: true})
+	return Outcome{}, v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: a.Name, Remove: true})
 }
 
 func (a *Attempt) end(ctx context.Context, v *server.Volume) (Outcome, error) {
@@ -200,6 +200,6 @@ func checkNoRollback(v *server.Volume) error {
 }
 
 func exists(volume string, b *client.Bookmark) *failure {
-	return &failure{Text: fmt.Sprintf("volume %s has a bookmark %q of %s", volume, b.Name, client.FormatTime(b.Time)),
-		Next: fmt.Sprintf("choose another name, or if you no longer need that bookmark: blockrepl bookmark remove %s %s", volume, b.Name)}
+	return &failure{Text: fmt.Sprintf("volume %s has a snapshot %q of %s", volume, b.Name, client.FormatTime(b.Time)),
+		Next: fmt.Sprintf("choose another name, or if you no longer need that snapshot: blockrepl bookmark remove %s %s", volume, b.Name)}
 }

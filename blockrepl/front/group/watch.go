@@ -17,15 +17,15 @@ import (
 // incomplete attempt in its place. Goes to: round.go.
 //
 // A watcher cannot spoil an attempt that succeeds. It starts after its own freeze is over: either that led to
-// a bookmark, so all masters had frozen, or the attempt has failed. And a master answers check only when its
-// freeze is over and its bookmark applied, so a bookmark that is missing then will never appear.
+// a snapshot, so all masters had frozen, or the attempt has failed. And a master answers check only when its
+// freeze is over and its snapshot applied, so a snapshot that is missing then will never appear.
 
 // watch starts a goroutine for an attempt. It ends with unwatch, when the attempt is settled, or with the server.
 func (s *Service) watch(a Attempt) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.watches[a.Time] != nil || len(s.watches) >= watchesMax {
-		return fmt.Errorf("%w: server %s takes part in %d unfinished group bookmarks", replica.ErrRefused, s.server.ID(), len(s.watches))
+		return fmt.Errorf("%w: server %s takes part in %d unfinished group snapshots", replica.ErrRefused, s.server.ID(), len(s.watches))
 	}
 	ended, ids := make(chan struct{}), map[string]record.VolumeID{}
 	maps.Copy(ids, a.IDs) // the watcher adds to it
@@ -67,14 +67,14 @@ func (s *Service) runWatch(ctx context.Context, r *round, ended <-chan struct{})
 		case !incomplete && len(unknown) == 0:
 			return
 		case incomplete && len(r.undo(ctx, 0)) == 0:
-			log.Warn("an interrupted group bookmark is undone")
+			log.Warn("an interrupted group snapshot is undone")
 			return
 		}
 	}
-	log.Warn("an interrupted group bookmark may be incomplete; remove it with `blockrepl bookmark remove`")
+	log.Warn("an interrupted group snapshot may be incomplete; remove it with `blockrepl bookmark remove`")
 }
 
-// survey checks some volumes. It returns those that did not answer, and whether any lacks the attempt's bookmark.
+// survey checks some volumes. It returns those that did not answer, and whether any lacks the attempt's snapshot.
 func (r *round) survey(ctx context.Context, volumes []string) (unknown []string, incomplete bool) {
 	outcomes := r.run(ctx, stepCheck, stepWait, volumes)
 	for _, o := range outcomes {
@@ -82,5 +82,5 @@ func (r *round) survey(ctx context.Context, volumes []string) (unknown []string,
 			unknown = append(unknown, o.Volume)
 		}
 	}
-	return unknown, slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Failure == nil && !r.took(o.Bookmark) })
+	return unknown, slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Failure == nil && !r.took(o.Snapshot) })
 }

@@ -22,8 +22,8 @@ import (
 // Comes from: the volume clone command. Does: runs the steps of a clone, each on a server that has the volume. Goes to:
 //
 //	clone_partial.go  creates the placeholder NAME.partial, and reserves it for this run
-//	clone_local.go    each server copies the bookmark locally, and NAME is created on those copies
-//	clone_fill.go     if they cannot: the bookmark is written to NAME.partial, which is then renamed
+//	clone_local.go    each server copies the snapshot locally, and NAME is created on those copies
+//	clone_fill.go     if they cannot: the snapshot is written to NAME.partial, which is then renamed
 //
 // Only the first step goes by name. After any interruption the same command resumes the clone, and removing the
 // partial volume abandons it.

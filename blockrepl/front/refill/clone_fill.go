@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
-// Comes from: clone.go, if too few servers can copy the bookmark locally. Does: writes its content to the partial
+// Comes from: clone.go, if too few servers can copy the snapshot locally. Does: writes its content to the partial
 // volume, as a client would. Goes to: writer.go.
 
 // fill requests one part after another. When a server fails, the next one continues; the copy fails when all
@@ -32,7 +32,7 @@ func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) erro
 			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
 		}
 		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeDamaged {
-			return err // every server that has the bookmark was asked
+			return err // every server that has the snapshot was asked
 		}
 		if err != nil {
 			if failures++; failures > len(c.Servers) || !clock.Sleep(ctx, retryDelay) {
@@ -124,7 +124,7 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 	} else if err != nil {
 		return nil, err
 	}
-	return s.server.BorrowBookmark(ctx, source.Name, j.Source, client.Bookmark{Seq: j.Seq, Servers: q.Servers})
+	return s.server.BorrowSnapshot(ctx, source.Name, j.Source, client.Bookmark{Seq: j.Seq, Servers: q.Servers})
 }
 
 // fillPart copies from off on for partTime, and returns the offset that it has reached.

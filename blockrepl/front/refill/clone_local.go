@@ -149,7 +149,7 @@ func (c *clone) draftAll(ctx context.Context, progress func(client.WorkStatus)) 
 			t.note(drafted{server: m.ID, err: fmt.Errorf("no link to server %s", m.ID)})
 		case m.Role == roster.Witness:
 		case !slices.Contains(c.Bookmark.Servers, m.ID.String()): // it may differ, or have that number on another side of a fork
-			t.note(drafted{server: m.ID, err: fmt.Errorf("server %s lacks the bookmark", m.ID)})
+			t.note(drafted{server: m.ID, err: fmt.Errorf("server %s lacks the snapshot", m.ID)})
 		default:
 			all.Go(func() { c.draftAt(ctx, m.ID, news) })
 		}

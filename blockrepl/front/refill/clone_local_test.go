@@ -21,7 +21,7 @@ import (
 )
 
 // withSource runs f on n servers with real files. The volume src is on a, b and c, and has changed since its
-// bookmark gold, which holds want.
+// snapshot gold, which holds want.
 func withSource(t *testing.T, n int, f func(t *testing.T, c *servertest.Cluster, want []byte)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, n, func(o *server.Options) { o.Volumes = nil })

@@ -109,7 +109,7 @@ func historyOf(ctx context.Context, v *server.Volume, wanted *int64) (seconds in
 		}
 		return *wanted, nil
 	}
-	list, _ := v.Timeline().AllBookmarks(ctx)
+	list, _ := v.Timeline().AllSnapshots(ctx)
 	for _, h := range list.History {
 		seconds = max(seconds, h.WantedSeconds)
 	}
@@ -159,11 +159,11 @@ func without(s roster.Settings, keys ...string) roster.Settings {
 	return s.Apply("")
 }
 
-// inherit gives o the options of its source, except its names and its schedule of bookmarks, and those that q asks for.
+// inherit gives o the options of its source, except its names and its schedule of snapshots, and those that q asks for.
 func inherit(o *server.VolumeOptions, source *wire.State, q *client.CloneRequest) error {
 	o.Keep, o.Shared, o.Copies, o.Placement = source.Keep, source.Shared, q.Copies, source.Placement
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, server.NoHealing)
-	o.Template.Settings = without(source.Settings.Chosen(), roster.KeyBookmarks)
+	o.Template.Settings = without(source.Settings.Chosen(), roster.KeySnapshots)
 	if o.OnDegraded = source.OnDegraded; o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}
@@ -190,7 +190,7 @@ func placesAnew(q *client.CloneRequest) bool {
 }
 
 // place returns o with its servers. Unless q says otherwise, they are those of the source, but for any that is
-// draining, full or down and can be replaced. The first is among those that have the bookmark, if any is.
+// draining, full or down and can be replaced. The first is among those that have the snapshot, if any is.
 func (s *Service) place(ctx context.Context, o server.VolumeOptions, source *roster.Roster, q *client.CloneRequest, have []string) (server.VolumeOptions, error) {
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
 	var err error
@@ -234,7 +234,7 @@ func takeMembers(o *server.VolumeOptions, r *roster.Roster) {
 	}
 }
 
-// canDraft reports whether enough servers of o have the bookmark to make the clone from their own copies.
+// canDraft reports whether enough servers of o have the snapshot to make the clone from their own copies.
 func canDraft(o *server.VolumeOptions, have []string) bool {
 	lacking := slices.DeleteFunc(slices.Clone(o.Servers), func(id record.ServerID) bool { return slices.Contains(have, id.String()) })
 	return !slices.Contains(lacking, o.Servers[0]) && roster.CanFound(slices.Concat(roster.Members(roster.Copy, o.Servers...), roster.Members(roster.Witness, o.Witnesses...)), lacking)
@@ -244,7 +244,7 @@ func canDraft(o *server.VolumeOptions, have []string) bool {
 type ReserveRequest struct {
 	Job       Job    `json:"job"`
 	Name      string `json:"name"`       // of the partial volume
-	SizeBytes int64  `json:"size_bytes"` // of the bookmark
+	SizeBytes int64  `json:"size_bytes"` // of the snapshot
 }
 
 // ReserveReport is the answer to a ReserveRequest.
@@ -275,7 +275,7 @@ func (s *Service) Reserve(ctx context.Context, v *server.Volume, q ReserveReques
 	return r, err
 }
 
-// checkPartial returns an error unless v is still called name, and has the size of the bookmark.
+// checkPartial returns an error unless v is still called name, and has the size of the snapshot.
 func checkPartial(v *server.Volume, name string, sizeBytes int64) error {
 	switch {
 	case v.Name() != name:

@@ -18,7 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
-// cloneTo fills the partial clone of a bookmark by way of server i, from the beginning. Like a server of 0.2.0, it
+// cloneTo fills the partial clone of a snapshot by way of server i, from the beginning. Like a server of 0.2.0, it
 // reserves nothing.
 func cloneTo(c *servertest.Cluster, i int, at, to string) (client.CloneReport, error) {
 	r, err := refill.New(c.Servers[i]).CreatePartial(c.T.Context(), c.Vol(i), client.CloneRequest{At: at, To: to})
@@ -39,8 +39,8 @@ func cloneTo(c *servertest.Cluster, i int, at, to string) (client.CloneReport, e
 	return r, nil
 }
 
-// The clone gets its name only once it equals the bookmark, whatever an earlier try has left.
-func TestCloneMatchesItsBookmark(t *testing.T) {
+// The clone gets its name only once it equals the snapshot, whatever an earlier try has left.
+func TestCloneMatchesItsSnapshot(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Size = 8 << 20
 		r := servertest.Seeded(t)
@@ -53,9 +53,9 @@ func TestCloneMatchesItsBookmark(t *testing.T) {
 			cl.Write(int64(off), first[off:off+1<<20])
 		}
 		cl.Close()
-		c.Bookmark(0, "first")
+		c.Snapshot(0, "first")
 		second := spoilVolume(c, r, first)
-		c.Bookmark(0, "second")
+		c.Snapshot(0, "second")
 		spoilVolume(c, r, second)
 
 		for i, try := range []struct {
@@ -91,7 +91,7 @@ func TestCloneNeverOverwritesClientWrites(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Connect(0, "db1").Write(0, []byte("1"))
-		c.Bookmark(0, "a")
+		c.Snapshot(0, "a")
 		report, err := cloneTo(c, 0, "a", "test")
 		if err != nil {
 			t.Fatal(err)
@@ -105,19 +105,19 @@ func TestCloneNeverOverwritesClientWrites(t *testing.T) {
 	})
 }
 
-// The bookmark of a volume that has grown needs a clone of another size than the last try.
+// The snapshot of a volume that has grown needs a clone of another size than the last try.
 func TestCloneOfAnotherSizeIsNotResumed(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0)
 		c.Connect(0, "db1").Write(0, []byte("1"))
-		c.Bookmark(0, "small")
+		c.Snapshot(0, "small")
 		if _, err := cloneTo(c, 0, "small", "test"); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := resize(c, 0, 2*c.Volume.Size, true); err != nil {
 			t.Fatal(err)
 		}
-		c.Bookmark(0, "large")
+		c.Snapshot(0, "large")
 		if _, err := cloneTo(c, 0, "large", "test"); !errors.Is(err, server.ErrExists) || !strings.Contains(err.Error(), "volume remove test.partial") {
 			t.Errorf("it continues: %v", err)
 		}
@@ -133,7 +133,7 @@ func TestCloneHasTheSettingsOfItsSource(t *testing.T) {
 		if err := c.Vol(0).Timeline().SetHistory(t.Context(), 20*time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		c.Bookmark(0, "a")
+		c.Snapshot(0, "a")
 		off := int64(0)
 		for name, wanted := range map[string]*int64{"same": nil, "none": &off} {
 			r, err := refill.New(c.Servers[0]).CreatePartial(t.Context(), c.Vol(0), client.CloneRequest{At: "a", To: name, HistorySeconds: wanted, Servers: []string{"b", "c"}})
@@ -155,7 +155,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		c.Start(0, 1, 2)
 		want := servertest.Noise(servertest.Seeded(t), 1<<20)
 		c.Connect(0, "db1").Write(0, want)
-		c.Bookmark(0, "a")
+		c.Snapshot(0, "a")
 		door := servertest.APIOf(c.Servers[0])
 		clone := func(broken string, at ...int) (last client.CloneUpdate) {
 			for _, i := range at {

@@ -14,11 +14,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// stepper creates test.partial on server a, and returns a function that takes the least step in its draft of a bookmark.
-func stepper(c *servertest.Cluster, bookmark string) (step func() (done int64)) {
+// stepper creates test.partial on server a, and returns a function that takes the least step in its draft of a snapshot.
+func stepper(c *servertest.Cluster, snapshot string) (step func() (done int64)) {
 	ctx, s := c.T.Context(), c.Servers[0]
 	c.Must(c.Operator(0).Create(ctx, "test.partial", client.CreateRequest{SizeBytes: s.Volume("src").Size(), Servers: []string{"a"}}))
-	b, _, err := s.Volume("src").Timeline().FindMoment(ctx, bookmark)
+	b, _, err := s.Volume("src").Timeline().FindMoment(ctx, snapshot)
 	c.Must(nil, err)
 	o := draft.Order{Key: s.Volume("test.partial").UUID(), Volume: record.VolumeID{1}, Name: "test", Source: s.Volume("src").UUID()}
 	last := int64(0)

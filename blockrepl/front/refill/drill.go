@@ -17,16 +17,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the archive drill command. Does: takes a bookmark, restores that moment from the archive into a
+// Comes from: the archive drill command. Does: takes a snapshot, restores that moment from the archive into a
 // scratch volume, compares the two, and deletes both. Goes to: a report.
 //
 // The drill runs on the master, which serializes the drills of a volume and cleans up even if the command is
-// killed. The bookmark and the scratch volume are named after the volume's UUID, so the next drill finds whatever
+// killed. The snapshot and the scratch volume are named after the volume's UUID, so the next drill finds whatever
 // a crashed server left behind.
 
 const (
-	// drillBookmarkKeep expires the bookmark if the server crashes and no further drill runs.
-	drillBookmarkKeep = 7 * 24 * time.Hour
+	// drillSnapshotKeep expires the snapshot if the server crashes and no further drill runs.
+	drillSnapshotKeep = 7 * 24 * time.Hour
 	// drillCleanupTimeout bounds the cleanup, which outlives a canceled request.
 	drillCleanupTimeout = time.Minute
 )
@@ -38,7 +38,7 @@ type drillFailure struct{ error }
 type drill struct {
 	*Service
 	v       *server.Volume
-	name    string            // of both the bookmark and the scratch volume
+	name    string            // of both the snapshot and the scratch volume
 	servers []record.ServerID // of the scratch volume, this one first
 	scratch record.VolumeID   // zero until it is created
 	force   bool
@@ -94,30 +94,30 @@ func (s *Service) Drill(ctx context.Context, v *server.Volume, q client.DrillReq
 }
 
 func (d *drill) run(ctx context.Context) error {
-	if err := d.v.AwaitArchived(ctx, 0); err != nil { // a bookmark older than the first base is not restorable
+	if err := d.v.AwaitArchived(ctx, 0); err != nil { // a snapshot older than the first base is not restorable
 		return drillFailure{err}
 	}
-	bookmark, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillBookmarkKeep.Seconds())})
+	snapshot, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, KeepSeconds: int64(drillSnapshotKeep.Seconds())})
 	if err != nil {
 		return err
 	}
-	d.report.Number, d.report.Time, d.report.SizeBytes = bookmark.Seq, bookmark.Time, bookmark.SizeBytes
-	if err := d.v.AwaitArchived(ctx, bookmark.Seq); err != nil {
+	d.report.Number, d.report.Time, d.report.SizeBytes = snapshot.Seq, snapshot.Time, snapshot.SizeBytes
+	if err := d.v.AwaitArchived(ctx, snapshot.Seq); err != nil {
 		return drillFailure{err}
 	}
-	scratch, err := d.restore(ctx, bookmark.Seq)
+	scratch, err := d.restore(ctx, snapshot.Seq)
 	if err != nil {
 		return err
 	}
-	if err := d.compare(ctx, scratch, bookmark); err != nil {
+	if err := d.compare(ctx, scratch, snapshot); err != nil {
 		return err
 	}
 	d.report.Passed = true
 	return nil
 }
 
-// bookmark sends an admin request, because the master may change during the drill.
-func (d *drill) bookmark(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
+// snapshot sends an admin request, because the master may change during the drill.
+func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
 	r, err := relay.PostLong[client.BookmarkReport](ctx, d.server.Relay, d.server.ID(), relay.VolumePath(d.v.Name(), d.v.UUID(), "bookmark"), q)
 	return r.Bookmark, err
 }
@@ -147,9 +147,9 @@ func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, err
 	return scratch, nil
 }
 
-// compare returns a drillFailure at the first byte in which the scratch volume differs from the bookmark.
-func (d *drill) compare(ctx context.Context, scratch *server.Volume, bookmark client.Bookmark) error {
-	old, err := d.v.Timeline().OpenBookmark(ctx, bookmark)
+// compare returns a drillFailure at the first byte in which the scratch volume differs from the snapshot.
+func (d *drill) compare(ctx context.Context, scratch *server.Volume, snapshot client.Bookmark) error {
+	old, err := d.v.Timeline().OpenSnapshot(ctx, snapshot)
 	if err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ func commonHole(ctx context.Context, old *timeline.LookBack, conn *server.Conn, 
 	return min(n, list[0].Hi-off), nil
 }
 
-// removeLeftovers deletes the scratch volume and the bookmark of a drill whose server crashed.
+// removeLeftovers deletes the scratch volume and the snapshot of a drill whose server crashed.
 func (d *drill) removeLeftovers(ctx context.Context) error {
 	at, _ := d.locate(ctx, d.name, "") // the id stays zero if there is none
 	if v := d.server.Volume(d.name); v != nil {
@@ -208,8 +208,8 @@ func (d *drill) removeLeftovers(ctx context.Context) error {
 	return d.cleanUp(ctx, at.ID, 0)
 }
 
-// cleanUp deletes a scratch volume and the bookmark if they exist, even after ctx has ended. Unless number is 0,
-// the bookmark must have that number.
+// cleanUp deletes a scratch volume and the snapshot if they exist, even after ctx has ended. Unless number is 0,
+// the snapshot must have that number.
 func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uint64) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drillCleanupTimeout)
 	defer cancel()
@@ -230,9 +230,9 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 		}
 	}
 	isOurs := func(b client.Bookmark) bool { return b.Name == d.name && (number == 0 || b.Seq == number) }
-	if list, _ := d.v.Timeline().AllBookmarks(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
-		if _, err := d.bookmark(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
-			errs = append(errs, fmt.Errorf("remove bookmark %s: %w", d.name, err))
+	if list, _ := d.v.Timeline().AllSnapshots(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
+		if _, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
+			errs = append(errs, fmt.Errorf("remove snapshot %s: %w", d.name, err))
 		}
 	}
 	return errors.Join(errs...)

@@ -38,11 +38,11 @@ func withArchivedVolume(t *testing.T, f func(t *testing.T, c *servertest.Cluster
 		f(t, c, b)
 		time.Sleep(time.Minute) // virtual time
 		for i, s := range c.Servers {
-			if volumes, removed, bookmarks := len(s.Volumes()), s.Lifecycle().Removed(), c.Vol(i).Timeline().Bookmarks(); volumes != 1 || len(removed)+len(bookmarks) > 0 {
-				t.Errorf("server %d is left with %d volumes, removed volumes %v, bookmarks %v", i, volumes, removed, bookmarks)
+			if volumes, removed, snapshots := len(s.Volumes()), s.Lifecycle().Removed(), c.Vol(i).Timeline().Snapshots(); volumes != 1 || len(removed)+len(snapshots) > 0 {
+				t.Errorf("server %d is left with %d volumes, removed volumes %v, snapshots %v", i, volumes, removed, snapshots)
 			}
 		}
-		store, _ := b.Snapshot()
+		store, _ := b.Copy()
 		if heads, _, err := archive.Heads(t.Context(), store, nil); len(heads) != 1 {
 			t.Errorf("the archive has %d volumes (%v), want 1", len(heads), err)
 		}

@@ -42,7 +42,7 @@ type Job struct {
 const jobFormat = server.InitIdentity + " 1 %s %s %d %q by %s %s after %d done %t"
 
 const (
-	// atMax bounds Job.At, in bytes. It admits any bookmark's name.
+	// atMax bounds Job.At, in bytes. It admits any snapshot's name.
 	atMax = 64
 	// jobBytesMax bounds a new job's stored form. With the digits of a generation it still fits in an identity.
 	jobBytesMax = 230

@@ -55,7 +55,7 @@ func TestJobSuccessionRules(t *testing.T) {
 		"same clone":              {clone, clone, true, true},
 		"same number":             {clone, job(kindClone, 1, 5, "monday"), true, true},
 		"same words, later":       {clone, job(kindClone, 1, 6, "-15m"), true, false},
-		"other bookmark":          {clone, job(kindClone, 1, 6, "friday"), false, false},
+		"other snapshot":          {clone, job(kindClone, 1, 6, "friday"), false, false},
 		"namesake of the source":  {clone, job(kindClone, 2, 5, "-15m"), false, false},
 		"restore over a clone":    {clone, job(kindRestore, 1, 5, "-15m"), false, false},
 		"clone over a restore":    {restore, job(kindClone, 1, 5, ""), false, false},

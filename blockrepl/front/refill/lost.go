@@ -15,7 +15,7 @@ import (
 // lostListed bounds the lost blocks that a report lists.
 const lostListed = 64
 
-// lostError means that blocks of old content are damaged on every server that answers and has the bookmark.
+// lostError means that blocks of old content are damaged on every server that answers and has the snapshot.
 type lostError struct {
 	list  []record.Extent // the first lostListed, ascending
 	bytes int64           // of all that were found
@@ -45,7 +45,7 @@ func readOld(ctx context.Context, old *timeline.LookBack, p []byte, off int64, a
 	}
 	lost := new(lostError)
 	lost.add(list)
-	return fmt.Errorf("the bookmark is damaged: %w", lost)
+	return fmt.Errorf("the snapshot is damaged: %w", lost)
 }
 
 // findLost reads all old content that a rollback would write, about total bytes, and sums up the lost blocks.

@@ -18,9 +18,9 @@ import (
 
 const rottenAt = 300 * 4096
 
-// withRottenBookmark runs f on a volume with one copy, on a. Its bookmark m holds old, but for the block at rottenAt,
+// withRottenSnapshot runs f on a volume with one copy, on a. Its snapshot m holds old, but for the block at rottenAt,
 // which was damaged when now replaced it.
-func withRottenBookmark(t *testing.T, f func(t *testing.T, c *servertest.Cluster, old, now []byte)) {
+func withRottenSnapshot(t *testing.T, f func(t *testing.T, c *servertest.Cluster, old, now []byte)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 2, func(o *server.Options) { o.Volumes = nil })
 		c.Start(0, 1)
@@ -29,7 +29,7 @@ func withRottenBookmark(t *testing.T, f func(t *testing.T, c *servertest.Cluster
 		old, now := servertest.Noise(r, 2<<20), servertest.Noise(r, 2<<20)
 		cl := c.Connect(0, "db1")
 		cl.Write(0, old)
-		c.Bookmark(0, "m")
+		c.Snapshot(0, "m")
 		file, err := os.OpenFile(c.Vol(0).Local().Image, os.O_WRONLY, 0)
 		c.Must(nil, err)
 		c.Must(file.WriteAt([]byte("rotten"), rottenAt+100))
@@ -50,8 +50,8 @@ func wantCode(t *testing.T, err error, code, text string) {
 }
 
 // Bug: the rollback never ended, and kept all clients out.
-func TestRollbackToADamagedBookmarkIsRefused(t *testing.T) {
-	withRottenBookmark(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
+func TestRollbackToADamagedSnapshotIsRefused(t *testing.T) {
+	withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
 		_, err := rollback(c, 0, `{"to":"m"}`)
 		wantCode(t, err, client.CodeRefused, "4096 bytes of it, the first at offset 1228800")
 		c.WantVolume(now, 0)
@@ -60,10 +60,10 @@ func TestRollbackToADamagedBookmarkIsRefused(t *testing.T) {
 
 func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
 	for _, stalled := range []bool{false, true} {
-		withRottenBookmark(t, func(t *testing.T, c *servertest.Cluster, old, now []byte) {
-			to := c.Vol(0).Timeline().Bookmarks()[0].Seq
+		withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, old, now []byte) {
+			to := c.Vol(0).Timeline().Snapshots()[0].Seq
 			if stalled {
-				c.Must(nil, c.Vol(0).Timeline().CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", RollbackTo: to}))
+				c.Must(nil, c.Vol(0).Timeline().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: to}))
 				advice := fmt.Sprintf("blockrepl rollback vol0 --to %d --accept-loss", to)
 				c.Await(0, "naming the way out", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, advice) })
 			}
@@ -81,9 +81,9 @@ func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
 
 // The damage may strike after the check, or a master of 0.3.0 may have begun the rollback.
 func TestRollbackThatStallsAtDamageNamesTheWayOut(t *testing.T) {
-	withRottenBookmark(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
+	withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
 		v := c.Vol(0)
-		c.Must(nil, v.Timeline().CommitBookmark(t.Context(), writers.Bookmark{Name: "undo", RollbackTo: v.Timeline().Bookmarks()[0].Seq}))
+		c.Must(nil, v.Timeline().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: v.Timeline().Snapshots()[0].Seq}))
 		c.Await(0, "naming the way out", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, "blockrepl rollback vol0 --to undo") })
 		if r, err := rollback(c, 0, `{"to":"m"}`); err != nil || r.Done {
 			t.Errorf("the same rollback again: %+v, %v; want it to end undone", r, err)
@@ -98,8 +98,8 @@ func TestRollbackThatStallsAtDamageNamesTheWayOut(t *testing.T) {
 	})
 }
 
-func TestCloneOfADamagedBookmarkSaysSo(t *testing.T) {
-	withRottenBookmark(t, func(t *testing.T, c *servertest.Cluster, _, _ []byte) {
+func TestCloneOfADamagedSnapshotSaysSo(t *testing.T) {
+	withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, _, _ []byte) {
 		for i, on := range []string{"a", "b"} { // b reads from a
 			_, err := c.Operator(0).Clone(t.Context(), "vol0", client.CloneRequest{At: "m", To: "on-" + on, Servers: []string{on}}, nil)
 			wantCode(t, err, client.CodeDamaged, "offset 1228800")
@@ -118,7 +118,7 @@ func TestRollbackSurvivesRotOnEachCopy(t *testing.T) {
 		old := servertest.Noise(servertest.Seeded(t), 1<<20)
 		cl := c.Connect(0, "db1")
 		cl.Write(0, old)
-		c.Bookmark(0, "m")
+		c.Snapshot(0, "m")
 		c.EqualImages(0, 1)
 		for i := range 2 {
 			file, err := os.OpenFile(c.Vol(i).Local().Image, os.O_WRONLY, 0)

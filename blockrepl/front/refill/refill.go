@@ -1,4 +1,4 @@
-// Package refill replaces the content of a volume with that of a bookmark (clone.go,
+// Package refill replaces the content of a volume with that of a snapshot (clone.go,
 // rollback.go), an archive (restore.go) or a file (init.go). drill.go rehearses a restore.
 //
 // It connects to the volume as an ordinary client (writer.go), so its writes are numbered,

@@ -25,7 +25,7 @@ func TestThrottleSlowsACopyOnlyWhileClientsWrite(t *testing.T) {
 	})
 }
 
-// Two rollbacks in one second had the same bookmark, and the second lost its target.
+// Two rollbacks in one second had the same snapshot, and the second lost its target.
 func TestConsecutiveRollbacksKeepEachPriorState(t *testing.T) {
 	var list client.BookmarkList
 	for _, want := range []string{"before-rollback-19700101-000001", "before-rollback-19700101-000001-2", "before-rollback-19700101-000001-3"} {

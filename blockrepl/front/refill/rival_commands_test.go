@@ -41,7 +41,7 @@ func cloneDay(c *servertest.Cluster, ctx context.Context, i int, at string) (cli
 	return c.Operator(i).Clone(ctx, "vol0", client.CloneRequest{At: at, To: "test"}, nil)
 }
 
-// withTwoDays runs f on three servers whose volume has the bookmarks monday and friday.
+// withTwoDays runs f on three servers whose volume has the snapshots monday and friday.
 func withTwoDays(t *testing.T, shared bool, change func(*server.Options), f func(t *testing.T, c *servertest.Cluster)) {
 	servertest.InBubble(t, 3, change, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Shared = shared
@@ -92,7 +92,7 @@ func TestInterruptedCloneIsResumedOnlyWithItsOwnContent(t *testing.T) {
 	})
 }
 
-// The server of the first run seems dead, and the bookmark's name has passed to another moment.
+// The server of the first run seems dead, and the snapshot's name has passed to another moment.
 func TestCloneThatWasTakenOverStops(t *testing.T) {
 	for _, race := range []struct {
 		step   string
@@ -115,7 +115,7 @@ func TestCloneThatWasTakenOverStops(t *testing.T) {
 	}
 }
 
-// Both sources have a bookmark at the same number. Server c reads from its peers.
+// Both sources have a snapshot at the same number. Server c reads from its peers.
 func TestCloneFollowsItsSourceWhenTheNameIsReused(t *testing.T) {
 	for _, servers := range [][]string{{"a"}, {"c"}} {
 		servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {

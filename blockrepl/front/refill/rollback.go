@@ -20,13 +20,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the rollback command. Does: commits an undo bookmark whose record names the target;
+// Comes from: the rollback command. Does: commits an undo snapshot whose record names the target;
 // from then on all servers keep clients out. Goes to: rollback_run.go, which writes the old content.
 
 // rollbackPoll is the interval at which the command checks for completion.
 const rollbackPoll = 100 * time.Millisecond
 
-// RollBack reverts v to a bookmark or moment, or reports the effect of doing so in a dry run. It supersedes a
+// RollBack reverts v to a snapshot or moment, or reports the effect of doing so in a dry run. It supersedes a
 // rollback in progress.
 func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.RollbackRequest) (r client.RollbackReport, err error) {
 	status, err := v.StatusSoon(ctx)
@@ -80,12 +80,12 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		r.Extents++
 		r.Bytes += x.Len()
 	}
-	all, _ := v.Timeline().AllBookmarks(ctx)
+	all, _ := v.Timeline().AllSnapshots(ctx)
 	if err := checkReadable(ctx, v, back, &q, &r, slices.Sorted(maps.Keys(all.Silent))); err != nil {
 		return r, err
 	}
 	if err := timeline.CheckRoom(all); err != nil && earlier == nil { // none can be removed while a rollback runs
-		return refuse("the rollback needs a bookmark to undo it, but %w", err)
+		return refuse("the rollback needs a snapshot to undo it, but %w", err)
 	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
 	users, err := v.AwaitUsers(ctx, q.Force)
@@ -104,7 +104,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 				id, n>>20, v.Name(), r.Bytes>>20)
 		}
 	}
-	order := writers.Bookmark{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
+	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
 	basis.Unused = !q.Force
 	if err := v.CommitChecked(ctx, order, basis.For(r.To.Name)); err != nil {
 		return r, err
@@ -114,7 +114,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 			r.Undo = ""
 		}
 		// Versions before 0.2.0 would otherwise run both rollbacks in turn.
-		if err := v.Timeline().CommitBookmark(ctx, earlier.End()); err != nil {
+		if err := v.Timeline().CommitSnapshot(ctx, earlier.End()); err != nil {
 			v.Warn("a superseded rollback could not be ended", "bookmark", earlier.Name, "err", err) // the new one has begun
 		}
 	}
@@ -124,7 +124,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 // checkReadable refuses a rollback that would stall at damaged old content, and so keep all clients out. It reads
 // everything that the rollback will write. A dry run must be quick, and reads only if there is a sign of damage.
 func checkReadable(ctx context.Context, v *server.Volume, back *timeline.LookBack, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
-	if q.DryRun && !q.AcceptLoss && !slices.ContainsFunc(v.Timeline().Bookmarks(), func(b past.Bookmark) bool { return b.Damaged }) {
+	if q.DryRun && !q.AcceptLoss && !slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Damaged }) {
 		return nil
 	}
 	lost, err := findLost(ctx, v, back, r.Bytes)
@@ -151,7 +151,7 @@ func isNow(at string, now time.Time) bool {
 	return err == nil && m.Seq == 0 && !m.Time.Before(now)
 }
 
-// awaitRollback waits until the rollback with that undo bookmark completes or stalls.
+// awaitRollback waits until the rollback with that undo snapshot completes or stalls.
 func awaitRollback(ctx context.Context, v *server.Volume, name string, r *client.RollbackReport) error {
 	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
 		b := v.PendingRollback()
@@ -166,7 +166,7 @@ func awaitRollback(ctx context.Context, v *server.Volume, name string, r *client
 	return nil
 }
 
-// undoName returns an unused name for the undo bookmark.
+// undoName returns an unused name for the undo snapshot.
 func undoName(now time.Time, all *client.BookmarkList) string {
 	name := "before-rollback-" + now.UTC().Format("20060102-150405")
 	for i, try := 2, name; ; i++ {

@@ -84,8 +84,8 @@ func wantNobodyLetIn(c *servertest.Cluster, i int) {
 	}
 }
 
-// gone is a cluster of which a alone has the content of bookmark "old": b and c were replaced since, and have
-// not fetched it yet. a died on the way back there, and b leads. It returns the content at the bookmark, and that
+// gone is a cluster of which a alone has the content of snapshot "old": b and c were replaced since, and have
+// not fetched it yet. a died on the way back there, and b leads. It returns the content at the snapshot, and that
 // before the rollback.
 func gone(c *servertest.Cluster) (old, now []byte) {
 	c.T.Helper()
@@ -97,7 +97,7 @@ func gone(c *servertest.Cluster) (old, now []byte) {
 	cl.Write(0, old[:2<<20])
 	cl.Leave()
 	cl.Close()
-	c.Bookmark(0, "old")
+	c.Snapshot(0, "old")
 	now = spoilVolume(c, r, old)
 	c.Hide(0, travel.PageRoute)
 	renew(c, 1, 0)
@@ -110,7 +110,7 @@ func gone(c *servertest.Cluster) (old, now []byte) {
 	return old, now
 }
 
-// Bug: the next master had been resynced since the bookmark, and no client got in any more.
+// Bug: the next master had been resynced since the snapshot, and no client got in any more.
 func TestRollbackReadsOldContentFromAnyServer(t *testing.T) {
 	for range 3 {
 		synctest.Test(t, func(t *testing.T) {
@@ -164,7 +164,7 @@ func TestServerResyncedDuringARollbackLearnsOfIt(t *testing.T) {
 	})
 }
 
-// The server with the old content is gone for good. The bookmark from before the rollback is the way out.
+// The server with the old content is gone for good. The snapshot from before the rollback is the way out.
 func TestRollbackThatCannotFinishIsUndone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servertest.NewDiskCluster(t, 3, nil)
@@ -180,8 +180,8 @@ func TestRollbackThatCannotFinishIsUndone(t *testing.T) {
 		}
 		awaitBack(c, 1, 2)
 		c.WantVolume(now, 1, 2)
-		if list := c.Vol(1).Timeline().Bookmarks(); len(list) != 1 || list[0].Name != undo || list[0].Back != 0 {
-			t.Errorf("bookmarks after that: %+v, want %s", list, undo)
+		if list := c.Vol(1).Timeline().Snapshots(); len(list) != 1 || list[0].Name != undo || list[0].Back != 0 {
+			t.Errorf("snapshots after that: %+v, want %s", list, undo)
 		}
 		c.Start(0)
 		c.AwaitHealthy(0, 1, 2)
@@ -238,7 +238,7 @@ func TestRollbackSurvivesAnyServerFailure(t *testing.T) {
 			cl.Write(0, old[:2<<20])
 			cl.Leave()
 			cl.Close()
-			c.Bookmark(0, "old")
+			c.Snapshot(0, "old")
 			now := spoilVolume(c, r, old)
 			if r.IntN(2) == 0 {
 				renew(c, 1+r.IntN(2), 0) // a keeps the old content
@@ -287,7 +287,7 @@ func TestRollbackSurvivesAnyServerFailure(t *testing.T) {
 				if c.Status(i).Master != c.Addrs[i].ID.String() {
 					continue
 				}
-				for _, b := range c.Vol(i).Timeline().Bookmarks() {
+				for _, b := range c.Vol(i).Timeline().Snapshots() {
 					if b.Name == "old" {
 						continue
 					}

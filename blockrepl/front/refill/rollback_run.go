@@ -45,7 +45,7 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*s
 // findTarget looks up the rollback's target state. It also returns the ways out, in case the rollback stalls.
 func findTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (target client.Bookmark, stall *server.RollbackStall, found bool) {
 	to := client.Moment{Seq: uint64(b.To)}
-	list, _ := v.Timeline().BookmarksAt(ctx, to)
+	list, _ := v.Timeline().SnapshotsAt(ctx, to)
 	stall = &server.RollbackStall{Name: b.Name, To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
 	for i := range list.Bookmarks {
 		if name := list.Bookmarks[i].Name; name == b.Undo() {
@@ -66,7 +66,7 @@ func findTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (tar
 
 // writeBack writes the target's content and ends the rollback.
 func writeBack(ctx context.Context, v *server.Volume, b *writers.Rollback, target client.Bookmark) error {
-	old, err := v.Timeline().OpenBookmark(ctx, target)
+	old, err := v.Timeline().OpenSnapshot(ctx, target)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func writeBack(ctx context.Context, v *server.Volume, b *writers.Rollback, targe
 	if err = errors.Join(err, conn.Close()); err != nil {
 		return err
 	}
-	if err := v.Timeline().CommitBookmark(ctx, b.End()); err != nil {
+	if err := v.Timeline().CommitSnapshot(ctx, b.End()); err != nil {
 		return err
 	}
 	v.PostNote(&replica.Note{Text: replica.NoteRolledBack, Args: []any{"bookmark", old.Name, "seq", old.Seq, "before", b.Name}})

@@ -42,7 +42,7 @@ func spoilVolume(c *servertest.Cluster, r *rand.Rand, held []byte) []byte {
 	return now
 }
 
-func TestRollbackRestoresABookmarkAndCanBeUndone(t *testing.T) {
+func TestRollbackRestoresASnapshotAndCanBeUndone(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Size = 8 << 20
 		r := servertest.Seeded(t)
@@ -54,7 +54,7 @@ func TestRollbackRestoresABookmarkAndCanBeUndone(t *testing.T) {
 			cl.Write(int64(off), old[off:off+1<<20])
 		}
 		cl.Close()
-		c.Bookmark(0, "old")
+		c.Snapshot(0, "old")
 		now := spoilVolume(c, r, old)
 
 		for _, who := range []server.ClientInfo{{Identity: "backup", ReadOnly: true}, {Identity: "idle"}} { // they have written nothing
@@ -106,7 +106,7 @@ func TestRollbackOutlivesTheMaster(t *testing.T) {
 			cl := c.Connect(0, "db1")
 			cl.Write(0, old[:1<<20])
 			cl.Close()
-			c.Bookmark(0, "old")
+			c.Snapshot(0, "old")
 			spoilVolume(c, r, old)
 			ctx, cancel := context.WithCancel(t.Context())
 			master, answered := c.Vol(0), make(chan struct{})
@@ -154,7 +154,7 @@ func TestRollbackIsRefusedIfAServerLacksSpace(t *testing.T) {
 		cl := c.Connect(0, "db1")
 		r := servertest.Seeded(t)
 		cl.Write(0, servertest.Noise(r, 3<<20))
-		c.Bookmark(0, "old")
+		c.Snapshot(0, "old")
 		cl.Write(0, servertest.Noise(r, 3<<20))
 		cl.Close()
 		c.Await(0, "without clients", func(s client.VolumeStatus) bool { return s.Holder == "" })
@@ -192,7 +192,7 @@ func TestEveryServerAdmitsClientsRightAfterARollback(t *testing.T) {
 	})
 }
 
-// goesBack reports whether a local bookmark records an unfinished rollback.
+// goesBack reports whether a local snapshot records an unfinished rollback.
 func goesBack(v *server.Volume) bool {
-	return slices.ContainsFunc(v.Timeline().Bookmarks(), func(b past.Bookmark) bool { return b.Back != 0 })
+	return slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Back != 0 })
 }

@@ -141,10 +141,10 @@ func (s *Scrubber) lend(ctx context.Context, q *request) (*reply, error) {
 	if !r.Epoch.IsZero() {
 		s.MendLater(found)
 	}
-	if q.Bookmark != 0 && r.High > q.Number {
+	if q.Snapshot != 0 && r.High > q.Number {
 		r.Past = make([]byte, x.Len())
 		for _, b := range (repair.Set{x}).Without(found...) { // reading the others would wait for their repair
-			_ = s.v.PastAt(ctx, q.Bookmark, part(r.Past, x, b), b.Lo) // the sender has the sums
+			_ = s.v.PastAt(ctx, q.Snapshot, part(r.Past, x, b), b.Lo) // the sender has the sums
 		}
 	}
 	return r, nil

@@ -34,8 +34,8 @@ type request struct {
 	Range record.Extent `json:"range"`
 	// Number is the last in the sender's image. A read waits briefly for it.
 	Number record.Seq `json:"number,omitempty"`
-	// Bookmark asks a fetch for the content at that bookmark too, if the receiver is past Number.
-	Bookmark record.Seq `json:"bookmark,omitempty"`
+	// Snapshot asks a fetch for the content at that snapshot too, if the receiver is past Number.
+	Snapshot record.Seq `json:"bookmark,omitempty"`
 
 	// Of a read. All copies that take part have holes from Skipped to Range, and Agreed means that all take part. A
 	// read of an empty Range at the image's end completes the scrub.

@@ -188,7 +188,7 @@ func (s *Scrubber) retry() {
 	}
 }
 
-// checkPast reads the bookmarks' old contents, at the rate of a scheduled scrub.
+// checkPast reads the snapshots' old contents, at the rate of a scheduled scrub.
 func (s *Scrubber) checkPast() {
 	for next, storedAt := s.now().PastNext, time.Now(); next != 0; {
 		select {
@@ -200,7 +200,7 @@ func (s *Scrubber) checkPast() {
 		clock.Sleep(s.ctx, pauseAfter(bytes, false, s.v.Busy()))
 		<-s.turns.reading
 		if next = after; err != nil {
-			s.log.Warn("the old contents of bookmarks cannot be checked; the next scrub tries again", "err", err)
+			s.log.Warn("the old contents of snapshots cannot be checked; the next scrub tries again", "err", err)
 			next = 0
 		}
 		if next == 0 || time.Since(storedAt) >= saveEvery {

@@ -20,7 +20,7 @@
 // like any other.
 //
 // The applier is the exception, because it needs content that a faster peer may have overwritten. That peer has saved
-// the content for the newest bookmark, and answers from there. Only bytes that match our sum count.
+// the content for the newest snapshot, and answers from there. Only bytes that match our sum count.
 package scrub
 
 import (
@@ -45,10 +45,10 @@ type Volume interface {
 	Reach(context.Context, record.Seq) error // waits until the image holds all through a number
 	// Records returns a non-empty prefix of the records from..to, or an error if they are not kept.
 	Records(from, to record.Seq) ([]*record.Record, error)
-	// Bookmark returns the number of the newest local bookmark, or 0. PastAt reads the content at a bookmark.
-	Bookmark() record.Seq
+	// Snapshot returns the number of the newest local snapshot, or 0. PastAt reads the content at a snapshot.
+	Snapshot() record.Seq
 	PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error
-	// CheckPast reads some of the bookmarks' old contents, and has damaged ones replaced. next is 0 at the end.
+	// CheckPast reads some of the snapshots' old contents, and has damaged ones replaced. next is 0 at the end.
 	CheckPast(from record.Seq) (next record.Seq, bytes int64, err error)
 
 	// Changed reports bytes that were written outside the log. altered means that readers may have seen others.

@@ -179,7 +179,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	}
 	q := &request{Do: doFetch, Range: m.x, Number: before.Applied}
 	if how.applier {
-		q.Bookmark = s.v.Bookmark()
+		q.Snapshot = s.v.Snapshot()
 	}
 	others := s.othersOf(before.Roster)
 	answers := make(chan source, len(others))

@@ -32,7 +32,7 @@ type State struct {
 	Next   int64       `json:"next,omitempty"`
 	Before uint64      `json:"before,omitempty"`
 	Wear   repair.Wear `json:"wear,omitzero"`
-	// PastNext is the next record of the bookmarks' old contents, which are read after each scrub, or 0.
+	// PastNext is the next record of the snapshots' old contents, which are read after each scrub, or 0.
 	PastNext record.Seq `json:"past_next,omitempty"`
 	// Origin is the server from which unchecked blocks were last copied; see repair.Ballot.
 	Origin record.ServerID `json:"origin,omitzero"`

@@ -109,7 +109,7 @@ func (s *Scrubber) isAccepting() bool {
 
 // Accept passes the blocks that differ from their sums to write, which must write them as a client and
 // return once they are applied. So the change
-// reaches all copies and the archive like any other, and bookmarks keep the earlier content.
+// reaches all copies and the archive like any other, and snapshots keep the earlier content.
 func (s *Scrubber) Accept(ctx context.Context, write func(p []byte, off int64) error) (bytes int64, err error) {
 	ctx, cancel := s.within(ctx)
 	defer cancel()

@@ -9,7 +9,7 @@
 // request pays no round trip. The master treats a borrower like as many clients as it has. A borrower repeats
 // its whole need in every message, so a lost message costs only the tokens in it, and a new master needs no state.
 //
-// A server that has no link to the master, or no answer for a second, fills its own bucket: its stale and bookmark
+// A server that has no link to the master, or no answer for a second, fills its own bucket: its stale and snapshot
 // exports must not depend on the master. The limits then hold for each such server by itself.
 //
 // Rejected: deciding each request at the master, which costs stale reads a round trip; and shares that servers

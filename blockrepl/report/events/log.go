@@ -146,7 +146,7 @@ func topic(e *client.StateChange) string {
 	if topic, _, ok := strings.Cut(e.Fact, "="); ok {
 		return topic
 	}
-	return e.Volume + " " + string(e.Kind) + " " + e.Args["bookmark"] // the end of each bookmark is an event
+	return e.Volume + " " + string(e.Kind) + " " + e.Args["bookmark"] // the end of each snapshot is an event
 }
 
 func (l *Log) add(e client.StateChange) {

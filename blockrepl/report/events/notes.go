@@ -58,11 +58,11 @@ var notes = map[string]noted{
 	replica.NoteImageFull:       {client.EventDiskFull, "no space for the image; what is committed waits until there is"},
 	replica.NoteImageHasSpace:   {client.EventDiskRoom, "there is space for the image again"},
 
-	replica.NoteBookmarkGone: {client.EventBookmarkGone, "bookmark {bookmark} is gone from this server: {reason}"},
-	replica.NoteBookmarkLost: {client.EventBookmarkLost, "bookmark {bookmark} is lost: no copy has its content"},
+	replica.NoteSnapshotGone: {client.EventBookmarkGone, "snapshot {bookmark} is gone from this server: {reason}"},
+	replica.NoteSnapshotLost: {client.EventBookmarkLost, "snapshot {bookmark} is lost: no copy has its content"},
 	replica.NoteRestored:     {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
 	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base ends: {reason}"},
-	replica.NoteRolledBack:   {client.EventRolledBack, "the volume went back to bookmark {bookmark}; what it held before is bookmark {before}"},
+	replica.NoteRolledBack:   {client.EventRolledBack, "the volume went back to snapshot {bookmark}; what it held before is snapshot {before}"},
 
 	// Details.
 	replica.NotePeerIs:        {},

@@ -132,7 +132,7 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 				"heal_after_seconds", strconv.Itoa(int(p.HealAfter.Seconds())), "tags", p.Tags, "apart", p.Apart)
 		}
 		if old.Settings.Chosen() != st.Settings.Chosen() {
-			text, every, plan := settingsText(st.Settings), strconv.Itoa(int(st.Settings.ScrubEvery().Seconds())), st.Settings.Get(roster.KeyBookmarks)
+			text, every, plan := settingsText(st.Settings), strconv.Itoa(int(st.Settings.ScrubEvery().Seconds())), st.Settings.Get(roster.KeySnapshots)
 			iops, bandwidth := st.Settings.Limits()
 			if limits := units.Limits(iops, bandwidth); limits != "" {
 				text += ", clients are limited to " + limits
@@ -256,5 +256,5 @@ func settingsText(s roster.Settings) string {
 	if s.ScrubEvery() != 0 {
 		every = s.ScrubEvery().String()
 	}
-	return fmt.Sprintf("scrub_every is %s, bookmarks are %s, follow is %s", every, cmp.Or(s.Get(roster.KeyBookmarks), "off"), s.Follow())
+	return fmt.Sprintf("scrub_every is %s, snapshots are %s, follow is %s", every, cmp.Or(s.Get(roster.KeySnapshots), "off"), s.Follow())
 }

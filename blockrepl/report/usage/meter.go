@@ -56,7 +56,7 @@ type Reading struct {
 	Store
 	Free, Reserve      int64
 	Removed            int64
-	Journal, Bookmarks int64
+	Journal, Snapshots int64
 }
 
 // Options configures a Meter.
@@ -170,7 +170,7 @@ func (m *Meter) measure(ctx context.Context, disks []client.DiskStatus) []Readin
 			d.State, d.Reason = client.DiskFailed, fmt.Sprintf("disk %s cannot be measured: %v", d.Name, g.err)
 		default:
 			readings[i], d.Store, d.ReserveBytes = r, r.ID, r.Reserve
-			d.DiskSpace = client.DiskSpace{SizeBytes: max(r.Total, r.Free), FreeBytes: r.Free, RemovedBytes: r.Removed, JournalBytes: r.Journal, BookmarkBytes: r.Bookmarks}
+			d.DiskSpace = client.DiskSpace{SizeBytes: max(r.Total, r.Free), FreeBytes: r.Free, RemovedBytes: r.Removed, JournalBytes: r.Journal, BookmarkBytes: r.Snapshots}
 		}
 	}
 	return readings

@@ -33,7 +33,7 @@ func (h *host) Copies() []Copy {
 func (h *host) Measure(d client.DiskStatus) (Reading, error) {
 	r := Reading{Store: Store{ID: d.Path, Total: 10000}, Free: 9000 - h.used.Load(), Removed: 7}
 	if d.State == client.DiskJournal {
-		r.Journal, r.Bookmarks = 30, 20
+		r.Journal, r.Snapshots = 30, 20
 	}
 	if d.Name == "slow" && h.hang != nil {
 		h.measures.Add(1)

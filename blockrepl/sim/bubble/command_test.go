@@ -105,8 +105,8 @@ func TestPassedCommandNeedsItsCaller(t *testing.T) {
 	})
 }
 
-// Bug: a server that was cut off said "has no bookmark" of one that the others had taken.
-func TestCutOffServerCannotKnowABookmark(t *testing.T) {
+// Bug: a server that was cut off said "has no snapshot" of one that the others had taken.
+func TestCutOffServerCannotKnowASnapshot(t *testing.T) {
 	inBubble(t, seedOf(), 3, func(w *world) {
 		w.volume.OnDegraded = roster.Majority
 		w.bootAll()
@@ -124,7 +124,7 @@ func TestCutOffServerCannotKnowABookmark(t *testing.T) {
 			{"diff?from=m", nil},
 			{"diff?from=-1s", nil},
 		} {
-			if e, ok := errors.AsType[commandError](at.command(q.what, q.request, nil)); !ok || e.Code != client.CodeRefused || strings.Contains(e.Text, "no bookmark") {
+			if e, ok := errors.AsType[commandError](at.command(q.what, q.request, nil)); !ok || e.Code != client.CodeRefused || strings.Contains(e.Text, "no snapshot") {
 				w.errorf("%s at %s: got %+v, want a refusal", q.what, at.name, e)
 			}
 		}
@@ -132,7 +132,7 @@ func TestCutOffServerCannotKnowABookmark(t *testing.T) {
 			_, _, err := m.process().srv.Volume(volumeName).Timeline().FindMoment(context.Background(), "typo")
 			var list client.BookmarkList
 			if e := m.command("bookmarks", nil, &list); e != nil || list.Stale != (m == at) || errors.Is(err, client.ErrNoBookmark) == (m == at) {
-				w.errorf("%s lists %+v, %v; it says of a missing bookmark: %v", m.name, list, e, err)
+				w.errorf("%s lists %+v, %v; it says of a missing snapshot: %v", m.name, list, e, err)
 			}
 		}
 		w.net.heal()
@@ -198,12 +198,12 @@ func (w *world) observe(m *machine) string {
 	if err := conn.ReadAt(ctx, p, 0); err != nil {
 		return err.Error()
 	}
-	var bookmarks []string
-	for _, b := range v.Timeline().Bookmarks() {
-		bookmarks = append(bookmarks, fmt.Sprint(b.Name, " ", b.Held()))
+	var snapshots []string
+	for _, b := range v.Timeline().Snapshots() {
+		snapshots = append(snapshots, fmt.Sprint(b.Name, " ", b.Held()))
 	}
-	slices.Sort(bookmarks)
+	slices.Sort(snapshots)
 	token, _ := v.Token(ctx, "old") // the read has just succeeded
 	status, _ := m.replicaStatus()
-	return fmt.Sprintf("{content %d, size %d, keep %d, token %d, bookmarks %q}", p[0], conn.Size(), status.Config.Keep, token, bookmarks)
+	return fmt.Sprintf("{content %d, size %d, keep %d, token %d, snapshots %q}", p[0], conn.Size(), status.Config.Keep, token, snapshots)
 }

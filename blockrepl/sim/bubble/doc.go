@@ -28,7 +28,7 @@
 //	replay    seeds, traces, and the proof that they repeat replay_test.go
 //	shorten   what a failing schedule needs                 shorten_test.go
 //	refill    clones and rollbacks under these faults       refill_test.go
-//	group     bookmarks of several volumes at one instant   group_test.go
+//	group     snapshots of several volumes at one instant   group_test.go
 //	fleet     many volumes that heal, with their clients    fleet*_test.go
 //	rot       damaged images, sums and journals in a fleet  rot_test.go
 //	doors     clients behind doors, and fences              door*_test.go

@@ -122,7 +122,7 @@ func TestDrainedDiskEmptiesWithinItsServer(t *testing.T) {
 		f.create("sole", client.CreateRequest{Servers: []string{"c"}})
 		f.drainDisk(c, "d1", false)
 		for _, v := range f.all() {
-			v.bookmarks.every.Store(3)
+			v.snapshots.every.Store(3)
 		}
 		f.settle()
 		var plan client.MoveReport
@@ -140,7 +140,7 @@ func TestDrainedDiskEmptiesWithinItsServer(t *testing.T) {
 		}
 		f.wantNoLeftovers()
 		f.wantNoRepairs()
-		f.wantBookmarks()
+		f.wantSnapshots()
 		f.wantSilence()
 	})
 }
@@ -248,7 +248,7 @@ func TestFleetsOutliveTheirDisks(t *testing.T) {
 			s := &fleetSchedule{fleet: f, rng: f.rand('f')}
 			for i := range 4 {
 				f.create(fmt.Sprint("v", i), client.CreateRequest{Copies: 3 - i/3, Tags: []string{"ssd"}[:max(0, 1-i)]})
-				f.all()[i].bookmarks.every.Store(20)
+				f.all()[i].snapshots.every.Store(20)
 			}
 			for range 3 {
 				f.settle()
@@ -256,7 +256,7 @@ func TestFleetsOutliveTheirDisks(t *testing.T) {
 			}
 			f.settle()
 			f.wantNoLeftovers()
-			f.wantBookmarks()
+			f.wantSnapshots()
 			f.wantSilence()
 		})
 	}

@@ -16,7 +16,7 @@ import (
 var fleets = flag.Int("fleets", 2, "how many random fleets run")
 
 // Servers die for good, return late, hang, fill up, crash in a loop, restart in turn and are drained while others
-// heal. At most one is newly lost at a time, so every volume and bookmark must survive. Even seeds play eight servers. Odd ones
+// heal. At most one is newly lost at a time, so every volume and snapshot must survive. Even seeds play eight servers. Odd ones
 // play four or five, where witnesses and former copies occupy the few servers that fit; half of these have a
 // single volume, so that journals can hang.
 func TestFleetsHealAndDrain(t *testing.T) {
@@ -39,7 +39,7 @@ func TestFleetsHealAndDrain(t *testing.T) {
 			f.judged.Store(true)
 			if !f.mayHang() { // old contents are a second writer of a journal that hangs
 				for _, v := range f.all() {
-					v.bookmarks.every.Store(20)
+					v.snapshots.every.Store(20)
 				}
 			}
 			for range 4 {
@@ -47,7 +47,7 @@ func TestFleetsHealAndDrain(t *testing.T) {
 			}
 			f.bootAll()
 			f.settle()
-			f.wantBookmarks()
+			f.wantSnapshots()
 			f.wantSilence()
 		})
 	}

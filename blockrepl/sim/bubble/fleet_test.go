@@ -52,7 +52,7 @@ type fleetVolume struct {
 	stays             atomic.Int64           // the length of its client's sessions; 0: a few seconds
 	at                atomic.Pointer[string] // if not nil, its client keeps one session on that machine until this changes
 	verdict
-	bookmarks fleetBookmarks
+	snapshots fleetSnapshots
 	verified  atomic.Int64 // rounds of its client
 }
 
@@ -341,7 +341,7 @@ func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume,
 		if !bytes.Equal(got, c.content[:]) {
 			c.f.errorf("%s on %s differs from the acknowledged writes", c.name, p.m.name)
 		}
-		c.changeBookmarks(ctx, p)
+		c.changeSnapshots(ctx, p)
 		c.off = c.rng.IntN(fleetSectors) * sector
 		copy(c.content[c.off:], fmt.Sprintf("write %12d", c.verified.Add(1)))
 	}

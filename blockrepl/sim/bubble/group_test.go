@@ -23,7 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
-var groups = flag.Int("groups", 2, "how many schedules with group bookmarks run")
+var groups = flag.Int("groups", 2, "how many schedules with group snapshots run")
 
 // groupVolumes are first led by a, b and c, and have a copy on each. Server d has none.
 var groupVolumes = []string{"v0", "v1", "v2"}
@@ -162,7 +162,7 @@ func (c *chain) command(at string, q client.GroupBookmarkRequest) (r client.Grou
 	if !p.use(func(ctx context.Context) { err = p.post(ctx, "/v1/bookmarks", q, &r) }) {
 		err = errOff
 	}
-	c.tracef("%s: bookmark %+v: %v", at, q, err)
+	c.tracef("%s: snapshot %+v: %v", at, q, err)
 	return r, err
 }
 
@@ -173,13 +173,13 @@ func (c *chain) take(at, name string) error {
 
 func (c *chain) mustTake(at, name string) {
 	if err := c.take(at, name); err != nil {
-		c.errorf("bookmark %s: %v", name, err)
+		c.errorf("snapshot %s: %v", name, err)
 		return
 	}
 	c.wantGroup(name, len(groupVolumes))
 }
 
-// numbers returns the number in each volume that has the bookmark.
+// numbers returns the number in each volume that has the snapshot.
 func (c *chain) numbers(name string) (list []uint64) {
 	for _, volume := range groupVolumes {
 		p := c.host(c.lead(volume).Self.String()).process()
@@ -199,17 +199,17 @@ func (c *chain) numbers(name string) (list []uint64) {
 	return list
 }
 
-// wantGroup checks how many volumes have the bookmark, and that it shows one instant.
+// wantGroup checks how many volumes have the snapshot, and that it shows one instant.
 func (c *chain) wantGroup(name string, counts ...int) {
 	c.await("every volume has a master", healthyMax, func() bool {
 		return !slices.ContainsFunc(groupVolumes, func(v string) bool { return !c.lead(v).Serving })
 	})
 	list := c.numbers(name)
 	if !slices.Contains(counts, len(list)) {
-		c.errorf("%d volumes have bookmark %s, want %v", len(list), name, counts)
+		c.errorf("%d volumes have snapshot %s, want %v", len(list), name, counts)
 	}
 	if len(list) > 0 && slices.Max(list)-slices.Min(list) >= uint64(len(groupVolumes)) {
-		c.errorf("bookmark %s holds the writes %v: it has one that began after the completion of one that it lacks", name, list)
+		c.errorf("snapshot %s holds the writes %v: it has one that began after the completion of one that it lacks", name, list)
 	}
 }
 
@@ -219,8 +219,8 @@ func (c *chain) wantRefusal(err error, code, text string) {
 	}
 }
 
-// The bookmarks show one instant although a master gets each step late, and though a freeze runs out.
-func TestGroupBookmarkIsOneInstant(t *testing.T) {
+// The snapshots show one instant although a master gets each step late, and though a freeze runs out.
+func TestGroupSnapshotIsOneInstant(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		for i, step := range []string{"check", "freeze", "take"} {
 			for _, late := range []time.Duration{100 * time.Millisecond, replica.FreezeMax + 200*time.Millisecond} {
@@ -234,7 +234,7 @@ func TestGroupBookmarkIsOneInstant(t *testing.T) {
 	})
 }
 
-func TestGroupBookmarkIsRetriedAfterAMasterChanged(t *testing.T) {
+func TestGroupSnapshotIsRetriedAfterAMasterChanged(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		c.once("b", "take", func() bool {
 			c.must("/v1/servers/c/volumes/v1/promote", client.PromoteRequest{})
@@ -247,8 +247,8 @@ func TestGroupBookmarkIsRetriedAfterAMasterChanged(t *testing.T) {
 	})
 }
 
-// The coordinator a has taken its own bookmark when it dies, and b never gets the step.
-func TestGroupBookmarkOfADeadCoordinatorIsUndone(t *testing.T) {
+// The coordinator a has taken its own snapshot when it dies, and b never gets the step.
+func TestGroupSnapshotOfADeadCoordinatorIsUndone(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		c.once("b", "take", func() bool {
 			time.Sleep(100 * time.Millisecond)
@@ -267,7 +267,7 @@ func TestGroupBookmarkOfADeadCoordinatorIsUndone(t *testing.T) {
 }
 
 // A complete group stays although no master learns the outcome.
-func TestGroupBookmarkOutlivesItsCoordinator(t *testing.T) {
+func TestGroupSnapshotOutlivesItsCoordinator(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		see := func(_ *machine, q *group.Step) bool { return q.Do != "end" }
 		c.intercept.Store(&see)
@@ -291,7 +291,7 @@ func TestHungCoordinatorBlocksWritesForASecond(t *testing.T) {
 	})
 }
 
-func TestGroupBookmarkIsRefusedAsAWhole(t *testing.T) {
+func TestGroupSnapshotIsRefusedAsAWhole(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		try := func(name string, volumes ...string) error {
 			_, err := c.command("d", client.GroupBookmarkRequest{Name: name, Volumes: volumes})
@@ -320,7 +320,7 @@ func TestGroupBookmarkIsRefusedAsAWhole(t *testing.T) {
 }
 
 // Commands with different names all succeed. Of those with the same name, exactly one does.
-func TestConcurrentGroupBookmarks(t *testing.T) {
+func TestConcurrentGroupSnapshots(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
 		var all sync.WaitGroup
 		var won atomic.Int64
@@ -341,7 +341,7 @@ func TestConcurrentGroupBookmarks(t *testing.T) {
 
 // One fault strikes each command at a random step. A reported group is complete, any other is complete or
 // gone, and all show one instant.
-func TestGroupBookmarksUnderFaults(t *testing.T) {
+func TestGroupSnapshotsUnderFaults(t *testing.T) {
 	outcomes := map[bool]int{}
 	first := seedOf()
 	for seed := first; seed < first+uint64(*groups) && !t.Failed(); seed++ {

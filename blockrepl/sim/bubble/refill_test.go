@@ -22,7 +22,7 @@ import (
 
 var refills = flag.Int("refills", 4, "how many schedules with clones and rollbacks run")
 
-// refillFaults leave the bookmarks intact and heal by themselves. The simulated operator does not repair
+// refillFaults leave the snapshots intact and heal by themselves. The simulated operator does not repair
 // clones.
 var refillFaults = []string{"kill", "power", "power all", "kill in a call", "one way", "both ways", "isolate", "reset",
 	"damage", "promote", "stop"}
@@ -32,8 +32,8 @@ const (
 	refillMax   = 10 * time.Minute
 )
 
-// A user alternates between two bookmarks, cloning each and rolling back to it, and repeats every
-// command that fails. A clone under its final name always equals its bookmark, and so does the
+// A user alternates between two snapshots, cloning each and rolling back to it, and repeats every
+// command that fails. A clone under its final name always equals its snapshot, and so does the
 // volume after a rollback.
 func TestClonesAndRollbacksUnderFaults(t *testing.T) {
 	hits := map[string]int{}
@@ -92,11 +92,11 @@ func (s *schedule) crashWriter() {
 type refillUser struct {
 	s         *schedule
 	rng       *rand.Rand
-	bookmarks [2][]byte         // the content of b0 and b1
+	snapshots [2][]byte         // the content of b0 and b1
 	want      map[string][]byte // by volume
 }
 
-// prepare takes two bookmarks that differ in scattered blocks. The first ends with a long hole.
+// prepare takes two snapshots that differ in scattered blocks. The first ends with a long hole.
 func (u *refillUser) prepare() {
 	w, m := u.s.w, u.s.w.machines[0]
 	conn, err := m.process().srv.Volume(volumeName).Connect(context.Background(), server.ClientInfo{Identity: "db1"})
@@ -116,7 +116,7 @@ func (u *refillUser) prepare() {
 				w.fatalf("write: %v", err)
 			}
 		}
-		u.bookmarks[i] = bytes.Clone(content)
+		u.snapshots[i] = bytes.Clone(content)
 		w.order(m, "bookmark", client.BookmarkRequest{Name: fmt.Sprint("b", i)}, nil)
 	}
 	conn.Leave()
@@ -125,19 +125,19 @@ func (u *refillUser) prepare() {
 // run plays at least one round, and starts no further one after ctx has ended.
 func (u *refillUser) run(ctx context.Context) {
 	for i := 0; i == 0 || ctx.Err() == nil; i++ {
-		bookmark, clone := fmt.Sprint("b", i%2), fmt.Sprint("clone", i)
-		u.want[volumeName], u.want[clone] = u.bookmarks[i%2], u.bookmarks[i%2]
-		var both sync.WaitGroup // the clone reads a bookmark while the rollback rewrites the image
+		snapshot, clone := fmt.Sprint("b", i%2), fmt.Sprint("clone", i)
+		u.want[volumeName], u.want[clone] = u.snapshots[i%2], u.snapshots[i%2]
+		var both sync.WaitGroup // the clone reads a snapshot while the rollback rewrites the image
 		both.Go(func() {
 			u.retry("clone", i, func(m *machine) bool {
-				m.clone(bookmark, clone)
+				m.clone(snapshot, clone)
 				return u.check(m, clone) // the command may have succeeded without a reply
 			})
 		})
 		u.retry("rollback", i, func(m *machine) bool {
 			// "passed" prevents relaying: an orphaned request could overtake the next round's.
 			var r client.RollbackReport
-			return u.s.master(m).command("rollback?passed", client.RollbackRequest{To: bookmark, Force: true}, &r) == nil && r.Done
+			return u.s.master(m).command("rollback?passed", client.RollbackRequest{To: snapshot, Force: true}, &r) == nil && r.Done
 		})
 		u.retry("read", i, func(m *machine) bool { return u.check(m, volumeName) })
 		both.Wait()
@@ -174,14 +174,14 @@ func (u *refillUser) check(m *machine, name string) (read bool) {
 		}
 	})
 	if read = read && alive; read && !bytes.Equal(got, u.want[name]) {
-		m.w.errorf("%s on %s differs from its bookmark: %s", name, m.name, differ(got, u.want[name]))
+		m.w.errorf("%s on %s differs from its snapshot: %s", name, m.name, differ(got, u.want[name]))
 	}
 	return read
 }
 
 // clone runs the whole command on m and traces its answer.
-func (m *machine) clone(bookmark, name string) {
-	body, _ := json.Marshal(client.CloneRequest{At: bookmark, To: name}) // strings only
+func (m *machine) clone(snapshot, name string) {
+	body, _ := json.Marshal(client.CloneRequest{At: snapshot, To: name}) // strings only
 	p, rec := m.process(), httptest.NewRecorder()
 	p.use(func(ctx context.Context) {
 		p.door.ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+volumeName+"/clone?wait", bytes.NewReader(body)))

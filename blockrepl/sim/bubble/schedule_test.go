@@ -52,7 +52,7 @@ func TestSchedules(t *testing.T) {
 	c.end()
 }
 
-// firstSchedule is seedOf, but above the seeds that TestSaved and TestCoverage play, which have no bookmarks.
+// firstSchedule is seedOf, but above the seeds that TestSaved and TestCoverage play, which have no snapshots.
 func firstSchedule() uint64 { return max(seedOf(), slices.Max(always)+1) }
 
 // TestSaved plays the seeds that are kept.
@@ -154,7 +154,7 @@ type schedule struct {
 	later sync.WaitGroup
 
 	patient   bool // clients stay at their server as long as it lets them
-	bookmarks bool // bookmarks are taken
+	snapshots bool // snapshots are taken
 }
 
 // run goes through the phases: faults, calm, perhaps a power cut of all, the end.
@@ -186,10 +186,10 @@ func (s *schedule) run(w *world, rng *rand.Rand) {
 		c.readOnly = true
 		clients.Go(func() { c.run(stop, ctx) })
 	}
-	stopBookmarks := make(chan struct{})
-	clients.Go(func() { s.takeBookmarks(stopBookmarks) })
+	stopSnapshots := make(chan struct{})
+	clients.Go(func() { s.takeSnapshots(stopSnapshots) })
 	s.faults()
-	close(stopBookmarks)
+	close(stopSnapshots)
 	s.later.Wait()
 	s.calm()
 	if s.op.careless {
@@ -217,7 +217,7 @@ func (s *schedule) run(w *world, rng *rand.Rand) {
 			w.readAll(m)
 		}
 	}
-	s.readBookmarks()
+	s.readSnapshots()
 	w.equal()
 }
 
@@ -269,8 +269,8 @@ func (s *schedule) profile() {
 	if len(w.machines) > 1 && !s.op.careless && w.rand('h').IntN(3) == 0 {
 		s.names = append(s.names, stranded, stranded)
 	}
-	s.planBookmarks()
-	w.tracef("witness %t, bookmarks %t, servers %d, shared %v, %v, slow %v, memtable %d, large %d, keep %d, delay %v, patient %v, careless %v, faults %q", w.witness != nil, s.bookmarks, len(w.machines), w.volume.Shared,
+	s.planSnapshots()
+	w.tracef("witness %t, snapshots %t, servers %d, shared %v, %v, slow %v, memtable %d, large %d, keep %d, delay %v, patient %v, careless %v, faults %q", w.witness != nil, s.snapshots, len(w.machines), w.volume.Shared,
 		w.volume.OnDegraded, w.slow, w.memTable, w.large, w.volume.Keep, w.net.delay, s.patient, s.op.careless, s.names)
 }
 

@@ -60,7 +60,7 @@ type world struct {
 
 	history  history
 	replayed int                   // journals whose replay was compared with their image
-	past     map[record.Seq][]byte // the volume's content at bookmarks
+	past     map[record.Seq][]byte // the volume's content at snapshots
 
 	mu     sync.Mutex
 	trace  []string
@@ -384,7 +384,7 @@ func (m *machine) checkJournal(sums map[record.Seq]uint64, img []byte) (err erro
 			sums[r.Seq] = r.Sum
 			err := redo(again, r)
 			if b := m.w.past[r.Seq]; whole && err == nil && !bytes.Equal(again[:len(b)], b) {
-				return fmt.Errorf("the bookmark at %d is not its replay: %s", r.Seq, differ(b, again[:len(b)]))
+				return fmt.Errorf("the snapshot at %d is not its replay: %s", r.Seq, differ(b, again[:len(b)]))
 			}
 			return err
 		})

@@ -17,22 +17,22 @@ var timeOrder = area{"blockrepl/core/stamps/stamps.go", []mutation{
 	}},
 }}
 
-// scheduling holds the rule that a wrong clock removes no scheduled bookmark.
+// scheduling holds the rule that a wrong clock removes no scheduled snapshot.
 var scheduling = area{"blockrepl/core/schedule/schedule.go", []mutation{
-	{"count a bookmark whatever its time", test("TestRestartsWithAWrongClockRemoveNothing"), edits{
+	{"count a snapshot whatever its time", test("TestRestartsWithAWrongClockRemoveNothing"), edits{
 		{"if counts[i] {", "if counts[i] || !b.Lost {"},
 	}},
 }}
 
-// keepingHeld holds the rule that only a command that names it removes a held bookmark.
+// keepingHeld holds the rule that only a command that names it removes a held snapshot.
 var keepingHeld = area{"blockrepl/store/past", []mutation{
-	{"expire a held bookmark", test("TestHeldBookmarkOutlivesItsRetentionUntilItIsReleased"), edits{
+	{"expire a held snapshot", test("TestHeldSnapshotOutlivesItsRetentionUntilItIsReleased"), edits{
 		{"b.Left <= d && s.holds(b.Name):", "false:"},
 	}},
-	{"follow a server that has expired a held bookmark", test("TestHoldOutranksTheEndOnAnotherServer"), edits{
+	{"follow a server that has expired a held snapshot", test("TestHoldOutranksTheEndOnAnotherServer"), edits{
 		{"!b.Partial && !b.Held() && !goesBack", "!b.Partial && !goesBack"},
 	}},
-	{"remove a bookmark that was held after the check", test("TestRemovalUnlessHeldSparesALateHoldAlsoInAReplay"), edits{
+	{"remove a snapshot that was held after the check", test("TestRemovalUnlessHeldSparesALateHoldAlsoInAReplay"), edits{
 		{"return !b.Held() && b.HoldSeq < seq", "return true"},
 	}},
 }}

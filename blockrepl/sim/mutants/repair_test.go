@@ -15,8 +15,8 @@ var repairs = area{"blockrepl", []mutation{
 	{"take a block from a peer that is ahead", test("TestRepairWaitsForTheWritesThatAPeerHasApplied"), edits{
 		{" || !m.how.applier && src.High > now.Applied {", " {"},
 	}},
-	{"lend no old content", test("TestBookmarkStaysRightWhenTheImageRotsUnderIt"), edits{
-		{"if q.Bookmark != 0 && r.High > q.Number {", "if false {"},
+	{"lend no old content", test("TestSnapshotStaysRightWhenTheImageRotsUnderIt"), edits{
+		{"if q.Snapshot != 0 && r.High > q.Number {", "if false {"},
 	}},
 	{"let one copy overrule a sum", test("TestOneCopyDoesNotOverruleOurSum"), edits{
 		{"case n > 0 && !hasSum:", "case n > 0:"},

@@ -26,8 +26,8 @@ var replica = area{"blockrepl/core/replica", []mutation{
 	{"number a command's record while writes are blocked", test("TestSuspendedMasterRefusesCommands"), edits{
 		{"if r.waited(p.id) && (!p.joined || p.state == health.Down) {", "if false {"},
 	}},
-	{"ignore what another command did to a bookmark", test("TestRecordIsCheckedAgainstItsBasis"), edits{
-		{"case r.master.bookmarks.Outdates(b):", "case false:"},
+	{"ignore what another command did to a snapshot", test("TestRecordIsCheckedAgainstItsBasis"), edits{
+		{"case r.master.snapshots.Outdates(b):", "case false:"},
 	}},
 	{"roll back under a client that has just attached", test("TestRecordIsCheckedAgainstItsBasis"), edits{
 		{`case b.Unused && table.AttachedAfter(b.AsOf) != "":`, "case false:"},
@@ -283,7 +283,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"r.initializing = true", "r.initializing = false"},
 	}},
 
-	// Bookmarks of several volumes.
+	// Snapshots of several volumes.
 	{"number changes during a freeze", test("replica.TestScripts/freeze"), edits{
 		{"r.inService() && !r.frozen() &&", "r.inService() &&"},
 	}},

@@ -1,26 +1,26 @@
 package mutants
 
-// freeing holds rule B3, and what keeps bookmarks right while space is freed.
+// freeing holds rule B3, and what keeps snapshots right while space is freed.
 var freeing = area{"blockrepl/store", []mutation{
 	{"let the largest volume give first, whatever it has", test("TestAllVolumesGiveInOneOrder"), edits{
 		{"o.Class < offers[best].Class || o.Class == offers[best].Class && ", ""},
 	}},
-	{"drop a bookmark that frees nothing", test("TestAllVolumesGiveInOneOrder"), edits{
+	{"drop a snapshot that frees nothing", test("TestAllVolumesGiveInOneOrder"), edits{
 		{"return o.Bytes > d.Reserve/16", "return o.Bytes > 0"},
 	}},
-	{"drop a bookmark while space is coming", test("TestNamedBookmarksWaitForSpaceThatIsComing"), edits{
+	{"drop a snapshot while space is coming", test("TestNamedSnapshotsWaitForSpaceThatIsComing"), edits{
 		{"return o.Class == Coming", "return false"},
 	}},
 	{"delete a former copy for its clone's blocks", test("TestSharedBlocksCountOnlyIfAnotherFormerCopyMayHaveThem"), edits{
 		{"min(im.Shared, shared-im.Shared)/2", "min(im.Shared, shared)"},
 	}},
-	{"save all of a trim before any of it is freed", test("TestErasingNeedsNoSpaceForBookmarks"), edits{
+	{"save all of a trim before any of it is freed", test("TestErasingNeedsNoSpaceForSnapshots"), edits{
 		{"return err == nil && bytes > spare", "return err != nil"},
 	}},
 	{"show half a trim", test("TestNoReaderSeesHalfATrim"), edits{
 		{"withheld != nil && withheld.Overlaps(x)", "withheld != nil && false"},
 	}},
-	{"keep the removed bookmarks after the newest", test("TestRemovedBookmarksGiveTheirSpaceBack"), edits{
+	{"keep the removed snapshots after the newest", test("TestRemovedSnapshotsGiveTheirSpaceBack"), edits{
 		{"if list[last].Layer != 0 || newest.gains(d, partsMost) &&", "if list[last].Layer != 0 || false &&"},
 	}},
 	{"forget a compaction that was put off", test("TestCompactionThatWasPutOffComesBeforeAnyLoss"), edits{
@@ -29,7 +29,7 @@ var freeing = area{"blockrepl/store", []mutation{
 }}
 
 var holds = area{"blockrepl/store/past/space.go", []mutation{
-	{"drop a held bookmark", test("TestOnlyBookmarksBeforeAHeldOneAreGivenUp"), edits{
+	{"drop a held snapshot", test("TestOnlySnapshotsBeforeAHeldOneAreGivenUp"), edits{
 		{"return !b.Held()", "return true"},
 	}},
 }}

@@ -67,13 +67,13 @@ func (c *Cluster) ConnectTo(i int, volume string) *Conn {
 	return c.Connect(i, "client")
 }
 
-// Bookmark takes a bookmark through server i.
-func (c *Cluster) Bookmark(i int, name string) {
+// Snapshot takes a snapshot through server i.
+func (c *Cluster) Snapshot(i int, name string) {
 	c.T.Helper()
 	if _, err := c.Vol(i).Command(c.T.Context(), func(id uint64) replica.Event {
-		return replica.Bookmark{ID: id, Bookmark: writers.Bookmark{Name: name}}
+		return replica.Snapshot{ID: id, Snapshot: writers.Snapshot{Name: name}}
 	}); err != nil {
-		c.T.Fatalf("bookmark %s by way of %s: %v", name, c.Addrs[i].ID, err)
+		c.T.Fatalf("snapshot %s by way of %s: %v", name, c.Addrs[i].ID, err)
 	}
 }
 
@@ -142,13 +142,13 @@ func (c *Cluster) Must(_ any, err error) {
 	}
 }
 
-// PutDay writes a day's name into a volume, and takes a bookmark.
-func (c *Cluster) PutDay(volume, day, bookmark string) {
+// PutDay writes a day's name into a volume, and takes a snapshot.
+func (c *Cluster) PutDay(volume, day, snapshot string) {
 	cl := c.ConnectTo(0, volume)
 	cl.Write(0, []byte(day))
 	cl.Leave()
 	cl.Close()
-	c.Must(c.Operator(0).Bookmark(c.T.Context(), volume, client.BookmarkRequest{Name: bookmark}))
+	c.Must(c.Operator(0).Bookmark(c.T.Context(), volume, client.BookmarkRequest{Name: snapshot}))
 }
 
 // WantDay checks on server i what PutDay wrote.

@@ -81,7 +81,7 @@ type Options struct {
 	Samples *Sampler            // of the image
 	Ring    *Ring               // the newest records; older ones are read from Log
 	Log     func() *journal.Log // returns nil until the log exists
-	Past    *past.Past          // saves old contents for bookmarks; may be nil
+	Past    *past.Past          // saves old contents for snapshots; may be nil
 	Applied record.Seq          // the last number in the image
 	Last    record.Seq          // the journal's end: the image may hold parts of the records up to it
 	Missed  []record.Seq        // records unreadable at startup; later passed to Volume.Applied
@@ -267,8 +267,8 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 	all := recs
 	recs = recs[:fits(recs, BytesMax)]
 	// A resize is applied alone, because a batch that runs out of space is retried from its start. So is a
-	// bookmark, which needs the image exactly at its number.
-	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.BookmarkOf(rec) != nil }); i >= 0 {
+	// snapshot, which needs the image exactly at its number.
+	if i := slices.IndexFunc(recs, func(rec *record.Record) bool { return rec.Kind == record.KindResize || writers.SnapshotOf(rec) != nil }); i >= 0 {
 		recs = recs[:max(1, i)]
 	}
 	recs = a.limitErasing(recs)
@@ -280,7 +280,7 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 			a.found = append(a.found, rec)
 		}
 		if !rec.Kind.ChangesImage() && rec.Kind != record.KindResize {
-			if err := a.bookmark(rec); err != nil {
+			if err := a.snapshot(rec); err != nil {
 				return 0, 0, err
 			}
 			continue

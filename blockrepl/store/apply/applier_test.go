@@ -197,7 +197,7 @@ func TestRecordPostedToTheLoopIsNotFreed(t *testing.T) {
 	}
 }
 
-// Within a redo, damaged old content is not repaired before it is saved for a bookmark.
+// Within a redo, damaged old content is not repaired before it is saved for a snapshot.
 func TestLaterRecordsStayOutOfTheRedo(t *testing.T) {
 	v := newVolume(t)
 	a, _, img := disks(t, v, pressed(t, 4096, 4096, 4096))

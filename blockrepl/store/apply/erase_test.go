@@ -20,7 +20,7 @@ import (
 
 const erasedBytes = 6 * past.PartBytes
 
-// tightDisk is a volume with a bookmark at number 1, on a disk with space for a third of its data.
+// tightDisk is a volume with a snapshot at number 1, on a disk with space for a third of its data.
 type tightDisk struct {
 	*Applier
 	t    *testing.T
@@ -55,14 +55,14 @@ func newTightDisk(t *testing.T, recs ...*record.Record) *tightDisk {
 		Records: func() *journal.Log { return nil },
 		Space:   reclaim.New(func() reclaim.Disk { return reclaim.Disk{Free: reclaim.Disk{}.Scarce() + d.free()} }, func() {}),
 		Mixed:   func() record.Seq { return 0 },
-		Gone:    func(b *past.Bookmark, why string) { t.Errorf("bookmark %s is gone: %s", b.Name, why) },
+		Gone:    func(b *past.Snapshot, why string) { t.Errorf("snapshot %s is gone: %s", b.Name, why) },
 		Wall: func() time.Time {
 			d.saving()
 			return time.Now()
 		},
 	})
 	t.Cleanup(a.past.Close)
-	d.must(a.past.Take(past.Bookmark{Name: "before", Seq: 1}))
+	d.must(a.past.Take(past.Snapshot{Name: "before", Seq: 1}))
 	return d
 }
 
@@ -80,13 +80,13 @@ func (d *tightDisk) journalFree() (int64, error) {
 	return 1 << 40, nil
 }
 
-// free returns how many more bytes bookmarks may take.
+// free returns how many more bytes snapshots may take.
 func (d *tightDisk) free() int64 {
 	size := d.img.Size()
 	return erasedBytes*4/3 - (size - image.SpaceNeedOf(d.img.Path(), size).Left) - d.past.Bytes()
 }
 
-// finish applies the records from 2 through last, and checks the image and the bookmark.
+// finish applies the records from 2 through last, and checks the image and the snapshot.
 func (d *tightDisk) finish(last record.Seq) {
 	d.t.Helper()
 	for seq := record.Seq(1); seq < last; {
@@ -99,16 +99,16 @@ func (d *tightDisk) finish(last record.Seq) {
 	if d.must(d.img.ReadAt(got, 0)); !bytes.Equal(got[:512], d.data[:512]) || !record.IsZero(got[512:]) {
 		d.t.Error("the image must be erased from byte 512 on")
 	}
-	v, err := d.past.LookAt(d.past.Bookmarks()[0], 1)
+	v, err := d.past.LookAt(d.past.Snapshots()[0], 1)
 	d.must(err)
 	defer v.Close()
 	if d.must(v.ReadAt(got, 0)); !bytes.Equal(got, d.data) {
-		d.t.Error("the bookmark has changed")
+		d.t.Error("the snapshot has changed")
 	}
 }
 
-// Bug: a large trim destroyed the bookmarks, although it only moves their blocks from the image to the journal.
-func TestErasingNeedsNoSpaceForBookmarks(t *testing.T) {
+// Bug: a large trim destroyed the snapshots, although it only moves their blocks from the image to the journal.
+func TestErasingNeedsNoSpaceForSnapshots(t *testing.T) {
 	for name, erase := range map[string]func(off, n int64) *record.Record{"trim": record.NewTrim, "zeroes": record.NewZero} {
 		for shape, length := range map[string]int64{"one request": erasedBytes, "a batch of small ones": 1 << 20} {
 			t.Run(name+", "+shape, func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier. Does: passes on each bookmark, and each change before it reaches the image. Goes
+// Comes from: the applier. Does: passes on each snapshot, and each change before it reaches the image. Goes
 // to: package past, which makes the old contents durable before it returns.
 
 // keep saves the old contents that a.changes will overwrite. from is the first record of the batch.
@@ -21,9 +21,9 @@ func (a *Applier) keep(from record.Seq) *failure {
 	return pastFailed(a.past.Keep(from, a.changes))
 }
 
-// bookmark takes, updates or removes a bookmark if rec is a bookmark record.
-func (a *Applier) bookmark(rec *record.Record) *failure {
-	b := writers.BookmarkOf(rec)
+// snapshot takes, updates or removes a snapshot if rec is a snapshot record.
+func (a *Applier) snapshot(rec *record.Record) *failure {
+	b := writers.SnapshotOf(rec)
 	switch {
 	case b == nil || a.past == nil:
 		return nil
@@ -38,11 +38,11 @@ func (a *Applier) bookmark(rec *record.Record) *failure {
 	case b.Done:
 		return pastFailed(a.past.Arrived(b.Name, rec.Seq))
 	}
-	return pastFailed(a.past.Take(past.Bookmark{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold}))
+	return pastFailed(a.past.Take(past.Snapshot{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold}))
 }
 
-// removeAhead carries out the removals and releases of bookmarks among the committed records from..to. A change
-// that waits for the space of a held bookmark would otherwise block the very command that frees it. Applying these
+// removeAhead carries out the removals and releases of snapshots among the committed records from..to. A change
+// that waits for the space of a held snapshot would otherwise block the very command that frees it. Applying these
 // records again in their turn changes nothing.
 func (a *Applier) removeAhead(from, to record.Seq) {
 	var marks []record.Seq
@@ -57,7 +57,7 @@ func (a *Applier) removeAhead(from, to record.Seq) {
 		if unreadable != nil {
 			return
 		}
-		if b := writers.BookmarkOf(rec); b != nil && (b.Remove && b.Name != past.NoHistory || b.Existing != "") && a.bookmark(rec) != nil {
+		if b := writers.SnapshotOf(rec); b != nil && (b.Remove && b.Name != past.NoHistory || b.Existing != "") && a.snapshot(rec) != nil {
 			return
 		}
 	}
@@ -73,5 +73,5 @@ func pastFailed(err error) *failure {
 	if e := (*image.Error)(nil); errors.As(err, &e) || errors.Is(err, image.ErrNoSpace) {
 		return &failure{"image", err}
 	}
-	return &failure{"journal", fmt.Errorf("bookmarks: %w", err)}
+	return &failure{"journal", fmt.Errorf("snapshots: %w", err)}
 }

@@ -9,7 +9,7 @@
 //	heal, drain, balance                   the same                            Return
 //	any other resync                       the master's data, by Expect        itself
 //	the draft of a clone                   the source's data, unless shared    Return
-//	the fetch of a bookmark                its old contents, on Journal        Return
+//	the fetch of a snapshot                its old contents, on Journal        Return
 //
 // The book is not stored. After a restart, the work that continues takes its space again.
 //

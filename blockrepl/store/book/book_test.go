@@ -119,7 +119,7 @@ func TestEveryEntryEnds(t *testing.T) {
 	}
 }
 
-func TestBookmarksAndImagesShareTheirFileSystem(t *testing.T) {
+func TestSnapshotsAndImagesShareTheirFileSystem(t *testing.T) {
 	b := new(host).book()
 	var arrived int64
 	take(t, b, "bookmark", Claim{On: Journal, Request: placement.Request{Bytes: 50}, Arrived: func() int64 { return arrived }})

@@ -107,7 +107,7 @@ func hardOps(h *saved.Hard) []journal.MetaOp {
 
 func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, xxh3.Hash(hard)) }
 
-// Sealed reports whether the volume's state was last stored by a version that supports bookmarks. Release 0.1 writes no
+// Sealed reports whether the volume's state was last stored by a version that supports snapshots. Release 0.1 writes no
 // seal, and changes the image without saving its old contents.
 func Sealed(l *journal.Log) (bool, error) {
 	hard, _, err := l.Meta(keyHard)

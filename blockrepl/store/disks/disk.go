@@ -27,7 +27,7 @@ type Condition struct {
 	Why, Next string
 }
 
-// Disk is a snapshot of one disk.
+// Disk is the state of one disk at one moment.
 type Disk struct {
 	Config
 	Condition

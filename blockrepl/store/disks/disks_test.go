@@ -112,7 +112,7 @@ func TestCopyIsDispensableOnlyBesideAnIntactMaster(t *testing.T) {
 		"being moved":      func(m *client.VolumeStatus) { m.Move = &client.CopyMove{From: "a", To: "d"} },
 		"lost blocks":      func(m *client.VolumeStatus) { m.Scrub = &client.ScrubStatus{LostBytes: 4096} },
 		"a verify finding": func(m *client.VolumeStatus) { m.Verify = &client.VerifyFinding{} },
-		"lacks a bookmark": func(m *client.VolumeStatus) { m.Bookmarks = &client.BookmarkStatus{Missing: 1} },
+		"lacks a snapshot": func(m *client.VolumeStatus) { m.Bookmarks = &client.BookmarkStatus{Missing: 1} },
 	} {
 		m := client.VolumeStatus{Role: "master", State: client.StateDegraded, Members: []string{"a", "b"}, InSync: []string{"b"}}
 		spoil(&m)

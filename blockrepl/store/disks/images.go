@@ -108,7 +108,7 @@ func (s *Set) pathOf(d *disk, l link) string {
 	if d.lvm != nil {
 		return l.target
 	}
-	now, _ := s.snapshot(d)
+	now, _ := s.current(d)
 	return filepath.Join(imageDirOf(now.Path, l.id), l.file())
 }
 
@@ -215,7 +215,7 @@ func (s *Set) place(handle, disk, keepFor string) error {
 	} else if d == nil {
 		return fmt.Errorf("%w: server %s has no disk %s", ErrUnknown, s.o.Server, disk)
 	}
-	now, _ := s.snapshot(d)
+	now, _ := s.current(d)
 	if err := now.Err(); err != nil {
 		return err
 	}
@@ -357,21 +357,21 @@ func (s *Set) Shares(handle string) bool {
 	return shares
 }
 
-// CanSnapshot reports whether a logical volume is in the pool where handle was placed.
-func (s *Set) CanSnapshot(from, handle string) bool {
+// CanThinCopy reports whether a logical volume is in the pool where handle was placed.
+func (s *Set) CanThinCopy(from, handle string) bool {
 	id := s.read(from).id
-	return id == s.read(handle).id && (id != "" || s.o.LVM.CanSnapshot(from))
+	return id == s.read(handle).id && (id != "" || s.o.LVM.CanThinCopy(from))
 }
 
-// Snapshot creates the image of such a handle as a thin snapshot.
-func (s *Set) Snapshot(from, handle string) error {
+// ThinCopy creates the image of such a handle as a thin snapshot.
+func (s *Set) ThinCopy(from, handle string) error {
 	at, d, g := s.locate(s.read(handle))
 	switch {
 	case at.Err != nil:
 		return at.Err
 	case d == nil:
-		return s.o.LVM.Snapshot(from, handle)
+		return s.o.LVM.ThinCopy(from, handle)
 	}
-	_, err := ask(g.Run, func() (bool, error) { return true, d.lvm.Snapshot(from, handle) })
+	_, err := ask(g.Run, func() (bool, error) { return true, d.lvm.ThinCopy(from, handle) })
 	return err
 }

@@ -61,7 +61,7 @@ func (s *Set) runProbes(ctx context.Context, d *disk) {
 // awaitProbe runs a probe, and gives the disk up meanwhile if it hangs. It counts ticks, so that a pause of the whole
 // process does not count.
 func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
-	now, g := s.snapshot(d)
+	now, g := s.current(d)
 	done := make(chan finding, 1)
 	go func() { done <- s.probe(ctx, d, &now.Config) }()
 	tick := time.NewTicker(s.o.PeerTimeout)

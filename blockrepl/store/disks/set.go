@@ -317,7 +317,7 @@ func (s *Set) Draining() (names []string) {
 // Tags returns the sorted tags of all disks. It does not touch them.
 func (s *Set) Tags() (tags []string) {
 	for _, d := range s.all() {
-		now, _ := s.snapshot(d)
+		now, _ := s.current(d)
 		tags = append(tags, now.Tags...)
 	}
 	slices.Sort(tags)
@@ -342,7 +342,7 @@ func (s *Set) List() (list []Disk) {
 // Known is List without measuring: the spaces may be old or zero. It touches no disk but Data.
 func (s *Set) Known() (list []Disk) {
 	for _, d := range s.all() {
-		now, _ := s.snapshot(d)
+		now, _ := s.current(d)
 		list = append(list, now)
 	}
 	if data := s.unmeasuredData(); data.Closed == "" || len(s.Handles(Data)) > 0 {
@@ -368,21 +368,21 @@ func (s *Set) Get(name string) (Disk, bool) {
 // At is Get for the disk with that Place, other than Data.
 func (s *Set) At(place string) (Disk, bool) {
 	for _, d := range s.all() {
-		if now, _ := s.snapshot(d); now.Place() == place {
+		if now, _ := s.current(d); now.Place() == place {
 			return s.measure(d), true
 		}
 	}
 	return Disk{}, false
 }
 
-func (s *Set) snapshot(d *disk) (Disk, *gate) {
+func (s *Set) current(d *disk) (Disk, *gate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return d.Disk, d.gate
 }
 
 func (s *Set) measure(d *disk) Disk {
-	now, g := s.snapshot(d)
+	now, g := s.current(d)
 	c := now.Config
 	if space, err := ask(g.Try, func() (Space, error) { return s.spaceOf(d, &c) }); err == nil {
 		s.mu.Lock()
@@ -435,7 +435,7 @@ func (s *Set) unmeasuredData() Disk {
 // Troubles describes the disks that need the operator. It touches no disk.
 func (s *Set) Troubles() (why, next []string) {
 	for _, d := range s.all() {
-		switch now, _ := s.snapshot(d); {
+		switch now, _ := s.current(d); {
 		case now.State != OK:
 			why, next = append(why, now.Err().Error()), append(next, now.Next)
 		case now.Closed != "":

@@ -60,7 +60,7 @@ func (s *Set) Relink(handle, target string) (aside string, err error) {
 // wiped reports whether a disk that looks like an empty mount point is still mounted, and holds deleted images that
 // are open. Giving it up would close them, which destroys them.
 func (s *Set) wiped(d *disk, c *Config) bool {
-	was, _ := s.snapshot(d)
+	was, _ := s.current(d)
 	if was.State != OK || was.FileSystem == 0 || s.o.HoldsDeleted == nil {
 		return false
 	}
@@ -75,7 +75,7 @@ func (s *Set) wiped(d *disk, c *Config) bool {
 
 // refurnish creates the directory of a wiped disk's images. The next probe recognizes the disk by it, and labels it.
 func (s *Set) refurnish(d *disk, c *Config) finding {
-	was, _ := s.snapshot(d)
+	was, _ := s.current(d)
 	want, _ := s.expected(d)
 	_ = s.o.Host.MkdirAll(imageDirOf(c.Path, want.ID)) // otherwise the volumes report that they cannot be saved
 	return finding{was.Condition, was.Space}

@@ -36,7 +36,7 @@ type copying struct {
 
 // copy advances d for about limit.
 func (ds *Drafts) copy(ctx context.Context, d *draft, from Source, limit time.Duration) error {
-	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.snapshot), make([]byte, windowBytes), time.Now().Add(limit)}
+	c := &copying{ds, d, from, image.NewCopier(d.img, from.Image, d.thin), make([]byte, windowBytes), time.Now().Add(limit)}
 	defer c.copier.Close()
 	switch err := c.ranges(ctx); {
 	case errors.Is(err, image.ErrWithheld): // the next call continues
@@ -102,7 +102,7 @@ func (c *copying) next(ctx context.Context, end int64) (to int64, err error) {
 	return to, err
 }
 
-// putBack restores the blocks of x that have changed since the bookmark. It must follow their copy.
+// putBack restores the blocks of x that have changed since the snapshot. It must follow their copy.
 func (c *copying) putBack(ctx context.Context, x record.Extent) error {
 	var window []record.Extent
 	for e, err := range c.from.View.ChangedWithin(x) {

@@ -9,7 +9,7 @@
 // # How
 //
 // The source stays in use. Each short range is first shared or copied as it is now. Then the blocks that have
-// changed since the bookmark are put back from the old contents. Those are saved before the source changes, so they
+// changed since the snapshot are put back from the old contents. Those are saved before the source changes, so they
 // cover whatever the copy saw too new.
 //
 //	XFS, btrfs   a reflink for each range
@@ -48,8 +48,8 @@ var errTooLate = errors.New("the clone was created without this copy, or the ser
 
 // Server is the server that keeps the drafts.
 type Server interface {
-	// Open creates and opens an empty image, or a snapshot of from.
-	Open(path string, size int64, from *image.Image) (img *image.Image, snapshot bool, err error)
+	// Open creates and opens an empty image, or an LVM snapshot of from.
+	Open(path string, size int64, from *image.Image) (img *image.Image, thin bool, err error)
 	// List returns the names in a directory. Move and Remove durably change a closed image.
 	List(dir string) ([]string, error)
 	Move(from, to string) error
@@ -89,13 +89,13 @@ type Drafts struct {
 type draft struct {
 	busy chan struct{} // a lock for the fields below that are not marked
 
-	order    Order
-	seq      record.Seq
-	path     string
-	img      *image.Image // nil: not begun
-	table    *sums.Table
-	snapshot bool
-	done     int64 // all bytes below are final
+	order Order
+	seq   record.Seq
+	path  string
+	img   *image.Image // nil: not begun
+	table *sums.Table
+	thin  bool
+	done  int64 // all bytes below are final
 
 	// Guarded by Drafts.mu.
 	volumes [2]record.VolumeID // whose files of sums it may be using: the order's, and the next order's
@@ -211,7 +211,7 @@ func (ds *Drafts) prepare(d *draft, o Order, from Source) (err error) {
 		if err := ds.server.Remove(d.path); err != nil { // Tidy may have failed
 			return err
 		}
-		if d.img, d.snapshot, err = ds.server.Open(d.path, size, from.Image); err != nil {
+		if d.img, d.thin, err = ds.server.Open(d.path, size, from.Image); err != nil {
 			return err
 		}
 	}

@@ -42,7 +42,7 @@ type Copier struct {
 	// once, and the source's own fsync must still see it.
 	source   *os.File
 	sourceOf disk
-	snapshot bool // the bytes are there already
+	thin     bool // the bytes are there already
 	shares   bool
 	extents  int
 	locked   time.Duration // by the last call of Next
@@ -50,9 +50,9 @@ type Copier struct {
 	writing  record.Extent // copied, and perhaps not yet on the disk
 }
 
-// NewCopier returns a Copier. With snapshot, to is a snapshot of from, and lacks only the sums.
-func NewCopier(to, from *Image, snapshot bool) *Copier {
-	c := &Copier{to: to, from: from, snapshot: snapshot, extents: extentsMost / 4}
+// NewCopier returns a Copier. With thin, to is an LVM snapshot of from, and lacks only the sums.
+func NewCopier(to, from *Image, thin bool) *Copier {
+	c := &Copier{to: to, from: from, thin: thin, extents: extentsMost / 4}
 	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods are used
 		if d, ok := from.bare().(*file); ok && !d.device && d.holes == nil {
 			c.source, _ = from.reopen(d, os.O_RDONLY)
@@ -84,7 +84,7 @@ func (c *Copier) Next(off, end int64) (to int64, err error) {
 		c.Close()
 		c.source, c.shares = nil, false
 	}
-	if c.snapshot {
+	if c.thin {
 		to = min(end, off+16*shareMax)
 	} else if to, err = c.skipHole(off, end); err == nil && to == off {
 		to, err = c.data(off, end)

@@ -11,5 +11,5 @@
 //	keeper.go  Keeper: asks the volumes' servers, offers blocks, and deletes the old images
 //
 // Package lifecycle deletes former copies. A move between two disks needs no verdict: the new image gets every byte of
-// the old one, which the move reads back, and keeps its checksums and bookmarks.
+// the old one, which the move reads back, and keeps its checksums and snapshots.
 package leftover

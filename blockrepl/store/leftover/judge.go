@@ -14,7 +14,7 @@ type Kind uint8
 
 // The kinds.
 const (
-	// FailedCopy is a member's copy whose disk has failed. A rebuild keeps its image, but drops its bookmarks.
+	// FailedCopy is a member's copy whose disk has failed. A rebuild keeps its image, but drops its snapshots.
 	FailedCopy Kind = iota + 1
 	// OldImage is the image that a rebuild has replaced.
 	OldImage
@@ -66,8 +66,8 @@ type Hold struct {
 	Why string
 	// Needed is set if the volume is known to lack something that the image may have.
 	Needed bool
-	// Bookmarks is set if that is a bookmark, which only a member can send.
-	Bookmarks bool
+	// Snapshots is set if that is a snapshot, which only a member can send.
+	Snapshots bool
 }
 
 func (h *Hold) Error() string { return h.Why }
@@ -75,7 +75,7 @@ func (h *Hold) Error() string { return h.Why }
 // ErrUnserved is the Hold of an image whose volume has no master.
 var ErrUnserved = &Hold{Why: "no other server serves the volume, so it may be the last good one"}
 
-// MayGo returns nil if every block and named bookmark that the image may have is intact elsewhere, or if its volume
+// MayGo returns nil if every block and named snapshot that the image may have is intact elsewhere, or if its volume
 // is gone. Silence proves nothing, so it keeps the image.
 func MayGo(c Case) *Hold {
 	master := c.Master()
@@ -93,9 +93,9 @@ func MayGo(c Case) *Hold {
 			return &Hold{Why: fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), Needed: true}
 		}
 	}
-	// A copy that was just resynced may not know yet which bookmarks it lacks, so the holder does not vouch for them.
+	// A copy that was just resynced may not know yet which snapshots it lacks, so the holder does not vouch for them.
 	if !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
-		return &Hold{Why: fmt.Sprintf("it may have bookmarks that are missing on %s", master.Server), Needed: true, Bookmarks: true}
+		return &Hold{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
 	switch {
 	case c.Kind == OldImage && c.rebuilding(master):
@@ -108,7 +108,7 @@ func MayGo(c Case) *Hold {
 	return nil
 }
 
-// lacks counts the named bookmarks that r's server lacks, and the holder may have. A bookmark counts as lost only
+// lacks counts the named snapshots that r's server lacks, and the holder may have. A snapshot counts as lost only
 // once every member has denied having it.
 func (c *Case) lacks(r *Report) int {
 	switch {

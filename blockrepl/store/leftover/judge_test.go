@@ -46,9 +46,9 @@ func TestImageGoesOnlyIfAllItMayHaveIsIntactElsewhere(t *testing.T) {
 				k.Reports[i].Scrub.Unchecked = true
 			}
 		}, "of"},
-		{"one copy fetches a bookmark", lack(client.BookmarkStatus{Missing: 1}, c), ""},
-		{"only the holder misses no bookmark", lack(client.BookmarkStatus{Missing: 1}, b, c), "cof"},
-		{"no member has a bookmark", lack(client.BookmarkStatus{Missing: 1, Lost: []string{"x"}}, a, b, c), "f"},
+		{"one copy fetches a snapshot", lack(client.BookmarkStatus{Missing: 1}, c), ""},
+		{"only the holder misses no snapshot", lack(client.BookmarkStatus{Missing: 1}, b, c), "cof"},
+		{"no member has a snapshot", lack(client.BookmarkStatus{Missing: 1, Lost: []string{"x"}}, a, b, c), "f"},
 		{"the holder resyncs", resyncing, "o"},
 		{"the holder has become the witness", func(k *Case) { resyncing(k); k.Reports[b].Roster[a].Role = client.RoleWitness }, ""},
 		{"an asynchronous holder resyncs", func(k *Case) { resyncing(k); k.Reports[b].Roster[a].Role = client.RoleAsync }, "o"},
@@ -68,7 +68,7 @@ func TestImageGoesOnlyIfAllItMayHaveIsIntactElsewhere(t *testing.T) {
 	}
 }
 
-func TestFormerCopyWithABookmarkIsAdvisedToRejoin(t *testing.T) {
+func TestFormerCopyWithASnapshotIsAdvisedToRejoin(t *testing.T) {
 	master := Report{Server: "a", VolumeStatus: client.VolumeStatus{Role: "master", State: client.StateDegraded, InSync: []string{"a"}}}
 	master.Bookmarks = &client.BookmarkStatus{Missing: 1}
 	im := Image{Kind: FormerCopy, Title: "the former copy", Rejoin: "blockrepl member add db b"}

@@ -250,7 +250,7 @@ func (k *Keeper) Troubles() (why, next string) {
 	if held[0].Away {
 		return strings.Join(parts, "; "), fmt.Sprintf("bring disk %s back, so that its image can supply what it has", held[0].Disk)
 	}
-	if h := held[0]; h.Bookmarks && h.Rejoin != "" {
+	if h := held[0]; h.Snapshots && h.Rejoin != "" {
 		return strings.Join(parts, "; "), fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
 	}
 	return strings.Join(parts, "; "), fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", held[0].Delete)

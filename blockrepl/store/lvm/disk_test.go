@@ -17,7 +17,7 @@ func TestLinksOfADiskKeepTheirTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.open(s, o)
-	if err := s.Snapshot(o.Path, clone); err != nil {
+	if err := s.ThinCopy(o.Path, clone); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range targets {

@@ -133,8 +133,8 @@ func (s *Store) create(o *image.Options, old Name) (lv Name, v *volume, err erro
 	return lv, &volume{Pool: s.pool.LV, Bytes: fmt.Sprint(o.Size)}, err
 }
 
-// CanSnapshot reports whether the image at path is a logical volume in the pool for new images.
-func (s *Store) CanSnapshot(path string) bool {
+// CanThinCopy reports whether the image at path is a logical volume in the pool for new images.
+func (s *Store) CanThinCopy(path string) bool {
 	lv, linked := Linked(path)
 	if !linked {
 		return false
@@ -145,9 +145,9 @@ func (s *Store) CanSnapshot(path string) bool {
 	return v != nil && (Name{lv.VG, v.Pool}) == s.pool
 }
 
-// Snapshot makes a new image at path that shares all chunks with the image at from. Each of the two can be changed
+// ThinCopy makes a new image at path that shares all chunks with the image at from. Each of the two can be changed
 // and removed without the other.
-func (s *Store) Snapshot(from, path string) error {
+func (s *Store) ThinCopy(from, path string) error {
 	origin, linked := Linked(from)
 	if !linked {
 		return fmt.Errorf("%s is no longer a logical volume", from)

@@ -320,16 +320,16 @@ func TestLinkThatIsReplacedDuringAnOpenIsRestored(t *testing.T) {
 	}
 }
 
-func TestSnapshotIsAnImageOfItsOwn(t *testing.T) {
+func TestThinCopyIsAnImageOfItsOwn(t *testing.T) {
 	h := newHost(t)
 	s, o := h.start(thinPool), h.options()
 	origin := h.open(s, o)
-	if !s.CanSnapshot(o.Path) || h.start(Name{"vg0", "other"}).CanSnapshot(o.Path) {
+	if !s.CanThinCopy(o.Path) || h.start(Name{"vg0", "other"}).CanThinCopy(o.Path) {
 		t.Error("a snapshot must be in the pool for new images")
 	}
 	from := o.Path
 	o.Path, o.Create = filepath.Join(h.dir, "copy.img~1234.draft"), false
-	if err := s.Snapshot(from, o.Path); err != nil {
+	if err := s.ThinCopy(from, o.Path); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Discard(from); err != nil {

@@ -10,63 +10,63 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package travel, with a missing or damaged bookmark and its blocks from another server. Does: stores
-// them as a layer over a newer bookmark, or over the present. Goes to: the list of bookmarks, once all are durable.
+// Comes from: package travel, with a missing or damaged snapshot and its blocks from another server. Does: stores
+// them as a layer over a newer snapshot, or over the present. Goes to: the list of snapshots, once all are durable.
 
-// ErrNoSpace means that a bookmark does not fit in the space that old contents may use. Nothing is evicted for it.
+// ErrNoSpace means that a snapshot does not fit in the space that old contents may use. Nothing is evicted for it.
 var ErrNoSpace = errors.New("too little free space for old contents")
 
-// layersMax bounds the layers, so that the state fits in a meta value. Those of removed bookmarks count while an
+// layersMax bounds the layers, so that the state fits in a meta value. Those of removed snapshots count while an
 // older one rests on them.
-const layersMax = 2 * bookmarksMax
+const layersMax = 2 * snapshotsMax
 
-// Arrival is the progress of the one bookmark that is being fetched.
+// Arrival is the progress of the one snapshot that is being fetched.
 type Arrival struct {
 	layer
-	After record.Seq `json:"after"` // Bookmark.After, once it is complete
-	// BaseTime is the time of bookmark Through, or 0 if the arrival rests on the present of that number.
+	After record.Seq `json:"after"` // Snapshot.After, once it is complete
+	// BaseTime is the time of snapshot Through, or 0 if the arrival rests on the present of that number.
 	BaseTime int64 `json:"base_time,omitempty"`
 	Next     int64 `json:"next,omitempty"`    // all blocks below this offset are durable
 	Damaged  bool  `json:"damaged,omitempty"` // it will be incomplete
 	Local    bool  `json:"local,omitempty"`   // a compaction, not a fetch
 }
 
-// Arrival returns the bookmark in progress, which may be that of an earlier run.
+// Arrival returns the snapshot in progress, which may be that of an earlier run.
 func (p *Past) Arrival() (Arrival, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.bookmarks.Arrival == nil || p.bookmarks.Arrival.Local {
+	if p.snapshots.Arrival == nil || p.snapshots.Arrival.Local {
 		return Arrival{}, false
 	}
-	return *p.bookmarks.Arrival, true
+	return *p.snapshots.Arrival, true
 }
 
-// Begin starts to fetch a missing or damaged bookmark, and abandons any other. If no newer bookmark is here, it
+// Begin starts to fetch a missing or damaged snapshot, and abandons any other. If no newer snapshot is here, it
 // starts to save old contents and calls present. That must return a number above which the image has no change, or
-// false if the image is inconsistent. With flawed it may rest on a damaged bookmark, and is then damaged too.
-func (p *Past) Begin(b Bookmark, flawed bool, present func() (record.Seq, bool)) (Arrival, error) {
+// false if the image is inconsistent. With flawed it may rest on a damaged snapshot, and is then damaged too.
+func (p *Past) Begin(b Snapshot, flawed bool, present func() (record.Seq, bool)) (Arrival, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	return p.begin(b, func(o Bookmark) bool { return flawed || !o.Damaged }, present)
+	return p.begin(b, func(o Snapshot) bool { return flawed || !o.Damaged }, present)
 }
 
-func (p *Past) begin(b Bookmark, mayRestOn func(Bookmark) bool, present func() (record.Seq, bool)) (Arrival, error) {
+func (p *Past) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() (record.Seq, bool)) (Arrival, error) {
 	if err := p.abandon(); err != nil {
 		return Arrival{}, err
 	}
-	missing := slices.ContainsFunc(p.bookmarks.Missing, b.Same)
+	missing := slices.ContainsFunc(p.snapshots.Missing, b.Same)
 	switch {
-	case !missing && !slices.ContainsFunc(p.bookmarks.List, b.Same):
+	case !missing && !slices.ContainsFunc(p.snapshots.List, b.Same):
 		return Arrival{}, fmt.Errorf("%w: %s", ErrGone, b.Name)
-	case len(p.bookmarks.Layers) >= layersMax, missing && len(p.bookmarks.List) >= bookmarksMax && !p.bookmarks.List[p.bookmarks.least()].Automatic():
-		return Arrival{}, fmt.Errorf("this server has too many bookmarks of the volume: the limit is %d", bookmarksMax)
+	case len(p.snapshots.Layers) >= layersMax, missing && len(p.snapshots.List) >= snapshotsMax && !p.snapshots.List[p.snapshots.least()].Automatic():
+		return Arrival{}, fmt.Errorf("this server has too many snapshots of the volume: the limit is %d", snapshotsMax)
 	}
 	if err := p.makeFetched(); err != nil {
 		return Arrival{}, err
 	}
 	a := Arrival{layer: layer{Seq: b.Seq}}
-	if i := slices.IndexFunc(p.bookmarks.List, func(o Bookmark) bool { return o.Seq > b.Seq && mayRestOn(o) }); i >= 0 {
-		base := p.bookmarks.List[i]
+	if i := slices.IndexFunc(p.snapshots.List, func(o Snapshot) bool { return o.Seq > b.Seq && mayRestOn(o) }); i >= 0 {
+		base := p.snapshots.List[i]
 		a.Through, a.BaseTime, a.Base, a.After, a.Damaged = base.Seq, base.Time, base.Layer, base.After, base.Damaged
 	} else {
 		p.idle.Store(false) // a batch that has passed Keep is then covered by present
@@ -77,21 +77,21 @@ func (p *Past) begin(b Bookmark, mayRestOn func(Bookmark) bool, present func() (
 		}
 		a.After = p.log.Load().Last().Seq
 	}
-	p.change(func() { p.bookmarks.begin(b, missing, new(a)) })
+	p.change(func() { p.snapshots.begin(b, missing, new(a)) })
 	p.unstored = true
 	return a, nil
 }
 
-// begin registers an arrival. A missing bookmark gets a hidden entry, which makes Keep save what it needs.
-func (s *bookmarks) begin(b Bookmark, missing bool, a *Arrival) {
+// begin registers an arrival. A missing snapshot gets a hidden entry, which makes Keep save what it needs.
+func (s *snapshots) begin(b Snapshot, missing bool, a *Arrival) {
 	if s.Arrival = a; !missing {
 		return
 	}
-	if len(s.List) >= bookmarksMax {
+	if len(s.List) >= snapshotsMax {
 		i := s.least()
 		s.List = slices.Delete(slices.Clone(s.List), i, i+1)
 	}
-	s.List = insert(s.List, Bookmark{Name: b.Name, Seq: b.Seq, Time: b.Time, Size: b.Size, After: a.After, Layer: a.Base, Partial: true})
+	s.List = insert(s.List, Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Size: b.Size, After: a.After, Layer: a.Base, Partial: true})
 }
 
 // makeFetched opens the log of fetched contents, and makes it begin at fetchedBase.
@@ -117,17 +117,17 @@ func (p *Past) makeFetched() error {
 func (p *Past) Abandon() error {
 	p.turn <- struct{}{}
 	defer p.leave()
-	if a := p.bookmarks.Arrival; a != nil && a.Local {
+	if a := p.snapshots.Arrival; a != nil && a.Local {
 		return nil
 	}
 	return p.abandon()
 }
 
 func (p *Past) abandon() error {
-	if p.bookmarks.Arrival == nil {
+	if p.snapshots.Arrival == nil {
 		return nil
 	}
-	p.change(func() { p.bookmarks.Arrival = nil })
+	p.change(func() { p.snapshots.Arrival = nil })
 	if err := p.store(nil); err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (p *Past) abandon() error {
 }
 
 // Put stores the arrival's blocks between a.Next and next, and returns once they are durable. recs are ascending
-// and unnumbered; a trim stands for content that no server can read. If next is the bookmark's size, the bookmark is
+// and unnumbered; a trim stands for content that no server can read. If next is the snapshot's size, the snapshot is
 // complete. Put returns ErrGone if a is no longer the arrival. Only one goroutine may call Begin and Put.
 func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) (Arrival, error) {
 	to, w, err := p.putRecords(a, recs, next)
@@ -148,24 +148,24 @@ func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) 
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
-	b, err := p.bookmarks.arriving(a)
+	b, err := p.snapshots.arriving(a)
 	if err != nil {
 		return a, err
 	}
-	to.Compared, to.Damaged = to.Compared || compared, to.Damaged || p.bookmarks.Arrival.Damaged
+	to.Compared, to.Damaged = to.Compared || compared, to.Damaged || p.snapshots.Arrival.Damaged
 	p.unstored = true
 	if next < b.Size {
-		p.change(func() { *p.bookmarks.Arrival = to })
+		p.change(func() { *p.snapshots.Arrival = to })
 		return to, nil
 	}
 	p.unsynced.Store(true)
-	p.change(func() { p.bookmarks.complete(&to) })
+	p.change(func() { p.snapshots.complete(&to) })
 	if b.Partial {
 		return to, nil
 	}
 	for _, v := range p.watchers() {
 		if v.below.Seq == b.Seq && !a.Local {
-			v.end("bookmark " + b.Name + " was fetched again")
+			v.end("snapshot " + b.Name + " was fetched again")
 		}
 	}
 	if err := p.store(nil); err != nil {
@@ -179,7 +179,7 @@ func (p *Past) Put(a Arrival, recs []*record.Record, next int64, compared bool) 
 func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival, *journal.Pending, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	b, err := p.bookmarks.arriving(a)
+	b, err := p.snapshots.arriving(a)
 	if err != nil {
 		return a, nil, err
 	}
@@ -188,14 +188,14 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	list := make([]content, len(recs))
 	for i, rec := range recs {
 		if !rec.Kind.ChangesImage() || rec.Offset < a.Next || rec.Kind != record.KindZero && rec.Length > pieceBytes {
-			return a, nil, fmt.Errorf("%w: %v of %d bytes at %d, after byte %d of a bookmark", record.ErrCorrupt, rec.Kind, rec.Length, rec.Offset, a.Next)
+			return a, nil, fmt.Errorf("%w: %v of %d bytes at %d, after byte %d of a snapshot", record.ErrCorrupt, rec.Kind, rec.Length, rec.Offset, a.Next)
 		}
 		a.Next, a.Damaged = rec.Offset+rec.Length, a.Damaged || rec.Kind == record.KindTrim
 		list[i], bytes = content{piece{rec.Extent(), last.Seq + 1 + record.Seq(i)}, a.Through}, bytes+int64(len(rec.Raw))
 	}
 	switch {
 	case next < a.Next || next > b.Size || len(recs) >= record.MaxState/contentBytes:
-		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a bookmark of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
+		return a, nil, fmt.Errorf("%w: %d blocks up to byte %d end at %d, in a snapshot of %d", record.ErrCorrupt, len(recs), next, a.Next, b.Size)
 	case a.Local && bytes > compactSpace(p.o.Space.Disk()), !a.Local && bytes > p.FreeSpace():
 		return a, nil, ErrNoSpace
 	}
@@ -214,19 +214,19 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	return a, w, err
 }
 
-// arriving returns the entry of the bookmark that a fetches.
-func (s *bookmarks) arriving(a Arrival) (Bookmark, error) {
-	i := slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Seq == a.Seq })
+// arriving returns the entry of the snapshot that a fetches.
+func (s *snapshots) arriving(a Arrival) (Snapshot, error) {
+	i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })
 	if now := s.Arrival; i < 0 || now == nil || now.layer != a.layer || now.Next != a.Next || now.Local != a.Local {
-		return Bookmark{}, fmt.Errorf("%w: number %d", ErrGone, a.Seq)
+		return Snapshot{}, fmt.Errorf("%w: number %d", ErrGone, a.Seq)
 	}
 	return s.List[i], nil
 }
 
-// complete makes the arrival's bookmark readable.
-func (s *bookmarks) complete(a *Arrival) {
+// complete makes the arrival's snapshot readable.
+func (s *snapshots) complete(a *Arrival) {
 	s.List, s.Layers, s.Arrival = slices.Clone(s.List), append(slices.Clone(s.Layers), a.layer), nil
-	b := &s.List[slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Seq == a.Seq })]
+	b := &s.List[slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })]
 	if i := slices.IndexFunc(s.Missing, b.Same); i >= 0 {
 		*b = s.Missing[i].bare() // with its present retention and hold
 		s.Missing = slices.Delete(s.Missing, i, i+1)
@@ -234,8 +234,8 @@ func (s *bookmarks) complete(a *Arrival) {
 	b.After, b.Layer, b.Damaged = a.After, a.First, a.Damaged
 }
 
-// Sync returns once every bookmark that Inventory has shown is durable. Put leaves that to Sync and Tidy, because
-// the state of a thousand bookmarks is too large to be written for each.
+// Sync returns once every snapshot that Inventory has shown is durable. Put leaves that to Sync and Tidy, because
+// the state of a thousand snapshots is too large to be written for each.
 func (p *Past) Sync() error {
 	return p.SyncWithin(context.Background())
 }
@@ -248,7 +248,7 @@ func (p *Past) SyncWithin(ctx context.Context) error {
 	select {
 	case p.turn <- struct{}{}:
 	case <-ctx.Done():
-		return fmt.Errorf("store the list of bookmarks: %w", ctx.Err())
+		return fmt.Errorf("store the list of snapshots: %w", ctx.Err())
 	}
 	defer p.leave()
 	p.owed = p.owed || p.unstored
@@ -261,7 +261,7 @@ func (p *Past) SyncWithin(ctx context.Context) error {
 // pass through other states.
 func (p *Past) LookBelow(a Arrival) (*View, error) {
 	p.mu.Lock()
-	b, err := p.bookmarks.arriving(a)
+	b, err := p.snapshots.arriving(a)
 	p.mu.Unlock()
 	if err != nil {
 		return nil, err

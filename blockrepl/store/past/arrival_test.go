@@ -13,10 +13,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// fetchPage fetches one page of the newest bookmark that to lacks and from has. It returns false if there is none.
+// fetchPage fetches one page of the newest snapshot that to lacks and from has. It returns false if there is none.
 func fetchPage(from, to *Past, limit int64, present func() (record.Seq, bool)) (bool, error) {
 	own, theirs := to.Inventory(), from.Inventory().Have
-	wanted := slices.Concat(slices.DeleteFunc(own.Have, func(b Bookmark) bool { return !b.Damaged }), own.Missing)
+	wanted := slices.Concat(slices.DeleteFunc(own.Have, func(b Snapshot) bool { return !b.Damaged }), own.Missing)
 	for _, b := range slices.Backward(wanted) {
 		i := slices.IndexFunc(theirs, b.Same)
 		if i < 0 {
@@ -43,9 +43,9 @@ func fetchPage(from, to *Past, limit int64, present func() (record.Seq, bool)) (
 	return false, nil
 }
 
-// Each copy misses the bookmarks of a part of the history, and fetches them from the previous copy while it applies
+// Each copy misses the snapshots of a part of the history, and fetches them from the previous copy while it applies
 // the rest and loses power.
-func TestFetchedBookmarksKeepContentAndChangesThroughPowerCuts(t *testing.T) {
+func TestFetchedSnapshotsKeepContentAndChangesThroughPowerCuts(t *testing.T) {
 	fetched := 0
 	for range *histories / 4 {
 		seed := *oneSeed
@@ -59,8 +59,8 @@ func TestFetchedBookmarksKeepContentAndChangesThroughPowerCuts(t *testing.T) {
 		second := first.follower()
 		third := second.follower()
 		for _, m := range []*machine{second, third} {
-			m.wantBookmarksOf(first)
-			fetched += len(m.past.bookmarks.Layers)
+			m.wantSnapshotsOf(first)
+			fetched += len(m.past.snapshots.Layers)
 		}
 		for _, m := range []*machine{first, second, third} {
 			m.off()
@@ -70,7 +70,7 @@ func TestFetchedBookmarksKeepContentAndChangesThroughPowerCuts(t *testing.T) {
 		}
 	}
 	if fetched == 0 {
-		t.Error("no bookmark was fetched")
+		t.Error("no snapshot was fetched")
 	}
 }
 
@@ -101,10 +101,10 @@ func (m *machine) follower() *machine {
 	return to
 }
 
-// wantBookmarksOf compares the named bookmarks with the model, and the changes between them with those on first.
-func (m *machine) wantBookmarksOf(first *machine) {
+// wantSnapshotsOf compares the named snapshots with the model, and the changes between them with those on first.
+func (m *machine) wantSnapshotsOf(first *machine) {
 	own, theirs := m.past.Inventory(), first.past.Inventory().Have
-	if !slices.EqualFunc(own.Have, theirs, Bookmark.Same) || len(own.Missing) > 0 {
+	if !slices.EqualFunc(own.Have, theirs, Snapshot.Same) || len(own.Missing) > 0 {
 		m.t.Errorf("seed %d: the copy has %+v, want %+v", m.seed, own, theirs)
 		return
 	}
@@ -115,10 +115,10 @@ func (m *machine) wantBookmarksOf(first *machine) {
 		m.must(err)
 		got := make([]byte, b.Size)
 		if m.must(v.ReadAt(got, 0)); !bytes.Equal(got, m.held[b.Seq]) {
-			m.t.Errorf("seed %d: bookmark %s has other content", m.seed, b.Name)
+			m.t.Errorf("seed %d: snapshot %s has other content", m.seed, b.Name)
 		}
 		for j := i + 1; j <= len(theirs); j++ {
-			var until, theirUntil *Bookmark
+			var until, theirUntil *Snapshot
 			if j < len(theirs) {
 				until, theirUntil = &own.Have[j], &theirs[j]
 			}
@@ -134,7 +134,7 @@ func (m *machine) wantBookmarksOf(first *machine) {
 	}
 }
 
-// twins returns two copies with the bookmarks a, b and c, each followed by a write of 64 KiB. The second lacks them.
+// twins returns two copies with the snapshots a, b and c, each followed by a write of 64 KiB. The second lacks them.
 func twins(t *testing.T) (from, to *rig) {
 	from, to = fileRig(t, 1<<20), fileRig(t, 1<<20)
 	to.copy = 100
@@ -157,7 +157,7 @@ func (r *rig) fetchAll(from *rig) error {
 	}
 }
 
-func TestRemovingTheOldestFetchedBookmarkFreesItsSpace(t *testing.T) {
+func TestRemovingTheOldestFetchedSnapshotFreesItsSpace(t *testing.T) {
 	from, to := twins(t)
 	if err := to.fetchAll(from); err != nil || to.names() != "abc" {
 		t.Fatalf("fetched %q: %v", to.names(), err)
@@ -203,14 +203,14 @@ func TestListOfAnotherServerRevivesNothing(t *testing.T) {
 	}
 }
 
-func TestDamagedBookmarksAreReplacedByFetchedOnes(t *testing.T) {
+func TestDamagedSnapshotsAreReplacedByFetchedOnes(t *testing.T) {
 	from, to := twins(t)
 	if err := to.fetchAll(from); err != nil {
 		t.Fatal(err)
 	}
-	to.suspect(to.Bookmarks()[1].Layer, ErrLost)
+	to.suspect(to.Snapshots()[1].Layer, ErrLost)
 	to.Tidy(time.Second)
-	old := to.Bookmarks()
+	old := to.Snapshots()
 	if !old[0].Damaged || !old[1].Damaged || old[2].Damaged {
 		t.Fatalf("after damage to b: %+v", old)
 	}

@@ -7,15 +7,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a query for the changes since a bookmark. Does: derives them from the index of old contents,
+// Comes from: a query for the changes since a snapshot. Does: derives them from the index of old contents,
 // without reading the image. Goes to: diff and incremental backups.
 
-// ChangesFrom returns up to limit extents written since the bookmark, ascending from byte lo. It ends at the
-// later bookmark until, or at the present if that is nil. next is the offset to continue from, or 0 at the
+// ChangesFrom returns up to limit extents written since the snapshot, ascending from byte lo. It ends at the
+// later snapshot until, or at the present if that is nil. next is the offset to continue from, or 0 at the
 // end.
 //
 // A written extent may hold the same data as before. Space added by a resize counts as changed.
-func (v *View) ChangesFrom(lo int64, until *Bookmark, limit int) (list []record.Extent, next int64, err error) {
+func (v *View) ChangesFrom(lo int64, until *Snapshot, limit int) (list []record.Extent, next int64, err error) {
 	size := v.p.o.Image.Size()
 	if until != nil {
 		size = until.Size

@@ -10,9 +10,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The changes between two bookmarks are exactly the writes between them, rounded to whole blocks, for any
+// The changes between two snapshots are exactly the writes between them, rounded to whole blocks, for any
 // page size.
-func TestChangesBetweenBookmarksMatchTheWrites(t *testing.T) {
+func TestChangesBetweenSnapshotsMatchTheWrites(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -20,7 +20,7 @@ func TestChangesBetweenBookmarksMatchTheWrites(t *testing.T) {
 	r := fileRig(t, blocks*blockBytes)
 	r.listMax = 100 // so that lists are read, too
 	r.spillPieces = 1 + rnd.IntN(200)
-	var changed [][blocks]bool // since each bookmark, until the next
+	var changed [][blocks]bool // since each snapshot, until the next
 	for i := range 5 {
 		r.take(string(rune('a' + i)))
 		now := [blocks]bool{}
@@ -37,14 +37,14 @@ func TestChangesBetweenBookmarksMatchTheWrites(t *testing.T) {
 		}
 		changed = append(changed, now)
 	}
-	marks := r.Bookmarks()
+	marks := r.Snapshots()
 	for from := range marks {
 		v, err := r.Look(marks[from])
 		if err != nil {
 			t.Fatal(err)
 		}
 		for to := from + 1; to <= len(marks); to++ {
-			var until *Bookmark
+			var until *Snapshot
 			if to < len(marks) {
 				until = &marks[to]
 			}
@@ -87,14 +87,14 @@ func TestGrownRangeCountsAsChanged(t *testing.T) {
 	if err := r.img.Resize(3<<20, nil); err != nil {
 		t.Fatal(err)
 	}
-	marks := r.Bookmarks()
+	marks := r.Snapshots()
 	v, err := r.Look(marks[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer v.Close()
 	for _, c := range []struct {
-		until *Bookmark
+		until *Snapshot
 		hi    int64
 	}{{&marks[1], 2 << 20}, {nil, 3 << 20}} {
 		want := []record.Extent{{Lo: 4096, Hi: 8192}, {Lo: 1 << 20, Hi: c.hi}}

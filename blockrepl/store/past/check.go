@@ -9,7 +9,7 @@ import (
 )
 
 // Comes from: the end of a scrub. Does: reads the old contents, which may otherwise lie unread for months. Goes to:
-// the list of damaged records, and from there to package travel, which fetches their bookmarks again.
+// the list of damaged records, and from there to package travel, which fetches their snapshots again.
 
 // checkBytes is about how much one call of Check reads.
 const checkBytes = 1 << 20
@@ -38,7 +38,7 @@ func (p *Past) Check(from record.Seq) (next record.Seq, bytes int64, err error) 
 		defer p.leave()
 		p.markDamaged()
 		return next + 1, bytes, nil
-	case errors.Is(err, journal.ErrTrimmed), errors.Is(err, journal.ErrNotYet): // their bookmark was removed meanwhile
+	case errors.Is(err, journal.ErrTrimmed), errors.Is(err, journal.ErrNotYet): // their snapshot was removed meanwhile
 		return max(next, from+1), bytes, nil
 	case err != nil:
 		return next, bytes, fmt.Errorf("read old content %d: %w", next, err)

@@ -11,11 +11,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a timer, after bookmarks have gone. Does: frees the old contents that only a removed bookmark needed,
-// when an older one keeps the log from being trimmed. It stores the remaining bookmarks again as layers, as if they
+// Comes from: a timer, after snapshots have gone. Does: frees the old contents that only a removed snapshot needed,
+// when an older one keeps the log from being trimmed. It stores the remaining snapshots again as layers, as if they
 // came from another server. Goes to: arrival.go.
 //
-// Without it, one old bookmark would retain the contents of every hourly or automatic bookmark taken since.
+// Without it, one old snapshot would retain the contents of every hourly or automatic snapshot taken since.
 
 const (
 	// compactStep is the content of one step, in bytes.
@@ -25,22 +25,22 @@ const (
 )
 
 // present stands for the image in a result of compactable.
-var present = Bookmark{Seq: math.MaxUint64}
+var present = Snapshot{Seq: math.MaxUint64}
 
-// Thinned reports whether Compact may have work: bookmarks have changed, or a compaction that was put off is due.
+// Thinned reports whether Compact may have work: snapshots have changed, or a compaction that was put off is due.
 func (p *Past) Thinned() bool {
 	_, due := p.due()
 	return due || p.thinned.Load()
 }
 
-// compactable returns the bookmarks that a compaction stores again, followed by the state that they then rest on. That
+// compactable returns the snapshots that a compaction stores again, followed by the state that they then rest on. That
 // is the oldest automatic one, since history frees itself, or else the present. It returns nil if now is no time for it.
-func (s *bookmarks) compactable() []Bookmark {
+func (s *snapshots) compactable() []Snapshot {
 	_, goes := s.back()
-	if goes || s.fetches() || slices.ContainsFunc(s.List, func(b Bookmark) bool { return b.Damaged }) {
+	if goes || s.fetches() || slices.ContainsFunc(s.List, func(b Snapshot) bool { return b.Damaged }) {
 		return nil
 	}
-	base := slices.IndexFunc(s.List, Bookmark.Automatic)
+	base := slices.IndexFunc(s.List, Snapshot.Automatic)
 	if base < 0 {
 		base = len(s.List)
 	}
@@ -55,16 +55,16 @@ func (s *bookmarks) compactable() []Bookmark {
 	return append(slices.Clone(s.List), present)[:base+1]
 }
 
-// fetches reports whether a bookmark is arriving from another server.
-func (s *bookmarks) fetches() bool { return s.Arrival != nil && !s.Arrival.Local }
+// fetches reports whether a snapshot is arriving from another server.
+func (s *snapshots) fetches() bool { return s.Arrival != nil && !s.Arrival.Local }
 
-// Compact frees the contents of removed bookmarks if that is worth it, and returns their size. It may take long. A
-// bookmark that starts to arrive from another server interrupts it.
+// Compact frees the contents of removed snapshots if that is worth it, and returns their size. It may take long. A
+// snapshot that starts to arrive from another server interrupts it.
 func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
-	var list []Bookmark
+	var list []Snapshot
 	p.change(func() {
-		list = p.bookmarks.compactable()
-		p.thinned.Store(p.bookmarks.fetches()) // the end of a fetch does not set it
+		list = p.snapshots.compactable()
+		p.thinned.Store(p.snapshots.fetches()) // the end of a fetch does not set it
 	})
 	var putOff *waste
 	defer func() { p.putOff.Store(putOff) }()
@@ -92,20 +92,20 @@ func (p *Past) Compact(ctx context.Context) (freed int64, err error) {
 }
 
 // storeAllAgain stores the result of compactable again, newest first.
-func (p *Past) storeAllAgain(ctx context.Context, list []Bookmark) error {
+func (p *Past) storeAllAgain(ctx context.Context, list []Snapshot) error {
 	p.compacting.Store(true)
 	defer p.compacting.Store(false)
 	for _, b := range slices.Backward(list[:len(list)-1]) {
 		if err := p.storeAgain(ctx, b); err != nil {
 			p.thinned.Store(true)
-			return errors.Join(fmt.Errorf("compact bookmark %s: %w", b.Name, err), p.abandonLocal())
+			return errors.Join(fmt.Errorf("compact snapshot %s: %w", b.Name, err), p.abandonLocal())
 		}
 	}
 	return p.Sync()
 }
 
-// storeAgain makes b a new layer over the next bookmark, or over the present. The old contents stay until it is complete.
-func (p *Past) storeAgain(ctx context.Context, b Bookmark) error {
+// storeAgain makes b a new layer over the next snapshot, or over the present. The old contents stay until it is complete.
+func (p *Past) storeAgain(ctx context.Context, b Snapshot) error {
 	a, there, err := p.beginLocal(b)
 	if err != nil || !there {
 		return err
@@ -139,27 +139,27 @@ func (p *Past) storeAgain(ctx context.Context, b Bookmark) error {
 }
 
 // beginLocal starts an arrival of b from this server. there is false if b has been removed.
-func (p *Past) beginLocal(b Bookmark) (a Arrival, there bool, err error) {
+func (p *Past) beginLocal(b Snapshot) (a Arrival, there bool, err error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	if p.bookmarks.fetches() || p.closed {
+	if p.snapshots.fetches() || p.closed {
 		return a, false, ErrGone
 	}
-	i := slices.IndexFunc(p.bookmarks.List, b.Same)
+	i := slices.IndexFunc(p.snapshots.List, b.Same)
 	if i < 0 {
 		return a, false, nil
 	}
-	chain := p.bookmarks.chain(p.bookmarks.List[i].Layer)
-	mayRestOn := func(o Bookmark) bool { return !o.Damaged && !skips(chain, o.Seq) }
+	chain := p.snapshots.chain(p.snapshots.List[i].Layer)
+	mayRestOn := func(o Snapshot) bool { return !o.Damaged && !skips(chain, o.Seq) }
 	through := b.Seq // the layer also gets all blocks that were written since
 	for _, l := range chain {
 		through = max(through, l.Through)
 	}
 	saved := p.since // these blocks go into the layer, so they need not be saved again
-	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return through, i == len(p.bookmarks.List)-1 })
+	a, err = p.begin(b, mayRestOn, func() (record.Seq, bool) { return through, i == len(p.snapshots.List)-1 })
 	p.since = saved
 	if a.Local = true; err == nil {
-		p.change(func() { p.bookmarks.Arrival.Local = true })
+		p.change(func() { p.snapshots.Arrival.Local = true })
 	}
 	return a, true, err
 }
@@ -167,7 +167,7 @@ func (p *Past) beginLocal(b Bookmark) (a Arrival, there bool, err error) {
 func (p *Past) abandonLocal() error {
 	p.turn <- struct{}{}
 	defer p.leave()
-	if a := p.bookmarks.Arrival; a == nil || !a.Local || p.closed {
+	if a := p.snapshots.Arrival; a == nil || !a.Local || p.closed {
 		return nil
 	}
 	return p.abandon()

@@ -33,20 +33,20 @@ func (r *rig) remove(name string) {
 	}
 }
 
-func TestOldBookmarkDoesNotRetainThoseRemovedSince(t *testing.T) {
+func TestOldSnapshotDoesNotRetainThoseRemovedSince(t *testing.T) {
 	const hot = 256 << 10
 	r := fileRig(t, 1<<20)
 	want := r.writeNoise(0, 1<<20)
 	r.take("golden")
-	open, err := r.Look(r.Bookmarks()[0])
+	open, err := r.Look(r.Snapshots()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
-	stale := r.Bookmarks()[0]
+	stale := r.Snapshots()[0]
 	wantGolden := func(v *View) {
 		got := make([]byte, len(want))
 		if err := v.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
-			t.Fatalf("the bookmark differs: %v", err)
+			t.Fatalf("the snapshot differs: %v", err)
 		}
 		v.Close()
 	}
@@ -68,7 +68,7 @@ func TestOldBookmarkDoesNotRetainThoseRemovedSince(t *testing.T) {
 			wantGolden(open) // it has outlived a compaction
 		}
 		if r.Tidy(time.Second); hour > 20 && r.Bytes() > 6*hot {
-			t.Fatalf("after %d hours three bookmarks take %d bytes", hour, r.Bytes())
+			t.Fatalf("after %d hours three snapshots take %d bytes", hour, r.Bytes())
 		}
 	}
 	if compactions > 25 {
@@ -81,9 +81,9 @@ func TestOldBookmarkDoesNotRetainThoseRemovedSince(t *testing.T) {
 	wantGolden(v)
 }
 
-// changes lists what diff reports for each pair of bookmarks.
+// changes lists what diff reports for each pair of snapshots.
 func (m *machine) changes() (lists [][]record.Extent) {
-	all := m.past.Bookmarks()
+	all := m.past.Snapshots()
 	for i, b := range all {
 		v, err := m.past.Look(b)
 		m.must(err)
@@ -108,7 +108,7 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 		m.draw(60 + m.rng.IntN(100))
 		exact := true // an interrupted compaction may make diff report more
 		m.between = func() {
-			list := m.past.bookmarks.compactable()
+			list := m.past.snapshots.compactable()
 			if list == nil || m.rng.IntN(4) != 0 {
 				return
 			}
@@ -119,7 +119,7 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 			m.must(m.past.storeAllAgain(t.Context(), list))
 			for i, after := range m.changes() {
 				if exact && !slices.Equal(before[i], after) {
-					t.Errorf("the changes between two bookmarks were\n%v, and are\n%v", before[i], after)
+					t.Errorf("the changes between two snapshots were\n%v, and are\n%v", before[i], after)
 				}
 			}
 			compactions++
@@ -144,7 +144,7 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 }
 
 // The layer of a lacks a block that b changed and c changed back, so a must not come to rest on b.
-func TestCompactionKeepsAComparedBookmarkThatArrivedOutOfOrder(t *testing.T) {
+func TestCompactionKeepsAComparedSnapshotThatArrivedOutOfOrder(t *testing.T) {
 	from, to := fileRig(t, 1<<20), fileRig(t, 1<<20)
 	to.copy = 4
 	for _, r := range []*rig{from, to} {
@@ -153,19 +153,19 @@ func TestCompactionKeepsAComparedBookmarkThatArrivedOutOfOrder(t *testing.T) {
 			r.take(name)
 		}
 	}
-	a, err := to.Begin(from.Bookmarks()[0], false, nil)
+	a, err := to.Begin(from.Snapshots()[0], false, nil)
 	if err == nil {
 		_, err = to.Put(a, nil, 1<<20, true)
 	}
-	if err = errors.Join(err, to.fetchAll(from), to.storeAllAgain(t.Context(), to.Bookmarks())); err != nil || to.names() != "abc" {
+	if err = errors.Join(err, to.fetchAll(from), to.storeAllAgain(t.Context(), to.Snapshots())); err != nil || to.names() != "abc" {
 		t.Fatalf("has %q: %v", to.names(), err)
 	}
-	for i, b := range to.Bookmarks() {
+	for i, b := range to.Snapshots() {
 		to.wantFirstByte(b, byte(1+i%2))
 	}
 }
 
-func (r *rig) wantFirstByte(b Bookmark, want byte) {
+func (r *rig) wantFirstByte(b Snapshot, want byte) {
 	r.t.Helper()
 	v, err := r.Look(b)
 	if err != nil {
@@ -174,11 +174,11 @@ func (r *rig) wantFirstByte(b Bookmark, want byte) {
 	defer v.Close()
 	got := make([]byte, 1)
 	if err := v.ReadAt(got, 0); err != nil || got[0] != want {
-		r.t.Errorf("bookmark %s begins with %d, want %d: %v", b.Name, got[0], want, err)
+		r.t.Errorf("snapshot %s begins with %d, want %d: %v", b.Name, got[0], want, err)
 	}
 }
 
-func TestRemovingBookmarksAfterAHeldOneFreesAFullDisk(t *testing.T) {
+func TestRemovingSnapshotsAfterAHeldOneFreesAFullDisk(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	for _, name := range []string{"pve-a", "pve-b", "pve-c", "pve-d"} {
 		r.writeNoise(0, 64<<10)
@@ -193,7 +193,7 @@ func TestRemovingBookmarksAfterAHeldOneFreesAFullDisk(t *testing.T) {
 	r.free.Store(-1 << 20)
 	_, err := r.Compact(t.Context())
 	if r.Tidy(time.Second); err != nil || r.Bytes() > 70<<10 {
-		t.Errorf("bookmarks %q take %d bytes, want 64 KiB: %v", r.names(), r.Bytes(), err)
+		t.Errorf("snapshots %q take %d bytes, want 64 KiB: %v", r.names(), r.Bytes(), err)
 	}
 }
 
@@ -208,8 +208,8 @@ func (r *rig) compactAll() {
 	}
 }
 
-// Bug: the space of the newest bookmarks came back only after another was taken, and never if they compressed well.
-func TestRemovedBookmarksGiveTheirSpaceBack(t *testing.T) {
+// Bug: the space of the newest snapshots came back only after another was taken, and never if they compressed well.
+func TestRemovedSnapshotsGiveTheirSpaceBack(t *testing.T) {
 	const size = 512 << 10
 	for _, order := range []string{"7654321", "1234567", "4716253"} {
 		for _, noise := range []int{size, size / 16} {
@@ -235,23 +235,23 @@ func TestRemovedBookmarksGiveTheirSpaceBack(t *testing.T) {
 					r.compactAll()
 				}
 				if rewrite(); r.Bytes() > one*5/4 {
-					t.Errorf("the only bookmark takes %d bytes, want %d", r.Bytes(), one)
+					t.Errorf("the only snapshot takes %d bytes, want %d", r.Bytes(), one)
 				}
-				v, err := r.Look(r.Bookmarks()[0])
+				v, err := r.Look(r.Snapshots()[0])
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer v.Close()
 				got := make([]byte, size)
 				if err := v.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
-					t.Errorf("the bookmark differs: %v", err)
+					t.Errorf("the snapshot differs: %v", err)
 				}
 			})
 		}
 	}
 }
 
-// Bug: a gain that was too small at the removal was never looked at again, and a bookmark went instead.
+// Bug: a gain that was too small at the removal was never looked at again, and a snapshot went instead.
 func TestCompactionThatWasPutOffComesBeforeAnyLoss(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.writeNoise(0, 1<<20)

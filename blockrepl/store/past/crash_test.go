@@ -35,7 +35,7 @@ const volumeBytes = 300 << 10 // at first; the last block is a short one
 type step struct {
 	change image.Change // Len 0: it changes nothing
 	grow   int64        // to this size; 0: it does not
-	take   string       // a bookmark
+	take   string       // a snapshot
 	remove string
 }
 
@@ -80,14 +80,14 @@ type machine struct {
 	recs  *journal.Log // the volume's own records
 	img   *image.Image
 	past  *Past
-	looks int // at numbers between bookmarks
+	looks int // at numbers between snapshots
 	laid  int // contents that a layout had when a view began
 
 	mixed   record.Seq // Options.Mixed
 	between func()     // called after each batch, unless nil
 }
 
-func TestBookmarksOutlivePowerCuts(t *testing.T) {
+func TestSnapshotsOutlivePowerCuts(t *testing.T) {
 	seeds := []uint64{*oneSeed}
 	if *oneSeed == 0 { // a view of the volume after it grew once showed data that was written there later
 		seeds[0] = 16426225624645414815
@@ -118,7 +118,7 @@ func TestBookmarksOutlivePowerCuts(t *testing.T) {
 		}
 	}
 	if *oneSeed == 0 && looks < *histories {
-		t.Errorf("%d looks at numbers between bookmarks in %d histories", looks, *histories)
+		t.Errorf("%d looks at numbers between snapshots in %d histories", looks, *histories)
 	}
 	if *oneSeed == 0 && laid < *histories {
 		t.Errorf("%d blocks were laid out in %d histories", laid, *histories)
@@ -229,7 +229,7 @@ func (m *machine) boot(cut int) {
 	m.past = New(Options{Image: m.img, Self: record.MustServerID("a"), Log: log, Wall: time.Now, Logger: slog.New(slog.NewTextHandler(m.t.Output(), nil)),
 		Fetched: func() (*journal.Log, error) { return m.j.Log(record.VolumeID{7}) },
 		Records: func() *journal.Log { return m.recs }, Trim: func() { m.trim(m.past.Spared()) },
-		Space: spaceOf(func() int64 { return 1 << 40 }), Mixed: func() record.Seq { return m.mixed }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }})
+		Space: spaceOf(func() int64 { return 1 << 40 }), Mixed: func() record.Seq { return m.mixed }, Gone: func(*Snapshot, string) {}, Scratch: scratch, Busy: func() bool { return false }})
 	m.past.listMax, m.past.spillPieces = 1+m.rng.IntN(30), 1+m.rng.IntN(60)
 	m.past.layLeast, m.past.laySlow, m.past.layStep = 1+m.rng.Int64N(60), 0, 1+m.rng.IntN(64<<10)
 	l, err := log()
@@ -280,7 +280,7 @@ func (m *machine) run() {
 			if s.grow != 0 {
 				m.must(m.img.Resize(s.grow, nil))
 			} else if s.take != "" {
-				m.must(m.past.Take(Bookmark{Name: s.take, Seq: first, Left: time.Hour}))
+				m.must(m.past.Take(Snapshot{Name: s.take, Seq: first, Left: time.Hour}))
 			} else {
 				m.must(m.past.Remove(s.remove, first))
 			}
@@ -303,7 +303,7 @@ func (m *machine) run() {
 		if m.between != nil {
 			m.between()
 		}
-		if list := m.past.Bookmarks(); len(list) > 0 && m.rng.IntN(4) == 0 && m.applied >= list[len(list)-1].Seq {
+		if list := m.past.Snapshots(); len(list) > 0 && m.rng.IntN(4) == 0 && m.applied >= list[len(list)-1].Seq {
 			b := list[m.rng.IntN(len(list))]
 			seq := b.Seq + record.Seq(m.rng.IntN(int(m.applied-b.Seq)+1))
 			if v, err := m.past.LookAt(b, seq); err == nil {
@@ -314,7 +314,7 @@ func (m *machine) run() {
 				}
 			} else if !errors.Is(err, journal.ErrTrimmed) || m.recs.First() <= b.Seq+1 && m.past.trimmedTo <= b.Seq ||
 				m.past.History().Exact.Name != "" && m.past.History().Exact.Seq <= b.Seq {
-				m.t.Errorf("seed %d: look at number %d above bookmark %d: %v; records from %d are kept", m.seed, seq, b.Seq, err, m.recs.First())
+				m.t.Errorf("seed %d: look at number %d above snapshot %d: %v; records from %d are kept", m.seed, seq, b.Seq, err, m.recs.First())
 			}
 		}
 		for _, v := range views {
@@ -368,7 +368,7 @@ func (m *machine) off() {
 	m.must(m.img.Close())
 }
 
-// compare reads all bookmarks and the volume.
+// compare reads all snapshots and the volume.
 func (m *machine) compare() {
 	want := map[string]record.Seq{}
 	for i, s := range m.steps {
@@ -377,9 +377,9 @@ func (m *machine) compare() {
 		}
 		delete(want, s.remove)
 	}
-	list := m.past.Bookmarks()
-	if !slices.IsSortedFunc(list, func(a, b Bookmark) int { return int(a.Seq) - int(b.Seq) }) || len(list) != len(want) {
-		m.t.Errorf("seed %d: bookmarks %+v, want %v", m.seed, list, want)
+	list := m.past.Snapshots()
+	if !slices.IsSortedFunc(list, func(a, b Snapshot) int { return int(a.Seq) - int(b.Seq) }) || len(list) != len(want) {
+		m.t.Errorf("seed %d: snapshots %+v, want %v", m.seed, list, want)
 	}
 	for _, b := range list {
 		v, err := m.past.Look(b)
@@ -387,11 +387,11 @@ func (m *machine) compare() {
 		got, err := io.ReadAll(io.NewSectionReader(reader{v}, 0, v.Size))
 		m.must(err)
 		if b.Seq != want[b.Name] {
-			m.t.Errorf("seed %d: bookmark %s is at %d, want %d", m.seed, b.Name, b.Seq, want[b.Name])
+			m.t.Errorf("seed %d: snapshot %s is at %d, want %d", m.seed, b.Name, b.Seq, want[b.Name])
 		}
 		for i := range got {
 			if got[i] != m.held[b.Seq][i] {
-				m.t.Errorf("seed %d: bookmark %s at %d differs at byte %d: %d, want %d", m.seed, b.Name, b.Seq, i, got[i], m.held[b.Seq][i])
+				m.t.Errorf("seed %d: snapshot %s at %d differs at byte %d: %d, want %d", m.seed, b.Name, b.Seq, i, got[i], m.held[b.Seq][i])
 				break
 			}
 		}

@@ -9,16 +9,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a server that fetches a bookmark from this one. Does: finds the blocks that were written between
-// that bookmark and a later state, and reads them. Goes to: arrival.go on that server.
+// Comes from: a server that fetches a snapshot from this one. Does: finds the blocks that were written between
+// that snapshot and a later state, and reads them. Goes to: arrival.go on that server.
 
-// ErrUnlisted means that this server does not know which blocks were written since a bookmark.
-var ErrUnlisted = errors.New("the changes since the bookmark are not recorded here")
+// ErrUnlisted means that this server does not know which blocks were written since a snapshot.
+var ErrUnlisted = errors.New("the changes since the snapshot are not recorded here")
 
-// Delta is a bookmark's content in the blocks that were written before a later state.
+// Delta is a snapshot's content in the blocks that were written before a later state.
 type Delta struct {
 	v *View
-	// Until is the number of the bookmark at which it ends, or 0 for the present.
+	// Until is the number of the snapshot at which it ends, or 0 for the present.
 	Until record.Seq
 	// Bytes estimates the space that it takes, at most.
 	Bytes int64
@@ -27,7 +27,7 @@ type Delta struct {
 	compared       bool // see layer.Compared
 }
 
-// DeltaEnd returns the number of the first bookmark at or above through, or 0.
+// DeltaEnd returns the number of the first snapshot at or above through, or 0.
 func (p *Past) DeltaEnd(through record.Seq) record.Seq {
 	if b := p.deltaEnd(through); b != nil {
 		return b.Seq
@@ -35,18 +35,18 @@ func (p *Past) DeltaEnd(through record.Seq) record.Seq {
 	return 0
 }
 
-func (p *Past) deltaEnd(through record.Seq) *Bookmark {
+func (p *Past) deltaEnd(through record.Seq) *Snapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.IndexFunc(p.bookmarks.List, func(b Bookmark) bool { return b.Seq >= through && !b.Partial }); i >= 0 {
-		return new(p.bookmarks.List[i])
+	if i := slices.IndexFunc(p.snapshots.List, func(b Snapshot) bool { return b.Seq >= through && !b.Partial }); i >= 0 {
+		return new(p.snapshots.List[i])
 	}
 	return nil
 }
 
 // Delta opens the blocks of b that were written through that number, which must be applied. It includes later ones up
-// to the next bookmark. Its cost follows these blocks, however many bookmarks come after.
-func (p *Past) Delta(b Bookmark, through record.Seq) (*Delta, error) {
+// to the next snapshot. Its cost follows these blocks, however many snapshots come after.
+func (p *Past) Delta(b Snapshot, through record.Seq) (*Delta, error) {
 	d, err := p.localDelta(b, through)
 	if err == nil && d.compared {
 		d.Close()
@@ -55,9 +55,9 @@ func (p *Past) Delta(b Bookmark, through record.Seq) (*Delta, error) {
 	return d, err
 }
 
-// localDelta is like Delta, but also opens contents that were found by comparing. They hold only for the bookmarks
+// localDelta is like Delta, but also opens contents that were found by comparing. They hold only for the snapshots
 // of this server.
-func (p *Past) localDelta(b Bookmark, through record.Seq) (*Delta, error) {
+func (p *Past) localDelta(b Snapshot, through record.Seq) (*Delta, error) {
 	until := p.deltaEnd(max(through, b.Seq+1))
 	v, err := p.lookAlone(p.current(b), until)
 	if err != nil {
@@ -93,7 +93,7 @@ func (e piece) plainBytes() int64 {
 func (d *Delta) Close() { d.v.Close() }
 
 // Read returns unnumbered records with about limit bytes of content, ascending from off, and the offset to continue
-// from. At the end that is the bookmark's size.
+// from. At the end that is the snapshot's size.
 func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err error) {
 	v := d.v
 	var runs []record.Extent // of data; a hole is longer than pieceBytes
@@ -149,8 +149,8 @@ func (v *View) records(recs []*record.Record, x record.Extent, step int64) (_ []
 }
 
 // lookAlone opens a view that is not shared. With until, it knows only the blocks that were written before that
-// bookmark, and must not read others.
-func (p *Past) lookAlone(b Bookmark, until *Bookmark) (*View, error) {
+// snapshot, and must not read others.
+func (p *Past) lookAlone(b Snapshot, until *Snapshot) (*View, error) {
 	v := p.newView(b, b.Seq)
 	v.alone, v.until = true, until
 	p.change(func() { p.views[v] = struct{}{} })
@@ -161,8 +161,8 @@ func (p *Past) lookAlone(b Bookmark, until *Bookmark) (*View, error) {
 	return v, nil
 }
 
-// errPassed ends addSaved early. Once v.until has been stored again, its After lies beyond later bookmarks.
-var errPassed = errors.New("the contents are those of a later bookmark")
+// errPassed ends addSaved early. Once v.until has been stored again, its After lies beyond later snapshots.
+var errPassed = errors.New("the contents are those of a later snapshot")
 
 // addSaved adds the contents that were saved before v.until. It reads their headers, because the lists can only be
 // walked from the newest.

@@ -12,7 +12,7 @@ import (
 // the journal a part at a time, and cuts the parts. Goes to: the applier, which saves and erases each part in turn.
 //
 // If the image shares the journal's disk, each erased part frees the space for the next. So a trim of any size needs
-// no more than one part, and costs no bookmark.
+// no more than one part, and costs no snapshot.
 
 // PartBytes is the most data in one part.
 const PartBytes = 4 << 20
@@ -21,7 +21,7 @@ const PartBytes = 4 << 20
 const freeingFor = 3 * time.Second
 
 // Tight reports whether the erasing changes must go in parts and free their blocks, because saving their old contents at
-// once would cost history or bookmarks.
+// once would cost history or snapshots.
 func (p *Past) Tight(erasing []image.Change) bool {
 	if p.idle.Load() {
 		return false

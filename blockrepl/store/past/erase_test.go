@@ -20,7 +20,7 @@ func TestTrimAnnouncesItsSpace(t *testing.T) {
 		t.Error("a write announces space")
 	}
 	if r.apply(image.Change{Kind: record.KindTrim, Len: 512 << 10}); r.freeingUntil.Load() != nil {
-		t.Error("a trim that saves nothing delays the removal of bookmarks")
+		t.Error("a trim that saves nothing delays the removal of snapshots")
 	}
 	r.apply(image.Change{Kind: record.KindTrim, Len: 1 << 20})
 	if offers := r.Offers(); len(offers) == 0 || offers[0].Class != reclaim.Coming {

@@ -10,14 +10,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Later versions must be able to read stored bookmarks. The files are never regenerated.
+// Later versions must be able to read stored snapshots. The files are never regenerated.
 func TestFormatIsStable(t *testing.T) {
-	marks := bookmarks{Version: 1, Passed: 70, Lists: 5, List: []Bookmark{
+	marks := snapshots{Version: 1, Passed: 70, Lists: 5, List: []Snapshot{
 		{Name: "before-upgrade", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3},
 		{Name: "nightly", Seq: 70, Time: 1766234736000000000, Size: 1 << 31, Left: 7 * 24 * time.Hour, After: 9},
 	}}
 	golden(t, "testdata/bookmarks-1.json", string(marks.encode()))
-	var read bookmarks
+	var read snapshots
 	if err := read.decode([]byte(golden(t, "testdata/bookmarks-1.json", ""))); err != nil || !reflect.DeepEqual(read, marks) {
 		t.Errorf("read %+v, %v", read, err)
 	}
@@ -32,17 +32,17 @@ func TestFormatIsStable(t *testing.T) {
 	}
 }
 
-func TestFormatOfFetchedBookmarksIsStable(t *testing.T) {
-	older := Bookmark{Name: "older", Seq: 5, Time: 1766234734000000000, Size: 1 << 30}
+func TestFormatOfFetchedSnapshotsIsStable(t *testing.T) {
+	older := Snapshot{Name: "older", Seq: 5, Time: 1766234734000000000, Size: 1 << 30}
 	partial := older
 	partial.After, partial.Layer, partial.Partial = 3, fetchedBase+1, true
-	marks := bookmarks{Version: 2, Passed: 70, Ended: []record.Seq{2},
-		List:    []Bookmark{partial, {Name: "monday", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3, Layer: fetchedBase + 1, Damaged: true}},
-		Missing: []Bookmark{{Name: "oldest", Seq: 4, Time: 1766234733000000000, Size: 1 << 30, Lost: true}, older},
+	marks := snapshots{Version: 2, Passed: 70, Ended: []record.Seq{2},
+		List:    []Snapshot{partial, {Name: "monday", Seq: 12, Time: 1766234735000000000, Size: 1 << 30, After: 3, Layer: fetchedBase + 1, Damaged: true}},
+		Missing: []Snapshot{{Name: "oldest", Seq: 4, Time: 1766234733000000000, Size: 1 << 30, Lost: true}, older},
 		Layers:  []layer{{Seq: 12, Through: 60, First: fetchedBase + 1, Last: fetchedBase + 9, Compared: true}},
 		Arrival: &Arrival{layer: layer{Seq: 5, Through: 12, First: fetchedBase + 10, Last: fetchedBase + 11, Base: fetchedBase + 1}, After: 3, BaseTime: 1766234735000000000, Next: 8192},
 	}
-	var read bookmarks
+	var read snapshots
 	if err := read.decode([]byte(golden(t, "testdata/bookmarks-2.json", string(marks.encode())))); err != nil || !reflect.DeepEqual(read, marks) {
 		t.Errorf("read %+v, %v", read, err)
 	}

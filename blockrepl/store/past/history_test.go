@@ -10,20 +10,20 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// auto has an automatic bookmark taken at a minute.
+// auto has an automatic snapshot taken at a minute.
 func (r *rig) auto(minute int, keep time.Duration) {
 	r.t.Helper()
 	r.seq++
 	r.record(record.NewState(record.KindMark, []byte("auto")))
-	if err := r.Take(Bookmark{Name: AutomaticName(time.Unix(int64(60*minute), 0)), Seq: r.seq, Left: keep}); err != nil {
+	if err := r.Take(Snapshot{Name: AutomaticName(time.Unix(int64(60*minute), 0)), Seq: r.seq, Left: keep}); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// minutes are those at which the bookmarks were taken that there are.
+// minutes are those at which the snapshots were taken that there are.
 func (r *rig) minutes() string {
 	var list []string
-	for _, b := range r.Bookmarks() {
+	for _, b := range r.Snapshots() {
 		at, err := time.Parse(autoForm, strings.TrimPrefix(b.Name, autoPrefix))
 		if err != nil {
 			list = append(list, b.Name)
@@ -34,7 +34,7 @@ func (r *rig) minutes() string {
 	return strings.Join(list, " ")
 }
 
-// One can go back for the whole time that is wanted: the bookmark below its beginning stays.
+// One can go back for the whole time that is wanted: the snapshot below its beginning stays.
 func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	for minute := 0; minute <= 60; minute += 10 {
@@ -45,15 +45,15 @@ func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 		}
 	}
 	if got := r.minutes(); got != "40 50 60" { // it is 70 now
-		t.Errorf("bookmarks of minutes %s are there", got)
+		t.Errorf("snapshots of minutes %s are there", got)
 	}
 	if h := r.History(); h.Wanted != 25*time.Minute || h.Oldest.Seq != h.Exact.Seq || r.Past.Trim(r.seq) != h.Oldest.Seq {
 		t.Errorf("history is %+v, and records are held from %d", h, r.Past.Trim(r.seq))
 	}
-	r.auto(70, time.Hour) // a longer retention also extends the existing bookmarks
+	r.auto(70, time.Hour) // a longer retention also extends the existing snapshots
 	r.Tidy(30 * time.Minute)
 	if got := r.minutes(); got != "40 50 60 70" {
-		t.Errorf("with a longer history bookmarks of minutes %s are there", got)
+		t.Errorf("with a longer history snapshots of minutes %s are there", got)
 	}
 	r.take("mine")
 	r.seq++
@@ -61,12 +61,12 @@ func TestHistoryReachesBackAsFarAsConfigured(t *testing.T) {
 		t.Fatal(err)
 	}
 	if h := r.History(); r.minutes() != "mine" || h.Wanted >= 0 || r.Past.Trim(r.seq) != r.seq {
-		t.Errorf("without history bookmarks %s are there: %+v", r.minutes(), h)
+		t.Errorf("without history snapshots %s are there: %+v", r.minutes(), h)
 	}
 }
 
-// When space is short, the records between bookmarks are dropped first, oldest first, and then the bookmarks.
-func TestHistoryDropsRecordsBeforeBookmarks(t *testing.T) {
+// When space is short, the records between snapshots are dropped first, oldest first, and then the snapshots.
+func TestHistoryDropsRecordsBeforeSnapshots(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	for minute := 0; minute < 30; minute += 10 {
 		r.auto(minute, time.Hour)
@@ -75,7 +75,7 @@ func TestHistoryDropsRecordsBeforeBookmarks(t *testing.T) {
 		}
 	}
 	r.Past.Trim(r.seq)
-	v, err := r.LookAt(r.Bookmarks()[0], r.Bookmarks()[0].Seq+5)
+	v, err := r.LookAt(r.Snapshots()[0], r.Snapshots()[0].Seq+5)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func TestHistoryDropsRecordsBeforeBookmarks(t *testing.T) {
 		}
 	}
 	if got, want := strings.Join(steps, ", "), "22 of 0 10 20, 43 of 0 10 20, 63 of 0 10 20, 63 of 10 20, 63 of 20, 63 of "; got != want {
-		t.Errorf("records and bookmarks went so:\n%s, want\n%s", got, want)
+		t.Errorf("records and snapshots went so:\n%s, want\n%s", got, want)
 	}
 	r.free.Store(1 << 40)
 	r.auto(30, time.Hour)
@@ -105,13 +105,13 @@ func TestHistoryDropsRecordsBeforeBookmarks(t *testing.T) {
 	}
 }
 
-func TestNamedBookmarksSurviveTooManyAutomaticOnes(t *testing.T) {
-	var s bookmarks
-	s.take(Bookmark{Name: "mine", Seq: 1})
-	for i := range bookmarksMax + 5 {
-		s.take(Bookmark{Name: AutomaticName(time.Unix(int64(i), 0)), Seq: record.Seq(i + 2), Left: time.Hour})
+func TestNamedSnapshotsSurviveTooManyAutomaticOnes(t *testing.T) {
+	var s snapshots
+	s.take(Snapshot{Name: "mine", Seq: 1})
+	for i := range snapshotsMax + 5 {
+		s.take(Snapshot{Name: AutomaticName(time.Unix(int64(i), 0)), Seq: record.Seq(i + 2), Left: time.Hour})
 	}
-	if len(s.List) != bookmarksMax || s.List[0].Name != "mine" || s.List[1].Seq != 8 {
-		t.Errorf("%d bookmarks, the first are %+v", len(s.List), s.List[:2])
+	if len(s.List) != snapshotsMax || s.List[0].Name != "mine" || s.List[1].Seq != 8 {
+		t.Errorf("%d snapshots, the first are %+v", len(s.List), s.List[:2])
 	}
 }

@@ -49,23 +49,23 @@ func TestCopyLearnsTheHoldsThatItMissed(t *testing.T) {
 	to.wantHeld("ac")
 }
 
-func TestHeldBookmarkOutlivesItsRetentionUntilItIsReleased(t *testing.T) {
-	s := bookmarks{
-		List:    []Bookmark{{Name: "here", Seq: 1, Left: time.Second, Hold: true}, {Name: "fetched", Seq: 2, Partial: true}},
-		Missing: []Bookmark{{Name: "fetched", Seq: 2, Left: time.Second, Hold: true}},
+func TestHeldSnapshotOutlivesItsRetentionUntilItIsReleased(t *testing.T) {
+	s := snapshots{
+		List:    []Snapshot{{Name: "here", Seq: 1, Left: time.Second, Hold: true}, {Name: "fetched", Seq: 2, Partial: true}},
+		Missing: []Snapshot{{Name: "fetched", Seq: 2, Left: time.Second, Hold: true}},
 	}
 	if over := s.spend(time.Hour); len(over) > 0 {
 		t.Errorf("%+v expired", over)
 	}
-	s.setHold(false, 3, func(b Bookmark) bool { return b.Name == "here" })
+	s.setHold(false, 3, func(b Snapshot) bool { return b.Name == "here" })
 	if over := s.spend(time.Second); len(over) != 1 || over[0].Name != "here" {
 		t.Errorf("after the release, %+v expired", over)
 	}
 }
 
 func TestHoldOutranksTheEndOnAnotherServer(t *testing.T) {
-	held := Bookmark{Name: "held", Seq: 1, Hold: true}
-	has, ended := bookmarks{List: []Bookmark{held}}, bookmarks{Ended: []record.Seq{1}}
+	held := Snapshot{Name: "held", Seq: 1, Hold: true}
+	has, ended := snapshots{List: []Snapshot{held}}, snapshots{Ended: []record.Seq{1}}
 	if _, over := has.news(nil, ended.Ended); len(over) > 0 {
 		t.Errorf("%+v is dropped", over)
 	}
@@ -74,10 +74,10 @@ func TestHoldOutranksTheEndOnAnotherServer(t *testing.T) {
 	}
 }
 
-func TestNamesakeDoesNotReplaceAHeldBookmark(t *testing.T) {
-	var s bookmarks
-	s.take(Bookmark{Name: "a", Seq: 1, Hold: true})
-	if s.take(Bookmark{Name: "a", Seq: 2}); len(s.List) != 1 || s.List[0].Seq != 1 {
+func TestNamesakeDoesNotReplaceAHeldSnapshot(t *testing.T) {
+	var s snapshots
+	s.take(Snapshot{Name: "a", Seq: 1, Hold: true})
+	if s.take(Snapshot{Name: "a", Seq: 2}); len(s.List) != 1 || s.List[0].Seq != 1 {
 		t.Errorf("the list is %+v", s.List)
 	}
 }
@@ -85,23 +85,23 @@ func TestNamesakeDoesNotReplaceAHeldBookmark(t *testing.T) {
 func TestRemovalUnlessHeldSparesALateHoldAlsoInAReplay(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.take("a")
-	if err := errors.Join(r.SetHold("a", true, 5), r.RemoveUnlessHeld("a", 6), r.SetHold("a", false, 7), r.RemoveUnlessHeld("a", 6)); err != nil || len(r.Bookmarks()) != 1 {
-		t.Fatalf("the bookmarks are %+v, %v", r.Bookmarks(), err)
+	if err := errors.Join(r.SetHold("a", true, 5), r.RemoveUnlessHeld("a", 6), r.SetHold("a", false, 7), r.RemoveUnlessHeld("a", 6)); err != nil || len(r.Snapshots()) != 1 {
+		t.Fatalf("the snapshots are %+v, %v", r.Snapshots(), err)
 	}
-	if err := r.RemoveUnlessHeld("a", 8); err != nil || len(r.Bookmarks()) != 0 {
-		t.Errorf("after the release, the bookmarks are %+v, %v", r.Bookmarks(), err)
+	if err := r.RemoveUnlessHeld("a", 8); err != nil || len(r.Snapshots()) != 0 {
+		t.Errorf("after the release, the snapshots are %+v, %v", r.Snapshots(), err)
 	}
 }
 
-func TestLimitCostsNoNamedBookmarkAndNoRollback(t *testing.T) {
-	var s bookmarks
-	for i := range record.Seq(bookmarksMax + 1) {
-		s.take(Bookmark{Name: fmt.Sprint("b", i), Seq: i + 1})
+func TestLimitCostsNoNamedSnapshotAndNoRollback(t *testing.T) {
+	var s snapshots
+	for i := range record.Seq(snapshotsMax + 1) {
+		s.take(Snapshot{Name: fmt.Sprint("b", i), Seq: i + 1})
 	}
-	if len(s.List) != bookmarksMax || s.List[0].Name != "b0" {
-		t.Errorf("%d bookmarks, the first is %+v", len(s.List), s.List[0])
+	if len(s.List) != snapshotsMax || s.List[0].Name != "b0" {
+		t.Errorf("%d snapshots, the first is %+v", len(s.List), s.List[0])
 	}
-	if gone, _ := s.take(Bookmark{Name: "undo", Seq: 2000, Back: 5}); len(gone) > 0 {
+	if gone, _ := s.take(Snapshot{Name: "undo", Seq: 2000, Back: 5}); len(gone) > 0 {
 		t.Errorf("a rollback costs %+v", gone)
 	}
 }

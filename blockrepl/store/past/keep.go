@@ -14,7 +14,7 @@ import (
 )
 
 // Comes from: the applier, before each batch of changes. Does: saves the blocks that change for the first
-// time since the newest bookmark. Goes to: the past's log; the applier continues once that is durable.
+// time since the newest snapshot. Goes to: the past's log; the applier continues once that is durable.
 
 const (
 	// pieceBytes bounds the content of one record, because even a 4 KiB read decompresses all of it.
@@ -38,7 +38,7 @@ type content struct {
 func (c *content) weight() int64 { return 160 + min(c.Len(), pieceBytes) }
 
 // Keep saves the image data that changes will overwrite, and returns once it is durable. The changes come
-// from the records starting at from, which must not span a bookmark. After an error, from the journal or the
+// from the records starting at from, which must not span a snapshot. After an error, from the journal or the
 // image, the caller must not apply them.
 func (p *Past) Keep(from record.Seq, changes []image.Change) error {
 	if p.idle.Load() {
@@ -55,7 +55,7 @@ func (p *Past) Keep(from record.Seq, changes []image.Change) error {
 }
 
 func (p *Past) keep(from record.Seq, changes []image.Change) error {
-	if !p.bookmarks.below(from) {
+	if !p.snapshots.below(from) {
 		return p.settle()
 	}
 	fresh := p.fresh(changes)
@@ -66,7 +66,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if err == nil {
 		err = p.makeSpace(bytes)
 	}
-	if err != nil || !p.bookmarks.below(from) {
+	if err != nil || !p.snapshots.below(from) {
 		return errors.Join(err, p.settle())
 	}
 	at := p.log.Load().Last().Seq
@@ -86,7 +86,7 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 	if err := p.flush(); err != nil {
 		return err
 	}
-	if err := p.settle(); err != nil || len(p.bookmarks.List) == 0 {
+	if err := p.settle(); err != nil || len(p.snapshots.List) == 0 {
 		return err
 	}
 	if bytes > 0 {
@@ -197,7 +197,7 @@ func (p *Past) readPiece(x record.Extent, fn func(*record.Record) error) error {
 	}
 	if x.Len() <= blockBytes {
 		if !p.o.Image.Redoing() { // a block that is ahead of its sum was saved before the restart
-			p.o.Logger.Warn("old content cannot be read, and is missing from the bookmarks", "err", err)
+			p.o.Logger.Warn("old content cannot be read, and is missing from the snapshots", "err", err)
 		}
 		return fn(record.NewTrim(x.Lo, x.Len()))
 	}
@@ -225,12 +225,12 @@ func (p *Past) add(rec *record.Record, from record.Seq) error {
 	return p.settle()
 }
 
-// flush writes the batch to the journal. If that is full, the change waits for named bookmarks. Automatic ones
+// flush writes the batch to the journal. If that is full, the change waits for named snapshots. Automatic ones
 // are dropped, and the batch with the last of them.
 func (p *Past) flush() error {
 	recs := p.batch
 	p.batch, p.bytes = nil, 0
-	if len(recs) == 0 || len(p.bookmarks.List) == 0 {
+	if len(recs) == 0 || len(p.snapshots.List) == 0 {
 		return nil
 	}
 	p.sealIn(p.log.Load(), recs)
@@ -242,10 +242,10 @@ func (p *Past) flush() error {
 			}
 			return err
 		}
-		if !p.shorten() && !p.evict(Bookmark.Automatic) {
+		if !p.shorten() && !p.evict(Snapshot.Automatic) {
 			return ErrWaits
 		}
-		if len(p.bookmarks.List) == 0 {
+		if len(p.snapshots.List) == 0 {
 			return nil
 		}
 	}
@@ -280,19 +280,19 @@ func (p *Past) publish(kept []content) error {
 
 // makeList writes an index of the newest contents, so that they can be located without reading them.
 func (p *Past) makeList() error {
-	for len(p.tail) > 0 && len(p.bookmarks.List) > 0 {
+	for len(p.tail) > 0 && len(p.snapshots.List) > 0 {
 		n := min(len(p.tail), record.MaxState/contentBytes-1)
-		p.batch = []*record.Record{record.NewState(record.KindMembers, encodeList(p.bookmarks.Lists, p.tail[:n]))}
-		if err := p.flush(); err != nil || len(p.bookmarks.List) == 0 {
+		p.batch = []*record.Record{record.NewState(record.KindMembers, encodeList(p.snapshots.Lists, p.tail[:n]))}
+		if err := p.flush(); err != nil || len(p.snapshots.List) == 0 {
 			return err
 		}
 		p.change(func() {
-			p.bookmarks.Lists = p.log.Load().Last().Seq
+			p.snapshots.Lists = p.log.Load().Last().Seq
 			p.tail = slices.Clone(p.tail[n:])
 			p.tailBytes = 0
 		})
 	}
-	if len(p.bookmarks.List) == 0 {
+	if len(p.snapshots.List) == 0 {
 		return nil
 	}
 	return p.store(nil) // durable with the next write; until then a restart rereads the tail
@@ -333,7 +333,7 @@ func decodeList(b []byte) (before record.Seq, list []content, err error) {
 
 // loadTail finds the contents after the newest list.
 func (p *Past) loadTail() error {
-	from := max(p.log.Load().First(), p.bookmarks.Lists+1)
+	from := max(p.log.Load().First(), p.snapshots.Lists+1)
 	for last := p.log.Load().Last().Seq; from <= last; {
 		next, err := p.log.Load().Read(from, last, listBytes, func(rec *record.Record) error {
 			if rec.Kind.ChangesImage() {

@@ -11,9 +11,9 @@ import (
 )
 
 // Comes from: arrival.go. Does: keeps the contents that came from other servers, in a log of their own, and tracks
-// which bookmarks rest on damaged records. Goes to: the views.
+// which snapshots rest on damaged records. Goes to: the views.
 //
-// Bookmarks arrive newest first and are dropped oldest first, so this log frees space at its end, where the log of
+// Snapshots arrive newest first and are dropped oldest first, so this log frees space at its end, where the log of
 // old contents frees it at its start.
 
 // fetchedBase is the number after which the log of fetched contents begins. A piece's number thus names its log.
@@ -22,9 +22,9 @@ const fetchedBase record.Seq = 1 << 62
 // damageMax bounds the damaged records that wait for Tidy. A further one is found again by the next read.
 const damageMax = 64
 
-// layer holds a fetched bookmark's content wherever that may differ from the state at number Through.
+// layer holds a fetched snapshot's content wherever that may differ from the state at number Through.
 type layer struct {
-	Seq     record.Seq `json:"seq"` // of the bookmark
+	Seq     record.Seq `json:"seq"` // of the snapshot
 	Through record.Seq `json:"through"`
 	// First and Last bound its records. Last is a list. First also names the layer.
 	First record.Seq `json:"first,omitempty"`
@@ -46,8 +46,8 @@ func layerOf(ascending []layer, seq record.Seq) (int, bool) {
 	return i, i < len(ascending) && ascending[i].First <= seq
 }
 
-// chain returns a layer and all that it rests on, the oldest bookmark's first.
-func (s *bookmarks) chain(first record.Seq) (list []layer) {
+// chain returns a layer and all that it rests on, the oldest snapshot's first.
+func (s *snapshots) chain(first record.Seq) (list []layer) {
 	for first != 0 {
 		i, ok := layerOf(s.Layers, first)
 		if !ok || s.Layers[i].Base >= first {
@@ -58,10 +58,10 @@ func (s *bookmarks) chain(first record.Seq) (list []layer) {
 	return list
 }
 
-// prune drops what no bookmark needs: an arrival that is no longer wanted, and unused layers.
-func (s *bookmarks) prune() {
+// prune drops what no snapshot needs: an arrival that is no longer wanted, and unused layers.
+func (s *snapshots) prune() {
 	if a := s.Arrival; a != nil {
-		i := slices.IndexFunc(s.List, func(b Bookmark) bool { return b.Seq == a.Seq })
+		i := slices.IndexFunc(s.List, func(b Snapshot) bool { return b.Seq == a.Seq })
 		if i < 0 || s.List[i].Partial && !slices.ContainsFunc(s.Missing, s.List[i].Same) {
 			s.Arrival = nil
 		}
@@ -85,10 +85,10 @@ func (s *bookmarks) prune() {
 	s.Layers = slices.DeleteFunc(slices.Clone(s.Layers), func(l layer) bool { return !used[l.First] })
 }
 
-func isPartial(b Bookmark) bool { return b.Partial }
+func isPartial(b Snapshot) bool { return b.Partial }
 
 // fetchedRange returns the first and the last record that the layers and the arrival need, or zeroes.
-func (s *bookmarks) fetchedRange() (first, last record.Seq) {
+func (s *snapshots) fetchedRange() (first, last record.Seq) {
 	if n := len(s.Layers); n > 0 {
 		first, last = s.Layers[0].First, s.Layers[n-1].Last
 	}
@@ -106,7 +106,7 @@ func (p *Past) logOf(seq record.Seq) *journal.Log {
 	return p.log.Load()
 }
 
-// loadFetched opens the log of fetched contents. If it has lost records, the bookmarks that need it are dropped.
+// loadFetched opens the log of fetched contents. If it has lost records, the snapshots that need it are dropped.
 func (p *Past) loadFetched() error {
 	if p.o.Fetched == nil {
 		return nil
@@ -116,30 +116,30 @@ func (p *Past) loadFetched() error {
 		return fmt.Errorf("open the log of fetched contents: %w", err)
 	}
 	p.fetched.Store(log)
-	if first, last := p.bookmarks.fetchedRange(); first == 0 || log.First() <= first && last <= log.Last().Seq {
+	if first, last := p.snapshots.fetchedRange(); first == 0 || log.First() <= first && last <= log.Last().Seq {
 		return nil
 	}
-	var gone, kept []Bookmark
-	for _, b := range p.bookmarks.List {
+	var gone, kept []Snapshot
+	for _, b := range p.snapshots.List {
 		if b.Layer != 0 {
 			gone = append(gone, b)
 		} else {
 			kept = append(kept, b)
 		}
 	}
-	p.change(func() { p.bookmarks.List, p.bookmarks.Arrival = kept, nil })
+	p.change(func() { p.snapshots.List, p.snapshots.Arrival = kept, nil })
 	p.reportGone(gone, "its old contents are damaged")
 	return p.store(nil)
 }
 
-// freeFetched frees the records before the first layer and after the last. The bookmarks must have been stored.
+// freeFetched frees the records before the first layer and after the last. The snapshots must have been stored.
 func (p *Past) freeFetched() {
 	log := p.fetched.Load()
-	if log == nil || log.Bytes() == 0 || p.bookmarks.Arrival != nil {
+	if log == nil || log.Bytes() == 0 || p.snapshots.Arrival != nil {
 		return
 	}
 	before := log.Bytes()
-	first, last := p.bookmarks.fetchedRange()
+	first, last := p.snapshots.fetchedRange()
 	var err error
 	if first == 0 {
 		first = log.Last().Seq + 1
@@ -147,7 +147,7 @@ func (p *Past) freeFetched() {
 		err = p.cutFetched(log, last)
 	}
 	if err = errors.Join(err, log.Trim(first-1)); err != nil {
-		p.o.Logger.Warn("unused contents of bookmarks are not freed yet", "err", err)
+		p.o.Logger.Warn("unused contents of snapshots are not freed yet", "err", err)
 	}
 	p.o.Space.Freed(before - log.Bytes())
 }
@@ -164,7 +164,7 @@ func (p *Past) cutFetched(log *journal.Log, last record.Seq) error {
 	return err
 }
 
-// addLayers adds the fetched contents of the view's bookmark. They take precedence over those saved here.
+// addLayers adds the fetched contents of the view's snapshot. They take precedence over those saved here.
 func (v *View) addLayers(chain []layer) error {
 	for _, l := range chain {
 		if v.until != nil && l.Seq >= v.until.Seq {
@@ -190,8 +190,8 @@ func (v *View) addLayers(chain []layer) error {
 	return nil
 }
 
-// precedes reports whether the block of a piece first changed before bookmark b, or may have.
-func (v *View) precedes(e piece, b *Bookmark) bool {
+// precedes reports whether the block of a piece first changed before snapshot b, or may have.
+func (v *View) precedes(e piece, b *Snapshot) bool {
 	if i, ok := layerOf(v.layers, e.Seq); ok {
 		return v.layers[i].Seq < b.Seq
 	}
@@ -216,18 +216,18 @@ func (p *Past) suspect(seq record.Seq, err error) {
 	})
 }
 
-// markDamaged marks the bookmarks that may need a suspect record, so that they are fetched again.
+// markDamaged marks the snapshots that may need a suspect record, so that they are fetched again.
 func (p *Past) markDamaged() {
 	p.change(func() {
 		for _, seq := range p.damage {
-			p.unstored = p.bookmarks.damage(seq) || p.unstored
+			p.unstored = p.snapshots.damage(seq) || p.unstored
 		}
 		p.damage = nil
 	})
 }
 
-// damage marks the bookmarks that may need record seq, and reports whether that is news.
-func (s *bookmarks) damage(seq record.Seq) (changed bool) {
+// damage marks the snapshots that may need record seq, and reports whether that is news.
+func (s *snapshots) damage(seq record.Seq) (changed bool) {
 	hit := map[record.Seq]bool{}
 	for _, l := range s.Layers {
 		hit[l.First] = l.First <= seq && seq <= l.Last || hit[l.Base]

@@ -186,7 +186,7 @@ func TestBackupDoesNotSeekForEachBlock(t *testing.T) {
 			backup := func(least int64) (took time.Duration) {
 				r.layLeast = least
 				began := time.Now()
-				v, err := r.Look(r.Bookmarks()[0])
+				v, err := r.Look(r.Snapshots()[0])
 				if err != nil {
 					t.Fatal(err)
 				}

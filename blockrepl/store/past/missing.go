@@ -7,14 +7,14 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: bookmarks that this server drops or cannot take, and the lists of other servers. Does: remembers
-// the named bookmarks whose content is not here, until they are removed or expire. Goes to: package travel, which
+// Comes from: snapshots that this server drops or cannot take, and the lists of other servers. Does: remembers
+// the named snapshots whose content is not here, until they are removed or expire. Goes to: package travel, which
 // fetches them or reports their loss.
 
-// Inventory is one server's knowledge of a volume's named bookmarks. Both lists ascend by number.
+// Inventory is one server's knowledge of a volume's named snapshots. Both lists ascend by number.
 type Inventory struct {
-	Have    []Bookmark `json:"have,omitempty"`
-	Missing []Bookmark `json:"missing,omitempty"`
+	Have    []Snapshot `json:"have,omitempty"`
+	Missing []Snapshot `json:"missing,omitempty"`
 	// Ended lists the numbers of those that ended without a record, by their retention or the limit on their
 	// count. A server that was away meanwhile still has them.
 	Ended []record.Seq `json:"ended,omitempty"`
@@ -22,42 +22,42 @@ type Inventory struct {
 	Edits uint64 `json:"-"`
 }
 
-// Same reports whether b and o are one bookmark. After a split brain a number alone may name two.
-func (b Bookmark) Same(o Bookmark) bool {
+// Same reports whether b and o are one snapshot. After a split brain a number alone may name two.
+func (b Snapshot) Same(o Snapshot) bool {
 	return b.Seq == o.Seq && b.Time == o.Time && b.Name == o.Name
 }
 
 // bare returns b without the fields that concern only the server that has it.
-func (b Bookmark) bare() Bookmark {
+func (b Snapshot) bare() Snapshot {
 	b.After, b.Layer, b.Back, b.Partial, b.Damaged, b.Lost = 0, 0, 0, false, false, false
 	return b
 }
 
-// Inventory returns the named bookmarks that this server knows of.
+// Inventory returns the named snapshots that this server knows of.
 func (p *Past) Inventory() Inventory {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return Inventory{
-		Have:    slices.DeleteFunc(slices.Clone(p.bookmarks.List), func(b Bookmark) bool { return b.Partial || b.Automatic() }),
-		Missing: slices.Clone(p.bookmarks.Missing), Ended: slices.Clone(p.bookmarks.Ended), Edits: p.edits,
+		Have:    slices.DeleteFunc(slices.Clone(p.snapshots.List), func(b Snapshot) bool { return b.Partial || b.Automatic() }),
+		Missing: slices.Clone(p.snapshots.Missing), Ended: slices.Clone(p.snapshots.Ended), Edits: p.edits,
 	}
 }
 
-// Lacks reports whether a named bookmark is missing or damaged here.
+// Lacks reports whether a named snapshot is missing or damaged here.
 func (p *Past) Lacks() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.bookmarks.Missing) > 0 || slices.ContainsFunc(p.bookmarks.List, func(b Bookmark) bool { return b.Damaged && !b.Automatic() })
+	return len(p.snapshots.Missing) > 0 || slices.ContainsFunc(p.snapshots.List, func(b Snapshot) bool { return b.Damaged && !b.Automatic() })
 }
 
-// Adopt notes the unknown ones among another server's bookmarks as missing, takes over newer holds, and drops those
+// Adopt notes the unknown ones among another server's snapshots as missing, takes over newer holds, and drops those
 // that have ended there. That server must have applied every record that this one had when Inventory returned edits.
 // Adopt returns false if a record has changed the list since, because it may have removed one of them.
-func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, error) {
+func (p *Past) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, error) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	news, over := p.bookmarks.news(named, ended)
-	holds := p.bookmarks.newerHolds(named)
+	news, over := p.snapshots.news(named, ended)
+	holds := p.snapshots.newerHolds(named)
 	if len(news)+len(over)+len(holds) == 0 {
 		return true, nil
 	}
@@ -70,12 +70,12 @@ func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, 
 			return
 		}
 		p.idle.Store(false) // before the next removal looks at it
-		p.bookmarks.List = slices.DeleteFunc(slices.Clone(p.bookmarks.List), func(b Bookmark) bool { return slices.ContainsFunc(over, b.Same) })
+		p.snapshots.List = slices.DeleteFunc(slices.Clone(p.snapshots.List), func(b Snapshot) bool { return slices.ContainsFunc(over, b.Same) })
 		for _, b := range news {
-			p.bookmarks.miss(b)
+			p.snapshots.miss(b)
 		}
 		for _, b := range holds {
-			p.bookmarks.setHold(b.Hold, b.HoldSeq, b.Same)
+			p.snapshots.setHold(b.Hold, b.HoldSeq, b.Same)
 		}
 	})
 	if !current {
@@ -89,21 +89,21 @@ func (p *Past) Adopt(named []Bookmark, ended []record.Seq, edits uint64) (bool, 
 	return true, p.settle()
 }
 
-// NoteLost records whether the loss of a missing bookmark has been reported, and returns whether that is a change.
-func (p *Past) NoteLost(b Bookmark, lost bool) (changed bool) {
+// NoteLost records whether the loss of a missing snapshot has been reported, and returns whether that is a change.
+func (p *Past) NoteLost(b Snapshot, lost bool) (changed bool) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	i := slices.IndexFunc(p.bookmarks.Missing, b.Same)
-	if i < 0 || p.bookmarks.Missing[i].Lost == lost {
+	i := slices.IndexFunc(p.snapshots.Missing, b.Same)
+	if i < 0 || p.snapshots.Missing[i].Lost == lost {
 		return false
 	}
-	p.change(func() { p.bookmarks.Missing[i].Lost, p.unstored = lost, true })
+	p.change(func() { p.snapshots.Missing[i].Lost, p.unstored = lost, true })
 	return true
 }
 
-// news returns the bookmarks of another server that are unknown here, and the known ones that have ended there.
-// A hold outranks an end: a server may have expired the bookmark before it applied the hold, or may run 0.3.0.
-func (s *bookmarks) news(named []Bookmark, ended []record.Seq) (news, over []Bookmark) {
+// news returns the snapshots of another server that are unknown here, and the known ones that have ended there.
+// A hold outranks an end: a server may have expired the snapshot before it applied the hold, or may run 0.3.0.
+func (s *snapshots) news(named []Snapshot, ended []record.Seq) (news, over []Snapshot) {
 	names, theirs, ours := map[string]bool{}, setOf(ended), setOf(s.Ended)
 	_, goesBack := s.back()
 	for _, b := range slices.Concat(s.List, s.Missing) {
@@ -128,33 +128,33 @@ func setOf(list []record.Seq) map[record.Seq]bool {
 }
 
 // miss notes that the content of b is not here.
-func (s *bookmarks) miss(b Bookmark) {
-	s.Missing = insert(slices.DeleteFunc(s.Missing, func(o Bookmark) bool { return o.Name == b.Name }), b.bare())
-	s.Missing = s.Missing[max(0, len(s.Missing)-bookmarksMax):]
+func (s *snapshots) miss(b Snapshot) {
+	s.Missing = insert(slices.DeleteFunc(s.Missing, func(o Snapshot) bool { return o.Name == b.Name }), b.bare())
+	s.Missing = s.Missing[max(0, len(s.Missing)-snapshotsMax):]
 }
 
 // end notes that b has ended without a record.
-func (s *bookmarks) end(b Bookmark) {
+func (s *snapshots) end(b Snapshot) {
 	s.Missing = slices.DeleteFunc(s.Missing, b.Same)
-	s.Ended = append(s.Ended[max(0, len(s.Ended)+1-bookmarksMax):], b.Seq)
+	s.Ended = append(s.Ended[max(0, len(s.Ended)+1-snapshotsMax):], b.Seq)
 }
 
 // insert returns a copy of list with b at its place.
-func insert(list []Bookmark, b Bookmark) []Bookmark {
-	i, _ := slices.BinarySearchFunc(list, b.Seq, func(o Bookmark, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
+func insert(list []Snapshot, b Snapshot) []Snapshot {
+	i, _ := slices.BinarySearchFunc(list, b.Seq, func(o Snapshot, seq record.Seq) int { return cmp.Compare(o.Seq, seq) })
 	return slices.Insert(slices.Clone(list), i, b)
 }
 
-// takeMixed notes a bookmark that is taken while the image is being copied from another server.
-func (p *Past) takeMixed(b Bookmark) error {
+// takeMixed notes a snapshot that is taken while the image is being copied from another server.
+func (p *Past) takeMixed(b Snapshot) error {
 	p.since.clear() // as in Take
 	if b.Automatic() {
-		p.reportGone([]Bookmark{b}, "its image was being copied from another server when it was taken")
-	} else if b.Seq > p.bookmarks.Passed {
+		p.reportGone([]Snapshot{b}, "its image was being copied from another server when it was taken")
+	} else if b.Seq > p.snapshots.Passed {
 		p.change(func() {
-			p.bookmarks.Passed = b.Seq
-			if !p.bookmarks.holds(b.Name) {
-				p.bookmarks.miss(b)
+			p.snapshots.Passed = b.Seq
+			if !p.snapshots.holds(b.Name) {
+				p.snapshots.miss(b)
 			}
 		})
 		p.owed = true
@@ -162,26 +162,26 @@ func (p *Past) takeMixed(b Bookmark) error {
 	return p.settle()
 }
 
-// reportGone reports bookmarks that were dropped without a command, and notes the named ones as ended or missing.
+// reportGone reports snapshots that were dropped without a command, and notes the named ones as ended or missing.
 // The caller stores that.
-func (p *Past) reportGone(gone []Bookmark, why string) {
+func (p *Past) reportGone(gone []Snapshot, why string) {
 	p.change(func() {
 		for _, b := range gone {
 			switch {
 			case b.Automatic() || b.Partial:
 			case why == timeOver || why == tooMany:
-				p.bookmarks.end(b)
+				p.snapshots.end(b)
 			default:
-				p.bookmarks.miss(b)
+				p.snapshots.miss(b)
 			}
 		}
 	})
 	p.tellGone(gone, why)
 }
 
-// tellGone calls Options.Gone. Automatic bookmarks expire routinely, so it reports only the first of a series that
+// tellGone calls Options.Gone. Automatic snapshots expire routinely, so it reports only the first of a series that
 // is dropped early.
-func (p *Past) tellGone(gone []Bookmark, why string) {
+func (p *Past) tellGone(gone []Snapshot, why string) {
 	for i := range gone {
 		if gone[i].Partial {
 			continue

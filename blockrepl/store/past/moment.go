@@ -10,15 +10,15 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a request to view a number between two bookmarks. Does: maps the extents that the volume's
-// records wrote between the lower bookmark and that number. Goes to: View.
+// Comes from: a request to view a number between two snapshots. Does: maps the extents that the volume's
+// records wrote between the lower snapshot and that number. Goes to: View.
 
 // writtenStep is how many headers of records are in memory at once.
 const writtenStep = 16 << 10
 
-// LookAt opens the volume as it was after record seq, using bookmark b at or below seq and the volume's
+// LookAt opens the volume as it was after record seq, using snapshot b at or below seq and the volume's
 // records since. It returns journal.ErrTrimmed if those records are gone.
-func (p *Past) LookAt(b Bookmark, seq record.Seq) (*View, error) {
+func (p *Past) LookAt(b Snapshot, seq record.Seq) (*View, error) {
 	v, err := p.lookAt(b, seq)
 	if now := p.current(b); errors.Is(err, ErrGone) && !now.storedAs(b) {
 		return p.lookAt(now, seq)
@@ -27,16 +27,16 @@ func (p *Past) LookAt(b Bookmark, seq record.Seq) (*View, error) {
 }
 
 // current returns b as it is stored now, which differs once it has been compacted or fetched again.
-func (p *Past) current(b Bookmark) Bookmark {
+func (p *Past) current(b Snapshot) Snapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.IndexFunc(p.bookmarks.List, b.Same); i >= 0 && !p.bookmarks.List[i].Partial {
-		return p.bookmarks.List[i]
+	if i := slices.IndexFunc(p.snapshots.List, b.Same); i >= 0 && !p.snapshots.List[i].Partial {
+		return p.snapshots.List[i]
 	}
 	return b
 }
 
-func (p *Past) lookAt(b Bookmark, seq record.Seq) (*View, error) {
+func (p *Past) lookAt(b Snapshot, seq record.Seq) (*View, error) {
 	v, found := p.join(b, seq)
 	if found {
 		<-v.opened // wait until its lists are read
@@ -98,7 +98,7 @@ func (v *View) findWritten() error {
 		}
 		hi = lo - 1
 	}
-	// Space added since the bookmark is zero unless these records wrote it. That includes the rest of a
+	// Space added since the snapshot is zero unless these records wrote it. That includes the rest of a
 	// partial last block, which was not saved.
 	v.written.add(piece{record.Extent{Lo: v.below.Size, Hi: v.Size}, 0})
 	return nil
@@ -137,8 +137,8 @@ func (p *Past) retained() record.Seq {
 			from = min(from, v.below.Seq)
 		}
 	}
-	if now, goes := p.bookmarks.back(); goes {
-		if b, ok := p.bookmarks.newest(now.Back); ok && b.Seq < now.Back {
+	if now, goes := p.snapshots.back(); goes {
+		if b, ok := p.snapshots.newest(now.Back); ok && b.Seq < now.Back {
 			from = min(from, b.Seq)
 		}
 	}

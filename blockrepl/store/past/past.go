@@ -15,8 +15,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the applier, with pending changes and bookmarks; the volume, when its image is discarded. Does:
-// maintains the list of bookmarks and the log of old contents. Goes to: the journal and the views.
+// Comes from: the applier, with pending changes and snapshots; the volume, when its image is discarded. Does:
+// maintains the list of snapshots and the log of old contents. Goes to: the journal and the views.
 
 // MetaKey is the meta key that marks a journal log as a past.
 const MetaKey = "past"
@@ -44,21 +44,21 @@ type Options struct {
 	// Busy reports whether clients are writing, in which case building a layout is throttled.
 	Busy   func() bool
 	Logger *slog.Logger
-	// Gone is called with the reason when a bookmark is dropped without a command. It must not block.
-	Gone func(b *Bookmark, why string)
-	// Removed, if not nil, is called when a record has removed a bookmark. It must not block.
-	Removed func(b *Bookmark)
+	// Gone is called with the reason when a snapshot is dropped without a command. It must not block.
+	Gone func(b *Snapshot, why string)
+	// Removed, if not nil, is called when a record has removed a snapshot. It must not block.
+	Removed func(b *Snapshot)
 }
 
-// Past holds one volume's bookmarks and old contents on one server. Only the applier may call Keep, Take and
+// Past holds one volume's snapshots and old contents on one server. Only the applier may call Keep, Take and
 // Remove; the other methods are safe from any goroutine.
 type Past struct {
 	o    Options
-	idle atomic.Bool                 // no bookmarks, and no writes awaiting durability
+	idle atomic.Bool                 // no snapshots, and no writes awaiting durability
 	log  atomic.Pointer[journal.Log] // set under turn; nil until the log exists
 	// fetched is the log of the layers. It is set under turn, before there is one.
 	fetched atomic.Pointer[journal.Log]
-	// unsynced is set under turn from the arrival of a bookmark until Sync.
+	// unsynced is set under turn from the arrival of a snapshot until Sync.
 	unsynced atomic.Bool
 	// thinned is set when Compact may have work, and compacting while it copies.
 	thinned, compacting atomic.Bool
@@ -69,15 +69,15 @@ type Past struct {
 	// freeingUntil is the time by which the disk shows the space of the last trim.
 	freeingUntil atomic.Pointer[time.Time]
 
-	// turn is the lock for changing the bookmarks or the log, and guards the fields below. It is held across
+	// turn is the lock for changing the snapshots or the log, and guards the fields below. It is held across
 	// disk I/O. It is a channel because synctest time does not advance while a goroutine waits for a mutex.
 	turn    chan struct{}
 	pending []*journal.Pending
-	owed    bool // the stored bookmarks are stale, because the update found the disk full
-	// unstored is set by changes of the bookmarks that may wait for the next Tidy.
+	owed    bool // the stored snapshots are stale, because the update found the disk full
+	// unstored is set by changes of the snapshots that may wait for the next Tidy.
 	unstored bool
 	since    blocks
-	warned   bool          // the early loss of an automatic bookmark was reported
+	warned   bool          // the early loss of an automatic snapshot was reported
 	spent    time.Duration // not stored yet
 	batch    []*record.Record
 	bytes    int64 // of batch
@@ -90,7 +90,7 @@ type Past struct {
 	layStep     int
 
 	mu        sync.Mutex // guards the fields below, whose writers also hold turn; never held during I/O
-	bookmarks bookmarks
+	snapshots snapshots
 	tail      []content // contents after the newest list
 	tailBytes int64     // bytes of their records
 	usage     usage
@@ -102,9 +102,9 @@ type Past struct {
 	// In the volume's own log, only the past needs the records through spared, and those through trimmedTo
 	// may be gone.
 	spared, trimmedTo record.Seq
-	// exact is the automatic bookmark above which records are retained for history, or 0.
+	// exact is the automatic snapshot above which records are retained for history, or 0.
 	exact record.Seq
-	auto  struct { // the newest automatic bookmark seen
+	auto  struct { // the newest automatic snapshot seen
 		seq record.Seq
 		at  time.Time
 	}
@@ -116,7 +116,7 @@ type Past struct {
 // spentMax bounds the elapsed retention that is not stored yet, and so how much a crash can extend it.
 const spentMax = 10 * time.Minute
 
-// New makes a past without bookmarks.
+// New makes a past without snapshots.
 func New(o Options) *Past {
 	p := &Past{o: o, turn: make(chan struct{}, 1), laying: make(chan struct{}, 1), views: map[*View]struct{}{}, listMax: listMax, spillPieces: spillPieces, layLeast: layLeast, laySlow: laySlow, layStep: layStep}
 	p.idle.Store(true)
@@ -125,7 +125,7 @@ func New(o Options) *Past {
 }
 
 // Load restores the last run's state, and must precede any apply. A non-empty broken explains that the image
-// changed without saving old contents, possibly for all records through last; Load then drops the bookmarks.
+// changed without saving old contents, possibly for all records through last; Load then drops the snapshots.
 func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 	value, ok, err := log.Meta(MetaKey)
 	if err != nil || !ok {
@@ -134,8 +134,8 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.log.Store(log)
-	err = p.bookmarks.decode(value)
-	if err == nil && len(p.bookmarks.List) > 0 && broken == "" {
+	err = p.snapshots.decode(value)
+	if err == nil && len(p.snapshots.List) > 0 && broken == "" {
 		err = p.loadTail()
 	}
 	if err != nil {
@@ -145,10 +145,10 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 		return err
 	}
 	if broken != "" {
-		return p.drop(broken, bookmarks{Passed: last, History: p.bookmarks.History, Missing: p.bookmarks.Missing, Ended: p.bookmarks.Ended})
+		return p.drop(broken, snapshots{Passed: last, History: p.snapshots.History, Missing: p.snapshots.Missing, Ended: p.snapshots.Ended})
 	}
-	if a := p.bookmarks.Arrival; a != nil && a.Local {
-		p.change(func() { p.bookmarks.Arrival = nil }) // the next compaction starts over
+	if a := p.snapshots.Arrival; a != nil && a.Local {
+		p.change(func() { p.snapshots.Arrival = nil }) // the next compaction starts over
 		p.report(p.store(nil))
 	}
 	p.change(p.loadHistory)
@@ -159,15 +159,15 @@ func (p *Past) Load(log *journal.Log, last record.Seq, broken string) error {
 
 // leave releases turn.
 func (p *Past) leave() {
-	p.idle.Store(len(p.bookmarks.List)+len(p.bookmarks.Missing) == 0 && len(p.pending) == 0 && !p.owed)
+	p.idle.Store(len(p.snapshots.List)+len(p.snapshots.Missing) == 0 && len(p.pending) == 0 && !p.owed)
 	<-p.turn
 }
 
-// Bookmarks returns the bookmarks available on this server, oldest first.
-func (p *Past) Bookmarks() []Bookmark {
+// Snapshots returns the snapshots available on this server, oldest first.
+func (p *Past) Snapshots() []Snapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(append([]Bookmark(nil), p.bookmarks.List...), isPartial)
+	return slices.DeleteFunc(append([]Snapshot(nil), p.snapshots.List...), isPartial)
 }
 
 // Bytes returns the size of the old contents in the journal.
@@ -180,9 +180,9 @@ func (p *Past) Bytes() (n int64) {
 	return n
 }
 
-// Take creates a bookmark at b.Seq, which must be the last applied record, and returns once it is durable. It
+// Take creates a snapshot at b.Seq, which must be the last applied record, and returns once it is durable. It
 // sets Size and After itself.
-func (p *Past) Take(b Bookmark) error {
+func (p *Past) Take(b Snapshot) error {
 	p.turn <- struct{}{}
 	defer p.leave()
 	p.change(func() { p.noteAutomatic(&b) })
@@ -193,19 +193,19 @@ func (p *Past) Take(b Bookmark) error {
 	if b.Seq <= p.o.Mixed() {
 		return p.takeMixed(b)
 	}
-	var gone []Bookmark
+	var gone []Snapshot
 	taken := false
 	p.change(func() {
-		p.bookmarks.setRetention(&b)
-		if gone, taken = p.bookmarks.take(b); taken && p.exact == 0 && b.Automatic() {
+		p.snapshots.setRetention(&b)
+		if gone, taken = p.snapshots.take(b); taken && p.exact == 0 && b.Automatic() {
 			p.exact = b.Seq
 		}
 	})
 	p.since.clear() // also on a replay, when the bitmap may wrongly show blocks as saved
 	if taken {
-		if p.FreeSpace() < 0 && b.Back == 0 && !p.bookmarks.holds(b.Name) {
-			p.change(func() { p.bookmarks.remove(b.Name, b.Seq+1) })
-			p.reportGone([]Bookmark{b}, noSpace)
+		if p.FreeSpace() < 0 && b.Back == 0 && !p.snapshots.holds(b.Name) {
+			p.change(func() { p.snapshots.remove(b.Name, b.Seq+1) })
+			p.reportGone([]Snapshot{b}, noSpace)
 		}
 		p.reportGone(gone, tooMany)
 		if err := p.store(nil); err != nil {
@@ -229,19 +229,19 @@ func (p *Past) makeLog() error {
 	return nil
 }
 
-// Back returns the bookmark at which a running rollback started, or false if there is none.
-func (p *Past) Back() (Bookmark, bool) {
+// Back returns the snapshot at which a running rollback started, or false if there is none.
+func (p *Past) Back() (Snapshot, bool) {
 	if p.idle.Load() {
-		return Bookmark{}, false
+		return Snapshot{}, false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.bookmarks.back()
+	return p.snapshots.back()
 }
 
-// Arrived marks the rollback from the named bookmark as finished by record seq.
+// Arrived marks the rollback from the named snapshot as finished by record seq.
 func (p *Past) Arrived(name string, seq record.Seq) error {
-	return p.update(func() bool { return p.bookmarks.arrived(name, seq) })
+	return p.update(func() bool { return p.snapshots.arrived(name, seq) })
 }
 
 func (p *Past) update(do func() (changed bool)) error {
@@ -263,7 +263,7 @@ func (p *Past) update(do func() (changed bool)) error {
 	return p.settle()
 }
 
-// Drop removes all bookmarks, before the journal is reset and the image is changed other than by records. It
+// Drop removes all snapshots, before the journal is reset and the image is changed other than by records. It
 // does not wait for the disk, because later journal writes become durable only after it.
 func (p *Past) Drop(why string) {
 	p.change(func() { p.spared, p.trimmedTo, p.edits = 0, 0, p.edits+1 })
@@ -272,16 +272,16 @@ func (p *Past) Drop(why string) {
 	}
 	p.turn <- struct{}{}
 	defer p.leave()
-	p.tellGone(p.bookmarks.List, why)
-	p.change(func() { p.bookmarks.List = nil }) // none is missing: the records that this server skips may remove it
-	p.report(p.drop(why, bookmarks{}))
+	p.tellGone(p.snapshots.List, why)
+	p.change(func() { p.snapshots.List = nil }) // none is missing: the records that this server skips may remove it
+	p.report(p.drop(why, snapshots{}))
 }
 
-// drop replaces the state with now, and reports the old bookmarks as gone.
-func (p *Past) drop(why string, now bookmarks) error {
-	gone := p.bookmarks.List
-	now.Lists = p.bookmarks.Lists
-	p.change(func() { p.bookmarks = now })
+// drop replaces the state with now, and reports the old snapshots as gone.
+func (p *Past) drop(why string, now snapshots) error {
+	gone := p.snapshots.List
+	now.Lists = p.snapshots.Lists
+	p.change(func() { p.snapshots = now })
 	p.reportGone(gone, why)
 	if err := p.store(nil); err != nil {
 		return err
@@ -293,12 +293,12 @@ func (p *Past) drop(why string, now bookmarks) error {
 // Idle reports whether there is nothing to tidy.
 func (p *Past) Idle() bool { return p.idle.Load() }
 
-// Tidy expires bookmarks and measures the others. It is called periodically and may block on the disk.
+// Tidy expires snapshots and measures the others. It is called periodically and may block on the disk.
 func (p *Past) Tidy(passed time.Duration) {
 	p.turn <- struct{}{}
 	defer p.leave()
-	var over []Bookmark
-	p.change(func() { over = p.bookmarks.spend(passed) })
+	var over []Snapshot
+	p.change(func() { over = p.snapshots.spend(passed) })
 	p.reportGone(over, timeOver)
 	p.markDamaged()
 	if p.spent += passed; len(over) > 0 || p.spent >= spentMax || p.unstored {
@@ -313,7 +313,7 @@ func (p *Past) Tidy(passed time.Duration) {
 
 func (p *Past) report(err error) {
 	if err != nil && !errors.Is(err, journal.ErrClosed) {
-		p.o.Logger.Warn("the list of bookmarks is not stored yet", "err", err)
+		p.o.Logger.Warn("the list of snapshots is not stored yet", "err", err)
 	}
 }
 
@@ -340,26 +340,26 @@ func (p *Past) change(f func()) {
 	f()
 }
 
-// Reasons for dropping a bookmark without a command.
+// Reasons for dropping a snapshot without a command.
 const (
 	noSpace  = "the journal's disk has too little free space for old contents"
 	timeOver = "its time is over"
-	tooMany  = "a volume has at most 1024 bookmarks"
+	tooMany  = "a volume has at most 1024 snapshots"
 )
 
-// forget trims the contents that no bookmark needs, and ends the views of dropped bookmarks.
+// forget trims the contents that no snapshot needs, and ends the views of dropped snapshots.
 func (p *Past) forget() {
 	there := map[record.Seq]bool{}
-	for _, b := range p.bookmarks.List {
+	for _, b := range p.snapshots.List {
 		there[b.Seq] = true
 	}
 	log := p.log.Load()
-	upto := p.bookmarks.needs(log.Last().Seq)
+	upto := p.snapshots.needs(log.Last().Seq)
 	pinned := false
 	for _, v := range p.watchers() {
 		if !there[v.below.Seq] {
-			v.end("bookmark " + v.below.Name + " is gone")
-		} else if !v.Gone() && !slices.ContainsFunc(p.bookmarks.List, v.below.storedAs) {
+			v.end("snapshot " + v.below.Name + " is gone")
+		} else if !v.Gone() && !slices.ContainsFunc(p.snapshots.List, v.below.storedAs) {
 			upto, pinned = min(upto, v.below.After), true
 		}
 	}
@@ -380,8 +380,8 @@ func (p *Past) forget() {
 			p.tailBytes -= p.tail[0].weight()
 			p.tail = p.tail[1:]
 		}
-		if p.bookmarks.Lists <= upto {
-			p.bookmarks.Lists = 0
+		if p.snapshots.Lists <= upto {
+			p.snapshots.Lists = 0
 		}
 	})
 }
@@ -395,12 +395,12 @@ func (p *Past) watchers() (list []*View) {
 	return list
 }
 
-// store writes recs to the journal or, if recs is nil, the bookmarks. Call settle to make them durable.
+// store writes recs to the journal or, if recs is nil, the snapshots. Call settle to make them durable.
 func (p *Past) store(recs []*record.Record) error {
 	b := journal.Batch{Records: recs, Urgent: true} // the changes are committed, and reads wait for them
 	if recs == nil {
-		p.change(p.bookmarks.prune)
-		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.bookmarks.encode()}}
+		p.change(p.snapshots.prune)
+		b.Meta = []journal.MetaOp{{Key: MetaKey, Value: p.snapshots.encode()}}
 		p.owed = true
 	}
 	w, err := p.log.Load().Write(b)

@@ -66,7 +66,7 @@ func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch,
 			if err := records.Trim(r.Past.Trim(r.Spared())); err != nil {
 				t.Error(err)
 			}
-		}, Space: spaceOf(r.free.Load), Mixed: func() record.Seq { return r.copy }, Gone: func(*Bookmark, string) {}, Scratch: scratch, Busy: func() bool { return false }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		}, Space: spaceOf(r.free.Load), Mixed: func() record.Seq { return r.copy }, Gone: func(*Snapshot, string) {}, Scratch: scratch, Busy: func() bool { return false }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	t.Cleanup(func() {
 		r.Close()
 		if err := errors.Join(j.Close(), img.Close()); err != nil {
@@ -76,7 +76,7 @@ func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch,
 	return r
 }
 
-// spaceOf returns a disk on which named bookmarks may use that many bytes more.
+// spaceOf returns a disk on which named snapshots may use that many bytes more.
 func spaceOf(free func() int64) *reclaim.Reclaimer {
 	return reclaim.New(func() reclaim.Disk { return reclaim.Disk{Free: free() + reclaim.Disk{}.Scarce()} }, func() {})
 }
@@ -116,7 +116,7 @@ func (r *rig) take(name string) {
 	r.t.Helper()
 	r.seq++
 	r.record(record.NewState(record.KindMark, []byte(name)))
-	if err := r.Take(Bookmark{Name: name, Seq: r.seq}); err != nil {
+	if err := r.Take(Snapshot{Name: name, Seq: r.seq}); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -140,19 +140,19 @@ func (r *rig) write(off int64, n int, value byte) {
 }
 
 func (r *rig) names() (names string) {
-	for _, b := range r.Bookmarks() {
+	for _, b := range r.Snapshots() {
 		names += b.Name
 	}
 	return names
 }
 
-func TestNothingIsKeptWithoutABookmark(t *testing.T) {
+func TestNothingIsKeptWithoutASnapshot(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.write(0, 8192, 1)
 	r.take("a")
 	r.write(0, 8192, 2)
 	if last := r.log.Last().Seq; last != 1 {
-		t.Errorf("%d records are kept of one change after a bookmark, want 1", last)
+		t.Errorf("%d records are kept of one change after a snapshot, want 1", last)
 	}
 	r.seq++
 	if err := r.Remove("a", r.seq); err != nil {
@@ -164,13 +164,13 @@ func TestNothingIsKeptWithoutABookmark(t *testing.T) {
 	}
 }
 
-// A reader that runs concurrently with the writer sees exactly the bookmark's content.
+// A reader that runs concurrently with the writer sees exactly the snapshot's content.
 func TestViewIsStableWhileTheVolumeIsWritten(t *testing.T) {
 	const size = 1 << 20
 	r := fileRig(t, size)
 	r.write(0, size, 1)
 	r.take("a")
-	v, err := r.Look(r.Bookmarks()[0])
+	v, err := r.Look(r.Snapshots()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,31 +200,31 @@ func TestViewIsStableWhileTheVolumeIsWritten(t *testing.T) {
 }
 
 // Until a resync has applied all that came while it copied, the image is the state after no number.
-func TestInconsistentImageIsNotBookmarked(t *testing.T) {
+func TestInconsistentImageIsNotSnapshotted(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.copy = 2
 	r.take("a")
 	r.take("b")
 	r.take("c")
 	if got := r.names(); got != "c" {
-		t.Errorf("there are bookmarks %q, want c", got)
+		t.Errorf("there are snapshots %q, want c", got)
 	}
 }
 
-func TestBookmarkIsRefusedWithoutSpace(t *testing.T) {
+func TestSnapshotIsRefusedWithoutSpace(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.free.Store(-1)
 	r.take("a")
 	if got := r.names(); got != "" {
-		t.Errorf("there are bookmarks: %q", got)
+		t.Errorf("there are snapshots: %q", got)
 	}
 }
 
-func TestBookmarkExpires(t *testing.T) {
+func TestSnapshotExpires(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.seq = 2
 	for i, left := range []time.Duration{time.Hour, 0} {
-		if err := r.Take(Bookmark{Name: string(rune('a' + i)), Seq: record.Seq(i + 1), Left: left}); err != nil {
+		if err := r.Take(Snapshot{Name: string(rune('a' + i)), Seq: record.Seq(i + 1), Left: left}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -252,7 +252,7 @@ func TestTrimOfAHugeVolumeKeepsItsData(t *testing.T) {
 	if n := r.Bytes(); n > 2<<20 {
 		t.Errorf("%d bytes are kept of one MiB", n)
 	}
-	v, err := r.Look(r.Bookmarks()[0])
+	v, err := r.Look(r.Snapshots()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -286,7 +286,7 @@ func (s *spoiled) ReadAt(p []byte, off int64) (int, error) {
 	return s.File.ReadAt(p, off)
 }
 
-// An unreadable block is missing from the bookmark, but the rest is intact, and the write heals the image.
+// An unreadable block is missing from the snapshot, but the rest is intact, and the write heals the image.
 func TestOnlyTheUnreadableBlockIsMissing(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "image"))
 	if err != nil {
@@ -299,7 +299,7 @@ func TestOnlyTheUnreadableBlockIsMissing(t *testing.T) {
 	disk.at.Store(10000)
 	r.write(0, 64<<10, 2)
 	disk.at.Store(0)
-	v, err := r.Look(r.Bookmarks()[0])
+	v, err := r.Look(r.Snapshots()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -313,5 +313,5 @@ func TestOnlyTheUnreadableBlockIsMissing(t *testing.T) {
 	}
 }
 
-// Look opens the volume as it was at a bookmark. The caller must close the View.
-func (p *Past) Look(b Bookmark) (*View, error) { return p.LookAt(b, b.Seq) }
+// Look opens the volume as it was at a snapshot. The caller must close the View.
+func (p *Past) Look(b Snapshot) (*View, error) { return p.LookAt(b, b.Seq) }

@@ -41,12 +41,12 @@ type part struct {
 	at   int64 // offset in the layout, or negative
 }
 
-// ReadAt reads the view's content at off into b. It returns ErrGone if the bookmark was dropped, and ErrLost
+// ReadAt reads the view's content at off into b. It returns ErrGone if the snapshot was dropped, and ErrLost
 // if the content could not be saved.
 func (v *View) ReadAt(b []byte, off int64) error {
 	x := record.Extent{Lo: off, Hi: off + int64(len(b))}
 	if off < 0 || x.Hi > v.Size {
-		return fmt.Errorf("%w: %d bytes at %d of a bookmark of %d", image.ErrRange, len(b), off, v.Size)
+		return fmt.Errorf("%w: %d bytes at %d of a snapshot of %d", image.ErrRange, len(b), off, v.Size)
 	}
 	var old, own []part
 	at := off
@@ -79,7 +79,7 @@ func (v *View) layout(own bool) *layout {
 	return &v.laid[0]
 }
 
-// readBelow reads the content at the base bookmark. It reads unchanged ranges from the image and appends the
+// readBelow reads the content at the base snapshot. It reads unchanged ranges from the image and appends the
 // others to parts.
 func (v *View) readBelow(b []byte, off int64, parts *[]part) error {
 	if len(b) == 0 {

@@ -18,7 +18,7 @@ func TestRecordIsKeptForAnActiveReader(t *testing.T) {
 	for off := int64(0); off < 32<<20; off += 1 << 20 {
 		r.write(off, 1<<20, 200)
 	}
-	v, err := r.Look(r.Bookmarks()[0])
+	v, err := r.Look(r.Snapshots()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestReadsOfAnySizeReturnBlocksReplacedInAnyOrder(t *testing.T) {
 	for block := range int64(size / 4096) {
 		r.write(block*4096, 4096, 2)
 	}
-	v, err := r.LookAt(r.Bookmarks()[0], at)
+	v, err := r.LookAt(r.Snapshots()[0], at)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,6 +87,6 @@ func TestReadsOfAnySizeReturnBlocksReplacedInAnyOrder(t *testing.T) {
 	}
 	r.Drop("the test says so")
 	if err := v.ReadAt(make([]byte, size), 0); !errors.Is(err, ErrGone) {
-		t.Errorf("the view of a bookmark that went: %v", err)
+		t.Errorf("the view of a snapshot that went: %v", err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestBlockAheadOfItsSumDamagesNoBookmark(t *testing.T) {
+func TestBlockAheadOfItsSumDamagesNoSnapshot(t *testing.T) {
 	r := fileRig(t, 1<<20)
 	r.img.UseSums(sums.InMemory())
 	r.write(0, 4096, 1)
@@ -34,5 +34,5 @@ func TestBlockAheadOfItsSumDamagesNoBookmark(t *testing.T) {
 	if r.Tidy(time.Second); r.Lacks() {
 		t.Errorf("after the redo: %+v", r.Inventory())
 	}
-	r.wantFirstByte(r.Bookmarks()[0], 1)
+	r.wantFirstByte(r.Snapshots()[0], 1)
 }

@@ -17,7 +17,7 @@ func TestBlocksReplacedAtRandomAreOneRunOfData(t *testing.T) {
 		r.write(int64(block)*4096, 4096, 2)
 	}
 	r.write(half+64<<10, 4096, 3)
-	v, err := r.Look(r.Bookmarks()[0])
+	v, err := r.Look(r.Snapshots()[0])
 	if err != nil {
 		t.Fatal(err)
 	}

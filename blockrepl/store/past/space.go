@@ -13,10 +13,10 @@ import (
 )
 
 // Comes from: package reclaim, which frees the space of the whole server, and Keep, before it saves much at once.
-// Does: measures what the bookmarks take, offers what may go, and gives it up. Goes to: the journal.
+// Does: measures what the snapshots take, offers what may go, and gives it up. Goes to: the journal.
 
-// ErrWaits means that a change cannot be applied, because its old contents do not fit and a bookmark needs them.
-var ErrWaits = fmt.Errorf("%w for the old contents of bookmarks: free some on the journal's disk, or remove a bookmark", image.ErrNoSpace)
+// ErrWaits means that a change cannot be applied, because its old contents do not fit and a snapshot needs them.
+var ErrWaits = fmt.Errorf("%w for the old contents of snapshots: free some on the journal's disk, or remove a snapshot", image.ErrNoSpace)
 
 const (
 	// largeSave is the size from which Keep makes space first. Smaller saves fit in the space at which clients stop.
@@ -30,13 +30,13 @@ type span [2]record.Seq
 
 // usage is the result of measure. Its maps are never modified.
 type usage struct {
-	bytes map[record.Seq]int64 // by bookmark
+	bytes map[record.Seq]int64 // by snapshot
 	spans map[span]int64       // so that the next call reads only those that are new
 }
 
-// measure finds the size of the old contents that were saved between each bookmark and the next.
+// measure finds the size of the old contents that were saved between each snapshot and the next.
 func (p *Past) measure() {
-	list := p.bookmarks.List
+	list := p.snapshots.List
 	now := usage{make(map[record.Seq]int64, len(list)), map[span]int64{}}
 	size := func(log *journal.Log, s span) int64 {
 		n, known := p.usage.spans[s]
@@ -44,7 +44,7 @@ func (p *Past) measure() {
 			lo, err1 := log.BytesThrough(s[0])
 			hi, err2 := log.BytesThrough(s[1])
 			if n = max(0, hi-lo); errors.Join(err1, err2) != nil {
-				return 0 // until the bookmark is fetched again
+				return 0 // until the snapshot is fetched again
 			}
 		}
 		now.spans[s] = n
@@ -57,17 +57,17 @@ func (p *Past) measure() {
 		}
 		now.bytes[b.Seq] = size(p.log.Load(), span{b.After, end})
 	}
-	for _, l := range p.bookmarks.Layers {
-		if b, ok := p.bookmarks.newest(l.Seq); ok { // that of a removed bookmark serves the one before
+	for _, l := range p.snapshots.Layers {
+		if b, ok := p.snapshots.newest(l.Seq); ok { // that of a removed snapshot serves the one before
 			now.bytes[b.Seq] += size(p.fetched.Load(), span{l.First - 1, l.Last})
 		}
 	}
 	p.change(func() { p.usage = now })
 }
 
-// BytesOf returns the size of the old contents that were saved between a bookmark and the next, as of the last
-// Tidy. Older bookmarks may need them too.
-func (p *Past) BytesOf(b Bookmark) int64 {
+// BytesOf returns the size of the old contents that were saved between a snapshot and the next, as of the last
+// Tidy. Older snapshots may need them too.
+func (p *Past) BytesOf(b Snapshot) int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.usage.bytes[b.Seq]
@@ -89,32 +89,32 @@ func (p *Past) Offers() (list []reclaim.Offer) {
 	offer(reclaim.History, p.historyBytes()+p.layoutBytes(), func() bool { return p.dropLayouts() || p.shorten() })
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	sum := func(list []Bookmark) (n int64) {
+	sum := func(list []Snapshot) (n int64) {
 		for _, b := range list {
 			n += p.usage.bytes[b.Seq]
 		}
 		return n
 	}
-	offer(reclaim.Automatic, sum(p.bookmarks.leading(Bookmark.Automatic)), func() bool { return p.evict(Bookmark.Automatic) })
-	offer(reclaim.Automatic, sum(p.bookmarks.enclosed()), p.evictEnclosed)
-	if unheld := p.bookmarks.leading(notHeld); !p.compacting.Load() && !allAre(unheld, Bookmark.Automatic) {
+	offer(reclaim.Automatic, sum(p.snapshots.leading(Snapshot.Automatic)), func() bool { return p.evict(Snapshot.Automatic) })
+	offer(reclaim.Automatic, sum(p.snapshots.enclosed()), p.evictEnclosed)
+	if unheld := p.snapshots.leading(notHeld); !p.compacting.Load() && !allAre(unheld, Snapshot.Automatic) {
 		offer(reclaim.Named, sum(unheld), func() bool { return p.evict(notHeld) })
 	}
 	return list
 }
 
-func notHeld(b Bookmark) bool { return !b.Held() }
+func notHeld(b Snapshot) bool { return !b.Held() }
 
-func allAre(list []Bookmark, is func(Bookmark) bool) bool {
-	return !slices.ContainsFunc(list, func(b Bookmark) bool { return !is(b) })
+func allAre(list []Snapshot, is func(Snapshot) bool) bool {
+	return !slices.ContainsFunc(list, func(b Snapshot) bool { return !is(b) })
 }
 
-// leading returns the oldest bookmarks, up to the first that may not go or that a rollback needs. Only these free
+// leading returns the oldest snapshots, up to the first that may not go or that a rollback needs. Only these free
 // their space at once, since the log is trimmed at its start.
-func (s *bookmarks) leading(mayGo func(Bookmark) bool) []Bookmark {
+func (s *snapshots) leading(mayGo func(Snapshot) bool) []Snapshot {
 	back, goes := s.back()
 	target, _ := s.newest(back.Back)
-	n := slices.IndexFunc(s.List, func(b Bookmark) bool {
+	n := slices.IndexFunc(s.List, func(b Snapshot) bool {
 		return !mayGo(b) || goes && b.Seq >= target.Seq || b.Partial && s.missingIsHeld(b)
 	})
 	if n < 0 {
@@ -123,18 +123,18 @@ func (s *bookmarks) leading(mayGo func(Bookmark) bool) []Bookmark {
 	return s.List[:n]
 }
 
-func (s *bookmarks) missingIsHeld(b Bookmark) bool {
-	return slices.ContainsFunc(s.Missing, func(o Bookmark) bool { return o.Same(b) && o.Held() })
+func (s *snapshots) missingIsHeld(b Snapshot) bool {
+	return slices.ContainsFunc(s.Missing, func(o Snapshot) bool { return o.Same(b) && o.Held() })
 }
 
-// enclosed returns the automatic bookmarks between an older named one and the newest of all. Compact frees their
+// enclosed returns the automatic snapshots between an older named one and the newest of all. Compact frees their
 // space once they are gone.
-func (s *bookmarks) enclosed() []Bookmark {
-	first := len(s.leading(Bookmark.Automatic))
+func (s *snapshots) enclosed() []Snapshot {
+	first := len(s.leading(Snapshot.Automatic))
 	if _, goes := s.back(); goes || first == len(s.List) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(s.List[first:len(s.List)-1]), func(b Bookmark) bool { return !b.Automatic() })
+	return slices.DeleteFunc(slices.Clone(s.List[first:len(s.List)-1]), func(b Snapshot) bool { return !b.Automatic() })
 }
 
 // give runs f with the turn, unless the turn takes too long.
@@ -155,20 +155,20 @@ func (p *Past) give(f func() bool) bool {
 	return true
 }
 
-// evict drops the oldest bookmark if it may go.
-func (p *Past) evict(mayGo func(Bookmark) bool) bool {
-	oldest := p.bookmarks.leading(mayGo)
+// evict drops the oldest snapshot if it may go.
+func (p *Past) evict(mayGo func(Snapshot) bool) bool {
+	oldest := p.snapshots.leading(mayGo)
 	return p.dropForSpace(oldest[:min(1, len(oldest))])
 }
 
-func (p *Past) evictEnclosed() bool { return p.dropForSpace(p.bookmarks.enclosed()) }
+func (p *Past) evictEnclosed() bool { return p.dropForSpace(p.snapshots.enclosed()) }
 
-func (p *Past) dropForSpace(gone []Bookmark) bool {
+func (p *Past) dropForSpace(gone []Snapshot) bool {
 	if len(gone) == 0 {
 		return false
 	}
 	p.change(func() {
-		p.bookmarks.List = slices.DeleteFunc(slices.Clone(p.bookmarks.List), func(b Bookmark) bool { return slices.ContainsFunc(gone, b.Same) })
+		p.snapshots.List = slices.DeleteFunc(slices.Clone(p.snapshots.List), func(b Snapshot) bool { return slices.ContainsFunc(gone, b.Same) })
 	})
 	p.reportGone(gone, noSpace)
 	if err := p.store(nil); err != nil {
@@ -183,7 +183,7 @@ func (p *Past) dropForSpace(gone []Bookmark) bool {
 func (p *Past) historyBytes() int64 {
 	p.mu.Lock()
 	from, upto := p.retained(), p.spared
-	_, goes := p.bookmarks.back()
+	_, goes := p.snapshots.back()
 	p.mu.Unlock()
 	log := p.o.Records()
 	if goes || from >= upto || log == nil {
@@ -220,13 +220,13 @@ func (p *Past) dropLayouts() bool {
 	return true
 }
 
-// FreeSpace returns how many more bytes named bookmarks may use. History goes to provide them.
+// FreeSpace returns how many more bytes named snapshots may use. History goes to provide them.
 func (p *Past) FreeSpace() int64 {
 	d := p.o.Space.Disk()
 	return d.Free - d.Scarce()
 }
 
-// Fits reports whether a named bookmark of that size fits, if need be in the place of history.
+// Fits reports whether a named snapshot of that size fits, if need be in the place of history.
 func (p *Past) Fits(bytes int64) bool {
 	return bytes <= p.FreeSpace() || p.o.Space.MakeSpace(bytes, reclaim.Automatic)
 }
@@ -238,7 +238,7 @@ func (p *Past) spareSpace() int64 {
 }
 
 // makeSpace prepares a large save, as for a trim of the whole volume. The volume that causes it pays first: other
-// volumes lose a named bookmark only for a held one or a rollback. It gives up the turn meanwhile.
+// volumes lose a named snapshot only for a held one or a rollback. It gives up the turn meanwhile.
 func (p *Past) makeSpace(bytes int64) error {
 	others := func(last reclaim.Class) bool {
 		p.leave()
@@ -248,7 +248,7 @@ func (p *Past) makeSpace(bytes int64) error {
 	if bytes < largeSave || bytes <= p.FreeSpace() || others(reclaim.Automatic) {
 		return nil
 	}
-	if len(p.bookmarks.leading(notHeld)) == len(p.bookmarks.List) {
+	if len(p.snapshots.leading(notHeld)) == len(p.snapshots.List) {
 		for bytes > p.FreeSpace() && p.evict(notHeld) {
 		}
 		return nil

@@ -12,27 +12,27 @@ import (
 )
 
 // Comes from: a request to open a past state. Does: resolves each byte to the record that wrote it since the
-// base bookmark, or else its first saved content, or else the image. Goes to: the reader.
+// base snapshot, or else its first saved content, or else the image. Goes to: the reader.
 
-// ErrGone means that the bookmark is no longer available.
-var ErrGone = errors.New("the bookmark is gone")
+// ErrGone means that the snapshot is no longer available.
+var ErrGone = errors.New("the snapshot is gone")
 
 // ErrLost means that the old content was unreadable when it was overwritten.
 var ErrLost = errors.New("this content could not be read when it was replaced")
 
-// View is the volume's content at a bookmark or a later record. It is safe for concurrent reads while the
+// View is the volume's content at a snapshot or a later record. It is safe for concurrent reads while the
 // volume is in use, and is shared by all users of the same number. Its extent map uses up to 6 MiB of memory,
 // or 12 while spilling (extent_map.go), and its record cache up to 4 MiB (reading.go). Heavy reading adds 20
 // MiB, and as much space on the journal's disk as was overwritten (layout.go).
 type View struct {
-	Bookmark          // the state shown; between bookmarks its name is the number
-	below    Bookmark // the base: the newest bookmark at or below it
+	Snapshot          // the state shown; between snapshots its name is the number
+	below    Snapshot // the base: the newest snapshot at or below it
 	p        *Past
 	where    extentMap // old contents in the past's log
 	written  extentMap // last writes since below, in the volume's log; Seq 0 means zeroes; immutable
 	layers   []layer   // those that where draws on, ascending by First; immutable
 	alone    bool      // it is not shared
-	until    *Bookmark // if not nil, where ends at this bookmark
+	until    *Snapshot // if not nil, where ends at this snapshot
 
 	// plainBytes sums up all pieces that were added to where, including those that an older one covers.
 	plainBytes atomic.Int64
@@ -55,7 +55,7 @@ type View struct {
 }
 
 // join returns the existing view of seq, which may still be opening, or registers a new one.
-func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
+func (p *Past) join(b Snapshot, seq record.Seq) (v *View, found bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for v := range p.views {
@@ -69,29 +69,29 @@ func (p *Past) join(b Bookmark, seq record.Seq) (v *View, found bool) {
 	return v, false
 }
 
-func (p *Past) newView(b Bookmark, seq record.Seq) *View {
-	v := &View{Bookmark: b, below: b, p: p, users: 1, opened: make(chan struct{}), dropped: make(chan struct{})}
+func (p *Past) newView(b Snapshot, seq record.Seq) *View {
+	v := &View{Snapshot: b, below: b, p: p, users: 1, opened: make(chan struct{}), dropped: make(chan struct{})}
 	v.where.scratch, v.where.most = p.o.Scratch, p.spillPieces
 	v.written.scratch, v.written.most = p.o.Scratch, p.spillPieces
 	for i := range v.laid {
 		v.laid[i].turn = make(chan struct{}, 1)
 	}
 	if seq != b.Seq {
-		v.Bookmark = Bookmark{Name: strconv.FormatUint(uint64(seq), 10), Seq: seq, Time: b.Time, Size: b.Size}
+		v.Snapshot = Snapshot{Name: strconv.FormatUint(uint64(seq), 10), Seq: seq, Time: b.Time, Size: b.Size}
 	}
 	return v
 }
 
-// open indexes the contents saved since the base bookmark.
+// open indexes the contents saved since the base snapshot.
 func (v *View) open() error {
 	p, b := v.p, v.below
 	p.mu.Lock()
-	// A bookmark that was fetched again has other contents than the caller's copy of it names.
-	there := slices.ContainsFunc(p.bookmarks.List, b.storedAs)
-	if a := p.bookmarks.Arrival; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
+	// A snapshot that was fetched again has other contents than the caller's copy of it names.
+	there := slices.ContainsFunc(p.snapshots.List, b.storedAs)
+	if a := p.snapshots.Arrival; v.alone && a != nil && a.Seq == b.Seq && a.After == b.After && a.Base == b.Layer {
 		there = true
 	}
-	newest, tail, chain := p.bookmarks.Lists, slices.Clone(p.tail), p.bookmarks.chain(b.Layer)
+	newest, tail, chain := p.snapshots.Lists, slices.Clone(p.tail), p.snapshots.chain(b.Layer)
 	p.mu.Unlock()
 	if !there {
 		return fmt.Errorf("%w: %s", ErrGone, b.Name)
@@ -105,7 +105,7 @@ func (v *View) open() error {
 		err = v.addLists(newest)
 	}
 	if err != nil {
-		return fmt.Errorf("open bookmark %s: %w", b.Name, v.goneOr(err))
+		return fmt.Errorf("open snapshot %s: %w", b.Name, v.goneOr(err))
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -115,7 +115,7 @@ func (v *View) open() error {
 	return nil
 }
 
-// addLists adds the lists from the bookmark through newest. It reads each twice, because they are linked
+// addLists adds the lists from the snapshot through newest. It reads each twice, because they are linked
 // backwards, must be added oldest first, and may not all fit in memory.
 func (v *View) addLists(newest record.Seq) error {
 	var all []record.Seq

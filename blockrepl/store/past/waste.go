@@ -10,7 +10,7 @@ import (
 )
 
 // Comes from: Compact. Does: estimates what a compaction would copy and free, and decides whether that is worth it.
-// Goes to: Compact, and package reclaim, which drops no named bookmark while such space is on its way.
+// Goes to: Compact, and package reclaim, which drops no named snapshot while such space is on its way.
 
 const (
 	// restLeast and restPerMiB set the rest after a compaction, during which only a large gain starts another.
@@ -22,7 +22,7 @@ const (
 
 // waste is the estimate for one compaction, in bytes.
 type waste struct {
-	stored int64 // by the bookmarks now
+	stored int64 // by the snapshots now
 	needed int64 // by them afterwards, if all their contents compress equally well
 	most   int64 // bounds the true value of needed
 }
@@ -62,7 +62,7 @@ func (w waste) fits(d reclaim.Disk) bool {
 }
 
 // compactSpace returns how many bytes a compaction may write. It does not make space scarce, which would cost named
-// bookmarks. Once space is scarce it may use all but the reserve, or removing a bookmark could never end that.
+// snapshots. Once space is scarce it may use all but the reserve, or removing a snapshot could never end that.
 func compactSpace(d reclaim.Disk) int64 {
 	if d.Free < d.Scarce() {
 		return d.Free - d.Reserve
@@ -70,9 +70,9 @@ func compactSpace(d reclaim.Disk) int64 {
 	return d.Free - d.Scarce()
 }
 
-// estimate measures a result of compactable. It leaves the newest bookmark as it is if copying that one gains too little
+// estimate measures a result of compactable. It leaves the newest snapshot as it is if copying that one gains too little
 // or does not fit, and returns the list that remains. It stops early if no compaction can be worthwhile.
-func (p *Past) estimate(ctx context.Context, list []Bookmark, d reclaim.Disk) (_ []Bookmark, w waste, err error) {
+func (p *Past) estimate(ctx context.Context, list []Snapshot, d reclaim.Disk) (_ []Snapshot, w waste, err error) {
 	log, last := p.log.Load(), len(list)-1
 	var newest waste
 	if list[last] == present {
@@ -109,8 +109,8 @@ func (p *Past) fetchedBytes() int64 {
 	return 0
 }
 
-// wasteOf measures the contents between a bookmark and the next.
-func (p *Past) wasteOf(b, next Bookmark) (waste, error) {
+// wasteOf measures the contents between a snapshot and the next.
+func (p *Past) wasteOf(b, next Snapshot) (waste, error) {
 	delta, err := p.localDelta(b, next.Seq)
 	if err != nil {
 		return waste{}, err

@@ -11,7 +11,7 @@ type Image struct {
 // next to none of their blocks.
 //
 // Blocks that they may share only with each other, as a template and its clone do, count by half. Otherwise neither
-// would gain anything, and both would stay while bookmarks go.
+// would gain anything, and both would stay while snapshots go.
 func FormerOffers(images []Image) (list []Offer) {
 	var shared int64
 	for _, im := range images {

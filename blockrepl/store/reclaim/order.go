@@ -1,9 +1,9 @@
 // Package reclaim frees space on the journal's disk, in one order for all volumes of a server (rule B3):
 //
 //	free space     what goes
-//	below Ample    unused journal files; former copies; history; automatic bookmarks
+//	below Ample    unused journal files; former copies; history; automatic snapshots
 //	               records for absent servers: the volume's master drops them (replica/space.go)
-//	below Scarce   the contents of removed bookmarks, if a compaction fits; then named bookmarks that are not held
+//	below Scarce   the contents of removed snapshots, if a compaction fits; then named snapshots that are not held
 //	below Need     nothing: clients wait, and the server counts as full
 //
 // Within a class the volume that has the most gives first, and none gives what gains next to nothing.
@@ -18,10 +18,10 @@ type Class int
 // The classes.
 const (
 	Former    Class = iota + 1 // the copy of a healthy volume that has moved away
-	History                    // the records between automatic bookmarks
-	Automatic                  // automatic bookmarks
-	Named                      // named bookmarks that are not held
-	// Coming is space that a volume is about to free without loss. It cannot be accepted, but named bookmarks wait for it.
+	History                    // the records between automatic snapshots
+	Automatic                  // automatic snapshots
+	Named                      // named snapshots that are not held
+	// Coming is space that a volume is about to free without loss. It cannot be accepted, but named snapshots wait for it.
 	Coming
 )
 
@@ -49,7 +49,7 @@ const (
 	scarceMargin = 80 << 20
 )
 
-// Scarce returns the free space below which named bookmarks go.
+// Scarce returns the free space below which named snapshots go.
 func (d Disk) Scarce() int64 { return d.Need + scarceMargin }
 
 // Ample returns the free space below which history goes.

@@ -1,12 +1,12 @@
 package reclaim
 
-// Outlook shows how far a server is from dropping named bookmarks, or from being full because of held ones.
+// Outlook shows how far a server is from dropping named snapshots, or from being full because of held ones.
 type Outlook struct {
 	Disk
-	All    int64 // bytes of old contents that all bookmarks take
-	Named  int64 // bytes of old contents that named bookmarks take
-	Yields int64 // bytes that go before them: records and automatic bookmarks
-	// Largest is the volume whose named bookmarks take the most, and Held tells whether any bookmark is held.
+	All    int64 // bytes of old contents that all snapshots take
+	Named  int64 // bytes of old contents that named snapshots take
+	Yields int64 // bytes that go before them: records and automatic snapshots
+	// Largest is the volume whose named snapshots take the most, and Held tells whether any snapshot is held.
 	Largest string
 	Held    bool
 
@@ -14,7 +14,7 @@ type Outlook struct {
 	bytes, most int64 // of that volume, and of Largest
 }
 
-// Add counts a bookmark. Those of one volume must follow each other.
+// Add counts a snapshot. Those of one volume must follow each other.
 func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
 	if o.All += bytes; automatic {
 		o.Yields += bytes
@@ -29,10 +29,10 @@ func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
 	}
 }
 
-// Left returns how many more bytes the disk can take before a named bookmark goes.
+// Left returns how many more bytes the disk can take before a named snapshot goes.
 func (o *Outlook) Left() int64 { return max(0, o.Free+o.Yields-o.Scarce()) }
 
-// AtRisk reports whether the operator should act: the bookmarks are large enough to go, and what is left is less
+// AtRisk reports whether the operator should act: the snapshots are large enough to go, and what is left is less
 // than a tenth of the disk, or than half of what they took so far.
 func (o *Outlook) AtRisk() bool {
 	return o.gains(Offer{Class: Named, Bytes: o.Named}) && o.Left() < max(o.Total/10, o.Named/2, o.Reserve)

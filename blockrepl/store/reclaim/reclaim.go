@@ -15,7 +15,7 @@ const (
 	every = 250 * time.Millisecond
 	// idleFor is the pause after a look that found nothing to give up.
 	idleFor = time.Second
-	// grace is how long space must stay scarce before a named bookmark goes. A checkpoint, the journal's cleanup
+	// grace is how long space must stay scarce before a named snapshot goes. A checkpoint, the journal's cleanup
 	// and the master's dropping of records for absent servers come first.
 	grace = 2 * time.Second
 	// tidyEvery is the least time between two requests to the journal. Its spare files make writes faster.

@@ -126,7 +126,7 @@ func TestCreditEndsWhenTheSpaceShowsOrNever(t *testing.T) {
 	})
 }
 
-func TestWarningComesLongBeforeABookmarkGoes(t *testing.T) {
+func TestWarningComesLongBeforeASnapshotGoes(t *testing.T) {
 	const gib = 1 << 30
 	for _, c := range []struct {
 		free, named, automatic int64
@@ -147,7 +147,7 @@ func TestWarningComesLongBeforeABookmarkGoes(t *testing.T) {
 	}
 }
 
-func TestNamedBookmarksWaitForSpaceThatIsComing(t *testing.T) {
+func TestNamedSnapshotsWaitForSpaceThatIsComing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer(150*mib, holding{name: "named", class: Named, parts: 1, size: 20 * mib})
 		compaction := &holding{class: Coming}

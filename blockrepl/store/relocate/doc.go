@@ -4,7 +4,7 @@
 //
 // The copy stays in sync throughout, and no other server takes part, so a volume's only copy can move too. Reads
 // continue. Changes to the image wait for the switch, and never longer than Options.Patience at a time. The checksums
-// and bookmarks lie in the data directory and stay there, so damage remains visible. After a crash the image's path
+// and snapshots lie in the data directory and stay there, so damage remains visible. After a crash the image's path
 // leads to a file that holds everything up to the last checkpoint, and the server deletes the other one.
 //
 // # The walk of a move

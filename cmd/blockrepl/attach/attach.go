@@ -35,7 +35,7 @@ type Options struct {
 
 	Connections int // to the server, one for each of the kernel's queues; 0 means 1
 
-	At         string // bookmark or time to attach read-only; "" attaches the live volume
+	At         string // snapshot or time to attach read-only; "" attaches the live volume
 	Writable   bool   // with At: accept writes, and discard them on detach
 	ChangesDir string // with Writable: directory for the temporary file that holds the writes
 

@@ -13,7 +13,7 @@
 //	connections.go       several connections to one server
 //	token.go             connection tokens
 //	silence.go, size.go  leaving a hung server; growing with the volume
-//	layer.go             a writable overlay on a bookmark
+//	layer.go             a writable overlay on a snapshot
 //	local.go             devices with a fixed token on this host's server, for the CSI driver
 //	detach.go, users.go  detaching, and finding the users of a device
 //	shutdown.go          releasing the volumes of containers when the host shuts down

@@ -82,7 +82,7 @@ func (k *fakeKernel) read(off int64) []byte {
 	return answer[16:]
 }
 
-func TestAttachShowsABookmark(t *testing.T) {
+func TestAttachShowsASnapshot(t *testing.T) {
 	r := startServer(t)
 	now := newFakeKernel(t)
 	now.attach(false, r.addr).awaitLine("is vol0")
@@ -142,7 +142,7 @@ func TestAttachShowsABookmark(t *testing.T) {
 	}
 
 	k = newFakeKernel(t)
-	if _, text := k.attachAs(func(a *attachment) { a.At = "nope" }, false, r.addr).wait(); !strings.Contains(text, `no bookmark \"nope\"; those that it has: before`) {
-		t.Errorf("a bookmark that is not there: %s", text)
+	if _, text := k.attachAs(func(a *attachment) { a.At = "nope" }, false, r.addr).wait(); !strings.Contains(text, `no snapshot \"nope\"; those that it has: before`) {
+		t.Errorf("a snapshot that is not there: %s", text)
 	}
 }

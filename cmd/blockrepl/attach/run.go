@@ -237,7 +237,7 @@ func (a *attachment) backend() string {
 	return backendID
 }
 
-// source names the attached volume and, if any, its bookmark or time.
+// source names the attached volume and, if any, its snapshot or time.
 func (a *attachment) source() string {
 	if a.At == "" {
 		return a.Volume

@@ -19,11 +19,11 @@ func archiveDrillCommand() *cli.Command {
 		Name:      "drill",
 		Usage:     "rehearse a restore, check the result, and time it",
 		UsageText: "blockrepl archive drill VOLUME [options]",
-		Description: `Takes a bookmark of VOLUME, restores that moment from the archive into a scratch volume, and
+		Description: `Takes a snapshot of VOLUME, restores that moment from the archive into a scratch volume, and
 compares the two byte for byte. It prints how long the restore took. Clients keep working.
 
 The scratch volume, drill-UUID, needs as much space as VOLUME on each server in sync. The
-master deletes it and the bookmark afterwards, even if you interrupt the command.
+master deletes it and the snapshot afterwards, even if you interrupt the command.
 
 EXAMPLES:
    blockrepl archive drill vol0
@@ -66,7 +66,7 @@ func archiveDrill(c *cli.Context) error {
 	var r client.DrillReport
 	err = command(c, drill, v.Name, client.DrillRequest{Force: c.Bool("force")}, &r, func(w io.Writer) { printDrill(w, &r) })
 	if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
-		return errors.New("archive drill: interrupted; the master deletes the scratch volume and the bookmark")
+		return errors.New("archive drill: interrupted; the master deletes the scratch volume and the snapshot")
 	}
 	if err != nil {
 		return err

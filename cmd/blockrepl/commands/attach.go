@@ -43,7 +43,7 @@ server can never overwrite a newer one. If a client of this name has written wit
 from a clock that was ahead, a new start continues above that token. Of two running commands
 with one client name the one that was started first ends, with status 3.
 
-With --at the device shows what the volume held at a bookmark, or at a time such as -15m,
+With --at the device shows what the volume held at a snapshot, or at a time such as -15m,
 while the volume stays in use. To mount it, add --writable: a file system's journal may still
 hold files that were synced before, and to replay it takes writes. The volume never sees them,
 and they are gone when the device is detached. XFS also needs mount -o nouuid.

@@ -26,21 +26,21 @@ func bookmarkCommand() *cli.Command {
 		Usage:     "name the present state of a volume, to look back at it",
 		UsageText: "blockrepl bookmark [remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]",
 		Description: `Names what VOLUME holds now. Clients continue writing; every server that holds a copy takes the
-bookmark at the same moment. From then on the servers keep what is overwritten.
+snapshot at the same moment. From then on the servers keep what is overwritten.
 
-Several volumes, such as a database and its log, get the bookmark at one instant, or none does.
+Several volumes, such as a database and its log, get the snapshot at one instant, or none does.
 Their writes wait for that, usually for milliseconds and at most for a second at a time.
 
 To look at the volume as it was while it stays in use, on a client:
    blockrepl attach DEVICE VOLUME SERVER… --at NAME --writable
    mount DEVICE /mnt
 
-"blockrepl set VOLUME history=24h" has the servers take bookmarks by themselves. The list has
-one line of these for each server; --all names them. For named bookmarks by the clock, use
+"blockrepl set VOLUME history=24h" has the servers take snapshots by themselves. The list has
+one line of these for each server; --all names them. For named snapshots by the clock, use
 "blockrepl set VOLUME bookmarks=hourly:24,daily:7".
 
-Old contents take space beside the journal. A bookmark goes when its --keep is over, such as
-12h or 7d. A server whose disk fills up drops history first, and named bookmarks last. A held
+Old contents take space beside the journal. A snapshot goes when its --keep is over, such as
+12h or 7d. A server whose disk fills up drops history first, and named snapshots last. A held
 one stays until it is released, also past its --keep; a server counts as full instead. On a
 terminal, "remove" asks before it removes a held one. Snapshots of Kubernetes and Proxmox
 are held.
@@ -71,7 +71,7 @@ EXIT STATUS:
 			}
 			switch c.Args().First() {
 			case "list":
-				return bookmarkList(c, a)
+				return snapshotList(c, a)
 			case "hold", "release":
 				if isVolume(c.Context, a, c.Args().First()) {
 					break
@@ -79,7 +79,7 @@ EXIT STATUS:
 				if err := term.CheckArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
 					return err
 				}
-				return changeBookmark(c, a, c.Args().Slice()[1:2], client.BookmarkRequest{Name: c.Args().Get(2), Existing: true, Hold: c.Args().First() == "hold"})
+				return changeSnapshot(c, a, c.Args().Slice()[1:2], client.BookmarkRequest{Name: c.Args().Get(2), Existing: true, Hold: c.Args().First() == "hold"})
 			case "remove":
 				if c.NArg() == 2 && isVolume(c.Context, a, "remove") {
 					break
@@ -93,14 +93,14 @@ EXIT STATUS:
 						return err
 					}
 				}
-				return changeBookmark(c, a, volumes, client.BookmarkRequest{Name: name, Remove: true})
+				return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, Remove: true})
 			}
-			return takeBookmark(c, a)
+			return takeSnapshot(c, a)
 		},
 	}
 }
 
-// confirmHeld asks for the bookmark's name if one of the volumes holds it.
+// confirmHeld asks for the snapshot's name if one of the volumes holds it.
 func confirmHeld(c *cli.Context, a *client.Client, volumes []string, name string, answers io.Reader) error {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
@@ -118,33 +118,33 @@ func confirmHeld(c *cli.Context, a *client.Client, volumes []string, name string
 		return nil
 	}
 	q := term.NewPrompt(answers, c.App.ErrWriter)
-	answer := q.Ask(fmt.Sprintf("Bookmark %s of %s is held. Type its name to remove it:", name, strings.Join(holders, " ")), func(string) error { return nil })
+	answer := q.Ask(fmt.Sprintf("Snapshot %s of %s is held. Type its name to remove it:", name, strings.Join(holders, " ")), func(string) error { return nil })
 	if q.Err == nil && answer != name {
-		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("bookmark remove: %q is not %q; nothing was removed", answer, name)}
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot remove: %q is not %q; nothing was removed", answer, name)}
 	}
 	return q.Err
 }
 
-func takeBookmark(c *cli.Context, a *client.Client) error {
+func takeSnapshot(c *cli.Context, a *client.Client) error {
 	if err := term.CheckArgs(c, 2, math.MaxInt, "VOLUME and NAME"); err != nil {
 		return err
 	}
 	volumes, name := splitLast(c.Args().Slice())
 	if err := checkWord(name); err != nil {
-		return term.Usagef("bookmark: %w. To list those of a volume: blockrepl bookmark list %s", err, volumes[0])
+		return term.Usagef("snapshot: %w. To list those of a volume: blockrepl bookmark list %s", err, volumes[0])
 	}
 	keep, err := config.ParseDays(c.String("keep"))
 	if err != nil {
 		return err
 	}
-	return changeBookmark(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
+	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
 }
 
 func splitLast(words []string) (rest []string, last string) {
 	return words[:len(words)-1], words[len(words)-1]
 }
 
-func changeBookmark(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
+func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
 	q.DryRun = c.Bool("dry-run")
 	if len(volumes) > 1 {
 		return changeGroup(c, a, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold, DryRun: q.DryRun})
@@ -155,18 +155,18 @@ func changeBookmark(c *cli.Context, a *client.Client, volumes []string, q client
 		switch {
 		case q.Existing:
 			verb := map[bool]string{true: "would be", false: "is"}[q.DryRun]
-			fmt.Fprintf(w, "bookmark %s of %s %s %s\n", q.Name, volume, verb, map[bool]string{true: "held", false: "released"}[q.Hold])
+			fmt.Fprintf(w, "snapshot %s of %s %s %s\n", q.Name, volume, verb, map[bool]string{true: "held", false: "released"}[q.Hold])
 			if !q.Hold && r.Bookmark.LeftSeconds == 1 {
 				fmt.Fprintln(w, "its --keep time is over, so it goes with its release")
 			}
 		case q.DryRun && q.Remove:
-			fmt.Fprintf(w, "bookmark %s of %s would be removed\n", q.Name, volume)
+			fmt.Fprintf(w, "snapshot %s of %s would be removed\n", q.Name, volume)
 		case q.DryRun:
-			fmt.Fprintf(w, "bookmark %s of %s would be taken on %s\n", q.Name, volume, strings.Join(r.Bookmark.Servers, " "))
+			fmt.Fprintf(w, "snapshot %s of %s would be taken on %s\n", q.Name, volume, strings.Join(r.Bookmark.Servers, " "))
 		case q.Remove:
-			fmt.Fprintf(w, "bookmark %s of %s is removed\n", q.Name, volume)
+			fmt.Fprintf(w, "snapshot %s of %s is removed\n", q.Name, volume)
 		default:
-			fmt.Fprintf(w, "bookmark %s of %s is taken; to look at it, on a client: %s --at %s --writable\n", q.Name, volume, attachHere(c, volume), q.Name)
+			fmt.Fprintf(w, "snapshot %s of %s is taken; to look at it, on a client: %s --at %s --writable\n", q.Name, volume, attachHere(c, volume), q.Name)
 		}
 		if q.Hold {
 			printIgnoredHold(w, r)
@@ -193,25 +193,25 @@ func changeGroup(c *cli.Context, a *client.Client, q client.GroupBookmarkRequest
 		case q.Remove:
 			outcome = "is removed"
 		}
-		fmt.Fprintf(w, "bookmark %s of %s %s\n", q.Name, strings.Join(volumes, " "), outcome)
+		fmt.Fprintf(w, "snapshot %s of %s %s\n", q.Name, strings.Join(volumes, " "), outcome)
 		if q.Hold {
 			printIgnoredHold(w, r.Bookmarks...)
 		}
 	})
 }
 
-// printIgnoredHold names the servers that may drop held bookmarks.
+// printIgnoredHold names the servers that may drop held snapshots.
 func printIgnoredHold(w io.Writer, reports ...client.BookmarkReport) {
 	var old []string
 	for _, r := range reports {
 		old = append(old, r.Bookmark.HoldIgnoredBy...)
 	}
 	if slices.Sort(old); len(old) > 0 {
-		fmt.Fprintf(w, "servers of 0.2.0 ignore the hold, and may drop the bookmark to free space; upgrade %s\n", strings.Join(slices.Compact(old), " "))
+		fmt.Fprintf(w, "servers of 0.2.0 ignore the hold, and may drop the snapshot to free space; upgrade %s\n", strings.Join(slices.Compact(old), " "))
 	}
 }
 
-func bookmarkList(c *cli.Context, a *client.Client) error {
+func snapshotList(c *cli.Context, a *client.Client) error {
 	if err := term.CheckArgs(c, 2, 2, "VOLUME"); err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func bookmarkList(c *cli.Context, a *client.Client) error {
 	defer cancel()
 	list, err := a.Bookmarks(ctx, c.Args().Get(1))
 	if no, ok := errors.AsType[*client.CommandError](err); ok && no.Code == client.CodeNotFound && isVolume(ctx, a, "list") {
-		return takeBookmark(c, a)
+		return takeSnapshot(c, a)
 	}
 	if err != nil {
 		return err
@@ -230,10 +230,10 @@ func bookmarkList(c *cli.Context, a *client.Client) error {
 	if !c.Bool("all") {
 		list.Bookmarks = slices.DeleteFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Automatic })
 	}
-	printBookmarks(c.App.Writer, &list)
+	printSnapshots(c.App.Writer, &list)
 	printHistory(c.App.Writer, &list)
 	for _, server := range slices.Sorted(maps.Keys(list.Silent)) {
-		fmt.Fprintf(c.App.ErrWriter, "blockrepl: bookmarks of server %s are missing: %s\n", server, list.Silent[server])
+		fmt.Fprintf(c.App.ErrWriter, "blockrepl: snapshots of server %s are missing: %s\n", server, list.Silent[server])
 	}
 	if list.Stale {
 		fmt.Fprintf(c.App.ErrWriter, "blockrepl: the list may be out of date, since this server reaches no master that serves %s\n", list.Volume)
@@ -241,9 +241,9 @@ func bookmarkList(c *cli.Context, a *client.Client) error {
 	return nil
 }
 
-func printBookmarks(w io.Writer, list *client.BookmarkList) {
+func printSnapshots(w io.Writer, list *client.BookmarkList) {
 	if len(list.Bookmarks)+len(list.History) == 0 && !list.Stale {
-		fmt.Fprintf(w, "no bookmarks; to take one: blockrepl bookmark %s NAME\n", list.Volume)
+		fmt.Fprintf(w, "no snapshots; to take one: blockrepl bookmark %s NAME\n", list.Volume)
 	}
 	t := term.NewTable(w)
 	for _, b := range list.Bookmarks {
@@ -294,11 +294,11 @@ func historyText(h *client.HistoryStatus) string {
 	case h.Since.IsZero():
 		return fmt.Sprintf("none yet of %v, or its disk has no space", config.PeriodOf(h.WantedSeconds))
 	case h.ExactSince.IsZero():
-		return "back to automatic bookmarks since " + stamp(h.Since)
+		return "back to automatic snapshots since " + stamp(h.Since)
 	case h.ExactSince.Equal(h.Since):
 		return "back to any moment since " + stamp(h.Since)
 	}
-	return fmt.Sprintf("back to any moment since %s, to automatic bookmarks since %s", stamp(h.ExactSince), stamp(h.Since))
+	return fmt.Sprintf("back to any moment since %s, to automatic snapshots since %s", stamp(h.ExactSince), stamp(h.Since))
 }
 
 // printHistory prints one line for each group of servers with the same history.

@@ -17,7 +17,7 @@ func TestServersWithTheSameHistoryShareALine(t *testing.T) {
 	printHistory(&out, &list)
 	want := `history on a c: back to any moment since 2026-01-31 12:00:00
 history on b: none yet of 24h, or its disk has no space
-history on d: back to any moment since 2026-01-31 13:00:00, to automatic bookmarks since 2026-01-31 12:00:00
+history on d: back to any moment since 2026-01-31 13:00:00, to automatic snapshots since 2026-01-31 12:00:00
 `
 	want = strings.ReplaceAll(want, ":00:00", ":00:00"+noon.Format("-07:00"))
 	if out.String() != want {

@@ -13,23 +13,23 @@ import (
 func diffCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "diff",
-		Usage:     "list what changed between two bookmarks of a volume",
+		Usage:     "list what changed between two snapshots of a volume",
 		UsageText: "blockrepl diff VOLUME BOOKMARK [BOOKMARK] [--json]",
-		Description: `Prints the ranges of VOLUME, in bytes, that were written between two bookmarks; with one, those
+		Description: `Prints the ranges of VOLUME, in bytes, that were written between two snapshots; with one, those
 written since. The volume's data is not read, so a range may hold the same again. What the
 volume has grown by counts as changed.
 
-A BOOKMARK can also be a time, as for rollback. Then the bookmarks around it are compared.
+A BOOKMARK can also be a time, as for rollback. Then the snapshots around it are compared.
 
 EXAMPLES:
    blockrepl diff vol0 monday tuesday
    blockrepl diff vol0 monday --json | jq .bytes
 
 EXIT STATUS:
-   0 done   1 an error, as no such bookmark   2 wrong usage   6 the server does not answer`,
+   0 done   1 an error, as no such snapshot   2 wrong usage   6 the server does not answer`,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 2, 3, "VOLUME and one or two bookmarks"); err != nil {
+			if err := term.CheckArgs(c, 2, 3, "VOLUME and one or two snapshots"); err != nil {
 				return err
 			}
 			a, err := newAdmin(c)

@@ -16,7 +16,7 @@ func diskDrainCommand() *cli.Command {
 		Usage:     "move all copies off a disk",
 		UsageText: "blockrepl disk drain SERVER/DISK [--dry-run] [--no-wait] [--admin ADDR] [--json]",
 		Description: `Empties a disk while its volumes stay in use. Each copy moves to another disk of the same
-server, with its checksums and bookmarks, and stays in sync. If none fits, another server
+server, with its checksums and snapshots, and stays in sync. If none fits, another server
 replaces the copy. Removed volumes and former copies do not move; the command names them.
 
 The servers carry on if you interrupt the command; repeat it to watch again. The disk accepts

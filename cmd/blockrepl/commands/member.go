@@ -43,7 +43,7 @@ EXIT STATUS:
 func memberFlags(more ...cli.Flag) []cli.Flag {
 	return adminFlags(append([]cli.Flag{
 		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
-		&cli.BoolFlag{Name: "yes", Usage: "continue although only the master will hold all of the data, or a bookmark that is not held is lost"},
+		&cli.BoolFlag{Name: "yes", Usage: "continue although only the master will hold all of the data, or a snapshot that is not held is lost"},
 		&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference that is not repaired"},
 	}, more...)...)
 }
@@ -97,7 +97,7 @@ waits for it, and no records are kept for it. Its data stays on its disks until 
 "blockrepl volume remove VOLUME --copy SERVER".
 
 The master cannot be removed: promote another server first. If the change would leave a
-single full copy, or lose a bookmark that no other copy has yet, the command says so and
+single full copy, or lose a snapshot that no other copy has yet, the command says so and
 asks for --yes. If too few servers answer, run "blockrepl forget" first for those that are
 off for good. While a difference that verify found is not repaired, removing a running copy
 other than the outvoted one needs --accept-damage.

@@ -15,7 +15,7 @@ func TestNewNamesCannotBeCommandWords(t *testing.T) {
 	nobody := "--admin unix:" + filepath.Join(dir, "none") + " "
 	for _, line := range []string{
 		"volume create " + nobody + "%s 1GiB", "volume rename " + nobody + "vol0 %s", "volume clone " + nobody + "vol0@monday %s",
-		"bookmark " + nobody + "vol0 %s", "invite " + nobody + "%s 127.0.0.1", "setup --dir " + dir + "/etc --size 1GiB --volume %s 127.0.0.1",
+		"snapshot " + nobody + "vol0 %s", "invite " + nobody + "%s 127.0.0.1", "setup --dir " + dir + "/etc --size 1GiB --volume %s 127.0.0.1",
 	} {
 		for _, word := range client.ReservedNames {
 			code, _, errs := runHere(t, strings.Fields(strings.Replace(line, "%s", word, 1))...)
@@ -29,8 +29,8 @@ func TestNewNamesCannotBeCommandWords(t *testing.T) {
 	}
 }
 
-// Versions that knew no bookmarks allowed such names, and so does the configuration.
-func TestVolumesNamedAfterCommandWordsHaveBookmarks(t *testing.T) {
+// Versions that knew no snapshots allowed such names, and so does the configuration.
+func TestVolumesNamedAfterCommandWordsHaveSnapshots(t *testing.T) {
 	dir := t.TempDir()
 	notify, next := cmdtest.NotifySocket(t)
 	admin := "unix:" + filepath.Join(dir, "admin")
@@ -46,19 +46,19 @@ func TestVolumesNamedAfterCommandWordsHaveBookmarks(t *testing.T) {
 		code int
 		want string
 	}{
-		{"list one", 0, "bookmark one of list is taken"},
-		{"remove one --keep 7d", 0, "bookmark one of remove is taken"},
+		{"list one", 0, "snapshot one of list is taken"},
+		{"remove one --keep 7d", 0, "snapshot one of remove is taken"},
 		{"list list", 0, "one "},
 		{"list remove", 0, "one "},
-		{"list vol0", 0, "no bookmarks"},
-		{"remove list one", 0, "bookmark one of list is removed"},
-		{"remove remove one", 0, "bookmark one of remove is removed"},
-		{"list list", 0, "no bookmarks"},
-		{"list a/b", 2, `bookmark "a/b"`},
+		{"list vol0", 0, "no snapshots"},
+		{"remove list one", 0, "snapshot one of list is removed"},
+		{"remove remove one", 0, "snapshot one of remove is removed"},
+		{"list list", 0, "no snapshots"},
+		{"list a/b", 2, `snapshot "a/b"`},
 	} {
 		code, out, errs := runHere(t, append([]string{"bookmark", "--admin", admin}, strings.Fields(tt.line)...)...)
 		if code != tt.code || !strings.Contains(out+errs, tt.want) {
-			t.Errorf("bookmark %s: exit %d, want %d with %q: %s%s", tt.line, code, tt.code, tt.want, out, errs)
+			t.Errorf("snapshot %s: exit %d, want %d with %q: %s%s", tt.line, code, tt.code, tt.want, out, errs)
 		}
 	}
 }

@@ -21,9 +21,9 @@ func rollbackCommand() *cli.Command {
 		Name:      "rollback",
 		Usage:     "give a volume the content back that it had before",
 		UsageText: "blockrepl rollback VOLUME --to NAME|TIME [--dry-run] [--yes] [--force] [--accept-loss] [--admin ADDR]",
-		Description: `Writes back what VOLUME held at a bookmark; "blockrepl bookmark list VOLUME" names them. TIME
+		Description: `Writes back what VOLUME held at a snapshot; "blockrepl bookmark list VOLUME" names them. TIME
 is such as -15m or 2026-01-31T15:04. Where the records of that time are not kept any more, it
-means the newest bookmark before; --dry-run says which moment it is.
+means the newest snapshot before; --dry-run says which moment it is.
 
 Unmount and detach first: the command is refused while clients are attached, also those that
 only read. One whose connection broke has 15 seconds to come back. --force cuts them off for
@@ -34,8 +34,8 @@ It reads the old contents first, and is refused if no server can read a block of
 No client is let in until all is written. If the master dies meanwhile, the next one continues,
 with the old contents of any server that has them.
 
-The state before is kept as a bookmark, so that you can undo it, also while VOLUME is still on
-its way; or go back to another bookmark instead.
+The state before is kept as a snapshot, so that you can undo it, also while VOLUME is still on
+its way; or go back to another snapshot instead.
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes.
 
@@ -47,7 +47,7 @@ EXIT STATUS:
    0 done   1 an error, the rollback has stalled, or the outcome is unknown   2 wrong usage
    3 refused, and nothing was changed   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
-			&cli.StringFlag{Name: "to", Usage: "go back to the bookmark `NAME`, or to a time"},
+			&cli.StringFlag{Name: "to", Usage: "go back to the snapshot `NAME`, or to a time"},
 			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would change"},
 			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
 			&cli.BoolFlag{Name: "force", Usage: "cut off clients that are attached, and wait for space where a disk lacks it"},
@@ -68,7 +68,7 @@ func rollback(c *cli.Context) error {
 	}
 	q := client.RollbackRequest{To: to, DryRun: true, Force: c.Bool("force"), AcceptLoss: c.Bool("accept-loss")}
 	if q.To == "" {
-		return term.Usagef("rollback: needs --to; `blockrepl bookmark list %s` names the bookmarks", volume)
+		return term.Usagef("rollback: needs --to; `blockrepl bookmark list %s` names the snapshots", volume)
 	}
 	a, err := newAdmin(c)
 	if err != nil {

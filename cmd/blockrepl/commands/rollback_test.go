@@ -25,7 +25,7 @@ func TestConfirmedRollbackGoesToTheMomentThatWasShown(t *testing.T) {
 		})
 		server.Close()
 		if (err != nil) != retaken || q.To != "monday" || asked != "u" {
-			t.Errorf("bookmark taken again %v: to %q, uuid %q, %v", retaken, q.To, asked, err)
+			t.Errorf("snapshot taken again %v: to %q, uuid %q, %v", retaken, q.To, asked, err)
 		}
 	}
 }

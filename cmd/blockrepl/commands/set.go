@@ -39,7 +39,7 @@ configuration count only when a volume is created.
 
   history      for how long one can go back to any moment, such as 24h or 7d; off: not at all,
                and what was kept for it goes. See docs/bookmarks.md for what it costs
-  bookmarks    which bookmarks are taken by the clock, and how many of each are kept, such as
+  snapshots    which snapshots are taken by the clock, and how many of each are kept, such as
                hourly:24,daily:7,weekly:4,monthly:12, or off
   scrub_every  the time in which each copy reads and checks all its data, such as 7d, or off
                (default: 30d)
@@ -226,7 +226,7 @@ func setSetting(q *client.SetRequest, key, value string) error {
 	case "bookmarks":
 		plan, err := schedule.Parse(value)
 		if value == "" {
-			err = errors.New("bookmarks: want a schedule such as hourly:24,daily:7, or off")
+			err = errors.New("snapshots: want a schedule such as hourly:24,daily:7, or off")
 		}
 		q.Bookmarks = new(plan.String())
 		return err
@@ -248,7 +248,7 @@ func defaultSettings() *client.Settings {
 // settingsText formats a volume's settings. s may be nil.
 func settingsText(s *client.Settings) string {
 	s = cmp.Or(s, defaultSettings())
-	text := "bookmarks " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.PeriodOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
+	text := "snapshots " + cmp.Or(s.Bookmarks, "off") + ", scrub_every " + config.PeriodOf(s.ScrubEverySeconds).String() + ", follow " + cmp.Or(s.Follow, "off")
 	return strings.TrimSuffix(text+", "+units.Limits(s.IOPS, s.BandwidthBytes), ", ")
 }
 

@@ -15,9 +15,9 @@ import (
 func snapshotCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "snapshot",
-		Usage:     "remove a bookmark, unless it is held",
+		Usage:     "remove a snapshot, unless it is held",
 		UsageText: "blockrepl snapshot remove VOLUME@NAME [options]",
-		Description: `A snapshot is a bookmark. To take, list, hold or release one, use "blockrepl bookmark".
+		Description: `A snapshot is a snapshot. To take, list, hold or release one, use "blockrepl bookmark".
 
 EXAMPLES:
    blockrepl snapshot remove vol0@monday
@@ -32,9 +32,9 @@ EXAMPLES:
 func snapshotRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",
-		Usage:     "remove a bookmark, unless it is held",
+		Usage:     "remove a snapshot, unless it is held",
 		UsageText: "blockrepl snapshot remove VOLUME@NAME [--dry-run] [--admin ADDR]",
-		Description: `Removes the bookmark NAME from all servers of VOLUME. A held one is refused; release it first
+		Description: `Removes the snapshot NAME from all servers of VOLUME. A held one is refused; release it first
 with "blockrepl bookmark release VOLUME NAME".
 
 EXAMPLES:
@@ -60,12 +60,12 @@ func snapshotRemove(c *cli.Context) error {
 	q := client.BookmarkRequest{Name: name, Remove: true, UnlessHeld: true, DryRun: c.Bool("dry-run")}
 	var r client.BookmarkReport
 	return command(c, removeUnlessHeld(a), volume, q, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "bookmark %s of %s %s removed\n", name, volume, map[bool]string{true: "would be", false: "is"}[q.DryRun])
+		fmt.Fprintf(w, "snapshot %s of %s %s removed\n", name, volume, map[bool]string{true: "would be", false: "is"}[q.DryRun])
 	})
 }
 
-// removeUnlessHeld returns a.Bookmark with a fallback for servers of 0.3.0, which reject UnlessHeld: a dry run shows
-// whether the bookmark is held.
+// removeUnlessHeld returns a.Snapshot with a fallback for servers of 0.3.0, which reject UnlessHeld: a dry run shows
+// whether the snapshot is held.
 func removeUnlessHeld(a *client.Client) func(context.Context, string, client.BookmarkRequest) (client.BookmarkReport, error) {
 	return func(ctx context.Context, volume string, q client.BookmarkRequest) (client.BookmarkReport, error) {
 		r, err := a.Bookmark(ctx, volume, q)
@@ -77,7 +77,7 @@ func removeUnlessHeld(a *client.Client) func(context.Context, string, client.Boo
 			return r, err
 		}
 		if r.Bookmark.Held {
-			return r, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("bookmark %s of %s is held", q.Name, volume),
+			return r, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot %s of %s is held", q.Name, volume),
 				Next: fmt.Sprintf("if nobody needs it, release it first: blockrepl bookmark release %s %s", volume, q.Name)}
 		}
 		q.UnlessHeld = false

@@ -42,7 +42,7 @@ func capacitySummary(c *client.Capacity) []string {
 		}
 		return fmt.Sprintf("%s of %s used, %s promised; %s", usedText(s), units.Bytes(s.SizeBytes), promisedText(s, 0), capacity.OfferText(o))
 	}
-	texts := []string{"space: " + describe(c.DiskSpace, c.Offer), fmt.Sprintf("  images %s, bookmarks %s, journals %s, removed volumes %s, other files %s, free %s",
+	texts := []string{"space: " + describe(c.DiskSpace, c.Offer), fmt.Sprintf("  images %s, snapshots %s, journals %s, removed volumes %s, other files %s, free %s",
 		units.Bytes(c.ImageBytes), units.Bytes(c.BookmarkBytes), units.Bytes(c.JournalBytes), units.Bytes(c.RemovedBytes), units.Bytes(c.OtherBytes), units.Bytes(c.FreeBytes))}
 	for _, t := range c.Tags {
 		texts = append(texts, "  tag "+t.Tag+": "+describe(t.DiskSpace, t.Offer))

@@ -17,11 +17,11 @@ import (
 func volumeCloneCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "clone",
-		Usage:     "create a volume with what another one held at a bookmark",
+		Usage:     "create a volume with what another one held at a snapshot",
 		UsageText: "blockrepl volume clone VOLUME@BOOKMARK NAME [options]",
 		Description: `Creates the volume NAME with what VOLUME held at BOOKMARK, and copies it while VOLUME stays in
 use. Afterwards neither depends on the other. The new volume can be used when the command
-ends. It has the options and the healing of VOLUME, but not its schedule of bookmarks, and a
+ends. It has the options and the healing of VOLUME, but not its schedule of snapshots, and a
 history of the same length, which begins now.
 
 It is on the servers of VOLUME, except any that is draining, full or down and can be replaced.
@@ -59,7 +59,7 @@ func volumeClone(c *cli.Context) error {
 	}
 	volume, at, ok := strings.Cut(c.Args().First(), "@")
 	if !ok || at == "" {
-		return term.Usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a bookmark: blockrepl bookmark %s NAME", c.Args().First(), volume)
+		return term.Usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a snapshot: blockrepl bookmark %s NAME", c.Args().First(), volume)
 	}
 	at, err := localMoment(at)
 	if err != nil {
@@ -120,7 +120,7 @@ func volumeClone(c *cli.Context) error {
 	}
 	next := fmt.Sprintf("type the same command again to continue, or give it up: blockrepl volume remove %s", half.Partial)
 	if e, ok := errors.AsType[*client.CommandError](half.Err); ok && e.Code == client.CodeDamaged {
-		next = fmt.Sprintf("give it up: blockrepl volume remove %s; then clone another bookmark, or attach this one with --at to read the rest", half.Partial)
+		next = fmt.Sprintf("give it up: blockrepl volume remove %s; then clone another snapshot, or attach this one with --at to read the rest", half.Partial)
 	}
 	if half.Copied {
 		next = fmt.Sprintf("once that is fixed: blockrepl volume rename %s %s", half.Partial, q.To)

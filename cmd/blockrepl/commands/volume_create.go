@@ -56,7 +56,7 @@ EXAMPLES:
 			&cli.StringFlag{Name: "on-degraded", Usage: "what happens when a server is silent: `POLICY` suspend, continue or majority (default: majority where three servers vote, else suspend)"},
 			&cli.StringFlag{Name: "keep", Usage: "keep records for servers that are away up to `SIZE` (default: 4GiB)"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h (default: off)"},
-			&cli.StringFlag{Name: "bookmarks", Usage: "take and keep bookmarks by `SCHEDULE`, such as hourly:24,daily:7 (default: off)"},
+			&cli.StringFlag{Name: "bookmarks", Usage: "take and keep snapshots by `SCHEDULE`, such as hourly:24,daily:7 (default: off)"},
 			&cli.StringFlag{Name: "iops", Usage: "limit all clients together to `N` requests per second (default: off)"},
 			&cli.StringFlag{Name: "bandwidth", Usage: "limit them to `SIZE` per second, such as 100MiB (default: off)"},
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},

@@ -84,7 +84,7 @@ func TestAllExportsOnAllServersShareTheLimit(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
-		c.Bookmark(0, "monday")
+		c.Snapshot(0, "monday")
 		setLimits(c, `{"iops":100}`)
 		ctx, cancel := context.WithCancel(t.Context())
 		var clients sync.WaitGroup

@@ -28,7 +28,7 @@ func TestZeroesBecomeAHoleIfTheClientAllowsIt(t *testing.T) {
 	}
 }
 
-// Bug: the loss of the peer that had a bookmark's dirty blocks reached the client as an I/O error.
+// Bug: the loss of the peer that had a snapshot's dirty blocks reached the client as an I/O error.
 func TestLostPeerCausesNoErrorReply(t *testing.T) {
 	for _, lost := range []error{new(relay.UnreachableError), new(relay.NoReplyError)} {
 		if err := clientError(errors.Join(lost)); !errors.Is(err, nbd.ErrHang) {

@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
-// Comes from: an NBD client that makes an incremental copy. Does: exposes each bookmark as a QEMU
+// Comes from: an NBD client that makes an incremental copy. Does: exposes each snapshot as a QEMU
 // dirty-bitmap metadata context, which backup tools understand. Goes to: timeline.Changes.
 
 // dirtyBitmap is the prefix of the context names. Their only flag marks a written range.
@@ -35,10 +35,10 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 
 // dirtyBitmaps returns the names of a volume's contexts.
 func dirtyBitmaps(ctx context.Context, v *server.Volume) []string {
-	list, _ := v.Timeline().AllBookmarks(ctx)
+	list, _ := v.Timeline().AllSnapshots(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
-		if !b.Automatic { // automatic bookmarks are numerous and short-lived
+		if !b.Automatic { // automatic snapshots are numerous and short-lived
 			names = append(names, dirtyBitmap+b.Name)
 		}
 	}
@@ -58,10 +58,10 @@ func (d *pastDisk) ReadMeta(ctx context.Context, name string, off, n int64, limi
 	return d.dirty.marks(ctx, name, off, n, limit)
 }
 
-// dirty caches, per connection, the changes since each bookmark.
+// dirty caches, per connection, the changes since each snapshot.
 type dirty struct {
 	volume *server.Volume
-	at     string // the bookmark that is exported; "": the present
+	at     string // the snapshot that is exported; "": the present
 
 	mu    sync.Mutex // no I/O under it
 	since map[string]*timeline.Changes

@@ -73,7 +73,7 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 		}
 	case "at":
 		if n.At = value; value == "" {
-			return errors.New("at: want the name of a bookmark, a time or a number, such as at=-15m")
+			return errors.New("at: want the name of a snapshot, a time or a number, such as at=-15m")
 		}
 	case "id":
 		var id record.VolumeID

@@ -45,7 +45,7 @@ func (d *pastDisk) Extents(_ context.Context, off, n int64, limit int) ([]nbd.Ex
 	return extentsOf(d.LookBack.Extents(off, n, limit))
 }
 
-// Position implements door.Link. It pins the state, because a bookmark's name may be reused.
+// Position implements door.Link. It pins the state, because a snapshot's name may be reused.
 func (d *pastDisk) Position() epochs.Point { return epochs.Point{Seq: record.Seq(d.Seq)} }
 
 func (d *pastDisk) Layout(ctx context.Context) (door.Layout, error) {
@@ -92,7 +92,7 @@ func (m *backend) describePast(ctx context.Context, at string, v *server.Volume)
 }
 
 func (m *backend) pastInfo(v *server.Volume, b *client.Bookmark) nbd.Info {
-	what := "bookmark"
+	what := "snapshot"
 	if !client.ValidBookmark(b.Name) {
 		what = "number"
 	}

@@ -206,7 +206,7 @@ func TestDoorOffersTheSameFeaturesAsACopy(t *testing.T) {
 			t.Errorf("%s is writable", query)
 		}
 	}
-	for query, want := range map[string]string{"client=db1&token=4": "token 4 is older than 5", "at=sunday": "no bookmark",
+	for query, want := range map[string]string{"client=db1&token=4": "token 4 is older than 5", "at=sunday": "no snapshot",
 		"id=01020300-0000-0000-0000-000000000000": "another id", "id=7": "UUID"} {
 		if _, err := dial(d, query); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", query, err, want)

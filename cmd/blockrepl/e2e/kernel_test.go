@@ -29,7 +29,7 @@ func TestKernelClient(t *testing.T) {
 	} {
 		r.scenario(u.what, func() { r.upset(u) })
 	}
-	r.scenario("BookmarksAreMounted", r.mountBookmarks)
+	r.scenario("BookmarksAreMounted", r.mountSnapshots)
 	r.scenario("VolumesGrow", r.grow)
 	r.scenario("AttachStartsAgain", r.attachAgain)
 	for _, v := range r.m.mounts {

@@ -162,7 +162,7 @@ func (s *server) cloned() float64 {
 }
 
 // Master and slave clone large writes on one file system, and both die at once. Each round grows the volume
-// and takes a bookmark, then writes and trims until the next crash, which mostly falls between a clone and its
+// and takes a snapshot, then writes and trims until the next crash, which mostly falls between a clone and its
 // checkpoint.
 func TestReflinkedWritesOutliveKillsAndPowerCuts(t *testing.T) {
 	kinds, rounds := []string{"xfs"}, 2
@@ -220,7 +220,7 @@ func TestReflinkedWritesOutliveKillsAndPowerCuts(t *testing.T) {
 				for _, s := range c.servers {
 					l.settle(t, s)
 					if !bytes.Equal(readWhole(t, s, "at="+name, len(marked)), marked) {
-						t.Fatalf("round %d: the bookmark has changed on server %s", round, s.id)
+						t.Fatalf("round %d: the snapshot has changed on server %s", round, s.id)
 					}
 				}
 			}

@@ -118,8 +118,8 @@ func (n *pveNode) io(disk string, snapshot any, command string) {
 	}
 }
 
-// bookmarks returns the names of a disk's bookmarks.
-func (n *pveNode) bookmarks(disk string) string {
+// snapshots returns the names of a disk's snapshots.
+func (n *pveNode) snapshots(disk string) string {
 	n.t.Helper()
 	list, err := adminOf(n.t, n.server).Bookmarks(n.t.Context(), storageID+"."+disk)
 	if err != nil {

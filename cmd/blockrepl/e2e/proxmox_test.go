@@ -71,7 +71,7 @@ func pveDisks(d, e *pveNode) {
 		t.Errorf("got %v, want two copies and a witness", err)
 	}
 
-	wantExit(t, d.server.command("set", "br."+disk, "keep=1GiB"), 0, "bookmarks weekly:2", "follow copy", "iops 50000")
+	wantExit(t, d.server.command("set", "br."+disk, "keep=1GiB"), 0, "snapshots weekly:2", "follow copy", "iops 50000")
 
 	d.io(disk, nil, "write -P 1 0 4k")
 	e.call("volume_resize", e.scfg, storageID, disk, 4<<20, 0)
@@ -117,7 +117,7 @@ func pveSnapshots(d, e *pveNode) {
 	d.io(log, nil, "write -P 2 0 4k") // after the instant of the first call
 	d.call("volume_snapshot", d.scfg, storageID, log, "one")
 	e.io(log, "one", "read -P 1 0 4k")
-	wantSame(t, "bookmarks of an unused disk", d.bookmarks(unused), "")
+	wantSame(t, "snapshots of an unused disk", d.snapshots(unused), "")
 
 	prepare("aborted")
 	d.call("volume_snapshot", d.scfg, storageID, system, "aborted")
@@ -129,7 +129,7 @@ func pveSnapshots(d, e *pveNode) {
 		e.call("volume_snapshot_rollback", e.scfg, storageID, log, to.name)
 		d.io(log, nil, to.read)
 	}
-	wantSame(t, "bookmarks", d.bookmarks(log), "pve-one pve-two")
+	wantSame(t, "bookmarks", d.snapshots(log), "pve-one pve-two")
 	for range 2 {
 		e.call("volume_snapshot_delete", e.scfg, storageID, log, "one")
 	}
@@ -150,7 +150,7 @@ func pveTemplates(d, e *pveNode) {
 	for vmid, how := range map[int]string{301: "locked", 305: "locked_and_late"} {
 		clone := e.call(how, "clone_image", e.scfg, storageID, base, vmid).(string)
 		e.io(clone, nil, "read -P 3 0 4k")
-		wantSame(t, "bookmarks of the template, "+how, d.bookmarks(base), "")
+		wantSame(t, "snapshots of the template, "+how, d.snapshots(base), "")
 	}
 
 	// Proxmox waits 10 seconds for the storage's lock, so slow copies run outside it.

@@ -153,7 +153,7 @@ func pressVolumeButtons(b *browser, page, holder *server) {
 
 	b.press(`[aria-label="Clone good"]`)
 	b.preview("name", "db-test")
-	b.confirm("from db at bookmark good")
+	b.confirm("from db at snapshot good")
 	qemu("db-test", "read -P 1 0 64k")
 
 	b.open(page.admin, "?volume=db")

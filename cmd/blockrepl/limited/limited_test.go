@@ -71,7 +71,7 @@ func TestTunnelGoesByTheNamesThatTheVolumeHasNow(t *testing.T) {
 		{"its own volume", door.Request{ID: web, Export: client.ExportName{Volume: "web-1"}}, nil},
 		{"another", door.Request{ID: payroll, Export: client.ExportName{Volume: "payroll"}}, nbd.ErrNotPermitted},
 		{"another under an allowed name", door.Request{ID: payroll, Export: client.ExportName{Volume: "web-1"}}, nbd.ErrNotPermitted},
-		{"another's bookmark", door.Request{ID: payroll, Export: client.ExportName{Volume: "web-1", At: "monday"}}, nbd.ErrNotPermitted},
+		{"another's snapshot", door.Request{ID: payroll, Export: client.ExportName{Volume: "web-1", At: "monday"}}, nbd.ErrNotPermitted},
 		{"a copy that missed a rename", door.Request{ID: renamed, Export: client.ExportName{Volume: "web-2", Stale: true}}, nbd.ErrNotPermitted},
 		{"no id", door.Request{Export: client.ExportName{Volume: "web-1"}}, nbd.ErrUnknownExport},
 		{"an unprintable client", door.Request{ID: web, Export: client.ExportName{Volume: "web-1"}, Identity: "a\nb"}, nbd.ErrNotPermitted},

@@ -39,7 +39,7 @@ const (
 	turnWait = 4 * time.Second
 )
 
-// Held is a snapshot of a server's position and backlog.
+// Held is a server's position and backlog at one moment.
 type Held struct {
 	Now, Timeout  time.Duration
 	Durable, Last record.Seq

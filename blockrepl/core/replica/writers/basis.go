@@ -17,31 +17,31 @@ const recentMax = 1024
 type Basis struct {
 	Epoch record.Epoch `json:"epoch"`
 	AsOf  record.Seq   `json:"as_of"` // the checks saw every record through this number
-	// Bookmark, if set, is a name that must still mean the same number, or still be free.
-	Bookmark string `json:"bookmark,omitempty"`
+	// Snapshot, if set, is a name that must still mean the same number, or still be free.
+	Snapshot string `json:"bookmark,omitempty"`
 	// Unused demands that no client has attached since.
 	Unused bool `json:"unused,omitempty"`
 }
 
-// For returns b for a command that relies on the bookmark of that name.
-func (b Basis) For(bookmark string) *Basis {
-	b.Bookmark = bookmark
+// For returns b for a command that relies on the snapshot of that name.
+func (b Basis) For(snapshot string) *Basis {
+	b.Snapshot = snapshot
 	return &b
 }
 
-// Recent lists the bookmark records of one mastership. Its zero value is empty.
+// Recent lists the snapshot records of one mastership. Its zero value is empty.
 type Recent struct {
-	list  []recentBookmark // ascending
+	list  []recentSnapshot // ascending
 	floor record.Seq       // every Basis below this number is outdated
 }
 
-type recentBookmark struct {
+type recentSnapshot struct {
 	seq  record.Seq
 	name string
 }
 
 // Add notes the record with number seq. running is the rollback in progress before it, or nil.
-func (r *Recent) Add(seq record.Seq, b *Bookmark, running *Rollback) {
+func (r *Recent) Add(seq record.Seq, b *Snapshot, running *Rollback) {
 	if b.RollbackTo != 0 || running != nil && running.Name == b.Name {
 		r.list, r.floor = nil, seq
 		return
@@ -49,12 +49,12 @@ func (r *Recent) Add(seq record.Seq, b *Bookmark, running *Rollback) {
 	if len(r.list) == recentMax {
 		r.list, r.floor = r.list[1:], r.list[0].seq
 	}
-	r.list = append(r.list, recentBookmark{seq, b.Name + b.Existing}) // only one of the two is set
+	r.list = append(r.list, recentSnapshot{seq, b.Name + b.Existing}) // only one of the two is set
 }
 
-// Outdates reports whether a bookmark record has changed what b relies on.
+// Outdates reports whether a snapshot record has changed what b relies on.
 func (r *Recent) Outdates(b *Basis) bool {
-	return b.AsOf < r.floor || slices.ContainsFunc(r.list, func(c recentBookmark) bool { return c.seq > b.AsOf && c.name == b.Bookmark })
+	return b.AsOf < r.floor || slices.ContainsFunc(r.list, func(c recentSnapshot) bool { return c.seq > b.AsOf && c.name == b.Snapshot })
 }
 
 // AttachedAfter returns a client that has attached after number seq, even if it has left again, or "".

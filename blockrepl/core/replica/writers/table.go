@@ -42,14 +42,14 @@ type Table struct {
 // Rollback describes a rollback in progress, during which the volume is inconsistent and unavailable to clients.
 // It is immutable.
 type Rollback struct {
-	Name string     // the bookmark taken at the start of the rollback
+	Name string     // the snapshot taken at the start of the rollback
 	To   record.Seq // the number whose state is being restored
-	// Mixed: an earlier rollback was unfinished, so the bookmark is inconsistent too.
+	// Mixed: an earlier rollback was unfinished, so the snapshot is inconsistent too.
 	Mixed      bool `json:",omitempty"`
-	AcceptLoss bool `json:",omitempty"` // as in Bookmark
+	AcceptLoss bool `json:",omitempty"` // as in Snapshot
 }
 
-// Undo returns the bookmark that undoes the rollback, or "" if it is inconsistent.
+// Undo returns the snapshot that undoes the rollback, or "" if it is inconsistent.
 func (b *Rollback) Undo() string {
 	if b.Mixed {
 		return ""
@@ -57,8 +57,8 @@ func (b *Rollback) Undo() string {
 	return b.Name
 }
 
-// End returns the Bookmark that ends the rollback. It removes an inconsistent bookmark.
-func (b *Rollback) End() Bookmark { return Bookmark{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
+// End returns the Snapshot that ends the rollback. It removes an inconsistent snapshot.
+func (b *Rollback) End() Snapshot { return Snapshot{Name: b.Name, Done: !b.Mixed, Remove: b.Mixed} }
 
 // Entry is one client identity's newest attachment.
 type Entry struct {
@@ -82,10 +82,10 @@ type MarkPayload struct {
 	Fence record.Seq `json:"fence,omitempty"`
 	// Route identifies a door's attach, so that the door recognizes it after losing the answer.
 	Route uint64 `json:"route,omitempty"`
-	// Bookmark is sent with Detach set and no attachment, so that servers without bookmark support treat the
+	// Snapshot is sent with Detach set and no attachment, so that servers without snapshot support treat the
 	// mark as a no-op.
-	Bookmark *Bookmark `json:"bookmark,omitempty"`
-	// Basis, if not nil, makes Bookmark conditional. A master of 0.3.0 ignores it.
+	Snapshot *Snapshot `json:"bookmark,omitempty"`
+	// Basis, if not nil, makes Snapshot conditional. A master of 0.3.0 ignores it.
 	Basis *Basis `json:"basis,omitempty"`
 }
 
@@ -103,12 +103,12 @@ func (m *MarkPayload) Displaces(holder *Entry, through record.ServerID) bool {
 	return m.Takeover && (through != holder.Server || m.Token != holder.Token)
 }
 
-// Bookmark names the number of its record, or removes a name.
-type Bookmark struct {
+// Snapshot names the number of its record, or removes a name.
+type Snapshot struct {
 	Name   string        `json:"name"`
 	Keep   time.Duration `json:"keep,omitempty"` // 0: until it is removed
 	Remove bool          `json:"remove,omitempty"`
-	// UnlessHeld makes Remove spare a held bookmark. Servers before 0.4.0 ignore it.
+	// UnlessHeld makes Remove spare a held snapshot. Servers before 0.4.0 ignore it.
 	UnlessHeld bool `json:"unless_held,omitempty"`
 	// RollbackTo starts a rollback to that number. The volume is inconsistent until a record with the same name
 	// sets Done or Remove.
@@ -117,20 +117,20 @@ type Bookmark struct {
 	// AcceptLoss lets the rollback write zeroes in place of old content that no server can read. A master of 0.3.0
 	// ignores it, and stalls there.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// Hold protects the bookmark from everything but a removal by its name.
+	// Hold protects the snapshot from everything but a removal by its name.
 	Hold bool `json:"hold,omitempty"`
-	// Existing names a bookmark that gets Hold; see ChangeHold.
+	// Existing names a snapshot that gets Hold; see ChangeHold.
 	Existing string `json:"existing,omitempty"`
 }
 
-// ChangeHold returns the Bookmark that holds or releases an existing one. It has no Name and is Done, so a
+// ChangeHold returns the Snapshot that holds or releases an existing one. It has no Name and is Done, so a
 // server that knows no holds does nothing.
-func ChangeHold(name string, hold bool) Bookmark {
-	return Bookmark{Existing: name, Hold: hold, Done: true}
+func ChangeHold(name string, hold bool) Snapshot {
+	return Snapshot{Existing: name, Hold: hold, Done: true}
 }
 
-// BookmarkOf returns the bookmark in a record, or nil.
-func BookmarkOf(r *record.Record) *Bookmark {
+// SnapshotOf returns the snapshot in a record, or nil.
+func SnapshotOf(r *record.Record) *Snapshot {
 	if r.Kind != record.KindMark || r.Attachment != 0 {
 		return nil
 	}
@@ -138,7 +138,7 @@ func BookmarkOf(r *record.Record) *Bookmark {
 	if err != nil || !m.Detach {
 		return nil
 	}
-	return m.Bookmark
+	return m.Snapshot
 }
 
 // Record encodes the mark as an unsealed record.
@@ -251,8 +251,8 @@ func (t *Table) Apply(c *Change, shared bool) {
 		t.Size = cmp.Or(c.size, t.Size)
 		return
 	case m.Detach:
-		if m.Bookmark != nil && c.attachment == 0 {
-			t.bookmark(m.Bookmark, c.at)
+		if m.Snapshot != nil && c.attachment == 0 {
+			t.snapshot(m.Snapshot, c.at)
 		}
 		for i := range t.Entries {
 			if uint64(t.Entries[i].Gen) == c.attachment {
@@ -279,8 +279,8 @@ func (t *Table) Apply(c *Change, shared bool) {
 	}
 }
 
-// bookmark records the start or end of a rollback.
-func (t *Table) bookmark(b *Bookmark, at int64) {
+// snapshot records the start or end of a rollback.
+func (t *Table) snapshot(b *Snapshot, at int64) {
 	switch {
 	case b.RollbackTo != 0:
 		t.endAll(uint64(max(0, at)))

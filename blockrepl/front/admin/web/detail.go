@@ -27,7 +27,7 @@ type detail struct {
 	at        time.Time
 	members   map[string]*client.VolumeStatus
 	rates     map[connection]*client.Rate
-	bookmarks client.BookmarkList
+	snapshots client.BookmarkList
 	events    []client.StateChange
 	removed   []client.KeptVolume
 	missing   []string // explains each failed request
@@ -113,8 +113,8 @@ func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 			}
 		}
 		var err error
-		if d.bookmarks, err = p.api.at(v.Server).Bookmarks(ctx, v.Name); err != nil {
-			d.missing = append(d.missing, "Bookmarks are missing: "+err.Error())
+		if d.snapshots, err = p.api.at(v.Server).Bookmarks(ctx, v.Name); err != nil {
+			d.missing = append(d.missing, "Snapshots are missing: "+err.Error())
 		}
 		all.Wait()
 		var log client.EventLog

@@ -33,7 +33,7 @@ type field struct {
 const commandWait = 30 * time.Second
 
 var (
-	momentField = field{"at", "Bookmark or moment", "A bookmark, a time such as 2026-01-31T15:04, or -15m.", true}
+	momentField = field{"at", "Snapshot or moment", "A snapshot, a time such as 2026-01-31T15:04, or -15m.", true}
 	forceSpace  = field{Name: "force", Label: "Proceed even if a disk lacks space for the full size"}
 )
 
@@ -45,7 +45,7 @@ var actions = map[string]*action{
 			{"name", "Name", "Letters, digits, dots, dashes and underscores.", true},
 			{"size", "Size", "Such as 10GiB or 1.5T.", true},
 			{"history", "History", "Keeps every moment of that period, such as 24h or 7d.", false},
-			{"bookmarks", "Bookmarks", "Takes and keeps them by the clock, such as hourly:24,daily:7,weekly:4.", false},
+			{"bookmarks", "Snapshots", "Takes and keeps them by the clock, such as hourly:24,daily:7,weekly:4.", false},
 			{"copies", "Copies", "Three by default. Two copies also get a witness.", false},
 			{"tag", "Tags", "Uses only servers with all of these tags, such as ssd.", false},
 			{"apart", "Apart", "Never puts two members in the same zone or rack, for example.", false},
@@ -65,11 +65,11 @@ var actions = map[string]*action{
 			{"name", "Name", "Begins with a letter, such as before-upgrade.", true},
 			{"keep", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false},
 		},
-		plan: planBookmark, timeout: commandWait,
+		plan: planSnapshot, timeout: commandWait,
 	},
 	"schedule": {
-		Verb: "Schedule", About: "Takes bookmarks by the clock, and removes those beyond the number to keep.", Subjects: []string{"volume"},
-		Fields: []field{{"bookmarks", "Bookmarks to keep", "Such as hourly:24,daily:7,weekly:4,monthly:12, or off.", true}},
+		Verb: "Schedule", About: "Takes snapshots by the clock, and removes those beyond the number to keep.", Subjects: []string{"volume"},
+		Fields: []field{{"bookmarks", "Snapshots to keep", "Such as hourly:24,daily:7,weekly:4,monthly:12, or off.", true}},
 		plan:   planSchedule, timeout: commandWait,
 	},
 	"clone": {

@@ -82,11 +82,11 @@ func (o *operator) wantRan(bodies ...string) {
 	}
 }
 
-const bookmarkForm = "do=bookmark&volume=fine&name=monday"
+const snapshotForm = "do=bookmark&volume=fine&name=monday"
 
 func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
-		job := o.preview(bookmarkForm)
+		job := o.preview(snapshotForm)
 		header := func(name, value string) func(*http.Request) {
 			return func(r *http.Request) { r.Header.Set(name, value) }
 		}
@@ -98,7 +98,7 @@ func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
 			metrics, host("rebind.example:10811"), host("localhost.example"), host("blockrepl:10811"), header("Sec-Fetch-Site", "same-site"),
 			header("Origin", ""), header("Origin", "null"), header("Origin", "http://other.example"), header("Origin", "http://localhost:10812"),
 		} {
-			wantPage(t, o.send("POST", "", bookmarkForm, edit), 403)
+			wantPage(t, o.send("POST", "", snapshotForm, edit), 403)
 			wantPage(t, o.send("POST", job, "", edit), 403)
 		}
 		wantPage(t, o.send("GET", job, "", metrics), 403)
@@ -139,7 +139,7 @@ func TestRiskyPromotionNeedsTheNameAndReportsALateRefusal(t *testing.T) {
 	})
 }
 
-func TestScheduleNamesTheBookmarksThatItRemoves(t *testing.T) {
+func TestScheduleNamesTheSnapshotsThatItRemoves(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
 		commands := o.api
 		o.api = func(r *http.Request) any {
@@ -161,10 +161,10 @@ func TestScheduleNamesTheBookmarksThatItRemoves(t *testing.T) {
 
 func TestOutdatedPreviewIsRejected(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
-		job := o.preview(bookmarkForm)
+		job := o.preview(snapshotForm)
 		time.Sleep(previewLife + time.Second)
 		wantPage(t, o.send("POST", job, ""), 422, "out of date")
-		job = o.preview(bookmarkForm)
+		job = o.preview(snapshotForm)
 		o.status.ClusterVolumes[0].UUID = "a new volume of that name"
 		time.Sleep(pollEvery)
 		wantPage(t, o.send("POST", job, ""), 422, "out of date")
@@ -176,7 +176,7 @@ func TestLongCommandsOutliveTheBrowserAndAreBounded(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
 		const form = "do=clone&volume=fine&at=monday&name=test"
 		o.delay, o.result = time.Hour, client.CloneReport{Volume: "test"}
-		short, long := o.preview(bookmarkForm), ""
+		short, long := o.preview(snapshotForm), ""
 		o.send("POST", short, "")
 		time.Sleep(commandWait)
 		wantPage(t, o.send("GET", short, ""), 200, "may still take effect")
@@ -203,9 +203,9 @@ func TestBadInputReturnsToTheForm(t *testing.T) {
 			"do=create&name=v&size=512":         "want 1 MiB to 64 TiB",
 			"do=create&name=v&size=1G&copies=0": "want a number",
 			"do=grow&volume=fine&size=%2B1G":    "type the whole size",
-			"do=rollback&volume=fine":           "want the name of a bookmark",
-			bookmarkForm + "&keep=long":         `value="long"`,
-			bookmarkForm:                        "older version",
+			"do=rollback&volume=fine":           "want the name of a snapshot",
+			snapshotForm + "&keep=long":         `value="long"`,
+			snapshotForm:                        "older version",
 		} {
 			wantPage(t, o.send("POST", "", form), 422, want)
 		}
@@ -214,7 +214,7 @@ func TestBadInputReturnsToTheForm(t *testing.T) {
 		}
 		o.wantRan()
 		o.api = func(*http.Request) any { panic("a bug") }
-		wantPage(t, o.send("POST", "", bookmarkForm), 422, "a bug")
+		wantPage(t, o.send("POST", "", snapshotForm), 422, "a bug")
 	})
 }
 

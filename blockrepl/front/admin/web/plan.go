@@ -166,26 +166,26 @@ func planGrow(ctx context.Context, in *input, p *plan) error {
 	return err
 }
 
-func planBookmark(ctx context.Context, in *input, p *plan) error {
+func planSnapshot(ctx context.Context, in *input, p *plan) error {
 	q := client.BookmarkRequest{Name: in.newName(), KeepSeconds: in.seconds("keep")}
 	p.Command = in.command("bookmark", in.Volume.Name, q.Name)
 	_, err := dryRun(ctx, in, p, in.bound().Bookmark, in.Volume.Name, &q, &q.DryRun)
 	return err
 }
 
-// planSchedule needs no dry run: the list of bookmarks shows what the schedule would remove.
+// planSchedule needs no dry run: the list of snapshots shows what the schedule would remove.
 func planSchedule(ctx context.Context, in *input, p *plan) error {
 	wanted, err := schedule.Parse(in.text("bookmarks"))
 	if err != nil {
 		return err
 	}
 	list, err := in.bound().Bookmarks(ctx, in.Volume.Name)
-	var have []schedule.Bookmark
+	var have []schedule.Snapshot
 	for _, b := range list.Bookmarks {
-		have = append(have, schedule.Bookmark{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held})
+		have = append(have, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held})
 	}
 	if _, remove := new(schedule.Schedule).Due(wanted, have, schedule.Now{Wall: time.Now()}); len(remove) > 0 {
-		p.Danger = fmt.Sprintf("This removes %d scheduled bookmarks, beginning with %s.", len(remove), remove[0])
+		p.Danger = fmt.Sprintf("This removes %d scheduled snapshots, beginning with %s.", len(remove), remove[0])
 	}
 	text := cmp.Or(wanted.String(), "off")
 	p.Report, p.Command = text, in.command("set", in.Volume.Name, "bookmarks="+text)
@@ -214,7 +214,7 @@ func planRollback(ctx context.Context, in *input, p *plan) error {
 	r, err := dryRun(ctx, in, p, in.bound().Rollback, in.Volume.Name, &q, &q.DryRun)
 	q.To = in.flag("to", r.To.Name)                    // as for a clone
 	p.Command = in.command("rollback", in.Volume.Name) // without --yes, so that it asks for the name too
-	p.Danger = "This discards everything written since then. The current state is kept as a bookmark while the disks have space."
+	p.Danger = "This discards everything written since then. The current state is kept as a snapshot while the disks have space."
 	if len(r.Attached) > 0 && !q.Force {
 		p.Refusal = "Clients are attached. Unmount and detach them first."
 	}

@@ -18,7 +18,7 @@ type volumePage struct {
 	Members     []memberRow
 	Clients     []attached
 	Timeline    *timeline
-	Bookmarks   []client.Bookmark // without automatic ones, newest first
+	Snapshots   []client.Bookmark // without automatic ones, newest first
 	Archive     *client.ArchiveStatus
 	Archiver    string
 	Moves       []client.CopyMove
@@ -54,13 +54,13 @@ func (p *pages) showVolume(r *http.Request, now *sample, name string) *frame {
 		return noVolume(r, now, name)
 	}
 	d, removed := p.volumeDetail(r.Context(), now, v), p.removed(r.Context(), now, "")
-	page := &volumePage{Volume: newRow(now, v), Status: d.members[v.Server], Timeline: newTimeline(&d.bookmarks, d.at),
+	page := &volumePage{Volume: newRow(now, v), Status: d.members[v.Server], Timeline: newTimeline(&d.snapshots, d.at),
 		Events: d.events, Missing: slices.Concat(d.missing, removed.missing)}
 	for _, b := range page.Volume.Badges() {
 		page.addMember(b, &d)
 	}
-	page.Bookmarks = slices.DeleteFunc(slices.Clone(d.bookmarks.Bookmarks), func(b client.Bookmark) bool { return b.Automatic })
-	slices.Reverse(page.Bookmarks)
+	page.Snapshots = slices.DeleteFunc(slices.Clone(d.snapshots.Bookmarks), func(b client.Bookmark) bool { return b.Automatic })
+	slices.Reverse(page.Snapshots)
 	page.Removed = slices.DeleteFunc(slices.Clone(removed.removed), func(k client.KeptVolume) bool { return k.UUID != v.UUID })
 	for _, q := range v.Quarantines {
 		page.Quarantines = append(page.Quarantines, quarantine{v.Name, q})
@@ -98,11 +98,11 @@ func (p *volumePage) addMember(b badge, d *detail) {
 	}
 }
 
-// timeline places a volume's bookmarks and history between the oldest of them and now.
+// timeline places a volume's snapshots and history between the oldest of them and now.
 type timeline struct {
 	From, To  time.Time
 	Exact     time.Time // some server has every moment since then; may be zero
-	Bookmarks []client.Bookmark
+	Snapshots []client.Bookmark
 }
 
 // newTimeline returns nil if there is no past to show.
@@ -110,7 +110,7 @@ func newTimeline(list *client.BookmarkList, now time.Time) *timeline {
 	if len(list.Bookmarks) == 0 {
 		return nil
 	}
-	t := &timeline{From: list.Bookmarks[0].Time, To: now, Bookmarks: list.Bookmarks}
+	t := &timeline{From: list.Bookmarks[0].Time, To: now, Snapshots: list.Bookmarks}
 	for _, h := range list.History {
 		if !h.ExactSince.IsZero() && (t.Exact.IsZero() || h.ExactSince.Before(t.Exact)) {
 			t.Exact = h.ExactSince

@@ -58,8 +58,8 @@ const DelayMax = 2 * time.Minute
 // At returns the connection of the server with that index.
 func (b *Bucket) At(server int) Store { return Store{b, server} }
 
-// Snapshot returns a faultless store with the current objects, and the number of losses so far.
-func (b *Bucket) Snapshot() (Store, int) {
+// Copy returns a faultless store with the current objects, and the number of losses so far.
+func (b *Bucket) Copy() (Store, int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return Store{Bucket: &Bucket{Rand: rand.New(rand.NewPCG(0, 0)), Objects: maps.Clone(b.Objects), Logf: func(string, ...any) {}}}, b.losses

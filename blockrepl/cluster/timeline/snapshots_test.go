@@ -13,12 +13,12 @@ import (
 	"github.com/blockrepl/blockrepl/journal"
 )
 
-// wantPast compares a bookmark's content on server i, and returns it.
-func wantPast(c *servertest.Cluster, i int, name string, want []byte) past.Bookmark {
+// wantPast compares a snapshot's content on server i, and returns it.
+func wantPast(c *servertest.Cluster, i int, name string, want []byte) past.Snapshot {
 	c.T.Helper()
-	var found past.Bookmark
-	c.Await(i, "has bookmark "+name, func(client.VolumeStatus) bool {
-		for _, b := range c.Vol(i).Timeline().Bookmarks() {
+	var found past.Snapshot
+	c.Await(i, "has snapshot "+name, func(client.VolumeStatus) bool {
+		for _, b := range c.Vol(i).Timeline().Snapshots() {
 			if b.Name == name {
 				found = b
 			}
@@ -35,19 +35,19 @@ func wantPast(c *servertest.Cluster, i int, name string, want []byte) past.Bookm
 		c.T.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		c.T.Errorf("bookmark %s at %s is not what the volume held", name, c.Addrs[i].ID)
+		c.T.Errorf("snapshot %s at %s is not what the volume held", name, c.Addrs[i].ID)
 	}
 	return found
 }
 
-func TestBookmarkIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
+func TestSnapshotIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
 	servertest.InBubble(t, 3, nil, func(t *testing.T, c *servertest.Cluster) {
 		r := servertest.Seeded(t)
 		c.Start(0, 1, 2)
 		cl := c.Connect(0, "client")
 		old := servertest.Noise(r, 256<<10)
 		cl.Write(0, old)
-		c.Bookmark(1, "before")
+		c.Snapshot(1, "before")
 		for range 50 {
 			cl.Write(int64(512*r.IntN(400)), servertest.Noise(r, 512*(1+r.IntN(40))))
 		}
@@ -73,9 +73,9 @@ func TestBookmarkIsTheSameOnAllServersAndOutlivesTheMaster(t *testing.T) {
 	})
 }
 
-// A resync changes the image by other means than records, so the server fetches its bookmarks again. It takes
+// A resync changes the image by other means than records, so the server fetches its snapshots again. It takes
 // the next one as the others do.
-func TestResyncedServerGetsItsBookmarksBack(t *testing.T) {
+func TestResyncedServerGetsItsSnapshotsBack(t *testing.T) {
 	servertest.InBubble(t, 3, servertest.Patient, func(t *testing.T, c *servertest.Cluster) {
 		c.Volume.Keep = 1 << 20
 		r := servertest.Seeded(t)
@@ -84,7 +84,7 @@ func TestResyncedServerGetsItsBookmarksBack(t *testing.T) {
 		old := servertest.Noise(r, 1<<20)
 		cl.Write(0, old)
 		c.AwaitHealthy(0, 1, 2)
-		c.Bookmark(0, "early")
+		c.Snapshot(0, "early")
 		wantPast(c, 2, "early", old)
 		c.Kill(2)
 		if err := c.Forget(0, "c", false); err != nil {
@@ -97,11 +97,11 @@ func TestResyncedServerGetsItsBookmarksBack(t *testing.T) {
 		c.Start(2)
 		c.AwaitHealthy(0, 1, 2)
 		if b := wantPast(c, 2, "early", old); b.Layer == 0 {
-			t.Errorf("the bookmark outlived the resync: %+v", b)
+			t.Errorf("the snapshot outlived the resync: %+v", b)
 		}
 		wantPast(c, 0, "early", old)
 		now := cl.Read(0, 1<<20)
-		c.Bookmark(2, "late")
+		c.Snapshot(2, "late")
 		cl.Write(0, old)
 		for i := range 3 {
 			wantPast(c, i, "late", now)
@@ -110,21 +110,21 @@ func TestResyncedServerGetsItsBookmarksBack(t *testing.T) {
 }
 
 // Release 0.1 changes the image and keeps nothing. The state that it stores reveals that.
-func TestBookmarksAreDroppedIfAnOlderVersionChangedTheImage(t *testing.T) {
+func TestSnapshotsAreDroppedIfAnOlderVersionChangedTheImage(t *testing.T) {
 	servertest.InBubble(t, 1, nil, func(t *testing.T, c *servertest.Cluster) {
 		r := servertest.Seeded(t)
 		c.Start(0)
 		old := servertest.Noise(r, 64<<10)
 		c.Connect(0, "client").Write(0, old)
-		c.Bookmark(0, "early")
+		c.Snapshot(0, "early")
 		c.Stop(0, false)
 		c.Start(0)
 		wantPast(c, 0, "early", old)
 		c.Stop(0, false)
 		unsealed(c, 0)
 		c.Start(0)
-		if list := c.Vol(0).Timeline().Bookmarks(); len(list) != 0 {
-			t.Errorf("there are bookmarks: %+v", list)
+		if list := c.Vol(0).Timeline().Snapshots(); len(list) != 0 {
+			t.Errorf("there are snapshots: %+v", list)
 		}
 	})
 }

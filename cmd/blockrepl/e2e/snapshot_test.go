@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// backup reads the changes between two bookmarks into a layer above the older one, as docs/bookmarks.md does.
+// backup reads the changes between two snapshots into a layer above the older one, as docs/bookmarks.md does.
 const backup = `set -e; cd "$1"; uri=$2
 qemu-img create -q -f qcow2 -F raw -b "$uri" tuesday.qcow2
 nbdinfo --map=qemu:dirty-bitmap:monday "$uri" |
@@ -20,7 +20,7 @@ qemu-img rebase -u -F raw -b monday.img tuesday.qcow2
 qemu-img convert -O raw tuesday.qcow2 restored.img
 cat ranges`
 
-func TestOneCommandBookmarksSeveralVolumes(t *testing.T) {
+func TestOneCommandSnapshotsSeveralVolumes(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, setup{onDegraded: "majority"})
 	a := c.servers[0]
@@ -42,7 +42,7 @@ func TestOneCommandBookmarksSeveralVolumes(t *testing.T) {
 
 // Third-party clients copy only the changed blocks. A clone survives the loss of its master and gets its name
 // once it is complete.
-func TestBackupsAndClonesOfBookmarks(t *testing.T) {
+func TestBackupsAndClonesOfSnapshots(t *testing.T) {
 	t.Parallel()
 	need(t, "nbdinfo", "nbdcopy", "qemu-img", "qemu-io", "awk", "cmp", "dd")
 	c := startCluster(t, setup{onDegraded: "majority", peerTimeout: 500 * time.Millisecond})

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 )
 
-// Comes from: the bookmark command with several volumes, and the server that coordinates it. Does: validates
+// Comes from: the snapshot command with several volumes, and the server that coordinates it. Does: validates
 // the request. Goes to: package group.
 
 // groupCommands registers the handlers.
@@ -20,7 +20,7 @@ func (d *API) groupCommands() {
 		var report client.GroupBookmarkReport
 		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
 		if err == nil {
-			report, err = groupBookmark(r.Context(), groups, &q)
+			report, err = groupSnapshot(r.Context(), groups, &q)
 		}
 		log := d.opt.Logger.With("command", "bookmark", "volumes", strings.Join(q.Volumes, " "))
 		if err != nil {
@@ -38,7 +38,7 @@ func (d *API) groupCommands() {
 		var outcomes []group.Outcome
 		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
 		if err == nil {
-			err = checkBookmark(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds})
+			err = checkSnapshot(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds})
 		}
 		if err == nil {
 			outcomes, err = groups.Step(r.Context(), &q)
@@ -51,8 +51,8 @@ func (d *API) groupCommands() {
 	})
 }
 
-func groupBookmark(ctx context.Context, groups *group.Service, q *client.GroupBookmarkRequest) (none client.GroupBookmarkReport, err error) {
-	if err := checkBookmark(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold}); err != nil {
+func groupSnapshot(ctx context.Context, groups *group.Service, q *client.GroupBookmarkRequest) (none client.GroupBookmarkReport, err error) {
+	if err := checkSnapshot(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold}); err != nil {
 		return none, err
 	}
 	if err := group.CheckVolumes(q.Volumes); err != nil {

@@ -13,27 +13,27 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Bookmarks are taken while faults strike. At the end every server that has one must hold the same
+// Snapshots are taken while faults strike. At the end every server that has one must hold the same
 // for it, and where a journal still has all records, their result.
 
-// notWithBookmarks lists the faults that schedules with bookmarks leave out. Rot in an image is kept as it
+// notWithSnapshots lists the faults that schedules with snapshots leave out. Rot in an image is kept as it
 // is; the others make fsyncs take time. Old contents are a second writer of a journal, which waits for a
 // mutex while pebble ends a WAL: a bubble's time would stand still.
-var notWithBookmarks = []string{"image rot", "hang", "pause", "usurp", stranded}
+var notWithSnapshots = []string{"image rot", "hang", "pause", "usurp", stranded}
 
-// planBookmarks decides whether there are bookmarks. Seeds that are played for their coverage have none.
-func (s *schedule) planBookmarks() {
+// planSnapshots decides whether there are snapshots. Seeds that are played for their coverage have none.
+func (s *schedule) planSnapshots() {
 	w := s.w
 	if w.seed <= max(coverSeeds, slices.Max(always)) || w.rand('b').IntN(3) > 0 {
 		return
 	}
-	s.bookmarks, w.slow = true, 0
-	s.names = slices.DeleteFunc(s.names, func(name string) bool { return slices.Contains(notWithBookmarks, name) })
+	s.snapshots, w.slow = true, 0
+	s.names = slices.DeleteFunc(s.names, func(name string) bool { return slices.Contains(notWithSnapshots, name) })
 }
 
-// takeBookmarks takes some until stop is closed. Many are refused: there may be no master.
-func (s *schedule) takeBookmarks(stop <-chan struct{}) {
-	if !s.bookmarks {
+// takeSnapshots takes some until stop is closed. Many are refused: there may be no master.
+func (s *schedule) takeSnapshots(stop <-chan struct{}) {
+	if !s.snapshots {
 		return
 	}
 	r := s.w.rand('B')
@@ -50,31 +50,31 @@ func (s *schedule) takeBookmarks(stop <-chan struct{}) {
 	}
 }
 
-// readBookmarks notes the content of each, and compares the servers.
-func (s *schedule) readBookmarks() {
+// readSnapshots notes the content of each, and compares the servers.
+func (s *schedule) readSnapshots() {
 	w := s.w
 	w.past = map[record.Seq][]byte{}
 	for _, m := range w.copies() {
 		v := m.process().srv.Volume(volumeName)
-		for _, b := range v.Timeline().Bookmarks() {
-			got, err := readBookmark(v.Timeline().LookAt(context.Background(), b.Seq))
+		for _, b := range v.Timeline().Snapshots() {
+			got, err := readSnapshot(v.Timeline().LookAt(context.Background(), b.Seq))
 			if errors.Is(err, past.ErrLost) {
 				continue
 			}
 			if err != nil {
-				w.errorf("bookmark %s of %s at %d: %v", b.Name, m.name, b.Seq, err)
+				w.errorf("snapshot %s of %s at %d: %v", b.Name, m.name, b.Seq, err)
 				continue
 			}
-			s.hit("bookmarks read", 1)
+			s.hit("snapshots read", 1)
 			if first, ok := w.past[b.Seq]; ok && !bytes.Equal(first, got) {
-				w.errorf("bookmark %s at %d on %s is not what another server has: %s", b.Name, b.Seq, m.name, differ(got, first))
+				w.errorf("snapshot %s at %d on %s is not what another server has: %s", b.Name, b.Seq, m.name, differ(got, first))
 			}
 			w.past[b.Seq] = got
 		}
 	}
 }
 
-func readBookmark(v *past.View, err error) ([]byte, error) {
+func readSnapshot(v *past.View, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -20,16 +20,16 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: bookmark commands, and clients that open a past state. Does: collects the bookmarks from all
+// Comes from: snapshot commands, and clients that open a past state. Does: collects the snapshots from all
 // servers of a volume. Goes to: package admin and read.go.
 
-// bookmarksWait bounds how long the list of bookmarks waits for other servers.
-const bookmarksWait = 1500 * time.Millisecond
+// snapshotsWait bounds how long the list of snapshots waits for other servers.
+const snapshotsWait = 1500 * time.Millisecond
 
 // OwnOnly is a parameter of GET /v1/volumes/{name}/bookmarks that limits the list to the queried server.
 const OwnOnly = "own"
 
-// After is a parameter that delays the answer until a number is applied, by at most half of bookmarksWait.
+// After is a parameter that delays the answer until a number is applied, by at most half of snapshotsWait.
 const After = "behind"
 
 // AtMoment is a parameter that names a moment to look up.
@@ -37,23 +37,23 @@ const AtMoment = "at"
 
 // AwaitApplied waits until seq is applied, but only briefly, since this server may be far behind.
 func (t *Timeline) AwaitApplied(ctx context.Context, seq record.Seq) {
-	ctx, cancel := context.WithTimeout(ctx, bookmarksWait/2)
+	ctx, cancel := context.WithTimeout(ctx, snapshotsWait/2)
 	defer cancel()
 	_ = t.o.Applier.Reach(ctx, seq)
 }
 
-// Bookmarks returns the bookmarks that this server can read, oldest first.
-func (t *Timeline) Bookmarks() []past.Bookmark {
+// Snapshots returns the snapshots that this server can read, oldest first.
+func (t *Timeline) Snapshots() []past.Snapshot {
 	if t.o.Store == nil {
 		return nil
 	}
-	return t.o.Store.Bookmarks()
+	return t.o.Store.Snapshots()
 }
 
-// OwnBookmarks returns this server's part of the bookmark list.
-func (t *Timeline) OwnBookmarks() client.BookmarkList {
+// OwnSnapshots returns this server's part of the snapshot list.
+func (t *Timeline) OwnSnapshots() client.BookmarkList {
 	list := client.BookmarkList{Volume: t.v.Name(), Bookmarks: []client.Bookmark{}}
-	for _, b := range t.Bookmarks() {
+	for _, b := range t.Snapshots() {
 		list.Bookmarks = append(list.Bookmarks, client.Bookmark{Name: b.Name, Seq: uint64(b.Seq), Time: time.Unix(0, b.Time).UTC(),
 			SizeBytes: b.Size, LeftSeconds: leftSeconds(b), BackTo: uint64(b.Back), Automatic: b.Automatic(), Held: b.Held(), UsedBytes: t.o.Store.BytesOf(b), Servers: []string{t.o.Self.String()}})
 	}
@@ -71,29 +71,29 @@ func (t *Timeline) OwnBookmarks() client.BookmarkList {
 }
 
 // leftSeconds never rounds down to 0, which would mean no limit.
-func leftSeconds(b past.Bookmark) int64 {
+func leftSeconds(b past.Snapshot) int64 {
 	return max(int64(b.Left.Seconds()), min(int64(b.Left), 1))
 }
 
-// CheckRoom returns an error if a volume with this list may have no further named bookmark.
+// CheckRoom returns an error if a volume with this list may have no further named snapshot.
 func CheckRoom(list client.BookmarkList) error {
 	named := slices.DeleteFunc(slices.Concat(list.Bookmarks, list.Missing), func(b client.Bookmark) bool { return b.Automatic })
 	if len(named) < past.NamedMax {
 		return nil
 	}
-	return fmt.Errorf("volume %s has %d bookmarks, and may have no more; choose one from `blockrepl bookmark list %[1]s`, and remove it: blockrepl snapshot remove %[1]s@NAME",
+	return fmt.Errorf("volume %s has %d snapshots, and may have no more; choose one from `blockrepl bookmark list %[1]s`, and remove it: blockrepl snapshot remove %[1]s@NAME",
 		list.Volume, len(named))
 }
 
-// AllBookmarks queries all copies of the volume in parallel. Those that none can read are in all.Missing. old names a server whose version lacks
-// bookmarks, if one was found.
-func (t *Timeline) AllBookmarks(ctx context.Context) (all client.BookmarkList, old string) {
-	return t.BookmarksAt(ctx, client.Moment{})
+// AllSnapshots queries all copies of the volume in parallel. Those that none can read are in all.Missing. old names a server whose version lacks
+// snapshots, if one was found.
+func (t *Timeline) AllSnapshots(ctx context.Context) (all client.BookmarkList, old string) {
+	return t.SnapshotsAt(ctx, client.Moment{})
 }
 
-// BookmarksAt is like AllBookmarks, and also finds the readable state closest to a moment.
-func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
-	all = t.OwnBookmarks()
+// SnapshotsAt is like AllSnapshots, and also finds the readable state closest to a moment.
+func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
+	all = t.OwnSnapshots()
 	t.AddOwnMoment(&all, at)
 	status, err := t.v.StatusSoon(ctx)
 	if err != nil {
@@ -101,7 +101,7 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 		settleLacked(&all)
 		return all, ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, bookmarksWait)
+	ctx, cancel := context.WithTimeout(ctx, snapshotsWait)
 	defer cancel()
 	var (
 		asked sync.WaitGroup
@@ -112,7 +112,7 @@ func (t *Timeline) BookmarksAt(ctx context.Context, at client.Moment) (all clien
 			continue
 		}
 		asked.Go(func() {
-			list, err := t.bookmarksOf(ctx, m.ID, at)
+			list, err := t.snapshotsOf(ctx, m.ID, at)
 			mu.Lock()
 			defer mu.Unlock()
 			if _, ok := errors.AsType[*relay.UnsupportedError](err); ok {
@@ -202,8 +202,8 @@ func merged[V any](all, own map[string]V) map[string]V {
 	return all
 }
 
-func (t *Timeline) bookmarksOf(ctx context.Context, id record.ServerID, at client.Moment) (client.BookmarkList, error) {
-	// Without After, a lagging peer could list a removed bookmark and block the reuse of its name.
+func (t *Timeline) snapshotsOf(ctx context.Context, id record.ServerID, at client.Moment) (client.BookmarkList, error) {
+	// Without After, a lagging peer could list a removed snapshot and block the reuse of its name.
 	query := fmt.Sprintf("bookmarks?%s&%s=%d", OwnOnly, After, max(t.o.Applier.Applied(), t.v.State().Committed))
 	if at != (client.Moment{}) {
 		query += "&" + AtMoment + "=" + url.QueryEscape(at.String())
@@ -211,8 +211,8 @@ func (t *Timeline) bookmarksOf(ctx context.Context, id record.ServerID, at clien
 	return relay.Get[client.BookmarkList](ctx, t.o.Relay, id, relay.VolumePath(t.v.Name(), t.v.UUID(), query))
 }
 
-// CommitBookmark commits a record that takes or removes a bookmark, or starts or ends a rollback.
-func (t *Timeline) CommitBookmark(ctx context.Context, b writers.Bookmark) error {
-	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.Bookmark{ID: id, Bookmark: b} })
+// CommitSnapshot commits a record that takes or removes a snapshot, or starts or ends a rollback.
+func (t *Timeline) CommitSnapshot(ctx context.Context, b writers.Snapshot) error {
+	_, err := t.v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b} })
 	return err
 }

@@ -19,11 +19,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
-// A fleet keeps a model of its bookmarks. A volume's only writer takes them between two writes, so it knows their
+// A fleet keeps a model of its snapshots. A volume's only writer takes them between two writes, so it knows their
 // content. At the end every copy must have exactly these.
 
-// fleetBookmarks is the model of one volume's bookmarks.
-type fleetBookmarks struct {
+// fleetSnapshots is the model of one volume's snapshots.
+type fleetSnapshots struct {
 	every atomic.Int64 // a command is tried in one of so many rounds; 0: never
 
 	mu      sync.Mutex
@@ -31,9 +31,9 @@ type fleetBookmarks struct {
 	sure    map[string]bool   // true: it was taken; false: it was removed; no entry: the outcome is unknown
 }
 
-// changeBookmarks takes or removes a bookmark now and then. The last write must have been acknowledged.
-func (c *fleetClient) changeBookmarks(ctx context.Context, p *process) {
-	m := &c.bookmarks
+// changeSnapshots takes or removes a snapshot now and then. The last write must have been acknowledged.
+func (c *fleetClient) changeSnapshots(ctx context.Context, p *process) {
+	m := &c.snapshots
 	if every := m.every.Load(); every == 0 || c.rng.Int64N(every) > 0 {
 		return
 	}
@@ -48,7 +48,7 @@ func (c *fleetClient) changeBookmarks(ctx context.Context, p *process) {
 }
 
 // choose returns the next command, whose outcome is unknown from then on.
-func (m *fleetBookmarks) choose(rng *rand.Rand, content []byte) client.BookmarkRequest {
+func (m *fleetSnapshots) choose(rng *rand.Rand, content []byte) client.BookmarkRequest {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.content == nil {
@@ -65,23 +65,23 @@ func (m *fleetBookmarks) choose(rng *rand.Rand, content []byte) client.BookmarkR
 	return client.BookmarkRequest{Name: name}
 }
 
-// takeBookmarks makes the client of v take some, and then stop.
-func (f *fleet) takeBookmarks(v *fleetVolume, n int) {
+// takeSnapshots makes the client of v take some, and then stop.
+func (f *fleet) takeSnapshots(v *fleetVolume, n int) {
 	count := func() int {
-		v.bookmarks.mu.Lock()
-		defer v.bookmarks.mu.Unlock()
-		return len(v.bookmarks.sure)
+		v.snapshots.mu.Lock()
+		defer v.snapshots.mu.Unlock()
+		return len(v.snapshots.sure)
 	}
 	n += count()
-	v.bookmarks.every.Store(1)
-	defer v.bookmarks.every.Store(0)
-	f.until(peerTimeout/10, func() string { return map[bool]string{true: "no bookmarks are taken"}[count() < n] })
+	v.snapshots.every.Store(1)
+	defer v.snapshots.every.Store(0)
+	f.until(peerTimeout/10, func() string { return map[bool]string{true: "no snapshots are taken"}[count() < n] })
 }
 
-// wantBookmarks waits until every copy of every volume agrees with the model.
-func (f *fleet) wantBookmarks() {
+// wantSnapshots waits until every copy of every volume agrees with the model.
+func (f *fleet) wantSnapshots() {
 	for _, v := range f.all() {
-		v.bookmarks.every.Store(0)
+		v.snapshots.every.Store(0)
 	}
 	f.until(peerTimeout, func() (open string) {
 		for _, v := range f.all() {
@@ -91,7 +91,7 @@ func (f *fleet) wantBookmarks() {
 			}
 			for _, s := range status.Config.InSync {
 				p, why := f.machineOf(s.ID).process(), "it is off"
-				p.use(func(ctx context.Context) { why = v.bookmarks.compare(ctx, f, p.srv.Volume(v.name)) })
+				p.use(func(ctx context.Context) { why = v.snapshots.compare(ctx, f, p.srv.Volume(v.name)) })
 				if why != "" {
 					return fmt.Sprintf("%s on %s: %s", v.name, s.ID, why)
 				}
@@ -102,51 +102,51 @@ func (f *fleet) wantBookmarks() {
 }
 
 // compare returns what one copy still lacks. Wrong content is an error at once.
-func (m *fleetBookmarks) compare(ctx context.Context, f *fleet, v *server.Volume) string {
+func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *server.Volume) string {
 	if v == nil {
 		return "it does not run"
 	}
 	m.mu.Lock()
 	content, sure := maps.Clone(m.content), maps.Clone(m.sure)
 	m.mu.Unlock()
-	list := v.Timeline().OwnBookmarks()
+	list := v.Timeline().OwnSnapshots()
 	for _, b := range slices.Concat(list.Bookmarks, list.Missing) {
 		if taken, known := sure[b.Name]; known && !taken {
-			return "removed bookmark " + b.Name + " is listed"
+			return "removed snapshot " + b.Name + " is listed"
 		}
 	}
-	for _, b := range v.Timeline().Bookmarks() {
-		got, err := readBookmark(v.Timeline().LookAt(ctx, b.Seq))
+	for _, b := range v.Timeline().Snapshots() {
+		got, err := readSnapshot(v.Timeline().LookAt(ctx, b.Seq))
 		if err != nil {
-			return fmt.Sprintf("bookmark %s: %v", b.Name, err)
+			return fmt.Sprintf("snapshot %s: %v", b.Name, err)
 		}
 		// A command that timed out may have taken effect after further writes.
 		if sure[b.Name] && !bytes.Equal(got, content[b.Name]) {
-			f.errorf("bookmark %s of %s: %s", b.Name, v.Name(), differ(got, content[b.Name]))
+			f.errorf("snapshot %s of %s: %s", b.Name, v.Name(), differ(got, content[b.Name]))
 		}
 		delete(sure, b.Name)
 	}
 	for name, taken := range sure {
 		if taken {
 			st, found := v.Keeper().Status()
-			return fmt.Sprintf("bookmark %s is missing: %+v %+v", name, st, found)
+			return fmt.Sprintf("snapshot %s is missing: %+v %+v", name, st, found)
 		}
 	}
 	return ""
 }
 
-// withBookmarks runs body once volume v is healthy on those servers, and has bookmarks that differ.
-func withBookmarks(t *testing.T, n int, servers string, body func(f *fleet, v *fleetVolume)) {
+// withSnapshots runs body once volume v is healthy on those servers, and has snapshots that differ.
+func withSnapshots(t *testing.T, n int, servers string, body func(f *fleet, v *fleetVolume)) {
 	inFleet(t, seedOf(), n, 2, func(f *fleet) {
 		f.create("v", on(servers))
 		f.settle()
-		f.takeBookmarks(f.all()[0], 3)
+		f.takeSnapshots(f.all()[0], 3)
 		body(f, f.all()[0])
-		f.wantBookmarks()
+		f.wantSnapshots()
 	})
 }
 
-// withhold keeps a machine from sending bookmarks until it restarts, or release is called.
+// withhold keeps a machine from sending snapshots until it restarts, or release is called.
 func (f *fleet) withhold(m *machine) (release func()) {
 	p := m.process()
 	p.srv.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -159,9 +159,9 @@ func (f *fleet) withhold(m *machine) (release func()) {
 	return func() { p.srv.SetHandler(p.door) }
 }
 
-func TestBookmarksOutliveAllServersOfTheirVolume(t *testing.T) {
-	withBookmarks(t, 8, "a b c", func(f *fleet, v *fleetVolume) {
-		v.bookmarks.every.Store(10)
+func TestSnapshotsOutliveAllServersOfTheirVolume(t *testing.T) {
+	withSnapshots(t, 8, "a b c", func(f *fleet, v *fleetVolume) {
+		v.snapshots.every.Store(10)
 		f.drain(f.host("a"), true)
 		f.settle(f.host("a"))
 		for _, name := range []string{"b", "c"} {
@@ -174,22 +174,22 @@ func TestBookmarksOutliveAllServersOfTheirVolume(t *testing.T) {
 	})
 }
 
-// Bug: a bookmark that was taken during a drain went away with the old member.
-func TestDrainEndsOnlyWhenTheNewMemberHasTheBookmarks(t *testing.T) {
-	withBookmarks(t, 2, "a", func(f *fleet, v *fleetVolume) {
+// Bug: a snapshot that was taken during a drain went away with the old member.
+func TestDrainEndsOnlyWhenTheNewMemberHasTheSnapshots(t *testing.T) {
+	withSnapshots(t, 2, "a", func(f *fleet, v *fleetVolume) {
 		release := f.withhold(f.host("a"))
 		f.drain(f.host("a"), true)
-		f.takeBookmarks(v, 1)
-		f.awaitBlocked("v", "b cannot fetch bookmark")
+		f.takeSnapshots(v, 1)
+		f.awaitBlocked("v", "b cannot fetch snapshot")
 		f.wantMembers("v", "a b")
 		release()
 		f.settle(f.host("a"))
 	})
 }
 
-// The last holder dies before the others have fetched its bookmarks, and returns after it was replaced.
-func TestReplacedServerHandsOverItsBookmarksBeforeItSetsItsCopyAside(t *testing.T) {
-	withBookmarks(t, 8, "a b c", func(f *fleet, v *fleetVolume) {
+// The last holder dies before the others have fetched its snapshots, and returns after it was replaced.
+func TestReplacedServerHandsOverItsSnapshotsBeforeItSetsItsCopyAside(t *testing.T) {
+	withSnapshots(t, 8, "a b c", func(f *fleet, v *fleetVolume) {
 		for _, m := range f.machines[:3] {
 			f.withhold(m)
 		}

@@ -7,17 +7,17 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package travel, which knows where the bookmarks are, and join.go. Does: holds back the two steps
-// that cost a server its bookmarks: its removal by a planned move, and a resync for lack of records. Goes to:
+// Comes from: package travel, which knows where the snapshots are, and join.go. Does: holds back the two steps
+// that cost a server its snapshots: its removal by a planned move, and a resync for lack of records. Goes to:
 // move.go and join_resync.go.
 
-// Carried reports that, under this roster, the new member of the move has the volume's bookmarks.
+// Carried reports that, under this roster, the new member of the move has the volume's snapshots.
 type Carried struct {
 	Epoch  record.Epoch
 	Number uint64
 }
 
-// Spare names the servers that may have the last content of a bookmark: none, or all but some.
+// Spare names the servers that may have the last content of a snapshot: none, or all but some.
 type Spare struct {
 	All    bool
 	Except []record.ServerID
@@ -26,10 +26,10 @@ type Spare struct {
 func (ev Carried) take(r *Replica) { r.carried = ev }
 func (ev Spare) take(r *Replica)   { r.spared = ev }
 
-// awaitsBookmarks reports whether the old member of a planned move must stay, although the new one is in sync.
-func (r *Replica) awaitsBookmarks() bool {
+// awaitsSnapshots reports whether the old member of a planned move must stay, although the new one is in sync.
+func (r *Replica) awaitsSnapshots() bool {
 	st := &r.hard.State
-	return r.cfg.KeepsBookmarks && st.Move.Planned() && st.HasInSync(st.Move.To) && r.carried != Carried{st.Epoch, st.Number}
+	return r.cfg.KeepsSnapshots && st.Move.Planned() && st.HasInSync(st.Move.To) && r.carried != Carried{st.Epoch, st.Number}
 }
 
 // joinBelowFirst joins a peer whose journal ends before ours begins. A master that became a member after the peer
@@ -64,11 +64,11 @@ func (r *Replica) mayBorrow(p *peer, at record.Seq) bool {
 	lends := func(o *peer) bool {
 		return o != p && inSync(&r.hard.State, o.id) && o.greeting != nil && o.greeting.First <= at+1
 	}
-	return r.cfg.KeepsBookmarks && !p.borrowFailed && !p.recordsShed && r.master.unreadable <= at && (g.First <= at+1 || g.Last.Seq <= at) &&
+	return r.cfg.KeepsSnapshots && !p.borrowFailed && !p.recordsShed && r.master.unreadable <= at && (g.First <= at+1 || g.Last.Seq <= at) &&
 		r.keptBytes.Below(r.hard.State.Keep) == 0 && slices.ContainsFunc(r.peers, lends)
 }
 
-// resyncUnlessSpared resyncs a peer that lacks the records after at, once no bookmark depends on it.
+// resyncUnlessSpared resyncs a peer that lacks the records after at, once no snapshot depends on it.
 func (r *Replica) resyncUnlessSpared(p *peer, at record.Seq) {
 	if r.spared.All && !slices.Contains(r.spared.Except, p.id) && !r.waited(p.id) && r.master.serving && !p.greeting.Resyncing {
 		r.setState(p, health.Probe, health.Fact(health.WhySpared))

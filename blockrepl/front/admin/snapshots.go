@@ -19,11 +19,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: api.go. Does: takes, removes and lists bookmarks, and serves old content to peers. Goes to:
+// Comes from: api.go. Does: takes, removes and lists snapshots, and serves old content to peers. Goes to:
 // the command's report.
 
-func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
-	if err := checkBookmark(q); err != nil {
+func (d *API) snapshot(ctx context.Context, v *server.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
+	if err := checkSnapshot(q); err != nil {
 		return out, err
 	}
 	basis, err := v.Confirm(ctx)
@@ -31,23 +31,23 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		return out, err
 	}
 	if err := v.CheckNoRollback(); err != nil {
-		return out, err // the content is inconsistent, and any bookmark may be needed to recover
+		return out, err // the content is inconsistent, and any snapshot may be needed to recover
 	}
-	list, old := v.Timeline().AllBookmarks(ctx)
+	list, old := v.Timeline().AllSnapshots(ctx)
 	list = timeline.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
-		return out, fmt.Errorf("%w: volume %s has no bookmark %q", server.ErrNotFound, v.Name(), q.Name)
+		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
 	case q.Existing:
 		return changeHold(ctx, v, q, list.Bookmarks[there], basis)
 	case q.UnlessHeld && list.Bookmarks[there].Held:
 		return out, heldError(v, q.Name)
 	case !q.Remove && there >= 0:
-		return out, fmt.Errorf("%w: there is a bookmark %q of %s; take another name; or, if nobody needs that bookmark, remove it first: blockrepl bookmark remove %s %s",
+		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl bookmark remove %s %s",
 			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name)
 	case !q.Remove && old != "":
-		return out, fmt.Errorf("%w: server %s runs an older version, which knows no bookmarks; upgrade it first", replica.ErrRefused, old)
+		return out, fmt.Errorf("%w: server %s runs an older version, which knows no snapshots; upgrade it first", replica.ErrRefused, old)
 	}
 	if err := timeline.CheckRoom(list); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
@@ -63,7 +63,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		}
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 	}
-	order := writers.Bookmark{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}
+	order := writers.Snapshot{Name: q.Name, Keep: time.Duration(q.KeepSeconds) * time.Second, Remove: q.Remove, UnlessHeld: q.UnlessHeld, Hold: q.Hold}
 	if err := v.CommitChecked(ctx, order, basis.For(q.Name)); err != nil {
 		return out, err
 	}
@@ -75,7 +75,7 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		}
 		return out, nil
 	}
-	list, _ = v.Timeline().AllBookmarks(ctx)
+	list, _ = v.Timeline().AllSnapshots(ctx)
 	for _, b := range list.Bookmarks {
 		if b.Name == q.Name {
 			out.Bookmark = b
@@ -83,25 +83,25 @@ func (d *API) bookmark(ctx context.Context, v *server.Volume, q client.BookmarkR
 		}
 	}
 	if len(list.Silent) > 0 {
-		return out, fmt.Errorf("%w: no server that answers could keep bookmark %q, but another may have it; to find out, once all answer: blockrepl bookmark list %s", replica.ErrUnknown, q.Name, v.Name())
+		return out, fmt.Errorf("%w: no server that answers could keep snapshot %q, but another may have it; to find out, once all answer: blockrepl bookmark list %s", replica.ErrUnknown, q.Name, v.Name())
 	}
-	if err := v.Timeline().CommitBookmark(ctx, writers.Bookmark{Name: q.Name, Remove: true}); err != nil {
-		return out, fmt.Errorf("%w: no server could keep bookmark %q, and it may be listed as lost: %w", replica.ErrIncomplete, q.Name, err)
+	if err := v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: q.Name, Remove: true}); err != nil {
+		return out, fmt.Errorf("%w: no server could keep snapshot %q, and it may be listed as lost: %w", replica.ErrIncomplete, q.Name, err)
 	}
-	return out, fmt.Errorf("%w: no server could keep bookmark %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
+	return out, fmt.Errorf("%w: no server could keep snapshot %q: see `blockrepl events %s`", replica.ErrRefused, q.Name, v.Name())
 }
 
 // isHeld reports whether a server lists b as held.
 func isHeld(ctx context.Context, v *server.Volume, b client.Bookmark) bool {
-	list, _ := v.Timeline().AllBookmarks(ctx)
+	list, _ := v.Timeline().AllSnapshots(ctx)
 	return slices.ContainsFunc(timeline.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
 }
 
 func heldError(v *server.Volume, name string) error {
 	if past.AlwaysHeld(name) {
-		return fmt.Errorf("%w: bookmark %s is a snapshot of Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name)
+		return fmt.Errorf("%w: snapshot %s belongs to Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name)
 	}
-	return fmt.Errorf("%w: bookmark %s of %s is held; if nobody needs it, release it first: blockrepl bookmark release %[3]s %[2]s", replica.ErrRefused, name, v.Name())
+	return fmt.Errorf("%w: snapshot %s of %s is held; if nobody needs it, release it first: blockrepl bookmark release %[3]s %[2]s", replica.ErrRefused, name, v.Name())
 }
 
 // changeHold holds or releases b.
@@ -113,46 +113,46 @@ func changeHold(ctx context.Context, v *server.Volume, q client.BookmarkRequest,
 		err = v.CommitChecked(ctx, writers.ChangeHold(b.Name, q.Hold), basis.For(b.Name))
 	}
 	if err == nil && q.Hold && !q.DryRun && !isHeld(ctx, v, b) {
-		return out, fmt.Errorf("%w: bookmark %s of %s went before it could be held", server.ErrNotFound, b.Name, v.Name())
+		return out, fmt.Errorf("%w: snapshot %s of %s went before it could be held", server.ErrNotFound, b.Name, v.Name())
 	}
 	b.Held = q.Hold
 	v.Timeline().NoteIgnoredHold(&b)
 	return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 }
 
-// checkBookmark validates a bookmark's name and retention.
-func checkBookmark(q client.BookmarkRequest) error {
+// checkSnapshot validates a snapshot's name and retention.
+func checkSnapshot(q client.BookmarkRequest) error {
 	if !client.ValidBookmark(q.Name) {
-		return fmt.Errorf("%w: bookmark %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", server.ErrBadRequest, q.Name)
+		return fmt.Errorf("%w: snapshot %q: a name begins with a letter and has at most 64 letters, digits, dots, dashes and underscores", server.ErrBadRequest, q.Name)
 	}
 	if past.IsAutomaticName(q.Name) && !q.Remove {
-		return fmt.Errorf("%w: bookmark %q: such names are for automatic ones", server.ErrBadRequest, q.Name)
+		return fmt.Errorf("%w: snapshot %q: such names are for automatic ones", server.ErrBadRequest, q.Name)
 	}
 	if q.Remove && (q.Hold || q.Existing) || q.Existing && q.KeepSeconds != 0 || q.UnlessHeld && !q.Remove {
-		return fmt.Errorf("%w: a request takes a bookmark, removes it or changes its hold, but only one of these", server.ErrBadRequest)
+		return fmt.Errorf("%w: a request takes a snapshot, removes it or changes its hold, but only one of these", server.ErrBadRequest)
 	}
 	if q.KeepSeconds < 0 || q.KeepSeconds > int64(keepMax.Seconds()) {
-		return fmt.Errorf("%w: a bookmark cannot be kept for %d seconds", server.ErrBadRequest, q.KeepSeconds)
+		return fmt.Errorf("%w: a snapshot cannot be kept for %d seconds", server.ErrBadRequest, q.KeepSeconds)
 	}
 	return nil
 }
 
-// keepMax bounds the time that a bookmark is kept.
+// keepMax bounds the time that a snapshot is kept.
 const keepMax = 100 * 365 * 24 * time.Hour
 
-// bookmarks serves the bookmark list. Peers request only this server's part.
-func (d *API) bookmarks(w http.ResponseWriter, r *http.Request) {
+// snapshots serves the snapshot list. Peers request only this server's part.
+func (d *API) snapshots(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has(timeline.OwnOnly) && d.seek(w, r, passed, nil) {
 		return
 	}
 	if v := d.find(w, r); v != nil {
-		if err := d.listBookmarks(w, r, v); err != nil {
+		if err := d.listSnapshots(w, r, v); err != nil {
 			d.refuseWithAdvice(r.Context(), w, v, err)
 		}
 	}
 }
 
-func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func (d *API) listSnapshots(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 	var at client.Moment
 	if text := r.URL.Query().Get(timeline.AtMoment); text != "" {
 		var err error
@@ -164,12 +164,12 @@ func (d *API) listBookmarks(w http.ResponseWriter, r *http.Request, v *server.Vo
 		if seq, err := strconv.ParseUint(r.URL.Query().Get(timeline.After), 10, 64); err == nil {
 			v.Timeline().AwaitApplied(r.Context(), record.Seq(seq))
 		}
-		list := v.Timeline().OwnBookmarks()
+		list := v.Timeline().OwnSnapshots()
 		v.Timeline().AddOwnMoment(&list, at)
 		answer(w, list)
 		return nil
 	}
-	list, _ := v.Timeline().BookmarksAt(r.Context(), at)
+	list, _ := v.Timeline().SnapshotsAt(r.Context(), at)
 	list.Stale = v.Timeline().IsStale(r.Context(), &list)
 	answer(w, timeline.WithMissing(list))
 	return nil
