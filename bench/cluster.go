@@ -110,7 +110,8 @@ func (c cluster) start() {
 // kill kills all servers at the same moment, and then waits for their exit.
 func (c cluster) kill() {
 	for _, s := range c {
-		if s.killed = true; s.proc != nil {
+		s.killed = true
+		if s.proc != nil {
 			_ = s.proc.Kill() // fails only if it has exited
 			defer s.proc.kill()
 		}

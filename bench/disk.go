@@ -20,7 +20,8 @@ var diskLoads = []load{writeLone, writeDeep, writeLarge, mixedDeep, readDeep}
 // diskSite returns the site on a real disk.
 func (b *bench) diskSite() *site {
 	var st unix.Statfs_t
-	if check(unix.Statfs(onDisk(), &st)); st.Type == unix.TMPFS_MAGIC {
+	check(unix.Statfs(onDisk(), &st))
+	if st.Type == unix.TMPFS_MAGIC {
 		failf("%s is in memory; set BENCH_DIR to a directory on a disk", onDisk())
 	}
 	return b.sharedSite(onDisk(), diskTimes*sizeBytes())

@@ -70,7 +70,8 @@ func (f *fleet) look() client.ClusterStatus {
 		voters, alive := 0, 0
 		for _, m := range v.Roster {
 			if m.Votes {
-				if voters++; !f.byID[m.Server].killed {
+				voters++
+				if !f.byID[m.Server].killed {
 					alive++
 				}
 			}
@@ -95,11 +96,13 @@ func (f *fleet) checkMoves(st *client.ClusterStatus) {
 			continue
 		}
 		moves++
-		if incoming[m.To]++; incoming[m.To] > fleetMovesEach {
+		incoming[m.To]++
+		if incoming[m.To] > fleetMovesEach {
 			f.problem(fmt.Errorf("%d moves to %s are under way", incoming[m.To], m.To))
 		}
 	}
-	if f.mostMoves = max(f.mostMoves, moves); moves > fleetMoves {
+	f.mostMoves = max(f.mostMoves, moves)
+	if moves > fleetMoves {
 		f.problem(fmt.Errorf("%d moves are under way", moves))
 	}
 }

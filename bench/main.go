@@ -185,7 +185,8 @@ func (b *bench) measure(chosen []part) {
 		b.part = p.name
 		failed := len(b.res.Problems)
 		took := timed(func() { b.attempt(p.name, func() { p.run(b) }) })
-		if fmt.Fprintf(os.Stderr, "%s took %.0f s\n", p.name, took); len(b.res.Problems) == failed {
+		fmt.Fprintf(os.Stderr, "%s took %.0f s\n", p.name, took)
+		if len(b.res.Problems) == failed {
 			b.res.Runs[p.name] = run
 		}
 	}

@@ -91,7 +91,8 @@ func (b *bench) retry(p *process, f func()) {
 	began := time.Now()
 	for err := catch(f); err != nil; err = catch(f) {
 		check(b.ctx.Err())
-		if p.checkRunning(); time.Since(began) > waitMax {
+		p.checkRunning()
+		if time.Since(began) > waitMax {
 			failf("%s, after %s: %w", p.role, waitMax, err)
 		}
 		time.Sleep(5 * time.Millisecond)

@@ -84,7 +84,8 @@ func (r *result) machineText() string {
 	names := map[string][]string{}
 	for _, p := range parts {
 		if run, ok := r.Runs[p.name]; ok {
-			if names[run] = append(names[run], p.name); len(names[run]) == 1 {
+			names[run] = append(names[run], p.name)
+			if len(names[run]) == 1 {
 				runs = append(runs, run)
 			}
 		}

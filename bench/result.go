@@ -68,7 +68,8 @@ func (b *bench) add(job, peer string, f figures) {
 		return
 	}
 	for unit, value := range f {
-		if f[unit] = significant(value, 5); f[iops] == 0 || unit == iops || peer == "" {
+		f[unit] = significant(value, 5)
+		if f[iops] == 0 || unit == iops || peer == "" {
 			fmt.Fprintf(os.Stderr, "%-10s %-40s %-20s %9s %s\n", b.part, job, peer, compact(value), unit)
 		}
 	}

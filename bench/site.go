@@ -41,7 +41,8 @@ type site struct {
 func (b *bench) newSite(copies int, door bool) *site {
 	s := &site{bench: b, servers: b.newCluster(copies + 1)}
 	s.servers, s.door = s.servers[:copies], s.servers[copies]
-	if s.door.keys = "door = true"; !door {
+	s.door.keys = "door = true"
+	if !door {
 		s.door = nil
 	}
 	for _, server := range s.all() {

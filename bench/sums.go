@@ -21,7 +21,8 @@ func (b *bench) sumsOf(name string, size int64, programs map[bool]string) {
 		c := b.newCluster(1)
 		defer c.remove()
 		servers[with], c[0].program = c, program
-		if c.up(volume{sizeBytes: size}); full {
+		c.up(volume{sizeBytes: size})
+		if full {
 			b.fio(nbdEngine(c[0].uri()), "--rw=write --bs=1m --iodepth=4 --time_based=0 --runtime=0")
 		}
 	}

@@ -62,7 +62,8 @@ func (s *step) putLarge(b *Batch) error {
 func (g *largeRecords) fileFor(p *payloads, e fileEntry, n int64) *payloadFile {
 	f := g.filling
 	if f == nil || f.segment != e.segment || f.used()+n > p.size {
-		if f = p.begin(e, min(p.size, n+g.streak), g.streak >= p.busyBytes()); f == nil {
+		f = p.begin(e, min(p.size, n+g.streak), g.streak >= p.busyBytes())
+		if f == nil {
 			return nil
 		}
 		g.filling, g.files, g.open = f, append(g.files, f), append(g.open, f)

@@ -26,7 +26,8 @@ func (v *inventory) Unwrap() vfs.FS { return v.FS }
 func (v *inventory) note(path string, exists bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if delete(v.names, v.PathBase(path)); exists {
+	delete(v.names, v.PathBase(path))
+	if exists {
 		v.names[v.PathBase(path)] = true
 	}
 }

@@ -113,7 +113,8 @@ func (j *Journal) findPayloads() error {
 	if pebble.IsCorruptionError(err) {
 		damage, err = errors.Join(damage, err), nil
 	}
-	if p.hidden = damage != nil; p.hidden {
+	p.hidden = damage != nil
+	if p.hidden {
 		j.o.Logger.Error("the list of payload files is damaged, so none is removed; to free them, give this server an empty data directory", "dir", j.o.Dir, "err", damage)
 	}
 	if err != nil {
@@ -165,7 +166,8 @@ func (p *payloads) of(v record.VolumeID) (out []*payloadFile) {
 func (p *payloads) begin(e fileEntry, size int64, reuse bool) *payloadFile {
 	p.mu.Lock()
 	var n uint32
-	if reuse = reuse && len(p.spare) > 0; reuse {
+	reuse = reuse && len(p.spare) > 0
+	if reuse {
 		n, p.spare, size = p.spare[0], p.spare[1:], p.size
 	} else if p.mayAllocateLocked() {
 		p.last++
@@ -262,7 +264,8 @@ func (p *payloads) bytes() (sum int64) {
 
 // inFile returns the bytes of a record that go to a payload file, and their length in whole blocks.
 func inFile(r *record.Record, bare bool) (b []byte, padded int64) {
-	if b = r.Raw; bare {
+	b = r.Raw
+	if bare {
 		b = r.StoredPayload()
 	}
 	return b, (int64(len(b)) + payloadBlock - 1) / payloadBlock * payloadBlock

@@ -134,7 +134,8 @@ func (l *Log) shrinkFiles(short bool) (busy bool) {
 	defer l.write.Unlock()
 	g, least := &l.large, l.j.payloads.busyBytes()
 	recent := g.recent
-	if g.recent = 0; recent >= least && !short {
+	g.recent = 0
+	if recent >= least && !short {
 		return true
 	}
 	g.streak = 0

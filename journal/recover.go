@@ -144,7 +144,8 @@ func (l *Log) probeEnd(g segment) (record.Seq, error) {
 		if ok {
 			below += step
 		}
-		if up = up && ok; up {
+		up = up && ok
+		if up {
 			step *= 2
 		} else {
 			step /= 2

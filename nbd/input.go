@@ -106,7 +106,8 @@ func (in *input) discard(n int64) error {
 	for n -= k; n > 0; n -= k {
 		in.r, in.w = 0, 0
 		got, err := in.readPayload(in.buf[:min(n, int64(len(in.buf)))])
-		if k = int64(got); err != nil && k < n {
+		k = int64(got)
+		if err != nil && k < n {
 			return in.cut(err, true)
 		}
 	}

@@ -48,12 +48,14 @@ func parseMeta(data []byte) (m metaRequest, ok bool) {
 	m.name = name
 	n := binary.BigEndian.Uint32(rest)
 	rest = rest[4:]
-	if m.tooMany = n > maxQueries; m.tooMany {
+	m.tooMany = n > maxQueries
+	if m.tooMany {
 		return m, validName(name)
 	}
 	for range n {
 		var q string
-		if q, rest, ok = cutString(rest); !ok {
+		q, rest, ok = cutString(rest)
+		if !ok {
 			return m, false
 		}
 		m.queries = append(m.queries, q)

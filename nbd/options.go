@@ -69,7 +69,8 @@ func parseGo(data []byte) (g goRequest, ok bool) {
 		return g, false
 	}
 	n := int(binary.BigEndian.Uint16(rest))
-	if rest = rest[2:]; len(rest) != 2*n {
+	rest = rest[2:]
+	if len(rest) != 2*n {
 		return g, false
 	}
 	g.name = name
@@ -236,7 +237,8 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 		return "", nil, false
 	}
 	n := binary.BigEndian.Uint32(b)
-	if b = b[4:]; uint64(n) > uint64(len(b)) {
+	b = b[4:]
+	if uint64(n) > uint64(len(b)) {
 		return "", nil, false
 	}
 	return string(b[:n]), b[n:], true

@@ -137,7 +137,8 @@ func (b *budget) open(export string) *share {
 	defer b.mu.Unlock()
 	s := b.shares[export]
 	if s == nil {
-		if s = (&share{}); b.shares == nil {
+		s = (&share{})
+		if b.shares == nil {
 			b.shares = map[string]*share{}
 		}
 		b.shares[export] = s

@@ -120,7 +120,8 @@ func (m *master) runLog() {
 func (m *master) runAcks(server int, conn net.Conn) {
 	in, ack := bufio.NewReader(conn), make([]byte, 8)
 	for {
-		if must(io.ReadFull(in, ack)); in.Buffered() < len(ack) { // only the newest counts
+		must(io.ReadFull(in, ack))
+		if in.Buffered() < len(ack) { // only the newest counts
 			m.stored(server, be.Uint64(ack))
 		}
 	}

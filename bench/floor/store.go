@@ -41,7 +41,8 @@ func (s *store) append(batch []byte) (last record) {
 	for last = range records(batch) {
 		check(b.Set(last.key(), last, nil))
 	}
-	if s.untrimmed += len(batch); s.untrimmed > trimBytes {
+	s.untrimmed += len(batch)
+	if s.untrimmed > trimBytes {
 		s.untrimmed = 0
 		check(b.DeleteRange(make([]byte, 8), last.key(), nil))
 	}
@@ -63,7 +64,8 @@ func (s *store) runApplier() {
 		for r := range records(batch) {
 			must(s.image.WriteAt(r.payload(), r.offset()))
 		}
-		if dirty += len(batch); dirty > checkpointBytes {
+		dirty += len(batch)
+		if dirty > checkpointBytes {
 			dirty = 0
 			go func() { check(unix.Fdatasync(int(s.image.Fd()))) }()
 		}

@@ -101,7 +101,8 @@ func CertificateNotes(servers []ServerStatus) (notes []CertificateNote) {
 				groups[k] = &group{first: c.Ends}
 			}
 			g := groups[k]
-			if g.servers = append(g.servers, servers[i].Server); c.Ends.Before(g.first) {
+			g.servers = append(g.servers, servers[i].Server)
+			if c.Ends.Before(g.first) {
 				g.first = c.Ends
 			}
 		}

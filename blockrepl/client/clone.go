@@ -119,7 +119,8 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 		if err := c.decode("clone", bytes.NewReader(lines.Bytes()), &u); err != nil {
 			return r, err
 		}
-		switch r = u.CloneReport; {
+		r = u.CloneReport
+		switch {
 		case u.Failure != nil && r.Partial == "": // another volume has that name now
 			return r, u.Failure
 		case u.Failure != nil:

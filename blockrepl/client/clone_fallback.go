@@ -54,7 +54,8 @@ func (c *Client) fill(ctx context.Context, r *CloneReport, progress func(WorkSta
 			err = fmt.Errorf("server %s copied from byte %d to %d of %d", at.Server, off, part.Next, total)
 		}
 		if err != nil {
-			if failed++; failed > len(r.Servers) || ctx.Err() != nil {
+			failed++
+			if failed > len(r.Servers) || ctx.Err() != nil {
 				return err
 			}
 			server = (server + 1) % len(r.Servers)

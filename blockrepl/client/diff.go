@@ -39,7 +39,8 @@ func (c *Client) Diff(ctx context.Context, volume string, q DiffRequest) (all Di
 			part.From, part.To, part.Bytes = all.From, all.To, part.Bytes+all.Bytes
 			part.Extents = append(all.Extents, part.Extents...)
 		}
-		if all = part; all.Next == 0 {
+		all = part
+		if all.Next == 0 {
 			return all, nil
 		}
 		if all.Next <= off {

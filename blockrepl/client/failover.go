@@ -104,7 +104,8 @@ func (c *failover) lost(now time.Time, why error, jitter float64) (pause time.Du
 	} else {
 		c.at = (c.at + 1) % len(c.servers)
 	}
-	if c.tried++; c.tried%len(c.servers) != 0 {
+	c.tried++
+	if c.tried%len(c.servers) != 0 {
 		return 0, nil
 	}
 	enough := refusedOpening

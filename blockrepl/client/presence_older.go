@@ -26,7 +26,8 @@ func (c *Client) presenceByStatus(ctx context.Context, name, uuid string) (Prese
 	}) {
 		return p, nil
 	}
-	if p.Gone = len(p.Silent) == 0; p.Gone || uuid == "" {
+	p.Gone = len(p.Silent) == 0
+	if p.Gone || uuid == "" {
 		return p, nil
 	}
 	list, err := c.Volumes(ctx)

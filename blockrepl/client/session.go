@@ -240,7 +240,8 @@ func (s *session) watch(server Addr, ends <-chan error) error {
 	tick := time.NewTicker(min(s.as.Silence/8, checkEvery))
 	defer tick.Stop()
 	defer s.lookout.Close()
-	if s.lookout.Token = s.token; s.as.ReadOnly {
+	s.lookout.Token = s.token
+	if s.as.ReadOnly {
 		s.lookout.Token = 0
 	}
 	for {

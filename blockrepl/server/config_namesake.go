@@ -49,7 +49,8 @@ func (v *Volume) receiveUnconfirmed(m replica.Received, size int) {
 	h := v.identityChecks.held[m.Peer]
 	if g, ok := m.Msg.(*wire.Greeting); ok && v.published.uuid.Load() == nil && !g.UUID.IsZero() && (h == nil || h.session != m.Session || h.id != g.UUID) {
 		if self, member := g.State.Member(v.s.opt.ID); member || v.s.lifecycle.Has(g.UUID) {
-			if h = (&heldBack{session: m.Session, id: g.UUID}); v.identityChecks.held == nil {
+			h = (&heldBack{session: m.Session, id: g.UUID})
+			if v.identityChecks.held == nil {
 				v.identityChecks.held = map[record.ServerID]*heldBack{}
 			}
 			v.identityChecks.held[m.Peer] = h

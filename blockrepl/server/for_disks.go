@@ -160,7 +160,8 @@ func (s *Server) freeAt(place string) (int64, error) {
 // that hangs.
 func (v *Volume) allocated() (bytes int64, ok bool) {
 	if v.s.disks.Linked(v.opt.Image) {
-		if bytes, ok = v.s.disks.Allocated(v.opt.Image); !ok {
+		bytes, ok = v.s.disks.Allocated(v.opt.Image)
+		if !ok {
 			bytes = v.Size()
 		}
 		return min(bytes, v.Size()), true
@@ -206,7 +207,8 @@ func (s *Server) runActivation(ctx context.Context) {
 		if err != nil && !failed {
 			s.opt.Logger.Warn("the thin pool cannot be used, so this server takes no new copies; it tries again by itself", "pool", s.opt.Pool.String(), "err", err)
 		}
-		if failed = err != nil; !clock.Sleep(ctx, activateEvery) {
+		failed = err != nil
+		if !clock.Sleep(ctx, activateEvery) {
 			return
 		}
 	}
@@ -219,7 +221,8 @@ func (s *Server) diskSpace(e *datadir.Entry, need int64) (free int64, err error)
 		return 0, lifecycle.Errorf("server %s: %w", s.opt.ID, err)
 	}
 	now, _ := s.disks.Get(d.Name)
-	if free = max(0, now.FreeBytes-d.ComingBytes); free < need {
+	free = max(0, now.FreeBytes-d.ComingBytes)
+	if free < need {
 		err = lifecycle.Errorf("server %s: disk %s lacks %d MiB to take all of it; add --force if it will have space", s.opt.ID, d.Name, (need-free)>>20+1)
 	}
 	return free, err

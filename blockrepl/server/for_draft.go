@@ -215,7 +215,8 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 	if err := s.placeDraft(path, size, source); err != nil {
 		return nil, false, err
 	}
-	if thin = !source.pool().IsZero() && s.disks.CanThinCopy(source.opt.Image, path); thin {
+	thin = !source.pool().IsZero() && s.disks.CanThinCopy(source.opt.Image, path)
+	if thin {
 		if err := from.Sync(); err != nil { // an LVM snapshot does not see the page cache
 			return nil, false, err
 		}

@@ -193,7 +193,8 @@ func (h healHost) Load(volume record.VolumeID) (load placement.Load, unfit strin
 		}
 	}
 	for _, v := range s.all() {
-		if load.Volumes++; (healVolume{v}).Leads() {
+		load.Volumes++
+		if (healVolume{v}).Leads() {
 			load.Masters++
 		}
 	}

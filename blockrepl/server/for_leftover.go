@@ -56,8 +56,11 @@ func (s *Server) caseOf(ctx context.Context, kind leftover.Kind, id record.Volum
 	if v := s.byID(id); v != nil {
 		standing := lifecycleVolume{v}.Standing()
 		name, members = cmp.Or(name, v.Name()), slices.Concat(members, standing.Roster.MemberIDs())
-	} else if c.Fate = s.fateOf(id, &listed); c.Fate != leftover.Living {
-		return c
+	} else {
+		c.Fate = s.fateOf(id, &listed)
+		if c.Fate != leftover.Living {
+			return c
+		}
 	}
 	slices.SortFunc(members, record.ServerID.Compare)
 	members = slices.Compact(members)

@@ -101,7 +101,8 @@ func (s *Server) createVolume(ctx context.Context, o VolumeOptions, force, dryRu
 	}
 	o.Servers, o.Absent = e.Servers, e.Absent
 	hold, err := s.holdForNew(ctx, &e, dryRun)
-	if o.Warning = hold.Warning; err != nil {
+	o.Warning = hold.Warning
+	if err != nil {
 		return o, err
 	}
 	if dryRun {

@@ -27,7 +27,8 @@ func (i lifecycleVolume) ID() record.VolumeID {
 func (i lifecycleVolume) Entry() datadir.Entry {
 	o := i.v.options()
 	o.table = o.table || o.UUID.IsZero()
-	if o.UUID = i.ID(); !o.UUID.IsZero() {
+	o.UUID = i.ID()
+	if !o.UUID.IsZero() {
 		return i.v.s.entryOf(&o)
 	}
 	o.UUID = record.VolumeID(draw16(i.v.s.opt.Rand)) // it was never created

@@ -109,7 +109,8 @@ func (h membershipHost) DirectoryChanged() {
 			continue
 		}
 		t := h.s.membership.JudgeTable(v.Name())
-		if v.in.post(replica.Await{Servers: t.Await}); t.Spent {
+		v.in.post(replica.Await{Servers: t.Await})
+		if t.Spent {
 			h.s.opt.Logger.Warn("the volume was removed or renamed by command, so its table in the configuration makes none: take the table out", "volume", v.Name())
 			lifecycleServer(h).GiveWay(v.Name())
 		}

@@ -144,7 +144,8 @@ func (v *Volume) busy() bool {
 func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
 	v := l.v
 	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)
-	if own = len(recs) == 0; own {
+	own = len(recs) == 0
+	if own {
 		recs, err = apply.ReadLog(v.log.Load(), dst, from, to, peer.FrameRecords, peer.FrameBytes)
 	}
 	switch {
@@ -154,7 +155,8 @@ func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to re
 		if recs, err = v.travels.borrower.Records(from, to, peer.FrameRecords, peer.FrameBytes); err != nil {
 			return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
 		}
-		if own = false; len(recs) == 0 {
+		own = false
+		if len(recs) == 0 {
 			return nil, false, nil // the borrower resumes the stream
 		}
 	case err != nil:

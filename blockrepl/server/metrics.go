@@ -179,7 +179,8 @@ func (s usageServer) Measure(st client.DiskStatus) (r usage.Reading, err error) 
 	if d.State == disks.Failed {
 		return r, errors.New(d.Why)
 	}
-	if r.Store = usage.PoolOf(st.Path); d.Pool.IsZero() {
+	r.Store = usage.PoolOf(st.Path)
+	if d.Pool.IsZero() {
 		r.Store = usage.FileSystemOf(st.Path)
 	}
 	r.Free, r.Total, r.Reserve = d.FreeBytes, d.TotalBytes, space.ImageReserve(d.TotalBytes)

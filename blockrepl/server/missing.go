@@ -159,7 +159,8 @@ func (v *Volume) findImage() (path string, linked bool, standing image.Standing)
 	path, linked = handle, true
 	if name := v.img.FileName(); v.inDataDir() && disks.IsImagePath(name) {
 		var works bool
-		if path, works = set.PathOf(name); !works {
+		path, works = set.PathOf(name)
+		if !works {
 			return handle, true, image.InPlace // the status reports the disk
 		}
 		linked = set.LeadsTo(handle, path)

@@ -74,7 +74,8 @@ func (r *reporter) noteFacts(n *replica.Note) {
 // kindOf returns the rate-limiting key of a line: its text and its peer.
 func kindOf(text string, args []any) string {
 	// Each pair about free space shares a key, so that the last line logged shows the current state.
-	switch text = replica.ConstantOf(text); text {
+	text = replica.ConstantOf(text)
+	switch text {
 	case replica.NoteJournalFull, replica.NoteJournalHasSpace:
 		text = "space"
 	case replica.NoteImageFull, replica.NoteImageHasSpace:

@@ -246,7 +246,8 @@ func (s *Server) openVolumes() (err error) {
 		if err != nil && !v.fault.retrying() {
 			broken = append(broken, err)
 		}
-		if list = append(list, v); s.disks.Several() { // the choice of the next disk must count it
+		list = append(list, v)
+		if s.disks.Several() { // the choice of the next disk must count it
 			s.set.Store(newVolumeSet(list))
 		}
 	}

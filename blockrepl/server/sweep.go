@@ -59,7 +59,8 @@ func (cs *clients) sweep(now replica.Time) {
 				return false
 			}
 		})
-		if cs.rounds[id] = waits; len(waits) == 0 {
+		cs.rounds[id] = waits
+		if len(waits) == 0 {
 			delete(cs.rounds, id)
 		}
 	}

@@ -184,7 +184,8 @@ func (v *Volume) conditions(ctx context.Context, ids []record.ServerID) (map[rec
 		} else if v.s.Passes(id) {
 			all.Go(func() {
 				st, err := relay.Get[client.Status](ctx, v.s.Relay, id, "/v1/status?volume="+url.QueryEscape(v.Name()))
-				if list[i] = st.Volume(v.Name()); err != nil {
+				list[i] = st.Volume(v.Name())
+				if err != nil {
 					errs[i] = fmt.Errorf("ask server %s for its verify result: %w", id, err)
 				}
 			})

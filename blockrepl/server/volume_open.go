@@ -117,7 +117,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	}
 	size := v.opt.Size
 	if known {
-		if size = expect.Size; size != v.opt.Size && !v.retried {
+		size = expect.Size
+		if size != v.opt.Size && !v.retried {
 			v.logr.Info("the volume has another size than the configuration names, which counts at its creation only; `blockrepl resize` changes it",
 				"bytes", size, "configured", v.opt.Size)
 		}
@@ -162,7 +163,8 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		return nil
 	default:
 		why := v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint)
-		if v.sampler.Begin(start.Hard.Image); why == "" || start.DistrustReason != "" {
+		v.sampler.Begin(start.Hard.Image)
+		if why == "" || start.DistrustReason != "" {
 			return nil
 		}
 		start.ImageMismatch = why

@@ -74,12 +74,14 @@ func (s *Server) openAgain(ctx context.Context, v *Volume, o opener, logs *datad
 	o.Volume, o.retried = again, true
 	saved, broken := o.open(logs)
 	if broken != nil {
-		if v.fault.openFailed(broken); again.img != nil {
+		v.fault.openFailed(broken)
+		if again.img != nil {
 			_ = again.img.Close() // nothing was written
 		}
 		return broken.err
 	}
-	if again.assemble(saved); !s.exchange(ctx, v, again) {
+	again.assemble(saved)
+	if !s.exchange(ctx, v, again) {
 		again.stop(false) // the server stops, or the volume was removed
 		return ErrStopped
 	}

@@ -21,7 +21,8 @@ func (o *operator) act(s *Sim) {
 	s.at(int64(operatorLook), event{what: evOperator})
 	for _, n := range s.nodes { // try a repair before any exclusion
 		if n.up && n.rep.Status(n.now()).State == health.FailedHere {
-			if n.failed++; n.needsRecord() && n.failed > 2 && o.instead(s, n) {
+			n.failed++
+			if n.needsRecord() && n.failed > 2 && o.instead(s, n) {
 				return // restarting it does not help
 			}
 			if s.prof.policy == roster.Majority && n.failed > 4 && s.hopeless(n) {
@@ -55,7 +56,8 @@ func (o *operator) act(s *Sim) {
 			*d = advised{next: next}
 			continue
 		}
-		if d.looks++; d.looks < 3 {
+		d.looks++
+		if d.looks < 3 {
 			continue
 		}
 		*d = advised{}
@@ -126,7 +128,8 @@ func (o *operator) obey(s *Sim, n *node, v *replica.Status) {
 			return
 		}
 		o.tried[n.i]++
-		if n = s.where(n, a, o.tried[n.i]); n == nil {
+		n = s.where(n, a, o.tried[n.i])
+		if n == nil {
 			return
 		}
 		o.promote, o.node = o.next, n

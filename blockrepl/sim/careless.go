@@ -234,7 +234,8 @@ func (s *Sim) announced(n *node, rep *promotion.Report, why string) {
 	}
 	var before, loss record.Epoch // n's previous epoch, and its last epoch that accepted a loss
 	for _, h := range n.before() {
-		if before = h.Epoch; h.Loss {
+		before = h.Epoch
+		if h.Loss {
 			loss = h.Epoch
 		}
 	}

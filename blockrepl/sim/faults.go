@@ -95,7 +95,8 @@ func (s *Sim) strike() {
 	}
 	x := r.Float64() * s.prof.total
 	for f := range faults {
-		if x -= s.prof.weight[f]; x < 0 && s.prof.weight[f] > 0 {
+		x -= s.prof.weight[f]
+		if x < 0 && s.prof.weight[f] > 0 {
 			s.inflict(f, s.nodes[r.IntN(len(s.nodes))])
 			return
 		}

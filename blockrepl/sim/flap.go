@@ -117,7 +117,8 @@ func (s *Sim) leaving(n *node, old, st *wire.State) {
 	for i := range old.InSync {
 		id := old.InSync[i].ID
 		if k := index(id); !inState(st, id) && !s.nodes[k].tidy {
-			if a.lefts[k]++; a.lefts[k] > 3 && s.now-a.leftAt[k] < int64(3*n.timeout) {
+			a.lefts[k]++
+			if a.lefts[k] > 3 && s.now-a.leftAt[k] < int64(3*n.timeout) {
 				s.fail("a flapping server is readmitted later", "%v leaves out %v for the %dth time, %v after the last", n.id, id, a.lefts[k], time.Duration(s.now-a.leftAt[k]))
 			}
 			a.leftAt[k] = s.now

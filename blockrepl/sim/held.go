@@ -7,7 +7,8 @@ import "fmt"
 
 // holding checks n's queue lengths periodically.
 func (s *Sim) holding(n *node) {
-	if n.looks++; n.looks%heldEvery != 0 || n.broken() {
+	n.looks++
+	if n.looks%heldEvery != 0 || n.broken() {
 		return
 	}
 	if what := n.rep.Overfull(); what != "" {

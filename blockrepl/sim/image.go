@@ -141,7 +141,8 @@ func (n *node) applyMore() {
 		return
 	}
 	a.busy = true
-	if a.early = n.s.dice.disk.Uint32()&1 == 0; a.early {
+	a.early = n.s.dice.disk.Uint32()&1 == 0
+	if a.early {
 		n.applyBatch(a.from, a.to)
 		if n.ill {
 			return

@@ -112,7 +112,8 @@ func (t *truth) commit(n *node, from, c record.Seq) {
 		}
 		l := t.ending(n, rec)
 		if l == nil {
-			if l = t.forked(n, rec, c); l == nil {
+			l = t.forked(n, rec, c)
+			if l == nil {
 				s.conflict(n, q, rec)
 				return
 			}

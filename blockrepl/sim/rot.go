@@ -228,7 +228,8 @@ func (n *node) mendNext(m *mending) {
 		n.fetch(m)
 		return
 	}
-	if m.tries++; m.tries == mendTries || len(n.s.nodes) == 1 {
+	m.tries++
+	if m.tries == mendTries || len(n.s.nodes) == 1 {
 		n.mendEnd(m, false)
 		return
 	}
@@ -270,7 +271,8 @@ func (n *node) fetched(from int8, f *wire.Fetched) {
 			continue
 		}
 		n.journal.heal(func(p *spot) bool { return p.Seq == f.Seq && !p.hard })
-		if m.at--; m.at >= m.seq {
+		m.at--
+		if m.at >= m.seq {
 			n.fetch(m)
 			continue
 		}

@@ -244,7 +244,8 @@ func (s *Sim) Run() (broken *Failure) {
 			s.fail("liveness", "nothing is left to happen")
 			break
 		}
-		if s.events++; s.events > eventsMax {
+		s.events++
+		if s.events > eventsMax {
 			s.fail("liveness", "the schedule does not end after %d events", s.events)
 			break
 		}

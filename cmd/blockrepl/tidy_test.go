@@ -257,6 +257,9 @@ func TestTidyFiles(t *testing.T) {
 		if m := matchedText.Find(text); m != nil && !strings.HasSuffix(path, "_test.go") {
 			t.Errorf("%s holds %q", path, m)
 		}
+		if filepath.Ext(path) == ".go" && !strings.HasSuffix(path, "_test.go") {
+			checkConditions(t, path, text)
+		}
 		return nil
 	})
 	if err != nil {

@@ -163,7 +163,8 @@ func withoutFlags(text string) string {
 	dropped := false
 	for i, clause := range strings.Split(text, "; ") {
 		at := flagWord.FindStringIndex(clause)
-		switch dropped = at != nil || dropped && alternative.MatchString(clause); {
+		dropped = at != nil || dropped && alternative.MatchString(clause)
+		switch {
 		case !dropped:
 			kept = append(kept, clause)
 		case i == 0: // it also states the problem

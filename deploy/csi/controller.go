@@ -154,7 +154,8 @@ func (c *controller) ValidateVolumeCapabilities(ctx context.Context, q *csi.Vali
 		if err == nil && n.shared && !v.Shared {
 			err = notShared(v)
 		}
-		if out.Message = status.Convert(err).Message(); err == nil {
+		out.Message = status.Convert(err).Message()
+		if err == nil {
 			out.Confirmed = &csi.ValidateVolumeCapabilitiesResponse_Confirmed{VolumeCapabilities: q.GetVolumeCapabilities(),
 				VolumeContext: q.GetVolumeContext(), Parameters: q.GetParameters(), MutableParameters: q.GetMutableParameters()}
 		}

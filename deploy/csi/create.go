@@ -119,7 +119,8 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	q.IOPS, q.BandwidthBytes = *cmp.Or(c.settings.IOPS, new(int64)), *cmp.Or(c.settings.BandwidthBytes, new(int64))
 	placed := q
 	placed.Copies, placed.Tags, placed.Apart = c.copies, c.tags(), c.apart()
-	if q.Servers, q.Witnesses, q.CloneOf = on.servers, on.witnesses, on.cloneOf; q.Servers == nil {
+	q.Servers, q.Witnesses, q.CloneOf = on.servers, on.witnesses, on.cloneOf
+	if q.Servers == nil {
 		q.Servers, q.Witnesses = c.membersNearPod(ctx, s, name, placed)
 	}
 	if q.Servers == nil {
@@ -164,7 +165,8 @@ type members struct {
 func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Bookmark) members {
 	q := client.CreateRequest{SizeBytes: at.SizeBytes, DryRun: true}
 	place := preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements())
-	if q.Servers, q.Witnesses = stayWith(source, s, &c.parameters, place); q.Servers == nil {
+	q.Servers, q.Witnesses = stayWith(source, s, &c.parameters, place)
+	if q.Servers == nil {
 		return members{}
 	}
 	if !slices.ContainsFunc(q.Servers, func(id string) bool { return !slices.Contains(at.Servers, id) }) {
@@ -189,7 +191,8 @@ func (c *creation) membersNearPod(ctx context.Context, s *clusterState, name str
 		return nil, nil
 	}
 	q = client.CreateRequest{SizeBytes: q.SizeBytes, DryRun: true}
-	if q.Servers, q.Witnesses = moveNear(&plan, s, &c.parameters, place); q.Servers == nil {
+	q.Servers, q.Witnesses = moveNear(&plan, s, &c.parameters, place)
+	if q.Servers == nil {
 		return nil, nil
 	}
 	if near, err := c.create(ctx, name, q); err != nil || len(near.Absent) > len(plan.Absent) {

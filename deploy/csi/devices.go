@@ -154,7 +154,8 @@ func freeDevice(next *int) (string, error) {
 	taken := attach.BackendIDs()
 	for *next < deviceFirst+devicesMax {
 		path := fmt.Sprint("/dev/nbd", *next)
-		if *next++; taken[path] == "" && len(table.of(path)) == 0 {
+		*next++
+		if taken[path] == "" && len(table.of(path)) == 0 {
 			return path, nil
 		}
 	}
@@ -218,7 +219,8 @@ func (ds *devices) local(m backendID, path string) *attach.Local {
 			if time.Since(last) > goneAfter {
 				missing = time.Now()
 			}
-			if last = time.Now(); last.Sub(missing) < goneAfter { // failing its requests cannot be undone
+			last = time.Now()
+			if last.Sub(missing) < goneAfter { // failing its requests cannot be undone
 				return "", nil
 			}
 			return "", err

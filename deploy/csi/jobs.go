@@ -82,7 +82,8 @@ func (js *jobs) start(q *csi.CreateVolumeRequest, do jobFunc) (*job, error) {
 		ctx, cancel := context.WithTimeout(js.ctx, jobTimeout)
 		defer cancel()
 		defer close(j.done)
-		if j.volume, j.err = do(ctx, j.percent.Store); j.err == nil {
+		j.volume, j.err = do(ctx, j.percent.Store)
+		if j.err == nil {
 			js.forget(j) // the next request finds the volume itself
 			js.log.Info("volume ready", "name", q.GetName(), "volume", j.volume.GetVolumeId())
 			return

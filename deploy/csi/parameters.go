@@ -75,7 +75,8 @@ func (p *parameters) set(key, value string) (err error) {
 			return errors.New("want a number from 1 to 7")
 		}
 	case encryptionKey:
-		if p.encrypted = value == luks; !p.encrypted && value != "" {
+		p.encrypted = value == luks
+		if !p.encrypted && value != "" {
 			return errors.New("want luks or off")
 		}
 	case "tags":
@@ -144,7 +145,8 @@ func parseAccess(c *csi.VolumeCapability) (a access, err error) {
 	case csi.VolumeCapability_AccessMode_SINGLE_NODE_READER_ONLY, csi.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY:
 		a.readOnly = true
 	case csi.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER:
-		if a.shared = true; !a.block {
+		a.shared = true
+		if !a.block {
 			return a, invalid("several nodes would destroy ext4 or xfs; use ReadWriteOnce, or volumeMode Block")
 		}
 	default:

@@ -56,7 +56,8 @@ func (n *node) publish(d *device, staging, target string, a access) error {
 	readOnly, protected := a.readOnly || !a.block && isReadOnly(source), false
 	if a.block {
 		ro, err := attribute(d.top(), "ro")
-		if protected = ro != 0; err != nil {
+		protected = ro != 0
+		if err != nil {
 			return err
 		}
 	}

@@ -90,7 +90,8 @@ func loopOn(file *os.File) (*os.File, error) {
 		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &config); err == nil {
 			return loop, nil
 		}
-		if loop.Close(); !errors.Is(err, unix.EBUSY) || try == loopTries {
+		loop.Close()
+		if !errors.Is(err, unix.EBUSY) || try == loopTries {
 			return nil, err
 		}
 	}

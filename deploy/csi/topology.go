@@ -92,7 +92,8 @@ func moveNear(plan *client.CreateReport, s *clusterState, p *parameters, place m
 	}
 	closeness := func(id string) (n int) {
 		for _, key := range []string{p.apart(), "zone", "rack"} { // by falling weight
-			if n *= 2; key != "" && s.server(id).Place[key] == best.Place[key] {
+			n *= 2
+			if key != "" && s.server(id).Place[key] == best.Place[key] {
 				n++
 			}
 		}

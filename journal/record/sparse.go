@@ -35,7 +35,8 @@ func packSparse(data []byte, least saving) []byte {
 		end := nextCell(zero, at, ^uint64(0))
 		lo, hi := at*cell, end*cell
 		b = appendLiteral(b, data[done:lo+1]) // with the first zero, which is copied
-		if lo++; done == 0 {
+		lo++
+		if done == 0 {
 			b, lo = append(b, tagCopy, 1), lo+4 // 4 bytes at distance 1, which all later copies repeat
 		}
 		b = appendRepeat(b, hi-lo)
@@ -113,7 +114,8 @@ func appendRepeat(b []byte, n int) []byte {
 		m := 1<<23 - 1<<16 - 4
 		b = append(b, 7<<2|tagCopy, 0, byte(m), byte(m>>8), byte(m>>16))
 	}
-	switch n -= 4; {
+	n -= 4
+	switch {
 	case n < 1<<8+4:
 		return append(b, 5<<2|tagCopy, 0, byte(n-4))
 	case n < 1<<16+1<<8:

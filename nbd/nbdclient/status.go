@@ -28,7 +28,8 @@ func (h *Handshake) SelectAllocation(name string) error {
 	data = append(binary.BigEndian.AppendUint32(data, uint32(len(proto.ContextAllocation))), proto.ContextAllocation...)
 	selected := false
 	err := h.option(proto.OptSetMetaContext, data, func(kind uint32, data []byte) error {
-		if selected = kind == proto.RepMetaContext && len(data) > 4 && string(data[4:]) == proto.ContextAllocation; !selected {
+		selected = kind == proto.RepMetaContext && len(data) > 4 && string(data[4:]) == proto.ContextAllocation
+		if !selected {
 			return fmt.Errorf("%w: answer %d of %d bytes about %s", ErrProtocol, kind, len(data), proto.ContextAllocation)
 		}
 		return nil

@@ -145,8 +145,10 @@ func (d *MemDisk) change(ctx context.Context, w *nbd.Write) error {
 			}
 			if w.Op == nbd.OpWrite {
 				copy(page[at:at+n], w.Data[off-w.Off:])
-			} else if clear(page[at : at+n]); n == pageBytes && !w.NoHole {
+			} else if n == pageBytes && !w.NoHole {
 				delete(d.pages, off/pageBytes)
+			} else {
+				clear(page[at : at+n])
 			}
 		}
 		off += n

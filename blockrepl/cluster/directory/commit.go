@@ -57,7 +57,8 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []core.C
 	d.pushLocked(entries, asked)
 	d.mu.Unlock()
 	if few, ok := errors.AsType[*core.NoMajorityError](err); ok {
-		if few.Stored = true; force {
+		few.Stored = true
+		if force {
 			err = d.Flush(ctx)
 		}
 	}
@@ -226,7 +227,8 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 			}
 		}
 		few := core.Majority(voters, agrees)
-		switch ask = again; {
+		ask = again
+		switch {
 		case lacking() == 0:
 			return nil
 		case taken != nil:

@@ -60,7 +60,10 @@ func (f *file) load(log *slog.Logger) (*core.Table, error) {
 	err := f.scan(func(l line) {
 		if l.Format > format {
 			later = l.Format
-		} else if f.merged = f.merged || l.Merged; l.Entry != (core.Entry{}) {
+			return
+		}
+		f.merged = f.merged || l.Merged
+		if l.Entry != (core.Entry{}) {
 			entries = append(entries, l.Entry)
 		}
 	})
@@ -145,7 +148,8 @@ func (f *file) write(t *core.Table, keys map[core.Key]bool, merged bool) (err er
 	} else if len(b) > 0 {
 		err = f.append(b)
 	}
-	if f.size, f.lines, f.merged = f.size+int64(len(b)), f.lines+len(entries), merged; err != nil {
+	f.size, f.lines, f.merged = f.size+int64(len(b)), f.lines+len(entries), merged
+	if err != nil {
 		f.size = 0 // after a failed fsync, a later one proves nothing about these pages
 	}
 	return err
@@ -191,7 +195,8 @@ func (d *Directory) runWriter(ctx context.Context) {
 		if err != nil && retry == nil {
 			d.opt.Logger.Warn("cannot save the directory; retrying", "err", err)
 		}
-		if retry = nil; err != nil {
+		retry = nil
+		if err != nil {
 			retry = time.After(d.opt.PeerTimeout)
 		}
 	}

@@ -54,7 +54,8 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 		return r, err
 	}
 	r.Counts, r.Door = d.Merged(), d.opt.Door // before the table is consulted
-	if r.Taken = d.apply(from, q); r.Taken == nil && q.Durable {
+	r.Taken = d.apply(from, q)
+	if r.Taken == nil && q.Durable {
 		if err := d.Flush(ctx); err != nil {
 			return r, err
 		}
@@ -63,7 +64,8 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 		signal(d.urgent)
 	}
 	t := d.Table()
-	if r.Digest = t.Digest(); q.Sums != nil {
+	r.Digest = t.Digest()
+	if q.Sums != nil {
 		r.Entries, r.Next = t.Differing(q.Sums, q.From, batchMax)
 	}
 	for _, sent := range q.Entries {

@@ -166,7 +166,8 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if p.busy = false; fetch {
+	p.busy = false
+	if fetch {
 		d.comparing--
 		p.fetched, p.intact = p.fetched || err == nil, p.intact || intact && err == nil
 	}

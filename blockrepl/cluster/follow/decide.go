@@ -189,7 +189,8 @@ func (m *memory) lead(f *facts, id record.ServerID, wanted time.Duration, why st
 	} else if id != m.candidate || p.Admissions != m.admissions {
 		m.candidate, m.admissions, m.fitSince = id, p.Admissions, f.now
 	}
-	if obstacle = cmp.Or(obstacle, f.unrest()); obstacle == "" && m.handovers.holds(id, f.now) {
+	obstacle = cmp.Or(obstacle, f.unrest())
+	if obstacle == "" && m.handovers.holds(id, f.now) {
 		obstacle = m.handovers.why
 	}
 	switch {

@@ -101,7 +101,8 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 		case state == nil:
 			state = new(followed)
 		}
-		if kept[id] = state; v.Leads() && (state.idleAt != v.Committed() || !promotionIn(settings).master.IsZero()) {
+		kept[id] = state
+		if v.Leads() && (state.idleAt != v.Committed() || !promotionIn(settings).master.IsZero()) {
 			list = append(list, &looked{Volume: v, followed: state})
 		}
 	}
@@ -113,7 +114,8 @@ func (f *Follower) look(ctx context.Context) (list []*looked) {
 			if l.facts.status, l.attached, l.facts.newest, err = l.Look(ctx); err != nil {
 				l.facts.status.Serving = false
 			}
-			if l.idleAt = 0; l.facts.status.Serving && len(l.attached) == 0 {
+			l.idleAt = 0
+			if l.facts.status.Serving && len(l.attached) == 0 {
 				l.idleAt = l.facts.status.Committed
 			}
 		})

@@ -72,7 +72,8 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 			}
 			absent[p.Server] = a
 		}
-		if h.absent[o.ID()] = absent; len(absent) == 0 {
+		h.absent[o.ID()] = absent
+		if len(absent) == 0 {
 			delete(h.absent, o.ID())
 		}
 	}

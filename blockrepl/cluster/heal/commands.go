@@ -87,7 +87,8 @@ func (r *Report) ledMoves(member record.ServerID, draining bool) (list []client.
 		if v.Move == nil && !draining {
 			m.State, m.Reason = client.MoveBlocked, member.String()+" is not being drained"
 		}
-		if m.DataBytes = v.BytesOn(m.From); m.State == client.MoveRunning {
+		m.DataBytes = v.BytesOn(m.From)
+		if m.State == client.MoveRunning {
 			m.LeftSeconds = r.Copying[v.Name]
 		}
 		list = append(list, m)
@@ -198,7 +199,8 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 		}
 		fixed := map[string]string{}
 		for _, id := range v.Members() {
-			if fixed[id] = v.Fixed[id]; attached(v.Name, id) {
+			fixed[id] = v.Fixed[id]
+			if attached(v.Name, id) {
 				fixed[id] = "clients are attached"
 			}
 		}

@@ -283,7 +283,8 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Why = other.Move.From.String() + " must be replaced first"
 	default:
 		d.Action = Continue
-		if d.Why, d.Next = f.absentVoter(move.From); to.Trouble != "" {
+		d.Why, d.Next = f.absentVoter(move.From)
+		if to.Trouble != "" {
 			d.Why, d.Next = f.stall(move.To), ""
 		} else if to.Slow && d.Why == "" {
 			d.Why = fmt.Sprintf("%s has been copying for %v", move.To, to.For.Round(time.Minute))

@@ -113,7 +113,8 @@ func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []clie
 		case i < 0 && all.Held != nil:
 			m.Reason, m.Next = "it is a former copy; "+m.Reason, fmt.Sprintf("blockrepl volume remove %s --copy %s", c.Volume, server)
 		case i >= 0:
-			if m = elsewhere[i]; m.From == server.String() {
+			m = elsewhere[i]
+			if m.From == server.String() {
 				m.FromDisk = c.From
 			}
 			if m.State == client.MoveBlocked {

@@ -62,7 +62,8 @@ type DiskReport struct {
 // runMover drives the moves between this server's disks until ctx ends.
 func (h *Healer) runMover(ctx context.Context) {
 	for pause := h.PeerTimeout; sleep(ctx, pause, h.wakeMover); {
-		if pause = h.PeerTimeout; h.mover.Round(ctx, h.MovesPerServer()) {
+		pause = h.PeerTimeout
+		if h.mover.Round(ctx, h.MovesPerServer()) {
 			pause /= activeParts
 		}
 		leaving := []record.VolumeID{}

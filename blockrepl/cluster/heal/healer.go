@@ -98,7 +98,8 @@ func New(o Options, s Settings) *Healer {
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
 	h.wakeMover, h.mover = make(chan struct{}, 1), relocate.New(relocate.Options{Host: moverHost{h}, Book: o.Book, Patience: o.PeerTimeout, Clock: o.Clock})
-	if h.diskTags = o.Storage.Tags(); len(o.Storage.Draining()) == 0 {
+	h.diskTags = o.Storage.Tags()
+	if len(o.Storage.Draining()) == 0 {
 		h.leaving = []record.VolumeID{}
 	}
 	if err := datadir.LoadFleet(o.Data, o.Files, &h.stored); err != nil {
@@ -232,7 +233,8 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 	maps.DeleteFunc(h.avoid, func(_ record.ServerID, until time.Duration) bool { return now > until })
 	for _, o := range volumes {
 		l := h.led[o.ID()]
-		if leading[o.ID()] = o.status.Serving; !o.status.Serving || l != nil && l.acting {
+		leading[o.ID()] = o.status.Serving
+		if !o.status.Serving || l != nil && l.acting {
 			continue
 		}
 		if l == nil {

@@ -67,7 +67,8 @@ func (h *Healer) watchOutagesLocked(now time.Duration) {
 	// would put off the healing of a dead one.
 	found, lasting := awayFor(0), awayFor(minGraceTimeouts*h.PeerTimeout)
 	for id, p := range h.peers {
-		if p.outage = found[id]; lasting[id] != "" {
+		p.outage = found[id]
+		if lasting[id] != "" {
 			p.inOutage = now
 		}
 	}

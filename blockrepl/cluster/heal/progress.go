@@ -35,14 +35,16 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	g := l.progress[p.Server]
 	if g == nil {
 		g = &progress{at: a.since, leastLag: -1, copied: -1}
-		if l.progress[p.Server] = g; incoming || server.Session != 0 { // a new master takes a moment to see progress
+		l.progress[p.Server] = g
+		if incoming || server.Session != 0 { // a new master takes a moment to see progress
 			g.at = max(g.at, now-patience+firstLookTimeouts*h.PeerTimeout)
 		}
 	}
 	closer, further, least := false, false, int64(-1)
 	switch p.State {
 	case health.CatchUp: // a member that advances more slowly than the clients write never arrives
-		if least = max(0, 2*int64(l.status.Last)-int64(p.Durable+p.Applied)); g.leastLag >= 0 {
+		least = max(0, 2*int64(l.status.Last)-int64(p.Durable+p.Applied))
+		if g.leastLag >= 0 {
 			closer, least = least < g.leastLag, min(least, g.leastLag)
 		}
 	case health.Resync:
@@ -61,7 +63,8 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	case p.State == health.Resync:
 		g.at = max(g.at, server.worked)
 	}
-	if g.leastLag = least; server.returned && !a.looping() {
+	g.leastLag = least
+	if server.returned && !a.looping() {
 		g.at = max(g.at, server.since)
 	}
 	if looping && !incoming {
@@ -105,7 +108,8 @@ func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) {
 	reply, err := h.ask(ctx, id, Request{Do: doLoad, Resyncs: true})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	switch p.polling = false; {
+	p.polling = false
+	switch {
 	case err != nil:
 	case reply.Resyncs == nil: // a server of 0.2.0 gets the benefit of the doubt
 		p.worked = h.Clock()

@@ -108,7 +108,8 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 			continue
 		}
 		led := Led{Volume: *o.describe(), ID: o.ID(), Healthy: o.status.State == health.Healthy, Move: move}
-		if led.DataBytes = o.DataBytes(); q.Plan {
+		led.DataBytes = o.DataBytes()
+		if q.Plan {
 			led.Fixed = o.fixed(ctx)
 		}
 		r.Led = append(r.Led, led)
@@ -136,7 +137,8 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 	for _, o := range observe(ctx, volumes) {
 		evicted := slices.Contains(o.status.Config.Evicted, h.ID)
 		if _, member := o.status.Config.Member(h.ID); member || evicted {
-			if r.Held[o.Name()] = evicted; evicted && h.orphaned(o.ID()) {
+			r.Held[o.Name()] = evicted
+			if evicted && h.orphaned(o.ID()) {
 				r.Orphans = append(r.Orphans, o.Name())
 			}
 		} else {
@@ -158,7 +160,8 @@ func (o *observed) fixed(ctx context.Context) map[string]string {
 	fixed, unsettled := map[string]string{}, o.unsettled(ctx)
 	for _, m := range f.Roster.Members {
 		why, _ := f.obstacle(m)
-		if why = cmp.Or(why, unsettled); why != "" {
+		why = cmp.Or(why, unsettled)
+		if why != "" {
 			fixed[m.ID.String()] = why
 		}
 	}

@@ -74,7 +74,8 @@ type Reply struct {
 func (h *Healer) Serve(ctx context.Context, q Request) (r Reply, err error) {
 	switch q.Do {
 	case doLoad:
-		if r = h.load(q.Reservation.Volume); q.Resyncs {
+		r = h.load(q.Reservation.Volume)
+		if q.Resyncs {
 			r.Resyncs = h.resyncs()
 		}
 	case doReserve:
@@ -147,7 +148,8 @@ func (h *Healer) update(q *Request) (r Reply, err error) {
 func (h *Healer) ask(ctx context.Context, to record.ServerID, q Request) (r Reply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeouts*h.PeerTimeout)
 	defer cancel()
-	if q.From = h.ID; to == h.ID {
+	q.From = h.ID
+	if to == h.ID {
 		return h.Serve(ctx, q)
 	}
 	return h.Host.Ask(ctx, to, q)

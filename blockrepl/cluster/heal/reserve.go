@@ -128,7 +128,8 @@ func (h *Healer) makeWay(ctx context.Context, want *Reservation) error {
 		return slices.DeleteFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return o.status.Blank || want.Witness })
 	}
 	if list := running(); len(list) > 0 {
-		if h.confirmReplaced(ctx, list); len(running()) > 0 {
+		h.confirmReplaced(ctx, list)
+		if len(running()) > 0 {
 			return errors.New("has a former copy") // the operator removed it from the volume, and decides about the data
 		}
 	}

@@ -46,12 +46,14 @@ func (h *Healer) watchFormerCopiesLocked(ctx context.Context, now time.Duration,
 			b = &backoff{at: now + restTimeouts*h.PeerTimeout}
 		}
 		notified := b.delay == 0 && slices.Contains(o.status.Config.Evicted, h.ID)
-		if unconfirmed[o.ID()] = b; !h.confirming && (now >= b.at || notified) {
+		unconfirmed[o.ID()] = b
+		if !h.confirming && (now >= b.at || notified) {
 			b.extend(now, h.PeerTimeout, retryTimeouts*h.PeerTimeout)
 			due = append(due, o)
 		}
 	}
-	if h.unconfirmed = unconfirmed; len(due) == 0 {
+	h.unconfirmed = unconfirmed
+	if len(due) == 0 {
 		return
 	}
 	h.confirming = true

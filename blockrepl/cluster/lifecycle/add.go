@@ -30,7 +30,8 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 		return l.reuseCopy(&kept, &e)
 	}
 	file, absent, template, born := e.Image, e.Absent, e.Template, again && e.State == datadir.EntryLiving
-	if e = asCreated(&e); again || !e.Table {
+	e = asCreated(&e)
+	if again || !e.Table {
 		e.Image = file // the creator may have chosen a file name
 	}
 	if err := l.mayAdd(&e, again); err != nil {
@@ -198,7 +199,8 @@ func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (sett
 // volume.
 func (l *Volumes) undoCreate(e *datadir.Entry, may func(Life) bool) (gone bool, err error) {
 	ran := l.Server.End(e.UUID, func(life Life) {
-		if gone = may(life); gone {
+		gone = may(life)
+		if gone {
 			err = l.purge(e)
 		}
 	})

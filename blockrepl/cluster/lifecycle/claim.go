@@ -46,7 +46,8 @@ func (l *Volumes) catchUp(ctx context.Context, name string) {
 func (l *Volumes) claim(ctx context.Context, c core.Claim, force bool) (release func(), err error) {
 	release, err = l.Directory.Claim(ctx, force, c)
 	if taken, ok := errors.AsType[*core.TakenError](err); ok && taken.Holder != nil {
-		if l.catchUp(ctx, c.Name); len(l.Directory.Table().Holders(c.Name)) == 0 {
+		l.catchUp(ctx, c.Name)
+		if len(l.Directory.Table().Holders(c.Name)) == 0 {
 			release, err = l.Directory.Claim(ctx, force, c)
 		}
 	}
@@ -185,7 +186,8 @@ func namingOf(e *datadir.Entry) core.Naming {
 
 // own returns this server's entry of a volume, also of one that a table made.
 func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
-	if e, known = l.Entry(id); known {
+	e, known = l.Entry(id)
+	if known {
 		return e, true
 	}
 	if v := l.Server.ByID(id); v != nil {

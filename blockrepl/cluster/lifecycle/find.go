@@ -78,7 +78,8 @@ func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (
 			at = l.find(ctx, name, id, fromUsableMember)
 		}
 	}
-	if at = l.search(ctx, name, id, at); at.rank() > fromNobody {
+	at = l.search(ctx, name, id, at)
+	if at.rank() > fromNobody {
 		return at, nil
 	}
 	if d.State == core.Living {
@@ -176,7 +177,8 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 // answerFind is this server's answer to partFind.
 func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeID) (a Answer) {
 	v := l.Server.Volume(name)
-	if a.Has = v != nil; !id.IsZero() {
+	a.Has = v != nil
+	if !id.IsZero() {
 		v = l.Server.ByID(id)
 	}
 	if v != nil {
@@ -192,7 +194,8 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 		}
 	}
 	last, removed := l.whole(name)
-	if a.Removed = removed || isAside(name) && l.Keeps(name); removed {
+	a.Removed = removed || isAside(name) && l.Keeps(name)
+	if removed {
 		a.Entry, a.Kept = &last, l.keptUnder(name)
 	}
 	l.answerWire4(&a, name, id)

@@ -176,7 +176,8 @@ func (l *Volumes) confirm(ctx context.Context, name string) (byMaster record.Vol
 	case <-masterless:
 	case <-time.After(masterHeadStart):
 	}
-	if fresh = ctx.Err() == nil && l.refresh(ctx, name); fresh {
+	fresh = ctx.Err() == nil && l.refresh(ctx, name)
+	if fresh {
 		cancel()
 	}
 	both.Wait()

@@ -172,7 +172,8 @@ func (l *Volumes) runKeeper(ctx context.Context) {
 	for slowAt := time.Now(); ; {
 		changed := l.Directory.Changed()
 		slow := !time.Now().Before(slowAt)
-		if l.keep(slow); slow {
+		l.keep(slow)
+		if slow {
 			slowAt = time.Now().Add(untabledTimeouts * l.PeerTimeout)
 		}
 		if !clock.Sleep(ctx, keeperPause) {

@@ -96,9 +96,11 @@ func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, 
 	case e.Name != name || e.UUID.IsZero():
 		return a, fmt.Errorf("%w: part of volume %q for %q", ErrBadRequest, e.Name, name)
 	}
-	switch e.Absent, e.Template = q.Absent, q.Template; q.Do {
+	e.Absent, e.Template = q.Absent, q.Template
+	switch q.Do {
 	case partCheck:
-		if l.clearLeftover(ctx, name); l.Server.Volume(name) != nil {
+		l.clearLeftover(ctx, name)
+		if l.Server.Volume(name) != nil {
 			l.catchUp(ctx, name)
 		}
 		a.Leads = l.Server.Leads()

@@ -172,7 +172,8 @@ func (l *Volumes) refuse(id record.VolumeID, why error) (news bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	was := l.refused[id]
-	if delete(l.refused, id); why == nil {
+	delete(l.refused, id)
+	if why == nil {
 		return false
 	}
 	if len(l.refused) >= datadir.EntriesMax {

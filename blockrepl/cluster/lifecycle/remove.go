@@ -116,7 +116,8 @@ func (l *Volumes) remove(ctx context.Context, q Request) (kept bool, err error) 
 	if err := l.numberRemoval(ctx, &d); err != nil && !q.Force {
 		return false, err
 	}
-	if d.Change, d.State, d.Pending = d.Change+1, core.Removed, true; q.Force && !at.Leased {
+	d.Change, d.State, d.Pending = d.Change+1, core.Removed, true
+	if q.Force && !at.Leased {
 		d.Change += core.GiveUpStep
 	}
 	l.put(d)
@@ -220,7 +221,8 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 	}
 	e, ok := l.Entry(v.ID())
 	if l.Server.Volume(name) != v || v.Name() != name {
-		if done(); e.IsFormerCopy() && len(members) == 0 {
+		done()
+		if e.IsFormerCopy() && len(members) == 0 {
 			return true, nil // the keeper came first
 		}
 		return false, fmt.Errorf("volume %s has just changed; try again", name)
@@ -233,7 +235,8 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 	if err = l.removeHere(v, &e); err == nil {
 		l.Changed(&was, &e, false)
 	}
-	if done(); err == nil && len(e.Unacked) > 0 {
+	done()
+	if err == nil && len(e.Unacked) > 0 {
 		l.notify(ctx, e)
 	}
 	return e.State == datadir.EntryRemoved, err
@@ -296,7 +299,8 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 // removeBegun is removeHere for a volume that a table has only begun to create. The entry prevents the table
 // from creating another.
 func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
-	if l.Server.GiveWay(e.Name); l.Server.Volume(e.Name) == v {
+	l.Server.GiveWay(e.Name)
+	if l.Server.Volume(e.Name) == v {
 		return fmt.Errorf("volume %s has just changed; try again", e.Name)
 	}
 	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryGone, l.Wall().UTC(), 0, l.hasTable(e)

@@ -195,7 +195,8 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 	}
 	for from, a := range l.poll(ctx, silent, Request{Do: partUses, Entry: datadir.Entry{Name: d.Name, UUID: id, Also: d.Also}}) {
 		used, silent = append(used, a.Uses...), without(silent, from)
-		if delete(*users, from); len(a.Uses) > 0 {
+		delete(*users, from)
+		if len(a.Uses) > 0 {
 			(*users)[from] = time.Now()
 		}
 	}

@@ -170,7 +170,8 @@ type Volumes struct {
 func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if delete(l.young, id); young {
+	delete(l.young, id)
+	if young {
 		l.young[id] = true
 	}
 }

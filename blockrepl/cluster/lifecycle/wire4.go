@@ -215,7 +215,8 @@ func (l *Volumes) recordAcks(ctx context.Context, e *datadir.Entry, acked []reco
 	if !ok || now.Change != e.Change || now.Name != e.Name {
 		return
 	}
-	if now.Unacked = withoutAll(now.Unacked, acked); now.State == datadir.EntryGone && len(now.Unacked) == 0 && !now.Shadows {
+	now.Unacked = withoutAll(now.Unacked, acked)
+	if now.State == datadir.EntryGone && len(now.Unacked) == 0 && !now.Shadows {
 		err = l.forget(&now)
 	} else {
 		err = l.Keep(now)

@@ -46,7 +46,8 @@ func announcement(e core.Server, own core.Profile, moved, merged bool) (core.Pro
 	if e.Version > 0 && reflect.DeepEqual(own, e.Profile) {
 		return own, false
 	}
-	if own.Version++; own.Addr != e.Addr && (moved || e.Term > 0) {
+	own.Version++
+	if own.Addr != e.Addr && (moved || e.Term > 0) {
 		own.Term++
 	}
 	return own, true

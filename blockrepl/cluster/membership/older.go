@@ -44,7 +44,8 @@ func withRow(e core.Server, j datadir.Joined) (core.Server, bool) {
 		return e, false
 	}
 	if j.Left != own.Left {
-		if e.Change, e.State = e.Change+1, core.Active; j.Left {
+		e.Change, e.State = e.Change+1, core.Active
+		if j.Left {
 			e.State = core.Retired
 		}
 	}

@@ -198,7 +198,8 @@ func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] 
 				return
 			}
 			for _, x := range list {
-				if x.Hi = min(x.Hi, l.SizeBytes); x.Lo < x.Hi && !yield(x, nil) {
+				x.Hi = min(x.Hi, l.SizeBytes)
+				if x.Lo < x.Hi && !yield(x, nil) {
 					return
 				}
 			}

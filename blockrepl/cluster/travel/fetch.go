@@ -79,7 +79,8 @@ func (k *Keeper) endFetch(failures int, err error) {
 		k.poke()
 		return
 	}
-	if k.retryAt = time.Now().Add(min(retryMin<<min(failures, 16), retryMax)); failures == 0 {
+	k.retryAt = time.Now().Add(min(retryMin<<min(failures, 16), retryMax))
+	if failures == 0 {
 		k.retryAt = time.Now().Add(spaceRetry)
 	}
 	if failures == 0 || failures >= skipAfter {
@@ -118,7 +119,8 @@ func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, firs
 			return 0, err
 		default:
 			k.o.Logger.Debug("snapshot is not fetched yet", "bookmark", w.Name, "err", err)
-			if t.failures++; t.failures < skipAfter || ctx.Err() != nil {
+			t.failures++
+			if t.failures < skipAfter || ctx.Err() != nil {
 				return t.failures, err
 			}
 			failures, first = max(failures, t.failures), cmp.Or(first, err)
@@ -162,7 +164,8 @@ func (k *Keeper) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	x := &transfer{Keeper: k, want: w}
 	defer k.o.Book.Return(x.key())
 	ok := false
-	if x.a, ok = k.o.Store.Arrival(); !ok || x.a.Seq != w.Seq {
+	x.a, ok = k.o.Store.Arrival()
+	if !ok || x.a.Seq != w.Seq {
 		x.a, err = k.o.Store.Begin(w.Snapshot, w.flawed, func() (record.Seq, bool) { return k.o.Applier.Applying(), k.v.Consistent() })
 		if err != nil {
 			return err

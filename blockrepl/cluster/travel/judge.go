@@ -58,7 +58,8 @@ func (s *survey) holders(b past.Snapshot) []record.ServerID {
 	rank := func(id record.ServerID) (n int) {
 		r := s.reports[id]
 		for _, worse := range []bool{!r.has(b, true), !s.current(r), id == s.roster.Master()} {
-			if n *= 2; worse {
+			n *= 2
+			if worse {
 				n++
 			}
 		}
@@ -105,7 +106,8 @@ func (s *survey) wants() (list []want) {
 		}
 		if len(w.sources) > 0 {
 			w.fate, w.flawed = fate{}, !s.reports[w.sources[0]].has(b, true)
-		} else if w.beyond = b.Damaged && len(w.old) == 0; len(w.old) == 0 {
+		} else if len(w.old) == 0 {
+			w.beyond = b.Damaged
 			w.unsure = s.unsure(b)
 			w.plain = slices.ContainsFunc(w.unsure, func(id record.ServerID) bool { return slices.Contains(s.plain, id) })
 			w.lost = !b.Damaged && len(w.unsure) == 0

@@ -27,7 +27,8 @@ func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (snapshots
 		return "", "", false
 	}
 	snapshots = names(lost)
-	if lost = slices.DeleteFunc(lost, func(b past.Snapshot) bool { return !b.Held() }); len(lost) > 0 {
+	lost = slices.DeleteFunc(lost, func(b past.Snapshot) bool { return !b.Held() })
+	if len(lost) > 0 {
 		held = names(lost)
 	}
 	return snapshots, held, s.reports[id] != nil
@@ -45,7 +46,8 @@ func (k *Keeper) MayLeave(ctx context.Context) error {
 	}
 	s, asked := k.newSurvey(own, &status), own.Copies
 	s.floor = 0 // this copy may be ahead of a forced master
-	if k.ask(ctx, s, asked); len(s.members()) == 0 {
+	k.ask(ctx, s, asked)
+	if len(s.members()) == 0 {
 		asked = k.v.Others()
 		k.ask(ctx, s, asked)
 	}

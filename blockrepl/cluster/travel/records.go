@@ -80,11 +80,13 @@ func (b *Borrower) Records(from, to record.Seq, recordsMax int, bytesMax int64) 
 	l := b.loans[i]
 	n := 0
 	for bytes := int64(0); n < min(len(l.recs), recordsMax) && l.recs[n].Seq <= to; n++ {
-		if bytes += int64(len(l.recs[n].Raw)); n > 0 && bytes > bytesMax {
+		bytes += int64(len(l.recs[n].Raw))
+		if n > 0 && bytes > bytesMax {
 			break
 		}
 	}
-	if b.loans[i] = (loan{from: from + record.Seq(n), recs: l.recs[n:]}); n == len(l.recs) {
+	b.loans[i] = (loan{from: from + record.Seq(n), recs: l.recs[n:]})
+	if n == len(l.recs) {
 		b.loans = slices.Delete(b.loans, i, i+1)
 	}
 	return l.recs[:n], l.err

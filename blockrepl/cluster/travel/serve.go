@@ -116,7 +116,8 @@ func (k *Keeper) compared(b past.Snapshot, q *Query) (p page, err error) {
 	}
 	recs, err := v.Records(nil, record.Extent{Lo: p.next, Hi: min(q.End, p.next+compareBytes)})
 	for _, rec := range recs {
-		if p.next = rec.Extent().Hi; err == nil {
+		p.next = rec.Extent().Hi
+		if err == nil {
 			p.recs, err = appendDiffering(p.recs, rec, q)
 		}
 	}
@@ -199,7 +200,8 @@ func (o *openSources) take(key sourceKey) source {
 // put caches s if more queries will follow and the cache has space, or else closes it.
 func (o *openSources) put(key sourceKey, s source, more bool) {
 	o.mu.Lock()
-	if more = more && len(o.list) < openMax; more {
+	more = more && len(o.list) < openMax
+	if more {
 		o.list = append(o.list, openSource{s, key, time.Now()})
 	}
 	o.mu.Unlock()

@@ -106,7 +106,8 @@ func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool)
 	}
 	wants, wait := s.wants(), moveWait{}
 	if moves {
-		if wait = s.moveWait(); wait.why == "" && k.o.Store.SyncWithin(ctx) == nil { // the master may be the new member
+		wait = s.moveWait()
+		if wait.why == "" && k.o.Store.SyncWithin(ctx) == nil { // the master may be the new member
 			k.v.Post(replica.Carried{Epoch: s.roster.Epoch, Number: s.roster.Number})
 		}
 	}
@@ -206,7 +207,8 @@ func (k *Keeper) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 			if !ok {
 				since = time.Now()
 			}
-			if unheld[w.Seq] = since; !w.Lost && time.Since(since) < lostAfter {
+			unheld[w.Seq] = since
+			if !w.Lost && time.Since(since) < lostAfter {
 				continue
 			}
 		}

@@ -68,7 +68,8 @@ func (t *turns) take(ctx context.Context, limit func() int) error {
 func (t *turns) release() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.taken--; t.freed != nil {
+	t.taken--
+	if t.freed != nil {
 		close(t.freed)
 		t.freed = nil
 	}

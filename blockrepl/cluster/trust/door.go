@@ -81,7 +81,8 @@ func (g *Guard) AddSilentDoors(list []client.ServerStatus) []client.ServerStatus
 			continue
 		}
 		st := client.ServerStatus{Server: name, Door: true, Links: []client.LinkStatus{}, Reason: "the limited door " + name + " does not answer", Next: DoorAdvice(name)}
-		if g.Explain(&st, record.MustServerID(name)); len(st.Certificates) > 0 && st.Certificates[0].State != client.CertificateValid {
+		g.Explain(&st, record.MustServerID(name))
+		if len(st.Certificates) > 0 && st.Certificates[0].State != client.CertificateValid {
 			list = append(list, st)
 		}
 	}

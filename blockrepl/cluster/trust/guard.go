@@ -131,7 +131,8 @@ func describe(c *x509.Certificate) core.Certificate {
 	if h.Role == doorRole {
 		h.Role = core.ServerRole
 	} else if h.Role == "" {
-		if h.Role, h.Name = client.HolderClient, c.Subject.CommonName; h.Name == "" && len(c.DNSNames) > 0 {
+		h.Role, h.Name = client.HolderClient, c.Subject.CommonName
+		if h.Name == "" && len(c.DNSNames) > 0 {
 			h.Name = c.DNSNames[0]
 		}
 	}

@@ -65,7 +65,8 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 		return core.Revocation{Serial: c.Serial, Role: c.Role, Name: c.Name, Ends: cert.NotAfter}, nil
 	}
 	id, _ := record.ParseServerID(q.Name) // zero is no server's
-	if r = (core.Revocation{Role: q.Role, Name: q.Name}); r.Role == "" && g.Knows(id) {
+	r = (core.Revocation{Role: q.Role, Name: q.Name})
+	if r.Role == "" && g.Knows(id) {
 		r.Role = core.ServerRole
 	}
 	var used core.Credential
@@ -81,7 +82,8 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 		return r, nil
 	}
 	var agreed bool
-	if r.Until, agreed = g.now(ctx); !agreed && !q.Force {
+	r.Until, agreed = g.now(ctx)
+	if !agreed && !q.Force {
 		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --force, which also revokes what %s is issued until %s",
 			q.Name, r.Until.UTC().Format(time.RFC3339))
 	}

@@ -85,7 +85,8 @@ func (g *Guard) hear(ctx context.Context, id record.ServerID, c core.Certificate
 		if err != nil {
 			continue
 		}
-		if answers++; refused[i] {
+		answers++
+		if refused[i] {
 			refusals++
 		}
 	}

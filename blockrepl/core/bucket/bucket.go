@@ -220,7 +220,8 @@ func (b *Bucket) Deposit(tokens Amount) {
 }
 
 func (b *Bucket) touch(now time.Duration, a *Account) {
-	if a.seen = now; !a.listed {
+	a.seen = now
+	if !a.listed {
 		a.listed = true
 		b.accounts = append(b.accounts, a)
 	}

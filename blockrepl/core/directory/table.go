@@ -78,7 +78,8 @@ func (t *Table) Merge(entries ...Entry) (next *Table, changed []Entry) {
 // unshare replaces *m by a copy, unless it is one already.
 func unshare[K comparable, V any](m *map[K]V, own *bool) map[K]V {
 	if !*own {
-		if *m, *own = maps.Clone(*m), true; *m == nil {
+		*m, *own = maps.Clone(*m), true
+		if *m == nil {
 			*m = map[K]V{}
 		}
 	}
@@ -99,7 +100,8 @@ func (t *Table) index(was, now *Volume, own *[Buckets]bool) {
 			ids = append(ids, now.ID)
 			slices.SortFunc(ids, func(a, b record.VolumeID) int { return bytes.Compare(a[:], b[:]) })
 		}
-		if m[name] = ids; len(ids) == 0 {
+		m[name] = ids
+		if len(ids) == 0 {
 			delete(m, name)
 		}
 	}

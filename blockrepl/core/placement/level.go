@@ -38,7 +38,8 @@ func Level(servers []Server, volumes []Volume) []Move {
 			return cmp.Compare(untried[a][0].disk().share(0), untried[b][0].disk().share(0))
 		})
 		l.try(untried[fullest][0], true)
-		if untried[fullest] = untried[fullest][1:]; len(untried[fullest]) == 0 {
+		untried[fullest] = untried[fullest][1:]
+		if len(untried[fullest]) == 0 {
 			places = slices.DeleteFunc(places, func(at [2]string) bool { return at == fullest })
 		}
 	}

@@ -101,7 +101,8 @@ func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if best = slices.DeleteFunc(best, func(s *Server) bool { return s.Busy }); len(best) == 0 {
+	best = slices.DeleteFunc(best, func(s *Server) bool { return s.Busy })
+	if len(best) == 0 {
 		return "", ErrBusy
 	}
 	ranks := map[*Server]int{}

@@ -58,7 +58,8 @@ func Drain(servers []Server, volumes []Volume, from string, rng *rand.Rand) (pla
 		} else if step, err := m.Volume.Replace(servers, Leaver{ID: from, Votes: true}, rng); err != nil {
 			m.Err = err
 		} else {
-			if m.To = step.To; step.From != from {
+			m.To = step.To
+			if step.From != from {
 				m.To = step.From // the witness makes way
 			}
 			m.findDisks(servers)

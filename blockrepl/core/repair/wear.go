@@ -54,7 +54,8 @@ func (w Wear) After(now time.Time, repaired Set, fresh bool) Wear {
 		w.Unproven++
 		w.strike(now)
 	}
-	if w.Recent = w.Recent.With(repaired...); len(w.Recent) > recentMax {
+	w.Recent = w.Recent.With(repaired...)
+	if len(w.Recent) > recentMax {
 		w.Recent = repaired[:min(len(repaired), recentMax)]
 	}
 	return w

@@ -56,7 +56,8 @@ func (r *Replica) vow(command uint64) {
 		return
 	}
 	epoch, was := r.hard.Following, r.hard.State.Roster
-	if r.vowCommand = command; in {
+	r.vowCommand = command
+	if in {
 		r.hard.Vow = epoch
 	}
 	r.saveHard(func() {

@@ -211,7 +211,8 @@ func (r *Replica) leadAlone(loss bool, commands ...uint64) {
 	}
 	st.Roster = roster.Force(e, r.me(), st.Roster, r.newID())
 	if loss {
-		if st.Overruled = r.maxEpoch; r.maxEpoch.Less(r.hard.State.Epoch) {
+		st.Overruled = r.maxEpoch
+		if r.maxEpoch.Less(r.hard.State.Epoch) {
 			st.Overruled = r.hard.State.Epoch
 		}
 	}

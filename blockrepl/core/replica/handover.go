@@ -107,7 +107,8 @@ func (r *Replica) onTakeOver(p *peer, m *wire.TakeOver) {
 	}
 	if repeated := p.turnedDownAt != 0 && r.now.Sub(p.turnedDownAt) < r.cfg.PeerTimeout/2; (r.imageDiffers || r.imageRepaired) && !repeated {
 		refusal := &wire.HandoverReady{Epoch: m.Epoch}
-		if p.turnedDownAt = r.now; !r.imageDiffers {
+		p.turnedDownAt = r.now
+		if !r.imageDiffers {
 			refusal.Last = r.last
 		}
 		r.send(p, refusal)

@@ -67,7 +67,8 @@ func (r *Replica) advanceMove() {
 	}
 	to := r.me()
 	if p := r.peer(r.hard.State.Move.To); p != nil {
-		if to = p.server(); m.lead.Lacks(to) || p.role == roster.Copy && r.incoming(p) {
+		to = p.server()
+		if m.lead.Lacks(to) || p.role == roster.Copy && r.incoming(p) {
 			return
 		}
 	}

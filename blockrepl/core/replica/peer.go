@@ -147,7 +147,8 @@ func (r *Replica) setPeers(members []roster.Member) {
 		if p == nil {
 			p = &peer{id: m.ID, state: health.Down, reason: health.Fact(health.WhyNoLinkYet), since: r.now}
 		}
-		if p.role = m.Role; m.Role != roster.Copy {
+		p.role = m.Role
+		if m.Role != roster.Copy {
 			p.probation.At = probation.Behind
 		}
 		peers = append(peers, p)
@@ -277,7 +278,8 @@ func (r *Replica) durablePos() record.Pos {
 // onGreeting compares the peer's epochs with ours, then acts according to our role.
 func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 	why := r.volumeMismatch(g)
-	if p.foreign = why.Why != ""; p.foreign {
+	p.foreign = why.Why != ""
+	if p.foreign {
 		r.setState(p, health.Down, why)
 		return
 	}
@@ -345,7 +347,8 @@ func (r *Replica) onLeaving(p *peer, m *wire.Leaving) {
 		p.probation.Forgive()
 	}
 	r.setState(p, health.Down, reason)
-	if p.failed = m.Failed; m.Failed {
+	p.failed = m.Failed
+	if m.Failed {
 		p.lastHeard = r.now.Add(-r.cfg.PeerTimeout - time.Nanosecond)
 	}
 	if m.Restart && r.role() == wire.RoleMaster {

@@ -49,7 +49,8 @@ func (r *Replica) mending(seq record.Seq) {
 	if r.master == nil {
 		return
 	}
-	if r.master.mending = seq; seq == 0 {
+	r.master.mending = seq
+	if seq == 0 {
 		r.master.hole = 0 // if there is another one, the next stream finds it
 	}
 }

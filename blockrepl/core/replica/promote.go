@@ -186,7 +186,8 @@ func (r *Replica) promotion() *promotion.Case {
 		c.Known = max(c.Known, r.slave.beat.Last)
 	}
 	if m := r.master; m != nil {
-		if c.Ends = m.restartAt != 0; m.handover != nil {
+		c.Ends = m.restartAt != 0
+		if m.handover != nil {
 			c.HandsTo = m.handover.to
 		}
 	}

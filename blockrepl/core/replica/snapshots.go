@@ -48,7 +48,8 @@ func (r *Replica) joinBelowFirst(p *peer, at record.Seq) {
 			return
 		}
 		p.joining = false
-		if p.borrows = ok && (at < g.Last.Seq || pos.Sum == g.Last.Sum); p.borrows {
+		p.borrows = ok && (at < g.Last.Seq || pos.Sum == g.Last.Sum)
+		if p.borrows {
 			r.sendJoin(p, pos, false)
 			return
 		}

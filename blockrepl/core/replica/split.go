@@ -50,7 +50,8 @@ func (r *Replica) split(p *peer, g *wire.Greeting) bool {
 
 // noteSplit updates splitBy after a peer changed sides.
 func (r *Replica) noteSplit() {
-	if r.splitBy = r.splitPeer(); r.splitBy.IsZero() {
+	r.splitBy = r.splitPeer()
+	if r.splitBy.IsZero() {
 		r.rejectedClients = nil
 	}
 }
@@ -116,7 +117,8 @@ func (r *Replica) recheckSplit() {
 			r.setState(p, health.Live, health.Reason{})
 		}
 	}
-	if r.noteSplit(); r.splitBy.IsZero() {
+	r.noteSplit()
+	if r.splitBy.IsZero() {
 		r.note(NoteSplitOver, "epoch", r.hard.Following.String())
 	}
 }

@@ -130,7 +130,8 @@ func (r *Replica) Attached() (list []writers.Entry) {
 // attachment, even if that has ended.
 func (r *Replica) Attachments() (list []writers.Entry, newest record.Seq) {
 	for _, e := range r.tables.Numbered.Entries {
-		if newest = max(newest, e.Gen); e.Attached {
+		newest = max(newest, e.Gen)
+		if e.Attached {
 			list = append(list, e)
 		}
 	}

@@ -83,7 +83,8 @@ func (r *Replica) unconfirmed() (list []record.ServerID, next Time) {
 			until = s.since.Add(r.cfg.PeerTimeout)
 		}
 		if r.now < until && r.peer(id) == nil {
-			if list = append(list, id); next == 0 || until < next {
+			list = append(list, id)
+			if next == 0 || until < next {
 				next = until
 			}
 		}

@@ -150,10 +150,12 @@ func CanFound(members []Member, absent []record.ServerID) bool {
 		if m.Role == Async {
 			continue
 		}
-		if voters++; slices.Contains(absent, m.ID) {
+		voters++
+		if slices.Contains(absent, m.ID) {
 			continue
 		}
-		if present++; m.Role == Copy {
+		present++
+		if m.Role == Copy {
 			copies++
 		}
 	}

@@ -90,7 +90,8 @@ func (c *coder) u8(name string, v *uint8) {
 
 // enum is a u8 that may be 0 (unset) up to last.
 func (c *coder) enum(name string, v *uint8, last uint8) {
-	if c.u8(name, v); *v > last {
+	c.u8(name, v)
+	if *v > last {
 		c.fail(name, "%d is unknown, the last is %d", *v, last)
 	}
 }
@@ -100,7 +101,8 @@ func (c *coder) flag(name string, v *bool) {
 	if *v {
 		b = 1
 	}
-	if c.enum(name, &b, 1); !c.enc { // a message may be written to several links at once
+	c.enum(name, &b, 1)
+	if !c.enc { // a message may be written to several links at once
 		*v = b == 1
 	}
 }
@@ -144,7 +146,8 @@ func (c *coder) u64(name string, v *uint64) {
 // clock is an i64 of any value.
 func (c *coder) clock(name string, v *int64) {
 	u := uint64(*v)
-	if c.u64(name, &u); !c.enc {
+	c.u64(name, &u)
+	if !c.enc {
 		*v = int64(u)
 	}
 }

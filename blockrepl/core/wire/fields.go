@@ -47,14 +47,16 @@ func (s *State) fields(c *coder) {
 	if s.Settings != "" && !c.version4 {
 		bits |= stateSettings
 	}
-	if c.enum("shared", &bits, stateShared|stateHealing|stateSettings); !c.enc {
+	c.enum("shared", &bits, stateShared|stateHealing|stateSettings)
+	if !c.enc {
 		s.Shared = bits&stateShared != 0
 	}
 	if bits&stateHealing != 0 {
 		healing(c, &s.Healing)
 	}
 	if bits&stateSettings != 0 {
-		if c.text("settings", (*string)(&s.Settings), roster.SettingsMax); s.Settings == "" {
+		c.text("settings", (*string)(&s.Settings), roster.SettingsMax)
+		if s.Settings == "" {
 			c.fail("settings", "are announced but empty")
 		}
 	}
@@ -257,7 +259,8 @@ func (k *Chunk) fields(c *coder) {
 	if k.Zero {
 		kind++
 	}
-	if c.enum("zero", &kind, 2*uint8(FlawUnchecked)+1); !c.enc {
+	c.enum("zero", &kind, 2*uint8(FlawUnchecked)+1)
+	if !c.enc {
 		k.Zero, k.Flaw = kind%2 == 1, Flaw(kind/2)
 	}
 	c.enum("codec", (*uint8)(&k.Codec), uint8(record.CodecZstd))

@@ -60,7 +60,8 @@ func (w *Writer) Add(tag uint64, m Message) error {
 
 // grow reserves n more bytes in heads, using a pooled buffer.
 func (w *Writer) grow(n int) {
-	if n += len(w.heads); n > cap(w.heads) && n <= record.MaxPayload {
+	n += len(w.heads)
+	if n > cap(w.heads) && n <= record.MaxPayload {
 		w.heads = append(record.Alloc(n)[:0], w.heads...)
 	}
 }

@@ -57,7 +57,8 @@ func (m spaceMetrics) export(gauge gaugeFunc, s client.DiskSpace, labels ...stri
 func (d *API) exportCapacity(ctx context.Context, gauge gaugeFunc) {
 	disks, _ := d.server.DiskUsage(ctx)
 	for _, disk := range disks {
-		if gauge(descDiskState, 1, disk.Name, string(disk.State)); disk.State == client.DiskFailed {
+		gauge(descDiskState, 1, disk.Name, string(disk.State))
+		if disk.State == client.DiskFailed {
 			continue
 		}
 		diskSpace.export(gauge, disk.DiskSpace, disk.Name)

@@ -188,7 +188,8 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 		out.Label = status.Config.Settings.Text(roster.KeyLabel)
 		out.Placement, out.Settings = placementOf(status.Config.Placement), settingsOf(status.Config.Settings)
 	}
-	if out.HistorySeconds = q.HistorySeconds; out.HistorySeconds == nil {
+	out.HistorySeconds = q.HistorySeconds
+	if out.HistorySeconds == nil {
 		if h := v.Timeline().History(); h != nil {
 			out.HistorySeconds = &h.WantedSeconds
 		}

@@ -112,7 +112,8 @@ func createPlacement(o *server.VolumeOptions, q *client.CreateRequest) (err erro
 // setPlacement copies the placement options of q to ev.
 func (d *API) setPlacement(ctx context.Context, v *server.Volume, ev *replica.SetOptions, q *client.SetRequest) error {
 	p, err := parsePlacement(q.HealAfterSeconds, *cmp.Or(q.Tags, new([]string)), *cmp.Or(q.Apart, new(string)))
-	if ev.Apart = q.Apart; q.HealAfterSeconds != nil {
+	ev.Apart = q.Apart
+	if q.HealAfterSeconds != nil {
 		ev.HealAfter = &p.HealAfter
 	}
 	if q.Tags != nil {
@@ -163,7 +164,8 @@ func (t *diagnosis) move(m *client.CopyMove) {
 	case m.State == client.MoveBlocked:
 		text, t.Words.Next = m.From+" is not being replaced: "+m.Reason, cmp.Or(m.Next, t.Words.Next)
 	case m.State == client.MoveRunning:
-		if text = m.To + " is replacing " + m.From; t.State == client.StateDegraded && m.Reason == "" {
+		text = m.To + " is replacing " + m.From
+		if t.State == client.StateDegraded && m.Reason == "" {
 			t.Words.Next = ""
 		}
 		if m.Reason != "" {

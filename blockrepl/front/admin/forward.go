@@ -39,7 +39,8 @@ func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []
 	}
 	to, ok := d.holder(r.Context(), t, false)
 	if ok {
-		if q.Set(param, d.server.ID().String()); t.named {
+		q.Set(param, d.server.ID().String())
+		if t.named {
 			q.Set(client.UUIDParameter, t.id.String())
 		}
 		d.pass(w, r, to, r.URL.EscapedPath()+"?"+q.Encode(), body, "")

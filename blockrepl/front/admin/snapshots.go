@@ -58,7 +58,8 @@ func (d *API) snapshot(ctx context.Context, v *server.Volume, q client.BookmarkR
 		for _, s := range status.Config.InSync {
 			b.Servers = append(b.Servers, s.ID.String())
 		}
-		if v.Timeline().NoteIgnoredHold(&b); q.Remove {
+		v.Timeline().NoteIgnoredHold(&b)
+		if q.Remove {
 			b = list.Bookmarks[there]
 		}
 		return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err

@@ -85,7 +85,8 @@ func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q clien
 		if err == nil {
 			r, err = relay.PostLong[client.VerifyReport](ctx, d.server.Relay, id, d.forwardedPath(t, "verify"), q)
 		}
-		switch r.Server = name; {
+		r.Server = name
+		switch {
 		case err != nil:
 			failure = cmp.Or(failure, err)
 		case r.Copies != nil:

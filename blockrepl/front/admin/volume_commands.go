@@ -206,7 +206,8 @@ func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (o
 		return out, err
 	}
 	out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force)
-	if hold.End(ctx, err); err != nil {
+	hold.End(ctx, err)
+	if err != nil {
 		return out, err
 	}
 	out.Warning = hold.Warning

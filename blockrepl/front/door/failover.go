@@ -135,7 +135,8 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 			if err := g.acquire(ctx); err != nil {
 				return nil, err
 			}
-			if route = g.liveRoute(); route == nil {
+			route = g.liveRoute()
+			if route == nil {
 				defer g.release()
 				return d.reroute(ctx, resume, here)
 			}
@@ -168,7 +169,8 @@ func (d *Disk) reroute(ctx context.Context, resume, here bool) (l *upstream, err
 	var lost record.ServerID
 	g.mu.Lock()
 	trail, layout, next := g.trail, g.layout, g.next
-	if g.next = (record.ServerID{}); g.route != nil {
+	g.next = (record.ServerID{})
+	if g.route != nil {
 		lost = g.route.member
 	}
 	g.mu.Unlock()

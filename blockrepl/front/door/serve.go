@@ -117,7 +117,8 @@ func (t *inbound) serveNext(first bool) error {
 func (t *inbound) read(upstream Upstream, id uint64, cost int64, p []byte, off int64) {
 	if now, ok := upstream.(nbd.NowReader); ok {
 		if done, err := now.ReadNow(p, off); done || err != nil {
-			if t.push(t.replyFrame(id, cost, p, err)); t.in.Buffered() == 0 && len(p) <= loneBytes {
+			t.push(t.replyFrame(id, cost, p, err))
+			if t.in.Buffered() == 0 && len(p) <= loneBytes {
 				t.flushNow()
 			} else {
 				signal(t.wake)

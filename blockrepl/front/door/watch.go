@@ -24,7 +24,8 @@ func (p *progress) observe(now time.Time, finished uint64, busy bool) (stalled t
 	if !busy || finished != p.finished || p.since.IsZero() {
 		*p = progress{finished, now, stallMin}
 	}
-	if stalled = now.Sub(p.since); stalled < p.probeAt {
+	stalled = now.Sub(p.since)
+	if stalled < p.probeAt {
 		return stalled, false
 	}
 	p.probeAt += min(p.probeAt, stallMax)

@@ -71,7 +71,8 @@ func (r *round) run(ctx context.Context, do string, wait time.Duration, volumes 
 	}
 	led, index := map[record.ServerID][]string{}, map[string]int{}
 	for i, name := range volumes {
-		if outcomes[i].Volume, index[name] = name, i; outcomes[i].Failure == nil {
+		outcomes[i].Volume, index[name] = name, i
+		if outcomes[i].Failure == nil {
 			led[r.masters[name]] = append(led[r.masters[name]], name)
 		}
 	}

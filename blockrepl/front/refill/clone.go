@@ -123,7 +123,8 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 	if err == nil {
 		err = c.startHistory(ctx)
 	}
-	if copied = err == nil; copied {
+	copied = err == nil
+	if copied {
 		err = c.rename(ctx)
 	}
 	if err != nil {
@@ -172,7 +173,8 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 		switch {
 		case err == nil:
 			c.roster, c.Degraded = r.Members, client.DegradedBy(slices.Compact(slices.Sorted(slices.Values(append(r.Absent, c.Absent...)))))
-			if c.job = job.ID; len(r.Servers) > len(c.Servers) || c.roster != nil {
+			c.job = job.ID
+			if len(r.Servers) > len(c.Servers) || c.roster != nil {
 				c.Servers = r.Servers
 			}
 			return r.Copied, nil

@@ -35,7 +35,8 @@ func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) erro
 			return err // every server that has the snapshot was asked
 		}
 		if err != nil {
-			if failures++; failures > len(c.Servers) || !clock.Sleep(ctx, retryDelay) {
+			failures++
+			if failures > len(c.Servers) || !clock.Sleep(ctx, retryDelay) {
 				return err
 			}
 			i = (i + 1) % len(c.Servers)
@@ -136,7 +137,8 @@ func (s *Service) fillPart(ctx context.Context, v *server.Volume, conn *server.C
 		if c, err = w.copyOld(ctx, old, off, size); err == nil && !c.hole {
 			err = slow.wait(ctx, c.bytes)
 		}
-		if off += c.bytes; err == nil && slow.busy() {
+		off += c.bytes
+		if err == nil && slow.busy() {
 			err = w.flush()
 			slow.rest(ctx, began)
 		}

@@ -212,7 +212,8 @@ type tally struct {
 func newTally(members []roster.Member, size int64) *tally {
 	t := &tally{members: members, size: size, done: map[record.ServerID]int64{}}
 	for _, m := range members {
-		if t.done[m.ID] = 0; m.Role == roster.Witness {
+		t.done[m.ID] = 0
+		if m.Role == roster.Witness {
 			t.done[m.ID] = size
 		}
 	}
@@ -220,7 +221,8 @@ func newTally(members []roster.Member, size int64) *tally {
 }
 
 func (t *tally) note(n drafted) {
-	if t.done[n.server] = n.done; n.err != nil {
+	t.done[n.server] = n.done
+	if n.err != nil {
 		delete(t.done, n.server)
 		if t.failure == nil || lacksSpace(n.err) {
 			t.failure = n.err

@@ -126,7 +126,8 @@ func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.Cl
 	if err := inherit(&o, &status.Config, q); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	if o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes; q.Local {
+	o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes
+	if q.Local {
 		o.Template.Source = v.UUID()
 	}
 	select { // clones that start together would all choose the same master
@@ -164,7 +165,8 @@ func inherit(o *server.VolumeOptions, source *wire.State, q *client.CloneRequest
 	o.Keep, o.Shared, o.Copies, o.Placement = source.Keep, source.Shared, q.Copies, source.Placement
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, server.NoHealing)
 	o.Template.Settings = without(source.Settings.Chosen(), roster.KeySnapshots)
-	if o.OnDegraded = source.OnDegraded; o.OnDegraded == roster.Majority {
+	o.OnDegraded = source.OnDegraded
+	if o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}
 	switch {
@@ -195,7 +197,8 @@ func (s *Service) place(ctx context.Context, o server.VolumeOptions, source *ros
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
 	var err error
 	if len(o.Servers) == 0 {
-		if o.Near = !placesAnew(q); o.Near {
+		o.Near = !placesAnew(q)
+		if o.Near {
 			takeMembers(&o, source)
 			o.Async = slices.DeleteFunc(o.Async, draining)
 		}

@@ -63,7 +63,8 @@ func findLost(ctx context.Context, v *server.Volume, old *timeline.LookBack, tot
 				lost.add(list)
 			}
 			x.Lo, done = x.Lo+n, done+n
-			if work.Reach(done); err == nil {
+			work.Reach(done)
+			if err == nil {
 				err = ctx.Err()
 			}
 		}

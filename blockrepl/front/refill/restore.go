@@ -81,7 +81,8 @@ func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.Fr
 			return put(c)
 		}, size: r.VolumeBytes, front: make([]byte, min(frontBytes, r.SizeBytes))}
 		plan.Waits = func(err error) {
-			if work.Wait(err); err != nil {
+			work.Wait(err)
+			if err != nil {
 				v.Warn("the restore waits for the archive", "archive", at, "err", err)
 			}
 		}

@@ -55,7 +55,8 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	}
 	earlier := v.PendingRollback()
 	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
-		if r.Done = !q.DryRun; r.Done {
+		r.Done = !q.DryRun
+		if r.Done {
 			err = v.CommitChecked(ctx, earlier.End(), &basis)
 		}
 		r.To = client.Bookmark{Name: strconv.FormatUint(v.Committed(), 10), Seq: v.Committed(), Time: s.server.Wall().UTC(), SizeBytes: v.Size(), Servers: []string{}}
@@ -68,7 +69,8 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	defer back.Close()
 	r.To, r.Records = back.Bookmark, v.Committed()-back.Seq
 	if earlier != nil && uint64(earlier.To) == r.To.Seq && (earlier.AcceptLoss || !q.AcceptLoss) { // a retry, perhaps after a lost reply
-		if r.Undo = earlier.Undo(); !q.DryRun {
+		r.Undo = earlier.Undo()
+		if !q.DryRun {
 			err = awaitRollback(ctx, v, earlier.Name, &r)
 		}
 		return r, err
@@ -92,7 +94,8 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	if err != nil {
 		return r, err
 	}
-	if r.Attached = users.Names(); q.DryRun {
+	r.Attached = users.Names()
+	if q.DryRun {
 		return r, nil
 	}
 	if !q.Force {
@@ -109,8 +112,10 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 	if err := v.CommitChecked(ctx, order, basis.For(r.To.Name)); err != nil {
 		return r, err
 	}
-	if r.Undo = order.Name; earlier != nil {
-		if r.Undo = earlier.Undo(); r.Undo == r.To.Name {
+	r.Undo = order.Name
+	if earlier != nil {
+		r.Undo = earlier.Undo()
+		if r.Undo == r.To.Name {
 			r.Undo = ""
 		}
 		// Versions before 0.2.0 would otherwise run both rollbacks in turn.

@@ -77,7 +77,8 @@ func (v *Volume) saw(l *load, inFlight int64) {
 	var n Neighbours
 	s.mu.Lock()
 	if now := s.clock(); s.crowd.saw(now, l, inFlight) && now >= v.reportAt {
-		if n = s.crowd.beside(now, l); n.Writes > 0 {
+		n = s.crowd.beside(now, l)
+		if n.Writes > 0 {
 			v.reportAt = now + reportEvery
 			n.Own = s.crowd.beside(now, &v.Clients.load).Writes == 0
 		}

@@ -91,7 +91,8 @@ func (p Pass) Leave() {
 		return
 	}
 	now, n := g.v.neighbours(&g.load)
-	if g.turns.done(now, p.ticket, n); g.turns.spent == 0 {
+	g.turns.done(now, p.ticket, n)
+	if g.turns.spent == 0 {
 		g.wakeLocked()
 	}
 }

@@ -78,14 +78,17 @@ func (t *turns) admit(now time.Duration, cost int64, n Neighbours) (again time.D
 
 // done ends a request, and with the last one the turn. It uses now and n only during a turn.
 func (t *turns) done(now time.Duration, k ticket, n Neighbours) {
-	if t.stalled = false; k.stalls == t.stalls {
+	t.stalled = false
+	if k.stalls == t.stalls {
 		t.inFlight -= k.cost
 	}
-	if t.moved = now; t.inFlight > 0 || t.spent == 0 {
+	t.moved = now
+	if t.inFlight > 0 || t.spent == 0 {
 		return
 	}
 	// A rest would only prolong the pause of a failover or a freeze.
-	if t.took = now - t.began; t.took < stalledAfter {
+	t.took = now - t.began
+	if t.took < stalledAfter {
 		t.window.learn(t.spent, t.took)
 		d := rest(t.took, n)
 		if t.background {
@@ -118,7 +121,8 @@ func (w *window) learn(spent int64, took time.Duration) {
 	if spent <= w.size()/2 {
 		return
 	}
-	if w.turns++; w.turns == 1 || took < w.fastest {
+	w.turns++
+	if w.turns == 1 || took < w.fastest {
 		w.fastest = took
 	}
 	far := w.fastest >= farAway

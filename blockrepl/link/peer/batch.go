@@ -32,13 +32,15 @@ func (b *batcher) Read(p []byte) (int, error) {
 		}
 		b.in = batches.Get().(*[]byte)
 		n, err := b.Conn.Read((*b.in)[:batchBytes])
-		if b.unread, b.flows = (*b.in)[:n], n >= recordBytesTLS; n == 0 {
+		b.unread, b.flows = (*b.in)[:n], n >= recordBytesTLS
+		if n == 0 {
 			b.giveBack()
 			return 0, err
 		} // an error that came with bytes recurs at the next read
 	}
 	n := copy(p, b.unread)
-	if b.unread = b.unread[n:]; len(b.unread) == 0 {
+	b.unread = b.unread[n:]
+	if len(b.unread) == 0 {
 		b.giveBack()
 	}
 	return n, nil
@@ -55,7 +57,8 @@ func (b *batcher) Write(p []byte) (int, error) {
 	if b.buf == nil {
 		return b.Conn.Write(p)
 	}
-	if *b.buf = append(*b.buf, p...); len(*b.buf) < batchBytes {
+	*b.buf = append(*b.buf, p...)
+	if len(*b.buf) < batchBytes {
 		return len(p), nil
 	}
 	return len(p), b.flushLocked()

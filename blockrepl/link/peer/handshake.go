@@ -62,7 +62,8 @@ func (ls *Links) handshake(raw net.Conn, p *server) (*Link, error) {
 	}
 	ls.handshakes.leave(raw)
 	if p == nil {
-		if p = ls.others()[theirs.Server]; p == nil {
+		p = ls.others()[theirs.Server]
+		if p == nil {
 			return nil, errLeft
 		}
 	}

@@ -90,7 +90,8 @@ func (f *flaps) mayProbe(now replica.Time) bool {
 // exited records that the peer's process has ended, which explains the broken links. Flapping that was already
 // logged lasts until a link holds.
 func (f *flaps) exited() {
-	if f.probed = 0; !f.going {
+	f.probed = 0
+	if !f.going {
 		f.row = 0
 	}
 }

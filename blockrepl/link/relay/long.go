@@ -191,7 +191,8 @@ func (r *Relay) serveLong(ctx context.Context, e *longCall, first caller, q *wir
 	for waits, long := &first, false; ; {
 		if end != nil && waits != nil {
 			waits.answer(*end)
-			if waits = nil; !long {
+			waits = nil
+			if !long {
 				return
 			}
 			turn.Reset(orphanTimeout) // the answer may be lost with its link

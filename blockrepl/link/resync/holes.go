@@ -92,7 +92,8 @@ func (p plan) shared(img *image.Image) (plan, error) {
 		if err != nil {
 			return plan{}, err
 		}
-		if both.holes = append(both.holes, holes...); to < x.Hi || len(both.holes) >= segmentsMax {
+		both.holes = append(both.holes, holes...)
+		if to < x.Hi || len(both.holes) >= segmentsMax {
 			both.Hi = to
 			break
 		}

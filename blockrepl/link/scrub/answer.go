@@ -120,7 +120,8 @@ func (s *Scrubber) stamped(read func(*reply) error) (*reply, error) {
 		return nil, err
 	}
 	after := s.v.Position()
-	if r.High = max(r.Low, after.Applying); before.continues(after) {
+	r.High = max(r.Low, after.Applying)
+	if before.continues(after) {
 		r.Epoch = before.Epoch
 	}
 	return r, nil
@@ -374,7 +375,8 @@ func (s *Scrubber) dispute(decided repair.Set, next Dispute) {
 	next.Number, next.Time = s.v.Position().Applied, s.v.Wall().UTC()
 	s.update(func(st *State) {
 		old := &st.Dispute
-		if old.end(decided); len(found) > 0 {
+		old.end(decided)
+		if len(found) > 0 {
 			next.Undecided, next.Outvoted = next.Undecided.With(old.Undecided...), next.Outvoted.With(old.Outvoted...)
 			*old = next
 			s.chores.differs.add(found.Without(known...))

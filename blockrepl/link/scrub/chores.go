@@ -136,7 +136,8 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 	if rotting && !c.rotting {
 		note(replica.NoteRotting, []any{"blocks", s.state.Wear.Blocks})
 	}
-	if c.rotting = rotting; rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
+	c.rotting = rotting
+	if rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
 		c.toldAt, c.told = time.Now(), p.Epoch
 		s.goLocked(func() { _, _ = s.ask(s.ctx, p.Epoch.Server, &request{Do: doRotting}, fetchWait) }) // it is repeated
 	}
@@ -199,7 +200,8 @@ func (s *Scrubber) checkPast() {
 		after, bytes, err := s.v.CheckPast(next)
 		clock.Sleep(s.ctx, pauseAfter(bytes, false, s.v.Busy()))
 		<-s.turns.reading
-		if next = after; err != nil {
+		next = after
+		if err != nil {
 			s.log.Warn("the old contents of snapshots cannot be checked; the next scrub tries again", "err", err)
 			next = 0
 		}

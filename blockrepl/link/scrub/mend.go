@@ -156,7 +156,8 @@ type source struct {
 // attempt asks all other copies once. sure means that every copy in sync has shown what it holds.
 func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (left repair.Set, sure bool, err error) {
 	before := s.v.Position()
-	if x.Hi = min(x.Hi, s.img.Size()); x.Len() <= 0 {
+	x.Hi = min(x.Hi, s.img.Size())
+	if x.Len() <= 0 {
 		return nil, true, nil
 	}
 	m := s.beginMending(before, how)
@@ -165,7 +166,8 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	if err != nil {
 		return repair.Set{x}, false, err
 	}
-	if left = damagedIn(x, own.Conditions); len(left) == 0 {
+	left = damagedIn(x, own.Conditions)
+	if len(left) == 0 {
 		return nil, true, nil // another reader or a write was faster
 	}
 	m.x, m.left, m.unreadable = left.Span(), left, slices.Contains(own.Conditions, repair.Missing)
@@ -173,7 +175,8 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 		return m.left, false, err
 	}
 	if len(m.left) == 0 { // the page cache or the disk still had them
-		if m.left, _, _ = m.readBack(nil); len(m.left) == 0 {
+		m.left, _, _ = m.readBack(nil)
+		if len(m.left) == 0 {
 			return nil, true, nil
 		}
 	}
@@ -251,7 +254,8 @@ func (m *mending) readBack(err error) (left repair.Set, sure bool, _ error) {
 	if err != nil {
 		return nil, false, err
 	}
-	if left = damagedIn(m.x, own.Conditions); len(left) > 0 && m.before.Whole {
+	left = damagedIn(m.x, own.Conditions)
+	if len(left) > 0 && m.before.Whole {
 		return left, false, fmt.Errorf("%w: %s", errRelapse, left[0])
 	}
 	return left, false, nil
@@ -284,7 +288,8 @@ func (m *mending) write(ctx context.Context, all bool) error {
 		}
 		// A copy of 0.2.0 would also return damaged bytes, so those count only if they match our sum.
 		old := isOld(m.v.Link(src.id))
-		if current[i] = all && !m.how.applier && !old; !old || m.haveSums() {
+		current[i] = all && !m.how.applier && !old
+		if !old || m.haveSums() {
 			m.heard = append(m.heard, src.id)
 		}
 	}
@@ -315,7 +320,8 @@ func (m *mending) restore(versions ...[]byte) error {
 				done.Append(b)
 			}
 		}
-		if m.count(done); err != nil {
+		m.count(done)
+		if err != nil {
 			return err
 		}
 	}

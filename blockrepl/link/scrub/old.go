@@ -124,14 +124,16 @@ func (p *pass) verifyOld(ctx context.Context, repairs bool) (reports []client.Ve
 			continue
 		}
 		r, err := p.v.VerifyAt(ctx, c.id, repairs && vouched)
-		if c.out = err; err != nil {
+		c.out = err
+		if err != nil {
 			continue
 		}
 		r.Server = c.id.String()
 		for _, x := range r.Different {
 			c.wrong.first = c.wrong.first.With(record.Extent{Lo: x.Offset, Hi: x.Offset + x.Length})
 		}
-		if c.wrong.bytes = r.DifferentBytes; r.Repaired {
+		c.wrong.bytes = r.DifferentBytes
+		if r.Repaired {
 			c.repaired.bytes = r.DifferentBytes
 		} else if r.DifferentBytes > 0 {
 			r.Reason = fmt.Sprintf("the image of %s differs from the master's, and %[1]s runs 0.2.0, which has no vote", c.id)

@@ -82,7 +82,8 @@ func (t *poll) count(written repair.Set) (again repair.Set) {
 			continue
 		}
 		for j, r := range t.ballots {
-			if ballots[j] = (repair.Ballot{Server: t.copies[j].id, Condition: repair.Missing}); r != nil {
+			ballots[j] = (repair.Ballot{Server: t.copies[j].id, Condition: repair.Missing})
+			if r != nil {
 				ballots[j].Condition, ballots[j].Hash, ballots[j].Origin = r.Conditions[i], hashAt(r.Hashes, i), r.Origin
 			}
 		}
@@ -160,12 +161,14 @@ func (t *poll) carryOut(ctx context.Context) error {
 			continue
 		}
 		q := &t.orders[j]
-		if q.Do, q.Range = doSettle, t.x; len(q.Adopt) > 0 {
+		q.Do, q.Range = doSettle, t.x
+		if len(q.Adopt) > 0 {
 			q.Hashes = t.ballots[j].Hashes
 		}
 		all.Go(func() {
 			var r *reply
-			if r, c.out = t.ask(ctx, c.id, q, stepWait); c.out != nil {
+			r, c.out = t.ask(ctx, c.id, q, stepWait)
+			if c.out != nil {
 				return
 			}
 			counted := t.read[j].Damaged

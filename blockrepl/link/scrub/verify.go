@@ -127,7 +127,8 @@ func (s *Scrubber) Accept(ctx context.Context, write func(p []byte, off int64) e
 			return bytes, err
 		}
 		x := nextWindow(off, s.img.Size(), []record.Extent{next})
-		if x.Hi = min(x.Hi, x.Lo+pieceBytes); x.Len() == 0 {
+		x.Hi = min(x.Hi, x.Lo+pieceBytes)
+		if x.Len() == 0 {
 			return bytes, nil
 		}
 		conditions, err := s.inspect(buf[:x.Len()], x.Lo, true)

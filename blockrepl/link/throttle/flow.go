@@ -84,7 +84,8 @@ func (f *Flow) wait(ctx context.Context, bytes int, maybeProbe bool) error {
 		return nil
 	}
 	began, probe := g.now(), maybeProbe && !f.held
-	if f.held = true; probe || began < g.hurried[f.route] {
+	f.held = true
+	if probe || began < g.hurried[f.route] {
 		return nil
 	}
 	started := make(chan struct{})
@@ -106,7 +107,8 @@ func (f *Flow) wait(ctx context.Context, bytes int, maybeProbe bool) error {
 	if err != nil {
 		f.account.Withdraw(r)
 	}
-	if g.waiting[f]--; g.waiting[f] == 0 {
+	g.waiting[f]--
+	if g.waiting[f] == 0 {
 		delete(g.waiting, f)
 	}
 	g.waits++

@@ -187,7 +187,8 @@ func (g *Gate) borrowLocked(now time.Duration) {
 	if g.armed || !low && !g.bucket.Waiting() {
 		return
 	}
-	if g.armed = true; g.timer == nil {
+	g.armed = true
+	if g.timer == nil {
 		g.timer = time.AfterFunc(bucket.Tick, g.tick)
 	} else {
 		g.timer.Reset(bucket.Tick)

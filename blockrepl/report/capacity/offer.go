@@ -67,7 +67,8 @@ func largest(servers []client.ServerStatus, w Wish) int64 {
 	fitting := sort.Search(len(sizes), func(n int) bool {
 		for i := range list {
 			s := &servers[i]
-			if list[i].NoCopy = most[i] < sizes[n]; list[i].Away { // a minority may be absent, and is not asked for space
+			list[i].NoCopy = most[i] < sizes[n]
+			if list[i].Away { // a minority may be absent, and is not asked for space
 				list[i].NoCopy = !w.suits(s, &disksOf(s)[0])
 			}
 		}

@@ -120,7 +120,8 @@ func (l *Log) Add(e client.StateChange) {
 	e.Server = l.o.Server.String()
 	l.limit.Write(l.o.Clock(), topic(&e), func(left int) {
 		if left > 0 {
-			if e.Args = maps.Clone(e.Args); e.Args == nil {
+			e.Args = maps.Clone(e.Args)
+			if e.Args == nil {
 				e.Args = map[string]string{}
 			}
 			e.Args["unlogged"] = strconv.Itoa(left)
@@ -135,7 +136,8 @@ func (l *Log) AddNote(at time.Time, volume string, n *replica.Note) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.kept = append(l.kept, e)
-	if l.notes++; l.notes > notesMax {
+	l.notes++
+	if l.notes > notesMax {
 		l.evict((*entry).isNote)
 		l.notes--
 	}
@@ -253,7 +255,8 @@ func (l *Log) run() {
 			l.addSuppressed(false)
 		case <-write.C:
 			err := l.write()
-			if pending = err != nil; pending {
+			pending = err != nil
+			if pending {
 				write.Reset(again)
 			}
 			if pending && !failed {

@@ -44,7 +44,8 @@ func (s *Story) Noted(n *replica.Note, say explain.Speaker) (e client.StateChang
 	args := argsOf(&replica.Note{Args: say.Args(n.Args)})
 	switch n.Text {
 	case replica.NoteAsks:
-		if s.planned = ""; args["why"] != replica.AsksToPromote {
+		s.planned = ""
+		if args["why"] != replica.AsksToPromote {
 			s.takeover = ""
 		}
 	case replica.NoteTakenOver:
@@ -155,7 +156,8 @@ func (s *Story) changes(st *wire.State, young, heard bool) (list []client.StateC
 // Sized returns an event if the size has changed.
 func (s *Story) Sized(size int64) (e client.StateChange, ok bool) {
 	old := s.size
-	if s.size = size; old == 0 || old == size || s.reported.IsZero() {
+	s.size = size
+	if old == 0 || old == size || s.reported.IsZero() {
 		return e, false
 	}
 	n := strconv.FormatInt(size, 10)

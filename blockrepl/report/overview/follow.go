@@ -25,7 +25,8 @@ func following(v *client.ClusterVolume, all []statement) (stays, hint string) {
 	writers := 0
 	for i := range all {
 		w := &all[i]
-		if writers += w.Follow.Writers; w.Follow.Writers > 0 && slices.Contains(v.InSync, w.by) && (!w.Follow.Tunneled || v.Shared) {
+		writers += w.Follow.Writers
+		if w.Follow.Writers > 0 && slices.Contains(v.InSync, w.by) && (!w.Follow.Tunneled || v.Shared) {
 			at = w
 		}
 	}

@@ -41,7 +41,8 @@ const linksListed = 6
 // SetLinks stores the server's links. A large cluster reports only the troubled ones, or its status would grow
 // with the square of its size.
 func (r *Report) SetLinks(links []client.LinkStatus) {
-	if r.Server.Links = links; len(links) > linksListed {
+	r.Server.Links = links
+	if len(links) > linksListed {
 		r.Server.Links = slices.DeleteFunc(slices.Clone(links), client.LinkStatus.Healthy)
 		r.Server.LinksOmitted = len(links) - len(r.Server.Links)
 	}

@@ -8,7 +8,7 @@ var summing = area{"blockrepl/store/image", []mutation{
 		{"im.sums.Sync()\n\t\tim.sums.Tidy()", "im.sums.Tidy()"},
 	}},
 	{"S1: change a part of a block before its sum is durable", test(powerCutOfSums), edits{
-		{"if im.sums.Set(s.updates...); s.partial {", "if im.sums.Set(s.updates...); false {"},
+		{"im.sums.Set(s.updates...)\n\tif s.partial {", "im.sums.Set(s.updates...)\n\tif false {"},
 	}},
 	{"S1: call a block bad that is ahead of its redo", test(powerCutOfSums), edits{
 		{"case e.stored != sums.Bad && im.unsettled():", "case false:"},
@@ -20,7 +20,7 @@ var summing = area{"blockrepl/store/image", []mutation{
 		{"case e.stored == sums.Of(block, e.bytes[:]):", "case e.stored == sums.Of(block, e.bytes[:]) || im.unsettled():"},
 	}},
 	{"S2: write a part of a block without checking the rest", test("TestPartialWriteOfADamagedBlockMarksItBad"), edits{
-		{"e.right || e.covered == 0xff || sum == e.stored; !e.right {", "true; !e.right {"},
+		{"e.right || e.covered == 0xff || sum == e.stored", "true"},
 	}},
 	{"S2: read without checking", test("TestEveryReadFindsRot"), edits{
 		{"if !s.Passes(b, p[:n]) {", "if s == sums.Bad {"},

@@ -156,7 +156,8 @@ func (c *Cluster) WantDay(i int, volume, day string) {
 	c.T.Helper()
 	cl := c.ConnectTo(i, volume)
 	defer cl.Close()
-	if cl.Leave(); !bytes.Equal(cl.Read(0, len(day)), []byte(day)) {
+	cl.Leave()
+	if !bytes.Equal(cl.Read(0, len(day)), []byte(day)) {
 		c.T.Errorf("%s holds %q, want %q", volume, cl.Read(0, len(day)), day)
 	}
 }

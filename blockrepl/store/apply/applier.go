@@ -318,7 +318,8 @@ func (a *Applier) step(from, to record.Seq) (last record.Seq, bytes int64, faile
 // read returns records from the ring or, failing that, the journal. In the second case own is true and the
 // caller must free them.
 func (a *Applier) read(from, to record.Seq) (recs []*record.Record, own bool, err error) {
-	if recs = a.ring.Get(a.recs[:0], from, to, RecordsMax, BytesMax); len(recs) > 0 {
+	recs = a.ring.Get(a.recs[:0], from, to, RecordsMax, BytesMax)
+	if len(recs) > 0 {
 		return recs, false, nil
 	}
 	recs, err = ReadLog(a.log(), a.recs[:0], from, to, RecordsMax, BytesMax)

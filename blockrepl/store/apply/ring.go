@@ -210,7 +210,8 @@ func (r *Ring) Spares(x record.Extent, from, to record.Seq) bool {
 // Read returns a non-empty prefix of the records from..to, from the ring or else from log, which may be nil.
 // It passes on journal errors such as ErrTrimmed.
 func (r *Ring) Read(log *journal.Log, dst []*record.Record, from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
-	if dst = r.Get(dst, from, to, recordsMax, bytesMax); len(dst) > 0 {
+	dst = r.Get(dst, from, to, recordsMax, bytesMax)
+	if len(dst) > 0 {
 		return dst, nil
 	}
 	return ReadLog(log, dst, from, to, recordsMax, bytesMax)

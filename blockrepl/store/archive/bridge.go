@@ -88,7 +88,8 @@ func (a *Archive) endAt(ctx context.Context, parts []Part, from, at record.Pos) 
 		if err != nil {
 			return err
 		}
-		if recs = recs[:at.Seq-p.From.Seq]; recs[len(recs)-1].Pos() == at {
+		recs = recs[:at.Seq-p.From.Seq]
+		if recs[len(recs)-1].Pos() == at {
 			_, err := a.PutRecords(ctx, p.From, recs)
 			return err
 		}

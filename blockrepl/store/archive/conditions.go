@@ -35,7 +35,8 @@ func (c *condition) try(now time.Time) bool {
 func (c *condition) learn(implemented bool, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.retryAt = (time.Time{}); !implemented {
+	c.retryAt = (time.Time{})
+	if !implemented {
 		c.retryAt = now.Add(conditionRetry)
 	}
 }

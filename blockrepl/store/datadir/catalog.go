@@ -139,7 +139,8 @@ func (e *Entry) Rename(to string) {
 	if e.Image == "" {
 		e.Image = filepath.Base(ImageFile("", e.Name))
 	}
-	if e.Former = append(slices.Clone(e.Former), e.Name); len(e.Former) > formerMax {
+	e.Former = append(slices.Clone(e.Former), e.Name)
+	if len(e.Former) > formerMax {
 		e.Former = slices.Delete(e.Former, 1, 2)
 	}
 	e.Name = to
@@ -273,7 +274,8 @@ func (c *Catalog) ResolveNames(logs []NamedLog) (known map[record.VolumeID]bool,
 		known[list[i].UUID] = true
 		for j := range logs {
 			if n := &logs[j]; n.Log.Volume() == list[i].UUID && n.Name != list[i].UUID.String() {
-				if n.Name = list[i].Name; list[i].IsRemoved() {
+				n.Name = list[i].Name
+				if list[i].IsRemoved() {
 					n.Name = list[i].Aside(n.Name)
 				}
 			}

@@ -79,7 +79,8 @@ type inspection struct {
 }
 
 func (s *Set) inspect(d *disk) (found inspection) {
-	if found.State = OK; d.lvm != nil {
+	found.State = OK
+	if d.lvm != nil {
 		if err := d.lvm.CheckPool(); err != nil {
 			found.Condition = Condition{Missing, err.Error(), "see docs/lvm.md"}
 		}

@@ -49,7 +49,8 @@ func CheckConfig(list []Config, data Config) (problems []error) {
 		case taken:
 			err = fmt.Errorf("%s is also the place of disk %s: give each disk its own", c.Place(), other)
 		}
-		if names[c.Name], places[c.Place()] = true, c.Name; err != nil {
+		names[c.Name], places[c.Place()] = true, c.Name
+		if err != nil {
 			problems = append(problems, fmt.Errorf("disk %q: %w", c.Name, err))
 		}
 	}

@@ -83,7 +83,8 @@ func (g *gate) Try(f func()) error {
 	}
 	var settled atomic.Bool // by the first of f's end and the timer
 	done := g.start(func() {
-		if f(); settled.Swap(true) {
+		f()
+		if settled.Swap(true) {
 			g.late.Add(-1)
 		}
 	})

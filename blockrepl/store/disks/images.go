@@ -91,7 +91,8 @@ func (s *Set) locate(l link) (Location, *disk, *gate) {
 	defer s.mu.Unlock()
 	unseen := false
 	for _, d := range s.disks {
-		switch unseen = unseen || d.id == ""; {
+		unseen = unseen || d.id == ""
+		switch {
 		case d.id == l.id && d.State == OK:
 			return Location{Disk: d.Name, Place: d.Place()}, d, d.gate
 		case d.id == l.id:
@@ -290,7 +291,8 @@ func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 		return nil, lvm.Name{}, at.Err
 	}
 	if path := s.pathOf(d, l); d.lvm == nil {
-		if o.Path = path; path != l.target {
+		o.Path = path
+		if path != l.target {
 			s.repoint(handle, l, path)
 		}
 	}
@@ -318,7 +320,8 @@ func (s *Set) Open(o image.Options) (*image.Image, lvm.Name, error) {
 		}
 		waits := <-here
 		opened = img
-		if here <- waits; !waits && img != nil {
+		here <- waits
+		if !waits && img != nil {
 			img.Close() // nothing was written
 		}
 	})

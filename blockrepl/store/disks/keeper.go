@@ -106,7 +106,8 @@ func (k *Keeper) Run(ctx context.Context) {
 		last = time.Now()
 		copies := map[string]Copy{}
 		for _, c := range k.server.Copies() {
-			if copies[c.Handle()] = c; k.due(c, passed) {
+			copies[c.Handle()] = c
+			if k.due(c, passed) {
 				attempts.Go(func() { k.attempt(ctx, c) })
 			}
 		}
@@ -146,7 +147,8 @@ func (k *Keeper) due(c Copy, passed time.Duration) bool {
 	default:
 		t.down, t.pause = t.down+passed, t.pause-passed
 	}
-	if t.well = 0; t.busy || t.pause > 0 && !h.Open && state == t.state {
+	t.well = 0
+	if t.busy || t.pause > 0 && !h.Open && state == t.state {
 		return false
 	}
 	t.busy, t.state = true, state

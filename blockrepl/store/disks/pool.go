@@ -80,7 +80,8 @@ func (s *Set) identifyPool(d *disk, pool thinPool) (err error) {
 		return err
 	}
 	want, _ := s.expected(d)
-	if p.want, p.knew = want.ID, s.readPools()[want.ID]; p.uuid != p.knew {
+	p.want, p.knew = want.ID, s.readPools()[want.ID]
+	if p.uuid != p.knew {
 		if p.inPool, p.inGroup, err = pool.Disks(); err != nil {
 			return err
 		}

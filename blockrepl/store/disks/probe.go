@@ -74,7 +74,8 @@ func (s *Set) awaitProbe(ctx context.Context, d *disk) (finding, bool) {
 			return finding{}, false
 		case <-tick.C:
 		}
-		if ticks, quiet = ticks+1, quiet+1; g.syncs.Load() != syncs {
+		ticks, quiet = ticks+1, quiet+1
+		if g.syncs.Load() != syncs {
 			quiet, syncs = 0, g.syncs.Load()
 		}
 		if quiet == hangTimeouts || ticks == slowTimeouts {
@@ -96,10 +97,14 @@ func (s *Set) note(ctx context.Context, d *disk, f finding) {
 		s.mu.Unlock()
 		return
 	}
-	if d.Condition = f.Condition; f.State != OK {
+	d.Condition = f.Condition
+	if f.State != OK {
 		g.giveUp(d.Err())
-	} else if d.Space = f.Space; was.State != OK {
-		d.gate = newGate()
+	} else {
+		d.Space = f.Space
+		if was.State != OK {
+			d.gate = newGate()
+		}
 	}
 	now, reported := d.Disk, d.reported
 	d.reported = f.State
@@ -215,7 +220,8 @@ func (s *Set) writeLabel(want label, dir string, others map[string]string) (verd
 	if v.id == "" {
 		v.id = s.drawID()
 	}
-	if want.ID = v.id; !seen.has(dirPrefix + v.id) {
+	want.ID = v.id
+	if !seen.has(dirPrefix + v.id) {
 		err = s.o.Host.MkdirAll(imageDirOf(dir, v.id))
 	}
 	if err == nil {

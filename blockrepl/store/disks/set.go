@@ -213,7 +213,8 @@ func (s *Set) mayChange(r remembered, list []Config) error {
 		return nil
 	}
 	next := fmt.Sprintf("blockrepl disk drain %s/%s", s.o.Server, r.Name)
-	if slices.Sort(names); !slices.ContainsFunc(names, func(name string) bool { return !strings.Contains(name, "~") }) {
+	slices.Sort(names)
+	if !slices.ContainsFunc(names, func(name string) bool { return !strings.Contains(name, "~") }) {
 		next = "blockrepl volume remove " + names[0] // only removed volumes and former copies are left
 	}
 	if more := len(names) - namesMax; more > 0 {
@@ -426,7 +427,8 @@ func (s *Set) unmeasuredData() Disk {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if d.Draining = s.dataDraining; slices.ContainsFunc(s.disks, func(d *disk) bool { return d.Closed == "" }) {
+	d.Draining = s.dataDraining
+	if slices.ContainsFunc(s.disks, func(d *disk) bool { return d.Closed == "" }) {
 		d.Closed = "replaced by [[disk]] tables"
 	}
 	return d

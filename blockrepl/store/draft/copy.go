@@ -76,7 +76,8 @@ func (c *copying) reach(off int64) error {
 	if c.from.View.Gone() { // it may have missed changes
 		return past.ErrGone
 	}
-	if c.done = off; !time.Now().Before(c.until) {
+	c.done = off
+	if !time.Now().Before(c.until) {
 		return errTimeUp
 	}
 	return nil
@@ -156,7 +157,8 @@ func (c *copying) restoreOne(ctx context.Context, x record.Extent) error {
 			return err
 		}
 		var changes []image.Change
-		if to &^= image.BlockBytes - 1; zero && to > off {
+		to &^= image.BlockBytes - 1
+		if zero && to > off {
 			changes = []image.Change{{Kind: record.KindTrim, Off: off, Len: to - off}}
 		} else {
 			to = min(x.Hi, off+windowBytes)

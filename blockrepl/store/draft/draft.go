@@ -218,7 +218,8 @@ func (ds *Drafts) prepare(d *draft, o Order, from Source) (err error) {
 	blocks := (size + image.BlockBytes - 1) / image.BlockBytes
 	was, old := d.order.Volume, d.table
 	d.order, d.table = o, ds.sums.Open(sums.Options{ID: o.Volume, Blocks: blocks, Anew: true, Blank: true})
-	if d.img.UseSums(d.table); old == nil {
+	d.img.UseSums(d.table)
+	if old == nil {
 		return nil
 	}
 	d.table.CopyFrom(old, 0, blocks)
@@ -295,7 +296,8 @@ func (ds *Drafts) Take(ctx context.Context, volume record.VolumeID, path string)
 		if err == nil {
 			err = ds.server.Move(d.path, path)
 		}
-		if taken = err == nil; taken {
+		taken = err == nil
+		if taken {
 			d.table, d.path = nil, ""
 		}
 	}

@@ -77,7 +77,8 @@ func (c *Copier) Locked() time.Duration { return c.locked }
 // Next copies a range that begins at off, and returns its end, at most end. Both must be multiples of BlockBytes.
 // It returns ErrRedo while the source is being redone.
 func (c *Copier) Next(off, end int64) (to int64, err error) {
-	if c.locked = 0; c.from.Redoing() {
+	c.locked = 0
+	if c.from.Redoing() {
 		return off, ErrRedo
 	}
 	if c.source != nil && c.sourceOf != c.from.bare() { // the source has moved to another disk
@@ -146,7 +147,8 @@ func (c *Copier) share(off, end int64) (to int64, err error) {
 	err = c.to.altering("share", off, to-off, func(_, _ int64) error {
 		return c.to.disk.reflink(&Origin{File: c.source, Off: off}, off, to-off)
 	})
-	switch c.locked = time.Since(began); {
+	c.locked = time.Since(began)
+	switch {
 	case c.locked > shareTime:
 		c.extents = max(c.extents/2, extentsLeast)
 	case c.locked < shareTime/2 && to < end:

@@ -188,7 +188,8 @@ func (im *Image) segment(off, end int64) (to int64, hole bool, err error) {
 		case data == off && r.Lo*BlockBytes > off:
 			return r.Lo * BlockBytes, true, nil
 		default:
-			if data = min(r.Hi*BlockBytes, to); data-off >= zeroStep {
+			data = min(r.Hi*BlockBytes, to)
+			if data-off >= zeroStep {
 				return data, false, nil
 			}
 		}

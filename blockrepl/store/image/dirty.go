@@ -68,7 +68,8 @@ func (s *dirtySet) take() record.Extent {
 				first := bits.TrailingZeros64(*w)
 				n := bits.TrailingZeros64(^(*w >> first))
 				lo := r*regionBlocks + int64(s.word*64+first)
-				if *w &^= ^uint64(0) >> (64 - n) << first; *w == 0 {
+				*w &^= ^uint64(0) >> (64 - n) << first
+				if *w == 0 {
 					s.word++
 				}
 				return s.taken(lo, int64(n))

@@ -88,7 +88,8 @@ func (d *file) adapt() {
 	if d.device || unix.Fstatfs(d.fd, &fs) != nil {
 		return
 	}
-	if d.memory = fs.Type == unix.TMPFS_MAGIC; d.memory || fs.Type == unix.XFS_SUPER_MAGIC {
+	d.memory = fs.Type == unix.TMPFS_MAGIC
+	if d.memory || fs.Type == unix.XFS_SUPER_MAGIC {
 		d.step = writeWide
 	}
 }

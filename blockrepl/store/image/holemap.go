@@ -99,7 +99,8 @@ func (m *holeMap) segment(off, end int64) (to int64, hole bool) {
 		if !hole {
 			other = ^other
 		}
-		if other >>= chunk % 64; other != 0 {
+		other >>= chunk % 64
+		if other != 0 {
 			return min(end, (chunk+int64(bits.TrailingZeros64(other)))*holeChunk), hole
 		}
 	}

@@ -50,7 +50,8 @@ func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, er
 		if x != im.extentOf(blocksOf(off, x.Len())) {
 			return ErrRange
 		}
-		if found.Unsummed, found.ReadBytes = im.unsummed(x), x.Len(); im.sums == nil {
+		found.Unsummed, found.ReadBytes = im.unsummed(x), x.Len()
+		if im.sums == nil {
 			return im.disk.readAt(buf, off)
 		}
 		found.Damage = im.readBlocks(buf, off, fetch)
@@ -92,7 +93,8 @@ func (im *Image) Restore(p []byte, off int64) (done bool, err error) {
 			return nil
 		}
 		err := im.put(p, off)
-		switch done = err == nil; {
+		done = err == nil
+		switch {
 		case done:
 			return nil
 		case isNoSpace(err):

@@ -193,10 +193,14 @@ func (m *Mirror) copy(x record.Extent) (Step, error) {
 		if err != nil {
 			return Step{}, err
 		}
-		if n := (to - next) &^ (BlockBytes - 1); !hole {
+		if !hole {
 			m.dataEnd = to
-		} else if step.Bytes += n; n > 0 && !m.fresh {
-			changes = append(changes, Change{Kind: record.KindTrim, Off: next, Len: n})
+		} else {
+			n := (to - next) &^ (BlockBytes - 1)
+			step.Bytes += n
+			if n > 0 && !m.fresh {
+				changes = append(changes, Change{Kind: record.KindTrim, Off: next, Len: n})
+			}
 		}
 	}
 	if err := m.to.Apply(changes); err != nil {

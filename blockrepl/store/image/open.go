@@ -323,7 +323,8 @@ func (im *Image) openDevice(o *Options) (err error) {
 	if have < d.size || d.size == 0 {
 		return tooSmall("device", have, d.size)
 	}
-	if im.use(d); o.Thin == nil {
+	im.use(d)
+	if o.Thin == nil {
 		return nil
 	}
 	direct, err := os.OpenFile(o.Path, os.O_RDONLY|unix.O_DIRECT, 0)

@@ -49,7 +49,8 @@ func (p *plan) runsOf(group []Change) []run {
 	slices.SortFunc(p.order, func(a, b placed) int {
 		return cmp.Or(cmp.Compare(a.Off, b.Off), cmp.Compare(b.Len, a.Len), cmp.Compare(b.turn, a.turn))
 	})
-	if p.overlaps = p.dropCovered(); p.overlaps {
+	p.overlaps = p.dropCovered()
+	if p.overlaps {
 		slices.SortFunc(p.order, func(a, b placed) int { return cmp.Compare(a.turn, b.turn) })
 	}
 	return p.join()
@@ -80,7 +81,8 @@ func (p *plan) join() []run {
 	for _, c := range p.order {
 		last := len(runs) - 1
 		if last < 0 || runs[last].kind != c.Kind || runs[last].hi != c.Off || c.From != nil || runs[last].from != nil {
-			if last++; last < cap(runs) {
+			last++
+			if last < cap(runs) {
 				runs = runs[:last+1]
 			} else {
 				runs = append(runs, run{})

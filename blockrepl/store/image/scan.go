@@ -126,7 +126,8 @@ func (im *Image) scan(op string, off, n int64, buf []byte, see func(p []byte, ho
 		if err != nil && !damaged {
 			return err
 		}
-		if all = all.with(damage); !see(p, hole) {
+		all = all.with(damage)
+		if !see(p, hole) {
 			break
 		}
 		off += int64(len(p))

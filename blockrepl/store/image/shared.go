@@ -68,7 +68,8 @@ func shared(fd int, x record.Extent) float64 {
 		}
 		for _, e := range m.extents[:m.mapped] {
 			bytes := weight * float64(min(int64(e.logical+e.length), hi)-max(int64(e.logical), lo))
-			if all += bytes; e.flags&fiemapExtentShared != 0 {
+			all += bytes
+			if e.flags&fiemapExtentShared != 0 {
 				shared += bytes
 			}
 		}

@@ -102,7 +102,8 @@ func (im *Image) sumEdge(block int64, c *Change, earlier []Change) {
 	}
 	e.overlay(block, c)
 	sum := sums.Of(block, e.bytes[:])
-	if e.right = e.right || e.covered == 0xff || sum == e.stored; !e.right {
+	e.right = e.right || e.covered == 0xff || sum == e.stored
+	if !e.right {
 		sum = e.stored
 	}
 	s.updates, s.partial = append(s.updates, sums.Update{Lo: block, Hi: block + 1, Fill: sum}), true
@@ -188,7 +189,8 @@ func (im *Image) storeSums() error {
 		}
 		s.flushed = true
 	}
-	if im.sums.Set(s.updates...); s.partial {
+	im.sums.Set(s.updates...)
+	if s.partial {
 		im.sums.Sync()
 	}
 	return nil

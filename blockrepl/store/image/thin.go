@@ -130,7 +130,8 @@ func (t *thin) reserve(off, end int64) (ok, crowded bool) {
 	if n == 0 {
 		return true, false
 	}
-	if ok, crowded = t.pool.Reserve(n); ok {
+	ok, crowded = t.pool.Reserve(n)
+	if ok {
 		t.reserved += n
 		for i := off / t.chunk; i*t.chunk < end; i++ {
 			t.touched[i] = struct{}{}

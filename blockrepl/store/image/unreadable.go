@@ -58,7 +58,8 @@ func (b *badBlocks) replace(x record.Extent, found *DamageError) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	k := b.current()
-	if x = widened(x, BlockBytes); k.blocks.Overlaps(x) {
+	x = widened(x, BlockBytes)
+	if k.blocks.Overlaps(x) {
 		k.blocks = k.blocks.Without(x)
 	}
 	if found != nil {

@@ -122,7 +122,8 @@ func (im *Image) Sums(dst []sums.Sum, off, n int64) ([]sums.Sum, error) {
 func (im *Image) Digest(off, n int64) (d sums.Digest, err error) {
 	err = im.looking("look up", off, n, func() error {
 		lo, hi := blocksOf(off, n)
-		if d.None = hi - lo; im.sums != nil {
+		d.None = hi - lo
+		if im.sums != nil {
 			d = im.sums.Digest(lo, hi)
 		}
 		return nil
@@ -144,7 +145,8 @@ func (im *Image) Check(off, n int64) (found Findings, err error) {
 		for _, r := range im.unsummed(x) {
 			found.Unsummed = joined(found.Unsummed, r)
 		}
-		if found.ReadBytes += int64(len(p)); p == nil {
+		found.ReadBytes += int64(len(p))
+		if p == nil {
 			return nil
 		}
 		if im.sums == nil {
@@ -173,7 +175,8 @@ func (im *Image) Adopt(off, n int64) error {
 			}
 			unreadable := im.readBlocks(p[:r.Len()], r.Lo, disk.fetch)
 			u := sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p[:r.Len()])}
-			if damage = damage.with(unreadable); unreadable != nil {
+			damage = damage.with(unreadable)
+			if unreadable != nil {
 				for _, gap := range unreadable.Unreadable {
 					for b, end := blocksOf(gap.Lo, gap.Len()); b < end; b++ {
 						u.Sums[b-lo] = sums.None
@@ -241,7 +244,9 @@ func (im *Image) walk(op string, off, n int64, guard func(op string, off, n int6
 					x.Hi = whole
 				}
 				return visit(x, nil, nil)
-			} else if x.Hi = min(x.Hi, x.Lo+scanBuffer); err == nil {
+			}
+			x.Hi = min(x.Hi, x.Lo+scanBuffer)
+			if err == nil {
 				x.Hi = min(x.Hi, im.extentOf(blocksOf(x.Lo, to-x.Lo)).Hi)
 			}
 			if buf == nil {

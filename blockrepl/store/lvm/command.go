@@ -78,7 +78,8 @@ func run(args ...string) ([]byte, error) {
 	cmd.Stderr = &complaints
 	out, err := cmd.Output()
 	text := strings.Join(strings.Fields(complaints.String()+" "+loggedErrors(out)), " ")
-	switch text = text[max(0, len(text)-messageMax):]; {
+	text = text[max(0, len(text)-messageMax):]
+	switch {
 	case err == nil:
 		return out, nil
 	case errors.Is(err, exec.ErrNotFound):

@@ -37,7 +37,8 @@ func askMapper(device string, table bool) (target, error) {
 		params [1024]byte
 	}
 	q.Version, q.Data_size, q.Data_start = [3]uint32{unix.DM_VERSION_MAJOR}, uint32(unsafe.Sizeof(q)), unix.SizeofDmIoctl
-	if q.Flags = unix.DM_NOFLUSH_FLAG; table { // a flush would commit the pool's metadata, and may block
+	q.Flags = unix.DM_NOFLUSH_FLAG
+	if table { // a flush would commit the pool's metadata, and may block
 		q.Flags |= unix.DM_STATUS_TABLE_FLAG
 	}
 	copy(q.Name[:len(q.Name)-1], device)

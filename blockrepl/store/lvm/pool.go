@@ -77,7 +77,8 @@ func (s *Store) Disks() (inPool, inGroup []string, err error) {
 		if id == "" || !v.has(s.tag) {
 			continue
 		}
-		if inGroup = append(inGroup, id); v.Pool == s.pool.LV {
+		inGroup = append(inGroup, id)
+		if v.Pool == s.pool.LV {
 			inPool = append(inPool, id)
 		}
 	}

@@ -120,7 +120,8 @@ func (s *Store) create(o *image.Options, old Name) (lv Name, v *volume, err erro
 	if err := s.findPool(s.pool, 0); err != nil {
 		return lv, nil, err
 	}
-	if lv = old; lv.VG != s.pool.VG { // the name stays if it can: an lvcreate of the last run may still be under way
+	lv = old
+	if lv.VG != s.pool.VG { // the name stays if it can: an lvcreate of the last run may still be under way
 		lv = Name{s.pool.VG, nameFor(o.Path, rand.Uint64())}
 	}
 	if lv.Disk() == "" { // package disks makes its own links

@@ -72,7 +72,8 @@ func (p *Past) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() (
 		p.idle.Store(false) // a batch that has passed Keep is then covered by present
 		p.since.clear()
 		ok := false
-		if a.Through, ok = present(); !ok || a.Through < b.Seq {
+		a.Through, ok = present()
+		if !ok || a.Through < b.Seq {
 			return Arrival{}, errors.New("the image here is not up to date yet")
 		}
 		a.After = p.log.Load().Last().Seq
@@ -84,7 +85,8 @@ func (p *Past) begin(b Snapshot, mayRestOn func(Snapshot) bool, present func() (
 
 // begin registers an arrival. A missing snapshot gets a hidden entry, which makes Keep save what it needs.
 func (s *snapshots) begin(b Snapshot, missing bool, a *Arrival) {
-	if s.Arrival = a; !missing {
+	s.Arrival = a
+	if !missing {
 		return
 	}
 	if len(s.List) >= snapshotsMax {
@@ -199,7 +201,8 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	case a.Local && bytes > compactSpace(p.o.Space.Disk()), !a.Local && bytes > p.FreeSpace():
 		return a, nil, ErrNoSpace
 	}
-	if a.Next = next; len(recs) == 0 && a.First != 0 {
+	a.Next = next
+	if len(recs) == 0 && a.First != 0 {
 		return a, nil, nil
 	}
 	recs = append(recs, record.NewState(record.KindMembers, encodeList(a.Last, list)))
@@ -208,7 +211,8 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 	if errors.Is(err, journal.ErrNoSpace) {
 		err = ErrNoSpace
 	}
-	if a.Last = log.Last().Seq; a.First == 0 {
+	a.Last = log.Last().Seq
+	if a.First == 0 {
 		a.First = last.Seq + 1
 	}
 	return a, w, err

@@ -64,7 +64,8 @@ func (b *blocks) next(lo, hi int64, in bool) int64 {
 			if !in {
 				w = ^w
 			}
-			if w >>= lo % 64; w != 0 {
+			w >>= lo % 64
+			if w != 0 {
 				lo += int64(bits.TrailingZeros64(w))
 				break
 			}

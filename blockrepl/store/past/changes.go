@@ -67,7 +67,8 @@ func (v *View) ChangedWithin(x record.Extent) iter.Seq2[record.Extent, error] {
 			if err == nil && e.Lo >= x.Hi {
 				break
 			}
-			switch e.Lo, e.Hi = max(e.Lo, x.Lo), min(e.Hi, x.Hi); {
+			e.Lo, e.Hi = max(e.Lo, x.Lo), min(e.Hi, x.Hi)
+			switch {
 			case err != nil:
 				yield(run, v.goneOr(err))
 				return

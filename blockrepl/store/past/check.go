@@ -26,7 +26,8 @@ func (p *Past) Check(from record.Seq) (next record.Seq, bytes int64, err error) 
 		if rec.Kind == record.KindTrim {
 			return ErrLost
 		}
-		if bytes += record.HeaderSize; rec.Kind == record.KindWrite {
+		bytes += record.HeaderSize
+		if rec.Kind == record.KindWrite {
 			bytes += rec.Length
 		}
 		return nil

@@ -107,7 +107,8 @@ func (d *Delta) Read(off, limit int64) (recs []*record.Record, next int64, err e
 			break
 		}
 		x, last := record.Extent{Lo: e.Lo, Hi: min(e.Hi, v.Size)}, len(runs)-1
-		if limit -= min(x.Len(), pieceBytes); last >= 0 && runs[last].Hi == x.Lo && x.Hi-runs[last].Lo <= pieceBytes {
+		limit -= min(x.Len(), pieceBytes)
+		if last >= 0 && runs[last].Hi == x.Lo && x.Hi-runs[last].Lo <= pieceBytes {
 			runs[last].Hi = x.Hi
 		} else {
 			runs = append(runs, x)

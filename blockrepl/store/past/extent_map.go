@@ -215,7 +215,8 @@ func (a *extentMap) move() error {
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.busy = false; a.closed {
+	a.busy = false
+	if a.closed {
 		return nil
 	}
 	if x == nil {

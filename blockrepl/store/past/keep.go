@@ -75,7 +75,8 @@ func (p *Past) keep(from record.Seq, changes []image.Change) error {
 		runtime.Gosched() // on a single CPU this loop would delay client writes
 		if err := p.read(x, func(rec *record.Record) error {
 			// A redo finds blocks ahead of their sums. They were saved before; if not, a reader finds the damage.
-			if kept = append(kept, content{piece{rec.Extent(), 0}, from}); rec.Kind == record.KindTrim && !p.o.Image.Redoing() {
+			kept = append(kept, content{piece{rec.Extent(), 0}, from})
+			if rec.Kind == record.KindTrim && !p.o.Image.Redoing() {
 				p.suspect(at+record.Seq(len(kept)), ErrLost)
 			}
 			return p.add(rec, from)
@@ -216,7 +217,8 @@ func (p *Past) add(rec *record.Record, from record.Seq) error {
 	record.Free(rec.TakePlain())
 	rec.Attachment = uint64(from)
 	p.batch = append(p.batch, rec)
-	if p.bytes += int64(len(rec.Raw)); p.bytes < batchBytes {
+	p.bytes += int64(len(rec.Raw))
+	if p.bytes < batchBytes {
 		return nil
 	}
 	if err := p.flush(); err != nil || len(p.pending) < batchesMax {

@@ -180,7 +180,8 @@ func (v *View) addLayers(chain []layer) error {
 				found[i] = c.piece
 				v.plainBytes.Add(c.plainBytes())
 			}
-			if at = before; v.where.add(found...) {
+			at = before
+			if v.where.add(found...) {
 				v.move(&v.where)
 			}
 		}

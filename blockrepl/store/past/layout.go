@@ -87,7 +87,8 @@ func (l *layout) read(parts []part) (rest []part) {
 	for len(parts) > 0 {
 		n, at := 1, parts[0].at
 		for end := at + int64(len(parts[0].b)); n < len(parts) && parts[n].at == end; n++ {
-			if end += int64(len(parts[n].b)); end-at > layJoined {
+			end += int64(len(parts[n].b))
+			if end-at > layJoined {
 				break
 			}
 		}
@@ -188,7 +189,8 @@ func (v *View) lookUpMeanwhile(l *layout, parts []part) error {
 	defer func() { <-l.turn }()
 	if !l.building.Load() { // the build ended while this reader waited
 		slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.off, b.off) })
-		if parts = l.read(parts); len(parts) == 0 {
+		parts = l.read(parts)
+		if len(parts) == 0 {
 			return nil
 		}
 		slices.SortFunc(parts, func(a, b part) int { return cmp.Compare(a.seq, b.seq) })

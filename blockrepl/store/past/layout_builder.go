@@ -160,7 +160,8 @@ func (f *layoutBuilder) take(rec *record.Record) error {
 		return err
 	}
 	f.read.recs = append(f.read.recs, unpacked{seq: rec.Seq, off: rec.Offset, data: data, rec: rec})
-	if f.read.bytes += len(data); f.read.bytes < f.v.p.layStep {
+	f.read.bytes += len(data)
+	if f.read.bytes < f.v.p.layStep {
 		return nil
 	}
 	return f.hand(rec.Seq)

@@ -66,7 +66,8 @@ func (p *Past) Adopt(named []Snapshot, ended []record.Seq, edits uint64) (bool, 
 	}
 	current := false
 	p.change(func() {
-		if current = p.edits == edits; !current {
+		current = p.edits == edits
+		if !current {
 			return
 		}
 		p.idle.Store(false) // before the next removal looks at it
@@ -107,7 +108,8 @@ func (s *snapshots) news(named []Snapshot, ended []record.Seq) (news, over []Sna
 	names, theirs, ours := map[string]bool{}, setOf(ended), setOf(s.Ended)
 	_, goesBack := s.back()
 	for _, b := range slices.Concat(s.List, s.Missing) {
-		if names[b.Name] = true; theirs[b.Seq] && !b.Partial && !b.Held() && !goesBack {
+		names[b.Name] = true
+		if theirs[b.Seq] && !b.Partial && !b.Held() && !goesBack {
 			over = append(over, b)
 		}
 	}
@@ -188,7 +190,8 @@ func (p *Past) tellGone(gone []Snapshot, why string) {
 		}
 		if gone[i].Automatic() {
 			warned := p.warned
-			if p.warned = why != timeOver; warned || !p.warned {
+			p.warned = why != timeOver
+			if warned || !p.warned {
 				continue
 			}
 		}

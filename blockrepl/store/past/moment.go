@@ -41,7 +41,8 @@ func (p *Past) lookAt(b Snapshot, seq record.Seq) (*View, error) {
 	if found {
 		<-v.opened // wait until its lists are read
 	} else {
-		if v.err = v.open(); v.err == nil && seq != b.Seq {
+		v.err = v.open()
+		if v.err == nil && seq != b.Seq {
 			if err := v.findWritten(); err != nil {
 				v.err = fmt.Errorf("look at number %d: %w", seq, err)
 			}

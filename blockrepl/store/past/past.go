@@ -197,7 +197,8 @@ func (p *Past) Take(b Snapshot) error {
 	taken := false
 	p.change(func() {
 		p.snapshots.setRetention(&b)
-		if gone, taken = p.snapshots.take(b); taken && p.exact == 0 && b.Automatic() {
+		gone, taken = p.snapshots.take(b)
+		if taken && p.exact == 0 && b.Automatic() {
 			p.exact = b.Seq
 		}
 	})
@@ -301,7 +302,8 @@ func (p *Past) Tidy(passed time.Duration) {
 	p.change(func() { over = p.snapshots.spend(passed) })
 	p.reportGone(over, timeOver)
 	p.markDamaged()
-	if p.spent += passed; len(over) > 0 || p.spent >= spentMax || p.unstored {
+	p.spent += passed
+	if len(over) > 0 || p.spent >= spentMax || p.unstored {
 		p.report(p.store(nil))
 	}
 	if len(over) > 0 || p.pinned.Load() {
@@ -365,7 +367,8 @@ func (p *Past) forget() {
 	}
 	p.change(p.advanceExact)
 	p.release()
-	if p.pinned.Store(pinned); !pinned {
+	p.pinned.Store(pinned)
+	if !pinned {
 		p.freeFetched()
 	}
 	p.thinned.Store(true)

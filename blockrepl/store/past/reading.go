@@ -59,7 +59,8 @@ func (v *View) ReadAt(b []byte, off int64) error {
 		if err := v.readBelow(b[at-off:max(e.Lo, at)-off], at, &old); err != nil {
 			return err
 		}
-		if at = e.Hi; e.Seq == 0 {
+		at = e.Hi
+		if e.Seq == 0 {
 			clear(b[e.Lo-off : e.Hi-off])
 		} else {
 			own = append(own, part{b: b[e.Lo-off : e.Hi-off], off: e.Lo, from: v.p.o.Records(), own: true, seq: e.Seq})
@@ -146,7 +147,8 @@ func (v *View) readImage(b []byte, off int64, list []piece, gap int64) error {
 
 // readParts reads from records of the past's log, and of the volume's.
 func (v *View) readParts(parts []part) error {
-	if parts = v.recent.serve(parts); len(parts) == 0 {
+	parts = v.recent.serve(parts)
+	if len(parts) == 0 {
 		return nil
 	}
 	slices.SortFunc(parts, func(a, b part) int {

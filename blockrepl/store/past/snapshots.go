@@ -199,7 +199,8 @@ func (s *snapshots) needs(last record.Seq) record.Seq {
 }
 
 func (s *snapshots) encode() []byte {
-	if s.Version = plainVersion; len(s.Layers) > 0 || s.Arrival != nil {
+	s.Version = plainVersion
+	if len(s.Layers) > 0 || s.Arrival != nil {
 		s.Version = stateVersion
 	}
 	b, err := json.Marshal(s)

@@ -43,7 +43,8 @@ func (p *Past) measure() {
 		if !known && s[0] < s[1] {
 			lo, err1 := log.BytesThrough(s[0])
 			hi, err2 := log.BytesThrough(s[1])
-			if n = max(0, hi-lo); errors.Join(err1, err2) != nil {
+			n = max(0, hi-lo)
+			if errors.Join(err1, err2) != nil {
 				return 0 // until the snapshot is fetched again
 			}
 		}

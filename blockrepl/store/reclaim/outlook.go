@@ -16,7 +16,8 @@ type Outlook struct {
 
 // Add counts a snapshot. Those of one volume must follow each other.
 func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
-	if o.All += bytes; automatic {
+	o.All += bytes
+	if automatic {
 		o.Yields += bytes
 		return
 	}
@@ -24,7 +25,8 @@ func (o *Outlook) Add(volume string, bytes int64, automatic, held bool) {
 		o.volume, o.bytes = volume, 0
 	}
 	o.Named, o.Held = o.Named+bytes, o.Held || held
-	if o.bytes += bytes; o.bytes > o.most {
+	o.bytes += bytes
+	if o.bytes > o.most {
 		o.Largest, o.most = volume, o.bytes
 	}
 }

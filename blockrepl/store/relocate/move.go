@@ -101,7 +101,8 @@ func (m *move) pass(ctx context.Context) error {
 			m.throttle(max(switchBytes, m.limit-step.Bytes/2))
 		}
 		m.written.Add(step.Written)
-		if m.unsynced += step.Written; m.unsynced >= syncBytes {
+		m.unsynced += step.Written
+		if m.unsynced >= syncBytes {
 			if m.unsynced, err = 0, errors.Join(m.mirror.Sync(), m.CheckSpace()); err != nil {
 				return err
 			}

@@ -159,7 +159,8 @@ func (m *Mover) beginRound(draining []string) (sources []string, known []*job) {
 	sources = slices.Clone(draining)
 	for id, j := range m.jobs {
 		if a := j.attempt; a != nil && a.ended {
-			if j.attempt = nil; a.err != nil && !errors.Is(a.err, ErrCanceled) {
+			j.attempt = nil
+			if a.err != nil && !errors.Is(a.err, ErrCanceled) {
 				m.failLocked(j, a.err)
 			}
 		}
@@ -175,7 +176,8 @@ func (m *Mover) beginRound(draining []string) (sources []string, known []*job) {
 
 func (m *Mover) failLocked(j *job, err error) {
 	j.failure, j.failures = fmt.Errorf("the move to disk %s failed: %w", j.to, err), j.failures+1
-	if j.retryAt = m.Clock() + min(m.Patience<<min(j.failures-1, 20), retryMax); j.givenUp() {
+	j.retryAt = m.Clock() + min(m.Patience<<min(j.failures-1, 20), retryMax)
+	if j.givenUp() {
 		j.retryAt = m.Clock() + blockedKept
 	}
 	if !slices.Contains(j.failedOn, j.to) {
@@ -197,10 +199,12 @@ func (m *Mover) updateLocked(copies []Copy, draining []string, known []*job) (wa
 		if j == nil || j.Disk != c.Disk || !drained && j.ordered == "" {
 			continue
 		}
-		if wanted[j] = true; c.Silent {
+		wanted[j] = true
+		if c.Silent {
 			continue
 		}
-		if j.Copy = c; j.attempt == nil && !j.givenUp() {
+		j.Copy = c
+		if j.attempt == nil && !j.givenUp() {
 			waiting = append(waiting, j)
 		}
 	}
@@ -244,7 +248,8 @@ func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {
 }
 
 func (a *attempt) stop(why error) {
-	if a.cancel(why); !a.canceled && !a.ended {
+	a.cancel(why)
+	if !a.canceled && !a.ended {
 		a.canceled, a.err = true, why
 	}
 }
@@ -307,7 +312,8 @@ func (m *Mover) statusLocked(j *job) Status {
 		obstacle = cmp.Or(obstacle, j.failure)
 	}
 	st := j.status(j.to, obstacle)
-	if st.Ordered = j.ordered != ""; a == nil || a.canceled {
+	st.Ordered = j.ordered != ""
+	if a == nil || a.canceled {
 		return st
 	}
 	st.Running = true

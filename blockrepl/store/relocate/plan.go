@@ -61,7 +61,8 @@ func Plan(sheet *book.Sheet, copies []Copy, moves []Status) (plan []Status) {
 			continue
 		}
 		to, err := sheet.Take(c.claim(nil))
-		if plan = append(plan, c.status(to.Name, err)); i >= 0 {
+		plan = append(plan, c.status(to.Name, err))
+		if i >= 0 {
 			plan[len(plan)-1] = moves[i]
 		}
 	}

@@ -137,7 +137,8 @@ func (t *Table) writePages(n int64) error {
 		if err := t.foldRegion(i, &w); err != nil {
 			return fmt.Errorf("write %s: %w", f.path(pagesSuffix), err)
 		}
-		if f.store.evict(); f.unsynced >= foldSyncBytes || i == n-1 && f.unsynced > 0 {
+		f.store.evict()
+		if f.unsynced >= foldSyncBytes || i == n-1 && f.unsynced > 0 {
 			file, err := f.pagesFile(true)
 			if err == nil {
 				err = file.Sync()
@@ -178,7 +179,8 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 			continue
 		}
 		l := leafOf(&all)
-		if next.leaves[j] = l; l.uniform() {
+		next.leaves[j] = l
+		if l.uniform() {
 			next.refs[j] = uniformRef(l.rest)
 			continue
 		}
@@ -196,7 +198,8 @@ func (t *Table) foldRegion(i int64, w *pageWriter) error {
 		at = old.ref.next(page[:])
 		w.add(page[:], at.offset(i, regionPage))
 	}
-	if w.flush(); w.err == nil {
+	w.flush()
+	if w.err == nil {
 		t.install(i, old.changed, at, next)
 	}
 	return w.err
@@ -264,7 +267,8 @@ func (w *pageWriter) add(page []byte, off int64) {
 func (w *pageWriter) flush() {
 	if len(w.run) > 0 && w.err == nil {
 		var file File
-		if file, w.err = w.files.pagesFile(true); w.err == nil {
+		file, w.err = w.files.pagesFile(true)
+		if w.err == nil {
 			_, w.err = file.WriteAt(w.run, w.off)
 			w.files.unsynced += int64(len(w.run))
 		}
@@ -285,7 +289,8 @@ func (t *Table) newLogLocked() error {
 	t.mu.Unlock()
 	b := head()
 	end := logEnd{off: headBytes, crc: checksum(0, b), stamp: f.end.stamp}
-	if b = end.appendFrame(b, root); len(since) > 0 {
+	b = end.appendFrame(b, root)
+	if len(since) > 0 {
 		b = end.appendFrame(b, since)
 	}
 	var file File

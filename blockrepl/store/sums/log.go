@@ -134,7 +134,8 @@ func (t *Table) replay(file File, least Stamp) (logEnd, error) {
 	var u Update
 	for b, ok = end.readFrame(r, b); ok; b, ok = end.readFrame(r, b) {
 		for rest := b; len(rest) > 0; {
-			if rest, ok = u.decode(rest); !ok {
+			rest, ok = u.decode(rest)
+			if !ok {
 				return end, fmt.Errorf("the frame before byte %d is malformed", end.off)
 			}
 			t.changedBytes.add(t.setLocked(&u))
@@ -158,7 +159,8 @@ func (t *Table) Sync() {
 
 func (t *Table) syncLocked() {
 	f := t.files
-	if t.appendLocked(); f.log != nil && Stamp(f.synced.Load()) != f.end.stamp {
+	t.appendLocked()
+	if f.log != nil && Stamp(f.synced.Load()) != f.end.stamp {
 		if err := f.log.Sync(); err != nil {
 			f.failLocked(fmt.Errorf("sync %s: %w", f.path(logSuffix), err))
 		}
@@ -201,7 +203,8 @@ func (f *files) failLocked(cause error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		cause = errors.Join(cause, err)
 	}
-	if f.retryIn.Store(retrySyncs); !f.failed.Swap(true) {
+	f.retryIn.Store(retrySyncs)
+	if !f.failed.Swap(true) {
 		f.warn("checksums cannot be stored; if the server stops before they can, the next scrub makes them anew", cause)
 	}
 }

@@ -160,7 +160,8 @@ func (t *Table) cacheLeaf(i int64, j int, under ref, l *leaf) (current bool) {
 func decodeLeaf(page []byte) *leaf {
 	var all [leafBlocks]Sum
 	for at := range all {
-		if all[at] = Sum(binary.LittleEndian.Uint32(page[4*at:])); all[at] == unchanged {
+		all[at] = Sum(binary.LittleEndian.Uint32(page[4*at:]))
+		if all[at] == unchanged {
 			all[at] = None
 		}
 	}
@@ -172,7 +173,8 @@ func (t *Table) loadRegion(i int64, at ref) [regionLeaves]ref {
 	var page [pageBytes]byte
 	c, err := new(cachedRegion), t.files.readPage(page[:], at, i, regionPage)
 	for j := range c.refs {
-		if c.refs[j] = decodeRef(page[j*refBytes:]); err != nil {
+		c.refs[j] = decodeRef(page[j*refBytes:])
+		if err != nil {
 			c.refs[j] = ref{place: allNone}
 		}
 	}

@@ -256,7 +256,8 @@ func (f *files) lost(err error) {
 	if err == nil {
 		return
 	}
-	if f.losses.Add(1); !f.damaged.Swap(true) {
+	f.losses.Add(1)
+	if !f.damaged.Swap(true) {
 		f.warn("some checksums are lost; the next scrub makes them anew", err)
 	}
 }

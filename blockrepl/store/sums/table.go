@@ -41,7 +41,8 @@ func (a *account) add(n int64) {
 	if n == 0 {
 		return
 	}
-	if a.own.Add(n); a.total != nil {
+	a.own.Add(n)
+	if a.total != nil {
 		a.total.Add(n)
 	}
 }
@@ -62,7 +63,8 @@ func (t *Table) Set(updates ...Update) {
 	defer t.mu.Unlock()
 	before, grown := len(t.pending), int64(0)
 	for _, u := range updates {
-		if u.Hi = min(u.Hi, blocksMax); u.Lo >= u.Hi {
+		u.Hi = min(u.Hi, blocksMax)
+		if u.Lo >= u.Hi {
 			continue
 		}
 		grown += t.setLocked(&u)
@@ -176,7 +178,8 @@ func (t *Table) GetNow(dst []Sum, first int64) bool { return t.get(dst, first, f
 
 func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 	if len(dst) == 1 {
-		if dst[0] = t.one(first); dst[0] != unchanged {
+		dst[0] = t.one(first)
+		if dst[0] != unchanged {
 			return true
 		}
 	}
@@ -247,7 +250,8 @@ func (t *Table) Runs(lo, hi int64) iter.Seq[Run] {
 		var page []Sum
 		for b := lo; b < hi; {
 			if r := t.uniformRun(b, hi); r.Hi > b {
-				if b = r.Hi; !yield(r) {
+				b = r.Hi
+				if !yield(r) {
 					return
 				}
 				continue

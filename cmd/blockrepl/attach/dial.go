@@ -141,7 +141,8 @@ func kernelSocket(c net.Conn, silence time.Duration) (*os.File, error) {
 	}
 	err = unix.SetNonblock(fd, false)
 	_, tcp := c.(*net.TCPConn)
-	if growSendBuffer(fd, tcp); tcp {
+	growSendBuffer(fd, tcp)
+	if tcp {
 		err = errors.Join(err, tuneTCP(fd, silence))
 	}
 	if err != nil {

@@ -105,7 +105,8 @@ func (a *attachment) leaveSilent(now time.Time) {
 	}
 	done, open := a.device.requests()
 	a.followBacklog(now, done, open)
-	if a.lookout.Token = a.token; a.At != "" || a.ReadOnly {
+	a.lookout.Token = a.token
+	if a.At != "" || a.ReadOnly {
 		a.lookout.Token = 0
 	}
 	a.lookout.Servers = a.servers()

@@ -62,7 +62,8 @@ func (r *Renewal) parse(text []byte) (err error) {
 	var parts [][]byte
 	for _, kind := range renewalBlocks {
 		var block *pem.Block
-		if block, text = pem.Decode(text); block == nil || block.Type != kind {
+		block, text = pem.Decode(text)
+		if block == nil || block.Type != kind {
 			return fmt.Errorf("the block %q is missing", kind)
 		}
 		parts = append(parts, block.Bytes)
@@ -76,7 +77,8 @@ func (r *Renewal) parse(text []byte) (err error) {
 		return err
 	}
 	r.Cert, r.ca = certs[0], certs[1]
-	if r.key, _ = key.(*ecdsa.PrivateKey); r.key == nil || !r.key.PublicKey.Equal(r.Cert.PublicKey) || len(parts[3]) != sha256.Size {
+	r.key, _ = key.(*ecdsa.PrivateKey)
+	if r.key == nil || !r.key.PublicKey.Equal(r.Cert.PublicKey) || len(parts[3]) != sha256.Size {
 		return errors.New("its parts do not belong together")
 	}
 	r.replaces = [sha256.Size]byte(parts[3])

@@ -66,7 +66,9 @@ func showArchives(c *cli.Context, s *client.Status) error {
 		if err := term.PrintJSON(c.App.Writer, found); err != nil {
 			return err
 		}
-	} else if t.Flush(); len(found) == 0 {
+	} else if len(found) > 0 {
+		t.Flush()
+	} else {
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive", s.Server), Next: "name one with [archive] url in its configuration, see docs/archive.md"}
 	}
 	if late > 0 {

@@ -67,7 +67,8 @@ func archiveWait(c *cli.Context) error {
 			} else if lacks {
 				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", s.Server, volume), Next: "see blockrepl status " + volume + ", and docs/archive.md"}
 			}
-			if seen = v.Archive; seen.Has(upto) {
+			seen = v.Archive
+			if seen.Has(upto) {
 				return showWaited(c, volume, seen)
 			}
 		}

@@ -103,7 +103,8 @@ func runAttach(c *cli.Context) error {
 		return term.Usagef("attach: --connections 0: want 1 to %d", client.QueuesMax)
 	}
 	if c.IsSet("timeout") {
-		if o.Timeout = c.Duration("timeout"); o.Timeout == 0 {
+		o.Timeout = c.Duration("timeout")
+		if o.Timeout == 0 {
 			return term.Usagef("attach: --timeout 0s: want at least 100ms")
 		}
 	}

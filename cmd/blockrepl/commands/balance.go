@@ -138,7 +138,8 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 	}
 	for _, why := range slices.Sorted(maps.Keys(staying)) {
 		names := staying[why]
-		if fmt.Fprintf(w, "%s stays where it is: %s", names[0], why); len(names) > 1 {
+		fmt.Fprintf(w, "%s stays where it is: %s", names[0], why)
+		if len(names) > 1 {
 			fmt.Fprintf(w, " (and %d more like it)", len(names)-1)
 		}
 		fmt.Fprintln(w)

@@ -206,7 +206,8 @@ func printIgnoredHold(w io.Writer, reports ...client.BookmarkReport) {
 	for _, r := range reports {
 		old = append(old, r.Bookmark.HoldIgnoredBy...)
 	}
-	if slices.Sort(old); len(old) > 0 {
+	slices.Sort(old)
+	if len(old) > 0 {
 		fmt.Fprintf(w, "servers of 0.2.0 ignore the hold, and may drop the snapshot to free space; upgrade %s\n", strings.Join(slices.Compact(old), " "))
 	}
 }

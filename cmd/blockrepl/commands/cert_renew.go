@@ -226,7 +226,8 @@ func (n *renewal) each(ctx context.Context, step func(context.Context, *renewOut
 			defer cancel()
 			if err := step(ctx, o); err != nil {
 				f := asFailure(err)
-				if o.Reason, o.Next = f.Err.Error(), f.Next; o.Next == "" {
+				o.Reason, o.Next = f.Err.Error(), f.Next
+				if o.Next == "" {
 					o.Next = "see its log, then type: blockrepl cert renew " + o.Server
 				}
 			}
@@ -257,7 +258,8 @@ func (n *renewal) prepareCA() error {
 		if o.applicant == nil {
 			continue
 		}
-		if needed = true; !o.applicant.Trusts(n.ca) {
+		needed = true
+		if !o.applicant.Trusts(n.ca) {
 			wary = append(wary, o.Server)
 		}
 	}

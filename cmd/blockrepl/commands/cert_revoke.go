@@ -83,7 +83,8 @@ func certRevoke(c *cli.Context) error {
 		if q.Role, err = roleOfHolder(q.Name, holders[q.Name]); err != nil {
 			return err
 		}
-		if q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca")); q.OnlyServer {
+		q.OnlyServer = holders[q.Name] == nil && exists(filepath.Join(dir, "ca"))
+		if q.OnlyServer {
 			unknown = term.Usagef("cert revoke: %q is no server or door, and has no certificate in %s%s; if the name is right, add --role client, admin or view",
 				q.Name, dir, term.DidYouMean(q.Name, slices.Sorted(maps.Keys(holders))))
 		}

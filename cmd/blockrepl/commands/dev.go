@@ -298,7 +298,8 @@ func watchServers(ctx context.Context, w io.Writer, servers []*devServer) {
 			}
 			fmt.Fprintf(w, "server %s (pid %d) ended: %v\n   start it again:  %s serve --config %s\n",
 				s.cfg.ID, s.cmd.Process.Pid, s.cmd.ProcessState, typedName(), s.cfg.Path)
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				fmt.Fprintln(w, "no server is left: start them again, or end this with Ctrl-C")
 			}
 		}

@@ -55,7 +55,8 @@ func drainDisk(c *cli.Context, undo bool) error {
 	}
 	name := c.Args().First()
 	q := client.DiskDrainRequest{DryRun: c.Bool("dry-run"), Undo: undo}
-	if q.Server, q.Disk, _ = strings.Cut(name, "/"); q.Server == "" || q.Disk == "" {
+	q.Server, q.Disk, _ = strings.Cut(name, "/")
+	if q.Server == "" || q.Disk == "" {
 		return term.Usagef("%q: name the server and its disk, as in c/nvme2; see `blockrepl disk list`", name)
 	}
 	a, err := newAdmin(c)

@@ -135,7 +135,8 @@ func sharedStores(servers []client.ServerStatus) (texts []string) {
 	names := map[string][]string{}
 	for i := range servers {
 		for _, d := range servers[i].Disks {
-			if names[d.Store] = append(names[d.Store], servers[i].Server+"/"+d.Name); d.Store != "" && len(names[d.Store]) == 2 {
+			names[d.Store] = append(names[d.Store], servers[i].Server+"/"+d.Name)
+			if d.Store != "" && len(names[d.Store]) == 2 {
 				order = append(order, d.Store)
 			}
 		}

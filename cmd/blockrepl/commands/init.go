@@ -84,7 +84,8 @@ func initRequest(c *cli.Context) (client.InitRequest, error) {
 		return q, term.Usagef("init: choose what the volume will hold: --keep, --zero or --from FILE")
 	}
 	if q.Content == client.InitCopy {
-		if q.From = c.String("from"); !filepath.IsAbs(q.From) {
+		q.From = c.String("from")
+		if !filepath.IsAbs(q.From) {
 			return q, term.Usagef("init: --from %q: want an absolute path on the server's host", q.From)
 		}
 	}

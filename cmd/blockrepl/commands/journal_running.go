@@ -102,7 +102,8 @@ func (r *runningJournal) records(ctx context.Context, q recordQuery, f func(*cli
 		if err != nil || last == 0 || q.to != 0 && last >= q.to {
 			return err
 		}
-		if q.from = last + 1; q.to == 0 {
+		q.from = last + 1
+		if q.to == 0 {
 			q.to = ^uint64(0)
 		}
 	}

@@ -98,7 +98,8 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 		if len(r.Moves) == 0 && len(r.Silent) == 0 {
 			return r, nil
 		}
-		if stuck++; slices.ContainsFunc(r.Moves, func(m client.CopyMove) bool { return m.State != client.MoveBlocked }) {
+		stuck++
+		if slices.ContainsFunc(r.Moves, func(m client.CopyMove) bool { return m.State != client.MoveBlocked }) {
 			stuck = 0
 		}
 		p.show(r.Moves)
@@ -124,7 +125,8 @@ func (p *moveProgress) show(moves []client.CopyMove) {
 	var bytes, running, work int64
 	var left time.Duration
 	for _, m := range moves {
-		if bytes += m.DataBytes; m.State != client.MoveBlocked {
+		bytes += m.DataBytes
+		if m.State != client.MoveBlocked {
 			work += m.DataBytes + moveOverhead
 		}
 		if m.State == client.MoveRunning {
@@ -132,7 +134,8 @@ func (p *moveProgress) show(moves []client.CopyMove) {
 		}
 	}
 	bound := "at least"
-	if p.most = max(p.most, work); running == int64(len(moves)) {
+	p.most = max(p.most, work)
+	if running == int64(len(moves)) {
 		bound = "about"
 	} else if work < p.most {
 		bound, left = "about", max(left, time.Duration(float64(time.Since(p.began))*float64(work)/float64(p.most-work)))

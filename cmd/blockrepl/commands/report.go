@@ -231,7 +231,8 @@ func readEnd(path string) (string, error) {
 type lastLines struct{ b []byte }
 
 func (l *lastLines) Write(p []byte) (int, error) {
-	if l.b = append(l.b, p...); len(l.b) > 2*partMax {
+	l.b = append(l.b, p...)
+	if len(l.b) > 2*partMax {
 		l.b = append(l.b[:0], l.b[len(l.b)-partMax-1:]...)
 	}
 	return len(p), nil

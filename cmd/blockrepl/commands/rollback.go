@@ -119,7 +119,8 @@ func confirmRollback(ctx context.Context, a *client.Client, volume string, q *cl
 	if err := ask(&shown); err != nil {
 		return err
 	}
-	if a.UUID = shown.UUID; len(shown.To.Servers) == 0 {
+	a.UUID = shown.UUID
+	if len(shown.To.Servers) == 0 {
 		return nil // it gives up a stalled rollback, and reads no old content
 	}
 	q.To = shown.To.Name

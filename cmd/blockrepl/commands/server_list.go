@@ -108,7 +108,8 @@ func printServers(w io.Writer, list []serverLine) {
 	servers := make([]client.ServerStatus, len(list))
 	for i := range list {
 		s := &list[i]
-		if servers[i] = s.ServerStatus; len(s.Keeps) > 0 && (s.Draining || s.Copies == 0) { // it would seem empty
+		servers[i] = s.ServerStatus
+		if len(s.Keeps) > 0 && (s.Draining || s.Copies == 0) { // it would seem empty
 			fmt.Fprintf(w, "%s keeps %s\n", s.Server, removedText(s.Keeps))
 		}
 	}

@@ -203,7 +203,8 @@ func parseSet(words []string) (client.SetRequest, error) {
 			if err := roster.CheckText(key, value); err != nil {
 				return q, term.Usagef("set: %w", err)
 			}
-			if q.Label = &value; value == "off" {
+			q.Label = &value
+			if value == "off" {
 				q.Label = new("")
 			}
 		default:

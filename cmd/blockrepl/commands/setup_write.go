@@ -247,7 +247,8 @@ func absent(path string) error {
 func install(dir, config string, keys []byte) error {
 	blocks := map[string]*pem.Block{}
 	for _, name := range setupFiles { // validate all before writing any
-		if blocks[name], keys = pem.Decode(keys); blocks[name] == nil {
+		blocks[name], keys = pem.Decode(keys)
+		if blocks[name] == nil {
 			return term.Usagef("setup: %s is missing among the keys", name)
 		}
 	}

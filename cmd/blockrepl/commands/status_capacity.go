@@ -63,7 +63,8 @@ func warningTexts(all []client.DiskWarning, limit int) (texts []string) {
 		list := slices.DeleteFunc(slices.Clone(all), func(w client.DiskWarning) bool { return w.Kind != kind })
 		shown := list[:min(limit, len(list))]
 		for i, w := range shown {
-			if texts = append(texts, "warning: "+w.Text); i+1 == len(shown) || shown[i+1].Next != w.Next {
+			texts = append(texts, "warning: "+w.Text)
+			if i+1 == len(shown) || shown[i+1].Next != w.Next {
 				texts = append(texts, "  "+w.Next)
 			}
 		}

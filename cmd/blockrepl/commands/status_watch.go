@@ -74,7 +74,8 @@ type watch struct {
 
 // update records and displays the result of a poll.
 func (w *watch) update(s *statusResponse, err error, at time.Time) error {
-	if w.err = err; err == nil {
+	w.err = err
+	if err == nil {
 		var before *client.ClusterStatus
 		if w.now != nil {
 			before = &w.now.ClusterStatus

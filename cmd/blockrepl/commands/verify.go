@@ -103,7 +103,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 		one, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 		// On the slave of two copies, Repair would decide a tie for the master. That choice needs a volume's name.
 		r, err := verifier(c, a)(one, v.Name, client.VerifyRequest{})
-		if cancel(); ctx.Err() != nil {
+		cancel()
+		if ctx.Err() != nil {
 			return cmp.Or(err, ctx.Err())
 		}
 		if err != nil {
@@ -111,7 +112,8 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 			bad, worst = append(bad, v.Name), cmp.Or(worst, err)
 			continue
 		}
-		if reports = append(reports, r); !c.Bool("json") {
+		reports = append(reports, r)
+		if !c.Bool("json") {
 			showVerify(c.App.Writer, &r)
 		}
 		if err := verifyFailure(&r, q); err != nil {

@@ -157,7 +157,8 @@ func placementFlags(c *cli.Context, q *client.CreateRequest) (err error) {
 	case c.IsSet("heal-after"):
 		q.HealAfterSeconds, err = parseHealAfter(c.String("heal-after"))
 	}
-	if q.Follow = c.String("follow"); err == nil && c.IsSet("follow") {
+	q.Follow = c.String("follow")
+	if err == nil && c.IsSet("follow") {
 		_, err = roster.ParseFollow(q.Follow)
 	}
 	if err == nil && q.Apart != "" {

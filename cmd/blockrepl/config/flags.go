@@ -137,7 +137,8 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 func values(ctx *cli.Context, name string) []string {
 	var list []string
 	for _, s := range ctx.StringSlice(name) {
-		if s = strings.TrimSpace(s); s != "" {
+		s = strings.TrimSpace(s)
+		if s != "" {
 			list = append(list, s)
 		}
 	}

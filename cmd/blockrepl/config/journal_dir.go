@@ -58,7 +58,8 @@ func (c *Config) WriteOnceNotes() (lines []string) {
 		return []string{"large writes go to the disk twice, because write_once = false"}
 	}
 	usual := c.writesOnce(datadir.ImageFile(c.Data, "new"))
-	if lines = []string{usual}; len(c.Disks) > 0 {
+	lines = []string{usual}
+	if len(c.Disks) > 0 {
 		lines = []string{"large writes go to the journal and to one of the disks, unless both are on one XFS"}
 	}
 	others := map[string][]string{}

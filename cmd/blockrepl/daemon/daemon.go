@@ -142,7 +142,8 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	}
 	d.doors, d.serving = d.newLimitedHost(), make(chan struct{})
 	var outside *limited.Cluster
-	if _, d.reloads.limited = d.reloads.keys.now().peers.Limit(); d.reloads.limited {
+	_, d.reloads.limited = d.reloads.keys.now().peers.Limit()
+	if d.reloads.limited {
 		outside = d.becomeLimited(&options)
 	}
 	d.hook = hook.New(d.log)

@@ -206,7 +206,8 @@ func (e *exports) resolveFor(ctx context.Context, c *nbd.Client, name string, de
 	if err != nil {
 		return nil, err
 	}
-	if t.ID = t.layout.ID; want.ID != "" && want.ID != t.ID.String() {
+	t.ID = t.layout.ID
+	if want.ID != "" && want.ID != t.ID.String() {
 		return nil, fmt.Errorf("%w: %q has another id than %s", nbd.ErrUnknownExport, want.Volume, want.ID)
 	}
 	// Every host has a loopback address and a uid 0, so these need the server's id to identify a client. A holder
@@ -243,10 +244,12 @@ func (e *exports) identify(ctx context.Context, want *client.ExportName, stale b
 // other member can be reached.
 func (e *exports) place(ctx context.Context, t *target) error {
 	v := e.server.Volume(t.Export.Volume)
-	if t.layout.ID = t.ID; !t.ID.IsZero() {
+	t.layout.ID = t.ID
+	if !t.ID.IsZero() {
 		v = e.server.VolumeByID(t.ID)
 	}
-	if t.here = v != nil && v.Exported() && !v.IsStale(); t.here {
+	t.here = v != nil && v.Exported() && !v.IsStale()
+	if t.here {
 		usable := v.Serves() && (t.Export.Stale || !v.Stranded() && e.ready(ctx, v))
 		status, err := v.StatusSoon(ctx)
 		t.layout, t.holder = layoutOf(&status), status.Holder

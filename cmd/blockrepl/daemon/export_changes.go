@@ -91,7 +91,8 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 	end := off + n
 	var marks []nbd.Mark
 	add := func(to int64, flags uint32) {
-		if to = min(to, end); to > off {
+		to = min(to, end)
+		if to > off {
 			marks = append(marks, nbd.Mark{Len: to - off, Flags: flags})
 			off = to
 		}

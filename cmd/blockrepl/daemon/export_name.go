@@ -56,7 +56,8 @@ func parseExportName(s string) (exportName, error) {
 func (n *exportName) set(key, value string, hasValue bool) (err error) {
 	switch key {
 	case "client":
-		if n.Client = value; !client.ValidClient(value) {
+		n.Client = value
+		if !client.ValidClient(value) {
 			return fmt.Errorf("client %q: want 1 to %d printable characters", value, client.ClientMax)
 		}
 	case "token":
@@ -68,11 +69,13 @@ func (n *exportName) set(key, value string, hasValue bool) (err error) {
 	case "readonly":
 		n.ReadOnly, err = switchOption(key, value, hasValue)
 	case "stale":
-		if n.Stale = value == "ok"; !n.Stale {
+		n.Stale = value == "ok"
+		if !n.Stale {
 			return fmt.Errorf("stale %q: want stale=ok", value)
 		}
 	case "at":
-		if n.At = value; value == "" {
+		n.At = value
+		if value == "" {
 			return errors.New("at: want the name of a snapshot, a time or a number, such as at=-15m")
 		}
 	case "id":

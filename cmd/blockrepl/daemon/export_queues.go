@@ -93,7 +93,8 @@ func (q *queueSets) join(key queueKey, n int, d volumeDisk) *queueDisk {
 	s.users++
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.missing--; s.missing == 0 {
+	s.missing--
+	if s.missing == 0 {
 		s.whole = q.now()
 	}
 	return &queueDisk{d, q, key, s}
@@ -102,7 +103,8 @@ func (q *queueSets) join(key queueKey, n int, d volumeDisk) *queueDisk {
 // Close implements nbd.Disk.
 func (d *queueDisk) Close() error {
 	d.sets.mu.Lock()
-	if d.set.users--; d.set.users == 0 {
+	d.set.users--
+	if d.set.users == 0 {
 		delete(d.sets.sets, d.key)
 	}
 	d.sets.mu.Unlock()
@@ -169,7 +171,8 @@ func (s *queueSet) finishEarly(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lost = s.lost || err != nil
-	if s.early--; s.early == 0 && s.settled != nil {
+	s.early--
+	if s.early == 0 && s.settled != nil {
 		close(s.settled)
 	}
 }

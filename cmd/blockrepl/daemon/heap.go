@@ -51,7 +51,8 @@ func (h *hugePages) follow(live uint64) {
 		debug.FreeOSMemory() // or the untouched bytes would count against the limit
 	}
 	advice := uintptr(unix.MADV_NOHUGEPAGE)
-	if h.on = busy; busy {
+	h.on = busy
+	if busy {
 		advice = unix.MADV_HUGEPAGE
 	}
 	_, _, _ = unix.Syscall(unix.SYS_MADVISE, h.start, heapFloor, advice) // a kernel may have no huge pages

@@ -149,7 +149,8 @@ func (d *process) resumeClients(ctx context.Context, files []*os.File) {
 	d.notify("FDSTOREREMOVE=1\nFDNAME=" + keptSocket) // or a client would not see its connection close
 	for _, f := range files {
 		s, ok := states[inode(f)]
-		if s.Socket = f; !ok || f.Name() != keptSocket {
+		s.Socket = f
+		if !ok || f.Name() != keptSocket {
 			f.Close()
 		} else if err := d.users.checkKept(ctx, f); err != nil {
 			d.log.Warn("a client that waited for this start is disconnected", "err", err)

@@ -189,7 +189,8 @@ func (r *keyring) watch(ctx context.Context, emit func(client.StateChange)) {
 		list, now, before := r.certificates(), time.Now(), told
 		told = map[string]time.Time{}
 		for _, n := range client.CertificateNotes([]client.ServerStatus{{Server: r.id, Certificates: list}}) {
-			if told[n.Reason] = before[n.Reason]; now.Sub(told[n.Reason]) >= endsRemindEvery {
+			told[n.Reason] = before[n.Reason]
+			if now.Sub(told[n.Reason]) >= endsRemindEvery {
 				told[n.Reason] = now
 				emit(endEvent(&n))
 			}

@@ -36,7 +36,8 @@ func (p *plugin) keep(device, name string, rec *record) *keeper {
 	}
 	p.tasks.Go(func() {
 		defer close(k.done)
-		if k.err = attach.Run(ctx, o); k.err != nil && ctx.Err() == nil {
+		k.err = attach.Run(ctx, o)
+		if k.err != nil && ctx.Err() == nil {
 			p.Log.Warn("device is not connected", "volume", o.Volume, "err", k.err)
 		}
 	})

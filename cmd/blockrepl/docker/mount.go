@@ -129,7 +129,8 @@ func (p *plugin) Unmount(ctx context.Context, r *volume.UnmountRequest) error {
 	return p.request(ctx, "unmount", r.Name, unmountWait, func(ctx context.Context) error {
 		var unused *record
 		err := p.state.update(r.Name, func(rec *record) {
-			if rec.Users[r.ID]--; rec.Users[r.ID] <= 0 {
+			rec.Users[r.ID]--
+			if rec.Users[r.ID] <= 0 {
 				delete(rec.Users, r.ID)
 			}
 			if len(rec.Users) == 0 {
@@ -210,7 +211,8 @@ func (p *plugin) runSweeps() {
 // note logs the sweep's error if it is new.
 func (p *plugin) note(s *slot, name string, err error) error {
 	was := s.trouble
-	if s.trouble = ""; err != nil && p.ctx.Err() == nil {
+	s.trouble = ""
+	if err != nil && p.ctx.Err() == nil {
 		s.trouble = err.Error()
 	}
 	if s.trouble != "" && s.trouble != was {

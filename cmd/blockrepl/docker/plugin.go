@@ -170,7 +170,8 @@ func (p *plugin) inTurn(ctx context.Context, name string, change func(*slot) err
 	defer func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if s.users--; s.users == 0 && s.keeper == nil && s.trouble == "" {
+		s.users--
+		if s.users == 0 && s.keeper == nil && s.trouble == "" {
 			delete(p.slots, name)
 		}
 	}()

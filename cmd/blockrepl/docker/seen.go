@@ -89,7 +89,8 @@ func (s *seen) change(edit func(uuids map[string]string)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	before := maps.Clone(s.uuids)
-	if edit(s.uuids); !s.unsaved && maps.Equal(before, s.uuids) {
+	edit(s.uuids)
+	if !s.unsaved && maps.Equal(before, s.uuids) {
 		return
 	}
 	text, err := json.Marshal(seenFile{seenVersion, s.uuids})

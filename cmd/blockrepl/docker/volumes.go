@@ -209,7 +209,8 @@ func (p *plugin) Get(ctx context.Context, r *volume.GetRequest) (*volume.GetResp
 	defer cancel()
 	found := &volume.Volume{Name: r.Name, Mountpoint: p.path(r.Name)}
 	v, err := p.find(ctx, r.Name)
-	switch _, known = p.seen.uuid(r.Name); {
+	_, known = p.seen.uuid(r.Name)
+	switch {
 	case err == nil:
 		found.Status = map[string]any{"volume": v.Name, "size": units.Exact(v.SizeBytes), "state": v.State, "in_sync": v.InSync}
 	case known || found.Mountpoint != "":

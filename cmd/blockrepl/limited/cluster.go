@@ -100,13 +100,15 @@ func (c *Cluster) Run(ctx context.Context) {
 		}
 		reached = err == nil
 		c.mu.Lock()
-		if c.current = reached; reached {
+		c.current = reached
+		if reached {
 			c.learned = maps.Clone(named)
 		}
 		c.mu.Unlock()
 		if reached {
 			if text, _ := json.Marshal(named); !slices.Equal(text, saved) { // ids and strings only
-				if saved = text; atomicfile.Write(atomicfile.Host{}, filepath.Join(c.o.Data, serversFile), text) != nil {
+				saved = text
+				if atomicfile.Write(atomicfile.Host{}, filepath.Join(c.o.Data, serversFile), text) != nil {
 					saved = nil // try again after the next greeting
 				}
 			}
@@ -202,7 +204,8 @@ type reply struct {
 func (c *Cluster) askOne(ctx context.Context, to record.ServerID, q *question) reply {
 	r := reply{from: to}
 	conn, err := c.dial(ctx, to, q)
-	if r.err = err; err == nil {
+	r.err = err
+	if err == nil {
 		defer conn.Close()
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
 		r.err = receive(conn, &r.answer, answerMax)
@@ -238,7 +241,8 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 				return *best, nil
 			}
 		case r := <-replies:
-			if waiting--; r.err != nil {
+			waiting--
+			if r.err != nil {
 				failed = append(failed, r)
 				continue
 			}
@@ -248,7 +252,8 @@ func (c *Cluster) ask(ctx context.Context, q *question, final func(*answer) bool
 				c.mu.Unlock()
 				return r.answer, nil
 			}
-			if opinions++; best == nil || best.Failed != "" {
+			opinions++
+			if best == nil || best.Failed != "" {
 				best = &r.answer
 			}
 		}

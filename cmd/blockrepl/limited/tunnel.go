@@ -164,7 +164,8 @@ func (u *bounded) check(ctx context.Context, off, n int64) error {
 	if err != nil {
 		return err
 	}
-	if u.size.Store(size); n <= 0 || off < 0 || off > size-n {
+	u.size.Store(size)
+	if n <= 0 || off < 0 || off > size-n {
 		return fmt.Errorf("%d bytes at %d, but the volume has %d: %w", n, off, size, syscall.EINVAL)
 	}
 	return nil

@@ -99,7 +99,8 @@ func (l *listener) count(uid, n int) bool {
 		return false
 	}
 	l.total += n
-	if l.aside[uid] += n; l.aside[uid] == 0 {
+	l.aside[uid] += n
+	if l.aside[uid] == 0 {
 		delete(l.aside, uid)
 	}
 	return true

@@ -26,7 +26,8 @@ func (r *Redactor) Config(text string) (string, error) {
 	}
 	walk(tables, "", func(path string, v any) any {
 		value, isText := v.(string)
-		switch path = strings.ToLower(path); { // the decoder ignores case
+		path = strings.ToLower(path)
+		switch { // the decoder ignores case
 		case isText && value == "":
 			return v
 		case path == "archive.url":
@@ -104,7 +105,8 @@ func (r *Redactor) learnFile(path string) {
 	}
 	text, _ := config.ReadText(path) // a server that cannot read it cannot have logged it either
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); strings.HasPrefix(line, "-----") || strings.HasPrefix(line, "[") {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "-----") || strings.HasPrefix(line, "[") {
 			continue
 		}
 		_, value, _ := strings.Cut(line, "=")
@@ -125,7 +127,8 @@ func (r *Redactor) learnWords(text string) {
 func (r *Redactor) learnQuoted(text string) {
 	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(line, "=")
-		if key = strings.TrimSpace(key); known(key) || known("server."+key) || known("volume."+key) || known("disk."+key) {
+		key = strings.TrimSpace(key)
+		if known(key) || known("server."+key) || known("volume."+key) || known("disk."+key) {
 			continue
 		}
 		for i, part := range strings.FieldsFunc(" "+value+" "+key, func(c rune) bool { return c == '"' || c == '\'' }) {

@@ -95,7 +95,8 @@ func (r *Redactor) Text(text string) string {
 func (r *Redactor) JSON(text string) string {
 	var v any
 	in := json.NewDecoder(strings.NewReader(text))
-	if in.UseNumber(); in.Decode(&v) != nil {
+	in.UseNumber()
+	if in.Decode(&v) != nil {
 		return r.Text(text)
 	}
 	var b bytes.Buffer

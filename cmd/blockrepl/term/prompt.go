@@ -25,7 +25,8 @@ func (q *Prompt) Ask(question string, check func(string) error) string {
 		fmt.Fprint(q.out, question+" ")
 		if !q.in.Scan() {
 			fmt.Fprintln(q.out)
-			if q.Err = q.in.Err(); q.Err == nil {
+			q.Err = q.in.Err()
+			if q.Err == nil {
 				q.Err = fmt.Errorf("no answer: %w", io.ErrUnexpectedEOF)
 			}
 			break

@@ -118,7 +118,8 @@ func visible(line string) (n int) {
 		if !more {
 			return n
 		}
-		if _, line, more = strings.Cut(rest, "m"); !more {
+		_, line, more = strings.Cut(rest, "m")
+		if !more {
 			return n
 		}
 	}

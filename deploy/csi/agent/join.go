@@ -54,7 +54,8 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 	}
 	next.Node, next.Place, next.Servers = a.node, n.place(), servers.present()
 	tags, err := n.tags()
-	if a.report("the tags stay as they were", err); err == nil {
+	a.report("the tags stay as they were", err)
+	if err == nil {
 		next.Tags = tags
 	}
 	a.state = next
@@ -110,7 +111,8 @@ func (a *agent) serve(ctx context.Context) error {
 		return err
 	}
 	changed, err := a.write("blockrepl.toml", text, a.user)
-	if a.stale = a.stale || changed; err != nil {
+	a.stale = a.stale || changed
+	if err != nil {
 		return err
 	}
 	if a.server.Load() == nil {

@@ -189,12 +189,14 @@ func (k *kube) editRegistry(ctx context.Context, edit func(registry) error) (reg
 func (k *kube) ownServerNode(ctx context.Context, name string) (string, error) {
 	var found string
 	_, err := update(ctx, k, "configmaps", registryName, func(data map[string]string) (map[string]any, error) {
-		if found = data[ownServerKey]; found != "" {
+		found = data[ownServerKey]
+		if found != "" {
 			if n, err := k.node(ctx, found); err != nil || n != nil {
 				return nil, err
 			}
 		}
-		if found = name; name == "" {
+		found = name
+		if name == "" {
 			return nil, nil
 		}
 		return map[string]any{ownServerKey: name}, nil

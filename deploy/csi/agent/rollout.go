@@ -25,7 +25,8 @@ func caughtUp(s *client.ClusterStatus) error {
 	voters, running := 0, 0
 	for _, o := range s.Servers {
 		if !o.Door {
-			if voters++; o.Answers {
+			voters++
+			if o.Answers {
 				running++
 			}
 		}
@@ -114,11 +115,13 @@ func (a *agent) awaitTurn(ctx context.Context) {
 	for upgrading, silent := false, 0; a.server.Load().running() != nil; {
 		rolling, err := a.api.rollingOut(ctx)
 		// After a rollback this pod counts as up to date, but its server still restarts.
-		if upgrading = upgrading || rolling && err == nil; !upgrading || errors.Is(err, errDismissed) {
+		upgrading = upgrading || rolling && err == nil
+		if !upgrading || errors.Is(err, errDismissed) {
 			return
 		}
 		s, err := a.status(ctx)
-		if silent++; err == nil {
+		silent++
+		if err == nil {
 			silent, err = 0, mayStop(&s)
 		}
 		if err == nil || silent == silentMax {

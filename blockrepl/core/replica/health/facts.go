@@ -204,7 +204,8 @@ func (f *Facts) Keeper() (id record.ServerID) {
 		if p.Greeting == nil || p.Greeting.UUID.IsZero() {
 			continue
 		}
-		if id = p.ID; !p.isWitness() {
+		id = p.ID
+		if !p.isWitness() {
 			return id
 		}
 	}

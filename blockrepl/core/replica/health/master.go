@@ -143,7 +143,8 @@ func (f *Facts) orForget(help Advice, id record.ServerID) []Advice {
 		return []Advice{forget}
 	case !p.Forced, p.NeedsCopy:
 	case p.State == Down && !p.Foreign:
-		if forget.Off = away; away == nil {
+		forget.Off = away
+		if away == nil {
 			forget.Off = one(id)
 		}
 	default:

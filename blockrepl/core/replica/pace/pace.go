@@ -239,7 +239,8 @@ func waitBucket(wait time.Duration) int {
 func (p *waitsPart) quantile(q float64) time.Duration {
 	rank, seen := uint64(math.Ceil(q*float64(p.n))), uint64(0)
 	for b, n := range p.buckets {
-		if seen += n; seen >= rank {
+		seen += n
+		if seen >= rank {
 			return time.Duration(float64(waitLeast) * math.Exp2(float64(b)/4)).Round(time.Microsecond)
 		}
 	}

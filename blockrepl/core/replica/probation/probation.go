@@ -81,7 +81,8 @@ func (a *Account) Unsteady(timeout time.Duration) bool { return a.term >= timeou
 
 // Left records that the server left the in-sync set or failed while writes waited for it.
 func (a *Account) Left(now, timeout time.Duration) {
-	if a.At = Behind; a.Stops {
+	a.At = Behind
+	if a.Stops {
 		return // a graceful stop carries no penalty
 	}
 	if a.taken == 0 || now-a.taken > Most*timeout {
@@ -128,7 +129,8 @@ func (a *Account) Try(s *Seen, fit bool) (failed bool) {
 		most = s.Timeout - most // a write waits for it no longer than for one in sync
 	}
 	if a.timed != 0 && s.Now-a.given > most || a.KeptOut && a.late > a.term/lateShare {
-		if failed = a.At == Awaited; failed {
+		failed = a.At == Awaited
+		if failed {
 			a.taken = s.Now
 			a.Left(s.Now, s.Timeout)
 		}

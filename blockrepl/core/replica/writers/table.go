@@ -296,10 +296,12 @@ func (t *Table) snapshot(b *Snapshot, at int64) {
 func (t *Table) endAll(at uint64) {
 	for i := range t.Entries {
 		e := &t.Entries[i]
-		if e.Attached = false; e.Token == 0 {
+		e.Attached = false
+		if e.Token == 0 {
 			continue
 		}
-		if e.Token++; e.Token > at/2 {
+		e.Token++
+		if e.Token > at/2 {
 			e.Token = max(e.Token, at)
 		}
 	}

@@ -74,10 +74,12 @@ func showCluster(r *http.Request, now *sample) *frame {
 			p.Servers = append(p.Servers, v)
 		}
 	}
-	if p.Folded = len(p.All) - len(p.Servers); p.Folded <= foldAbove || l.Table.Query.Get("servers") == "all" {
+	p.Folded = len(p.All) - len(p.Servers)
+	if p.Folded <= foldAbove || l.Table.Query.Get("servers") == "all" {
 		p.Servers, p.Folded = p.All, 0
 	}
-	if p.Space = clusterSpace(s.Capacity, p.Servers); s.Capacity != nil {
+	p.Space = clusterSpace(s.Capacity, p.Servers)
+	if s.Capacity != nil {
 		p.FreeBytes = s.Capacity.FreeBytes
 	}
 	state := "all healthy"
@@ -89,7 +91,8 @@ func showCluster(r *http.Request, now *sample) *frame {
 	}
 	p.Summary = fmt.Sprintf("%d of %s answer; %s, %s", up, count(len(p.All), "server"), count(p.Volumes, "volume"), state)
 	title := s.Cluster + ": healthy" // the browser's tab shows the health at a glance
-	if p.Well = unhealthy == 0 && !l.Alarming(); !p.Well {
+	p.Well = unhealthy == 0 && !l.Alarming()
+	if !p.Well {
 		title = fmt.Sprintf("(%d) %s: needs you", max(1, len(l.Troubles)), s.Cluster)
 	}
 	return newFrame(r, now, "cluster", title, p)

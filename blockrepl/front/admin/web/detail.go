@@ -106,7 +106,8 @@ func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.Cluster
 		for i, m := range v.Roster {
 			if r := &replies[i]; !now.away(m.Server) {
 				all.Go(func() {
-					if r.err = p.api.get(ctx, m.Server, "/v1/status?space&volume="+url.QueryEscape(v.Name), &r.status); r.err == nil {
+					r.err = p.api.get(ctx, m.Server, "/v1/status?space&volume="+url.QueryEscape(v.Name), &r.status)
+					if r.err == nil {
 						r.log, r.err = p.api.at(m.Server).EventLog(ctx, client.EventQuery{Volume: v.Name})
 					}
 				})

@@ -120,13 +120,15 @@ func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
 	for i, kind := range a.Subjects {
 		name := values.Get(kind)
 		if kind == "volume" {
-			if f.Volume = now.status.ClusterVolume(name); f.Volume == nil {
+			f.Volume = now.status.ClusterVolume(name)
+			if f.Volume == nil {
 				return nil, noVolume(r, now, name)
 			}
 		} else if now.servers[name] == nil {
 			return nil, noServer(r, now, name)
 		}
-		if f.Back = link(kind, name); i == 0 {
+		f.Back = link(kind, name)
+		if i == 0 {
 			f.Title = a.Verb + " " + name
 		} else {
 			f.Title += " for " + name

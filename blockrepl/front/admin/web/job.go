@@ -183,7 +183,8 @@ func (p *pages) showJob(r *http.Request, now *sample, refusal string) *frame {
 		}
 	}
 	f := newFrame(r, now, "job", j.Form.Title, &j)
-	if f.Live = j.Running; refusal != "" {
+	f.Live = j.Running
+	if refusal != "" {
 		j.Error, f.status = refusal+" Nothing was changed.", http.StatusUnprocessableEntity
 	}
 	return f

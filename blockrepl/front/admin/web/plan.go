@@ -77,7 +77,8 @@ func (in *input) seconds(name string) int64 {
 
 func (in *input) size() int64 {
 	n, err := units.ParseSize(in.text("size"))
-	if in.fail(err); n < units.VolumeMin || n > units.VolumeMax {
+	in.fail(err)
+	if n < units.VolumeMin || n > units.VolumeMax {
 		in.fail(fmt.Errorf("size %q: want %s to %s", in.text("size"), units.Bytes(units.VolumeMin), units.Bytes(units.VolumeMax)))
 	}
 	return n

@@ -64,11 +64,13 @@ func troubles(servers []client.ServerStatus, groups []client.VolumeGroup) (list 
 		switch cause := causeOf(&g, away, ailing); {
 		case g.Reason == "":
 		case cause != nil:
-			if cause.Degraded += len(t.Names); len(cause.Parts) < troublesMax {
+			cause.Degraded += len(t.Names)
+			if len(cause.Parts) < troublesMax {
 				cause.Parts = append(cause.Parts, t)
 			}
 		case len(volumes) < troublesMax:
-			if volumes = append(volumes, t); t.Next != first.Next { // it has a placeholder for the name
+			volumes = append(volumes, t)
+			if t.Next != first.Next { // it has a placeholder for the name
 				t.Parts = eachVolume(g.Volumes)
 			}
 		default:

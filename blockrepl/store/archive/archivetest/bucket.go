@@ -176,7 +176,8 @@ func (s Store) Get(ctx context.Context, name string, bytesMax int) ([]byte, erro
 func (s Store) Load(ctx context.Context, name string, _ int) ([]byte, string, error) {
 	var o Object
 	err := s.call(ctx, "", func() error {
-		if o = s.Objects[name]; o.data == nil {
+		o = s.Objects[name]
+		if o.data == nil {
 			return archive.ErrMissing
 		}
 		return nil

@@ -52,7 +52,8 @@ func (r *Rack) Mount(dir string, d *Drive) {
 	if r.bare[dir] == nil {
 		r.bare[dir] = NewDrive(1 << 40)
 	}
-	if r.mounts[dir] = d; d == nil {
+	r.mounts[dir] = d
+	if d == nil {
 		r.mounts[dir] = r.bare[dir]
 	}
 }

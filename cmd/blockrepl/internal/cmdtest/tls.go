@@ -69,7 +69,8 @@ func Handshake(t *testing.T, server, client *tls.Config) (serverErr, clientErr e
 	}
 	defer conn.Close()
 	c := tls.Client(conn, client)
-	if clientErr = c.Handshake(); clientErr == nil {
+	clientErr = c.Handshake()
+	if clientErr == nil {
 		_, clientErr = c.Read(make([]byte, 1))
 	}
 	conn.Close()
