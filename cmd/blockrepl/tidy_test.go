@@ -71,6 +71,8 @@ var layers = map[string][]string{
 
 	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
 	"blockrepl/store/reclaim":             {},
+	"blockrepl/base/jobs":                 {"blockrepl/client"},
+	"internal/backoff":                    {},
 	"blockrepl/core/bucket":               {},
 	"blockrepl/link/throttle":             {"journal/record", "blockrepl/client", "blockrepl/core/"},
 	"blockrepl/core/stamps":               {},
@@ -121,6 +123,9 @@ var layers = map[string][]string{
 	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl/", "cmd/blockrepl/cert"},
 }
 
+// common lists the packages that any other may import, as far as the floors allow.
+var common = []string{"blockrepl/base/jobs", "internal/backoff"}
+
 // floors are the folders of blockrepl, from the top. A package imports from its own floor and from those
 // further down this list.
 var floors = []string{"sim", "front", "server", "cluster", "link", "report", "store", "base", "core", "client"}
@@ -160,7 +165,7 @@ func TestTidyPackages(t *testing.T) {
 		for _, imported := range p.Imports {
 			ours, isOurs := strings.CutPrefix(imported, module+"/")
 			switch {
-			case isOurs && !matches(allowed, ours):
+			case isOurs && !matches(allowed, ours) && !matches(common, ours):
 				t.Errorf("%s imports %s, which the house plan does not allow", name, ours)
 			case isOurs && floorOf(ours) >= 0 && floorOf(ours) < floorOf(name):
 				t.Errorf("%s imports %s from a higher floor", name, ours)

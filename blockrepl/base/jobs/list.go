@@ -1,0 +1,119 @@
+package jobs
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// hangsAfter is how long the step of a routine may take before the list shows it.
+const hangsAfter = 10 * time.Second
+
+// shown is the part of a Job that only the list uses.
+type shown struct {
+	volume, detail string
+	progress
+}
+
+// progress describes the running step.
+type progress struct {
+	done, total int64 // bytes
+	first       int64 // done at since
+	since       time.Time
+	stalled     error
+}
+
+// Begin lists work on total bytes that the caller does in its own goroutine, until End.
+func (r *Runner) Begin(kind string, total int64) *Job {
+	j := r.Add(Kind{Name: kind}, nil)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	j.running, j.began, j.progress = true, time.Now(), progress{total: total, since: time.Now()}
+	return j
+}
+
+// About names the job's volume, unless that is its Runner's, and says what it does.
+func (j *Job) About(volume, detail string) {
+	j.r.mu.Lock()
+	defer j.r.mu.Unlock()
+	j.volume, j.detail = volume, detail
+}
+
+// Measure notes the progress of the running step. The time left is estimated from its rate since the first call.
+func (j *Job) Measure(done, total int64) {
+	j.r.mu.Lock()
+	defer j.r.mu.Unlock()
+	if total != j.total || done < j.done {
+		j.first, j.since = done, time.Now()
+	}
+	j.done, j.total = min(done, total), total
+}
+
+// Reach is Measure with an unchanged total.
+func (j *Job) Reach(done int64) {
+	j.r.mu.Lock()
+	defer j.r.mu.Unlock()
+	j.done = min(done, j.total)
+}
+
+// Wait notes why the running step makes no progress; nil clears that.
+func (j *Job) Wait(why error) {
+	j.r.mu.Lock()
+	defer j.r.mu.Unlock()
+	j.stalled = why
+}
+
+// Report returns the job's line in the list, without Kind.Describe. Its State is "" if nothing is planned.
+func (j *Job) Report() client.Job {
+	j.r.mu.Lock()
+	defer j.r.mu.Unlock()
+	return j.reportLocked()
+}
+
+func (j *Job) reportLocked() client.Job {
+	l := client.Job{Kind: j.kind.Name, Volume: j.volume, Detail: j.detail, Routine: j.kind.Routine, DoneBytes: j.done, TotalBytes: j.total, Failures: j.failures}
+	if j.r.volume != nil {
+		l.Volume = j.r.volume()
+	}
+	if err := cmp.Or(j.stalled, j.err); err != nil {
+		l.Obstacle = err.Error()
+	}
+	switch {
+	case j.running:
+		l.State, l.RunningSeconds = client.JobRunning, time.Since(j.began).Seconds()
+		if j.done > j.first {
+			l.LeftSeconds = time.Since(j.since).Seconds() * float64(j.total-j.done) / float64(j.done-j.first)
+		}
+	case j.queued:
+		l.State = client.JobQueued
+	case !j.at.IsZero():
+		l.State, l.NextTrySeconds = client.JobWaiting, max(0, time.Until(j.at), time.Until(j.gapEnd)).Seconds()
+	case time.Now().Before(j.retryAt) && (j.err != nil || j.gapEnd.Before(j.retryAt)):
+		l.State, l.NextTrySeconds = client.JobWaiting, time.Until(j.retryAt).Seconds()
+	}
+	return l
+}
+
+// List returns the jobs of the whole server that are running or planned, by kind and volume. It omits the routines that
+// work, unless all is set.
+func (r *Runner) List(all bool) (list []client.Job) {
+	var jobs []*Job
+	r.mu.Lock()
+	for _, part := range r.runners {
+		jobs = append(jobs, part.jobs...)
+	}
+	r.mu.Unlock()
+	for _, j := range jobs {
+		l := j.Report()
+		if j.kind.Describe != nil {
+			j.kind.Describe(&l)
+		}
+		if l.State != "" && (all || !l.Routine || l.Obstacle != "" || l.RunningSeconds >= hangsAfter.Seconds()) {
+			list = append(list, l)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b client.Job) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Volume, b.Volume)) })
+	return list
+}

@@ -1,0 +1,130 @@
+// Package jobs runs the background work of a server, and lists it.
+//
+// A job is a step that the runner repeats. The runner owns what every loop would otherwise write for itself: the timer,
+// the wake-up, the back-off, the limit and order within a kind, the progress and the last obstacle. The idea is that of
+// CockroachDB's baseQueue.
+//
+//	Runner.Add     a standing job: it runs at intervals, when it is woken, and again after a failure
+//	Runner.Queue   one job for each subject that a function finds due
+//	Runner.Begin   work that a command does in its own goroutine; it is only listed
+//
+// Each step has its own goroutine, so one that hangs delays only the jobs that share its Limit. A job at rest has no
+// goroutine, and no timer unless a step is planned. Steps start in an order that depends on no map.
+//
+//	runner.go  Runner: the lifetime of jobs, and the limits
+//	job.go     Kind and Job: when a step runs
+//	queue.go   Queue
+//	list.go    progress, and the list for the operator
+package jobs
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Runner holds jobs that start and stop together. It is safe for concurrent use, and only Stop blocks.
+type Runner struct {
+	*shared
+	volume func() string // nil unless all jobs concern one volume
+	log    *slog.Logger
+	ctx    context.Context
+	cancel context.CancelFunc // called under mu, so that no goroutine starts while Stop waits
+	active sync.WaitGroup
+
+	started bool
+	jobs    []*Job // oldest first
+}
+
+// shared is the state that the Runners of one server have in common.
+type shared struct {
+	began time.Time
+
+	mu      sync.Mutex // guards the fields below, and the mutable ones of all Runners and Jobs
+	runners []*Runner
+	lines   map[string]*line // by Kind.Name
+}
+
+// line holds the jobs of one kind that run, or wait for their turn.
+type line struct {
+	running int
+	waiting []*Job // oldest first
+}
+
+// New returns the first Runner of a server.
+func New(log *slog.Logger) *Runner {
+	return (&shared{began: time.Now(), lines: map[string]*line{}}).Part(nil, log)
+}
+
+// Part returns another Runner of the same server. It shares the limits and the list, but starts and stops by itself.
+// volume, unless it is nil, names the volume of all its jobs, and must not block.
+func (s *shared) Part(volume func() string, log *slog.Logger) *Runner {
+	r := &Runner{shared: s, volume: volume, log: log}
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	return r
+}
+
+// Start begins to run and list the jobs. They may be added and woken before.
+func (r *Runner) Start() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.started, r.runners = true, append(r.runners, r)
+	for _, j := range r.jobs {
+		j.advanceLocked()
+	}
+}
+
+// Context ends with Cancel.
+func (r *Runner) Context() context.Context { return r.ctx }
+
+// Go runs f in a goroutine that Stop waits for. It is for short work that is neither repeated nor listed. It returns
+// false after Cancel.
+func (r *Runner) Go(f func(context.Context)) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.ctx.Err() != nil {
+		return false
+	}
+	r.active.Go(func() { f(r.ctx) })
+	return true
+}
+
+// Cancel cancels the running steps, and prevents further ones.
+func (r *Runner) Cancel() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.cancel()
+	for _, j := range r.jobs {
+		j.unplanLocked()
+	}
+}
+
+// Stop is Cancel, and waits for the steps. Those that hang stay in the list.
+func (r *Runner) Stop() {
+	r.Cancel()
+	r.active.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.runners = slices.DeleteFunc(r.runners, func(o *Runner) bool { return o == r })
+}
+
+// admitLocked starts the most urgent jobs that the limit allows.
+func (l *line) admitLocked() {
+	for len(l.waiting) > 0 {
+		next := 0
+		for i, j := range l.waiting {
+			if j.urgency > l.waiting[next].urgency {
+				next = i
+			}
+		}
+		j := l.waiting[next]
+		if j.kind.Limit != nil && l.running >= j.kind.Limit() {
+			return
+		}
+		l.waiting = slices.Delete(l.waiting, next, next+1)
+		l.running++
+		j.startLocked()
+	}
+}

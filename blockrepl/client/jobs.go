@@ -1,0 +1,100 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// JobList is the answer to GET /v1/jobs, and the output of `blockrepl jobs --json`.
+type JobList struct {
+	Jobs []Job `json:"jobs"` // by server, kind and volume
+	// Unlisted holds the reason for each server whose jobs are missing.
+	Unlisted map[string]string `json:"unlisted"`
+}
+
+// ErrNoJobs is the reason why a server of 0.3.0 is unlisted.
+var ErrNoJobs = errors.New("it runs an older version, which cannot list them; upgrade it")
+
+// Add appends the jobs of a server, or notes why they are missing.
+func (l *JobList) Add(server string, jobs []Job, err error) {
+	if l.Jobs == nil {
+		l.Jobs, l.Unlisted = []Job{}, map[string]string{}
+	}
+	if err != nil {
+		l.Unlisted[server] = err.Error()
+	}
+	for _, j := range jobs {
+		j.Server = server
+		l.Jobs = append(l.Jobs, j)
+	}
+}
+
+// Job is a piece of work that a server is doing, or waiting to do.
+type Job struct {
+	Server string   `json:"server"`
+	Kind   string   `json:"kind"` // such as resync, move, scrub, clone or restore
+	Volume string   `json:"volume,omitempty"`
+	Detail string   `json:"detail,omitempty"` // for people, such as "from b"
+	State  JobState `json:"state"`
+	// Routine marks housekeeping. It is listed only on request, or while it fails or hangs.
+	Routine bool `json:"routine,omitempty"`
+
+	DoneBytes      int64   `json:"done_bytes,omitempty"`
+	TotalBytes     int64   `json:"total_bytes,omitempty"` // 0: it has no measure
+	RunningSeconds float64 `json:"running_seconds,omitempty"`
+	LeftSeconds    float64 `json:"left_seconds,omitempty"` // 0: not known
+
+	Obstacle       string  `json:"obstacle,omitempty"` // why it is stalled, or why its last attempt failed
+	Failures       int     `json:"failures,omitempty"` // in a row
+	NextTrySeconds float64 `json:"next_try_seconds,omitempty"`
+}
+
+// JobState says whether a job is running.
+type JobState string
+
+// The states of a job.
+const (
+	JobRunning JobState = "running"
+	JobQueued  JobState = "queued"  // it starts when others of its kind have ended
+	JobWaiting JobState = "waiting" // for its next try, or until its obstacle is gone
+)
+
+// Progress words how far the job is, such as "37 %". It is "" for a job without a measure.
+func (j *Job) Progress() string {
+	if j.TotalBytes <= 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d %%", int(100*float64(j.DoneBytes)/float64(j.TotalBytes)))
+}
+
+// Jobs returns the jobs of all servers, or only those of c.Server. With all it includes the routines that work.
+func (c *Client) Jobs(ctx context.Context, all bool) (JobList, error) {
+	path := "/v1/jobs"
+	if all {
+		path += "?all"
+	}
+	list, err := get[JobList](ctx, c, path)
+	if !lacksRoute(err) {
+		return list, err
+	}
+	// A server of 0.3.0 still names the others, and passes a request on to each.
+	log, err := c.EventLog(ctx, EventQuery{Since: time.Now()})
+	for _, s := range log.Servers {
+		there := *c
+		there.Server = s.Server
+		own, err := get[JobList](ctx, &there, path)
+		if lacksRoute(err) {
+			err = ErrNoJobs
+		}
+		list.Add(s.Server, own.Jobs, err)
+	}
+	return list, err
+}
+
+// lacksRoute reports whether the HTTP router has refused a request, which no handler has seen.
+func lacksRoute(err error) bool {
+	e, refused := errors.AsType[*CommandError](err)
+	return refused && e.Code == ""
+}

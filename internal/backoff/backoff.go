@@ -1,0 +1,20 @@
+// Package backoff spaces out the attempts at something that keeps failing. It is pure, and lies outside the floors so
+// that the client library can use it too.
+package backoff
+
+import "time"
+
+// Policy is a pause that doubles from Min to Max.
+type Policy struct{ Min, Max time.Duration }
+
+// Next returns the pause that follows last, which is 0 before the first.
+func (p Policy) Next(last time.Duration) time.Duration { return min(max(2*last, p.Min), p.Max) }
+
+// After returns the pause after that many failures in a row: Min after the first.
+func (p Policy) After(failures int) time.Duration {
+	pause := p.Next(0)
+	for n := 1; n < failures && 0 < pause && pause < p.Max; n++ {
+		pause = p.Next(pause)
+	}
+	return pause
+}
