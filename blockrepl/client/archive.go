@@ -54,6 +54,8 @@ type ArchiveVolume struct {
 	Cluster   string    `json:"cluster"`
 	SizeBytes int64     `json:"size_bytes"`
 	Written   time.Time `json:"written"` // when the head was last written
+	// Options holds the archived options that differ from their defaults, named and spelled as in docs/options.md.
+	Options map[string]string `json:"options,omitempty"`
 	// Spans are the restorable ranges, oldest first.
 	Spans []ArchiveSpan `json:"spans"`
 	// Missing describes records that the store has lost.
@@ -143,6 +145,8 @@ type FromArchiveReport struct {
 	ReadBytes int64     `json:"read_bytes"` // upper bound of the download
 	// SourceUUID identifies the archived volume. Servers of 0.2.0 omit it.
 	SourceUUID string `json:"source_uuid,omitempty"`
+	// Options is as in ArchiveVolume. The caller gives them to the volume that it creates.
+	Options map[string]string `json:"options,omitempty"`
 	// Lost is set if the archive has newer records after a gap, but no base to restore them from.
 	Lost bool `json:"lost,omitempty"`
 	Done bool `json:"done"`

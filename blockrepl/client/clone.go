@@ -32,6 +32,9 @@ type CloneRequest struct {
 	Local bool `json:"local,omitempty"`
 	// HistorySeconds is as in CreateRequest; nil selects the source's.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
+	// Options holds the other options in which the clone differs from its source, named and spelled as in
+	// docs/options.md. Servers of 0.3.0 reject it.
+	Options map[string]string `json:"options,omitempty"`
 	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
 	DryRun bool `json:"dry_run,omitempty"`
 }

@@ -19,7 +19,12 @@ func (e *CommandError) lacksDryRun() bool {
 	return e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "dry_run"`)
 }
 
-// lacksLimits reports whether a server has refused a command because it predates the limits of volumes.
-func (e *CommandError) lacksLimits() bool {
-	return e.Code == CodeBadRequest && (strings.Contains(e.Text, `unknown field "iops"`) || strings.Contains(e.Text, `unknown field "bandwidth_bytes"`))
+// lackedOption returns the option for which a server has refused a command, because it predates that field, or "".
+func (e *CommandError) lackedOption() string {
+	for field, option := range map[string]string{"label": "label", "scrub_every_seconds": "scrub_every", "options": "these options"} {
+		if e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "`+field+`"`) {
+			return option
+		}
+	}
+	return ""
 }

@@ -42,6 +42,7 @@ var layers = map[string][]string{
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units", "blockrepl/report/capacity"},
 	"blockrepl/base/serial":     {},
+	"blockrepl/base/option":     {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/core/schedule"}, // the CSI driver imports it
 	"blockrepl/base/pod":        {},
 	"blockrepl/base/units":      {"blockrepl/core/sizes"},
 	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code

@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/sizes"
 )
@@ -88,22 +87,6 @@ func rounded(n int64, smallest string, round func(float64) float64) string {
 		return sizes.Format(n, sizes.KiB, sizes.TiB, round)
 	}
 	return strconv.FormatInt(n, 10) + " " + smallest
-}
-
-// ParseDays parses a duration of at least a second, such as "12h" or "7d". It returns 0 for "".
-func ParseDays(text string) (time.Duration, bool) {
-	if text == "" {
-		return 0, true
-	}
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		if n, err := strconv.ParseUint(days, 10, 16); err == nil && n > 0 {
-			return time.Duration(n) * 24 * time.Hour, true
-		}
-	}
-	if d, err := time.ParseDuration(text); err == nil && d >= time.Second {
-		return d, true
-	}
-	return 0, false
 }
 
 // Uptime formats seconds with the two largest units: "3d 2h", "12m 5s".

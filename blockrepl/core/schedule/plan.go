@@ -59,11 +59,11 @@ func Parse(text string) (Plan, error) {
 		n, err := strconv.Atoi(count)
 		switch {
 		case p < 0:
-			return Plan{}, fmt.Errorf("snapshots %q: %q is no period; use hourly, daily, weekly or monthly, as in hourly:24,daily:7, or off", text, name)
+			return Plan{}, fmt.Errorf("%q is not a period; use hourly, daily, weekly or monthly, as in hourly:24,daily:7, or off", name)
 		case err != nil || n < 1 || n > KeptMax-sum:
-			return Plan{}, fmt.Errorf("snapshots %q: each period needs the number to keep, as in %s:7; together at most %d", text, name, KeptMax)
+			return Plan{}, fmt.Errorf("each period needs the number to keep, as in %s:7; together at most %d", name, KeptMax)
 		case plan[p] != 0:
-			return Plan{}, fmt.Errorf("snapshots %q: %s is given twice", text, name)
+			return Plan{}, fmt.Errorf("%s is given twice", name)
 		}
 		plan[p], sum = n, sum+n
 	}

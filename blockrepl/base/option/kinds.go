@@ -1,0 +1,296 @@
+package option
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+)
+
+// A kind reads and writes one type of value: an int64, a string, a []string or a bool, as a request carries it.
+type kind interface {
+	// parse returns the value of a text. For a likely slip, warning completes the sentence "TEXT is read as ...".
+	parse(text string) (value any, warning string, err error)
+	// format returns the standard spelling of a value. If the value is invalid, parse rejects that.
+	format(value any) string
+}
+
+// meansOff recognizes the ways to turn off a number, a time or a schedule. A name or a label could be any of these
+// words, so only "off" turns those off.
+func meansOff(text string) bool {
+	return slices.Contains([]string{Off, "0", "no", "none", "false", "never", "disabled", "unlimited"}, strings.ToLower(text))
+}
+
+// splitList splits a list at commas and spaces.
+func splitList(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
+
+type copies struct{}
+
+func (copies) parse(text string) (any, string, error) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 1 || n > CopiesMax {
+		return nil, "", fmt.Errorf("want a number from 1 to %d", CopiesMax)
+	}
+	return n, "", nil
+}
+
+func (copies) format(value any) string { return fmt.Sprint(value) }
+
+// period is a time in seconds. 0 is off.
+type period struct {
+	least, most  time.Duration
+	example      string
+	monthsLikely bool // a few minutes make no sense, so "1m" probably means a month
+	zeroMisleads bool // 0 could be taken for "at once"
+}
+
+var inMinutes = regexp.MustCompile(`^(\d+) *([mM])$`)
+
+func (p period) parse(text string) (any, string, error) {
+	d, ok := units.ParseDuration(text)
+	switch off := meansOff(text) || ok && d == 0; {
+	case off && p.zeroMisleads && (ok || text == "0"):
+		return int64(0), "off, not as at once; the shortest time is " + units.Period(p.least), nil
+	case off:
+		return int64(0), "", nil
+	}
+	minutes := inMinutes.FindStringSubmatch(text)
+	if !ok || d < p.least || d > p.most {
+		err := fmt.Errorf("want a time from %s to %s, such as %s, or off", units.Period(p.least), units.Period(p.most), p.example)
+		if minutes != nil && d < p.least {
+			err = fmt.Errorf("m means minutes, and a month is 30d; %w", err)
+		}
+		return nil, "", err
+	}
+	warning := ""
+	if n := int64(d / time.Minute); minutes != nil && n <= 12 && (p.monthsLikely || minutes[2] == "M") {
+		plural := map[bool]string{true: "s"}[n > 1]
+		warning = fmt.Sprintf("%d minute%s; for %[1]d month%[2]s type %dd", n, plural, 30*n)
+	}
+	return int64(d / time.Second), warning, nil
+}
+
+func (period) format(value any) string {
+	const most = math.MaxInt64 / int64(time.Second)
+	return units.Period(time.Duration(max(-most, min(value.(int64), most))) * time.Second)
+}
+
+// size is a number of bytes.
+type size struct{}
+
+func (size) parse(text string) (any, string, error) {
+	n, err := units.ParseSize(text)
+	if err != nil || n == 0 {
+		return nil, "", fmt.Errorf("want a size of at least %s, such as 4GiB", units.Exact(KeepMin))
+	}
+	return n, "", nil
+}
+
+func (size) format(value any) string { return units.Exact(value.(int64)) }
+
+// requests is a limit of requests per second. 0 is off.
+type requests struct{}
+
+var (
+	grouped = regexp.MustCompile(`^\d{1,3}([,_ ']\d{3})+$`)
+	// A fraction needs a suffix, because 20.000 is twenty thousand in many countries.
+	scaled = regexp.MustCompile(`^\+?(?:(\d+)|(\d*\.?\d+) *([km]))$`)
+)
+
+func (requests) parse(text string) (any, string, error) {
+	number := strings.TrimSpace(strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(text), "/s"), "iops"))
+	if meansOff(number) {
+		return int64(0), "", nil
+	}
+	if grouped.MatchString(number) {
+		number = strings.Join(strings.FieldsFunc(number, func(r rune) bool { return !unicode.IsDigit(r) }), "")
+	}
+	var n float64
+	if m := scaled.FindStringSubmatch(number); m != nil {
+		n, _ = strconv.ParseFloat(m[1]+m[2], 64) // the pattern has checked it
+		n *= map[string]float64{"": 1, "k": 1e3, "m": 1e6}[m[3]]
+	}
+	if n < iopsMin || n > iopsMax {
+		return nil, "", fmt.Errorf("want a number from %d to %d, such as 2000 or 2k, or off", iopsMin, iopsMax)
+	}
+	return int64(math.Round(n)), "", nil
+}
+
+func (requests) format(value any) string {
+	if value == int64(0) {
+		return Off
+	}
+	return fmt.Sprint(value)
+}
+
+// rate is a limit of bytes per second. 0 is off.
+type rate struct{}
+
+var (
+	perSecond = regexp.MustCompile(`(?i) */ *s(ec)?$`)
+	// inBits matches the spellings that can only mean bits: 1Gbit, 100Mbps, 100 mbit.
+	inBits = regexp.MustCompile(`^(.*?[KkMmGgTt]i?)(?:(?i:bits?)|bps)$`)
+	// perhapsBits matches 100Mb, which is bits to a network engineer and bytes to ParseSize.
+	perhapsBits = regexp.MustCompile(`[KMGT]i?b$`)
+)
+
+func (rate) parse(text string) (any, string, error) {
+	amount := perSecond.ReplaceAllString(text, "")
+	if meansOff(amount) {
+		return int64(0), "", nil
+	}
+	divisor := int64(1)
+	if m := inBits.FindStringSubmatch(amount); m != nil {
+		amount, divisor = m[1]+"B", 8
+	}
+	n, err := units.ParseSize(strings.TrimSuffix(amount, "ps"))
+	n /= divisor
+	if err != nil || n != 0 && n < bandwidthMin || n > bandwidthMax {
+		return nil, "", fmt.Errorf("want a size per second from %s to %s, such as 100MiB, or off", units.Exact(bandwidthMin), units.Exact(bandwidthMax))
+	}
+	if perhapsBits.MatchString(amount) {
+		return n, fmt.Sprintf("%sB/s (%s/s), in bytes; for bits type %sit", strings.TrimSuffix(amount, "b"), units.Bytes(n), strings.ReplaceAll(amount, " ", "")), nil
+	}
+	return n, "", nil
+}
+
+func (rate) format(value any) string {
+	if value == int64(0) {
+		return Off
+	}
+	return units.Exact(value.(int64)) + "/s"
+}
+
+// plan is a schedule of snapshots. "" is off.
+type plan struct{}
+
+// beforeCount matches the text between a period and its number, as in "daily = 7".
+var beforeCount = regexp.MustCompile(`\s*[:=]\s*`)
+
+func (plan) parse(text string) (any, string, error) {
+	if meansOff(text) {
+		return "", "", nil
+	}
+	words := splitList(beforeCount.ReplaceAllString(strings.ToLower(strings.ReplaceAll(text, ";", ",")), ":"))
+	if len(words) == 0 {
+		return nil, "", errors.New("want a schedule such as hourly:24,daily:7, or off")
+	}
+	p, err := schedule.Parse(strings.Join(words, ","))
+	return p.String(), "", err
+}
+
+func (plan) format(value any) string { return cmp.Or(value.(string), Off) }
+
+// choice is one of some words.
+type choice []string
+
+func (c choice) parse(text string) (any, string, error) {
+	word := strings.ToLower(text)
+	if meansOff(word) {
+		word = Off
+	}
+	if !slices.Contains(c, word) {
+		return nil, "", fmt.Errorf("want %s or %s", strings.Join(c[:len(c)-1], ", "), c[len(c)-1])
+	}
+	return word, "", nil
+}
+
+func (choice) format(value any) string { return value.(string) }
+
+type yesNo struct{}
+
+func (yesNo) parse(text string) (any, string, error) {
+	switch strings.ToLower(text) {
+	case "yes", "y", "true", "t", "on", "1", "":
+		return true, "", nil
+	case "no", "n", "false", "f", Off, "0":
+		return false, "", nil
+	}
+	return nil, "", errors.New("want yes or no")
+}
+
+func (yesNo) format(value any) string { return map[bool]string{true: "yes", false: "no"}[value.(bool)] }
+
+// servers is a list of ids, whose order matters. The server checks them, since only it knows the cluster.
+type servers struct{}
+
+func (servers) parse(text string) (any, string, error) {
+	ids := splitList(text)
+	if len(ids) == 0 {
+		return nil, "", errors.New("want the ids of servers, such as a,b,c")
+	}
+	return ids, "", nil
+}
+
+func (servers) format(value any) string { return strings.Join(value.([]string), ",") }
+
+// tags is a set of words. An empty one is off.
+type tags struct{}
+
+func (tags) parse(text string) (any, string, error) {
+	list := splitList(text)
+	switch {
+	case strings.EqualFold(text, Off):
+		return []string{}, "", nil
+	case len(list) == 0:
+		return nil, "", errors.New("want tags such as ssd,fast, or off")
+	}
+	return slices.Compact(slices.Sorted(slices.Values(list))), "", placement.CheckTags(list)
+}
+
+func (tags) format(value any) string { return cmp.Or(strings.Join(value.([]string), ","), Off) }
+
+// placeLabel is a label of a server's place. "" is off.
+type placeLabel struct{}
+
+func (placeLabel) parse(text string) (any, string, error) {
+	if strings.EqualFold(text, Off) {
+		return "", "", nil
+	}
+	if placement.CheckWord(Apart, text) != nil {
+		return nil, "", errors.New("want one label of the servers' place, such as zone, or off")
+	}
+	return text, "", nil
+}
+
+func (placeLabel) format(value any) string { return cmp.Or(value.(string), Off) }
+
+// label is free text. "" is off.
+type label struct{}
+
+func (label) parse(text string) (any, string, error) {
+	if strings.EqualFold(text, Off) {
+		return "", "", nil
+	}
+	if roster.CheckText(roster.KeyLabel, text) != nil {
+		return nil, "", fmt.Errorf("want printable text on one line, of at most %d bytes", roster.LabelMax)
+	}
+	return text, "", nil
+}
+
+func (label) format(value any) string { return cmp.Or(value.(string), Off) }
+
+type path struct{}
+
+func (path) parse(text string) (any, string, error) {
+	if !filepath.IsAbs(text) {
+		return nil, "", errors.New("want an absolute path")
+	}
+	return text, "", nil
+}
+
+func (path) format(value any) string { return value.(string) }

@@ -1,0 +1,162 @@
+package option
+
+import (
+	"cmp"
+	"iter"
+	"reflect"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+)
+
+// Request is a request that carries options. An option has the same JSON name in each.
+type Request interface {
+	client.CreateRequest | client.SetRequest | client.CloneRequest
+}
+
+// fields returns the fields of *q that carry an option.
+func fields[R Request](q *R) iter.Seq2[*Option, reflect.Value] {
+	return func(yield func(*Option, reflect.Value) bool) {
+		for f, value := range reflect.ValueOf(q).Elem().Fields() {
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			for _, o := range All {
+				if o.field == name && !yield(o, value) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Fill copies values to a request, and returns those for which it has no field. It skips an invalid value; see Check.
+func Fill[R Request](q *R, v Values) (rest Values) {
+	var filled []string
+	for o, field := range fields(q) {
+		filled = append(filled, o.Name)
+		text, given := v[o.Name]
+		value, _, err := o.kind.parse(text)
+		if !given || err != nil {
+			continue
+		}
+		if field.Kind() == reflect.Pointer {
+			field.Set(reflect.New(field.Type().Elem()))
+			field = field.Elem()
+		}
+		field.Set(reflect.ValueOf(value).Convert(field.Type()))
+	}
+	return v.Only(Except(filled...))
+}
+
+// Of returns the options that a request gives. They may be invalid; see Check.
+func Of[R Request](q *R) Values {
+	v := Values{}
+	for o, field := range fields(q) {
+		if field.IsZero() || field.Kind() == reflect.Slice && field.Len() == 0 {
+			continue
+		}
+		field = reflect.Indirect(field)
+		if field.CanInt() {
+			v[o.Name] = o.kind.format(field.Int())
+		} else {
+			v[o.Name] = o.kind.format(field.Interface())
+		}
+	}
+	return v
+}
+
+// Set returns the request that sets those of the values that can change.
+func (v Values) Set() (q client.SetRequest) {
+	Fill(&q, v)
+	return q
+}
+
+// OfStatus returns the present value of every option that `volume set` changes, and of shared.
+func OfStatus(st *client.VolumeStatus) Values {
+	v := OfReport(&client.SetReport{OnDegraded: st.OnDegraded, KeepBytes: st.KeepBytes, Label: st.Label, Placement: st.Placement, Settings: st.Settings,
+		HistorySeconds: &cmp.Or(st.History, &client.HistoryStatus{}).WantedSeconds})
+	return v.With(Values{Shared: yesNo{}.format(st.Shared)})
+}
+
+// OfReport returns the options in a report. It omits on_degraded, keep and history if the report does.
+func OfReport(r *client.SetReport) Values {
+	p := cmp.Or(r.Placement, &client.Placement{})
+	s := cmp.Or(r.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
+	return Of(&client.SetRequest{OnDegraded: r.OnDegraded, KeepBytes: r.KeepBytes, HistorySeconds: r.HistorySeconds, Label: &r.Label,
+		HealAfterSeconds: &p.HealAfterSeconds, Tags: &p.Tags, Apart: &p.Apart,
+		ScrubEverySeconds: &s.ScrubEverySeconds, Bookmarks: &s.Bookmarks, IOPS: &s.IOPS, BandwidthBytes: &s.BandwidthBytes, Follow: cmp.Or(s.Follow, Off)})
+}
+
+// Report returns the options that a roster holds. The history is not among them.
+func Report(r *roster.Roster) client.SetReport {
+	out := client.SetReport{OnDegraded: r.OnDegraded.String(), KeepBytes: r.Keep, Label: r.Settings.Text(roster.KeyLabel), Placement: PlacementOf(r.Placement)}
+	if s := r.Settings; s.Chosen() != "" {
+		iops, bandwidth := s.Limits()
+		out.Settings = &client.Settings{IOPS: iops, BandwidthBytes: bandwidth,
+			ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored()}
+	}
+	return out
+}
+
+// PlacementOf converts a roster's placement for a report. It returns nil if none of its options is set.
+func PlacementOf(p roster.Placement) *client.Placement {
+	if p == (roster.Placement{}) {
+		return nil
+	}
+	return &client.Placement{HealAfterSeconds: int64(p.HealAfter.Seconds()), Tags: placement.Split(p.Tags), Apart: p.Apart}
+}
+
+// Stored holds values in the form of a roster. Zero and nil fields were not given.
+type Stored struct {
+	OnDegraded  roster.OnDegraded
+	Keep        int64
+	HealAfter   *time.Duration
+	Tags, Apart *string
+	Settings    roster.Settings // the changes, for Settings.Apply
+	History     *time.Duration  // the volume's log holds it, not the roster
+}
+
+// Stored converts the values that can change. They must be valid.
+func (v Values) Stored() Stored {
+	q := v.Set()
+	s := Stored{Keep: q.KeepBytes, Apart: q.Apart, HealAfter: duration(q.HealAfterSeconds), History: duration(q.HistorySeconds)}
+	s.OnDegraded, _ = roster.ParseOnDegraded(q.OnDegraded) // 0 if it was not given
+	if q.Tags != nil {
+		s.Tags = new(strings.Join(*q.Tags, ","))
+	}
+	if q.Label != nil {
+		s.Settings = s.Settings.WithText(roster.KeyLabel, *q.Label)
+	}
+	if q.Bookmarks != nil {
+		s.Settings = s.Settings.With(roster.KeySnapshots, *q.Bookmarks)
+	}
+	if q.Follow != "" { // the choice also ends the effect of an earlier promotion
+		s.Settings = s.Settings.With(roster.KeyFollow, roster.Follow(q.Follow).Stored()).With(roster.KeyPromoted, "").With(roster.KeyFetched, "")
+	}
+	// A default is stored by leaving its key out.
+	store := func(key, text string, isDefault bool) {
+		if isDefault {
+			text = ""
+		}
+		s.Settings = s.Settings.With(key, text)
+	}
+	if every := duration(q.ScrubEverySeconds); every != nil {
+		store(roster.KeyScrubEvery, every.String(), *every == roster.DefaultScrubEvery)
+	}
+	for key, limit := range map[string]*int64{roster.KeyIOPS: q.IOPS, roster.KeyBandwidth: q.BandwidthBytes} {
+		if limit != nil {
+			store(key, strconv.FormatInt(*limit, 10), *limit == 0)
+		}
+	}
+	return s
+}
+
+func duration(seconds *int64) *time.Duration {
+	if seconds == nil {
+		return nil
+	}
+	return new(time.Duration(*seconds) * time.Second)
+}

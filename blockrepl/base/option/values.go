@@ -1,0 +1,125 @@
+package option
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+)
+
+// Values holds the options that were given, by name. Each value has its standard spelling, which Input reads back
+// unchanged, so equal values have equal texts.
+type Values map[string]string
+
+// Input collects the options that a person typed. The zero value is ready for use.
+type Input struct {
+	Values Values
+	// Warnings says how each value was read that is valid, but probably not what was meant.
+	Warnings []string
+}
+
+// Add reads one option. The error names it.
+func (in *Input) Add(name, text string) error {
+	o := Find(name)
+	if o == nil {
+		return fmt.Errorf("unknown option %q; the options are %s", name, strings.Join(Names(Any), ", "))
+	}
+	if in.Values[o.Name] != "" {
+		return fmt.Errorf("%s is given twice", o.Name)
+	}
+	text = strings.TrimSpace(text)
+	value, warning, err := o.kind.parse(text)
+	if o.Name == Keep && err == nil && value.(int64) < KeepMin { // the admin API accepts less
+		err = fmt.Errorf("want at least %s", units.Exact(KeepMin))
+	}
+	if err != nil {
+		return fmt.Errorf("%s %q: %w", o.Name, text, err)
+	}
+	in.Values = in.Values.With(Values{o.Name: o.kind.format(value)})
+	if warning != "" {
+		in.Warnings = append(in.Warnings, fmt.Sprintf("%s=%s is read as %s", o.Name, text, warning))
+	}
+	return nil
+}
+
+// Check validates values that came from a request or an archive, not from Input.
+func (v Values) Check() error {
+	for name := range v {
+		if o := Find(name); o == nil || o.Name != name {
+			return fmt.Errorf("unknown option %q", name)
+		}
+	}
+	for _, o := range All {
+		if text, given := v[o.Name]; given {
+			if _, _, err := o.kind.parse(text); err != nil {
+				return fmt.Errorf("%s %q: %w", o.Name, text, err)
+			}
+		}
+	}
+	return nil
+}
+
+// CheckMembers returns an error if v both names the servers of a new volume and asks for them to be chosen.
+func (v Values) CheckMembers() error {
+	if v.isOn(Servers) && (v.isOn(Copies) || v.isOn(Tags) || v.isOn(Apart)) {
+		return errors.New("either name the servers, or have them chosen by copies, tags and apart")
+	}
+	return nil
+}
+
+func (v Values) isOn(name string) bool { return v[name] != "" && v[name] != Off }
+
+// With returns a copy of v in which the values of other take precedence.
+func (v Values) With(other Values) Values {
+	both := Values{}
+	maps.Copy(both, v)
+	maps.Copy(both, other)
+	return both
+}
+
+// Split returns the values of the selected options, and the others. It drops names that this version does not know.
+// A part without values is nil.
+func (v Values) Split(selected Filter) (chosen, rest Values) {
+	for _, o := range All {
+		switch text, given := v[o.Name]; {
+		case !given:
+		case selected(o):
+			chosen = chosen.With(Values{o.Name: text})
+		default:
+			rest = rest.With(Values{o.Name: text})
+		}
+	}
+	return chosen, rest
+}
+
+// Only returns the values of the selected options.
+func (v Values) Only(selected Filter) Values {
+	chosen, _ := v.Split(selected)
+	return chosen
+}
+
+// Changed returns the values that differ from their option's default.
+func (v Values) Changed() Values {
+	return v.Only(func(o *Option) bool { return v[o.Name] != o.Default })
+}
+
+// Words returns KEY=VALUE for each value, in the order of All.
+func (v Values) Words() (words []string) {
+	for _, o := range All {
+		if text, given := v[o.Name]; given {
+			words = append(words, o.Name+"="+text)
+		}
+	}
+	return words
+}
+
+// String formats the values for a report: "history 24h, iops 2000".
+func (v Values) String() string {
+	words := v.Words()
+	for i, word := range words {
+		words[i] = strings.Replace(word, "=", " ", 1)
+	}
+	return strings.Join(words, ", ")
+}
