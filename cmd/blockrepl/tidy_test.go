@@ -40,7 +40,7 @@ var layers = map[string][]string{
 	"blockrepl/base/pending":    {},
 	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair", "blockrepl/link/fair"},
 	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/units", "blockrepl/report/capacity"},
+	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity"},
 	"blockrepl/base/serial":     {},
 	"blockrepl/base/option":     {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/core/schedule"}, // the CSI driver imports it
 	"blockrepl/base/pod":        {},
@@ -114,7 +114,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl/daemon":   {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config":   {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach":   {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
-	"cmd/blockrepl/docker":   {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
+	"cmd/blockrepl/docker":   {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/option", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
 	"cmd/blockrepl/cert":     {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/serial", "cmd/blockrepl/term"},
 	"cmd/blockrepl/term":     {"blockrepl/base/units"},
 

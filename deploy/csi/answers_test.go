@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -100,6 +101,23 @@ func TestOriginIgnoresSpellingAndNeverChanges(t *testing.T) {
 	long := strings.Repeat("n", 252)
 	if a, b := claimLabel(claimOf(long+"a")), claimLabel(claimOf(long+"b")); a == b || len(a) != 128 {
 		t.Errorf("long claims get the labels %s and %s", a, b)
+	}
+}
+
+func TestClassGivesEveryOptionToVolumesAndClones(t *testing.T) {
+	t.Parallel()
+	r := startRig(t, "abc", time.Minute)
+	d := r.startController("c")
+	class := claimOf("db", "servers", "b, a", "witnesses", "c", "on_degraded", "Continue", "healAfter", "1d12h", "follow", "copy", "keep", "1g", "history", "7D",
+		"snapshots", "hourly:24, daily:7", "scrub_every", "1w", "iops", "2k", "bandwidth", "OFF", "label", "mine")
+	const want = "tags off, apart off, on_degraded continue, heal_after 36h, follow copy, keep 1GiB, history 7d, snapshots hourly:24,daily:7, " +
+		"scrub_every 7d, iops 2000, bandwidth off, label mine, shared no"
+	db := d.create(claim{name: "db", parameters: class})
+	d.create(claim{name: "copy", parameters: class, snapshot: d.snapshot(db, "monday")})
+	for _, name := range []string{"db", "copy"} {
+		if st := r.status(name); option.OfStatus(st).String() != want || !slices.Equal(st.InSync, []string{"a", "b"}) {
+			t.Errorf("%s is on %v with %v, want a and b with %s", name, st.InSync, option.OfStatus(st), want)
+		}
 	}
 }
 

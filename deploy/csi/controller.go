@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -133,7 +134,10 @@ func (c *controller) ControllerModifyVolume(ctx context.Context, q *csi.Controll
 		if err != nil {
 			return err
 		}
-		c.note(ctx, c.log, v, claimLabel(q.GetMutableParameters()), "")
+		p.warn(c.log, v.Name)
+		if _, own := p.options[option.Label]; !own {
+			c.note(ctx, c.log, v, claimLabel(q.GetMutableParameters()), "")
+		}
 		if p.settings != (client.SetRequest{}) {
 			_, err = c.admin.ByID(v.UUID).Set(ctx, v.Name, p.settings)
 		}

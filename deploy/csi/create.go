@@ -3,11 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -21,12 +21,18 @@ import (
 //  3. With one, clone does the work. A snapshot is a bookmark of its volume, and a source volume gets a temporary one
 //     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content, and NAME takes its
 //     place when that is complete: see "The walk of a clone" in ARCHITECTURE.md.
-//  4. finish grows the volume to the requested size, and sets its schedule of bookmarks.
+//  4. finish grows the volume to the requested size, and sets the options that setLast selects.
 //
 // A pod then gets the volume through grant.go, stage.go and publish.go.
 
 // healAfterDefault is the servers' default for volumes that they place, but not for those with named servers.
 const healAfterDefault = time.Hour
+
+// setLast selects the options that finish sets. A clone would not inherit them from its partial volume, or servers of
+// 0.3.0 reject them at a creation.
+func setLast(o *option.Option) bool {
+	return o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.ScrubEvery
+}
 
 // creation is one CreateVolume call. Each step first checks whether an earlier attempt has done it.
 type creation struct {
@@ -58,6 +64,7 @@ func (c *controller) CreateVolume(ctx context.Context, q *csi.CreateVolumeReques
 	if n.size, err = chooseSize(q.GetCapacityRange(), n.minBytes); err != nil {
 		return nil, err
 	}
+	n.warn(c.log, n.name)
 	n.origin = originOf(n.parameters, q.GetVolumeContentSource())
 	n.copies = cmp.Or(n.copies, c.copies)
 	v, err := c.jobs.run(ctx, q, n.run)
@@ -91,6 +98,9 @@ func (c *creation) run(ctx context.Context, progress func(int64)) (*csi.Volume, 
 		return nil, err
 	}
 	volume, claim := describe(s, v), claimLabel(c.request.GetParameters())
+	if c.settings.Label != nil { // finish has set that instead
+		claim = ""
+	}
 	c.note(ctx, c.log, v, claim, c.origin)
 	volume.ContentSource, volume.VolumeContext = source, map[string]string{}
 	if c.encrypted {
@@ -114,19 +124,20 @@ func workingVolume(s *clusterState, name string) (*client.ClusterVolume, error) 
 
 // createEmpty makes an empty volume on the given members. Without any, its master is at the preferred place if possible.
 func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string, size int64, history *int64, on members) (*client.ClusterVolume, error) {
-	q := client.CreateRequest{SizeBytes: size, Shared: c.shared, Follow: c.settings.Follow, HistorySeconds: *cmp.Or(history, new(int64)),
-		HealAfterSeconds: cmp.Or(c.settings.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))}
-	q.IOPS, q.BandwidthBytes = *cmp.Or(c.settings.IOPS, new(int64)), *cmp.Or(c.settings.BandwidthBytes, new(int64))
-	placed := q
-	placed.Copies, placed.Tags, placed.Apart = c.copies, c.tags(), c.apart()
-	q.Servers, q.Witnesses, q.CloneOf = on.servers, on.witnesses, on.cloneOf
+	var q client.CreateRequest
+	_, first := c.options.Split(setLast)
+	option.Fill(&q, first)
+	q.SizeBytes, q.Shared, q.HistorySeconds = size, c.shared, *cmp.Or(history, new(int64))
 	if q.Servers == nil {
-		q.Servers, q.Witnesses = c.membersNearPod(ctx, s, name, placed)
+		q.Copies, q.HealAfterSeconds = c.copies, cmp.Or(q.HealAfterSeconds, new(int64(healAfterDefault.Seconds())))
+		if on.servers == nil {
+			on.servers, on.witnesses = c.membersNearPod(ctx, s, name, q)
+		}
 	}
-	if q.Servers == nil {
-		q = placed
+	if on.servers != nil {
+		q = c.onMembers(q, on)
 	}
-	r, err := c.create(ctx, name, q)
+	r, err := c.admin.Create(ctx, name, q)
 	refused := codes.Unavailable
 	if _, largest := capacity(s.Servers, &c.parameters); largest < size && (largest > 0 || len(s.absent()) == 0) {
 		refused = codes.ResourceExhausted
@@ -134,27 +145,15 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 	return &client.ClusterVolume{Name: name, UUID: r.UUID, SizeBytes: r.SizeBytes, Shared: c.shared}, rpcError(err, refused)
 }
 
-// create sends a request. If that names the servers, the volume still gets the class's tags and apart, and the default
-// for follow of one that the servers place. Beside servers of 0.2.0 it does without, and finish sets the first two.
-func (c *creation) create(ctx context.Context, name string, q client.CreateRequest) (client.CreateReport, error) {
-	if q.Servers == nil {
-		return c.admin.Create(ctx, name, q)
-	}
-	full := q
-	full.Chosen, full.Tags, full.Apart, full.Follow = true, c.tags(), c.apart(), cmp.Or(q.Follow, "master")
-	r, err := c.admin.Create(ctx, name, full)
-	switch e, ok := errors.AsType[*client.CommandError](err); {
-	case ok && e.Code == client.CodeBadRequest: // from the server that we ask
-		q.CloneOf = ""
-		return c.admin.Create(ctx, name, q)
-	case ok && e.Code == client.CodeRefused && q.Follow == "": // on behalf of a member
-		full.Follow = ""
-		return c.admin.Create(ctx, name, full)
-	}
-	return r, err
+// onMembers returns q for members that the driver has chosen. The volume still gets the class's tags and apart, and
+// the default for follow of one that the servers place.
+func (c *creation) onMembers(q client.CreateRequest, on members) client.CreateRequest {
+	q.Servers, q.Witnesses, q.CloneOf, q.Copies = on.servers, on.witnesses, on.cloneOf, 0
+	q.Chosen, q.Tags, q.Apart, q.Follow = true, c.tags(), c.apart(), cmp.Or(q.Follow, "master")
+	return q
 }
 
-// members are the servers that a clone shares with its source.
+// members are the servers that the driver has chosen: near a pod, or those of a clone's source.
 type members struct {
 	servers, witnesses []string
 	cloneOf            string // the source's uuid, if they can copy it locally
@@ -163,20 +162,19 @@ type members struct {
 // membersOfSource returns the members of source if they can have its clone of this class, or none. Only they can copy
 // it without the network.
 func (c *creation) membersOfSource(ctx context.Context, s *clusterState, source *client.ClusterVolume, at *client.Bookmark) members {
-	q := client.CreateRequest{SizeBytes: at.SizeBytes, DryRun: true}
-	place := preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements())
-	q.Servers, q.Witnesses = stayWith(source, s, &c.parameters, place)
-	if q.Servers == nil {
+	var on members
+	on.servers, on.witnesses = stayWith(source, s, &c.parameters, preferredPlace(s.Cluster, c.request.GetAccessibilityRequirements()))
+	if on.servers == nil || c.options[option.Servers] != "" {
 		return members{}
 	}
-	if !slices.ContainsFunc(q.Servers, func(id string) bool { return !slices.Contains(at.Servers, id) }) {
-		q.CloneOf = source.UUID
+	if !slices.ContainsFunc(on.servers, func(id string) bool { return !slices.Contains(at.Servers, id) }) {
+		on.cloneOf = source.UUID
 	}
-	if _, err := c.create(ctx, c.name+client.PartialSuffix, q); err != nil {
+	if _, err := c.admin.Create(ctx, c.name+client.PartialSuffix, c.onMembers(client.CreateRequest{SizeBytes: at.SizeBytes, DryRun: true}, on)); err != nil {
 		c.log.Warn("the source's servers cannot take its clone, so it is copied to others", "volume", c.name, "err", err)
 		return members{}
 	}
-	return members{q.Servers, q.Witnesses, q.CloneOf}
+	return on
 }
 
 // membersNearPod returns the members for a volume near the pod, or nil to leave the choice to the servers.
@@ -190,15 +188,14 @@ func (c *creation) membersNearPod(ctx context.Context, s *clusterState, name str
 	if err != nil {
 		return nil, nil
 	}
-	q = client.CreateRequest{SizeBytes: q.SizeBytes, DryRun: true}
-	q.Servers, q.Witnesses = moveNear(&plan, s, &c.parameters, place)
-	if q.Servers == nil {
+	servers, witnesses = moveNear(&plan, s, &c.parameters, place)
+	if servers == nil {
 		return nil, nil
 	}
-	if near, err := c.create(ctx, name, q); err != nil || len(near.Absent) > len(plan.Absent) {
+	if near, err := c.admin.Create(ctx, name, c.onMembers(q, members{servers: servers, witnesses: witnesses})); err != nil || len(near.Absent) > len(plan.Absent) {
 		return nil, nil
 	}
-	return q.Servers, q.Witnesses
+	return servers, witnesses
 }
 
 // clone copies the source into a new volume. It creates the partial volume itself. The servers would give it the
@@ -279,10 +276,10 @@ func (c *creation) finish(ctx context.Context, s *clusterState, v *client.Cluste
 		v.SizeBytes = c.size
 	}
 	c.dropCloneBookmark(ctx, s)
-	if len(c.tags()) == 0 && c.apart() == "" && c.settings.Bookmarks == nil {
+	last := c.options.Only(setLast)
+	if len(last) == 0 {
 		return nil
 	}
-	// A clone has no schedule, and servers of 0.2.0 took no tags and apart beside named servers. Healing needs those.
-	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Tags: c.settings.Tags, Apart: c.settings.Apart, Bookmarks: c.settings.Bookmarks})
+	_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, last.Set())
 	return rpcError(err, codes.Unavailable)
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -49,6 +50,9 @@ func originOf(p parameters, source *csi.VolumeContentSource) string {
 	p.settings.Tags = new(slices.Sorted(slices.Values(p.tags())))
 	all := map[string]any{"copies": float64(p.copies), "encrypted": p.encrypted,
 		"source": source.GetVolume().GetVolumeId() + source.GetSnapshot().GetSnapshotId()}
+	for _, name := range []string{option.Servers, option.Witnesses, option.Async} {
+		all[name] = p.options[name]
+	}
 	text, _ := json.Marshal(p.settings) // neither step can fail with these types
 	_ = json.Unmarshal(text, &all)
 	maps.DeleteFunc(all, func(_ string, value any) bool { return value == nil || value == "" || value == false || value == 0.0 })

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"k8s.io/klog/v2"
 )
@@ -117,8 +118,8 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	case !isUnix || !strings.HasPrefix(path, "/"):
 		return o, fmt.Errorf("--endpoint %q: want unix:///PATH", *endpoint)
-	case o.copies < 0 || o.copies > copiesMax:
-		return o, fmt.Errorf("--copies %d: want 1 to %d", o.copies, copiesMax)
+	case o.copies < 0 || o.copies > option.CopiesMax:
+		return o, fmt.Errorf("--copies %d: want 1 to %d", o.copies, option.CopiesMax)
 	case !o.nbd.Local(): // see attach.Local
 		return o, fmt.Errorf("--nbd %q: want the server on this host, at unix:/PATH or on loopback", o.nbd)
 	}

@@ -3,14 +3,14 @@ package main
 import (
 	"cmp"
 	"errors"
+	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -22,7 +22,6 @@ const (
 	// encryptionKey is a parameter, and reaches the node in the volume's context.
 	encryptionKey = "encryption"
 	luks          = "luks"
-	copiesMax     = 7
 )
 
 func invalid(format string, args ...any) error {
@@ -43,7 +42,9 @@ func required(fields ...string) error {
 type parameters struct {
 	copies    int // 0: the servers' default
 	encrypted bool
-	settings  client.SetRequest // the mutable ones; nil fields are unset
+	options   option.Values
+	settings  client.SetRequest // the mutable options; nil fields are unset
+	warnings  []string          // about likely slips
 }
 
 func (p *parameters) tags() []string { return *cmp.Or(p.settings.Tags, new([]string)) }
@@ -53,69 +54,52 @@ func (p *parameters) apart() string  { return *cmp.Or(p.settings.Apart, new(stri
 // parameters override fixed ones.
 func parseParameters(fixed, mutable map[string]string) (p parameters, err error) {
 	for i, given := range []map[string]string{fixed, mutable} {
+		var in option.Input
 		for _, key := range slices.Sorted(maps.Keys(given)) {
-			if i == 1 && (key == "copies" || key == encryptionKey) {
+			if o := option.Find(key); i == 1 && (key == encryptionKey || o != nil && !option.Settable(o)) {
 				return p, invalid("parameter %s cannot change; set it in the storage class", key)
 			}
-			if err := p.set(key, given[key]); err != nil {
-				return p, invalid("parameter %q: %v", key, err)
+			if err := p.add(&in, key, cmp.Or(given[key], option.Off)); err != nil {
+				return p, invalid("parameter %v", err)
 			}
 		}
+		p.options, p.warnings = p.options.With(in.Values), append(p.warnings, in.Warnings...)
 	}
+	if err := p.options.CheckMembers(); err != nil {
+		return p, invalid("parameters: %v", err)
+	}
+	var q client.CreateRequest
+	option.Fill(&q, p.options)
+	p.copies, p.settings = cmp.Or(q.Copies, len(q.Servers)), p.options.Set()
 	return p, nil
 }
 
-func (p *parameters) set(key, value string) (err error) {
-	if value == "off" {
-		value = ""
-	}
-	switch key {
-	case "copies":
-		if p.copies, err = strconv.Atoi(value); err != nil || p.copies < 1 || p.copies > copiesMax {
-			return errors.New("want a number from 1 to 7")
+func (p *parameters) add(in *option.Input, key, value string) error {
+	switch o := option.Find(key); {
+	case strings.HasPrefix(key, kubernetesPrefix):
+	case key == encryptionKey:
+		p.encrypted = strings.EqualFold(value, luks)
+		if !p.encrypted && !strings.EqualFold(value, option.Off) {
+			return fmt.Errorf("%s %q: want luks or off", key, value)
 		}
-	case encryptionKey:
-		p.encrypted = value == luks
-		if !p.encrypted && value != "" {
-			return errors.New("want luks or off")
-		}
-	case "tags":
-		p.settings.Tags = new(append([]string{}, strings.Fields(strings.ReplaceAll(value, ",", " "))...))
-	case "apart":
-		p.settings.Apart = &value
-	case "heal_after":
-		p.settings.HealAfterSeconds, err = parseSeconds(value)
-	case "follow":
-		p.settings.Follow = cmp.Or(value, "off")
-		if value != "" && value != "master" && value != "copy" {
-			return errors.New("want master, copy or off")
-		}
-	case "iops":
-		p.settings.IOPS = new(int64)
-		*p.settings.IOPS, err = units.ParseIOPS(cmp.Or(value, "off"))
-	case "bandwidth":
-		p.settings.BandwidthBytes = new(int64)
-		*p.settings.BandwidthBytes, err = units.ParseBandwidth(cmp.Or(value, "off"))
-	case "history":
-		p.settings.HistorySeconds, err = parseSeconds(value)
-	case "bookmarks":
-		var plan schedule.Plan
-		plan, err = schedule.Parse(value)
-		p.settings.Bookmarks = new(plan.String())
+	case o == nil:
+		return fmt.Errorf("%q is unknown; want %s or encryption", key, strings.Join(option.Names(option.Except(option.Shared, option.Image)), ", "))
+	case o.Name == option.Shared:
+		return errors.New("shared does not apply; a claim with ReadWriteMany and volumeMode Block gets a shared volume")
+	case o.Name == option.Image:
+		return errors.New("image does not apply, because all volumes of the class would have the same file")
+	case value == option.Off && o.Change == option.ByMember && o.Name != option.Copies: // no servers are named
 	default:
-		if !strings.HasPrefix(key, kubernetesPrefix) {
-			return errors.New("unknown; want copies, tags, apart, heal_after, follow, history, bookmarks, iops, bandwidth or encryption")
-		}
+		return in.Add(key, value)
 	}
-	return err
+	return nil
 }
 
-func parseSeconds(text string) (*int64, error) {
-	d, ok := units.ParseDays(text)
-	if !ok {
-		return nil, errors.New("want a time such as 30m or 7d, or off")
+// warn logs how likely slips were read. CSI has no place for a warning in an answer.
+func (p *parameters) warn(log *slog.Logger, volume string) {
+	for _, warning := range p.warnings {
+		log.Warn("a parameter may be mistyped", "volume", volume, "warning", warning)
 	}
-	return new(int64(d.Seconds())), nil
 }
 
 // access is a supported volume capability.

@@ -14,11 +14,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/docker/go-plugins-helpers/volume"
 	"golang.org/x/sys/unix"
@@ -32,54 +31,58 @@ const (
 	blockBytes = 4096
 )
 
-var optionNames = []string{"size", "copies", "tags", "apart", "history", "iops", "bandwidth"}
+// allowed selects the options that fit a volume with ext4, of which the plugin makes many.
+var allowed = option.Except(option.Shared, option.Image)
 
-// parseOptions turns the options of `docker volume create` into a request. SizeBytes is 0 if there is no size.
-func parseOptions(options map[string]string) (q client.CreateRequest, err error) {
+// wish is what `docker volume create` asks for.
+type wish struct {
+	sizeBytes int64 // 0 if no size is given
+	option.Input
+}
+
+func parseOptions(options map[string]string) (w wish, err error) {
 	for _, key := range slices.Sorted(maps.Keys(options)) {
-		switch value := options[key]; key {
-		case "size":
-			if q.SizeBytes, err = units.ParseSize(value); err == nil && q.SizeBytes < sizeMin {
-				err = fmt.Errorf("want at least %s", units.Exact(sizeMin))
+		switch o, value := option.Find(key), options[key]; {
+		case strings.EqualFold(key, "size"):
+			w.sizeBytes, err = units.ParseSize(value)
+			if err == nil && w.sizeBytes < sizeMin {
+				err = fmt.Errorf("size %q: want at least %s", value, units.Exact(sizeMin))
 			}
-		case "copies":
-			if q.Copies, err = strconv.Atoi(value); err != nil || q.Copies < 1 {
-				err = errors.New("want a number from 1")
-			}
-		case "tags":
-			q.Tags = strings.Split(value, ",")
-		case "apart":
-			q.Apart = value
-		case "iops":
-			q.IOPS, err = units.ParseIOPS(value)
-		case "bandwidth":
-			q.BandwidthBytes, err = units.ParseBandwidth(value)
-		case "history":
-			var history config.Period
-			history, err = config.ParseHistory(value)
-			q.HistorySeconds = int64(time.Duration(history).Seconds())
-		default:
-			return q, fmt.Errorf("unknown option %q%s; the options are %s", key, term.DidYouMean(key, optionNames), strings.Join(optionNames, ", "))
+		case o == nil:
+			names := append([]string{"size"}, option.Names(allowed)...)
+			return w, fmt.Errorf("unknown option %q%s; the options are %s", key, term.DidYouMean(key, names), strings.Join(names, ", "))
+		case !allowed(o):
+			err = fmt.Errorf("%s does not apply: the plugin creates the volume's ext4, which one host mounts at a time", o.Name)
+		case value != "":
+			err = w.Add(key, value)
 		}
 		if err != nil {
-			return q, fmt.Errorf("option %s=%s: %w", key, options[key], err)
+			return w, fmt.Errorf("option %w", err)
 		}
 	}
-	return q, nil
+	return w, w.Values.CheckMembers()
 }
 
 // Create succeeds if the volume exists, so that every host can run the same command.
 func (p *plugin) Create(ctx context.Context, r *volume.CreateRequest) error {
 	return p.request(ctx, "create", r.Name, changeWait, func(ctx context.Context) error {
-		q, err := parseOptions(r.Options)
+		w, err := parseOptions(r.Options)
 		if err != nil {
 			return err
 		}
-		return p.inTurn(ctx, r.Name, func(*slot) error { return p.createMissing(ctx, r.Name, q) })
+		for _, warning := range w.Warnings { // Docker's protocol has no place for them
+			p.Log.Warn("an option may be mistyped", "volume", Prefix+r.Name, "warning", warning)
+		}
+		return p.inTurn(ctx, r.Name, func(*slot) error { return p.createMissing(ctx, r.Name, &w) })
 	})
 }
 
-func (p *plugin) createMissing(ctx context.Context, name string, q client.CreateRequest) error {
+func (p *plugin) createMissing(ctx context.Context, name string, w *wish) error {
+	// Low limits could make the formatting outlast the request, and a snapshot of an empty volume is of no use.
+	// Servers of 0.3.0 take the label and scrub_every only afterwards.
+	now, later := w.Values.Split(func(o *option.Option) bool { return !o.Late && o.Name != option.Label && o.Name != option.ScrubEvery })
+	q := client.CreateRequest{SizeBytes: w.sizeBytes}
+	option.Fill(&q, now)
 	v, err := p.find(ctx, name)
 	switch {
 	case err == nil && q.SizeBytes > v.SizeBytes:
@@ -92,7 +95,7 @@ func (p *plugin) createMissing(ctx context.Context, name string, q client.Create
 	if err := p.checkNotHidden(ctx, cmp.Or(q.Copies, copiesDefault)); err != nil {
 		return err
 	}
-	if err := p.create(ctx, name, q); err != nil {
+	if err := p.create(ctx, name, q, later); err != nil {
 		return err
 	}
 	p.seen.change(func(uuids map[string]string) { uuids[name] = "" })
@@ -102,20 +105,18 @@ func (p *plugin) createMissing(ctx context.Context, name string, q client.Create
 
 // create formats a volume under a name that only this host uses, and then renames it. No host ever sees it half made.
 // The cluster refuses the name if another volume has it, even an unreachable one.
-func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest) error {
+func (p *plugin) create(ctx context.Context, name string, q client.CreateRequest, later option.Values) error {
 	scratch := "docker-" + p.state.id + "." + name
 	if err := p.discard(ctx, scratch); err != nil { // left by a crash
 		return err
 	}
-	limits := client.SetRequest{IOPS: new(q.IOPS), BandwidthBytes: new(q.BandwidthBytes)}
-	q.IOPS, q.BandwidthBytes = 0, 0 // formatting under low limits could outlast the request
 	made, err := p.Admin.Create(ctx, scratch, q)
 	if err != nil {
 		return err
 	}
 	err = p.format(ctx, scratch, q.SizeBytes)
-	if err == nil && *limits.IOPS+*limits.BandwidthBytes > 0 {
-		_, err = p.Admin.ByID(made.UUID).Set(ctx, scratch, limits)
+	if err == nil && len(later) > 0 {
+		_, err = p.Admin.ByID(made.UUID).Set(ctx, scratch, later.Set())
 	}
 	if err == nil {
 		// The name is refused while another host is taking it, and that host may yet fail.

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
@@ -179,12 +180,13 @@ func TestConcurrentCreationsYieldOneIntactVolume(t *testing.T) {
 	must(t, create(hosts[0], "data", "size=16MiB"))
 }
 
-func TestNewVolumeHasTheLimitsOfItsOptions(t *testing.T) {
+func TestNewVolumeHasItsOptions(t *testing.T) {
 	o := startServer(t)
-	must(t, create(newHost(t, o), "data", "size=16MiB", "iops=10", "bandwidth=1MiB"))
+	must(t, create(newHost(t, o), "data", "size=16MiB", "iops=10", "bandwidth=1MiB", "history=1w", "snapshots=hourly:24, daily:7", "scrub_every=1d12h", "label=db", "follow=OFF"))
 	r, err := o.Admin.Set(t.Context(), "docker.data", client.SetRequest{KeepBytes: 1 << 30})
-	if s := r.Settings; err != nil || s == nil || s.IOPS != 10 || s.BandwidthBytes != 1<<20 {
-		t.Errorf("got %+v, %v", s, err)
+	const want = "follow off, keep 1GiB, history 7d, snapshots hourly:24,daily:7, scrub_every 36h, iops 10, bandwidth 1MiB/s, label db"
+	if got := option.OfReport(&r).String(); err != nil || !strings.HasSuffix(got, want) {
+		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 }
 
@@ -192,14 +194,15 @@ func TestBadRequestsLeaveNothingBehind(t *testing.T) {
 	o := startServer(t)
 	p := newHost(t, o)
 	for says, options := range map[string][]string{
-		"needs a size":         nil,
-		"option size=ten":      {"size=ten"},
-		"at least 16MiB":       {"size=1MiB"},
-		`unknown option "szie`: {"szie=1GiB"},
-		"option copies=0":      {"size=16MiB", "copies=0"},
-		"option history=long":  {"size=16MiB", "history=long"},
-		"option iops=1":        {"size=16MiB", "iops=1"},
-		"ssd":                  {"size=16MiB", "tags=ssd"},
+		"needs a size":          nil,
+		`option size "ten"`:     {"size=ten"},
+		"at least 16MiB":        {"size=1MiB"},
+		`unknown option "szie`:  {"szie=1GiB"},
+		`option copies "0"`:     {"size=16MiB", "copies=0"},
+		`option history "long"`: {"size=16MiB", "history=long"},
+		"shared does not apply": {"size=16MiB", "shared=yes"},
+		`option iops "1"`:       {"size=16MiB", "iops=1"},
+		"ssd":                   {"size=16MiB", "tags=ssd"},
 	} {
 		wantError(t, create(p, "data", options...), says)
 	}

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -17,16 +19,39 @@ type action struct {
 	About     string
 	Subjects  []string // the parameters that name its volume or server
 	Fields    []field
+	More      []field // folded away, since few volumes need them
 	Overrides []field // check boxes that disable a safeguard
 	// plan runs the dry run and completes p.
 	plan    func(ctx context.Context, in *input, p *plan) error
 	timeout time.Duration // of the confirmed command
 }
 
-// field is an input of a form. Its name is that of the flag, if there is one.
+// field is an input of a form. Its name is that of the option or flag, if there is one.
 type field struct {
 	Name, Label, Hint string
 	Required          bool
+}
+
+// commonOptions are those that the form for a new volume shows at once.
+var commonOptions = []string{option.Copies, option.Tags, option.Apart, option.Servers, option.History, option.Snapshots}
+
+func isCommon(o *option.Option) bool { return slices.Contains(commonOptions, o.Name) }
+
+// optionFields returns a field for each selected option.
+func optionFields(selected option.Filter, withDefaults bool) (fields []field) {
+	for _, o := range option.All {
+		f := field{Name: o.Name, Label: o.Name, Hint: o.Help}
+		if o.Arg == "" {
+			f.Hint += " Type yes or no."
+		}
+		if withDefaults {
+			f.Hint += " Default: " + o.Default + "."
+		}
+		if selected(o) {
+			fields = append(fields, f)
+		}
+	}
+	return fields
 }
 
 // commandWait bounds dry runs and short commands. All timeouts are the command line's defaults.
@@ -41,16 +66,11 @@ var (
 var actions = map[string]*action{
 	"create": {
 		Verb: "Create", About: "Clients can attach the volume as soon as it is created.",
-		Fields: []field{
+		Fields: append([]field{
 			{"name", "Name", "Letters, digits, dots, dashes and underscores.", true},
 			{"size", "Size", "Such as 10GiB or 1.5T.", true},
-			{"history", "History", "Keeps every moment of that period, such as 24h or 7d.", false},
-			{"bookmarks", "Snapshots", "Takes and keeps them by the clock, such as hourly:24,daily:7,weekly:4.", false},
-			{"copies", "Copies", "Three by default. Two copies also get a witness.", false},
-			{"tag", "Tags", "Uses only servers with all of these tags, such as ssd.", false},
-			{"apart", "Apart", "Never puts two members in the same zone or rack, for example.", false},
-			{"servers", "Servers", "Such as a,b,c, instead of copies, tags and apart. The first is the master.", false},
-		},
+		}, optionFields(isCommon, true)...),
+		More:      optionFields(option.Except(commonOptions...), true),
 		Overrides: []field{forceSpace}, plan: planCreate, timeout: commandWait,
 	},
 	"grow": {
@@ -69,16 +89,22 @@ var actions = map[string]*action{
 	},
 	"schedule": {
 		Verb: "Schedule", About: "Takes snapshots by the clock, and removes those beyond the number to keep.", Subjects: []string{"volume"},
-		Fields: []field{{"bookmarks", "Snapshots to keep", "Such as hourly:24,daily:7,weekly:4,monthly:12, or off.", true}},
-		plan:   planSchedule, timeout: commandWait,
+		Fields: []field{{option.Snapshots, "Snapshots to keep", "Such as hourly:24,daily:7,weekly:4,monthly:12, or off.", true}},
+		plan:   planSet, timeout: commandWait,
+	},
+	"set": {
+		Verb: "Change", About: "Changes the options on all servers at once. An empty field keeps its value.", Subjects: []string{"volume"},
+		Fields: optionFields(option.Settable, false),
+		plan:   planSet, timeout: commandWait,
 	},
 	"clone": {
-		Verb: "Clone", About: "Copies a past state into a new, independent volume.", Subjects: []string{"volume"},
+		Verb: "Clone", About: "Copies a past state into a new, independent volume with the same options.", Subjects: []string{"volume"},
 		Fields: []field{
 			momentField,
 			{"name", "Name of the clone", "Letters, digits, dots, dashes and underscores.", true},
-			{"servers", "Servers", "Such as a,b,c. By default those of the source.", false},
+			{option.Servers, "Servers", "Such as a,b,c. By default those of the source.", false},
 		},
+		More:      optionFields(option.Except(option.Servers, option.Image), false),
 		Overrides: []field{forceSpace}, plan: planClone, timeout: 7 * 24 * time.Hour,
 	},
 	"rollback": {
@@ -158,6 +184,11 @@ func showForm(r *http.Request, now *sample, values url.Values, refusal error) *f
 		values.Del(o.Name) // a link must not disable a safeguard
 	}
 	return page
+}
+
+// UsesMore reports whether one of the folded fields has a value.
+func (f *form) UsesMore() bool {
+	return slices.ContainsFunc(f.Action.More, func(m field) bool { return f.Values.Get(m.Name) != "" })
 }
 
 // Edit returns the address of the form with its values.

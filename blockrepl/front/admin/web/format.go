@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -16,6 +17,7 @@ import (
 var funcs = template.FuncMap{
 	"bytes":    units.Bytes,
 	"reached":  func(l *client.LimitStatus) string { return units.Limits(l.Reached()) },
+	"options":  optionsOf,
 	"free":     freeOf,
 	"span":     span,
 	"count":    count,
@@ -26,6 +28,15 @@ var funcs = template.FuncMap{
 	"milli":    func(n float64) string { return strconv.FormatFloat(n, 'f', 1, 64) + " ms" },
 	"utc":      func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
 	"iso":      func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
+}
+
+// optionsOf returns the name and value of each option that `volume set` changes.
+func optionsOf(st *client.VolumeStatus) (list [][2]string) {
+	values := option.OfStatus(st)
+	for _, name := range option.Names(option.Settable) {
+		list = append(list, [2]string{name, values[name]})
+	}
+	return list
 }
 
 // span formats seconds like an uptime, without a trailing zero unit.

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -150,12 +151,28 @@ func TestScheduleNamesTheSnapshotsThatItRemoves(t *testing.T) {
 			return commands(r)
 		}
 		o.result = client.SetReport{Volume: "fine", Settings: &client.Settings{Bookmarks: "daily:1"}}
-		wantPage(t, o.send("POST", "", "do=schedule&volume=fine&bookmarks=yearly:1"), 422, "is no period")
+		wantPage(t, o.send("POST", "", "do=schedule&volume=fine&bookmarks=yearly:1"), 422, "is not a period")
 		job := o.preview("do=schedule&volume=fine&bookmarks=daily:1")
-		wantPage(t, o.send("POST", job, ""), 422, "daily.20260101-000000", "blockrepl set fine ", "bookmarks=daily:1")
+		wantPage(t, o.send("POST", job, ""), 422, "daily.20260101-000000", "blockrepl volume set fine ", "snapshots=daily:1")
 		o.send("POST", job, "confirm=fine")
 		o.wantRan(`{"on_degraded":"","keep_bytes":0,"bookmarks":"daily:1"}`)
-		wantPage(t, o.send("GET", job, ""), 200, "has the schedule <code>daily:1</code>")
+		wantPage(t, o.send("GET", job, ""), 200, "has <code>snapshots daily:1</code> now")
+	})
+}
+
+func TestFormsOfferEveryOptionAndWarnOfSlips(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		for query, selected := range map[string]option.Filter{"?do=create": option.Any, "?do=clone&volume=fine": option.Except(option.Image), "?do=set&volume=fine": option.Settable} {
+			for _, name := range option.Names(selected) {
+				wantPage(t, o.send("GET", query, ""), 200, `name="`+name+`"`)
+			}
+		}
+		o.report, o.result = client.CreateReport{}, client.CreateReport{}
+		job := o.preview("do=create&name=new&size=1G&iops=2k&scrub_every=1m&history=1w&shared=yes&label=")
+		wantPage(t, o.send("GET", job, ""), 200, "scrub_every=1m is read as 1 minute", "--history 7d --scrub-every 1m --iops 2000 --shared ")
+		o.send("POST", job, "")
+		o.wantRan(`{"size_bytes":1073741824,"history_seconds":604800,"shared":true,"iops":2000,"scrub_every_seconds":60}`)
+		wantPage(t, o.send("POST", "", "do=set&volume=fine&iops="), 422, "at least one option")
 	})
 }
 

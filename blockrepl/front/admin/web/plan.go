@@ -3,12 +3,14 @@ package web
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
@@ -19,12 +21,13 @@ import (
 
 // plan is a command after its dry run.
 type plan struct {
-	Report  any    // of the dry run
-	Refusal string // why the report rules the command out, or ""
-	Danger  string // the data that it destroys; if set, the operator must type the volume's name
-	Command string
-	Result  string // link to the page that shows the effect
-	run     func(context.Context, progressFunc) (report any, err error)
+	Report   any      // of the dry run
+	Refusal  string   // why the report rules the command out, or ""
+	Danger   string   // the data that it destroys; if set, the operator must type the volume's name
+	Warnings []string // how values were read that are probably slips
+	Command  string
+	Result   string // link to the page that shows the effect
+	run      func(context.Context, progressFunc) (report any, err error)
 }
 
 type progressFunc = func(client.WorkStatus)
@@ -61,10 +64,33 @@ func (in *input) checked(name string) bool {
 	return on
 }
 
-func (in *input) list(name string) []string {
-	list := strings.Fields(strings.ReplaceAll(in.text(name), ",", " "))
-	in.flag(name, strings.Join(list, ","))
-	return list
+// options reads the selected options of a volume. Links may use their aliases.
+func (in *input) options(selected option.Filter, p *plan) option.Values {
+	var typed option.Input
+	for _, name := range slices.Sorted(maps.Keys(in.Values)) {
+		if o := option.Find(name); o != nil && selected(o) && in.text(name) != "" {
+			in.fail(typed.Add(name, in.text(name)))
+		}
+	}
+	p.Warnings = typed.Warnings
+	return typed.Values
+}
+
+// newOptions is like options for a new volume, and adds their flags.
+func (in *input) newOptions(selected option.Filter, p *plan) option.Values {
+	values := in.options(selected, p)
+	in.fail(values.CheckMembers())
+	for _, o := range option.All {
+		switch value := values[o.Name]; {
+		case o.Arg != "":
+			in.flag(o.Flag(), value)
+		case value == "yes":
+			in.flags = append(in.flags, "--"+o.Flag())
+		case value == "no":
+			in.flags = append(in.flags, "--"+o.Flag()+"=false")
+		}
+	}
+	return values
 }
 
 func (in *input) seconds(name string) int64 {
@@ -145,13 +171,9 @@ func dryRun[Request, Report any](ctx context.Context, in *input, p *plan, send f
 
 func planCreate(ctx context.Context, in *input, p *plan) (err error) {
 	name := in.newName()
-	q := client.CreateRequest{SizeBytes: in.size(), HistorySeconds: in.seconds("history"), Servers: in.list("servers"),
-		Tags: in.list("tag"), Apart: in.option("apart"), Bookmarks: in.option("bookmarks"), Force: in.checked("force")}
-	if text := in.option("copies"); text != "" {
-		if q.Copies, err = strconv.Atoi(text); err != nil || q.Copies < 1 {
-			in.fail(fmt.Errorf("copies %q: want a number from 1", text))
-		}
-	}
+	q := client.CreateRequest{SizeBytes: in.size()}
+	option.Fill(&q, in.newOptions(option.Any, p))
+	q.Force = in.checked("force")
 	p.Command, p.Result = in.command("volume create", name, in.text("size")), link("volume", name)
 	_, err = dryRun(ctx, in, p, in.at("").Create, name, &q, &q.DryRun)
 	return err
@@ -174,30 +196,51 @@ func planSnapshot(ctx context.Context, in *input, p *plan) error {
 	return err
 }
 
-// planSchedule needs no dry run: the list of snapshots shows what the schedule would remove.
-func planSchedule(ctx context.Context, in *input, p *plan) error {
-	wanted, err := schedule.Parse(in.text("bookmarks"))
-	if err != nil {
-		return err
+// planSet needs no dry run: the list of snapshots shows what the change would remove.
+func planSet(ctx context.Context, in *input, p *plan) error {
+	values := in.options(option.Settable, p)
+	if len(values) == 0 {
+		in.fail(errors.New("fill in at least one option"))
+	}
+	if in.err != nil {
+		return in.err
+	}
+	q := values.Set()
+	p.Report, p.Command = values, in.command("volume set", append([]string{in.Volume.Name}, values.Words()...)...)
+	p.run = func(ctx context.Context, _ progressFunc) (any, error) {
+		_, err := in.bound().Set(ctx, in.Volume.Name, q)
+		return values, err
+	}
+	if q.Bookmarks == nil && q.HistorySeconds == nil {
+		return nil
 	}
 	list, err := in.bound().Bookmarks(ctx, in.Volume.Name)
+	p.Danger = lossBy(&q, &list)
+	return err
+}
+
+// lossBy describes the snapshots and the history that a change of options removes, or returns "".
+func lossBy(q *client.SetRequest, list *client.BookmarkList) (loss string) {
 	var have []schedule.Snapshot
 	for _, b := range list.Bookmarks {
 		have = append(have, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held})
 	}
+	wanted, _ := schedule.Parse(*cmp.Or(q.Bookmarks, new(string))) // the option has been checked
 	if _, remove := new(schedule.Schedule).Due(wanted, have, schedule.Now{Wall: time.Now()}); len(remove) > 0 {
-		p.Danger = fmt.Sprintf("This removes %d scheduled snapshots, beginning with %s.", len(remove), remove[0])
+		loss = fmt.Sprintf("This removes %d scheduled snapshots, beginning with %s. ", len(remove), remove[0])
 	}
-	text := cmp.Or(wanted.String(), "off")
-	p.Report, p.Command = text, in.command("set", in.Volume.Name, "bookmarks="+text)
-	p.run = func(ctx context.Context, _ progressFunc) (any, error) {
-		return in.bound().Set(ctx, in.Volume.Name, client.SetRequest{Bookmarks: new(wanted.String())})
+	for _, h := range list.History {
+		if q.HistorySeconds != nil && *q.HistorySeconds < h.WantedSeconds {
+			return loss + "This shortens the history, and discards its older part."
+		}
 	}
-	return err
+	return strings.TrimSpace(loss)
 }
 
 func planClone(ctx context.Context, in *input, p *plan) error {
-	q := client.CloneRequest{At: in.moment(), To: in.newName(), Servers: in.list("servers"), Force: in.checked("force"), DryRun: true}
+	q := client.CloneRequest{At: in.moment(), To: in.newName(), DryRun: true}
+	q.Options = option.Fill(&q, in.newOptions(option.Except(option.Image), p))
+	q.Force = in.checked("force")
 	if in.err != nil {
 		return in.err
 	}
