@@ -165,7 +165,7 @@ func (c *controller) ListSnapshots(ctx context.Context, q *csi.ListSnapshotsRequ
 	return out, err
 }
 
-// snapshots returns the driver's snapshots, of one volume if that is set. An id may also name an operator's bookmark.
+// snapshots returns the driver's snapshots, of one volume if that is set. An id may also name one of an operator.
 func (c cluster) snapshots(ctx context.Context, s *clusterState, volume, id string) (list []*csi.Snapshot, err error) {
 	if id != "" {
 		v, b, err := c.lookUpSnapshot(ctx, s, id)
@@ -174,7 +174,7 @@ func (c cluster) snapshots(ctx context.Context, s *clusterState, volume, id stri
 		}
 		snapshot := snapshotOf(v, b)
 		snapshot.SnapshotId = id // it may lack the number
-		return []*csi.Snapshot{bookmark}, nil
+		return []*csi.Snapshot{snapshot}, nil
 	}
 	volumes := s.ClusterVolumes
 	if volume != "" {
