@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,7 +28,7 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 		&cli.StringFlag{Name: "admin", Aliases: []string{"a"}, EnvVars: config.Env("ADMIN"),
 			Usage: "ask the server at `ADDR`, host:port or unix:/path (default: the config's, else 127.0.0.1:10811)"},
 		&cli.StringFlag{Name: "host", EnvVars: config.Env("HOST"),
-			Usage: "ask the server on another host, at `HOST` or HOST:PORT, by certificate (see `blockrepl cert --admin`)"},
+			Usage: "ask the server on another host, at `HOST` or HOST:PORT, by certificate (see `blockrepl cert create --for-admin`)"},
 		&cli.StringFlag{Name: "certificates", EnvVars: config.Env("CERTIFICATES"),
 			Usage: "`DIR` with the certificate for --host (default: the config's, else ~/.config/blockrepl)"},
 		&cli.StringFlag{Name: "server", Usage: "have server `ID` answer, whichever is asked"},
@@ -35,14 +36,6 @@ func adminFlags(more ...cli.Flag) []cli.Flag {
 		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 		jsonFlag(),
 	}, more...)
-}
-
-func dryRunFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "run the checks and print the outcome, but change nothing"}
-}
-
-func jsonFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "json", Usage: "print JSON for machines; its shape is stable"}
 }
 
 // mayStill is the hint for a command that was sent but not answered.
@@ -93,7 +86,7 @@ func refusal(e *client.CommandError) *term.Failure {
 // command calls ask, a method of client.Client, for a volume and prints the report as JSON or with show.
 // Ctrl-C cancels the request.
 func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) (err error) {
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
@@ -176,7 +169,7 @@ func newAdmin(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	a, err := w.client()
+	a, err := w.client(invocationOf(c).Transport)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +194,7 @@ func targetOf(c *cli.Context) (w target, err error) {
 	case w.Host != "":
 		w.Admin = ""
 	}
-	if w.Admin != "" || w.Host != "" && w.Certificates != "" {
+	if w.Admin != "" || w.Host != "" && w.Certificates != "" || !onThisHost(c) {
 		return w, nil
 	}
 	configured, err := configuredTarget(c.String("config"))
@@ -215,7 +208,11 @@ func targetOf(c *cli.Context) (w target, err error) {
 	return w, nil
 }
 
-func (w *target) client() (*client.Client, error) {
+func (w *target) client(transport func(client.Addr) http.RoundTripper) (*client.Client, error) {
+	if transport != nil {
+		addr := cmp.Or(w.Admin, client.Addr(w.Host), client.DefaultAddr)
+		return client.NewWithTransport(addr, transport(addr)), nil
+	}
 	if w.Host == "" {
 		if err := w.Admin.Check(); err != nil {
 			return nil, term.Usagef("--admin: %w", err)
@@ -235,7 +232,7 @@ func (w *target) client() (*client.Client, error) {
 	}
 	a, err := client.NewRemote(addr, dir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, term.Usagef("--host: there is no certificate in %s: make one with `blockrepl cert --admin NAME` where the CA is, and name its directory with --certificates", dir)
+		return nil, term.Usagef("--host: there is no certificate in %s: make one with `blockrepl cert create --for-admin NAME` where the CA is, and name its directory with --certificates", dir)
 	} else if err != nil {
 		return nil, term.Usagef("--host: %w", err)
 	}

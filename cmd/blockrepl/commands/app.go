@@ -2,19 +2,21 @@ package commands
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"syscall"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
-// version, commit and date describe the program. Main sets them.
+// version, commit and date describe the program. Only Main sets them.
 var version, commit, date = "0.0.0", "", ""
 
 // Main runs the command that the process was started with, and exits. Its arguments are what the linker stamped.
@@ -28,107 +30,115 @@ func Main(stampedVersion, stampedCommit, stampedDate string) {
 		coarsenTimers()
 	}
 	signal.Ignore(syscall.SIGXFSZ) // exceeding the file size limit should be an error, not a crash
-	os.Exit(run(context.Background(), os.Args, os.Stdout, os.Stderr))
+	os.Exit(Run(context.Background(), os.Args[min(1, len(os.Args)):], Env{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr}))
 }
 
-// run is Main without the exit, so that tests can call it.
-func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
-	app := newApp(stdout, stderr)
-	if term.ShowHelp(stdout, app, args[min(1, len(args)):]) {
+// Env holds the surroundings of one command.
+type Env struct {
+	Stdin          io.Reader // nil: empty
+	Stdout, Stderr io.Writer
+	// Transport, if set, carries all requests for an admin address. A command that only asks servers then ignores
+	// this host: its signals, devices and configuration file. Canceling the context stands for Ctrl-C.
+	Transport func(client.Addr) http.RoundTripper
+}
+
+// invocation is one call of Run. The commands find it in their context.
+type invocation struct {
+	Env
+	line
+}
+
+type invocationKey struct{}
+
+// invocationOf returns a blank invocation for a context that Run did not make.
+func invocationOf(c *cli.Context) *invocation {
+	if in, ok := c.Context.Value(invocationKey{}).(*invocation); ok {
+		return in
+	}
+	return new(invocation)
+}
+
+// onThisHost reports whether the command may use the signals, devices and files of this host.
+func onThisHost(c *cli.Context) bool { return invocationOf(c).Transport == nil }
+
+// interruptible returns a context that Ctrl-C cancels.
+func interruptible(c *cli.Context) (context.Context, context.CancelFunc) {
+	if onThisHost(c) {
+		return term.Interruptible(c.Context)
+	}
+	return context.WithCancel(c.Context)
+}
+
+// Run runs a command line, given without the program's name, and returns its exit status. Calls may overlap.
+func Run(ctx context.Context, args []string, env Env) int {
+	app := newApp(env.Stdout, env.Stderr)
+	app.Reader = env.Stdin
+	if env.Stdin == nil {
+		app.Reader = strings.NewReader("")
+	}
+	args, completing := cutLast(args, completionFlag)
+	in := &invocation{env, translate(app.Commands, args)}
+	ctx = context.WithValue(ctx, invocationKey{}, in)
+	switch {
+	case completing:
+		complete(ctx, app, &in.line)
+		return term.ExitOK
+	case term.ShowHelp(env.Stdout, app, in.words):
 		return term.ExitOK
 	}
-	return report(stderr, app.RunContext(ctx, term.Permute(app, args)))
+	return in.report(app.RunContext(ctx, term.Permute(app, slices.Concat([]string{app.Name}, in.words))))
 }
 
-// newApp assembles the commands in the order that the help lists them.
+// cutLast removes word from the end of words, and reports whether it was there.
+func cutLast(words []string, word string) ([]string, bool) {
+	if n := len(words); n > 0 && words[n-1] == word {
+		return words[:n-1], true
+	}
+	return words, false
+}
+
 func newApp(stdout, stderr io.Writer) *cli.App {
 	app := &cli.App{
 		Name:      "blockrepl",
 		Usage:     "a disk that outlives any one machine",
 		UsageText: "blockrepl COMMAND [options] [arguments]",
-		Description: "Two to seven servers each hold a full copy of a volume; a client attaches it over\n" +
-			"NBD. Every completed write is on disk on every in-sync server.\n\n" +
-			"Start here:  blockrepl dev           three servers on this host, to try it\n" +
-			"             blockrepl setup         servers on hosts of your own\n" +
-			"             blockrepl serve -c FILE a server\n" +
-			"             blockrepl status        how it is doing",
-		Version:                version,
-		HideVersion:            true,
-		HideHelpCommand:        true,
-		Writer:                 stdout,
-		ErrWriter:              stderr,
-		SliceFlagSeparator:     ";",
-		UseShortOptionHandling: false,
-		EnableBashCompletion:   true,
-		Suggest:                true,
-		ExitErrHandler:         func(*cli.Context, error) {}, // report prints and main exits
-		Commands: []*cli.Command{
-			setupCommand(), serveCommand(), checkCommand(), devCommand(), certCommand(), inviteCommand(), joinCommand(), serverCommand(), diskCommand(), retireCommand(),
-			ofVolume(statusCommand()), ofVolume(eventsCommand()), ofVolume(promoteCommand()), ofVolume(forgetCommand()), ofVolume(resolveCommand()),
-			volumeCommand(), ofVolume(resizeCommand()), ofVolume(setCommand()), memberCommand(), balanceCommand(), healCommand(), ofVolume(bookmarkCommand()), snapshotCommand(), ofVolume(diffCommand()), ofVolume(rollbackCommand()), ofVolume(initCommand()), ofVolume(verifyCommand()),
-			archiveCommand(), ofVolume(restoreCommand()),
-			journalCommand(), attachCommand(), detachCommand(), dockerCommand(),
-			reportCommand(), versionCommand(), completionCommand(), manCommand(),
+		Description: term.Indent(`Several servers each hold a full copy of a volume; a client attaches it over NBD.
+Every completed write is on disk on every in-sync server.
+
+Start here:  blockrepl dev           three servers on this host, to try it
+             blockrepl setup         servers on hosts of your own
+             blockrepl serve -c FILE a server
+             blockrepl status        how it is doing`),
+		HideVersion:        true,
+		HideHelp:           true, // term.ShowHelp prints it; the library's flag is a global that each run writes to
+		HideHelpCommand:    true,
+		Writer:             stdout,
+		ErrWriter:          stderr,
+		SliceFlagSeparator: ";",
+		ExitErrHandler:     func(*cli.Context, error) {}, // Run reports the error
+		OnUsageError:       usageError,
+		Commands:           withAliases(tree()),
+		Action: func(c *cli.Context) error {
+			if word := c.Args().First(); word != "" {
+				return term.Usagef("unknown command %q%s; `blockrepl --help` lists them", word, guess(c.App.Commands, nil, word))
+			}
+			term.ShowHelp(c.App.Writer, c.App, []string{"--help"})
+			return nil
 		},
 	}
-	app.Description = term.Indent(app.Description)
-	app.CustomAppHelpTemplate = term.AppHelp
-	app.Action = func(c *cli.Context) error {
-		if name := c.Args().First(); name != "" {
-			return term.Usagef("unknown command %q%s; `blockrepl --help` lists them", name, term.DidYouMean(name, commandNames(app)))
-		}
-		return cli.ShowAppHelp(c)
-	}
-	app.OnUsageError = usageError
-	for _, c := range app.Commands {
-		prepare(c)
-	}
+	walk(app.Commands, nil, func(_ []string, c *cli.Command) {
+		c.OnUsageError, c.HideHelp, c.HideHelpCommand = usageError, true, true
+		c.Description = term.Indent(c.Description)
+	})
 	return app
 }
 
-// prepare applies the common settings to a command and its subcommands.
-func prepare(c *cli.Command) {
-	c.OnUsageError = usageError
-	c.HideHelpCommand = true
-	c.CustomHelpTemplate = term.CommandHelp
-	c.Description = term.Indent(c.Description)
-	for _, sub := range c.Subcommands {
-		prepare(sub)
-	}
-}
-
 func usageError(c *cli.Context, err error, _ bool) error {
-	name := "blockrepl"
-	if c != nil && c.Command != nil && c.Command.HelpName != "" {
-		name = c.Command.HelpName
-	}
-	err = term.Usagef("%w; see `%s --help`", err, name)
+	l := &invocationOf(c).line
+	name := strings.TrimSpace("blockrepl " + strings.Join(l.path, " "))
+	err = term.Usagef("%w%s; see `%s --help`", err, guessOption(l), name)
 	if name == "blockrepl serve" {
 		return serveFailure(err)
 	}
 	return err
-}
-
-func commandNames(app *cli.App) []string {
-	var names []string
-	for _, c := range app.Commands {
-		names = append(names, c.Name)
-	}
-	return names
-}
-
-// report prints err and returns the exit status.
-func report(w io.Writer, err error) int {
-	if err == nil {
-		return term.ExitOK
-	}
-	var quiet term.QuietExit
-	if errors.As(err, &quiet) {
-		return int(quiet)
-	}
-	f := asFailure(err)
-	for _, line := range f.Lines() {
-		fmt.Fprintln(w, "blockrepl: "+line)
-	}
-	return f.Code
 }

@@ -20,7 +20,7 @@ func attachCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "attach",
 		Usage:     "attach a volume as a block device, and keep it attached",
-		UsageText: "blockrepl attach DEVICE VOLUME SERVER [SERVER …] [--at BOOKMARK [--writable]]",
+		UsageText: "blockrepl attach DEVICE VOLUME SERVER [SERVER …] [--at SNAPSHOT [--writable]]",
 		Description: `Connects DEVICE, such as /dev/nbd0, to VOLUME on the first SERVER (host:port) that serves
 it, and keeps running. When the connection dies, or the server stops answering while
 another one takes this client, it connects to the next server and hands the new socket to
@@ -31,7 +31,7 @@ One SERVER is enough, since every server exports every volume. The command learn
 addresses of the volume's copies from it. Prefer the server or door on this host
 (127.0.0.1:10809 or unix:PATH): all traffic between hosts then runs over TLS.
 
-After "blockrepl resize" the device grows within seconds, even while it is mounted. Then
+After "blockrepl volume resize" the device grows within seconds, even while it is mounted. Then
 grow the file system: resize2fs DEVICE, or xfs_growfs.
 
 SIGINT or SIGTERM detaches the device, unless it is in use by a mount, as swap or by a
@@ -50,9 +50,9 @@ and they are gone when the device is detached. XFS also needs mount -o nouuid.
 
 With --connections the kernel gives each group of CPUs its own connection to the server, so a
 large read does not delay the small ones of other CPUs. All connections move together. The
-kernel then closes any connection on which a request waits for --timeout, by default 3s, and a
-fail-over takes that long. The timeout grows while requests queue for longer, as they do under
-the limits of a volume.
+kernel then closes any connection on which a request waits for --request-timeout, by default
+3s, and a fail-over takes that long. The timeout grows while requests queue for longer, as they
+do under the limits of a volume.
 
 It needs root, the nbd module (modprobe nbd) and Linux 5.14. The kernel speaks plain TCP:
 use a door on networks that you do not trust. Without the driver use nbdfuse or QEMU,
@@ -77,10 +77,10 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "takeover", Usage: "take the volume from the client that holds it"},
 			&cli.BoolFlag{Name: "readonly", Usage: "attach read-only"},
 			&cli.IntFlag{Name: "connections", Value: 1, Usage: "open `N` connections to the server, at most 16 and best no more than this host has CPUs"},
-			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `BOOKMARK`, or at a time, read-only"},
+			&cli.StringFlag{Name: "at", Usage: "attach what the volume held at `SNAPSHOT`, or at a time, read-only"},
 			&cli.BoolFlag{Name: "writable", Usage: "with --at: take writes, and forget them at the end"},
 			&cli.StringFlag{Name: "changes", Value: attach.DefaultChangesDir, Usage: "with --writable: keep what is written in a file in `DIR` until then"},
-			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
+			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "request-timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},
 		},
@@ -102,16 +102,16 @@ func runAttach(c *cli.Context) error {
 	if o.Connections == 0 { // Options would take zeroes for defaults
 		return term.Usagef("attach: --connections 0: want 1 to %d", client.QueuesMax)
 	}
-	if c.IsSet("timeout") {
-		o.Timeout = c.Duration("timeout")
+	if c.IsSet("request-timeout") {
+		o.Timeout = c.Duration("request-timeout")
 		if o.Timeout == 0 {
-			return term.Usagef("attach: --timeout 0s: want at least 100ms")
+			return term.Usagef("attach: --request-timeout 0s: want at least 100ms")
 		}
 	}
 	for _, s := range c.Args().Slice()[2:] {
 		o.Servers = append(o.Servers, client.Addr(s))
 	}
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	return attach.Run(ctx, o)
 }
@@ -125,6 +125,9 @@ func toUse(c *cli.Context, volume string, ids ...string) string {
 // which may be that client. The servers come from the local configuration and are assumed to share one NBD
 // port, as setup and join arrange. A non-empty ids restricts the servers.
 func attachHere(c *cli.Context, volume string, ids ...string) string {
+	if !onThisHost(c) {
+		return "blockrepl attach DEVICE " + volume + " SERVER…"
+	}
 	var at struct {
 		Door   bool            `toml:"door"`
 		NBD    []client.Addr   `toml:"nbd"`

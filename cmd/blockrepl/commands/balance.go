@@ -18,41 +18,41 @@ func balanceCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "balance",
 		Usage:     "spread the masters or the copies of volumes over the servers",
-		UsageText: "blockrepl balance [--copies] [--dry-run] [--admin ADDR] [--json]",
+		UsageText: "blockrepl server balance [--move-copies] [--dry-run] [--admin ADDR] [--json]",
 		Description: `Moves masters until each server leads about as many volumes as the others. Each volume
 counts the same. A master hands over gracefully, one volume after the other; nothing is lost,
 and clients wait a few milliseconds. It stops at the first error; what has moved stays.
 
 A volume that is not healthy stays where it is, and only a server in sync gets one. A master
-that follows its writer ("blockrepl set") stays too. Any server can be asked.
+that follows its writer ("blockrepl volume set") stays too. Any server can be asked.
 
 With balance = "auto" in the configuration of the servers they do so by themselves, once a
 server has returned and all volumes are healthy again.
 
-With --copies it moves data instead: first members that break their volume's tags or apart or
-share a zone needlessly, then copies from the fullest disks to the emptiest. A copy at which
+With --move-copies it moves data instead: first members that break their volume's tags or apart
+or share a zone needlessly, then copies from the fullest disks to the emptiest. A copy at which
 clients are attached stays on its server. Each run moves a copy at most once, and at most one
 member of a volume to another server. The servers carry on if you interrupt the command.
 
 EXAMPLES:
-   blockrepl balance --copies --dry-run
-   blockrepl balance --dry-run
-   blockrepl balance
+   blockrepl server balance --move-copies --dry-run
+   blockrepl server balance --dry-run
+   blockrepl server balance
 
 EXIT STATUS:
    0 done, or nothing to do   1 an error   3 a server refused a move, the message says why
    6 the server does not answer`,
-		Flags: adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print the moves"},
-			&cli.BoolFlag{Name: "copies", Usage: "move copies instead of masters"}, noWaitFlag()),
+		Flags: adminFlags(dryRunFlag(),
+			&cli.BoolFlag{Name: "move-copies", Usage: "move copies instead of masters"}, noWaitFlag()),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 				return err
 			}
-			if c.Bool("copies") {
+			if c.Bool("move-copies") {
 				return levelCopies(c)
 			}
 			if c.Bool("no-wait") {
-				return term.Usagef("balance: --no-wait needs --copies")
+				return term.Usagef("server balance: --no-wait needs --move-copies")
 			}
 			return spreadMasters(c)
 		},
@@ -77,7 +77,7 @@ func spreadMasters(c *cli.Context) error {
 		return err
 	}
 	a.Passed = nil // each move already prints its destination
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	bounded := func(do func(context.Context) error) error {
 		ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))

@@ -17,11 +17,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func certCommand() *cli.Command {
+func certCreateCommand() *cli.Command {
 	return &cli.Command{
-		Name:      "cert",
+		Name:      "create",
 		Usage:     "make a CA and certificates for servers, clients and admins",
-		UsageText: "blockrepl cert --dir DIR --cluster NAME --server ID=HOST,… --client NAME …\n   blockrepl cert --dir DIR --config FILE --client NAME …\n   blockrepl cert renew|revoke|revoked [options]",
+		UsageText: "blockrepl cert create --dir DIR --cluster NAME --for-server ID=HOST,… --for-client NAME …\n   blockrepl cert create --dir DIR --config FILE --for-client NAME …",
 		Description: `Makes a certificate authority below DIR, and a directory for each server and each client,
 with the file names that blockrepl, QEMU, libnbd and nbdkit expect:
 
@@ -35,7 +35,7 @@ and other servers; it names the cluster and the id, so that no client can pass f
 server. A client's name is its identity: its permissions go by it, and it holds a volume
 under that name.
 
-With an admin's certificate every command works from a workstation, by --host; one for --view
+With an admin's certificate every command works from a workstation, by --host; a viewer
 sees all but what clients have written, and changes nothing. Neither opens a volume.
 
 nbdinfo and nbdcopy take a client's directory in the URI. nbdfuse and fio look in
@@ -47,12 +47,12 @@ With --config only the missing certificates of servers are made. "blockrepl cert
 renews those of running servers. To make any other again, move its directory away.
 
 EXAMPLES:
-   blockrepl cert --dir pki --cluster lab --server a=10.0.0.1,host-a --client db1
-   blockrepl cert --dir pki --config blockrepl.toml --client db1 --client backup
-   blockrepl cert --dir pki --config blockrepl.toml                 (with a new server in it)
-   blockrepl cert --dir pki --cluster lab --client db2              (the CA is there already)
+   blockrepl cert create --dir pki --cluster lab --for-server a=10.0.0.1,host-a --for-client db1
+   blockrepl cert create --dir pki --config blockrepl.toml --for-client db1 --for-client backup
+   blockrepl cert create --dir pki --config blockrepl.toml         (with a new server in it)
+   blockrepl cert create --dir pki --cluster lab --for-client db2  (the CA is there already)
    nbdinfo 'nbds://host-a/vol0?tls-certificates=pki/client-db1'
-   blockrepl cert --dir pki --cluster lab --admin eve
+   blockrepl cert create --dir pki --cluster lab --for-admin eve
    blockrepl status --host host-a --certificates pki/admin-eve
 
 EXIT STATUS:
@@ -61,21 +61,20 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "dir", Value: "pki", Usage: "write below `DIR`"},
 			&cli.StringFlag{Name: "cluster", EnvVars: config.Env("CLUSTER"), Usage: "cluster `NAME`, the same as in the configuration"},
 			config.FileFlag(),
-			&cli.StringSliceFlag{Name: "server", Usage: "a server as `ID=HOST,HOST`: names and addresses that clients use (repeat)"},
-			&cli.StringSliceFlag{Name: "client", Usage: "a client's `NAME` (repeat)"},
-			&cli.StringSliceFlag{Name: "admin", Usage: "`NAME` of an admin, who gives commands from another host (repeat)"},
-			&cli.StringSliceFlag{Name: "view", Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
+			&cli.StringSliceFlag{Name: "for-server", Usage: "a server as `ID=HOST,HOST`: names and addresses that clients use (repeat)"},
+			&cli.StringSliceFlag{Name: "for-client", Usage: "a client's `NAME` (repeat)"},
+			&cli.StringSliceFlag{Name: "for-admin", Usage: "`NAME` of an admin, who gives commands from another host (repeat)"},
+			&cli.StringSliceFlag{Name: "for-viewer", Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 		},
-		Subcommands: []*cli.Command{certRenewCommand(), certRevokeCommand(), certRevokedCommand()},
-		Action:      runCert,
+		Action: runCert,
 	}
 }
 
 func runCert(c *cli.Context) error {
-	if word := c.Args().First(); word != "" {
-		return term.Usagef("cert: no command %q%s", word, term.DidYouMean(word, []string{"renew", "revoke", "revoked"}))
+	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
+		return err
 	}
 	cluster, requests, err := certRequests(c)
 	if err != nil {
@@ -92,7 +91,7 @@ func runCert(c *cli.Context) error {
 		case r.Listed:
 			there = append(there, r)
 		default:
-			return term.Usagef("cert: %s exists, and nothing is overwritten: move it away to renew it", path)
+			return term.Usagef("cert create: %s exists, and nothing is overwritten: move it away to renew it", path)
 		}
 	}
 	kept, err := cert.CheckExisting(dir, cluster, there)
@@ -101,7 +100,7 @@ func runCert(c *cli.Context) error {
 	}
 	valid := c.Duration("valid")
 	if valid < time.Hour {
-		return term.Usagef("cert: --valid %s: want at least 1h", valid)
+		return term.Usagef("cert create: --valid %s: want at least 1h", valid)
 	}
 	ca, err := cert.OpenOrCreateCA(filepath.Join(dir, "ca"), cluster, 2*valid)
 	if err != nil {
@@ -129,7 +128,7 @@ func runCert(c *cli.Context) error {
 // certRequests builds the requests from the flags and --config.
 func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err error) {
 	cluster = c.String("cluster")
-	servers, typed := c.StringSlice("server"), len(c.StringSlice("server"))
+	servers, typed := c.StringSlice("for-server"), len(c.StringSlice("for-server"))
 	if path := c.String("config"); path != "" {
 		cfg := config.Default()
 		if err := cfg.ReadFile(path); err != nil {
@@ -140,22 +139,22 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		}
 		for _, s := range cfg.Servers {
 			if err := s.Addr.Check(); err != nil {
-				return "", nil, term.Usagef("cert: %s: server %q: %w", path, s.ID, err)
+				return "", nil, term.Usagef("cert create: %s: server %q: %w", path, s.ID, err)
 			}
 			host, _, err := net.SplitHostPort(string(s.Addr))
 			if err != nil {
-				return "", nil, term.Usagef("cert: %s: server %q: addr %q: want \"host:port\"", path, s.ID, s.Addr)
+				return "", nil, term.Usagef("cert create: %s: server %q: addr %q: want \"host:port\"", path, s.ID, s.Addr)
 			}
 			servers = append(servers, s.ID+"="+host)
 		}
 	}
 	if !client.ValidName(cluster) {
-		return "", nil, term.Usagef("cert: --cluster %q: want the cluster's name, as in the configuration", cluster)
+		return "", nil, term.Usagef("cert create: --cluster %q: want the cluster's name, as in the configuration", cluster)
 	}
 	for i, s := range servers {
 		id, hosts, _ := strings.Cut(s, "=")
 		if _, err := record.ParseServerID(id); err != nil {
-			return "", nil, term.Usagef("cert: --server %q: %w", s, err)
+			return "", nil, term.Usagef("cert create: --for-server %q: %w", s, err)
 		}
 		r := cert.Request{Dir: "server-" + id, Role: client.HolderServer, Name: id, Hosts: []string{id, "localhost", "127.0.0.1", "::1"}, Listed: i >= typed} // peers verify the id
 		for _, h := range strings.Split(hosts, ",") {
@@ -166,27 +165,28 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 				h = host
 			}
 			if h, err = plainHost(h); err != nil {
-				return "", nil, term.Usagef("cert: --server %q: %w", s, err)
+				return "", nil, term.Usagef("cert create: --for-server %q: %w", s, err)
 			}
 			r.Hosts = append(r.Hosts, h)
 		}
 		requests = append(requests, r)
 	}
-	for _, role := range []string{client.HolderClient, client.HolderAdmin, client.HolderView} {
-		for _, name := range c.StringSlice(role) {
+	for _, holder := range [][2]string{{"for-client", client.HolderClient}, {"for-admin", client.HolderAdmin}, {"for-viewer", client.HolderView}} {
+		flag, role := holder[0], holder[1]
+		for _, name := range c.StringSlice(flag) {
 			if !client.ValidName(name) {
-				return "", nil, term.Usagef("cert: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", role, name)
+				return "", nil, term.Usagef("cert create: --%s %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", flag, name)
 			}
 			requests = append(requests, cert.Request{Dir: role + "-" + name, Role: role, Name: name})
 		}
 	}
 	if len(requests) == 0 {
-		return "", nil, term.Usagef("cert: nothing to make: name --server ID=HOST, --client NAME, --admin NAME or --view NAME")
+		return "", nil, term.Usagef("cert create: nothing to make: name --for-server ID=HOST, --for-client NAME, --for-admin NAME or --for-viewer NAME")
 	}
 	seen := map[string]bool{}
 	for _, r := range requests {
 		if seen[r.Dir] {
-			return "", nil, term.Usagef("cert: %s %q is named twice", r.Role, r.Name)
+			return "", nil, term.Usagef("cert create: %s %q is named twice", r.Role, r.Name)
 		}
 		seen[r.Dir] = true
 	}

@@ -99,19 +99,8 @@ type renewal struct {
 	report  renewReport
 }
 
-// checkCertOrder refuses options before a subcommand, which would be those of `cert` and be ignored.
-func checkCertOrder(c *cli.Context) error {
-	if c.Lineage()[1].NumFlags() > 0 {
-		return term.Usagef("cert %s: type the options after the word %[1]s", c.Command.Name)
-	}
-	return nil
-}
-
-// checkCertOptions also refuses --server, which a reader would take for the server whose certificate is meant.
+// checkCertOptions refuses --server, which a reader would take for the server whose certificate is meant.
 func checkCertOptions(c *cli.Context) error {
-	if err := checkCertOrder(c); err != nil {
-		return err
-	}
 	if c.String("server") != "" {
 		return term.Usagef("cert %s: --server cannot be used here; name the server to ask with --host", c.Command.Name)
 	}
@@ -186,7 +175,7 @@ func (n *renewal) choose(ctx context.Context, names []string) error {
 	}
 	if len(st.Certificates) == 0 {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("server %s reports no certificate: it uses no TLS, or its version cannot renew one", st.Server),
-			Next: "upgrade it, or make certificates with `blockrepl cert` and install them"}
+			Next: "upgrade it, or make certificates with `blockrepl cert create` and install them"}
 	}
 	n.cluster = st.Cluster
 	all, err := n.admin.LimitedDoors(ctx)

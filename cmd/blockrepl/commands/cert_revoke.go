@@ -23,7 +23,7 @@ func certRevokeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "revoke",
 		Usage:     "make every server refuse the certificates of one holder",
-		UsageText: "blockrepl cert revoke NAME [--role ROLE] [--older] [--force]\n   blockrepl cert revoke --file FILE [--force]",
+		UsageText: "blockrepl cert revoke NAME [--role ROLE] [--older] [--no-majority]\n   blockrepl cert revoke --file FILE [--no-majority]",
 		Description: `Revokes all certificates that NAME has been issued so far. NAME is a server, door, client,
 admin or viewer. Within seconds they open no link, volume, command or page on any server,
 and what they have opened is closed. A server that is down learns of it when it returns.
@@ -49,7 +49,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin or view"},
 			&cli.BoolFlag{Name: "older", Usage: "spare the certificate that the server NAME uses"},
 			&cli.StringFlag{Name: "file", Usage: "revoke only the certificate in `FILE`"},
-			&cli.BoolFlag{Name: "force", Usage: "proceed without a majority; the other servers follow when they return"},
+			noMajorityFlag(),
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "look NAME up in `DIR`, as setup and cert leave it"},
 		),
 		Action: certRevoke,
@@ -112,7 +112,7 @@ func certRevoke(c *cli.Context) error {
 }
 
 func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
-	q = client.RevokeRequest{Name: c.Args().First(), Role: c.String("role"), Older: c.Bool("older"), Force: c.Bool("force")}
+	q = client.RevokeRequest{Name: c.Args().First(), Role: c.String("role"), Older: c.Bool("older"), Force: forced(c, "no-majority")}
 	if err := checkCertOptions(c); err != nil {
 		return q, err
 	}
@@ -228,7 +228,7 @@ EXIT STATUS:
 }
 
 func certRevoked(c *cli.Context) error {
-	if err := cmp.Or(checkCertOrder(c), term.CheckArgs(c, 0, 0, "")); err != nil {
+	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
 	a, err := newAdmin(c)

@@ -1,11 +1,8 @@
 package commands
 
 import (
-	"context"
 	"fmt"
-	"os"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -17,7 +14,7 @@ func completionCommand() *cli.Command {
 		Usage:     "print shell completion for bash, zsh or fish",
 		UsageText: "blockrepl completion bash|zsh|fish",
 		Description: `Prints a completion script for the shell. It completes commands and options, and in bash and
-zsh also the volumes of the server that would be asked.
+zsh also the volumes, snapshots, servers and disks of the cluster that would be asked.
 
 EXAMPLES:
    blockrepl completion bash > /etc/bash_completion.d/blockrepl
@@ -49,34 +46,6 @@ func completion(c *cli.Context) error {
 	return err
 }
 
-// completionWait bounds how long tab completion waits for a server.
-const completionWait = 500 * time.Millisecond
-
-// ofVolume makes the shell complete the command's first argument with the server's volume names.
-func ofVolume(command *cli.Command) *cli.Command {
-	options := cli.DefaultCompleteWithFlags(command)
-	command.BashComplete = func(c *cli.Context) {
-		options(c)
-		if c.NArg() > 0 || len(os.Args) < 2 || strings.HasPrefix(os.Args[len(os.Args)-2], "-") {
-			return
-		}
-		a, err := newAdmin(c)
-		if err != nil {
-			return // running the command will report the error
-		}
-		ctx, cancel := context.WithTimeout(c.Context, completionWait)
-		defer cancel()
-		s, err := a.Status(ctx)
-		if err != nil {
-			return
-		}
-		for _, v := range s.Volumes {
-			fmt.Fprintln(c.App.Writer, v.Name)
-		}
-	}
-	return command
-}
-
 // The scripts query the program, so they never go out of date. They pass the words as an array, so typed text
 // is never evaluated.
 const bashCompletion = `# bash completion for blockrepl
@@ -84,7 +53,10 @@ _blockrepl() {
 	local cur=${COMP_WORDS[COMP_CWORD]} words=("${COMP_WORDS[@]:1:COMP_CWORD-1}")
 	[[ $cur == -* ]] && words+=("$cur")
 	mapfile -t COMPREPLY < <(compgen -W "$("${COMP_WORDS[0]}" "${words[@]}" --generate-bash-completion 2>/dev/null)" -- "$cur")
+	[[ ${COMPREPLY[*]} == *@ ]] && compopt -o nospace 2>/dev/null
+	return 0
 }
+shopt -u hostcomplete # or bash would split VOLUME@NAME
 complete -o bashdefault -o default -F _blockrepl blockrepl
 `
 
@@ -94,25 +66,36 @@ _blockrepl() {
 	args=("${(@)words[2,$((CURRENT-1))]}")
 	[[ ${words[CURRENT]} == -* ]] && args+=("${words[CURRENT]}")
 	opts=("${(@f)$(${words[1]} "${args[@]}" --generate-bash-completion 2>/dev/null)}")
-	if [[ -n ${opts[1]} ]]; then compadd -- "${opts[@]%%:*}"; else _files; fi
+	if [[ -n ${opts[1]} ]]; then compadd -- "${opts[@]}"; else _files; fi
 }
 # From a directory of fpath this file is the function's body at its first call.
 if [[ ${funcstack[1]} == _blockrepl ]]; then _blockrepl "$@"; else compdef _blockrepl blockrepl; fi
 `
 
+// fishPrelude defines the conditions that the line begins with certain words, and that it consists of them.
+const fishPrelude = `# fish completion for blockrepl
+function __blockrepl_in
+	set -l words (commandline -opc)
+	string match -q -- "$argv *" "$words[2..-1] "
+end
+function __blockrepl_at
+	set -l words (commandline -opc)
+	set -e words[1]
+	test "$words" = "$argv"
+end
+`
+
 // fishCompletion declares all commands and flags statically, as fish expects.
 func fishCompletion(commands []*cli.Command) string {
 	var b strings.Builder
-	b.WriteString("# fish completion for blockrepl\n")
-	for _, c := range commands {
-		fmt.Fprintf(&b, "complete -c blockrepl -n __fish_use_subcommand -f -a %s -d %s\n", c.Name, fishQuote(c.Usage))
-		seen := "__fish_seen_subcommand_from " + c.Name
-		for _, sub := range c.Subcommands {
-			fmt.Fprintf(&b, "complete -c blockrepl -n '%s' -f -a %s -d %s\n", seen, sub.Name, fishQuote(sub.Usage))
-			fishOptions(&b, seen+"; and __fish_seen_subcommand_from "+sub.Name, sub.Flags)
+	b.WriteString(fishPrelude)
+	walk(commands, nil, func(path []string, c *cli.Command) {
+		if c.Hidden {
+			return
 		}
-		fishOptions(&b, seen, c.Flags)
-	}
+		fmt.Fprintf(&b, "complete -c blockrepl -n '__blockrepl_at %s' -f -a %s -d %s\n", strings.Join(path[:len(path)-1], " "), c.Name, fishQuote(c.Usage))
+		fishOptions(&b, "__blockrepl_in "+strings.Join(path, " "), c.VisibleFlags())
+	})
 	return b.String()
 }
 

@@ -92,7 +92,7 @@ func dev(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	// Pdeathsig fires when the thread that started the child exits, so this goroutine must keep its thread.
 	runtime.LockOSThread()
@@ -117,7 +117,7 @@ func dev(c *cli.Context) error {
 	}
 	showDev(c.App.Writer, dir, servers)
 	if v := servers[0].volume; v.SizeBytes != int64(size) && c.IsSet("size") || v.OnDegraded != c.String("on-degraded") && c.IsSet("on-degraded") {
-		fmt.Fprintf(c.App.Writer, "vol0 existed already, and keeps its size of %v and on_degraded = %s: change them with `resize` and `set`\n", config.Size(v.SizeBytes), v.OnDegraded)
+		fmt.Fprintf(c.App.Writer, "vol0 existed already, and keeps its size of %v and on_degraded = %s: change them with `blockrepl volume resize` and `blockrepl volume set`\n", config.Size(v.SizeBytes), v.OnDegraded)
 	}
 	watchServers(ctx, c.App.Writer, servers)
 	return nil

@@ -80,7 +80,7 @@ func showDev(w io.Writer, dir string, servers []*devServer) {
 	mount := filepath.Join(dir, "mnt")
 	next := "another server takes over within seconds"
 	if a.volume.OnDegraded != devOnDegraded {
-		next = fmt.Sprintf("then take over: %s promote vol0 --admin %s", program, b.cfg.Admin)
+		next = fmt.Sprintf("then take over: %s volume promote vol0 --admin %s", program, b.cfg.Admin)
 	}
 	if servers[0].cfg.NBD[0] != "127.0.0.1:10809" {
 		fmt.Fprintln(w, "some ports from 10809 on are taken, so these are higher")

@@ -26,7 +26,7 @@ EXAMPLES:
    blockrepl disk drain c/nvme2 --dry-run
    blockrepl disk drain c/nvme2
 ` + moveExits,
-		Flags:  adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print where the copies could go"}, noWaitFlag()),
+		Flags:  adminFlags(dryRunFlag(), noWaitFlag()),
 		Action: func(c *cli.Context) error { return drainDisk(c, false) },
 	}
 }
@@ -37,7 +37,7 @@ func diskUndrainCommand() *cli.Command {
 		Usage:     "stop a drain, and allow copies on the disk again",
 		UsageText: "blockrepl disk undrain SERVER/DISK [--admin ADDR] [--json]",
 		Description: `Cancels the unfinished moves off the disk. Copies that have left do not return by themselves;
-"blockrepl balance --copies" fills the disk again.
+"blockrepl server balance --move-copies" fills the disk again.
 
 EXAMPLES:
    blockrepl disk undrain c/nvme2
@@ -86,7 +86,7 @@ func drainedText(q client.DiskDrainRequest, r *client.MoveReport) string {
 	name, kept, restorable := q.Server+"/"+q.Disk, r.Removed, restorableOf(r.Removed)
 	switch {
 	case len(restorable) > 0:
-		return fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it in place until then; or restore them (blockrepl volume restore %[3]s) and repeat the drain; "+
+		return fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it in place until then; or restore them (blockrepl volume undelete %[3]s) and repeat the drain; "+
 			"or delete them for good (blockrepl volume remove %[3]s)", name, keptText(kept), restorable[0].Name)
 	case q.Disk == "data":
 		return name + " serves no volume; the server still needs its data directory"

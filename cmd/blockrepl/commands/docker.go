@@ -17,26 +17,6 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func dockerCommand() *cli.Command {
-	return &cli.Command{
-		Name:      "docker",
-		Usage:     "the volume plugin for Docker and Podman",
-		UsageText: "blockrepl docker serve|release [NAME] [options]",
-		Description: `Gives containers volumes that every host of the cluster can mount, one host at a time.
-See docs/docker.md.
-
-EXAMPLES:
-   systemctl enable --now blockrepl-docker
-   docker volume create -d blockrepl -o size=10GiB data
-   blockrepl docker release data
-` + volumeExits,
-		Subcommands: []*cli.Command{dockerServeCommand(), dockerReleaseCommand()},
-		Action: func(*cli.Context) error {
-			return term.Usagef("docker: wants serve or release; see `blockrepl docker --help`")
-		},
-	}
-}
-
 func dockerNBDFlag() cli.Flag {
 	return &cli.StringFlag{Name: "nbd", EnvVars: config.Env("DOCKER_NBD"),
 		Usage: "open volumes at `ADDR`, host:port or unix:/path (default: the config's, else " + string(localNBD) + ")"}
@@ -62,7 +42,7 @@ EXIT STATUS:
 		Flags: append(flags, dockerNBDFlag(),
 			&cli.StringFlag{Name: "socket", Value: "/run/docker/plugins/blockrepl.sock", EnvVars: config.Env("DOCKER_SOCKET"),
 				Usage: "listen on `PATH`, after which Docker names the driver"},
-			&cli.StringFlag{Name: "state", Value: "/var/lib/blockrepl-docker", EnvVars: config.Env("DOCKER_STATE"),
+			&cli.StringFlag{Name: "state-dir", Value: "/var/lib/blockrepl-docker", EnvVars: config.Env("DOCKER_STATE"),
 				Usage: "keep mount points and their counts in `DIR`"}),
 		Action: dockerServe,
 	}
@@ -76,10 +56,10 @@ func dockerServe(c *cli.Context) (err error) {
 	if o.Admin, o.NBD, err = dockerServer(c); err != nil {
 		return err
 	}
-	if o.StateDir, err = filepath.Abs(c.String("state")); err != nil {
+	if o.StateDir, err = filepath.Abs(c.String("state-dir")); err != nil {
 		return err
 	}
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	return docker.Serve(ctx, o)
 }
@@ -88,7 +68,7 @@ func dockerReleaseCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "release",
 		Usage:     "take a volume from a dead host, so that another can mount it",
-		UsageText: "blockrepl docker release NAME [--force]",
+		UsageText: "blockrepl docker release NAME [--disconnect]",
 		Description: `Frees the Docker volume NAME, which a host has mounted and cannot unmount any more. If that
 host is alive after all, its mount can never write again: its requests wait until it is
 restarted. The volume holds what a power cut of that host would leave.
@@ -96,7 +76,7 @@ restarted. The volume holds what a power cut of that host would leave.
 EXAMPLES:
    blockrepl docker release data
 ` + volumeExits,
-		Flags:  adminFlags(dockerNBDFlag(), &cli.BoolFlag{Name: "force", Usage: "even if the host is still connected"}),
+		Flags:  adminFlags(dockerNBDFlag(), disconnectFlag()),
 		Action: dockerRelease,
 	}
 }
@@ -112,11 +92,11 @@ func dockerRelease(c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
 	name := c.Args().First()
-	by, err := docker.Release(ctx, admin, nbd, name, c.Bool("force"))
+	by, err := docker.Release(ctx, admin, nbd, name, forced(c, "disconnect"))
 	switch {
 	case errors.Is(err, docker.ErrConnected):
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("docker release: %s has %s mounted, and is still connected", by, name),
-			Next: "stop its containers there; if they may lose their unsaved writes and hang, add --force"}
+			Next: "stop its containers there; if they may lose their unsaved writes and hang, add --disconnect"}
 	case err != nil:
 		return fmt.Errorf("docker release %s: %w", name, err)
 	case c.Bool("json"):

@@ -19,7 +19,7 @@ func eventsCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "events",
 		Usage:     "show what happened to volumes and servers",
-		UsageText: "blockrepl events [VOLUME] [--follow] [--since TIME] [--admin ADDR] [--json]",
+		UsageText: "blockrepl events [VOLUME] [--watch] [--since TIME] [--admin ADDR] [--json]",
 		Description: `Prints a line for each event, the oldest first: a new master and the reason, a server that
 left the in-sync set or came back, a full disk, a finding of verify. Each server keeps its
 newest events, also over a restart. The command reads those of all servers, whichever is
@@ -34,13 +34,13 @@ docs/monitoring.md lists the kinds, and how to run a program at each event.
 
 EXAMPLES:
    blockrepl events vol0 --since 2h
-   blockrepl events --follow
+   blockrepl events --watch
    blockrepl events --json | jq -r 'select(.kind == "master") | .args.master'
 
 EXIT STATUS:
    0 done   1 an error, or no such volume   2 wrong usage   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "continue with what happens, until interrupted; begins with the last 10 events unless --since is given"},
+			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "continue with what happens, until interrupted; begins with the last 10 events unless --since is given"},
 			&cli.StringFlag{Name: "since", Usage: "begin at `TIME`"},
 		),
 		Action: events,
@@ -48,9 +48,9 @@ EXIT STATUS:
 }
 
 const (
-	// followEvery is the poll interval of --follow.
+	// followEvery is the poll interval of --watch.
 	followEvery = time.Second
-	// followShown is the number of past events that --follow starts with.
+	// followShown is the number of past events that --watch starts with.
 	followShown = 10
 	// followHeld bounds how many consecutive non-empty polls are buffered so that events of many volumes can
 	// be merged.
@@ -69,7 +69,7 @@ func events(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	p := eventPrinter{c: c}
 	r := a.ReadEvents(client.EventQuery{Volume: c.Args().First(), Since: since})
@@ -90,7 +90,7 @@ func events(c *cli.Context) error {
 		return err
 	}
 	list = p.gathered(list)
-	if !c.Bool("follow") {
+	if !c.Bool("watch") {
 		return p.print(list)
 	}
 	if n := len(list) - followShown; n > 0 && since.IsZero() {
@@ -111,7 +111,7 @@ func events(c *cli.Context) error {
 		}
 		list, err = next()
 		if err != nil && !away && ctx.Err() == nil {
-			report(c.App.ErrWriter, err)
+			invocationOf(c).report(err)
 		}
 		away = err != nil
 		held = append(held, list...)

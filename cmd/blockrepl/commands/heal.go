@@ -14,7 +14,7 @@ func healCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "heal",
 		Usage:     "replace servers that are away, without waiting any longer",
-		UsageText: "blockrepl heal [SERVER...] [--all-volumes] [--no-wait] [--admin ADDR] [--json]",
+		UsageText: "blockrepl server heal [SERVER...] [--all-volumes] [--no-wait] [--admin ADDR] [--json]",
 		Description: `Replaces the copies and witnesses of each SERVER, or of all servers that are away, now.
 
 Volumes do this by themselves after heal_after, unless more than a quarter of the servers or a
@@ -22,8 +22,8 @@ whole zone went away within ten minutes. Use this command when you know that the
 return. The order holds until SERVER is back, even if you interrupt the command.
 
 EXAMPLES:
-   blockrepl heal
-   blockrepl heal c --all-volumes
+   blockrepl server heal
+   blockrepl server heal c --all-volumes
 ` + moveExits,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "all-volumes", Usage: "include volumes whose heal_after is off"}, noWaitFlag()),
 		Action: healServers,

@@ -2,7 +2,9 @@ package commands
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"io"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -37,13 +39,9 @@ func usageStatus(c *cli.Command) int {
 	return term.ExitUsage
 }
 
-// walk calls f for every command and subcommand with its words.
-func walk(commands []*cli.Command, words []string, f func(words []string, c *cli.Command)) {
-	for _, c := range commands {
-		own := append(append([]string{}, words...), c.Name)
-		f(own, c)
-		walk(c.Subcommands, own, f)
-	}
+// run is Run with the program's name, and without input.
+func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
+	return Run(ctx, args[1:], Env{Stdout: stdout, Stderr: stderr})
 }
 
 func TestEveryCommandHasADescriptionAndExitStatus(t *testing.T) {
@@ -92,8 +90,8 @@ func TestHelpFlagWorksInAnyPosition(t *testing.T) {
 		if len(c.Subcommands) == 0 {
 			lines = append(lines, line+" vol0 --help", line+" list b --help --json", line+" --admin x:1 help -h c", "help "+line+" vol0")
 		}
-		if len(words) > 1 {
-			lines = append(lines, words[0]+" --help "+words[1], words[0]+" help "+words[1])
+		if rest := strings.Join(words[1:], " "); rest != "" {
+			lines = append(lines, words[0]+" --help "+rest, words[0]+" help "+rest)
 		}
 		for _, line := range lines {
 			if code, out, errs := runHere(t, strings.Fields(line)...); code != 0 || errs != "" || out != want || !strings.HasPrefix(out, "blockrepl "+strings.Join(words, " ")+" - ") {
@@ -127,15 +125,14 @@ func TestEveryCommandRefusesAnUnknownOptionInOneLine(t *testing.T) {
 func TestOptionsMayFollowArguments(t *testing.T) {
 	app := newApp(&bytes.Buffer{}, &bytes.Buffer{})
 	tests := []struct{ in, want string }{
-		{"promote vol0 --dry-run", "promote --dry-run -- vol0"},
-		{"promote vol0 --admin x:1 -n", "promote --admin x:1 -n -- vol0"},
-		{"promote --admin=x:1 vol0", "promote --admin=x:1 -- vol0"},
-		{"forget vol0 c --admin x:1", "forget --admin x:1 -- vol0 c"},
-		{"forget -- vol0 --admin", "forget vol0 --admin"},
-		{"promote vol0 --dry-run --admin", "promote --dry-run --admin"}, // whose value is missing, and must not be found after it
+		{"volume promote vol0 --dry-run", "volume promote --dry-run -- vol0"},
+		{"volume promote vol0 --admin x:1 -n", "volume promote --admin x:1 -n -- vol0"},
+		{"volume promote --admin=x:1 vol0", "volume promote --admin=x:1 -- vol0"},
+		{"volume member exclude vol0 c --admin x:1", "volume member exclude --admin x:1 -- vol0 c"},
+		{"volume member exclude -- vol0 --admin", "volume member exclude vol0 --admin"},
+		{"volume promote vol0 --dry-run --admin", "volume promote --dry-run --admin"}, // whose value is missing, and must not be found after it
 		{"status", "status"},
 		{"status --watch", "status --watch"},
-		{"promote vol0 --generate-bash-completion", "promote vol0 --generate-bash-completion"},
 		{"--help", "--help"},
 	}
 	for _, tt := range tests {

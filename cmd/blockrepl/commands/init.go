@@ -16,10 +16,10 @@ func initCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "init",
 		Usage:     "create a volume from one server's image",
-		UsageText: "blockrepl init VOLUME --keep | --zero | --from FILE [--raw] [--admin ADDR]",
+		UsageText: "blockrepl volume init VOLUME --as-is | --zero | --from FILE [--raw] [--admin ADDR]",
 		Description: `A volume is created by itself once all its servers are up, none has seen it, and their
 images are empty. This command creates it from the image of the server that you ask: with
-what the image holds (--keep), empty (--zero, which destroys what it holds), or with the
+what the image holds (--as-is), empty (--zero, which destroys what it holds), or with the
 content of a FILE or device on that host (--from). The other servers copy it, whatever they
 held.
 
@@ -30,14 +30,14 @@ The content must be a raw disk. A compressed file, or a format such as qcow2 or 
 refused with the command that converts it.
 
 EXAMPLES:
-   blockrepl init vol0 --keep
-   blockrepl init vol0 --from /srv/old-disk.img --admin unix:/run/blockrepl/admin.sock
+   blockrepl volume init vol0 --as-is
+   blockrepl volume init vol0 --from /srv/old-disk.img --admin unix:/run/blockrepl/admin.sock
 
 EXIT STATUS:
    0 done   1 an error   2 none or several of the three were given   6 the server does not answer
    3 refused: the volume exists, or the content is no raw disk`,
 		Flags: withTimeout(adminFlags(
-			&cli.BoolFlag{Name: "keep", Usage: "the volume holds what the server's image holds now"},
+			&cli.BoolFlag{Name: "as-is", Usage: "the volume holds what the server's image holds now"},
 			&cli.BoolFlag{Name: "zero", Usage: "the volume is empty; what the image holds is destroyed"},
 			&cli.StringFlag{Name: "from", Usage: "the volume holds what `FILE`, or a device, holds; the rest is empty"},
 			&cli.BoolFlag{Name: "raw", Usage: "take the bytes as they are, even if they look compressed or like qcow2"},
@@ -74,19 +74,19 @@ func initVolume(c *cli.Context) error {
 func initRequest(c *cli.Context) (client.InitRequest, error) {
 	q := client.InitRequest{Raw: c.Bool("raw")}
 	given := 0
-	for content, yes := range map[string]bool{client.InitKeep: c.Bool("keep"), client.InitZero: c.Bool("zero"), client.InitCopy: c.IsSet("from")} {
+	for content, yes := range map[string]bool{client.InitKeep: c.Bool("as-is"), client.InitZero: c.Bool("zero"), client.InitCopy: c.IsSet("from")} {
 		if yes {
 			q.Content = content
 			given++
 		}
 	}
 	if given != 1 {
-		return q, term.Usagef("init: choose what the volume will hold: --keep, --zero or --from FILE")
+		return q, term.Usagef("volume init: choose what the volume will hold: --as-is, --zero or --from FILE")
 	}
 	if q.Content == client.InitCopy {
 		q.From = c.String("from")
 		if !filepath.IsAbs(q.From) {
-			return q, term.Usagef("init: --from %q: want an absolute path on the server's host", q.From)
+			return q, term.Usagef("volume init: --from %q: want an absolute path on the server's host", q.From)
 		}
 	}
 	return q, nil

@@ -26,8 +26,8 @@ import (
 func inviteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "invite",
-		Usage:     "let a new server join the cluster",
-		UsageText: "blockrepl invite SERVER ADDRESS [--volumes PATTERNS] [--dir DIR] [--valid TIME] [--force] [--admin ADDR | --host HOST]",
+		Usage:     "invite a new server to join the cluster",
+		UsageText: "blockrepl server invite SERVER ADDRESS [--volumes PATTERNS] [--dir DIR] [--valid TIME] [--no-majority] [--admin ADDR | --host HOST]",
 		Description: `Makes the certificate of a new server, and prints the line to type on its host. SERVER is
 its id, such as d, and ADDRESS is where the others reach it: a host, and a port unless it is
 10810. The line works once, and for an hour unless --valid says otherwise. Keep it secret:
@@ -44,11 +44,11 @@ have moved its directory since. From elsewhere, ask a server with --host. The se
 [peer_tls], and a majority of them must answer, now and when the line is typed.
 
 EXAMPLES:
-   blockrepl invite d 10.0.0.4
-   blockrepl invite d 10.0.0.4 --valid 24h
-   blockrepl invite w 10.0.0.5 --volumes 'web-*,cache'
-   blockrepl invite a 10.0.0.9              # a new machine in the place of a
-   blockrepl invite d 10.0.0.4 --dir pki --host 10.0.0.1
+   blockrepl server invite d 10.0.0.4
+   blockrepl server invite d 10.0.0.4 --valid 24h
+   blockrepl server invite w 10.0.0.5 --volumes 'web-*,cache'
+   blockrepl server invite a 10.0.0.9              # a new machine in the place of a
+   blockrepl server invite d 10.0.0.4 --dir pki --host 10.0.0.1
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage, or there is no CA   3 refused, the message says why
@@ -57,7 +57,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
 			&cli.StringFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
-			&cli.BoolFlag{Name: "force", Usage: "continue although no majority of the servers answers"},
+			noMajorityFlag(),
 		),
 		Action: invite,
 	}
@@ -81,19 +81,19 @@ func invite(c *cli.Context) error {
 		err = checkNewServer(id)
 	}
 	if err != nil {
-		return term.Usagef("invite: %w", err)
+		return term.Usagef("server invite: %w", err)
 	}
 	addr, err := config.RemoteAddr(c.Args().Get(1))
 	if err != nil {
-		return term.Usagef("invite: %w", err)
+		return term.Usagef("server invite: %w", err)
 	}
 	if c.String("server") != "" {
-		return term.Usagef("invite: --server cannot be used here; name the server to ask with --host")
+		return term.Usagef("server invite: --server cannot be used here; name the server to ask with --host")
 	}
 	var limit cert.Limit
 	if c.IsSet("volumes") { // an empty value must not invite a server with all rights
 		if limit, err = cert.ParseLimit(c.String("volumes")); err != nil {
-			return term.Usagef("invite: --volumes: %w", err)
+			return term.Usagef("server invite: --volumes: %w", err)
 		}
 	}
 	a, err := newAdmin(c)
@@ -115,7 +115,7 @@ func invite(c *cli.Context) error {
 	}
 	token, valid := client.NewJoinToken(ca.Cert), c.Duration("valid")
 	r, err := a.Invite(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds()),
-		Force: c.Bool("force")})
+		Force: forced(c, "no-majority")})
 	if err != nil {
 		return err
 	}
@@ -131,28 +131,28 @@ func keysFor(dir, cluster, id string, addr client.Addr, limit cert.Limit) (ca *c
 	ca, err = cert.OpenCA(filepath.Join(dir, "ca", "ca-cert.pem"), filepath.Join(dir, "ca", "ca-key.pem"))
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && pod.Inside():
-		return nil, nil, term.Usagef("invite: the servers of the Helm chart need no invitation: add a node to Kubernetes, and its server joins. To replace a dead one, also type: kubectl delete node NAME")
+		return nil, nil, term.Usagef("server invite: the servers of the Helm chart need no invitation: add a node to Kubernetes, and its server joins. To replace a dead one, also type: kubectl delete node NAME")
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, nil, term.Usagef("invite: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name the directory to which it was moved, with --dir", filepath.Join(dir, "ca"))
+		return nil, nil, term.Usagef("server invite: the key of the cluster's CA is not in %s: type this on the host where `blockrepl setup` was typed, or name the directory to which it was moved, with --dir", filepath.Join(dir, "ca"))
 	case errors.Is(err, fs.ErrPermission):
-		return nil, nil, term.Usagef("invite: %w: run as root", err)
+		return nil, nil, term.Usagef("server invite: %w: run as root", err)
 	case err != nil:
-		return nil, nil, term.Usagef("invite: %w", err)
+		return nil, nil, term.Usagef("server invite: %w", err)
 	}
 	temp, err := os.MkdirTemp(dir, ".invite-")
 	if err != nil {
-		return nil, nil, fmt.Errorf("invite: %w", err)
+		return nil, nil, fmt.Errorf("server invite: %w", err)
 	}
 	defer os.RemoveAll(temp) // if this fails, only the owner can read the leftovers
 	host, _, err := net.SplitHostPort(string(addr))
 	if err != nil {
-		return nil, nil, term.Usagef("invite: %w", err)
+		return nil, nil, term.Usagef("server invite: %w", err)
 	}
 	own := filepath.Join(temp, "server-"+id)
 	request := cert.ServerRequest(id, host)
 	request.Limit, request.Addr = limit, string(addr)
 	if err := ca.Issue(own, cluster, request, setupValid); err != nil {
-		return nil, nil, fmt.Errorf("invite: %w", err)
+		return nil, nil, fmt.Errorf("server invite: %w", err)
 	}
 	keys, err = readAll(own)
 	return ca, keys, err

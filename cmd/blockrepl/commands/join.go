@@ -21,7 +21,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Comes from: the line that `blockrepl invite` printed. Does: fetches keys and configuration from the server
+// Comes from: the line that `blockrepl server invite` printed. Does: fetches keys and configuration from the server
 // that it names, and writes them as setup does. Goes to: the operator, who starts the server.
 
 func joinCommand() *cli.Command {
@@ -29,7 +29,7 @@ func joinCommand() *cli.Command {
 		Name:      "join",
 		Usage:     "make this host a server of a cluster that runs",
 		UsageText: "blockrepl join ADDRESS TOKEN [--door] [--dir DIR]",
-		Description: `Type the line that "blockrepl invite" printed. It fetches this server's keys, and the
+		Description: `Type the line that "blockrepl server invite" printed. It fetches this server's keys, and the
 addresses of the others, and writes its configuration. From then on the others know this
 server, also after a restart; nobody has to edit their files. It starts nothing, and prints
 the command to type next.
@@ -117,7 +117,7 @@ func join(c *cli.Context) error {
 		fmt.Fprintln(c.App.Writer, "then, to use a volume:\n   blockrepl attach /dev/nbd0 VOLUME 127.0.0.1:10809")
 		return nil
 	}
-	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   blockrepl member add VOLUME %[1]s\n", r.Server)
+	fmt.Fprintf(c.App.Writer, "then, to give it a volume that server %s did not have before:\n   blockrepl volume member add VOLUME %[1]s\n", r.Server)
 	return nil
 }
 

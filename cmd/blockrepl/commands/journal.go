@@ -20,34 +20,6 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func journalCommand() *cli.Command {
-	return &cli.Command{
-		Name:      "journal",
-		Usage:     "look into a server's journal",
-		UsageText: "blockrepl journal list|show|verify|dump|drop [--admin ADDR] [VOLUME] …\n   blockrepl journal list|show|verify|dump|remove DATA [VOLUME] …\n   blockrepl journal move DATA DIR",
-		Description: `Shows the journal of a running server, or of a stopped one if you name its data directory,
-DATA. Only drop, remove and move change anything.
-
-VOLUME is a name; on a stopped server its uuid will do, too.
-
-EXAMPLES:
-   blockrepl journal list
-   blockrepl journal show vol0 1230 1240 --admin 127.0.0.1:10821
-   blockrepl journal show /var/lib/blockrepl vol0 1240
-   blockrepl journal verify /var/lib/blockrepl vol0
-
-EXIT STATUS:
-   0 done   1 an error   2 wrong usage   4 damage was found   6 the server does not answer`,
-		Subcommands: []*cli.Command{journalListCommand(), journalShowCommand(), journalVerifyCommand(), journalDumpCommand(), journalDropCommand(), journalRemoveCommand(), journalMoveCommand()},
-		Action: func(c *cli.Context) error {
-			if c.NArg() > 0 {
-				return term.Usagef("journal: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"list", "show", "verify", "dump", "drop", "remove", "move"}))
-			}
-			return term.Usagef("journal: needs a command: list, show, verify, dump, drop, remove or move; see `blockrepl journal --help`")
-		},
-	}
-}
-
 const journalExits = `
 
 EXIT STATUS:
@@ -74,12 +46,12 @@ func journalShowCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "show",
 		Usage:     "records, down to one",
-		UsageText: "blockrepl journal show [DATA] VOLUME [FROM [TO]] [--quarantine NAME] [--data] [--json]",
+		UsageText: "blockrepl journal show [DATA] VOLUME [FROM [TO]] [--quarantine NAME] [--payload] [--json]",
 		Description: `Prints a line for each record: number, epoch, kind, extent, codec, sizes, time, origin and
-sums. Without FROM it prints the last 20, without TO only FROM. --data adds the payload,
+sums. Without FROM it prints the last 20, without TO only FROM. --payload adds the payload,
 uncompressed, as a hex dump (in JSON: base64).` + journalExits,
 		Flags: adminFlags(quarantineFlag(),
-			&cli.BoolFlag{Name: "data", Usage: "print payloads too"}),
+			&cli.BoolFlag{Name: "payload", Usage: "print payloads too"}),
 		Action: journalShow,
 	}
 }
@@ -174,7 +146,7 @@ func journalShow(c *cli.Context) error {
 // newRecordQuery parses VOLUME [FROM [TO]] and the flags. Without FROM it selects the last records of the
 // log, or a whole quarantine.
 func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64) (recordQuery, error) {
-	q := recordQuery{volume: args[0], quarantine: c.String("quarantine"), data: c.Bool("data")}
+	q := recordQuery{volume: args[0], quarantine: c.String("quarantine"), data: c.Bool("payload")}
 	var n [2]uint64
 	for i, arg := range args[1:] {
 		var err error

@@ -33,7 +33,7 @@ func journalRemoveCommand() *cli.Command {
 		UsageText: "blockrepl journal remove DATA VOLUME [--config FILE] [--dry-run] [--json]",
 		Description: `Removes everything that the journal of a stopped server keeps of VOLUME, for ever: records,
 quarantines, and that there ever was such a volume. That frees the space. It leaves the image:
-remove that yourself. "blockrepl volume remove VOLUME --force" then frees the name.
+remove that yourself. "blockrepl volume remove VOLUME --no-majority" then frees the name.
 
 Use it only for a retired volume, and on all its servers. If the others still have the
 volume, this server is no longer believed and must be resynced, as if it had lost its disk.
@@ -49,7 +49,7 @@ EXIT STATUS:
    0 done   1 an error, no such volume, or the server runs   2 wrong usage, or another user
    3 refused: the configuration has the volume`,
 		Flags: []cli.Flag{config.FileFlag(), jsonFlag(),
-			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would be removed"}},
+			dryRunFlag()},
 		Action: journalRemove,
 	}
 }

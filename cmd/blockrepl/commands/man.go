@@ -85,7 +85,7 @@ func addManPages(pages map[string]string, name string, c *cli.Command, seeAlso s
 			return err
 		}
 	}
-	for i, o := range term.OptionTexts(c.Flags) {
+	for i, o := range term.OptionTexts(c.VisibleFlags()) {
 		if i == 0 {
 			b.WriteString("\n# OPTIONS\n")
 		}

@@ -3,6 +3,7 @@ package commands
 import (
 	"bytes"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,6 +51,9 @@ func TestManualPagesRenderTheHelpVerbatim(t *testing.T) {
 		t.Fatal(err)
 	}
 	walk(app.VisibleCommands(), []string{"blockrepl"}, func(words []string, c *cli.Command) {
+		if c.Hidden {
+			return
+		}
 		cmd := exec.CommandContext(t.Context(), "groff", "-man", "-K", "utf8", "-T", "utf8", "-ww", "-P-cbou")
 		cmd.Stdin = strings.NewReader(pages[strings.Join(words, "-")])
 		var errs bytes.Buffer
@@ -59,7 +63,7 @@ func TestManualPagesRenderTheHelpVerbatim(t *testing.T) {
 			t.Fatalf("%v: groff: %v: %s", words, err, &errs)
 		}
 		lines := strings.Split(c.UsageText+"\n"+c.Description, "\n")
-		for _, o := range term.OptionTexts(c.Flags) {
+		for _, o := range term.OptionTexts(c.VisibleFlags()) {
 			lines = append(lines, strings.Join(o.Names, ", ")+" "+o.Value+" "+o.Usage)
 		}
 		page := squeeze(string(out))
@@ -68,7 +72,7 @@ func TestManualPagesRenderTheHelpVerbatim(t *testing.T) {
 				t.Errorf("%v: the page lacks %q", words, want)
 			}
 		}
-		if aligned := "ca/ca-key.pem   "; c.Name == "cert" && !bytes.Contains(out, []byte(aligned)) {
+		if aligned := "ca/ca-key.pem   "; slices.Equal(words[1:], []string{"cert", "create"}) && !bytes.Contains(out, []byte(aligned)) {
 			t.Errorf("%v: the page lacks %q", words, aligned)
 		}
 	})

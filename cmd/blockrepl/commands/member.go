@@ -9,42 +9,15 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func memberCommand() *cli.Command {
-	return &cli.Command{
-		Name:      "member",
-		Usage:     "add a server to a volume in use, or remove one",
-		UsageText: "blockrepl member add|remove|list VOLUME [SERVER] [options]",
-		Description: `Changes the servers of a volume while clients use it. The servers in the configuration
-count only when a volume is created. To replace a server by a new machine with the same id
-you need no command.
-
-EXAMPLES:
-   blockrepl member add vol0 d
-   blockrepl member add vol0 w --witness
-   blockrepl member remove vol0 a --dry-run
-   blockrepl member list vol0
-
-EXIT STATUS:
-   0 done   1 an error   3 refused   6 the server does not answer`,
-		Subcommands: []*cli.Command{ofVolume(memberAddCommand()), ofVolume(memberRemoveCommand()), ofVolume(memberListCommand())},
-		Action: func(c *cli.Context) error {
-			if c.NArg() > 0 {
-				return term.Usagef("member: no command %q%s", c.Args().First(), term.DidYouMean(c.Args().First(), []string{"add", "remove", "list"}))
-			}
-			return term.Usagef("member: needs a command: add, remove or list; see `blockrepl member --help`")
-		},
-	}
-}
-
 const memberExits = `
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`
 
 func memberFlags(more ...cli.Flag) []cli.Flag {
 	return adminFlags(append([]cli.Flag{
-		&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
-		&cli.BoolFlag{Name: "yes", Usage: "continue although only the master will hold all of the data, or a snapshot that is not held is lost"},
-		&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference that is not repaired"},
+		dryRunFlag(),
+		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "continue although only the master will hold all of the data, or a snapshot that is not held is lost"},
+		&cli.BoolFlag{Name: "accept-damage", Usage: "continue although a scrub found a difference that is not repaired"},
 	}, more...)...)
 }
 
@@ -52,9 +25,9 @@ func memberAddCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "add",
 		Usage:     "add a server to a volume, or change what it does there",
-		UsageText: "blockrepl member add VOLUME SERVER [--witness | --async] [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
+		UsageText: "blockrepl volume member add VOLUME SERVER [--witness | --async] [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
 		Description: `Asks the master of VOLUME to add SERVER. SERVER gets all data first; writes wait for it
-only once it has everything. A new server joins the cluster before, by "blockrepl invite".
+only once it has everything. A new server joins the cluster before, by "blockrepl server invite".
 Where servers have no TLS, SERVER needs a [[volume]] table of VOLUME.
 
 With --witness it votes and holds no data: two copies and a witness on a small machine fail
@@ -65,9 +38,9 @@ Without an option, a witness or an asynchronous copy becomes a full copy. If the
 would leave a single full copy, the command asks for --yes.
 
 EXAMPLES:
-   blockrepl member add vol0 d
-   blockrepl member add vol0 w --witness
-   blockrepl member add vol0 far --async --dry-run` + memberExits,
+   blockrepl volume member add vol0 d
+   blockrepl volume member add vol0 w --witness
+   blockrepl volume member add vol0 far --async --dry-run` + memberExits,
 		Flags: memberFlags(
 			&cli.BoolFlag{Name: "witness", Usage: "it votes and holds no data"},
 			&cli.BoolFlag{Name: "async", Usage: "it gets a copy that nobody waits for"},
@@ -91,20 +64,20 @@ func memberRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",
 		Usage:     "take a server out of a volume",
-		UsageText: "blockrepl member remove VOLUME SERVER [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
+		UsageText: "blockrepl volume member remove VOLUME SERVER [--admin ADDR] [--dry-run] [--yes] [--accept-damage]",
 		Description: `Asks the master of VOLUME to continue without SERVER for good: it no longer votes, no write
 waits for it, and no records are kept for it. Its data stays on its disks until you type
 "blockrepl volume remove VOLUME --copy SERVER".
 
 The master cannot be removed: promote another server first. If the change would leave a
 single full copy, or lose a snapshot that no other copy has yet, the command says so and
-asks for --yes. If too few servers answer, run "blockrepl forget" first for those that are
-off for good. While a difference that verify found is not repaired, removing a running copy
-other than the outvoted one needs --accept-damage.
+asks for --yes. If too few servers answer, run "blockrepl volume member exclude" first for
+those that are off for good. While a difference that a scrub found is not repaired, removing a
+running copy other than the outvoted one needs --accept-damage.
 
 EXAMPLES:
-   blockrepl member remove vol0 a
-   blockrepl member remove vol0 a --dry-run --json` + memberExits,
+   blockrepl volume member remove vol0 a
+   blockrepl volume member remove vol0 a --dry-run --json` + memberExits,
 		Flags:  memberFlags(),
 		Action: func(c *cli.Context) error { return changeMember(c, "") },
 	}
@@ -130,13 +103,13 @@ func changeMember(c *cli.Context, role string) error {
 func memberListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",
-		Usage:     "the servers of a volume",
-		UsageText: "blockrepl member list VOLUME [--admin ADDR] [--json]",
+		Usage:     "list the servers of a volume",
+		UsageText: "blockrepl volume member list VOLUME [--admin ADDR] [--json]",
 		Description: `Prints what each server of VOLUME does.
 
 EXAMPLES:
-   blockrepl member list vol0
-   blockrepl member list vol0 --json | jq -r '.[].server'
+   blockrepl volume member list vol0
+   blockrepl volume member list vol0 --json | jq -r '.[].server'
 
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,

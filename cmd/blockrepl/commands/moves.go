@@ -16,7 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// The output that drain, heal and balance --copies share.
+// The output that drain, heal and balance --move-copies share.
 
 // stuckPolls is the number of consecutive polls without any prospect of progress after which a command stops
 // waiting. A failover blocks moves for a few seconds.

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,7 +9,7 @@ import (
 )
 
 // Comes from: commands that name something new. Does: rejects invalid names, and names that would be parsed
-// as a subcommand. Goes to: the command. Existing volumes keep such names; see isVolume.
+// as a subcommand. Goes to: the command. Existing volumes keep such names; see aliases_snapshot.go.
 
 func checkNewVolume(name string) error {
 	if !client.ValidName(name) {
@@ -32,10 +31,4 @@ func checkNewServer(id string) error {
 		return fmt.Errorf("server id %q: begin it with a letter or digit, since commands take it for an option", id)
 	}
 	return checkWord(id)
-}
-
-// isVolume reports whether a word of the command line is the name of a volume.
-func isVolume(ctx context.Context, a *client.Client, word string) bool {
-	list, err := a.Volumes(ctx)
-	return err == nil && slices.ContainsFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == word })
 }

@@ -16,7 +16,7 @@ func promoteCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "promote",
 		Usage:     "make a server the master of a volume",
-		UsageText: "blockrepl promote VOLUME [--admin ADDR] [--dry-run] [--old-master-dead] [--accept-loss] [--accept-damage]",
+		UsageText: "blockrepl volume promote VOLUME [--admin ADDR] [--dry-run] [--old-master-dead] [--accept-loss] [--accept-damage]",
 		Description: `Asks the server at --admin to become the master of VOLUME. Look first with --dry-run: it
 changes nothing, and prints the servers that answer, the last number that each holds, and
 the writes that could be missing.
@@ -32,7 +32,7 @@ see:
    --accept-loss       continue although completed writes may be missing here. The report
                        says of how many seconds, and how much is known of.
 
-A server on which "blockrepl verify" has found a difference is refused, because clients and
+A server on which "blockrepl volume scrub" has found a difference is refused, because clients and
 new copies would get its bytes. Repair it first, or add --accept-damage.
 
 If the server is the master already, nothing changes. The command succeeds if clients are
@@ -48,18 +48,18 @@ The old master returns as a slave. Records that only it had are set aside (quara
 never applied and never dropped: see "blockrepl journal list".
 
 EXAMPLES:
-   blockrepl promote vol0 --admin 127.0.0.1:10821 --dry-run
-   blockrepl promote vol0 --admin 127.0.0.1:10821 --old-master-dead
+   blockrepl volume promote vol0 --admin 127.0.0.1:10821 --dry-run
+   blockrepl volume promote vol0 --admin 127.0.0.1:10821 --old-master-dead
 
 EXIT STATUS:
    0 it is master now, or was already (or could be, with --dry-run)
    1 an error   3 refused, the message names the flag or what is to be done
-   5 split brain, see "blockrepl resolve"   6 the server does not answer`,
+   5 split brain, see "blockrepl volume resolve"   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would happen"},
+			dryRunFlag(),
 			&cli.BoolFlag{Name: "old-master-dead", Usage: "assert that the old master is off, and that no other server has taken over"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "continue although completed writes may be missing"},
-			&cli.BoolFlag{Name: "accept-damage", Usage: "continue although verify found a difference in this server's image"},
+			&cli.BoolFlag{Name: "accept-damage", Usage: "continue although a scrub found a difference in this server's image"},
 		),
 		Action: promote,
 	}
@@ -108,7 +108,7 @@ func retryHint(c *cli.Context, r *client.PromoteReport) string {
 	if r.Needs == "--accept-damage" {
 		next = "only if status shows no other server in sync that answers: "
 	}
-	next += "blockrepl promote " + r.Volume + " " + r.Needs
+	next += "blockrepl volume promote " + r.Volume + " " + r.Needs
 	for _, flag := range []string{"old-master-dead", "accept-loss", "accept-damage"} {
 		if c.Bool(flag) && (flag == "accept-damage" || r.Needs == "--accept-damage") {
 			next += " --" + flag

@@ -35,7 +35,7 @@ const (
 	partMax = 8 << 20
 	// logLines bounds the lines that are taken from systemd's journal.
 	logLines = "20000"
-	// logFilesMax bounds --log.
+	// logFilesMax bounds --log-file.
 	logFilesMax = 8
 )
 
@@ -43,7 +43,7 @@ func reportCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "report",
 		Usage:     "write an archive for a bug report",
-		UsageText: "blockrepl report [--output FILE] [--log FILE] [--config FILE]",
+		UsageText: "blockrepl report [--output FILE] [--log-file FILE] [--config FILE]",
 		Description: `Writes one .tar.gz with the versions, the status and events of the cluster, and this
 host's metrics, log, disks and configuration. It sends nothing anywhere, and only you can
 read the file. If the server is down, it takes the events from the data directory.
@@ -52,17 +52,17 @@ It omits keys, tokens, credentials, the archive's address, the hook's command an
 the environment, and the content of volumes. It keeps names and addresses of servers,
 volumes and clients, so look through it before you publish it.
 
-The log comes from systemd; name any other with --log. Each part is cut to 8 MiB.
+The log comes from systemd; name any other with --log-file. Each part is cut to 8 MiB.
 
 EXAMPLES:
    blockrepl report
-   blockrepl report --output /tmp/report.tar.gz --log /var/log/blockrepl.log
+   blockrepl report --output /tmp/report.tar.gz --log-file /var/log/blockrepl.log
 
 EXIT STATUS:
    0 written, even if parts are missing   1 an error   2 wrong usage`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write to `FILE`, which must be new (default: blockrepl-report-TIME.tar.gz)"},
-			&cli.StringSliceFlag{Name: "log", Usage: "add the end of the log in `FILE`"},
+			&cli.StringSliceFlag{Name: "log-file", Usage: "add the end of the log in `FILE`"},
 		),
 		Action: writeReport,
 	}
@@ -90,7 +90,7 @@ func writeReport(c *cli.Context) error {
 	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
-	if len(c.StringSlice("log")) > logFilesMax {
+	if len(c.StringSlice("log-file")) > logFilesMax {
 		return term.Usagef("report: at most %d logs are allowed", logFilesMax)
 	}
 	name := "blockrepl-report-" + time.Now().UTC().Format("20060102-150405")
@@ -137,15 +137,15 @@ func collectReport(c *cli.Context) *bugReport {
 	if text, err := disks.Describe(disks.OS{Files: datadir.OSFiles{}}, cmp.Or(running.Data, data)); text != "" {
 		r.add("disks.txt", text, err)
 	}
-	for i, path := range c.StringSlice("log") {
+	for i, path := range c.StringSlice("log-file") {
 		text, err := readEnd(path)
 		r.add(fmt.Sprintf("log-%d.txt", i+1), text, err)
 	}
 	if underSystemd() {
 		text, err := systemdLog(c.Context, c.Duration("timeout"))
 		r.add("log.txt", text, err)
-	} else if !c.IsSet("log") {
-		r.add("log.txt", "", errors.New("systemd does not run here; name the server's log with --log"))
+	} else if !c.IsSet("log-file") {
+		r.add("log.txt", "", errors.New("systemd does not run here; name the server's log with --log-file"))
 	}
 	return r
 }

@@ -15,27 +15,27 @@ func resizeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "resize",
 		Usage:     "make a volume larger",
-		UsageText: "blockrepl resize VOLUME SIZE [--admin ADDR] [--dry-run] [--force]",
+		UsageText: "blockrepl volume resize VOLUME SIZE [--admin ADDR] [--dry-run] [--ignore-space] [--no-majority]",
 		Description: `Gives VOLUME a new SIZE, such as 2GiB, on all its servers. Devices of "blockrepl attach"
 grow within seconds, mounted or not; other clients must attach again. The server that is
 asked disconnects its clients with the export option "reconnects" for that. Then grow the
 file system (resize2fs, xfs_growfs).
 
 No volume can shrink. The command is refused if an image cannot grow so far: enlarge block
-devices on all servers first. Without --force it is also refused if a file system lacks the
-space. A member that is absent and out of sync follows when it returns, provided that a
-majority runs. If the images are block devices, that takes --force: a server fails if its
-device is too small.
+devices on all servers first. Without --ignore-space it is also refused if a file system lacks
+the space. A member that is absent and out of sync follows when it returns, provided that a
+majority runs. Any other that cannot be asked takes --no-majority, as does one whose image is
+a block device: a server fails if its device is too small.
 
 EXAMPLES:
-   blockrepl resize vol0 2GiB
+   blockrepl volume resize vol0 2GiB
 
 EXIT STATUS:
    0 done   1 an error   2 not a size   3 refused, the message may name the flag
    6 the server does not answer`,
 		Flags: append(adminFlags(),
 			dryRunFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "continue although a file system lacks space, or a server cannot be asked"}),
+			ignoreSpaceFlag(), noMajorityFlag()),
 		Action: resize,
 	}
 }
@@ -50,7 +50,7 @@ func resize(c *cli.Context) error {
 		err = v.CheckSizes()
 	}
 	if err != nil {
-		return term.Usagef("resize: %w", err)
+		return term.Usagef("volume resize: %w", err)
 	}
 	a, err := newAdmin(c)
 	if err != nil {
@@ -64,7 +64,7 @@ func resize(c *cli.Context) error {
 		return r, err
 	}
 	var r client.ResizeReport
-	return command(c, grow, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: c.Bool("force"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+	return command(c, grow, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
 		defer warnOverpromised(w, r.Overpromised)
 		if c.Bool("dry-run") {
 			fmt.Fprintf(w, "%s would have %s\n", v.Name, v.Size)

@@ -13,14 +13,14 @@ func resolveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "resolve",
 		Usage:     "end a split brain by keeping one side",
-		UsageText: "blockrepl resolve VOLUME --keep SERVER [--accept-loss] [--force] [--admin ADDR]",
+		UsageText: "blockrepl volume resolve VOLUME --winner SERVER [--accept-loss] [--disconnect] [--admin ADDR]",
 		Description: `Two masters of VOLUME both took writes, after a promotion with --accept-loss or a wrong
 --old-master-dead. Nobody can merge disks, so you must choose one side. The server that you
-ask, named again by --keep, keeps its records and becomes the master. The others set their
+ask, named again by --winner, keeps its records and becomes the master. The others set their
 diverged records aside and follow it; "blockrepl journal list" shows these quarantines.
 
 Stop the clients first: unmount and detach. SERVER refuses while clients are attached on a side
-that is given up, since what they wrote there would vanish below their file systems; --force
+that is given up, since what they wrote there would vanish below their file systems; --disconnect
 overrides this. Then compare both sides: run "blockrepl status" and "blockrepl journal
 list" on each.
 
@@ -28,14 +28,14 @@ SERVER refuses, too, while so many others of its side are away that they may hav
 without it. Start them, or give up what only they hold: --accept-loss.
 
 EXAMPLES:
-   blockrepl resolve vol0 --keep b --admin 127.0.0.1:10821
+   blockrepl volume resolve vol0 --winner b --admin 127.0.0.1:10821
 
 EXIT STATUS:
-   0 done   1 an error   2 --keep is missing   3 refused   6 the server does not answer`,
+   0 done   1 an error   2 --winner is missing   3 refused   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.StringFlag{Name: "keep", Usage: "the `SERVER` whose side is kept"},
+			&cli.StringFlag{Name: "winner", Usage: "the `SERVER` whose side is kept"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "give up what other servers of that side may have written without it"},
-			&cli.BoolFlag{Name: "force", Usage: "although clients are attached on a side that is given up"},
+			disconnectFlag(),
 		),
 		Action: resolve,
 	}
@@ -45,16 +45,16 @@ func resolve(c *cli.Context) error {
 	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 		return err
 	}
-	keep := c.String("keep")
+	keep := c.String("winner")
 	if keep == "" {
-		return term.Usagef("resolve: choose the side to keep with --keep SERVER")
+		return term.Usagef("volume resolve: choose the side to keep with --winner SERVER")
 	}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}
 	var r client.PromoteReport
-	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, AcceptLoss: c.Bool("accept-loss"), Force: c.Bool("force")}, &r, func(w io.Writer) {
+	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, AcceptLoss: c.Bool("accept-loss"), Force: forced(c, "disconnect")}, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "%s keeps the side of %s; the others set theirs aside and follow it\n", c.Args().First(), keep)
 		showInSync(w, r.InSync, r.Warning)
 	})

@@ -33,7 +33,7 @@ EXAMPLES:
    blockrepl server drain c --dry-run
    blockrepl server drain c
 ` + moveExits,
-		Flags:  adminFlags(&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, print where the volumes could go"}, noWaitFlag()),
+		Flags:  adminFlags(dryRunFlag(), noWaitFlag()),
 		Action: func(c *cli.Context) error { return drainServer(c, false) },
 	}
 }
@@ -44,7 +44,7 @@ func serverUndrainCommand() *cli.Command {
 		Usage:     "stop a drain, and allow volumes on the server again",
 		UsageText: "blockrepl server undrain SERVER [--admin ADDR] [--json]",
 		Description: `Cancels the unfinished moves off SERVER. Volumes that have left do not return by themselves;
-"blockrepl balance --copies" fills the server again.
+"blockrepl server balance --move-copies" fills the server again.
 
 EXAMPLES:
    blockrepl server undrain c
@@ -88,7 +88,7 @@ func drainServer(c *cli.Context, undo bool) error {
 	}
 	text := q.Server + " holds nothing: retire it, or stop it"
 	if len(r.Removed) > 0 {
-		text = fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it running until then; or restore them (blockrepl volume restore %[3]s) and repeat the drain; "+
+		text = fmt.Sprintf("%s serves no volume, but keeps %s\nnext: leave it running until then; or restore them (blockrepl volume undelete %[3]s) and repeat the drain; "+
 			"or delete them for good (blockrepl volume remove %[3]s)", q.Server, removedText(r.Removed), r.Removed[0].Name)
 	}
 	return conclude(c, r, text, err)

@@ -24,7 +24,7 @@ func setCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "set",
 		Usage:     "change options of a volume",
-		UsageText: "blockrepl set VOLUME KEY=VALUE... [--admin ADDR]",
+		UsageText: "blockrepl volume set VOLUME KEY=VALUE... [--admin ADDR]",
 		Description: `Asks the master of VOLUME to change its options, on all servers at once. The options in the
 configuration count only when a volume is created.
 
@@ -50,12 +50,13 @@ configuration count only when a volume is created.
 
   follow       master: the server at which the only writer has stayed for 30 s becomes the
                master; copy: a server without a copy also gets one, after 10 minutes; or off.
-               Setting it ends the effect of an earlier "blockrepl promote"
+               Setting it ends the effect of an earlier "blockrepl volume promote"
   heal_after   how long a member may be away or out of sync before it is replaced, such as 1h,
                or off. See docs/fleet.md
   tags         the tags that a server needs to receive a copy, as ssd,fast, or off
   apart        the label of place in which all members must differ, such as zone, or off.
-               Existing members follow tags and apart at the next "blockrepl balance --copies"
+               Existing members follow tags and apart at the next
+               "blockrepl server balance --move-copies"
 
   label        a text of at most 128 bytes that says what the volume is for, or off. Status,
                the page and the metrics show it. A clone does not inherit it
@@ -64,12 +65,12 @@ Every server in sync must answer, and more than half of all. With on_degraded=ma
 silent one is left out first.
 
 EXAMPLES:
-   blockrepl set vol0 on_degraded=majority
-   blockrepl set vol0 keep=32GiB --admin 127.0.0.1:10821
-   blockrepl set vol0 history=24h
-   blockrepl set vol0 bookmarks=hourly:24,daily:7,weekly:4
-   blockrepl set vol0 iops=2000 bandwidth=100MiB
-   blockrepl set vol0 heal_after=30m apart=zone
+   blockrepl volume set vol0 on_degraded=majority
+   blockrepl volume set vol0 keep=32GiB --admin 127.0.0.1:10821
+   blockrepl volume set vol0 history=24h
+   blockrepl volume set vol0 bookmarks=hourly:24,daily:7,weekly:4
+   blockrepl volume set vol0 iops=2000 bandwidth=100MiB
+   blockrepl volume set vol0 heal_after=30m apart=zone
 
 EXIT STATUS:
    0 done   1 an error   2 not an option   3 refused   6 the server does not answer`,

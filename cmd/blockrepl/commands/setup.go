@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -96,8 +95,8 @@ func setup(c *cli.Context) error {
 	}
 	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: underSystemd()}
 	addresses := c.Args().Slice()
-	if (len(addresses) == 0 || p.Size == "") && term.IsTerminal(os.Stdin) {
-		q := term.NewPrompt(os.Stdin, c.App.Writer)
+	if (len(addresses) == 0 || p.Size == "") && term.IsTerminal(c.App.Reader) {
+		q := term.NewPrompt(c.App.Reader, c.App.Writer)
 		if len(addresses) == 0 {
 			addresses = strings.Fields(q.Ask("Addresses of all servers, this host's first (such as 10.0.0.1 10.0.0.2 10.0.0.3):", checkSetupHosts))
 		}
@@ -116,7 +115,7 @@ func setup(c *cli.Context) error {
 	}
 	all := slices.Concat(addresses, c.StringSlice("door"))
 	if len(all) > setupHostsMax {
-		return term.Usagef("setup: at most %d hosts are allowed; add more later with `blockrepl invite`", setupHostsMax)
+		return term.Usagef("setup: at most %d hosts are allowed; add more later with `blockrepl server invite`", setupHostsMax)
 	}
 	if err := checkHosts(slices.Clone(all)); err != nil {
 		return term.Usagef("setup: --door: %w", err)
@@ -230,6 +229,6 @@ func (p *plan) printClientNote(w io.Writer, h planHost) {
 	}
 	fmt.Fprintln(w, "note: it admits root and "+group)
 	if !h.Door {
-		fmt.Fprintf(w, "note: another host needs a door (`blockrepl invite`, then `blockrepl join --door`); if it cannot run one, add %q to nbd in the configuration\n", h.At("10809"))
+		fmt.Fprintf(w, "note: another host needs a door (`blockrepl server invite`, then `blockrepl join --door`); if it cannot run one, add %q to nbd in the configuration\n", h.At("10809"))
 	}
 }

@@ -72,11 +72,11 @@ door = true
 {{- if .Volume}}
 [[volume]]
 name        = "{{.Volume}}"
-size        = "{{.Size}}" # later: blockrepl resize
+size        = "{{.Size}}" # later: blockrepl volume resize
 {{- with .Copies}}
 servers     = [{{.}}]
 {{- end}}
-on_degraded = "{{.OnDegraded}}" # when a server is away {{.Meaning}}; later: blockrepl set
+on_degraded = "{{.OnDegraded}}" # when a server is away {{.Meaning}}; later: blockrepl volume set
 # To use a device instead of a file, on each server before the first start:
 # image     = "/dev/vg0/{{.Volume}}"
 {{end}}
@@ -87,7 +87,7 @@ ca   = "{{.Dir}}/pki/ca-cert.pem"
 
 # Towards clients. "allow": with TLS or without, as "blockrepl attach" needs it, and whoever
 # reaches the port may write. "require": only with a certificate, which makes
-#    blockrepl cert --dir {{.Dir}}/certs --cluster {{.Cluster}} --client db1
+#    blockrepl cert create --dir {{.Dir}}/certs --cluster {{.Cluster}} --for-client db1
 [nbd_tls]
 mode = "{{.Shared.Mode}}"
 cert = "{{.Dir}}/pki/server-cert.pem"

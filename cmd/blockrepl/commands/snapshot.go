@@ -5,26 +5,49 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
-func snapshotCommand() *cli.Command {
+// The commands that change a snapshot: create, remove, hold and release.
+
+func snapshotCreateCommand() *cli.Command {
 	return &cli.Command{
-		Name:      "snapshot",
-		Usage:     "remove a snapshot, unless it is held",
-		UsageText: "blockrepl snapshot remove VOLUME@NAME [options]",
-		Description: `A snapshot is a snapshot. To take, list, hold or release one, use "blockrepl bookmark".
+		Name:      "create",
+		Usage:     "take a snapshot of a volume, or of several at one instant",
+		UsageText: "blockrepl snapshot create VOLUME@NAME [VOLUME@NAME…] [--expire TIME] [--hold] [options]",
+		Description: `Keeps what VOLUME holds now, under NAME. Clients continue writing; every server that holds a copy
+takes the snapshot at the same moment. From then on the servers keep what is overwritten.
+
+Several volumes, such as a database and its log, get the snapshot at one instant, or none does.
+Their writes wait for that, usually for milliseconds and at most for a second at a time.
+
+Old contents take space beside the journal. A server whose disk fills up drops history first,
+and named snapshots last. It never drops a held one, and counts as full instead.
 
 EXAMPLES:
-   blockrepl snapshot remove vol0@monday
+   blockrepl snapshot create vol0@before-upgrade
+   blockrepl snapshot create vol0@monday --expire 7d
+   blockrepl snapshot create vol0@year-end --hold
+   blockrepl snapshot create db-data@nightly db-log@nightly
 ` + volumeExits,
-		Subcommands: []*cli.Command{snapshotRemoveCommand()},
-		Action: func(*cli.Context) error {
-			return term.Usagef("snapshot: wants remove; to take, list, hold or release one, see `blockrepl bookmark --help`")
+		Flags: adminFlags(
+			&cli.StringFlag{Name: "expire", Usage: "remove it after `TIME`, such as 12h or 7d (default: never)"},
+			&cli.BoolFlag{Name: "hold", Usage: "keep it until it is released"},
+			dryRunFlag(),
+		),
+		Action: func(c *cli.Context) error {
+			volumes, name, err := snapshotArgs(c, math.MaxInt)
+			if err != nil {
+				return err
+			}
+			return createSnapshot(c, volumes, name, c.String("expire"))
 		},
 	}
 }
@@ -33,54 +56,223 @@ func snapshotRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",
 		Usage:     "remove a snapshot, unless it is held",
-		UsageText: "blockrepl snapshot remove VOLUME@NAME [--dry-run] [--admin ADDR]",
-		Description: `Removes the snapshot NAME from all servers of VOLUME. A held one is refused; release it first
-with "blockrepl bookmark release VOLUME NAME".
+		UsageText: "blockrepl snapshot remove VOLUME@NAME [VOLUME@NAME…] [options]",
+		Description: `Removes the snapshot NAME from all servers of each VOLUME. A held one is refused; release it
+first with "blockrepl snapshot release VOLUME@NAME".
 
 EXAMPLES:
    blockrepl snapshot remove vol0@monday
+   blockrepl snapshot remove db-data@nightly db-log@nightly
 ` + volumeExits,
-		Flags:  adminFlags(dryRunFlag()),
-		Action: snapshotRemove,
+		Flags: adminFlags(dryRunFlag()),
+		Action: func(c *cli.Context) error {
+			volumes, name, err := snapshotArgs(c, math.MaxInt)
+			if err != nil {
+				return err
+			}
+			return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, Remove: true, UnlessHeld: true})
+		},
 	}
 }
 
-func snapshotRemove(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME@NAME"); err != nil {
+func snapshotHoldCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "hold",
+		Usage:     "keep a snapshot until it is released",
+		UsageText: "blockrepl snapshot hold VOLUME@NAME [options]",
+		Description: `A held snapshot does not expire, is not dropped when a disk fills up, and cannot be removed by
+"blockrepl snapshot remove". Snapshots of Kubernetes and Proxmox are held.
+
+EXAMPLES:
+   blockrepl snapshot hold vol0@monday
+` + volumeExits,
+		Flags:  adminFlags(dryRunFlag()),
+		Action: func(c *cli.Context) error { return holdSnapshot(c, true) },
+	}
+}
+
+func snapshotReleaseCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "release",
+		Usage:     "end the hold of a snapshot",
+		UsageText: "blockrepl snapshot release VOLUME@NAME [options]",
+		Description: `Makes a held snapshot an ordinary one again. If it has expired meanwhile, it goes at once.
+
+EXAMPLES:
+   blockrepl snapshot release vol0@monday
+` + volumeExits,
+		Flags:  adminFlags(dryRunFlag()),
+		Action: func(c *cli.Context) error { return holdSnapshot(c, false) },
+	}
+}
+
+// snapshotArgs parses up to most arguments VOLUME@NAME, which must have the same NAME.
+func snapshotArgs(c *cli.Context, most int) (volumes []string, name string, err error) {
+	args := c.Args().Slice()
+	if len(args) == 2 && !strings.Contains(args[0]+args[1], "@") {
+		return nil, "", term.Usagef("%s: a snapshot is written VOLUME@NAME: %s %s@%s", commandName(c), c.Command.HelpName, args[0], args[1])
+	}
+	if err := term.CheckArgs(c, 1, most, "VOLUME@NAME"); err != nil {
+		return nil, "", err
+	}
+	for _, arg := range args {
+		volume, own, err := cutSnapshot(c, arg)
+		if err != nil {
+			return nil, "", err
+		}
+		if name != "" && own != name {
+			return nil, "", term.Usagef("%s: %s and %s have different names; type one command for each name", commandName(c), args[0], arg)
+		}
+		volumes, name = append(volumes, volume), own
+	}
+	return volumes, name, nil
+}
+
+func cutSnapshot(c *cli.Context, arg string) (volume, name string, err error) {
+	volume, name, _ = strings.Cut(arg, "@")
+	if volume == "" || name == "" {
+		return "", "", term.Usagef("%s: %q: want VOLUME@NAME, such as vol0@monday", commandName(c), arg)
+	}
+	return volume, name, nil
+}
+
+// commandName returns the command's words without the program's name.
+func commandName(c *cli.Context) string { return strings.Join(invocationOf(c).path, " ") }
+
+// snapshotWord returns the word for a snapshot in a command's output. Scripts read that of the released commands.
+func snapshotWord(c *cli.Context) string {
+	if invocationOf(c).released {
+		return "bookmark"
+	}
+	return "snapshot"
+}
+
+func createSnapshot(c *cli.Context, volumes []string, name, expire string) error {
+	if err := checkWord(name); err != nil {
+		return term.Usagef("%s: %w. To list those of a volume: blockrepl snapshot list %s", commandName(c), err, volumes[0])
+	}
+	keep, err := config.ParseDays(expire)
+	if err != nil {
+		return term.Usagef("%s: %q: want a time such as 12h or 7d", commandName(c), expire)
+	}
+	return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
+}
+
+func holdSnapshot(c *cli.Context, hold bool) error {
+	volumes, name, err := snapshotArgs(c, 1)
+	if err != nil {
 		return err
 	}
-	volume, name, _ := strings.Cut(c.Args().First(), "@")
-	if volume == "" || name == "" {
-		return term.Usagef("snapshot remove: %q: want VOLUME@NAME", c.Args().First())
-	}
+	return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, Existing: true, Hold: hold})
+}
+
+// changeSnapshot sends q for one volume, or for several at once.
+func changeSnapshot(c *cli.Context, volumes []string, q client.BookmarkRequest) error {
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}
-	q := client.BookmarkRequest{Name: name, Remove: true, UnlessHeld: true, DryRun: c.Bool("dry-run")}
-	var r client.BookmarkReport
-	return command(c, removeUnlessHeld(a), volume, q, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "snapshot %s of %s %s removed\n", name, volume, map[bool]string{true: "would be", false: "is"}[q.DryRun])
-	})
-}
-
-// removeUnlessHeld returns a.Snapshot with a fallback for servers of 0.3.0, which reject UnlessHeld: a dry run shows
-// whether the snapshot is held.
-func removeUnlessHeld(a *client.Client) func(context.Context, string, client.BookmarkRequest) (client.BookmarkReport, error) {
-	return func(ctx context.Context, volume string, q client.BookmarkRequest) (client.BookmarkReport, error) {
+	q.DryRun = c.Bool("dry-run")
+	if len(volumes) > 1 {
+		return changeGroup(c, a, volumes, q)
+	}
+	ask := func(ctx context.Context, volume string, q client.BookmarkRequest) (client.BookmarkReport, error) {
 		r, err := a.Bookmark(ctx, volume, q)
-		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeBadRequest {
+		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeBadRequest || !q.UnlessHeld {
 			return r, err
 		}
-		r, err = a.Bookmark(ctx, volume, client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: true})
-		if err != nil {
+		if err := refuseHeld(ctx, a, volumes, q.Name); err != nil { // a server of 0.3.0 rejects UnlessHeld
 			return r, err
-		}
-		if r.Bookmark.Held {
-			return r, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot %s of %s is held", q.Name, volume),
-				Next: fmt.Sprintf("if nobody needs it, release it first: blockrepl bookmark release %s %s", volume, q.Name)}
 		}
 		q.UnlessHeld = false
 		return a.Bookmark(ctx, volume, q)
+	}
+	var r client.BookmarkReport
+	return command(c, ask, volumes[0], q, &r, func(w io.Writer) { printChange(c, w, volumes[0], &q, &r) })
+}
+
+func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkRequest, r *client.BookmarkReport) {
+	fmt.Fprintf(w, "%s %s of %s %s ", snapshotWord(c), q.Name, volume, would(c, "is", "would be"))
+	switch {
+	case q.Existing && q.Hold:
+		fmt.Fprintln(w, "held")
+	case q.Existing && r.Bookmark.LeftSeconds == 1:
+		fmt.Fprintln(w, "released\nit has expired, so it goes with its release")
+	case q.Existing:
+		fmt.Fprintln(w, "released")
+	case q.Remove:
+		fmt.Fprintln(w, "removed")
+	case q.DryRun:
+		fmt.Fprintln(w, "taken on "+strings.Join(r.Bookmark.Servers, " "))
+	default:
+		fmt.Fprintf(w, "taken; to look at it, on a client: %s --at %s --writable\n", attachHere(c, volume), q.Name)
+	}
+	if q.Hold {
+		printIgnoredHold(w, *r)
+	}
+}
+
+func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
+	ask := func(ctx context.Context, _ string, q client.BookmarkRequest) (client.GroupBookmarkReport, error) {
+		if q.UnlessHeld {
+			if err := refuseHeld(ctx, a, volumes, q.Name); err != nil {
+				return client.GroupBookmarkReport{}, err
+			}
+		}
+		return a.GroupBookmark(ctx, client.GroupBookmarkRequest{Volumes: volumes, Name: q.Name, KeepSeconds: q.KeepSeconds, Remove: q.Remove, Hold: q.Hold, DryRun: q.DryRun})
+	}
+	var r client.GroupBookmarkReport
+	return command(c, ask, "", q, &r, func(w io.Writer) {
+		var changed []string
+		for _, b := range r.Bookmarks {
+			changed = append(changed, b.Volume)
+		}
+		outcome := would(c, fmt.Sprintf("is taken at one instant; writes were held for %.1f ms", 1000*r.HeldSeconds), "would be taken at one instant")
+		if q.Remove {
+			outcome = would(c, "is removed", "would be removed")
+		}
+		fmt.Fprintf(w, "%s %s of %s %s\n", snapshotWord(c), q.Name, strings.Join(changed, " "), outcome)
+		if q.Hold {
+			printIgnoredHold(w, r.Bookmarks...)
+		}
+	})
+}
+
+// heldOf returns the volumes whose snapshot of that name is held.
+func heldOf(ctx context.Context, a *client.Client, volumes []string, name string) (held []string, err error) {
+	for _, volume := range volumes {
+		list, err := a.Bookmarks(ctx, volume)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == name && b.Held }) {
+			held = append(held, volume)
+		}
+	}
+	return held, nil
+}
+
+func refuseHeld(ctx context.Context, a *client.Client, volumes []string, name string) error {
+	held, err := heldOf(ctx, a, volumes, name)
+	if len(held) == 0 {
+		return err
+	}
+	var steps []string
+	for _, volume := range held {
+		steps = append(steps, "blockrepl snapshot release "+volume+"@"+name)
+	}
+	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot %s of %s is held", name, strings.Join(held, " ")),
+		Next: "if nobody needs it, release it first: " + strings.Join(steps, "; ")}
+}
+
+// printIgnoredHold names the servers that may drop held snapshots.
+func printIgnoredHold(w io.Writer, reports ...client.BookmarkReport) {
+	var old []string
+	for _, r := range reports {
+		old = append(old, r.Bookmark.HoldIgnoredBy...)
+	}
+	slices.Sort(old)
+	if len(old) > 0 {
+		fmt.Fprintf(w, "servers of 0.2.0 ignore the hold, and may drop the snapshot to free space; upgrade %s\n", strings.Join(slices.Compact(old), " "))
 	}
 }

@@ -178,7 +178,7 @@ func TestPromoteReportsThePossibleLoss(t *testing.T) {
 			t.Errorf("stdout lacks %q:\n%s", want, out)
 		}
 	}
-	if want := "blockrepl: promote vol0 on b: a does not answer; if the old master is off, or answers and no longer leads, and no other server has taken over (else two masters continue, and you lose the writes of one): blockrepl promote vol0 --old-master-dead --admin " + addr + "\n"; errs != want {
+	if want := "blockrepl: promote vol0 on b: a does not answer; if the old master is off, or answers and no longer leads, and no other server has taken over (else two masters continue, and you lose the writes of one): blockrepl volume promote vol0 --old-master-dead --admin " + addr + "\n"; errs != want {
 		t.Errorf("stderr %q, want %q", errs, want)
 	}
 }

@@ -25,17 +25,17 @@ func watchStatus(c *cli.Context, a *client.Client) error {
 	if interval < 100*time.Millisecond {
 		return term.Usagef("status: --interval %s: want at least 100ms", interval)
 	}
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	resized := make(chan os.Signal, 1)
-	signal.Notify(resized, syscall.SIGWINCH)
-	defer signal.Stop(resized)
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	w := &watch{c: c}
 	if _, height := term.Size(c.App.Writer); height > 0 && os.Getenv("TERM") != "dumb" && !c.Bool("json") {
 		w.screen = term.OpenScreen(c.App.Writer)
 		defer w.screen.Close()
+		signal.Notify(resized, syscall.SIGWINCH)
+		defer signal.Stop(resized)
 	}
 	for {
 		s, err := askStatus(ctx, c, a)
@@ -99,7 +99,7 @@ func (w *watch) print(at time.Time) error {
 	out := w.c.App.Writer
 	switch {
 	case w.err != nil:
-		report(w.c.App.ErrWriter, w.err)
+		invocationOf(w.c).report(w.err)
 		return nil
 	case w.c.Bool("json"):
 		return term.PrintJSONLine(out, w.now.json())

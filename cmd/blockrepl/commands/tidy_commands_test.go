@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
-	"github.com/urfave/cli/v2"
 )
 
 const repository = "../../.."
@@ -24,21 +21,22 @@ func TestTidyDocumentsNameCommandsAndOptionsThatExist(t *testing.T) {
 					continue
 				}
 				found++
-				c := term.FindCommand(app.Commands, strings.Trim(words[i+1], "`).,"))
+				var typed []string
+				for _, word := range words[i+1:] {
+					typed = append(typed, strings.Trim(word, "`).,"))
+				}
+				l := translate(app.Commands, typed)
+				c := l.command
 				if c == nil {
 					t.Errorf("%s: no command in %q", doc, line)
 					continue
 				}
-				flags := c.Flags
-				if sub := term.FindCommand(c.Subcommands, strings.Trim(words[min(i+2, len(words)-1)], "`")); sub != nil {
-					flags = sub.Flags
-				}
-				for _, option := range words[i+2:] {
+				for _, option := range l.words {
 					if option == "#" || option == "&&" {
 						break
 					}
 					name, isOption := strings.CutPrefix(strings.Trim(option, "`)."), "--")
-					if name, _, _ = strings.Cut(name, "="); isOption && name != "" && !hasFlag(flags, name) {
+					if name, _, _ = strings.Cut(name, "="); isOption && name != "" && name != "help" && !hasFlag(c.Flags, name) {
 						t.Errorf("%s: %s has no option --%s: %q", doc, c.Name, name, line)
 					}
 				}
@@ -81,13 +79,4 @@ func TestTidyExamplesAreValid(t *testing.T) {
 	if code, _, errs := runHere(t, "check", three+"a.toml", three+"b.toml", three+"c.toml"); code != 0 {
 		t.Errorf("the three together: exit %d: %s", code, errs)
 	}
-}
-
-func hasFlag(flags []cli.Flag, name string) bool {
-	for _, f := range flags {
-		if slices.Contains(f.Names(), name) {
-			return true
-		}
-	}
-	return name == "help"
 }

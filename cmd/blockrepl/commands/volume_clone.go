@@ -18,8 +18,8 @@ func volumeCloneCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "clone",
 		Usage:     "create a volume with what another one held at a snapshot",
-		UsageText: "blockrepl volume clone VOLUME@BOOKMARK NAME [options]",
-		Description: `Creates the volume NAME with what VOLUME held at BOOKMARK, and copies it while VOLUME stays in
+		UsageText: "blockrepl volume clone VOLUME@SNAPSHOT NAME [options]",
+		Description: `Creates the volume NAME with what VOLUME held at SNAPSHOT, and copies it while VOLUME stays in
 use. Afterwards neither depends on the other. The new volume can be used when the command
 ends. It has the options and the healing of VOLUME, but not its schedule of snapshots, and a
 history of the same length, which begins now.
@@ -33,7 +33,7 @@ continues it; to give it up, type "blockrepl volume remove NAME.partial". Until 
 anything else to NAME is refused.
 
 EXAMPLES:
-   blockrepl bookmark vol0 monday && blockrepl volume clone vol0@monday test
+   blockrepl snapshot create vol0@monday && blockrepl volume clone vol0@monday test
    blockrepl volume clone vol0@monday test --servers d,e
    blockrepl volume clone vol0@monday test --copies 2 --tag ssd
    blockrepl volume clone vol0@-15m test
@@ -47,25 +47,25 @@ EXAMPLES:
 			&cli.StringFlag{Name: "async", Usage: "beside --servers: a copy on these `IDS`, too, for which no write waits"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h, or off (default: as VOLUME)"},
 			dryRunFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has less free space than its size"},
+			ignoreSpaceFlag(), noMajorityFlag(),
 		), 7*24*time.Hour),
 		Action: volumeClone,
 	}
 }
 
 func volumeClone(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "VOLUME@BOOKMARK and NAME"); err != nil {
+	if err := term.CheckArgs(c, 2, 2, "VOLUME@SNAPSHOT and NAME"); err != nil {
 		return err
 	}
 	volume, at, ok := strings.Cut(c.Args().First(), "@")
 	if !ok || at == "" {
-		return term.Usagef("volume clone: %q: want VOLUME@BOOKMARK; to take a snapshot: blockrepl bookmark %s NAME", c.Args().First(), volume)
+		return term.Usagef("volume clone: %q: want VOLUME@SNAPSHOT; to take a snapshot: blockrepl snapshot create %s@NAME", c.Args().First(), volume)
 	}
 	at, err := localMoment(at)
 	if err != nil {
 		return err
 	}
-	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
+	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run"),
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async"))}
 	if !client.ValidName(q.To + client.PartialSuffix) {
 		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))

@@ -36,7 +36,7 @@ an absent member has returned and caught up, or is replaced.
 Without --servers, the copies go to the emptiest servers, in different zones and racks where
 possible, and a member that stays away for an hour is replaced. See docs/fleet.md.
 
-The volume keeps its options; "blockrepl set", "resize" and "member" change them.
+The volume keeps its options; "blockrepl volume set", "resize" and "member" change them.
 
 EXAMPLES:
    blockrepl volume create vol1 10GiB
@@ -56,13 +56,13 @@ EXAMPLES:
 			&cli.StringFlag{Name: "on-degraded", Usage: "what happens when a server is silent: `POLICY` suspend, continue or majority (default: majority where three servers vote, else suspend)"},
 			&cli.StringFlag{Name: "keep", Usage: "keep records for servers that are away up to `SIZE` (default: 4GiB)"},
 			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h (default: off)"},
-			&cli.StringFlag{Name: "bookmarks", Usage: "take and keep snapshots by `SCHEDULE`, such as hourly:24,daily:7 (default: off)"},
+			&cli.StringFlag{Name: "snapshots", Usage: "take and keep snapshots by `SCHEDULE`, such as hourly:24,daily:7 (default: off)"},
 			&cli.StringFlag{Name: "iops", Usage: "limit all clients together to `N` requests per second (default: off)"},
 			&cli.StringFlag{Name: "bandwidth", Usage: "limit them to `SIZE` per second, such as 100MiB (default: off)"},
 			&cli.BoolFlag{Name: "shared", Usage: "any number of clients write at once, for cluster file systems"},
 			&cli.StringFlag{Name: "image", Usage: "the bytes are in the file or device `PATH` (default: a file in the data directory, or in each server's thin pool)"},
 			dryRunFlag(),
-			&cli.BoolFlag{Name: "force", Usage: "create it even if a file system has too little free space for its full size, or most servers are gone for good"},
+			ignoreSpaceFlag(), noMajorityFlag(),
 		),
 		Action: volumeCreate,
 	}
@@ -89,7 +89,7 @@ func volumeCreate(c *cli.Context) error {
 	if text := c.String("history"); err == nil && text != "" {
 		v.History, err = config.ParseHistory(text)
 	}
-	plan, badPlan := schedule.Parse(c.String("bookmarks"))
+	plan, badPlan := schedule.Parse(c.String("snapshots"))
 	if err = cmp.Or(err, badPlan); err == nil && v.Image != "" && !filepath.IsAbs(v.Image) {
 		err = fmt.Errorf("image %q: want an absolute path", v.Image)
 	}
@@ -102,7 +102,7 @@ func volumeCreate(c *cli.Context) error {
 	}
 	q := client.CreateRequest{
 		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async")),
-		SizeBytes: int64(v.Size), OnDegraded: c.String("on-degraded"), KeepBytes: int64(v.Keep), HistorySeconds: int64(time.Duration(v.History).Seconds()), Shared: c.Bool("shared"), Image: v.Image, Force: c.Bool("force"), DryRun: c.Bool("dry-run"),
+		SizeBytes: int64(v.Size), OnDegraded: c.String("on-degraded"), KeepBytes: int64(v.Keep), HistorySeconds: int64(time.Duration(v.History).Seconds()), Shared: c.Bool("shared"), Image: v.Image, Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run"),
 	}
 	q.Bookmarks = plan.String()
 	if err := cmp.Or(placementFlags(c, &q), limitFlags(c, &q)); err != nil {

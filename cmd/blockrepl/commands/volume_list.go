@@ -17,7 +17,7 @@ import (
 func volumeListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",
-		Usage:     "the volumes, and those that can be restored",
+		Usage:     "list the volumes, and the removed ones that can be undeleted",
 		UsageText: "blockrepl volume list [--all] [--on ID] [--state STATE] [--name TEXT] [--admin ADDR] [--json]",
 		Description: `Prints a line for each volume of the cluster: its size, how it is
 doing, which server leads it, and where its copies are, those in sync first. Servers that

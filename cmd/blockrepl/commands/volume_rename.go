@@ -14,7 +14,7 @@ func volumeRenameCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rename",
 		Usage:     "give a volume another name",
-		UsageText: "blockrepl volume rename VOLUME NAME [--force]",
+		UsageText: "blockrepl volume rename VOLUME NAME [--no-majority]",
 		Description: `Renames VOLUME to NAME. A server that is away follows when it is back. Attached clients notice
 nothing: the old name keeps working for them, also when they reconnect. It is free once they have
 detached, or ten minutes after a client was cut off and did not come back.
@@ -27,7 +27,7 @@ Afterwards correct what names the volume: its [[volume]] table, the clients' per
 EXAMPLES:
    blockrepl volume rename vol1 db
 ` + volumeExits,
-		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although most servers are gone for good"}),
+		Flags: adminFlags(noMajorityFlag()),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
 				return err
@@ -41,7 +41,7 @@ EXAMPLES:
 				return err
 			}
 			var r client.RenameReport
-			return command(c, a.Rename, name, client.RenameRequest{To: to, Force: c.Bool("force")}, &r, func(w io.Writer) {
+			return command(c, a.Rename, name, client.RenameRequest{To: to, Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, "%s is called %s now", name, to)
 				if slices.Contains(r.OldNames, name) {
 					fmt.Fprintf(w, "; its clients can continue using %s until they detach", name)

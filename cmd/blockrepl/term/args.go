@@ -8,7 +8,7 @@ import (
 )
 
 // Permute moves a command's flags before its arguments, because package flag stops at the first argument and
-// would miss the flag in `blockrepl promote vol0 --dry-run`. Words after "--" remain arguments.
+// would miss the flag in `blockrepl volume promote vol0 --dry-run`. Words after "--" remain arguments.
 func Permute(app *cli.App, args []string) []string {
 	if len(args) < 2 {
 		return args
@@ -35,12 +35,12 @@ func Permute(app *cli.App, args []string) []string {
 			arguments = append(arguments, rest...)
 			break
 		}
-		if !strings.HasPrefix(word, "-") || word == "-" || word[1] >= '0' && word[1] <= '9' { // -15m is a time
+		if !IsOption(word) {
 			arguments = append(arguments, word)
 			continue
 		}
 		options = append(options, word)
-		if !takesValue(flags, word) {
+		if !TakesValue(flags, word) {
 			continue
 		}
 		if len(rest) == 0 {
@@ -49,15 +49,15 @@ func Permute(app *cli.App, args []string) []string {
 		options, rest = append(options, rest[0]), rest[1:]
 	}
 	out = append(out, options...)
-	// The completion flag must stay last.
-	if n := len(options); n > 0 && options[n-1] == "--generate-bash-completion" {
-		out = append(out[:len(out)-1], arguments...)
-		return append(out, "--generate-bash-completion")
-	}
 	if len(arguments) > 0 && (len(options) > 0 || strings.HasPrefix(arguments[0], "-")) {
 		out = append(out, "--")
 	}
 	return append(out, arguments...)
+}
+
+// IsOption reports whether a word of the command line is an option. "-" is a file, and "-15m" a time.
+func IsOption(word string) bool {
+	return len(word) > 1 && word[0] == '-' && (word[1] < '0' || word[1] > '9')
 }
 
 // expandAliases rewrites the conventional forms --version, help and help COMMAND.
@@ -81,8 +81,8 @@ func FindCommand(commands []*cli.Command, name string) *cli.Command {
 	return nil
 }
 
-// takesValue reports whether the option word is followed by its value.
-func takesValue(flags []cli.Flag, word string) bool {
+// TakesValue reports whether the option word is followed by its value.
+func TakesValue(flags []cli.Flag, word string) bool {
 	name := strings.TrimLeft(word, "-")
 	if strings.Contains(name, "=") {
 		return false

@@ -19,7 +19,8 @@ USAGE:
 {{.Description}}
 
 COMMANDS:{{range .VisibleCommands}}
-   {{printf "%-11s" .Name}} {{.Usage}}{{end}}
+   {{printf "%-11s" .Name}} {{.Usage}}{{with .VisibleCommands}}
+                {{range .}} {{.Name}}{{end}}{{end}}{{end}}
 
    blockrepl COMMAND --help says more: what it does, defaults, cost, examples.
 
@@ -37,7 +38,7 @@ USAGE:
 {{.Description}}{{if .VisibleCommands}}
 
 COMMANDS:{{range .VisibleCommands}}
-   {{printf "%-8s" .Name}} {{.Usage}}{{end}}{{end}}{{if .VisibleFlags}}
+   {{printf "%-9s" .Name}} {{.Usage}}{{end}}{{end}}{{if .VisibleFlags}}
 
 OPTIONS:
 {{options .VisibleFlags}}{{end}}
@@ -51,7 +52,7 @@ func ShowHelp(w io.Writer, app *cli.App, words []string) bool {
 	case !wanted:
 		return false
 	case len(path) == 0:
-		printHelp(w, AppHelp, app, nil)
+		printHelp(w, AppHelp, app)
 		return true
 	}
 	c := *path[len(path)-1]
@@ -59,23 +60,25 @@ func ShowHelp(w io.Writer, app *cli.App, words []string) bool {
 	for _, p := range path {
 		c.HelpName += " " + p.Name
 	}
-	c.Flags = append(slices.Clone(c.Flags), cli.HelpFlag)
-	printHelp(w, CommandHelp, &c, nil)
+	c.Flags = append(slices.Clone(c.Flags), &cli.BoolFlag{Name: "help", Aliases: []string{"h"}, Usage: "show help"})
+	printHelp(w, CommandHelp, &c)
 	return true
+}
+
+// AsksForHelp reports whether word is a spelling of --help, or "help".
+func AsksForHelp(word string) bool {
+	return slices.Contains([]string{"--help", "-help", "-h", "--h", "help"}, word)
 }
 
 // helpOf detects --help anywhere before "--", or "help" in place of a command, and returns the path to the
 // command in question. For an unknown command it returns false, so that the command is rejected.
 func helpOf(app *cli.App, words []string) (path []*cli.Command, wanted bool) {
-	if len(words) > 0 && words[len(words)-1] == "--generate-bash-completion" {
-		return nil, false
-	}
 	commands := app.Commands
 	for _, word := range words {
 		switch {
 		case word == "--":
 			return path, wanted
-		case slices.Contains([]string{"--help", "-help", "-h", "--h"}, word):
+		case AsksForHelp(word) && word != "help":
 			wanted = true
 			continue
 		case strings.HasPrefix(word, "-") || len(commands) == 0:
@@ -104,12 +107,9 @@ func Indent(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// The printer is a global of the library and cannot be set per app.
-func init() { cli.HelpPrinterCustom = printHelp }
-
 // printHelp renders the two templates above. The library's own printer pads
 // every option to the longest one.
-func printHelp(w io.Writer, text string, data any, _ map[string]any) {
+func printHelp(w io.Writer, text string, data any) {
 	t := template.Must(template.New("help").Funcs(template.FuncMap{"options": optionsHelp}).Parse(text))
 	if err := t.Execute(w, data); err != nil {
 		fmt.Fprintln(w, err)

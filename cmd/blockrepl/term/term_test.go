@@ -36,8 +36,8 @@ func TestOnlyASimilarKeyIsSuggested(t *testing.T) {
 	for word, want := range map[string]string{
 		"amdin": "admin", "peer": "peers", "clutser": "cluster", "ondegraded": "on_degraded", "frobnicate": "", "x": "",
 	} {
-		if got := nearest(word, names); got != want {
-			t.Errorf("nearest(%q) = %q, want %q", word, got, want)
+		if got := Nearest(word, names); got != want {
+			t.Errorf("Nearest(%q) = %q, want %q", word, got, want)
 		}
 	}
 }

@@ -14,11 +14,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func archiveDrillCommand() *cli.Command {
+func backupDrillCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "drill",
 		Usage:     "rehearse a restore, check the result, and time it",
-		UsageText: "blockrepl archive drill VOLUME [options]",
+		UsageText: "blockrepl backup drill VOLUME [options]",
 		Description: `Takes a snapshot of VOLUME, restores that moment from the archive into a scratch volume, and
 compares the two byte for byte. It prints how long the restore took. Clients keep working.
 
@@ -26,14 +26,14 @@ The scratch volume, drill-UUID, needs as much space as VOLUME on each server in 
 master deletes it and the snapshot afterwards, even if you interrupt the command.
 
 EXAMPLES:
-   blockrepl archive drill vol0
-   blockrepl archive drill vol0 --json | jq .restore_seconds
+   blockrepl backup drill vol0
+   blockrepl backup drill vol0 --json | jq .restore_seconds
 
 EXIT STATUS:
    0 passed   1 an error   2 wrong usage   3 refused, the message says why
    4 the restore failed, or its result differs   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
-			&cli.BoolFlag{Name: "force", Usage: "run even if a file system lacks space for the volume's full size"},
+			ignoreSpaceFlag(),
 		), 7*24*time.Hour),
 		Action: archiveDrill,
 	}
@@ -64,9 +64,9 @@ func archiveDrill(c *cli.Context) error {
 		return a.Drill(ctx, volume, q)
 	}
 	var r client.DrillReport
-	err = command(c, drill, v.Name, client.DrillRequest{Force: c.Bool("force")}, &r, func(w io.Writer) { printDrill(w, &r) })
+	err = command(c, drill, v.Name, client.DrillRequest{Force: forced(c, "ignore-space")}, &r, func(w io.Writer) { printDrill(w, &r) })
 	if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
-		return errors.New("archive drill: interrupted; the master deletes the scratch volume and the snapshot")
+		return errors.New("backup drill: interrupted; the master deletes the scratch volume and the snapshot")
 	}
 	if err != nil {
 		return err
@@ -86,10 +86,10 @@ func printDrill(w io.Writer, r *client.DrillReport) {
 func drillExit(r *client.DrillReport) error {
 	switch {
 	case !r.Passed:
-		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("archive drill: %s failed: %s", r.Volume, r.Failure),
-			Next: fmt.Sprintf("check the archive with `blockrepl archive verify %s --data`, and the copies with `blockrepl verify %[1]s`", r.Volume)}
+		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup drill: %s failed: %s", r.Volume, r.Failure),
+			Next: fmt.Sprintf("check the archive with `blockrepl backup verify %s --read-data`, and the copies with `blockrepl volume scrub %[1]s`", r.Volume)}
 	case r.CleanupError != "":
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("archive drill: %s", r.CleanupError), Next: "run the drill again, which cleans up first"}
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup drill: %s", r.CleanupError), Next: "run the drill again, which cleans up first"}
 	}
 	return nil
 }

@@ -18,33 +18,33 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func restoreCommand() *cli.Command {
+func backupRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "restore",
-		Usage:     "make a volume again from an archive",
-		UsageText: "blockrepl restore VOLUME [--from URL] [--to TIME|NUMBER] [--dry-run] [options]",
-		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --to.
+		Usage:     "make a volume from its backup in an archive",
+		UsageText: "blockrepl backup restore VOLUME [--archive URL] [--at TIME|NUMBER] [--dry-run] [options]",
+		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --at.
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created first.
 
 It is refused once a client has written to the volume, if it is a clone, or while another restore
-fills it. To go back on a volume in use, see "blockrepl rollback"; to look at an old state,
-restore it under another name.
+fills it. To go back on a volume in use, see "blockrepl snapshot rollback"; to look at an old
+state, restore it under another name.
 
 The beginning of the volume is written last: after an interruption it does not look whole. Run
 the command again then.
 
 EXAMPLES:
-   blockrepl restore vol0 --dry-run
-   blockrepl restore vol0 --from 's3://backups/lab?endpoint=https://10.0.0.9:9000'
-   blockrepl restore yesterday --volume vol0 --to -1d
+   blockrepl backup restore vol0 --dry-run
+   blockrepl backup restore vol0 --archive 's3://backups/lab?endpoint=https://10.0.0.9:9000'
+   blockrepl backup restore yesterday --source vol0 --at -1d
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused, the message says why
    6 the server does not answer`,
 		Flags: withTimeout(adminFlags(placeFlags(
-			&cli.StringFlag{Name: "to", Usage: "as it was at a time, or at a number (default: the newest state)"},
-			&cli.StringFlag{Name: "volume", Usage: "the volume is called `NAME` in the archive, or has this uuid (default: VOLUME)"},
-			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would be restored"},
+			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, or at a number (default: the newest state)"},
+			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive, or has this uuid (default: VOLUME)"},
+			dryRunFlag(),
 		)...), 7*24*time.Hour),
 		Action: restore,
 	}
@@ -60,13 +60,13 @@ func restore(c *cli.Context) error {
 	}
 	volume := c.Args().First()
 	if !client.ValidName(volume) {
-		return term.Usagef("restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
+		return term.Usagef("backup restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
 	}
-	to, err := localMoment(c.String("to"))
+	to, err := localMoment(c.String("at"))
 	if err != nil {
 		return err
 	}
-	q := client.FromArchiveRequest{ArchivePlace: at, Volume: c.String("volume"), To: to, DryRun: c.Bool("dry-run")}
+	q := client.FromArchiveRequest{ArchivePlace: at, Volume: c.String("source"), To: to, DryRun: c.Bool("dry-run")}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func restore(c *cli.Context) error {
 		printRestore(w, &r, toUse(c, r.Volume))
 	})
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
-		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("restore: interrupted, and %s is not whole", volume),
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole", volume),
 			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", volume)}
 	}
 	return err
@@ -145,7 +145,7 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 // createRestored creates a volume of the archived size, provided that the archive has the requested state. It
 // binds a to the new volume, and q to the archived one.
 func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest) error {
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	plan, err := a.PlanRestore(ctx, volume, *q)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestRestoreAfterALossSaysWhatToTypeFirst(t *testing.T) {
-	const remove, retire = "blockrepl volume remove db --force; ", "blockrepl retire a --force; blockrepl retire b --force; "
+	const remove, retire = "blockrepl volume remove db --no-majority; ", "blockrepl server retire a --no-majority; blockrepl server retire b --no-majority; "
 	for _, c := range []struct {
 		name, up string // a and b are silent
 		state    client.VolumeState

@@ -15,36 +15,36 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func verifyCommand() *cli.Command {
+func scrubCommand() *cli.Command {
 	return &cli.Command{
-		Name:      "verify",
+		Name:      "scrub",
 		Usage:     "check and repair all copies of a volume now",
-		UsageText: "blockrepl verify VOLUME|--all [--admin ADDR] [--repair] [--from SERVER] [--accept SERVER]",
+		UsageText: "blockrepl volume scrub VOLUME|--all [--admin ADDR] [--repair] [--winner SERVER] [--accept SERVER]",
 		Description: `Scrubs a volume now, while clients keep working; the servers also do so once in scrub_every.
 Each copy reads all its data and checks it against its checksums, and then the copies are
 compared. A block that a checksum or a majority shows to be wrong is repaired from another
 copy. The answer names the copies that were wrong. Any server takes the command.
 
 Where copies differ without a majority, nothing is overwritten until you choose: check the
-files through each server, and name the intact one with --repair --from SERVER. On the slave
+files through each server, and name the intact one with --repair --winner SERVER. On the slave
 of a volume with two copies, --repair alone chooses the master, except with --all.
 
 If you changed a stopped server's image on purpose, start the server and type --accept SERVER
 before a client attaches. That writes the changes to all copies; a read would undo them.
 
 EXAMPLES:
-   blockrepl verify vol0
-   blockrepl verify --all --repair
-   blockrepl verify vol0 --repair --from b
+   blockrepl volume scrub vol0
+   blockrepl volume scrub --all --repair
+   blockrepl volume scrub vol0 --repair --winner b
 
 EXIT STATUS:
    0 all copies were checked and were right, or with --repair are right now
    4 a copy was not checked, or was wrong, or with --repair still is
    1 an error   3 refused   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
-			&cli.BoolFlag{Name: "all", Usage: "verify every volume of the cluster, one after the other"},
+			&cli.BoolFlag{Name: "all", Usage: "scrub every volume of the cluster, one after the other"},
 			&cli.BoolFlag{Name: "repair", Usage: "exit with 0 if all damage was repaired"},
-			&cli.StringFlag{Name: "from", Usage: "with --repair: the copy on `SERVER` is right where there is no majority"},
+			&cli.StringFlag{Name: "winner", Usage: "with --repair: the copy on `SERVER` is right where there is no majority"},
 			&cli.StringFlag{Name: "accept", Usage: "the image on `SERVER` was changed on purpose, and replaces the others"},
 		), 24*time.Hour),
 		Action: verify,
@@ -59,9 +59,9 @@ func verify(c *cli.Context) error {
 	if err := term.CheckArgs(c, least, least, "VOLUME or --all"); err != nil {
 		return err
 	}
-	q := client.VerifyRequest{Repair: c.Bool("repair"), From: c.String("from"), Accept: c.String("accept")}
+	q := client.VerifyRequest{Repair: c.Bool("repair"), From: c.String("winner"), Accept: c.String("accept")}
 	if c.Bool("all") && q.From+q.Accept != "" {
-		return &term.Failure{Code: term.ExitUsage, Err: errors.New("verify: --from and --accept need the name of one volume, not --all")}
+		return &term.Failure{Code: term.ExitUsage, Err: errors.New("volume scrub: --winner and --accept need the name of one volume, not --all")}
 	}
 	a, err := newAdmin(c)
 	if err != nil {
@@ -89,7 +89,7 @@ func verifier(c *cli.Context, a *client.Client) func(context.Context, string, cl
 // verifyAll continues past a volume that fails. Damage outranks other failures in its exit status. --timeout applies to
 // each volume.
 func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	listing, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
@@ -126,7 +126,7 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 		}
 	}
 	if len(bad) > 1 {
-		return &term.Failure{Code: asFailure(worst).Code, Err: fmt.Errorf("verify: %s were damaged or not verified", strings.Join(bad, ", ")), Next: "blockrepl status"}
+		return &term.Failure{Code: asFailure(worst).Code, Err: fmt.Errorf("volume scrub: %s were damaged or not verified", strings.Join(bad, ", ")), Next: "blockrepl status"}
 	}
 	return worst
 }
@@ -145,10 +145,10 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 				wrong = append(wrong, c.Server)
 			}
 		}
-		f.Err, f.Next = fmt.Errorf("verify %s: the images differed, and are repaired", r.Volume), "check the disk of "+strings.Join(wrong, " and ")
+		f.Err, f.Next = fmt.Errorf("volume scrub %s: the images differed, and are repaired", r.Volume), "check the disk of "+strings.Join(wrong, " and ")
 	default: // a server of 0.2.0 sends neither a reason nor advice
-		f.Err = fmt.Errorf("verify %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ"))
-		f.Next = cmp.Or(r.Next, "verify the other slaves too, and check the files through each server; repair this one only if the master's are whole")
+		f.Err = fmt.Errorf("volume scrub %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ"))
+		f.Next = cmp.Or(r.Next, "scrub the other slaves too, and check the files through each server; repair this one only if the master's are whole")
 	}
 	return f
 }
@@ -164,8 +164,8 @@ func uncheckedFailure(r *client.VerifyReport) error {
 	if len(unchecked) == 0 {
 		return nil
 	}
-	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("verify %s: the data on %s was not checked", r.Volume, strings.Join(unchecked, " and ")),
-		Next: fmt.Sprintf("blockrepl status %s shows why; verify again once all copies are in sync", r.Volume)}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("volume scrub %s: the data on %s was not checked", r.Volume, strings.Join(unchecked, " and ")),
+		Next: fmt.Sprintf("blockrepl status %s shows why; scrub again once all copies are in sync", r.Volume)}
 }
 
 func showVerify(w io.Writer, r *client.VerifyReport) {

@@ -14,7 +14,7 @@ func TestServersWithTheSameHistoryShareALine(t *testing.T) {
 	list := client.BookmarkList{History: map[string]client.HistoryStatus{"a": all, "b": {WantedSeconds: 86400}, "c": all,
 		"d": {WantedSeconds: 86400, Since: noon, ExactSince: noon.Add(time.Hour)}}}
 	var out strings.Builder
-	printHistory(&out, &list)
+	printHistory(&out, &list, "snapshot")
 	want := `history on a c: back to any moment since 2026-01-31 12:00:00
 history on b: none yet of 24h, or its disk has no space
 history on d: back to any moment since 2026-01-31 13:00:00, to automatic snapshots since 2026-01-31 12:00:00

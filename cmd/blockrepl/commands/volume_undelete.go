@@ -9,20 +9,20 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func volumeRestoreCommand() *cli.Command {
+func volumeUndeleteCommand() *cli.Command {
 	return &cli.Command{
-		Name:      "restore",
+		Name:      "undelete",
 		Usage:     "bring a removed volume back",
-		UsageText: "blockrepl volume restore VOLUME [--force]",
+		UsageText: "blockrepl volume undelete VOLUME [--no-majority]",
 		Description: `Brings VOLUME back on all its servers, as it was when it was removed. Of several
 that had the name it is the last one; "blockrepl volume list" names the others. A former
 copy, which a server keeps after it has left a volume, is outdated and cannot be restored.
 
 EXAMPLES:
-   blockrepl volume restore vol1
-   blockrepl volume restore vol1~1a2b3c4d
+   blockrepl volume undelete vol1
+   blockrepl volume undelete vol1~1a2b3c4d
 ` + volumeExits,
-		Flags: adminFlags(&cli.BoolFlag{Name: "force", Usage: "although most servers are gone for good"}),
+		Flags: adminFlags(noMajorityFlag()),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 				return err
@@ -32,7 +32,7 @@ EXAMPLES:
 				return err
 			}
 			var r client.RestoreReport
-			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{Force: c.Bool("force")}, &r, func(w io.Writer) {
+			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
 				defer warnOverpromised(w, r.Warning)
 				if r.Waits != "" {
 					fmt.Fprintf(w, "%s is restored, but clients cannot use it yet: %s\nnext: blockrepl status %[1]s\n", r.Volume, r.Waits)

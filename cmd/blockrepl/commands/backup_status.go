@@ -10,17 +10,17 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func archiveStatusCommand() *cli.Command {
+func backupStatusCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "status",
-		Usage:     "how far the archive is, volume by volume",
-		UsageText: "blockrepl archive status [options]",
+		Usage:     "show how current the backup of each volume is",
+		UsageText: "blockrepl backup status [options]",
 		Description: `Shows for each of the server's volumes how current the archive is, and which moments it can
 restore.
 
 EXAMPLES:
-   blockrepl archive status
-` + archiveExits,
+   blockrepl backup status
+` + backupExits,
 		Flags: adminFlags(),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
@@ -41,7 +41,7 @@ EXAMPLES:
 	}
 }
 
-// archiveTooLate is how long records or a base may be missing before `archive status` fails.
+// archiveTooLate is how long records or a base may be missing before `backup status` fails.
 const archiveTooLate = time.Minute
 
 func showArchives(c *cli.Context, s *client.Status) error {

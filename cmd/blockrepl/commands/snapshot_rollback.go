@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -16,20 +15,20 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func rollbackCommand() *cli.Command {
+func snapshotRollbackCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rollback",
-		Usage:     "give a volume the content back that it had before",
-		UsageText: "blockrepl rollback VOLUME --to NAME|TIME [--dry-run] [--yes] [--force] [--accept-loss] [--admin ADDR]",
-		Description: `Writes back what VOLUME held at a snapshot; "blockrepl bookmark list VOLUME" names them. TIME
-is such as -15m or 2026-01-31T15:04. Where the records of that time are not kept any more, it
-means the newest snapshot before; --dry-run says which moment it is.
+		Usage:     "put a volume back to a snapshot, or to a time",
+		UsageText: "blockrepl snapshot rollback VOLUME@NAME [--dry-run] [--yes] [--disconnect] [--ignore-space] [--accept-loss] [--admin ADDR]",
+		Description: `Writes back what VOLUME held at a snapshot; "blockrepl snapshot list VOLUME" names them. NAME
+can also be a time, such as -15m or 2026-01-31T15:04. Where the records of that time are not
+kept any more, it means the newest snapshot before; --dry-run says which moment it is.
 
 Unmount and detach first: the command is refused while clients are attached, also those that
-only read. One whose connection broke has 15 seconds to come back. --force cuts them off for
-good: requests of a file system that is still mounted there wait until that host is restarted.
+only read. One whose connection broke has 15 seconds to come back. --disconnect cuts them off
+for good: requests of a file system that is still mounted there wait until that host restarts.
 It is refused, too, where the disk of a journal may lack space for what VOLUME holds now, which
-is kept, to undo the rollback; with --force clients wait until there is space.
+is kept, to undo the rollback; with --ignore-space clients wait until there is space.
 It reads the old contents first, and is refused if no server can read a block of them.
 No client is let in until all is written. If the master dies meanwhile, the next one continues,
 with the old contents of any server that has them.
@@ -40,36 +39,34 @@ its way; or go back to another snapshot instead.
 On a terminal it asks for the volume's name; elsewhere it needs --yes.
 
 EXAMPLES:
-   blockrepl rollback vol0 --to before-upgrade --dry-run
-   blockrepl rollback vol0 --to before-upgrade
+   blockrepl snapshot rollback vol0@before-upgrade --dry-run
+   blockrepl snapshot rollback vol0@before-upgrade
 
 EXIT STATUS:
    0 done   1 an error, the rollback has stalled, or the outcome is unknown   2 wrong usage
    3 refused, and nothing was changed   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
-			&cli.StringFlag{Name: "to", Usage: "go back to the snapshot `NAME`, or to a time"},
-			&cli.BoolFlag{Name: "dry-run", Aliases: []string{"n"}, Usage: "change nothing, say what would change"},
-			&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask"},
-			&cli.BoolFlag{Name: "force", Usage: "cut off clients that are attached, and wait for space where a disk lacks it"},
+			dryRunFlag(),
+			yesFlag(),
+			disconnectFlag(), ignoreSpaceFlag(),
 			&cli.BoolFlag{Name: "accept-loss", Usage: "write zeroes in place of old blocks that no server can read"},
 		), 24*time.Hour),
-		Action: rollback,
+		Action: func(c *cli.Context) error {
+			volumes, name, err := snapshotArgs(c, 1)
+			if err != nil {
+				return err
+			}
+			return rollback(c, volumes[0], name)
+		},
 	}
 }
 
-func rollback(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
-	volume := c.Args().First()
-	to, err := localMoment(c.String("to"))
+func rollback(c *cli.Context, volume, to string) error {
+	to, err := localMoment(to)
 	if err != nil {
 		return err
 	}
-	q := client.RollbackRequest{To: to, DryRun: true, Force: c.Bool("force"), AcceptLoss: c.Bool("accept-loss")}
-	if q.To == "" {
-		return term.Usagef("rollback: needs --to; `blockrepl bookmark list %s` names the snapshots", volume)
-	}
+	q := client.RollbackRequest{To: to, DryRun: true, Force: forced(c, "ignore-space") || forced(c, "disconnect"), AcceptLoss: c.Bool("accept-loss")}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
@@ -81,7 +78,7 @@ func rollback(c *cli.Context) error {
 	if !c.Bool("yes") {
 		ask := func(r *client.RollbackReport) error {
 			fmt.Fprintln(c.App.ErrWriter, wouldChange(r))
-			return confirm(c, volume, "rollback", "nothing was changed")
+			return confirm(c, "Type the name of the volume to continue:", volume)
 		}
 		if err := confirmRollback(c.Context, a, volume, &q, ask); err != nil {
 			return err
@@ -98,7 +95,7 @@ func rollback(c *cli.Context) error {
 		text := fmt.Sprintf("%s holds what it held at %s", volume, client.FormatTime(r.To.Time))
 		text += lostText(&r)
 		if r.Undo != "" {
-			text += fmt.Sprintf("; to undo it: blockrepl rollback %s --to %s", volume, r.Undo)
+			text += fmt.Sprintf("; to undo it: blockrepl snapshot rollback %s@%s", volume, r.Undo)
 		}
 		fmt.Fprintln(w, text)
 	})
@@ -126,7 +123,7 @@ func confirmRollback(ctx context.Context, a *client.Client, volume string, q *cl
 	q.To = shown.To.Name
 	now, err := a.Rollback(ctx, volume, *q)
 	if err == nil && now.To.Seq != shown.To.Seq {
-		err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("rollback: %s no longer means the moment that was shown; nothing was changed", q.To), Next: "type the command again"}
+		err = &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot rollback: %s no longer means the moment that was shown; nothing was changed", q.To), Next: "type the command again"}
 	}
 	return err
 }
@@ -154,17 +151,4 @@ func lostText(r *client.RollbackReport) string {
 		return ""
 	}
 	return fmt.Sprintf("; zeroes take the place of %s that no server can read, the first at offset %d", units.Bytes(r.LostBytes), r.Lost[0].Offset)
-}
-
-// confirm asks the user to type the volume's name. It fails without a terminal.
-func confirm(c *cli.Context, volume, what, unchanged string) error {
-	if !term.IsTerminal(os.Stdin) {
-		return term.Usagef("%s: nobody can be asked here; add --yes", what)
-	}
-	q := term.NewPrompt(os.Stdin, c.App.ErrWriter)
-	answer := q.Ask("Type the name of the volume to continue:", func(string) error { return nil })
-	if q.Err == nil && answer != volume {
-		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s: %q is not %q; %s", what, answer, volume, unchanged)}
-	}
-	return q.Err
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func archiveVerifyCommand() *cli.Command {
+func backupVerifyCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "verify",
 		Usage:     "check that an archive has everything a restore needs",
-		UsageText: "blockrepl archive verify VOLUME [--data] [--from URL] [options]",
-		Description: `Checks that every object needed to restore any moment exists. --data also downloads each one
-and verifies its checksum.
+		UsageText: "blockrepl backup verify VOLUME [--read-data] [--archive URL] [options]",
+		Description: `Checks that every object needed to restore any moment exists. --read-data also downloads
+each one and verifies its checksum.
 
 EXAMPLES:
-   blockrepl archive verify vol0
-   blockrepl archive verify vol0 --data
-` + archiveExits,
-		Flags: withTimeout(adminFlags(placeFlags(&cli.BoolFlag{Name: "data", Usage: "read and check everything"})...), 24*time.Hour),
+   blockrepl backup verify vol0
+   blockrepl backup verify vol0 --read-data
+` + backupExits,
+		Flags: withTimeout(adminFlags(placeFlags(&cli.BoolFlag{Name: "read-data", Usage: "read and check everything"})...), 24*time.Hour),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 				return err
@@ -38,7 +38,7 @@ EXAMPLES:
 			}
 			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 			defer cancel()
-			r, err := a.VerifyArchive(ctx, at, c.Args().First(), c.Bool("data"))
+			r, err := a.VerifyArchive(ctx, at, c.Args().First(), c.Bool("read-data"))
 			if err != nil {
 				return err
 			}

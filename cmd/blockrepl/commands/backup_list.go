@@ -12,18 +12,18 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func archiveListCommand() *cli.Command {
+func backupListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",
-		Usage:     "which volumes and moments an archive has",
-		UsageText: "blockrepl archive list [VOLUME] [--from URL] [options]",
+		Usage:     "list the volumes and moments that can be restored",
+		UsageText: "blockrepl backup list [VOLUME] [--archive URL] [options]",
 		Description: `Lists the volumes of an archive, and from when to when each can be restored. The server
 that you ask reads it, with its own credentials.
 
 EXAMPLES:
-   blockrepl archive list
-   blockrepl archive list vol0 --from 's3://backups/lab?endpoint=https://10.0.0.9:9000'
-` + archiveExits,
+   blockrepl backup list
+   blockrepl backup list vol0 --archive 's3://backups/lab?endpoint=https://10.0.0.9:9000'
+` + backupExits,
 		Flags: withTimeout(adminFlags(placeFlags()...), 10*time.Minute),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 0, 1, "VOLUME"); err != nil {

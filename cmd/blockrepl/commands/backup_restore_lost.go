@@ -45,12 +45,12 @@ func checkLosses(s *client.ClusterStatus, volume string) error {
 	}
 	if v != nil {
 		why = append(why, fmt.Sprintf("volume %s exists, but %s", volume, v.Reason))
-		steps = append(steps, fmt.Sprintf("blockrepl volume remove %s --force", volume))
+		steps = append(steps, fmt.Sprintf("blockrepl volume remove %s --no-majority", volume))
 	}
 	if len(away) > 0 && (len(away) >= voters || s.Incomplete != "") {
 		why = append(why, "a new volume needs a majority of the cluster's servers")
 		for _, id := range away {
-			steps = append(steps, fmt.Sprintf("blockrepl retire %s --force", id))
+			steps = append(steps, fmt.Sprintf("blockrepl server retire %s --no-majority", id))
 		}
 	}
 	if len(steps) == 0 {
@@ -60,6 +60,6 @@ func checkLosses(s *client.ClusterStatus, volume string) error {
 	if len(away) > 0 {
 		next = fmt.Sprintf("start %s; or, if they are gone for good: ", strings.Join(away, ", "))
 	}
-	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("restore: %s", strings.Join(why, "; ")),
+	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup restore: %s", strings.Join(why, "; ")),
 		Next: next + strings.Join(steps, "; ") + "; then repeat this command"}
 }

@@ -11,11 +11,11 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func forgetCommand() *cli.Command {
+func memberExcludeCommand() *cli.Command {
 	return &cli.Command{
-		Name:      "forget",
+		Name:      "exclude",
 		Usage:     "continue without a server that is away or slow",
-		UsageText: "blockrepl forget VOLUME SERVER [--admin ADDR] [--force | --undo]",
+		UsageText: "blockrepl volume member exclude VOLUME SERVER [--admin ADDR] [--no-majority | --undo]",
 		Description: `Asks the master of VOLUME to stop waiting for SERVER, so that writes continue. SERVER stays a
 member: when it is back, it catches up and is in sync again by itself. If it was only slow,
 it must first keep up for 32 times peer_timeout (64 s), unless it is restarted gracefully.
@@ -25,26 +25,26 @@ From then on SERVER lacks completed writes. Do not promote it before it is in sy
 If it answers and is the last other copy in sync, a warning says that only the master holds
 all of the data then.
 
---force continues although too few members answer to take note. Then no server can warn you
-later, and with on_degraded = majority SERVER might take over by itself. Keep it off until
+--no-majority continues although too few members answer to take note. Then no server can warn
+you later, and with on_degraded = majority SERVER might take over by itself. Keep it off until
 it can follow this master, unless it lost its data.
 
 EXAMPLES:
-   blockrepl forget vol0 c
-   blockrepl forget vol0 c --admin 127.0.0.1:10821
-   blockrepl forget vol0 c --undo
+   blockrepl volume member exclude vol0 c
+   blockrepl volume member exclude vol0 c --admin 127.0.0.1:10821
+   blockrepl volume member exclude vol0 c --undo
 
 EXIT STATUS:
    0 done   1 an error   3 refused, the message names the flag   6 the server does not answer`,
 		Flags: adminFlags(
-			&cli.BoolFlag{Name: "force", Usage: "continue although too few members answer to take note"},
+			noMajorityFlag(),
 			&cli.BoolFlag{Name: "undo", Usage: "take SERVER back as soon as it has everything"},
 		),
-		Action: forget,
+		Action: exclude,
 	}
 }
 
-func forget(c *cli.Context) error {
+func exclude(c *cli.Context) error {
 	if err := term.CheckArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
 		return err
 	}
@@ -53,9 +53,9 @@ func forget(c *cli.Context) error {
 		return err
 	}
 	var r client.ForgetReport
-	request := client.ForgetRequest{Server: c.Args().Get(1), Force: c.Bool("force"), Undo: c.Bool("undo")}
+	request := client.ForgetRequest{Server: c.Args().Get(1), Force: forced(c, "no-majority"), Undo: c.Bool("undo")}
 	if request.Force && request.Undo {
-		return term.Usagef("--force and --undo exclude each other")
+		return term.Usagef("--no-majority and --undo exclude each other")
 	}
 	return command(c, a.Forget, c.Args().First(), request, &r, func(w io.Writer) {
 		if request.Undo {

@@ -12,19 +12,19 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-func archiveWaitCommand() *cli.Command {
+func backupWaitCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "wait",
 		Usage:     "wait until an archive has everything written until now",
-		UsageText: "blockrepl archive wait VOLUME [options]",
+		UsageText: "blockrepl backup wait VOLUME [options]",
 		Description: `Returns when everything written to VOLUME so far can be restored from the archive.
 Use it before you switch a cluster off: stop the clients first, so that they flush their
 caches.
 
 EXAMPLES:
-   blockrepl archive wait vol0
-   blockrepl archive wait vol0 --timeout 10m
-` + archiveExits,
+   blockrepl backup wait vol0
+   blockrepl backup wait vol0 --timeout 10m
+` + backupExits,
 		Flags:  withTimeout(adminFlags(), 24*time.Hour),
 		Action: archiveWait,
 	}
@@ -41,7 +41,7 @@ func archiveWait(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := term.Interruptible(c.Context)
+	ctx, stop := interruptible(c)
 	defer stop()
 	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
@@ -126,5 +126,5 @@ func stillLacks(volume string, a *client.ArchiveStatus) error {
 	if a != nil && a.Failure != "" {
 		why = ": " + a.Failure
 	}
-	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("archive wait: the archive does not yet have all of %s%s", volume, why), Next: "look at blockrepl archive status, and type the same command again"}
+	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("backup wait: the archive does not yet have all of %s%s", volume, why), Next: "look at blockrepl backup status, and type the same command again"}
 }

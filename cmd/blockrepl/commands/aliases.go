@@ -1,0 +1,179 @@
+package commands
+
+import (
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: the words of a command line. Does: translates the spellings of 0.3.0, which keep working without a
+// warning and appear in no help. Goes to: the tree of commands.
+
+// alias describes how a command was spelled in 0.3.0.
+type alias struct {
+	old, now string            // the command's words; old is "" if they are unchanged
+	flags    map[string]string // old name to new, for now and the commands below it
+	// force says that the command took --force. That stands for all of its flags that override a check.
+	force bool
+	// hidden is set if the arguments differ, too. It returns the command that parses the old ones.
+	hidden func() *cli.Command
+}
+
+var aliases = []alias{
+	{now: "events", flags: map[string]string{"follow": "watch", "f": "watch"}},
+	{now: "attach", flags: map[string]string{"timeout": "request-timeout"}},
+	{now: "report", flags: map[string]string{"log": "log-file"}},
+	{now: "journal show", flags: map[string]string{"data": "payload"}},
+	{now: "docker serve", flags: map[string]string{"state": "state-dir"}},
+	{now: "docker release", force: true},
+
+	{now: "volume create", flags: map[string]string{"bookmarks": "snapshots"}, force: true},
+	{now: "volume clone", force: true},
+	{now: "volume rename", force: true},
+	{now: "volume remove", force: true},
+	{old: "volume restore", now: "volume undelete", force: true},
+	{old: "set", now: "volume set"},
+	{old: "resize", now: "volume resize", force: true},
+	{old: "init", now: "volume init", flags: map[string]string{"keep": "as-is"}},
+	{old: "verify", now: "volume scrub", flags: map[string]string{"from": "winner"}},
+	{old: "promote", now: "volume promote"},
+	{old: "resolve", now: "volume resolve", flags: map[string]string{"keep": "winner"}, force: true},
+	{old: "member", now: "volume member"},
+	{old: "forget", now: "volume member exclude", force: true},
+
+	{old: "bookmark", now: "snapshot", hidden: releasedBookmark},
+	{old: "diff", now: "snapshot diff", hidden: releasedDiff},
+	{old: "rollback", now: "snapshot rollback", hidden: releasedRollback, force: true},
+
+	{old: "archive", now: "backup", flags: map[string]string{"from": "archive"}},
+	{now: "backup verify", flags: map[string]string{"data": "read-data"}},
+	{now: "backup drill", force: true},
+	{old: "restore", now: "backup restore", flags: map[string]string{"to": "at", "volume": "source"}},
+
+	{old: "invite", now: "server invite", force: true},
+	{old: "retire", now: "server retire", force: true},
+	{old: "heal", now: "server heal"},
+	{old: "balance", now: "server balance", flags: map[string]string{"copies": "move-copies"}},
+
+	{old: "cert revoked", now: "cert list", hidden: certRevokedCommand},
+	{old: "cert", now: "cert create", flags: map[string]string{"server": "for-server", "client": "for-client", "admin": "for-admin", "view": "for-viewer"}},
+	{now: "cert revoke", force: true},
+}
+
+// withAliases adds the hidden commands and flags to the tree.
+func withAliases(commands []*cli.Command) []*cli.Command {
+	root := &cli.Command{Subcommands: commands}
+	for _, a := range aliases {
+		var spellings []*cli.Command
+		if a.hidden != nil {
+			parent, _ := descend(commands, strings.Fields(a.old))
+			if parent == nil {
+				parent = root
+			}
+			c := a.hidden()
+			c.Hidden = true
+			parent.Subcommands, spellings = append(parent.Subcommands, c), append(spellings, c)
+		}
+		if !a.force {
+			continue
+		}
+		now, _ := descend(commands, strings.Fields(a.now))
+		for _, c := range append(spellings, now) {
+			c.Flags = append(c.Flags, &cli.BoolFlag{Name: "force", Hidden: true, Usage: "override every check that a flag can override"})
+		}
+	}
+	return root.Subcommands
+}
+
+// line is a command line in today's spelling.
+type line struct {
+	words   []string
+	command *cli.Command // nil if the first word names none
+	path    []string     // of command
+	// options and arguments are the words after path. An option has neither dashes nor its value.
+	options, arguments []string
+	// released is set if the command was typed by its old words.
+	released bool
+}
+
+// wantsJSON works even if the line cannot be parsed.
+func (l *line) wantsJSON() bool { return slices.Contains(l.options, "json") }
+
+// translate replaces the old words and flags of a command line.
+func translate(commands []*cli.Command, words []string) (l line) {
+	help := 0 // the words before the command
+	if len(words) > 0 && term.AsksForHelp(words[0]) {
+		help = 1
+	}
+	rest := words[help:]
+	for _, a := range aliases {
+		if old := strings.Fields(a.old); a.matches(rest) {
+			l.released = true
+			if a.hidden == nil {
+				rest = slices.Concat(strings.Fields(a.now), rest[len(old):])
+			}
+			break
+		}
+	}
+	l.words = slices.Concat(words[:help], rest)
+	l.command, l.path = descend(commands, rest)
+	l.translateOptions(l.words[help+len(l.path):])
+	return l
+}
+
+// matches reports whether words begin with the old spelling. "cert" is a noun now, so there they must also name
+// something to create.
+func (a *alias) matches(words []string) bool {
+	old := strings.Fields(a.old)
+	if len(old) == 0 || !hasPrefix(words, old) {
+		return false
+	}
+	if !hasPrefix(strings.Fields(a.now), old) {
+		return true
+	}
+	if len(words) == len(old) {
+		return os.Getenv(config.EnvPrefix+"CONFIG") != ""
+	}
+	return term.IsOption(words[len(old)]) && !slices.ContainsFunc(words, func(word string) bool { return term.IsOption(word) && term.AsksForHelp(word) })
+}
+
+// translateOptions renames the options in words, and sorts the words into l.options and l.arguments.
+func (l *line) translateOptions(words []string) {
+	for i := 0; i < len(words); i++ {
+		if words[i] == "--" {
+			l.arguments = append(l.arguments, words[i+1:]...)
+			return
+		}
+		if !term.IsOption(words[i]) {
+			l.arguments = append(l.arguments, words[i])
+			continue
+		}
+		name, _, _ := strings.Cut(strings.TrimLeft(words[i], "-"), "=")
+		if now := renamedFlag(l.path, name); now != "" {
+			words[i] = "--" + now + strings.TrimLeft(words[i], "-")[len(name):]
+			name = now
+		}
+		l.options = append(l.options, name)
+		if l.command != nil && term.TakesValue(l.command.Flags, words[i]) {
+			i++
+		}
+	}
+}
+
+// renamedFlag returns the new name of a flag of the command at path, or "".
+func renamedFlag(path []string, name string) string {
+	for _, a := range aliases {
+		if now := a.flags[name]; now != "" && hasPrefix(path, strings.Fields(a.now)) {
+			return now
+		}
+	}
+	return ""
+}
+
+func hasPrefix(words, prefix []string) bool {
+	return len(words) >= len(prefix) && slices.Equal(words[:len(prefix)], prefix)
+}

@@ -1,0 +1,136 @@
+package commands
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: the scripts of completion.go, which pass the words before the cursor, and the word at it if that is
+// an option. Does: lists what may follow. Goes to: the shell. Errors are silent: running the command reports them.
+
+const (
+	completionFlag = "--generate-bash-completion"
+	// completionWait bounds how long tab completion waits for a server.
+	completionWait = 500 * time.Millisecond
+)
+
+func complete(ctx context.Context, app *cli.App, l *line) {
+	for _, word := range candidates(ctx, app, l) {
+		fmt.Fprintln(app.Writer, word)
+	}
+}
+
+func candidates(ctx context.Context, app *cli.App, l *line) (words []string) {
+	switch {
+	case len(l.words) == 0:
+		return visibleNames(app.Commands)
+	case l.command == nil:
+		return nil
+	case len(l.command.Subcommands) > 0 && len(l.arguments) == 0:
+		return visibleNames(l.command.Subcommands)
+	}
+	last := l.words[len(l.words)-1]
+	if term.TakesValue(l.command.Flags, last) && term.IsOption(last) {
+		return nil
+	}
+	if strings.HasPrefix(last, "-") && !hasFlag(l.command.Flags, strings.TrimLeft(last, "-")) {
+		for _, name := range optionNames(l.command) {
+			if strings.HasPrefix(name, last) {
+				words = append(words, name)
+			}
+		}
+		return words
+	}
+	ctx, cancel := context.WithTimeout(ctx, completionWait)
+	defer cancel()
+	list := completers[placeholder(l)]
+	if list == nil || !hasFlag(l.command.Flags, "host") {
+		return nil
+	}
+	a, err := newAdmin(parsedContext(ctx, app, l))
+	if err != nil {
+		return nil
+	}
+	return list(ctx, a)
+}
+
+// placeholder returns the word of the command's synopsis that stands for the next argument, such as VOLUME.
+func placeholder(l *line) string {
+	synopsis, _, _ := strings.Cut(l.command.UsageText, "\n")
+	words := strings.Fields(synopsis)[1+len(l.path):]
+	for i, word := range words {
+		if strings.HasPrefix(strings.TrimLeft(word, "["), "-") {
+			break
+		}
+		if i == len(l.arguments) {
+			first, _, _ := strings.Cut(strings.Trim(word, "[].…"), "|")
+			return first
+		}
+	}
+	return ""
+}
+
+// parsedContext parses the options that are typed so far, to find the server that the command would ask.
+func parsedContext(ctx context.Context, app *cli.App, l *line) *cli.Context {
+	set := flag.NewFlagSet(l.command.Name, flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	for _, f := range l.command.Flags {
+		_ = f.Apply(set)
+	}
+	_ = set.Parse(term.Permute(app, append([]string{app.Name}, l.words...))[1+len(l.path):])
+	c := cli.NewContext(app, set, nil)
+	c.Context, c.Command = ctx, l.command
+	return c
+}
+
+// completers list the values of a placeholder.
+var completers = map[string]func(context.Context, *client.Client) []string{
+	"VOLUME": volumeNames, "VOLUME@NAME": snapshotNames, "VOLUME@SNAPSHOT": snapshotNames, "SERVER": serverNames, "SERVER/DISK": diskNames,
+}
+
+func volumeNames(ctx context.Context, a *client.Client) (names []string) {
+	list, _ := a.Volumes(ctx)
+	for _, v := range list.Volumes {
+		names = append(names, v.Name)
+	}
+	return names
+}
+
+func snapshotNames(ctx context.Context, a *client.Client) (names []string) {
+	for _, volume := range volumeNames(ctx, a) {
+		names = append(names, volume+"@")
+		list, _ := a.Bookmarks(ctx, volume)
+		for _, b := range list.Bookmarks {
+			if !b.Automatic {
+				names = append(names, volume+"@"+b.Name)
+			}
+		}
+	}
+	return names
+}
+
+func serverNames(ctx context.Context, a *client.Client) (names []string) {
+	st, _ := a.ClusterStatus(ctx, "")
+	for i := range st.Servers {
+		names = append(names, st.Servers[i].Server)
+	}
+	return names
+}
+
+func diskNames(ctx context.Context, a *client.Client) (names []string) {
+	st, _ := a.ClusterStatus(ctx, "")
+	for i := range st.Servers {
+		for _, d := range st.Servers[i].Disks {
+			names = append(names, st.Servers[i].Server+"/"+d.Name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,24 @@
+package commands
+
+import (
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// confirm asks question, and fails unless the answer is name. Without a terminal only --yes passes.
+func confirm(c *cli.Context, question, name string) error {
+	if c.Bool("yes") || c.Bool("dry-run") {
+		return nil
+	}
+	if !term.IsTerminal(c.App.Reader) {
+		return term.Usagef("%s: nobody can be asked here; add --yes", commandName(c))
+	}
+	q := term.NewPrompt(c.App.Reader, c.App.ErrWriter)
+	answer := q.Ask(question, func(string) error { return nil })
+	if q.Err == nil && answer != name {
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s: %q is not %q; nothing was changed", commandName(c), answer, name)}
+	}
+	return q.Err
+}

@@ -1,0 +1,59 @@
+package commands
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// Comes from: the error of a command. Does: words it, as text or as JSON. Goes to: standard error, so that
+// standard output holds nothing but the command's report.
+
+// errorReport is an error under --json. It has the fields of a server's error.
+type errorReport struct {
+	client.CommandError
+	ExitStatus int `json:"exit_status"`
+}
+
+// errorCodes names the errors that do not come from a server, by their exit status.
+var errorCodes = map[int]string{
+	term.ExitUsage: client.CodeBadRequest, term.ExitRefused: client.CodeRefused, term.ExitUnhealthy: "unhealthy",
+	term.ExitSplitBrain: client.CodeSplitBrain, term.ExitUnreachable: "no-answer",
+}
+
+// report prints err and returns the exit status.
+func (in *invocation) report(err error) int {
+	if err == nil {
+		return term.ExitOK
+	}
+	if quiet, ok := errors.AsType[term.QuietExit](err); ok {
+		return int(quiet)
+	}
+	f := asFailure(err)
+	if in.wantsJSON() && !in.released {
+		_ = term.PrintJSONLine(in.Stderr, errorReportOf(err, f)) // there is nowhere left to report a failure
+		return f.Code
+	}
+	for _, line := range f.Lines() {
+		fmt.Fprintln(in.Stderr, "blockrepl: "+line)
+	}
+	return f.Code
+}
+
+// errorReportOf describes err, whose text and exit status are those of f.
+func errorReportOf(err error, f *term.Failure) errorReport {
+	r := errorReport{ExitStatus: f.Code}
+	if e, ok := errors.AsType[*client.CommandError](err); ok {
+		r.CommandError = *e
+	} else if e, ok := errors.AsType[*client.NoAnswerError](err); ok && mayHaveArrived(e) {
+		r.Code = client.CodeTimeout
+	}
+	if r.Code == client.CodeRefused && f.Code != term.ExitRefused { // a later step was refused, after a change
+		r.Code = client.CodeIncomplete
+	}
+	r.Text, r.Next, r.Code = f.Err.Error(), f.Next, cmp.Or(r.Code, errorCodes[f.Code], "error")
+	return r
+}

@@ -1,0 +1,118 @@
+package commands
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: a word that names no command or option. Does: finds the ones that were probably meant. Goes to: the
+// usage error. A guess is never run.
+
+// habits maps the words of zfs, rbd, docker, kubectl and others to ours, the likeliest first.
+var habits = map[string]string{
+	"ls ps": "list", "info inspect describe get stat": "show list", "show": "list", "status": "show list", "health top iostat": "status",
+	"log logs history": "events", "tasks": "jobs",
+	"rm delete del destroy remove drop prune": "remove retire revoke", "add new make mk take issue create": "create add invite", "start run up": "serve",
+	"mv move": "rename promote", "cp copy": "clone", "grow expand extend": "resize", "edit update config modify": "set",
+	"restore revert recover": "rollback undelete", "trash": "undelete", "check verify fsck repair": "scrub verify", "failover primary switchover": "promote",
+	"protect lock": "hold", "unprotect unlock unhold": "release", "send export": "backup", "receive recv": "import",
+	"evict evacuate empty": "drain", "maintenance disable": "cordon", "enable": "uncordon", "rebalance": "balance", "replace rebuild resilver": "heal",
+	"map mount connect": "attach", "unmap umount unmount disconnect": "detach", "rotate": "renew",
+	"snap snaps bookmarks": "snapshot", "vol image images lv pvc dataset": "volume", "node nodes host hosts cluster": "server",
+	"pool osd drive device df du space": "disk", "certificate certificates tls pki": "cert", "replica replicas": "member",
+}
+
+// guessesMax bounds the commands that one error suggests.
+const guessesMax = 4
+
+// guess returns ` (did you mean "volume list"?)` for a word that names no command below path, or "".
+func guess(commands []*cli.Command, path []string, word string) string {
+	var siblings, all [][]string
+	walk(commands, nil, func(p []string, c *cli.Command) {
+		if c.Hidden {
+			return
+		}
+		all = append(all, p)
+		if slices.Equal(p[:len(p)-1], path) {
+			siblings = append(siblings, p)
+		}
+	})
+	below := slices.DeleteFunc(slices.Clone(all), func(p []string) bool { return !hasPrefix(p, path) })
+	meant := meanings(strings.ToLower(word))
+	for _, try := range []struct {
+		among [][]string
+		names []string
+	}{{siblings, meant}, {below, meant}, {all, meant}, {siblings, nearest(word, siblings)}, {below, nearest(word, below)}} {
+		for _, name := range try.names {
+			if text := suggest(try.among, name); text != "" {
+				return text
+			}
+		}
+	}
+	return ""
+}
+
+// meanings returns the names of commands for which word may stand.
+func meanings(word string) []string {
+	names := []string{word, strings.TrimSuffix(word, "s")}
+	for theirs, ours := range habits {
+		if slices.Contains(strings.Fields(theirs), word) {
+			names = append(names, strings.Fields(ours)...)
+		}
+	}
+	return names
+}
+
+// nearest returns the last word of the path of which word may be a misspelling.
+func nearest(word string, paths [][]string) []string {
+	var names []string
+	for _, p := range paths {
+		names = append(names, p[len(p)-1])
+	}
+	return []string{term.Nearest(word, names)}
+}
+
+// suggest words the paths that end in name, or returns "" if none does.
+func suggest(paths [][]string, name string) string {
+	var quoted []string
+	for _, p := range paths {
+		if p[len(p)-1] == name && len(quoted) < guessesMax {
+			quoted = append(quoted, strconv.Quote(strings.Join(p, " ")))
+		}
+	}
+	if len(quoted) == 0 {
+		return ""
+	}
+	return " (did you mean " + strings.Join(quoted, " or ") + "?)"
+}
+
+// guessOption returns ` (did you mean "--dry-run"?)` for the first unknown option of a line, or "".
+func guessOption(l *line) string {
+	if l.command == nil {
+		return ""
+	}
+	i := slices.IndexFunc(l.options, func(name string) bool { return !hasFlag(l.command.Flags, name) })
+	if i < 0 {
+		return ""
+	}
+	if first, _, _ := strings.Cut(l.command.UsageText, " ["); slices.Contains(strings.Fields(first), strings.ToUpper(l.options[i])) {
+		return " (" + strings.ToUpper(l.options[i]) + " is an argument: " + first + ")"
+	}
+	return term.DidYouMean("--"+l.options[i], optionNames(l.command))
+}
+
+func hasFlag(flags []cli.Flag, name string) bool {
+	return slices.ContainsFunc(flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+}
+
+// optionNames returns the long names of a command's visible options, with their dashes.
+func optionNames(c *cli.Command) (names []string) {
+	for _, f := range c.VisibleFlags() {
+		names = append(names, "--"+f.Names()[0])
+	}
+	return names
+}

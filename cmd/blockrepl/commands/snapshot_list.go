@@ -1,0 +1,196 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func snapshotListCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "list the snapshots of a volume, or of all",
+		UsageText: "blockrepl snapshot list [VOLUME] [--all] [options]",
+		Description: `Prints a line for each named snapshot: its time, the volume's size then, the space that it takes,
+how long it stays, and the servers that have it.
+
+With a VOLUME it also says how far back the history of each server reaches. --all names the
+automatic snapshots of that history. Without a VOLUME, --json prints an array.
+
+EXAMPLES:
+   blockrepl snapshot list
+   blockrepl snapshot list vol0 --json | jq -r '.bookmarks[].name'
+` + volumeExits,
+		Flags: adminFlags(&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"}),
+		Action: func(c *cli.Context) error {
+			if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
+				return err
+			}
+			a, err := newAdmin(c)
+			if err != nil {
+				return err
+			}
+			if c.NArg() == 0 {
+				return listAllSnapshots(c, a)
+			}
+			return listSnapshots(c, a, strings.TrimSuffix(c.Args().First(), "@"))
+		},
+	}
+}
+
+func listSnapshots(c *cli.Context, a *client.Client, volume string) error {
+	list, err := askOnce(c, a.Bookmarks, volume)
+	if err != nil {
+		return err
+	}
+	w := c.App.Writer
+	if c.Bool("json") {
+		return term.PrintJSON(w, list)
+	}
+	if printSnapshots(c, list) == 0 && len(list.History) == 0 && !list.Stale {
+		fmt.Fprintf(w, "no %ss; to take one: blockrepl snapshot create %s@NAME\n", snapshotWord(c), list.Volume)
+	}
+	printHistory(w, &list, snapshotWord(c))
+	warnIncomplete(c.App.ErrWriter, &list)
+	return nil
+}
+
+// listAllSnapshots continues past a volume that does not answer, and fails at the end.
+func listAllSnapshots(c *cli.Context, a *client.Client) error {
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	all, err := a.Volumes(ctx)
+	if err != nil {
+		return err
+	}
+	lists := []client.BookmarkList{}
+	var failed []error
+	for _, v := range all.Volumes {
+		list, err := askOnce(c, a.Bookmarks, v.Name)
+		if _, gone := errors.AsType[*client.NoAnswerError](err); gone {
+			return err
+		} else if err != nil {
+			failed = append(failed, fmt.Errorf("the snapshots of %s are missing: %v", v.Name, err))
+			continue
+		}
+		lists = append(lists, list)
+	}
+	if c.Bool("json") {
+		return cmp.Or(term.PrintJSON(c.App.Writer, lists), errors.Join(failed...))
+	}
+	if printSnapshots(c, lists...) == 0 && len(failed) == 0 {
+		fmt.Fprintln(c.App.Writer, "no snapshots; to take one: blockrepl snapshot create VOLUME@NAME")
+	}
+	for i := range lists {
+		warnIncomplete(c.App.ErrWriter, &lists[i])
+	}
+	return errors.Join(failed...)
+}
+
+func warnIncomplete(w io.Writer, list *client.BookmarkList) {
+	for _, server := range slices.Sorted(maps.Keys(list.Silent)) {
+		fmt.Fprintf(w, "blockrepl: snapshots of %s on server %s are missing: %s\n", list.Volume, server, list.Silent[server])
+	}
+	if list.Stale {
+		fmt.Fprintf(w, "blockrepl: the list may be out of date, since this server reaches no master that serves %s\n", list.Volume)
+	}
+}
+
+// printSnapshots prints a table, and returns the number of its rows.
+func printSnapshots(c *cli.Context, lists ...client.BookmarkList) (rows int) {
+	t := term.NewTable(c.App.Writer)
+	for _, list := range lists {
+		for _, b := range list.Bookmarks {
+			if b.Automatic && !c.Bool("all") {
+				continue
+			}
+			name := list.Volume + "@" + b.Name
+			if invocationOf(c).released {
+				name = b.Name
+			}
+			t.Row(name, client.FormatTime(b.Time), "number "+strconv.FormatUint(b.Seq, 10), units.Bytes(b.SizeBytes), "takes "+units.Bytes(b.UsedBytes), "kept "+lifetimeText(&b), holdersText(&b))
+			rows++
+		}
+	}
+	t.Flush()
+	return rows
+}
+
+func lifetimeText(b *client.Bookmark) string {
+	text := "until it is removed"
+	if b.LeftSeconds > 0 {
+		text = "for " + term.Retention(b.LeftSeconds)
+	}
+	if b.Held && b.LeftSeconds == 1 {
+		text = "until it is released"
+	}
+	if b.Held {
+		text += ", held"
+	}
+	if len(b.HoldIgnoredBy) > 0 {
+		text += " except on " + strings.Join(b.HoldIgnoredBy, " ")
+	}
+	return text
+}
+
+func holdersText(b *client.Bookmark) string {
+	switch {
+	case b.Lost:
+		return "LOST: no copy has its content"
+	case len(b.Servers) == 0:
+		return "no server that answers has it"
+	}
+	return "on " + strings.Join(b.Servers, " ")
+}
+
+// localMoment resolves a time of day in this host's time zone, which may differ from the server's. It refuses
+// a time that has two meanings here or none, and leaves all other texts to the server.
+func localMoment(at string) (string, error) {
+	switch t, err := client.ParseTime(at, time.Local); {
+	case err == nil:
+		return t.UTC().Format(time.RFC3339Nano), nil
+	case errors.Is(err, client.ErrUnclearTime):
+		return "", term.Usagef("%w", err)
+	}
+	return at, nil
+}
+
+// historyText describes how far back a server's history reaches.
+func historyText(h *client.HistoryStatus) string {
+	stamp := client.FormatTime
+	switch {
+	case h.Since.IsZero():
+		return fmt.Sprintf("none yet of %v, or its disk has no space", config.PeriodOf(h.WantedSeconds))
+	case h.ExactSince.IsZero():
+		return "back to automatic snapshots since " + stamp(h.Since)
+	case h.ExactSince.Equal(h.Since):
+		return "back to any moment since " + stamp(h.Since)
+	}
+	return fmt.Sprintf("back to any moment since %s, to automatic snapshots since %s", stamp(h.ExactSince), stamp(h.Since))
+}
+
+// printHistory prints one line for each group of servers with the same history. word is as from snapshotWord.
+func printHistory(w io.Writer, list *client.BookmarkList, word string) {
+	on := map[string][]string{}
+	for _, server := range slices.Sorted(maps.Keys(list.History)) {
+		h := list.History[server]
+		text := strings.Replace(historyText(&h), "snapshot", word, 1)
+		on[text] = append(on[text], server)
+	}
+	for _, text := range slices.SortedFunc(maps.Keys(on), func(a, b string) int { return slices.Compare(on[a], on[b]) }) {
+		fmt.Fprintf(w, "history on %s: %s\n", strings.Join(on[text], " "), text)
+	}
+}

@@ -1,0 +1,149 @@
+package commands
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// tree returns all commands in the order of the help. Their released spellings are in aliases.go.
+func tree() []*cli.Command {
+	return []*cli.Command{
+		devCommand(),
+		setupCommand(),
+		joinCommand(),
+		serveCommand(),
+		checkCommand(),
+
+		statusCommand(),
+		eventsCommand(),
+
+		noun("volume", "create, change, repair and remove volumes", volumeHelp,
+			volumeCreateCommand(),
+			volumeListCommand(),
+			setCommand(),
+			resizeCommand(),
+			volumeRenameCommand(),
+			volumeCloneCommand(),
+			initCommand(),
+			volumeRemoveCommand(),
+			volumeUndeleteCommand(),
+			scrubCommand(),
+			promoteCommand(),
+			resolveCommand(),
+			noun("volume member", "change the servers of a volume: add, remove, exclude, list", memberHelp,
+				memberAddCommand(),
+				memberRemoveCommand(),
+				memberExcludeCommand(),
+				memberListCommand(),
+			),
+		),
+		noun("snapshot", "keep the state of a volume, and go back to it", snapshotHelp,
+			snapshotCreateCommand(),
+			snapshotListCommand(),
+			snapshotRemoveCommand(),
+			snapshotHoldCommand(),
+			snapshotReleaseCommand(),
+			snapshotDiffCommand(),
+			snapshotRollbackCommand(),
+		),
+		noun("backup", "check and restore the backups in the archive", backupHelp,
+			backupStatusCommand(),
+			backupListCommand(),
+			backupVerifyCommand(),
+			backupWaitCommand(),
+			backupDrillCommand(),
+			backupRestoreCommand(),
+		),
+		noun("server", "add, empty and remove the servers of the cluster", serverHelp,
+			serverListCommand(),
+			inviteCommand(),
+			serverDrainCommand(),
+			serverUndrainCommand(),
+			retireCommand(),
+			healCommand(),
+			balanceCommand(),
+		),
+		noun("disk", "list and empty the disks of the servers", diskHelp,
+			diskListCommand(),
+			diskDrainCommand(),
+			diskUndrainCommand(),
+		),
+		noun("cert", "manage the certificates of servers, clients and admins", certHelp,
+			certCreateCommand(),
+			certRenewCommand(),
+			certRevokeCommand(),
+		),
+
+		attachCommand(),
+		detachCommand(),
+		noun("docker", "the volume plugin for Docker and Podman", dockerHelp,
+			dockerServeCommand(),
+			dockerReleaseCommand(),
+		),
+
+		reportCommand(),
+		noun("journal", "look into a server's journal", journalHelp,
+			journalListCommand(),
+			journalShowCommand(),
+			journalVerifyCommand(),
+			journalDumpCommand(),
+			journalDropCommand(),
+			journalRemoveCommand(),
+			journalMoveCommand(),
+		),
+		versionCommand(),
+		completionCommand(),
+		manCommand(),
+	}
+}
+
+// noun returns the command at path, which only groups its verbs.
+func noun(path, usage, help string, verbs ...*cli.Command) *cli.Command {
+	words := strings.Fields(path)
+	return &cli.Command{
+		Name:        words[len(words)-1],
+		Usage:       usage,
+		UsageText:   "blockrepl " + path + " COMMAND [options] [arguments]",
+		Description: help,
+		Subcommands: verbs,
+		Action: func(c *cli.Context) error {
+			if word := c.Args().First(); word != "" {
+				return term.Usagef("%s: no command %q%s; `blockrepl %[1]s --help` lists them", path, word, guess(c.App.Commands, words, word))
+			}
+			return term.Usagef("%s: needs a command: %s; see `blockrepl %[1]s --help`", path, strings.Join(visibleNames(verbs), ", "))
+		},
+	}
+}
+
+// walk calls visit for each command below path, hidden or not, with its own path.
+func walk(commands []*cli.Command, path []string, visit func(path []string, c *cli.Command)) {
+	for _, c := range commands {
+		own := slices.Concat(path, []string{c.Name})
+		visit(own, c)
+		walk(c.Subcommands, own, visit)
+	}
+}
+
+// descend follows words down the tree. It returns the last command that they name, or nil, and its path.
+func descend(commands []*cli.Command, words []string) (c *cli.Command, path []string) {
+	for _, word := range words {
+		next := term.FindCommand(commands, word)
+		if next == nil {
+			break
+		}
+		c, commands, path = next, next.Subcommands, append(path, word)
+	}
+	return c, path
+}
+
+func visibleNames(commands []*cli.Command) (names []string) {
+	for _, c := range commands {
+		if !c.Hidden {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
