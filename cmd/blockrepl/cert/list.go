@@ -1,0 +1,105 @@
+package cert
+
+import (
+	"cmp"
+	"crypto/x509"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: `cert list`. Does: merges the certificates in a CA's directory with those that the servers use and those
+// that they refuse. Goes to: the command's table.
+
+// RoleCA is the Listed.Role of an authority.
+const RoleCA = "ca"
+
+// Listed describes a certificate, or revoked ones of which none is at hand. Unknown fields are zero.
+type Listed struct {
+	Name   string    `json:"name"`
+	Role   string    `json:"role"`
+	Serial string    `json:"serial,omitempty"` // in hexadecimal
+	Issued time.Time `json:"issued,omitzero"`
+	Ends   time.Time `json:"ends,omitzero"`
+	// State is a client.CertificateState, or the cause of a client.Revocation.
+	State  string   `json:"state"`
+	File   string   `json:"file,omitempty"`    // on this host
+	UsedBy []string `json:"used_by,omitempty"` // servers
+}
+
+// FindIssued returns the certificates in dir and its subdirectories, and the errors of unreadable ones.
+func FindIssued(dir string, now time.Time) (list []Listed, errs []error) {
+	for _, pattern := range []string{"ca*/ca-cert.pem", "*/server-cert.pem", "*/client-cert.pem", "server-cert.pem", "client-cert.pem"} {
+		paths, _ := filepath.Glob(filepath.Join(dir, pattern)) // a malformed pattern finds nothing
+		for _, path := range paths {
+			certs, err := LoadCertificates(path)
+			if err != nil {
+				errs = append(errs, err)
+				continue
+			}
+			list = append(list, listed(certs[0], path, now))
+		}
+	}
+	return list, errs
+}
+
+func listed(c *x509.Certificate, path string, now time.Time) Listed {
+	holder, life := client.HolderOf(c), client.CertificateStatus{Begins: c.NotBefore, Ends: c.NotAfter}
+	if c.IsCA {
+		holder.Role = RoleCA
+	}
+	return Listed{Name: cmp.Or(holder.Name, c.Subject.CommonName), Role: cmp.Or(holder.Role, client.HolderClient), Serial: c.SerialNumber.Text(16),
+		Issued: serial.Issued(c).UTC(), Ends: c.NotAfter, State: string(life.StateAt(now)), File: path}
+}
+
+// Complete adds what the cluster knows to the result of FindIssued, and sorts it by role and name.
+func Complete(list []Listed, servers []client.ServerStatus, revoked []client.Revocation) []Listed {
+	for _, r := range revoked {
+		known := false
+		for i := range list {
+			if list[i].revokedBy(&r) {
+				list[i].State, known = r.Cause, true
+			}
+		}
+		if !known {
+			list = append(list, Listed{Name: r.Name, Role: r.Role, Serial: r.Serial, State: r.Cause})
+		}
+	}
+	for _, s := range servers {
+		for _, c := range s.Certificates {
+			i := slices.IndexFunc(list, func(l Listed) bool { return l.Name == c.Name && l.Ends.Equal(c.Ends) })
+			if i < 0 {
+				i, list = len(list), append(list, Listed{Name: c.Name, Role: client.HolderServer, Ends: c.Ends, State: string(c.State)})
+			}
+			if c.CA {
+				list[i].Role = RoleCA
+			}
+			list[i].UsedBy = slices.Compact(append(list[i].UsedBy, s.Server))
+		}
+	}
+	roles := []string{"", client.HolderView, client.HolderAdmin, client.HolderClient, HolderDoor, client.HolderServer, RoleCA} // the last is shown first
+	slices.SortStableFunc(list, func(a, b Listed) int {
+		return cmp.Or(slices.Index(roles, b.Role)-slices.Index(roles, a.Role), client.ByNumber(a.Name, b.Name), a.Ends.Compare(b.Ends))
+	})
+	return list
+}
+
+// revokedBy reports whether r covers a certificate from a file.
+func (l *Listed) revokedBy(r *client.Revocation) bool {
+	role := l.Role
+	if role == HolderDoor {
+		role = client.HolderServer
+	}
+	switch {
+	case l.File == "" || l.Name != r.Name || role == RoleCA:
+		return false
+	case r.Serial != "":
+		return l.Serial == r.Serial
+	case role != r.Role && (r.Role != "" || role == client.HolderServer):
+		return false
+	}
+	return r.Until.IsZero() || !l.Issued.After(r.Until)
+}
