@@ -147,7 +147,9 @@ func (c *Client) open(ctx context.Context, method, path string, in io.Reader) (i
 	if err != nil {
 		return nil, fmt.Errorf("make request: %w", err)
 	}
-	if in != nil {
+	if _, binary := in.(pieces); binary {
+		req.Header.Set("Content-Type", ImportMediaType)
+	} else if in != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
 	resp, err := c.http.Do(req)

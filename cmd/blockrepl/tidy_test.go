@@ -99,6 +99,7 @@ var layers = map[string][]string{
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/report/capacity", "blockrepl/store/datadir"},
 	"blockrepl/cluster/overcommit":        {"journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/book"},
 	"blockrepl/store/book":                {"journal/record", "blockrepl/core/placement"},
+	"blockrepl/base/container":            {},
 	"blockrepl/base/logmerge":             {},
 	"blockrepl/report/timing":             {"journal/record", "blockrepl/core/"},
 	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},
@@ -110,12 +111,13 @@ var layers = map[string][]string{
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                           // merges the servers' reports
 
 	"cmd/blockrepl":          {"cmd/blockrepl/commands"},
-	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
+	"cmd/blockrepl/commands": {"journal", "journal/record", "blockrepl/", "cmd/blockrepl/attach", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/daemon", "cmd/blockrepl/docker", "cmd/blockrepl/importer", "cmd/blockrepl/redact", "cmd/blockrepl/term"},
 	"cmd/blockrepl/daemon":   {"nbd", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/config", "cmd/blockrepl/limited", "cmd/blockrepl/loopback", "cmd/blockrepl/term"},
 	"cmd/blockrepl/config":   {"cmd/blockrepl/loopback", "journal", "journal/record", "blockrepl/", "cmd/blockrepl/cert", "cmd/blockrepl/term"},
 	"cmd/blockrepl/attach":   {"nbd", "nbd/nbdclient", "blockrepl/client", "cmd/blockrepl/term", "blockrepl/base/units"},
 	"cmd/blockrepl/docker":   {"nbd/nbdclient", "blockrepl/client", "blockrepl/base/option", "blockrepl/base/units", "cmd/blockrepl/attach", "cmd/blockrepl/config", "cmd/blockrepl/term", "blockrepl/base/atomicfile"},
 	"cmd/blockrepl/cert":     {"blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/serial", "cmd/blockrepl/term"},
+	"cmd/blockrepl/importer": {"nbd/nbdclient", "journal/record", "blockrepl/client", "blockrepl/base/", "cmd/blockrepl/term"},
 	"cmd/blockrepl/term":     {"blockrepl/base/units"},
 
 	"cmd/blockrepl/loopback":         {},

@@ -25,6 +25,8 @@ type Request struct {
 	Unnamed  bool   // Identity is derived from the address
 	TLS      bool   // the client's connection is encrypted
 	TLSName  string // from the client's verified certificate
+	// Import marks an admin's `volume import`. The rules for NBD clients do not apply, and it opens only a partial volume.
+	Import bool `json:",omitempty"`
 
 	Via    record.ServerID `json:"-"` // the door, set by the member's end of a tunnel
 	Route  uint64          // see server.ClientInfo

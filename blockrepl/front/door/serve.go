@@ -156,7 +156,7 @@ func (t *inbound) begin(op op, args *arguments) (any, error) {
 	r := args.Request
 	r.Via = t.from
 	if !t.certified { // any local user could have opened the tunnel
-		r.TLS, r.TLSName = false, ""
+		r.TLS, r.TLSName, r.Import = false, "", false
 	}
 	if op == opQuery {
 		return t.member.Query(t.ctx, r, args.Question)

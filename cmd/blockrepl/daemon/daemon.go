@@ -214,6 +214,7 @@ func (d *process) startServing(ctx context.Context, open *listeners) (err error)
 	close(d.serving)
 	d.reloads.keys.attach(d.nbd, d.server.Trust())
 	(&renewals{keys: d.reloads.keys, server: d.server}).register(d.api)
+	d.exports.registerImport(d.api)
 	commands := d.reloads.handler(d.api)
 	if d.reloads.limited {
 		commands = d.limitedCommands(commands)

@@ -86,7 +86,7 @@ func (a *admission) change(rules permissions) []*session {
 // allow reports whether the session is permitted.
 func (p permissions) allow(v *session) bool {
 	writes, ok := p.access(v.TLSName, v.Export.Volume)
-	return ok && (writes || !v.writes)
+	return v.Import || ok && (writes || !v.writes)
 }
 
 // permissions maps certificate names to their access. A nil map allows everything.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -35,6 +36,9 @@ var _ door.Backend = (*backend)(nil)
 func (m *backend) find(r *door.Request) (*server.Volume, server.ClientInfo, error) {
 	want := &r.Export
 	writes, ok := m.admission.access(r.TLSName, want.Volume)
+	if r.Import {
+		writes, ok = true, true
+	}
 	info := server.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil,
 		Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
@@ -46,7 +50,9 @@ func (m *backend) find(r *door.Request) (*server.Volume, server.ClientInfo, erro
 		v = m.server.VolumeByID(r.ID)
 	}
 	switch tls := &m.config().NBDTLS; {
-	case !r.Via.IsZero() && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == ""):
+	case r.Import && v != nil && !strings.HasSuffix(v.Name(), client.PartialSuffix):
+		return nil, info, fmt.Errorf("%w: volume %s is no unfinished import", nbd.ErrNotPermitted, v.Name())
+	case !r.Via.IsZero() && !r.Import && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == ""):
 		return nil, info, fmt.Errorf("%w: server %s requires TLS of its clients, through a door too", nbd.ErrNotPermitted, m.server.ID())
 	case !ok || v == nil || !v.Exported() || v.IsStale():
 		return nil, info, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)

@@ -92,7 +92,7 @@ func (b *backend) recheck() error {
 
 // admit checks a tunnel's first request. It demands the id, so that the checked volume is the one that is opened.
 func (b *backend) admit(r *door.Request) error {
-	if r.ID.IsZero() || len(b.server.Names(r.ID)) == 0 {
+	if r.Import || r.ID.IsZero() || len(b.server.Names(r.ID)) == 0 {
 		return fmt.Errorf("%w: %.64q", nbd.ErrUnknownExport, r.Export.Volume)
 	}
 	id := r.ID

@@ -1,0 +1,63 @@
+// Package container recognizes a file that only contains a disk, such as a qcow2 image or an archive. No client could
+// boot or mount its bytes from a volume.
+package container
+
+import "strings"
+
+// HeadBytes is how much of a file the signatures cover.
+const HeadBytes = 512
+
+// Container describes such a file.
+type Container struct {
+	Is    string // such as "a qcow2 image"
+	Next  string // how to get the raw disk out of it
+	Image bool   // qemu-img reads it
+}
+
+// The ways to get the disk out of a container. FILE stands for its path.
+const (
+	convertImage   = "convert it with `qemu-img convert -O raw FILE FILE.raw`"
+	extractArchive = "extract the disk from it"
+)
+
+func unpackWith(program string) string { return "unpack it with `" + program + " -dc FILE >FILE.raw`" }
+
+// signatures has none for a VHD of fixed size, which is the disk itself and a footer.
+var signatures = []struct {
+	off             int
+	magic, is, next string
+}{
+	{0, "QFI\xfb", "a qcow2 image", convertImage},
+	{0, "QED\x00", "a qed image", convertImage},
+	{0, "KDMV", "a vmdk image", convertImage},
+	{0, "COWD", "a vmdk image", convertImage},
+	{0, "# Disk DescriptorFile", "the descriptor of a vmdk image", convertImage},
+	{0, "conectix", "a vhd (vpc) image", convertImage},
+	{0, "vhdxfile", "a vhdx image", convertImage},
+	{64, "\x7f\x10\xda\xbe", "a vdi image", convertImage},
+	{0, "WithoutFreeSpace", "a parallels image", convertImage},
+	{0, "WithouFreSpacExt", "a parallels image", convertImage},
+	{0, "Bochs Virtual HD Image", "a bochs image", convertImage},
+	{0, "#!/bin/sh\n#V2.0 Format", "a cloop image", convertImage},
+	{0, "\x1f\x8b\x08", "compressed with gzip", unpackWith("gzip")},
+	{0, "\xfd7zXZ\x00", "compressed with xz", unpackWith("xz")},
+	{0, "\x28\xb5\x2f\xfd", "compressed with zstd", unpackWith("zstd")},
+	{0, "\x50\x2a\x4d\x18", "compressed with zstd", unpackWith("zstd")}, // pzstd starts with a skippable frame
+	{4, "1AY&SY", "compressed with bzip2", unpackWith("bzip2")},
+	{0, "\x04\x22\x4d\x18", "compressed with lz4", unpackWith("lz4")},
+	{0, "\x89LZO\x00", "compressed with lzop", unpackWith("lzop")},
+	{0, "PK\x03\x04", "a zip archive", extractArchive},
+	{0, "7z\xbc\xaf\x27\x1c", "a 7z archive", extractArchive},
+	{257, "ustar", "a tar archive or an OVA", extractArchive},
+	{0, "VMA\x00", "a vma backup of Proxmox", "extract the disk with `vma extract FILE DIRECTORY`"},
+}
+
+// Recognize reports whether head, the start of the file at path, is that of a container.
+func Recognize(path string, head []byte) (Container, bool) {
+	for _, s := range signatures {
+		if strings.HasPrefix(string(head[min(s.off, len(head)):]), s.magic) {
+			return Container{s.is, strings.ReplaceAll(s.next, "FILE", path), s.next == convertImage}, true
+		}
+	}
+	return Container{}, false
+}

@@ -1,0 +1,89 @@
+package client
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+)
+
+// ImportPath takes the content of a partial volume on POST. The parameters volume and uuid name the volume, and the
+// body is a series of pieces, each little-endian:
+//
+//	offset (8) | length (4) | data
+//
+// A piece that lies before the end of its predecessor is written only when all earlier ones are durable. A GET does
+// nothing.
+const ImportPath = "/v1/import"
+
+const (
+	// ImportHeaderBytes is the length of a piece without its data.
+	ImportHeaderBytes = 12
+	// ImportPieceMax bounds the data of a piece, in bytes.
+	ImportPieceMax = 1 << 20
+	// ImportMediaType is the content type of the body.
+	ImportMediaType = "application/octet-stream"
+)
+
+// ImportReport says that all pieces are durable.
+type ImportReport struct {
+	WrittenBytes int64 `json:"written_bytes"`
+}
+
+// pieces is a request's body of the type ImportMediaType.
+type pieces struct{ io.ReadCloser }
+
+// CheckImport returns an error if the server cannot serve Import, as one of 0.3.0 cannot.
+func (c *Client) CheckImport(ctx context.Context) error {
+	direct := *c
+	direct.Server = ""
+	_, err := get[struct{}](ctx, &direct, ImportPath)
+	if e, ok := errors.AsType[*CommandError](err); ok && e.Code == "" { // an unknown route has no code
+		return &CommandError{Text: "the server runs an older version, which cannot import", Next: "upgrade it, or ask another", Code: CodeRefused}
+	}
+	return err
+}
+
+// Import writes to the volume with that uuid, whose name must end in PartialSuffix, whatever fill passes to put. The
+// server need not have a copy. Unlike a Disk, it needs no access to an NBD address.
+func (c *Client) Import(ctx context.Context, volume, uuid string, fill func(put func(off int64, data []byte) error) error) (r ImportReport, err error) {
+	body, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
+	answered := make(chan error, 1)
+	go func() {
+		direct := *c
+		direct.Server = "" // a forwarded request must fit in memory
+		answer, err := direct.open(ctx, http.MethodPost, ImportPath+"?"+url.Values{"volume": {volume}, UUIDParameter: {uuid}}.Encode(), pieces{body})
+		if err == nil {
+			err = c.decode(ImportPath, answer, &r)
+			answer.Close()
+		}
+		body.Close()
+		answered <- err
+	}()
+	out := bufio.NewWriterSize(w, 64<<10)
+	var lost error // the request has ended, and its answer says why
+	err = fill(func(off int64, data []byte) error {
+		for part := range slices.Chunk(data, ImportPieceMax) {
+			header := binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(nil, uint64(off)), uint32(len(part)))
+			_, _ = out.Write(header) // the next call returns its error too
+			_, lost = out.Write(part)
+			off += int64(len(part))
+		}
+		return lost
+	})
+	if err == nil {
+		lost = out.Flush()
+	}
+	w.CloseWithError(err)
+	answerErr := <-answered
+	if lost != nil {
+		return r, cmp.Or(answerErr, lost)
+	}
+	return r, cmp.Or(err, answerErr)
+}

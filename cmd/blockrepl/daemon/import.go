@@ -1,0 +1,138 @@
+package daemon
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/nbd"
+	"golang.org/x/sync/semaphore"
+)
+
+// Comes from: `volume import`, at an address for commands. Does: writes the request's pieces to a partial volume, as a
+// client of this server's door would. Goes to: package door.
+
+const (
+	importIdentity = "blockrepl import"
+	// importBytesMax bounds the pieces in flight. Each counts as importPieceMin at least.
+	importBytesMax = 16 << 20
+	importPieceMin = 64 << 10
+)
+
+// importer is the client that an import is to the door.
+type importer struct {
+	ctx  context.Context
+	fail context.CancelCauseFunc
+}
+
+func (c importer) Gone() bool      { return c.ctx.Err() != nil }
+func (c importer) Abort(err error) { c.fail(err) }
+
+func (e *exports) registerImport(api *admin.API) {
+	api.Handle("GET "+client.ImportPath, func(http.ResponseWriter, *http.Request) {})
+	api.Handle("POST "+client.ImportPath, e.serveImport)
+}
+
+func (e *exports) serveImport(w http.ResponseWriter, r *http.Request) {
+	var c importer
+	c.ctx, c.fail = context.WithCancelCause(r.Context())
+	defer c.fail(nil)
+	q := r.URL.Query()
+	var report client.ImportReport
+	disk, err := e.openPartial(c, client.ExportName{Volume: q.Get("volume"), ID: q.Get(client.UUIDParameter)})
+	if err == nil {
+		report.WrittenBytes, err = c.write(disk, bufio.NewReader(r.Body))
+		disk.Leave()
+		disk.Close()
+	}
+	if err != nil {
+		w.Header().Set("Connection", "close") // the rest of the body is not read
+		admin.Refuse(w, fmt.Sprintf("write to volume %s: %v", q.Get("volume"), err), "")
+		return
+	}
+	reply(w, report)
+}
+
+func (e *exports) openPartial(c importer, want client.ExportName) (disk *door.Disk, err error) {
+	if !strings.HasSuffix(want.Volume, client.PartialSuffix) || want.ID == "" {
+		return nil, fmt.Errorf("an import needs a uuid, and a name that ends in %s", client.PartialSuffix)
+	}
+	t := &target{Request: door.Request{Export: want, Addr: "import", Identity: importIdentity, Import: true}}
+	if t.ID, err = e.identify(c.ctx, &t.Export, false); err == nil {
+		err = e.place(c.ctx, t)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if t.layout.ID.String() != want.ID {
+		return nil, fmt.Errorf("it has another uuid than %s", want.ID)
+	}
+	disk, _, err = e.door.Open(c.ctx, t.Request, c, door.Options{Layout: t.layout, Here: t.here})
+	return disk, err
+}
+
+// write returns when every piece of body is durable, or has failed.
+func (c importer) write(disk nbd.Disk, body io.Reader) (written int64, err error) {
+	flight := semaphore.NewWeighted(importBytesMax)
+	await := func() {
+		_ = flight.Acquire(context.Background(), importBytesMax) // every write ends with c.ctx
+		flight.Release(importBytesMax)
+	}
+	for end, size := int64(0), int64(0); !c.Gone(); {
+		w, err := readPiece(disk, body)
+		if err == io.EOF {
+			break
+		}
+		if err == nil && w.Off > size-w.Len { // the volume of a pipe grows meanwhile
+			size, err = disk.(nbd.Grower).SizeNow(c.ctx)
+		}
+		if err == nil && (w.Off < 0 || w.Off > size-w.Len) {
+			err = &client.RangeError{Off: w.Off, Len: w.Len, Size: size}
+		}
+		if err == nil && w.Off < end {
+			await()
+		}
+		if err == nil {
+			err = flight.Acquire(c.ctx, max(w.Len, importPieceMin))
+		}
+		if err != nil {
+			c.fail(err)
+			break
+		}
+		cost := max(w.Len, importPieceMin)
+		end, written = w.Off+w.Len, written+w.Len
+		w.Done = func(err error) {
+			if err != nil {
+				c.fail(err)
+			}
+			flight.Release(cost)
+		}
+		disk.Submit(c.ctx, w)
+	}
+	await()
+	return written, context.Cause(c.ctx)
+}
+
+// readPiece returns io.EOF only between two pieces.
+func readPiece(disk nbd.Disk, body io.Reader) (*nbd.Write, error) {
+	var header [client.ImportHeaderBytes]byte
+	if _, err := io.ReadFull(body, header[:]); err != nil {
+		return nil, err
+	}
+	w := &nbd.Write{Op: nbd.OpWrite, Off: int64(binary.LittleEndian.Uint64(header[:])), Len: int64(binary.LittleEndian.Uint32(header[8:]))}
+	if w.Len == 0 || w.Len > client.ImportPieceMax {
+		return nil, fmt.Errorf("a piece of %d bytes: want 1 to %d", w.Len, client.ImportPieceMax)
+	}
+	w.Data = disk.Alloc(int(w.Len))
+	if _, err := io.ReadFull(body, w.Data); err != nil {
+		return nil, fmt.Errorf("read the piece at byte %d: %w", w.Off, err)
+	}
+	return w, nil
+}

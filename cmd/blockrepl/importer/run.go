@@ -1,0 +1,187 @@
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// unfinished is the label of a partial volume. It tells the remains of an import from those of a clone.
+const unfinished = "unfinished import"
+
+// sectorBytes is the unit of a volume's size.
+const sectorBytes = 512
+
+// Import is the order for one import.
+type Import struct {
+	Admin  *client.Client
+	Volume string
+	// Create has the options of the new volume. Its SizeBytes may exceed the source's; 0 selects that.
+	Create client.CreateRequest
+	// Late has the options that are set once the volume is filled.
+	Late client.SetRequest
+	// Grow and Rename are the patterns for those requests.
+	Grow     client.ResizeRequest
+	Rename   client.RenameRequest
+	Timeout  time.Duration           // of each request but the copy
+	Progress func(client.WorkStatus) // its TotalBytes is 0 if unknown
+}
+
+// Report describes an import.
+type Report struct {
+	client.CreateReport
+	Source       string  `json:"source"`
+	Format       string  `json:"format"`
+	SourceBytes  int64   `json:"source_bytes"`  // the disk's size; 0 in the dry run for a pipe
+	WrittenBytes int64   `json:"written_bytes"` // without zeroes
+	Seconds      float64 `json:"seconds"`
+	Restarted    bool    `json:"restarted,omitempty"` // the remains of an earlier import are deleted
+}
+
+// Run imports s, or with Create.DryRun only checks that it could.
+func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
+	began, partial := time.Now(), im.Volume+client.PartialSuffix
+	r = Report{Source: s.Name, Format: s.Format, SourceBytes: s.SizeBytes}
+	create := im.Create
+	if create.SizeBytes != 0 && create.SizeBytes < s.SizeBytes {
+		return r, term.Usagef("--size %s: %s has %d bytes", units.Exact(create.SizeBytes), s.Name, s.SizeBytes)
+	}
+	create.SizeBytes = volumeSize(max(create.SizeBytes, s.SizeBytes))
+	if create.SizeBytes > units.VolumeMax {
+		return r, refused("", "%s has %s, but a volume at most %s", s.Name, units.Bytes(create.SizeBytes), units.Exact(units.VolumeMax))
+	}
+	if r.Restarted, err = im.prepare(ctx, partial); err != nil {
+		return r, err
+	}
+	if create.DryRun {
+		r.CreateReport, err = within(ctx, im, im.Admin.Create, im.Volume, create)
+		return r, err
+	}
+	if r.CreateReport, err = within(ctx, im, im.Admin.Create, partial, create); err != nil {
+		return r, err
+	}
+	if err := im.fill(ctx, s, &r); err != nil {
+		return r, incomplete(ctx, err, "the import did not finish", "repeat the command, which starts afresh; or give it up: blockrepl volume remove "+partial)
+	}
+	if err := im.finish(ctx, &r); err != nil {
+		return r, incomplete(ctx, err, "all data is in "+partial+", but it may lack its options and its name",
+			fmt.Sprintf("check them with `blockrepl volume show %s`, then: blockrepl volume rename %[1]s %s", partial, im.Volume))
+	}
+	r.Volume, r.Seconds = im.Volume, time.Since(began).Seconds()
+	return r, nil
+}
+
+// volumeSize returns the size of the smallest volume that holds n bytes.
+func volumeSize(n int64) int64 {
+	return max(units.VolumeMin, (min(n, units.VolumeMax+1)+sectorBytes-1)/sectorBytes*sectorBytes)
+}
+
+// within sends one command with the time limit.
+func within[Request, Answer any](ctx context.Context, im *Import, ask func(context.Context, string, Request) (Answer, error), volume string, q Request) (Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, im.Timeout)
+	defer cancel()
+	return ask(ctx, volume, q)
+}
+
+// incomplete returns the failure of an import that has left a partial volume.
+func incomplete(ctx context.Context, err error, what, next string) error {
+	if ctx.Err() != nil {
+		err = errors.New("interrupted")
+	}
+	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s: %w", what, &client.CommandError{Text: err.Error(), Code: client.CodeIncomplete}), Next: next}
+}
+
+// prepare checks that the server can import and that both names are free. It deletes the remains of an earlier
+// import, except in a dry run, and reports whether there were any.
+func (im *Import) prepare(ctx context.Context, partial string) (remains bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, im.Timeout)
+	defer cancel()
+	if err := im.Admin.CheckImport(ctx); err != nil {
+		return false, err
+	}
+	list, err := im.Admin.Volumes(ctx)
+	if err != nil {
+		return false, err
+	}
+	called := func(name string) int {
+		return slices.IndexFunc(list.Volumes, func(v client.VolumeLine) bool { return v.Name == name })
+	}
+	at := called(partial)
+	switch {
+	case called(im.Volume) >= 0:
+		return false, refused("choose another name", "there is a volume %s already, and an import replaces nothing", im.Volume)
+	case at < 0:
+		return false, nil
+	case list.Volumes[at].Label != unfinished:
+		return false, refused("choose another name; or, if nobody needs it: blockrepl volume remove "+partial,
+			"there is a volume %s, and it is no unfinished import", partial)
+	case im.Create.DryRun:
+		return true, nil
+	}
+	// The request goes by name: by its uuid it could reach an import that has just finished.
+	_, err = im.Admin.Remove(ctx, partial, client.RemoveRequest{})
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused {
+		return false, refused("wait for the other import, or choose another name", "another import may be filling %s: %s", partial, e.Text)
+	}
+	if err != nil {
+		return true, err
+	}
+	uuid := list.Volumes[at].UUID
+	list, _ = im.Admin.Volumes(ctx) // after an error here or below, it expires like any removed volume
+	for _, kept := range list.Removed {
+		if kept.UUID == uuid {
+			_, _ = im.Admin.Remove(ctx, kept.Name, client.RemoveRequest{})
+		}
+	}
+	return true, nil
+}
+
+// fill copies s into the partial volume of r.
+func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
+	partial := im.Admin.ByID(r.UUID)
+	partial.Passed = nil
+	if _, err := within(ctx, im, partial.Set, r.Volume, client.SetRequest{Label: new(unfinished)}); err != nil {
+		return err
+	}
+	to := destination{reserve: func(end int64) (err error) {
+		if grow := im.Grow; end > r.SizeBytes {
+			grow.SizeBytes = volumeSize(end)
+			r.SizeBytes = grow.SizeBytes
+			_, err = within(ctx, im, partial.Resize, r.Volume, grow)
+		}
+		return err
+	}}
+	began, total := time.Now(), s.DataBytes()
+	if s.SizeBytes == 0 {
+		total = im.Create.SizeBytes
+	}
+	to.read = func(done int64) {
+		left := time.Since(began).Seconds() / float64(max(1, done)) * float64(max(0, total-done))
+		im.Progress(client.WorkStatus{What: "import", DoneBytes: done, TotalBytes: total, LeftSeconds: left})
+	}
+	written, err := partial.Import(ctx, r.Volume, r.UUID, func(put func(int64, []byte) error) (err error) {
+		to.put = put
+		r.SourceBytes, err = s.copyTo(to, im.Create.SizeBytes)
+		return err
+	})
+	r.WrittenBytes = written.WrittenBytes
+	return cmp.Or(err, ctx.Err()) // Ctrl-C also ends the writer of a pipe, which looks like the end of the disk
+}
+
+// finish sets the remaining options of the filled volume of r, and renames it.
+func (im *Import) finish(ctx context.Context, r *Report) error {
+	partial, late, rename := im.Admin.ByID(r.UUID), im.Late, im.Rename
+	partial.Passed, late.Label, rename.To = nil, cmp.Or(late.Label, new("")), im.Volume
+	if _, err := within(ctx, im, partial.Set, r.Volume, late); err != nil {
+		return err
+	}
+	_, err := within(ctx, im, partial.Rename, r.Volume, rename)
+	return err
+}
