@@ -37,7 +37,7 @@ func (s *ClusterStatus) Leads() map[string]int {
 func (s *ClusterStatus) Moves() []Move {
 	b := balance{leads: s.Leads(), master: map[string]string{}, able: map[string][]string{}}
 	for i := range s.Servers {
-		if s.Servers[i].Draining { // it hands its volumes over by itself, and accepts none
+		if s.Servers[i].Draining || s.Servers[i].InMaintenance() { // it hands its volumes over by itself, and accepts none
 			delete(b.leads, s.Servers[i].Server)
 		}
 	}

@@ -22,7 +22,7 @@ type ClusterStatus struct {
 }
 
 // ServerStatus is the status of one server. For an unresponsive one, only Server, Reason, Next, Lost, Listed and its
-// last profile, Place to Door, are known.
+// last profile, Place to Cordon, are known.
 type ServerStatus struct {
 	Server    string       `json:"server"`
 	Answers   bool         `json:"answers"`
@@ -42,6 +42,7 @@ type ServerStatus struct {
 	Tags     []string          `json:"tags,omitempty"`
 	Draining bool              `json:"draining,omitempty"` // its volumes move away, and it accepts no new ones
 	Door     bool              `json:"door,omitempty"`     // it never holds a copy
+	Cordon
 	// OnlyVolumes holds the patterns of the volumes that a limited door may open. Such a door is listed while it
 	// runs, and without them if it is silent and its certificate ends soon.
 	OnlyVolumes []string `json:"only_volumes,omitempty"`

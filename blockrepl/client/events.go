@@ -104,6 +104,11 @@ const (
 	EventDraining     EventKind = "draining"      // the server's volumes begin to move away
 	EventUndrained    EventKind = "undrained"     // it accepts volumes again
 
+	EventCordoned        EventKind = "cordoned"         // a command at the server cordoned a server (server)
+	EventMaintenance     EventKind = "maintenance"      // likewise, it began or extended a maintenance (server, until)
+	EventUncordoned      EventKind = "uncordoned"       // likewise, it ended a cordon or a maintenance (server)
+	EventMaintenanceOver EventKind = "maintenance-over" // the maintenance of a server has run out (server)
+
 	EventDiskDraining  EventKind = "disk-draining"  // the copies on a disk begin to move away (disk)
 	EventDiskUndrained EventKind = "disk-undrained" // it accepts copies again (disk)
 	EventRelocated     EventKind = "relocated"      // a copy has moved to another disk of its server (from, to)
@@ -124,6 +129,7 @@ var EventKinds = []EventKind{
 	EventSettings, EventClockWrong, EventClockRight,
 	EventDiskFailed, EventDiskBack, EventRebuild, EventFileMissing, EventFileSaved,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,
+	EventCordoned, EventMaintenance, EventUncordoned, EventMaintenanceOver,
 	EventDiskDraining, EventDiskUndrained, EventRelocated, EventNotRelocated,
 	EventCertificateEnding, EventCertificateEnded, EventCertificateRenewed, EventCertificateRevoked,
 }

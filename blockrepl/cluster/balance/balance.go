@@ -76,9 +76,9 @@ func (k *Keeper) Run(ctx context.Context) {
 	}
 }
 
-// allHealthy reports whether all servers respond and all volumes are healthy.
+// allHealthy reports whether all servers respond, none is in maintenance, and all volumes are healthy.
 func allHealthy(st *client.ClusterStatus) bool {
-	return !slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Answers }) &&
+	return !slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Answers || s.InMaintenance() }) &&
 		!slices.ContainsFunc(st.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State != client.StateHealthy })
 }
 

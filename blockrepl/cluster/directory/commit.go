@@ -173,6 +173,19 @@ func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entr
 	return stored
 }
 
+// IgnoringCordons names those of the servers that answer, but drop the cordons in entries. It omits doors.
+func (d *Directory) IgnoringCordons(ctx context.Context, servers []record.ServerID) (names []string) {
+	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
+	defer cancel()
+	for a := range d.poll(ctx, servers, &Request{}) {
+		if a.err == nil && !a.Cordons && !a.Door {
+			names = append(names, a.from.String())
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // Tell is like StoreAt, but does not wait for the disks.
 func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries ...core.Entry) {
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)

@@ -40,7 +40,8 @@ type Reply struct {
 	Digest  uint64           `json:"digest"`
 	Counts  bool             `json:"counts,omitempty"` // the server has merged with a majority
 	Door    bool             `json:"door,omitempty"`
-	Taken   *core.TakenError `json:"taken,omitempty"` // why a claim was refused
+	Cordons bool             `json:"cordons,omitempty"` // the server keeps core.Cordon, as one of 0.3.0 does not
+	Taken   *core.TakenError `json:"taken,omitempty"`   // why a claim was refused
 	Entries []core.Entry     `json:"entries,omitempty"`
 	Next    int              `json:"next,omitempty"` // the From of the next request; core.Buckets at the end
 }
@@ -53,7 +54,7 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 	if err := check(q.Entries); err != nil {
 		return r, err
 	}
-	r.Counts, r.Door = d.Merged(), d.opt.Door // before the table is consulted
+	r.Counts, r.Door, r.Cordons = d.Merged(), d.opt.Door, true // before the table is consulted
 	r.Taken = d.apply(from, q)
 	if r.Taken == nil && q.Durable {
 		if err := d.Flush(ctx); err != nil {

@@ -109,7 +109,8 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 	maps.DeleteFunc(l.progress, func(id record.ServerID, _ *progress) bool { _, ok := absent[id]; return !ok })
 	for i := range l.status.Peers {
 		p := &l.status.Peers[i]
-		m := MemberCondition{Trouble: troubleOf(p), Draining: h.Host.Profile(p.Server).Draining}
+		profile := h.Host.Profile(p.Server)
+		m := MemberCondition{Trouble: troubleOf(p), Draining: profile.Draining, Maintenance: profile.Maintenance}
 		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
 		server := h.peers[p.Server]
 		if server == nil { // it was retired

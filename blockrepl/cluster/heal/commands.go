@@ -170,7 +170,7 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 	}
 	out.Servers = []string{}
 	for id, link := range h.Host.Links() {
-		if orders[id] != 0 || len(q.Servers) == 0 && link.Session == 0 && !h.Profile(id).Door {
+		if orders[id] != 0 || len(q.Servers) == 0 && link.Session == 0 && !h.Profile(id).Door && h.Profile(id).Maintenance == 0 {
 			orders[id], out.Servers = order, append(out.Servers, id.String())
 		}
 	}

@@ -51,6 +51,8 @@ type MemberCondition struct {
 	Slow     bool          // it makes progress, but has been catching up for slowAfter
 	Avoided  bool          // it is a move's new member, although an earlier move to its server has failed
 	Draining bool
+	// Maintenance is the time for which it must not be replaced, and should not lead.
+	Maintenance time.Duration
 	// Leaving is set if its disk is being drained, and no other disk of its server can take the copy. MayBeLeaving is
 	// set if the server has not said so yet.
 	Leaving, MayBeLeaving bool
@@ -58,6 +60,9 @@ type MemberCondition struct {
 	Hold                  time.Duration // the rest of its grace period after such an outage
 	Order                 Order
 }
+
+// sheds reports whether the member should not lead.
+func (m MemberCondition) sheds() bool { return m.Draining || m.Maintenance > 0 }
 
 // votes reports whether a member with this trouble can take part in a majority.
 func (t Trouble) votes() bool { return t != Away && t != Failed }
@@ -114,18 +119,19 @@ func Decide(f *Facts) Decision {
 	}
 	to, _ := f.Roster.Member(d.Move.To)
 	replaced := d.Action == Continue && d.Move.From == master && to.Votes
-	if next := f.successors(replaced); len(next) > 0 && (replaced || f.Members[master].Draining) {
+	if next := f.successors(replaced); len(next) > 0 && (replaced || f.Members[master].sheds()) {
 		d.Action, d.Successors = HandOver, next
 	}
 	return d
 }
 
-// successors returns the servers that can take over. Draining ones qualify only as a last resort.
+// successors returns the servers that can take over. Those that are draining or in maintenance qualify only as a
+// last resort.
 func (f *Facts) successors(must bool) []record.ServerID {
 	able := slices.DeleteFunc(roster.IDs(f.Roster.InSync), func(id record.ServerID) bool {
 		return id == f.Roster.Master() || id == f.Roster.Move.From || f.Members[id].Trouble != ""
 	})
-	staying := slices.DeleteFunc(slices.Clone(able), func(id record.ServerID) bool { return f.Members[id].Draining })
+	staying := slices.DeleteFunc(slices.Clone(able), func(id record.ServerID) bool { return f.Members[id].sheds() })
 	if must && len(staying) == 0 {
 		return able
 	}
@@ -186,7 +192,7 @@ func (f *Facts) due(m roster.Member) Decision {
 		if f.Members[m.ID].Trouble == Failed && !f.Roster.HasInSync(m.ID) {
 			d.Move.Cause, d.Rank = roster.Heal, RankDegraded
 		}
-	case d.Action == Rest && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID):
+	case d.Action == Rest && f.Roster.HealAfter != 0 && m.Role == roster.Copy && slices.Contains(f.Rotting, m.ID) && f.Members[m.ID].Maintenance == 0:
 		// A drain keeps it in sync until the new copy is complete, because it may have blocks that the others have lost.
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankDegraded, Why: "the disk of " + m.ID.String() + " keeps damaging blocks"}
 	case f.Balance == m.ID:
@@ -213,10 +219,10 @@ func (f *Facts) lost(m roster.Member) Decision {
 	if m.Role == roster.Copy && len(f.Roster.InSync) == 1 {
 		d.Rank = RankLastCopy
 	}
-	switch left := max(max(after, f.MinGrace)-c.For, f.patience(c)-c.Stalled, c.Hold); {
+	switch left := max(max(after, f.MinGrace)-c.For, f.patience(c)-c.Stalled, c.Hold, c.Maintenance); {
 	case c.Order != 0:
 		d.Why = fmt.Sprintf("%s is away, and the operator ordered its replacement", m.ID)
-	case c.Outage != "":
+	case c.Outage != "" && c.Maintenance == 0:
 		d.Action, d.Why, d.Next = Block, c.Outage, "restore their network or power; if they are gone for good: blockrepl heal"
 	case left > 0:
 		d.Action, d.Left = Wait, left
@@ -275,6 +281,8 @@ func (f *Facts) supervise(other *Decision) Decision {
 		d.Why = "verify found a difference on " + f.Roster.Master().String() + ", from which the new copy is made"
 	case to.Draining:
 		d.Why = move.To.String() + " is being drained"
+	case move.Cause == roster.Heal && from.Maintenance > 0 && from.Order == 0 && !from.Draining && !from.Leaving:
+		d.Why = move.From.String() + " is in maintenance"
 	case move.Cause == roster.Heal && from.Trouble == "" && !from.Draining && !from.Leaving && (target.Role == roster.Witness || f.Roster.HasInSync(move.From)):
 		d.Why = move.From.String() + " is back"
 	case move.Cause == roster.Drain && from.Trouble == "" && !from.Draining && !from.Leaving && !from.MayBeLeaving && !slices.Contains(f.Rotting, move.From):

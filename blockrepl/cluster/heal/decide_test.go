@@ -48,6 +48,8 @@ func factsOf(t *testing.T, text string) *Facts {
 			*r, _ = r.Start(roster.Move{From: s, To: id(w[2]), Cause: map[string]roster.Cause{"heal": roster.Heal, "drain": roster.Drain, "balance": roster.Balance}[w[1]]})
 		case "draining":
 			m.Draining = true
+		case "maintained":
+			m.Maintenance = d
 		case "leaving":
 			m.Leaving = true
 		case "unheard":
@@ -111,6 +113,20 @@ func TestDecide(t *testing.T) {
 		{"a draining, b removed, c removed", "drain a, rank 1"},
 		{"b draining, c away 1m", "block: c must return or be replaced first"},
 		{"b draining, c away 1h", "heal c, rank 2"},
+
+		{"c away 2h, c maintained 3h", "wait 3h0m0s"},
+		{"c away 1m, c maintained 5m", "wait 59m0s"},
+		{"c failed 1h, c maintained 3h", "wait 3h0m0s"},
+		{"c away 2h, c outage, c maintained 3h", "wait 3h0m0s"},
+		{"c away 2h, c maintained 3h, c ordered", "heal c, rank 2"},
+		{"c away 2h, b maintained 3h", "heal c, rank 2"},
+		{"c away 2h, c heal d, c maintained 3h", "cancel: c is in maintenance"},
+		{"c away 2h, c heal d, c maintained 3h, c ordered", "continue"},
+		{"c draining, c maintained 3h", "drain c, rank 1"},
+		{"a maintained 1h", "hand over to [b c]"},
+		{"a maintained 1h, b maintained 1h", "hand over to [c]"},
+		{"a maintained 1h, b maintained 1h, c maintained 1h", "rest"},
+		{"a maintained 1h, b removed, c async", "rest"},
 
 		{"c away 2h, c heal d", "continue"},
 		{"c behind, c heal d", "continue"},

@@ -50,6 +50,8 @@ type Healer struct {
 	unconfirmed map[record.VolumeID]*backoff
 	confirming  bool
 	slots       slots
+
+	maintenanceEnds map[record.ServerID]time.Duration // as of the last round
 }
 
 // observed is a volume with a recent status.
@@ -179,7 +181,7 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	h.watchTurnsLocked(now, volumes)
 	h.bookResyncsLocked(ctx, volumes)
 	h.watchFormerCopiesLocked(ctx, now, volumes)
-	events := h.decideLocked(ctx, now, volumes)
+	events := append(h.watchMaintenanceLocked(now), h.decideLocked(ctx, now, volumes)...)
 	h.pollResyncsLocked(ctx, now)
 	request, pause := h.slotRequestLocked(now), h.pauseLocked(volumes)
 	h.mu.Unlock()
@@ -285,7 +287,7 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	f := &Facts{
 		Name: l.Name(), Roster: l.status.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.status.Suspect, Balance: h.balancing[l.ID()].From,
 	}
-	own := MemberCondition{Draining: h.stored.Draining}
+	own := MemberCondition{Draining: h.stored.Draining, Maintenance: h.Host.Profile(h.ID).Maintenance}
 	h.leavingLocked(&own, l.ID(), h.leaving)
 	f.Members = map[record.ServerID]MemberCondition{h.ID: own}
 	if f.Roster.Move.Planned() {

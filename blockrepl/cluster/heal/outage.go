@@ -52,13 +52,13 @@ func outages(servers []presence) map[record.ServerID]string {
 }
 
 // watchOutagesLocked marks the peers that are part of a mass outage. Servers that the operator has given up
-// no longer count.
+// no longer count, and those in maintenance count as present.
 func (h *Healer) watchOutagesLocked(now time.Duration) {
 	awayFor := func(least time.Duration) map[record.ServerID]string {
 		list := []presence{{id: h.ID, zone: h.settings.Place[placement.Zone]}}
 		for id, p := range h.peers {
 			if profile := h.Host.Profile(id); !profile.Door && h.stored.Orders[id] == 0 {
-				list = append(list, presence{id, profile.Place[placement.Zone], p.Session == 0 && now-p.since >= least, p.since})
+				list = append(list, presence{id, profile.Place[placement.Zone], p.Session == 0 && now-p.since >= least && profile.Maintenance == 0, p.since})
 			}
 		}
 		return outages(list)

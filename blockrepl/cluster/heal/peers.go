@@ -23,6 +23,20 @@ type Profile struct {
 	Tags     []string          `json:"tags,omitempty"`
 	Door     bool              `json:"door,omitempty"` // it holds no volumes
 	Draining bool              `json:"draining,omitempty"`
+	// Cordoned and Maintenance, the time that is left of it, always come from this server's directory.
+	Cordoned    bool          `json:"-"`
+	Maintenance time.Duration `json:"-"`
+}
+
+// Sheds returns why the server hands over the volumes that it leads, or "". It completes "the server is ...".
+func (p Profile) Sheds() string {
+	switch {
+	case p.Draining:
+		return "being drained"
+	case p.Maintenance > 0:
+		return placement.InMaintenance
+	}
+	return ""
 }
 
 // unfit returns why the server accepts no volumes, or "".
@@ -32,6 +46,10 @@ func (p Profile) unfit() string {
 		return "only a door"
 	case p.Draining:
 		return "draining"
+	case p.Cordoned:
+		return placement.Cordoned
+	case p.Maintenance > 0:
+		return placement.InMaintenance
 	}
 	return ""
 }
@@ -74,10 +92,11 @@ func (h *Healer) Profile(id record.ServerID) Profile {
 }
 
 func (h *Healer) profileLocked(id record.ServerID) Profile {
+	p := h.Host.Profile(id)
 	if id == h.ID {
-		return Profile{Place: h.settings.Place, Tags: h.settings.Tags, Door: h.Door, Draining: h.stored.Draining}
+		p.Place, p.Tags, p.Door, p.Draining = h.settings.Place, h.settings.Tags, h.Door, h.stored.Draining
 	}
-	return h.Host.Profile(id)
+	return p
 }
 
 // Configure replaces the settings of a running Healer.
@@ -291,11 +310,13 @@ func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placem
 	defer h.mu.Unlock()
 	var list []placement.Server
 	for _, s := range h.serversLocked() {
-		r, ok := replies[record.MustServerID(s.ID)]
-		if ok { // its announcement may still be on its way
-			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, r.Unfit
+		id := record.MustServerID(s.ID)
+		r, ok := replies[id]
+		if ok { // its announcement may still be on its way, and a server of 0.3.0 does not know of its cordon
+			known := h.Host.Profile(id)
+			r.Profile.Cordoned, r.Profile.Maintenance = known.Cordoned, known.Maintenance
+			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, cmp.Or(r.Profile.unfit(), r.Unfit)
 		} else {
-			id := record.MustServerID(s.ID)
 			s.Away = h.profileLocked(id).unfit() == "" && h.peers[id] != nil && h.peers[id].Mute == ""
 			s.Unfit = cmp.Or(s.Unfit, "no answer on its link")
 		}

@@ -16,18 +16,11 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// DefaultCopies is the number of copies that a volume gets by default, if the cluster has that many servers.
-const DefaultCopies = 3
-
 // Place sets the servers and witnesses of a new volume. Two copies get a witness if the cluster has a third
 // server. A chosen server may refuse the volume; Place then marks it as unfit and chooses again. If too few
 // servers run, it also chooses some that are away.
 func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force bool, servers []placement.Server, rng *rand.Rand) error {
-	copies = cmp.Or(copies, max(1, min(DefaultCopies, len(servers))))
-	witnesses := 0
-	if copies == 2 && len(servers) > 2 {
-		witnesses = 1
-	}
+	copies, witnesses := placement.Shape(servers, copies)
 	return l.place(ctx, e, placement.Request{}, copies, witnesses, force, servers, rng)
 }
 

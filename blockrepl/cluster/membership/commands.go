@@ -52,12 +52,8 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 		return err
 	}
 	defer s.unlock()
-	if s.Entry(s.opt.ID).State == core.Retired {
-		return fmt.Errorf("server %s is retired: type this on another server", s.opt.ID)
-	}
 	d := s.opt.Directory
-	err := d.Refresh(ctx, []core.Key{core.ServerKey(id)})
-	if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !(few && force) {
+	if err := s.refresh(ctx, []core.Key{core.ServerKey(id)}, force); err != nil {
 		return err
 	}
 	e, err := edit(s.Entry(id))

@@ -68,6 +68,9 @@ func joined(e core.Server, id record.ServerID, addr string) core.Server {
 
 func retired(e core.Server) core.Server {
 	e.Change, e.Term, e.State = e.Change+1, e.Term+1, core.Retired
+	if e.Cordon.Version > 0 { // the id may go to another machine
+		e.Cordon = core.Cordon{Version: e.Cordon.Version + 1}
+	}
 	return e
 }
 

@@ -33,7 +33,7 @@ func randomEntry(r *rand.Rand) Entry {
 		return v.Entry()
 	case 1:
 		return Server{a, Standing{Change: r.Uint64N(2), State: serverStates[r.IntN(3)]},
-			Profile{Term: r.Uint64N(2), Version: r.Uint64N(2), Addr: word()}}.Entry()
+			Profile{Term: r.Uint64N(2), Version: r.Uint64N(2), Addr: word()}, Cordon{Version: r.Uint64N(2), Lasting: r.IntN(2) == 0}}.Entry()
 	case 2:
 		return Credential{Server: a, Version: r.Uint64N(2), Serial: word()}.Entry()
 	case 3:

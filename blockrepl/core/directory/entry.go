@@ -85,6 +85,9 @@ func (e Entry) Overtakes(o Entry) bool {
 		a.Pending, b.Pending = false, false
 		return a.Compare(b) > 0
 	case e.Server != nil:
+		if o.Server.Change == 0 && o.Server.Cordon.Version > 0 { // a cordon alone
+			return e.Server.Cordon.compare(o.Server.Cordon) > 0
+		}
 		return o.Server.Change > 0 && e.Server.Standing.compare(o.Server.Standing) > 0
 	}
 	return false

@@ -5,16 +5,26 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Server is a server's entry. Standing and Profile merge separately, so that a server cannot undo its retirement
-// by announcing itself. A writer may leave the part that is not its own zero.
+// Server is a server's entry. Its three parts merge separately, so that neither an announcement nor a cordon can
+// undo a retirement. A writer may leave the parts that are not its own zero.
 type Server struct {
 	ID record.ServerID `json:"id"`
 	Standing
 	Profile
+	Cordon Cordon `json:"cordon,omitzero"`
+}
+
+// Cordon is the part of a server's entry that `server cordon` changes. Servers of 0.3.0 drop it, and their entry then
+// loses in a merge.
+type Cordon struct {
+	Version uint64    `json:"version"`
+	Lasting bool      `json:"lasting,omitempty"` // the server is cordoned until a command ends that
+	Until   time.Time `json:"until,omitzero"`    // the end of its maintenance by the cluster's clock, which may have passed
 }
 
 // Standing is the part of a server's entry that commands change.
@@ -68,9 +78,14 @@ func (s Standing) compare(o Standing) int {
 		compareEncoded(s, o))
 }
 
+func (c Cordon) compare(o Cordon) int {
+	return cmp.Or(cmp.Compare(c.Version, o.Version), compareEncoded(c, o))
+}
+
 func (s *Server) merge(o *Server) Server {
 	return Server{ID: s.ID, Standing: later(s.compare(o.Standing), s.Standing, o.Standing),
-		Profile: later(cmp.Or(cmp.Compare(s.Term, o.Term), cmp.Compare(s.Version, o.Version)), s.Profile, o.Profile)}
+		Profile: later(cmp.Or(cmp.Compare(s.Term, o.Term), cmp.Compare(s.Version, o.Version)), s.Profile, o.Profile),
+		Cordon:  later(s.Cordon.compare(o.Cordon), s.Cordon, o.Cordon)}
 }
 
 func (s *Server) check() error {

@@ -39,6 +39,14 @@ const (
 	shortlist = 3
 	// namesMax bounds the servers that an error names for each reason.
 	namesMax = 3
+	// defaultCopies is the number of copies that a volume gets by default, if the cluster has that many servers.
+	defaultCopies = 3
+)
+
+// The values of Server.Unfit that `server cordon` causes.
+const (
+	Cordoned      = "cordoned"
+	InMaintenance = "in maintenance"
 )
 
 // ErrBusy is returned if the best servers are all receiving as many copies as they may. A later try can succeed.
@@ -121,6 +129,17 @@ func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
 		n--
 	}
 	return best[rng.IntN(n)].ID, nil
+}
+
+// Shape returns the numbers of copies and witnesses of a new volume. copies is the wish, or 0 for the default. Cordoned
+// servers do not count, so that two servers and a far one behave like two; but they never cause a single copy.
+func Shape(servers []Server, copies int) (_, witnesses int) {
+	open := len(slices.DeleteFunc(slices.Clone(servers), func(s Server) bool { return s.Unfit == Cordoned }))
+	copies = cmp.Or(copies, max(1, min(2, len(servers)), min(defaultCopies, open)))
+	if copies == 2 && open > 2 {
+		witnesses = 1
+	}
+	return copies, witnesses
 }
 
 // Initial returns the servers for a new volume: the copies, then the witnesses. The first is the running copy
@@ -320,7 +339,11 @@ func (e *NoServerError) Error() string {
 	if len(e.reasons) == 0 {
 		return "the cluster has no other server"
 	}
-	return "no other server fits: " + e.reasons.String()
+	text := "no other server fits: " + e.reasons.String()
+	if i := slices.IndexFunc(e.reasons, func(r rejection) bool { return r.why == Cordoned || r.why == InMaintenance }); i >= 0 {
+		text += fmt.Sprintf("; `blockrepl server uncordon %s` opens %[1]s again", e.reasons[i].ids[0])
+	}
+	return text
 }
 
 func (r *rejections) add(why, id string) {

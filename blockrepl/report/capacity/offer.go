@@ -11,9 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
-// defaultCopies is the number of copies that `volume create` makes if the cluster has that many servers.
-const defaultCopies = 3
-
 // Wish holds the placement options of a new volume.
 type Wish struct {
 	Copies int // 0: the default
@@ -24,7 +21,7 @@ type Wish struct {
 // suits reports whether d may take a copy, whatever its size.
 func (w *Wish) suits(s *client.ServerStatus, d *client.DiskStatus) bool {
 	lacks := func(tag string) bool { return !slices.Contains(s.Tags, tag) && !slices.Contains(d.Tags, tag) }
-	return !s.Door && !s.Draining && s.Unfit == "" && d.State == client.DiskOK && (w.Apart == "" || s.Place[w.Apart] != "") && !slices.ContainsFunc(w.Tags, lacks)
+	return !s.Door && !s.Draining && !s.Closed() && s.Unfit == "" && d.State == client.DiskOK && (w.Apart == "" || s.Place[w.Apart] != "") && !slices.ContainsFunc(w.Tags, lacks)
 }
 
 // Suits reports whether a server may take a copy of such a volume, whatever its size.
@@ -45,23 +42,25 @@ func LargestOn(s *client.ServerStatus, w Wish) (bytes int64) {
 // OfferOf returns the space for new volumes with these options.
 func OfferOf(servers []client.ServerStatus, w Wish) client.Offer {
 	servers = slices.DeleteFunc(slices.Clone(servers), func(s client.ServerStatus) bool { return s.Door })
-	w.Copies = cmp.Or(w.Copies, max(1, min(defaultCopies, len(servers))))
-	o := client.Offer{Copies: w.Copies, LargestBytes: largest(servers, w)}
+	list := make([]placement.Server, len(servers))
+	for i := range servers {
+		list[i] = candidate(&servers[i])
+	}
+	copies, witnesses := placement.Shape(list, w.Copies)
+	w.Copies = copies
+	o := client.Offer{Copies: copies, LargestBytes: largest(servers, list, w, witnesses)}
 	if o.LargestBytes > 0 {
 		o.AvailableBytes = available(servers, w)
 	}
 	return o
 }
 
-// largest returns the greatest size for which the placement of `volume create` finds members.
-func largest(servers []client.ServerStatus, w Wish) int64 {
-	witnesses := 0
-	if w.Copies == 2 && len(servers) > 2 {
-		witnesses = 1
-	}
-	list, most := make([]placement.Server, len(servers)), make([]int64, len(servers))
+// largest returns the greatest size for which the placement of `volume create` finds members. list has the
+// candidate for each server.
+func largest(servers []client.ServerStatus, list []placement.Server, w Wish, witnesses int) int64 {
+	most := make([]int64, len(servers))
 	for i := range servers {
-		list[i], most[i] = candidate(&servers[i]), LargestOn(&servers[i], w)
+		most[i] = LargestOn(&servers[i], w)
 	}
 	sizes := slices.Compact(slices.Sorted(slices.Values(most)))
 	fitting := sort.Search(len(sizes), func(n int) bool {
@@ -87,6 +86,10 @@ func candidate(s *client.ServerStatus) placement.Server {
 	switch {
 	case s.Draining:
 		p.Unfit = "draining"
+	case s.Cordoned:
+		p.Unfit = placement.Cordoned
+	case s.InMaintenance():
+		p.Unfit = placement.InMaintenance
 	case !s.Answers:
 		p.Unfit, p.Away = "no answer", !s.Linked
 	}

@@ -1,0 +1,103 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: `server cordon` and `server uncordon`. Does: changes the cordons of servers on a majority. Goes to:
+// whoever places copies or moves masters, through CordonAt.
+
+// CordonAt returns a server's cordon at a time of the cluster's clock. A maintenance ends without any change of its entry.
+func CordonAt(e core.Server, now time.Time) client.Cordon {
+	c := client.Cordon{Cordoned: e.Cordon.Lasting}
+	if now.Before(e.Cordon.Until) {
+		c.MaintenanceUntil = e.Cordon.Until
+	}
+	return c
+}
+
+// cordoned returns the cordon that a request makes of c.
+func cordoned(c core.Cordon, q *client.CordonRequest, now time.Time) core.Cordon {
+	c.Version++
+	switch {
+	case q.Undo:
+		c.Lasting, c.Until = c.Lasting && q.All, time.Time{} // a far server stays cordoned after the cluster's maintenance
+	case q.MaintenanceSeconds > 0:
+		c.Until = now.Truncate(time.Second).Add(time.Duration(q.MaintenanceSeconds) * time.Second).UTC()
+	default:
+		c.Lasting = true
+	}
+	return c
+}
+
+// Cordon carries out a valid request at a time of the cluster's clock. All its servers change in one step, so that
+// no master moves to a server that is about to follow.
+func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.Time) (r client.CordonReport, err error) {
+	if err := s.lock(ctx); err != nil {
+		return r, err
+	}
+	defer s.unlock()
+	d := s.opt.Directory
+	var all []record.ServerID
+	var keys []core.Key
+	for _, e := range d.Table().Servers() {
+		all, keys = append(all, e.ID), append(keys, core.ServerKey(e.ID))
+	}
+	if err := s.refresh(ctx, keys, q.NoMajority); err != nil {
+		return r, err
+	}
+	selected, err := selectServers(d.Table().Servers(), &q)
+	if err != nil {
+		return r, err
+	}
+	var entries []core.Entry
+	for _, e := range selected {
+		e.Cordon = cordoned(e.Cordon, &q, now)
+		entries = append(entries, core.Server{ID: e.ID, Cordon: e.Cordon}.Entry())
+		r.Servers = append(r.Servers, client.ServerCordon{Server: e.ID.String(), Cordon: CordonAt(e, now)})
+	}
+	r.Ignoring = d.IgnoringCordons(ctx, all)
+	if q.DryRun {
+		return r, nil
+	}
+	if err := d.Commit(ctx, q.NoMajority, entries...); err != nil {
+		return r, err
+	}
+	d.StoreAt(ctx, all, entries...) // the next command may be typed at any of them
+	return r, nil
+}
+
+// selectServers returns the entries that a request names.
+func selectServers(entries []core.Server, q *client.CordonRequest) (selected []core.Server, err error) {
+	for _, e := range entries {
+		if e.State != core.Retired && (q.All && !e.Door || slices.Contains(q.Servers, e.ID.String())) {
+			selected = append(selected, e)
+		}
+	}
+	for _, name := range q.Servers {
+		if !slices.ContainsFunc(selected, func(e core.Server) bool { return e.ID.String() == name }) {
+			return nil, fmt.Errorf("%w: %.20q", ErrNoServer, name)
+		}
+	}
+	return selected, nil
+}
+
+// refresh fetches what a majority knows of the keys, before a command changes them.
+func (s *Servers) refresh(ctx context.Context, keys []core.Key, force bool) error {
+	if s.Entry(s.opt.ID).State == core.Retired {
+		return fmt.Errorf("server %s is retired: type this on another server", s.opt.ID)
+	}
+	err := s.opt.Directory.Refresh(ctx, keys)
+	if _, few := errors.AsType[*core.NoMajorityError](err); few && force {
+		return nil
+	}
+	return err
+}
