@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 // Limits of the search for a server.
@@ -120,7 +122,7 @@ func (c *failover) lost(now time.Time, why error, jitter float64) (pause time.Du
 	case now.Sub(c.refused) >= enough:
 		return 0, err
 	}
-	pause = min(pauseFirst<<min(c.tried/len(c.servers)-1, 10), pauseMost)
+	pause = backoff.Between(pauseFirst, pauseMost).After(c.tried / len(c.servers))
 	return pause/2 + time.Duration(jitter*float64(pause/2)), nil
 }
 

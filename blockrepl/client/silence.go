@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -48,7 +49,7 @@ func (s *silence) look(now time.Time, wait, answered bool) (ask bool) {
 	case s.ask.IsZero():
 		s.ask = now.Add(silenceFirst)
 	case !now.Before(s.ask):
-		s.ask = now.Add(min(silenceAgain<<min(s.asked, 10), silenceMost))
+		s.ask = now.Add(backoff.Between(silenceAgain, silenceMost).After(s.asked + 1))
 		s.asked++
 		return true
 	}

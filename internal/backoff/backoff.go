@@ -7,6 +7,9 @@ import "time"
 // Policy is a pause that doubles from Min to Max.
 type Policy struct{ Min, Max time.Duration }
 
+// Between returns the Policy with those bounds.
+func Between(least, most time.Duration) Policy { return Policy{least, most} }
+
 // Next returns the pause that follows last, which is 0 before the first.
 func (p Policy) Next(last time.Duration) time.Duration { return min(max(2*last, p.Min), p.Max) }
 

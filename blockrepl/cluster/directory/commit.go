@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -214,7 +215,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 	}
 	var grace *time.Timer
 	var taken, own error
-	for pause, ask := time.Millisecond, slices.Clone(voters); ; pause = min(2*pause, d.opt.PeerTimeout/4) {
+	for pause, ask := time.Millisecond, slices.Clone(voters); ; pause = backoff.Between(time.Millisecond, d.opt.PeerTimeout/4).Next(pause) {
 		var again []record.ServerID
 		for a := range d.poll(ctx, ask, q) {
 			switch {

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/pace"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -61,7 +62,7 @@ type step struct {
 // memory is what a server remembers of one volume from one decision to the next.
 type memory struct {
 	stay
-	handovers, fetches backoff
+	handovers, fetches retry
 	handedTo           record.ServerID // by this server at handedAt, or zero
 	handedAt           time.Duration
 	handedAdmissions   int // its replica.PeerStatus.Admissions then
@@ -81,22 +82,22 @@ type stay struct {
 	ordered record.ServerID // the writer's host while the order of a copy to it is open, or zero
 }
 
-// backoff spaces out the attempts at one server.
-type backoff struct {
+// retry spaces out the attempts at one server.
+type retry struct {
 	server    record.ServerID
 	at, pause time.Duration
 	why       string
 }
 
-func (b *backoff) extend(id record.ServerID, now time.Duration, why string) {
+func (b *retry) extend(id record.ServerID, now time.Duration, why string) {
 	if id != b.server || now > b.at+forgetAfter {
 		b.pause = 0
 	}
-	pause := min(max(2*b.pause, retryMin), retryMax)
-	*b = backoff{id, now + pause, pause, why}
+	pause := backoff.Between(retryMin, retryMax).Next(b.pause)
+	*b = retry{id, now + pause, pause, why}
 }
 
-func (b *backoff) holds(id record.ServerID, now time.Duration) bool {
+func (b *retry) holds(id record.ServerID, now time.Duration) bool {
 	return id == b.server && now < b.at
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -124,7 +125,7 @@ func (l *Volumes) holder(path string) string {
 func (l *Volumes) awaitCreation(ctx context.Context, e datadir.Entry, young time.Duration) {
 	began := time.Now()
 	defer l.setYoung(e.UUID, false)
-	for wait := creationPoll; ; wait = min(2*wait, time.Second) {
+	for wait := creationPoll; ; wait = backoff.Between(creationPoll, time.Second).Next(wait) {
 		v := l.Server.ByID(e.UUID)
 		if v == nil {
 			return // it was removed

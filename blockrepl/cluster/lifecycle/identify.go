@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -91,7 +92,7 @@ func (l *Volumes) Resolve(ctx context.Context, name string, id record.VolumeID, 
 		return record.VolumeID{}, l.errUnconfirmed(name)
 	}
 	began := time.Now()
-	for pause := usePoll; ; pause = min(2*pause, l.PeerTimeout/8) {
+	for pause := usePoll; ; pause = backoff.Between(usePoll, l.PeerTimeout/8).Next(pause) {
 		found, err := l.Identify(ctx, name)
 		switch unconfirmed := errors.Is(err, ErrUnconfirmed); {
 		case !id.IsZero() && l.HasName(id, name):

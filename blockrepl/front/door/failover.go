@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -219,7 +220,7 @@ func (d *Disk) run() {
 			pause = 0
 		}
 		clock.Sleep(d.ctx, pause) // a member may accept every upstream and end it at once
-		pause = backoff(pause)
+		pause = backoff.Between(pauseMin, pauseMax).Next(pause)
 		next, err := d.reconnect()
 		if err != nil {
 			d.end(err)
@@ -240,8 +241,6 @@ func (d *Disk) keepHolding() {
 		signal(d.wake)
 	}
 }
-
-func backoff(pause time.Duration) time.Duration { return min(max(2*pause, pauseMin), pauseMax) }
 
 // serve sends parked writes over l until it ends, and returns the cause.
 func (d *Disk) serve(l *upstream) error {
@@ -292,7 +291,7 @@ func (d *Disk) resend(l *upstream) bool {
 func (d *Disk) reconnect() (*upstream, error) {
 	var logged time.Time
 	var refused time.Time // when the present run of hopeless searches began
-	for pause := pauseMin; ; pause = backoff(pause) {
+	for pause := pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		l, err := d.connect(d.ctx, true, false)
 		failed, ok := errors.AsType[*searchError](err)
 		if !ok {

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -69,7 +70,7 @@ func CheckVolumes(volumes []string) error {
 // Take takes the snapshots of a valid request, or none. It cleans up even after ctx has ended.
 func (s *Service) Take(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
 	ids := map[string]record.VolumeID{} // the first attempt fills it
-	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {
+	for began, pause := time.Now(), pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		// The random part separates commands that read the same time.
 		at := s.server.Wall().Add(-rand.N(100 * time.Microsecond))
 		report, err := s.try(ctx, s.newRound(Attempt{at.UnixNano(), q.Name, q.KeepSeconds, q.Volumes, ids, q.Hold}), q.DryRun)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -158,7 +159,7 @@ func (r *round) end(ctx context.Context) {
 // undo removes the attempt's snapshots, retrying for the given time. It returns the volumes that may still have one.
 func (r *round) undo(ctx context.Context, patience time.Duration) (left []string) {
 	left = r.Volumes
-	for began, pause := time.Now(), pauseMin; ; pause = min(2*pause, pauseMax) {
+	for began, pause := time.Now(), pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		outcomes := r.run(ctx, stepUndo, stepWait, left)
 		left = nil
 		for _, o := range outcomes {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 // accept accepts links from peers until ln is closed.
@@ -24,7 +25,7 @@ func (ls *Links) accept(ln net.Listener) {
 			if !clock.Sleep(ls.ctx, pause) {
 				return
 			}
-			pause = min(2*pause, backoffMax)
+			pause = backoff.Between(backoffMin, backoffMax).Next(pause)
 			continue
 		}
 		pause = backoffMin

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 // reach starts connecting to a peer. The caller holds configMu.
@@ -94,7 +95,7 @@ func (ls *Links) keepLinked(p *server) {
 		if !clock.Sleep(ls.ctx, wait/2+jitter) {
 			return
 		}
-		wait = min(2*wait, most)
+		wait = backoff.Between(backoffMin, most).Next(wait)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -99,7 +100,7 @@ func (p *server) holdBack(v Volume, now replica.Time) time.Duration {
 	if c.times <= 1 || now.Sub(c.at) > closingsForgotten {
 		return 0
 	}
-	return min(holdBackMin<<min(c.times-2, 16), holdBackMax)
+	return backoff.Between(holdBackMin, holdBackMax).After(c.times - 1)
 }
 
 // admit rejects a second server with p's id while the first is linked. It runs in the handshake so that the

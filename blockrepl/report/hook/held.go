@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 const (
@@ -35,7 +36,7 @@ func (h *held) delay(now time.Time, kind client.EventKind) time.Duration {
 	if !ok || now.Sub(last.released) > 2*holdMost {
 		return holdLeast
 	}
-	return min(2*last.delay, holdMost)
+	return backoff.Between(holdLeast, holdMost).Next(last.delay)
 }
 
 func (h *held) add(now time.Time, e *client.StateChange) {

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 // Comes from: failed store calls. Does: retries transient errors with backoff, honoring Retry-After. Goes to:
@@ -73,7 +75,7 @@ func (p *retrying) retryResumable(ctx context.Context, do func(context.Context) 
 	asked := new(atomic.Int64)
 	call := context.WithValue(ctx, pauseKey{}, asked)
 	began, failed := time.Now(), false
-	for pause := pauseMin; ; pause = min(2*pause, pauseMax) {
+	for pause := pauseMin; ; pause = backoff.Between(pauseMin, pauseMax).Next(pause) {
 		asked.Store(0)
 		progressed, err := do(call)
 		if err == nil || final(err) || ctx.Err() != nil || errors.Is(err, errUnmounted) && p.wait < workPatience {

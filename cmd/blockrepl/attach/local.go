@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -211,7 +212,7 @@ func (l *Local) cut(d nbdDevice, k *nbdKernel) error {
 // dial retries until the server offers the volume, the error is final, or ctx ends.
 func (l *Local) dial(ctx context.Context) (*nbdConn, error) {
 	var logged time.Time
-	for wait := retryMin; ; wait = min(2*wait, localRetry) {
+	for wait := retryMin; ; wait = backoff.Between(retryMin, localRetry).Next(wait) {
 		conn, err := l.dialOnce(ctx)
 		if err == nil || final(err) {
 			return conn, err

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -38,7 +39,7 @@ func (a *attachment) preferResponsive(ctx context.Context) {
 // With once it fails after the first round, so that an interactive user sees the reasons.
 func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 	warned := false
-	for wait := retryMin; ; wait = min(2*wait, retryMax) {
+	for wait := retryMin; ; wait = backoff.Between(retryMin, retryMax).Next(wait) {
 		var errs []error
 		var why []string
 		servers := a.servers()

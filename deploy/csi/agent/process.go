@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 const (
@@ -33,7 +34,7 @@ func startProcess(o *options, output io.Writer, log *slog.Logger) *process {
 	p := &process{cancel: cancel, done: make(chan struct{})}
 	go func() { // ends with ctx; stop waits for it
 		defer close(p.done)
-		for pause := restartMin; ; pause = min(2*pause, restartMax) {
+		for pause := restartMin; ; pause = backoff.Between(restartMin, restartMax).Next(pause) {
 			began := time.Now()
 			err := p.serve(ctx, o, output)
 			if ctx.Err() != nil {
