@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -25,6 +26,8 @@ type Move struct {
 	Data  string
 	To    string             // the value of the configuration key journal
 	ID    record.Incarnation // random
+	// DryRun makes Run check the destination, and return the bytes that it would copy.
+	DryRun bool
 }
 
 // Run moves the journal and returns the bytes copied. It returns ErrInUse if the server runs.
@@ -47,6 +50,9 @@ func (m *Move) Run() (copied int64, err error) {
 		return 0, err
 	}
 	to := OwnJournalDir(m.Data, m.To)
+	if m.DryRun {
+		return m.plan(from, to, old, id.Incarnation)
+	}
 	switch {
 	case from == RecordsDir(m.Data, to):
 		old = nil
@@ -64,15 +70,52 @@ func (m *Move) Run() (copied int64, err error) {
 	return copied, nil
 }
 
+// plan makes the checks of out, and adds up the journal's files.
+func (m *Move) plan(from, to string, old *placeFile, mover record.Incarnation) (bytes int64, err error) {
+	if from == RecordsDir(m.Data, to) {
+		return 0, nil
+	}
+	if to != "" {
+		leftOver, err := m.isLeftOver(to, old, mover)
+		if err == nil && !leftOver {
+			err = checkVacant(m.Files, to)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	names, err := m.Files.List(from)
+	if err != nil {
+		return 0, err
+	}
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !journal.HoldsData(name) }) {
+		src, err := m.Files.Open(filepath.Join(from, name))
+		if err != nil {
+			return 0, err
+		}
+		n, err := io.Copy(io.Discard, io.NewSectionReader(src, 0, record.MaxSize))
+		if err := errors.Join(err, src.Close()); err != nil {
+			return 0, err
+		}
+		bytes += n
+	}
+	return bytes, nil
+}
+
+// isLeftOver reports whether dir holds the copy of an earlier move. It fails if dir is the journal's present place.
+func (m *Move) isLeftOver(dir string, old *placeFile, mover record.Incarnation) (bool, error) {
+	owner, err := readPlace(m.Files, filepath.Join(dir, ownerName))
+	if err == nil && owner != nil && old != nil && owner.ID == old.ID {
+		err = misplaced("%s is %s, or a copy of it: name an empty directory", dir, old.Dir)
+	}
+	return err == nil && owner != nil && owner.Mover == mover, err
+}
+
 // out copies the journal to a directory of its own, and switches to it.
 func (m *Move) out(from string, old, next *placeFile) (copied int64, err error) {
 	records := filepath.Join(next.Dir, recordsName)
-	owner, err := readPlace(m.Files, filepath.Join(next.Dir, ownerName))
-	switch {
-	case err != nil:
-	case owner != nil && old != nil && owner.ID == old.ID:
-		err = misplaced("%s is %s, or a copy of it: name an empty directory", next.Dir, old.Dir)
-	case owner != nil && owner.Mover == next.Mover: // left over from an earlier move
+	leftOver, err := m.isLeftOver(next.Dir, old, next.Mover)
+	if leftOver {
 		err = m.removeDir(records)
 	}
 	if err == nil {

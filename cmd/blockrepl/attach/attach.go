@@ -113,7 +113,7 @@ func (a *attachment) check() (err error) {
 		return term.Usagef("attach: --writable works with one connection; leave out --connections")
 	}
 	if t := a.Timeout; t != 0 && t < timeoutMin || t > timeoutMax || t%time.Millisecond != 0 {
-		return term.Usagef("attach: --timeout %s: want whole milliseconds, from %s to %s", term.Duration(t), term.Duration(timeoutMin), term.Duration(timeoutMax))
+		return term.Usagef("attach: --request-timeout %s: want whole milliseconds, from %s to %s", term.Duration(t), term.Duration(timeoutMin), term.Duration(timeoutMax))
 	}
 	for _, o := range []struct {
 		name  string

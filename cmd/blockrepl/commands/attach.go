@@ -58,6 +58,9 @@ It needs root, the nbd module (modprobe nbd) and Linux 5.14. The kernel speaks p
 use a door on networks that you do not trust. Without the driver use nbdfuse or QEMU,
 which speak TLS.
 
+--dry-run checks the device and finds the server, but does not claim the volume. So it cannot
+say whether another client holds it; "blockrepl status" does.
+
 If no server serves the volume at the start, the command ends and gives the reasons. Under
 systemd (Type=notify) it waits for one, and reports readiness when the device is attached;
 deploy/systemd has the unit, and the line for /etc/fstab.
@@ -83,6 +86,7 @@ EXIT STATUS:
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "request-timeout", Value: attach.DefaultTimeout, Usage: "`TIME` after which the kernel resends unanswered requests at a fail-over; it also logs a line every TIME for each request that waits"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "silence", Value: 4 * time.Second, Usage: "an idle connection ends when its host is silent for `TIME`, at most 2m"}},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},
+			dryRunFlag(),
 		},
 		Action: runAttach,
 	}
@@ -113,6 +117,9 @@ func runAttach(c *cli.Context) error {
 	}
 	ctx, stop := interruptible(c)
 	defer stop()
+	if c.Bool("dry-run") {
+		return attach.Plan(ctx, o)
+	}
 	return attach.Run(ctx, o)
 }
 

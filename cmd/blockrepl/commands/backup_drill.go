@@ -33,7 +33,7 @@ EXIT STATUS:
    0 passed   1 an error   2 wrong usage   3 refused, the message says why
    4 the restore failed, or its result differs   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
-			ignoreSpaceFlag(),
+			ignoreSpaceFlag(), dryRunFlag(),
 		), 7*24*time.Hour),
 		Action: archiveDrill,
 	}
@@ -57,6 +57,9 @@ func archiveDrill(c *cli.Context) error {
 	a.Passed = nil // its notice would land in the progress line
 	master := *a
 	master.Server = v.Master
+	if c.Bool("dry-run") {
+		return planDrill(c, &master, v)
+	}
 	stop := showProgress(c, &master, client.DrillName(v.UUID))
 	defer stop()
 	drill := func(ctx context.Context, volume string, q client.DrillRequest) (client.DrillReport, error) {
@@ -72,6 +75,27 @@ func archiveDrill(c *cli.Context) error {
 		return err
 	}
 	return drillExit(&r)
+}
+
+// planDrill plans the two steps of a drill at the master: the restore, and the creation of the scratch volume.
+func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) error {
+	master = master.ByID("")
+	plan := func(ctx context.Context, scratch string, q client.CreateRequest) (client.DrillReport, error) {
+		if v.Archive == nil || v.Archive.Unused {
+			return client.DrillReport{}, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s has no backup", v.Name), Next: "blockrepl backup status"}
+		}
+		r, err := master.PlanRestore(ctx, scratch, client.FromArchiveRequest{Volume: v.UUID})
+		if err == nil {
+			_, err = master.Create(ctx, scratch, q)
+		}
+		return client.DrillReport{Volume: v.Name, Number: r.Number, Time: r.Time, SizeBytes: v.SizeBytes, Servers: q.Servers}, err
+	}
+	var r client.DrillReport
+	q := client.CreateRequest{SizeBytes: v.SizeBytes, Servers: v.InSync, Force: forced(c, "ignore-space"), DryRun: true}
+	return command(c, plan, client.DrillName(v.UUID), q, &r, func(w io.Writer) {
+		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches number %d, %s\n",
+			r.Volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "), r.Number, client.FormatTime(r.Time))
+	})
 }
 
 func printDrill(w io.Writer, r *client.DrillReport) {

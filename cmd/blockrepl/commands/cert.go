@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -67,6 +68,7 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "for-viewer", Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
+			dryRunFlag(),
 		},
 		Action: runCert,
 	}
@@ -102,6 +104,9 @@ func runCert(c *cli.Context) error {
 	if valid < time.Hour {
 		return term.Usagef("cert create: --valid %s: want at least 1h", valid)
 	}
+	if c.Bool("dry-run") {
+		return planCerts(c, dir, missing, kept)
+	}
 	ca, err := cert.OpenOrCreateCA(filepath.Join(dir, "ca"), cluster, 2*valid)
 	if err != nil {
 		return err
@@ -119,10 +124,36 @@ func runCert(c *cli.Context) error {
 			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, own, cluster, strings.Join(made, " and "))
 	}
 	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": ca.Created, "made": made, "kept": keptPaths(kept)})
+		return term.PrintJSON(c.App.Writer, certReport(dir, ca.Created, made, kept))
 	}
 	showCerts(c.App.Writer, dir, ca, missing, kept)
 	return nil
+}
+
+// certReport is the output of --json.
+func certReport(dir string, caMade bool, made []string, kept []cert.Existing) map[string]any {
+	return map[string]any{"ca": filepath.Join(dir, "ca", "ca-cert.pem"), "ca_made": caMade, "made": made, "kept": keptPaths(kept)}
+}
+
+// planCerts prints what runCert would make.
+func planCerts(c *cli.Context, dir string, missing []cert.Request, kept []cert.Existing) error {
+	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
+	newCA := !exists(caPath)
+	if _, err := cert.OpenCA(caPath, filepath.Join(dir, "ca", "ca-key.pem")); err != nil && !newCA {
+		return term.Usagef("cert create: %w", err)
+	}
+	made := []string{}
+	for _, r := range missing {
+		made = append(made, filepath.Join(dir, r.Dir))
+	}
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, certReport(dir, newCA, made, kept))
+	}
+	if newCA {
+		made = slices.Insert(made, 0, "the CA "+caPath)
+	}
+	_, err := fmt.Fprintf(c.App.Writer, "would make %s; would keep %s\n", term.OrNone(strings.Join(made, ", ")), term.OrNone(strings.Join(keptPaths(kept), ", ")))
+	return err
 }
 
 // certRequests builds the requests from the flags and --config.

@@ -62,6 +62,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: setupValid, Usage: "the certificates are valid for `TIME`, five years by default"}},
 			&cli.StringFlag{Name: "old-ca", Usage: "also renew certificates that a CA in `FILE` signed"},
+			dryRunFlag(),
 		),
 		Action: certRenew,
 	}
@@ -92,6 +93,7 @@ type renewal struct {
 	admin   *client.Client
 	timeout time.Duration // of each request
 	valid   time.Duration
+	dryRun  bool // the servers are asked for their requests, but nothing is signed
 	dir     string
 	cluster string
 	ca      *cert.Authority
@@ -120,7 +122,7 @@ func certRenew(c *cli.Context) error {
 		return err
 	}
 	n.each(c.Context, n.install)
-	if c.IsSet("old-ca") {
+	if c.IsSet("old-ca") && !n.dryRun {
 		n.report.Warning = n.oldClients(c.Context)
 	}
 	if c.Bool("json") {
@@ -128,7 +130,7 @@ func certRenew(c *cli.Context) error {
 	} else {
 		n.show(c.App.Writer)
 	}
-	if err == nil && slices.ContainsFunc(n.report.Servers, func(o renewOutcome) bool { return !o.Renewed }) {
+	if err == nil && slices.ContainsFunc(n.report.Servers, func(o renewOutcome) bool { return o.Reason != "" }) {
 		err = term.QuietExit(term.ExitError)
 	}
 	return err
@@ -138,7 +140,7 @@ func newRenewal(c *cli.Context) (n *renewal, err error) {
 	if err := checkCertOptions(c); err != nil {
 		return nil, err
 	}
-	n = &renewal{timeout: c.Duration("timeout"), valid: c.Duration("valid"), dir: filepath.Join(c.String("dir"), "ca")}
+	n = &renewal{timeout: c.Duration("timeout"), valid: c.Duration("valid"), dryRun: c.Bool("dry-run"), dir: filepath.Join(c.String("dir"), "ca")}
 	if n.valid < time.Hour || n.valid > 20*setupValid {
 		return nil, term.Usagef("cert renew: --valid %s: want 1h to 100 years", n.valid)
 	}
@@ -257,16 +259,23 @@ func (n *renewal) prepareCA() error {
 			Next: "append " + n.caPath() + " to ca-cert.pem on each, reload them, and type this again"}
 	}
 	if now := time.Now(); needed && n.ca.Cert.NotAfter.Before(now.Add(n.valid+caMargin)) {
-		if err := n.ca.Extend(n.caPath(), now.Add(2*max(n.valid, setupValid))); err != nil {
+		n.report.CAExtended, n.report.CAEnds = true, now.Add(2*max(n.valid, setupValid))
+		if n.dryRun {
+			return nil
+		}
+		if err := n.ca.Extend(n.caPath(), n.report.CAEnds); err != nil {
 			return err
 		}
-		n.report.CAExtended = true
 	}
 	n.report.CAEnds = n.ca.Cert.NotAfter
 	return nil
 }
 
 func (n *renewal) install(ctx context.Context, o *renewOutcome) error {
+	if n.dryRun {
+		o.Ends = time.Now().Add(n.valid).UTC().Truncate(time.Second)
+		return nil
+	}
 	signed, err := n.ca.Renew(o.applicant, n.valid)
 	if err != nil {
 		return err
@@ -299,22 +308,28 @@ func (n *renewal) oldClients(ctx context.Context) string {
 }
 
 func (n *renewal) show(w io.Writer) {
-	if n.report.CAExtended {
+	renewed, refused := "renewed", "is not"
+	if n.dryRun {
+		renewed, refused = "would renew", "would not be"
+	}
+	if n.report.CAExtended && n.dryRun {
+		fmt.Fprintf(w, "would extend the CA until %s\n", n.report.CAEnds.Format(time.DateOnly))
+	} else if n.report.CAExtended {
 		fmt.Fprintf(w, "extended the CA until %s; copy %s to the clients and workstations, in place of their ca-cert.pem, and restart the clients before their old copy ends\n", n.report.CAEnds.Format(time.DateOnly), n.caPath())
 	}
 	var done []string
 	var ends time.Time
 	for _, o := range n.report.Servers {
-		if o.Renewed {
+		if o.Reason == "" {
 			done, ends = append(done, o.Server), o.Ends
 		}
 	}
 	if len(done) > 0 {
-		fmt.Fprintf(w, "renewed until %s: %s\n", ends.Format(time.DateOnly), strings.Join(done, ", "))
+		fmt.Fprintf(w, "%s until %s: %s\n", renewed, ends.Format(time.DateOnly), strings.Join(done, ", "))
 	}
 	for _, o := range n.report.Servers {
-		if !o.Renewed {
-			fmt.Fprintf(w, "server %s is not renewed: %s\n   next: %s\n", o.Server, o.Reason, o.Next)
+		if o.Reason != "" {
+			fmt.Fprintf(w, "server %s %s renewed: %s\n   next: %s\n", o.Server, refused, o.Reason, o.Next)
 		}
 	}
 	if n.report.Warning != "" {

@@ -40,6 +40,8 @@ With --online it also tries the archive with the server's credentials and key. R
 server's user, with the environment that the server has. While the server runs, this
 implies --reload.
 
+With --json it prints an entry for each good configuration. Mistakes are an error, one a line.
+
 EXAMPLES:
    blockrepl check --config /etc/blockrepl/blockrepl.toml
    blockrepl check --online --config /etc/blockrepl/blockrepl.toml
@@ -54,7 +56,8 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "ignore-ended", Usage: "with --reload: pass even if a certificate has ended, as the reload itself does"},
 			&cli.BoolFlag{Name: "restart", Usage: "check whether a restart of the running server would cut off clients"},
 			&cli.BoolFlag{Name: "online", Usage: "try the archive, too: store an object there, read and delete it"},
-			&cli.BoolFlag{Name: "offline", Usage: "check only the text, not the files, devices and locks of this host"}),
+			&cli.BoolFlag{Name: "offline", Usage: "check only the text, not the files, devices and locks of this host"},
+			jsonFlag()),
 		Action: check,
 	}
 }
@@ -87,7 +90,10 @@ func check(c *cli.Context) error {
 		if len(configs) > 1 {
 			return term.Usagef("check: --restart needs one configuration")
 		}
-		return daemon.CheckRestart(c.Context, configs[0].Admin)
+		if err := daemon.CheckRestart(c.Context, configs[0].Admin); err != nil || !c.Bool("json") {
+			return err
+		}
+		return printChecked(c, []checked{checkedOf(configs[0])})
 	}
 	if problems := config.Compare(configs); len(problems) > 0 {
 		return &term.Failure{Code: term.ExitUsage, Err: errors.Join(problems...)}
@@ -125,31 +131,53 @@ func check(c *cli.Context) error {
 			disk = configs[0].WriteOnceNotes()
 		}
 	}
+	var list []checked
 	for _, cfg := range configs {
-		fmt.Fprintf(c.App.Writer, "%s: good: cluster %s, server %s, %s, %s%s\n", cfg.Source(), cfg.Cluster, cfg.ID,
-			term.Count(uint64(len(cfg.Servers)), "server"), term.Count(uint64(len(cfg.Volumes)), "volume"), elsewhere(cfg))
-		for _, text := range cfg.ExpiryWarnings(time.Now()) {
-			fmt.Fprintf(c.App.Writer, "%s: soon: %s\n", cfg.Source(), text)
-		}
+		list = append(list, checkedOf(cfg))
 	}
 	if len(configs) == 1 && !reload {
-		for _, text := range configs[0].AccessNotes() {
-			fmt.Fprintf(c.App.Writer, "%s: access: %s\n", configs[0].Source(), text)
-		}
+		list[0].Access = configs[0].AccessNotes()
 	}
-	for _, text := range disk {
-		fmt.Fprintf(c.App.Writer, "%s: disk: %s\n", configs[0].Source(), text)
-	}
-	for _, text := range notes {
-		fmt.Fprintf(c.App.Writer, "%s: note: %s\n", configs[0].Source(), text)
-	}
-	return nil
+	list[0].Disk, list[0].Notes = disk, notes
+	return printChecked(c, list)
 }
 
-// elsewhere returns a message suffix if the server holds only some of the file's volumes.
-func elsewhere(cfg *config.Config) string {
-	if own := len(cfg.LocalVolumes()); own < len(cfg.Volumes) {
-		return fmt.Sprintf(", %d of them here", own)
+// checked describes a good configuration.
+type checked struct {
+	Source      string   `json:"source"`
+	Cluster     string   `json:"cluster"`
+	Server      string   `json:"server"`
+	Servers     int      `json:"servers"`
+	Volumes     int      `json:"volumes"`
+	VolumesHere int      `json:"volumes_here"`
+	Soon        []string `json:"soon,omitempty"` // certificates that end soon
+	Access      []string `json:"access,omitempty"`
+	Disk        []string `json:"disk,omitempty"`
+	Notes       []string `json:"notes,omitempty"`
+}
+
+func checkedOf(cfg *config.Config) checked {
+	return checked{Source: cfg.Source(), Cluster: cfg.Cluster, Server: cfg.ID, Servers: len(cfg.Servers), Volumes: len(cfg.Volumes),
+		VolumesHere: len(cfg.LocalVolumes()), Soon: cfg.ExpiryWarnings(time.Now())}
+}
+
+func printChecked(c *cli.Context, list []checked) error {
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, map[string]any{"configurations": list})
 	}
-	return ""
+	for _, r := range list {
+		good := fmt.Sprintf("cluster %s, server %s, %s, %s", r.Cluster, r.Server, term.Count(uint64(r.Servers), "server"), term.Count(uint64(r.Volumes), "volume"))
+		if r.VolumesHere < r.Volumes {
+			good += fmt.Sprintf(", %d of them here", r.VolumesHere)
+		}
+		for _, part := range []struct {
+			kind  string
+			texts []string
+		}{{"good", []string{good}}, {"soon", r.Soon}, {"access", r.Access}, {"disk", r.Disk}, {"note", r.Notes}} {
+			for _, text := range part.texts {
+				fmt.Fprintf(c.App.Writer, "%s: %s: %s\n", r.Source, part.kind, text)
+			}
+		}
+	}
+	return nil
 }

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"strconv"
@@ -34,7 +35,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 detached, or not attached   1 an error, or in use   2 wrong usage`,
-		Flags:  []cli.Flag{&cli.BoolFlag{Name: "at-shutdown", Usage: "release the volumes of containers, if the host is shutting down"}},
+		Flags:  []cli.Flag{&cli.BoolFlag{Name: "at-shutdown", Usage: "release the volumes of containers, if the host is shutting down"}, dryRunFlag()},
 		Action: detach,
 	}
 }
@@ -46,6 +47,9 @@ func detach(c *cli.Context) error {
 	if err := term.CheckArgs(c, 1, 1, "DEVICE"); err != nil {
 		return err
 	}
+	if c.Bool("dry-run") {
+		return attach.PlanDetach(c.Args().First(), c.App.Writer)
+	}
 	return attach.Detach(c.Args().First(), c.App.Writer)
 }
 
@@ -56,6 +60,10 @@ func detachAtShutdown(c *cli.Context) error {
 	devices := attach.OfContainers(docker.Prefix)
 	if len(devices) == 0 || !shuttingDown(c.Context) {
 		return nil
+	}
+	if c.Bool("dry-run") {
+		_, err := fmt.Fprintf(c.App.Writer, "%s of containers would be unmounted and detached\n", term.Count(uint64(len(devices)), "volume"))
+		return err
 	}
 	server, _ := strconv.Atoi(os.Getenv("MAINPID")) // systemd sets it while the server runs
 	return attach.Shutdown(c.Context, devices, server, c.App.Writer)

@@ -76,7 +76,7 @@ restarted. The volume holds what a power cut of that host would leave.
 EXAMPLES:
    blockrepl docker release data
 ` + volumeExits,
-		Flags:  adminFlags(dockerNBDFlag(), disconnectFlag()),
+		Flags:  adminFlags(dockerNBDFlag(), disconnectFlag(), dryRunFlag()),
 		Action: dockerRelease,
 	}
 }
@@ -92,7 +92,7 @@ func dockerRelease(c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
 	defer cancel()
 	name := c.Args().First()
-	by, err := docker.Release(ctx, admin, nbd, name, forced(c, "disconnect"))
+	by, err := docker.Release(ctx, admin, nbd, name, forced(c, "disconnect"), c.Bool("dry-run"))
 	switch {
 	case errors.Is(err, docker.ErrConnected):
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("docker release: %s has %s mounted, and is still connected", by, name),
@@ -101,6 +101,8 @@ func dockerRelease(c *cli.Context) error {
 		return fmt.Errorf("docker release %s: %w", name, err)
 	case c.Bool("json"):
 		return term.PrintJSON(c.App.Writer, map[string]string{"name": name, "taken_from": by})
+	case by != "" && c.Bool("dry-run"):
+		fmt.Fprintf(c.App.Writer, "%s would be taken from %s\n", name, by)
 	case by == "":
 		fmt.Fprintf(c.App.Writer, "%s is not mounted on any host\n", name)
 	default:

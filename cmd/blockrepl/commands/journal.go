@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -100,7 +101,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error, or no such quarantine   2 wrong usage   6 the server does not answer`,
-		Flags:  adminFlags(),
+		Flags:  adminFlags(dryRunFlag()),
 		Action: journalDrop,
 	}
 }
@@ -245,8 +246,18 @@ func journalDrop(c *cli.Context) error {
 	}
 	var r client.DropReport
 	request := client.DropRequest{Quarantine: c.Args().Get(1)}
-	return command(c, a.DropQuarantine, c.Args().First(), request, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s: dropped the quarantine %s\n", r.Volume, r.Quarantine)
+	drop := a.DropQuarantine
+	if c.Bool("dry-run") {
+		drop = func(ctx context.Context, volume string, q client.DropRequest) (client.DropReport, error) {
+			info, err := a.JournalInfo(ctx, volume)
+			if err == nil {
+				err = checkQuarantined(&info, &recordQuery{volume: volume, quarantine: q.Quarantine})
+			}
+			return client.DropReport{Volume: volume, Quarantine: q.Quarantine}, err
+		}
+	}
+	return command(c, drop, c.Args().First(), request, &r, func(w io.Writer) {
+		fmt.Fprintf(w, "%s: %s the quarantine %s\n", r.Volume, would(c, "dropped", "would drop"), r.Quarantine)
 	})
 }
 

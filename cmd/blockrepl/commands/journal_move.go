@@ -31,7 +31,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error, or the server runs   2 wrong usage, or another user`,
-		Flags:  []cli.Flag{jsonFlag()},
+		Flags:  []cli.Flag{jsonFlag(), dryRunFlag()},
 		Action: journalMove,
 	}
 }
@@ -59,11 +59,15 @@ func journalMove(c *cli.Context) error {
 	}
 	r := moveReport{Journal: datadir.OwnJournalDir(data, to)}
 	var err error
-	if r.Bytes, err = moveJournal(data, to); err != nil {
+	if r.Bytes, err = moveJournal(data, to, c.Bool("dry-run")); err != nil {
 		return err
 	}
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, r)
+	}
+	if c.Bool("dry-run") {
+		_, err = fmt.Fprintf(c.App.Writer, "the journal would move to %s; %s would be copied\n", to, units.Bytes(r.Bytes))
+		return err
 	}
 	next := "remove the key journal from the configuration"
 	if r.Journal != "" {
@@ -74,7 +78,7 @@ func journalMove(c *cli.Context) error {
 }
 
 // moveJournal holds the journal open meanwhile. That proves it readable, and keeps other commands out.
-func moveJournal(data, to string) (int64, error) {
+func moveJournal(data, to string, dryRun bool) (int64, error) {
 	s, err := openStopped(data)
 	if errors.Is(err, journal.ErrLocked) {
 		return 0, fmt.Errorf("journal move: %s is in use: stop its server first", data)
@@ -86,7 +90,7 @@ func moveJournal(data, to string) (int64, error) {
 	if err := checkOwner("move", s.dir); err != nil {
 		return 0, err
 	}
-	m := datadir.Move{Files: datadir.OSFiles{}, Data: data, To: to}
+	m := datadir.Move{Files: datadir.OSFiles{}, Data: data, To: to, DryRun: dryRun}
 	rand.Read(m.ID[:])
 	n, err := m.Run()
 	if err != nil {

@@ -57,6 +57,7 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "door", Usage: "add a server without volumes at `ADDRESS`, for the clients of that host"},
 			&cli.BoolFlag{Name: "open-nbd", Usage: "accept NBD clients from other hosts, on every server that is not a door"},
 			&cli.StringFlag{Name: "from", Usage: "take the `FILE` that the first host made for this one"},
+			dryRunFlag(),
 		},
 		Action: setup,
 	}
@@ -91,7 +92,7 @@ func setup(c *cli.Context) error {
 		if c.IsSet("dir") {
 			dir = c.String("dir")
 		}
-		return setupFrom(c.App.Writer, from, dir)
+		return setupFrom(c.App.Writer, from, dir, c.Bool("dry-run"))
 	}
 	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: underSystemd()}
 	addresses := c.Args().Slice()
@@ -124,7 +125,7 @@ func setup(c *cli.Context) error {
 		host, _ := plainHost(text) // validated above
 		p.Hosts = append(p.Hosts, planHost{string(rune('a' + i)), host, i >= len(addresses)})
 	}
-	return p.write(c.App.Writer)
+	return p.write(c.App.Writer, c.Bool("dry-run"))
 }
 
 // setupServersMax bounds the servers of the first volume. Further servers join later.

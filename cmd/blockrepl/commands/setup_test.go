@@ -28,7 +28,7 @@ func TestSetupOutputPassesCheck(t *testing.T) {
 		p := planOf(dir, "192.0.2.1", "192.0.2.2", "2001:db8::3")
 		p.Systemd = systemd
 		var out bytes.Buffer
-		if err := p.write(&out); err != nil {
+		if err := p.write(&out, false); err != nil {
 			t.Fatal(err)
 		}
 		files := []string{filepath.Join(dir, "blockrepl.toml")}
@@ -76,7 +76,7 @@ func TestSetupOutputPassesCheck(t *testing.T) {
 func TestSetupFromInstallsBelowDir(t *testing.T) {
 	first := filepath.Join(t.TempDir(), "etc")
 	p := planOf(first+"/", "192.0.2.1", "192.0.2.2")
-	if err := p.write(&bytes.Buffer{}); err != nil {
+	if err := p.write(&bytes.Buffer{}, false); err != nil {
 		t.Fatal(err)
 	}
 	here := t.TempDir()
@@ -108,7 +108,7 @@ func TestSetupOverwritesNothing(t *testing.T) {
 		if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := planOf(dir, "192.0.2.1").write(&bytes.Buffer{}); asFailure(err).Code != term.ExitUsage || !strings.Contains(err.Error(), path) {
+		if err := planOf(dir, "192.0.2.1").write(&bytes.Buffer{}, false); asFailure(err).Code != term.ExitUsage || !strings.Contains(err.Error(), path) {
 			t.Errorf("with %s there: %v", name, err)
 		}
 		entries, err := os.ReadDir(dir)
@@ -124,7 +124,7 @@ func TestSetupOverwritesNothing(t *testing.T) {
 func TestSetupRefusesUnworkableInput(t *testing.T) {
 	dir := t.TempDir()
 	broken := filepath.Join(dir, "broken.setup")
-	if err := planOf(filepath.Join(dir, "etc"), "192.0.2.1", "192.0.2.2").write(&bytes.Buffer{}); err != nil {
+	if err := planOf(filepath.Join(dir, "etc"), "192.0.2.1", "192.0.2.2").write(&bytes.Buffer{}, false); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(filepath.Join(dir, "etc/certs/server-b.setup"))

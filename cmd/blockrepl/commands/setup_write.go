@@ -177,7 +177,7 @@ func checkedConfig(text string) (*config.Config, error) {
 }
 
 // write installs this host's files and writes a bundle for every other host.
-func (p *plan) write(w io.Writer) error {
+func (p *plan) write(w io.Writer, dryRun bool) error {
 	texts := make([]string, len(p.Hosts))
 	for i, h := range p.Hosts { // validate all before writing any
 		var err error
@@ -190,6 +190,10 @@ func (p *plan) write(w io.Writer) error {
 		if err := absent(path); err != nil {
 			return err
 		}
+	}
+	if dryRun {
+		_, err := fmt.Fprintf(w, "would write the keys of %s below %s, and this %s:\n\n%s", term.Count(uint64(len(p.Hosts)), "server"), p.certs(), config, texts[0])
+		return err
 	}
 	if err := makeReadable(p.Dir); err != nil { // first, or creating the CA would make it private
 		return fmt.Errorf("setup: %w", err)
@@ -309,7 +313,7 @@ func serverIDs() (uid, gid int, err error) {
 
 // setupFrom installs a bundle that setup wrote on the first host. If dir is "", it uses the same directory as
 // that host.
-func setupFrom(w io.Writer, path, dir string) error {
+func setupFrom(w io.Writer, path, dir string, dryRun bool) error {
 	piped := path == "-"
 	if piped {
 		path = "/dev/stdin"
@@ -339,6 +343,10 @@ func setupFrom(w io.Writer, path, dir string) error {
 		if err := absent(path); err != nil {
 			return err
 		}
+	}
+	if dryRun {
+		_, err := fmt.Fprintf(w, "would write %s and the keys beside it: server %s of cluster %s\n", configFile, cfg.ID, cfg.Cluster)
+		return err
 	}
 	if err := install(dir, text, []byte(keys)); err != nil {
 		return err

@@ -256,8 +256,8 @@ func transfer(c *nbdclient.Conn, cmd nbdclient.Cmd, off int64, data []byte) erro
 }
 
 // Release takes a volume from a dead host, and returns that host's client name, or "" if the volume was free.
-// Unless force is set, it returns ErrConnected if the host is still connected.
-func Release(ctx context.Context, admin *client.Client, addr client.Addr, name string, force bool) (by string, err error) {
+// Unless force is set, it returns ErrConnected if the host is still connected. A dry run takes nothing.
+func Release(ctx context.Context, admin *client.Client, addr client.Addr, name string, force, dryRun bool) (by string, err error) {
 	v, err := lookUp(ctx, admin, name)
 	if err != nil {
 		return "", err
@@ -272,6 +272,9 @@ func Release(ctx context.Context, admin *client.Client, addr client.Addr, name s
 		} else if connected {
 			return by, ErrConnected
 		}
+	}
+	if dryRun {
+		return by, nil
 	}
 	return by, t.fence(ctx, by)
 }

@@ -59,10 +59,13 @@ func TestReleasedMountNeverWritesAgain(t *testing.T) {
 	mount, err := (&client.Opener{Client: name}).Open(ctx, v.volume(), o.NBD) // idle, so it does not hold the volume
 	must(t, err)
 	defer mount.Close()
-	if _, err := Release(ctx, o.Admin, o.NBD, "data", false); !errors.Is(err, ErrConnected) {
+	if _, err := Release(ctx, o.Admin, o.NBD, "data", false, false); !errors.Is(err, ErrConnected) {
 		t.Errorf("got %v, want ErrConnected", err)
 	}
-	if by, err := Release(ctx, o.Admin, o.NBD, "data", true); by != name || err != nil {
+	if by, err := Release(ctx, o.Admin, o.NBD, "data", true, true); by != name || err != nil { // the next call finds it still taken
+		t.Fatalf("a dry run: %q, %v", by, err)
+	}
+	if by, err := Release(ctx, o.Admin, o.NBD, "data", true, false); by != name || err != nil {
 		t.Fatalf("got %q, %v, want %s", by, err, name)
 	}
 	if _, err := mount.WriteAt([]byte("stale"), 8192); err == nil {
