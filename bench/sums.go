@@ -7,7 +7,7 @@ import "fmt"
 func (b *bench) sums() {
 	programs := map[bool]string{
 		true:  b.build("cmd/blockrepl", "with-sums", ""),
-		false: b.build("cmd/blockrepl", "without-sums", "-X github.com/blockrepl/blockrepl/blockrepl/server.withoutSums=yes"),
+		false: b.build("cmd/blockrepl", "without-sums", "-X github.com/blockrepl/blockrepl/blockrepl/volume.withoutSums=yes"),
 	}
 	b.sumsOf("1 GiB", 1<<30, programs)
 	b.sumsOf("thin 1 TiB", 1<<40, programs)

@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // BenchmarkWrite is the way of a 4 KiB write through the whole server, without the
@@ -19,9 +21,9 @@ func BenchmarkWrite(b *testing.B) {
 	}
 }
 
-func benchCluster(b *testing.B, servers int) *Conn {
+func benchCluster(b *testing.B, servers int) *volume.Conn {
 	c := &cluster{b: b, dir: b.TempDir(), servers: make([]*Server, servers)}
-	c.volume = VolumeOptions{Name: "vol0", Size: 1 << 30}
+	c.volume = volume.Options{Name: "vol0", Size: 1 << 30}
 	for i := range servers {
 		c.addrs = append(c.addrs, ServerAddr{ID: mustID(string(rune('a' + i))), Addr: freeAddr(b)})
 		c.volume.Servers = append(c.volume.Servers, c.addrs[i].ID)
@@ -39,7 +41,7 @@ func benchCluster(b *testing.B, servers int) *Conn {
 		b.Cleanup(func() { s.Close() })
 		c.servers[i] = s
 	}
-	conn, err := c.vol(0).Connect(b.Context(), ClientInfo{Identity: "bench"})
+	conn, err := c.vol(0).Connect(b.Context(), volume.ClientInfo{Identity: "bench"})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -56,11 +58,11 @@ func benchWrite(b *testing.B, servers, depth int) {
 }
 
 // writeBlocks makes n writes of a size, depth at once, and waits for all.
-func writeBlocks(b *testing.B, conn *Conn, depth, size, n int, at func(i int) int64) {
+func writeBlocks(b *testing.B, conn *volume.Conn, depth, size, n int, at func(i int) int64) {
 	payload := noise(rand.New(rand.NewPCG(1, 1)), size)
-	slots := make(chan *Write, depth)
+	slots := make(chan *volume.Write, depth)
 	for range depth {
-		w := &Write{Kind: OpWrite, Len: int64(size)}
+		w := &volume.Write{Kind: volume.OpWrite, Len: int64(size)}
 		w.Done = func(err error) {
 			if err != nil {
 				b.Error(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer/peertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -90,7 +91,7 @@ func memCluster(t *testing.T, n int, change func(*Options)) (*cluster, []*vfs.Me
 
 func clusterOn(t *testing.T, n int, change func(*Options), newDisk func() *vfs.MemFS) (*cluster, []*vfs.MemFS) {
 	mem := new(peertest.Net)
-	c := &cluster{t: t, servers: make([]*Server, n), volume: VolumeOptions{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
+	c := &cluster{t: t, servers: make([]*Server, n), volume: volume.Options{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 	var disks []*vfs.MemFS
 	for _, id := range []string{"a", "b", "c", "d"}[:n] {
 		c.addrs = append(c.addrs, ServerAddr{ID: mustID(id), Addr: id})

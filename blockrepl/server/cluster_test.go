@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"go.uber.org/goleak"
@@ -29,7 +30,7 @@ type cluster struct {
 	b       *testing.B // of a benchmark: then t is nil
 	dir     string
 	addrs   []ServerAddr
-	volume  VolumeOptions
+	volume  volume.Options
 	servers []*Server // nil: not running
 	change  func(*Options)
 	memory  func(*Options) // before change, in a bubble (bubble_test.go)
@@ -50,7 +51,7 @@ func newCluster(t *testing.T, n int, change func(*Options)) *cluster {
 		id := record.MustServerID(string(rune('a' + i)))
 		c.addrs = append(c.addrs, ServerAddr{ID: id, Addr: freeAddr(t)})
 	}
-	c.volume = VolumeOptions{Name: "vol0", Size: testSize, OnDegraded: roster.Suspend}
+	c.volume = volume.Options{Name: "vol0", Size: testSize, OnDegraded: roster.Suspend}
 	for _, a := range c.addrs {
 		c.volume.Servers = append(c.volume.Servers, a.ID)
 	}
@@ -117,7 +118,7 @@ func (l testLog) Write(p []byte) (int, error) {
 func (c *cluster) options(i int) Options {
 	o := Options{
 		Cluster: "lab", ID: c.addrs[i].ID, DataDir: filepath.Join(c.dir, c.addrs[i].ID.String()),
-		Peers: c.addrs[i].Addr, Servers: c.addrs, Volumes: []VolumeOptions{c.volume},
+		Peers: c.addrs[i].Addr, Servers: c.addrs, Volumes: []volume.Options{c.volume},
 		PeerTimeout: time.Second, Version: "test",
 		Logger: slog.New(slog.NewTextHandler(testLog{c.t}, nil)).With("at", c.addrs[i].ID.String()),
 		OpenJournal: func(o journal.Options) (*journal.Journal, error) {
@@ -176,22 +177,24 @@ func (c *cluster) stop(i int, handover bool) {
 	}
 }
 
-func (c *cluster) vol(i int) *Volume { return c.servers[i].Volume(c.volume.Name) }
+func (c *cluster) vol(i int) *volume.Volume { return c.servers[i].Volume(c.volume.Name) }
 
-func (c *cluster) status(i int) VolumeStatus { return statusOf(c.vol(i)) }
+func (c *cluster) status(i int) VolumeStatus {
+	apiOf(c.servers[i]) // the test may have started it itself
+	return statusOf(c.vol(i))
+}
 
 // statusOf is the status that the volume's loop gives. When the machine stalls for
 // statusTimeout, Status says in its place that the volume has failed, and names no peers.
-func statusOf(v *Volume) VolumeStatus {
+func statusOf(v *volume.Volume) VolumeStatus {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	for {
-		st, _ := apiOf(v.s).Volume(ctx, v.Name())
-		select {
-		case <-v.loopDone:
-			return st
-		default:
+		s := serverOf(v)
+		if s == nil { // it has just been replaced or removed
+			return VolumeStatus{}
 		}
+		st, _ := apiOf(s).Volume(ctx, v.Name())
 		if st.UUID != "" || ctx.Err() != nil {
 			return st
 		}
@@ -225,17 +228,17 @@ func (c *cluster) awaitHealthy(which ...int) {
 
 // testConn is a client of a test: its calls wait for the outcome.
 type testConn struct {
-	*Conn
+	*volume.Conn
 	c       *cluster
 	mu      sync.Mutex
 	aborted error
 }
 
 func (c *cluster) connect(i int, identity string) *testConn {
-	return c.connectAs(i, ClientInfo{Identity: identity})
+	return c.connectAs(i, volume.ClientInfo{Identity: identity})
 }
 
-func (c *cluster) connectAs(i int, info ClientInfo) *testConn {
+func (c *cluster) connectAs(i int, info volume.ClientInfo) *testConn {
 	c.t.Helper()
 	tc := &testConn{c: c}
 	info.Addr = "test"
@@ -256,10 +259,10 @@ func (c *cluster) connectAs(i int, info ClientInfo) *testConn {
 }
 
 // begin submits one change; its end comes over the channel.
-func (tc *testConn) begin(kind OpKind, off int64, data []byte, n int64) <-chan error {
+func (tc *testConn) begin(kind volume.OpKind, off int64, data []byte, n int64) <-chan error {
 	done := make(chan error, 1)
-	w := &Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
-	if kind == OpWrite {
+	w := &volume.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
+	if kind == volume.OpWrite {
 		w.Data, w.Len = tc.Alloc(len(data)), int64(len(data))
 		copy(w.Data, data)
 	}
@@ -268,7 +271,7 @@ func (tc *testConn) begin(kind OpKind, off int64, data []byte, n int64) <-chan e
 }
 
 // change submits one change and waits for its end.
-func (tc *testConn) change(kind OpKind, off int64, data []byte, n int64) error {
+func (tc *testConn) change(kind volume.OpKind, off int64, data []byte, n int64) error {
 	select {
 	case err := <-tc.begin(kind, off, data, n):
 		return err
@@ -279,7 +282,7 @@ func (tc *testConn) change(kind OpKind, off int64, data []byte, n int64) error {
 
 func (tc *testConn) write(off int64, data []byte) {
 	tc.c.t.Helper()
-	if err := tc.change(OpWrite, off, data, 0); err != nil {
+	if err := tc.change(volume.OpWrite, off, data, 0); err != nil {
 		tc.c.t.Fatalf("write %d bytes at %d: %v", len(data), off, err)
 	}
 }
@@ -331,7 +334,7 @@ func (c *cluster) equalImages(which ...int) {
 	}
 	var first []uint64
 	for _, i := range which {
-		img := c.vol(i).img
+		img := c.vol(i).Image
 		got, err := img.HashBlocks(nil, 0, img.Size(), 64<<10)
 		if err != nil {
 			c.t.Fatal(err)

@@ -41,7 +41,7 @@ func TestForgetReportsItsWarningDespiteASlowLoop(t *testing.T) {
 		resume := make(chan struct{})
 		ctx := &second{Context: t.Context(), f: func() {
 			hung := make(chan struct{})
-			v.in.call(func() { close(hung); <-resume })
+			v.OnLoop(func() { close(hung); <-resume })
 			<-hung
 		}}
 		got, err := command[client.ForgetReport](ctx, v, "forget", `{"server":"b","force":true}`)
@@ -92,7 +92,7 @@ func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 		resume := make(chan struct{})
 		ctx := &second{Context: t.Context(), f: func() {
 			hung := make(chan struct{})
-			v.in.call(func() { close(hung); <-resume })
+			v.OnLoop(func() { close(hung); <-resume })
 			<-hung
 		}}
 		got, err := command[client.SetReport](ctx, v, "set", `{"on_degraded":"continue"}`)

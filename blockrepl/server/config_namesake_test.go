@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // The table of a new machine has a name that another volume has by now. It served that one's data by it.
@@ -69,7 +70,7 @@ func TestReusedNameInConfigDoesNotReviveRemovedVolume(t *testing.T) {
 		}
 		for i := range 2 {
 			c.servers[i].UseTables(t.Context(), nil, nil)
-			if added, problems := c.servers[i].UseTables(t.Context(), []VolumeOptions{c.volume}, nil); len(added) != 1 {
+			if added, problems := c.servers[i].UseTables(t.Context(), []volume.Options{c.volume}, nil); len(added) != 1 {
 				t.Fatal(added, problems)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,11 +24,11 @@ import (
 // joinTables merges the catalog's live volumes with those defined only by a table, in table order. A table
 // that refers to a catalog volume creates nothing. If lost is set, a catalog entry is damaged, and any table
 // without a volume might refer to it.
-func (s *Server) joinTables(list []datadir.Entry, living []VolumeOptions, lost bool) error {
+func (s *Server) joinTables(list []datadir.Entry, living []volume.Options, lost bool) error {
 	made := s.madeByTables()
-	all, joined := make([]VolumeOptions, 0, len(s.opt.Volumes)+len(living)), map[record.VolumeID]bool{}
+	all, joined := make([]volume.Options, 0, len(s.opt.Volumes)+len(living)), map[record.VolumeID]bool{}
 	for _, t := range s.opt.Volumes {
-		i := slices.IndexFunc(living, func(o VolumeOptions) bool { return o.Name == t.Name })
+		i := slices.IndexFunc(living, func(o volume.Options) bool { return o.Name == t.Name })
 		e := datadir.TableOf(list, t.Name)
 		other := usesImage(living, t.Image)
 		switch {
@@ -60,7 +61,7 @@ func (s *Server) joinTables(list []datadir.Entry, living []VolumeOptions, lost b
 		}
 	}
 	s.opt.Volumes = all
-	s.opt.Unlisted = slices.DeleteFunc(slices.Clone(s.opt.Unlisted), func(t VolumeOptions) bool {
+	s.opt.Unlisted = slices.DeleteFunc(slices.Clone(s.opt.Unlisted), func(t volume.Options) bool {
 		e := datadir.TableOf(list, t.Name)
 		s.outdated(e, t.Name)
 		return e != nil && !made[t.Name]
@@ -71,7 +72,7 @@ func (s *Server) joinTables(list []datadir.Entry, living []VolumeOptions, lost b
 // madeByTables returns the names of the volumes that are in the journal but not in the catalog.
 func (s *Server) madeByTables() map[string]bool {
 	made := map[string]bool{}
-	logs, _ := datadir.NamedLogs(s.journal) // FindLogs reports the error
+	logs, _ := datadir.NamedLogs(s.host.Journal) // FindLogs reports the error
 	for _, n := range logs {
 		made[n.Name] = made[n.Name] || !s.lifecycle.Has(n.Log.Volume())
 	}
@@ -80,7 +81,7 @@ func (s *Server) madeByTables() map[string]bool {
 
 // placeImage adopts the image path of a table if the image was moved there or the old one is gone. The
 // configuration's reader checks the table's other fields.
-func (s *Server) placeImage(list []datadir.Entry, o *VolumeOptions, path string) error {
+func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string) error {
 	i := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
 	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // the table names no image
 	gone := !s.lifecycle.IsThere(o.Image) && !s.lifecycle.IsThere(list[i].Aside(o.Image))
@@ -97,8 +98,8 @@ func (s *Server) placeImage(list []datadir.Entry, o *VolumeOptions, path string)
 }
 
 // isIn reports whether the image at path matches the volume's last checkpoint.
-func (s *Server) isIn(o *VolumeOptions, path string) bool {
-	log, err := s.journal.Log(o.UUID)
+func (s *Server) isIn(o *volume.Options, path string) bool {
+	log, err := s.host.Journal.Log(o.UUID)
 	if err != nil {
 		return false
 	}
@@ -106,7 +107,7 @@ func (s *Server) isIn(o *VolumeOptions, path string) bool {
 	if err != nil || len(expect.Samples) == 0 {
 		return false
 	}
-	img, _, err := s.openImage(image.Options{Path: path, Size: expect.Size})
+	img, _, err := s.host.OpenImage(image.Options{Path: path, Size: expect.Size})
 	if err != nil {
 		return false
 	}
@@ -114,7 +115,7 @@ func (s *Server) isIn(o *VolumeOptions, path string) bool {
 	return apply.NewSampler(img, s.opt.Logger).Unlike(expect.Samples, start.Hard.Checkpoint) == ""
 }
 
-func usesImage(volumes []VolumeOptions, path string) *VolumeOptions {
+func usesImage(volumes []volume.Options, path string) *volume.Options {
 	for i := range volumes {
 		if volumes[i].Image == path {
 			return &volumes[i]
@@ -142,8 +143,8 @@ func (s *Server) outdated(e *datadir.Entry, table string) {
 	}
 }
 
-func without(list []VolumeOptions, name string) []VolumeOptions {
-	return slices.DeleteFunc(slices.Clone(list), func(v VolumeOptions) bool { return v.Name == name })
+func without(list []volume.Options, name string) []volume.Options {
+	return slices.DeleteFunc(slices.Clone(list), func(v volume.Options) bool { return v.Name == name })
 }
 
 // joinUnlisted adds the volumes whose tables do not list this server, if the journal shows that it is a member.
@@ -152,7 +153,7 @@ func (s *Server) joinUnlisted() {
 	if len(s.opt.Unlisted) == 0 {
 		return
 	}
-	logs, err := datadir.NamedLogs(s.journal)
+	logs, err := datadir.NamedLogs(s.host.Journal)
 	if err != nil && !errors.Is(err, journal.ErrIncomplete) {
 		return // FindLogs reports the error
 	}
@@ -167,12 +168,12 @@ func (s *Server) joinUnlisted() {
 }
 
 // outside returns the cluster's servers that the volume's table does not list.
-func (s *Server) outside(o *VolumeOptions) (ids []record.ServerID) {
+func (s *Server) outside(o *volume.Options) (ids []record.ServerID) {
 	for _, a := range s.membership.Addresses() {
 		ids = append(ids, a.ID)
 	}
 	slices.SortFunc(ids, record.ServerID.Compare)
-	return slices.DeleteFunc(slices.Compact(ids), func(id record.ServerID) bool { return id == s.opt.ID || slices.Contains(o.all(), id) })
+	return slices.DeleteFunc(slices.Compact(ids), func(id record.ServerID) bool { return id == s.opt.ID || slices.Contains(o.All(), id) })
 }
 
 // SavedState returns a volume's state from the journal, or nil if there is none.
@@ -191,12 +192,12 @@ func SavedState(logs []datadir.NamedLog, name string) *wire.State {
 // tables holds the [[volume]] tables of the current configuration.
 type tables struct {
 	named    []datadir.Volume
-	unlisted []VolumeOptions // tables that do not list this server
+	unlisted []volume.Options // tables that do not list this server
 }
 
-func (t *tables) set(volumes, unlisted []VolumeOptions) *tables {
+func (t *tables) set(volumes, unlisted []volume.Options) *tables {
 	for i := range volumes {
-		t.named = append(t.named, volumes[i].named())
+		t.named = append(t.named, volumes[i].Named())
 	}
 	t.unlisted = unlisted
 	return t
@@ -204,7 +205,7 @@ func (t *tables) set(volumes, unlisted []VolumeOptions) *tables {
 
 // UseTables applies the [[volume]] tables of a reloaded configuration; unlisted are those that do not list
 // this server. It returns the names of the volumes it added, and an error for each that it could not add.
-func (s *Server) UseTables(ctx context.Context, volumes, unlisted []VolumeOptions) (added []string, problems []error) {
+func (s *Server) UseTables(ctx context.Context, volumes, unlisted []volume.Options) (added []string, problems []error) {
 	volumes, unlisted = s.opt.withDefaults(volumes), s.opt.withDefaults(unlisted)
 	s.tables.Store(new(tables).set(volumes, unlisted))
 	var names []string
@@ -227,42 +228,39 @@ func (s *Server) UseTables(ctx context.Context, volumes, unlisted []VolumeOption
 	return added, problems
 }
 
-func (s *Server) addTable(o VolumeOptions) error {
-	if err := o.check(s.known()); err != nil {
+func (s *Server) addTable(o volume.Options) error {
+	if err := o.Check(s.host.Known()); err != nil {
 		return err
 	}
 	if err := s.hasPlace(&o); err != nil {
 		return err
 	}
-	if other := s.volumesNow().byTag[o.tag()]; other != nil {
+	if other := s.host.ByTag(o.Tag()); other != nil {
 		return fmt.Errorf("its name clashes with that of volume %s in messages between servers: choose another name", other.Name())
 	}
-	logs, err := s.findLogs(slog.New(slog.DiscardHandler)) // already logged at startup
+	logs, err := s.host.FindLogs(slog.New(slog.DiscardHandler)) // already logged at startup
 	if err != nil {
 		return err
 	}
 	if log, _ := logs.Of(o.Name); log == nil && len(s.lifecycle.Lost()) > 0 {
 		return errors.New("it may be the volume whose file is damaged; the log of the start names the file")
 	}
-	s.logs.Store(logs)
-	v, err := newVolume(s, o)
-	if !s.insert(v) {
-		v.stop(false)
-		return ErrStopped
+	s.host.Logs.Store(logs)
+	v, err := s.host.Add(o)
+	if v == nil {
+		return err
 	}
 	s.membership.Reconsider() // the directory may have changed since the volume was made
-	if v.fault.retrying() {
-		s.background.Go(func() { s.retryOpen(s.running, v, false) })
-	}
+	s.host.Retry(v)
 	return err
 }
 
 // hasPlace rejects a volume that exceeds the server's limit or uses another volume's image.
-func (s *Server) hasPlace(o *VolumeOptions) error {
-	if n := len(s.all()); n >= datadir.VolumesMax {
+func (s *Server) hasPlace(o *volume.Options) error {
+	if n := len(s.host.All()); n >= datadir.VolumesMax {
 		return lifecycle.Errorf("server %s has %d volumes, and can have no more", s.opt.ID, n)
 	}
-	if other := (lifecycleServer{s}).ImageOf(o.Image); other != "" {
+	if other := s.host.ImageOf(o.Image); other != "" {
 		return fmt.Errorf("image %s belongs to volume %s", o.Image, other)
 	}
 	return nil

@@ -3,6 +3,8 @@ package server
 import (
 	"errors"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 func TestFenceRejectsLowerTokensEverywhere(t *testing.T) {
@@ -10,9 +12,9 @@ func TestFenceRejectsLowerTokensEverywhere(t *testing.T) {
 		c.start(0, 1, 2)
 		c.awaitHealthy(0, 1, 2)
 		before, after := []byte("before the fence"), []byte("after the fence!")
-		wrote := c.connectAs(1, ClientInfo{Identity: "pod", Token: 10})
+		wrote := c.connectAs(1, volume.ClientInfo{Identity: "pod", Token: 10})
 		wrote.write(0, before)
-		idle := c.connectAs(2, ClientInfo{Identity: "pod", Token: 11}) // it has no generation yet
+		idle := c.connectAs(2, volume.ClientInfo{Identity: "pod", Token: 11}) // it has no generation yet
 		wantFenced := func(token uint64, holder string) {
 			t.Helper()
 			got, err := c.vol(0).Token(t.Context(), "pod")
@@ -27,16 +29,16 @@ func TestFenceRejectsLowerTokensEverywhere(t *testing.T) {
 		}
 		wantFenced(20, "")
 		for _, old := range []*testConn{wrote, idle} {
-			if err := old.change(OpWrite, 0, after, int64(len(after))); !errors.Is(err, ErrAborted) {
-				t.Errorf("write with token %d: got %v, want ErrAborted", old.info.Token, err)
+			if err := old.change(volume.OpWrite, 0, after, int64(len(after))); !errors.Is(err, volume.ErrAborted) {
+				t.Errorf("write with token %d: got %v, want ErrAborted", old.Info().Token, err)
 			}
 		}
-		_, err := c.vol(1).Connect(t.Context(), ClientInfo{Identity: "pod", Token: 19})
-		if _, old := errors.AsType[*OldTokenError](err); !old {
-			t.Errorf("connect with token 19: got %v, want an OldTokenError", err)
+		_, err := c.vol(1).Connect(t.Context(), volume.ClientInfo{Identity: "pod", Token: 19})
+		if _, old := errors.AsType[*volume.OldTokenError](err); !old {
+			t.Errorf("connect with token 19: got %v, want an volume.OldTokenError", err)
 		}
 
-		next := c.connectAs(2, ClientInfo{Identity: "pod", Token: 20})
+		next := c.connectAs(2, volume.ClientInfo{Identity: "pod", Token: 20})
 		next.wantRead(0, before)
 		next.write(0, after)
 		if err := c.vol(0).Fence(t.Context(), "pod", 20); err != nil { // a repeated request

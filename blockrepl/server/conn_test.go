@@ -3,7 +3,6 @@ package server
 import (
 	"bytes"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -11,7 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -30,7 +29,7 @@ func TestWriteOutOfRangeIsRefused(t *testing.T) {
 			{-1, 512, syscall.EINVAL},
 			{0, 0, syscall.EINVAL},
 		} {
-			if err := cl.change(OpZero, w.off, nil, w.n); !errors.Is(err, w.want) {
+			if err := cl.change(volume.OpZero, w.off, nil, w.n); !errors.Is(err, w.want) {
 				t.Errorf("zero %d bytes at %d: got %v, want %v", w.n, w.off, err, w.want)
 			}
 		}
@@ -49,10 +48,10 @@ func TestZeroesAreRecordsWithoutPayload(t *testing.T) {
 		cl.write(0, bytes.Repeat([]byte("x"), 1<<20))
 		before := c.status(0).JournalBytes
 		cl.write(0, make([]byte, 1<<20))
-		if err := cl.change(OpZero, 0, nil, testSize); err != nil {
+		if err := cl.change(volume.OpZero, 0, nil, testSize); err != nil {
 			t.Fatal(err)
 		}
-		if err := cl.change(OpTrim, 0, nil, testSize); err != nil {
+		if err := cl.change(volume.OpTrim, 0, nil, testSize); err != nil {
 			t.Fatal(err)
 		}
 		if grown := c.status(0).JournalBytes - before; grown > 3*128 {
@@ -79,7 +78,7 @@ func TestAnotherIdentityIsOfferedReadOnly(t *testing.T) {
 			if !second.ReadOnly() {
 				t.Errorf("server %d: a held volume was offered writable", i)
 			}
-			if err := second.change(OpWrite, 0, []byte("x"), 0); !errors.Is(err, syscall.EPERM) {
+			if err := second.change(volume.OpWrite, 0, []byte("x"), 0); !errors.Is(err, syscall.EPERM) {
 				t.Errorf("server %d: write of another identity: got %v, want EPERM", i, err)
 			}
 		}
@@ -100,9 +99,9 @@ func TestTakeoverDisconnectsTheHolder(t *testing.T) {
 		c.start(0, 1)
 		first := c.connect(0, "db1")
 		first.write(0, bytes.Repeat([]byte("1"), 512))
-		second := c.connectAs(1, ClientInfo{Identity: "db2", Takeover: true})
+		second := c.connectAs(1, volume.ClientInfo{Identity: "db2", Takeover: true})
 		second.write(512, bytes.Repeat([]byte("2"), 512))
-		if err := first.change(OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, ErrAborted) {
+		if err := first.change(volume.OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write of who was taken over: got %v, want ErrAborted", err)
 		}
 		second.wantRead(0, bytes.Repeat([]byte("1"), 512))
@@ -116,11 +115,11 @@ func TestNewerTokenDiscardsTheOlderConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
 		c.start(0, 1)
-		old := c.connectAs(0, ClientInfo{Identity: "db", Token: 1})
+		old := c.connectAs(0, volume.ClientInfo{Identity: "db", Token: 1})
 		old.write(0, bytes.Repeat([]byte("1"), 512))
-		renewed := c.connectAs(1, ClientInfo{Identity: "db", Token: 2})
+		renewed := c.connectAs(1, volume.ClientInfo{Identity: "db", Token: 2})
 		renewed.write(0, bytes.Repeat([]byte("2"), 512))
-		if err := old.change(OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, ErrAborted) {
+		if err := old.change(volume.OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write with an older token: got %v, want ErrAborted", err)
 		}
 		renewed.wantRead(0, bytes.Repeat([]byte("2"), 512))
@@ -132,16 +131,16 @@ func TestConnectionWithAnOlderTokenIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, patient)
 		c.start(0, 1)
-		c.connectAs(1, ClientInfo{Identity: "db", Token: 9}).write(0, make([]byte, 512))
+		c.connectAs(1, volume.ClientInfo{Identity: "db", Token: 9}).write(0, make([]byte, 512))
 		for i := range 2 {
-			for _, info := range []ClientInfo{{Identity: "db", Token: 8}, {Identity: "db", Token: 8, Takeover: true}} {
+			for _, info := range []volume.ClientInfo{{Identity: "db", Token: 8}, {Identity: "db", Token: 8, Takeover: true}} {
 				conn, err := c.vol(i).Connect(t.Context(), info)
-				var old *OldTokenError
-				if !errors.As(err, &old) || *old != (OldTokenError{"db", 8, 9}) {
+				var old *volume.OldTokenError
+				if !errors.As(err, &old) || *old != (volume.OldTokenError{"db", 8, 9}) {
 					t.Errorf("server %d: connection %+v: %v, %v, want token 8 refused for 9", i, info, conn, err)
 				}
 			}
-			for _, info := range []ClientInfo{{Identity: "db", Token: 9}, {Identity: "db", Token: 10}, {Identity: "db"},
+			for _, info := range []volume.ClientInfo{{Identity: "db", Token: 9}, {Identity: "db", Token: 10}, {Identity: "db"},
 				{Identity: "db", Token: 8, ReadOnly: true}, {Identity: "other", Token: 8, Takeover: true}} {
 				conn, err := c.vol(i).Connect(t.Context(), info)
 				if err != nil {
@@ -162,9 +161,9 @@ func TestWritesOfADisconnectedClientAreDiscarded(t *testing.T) {
 		cl := c.connect(0, "client")
 		cl.write(0, bytes.Repeat([]byte("1"), 512))
 		var gone atomic.Bool
-		stalled := c.connectAs(0, ClientInfo{Identity: "client", Gone: gone.Load})
+		stalled := c.connectAs(0, volume.ClientInfo{Identity: "client", Gone: gone.Load})
 		gone.Store(true)
-		if err := stalled.change(OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, ErrAborted) {
+		if err := stalled.change(volume.OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write of a gone client: got %v, want ErrAborted", err)
 		}
 		cl.wantRead(0, bytes.Repeat([]byte("1"), 512))
@@ -177,14 +176,14 @@ func TestWaitForAMasterTimesOutAndDisconnects(t *testing.T) {
 		c.start(0, 1, 2)
 		cl := c.connect(1, "client")
 		cl.write(0, bytes.Repeat([]byte("1"), 512))
-		reader := c.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true})
+		reader := c.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 		c.kill(0)
 		done := make(chan error, 1)
 		go func() { done <- reader.ReadAt(t.Context(), make([]byte, 512), 0) }()
-		if err := cl.change(OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, ErrAborted) {
+		if err := cl.change(volume.OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write without a master: got %v, want ErrAborted", err)
 		}
-		if err := <-done; !errors.Is(err, ErrAborted) {
+		if err := <-done; !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("read without a master: got %v, want ErrAborted", err)
 		}
 		cl.mu.Lock()
@@ -206,7 +205,7 @@ func TestManyWritersOnASharedVolume(t *testing.T) {
 			go func() {
 				p := bytes.Repeat([]byte{byte('0' + w)}, 4096)
 				for n := range 50 {
-					if err := cl.change(OpWrite, int64(n*4096), p, 0); err != nil {
+					if err := cl.change(volume.OpWrite, int64(n*4096), p, 0); err != nil {
 						ends <- err
 						return
 					}
@@ -270,115 +269,6 @@ func TestResizeBeyondTheFileSystemIsRefused(t *testing.T) {
 	})
 }
 
-// A server that wakes from a long sleep asks the kernel about its clients before it
-// does anything else, also about those whose writes were taken in before the sleep.
-func TestWaitingWriteOfADepartedClientIsDroppedAfterASleep(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var slept, gone atomic.Bool
-		c := newMemCluster(t, 2, nil)
-		c.change = func(o *Options) {
-			o.setDefaults()
-			if clock := o.Clock; o.ID == mustID("b") {
-				o.Clock = func() replica.Time {
-					if slept.Load() {
-						return clock().Add(10 * time.Second)
-					}
-					return clock()
-				}
-			}
-		}
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		cl := c.connectAs(1, ClientInfo{Identity: "client", Gone: gone.Load})
-		cl.write(0, bytes.Repeat([]byte("1"), 512))
-		c.kill(0)
-		c.await(1, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		done := make(chan error, 1)
-		go func() { done <- cl.change(OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0) }()
-		c.await(1, "waiting", func(VolumeStatus) bool { _, waits := cl.oldest(); return waits })
-		gone.Store(true) // nobody asks while the write waits
-		slept.Store(true)
-		if err := <-done; !errors.Is(err, ErrAborted) {
-			t.Errorf("write: %v, want ErrAborted", err)
-		}
-		gone.Store(false)
-		c.start(0)
-		c.awaitHealthy(0, 1)
-		cl = c.connect(1, "client")
-		cl.wantRead(0, bytes.Repeat([]byte("1"), 512))
-	})
-}
-
-// A client receives only errors that have an errno, whatever the state machine returns.
-func TestErrorWithoutAnErrnoNeverReachesTheClient(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 1, nil)
-		c.start(0)
-		cl := c.connect(0, "client")
-		var reported error
-		o := &op{conn: cl.Conn, done: func(err error) { reported = err }}
-		o.Conn = cl.id
-		if !cl.push(o) {
-			t.Fatal("the connection is dead")
-		}
-		c.vol(0).clients.complete(replica.Completion{Op: &o.Op, Err: replica.ErrFenced})
-		if !errors.Is(reported, ErrAborted) {
-			t.Errorf("reported %v, want ErrAborted", reported)
-		}
-	})
-}
-
-// A loop that waited for its disk did not send its clients away either.
-func TestHungServerDisconnectsItsClients(t *testing.T) {
-	short := func(o *Options) { o.IOTimeout = 100 * time.Millisecond }
-	inBubble(t, 1, short, func(t *testing.T, c *cluster) {
-		c.start(0)
-		write, read := c.connect(0, "client"), c.connect(0, "client")
-		write.write(0, bytes.Repeat([]byte("1"), 4096))
-		hung, hang := make(chan struct{}), make(chan struct{})
-		c.vol(0).in.call(func() { close(hung); <-hang })
-		<-hung                            // from here no turn renews the lease
-		c.vol(0).published.lease.Store(0) // the read needs a turn
-		answers := make(chan error, 2)
-		go func() { answers <- write.change(OpWrite, 0, bytes.Repeat([]byte("2"), 4096), 0) }()
-		go func() { answers <- read.ReadAt(t.Context(), make([]byte, 512), 0) }()
-		for range 2 {
-			if err := <-answers; !errors.Is(err, ErrAborted) {
-				t.Errorf("answered with %v, want ErrAborted", err)
-			}
-		}
-		close(hang)
-	})
-}
-
-// A connection that was let go of in the very moment it was made ended before it began:
-// its attachment held the volume until the server was restarted.
-func TestConnectionOpenAlwaysPrecedesClose(t *testing.T) {
-	v := &Volume{in: newInbox()}
-	v.clients.init(v)
-	for n := range 100_000 {
-		c := &Conn{v: v, gone: make(chan struct{})}
-		var ended sync.WaitGroup
-		ended.Go(func() { // as the loop does when it has slept
-			for {
-				if all := v.clients.list(); len(all) > 0 {
-					all[0].abandon(ErrAborted)
-					return
-				}
-			}
-		})
-		v.clients.add(c)
-		ended.Wait()
-		events := v.in.take().events
-		if len(events) != 2 {
-			t.Fatalf("%d events of connection %d", len(events), n)
-		}
-		if _, ok := events[0].(replica.Open); !ok {
-			t.Fatalf("connection %d begins with %T", n, events[0])
-		}
-	}
-}
-
 // Requests that a dead master left unanswered are resent only after a server has admitted the client. Others
 // wait for a master, as long as one may come, for the size of after a resize.
 func TestReconnectingClientDoesNotWaitForAMaster(t *testing.T) {
@@ -391,7 +281,7 @@ func TestReconnectingClientDoesNotWaitForAMaster(t *testing.T) {
 		c.await(1, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		for token, wait := range []time.Duration{c.options(1).PeerTimeout, 0} {
 			began := time.Now()
-			c.connectAs(1, ClientInfo{Identity: "client", Token: uint64(token)})
+			c.connectAs(1, volume.ClientInfo{Identity: "client", Token: uint64(token)})
 			if took := time.Since(began); took < wait || took > wait+wait/8 {
 				t.Errorf("with token %d it was let in after %v, want %v", token, took, wait)
 			}

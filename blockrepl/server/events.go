@@ -16,22 +16,15 @@ import (
 // Comes from: the volumes, startup, shutdown and commands. Does: adds their events to this server's event log
 // (package events), and reads it together with those of the peers. Goes to: package admin.
 
-func (s *Server) emit(e client.StateChange) { s.log.Add(e) }
-
 // Emit adds an event of the program's own to the log of a running server.
-func (s *Server) Emit(e client.StateChange) { s.emit(e) }
-
-func (v *Volume) emit(e client.StateChange) {
-	e.Volume = v.Name()
-	v.s.emit(e)
-}
+func (s *Server) Emit(e client.StateChange) { s.host.Emit(e) }
 
 func (s *Server) emitStart() {
 	e := client.StateChange{Kind: client.EventStarted, Text: "the server started", Args: map[string]string{"version": s.opt.Version}}
-	if !s.log.Stopped() {
+	if !s.host.Events.Stopped() {
 		e.Warn, e.Text = true, "the server started; before, it had not stopped gracefully"
 	}
-	s.emit(e)
+	s.host.Emit(e)
 }
 
 // emitLifecycle emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
@@ -45,26 +38,26 @@ func (s *Server) emitLifecycle(was, e *datadir.Entry, heard bool) {
 		kind, text, args = client.EventRenamed, was.Name+" is called "+e.Name+" now", map[string]string{"from": was.Name, "to": e.Name}
 	}
 	change := fmt.Sprintf("%012d", e.Change)
-	s.emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
+	s.host.Emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
 }
 
 func (s *Server) emitEvicted(volume string) {
-	s.emit(client.StateChange{Volume: volume, Kind: client.EventEvicted, Text: "this server was replaced; its copy will be deleted in seven days"})
+	s.host.Emit(client.StateChange{Volume: volume, Kind: client.EventEvicted, Text: "this server was replaced; its copy will be deleted in seven days"})
 }
 
 // Events returns the notes in this server's event log, oldest first.
 func (s *Server) Events() []client.StateChange {
-	if s.log == nil { // before Start
+	if s.host.Events == nil { // before Start
 		return nil
 	}
-	return s.log.Notes()
+	return s.host.Events.Notes()
 }
 
 // EventLog returns this server's events and, unless here is set, those of its peers.
 func (s *Server) EventLog(ctx context.Context, q *client.EventQuery, here bool) client.EventLog {
 	own := client.ServerEvents{Server: s.opt.ID.String(), Events: []client.StateChange{}}
-	if s.log != nil { // nil before Start
-		own.Events, own.Last = s.log.Read(q)
+	if s.host.Events != nil { // nil before Start
+		own.Events, own.Last = s.host.Events.Read(q)
 	}
 	log := client.EventLog{Servers: []client.ServerEvents{own}}
 	if here {
@@ -72,7 +65,7 @@ func (s *Server) EventLog(ctx context.Context, q *client.EventQuery, here bool) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.opt.PeerTimeout)
 	defer cancel()
-	others := s.links.Others()
+	others := s.host.Links.Others()
 	theirs := make([]client.ServerEvents, len(others))
 	var all sync.WaitGroup
 	for i, id := range others {

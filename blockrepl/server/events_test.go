@@ -18,7 +18,7 @@ import (
 func (c *cluster) awaitEvent(i int, kind client.EventKind, about string) (found client.StateChange) {
 	c.t.Helper()
 	c.await(i, "the event "+string(kind), func(VolumeStatus) bool {
-		list, _ := c.servers[i].log.Read(&client.EventQuery{})
+		list, _ := c.servers[i].host.Events.Read(&client.EventQuery{})
 		for _, e := range list {
 			if e.Kind == kind && (about == "" || e.Args["member"] == about || e.Args["master"] == about) {
 				found = e
@@ -95,17 +95,17 @@ func toldFull(t *testing.T, c *cluster) {
 	c.start(0)
 	c.awaitHealthy(0)
 	s, v := c.servers[0], c.vol(0)
-	_, before := s.log.Read(&client.EventQuery{})
+	_, before := s.host.Events.Read(&client.EventQuery{})
 	full, same := t.TempDir(), t.TempDir() // on one file system
 	for _, d := range []wire.Disk{{Free: 5, Need: 10, Path: full}, {Free: 4, Need: 10, Path: same}} {
-		s.emitDiskState(v, d)
+		s.host.NoteDisk(v, d)
 	}
 	if st, _ := c.survey(0); !strings.Contains(st.Servers[0].Reason, full+" is full: 4 bytes are free") || !strings.Contains(st.Servers[0].Next, "on a: free some space") {
 		t.Errorf("the cluster sees %+v", st.Servers[0])
 	}
-	s.emitDiskState(v, wire.Disk{Free: 50, Need: 10, Path: "/elsewhere"})
-	s.emitDiskState(v, wire.Disk{Free: 50, Need: 10, Path: full})
-	list, _ := s.log.Read(&client.EventQuery{After: map[string]int64{"a": before}})
+	s.host.NoteDisk(v, wire.Disk{Free: 50, Need: 10, Path: "/elsewhere"})
+	s.host.NoteDisk(v, wire.Disk{Free: 50, Need: 10, Path: full})
+	list, _ := s.host.Events.Read(&client.EventQuery{After: map[string]int64{"a": before}})
 	text, err := json.Marshal(list)
 	if err != nil || len(list) != 2 || list[0].Kind != client.EventDiskFull || list[1].Kind != client.EventDiskRoom || list[1].Args["path"] != full {
 		t.Errorf("reported %s, %v", text, err)
@@ -118,7 +118,7 @@ func toldFull(t *testing.T, c *cluster) {
 func TestGracefulStopAndCrashAreBothReported(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	last := func() client.StateChange {
-		list, _ := c.servers[0].log.Read(&client.EventQuery{})
+		list, _ := c.servers[0].host.Events.Read(&client.EventQuery{})
 		for _, e := range slices.Backward(list) {
 			if e.Kind == client.EventStarted {
 				return e

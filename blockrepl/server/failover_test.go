@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 func (c *cluster) promote(i int, p replica.Promote) (client.PromoteReport, error) {
@@ -75,14 +76,14 @@ func TestSlaveTakesOverWithEveryWrite(t *testing.T) {
 		cl.write(0, []byte("taken over"))
 		t.Logf("first write after %v", time.Since(began))
 		copy(want, "taken over")
-		c.connectAs(2, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, want)
+		c.connectAs(2, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, want)
 
 		c.start(0)
 		c.awaitHealthy(0, 1, 2)
 		if st := c.status(0); st.Role != "slave" || st.Master != "b" {
 			t.Fatalf("old master came back as %s under %s", st.Role, st.Master)
 		}
-		c.connectAs(0, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, want)
+		c.connectAs(0, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, want)
 		c.equalImages(0, 1, 2)
 	})
 }
@@ -103,7 +104,7 @@ func TestGracefulSwitchover(t *testing.T) {
 		}
 		c.await(2, "master", func(s VolumeStatus) bool { return s.Role == "master" && s.State == StateHealthy })
 		cl.write(4096, p) // through the old master, which forwards now
-		c.connectAs(2, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, append(p, p...))
+		c.connectAs(2, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, append(p, p...))
 		c.equalImages(0, 1, 2)
 	})
 }
@@ -121,7 +122,7 @@ func TestStopHandsOver(t *testing.T) {
 		if took := time.Since(began); took > 10*time.Second {
 			t.Errorf("stop took %v", took)
 		}
-		if err := cl.change(OpWrite, 0, p, 0); !errors.Is(err, ErrAborted) {
+		if err := cl.change(volume.OpWrite, 0, p, 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write at a stopped server: got %v, want ErrAborted", err)
 		}
 		var at int
@@ -135,7 +136,7 @@ func TestStopHandsOver(t *testing.T) {
 		}
 		// The stopped server is still waited for, by writes and by the reads' leases.
 		c.start(0)
-		c.connectAs(at, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, p)
+		c.connectAs(at, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, p)
 		c.awaitHealthy(0, 1, 2)
 		c.equalImages(0, 1, 2)
 	})
@@ -150,7 +151,7 @@ func TestSilentSlaveSuspendsWritesUntilForgotten(t *testing.T) {
 		cl.write(0, noise(r, 4096))
 		c.kill(2)
 		done := make(chan error, 1)
-		go func() { done <- cl.change(OpWrite, 4096, noise(r, 4096), 0) }()
+		go func() { done <- cl.change(volume.OpWrite, 4096, noise(r, 4096), 0) }()
 		c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		select {
 		case err := <-done:
@@ -239,7 +240,7 @@ func TestServerAwayBeyondKeepIsResyncedUnderLoad(t *testing.T) {
 					return
 				case <-time.After(time.Millisecond):
 					p := bytes.Repeat([]byte(fmt.Sprint(n)), 512)
-					if err := cl.change(OpWrite, int64(12<<20+4096*n%loaded), p, 0); err != nil {
+					if err := cl.change(volume.OpWrite, int64(12<<20+4096*n%loaded), p, 0); err != nil {
 						t.Errorf("write %d: %v", n, err)
 					}
 					n++
@@ -285,7 +286,7 @@ func TestVerifyFindsAndRepairsRotUnderLoad(t *testing.T) {
 				return
 			default:
 				p := bytes.Repeat([]byte(fmt.Sprint(n)), 512)
-				if err := cl.change(OpWrite, int64(4096*(n%256)), p, 0); err != nil {
+				if err := cl.change(volume.OpWrite, int64(4096*(n%256)), p, 0); err != nil {
 					t.Errorf("write %d: %v", n, err)
 					return
 				}
@@ -313,7 +314,7 @@ func TestVerifyFindsAndRepairsRotUnderLoad(t *testing.T) {
 // rot flips a bit of a server's image behind its back, in a block without a sum.
 func rot(t *testing.T, c *cluster, i int, off int64) {
 	t.Helper()
-	if err := c.vol(i).img.Forget(off, 1); err != nil {
+	if err := c.vol(i).Image.Forget(off, 1); err != nil {
 		t.Fatal(err)
 	}
 	c.flip(i, off)
@@ -323,7 +324,7 @@ func rot(t *testing.T, c *cluster, i int, off int64) {
 func (c *cluster) flip(i int, off int64) {
 	t := c.t
 	t.Helper()
-	f, err := os.OpenFile(c.vol(i).opt.Image, os.O_RDWR, 0)
+	f, err := os.OpenFile(c.vol(i).Path(), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

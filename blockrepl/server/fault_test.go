@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -63,7 +64,7 @@ func TestFailedJournalExcludesServerAndDisconnectsClients(t *testing.T) {
 		one := bytes.Repeat([]byte("1"), 4096)
 		cl.write(0, one)
 		fault.on.Store(true)
-		if err := cl.change(OpWrite, 4096, one, 0); !errors.Is(err, ErrAborted) {
+		if err := cl.change(volume.OpWrite, 4096, one, 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write to a failed journal: got %v, want ErrAborted", err)
 		}
 		st := c.await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
@@ -103,21 +104,21 @@ func TestFailedServerDropsReadersAndAdmitsNoClient(t *testing.T) {
 		c.start(0)
 		cl := c.connect(0, "client")
 		cl.write(0, []byte("1"))
-		readers := []*testConn{c.connect(0, "other"), c.connectAs(0, ClientInfo{Identity: "reader", ReadOnly: true}), c.connectAs(0, ClientInfo{Identity: "stale", StaleOK: true})}
+		readers := []*testConn{c.connect(0, "other"), c.connectAs(0, volume.ClientInfo{Identity: "reader", ReadOnly: true}), c.connectAs(0, volume.ClientInfo{Identity: "stale", StaleOK: true})}
 		fault.on.Store(true)
-		if err := cl.change(OpWrite, 0, []byte("2"), 0); !errors.Is(err, ErrAborted) {
+		if err := cl.change(volume.OpWrite, 0, []byte("2"), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write to a failed journal: got %v, want ErrAborted", err)
 		}
 		c.await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 		for _, r := range readers {
 			select {
-			case <-r.gone:
+			case <-r.Done():
 			case <-time.After(testTimeout):
-				t.Errorf("%s is not sent away", r.info.Identity)
+				t.Errorf("%s is not sent away", r.Info().Identity)
 			}
 		}
-		for _, info := range []ClientInfo{{Identity: "client"}, {Identity: "reader", ReadOnly: true}, {Identity: "stale", StaleOK: true}} {
-			if conn, err := c.vol(0).Connect(t.Context(), info); !errors.Is(err, ErrAborted) || !strings.Contains(err.Error(), "journal") {
+		for _, info := range []volume.ClientInfo{{Identity: "client"}, {Identity: "reader", ReadOnly: true}, {Identity: "stale", StaleOK: true}} {
+			if conn, err := c.vol(0).Connect(t.Context(), info); !errors.Is(err, volume.ErrAborted) || !strings.Contains(err.Error(), "journal") {
 				t.Errorf("%s connects to a failed server: %v", info.Identity, err)
 				if err == nil {
 					conn.Close()
@@ -144,7 +145,7 @@ func TestPendingCommandIsAnsweredWhenTheVolumeFails(t *testing.T) {
 		c.start(0)
 		c.awaitHealthy(0)
 		fault.on.Store(true)
-		ctx, cancel := context.WithTimeout(t.Context(), commandTimeout/4)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute/4)
 		defer cancel()
 		_, err := c.vol(0).Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: 2 * c.volume.Size} })
 		if !errors.Is(err, replica.ErrFailed) || !strings.Contains(err.Error(), "journal") {
@@ -205,8 +206,8 @@ func TestServerWithAFailedImageLeavesTheSet(t *testing.T) {
 				c.awaitHealthy(0, 1, 2)
 				on.Store(true)
 				written := make(chan error, 1)
-				go func() { written <- cl.change(OpWrite, 4096, one, 0) }()
-				c.vol(1).checkpointer.Ask(1)
+				go func() { written <- cl.change(volume.OpWrite, 4096, one, 0) }()
+				c.vol(1).Checkpointer.Ask(1)
 				st := c.await(1, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 				if !strings.Contains(st.Reason, "image") {
 					t.Errorf("reason is %q", st.Reason)
@@ -258,9 +259,9 @@ func TestWritesWaitForSpaceOnEveryInSyncServer(t *testing.T) {
 					}
 				}
 				last := c.status(0).Last
-				waits := cl.begin(OpWrite, 4096, one, 0)
+				waits := cl.begin(volume.OpWrite, 4096, one, 0)
 				// Reads and changes that free space do not wait behind it.
-				if err := cl.change(OpTrim, 8192, nil, 4096); err != nil {
+				if err := cl.change(volume.OpTrim, 8192, nil, 4096); err != nil {
 					t.Errorf("trim: %v", err)
 				}
 				cl.wantRead(0, one)
@@ -292,12 +293,12 @@ func TestWriteWaitingForSpaceTimesOutWithoutAReply(t *testing.T) {
 		c.connect(0, "client").write(0, one)
 		free.Store(1 << 20)
 		c.await(0, "out of space", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		if err := c.connect(0, "client").change(OpWrite, 4096, one, 0); !errors.Is(err, ErrAborted) {
+		if err := c.connect(0, "client").change(volume.OpWrite, 4096, one, 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("reported %v, want ErrAborted", err)
 		}
 		full := c.awaitEvent(0, client.EventDiskFull, "")
 		free.Store(1 << 40)
-		c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(OpWrite, 4096, one, 0) == nil })
+		c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(volume.OpWrite, 4096, one, 0) == nil })
 		if freed := c.awaitEvent(0, client.EventDiskRoom, ""); freed.Args["path"] != full.Args["path"] || freed.ID < full.ID {
 			t.Errorf("reported %+v, then %+v", full, freed)
 		}
@@ -333,7 +334,7 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 				free.Store(1 << 20)
 				write := func(off int64, data []byte) error { // as long as there is no space, and the io timeout lets it
 					answer := make(chan error, 1)
-					w := &Write{Kind: OpWrite, Off: off, Len: int64(len(data)), Data: cl.Alloc(len(data)), Done: func(err error) { answer <- err }}
+					w := &volume.Write{Kind: volume.OpWrite, Off: off, Len: int64(len(data)), Data: cl.Alloc(len(data)), Done: func(err error) { answer <- err }}
 					copy(w.Data, data)
 					cl.Submit(t.Context(), w)
 					return <-answer
@@ -409,12 +410,12 @@ func TestFailedImageReadGetsNoReply(t *testing.T) {
 			on.Store(true)
 			err := cl.ReadAt(t.Context(), make([]byte, 4096), 0)
 			if servers == 1 {
-				if errors.Is(err, ErrAborted) || !errors.Is(err, syscall.EIO) {
+				if errors.Is(err, volume.ErrAborted) || !errors.Is(err, syscall.EIO) {
 					t.Errorf("read on the only server: %v, want EIO", err)
 				}
 				return
 			}
-			if !errors.Is(err, ErrAborted) {
+			if !errors.Is(err, volume.ErrAborted) {
 				t.Errorf("read: %v, want ErrAborted", err)
 			}
 			st := c.await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
@@ -502,7 +503,7 @@ func TestLastInSyncServerSurvivesAnUnreadableSector(t *testing.T) {
 	}
 	c.await(0, "degraded", func(s VolumeStatus) bool { return s.State == StateDegraded })
 	on.Store(true)
-	if err := cl.ReadAt(t.Context(), make([]byte, 4096), 0); errors.Is(err, ErrAborted) || !errors.Is(err, syscall.EIO) {
+	if err := cl.ReadAt(t.Context(), make([]byte, 4096), 0); errors.Is(err, volume.ErrAborted) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("read: %v, want EIO", err)
 	}
 	cl.write(4096, one)

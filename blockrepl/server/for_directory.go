@@ -39,14 +39,14 @@ type directoryHost struct{ s *Server }
 func (h directoryHost) Go(f func(context.Context)) bool { return h.s.Go(f) }
 
 func (h directoryHost) Others() []record.ServerID {
-	if h.s.links == nil {
+	if h.s.host.Links == nil {
 		return nil
 	}
-	return h.s.links.Others()
+	return h.s.host.Links.Others()
 }
 
 func (h directoryHost) Link(id record.ServerID) (link directory.LinkState) {
-	if l := h.s.links.To(id); l != nil {
+	if l := h.s.host.Links.To(id); l != nil {
 		link.Session, link.Mute = l.Session(), l.Version() < wire.DirectorySince || !l.Private()
 	}
 	return link
@@ -72,7 +72,7 @@ func (s *Server) Clocks() *trust.Clocks { return s.clocks }
 // precede every other use of that clock.
 func (s *Server) followClusterTime() {
 	o := &s.opt
-	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Peers: s.trustPeers, Wall: o.Wall, Emit: s.emit,
+	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Peers: s.trustPeers, Wall: o.Wall, Emit: s.Emit,
 		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 		WallOf: func(ctx context.Context, id record.ServerID) (time.Time, error) {
 			return relay.Post[time.Time](ctx, s.Relay, id, clockRoute, struct{}{})
@@ -89,7 +89,7 @@ func (s *Server) newTrust() *trust.Guard {
 	refusedBy := func(ctx context.Context, id record.ServerID, c core.Certificate) (bool, error) {
 		return relay.Post[bool](ctx, s.Relay, id, refusesRoute, c)
 	}
-	return trust.New(trust.Options{ID: o.ID, Incarnation: s.data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.emit,
+	return trust.New(trust.Options{ID: o.ID, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.host.Emit,
 		Wall: s.clocks.Host, Clocks: s.clocks, Clock: func() time.Duration { return time.Duration(o.Clock()) }, Logger: o.Logger,
 		PeerTimeout: o.PeerTimeout, RefusedBy: refusedBy})
 }
@@ -103,8 +103,8 @@ func (s *Server) admitPeer(ctx context.Context, l *peer.Link, path string) error
 }
 
 func (s *Server) trustPeers() (list []trust.Peer) {
-	for _, id := range s.links.Others() {
-		l := s.links.To(id)
+	for _, id := range s.host.Links.Others() {
+		l := s.host.Links.To(id)
 		p := trust.Peer{ID: id, Linked: l != nil}
 		if l != nil && l.Version() < wire.DirectorySince {
 			p.Older, p.Incarnation, p.Certificate = true, l.Incarnation(), l.Certificate()

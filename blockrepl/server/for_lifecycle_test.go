@@ -24,16 +24,17 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // add has server i add a volume of those servers, as one part of a creation.
 func (c *cluster) add(i int, name string, which ...int) error {
-	o := VolumeOptions{Name: name, Size: 1 << 20, OnDegraded: roster.Suspend, UUID: record.VolumeID(draw16(rand.Uint64))}
+	o := volume.Options{Name: name, Size: 1 << 20, OnDegraded: roster.Suspend, UUID: volume.NewID(rand.Uint64)}
 	for _, i := range which {
 		o.Servers = append(o.Servers, c.addrs[i].ID)
 	}
-	_, err := c.servers[i].lifecycle.Part(c.t.Context(), name, &lifecycle.Request{Do: "add", Entry: c.servers[i].entryOf(&o)})
+	_, err := c.servers[i].lifecycle.Part(c.t.Context(), name, &lifecycle.Request{Do: "add", Entry: c.servers[i].host.EntryOf(&o)})
 	return err
 }
 
@@ -52,7 +53,7 @@ func (c *cluster) traces(i int) (files []string, ids []record.VolumeID) {
 			}
 		}
 	}
-	ids, err := c.servers[i].journal.Volumes()
+	ids, err := c.servers[i].host.Journal.Volumes()
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -139,7 +140,7 @@ func TestUnfinishedCreationIsCleanedUp(t *testing.T) {
 		inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
 			c.start(0, 1)
 			c.awaitHealthy(0, 1)
-			before, err := c.servers[0].journal.Volumes()
+			before, err := c.servers[0].host.Journal.Volumes()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -155,8 +156,8 @@ func TestUnfinishedCreationIsCleanedUp(t *testing.T) {
 			}
 			time.Sleep(2 * lifecycle.BirthTimeout)
 			s := c.servers[0]
-			ids, err := s.journal.Volumes()
-			entries, _, loadErr := s.data.Catalog.Load()
+			ids, err := s.host.Journal.Volumes()
+			entries, _, loadErr := s.host.Data.Catalog.Load()
 			if s.Volume("vol1") != nil || len(ids) != len(before) || len(entries) > 0 || s.lifecycle.IsThere("/data/images/vol1.img") || err != nil || loadErr != nil {
 				t.Errorf("crash %v: there are left volumes %v of the journal and entries %v; %v, %v", crash, ids, entries, err, loadErr)
 			}
@@ -190,7 +191,7 @@ func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
 	t.Logf("created in %v", time.Since(began))
 	for i := range 3 {
 		v := c.servers[i].Volume("vol1")
-		if v == nil || v.opt.OnDegraded != roster.Majority || len(v.opt.Servers) != 3 {
+		if v == nil || v.Options().OnDegraded != roster.Majority || len(v.Options().Servers) != 3 {
 			t.Fatalf("server %d has %+v", i, v)
 		}
 	}
@@ -291,7 +292,7 @@ func TestServerJoinsAVolumeCreatedByCommand(t *testing.T) {
 	}
 	c.connectTo(0, "vol1").write(0, []byte("1"))
 	v := c.servers[0].Volume("vol1")
-	if err := v.Invite(t.Context(), c.addrs[2].ID, roster.Copy); err != nil {
+	if err := serverOf(v).lifecycle.Invite(t.Context(), v, c.addrs[2].ID, roster.Copy, true); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
@@ -430,7 +431,7 @@ func TestServerRejoinsAVolumeMissingFromItsConfig(t *testing.T) {
 		}
 		taken = true
 		c.start(2)
-		c.awaitOf(v, "linked", func(VolumeStatus) bool { return c.servers[0].links.To(c.addrs[2].ID) != nil })
+		c.awaitOf(v, "linked", func(VolumeStatus) bool { return c.servers[0].host.Links.To(c.addrs[2].ID) != nil })
 		member("copy")
 		c.awaitOf(c.has(2, "vol0"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
 	}
@@ -466,7 +467,7 @@ func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	if _, err := c.servers[0].RenameVolume(t.Context(), "vol1", "db"); err != nil {
 		t.Fatal(err)
 	}
-	list := []VolumeOptions{c.volume}
+	list := []volume.Options{c.volume}
 	for _, name := range []string{"vol1", "vol3"} {
 		o := c.volume
 		o.Name, o.Image = name, ""
@@ -489,7 +490,7 @@ func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	}
 	for i := range 3 {
 		c.servers[i].UseTables(t.Context(), list[:1], nil)
-		if added, problems := c.servers[i].UseTables(t.Context(), []VolumeOptions{list[0], list[2]}, nil); len(added) != 1 {
+		if added, problems := c.servers[i].UseTables(t.Context(), []volume.Options{list[0], list[2]}, nil); len(added) != 1 {
 			t.Errorf("a table that was away makes no new volume: %v; %v", added, problems)
 		}
 	}
@@ -509,7 +510,7 @@ func TestServerUnlistedInItsConfigBecomesAMember(t *testing.T) {
 	c.awaitHealthy(0, 1)
 	c.connect(0, "db").write(0, []byte("1"))
 	v := c.servers[0].Volume("vol0")
-	if err := v.Invite(t.Context(), c.addrs[2].ID, roster.Copy); err != nil {
+	if err := serverOf(v).lifecycle.Invite(t.Context(), v, c.addrs[2].ID, roster.Copy, true); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
@@ -537,7 +538,7 @@ func TestRenameDoesNotFinishACreationThatHasNotCommitted(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := c.servers[0]
-		entry := core.Volume{ID: s.Volume("new").opt.UUID, Naming: core.Naming{Name: "new", State: core.New}}
+		entry := core.Volume{ID: s.Volume("new").Options().UUID, Naming: core.Naming{Name: "new", State: core.New}}
 		if err := s.directory.Put(entry.Entry()); err != nil {
 			t.Fatal(err)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
-	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -27,7 +27,7 @@ func (s *Server) Membership() *membership.Servers { return s.membership }
 func (s *Server) newMembership() *membership.Servers {
 	o := &s.opt
 	return membership.New(membership.Options{
-		ID: o.ID, Incarnation: s.data.Identity.Incarnation, Tables: o.Servers, Doors: o.Doors, Directory: s.directory, Host: membershipHost{s},
+		ID: o.ID, Incarnation: s.host.Data.Identity.Incarnation, Tables: o.Servers, Doors: o.Doors, Directory: s.directory, Host: membershipHost{s},
 		Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Logger: o.Logger,
 	})
 }
@@ -40,23 +40,25 @@ func (s *Server) AddServers(ctx context.Context, list []ServerAddr) error {
 
 // Listen moves the peer listener to addr. It opens the new one first, and existing links stay up. On error
 // nothing changes.
-func (s *Server) Listen(ctx context.Context, addr string) error { return s.links.Listen(ctx, addr) }
+func (s *Server) Listen(ctx context.Context, addr string) error {
+	return s.host.Links.Listen(ctx, addr)
+}
 
 // CheckJoin returns an error if the server cannot join the cluster. force goes past a missing majority.
 func (s *Server) CheckJoin(id record.ServerID, addr string, force bool) error {
 	own, servers := s.membership.OwnAddr(), s.membership.Addresses()
-	known := len(s.links.Others()) + 1
+	known := len(s.host.Links.Others()) + 1
 	taken := slices.IndexFunc(servers, func(a ServerAddr) bool { return a.Addr == addr && a.ID != id })
 	switch {
-	case !s.links.Listens():
+	case !s.host.Links.Listens():
 		return fmt.Errorf("server %s does not listen for others: restart it, and see its log", s.opt.ID)
 	case client.Addr(own).Local() && !client.Addr(addr).Local():
 		return fmt.Errorf("others cannot reach server %s at %s: give it an address of their network, in a [[server]] table of its own configuration, and reload it", s.opt.ID, own)
-	case id == s.opt.ID || s.links.To(id) != nil:
+	case id == s.opt.ID || s.host.Links.To(id) != nil:
 		return fmt.Errorf("there is a server %s, and it runs: choose another id, or stop it if the new one is to take its place", id)
 	case taken >= 0:
 		return fmt.Errorf("server %s has the address %s: give server %s one of its own", servers[taken].ID, addr, id)
-	case !s.links.Knows(id) && known >= MaxServers:
+	case !s.host.Links.Knows(id) && known >= MaxServers:
 		return fmt.Errorf("the cluster has %d servers, and no more than %d are allowed", known, MaxServers)
 	case force:
 		return nil
@@ -85,18 +87,17 @@ func (s *Server) Retire(ctx context.Context, id record.ServerID, force bool) err
 // membershipHost implements membership.Host.
 type membershipHost struct{ s *Server }
 
-func (h membershipHost) ServersChanged() { h.s.healer.ProfilesChanged() }
+func (h membershipHost) ServersChanged()       { h.s.healer.ProfilesChanged() }
+func (h membershipHost) Profile() core.Profile { return entered(h.s.healer.Profile(h.s.opt.ID)) }
 
-func (h membershipHost) Profile() directory.Profile { return entered(h.s.healer.Profile(h.s.opt.ID)) }
-
-func entered(p heal.Profile) directory.Profile {
-	return directory.Profile{Place: p.Place, Tags: p.Tags, Door: p.Door, Draining: p.Draining}
+func entered(p heal.Profile) core.Profile {
+	return core.Profile{Place: p.Place, Tags: p.Tags, Door: p.Door, Draining: p.Draining}
 }
 
 func (h membershipHost) Use(list []ServerAddr, seek bool) error {
-	err := h.s.links.Use(h.s.running, list)
+	err := h.s.host.Links.Use(h.s.host.Running, list)
 	if err == nil && seek {
-		h.s.links.Seek()
+		h.s.host.Links.Seek()
 	}
 	h.s.directory.LinkUp() // a majority may be smaller
 	return err
@@ -104,12 +105,12 @@ func (h membershipHost) Use(list []ServerAddr, seek bool) error {
 
 // DirectoryChanged holds back or releases the volumes that tables have yet to create (rule N8).
 func (h membershipHost) DirectoryChanged() {
-	for _, v := range h.s.all() {
-		if !v.opt.UUID.IsZero() || v.published.uuid.Load() != nil {
+	for _, v := range h.s.host.All() {
+		if !v.ID().IsZero() {
 			continue
 		}
 		t := h.s.membership.JudgeTable(v.Name())
-		v.in.post(replica.Await{Servers: t.Await})
+		v.Post(replica.Await{Servers: t.Await})
 		if t.Spent {
 			h.s.opt.Logger.Warn("the volume was removed or renamed by command, so its table in the configuration makes none: take the table out", "volume", v.Name())
 			lifecycleServer(h).GiveWay(v.Name())
@@ -124,13 +125,13 @@ func (h membershipHost) CameBackEmpty(volumes []string) {
 		held += fmt.Sprintf(" and %d more", len(volumes)-listed)
 	}
 	h.s.opt.Logger.Warn("this server came back with an empty data directory; check that its disk is mounted", "data", h.s.opt.DataDir, "held", held)
-	h.s.emit(client.StateChange{Kind: client.EventCameBackEmpty, Warn: true, Text: "the server came back empty, without the data directory that held " + held,
+	h.s.host.Emit(client.StateChange{Kind: client.EventCameBackEmpty, Warn: true, Text: "the server came back empty, without the data directory that held " + held,
 		Args: map[string]string{"held": held}})
 }
 
 func (h membershipHost) Older() map[record.ServerID]uint64 {
 	older := map[record.ServerID]uint64{}
-	for _, l := range h.s.links.Up() {
+	for _, l := range h.s.host.Links.Up() {
 		if l.Version() < wire.DirectorySince {
 			older[l.Peer()] = l.Session()
 		}
@@ -160,7 +161,7 @@ func (h healHost) Remembered(id record.ServerID, p heal.Profile) {
 }
 
 func (h healHost) Announced(id record.ServerID, p heal.Profile) {
-	if l := h.s.links.To(id); l != nil && l.Version() < wire.DirectorySince {
+	if l := h.s.host.Links.To(id); l != nil && l.Version() < wire.DirectorySince {
 		h.s.membership.Announced(id, entered(p))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"golang.org/x/sys/unix"
 )
 
@@ -53,7 +54,7 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 		one := bytes.Repeat([]byte("1"), 4096)
 		cl.write(0, one)
 		// It stays so: trimmed space must not go to others before it is written again.
-		if err := cl.change(OpTrim, 0, nil, testSize); err != nil {
+		if err := cl.change(volume.OpTrim, 0, nil, testSize); err != nil {
 			t.Fatalf("trim: %v", err)
 		}
 		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
@@ -67,14 +68,14 @@ func TestAllocatedImageNeedsNoReserve(t *testing.T) {
 		// With space it frees trimmed space, and then needs it again.
 		free.Store(1 << 40)
 		c.await(0, "blocks given back", func(VolumeStatus) bool {
-			if err := cl.change(OpTrim, 0, nil, testSize); err != nil {
+			if err := cl.change(volume.OpTrim, 0, nil, testSize); err != nil {
 				t.Fatalf("trim: %v", err)
 			}
 			return image.SpaceNeedOf(path, testSize).Left > 0
 		})
 		free.Store(replica.SpaceReserve + 1<<20)
 		c.await(0, "out of space", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		waits := cl.begin(OpWrite, 0, one, 0)
+		waits := cl.begin(volume.OpWrite, 0, one, 0)
 		// No more is needed than it can take.
 		free.Store(replica.SpaceReserve + testSize + 1<<20)
 		if err := <-waits; err != nil {
@@ -114,8 +115,8 @@ func (tc *testConn) fillUp(all *sync.WaitGroup, writers int, size int64) {
 					tc.c.t.Errorf("all of the volume was written, to a file system of 512 MiB")
 					return
 				}
-				err := <-tc.begin(OpWrite, off, one, 0)
-				if errors.Is(err, ErrAborted) {
+				err := <-tc.begin(volume.OpWrite, off, one, 0)
+				if errors.Is(err, volume.ErrAborted) {
 					return
 				}
 				if err != nil {
@@ -134,7 +135,7 @@ type stillness struct {
 }
 
 // full reports whether they have done so for long: no further write was numbered, and all numbered ones are applied.
-func (s *stillness) full(v *Volume) bool {
+func (s *stillness) full(v *volume.Volume) bool {
 	st := statusOf(v)
 	if st.State != StateSuspended || st.Applied != st.Last || st.Last != s.last {
 		*s = stillness{last: st.Last}
@@ -193,7 +194,7 @@ func TestFullImageHoldsBackCompressibleWrites(t *testing.T) {
 		var still stillness
 		c.await(0, "writes wait for space", func(VolumeStatus) bool { return still.full(c.vol(0)) })
 		// A trim frees space, and the writes continue by themselves.
-		if err := cl.change(OpTrim, 4<<20, nil, 64<<20); err != nil {
+		if err := cl.change(volume.OpTrim, 4<<20, nil, 64<<20); err != nil {
 			t.Fatalf("trim: %v", err)
 		}
 		c.await(0, "writes again", func(s VolumeStatus) bool { return s.Last > still.last+8 })
@@ -215,7 +216,7 @@ func TestFullImageHoldsBackCompressibleWrites(t *testing.T) {
 		if st.State == StateFailed {
 			t.Errorf("after a restart the volume is %s: %s", st.State, st.Reason)
 		}
-		cl = c.connectAs(0, ClientInfo{Identity: "client", Takeover: true})
+		cl = c.connectAs(0, volume.ClientInfo{Identity: "client", Takeover: true})
 		cl.wantRead(0, bytes.Repeat([]byte{0xff}, 4<<20))
 	})
 }

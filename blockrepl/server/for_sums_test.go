@@ -18,7 +18,7 @@ import (
 // wantSums checks that a server's image has no damage, and how many of its bytes are without a sum.
 func (c *cluster) wantSums(i int, without int64) {
 	c.t.Helper()
-	img := c.vol(i).img
+	img := c.vol(i).Image
 	found, err := img.Check(0, img.Size())
 	got := int64(0)
 	for _, x := range found.Unsummed {
@@ -119,7 +119,7 @@ func TestRotWhileAServerIsDownCostsOnlyItsBlock(t *testing.T) {
 		overwrite(t, c.imagePath(0), 4096+100, []byte("rotten"))
 		c.start(0)
 		c.connect(0, "client").wantRead(2*4096, data[4096:])
-		if _, damaged := errors.AsType[*image.DamageError](c.vol(0).img.ReadAt(data, 4096)); !damaged {
+		if _, damaged := errors.AsType[*image.DamageError](c.vol(0).Image.ReadAt(data, 4096)); !damaged {
 			t.Fatal("the rotten block passes")
 		}
 	})

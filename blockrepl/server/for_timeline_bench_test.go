@@ -13,34 +13,35 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // pastBytes is how much of the volume these benchmarks use, in bytes.
 const pastBytes = 256 << 20
 
 // fill writes noise to the range that the benchmarks use: holes would cost nothing to keep.
-func fill(b *testing.B, conn *Conn) {
+func fill(b *testing.B, conn *volume.Conn) {
 	r := rand.New(rand.NewPCG(3, 3))
 	done := make(chan error, 1)
 	for off := int64(0); off < pastBytes; off += 1 << 20 {
 		p := conn.Alloc(1 << 20)
 		copy(p, noise(r, 1<<20))
-		conn.Submit(b.Context(), &Write{Kind: OpWrite, Off: off, Len: 1 << 20, Data: p, Done: func(err error) { done <- err }})
+		conn.Submit(b.Context(), &volume.Write{Kind: volume.OpWrite, Off: off, Len: 1 << 20, Data: p, Done: func(err error) { done <- err }})
 		if err := <-done; err != nil {
 			b.Fatal(err)
 		}
 	}
-	settle(b, conn.v)
+	settle(b, conn.Volume())
 }
 
 // settle waits until all that is committed is in the image.
-func settle(b *testing.B, v *Volume) {
-	if err := v.applier.Reach(b.Context(), v.published.committed()); err != nil {
+func settle(b *testing.B, v *volume.Volume) {
+	if err := v.Applier.Reach(b.Context(), v.State().Committed); err != nil {
 		b.Fatal(err)
 	}
 }
 
-func takeSnapshot(b *testing.B, v *Volume, name string, keep time.Duration) {
+func takeSnapshot(b *testing.B, v *volume.Volume, name string, keep time.Duration) {
 	if _, err := v.Command(b.Context(), func(id uint64) replica.Event {
 		return replica.Snapshot{ID: id, Snapshot: writers.Snapshot{Name: name, Keep: keep}}
 	}); err != nil {
@@ -60,15 +61,15 @@ func BenchmarkWriteAfterSnapshot(b *testing.B) {
 				fill(b, conn)
 				switch what {
 				case "bookmark":
-					takeSnapshot(b, conn.v, "noon", 0)
+					takeSnapshot(b, conn.Volume(), "noon", 0)
 				case "history":
-					takeSnapshot(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
+					takeSnapshot(b, conn.Volume(), past.AutomaticName(time.Now()), time.Hour)
 				}
 				order := rand.New(rand.NewPCG(4, 4)).Perm(pastBytes / 4096)
 				b.SetBytes(4096)
 				b.ResetTimer()
 				writeBlocks(b, conn, 32, 4096, b.N, func(i int) int64 { return int64(order[i%len(order)]) * 4096 })
-				settle(b, conn.v)
+				settle(b, conn.Volume())
 			})
 		}
 	}
@@ -88,7 +89,7 @@ func BenchmarkReadPast(b *testing.B) {
 		b.Run("replaced="+replaced.name, func(b *testing.B) {
 			conn := benchCluster(b, 1)
 			fill(b, conn)
-			takeSnapshot(b, conn.v, past.AutomaticName(time.Now()), time.Hour)
+			takeSnapshot(b, conn.Volume(), past.AutomaticName(time.Now()), time.Hour)
 			order := make([]int, pastBytes/replaced.block)
 			for i := range order {
 				order[i] = i
@@ -97,7 +98,7 @@ func BenchmarkReadPast(b *testing.B) {
 				order = rand.New(rand.NewPCG(4, 4)).Perm(len(order))
 			}
 			writeBlocks(b, conn, 32, replaced.block, len(order)*replaced.percent/100, func(i int) int64 { return int64(order[i]) * int64(replaced.block) })
-			settle(b, conn.v)
+			settle(b, conn.Volume())
 			b.Run("backup", func(b *testing.B) { benchReadPast(b, conn, true) })
 			b.Run("4KiB-at-random", func(b *testing.B) { benchReadPast(b, conn, false) })
 		})
@@ -106,7 +107,7 @@ func BenchmarkReadPast(b *testing.B) {
 
 // benchReadPast compares what reads cost: a backup opens the volume and reads all of it in order, 256 KiB at a time,
 // four at once. Others stay, and read 4 KiB at random, eight at once.
-func benchReadPast(b *testing.B, conn *Conn, backup bool) {
+func benchReadPast(b *testing.B, conn *volume.Conn, backup bool) {
 	type reader interface {
 		ReadAt(ctx context.Context, p []byte, off int64) error
 	}
@@ -115,12 +116,12 @@ func benchReadPast(b *testing.B, conn *Conn, backup bool) {
 		size, depth, reads = 256<<10, 4, pastBytes/(256<<10)
 	}
 	names := []string{"now", "bookmark", "moment"}
-	at := []string{"", conn.v.timeline.Snapshots()[0].Name, fmt.Sprint(conn.v.published.commit.Load() - 1)}
+	at := []string{"", conn.Volume().Timeline().Snapshots()[0].Name, fmt.Sprint(conn.Volume().State().Committed - 1)}
 	open := func(i int) (reader, func()) {
 		if i == 0 {
 			return conn, func() {}
 		}
-		l, err := conn.v.timeline.LookBack(b.Context(), at[i])
+		l, err := conn.Volume().Timeline().LookBack(b.Context(), at[i])
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -14,10 +14,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // snapshotsWait is how long a list waits for other servers.
@@ -37,13 +38,13 @@ func TestSnapshotListWaitsForTheCallersPosition(t *testing.T) {
 			want  time.Duration
 		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, snapshotsWait, snapshotsWait / 2}} {
 			synctest.Wait()
-			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", timeline.OwnOnly, timeline.After, uint64(v.applier.Applied())+q.ahead)
+			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", timeline.OwnOnly, timeline.After, uint64(v.Applier.Applied())+q.ahead)
 			if q.ahead > 0 {
-				time.AfterFunc(q.write, func() { conn.begin(OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
+				time.AfterFunc(q.write, func() { conn.begin(volume.OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
 			}
 			began := time.Now()
 			rec := httptest.NewRecorder()
-			apiOf(v.s).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
+			apiOf(serverOf(v)).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
 			if took := time.Since(began); rec.Code != http.StatusOK || took < q.want || took > q.want+10*time.Millisecond {
 				t.Errorf("%+v: answer %d after %v", q, rec.Code, took)
 			}
@@ -62,14 +63,14 @@ func TestSnapshotListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 		conn.write(0, noise(seeded(t), 4096))
 		time.Sleep(time.Minute) // in the bubble: writes gather again
 		conn.write(0, noise(seeded(t), 4096))
-		answered := c.vol(0).published.committed()
-		if got := c.vol(0).applier.Applied(); got >= answered {
+		answered := c.vol(0).State().Committed
+		if got := c.vol(0).Applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}
-		if list, _ := c.vol(0).timeline.AllSnapshots(t.Context()); len(list.Silent) > 0 {
+		if list, _ := c.vol(0).Timeline().AllSnapshots(t.Context()); len(list.Silent) > 0 {
 			t.Fatal(list.Silent)
 		}
-		if got := c.vol(1).applier.Applied(); got < answered {
+		if got := c.vol(1).Applier.Applied(); got < answered {
 			t.Errorf("b answered at %d, before write %d", got, answered)
 		}
 	})
@@ -97,10 +98,10 @@ func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 		cl.write(32<<10, noise(r, 512))
 		c.snapshot(0, "b")
 		cl.write(8<<10, noise(r, 8<<10))
-		c.vol(2).past.Drop("a test wants it")
+		c.vol(2).Past.Drop("a test wants it")
 		first, second := client.DifferentExtent{Offset: 8 << 10, Length: 4 << 10}, client.DifferentExtent{Offset: 32 << 10, Length: 4 << 10}
 		both := client.DifferentExtent{Offset: 8 << 10, Length: 8 << 10}
-		between := strconv.FormatUint(uint64(c.vol(0).timeline.Snapshots()[0].Seq)+1, 10)
+		between := strconv.FormatUint(uint64(c.vol(0).Timeline().Snapshots()[0].Seq)+1, 10)
 		for i := range 3 {
 			for _, d := range []struct {
 				from, to string
@@ -114,12 +115,12 @@ func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 				{"b", "", []client.DifferentExtent{both}},
 				{"a", "", []client.DifferentExtent{both, second}},
 			} {
-				got, err := c.vol(i).timeline.Diff(t.Context(), d.from, d.to, 0)
+				got, err := c.vol(i).Timeline().Diff(t.Context(), d.from, d.to, 0)
 				if err != nil || !slices.Equal(got.Extents, d.want) || got.To.Name == "" != (d.to == "") {
 					t.Errorf("server %s, %q to %q: %+v, %v; want %v", c.addrs[i].ID, d.from, d.to, got, err, d.want)
 				}
 			}
-			if _, err := c.vol(i).timeline.Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no snapshot "c"`) {
+			if _, err := c.vol(i).Timeline().Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no snapshot "c"`) {
 				t.Errorf("server %s, a snapshot that is not there: %v", c.addrs[i].ID, err)
 			}
 		}
@@ -132,9 +133,9 @@ func TestChangesFromALostPeerFailAsALostLink(t *testing.T) {
 		c.start(0, 1)
 		c.connect(0, "db1").write(0, []byte("1"))
 		c.snapshot(0, "a")
-		c.await(1, "the snapshot", func(VolumeStatus) bool { return len(c.vol(1).timeline.Snapshots()) > 0 })
-		c.vol(0).past.Drop("a test wants it")
-		changes, err := c.vol(0).timeline.Changes(t.Context(), "a", "")
+		c.await(1, "the snapshot", func(VolumeStatus) bool { return len(c.vol(1).Timeline().Snapshots()) > 0 })
+		c.vol(0).Past.Drop("a test wants it")
+		changes, err := c.vol(0).Timeline().Changes(t.Context(), "a", "")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // countLines lets server id's log lines with this text be counted.
@@ -139,7 +141,7 @@ func TestNamesakeVolumeIsReportedAndLeftAlone(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.await(0, "serving without b", func(s VolumeStatus) bool { return s.State == StateDegraded })
-		if p := make([]byte, len(one)); c.vol(1).img.ReadAt(p, 0) != nil || !bytes.Equal(p, one) {
+		if p := make([]byte, len(one)); c.vol(1).Image.ReadAt(p, 0) != nil || !bytes.Equal(p, one) {
 			t.Errorf("b's image begins with %q, want its own", p[:4])
 		}
 		// With an empty data directory it is filled.
@@ -164,7 +166,7 @@ func TestConfiguredSizeMismatchIsReportedAndIgnored(t *testing.T) {
 		c.connect(0, "client").write(testSize-4096, make([]byte, 4096))
 		c.change = func(o *Options) {
 			if o.ID == mustID("b") {
-				o.Volumes = []VolumeOptions{o.Volumes[0]}
+				o.Volumes = []volume.Options{o.Volumes[0]}
 				o.Volumes[0].Size = testSize / 2
 			}
 			countLines(o, "b", "another size than the configuration", &reported)
@@ -172,7 +174,7 @@ func TestConfiguredSizeMismatchIsReportedAndIgnored(t *testing.T) {
 		c.stop(1, false)
 		c.start(1)
 		c.awaitHealthy(0, 1)
-		c.connectAs(1, ClientInfo{Identity: "client", Takeover: true}).write(testSize-4096, bytes.Repeat([]byte("1"), 4096))
+		c.connectAs(1, volume.ClientInfo{Identity: "client", Takeover: true}).write(testSize-4096, bytes.Repeat([]byte("1"), 4096))
 		if st := c.status(1); st.SizeBytes != testSize || reported.Load() != 1 {
 			t.Errorf("b says %d bytes, and logs it %d times", st.SizeBytes, reported.Load())
 		}

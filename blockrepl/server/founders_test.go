@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -29,7 +30,7 @@ func withOneDown(t *testing.T, f func(t *testing.T, c *cluster)) {
 }
 
 // found creates vol1 at server a, and writes to it.
-func (c *cluster) found(o VolumeOptions) VolumeOptions {
+func (c *cluster) found(o volume.Options) volume.Options {
 	c.t.Helper()
 	o.Name, o.Size = "vol1", 1<<20
 	o, err := c.servers[0].CreateVolume(c.t.Context(), o, false)
@@ -45,14 +46,14 @@ func (c *cluster) found(o VolumeOptions) VolumeOptions {
 func TestAbsentMemberCatchesUpWithANewVolume(t *testing.T) {
 	for name, q := range map[string]struct {
 		servers, witnesses string
-		o                  VolumeOptions
+		o                  volume.Options
 	}{
 		"placed":           {},
-		"two copies":       {o: VolumeOptions{Copies: 2}},
+		"two copies":       {o: volume.Options{Copies: 2}},
 		"named first":      {servers: "c a b"},
 		"beside a witness": {servers: "a c", witnesses: "b"},
-		"suspend":          {o: VolumeOptions{OnDegraded: roster.Suspend}},
-		"continue":         {o: VolumeOptions{OnDegraded: roster.Continue}},
+		"suspend":          {o: volume.Options{OnDegraded: roster.Suspend}},
+		"continue":         {o: volume.Options{OnDegraded: roster.Continue}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withOneDown(t, func(t *testing.T, c *cluster) {
@@ -77,7 +78,7 @@ func TestAbsentMemberCatchesUpWithANewVolume(t *testing.T) {
 // The survivor has restarted, and so knows of no commit.
 func TestAbsentMemberStandsInForADeadCreator(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
-		o := c.found(VolumeOptions{})
+		o := c.found(volume.Options{})
 		survivor := int(o.Servers[1].String()[0] - 'a')
 		c.kill(0)
 		c.kill(1)
@@ -93,7 +94,7 @@ func TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator(t *testing.T)
 		withOneDown(t, func(t *testing.T, c *cluster) {
 			c.start(2)
 			time.Sleep(3 * time.Second)
-			c.found(VolumeOptions{OnDegraded: policy, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}, Absent: []roster.Server{{ID: mustID("c")}}})
+			c.found(volume.Options{OnDegraded: policy, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}, Absent: []roster.Server{{ID: mustID("c")}}})
 			c.kill(0)
 			c.has(2, "vol1")
 			c.awaitOf(c.has(1, "vol1"), "two votes", func(s VolumeStatus) bool { return s.Votes.Answer == 2 })
@@ -110,7 +111,7 @@ func TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator(t *testing.T)
 // Under suspend nobody takes over, so the member stays blank until the operator acts.
 func TestAbsentMemberKeepsItsVoteWhileNobodyLeads(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
-		c.found(VolumeOptions{OnDegraded: roster.Suspend, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}})
+		c.found(volume.Options{OnDegraded: roster.Suspend, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}})
 		c.kill(0)
 		c.start(2)
 		time.Sleep(2 * lifecycle.BirthTimeout)
@@ -127,7 +128,7 @@ func TestAbsentMemberKeepsAFileAtTheImagesPath(t *testing.T) {
 		if err := os.WriteFile(path, []byte(theirs), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.found(VolumeOptions{})
+		c.found(volume.Options{})
 		c.start(2)
 		c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 		if got, err := os.ReadFile(path); err != nil || string(got) != theirs {
@@ -139,7 +140,7 @@ func TestAbsentMemberKeepsAFileAtTheImagesPath(t *testing.T) {
 // Both founders lose their disks. They must wait for c, which has the data, and not create the volume again.
 func TestFoundersWithoutTheirDisksCreateNothing(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
-		c.found(VolumeOptions{})
+		c.found(volume.Options{})
 		c.start(2)
 		c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 		for i := range 2 {

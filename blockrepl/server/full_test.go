@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -43,19 +44,19 @@ func TestFullJournalFreesUnneededRecords(t *testing.T) {
 			cl.write(n*4096, noise(r, 4096))
 		}
 		c.await(1, "a checkpoint", func(s VolumeStatus) bool { return s.Checkpoint > records })
-		kept.Store(c.vol(1).log.Load())
+		kept.Store(c.vol(1).Journal())
 		done := make(chan error, 1)
 		var full atomic.Bool
 		go func() {
 			var err error
 			for err == nil && !full.Load() { // until the journal has looked at its disk again
-				err = cl.change(OpWrite, 0, make([]byte, 4096), 0)
+				err = cl.change(volume.OpWrite, 0, make([]byte, 4096), 0)
 				time.Sleep(10 * time.Millisecond)
 			}
 			done <- err
 		}()
 		c.await(1, "full, or free again already", func(VolumeStatus) bool {
-			return c.vol(1).freeSpace.Full(space.InJournal) || kept.Load().First() > records/2
+			return c.vol(1).FreeSpace.Full(space.InJournal) || kept.Load().First() > records/2
 		})
 		full.Store(true)
 		c.start(2)

@@ -316,7 +316,7 @@ func TestVolumeHasOneHighWaterMark(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)
 		c.connect(0, "client").write(0, make([]byte, 4096))
-		uuid := c.vol(0).published.uuid.Load()
+		uuid := new(c.vol(0).UUID())
 		c.kill(0)
 		o := c.options(0)
 		named := datadir.NameID("vol0")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // slotBytes is the size of one request in the tests below.
@@ -22,11 +23,11 @@ func TestZeroingZeroesNeedsNoRecord(t *testing.T) {
 		c.start(0, 1, 2)
 		c.awaitHealthy(0, 1, 2)
 		for i := range c.servers {
-			cl := c.connectAs(i, ClientInfo{Identity: "db1", Takeover: true})
+			cl := c.connectAs(i, volume.ClientInfo{Identity: "db1", Takeover: true})
 			cl.write(0, []byte("x"))
 			before := c.await(i, "all is applied", func(s VolumeStatus) bool { return s.Applied == c.status(0).Last })
 			for off := int64(slotBytes); off < testSize; off += slotBytes {
-				if err := cl.change(OpHole, off, nil, slotBytes); err != nil {
+				if err := cl.change(volume.OpHole, off, nil, slotBytes); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -36,7 +37,7 @@ func TestZeroingZeroesNeedsNoRecord(t *testing.T) {
 			}
 			// A range that is no hole is zeroed; a trim frees space, and is done everywhere.
 			last := c.status(i).Last
-			for _, kind := range []OpKind{OpHole, OpTrim, OpZero} {
+			for _, kind := range []volume.OpKind{volume.OpHole, volume.OpTrim, volume.OpZero} {
 				if err := cl.change(kind, 0, nil, slotBytes); err != nil {
 					t.Fatal(err)
 				}
@@ -100,10 +101,10 @@ func TestNoOpZeroesAreOrderedWithWrites(t *testing.T) {
 						return err
 					}
 					if rng.IntN(10) > 0 {
-						return cl.change(OpHole, off, nil, slotBytes)
+						return cl.change(volume.OpHole, off, nil, slotBytes)
 					}
 					op.value = uint64(w*rounds + round + 1)
-					return cl.change(OpWrite, off, binary.LittleEndian.AppendUint64(nil, op.value), 0)
+					return cl.change(volume.OpWrite, off, binary.LittleEndian.AppendUint64(nil, op.value), 0)
 				}()
 				back := time.Since(began)
 				if err != nil {
@@ -131,34 +132,4 @@ func TestNoOpZeroesAreOrderedWithWrites(t *testing.T) {
 		t.Logf("%d changes got %d numbers", changes, last)
 	}
 	c.equalImages(0, 1, 2)
-}
-
-// A hole that was seen before the image was replaced must not count.
-func TestProbeOfAReplacedImageIsDropped(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newDiskCluster(t, 1, nil)
-		c.start(0)
-		cl := c.connect(0, "db1")
-		cl.write(0, []byte("x"))
-		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		v := c.vol(0)
-		at, imageGen := cl.zeroAt(slotBytes, slotBytes)
-		if at == 0 {
-			t.Fatal("the hole is not seen")
-		}
-		o := &op{conn: cl.Conn, imageGen: imageGen}
-		for _, want := range []bool{true, false} {
-			o.ZeroAt = at
-			if got := v.clients.admit(nil, []*op{o}); len(got) != 1 || (got[0].ZeroAt != 0) != want {
-				t.Errorf("the look counts: %v, want %v", !want, want)
-			}
-			v.imageGen.Add(1)
-		}
-		if err := v.img.Close(); err != nil {
-			t.Fatal(err)
-		}
-		if at, _ := cl.zeroAt(slotBytes, slotBytes); at != 0 {
-			t.Error("a closed image is a hole")
-		}
-	})
 }

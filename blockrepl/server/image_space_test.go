@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // An image whose file system was full although the last look had found free space made its server
@@ -26,7 +28,7 @@ func TestChangesAreRetriedAfterImageRunsOutOfSpace(t *testing.T) {
 			cl.write(2<<20, one)
 			cl.wantRead(2<<20, one)
 			full.on.Store(true)
-			write := cl.begin(OpWrite, 2<<20, two, 0)
+			write := cl.begin(volume.OpWrite, 2<<20, two, 0)
 			c.await(i, "out of space", func(s VolumeStatus) bool {
 				return s.State == StateSuspended && strings.Contains(s.Reason, "space") && strings.Contains(s.Next, "free some space")
 			})

@@ -81,11 +81,11 @@ func TestQuarantineListingHonorsItsRange(t *testing.T) {
 		c.connect(0, "db1").writeEight()
 		v := c.vol(0)
 		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		after, err := v.position(4)
+		after, err := v.Journal().Position(4)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := v.log.Load().Write(journal.Batch{Cut: &journal.Cut{After: after, Quarantine: "q"}}); err != nil {
+		if _, err := v.Journal().Write(journal.Batch{Cut: &journal.Cut{After: after, Quarantine: "q"}}); err != nil {
 			t.Fatal(err)
 		}
 		for query, want := range map[string]int{"": int(c.status(0).Last) - 4, "&from=6&to=7": 2, "&to=5": 1, "&from=8": int(c.status(0).Last) - 7} {

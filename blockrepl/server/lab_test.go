@@ -65,7 +65,7 @@ func (l *lab) survey(i int) *client.ClusterVolume {
 // intact reports whether the image of server i holds the data. It repairs nothing.
 func (l *lab) intact(i int) bool {
 	got := make([]byte, len(l.data))
-	return l.vol(i).img.ReadUnchecked(got, 0) == nil && bytes.Equal(got, l.data)
+	return l.vol(i).Image.ReadUnchecked(got, 0) == nil && bytes.Equal(got, l.data)
 }
 
 // lose kills server i and waits until the others have excluded it.
@@ -106,7 +106,7 @@ func (l *lab) awaitIntact(which ...int) {
 func (l *lab) withoutSums(which ...int) {
 	l.t.Helper()
 	for _, i := range which {
-		if err := l.vol(i).img.Forget(0, l.vol(i).img.Size()); err != nil {
+		if err := l.vol(i).Image.Forget(0, l.vol(i).Image.Size()); err != nil {
 			l.t.Fatal(err)
 		}
 	}

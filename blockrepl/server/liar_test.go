@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -14,56 +15,56 @@ import (
 // link; b is the slave of a.
 func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 	const master, slave = 0, 1
-	next := func(v *Volume, rec *record.Record) *record.Record { // the record after the last one of all
-		pos := v.log.Load().Last()
+	next := func(v *volume.Volume, rec *record.Record) *record.Record { // the record after the last one of all
+		pos := v.Journal().Last()
 		if rec.Volume.IsZero() {
-			rec.Volume = *v.published.uuid.Load()
+			rec.Volume = v.UUID()
 		}
-		rec.Seal(*v.published.epoch.Load(), pos, 1)
+		rec.Seal(v.State().Epoch, pos, 1)
 		return rec
 	}
 	for _, lie := range []struct {
 		name   string
 		by     int
 		reason string
-		tell   func(v *Volume) wire.Message
+		tell   func(v *volume.Volume) wire.Message
 	}{
-		{"a number that was never given is acknowledged", slave, "it acknowledges number 1000; the last is", func(v *Volume) wire.Message {
-			return &wire.Ack{Epoch: *v.published.epoch.Load(), Incarnation: v.s.data.Identity.Incarnation, Durable: record.Pos{Seq: 1000}}
+		{"a number that was never given is acknowledged", slave, "it acknowledges number 1000; the last is", func(v *volume.Volume) wire.Message {
+			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: serverOf(v).host.Data.Identity.Incarnation, Durable: record.Pos{Seq: 1000}}
 		}},
-		{"another record is acknowledged", slave, "differs from ours", func(v *Volume) wire.Message {
-			pos := v.log.Load().Last()
+		{"another record is acknowledged", slave, "differs from ours", func(v *volume.Volume) wire.Message {
+			pos := v.Journal().Last()
 			pos.Sum++
-			return &wire.Ack{Epoch: *v.published.epoch.Load(), Incarnation: v.s.data.Identity.Incarnation, Durable: pos}
+			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: serverOf(v).host.Data.Identity.Incarnation, Durable: pos}
 		}},
-		{"more is committed than there is", master, "it calls number 1000 committed; by its own word its last is 3", func(v *Volume) wire.Message {
-			return &wire.Heartbeat{Epoch: *v.published.epoch.Load(), Last: 3, Commit: 1000}
+		{"more is committed than there is", master, "it calls number 1000 committed; by its own word its last is 3", func(v *volume.Volume) wire.Message {
+			return &wire.Heartbeat{Epoch: v.State().Epoch, Last: 3, Commit: 1000}
 		}},
-		{"a record that follows another past", master, "ours ends at", func(v *Volume) wire.Message {
+		{"a record that follows another past", master, "ours ends at", func(v *volume.Volume) wire.Message {
 			rec := record.NewWrite(0, []byte("a lie"))
-			rec.Volume = *v.published.uuid.Load()
-			pos := v.log.Load().Last()
+			rec.Volume = v.UUID()
+			pos := v.Journal().Last()
 			pos.Sum++
-			rec.Seal(*v.published.epoch.Load(), pos, 1)
-			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{rec}}
+			rec.Seal(v.State().Epoch, pos, 1)
+			return &wire.Append{Epoch: v.State().Epoch, Records: []*record.Record{rec}}
 		}},
-		{"a record whose sum is wrong", master, "payload sum is", func(v *Volume) wire.Message {
+		{"a record whose sum is wrong", master, "payload sum is", func(v *volume.Volume) wire.Message {
 			rec := next(v, record.NewWrite(0, bytes.Repeat([]byte("a lie"), 100)))
 			rec.Raw[len(rec.Raw)-1] ^= 1
-			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{rec}}
+			return &wire.Append{Epoch: v.State().Epoch, Records: []*record.Record{rec}}
 		}},
-		{"a record of another volume", master, "is of volume 66666666", func(v *Volume) wire.Message {
+		{"a record of another volume", master, "is of volume 66666666", func(v *volume.Volume) wire.Message {
 			rec := record.NewWrite(0, []byte("a lie"))
 			rec.Volume = record.VolumeID(bytes.Repeat([]byte{0x66}, 16))
-			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{next(v, rec)}}
+			return &wire.Append{Epoch: v.State().Epoch, Records: []*record.Record{next(v, rec)}}
 		}},
-		{"a record of an epoch that is to come", master, "is followed here", func(v *Volume) wire.Message {
-			e := *v.published.epoch.Load()
+		{"a record of an epoch that is to come", master, "is followed here", func(v *volume.Volume) wire.Message {
+			e := v.State().Epoch
 			rec := record.NewWrite(0, []byte("a lie"))
-			rec.Volume = *v.published.uuid.Load()
+			rec.Volume = v.UUID()
 			e.Counter++
-			rec.Seal(e, v.log.Load().Last(), 1)
-			return &wire.Append{Epoch: *v.published.epoch.Load(), Records: []*record.Record{rec}}
+			rec.Seal(e, v.Journal().Last(), 1)
+			return &wire.Append{Epoch: v.State().Epoch, Records: []*record.Record{rec}}
 		}},
 	} {
 		t.Run(lie.name, func(t *testing.T) {
@@ -84,9 +85,9 @@ func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 					return true
 				}
 				// Again where a newer link has just taken the place of the one that it went over.
-				if now := v.s.links.To(c.addrs[1-lie.by].ID); now != nil && s.State == StateHealthy {
+				if now := serverOf(v).host.Links.To(c.addrs[1-lie.by].ID); now != nil && s.State == StateHealthy {
 					l = now
-					l.Send(v.tag, lie.tell(v))
+					l.Send(v.Options().Tag(), lie.tell(v))
 				}
 				return false
 			})

@@ -19,7 +19,7 @@ func lingering(t *testing.T) (*cluster, *testConn) {
 	time.Sleep(time.Minute)
 	cl.write(0, []byte("second"))
 	synctest.Wait()
-	if v := c.vol(0); v.applier.Applied() == v.published.committed() {
+	if v := c.vol(0); v.Applier.Applied() == v.State().Committed {
 		t.Fatal("the master applied a write at once, although nobody reads")
 	}
 	return c, cl
@@ -50,9 +50,9 @@ func TestVerifyComparesABlockThatChangesOften(t *testing.T) {
 func TestStoppedSlaveHasAppliedEveryAnsweredWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := lingering(t)
-		slave, want := c.vol(1), c.vol(0).published.committed()
+		slave, want := c.vol(1), c.vol(0).State().Committed
 		c.stop(1, true)
-		if got := slave.applier.Applied(); got < want {
+		if got := slave.Applier.Applied(); got < want {
 			t.Errorf("the image holds number %d, want %d", got, want)
 		}
 	})

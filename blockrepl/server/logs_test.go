@@ -62,7 +62,7 @@ func TestDamagedJournalStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 				first.write(i*4096, one)
 				second.write(i*4096, one)
 			}
-			uuid := *c.vol(0).published.uuid.Load()
+			uuid := c.vol(0).UUID()
 			c.kill(1)
 			c.spoilState(1, uuid, all)
 			for range 2 { // the second run uses the findings of the first
@@ -173,7 +173,7 @@ func TestSoleServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 		for i := range int64(8) {
 			w.write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
 		}
-		uuid, log := *c.vol(0).published.uuid.Load(), c.vol(0).log.Load()
+		uuid, log := c.vol(0).UUID(), c.vol(0).Journal()
 		c.kill(0) // without a checkpoint: the image may lack all of it
 		last := log.Last()
 		c.spoilState(0, uuid, false)
@@ -182,7 +182,7 @@ func TestSoleServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 		if !strings.Contains(st.Reason, "state is damaged") || !strings.Contains(st.Next, "blockrepl promote vol0") {
 			t.Errorf("status says %q, and then: %q", st.Reason, st.Next)
 		}
-		if got := c.vol(0).log.Load().Last(); got != last {
+		if got := c.vol(0).Journal().Last(); got != last {
 			t.Errorf("the log ends at %s, want %s", got, last)
 		}
 		if _, err := c.promote(0, replica.Promote{AcceptLoss: true}); err != nil {
@@ -205,7 +205,7 @@ func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 		for i := range int64(8) {
 			w.write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
 		}
-		uuid := *c.vol(0).published.uuid.Load()
+		uuid := c.vol(0).UUID()
 		c.stop(0, false)
 		c.spoilState(0, uuid, true)
 		c.start(0)
@@ -230,7 +230,7 @@ func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
 		c.start(0, 1, 2)
 		c.connect(0, "client").write(0, bytes.Repeat([]byte("1"), 4096))
 		c.awaitHealthy(0, 1, 2)
-		old := *c.vol(0).published.uuid.Load()
+		old := c.vol(0).UUID()
 		c.stop(0, false)
 		if err := os.RemoveAll(c.options(0).DataDir); err != nil {
 			t.Fatal(err)
@@ -253,14 +253,14 @@ func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
 			}
 		}
 		c.start(0, 1, 2)
-		if time.Sleep(10 * time.Second); c.vol(0).published.uuid.Load() != nil {
+		if time.Sleep(10 * time.Second); !c.vol(0).UUID().IsZero() {
 			t.Fatal("the table has made an empty volume in the place of one that the directory lists")
 		}
 		if _, err := c.servers[0].lifecycle.Remove(t.Context(), c.volume.Name, true); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitHealthy(0, 1, 2)
-		if now := *c.vol(0).published.uuid.Load(); now == old {
+		if now := c.vol(0).UUID(); now == old {
 			t.Errorf("it is still %v", now)
 		}
 		c.connect(1, "client").wantRead(0, make([]byte, 4096))

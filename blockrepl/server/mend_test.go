@@ -22,7 +22,7 @@ import (
 // a test means to look at, or to damage. It is to be called before that write.
 func (c *cluster) keepRecords(which ...int) {
 	for _, i := range which {
-		c.vol(i).checkpointer.Dirtied(math.MinInt64 / 2)
+		c.vol(i).Checkpointer.Dirtied(math.MinInt64 / 2)
 	}
 }
 
@@ -112,12 +112,12 @@ func TestImageStaysUnlockedWhileARecordIsRepaired(t *testing.T) {
 		c.damage(1, 6)
 		c.start(1) // nobody there to ask
 		v := c.vol(1)
-		v.applier.To(8)
+		v.Applier.To(8)
 		<-asking
-		v.applier.Hold()
-		defer v.applier.Release()
-		if why := v.fault.reason.Load(); why != nil {
-			t.Errorf("the image was not let go of before the server gave up: %s", *why)
+		v.Applier.Hold()
+		defer v.Applier.Release()
+		if !v.State().Serves {
+			t.Errorf("the image was not let go of before the server gave up: %s", statusOf(v).Reason)
 		}
 	})
 }
@@ -161,7 +161,7 @@ func TestTrimWithinDamagedRecordsFailsNothing(t *testing.T) {
 		}
 		c.awaitWithB()
 		c.stop(1, false)
-		last := c.vol(0).log.Load().Last().Seq
+		last := c.vol(0).Journal().Last().Seq
 		for seq := last - 9; seq <= last-5; seq++ {
 			c.spoil(1, seq, func(v []byte) { clear(v) })
 		}
@@ -171,13 +171,13 @@ func TestTrimWithinDamagedRecordsFailsNothing(t *testing.T) {
 		v := c.vol(1)
 		trimmed := make(chan record.Seq)
 		for _, upto := range []record.Seq{last - 8, last - 4} {
-			v.in.call(func() {
-				v.trim(upto)
-				trimmed <- v.log.Load().First() - 1
+			v.OnLoop(func() {
+				v.Trim(upto)
+				trimmed <- v.Journal().First() - 1
 			})
 			at := <-trimmed
-			if why := v.fault.reason.Load(); why != nil {
-				t.Fatalf("trim through %d of %d: %s", upto, last, *why)
+			if !v.State().Serves {
+				t.Fatalf("trim through %d of %d: %s", upto, last, statusOf(v).Reason)
 			}
 			if upto == last-4 && at != upto {
 				t.Errorf("trimmed through %d, want %d", at, upto)
@@ -202,8 +202,8 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 			second.write(i*4096, one)
 		}
 		c.kill(1)
-		last := c.vol(0).log.Load().Last().Seq
-		uuid := *c.vol(0).published.uuid.Load()
+		last := c.vol(0).Journal().Last().Seq
+		uuid := c.vol(0).UUID()
 		for _, seq := range []record.Seq{last - 1, last} {
 			c.spoilOf(1, uuid, seq, func(v []byte) { clear(v) })
 		}
@@ -211,7 +211,7 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 			c.start(1)
 			c.await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
 			second.write(1<<20, one)
-			qs, err := c.vol(1).log.Load().Quarantines()
+			qs, err := c.vol(1).Journal().Quarantines()
 			if err != nil || len(qs) != 1 || qs[0].After.Seq != last-2 || qs[0].Last.Seq != last {
 				t.Errorf("set aside is %+v, %v, want %d..%d", qs, err, last-1, last)
 			}
@@ -240,7 +240,7 @@ func TestDamagedJournalEndIsNoticedWithoutHighWaterMarks(t *testing.T) {
 		for i := range int64(4) {
 			w.write(i*4096, bytes.Repeat([]byte("1"), 4096))
 		}
-		log := c.vol(0).log.Load()
+		log := c.vol(0).Journal()
 		c.kill(0)
 		c.spoil(0, log.Last().Seq, func(v []byte) { clear(v) })
 		for range 2 {
@@ -270,7 +270,7 @@ func TestDamagedMatchPointIsFetchedFromAPeer(t *testing.T) {
 		c.stop(2, false)
 		w.writeEight()
 		c.awaitWithB()
-		last := c.vol(0).log.Load().Last().Seq
+		last := c.vol(0).Journal().Last().Seq
 		c.stop(0, false) // its image has everything
 		at := c.lastOf(2)
 		for _, seq := range []record.Seq{at, at + 1} {
@@ -286,7 +286,7 @@ func TestDamagedMatchPointIsFetchedFromAPeer(t *testing.T) {
 		if st := c.status(0); st.Counters["records_mended"] != 2 || st.Counters["resync_bytes"] != 0 {
 			t.Errorf("%d records were mended, want 2; %d bytes resynced, want none", st.Counters["records_mended"], st.Counters["resync_bytes"])
 		}
-		if first := c.vol(2).log.Load().First(); first > at || at >= last {
+		if first := c.vol(2).Journal().First(); first > at || at >= last {
 			t.Errorf("the slave's journal begins at %d, want at most %d", first, at)
 		}
 		c.equalImages(0, 1, 2)

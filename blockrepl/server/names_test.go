@@ -15,6 +15,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -90,7 +91,7 @@ func (h *history) files(o *Options) {
 	o.Rand = rand.Uint64 // another id for each volume, also after a restart
 }
 
-func (h *history) read(i int, data string) (list []VolumeOptions) {
+func (h *history) read(i int, data string) (list []volume.Options) {
 	for _, name := range h.tables[i] {
 		v := h.c.volume
 		v.Name = name
@@ -129,7 +130,7 @@ func (h *history) restart(which ...int) {
 // settle gives new volumes of tables the time to come into being, and writes to them.
 func (h *history) settle() {
 	time.Sleep(time.Minute)
-	for _, v := range h.c.servers[0].all() {
+	for _, v := range h.c.servers[0].host.All() {
 		if h.living[v.Name()] == nil && statusOf(v).State == StateHealthy {
 			h.t.Logf("a table has made %s", v.Name())
 			h.write(v.Name())
@@ -242,7 +243,7 @@ func (h *history) wantRemoved() {
 	s := h.c.servers[0]
 	for _, b := range h.gone {
 		for _, s := range h.c.servers { // including volumes that only one server's table has begun to create
-			for _, v := range s.all() {
+			for _, v := range s.host.All() {
 				if _, err := s.lifecycle.Remove(h.t.Context(), v.Name(), true); err != nil {
 					h.t.Fatal(err)
 				}
@@ -264,7 +265,7 @@ func TestConfigChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 		c := newDiskCluster(t, 1, func(o *Options) {
 			o.Volumes = nil
 			if image != "" {
-				o.Volumes = []VolumeOptions{{Name: "vol1", Size: testSize, Servers: []record.ServerID{o.ID}, Image: image}}
+				o.Volumes = []volume.Options{{Name: "vol1", Size: testSize, Servers: []record.ServerID{o.ID}, Image: image}}
 			}
 		})
 		c.start(0)
@@ -272,7 +273,7 @@ func TestConfigChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.connectTo(0, "vol1").write(0, []byte("kept"))
-		at := c.servers[0].Volume("vol1").opt.Image
+		at := c.servers[0].Volume("vol1").Path()
 		for _, name := range []string{"missing", "other", "moved", "other"} {
 			c.stop(0, true)
 			image = filepath.Join(dir, name)
@@ -292,7 +293,7 @@ func TestConfigChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 				at = image
 			}
 			c.start(0)
-			if got := c.servers[0].Volume("vol1").opt.Image; got != at {
+			if got := c.servers[0].Volume("vol1").Path(); got != at {
 				t.Errorf("with the table's image %s it is at %s, want %s", name, got, at)
 			}
 			c.connectTo(0, "vol1").wantRead(0, []byte("kept"))
@@ -311,7 +312,7 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 			}
 			c.connectTo(0, name).write(0, []byte(name))
 		}
-		e, ok := c.servers[0].lifecycle.Entry(c.servers[0].Volume("vol2").opt.UUID)
+		e, ok := c.servers[0].lifecycle.Entry(c.servers[0].Volume("vol2").Options().UUID)
 		if e.Image, e.Name = "vol2.img", "vol1"; !ok {
 			t.Fatal("vol2 has no entry")
 		}
@@ -378,7 +379,7 @@ func TestServerReportsAVolumeMissingFromItsConfig(t *testing.T) {
 		if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: testSize}); err == nil || !strings.Contains(err.Error(), "put the table back") {
 			t.Errorf("an empty volume comes in its place: %v", err)
 		}
-		if _, problems := c.servers[0].UseTables(t.Context(), []VolumeOptions{c.volume}, nil); len(problems) > 0 {
+		if _, problems := c.servers[0].UseTables(t.Context(), []volume.Options{c.volume}, nil); len(problems) > 0 {
 			t.Error(problems)
 		}
 		restart(false)
@@ -407,13 +408,13 @@ func TestHalfCreatedConfiguredVolumeReleasesItsName(t *testing.T) {
 	for _, how := range []string{"reload", "remove", "restart"} {
 		t.Run(how, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var tables []VolumeOptions
+				var tables []volume.Options
 				c := newDiskCluster(t, 2, func(o *Options) {
 					if o.Volumes = nil; o.ID == mustID("a") {
 						o.Volumes = tables
 					}
 				})
-				tables = []VolumeOptions{c.volume}
+				tables = []volume.Options{c.volume}
 				c.start(0, 1)
 				time.Sleep(time.Minute)
 				if c.servers[0].Volume("vol0") == nil {

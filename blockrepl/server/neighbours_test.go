@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -60,7 +61,7 @@ func (tc *testConn) keepWriting(data []byte, depth int) (count *atomic.Int64, st
 	for range depth {
 		all.Go(func() {
 			for !over.Load() {
-				if err := <-tc.begin(OpWrite, 0, data, 0); err != nil {
+				if err := <-tc.begin(volume.OpWrite, 0, data, 0); err != nil {
 					tc.c.t.Error(err)
 					return
 				}
@@ -127,10 +128,10 @@ func TestBackgroundWorkDoesNotMakeAVolumeItsOwnNeighbour(t *testing.T) {
 		cl.awaitHealthy(0, 1, 2)
 		cl.connect(0, "client").write(0, []byte("quiet"))
 		synctest.Wait()
-		if !cl.vol(1).activity.share.Background.Serve() {
+		if !cl.vol(1).Share.Background.Serve() {
 			t.Error("background work does not yield to the volume's own client")
 		}
-		if time.Sleep(50 * time.Millisecond); cl.vol(0).activity.share.Clients.Crowded() {
+		if time.Sleep(50 * time.Millisecond); cl.vol(0).Share.Clients.Crowded() {
 			t.Error("a burst of the only client would have to take turns")
 		}
 	})

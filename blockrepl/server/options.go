@@ -4,31 +4,41 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// MaxServers bounds the servers of a cluster, which are all linked with each other. More are refused. A volume is on
+// at most replica.MembersMax of them.
+const MaxServers = 256
+
+// Defaults of Options.
+const (
+	DefaultPeerTimeout = 2 * time.Second
+	DefaultIOTimeout   = 60 * time.Second
+	// ringBytes is the budget of recent records in memory for all volumes together; those that are not applied yet
+	// may take as many again. Older ones are read from the journal.
+	ringBytes = 32 << 20
 )
 
 // Options configures a Server. The hooks at the end are for the simulator; nil selects the real
@@ -51,10 +61,10 @@ type Options struct {
 	Doors   []record.ServerID // those of them that are known to be doors
 	// Untabled lists further servers that Volumes may name: they joined by command, or were retired.
 	Untabled []record.ServerID
-	Volumes  []VolumeOptions
+	Volumes  []volume.Options
 	// Unlisted are configured volumes that do not list this server. It serves those whose saved roster
 	// includes it.
-	Unlisted []VolumeOptions
+	Unlisted []volume.Options
 
 	PeerTimeout time.Duration // silence after which a peer is down; 0: DefaultPeerTimeout
 	IOTimeout   time.Duration // how long a client's request may wait; 0: DefaultIOTimeout
@@ -93,41 +103,6 @@ type Options struct {
 // ServerAddr is where a server listens for its peers.
 type ServerAddr = peer.ServerAddr
 
-// VolumeOptions configures one volume. Size, the servers, OnDegraded, Shared and Keep apply only at creation;
-// afterwards the volume's own state holds them.
-type VolumeOptions struct {
-	Name       string
-	Size       int64             // bytes, a multiple of 512
-	Servers    []record.ServerID // a full copy each; the first creates the volume
-	Witnesses  []record.ServerID // vote and hold no data
-	Async      []record.ServerID // non-voting copies that writes do not wait for
-	OnDegraded roster.OnDegraded // 0: roster.Suspend
-	Keep       int64             // bytes; 0: DefaultKeep
-	Shared     bool
-	// History is the initial length of the history; SetHistory overrides it.
-	History time.Duration
-	Image   string // a device or file; "": DataDir/images/NAME.img
-	// UUID is set for a volume created by command. If zero, it is generated at creation. CreateVolume keeps only
-	// one that is wire.Prefilled.
-	UUID  record.VolumeID
-	table bool // created by a [[volume]] table, although UUID is set
-	// former and also are earlier names, as in datadir.Entry.
-	former, also []string
-
-	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
-	Copies    int
-	Placement roster.Placement
-	// Near makes Servers and Witnesses a preference: CreateVolume replaces those that are unfit, and picks the first.
-	Near bool
-	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
-	Absent   []roster.Server
-	Template datadir.Template
-	Warning  string // set by CreateVolume; see overcommit.Hold
-	// Follow overrides that of Template.Settings. If it is "", a volume that the cluster places follows its writer.
-	Follow  roster.Follow
-	drafted bool // this run has made the image from a draft
-}
-
 // Net opens the links between servers.
 type Net = peer.Net
 
@@ -140,14 +115,6 @@ func (tcpNet) Listen(ctx context.Context, addr string) (net.Listener, error) {
 func (tcpNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", addr)
-}
-
-// recordsDir returns the directory with the journal's files.
-func (o *Options) recordsDir() string { return datadir.RecordsDir(o.DataDir, o.JournalDir) }
-
-// journalHome returns the configured directory that holds the journal.
-func (o *Options) journalHome() string {
-	return cmp.Or(datadir.OwnJournalDir(o.DataDir, o.JournalDir), o.DataDir)
 }
 
 // setDefaults replaces zero fields with their defaults.
@@ -191,19 +158,10 @@ func (o *Options) setDefaults() {
 	o.Volumes, o.Unlisted = o.withDefaults(o.Volumes), o.withDefaults(o.Unlisted)
 }
 
-func (o *Options) withDefaults(list []VolumeOptions) []VolumeOptions {
+func (o *Options) withDefaults(list []volume.Options) []volume.Options {
 	list = slices.Clone(list)
 	for i := range list {
-		v := &list[i]
-		if v.OnDegraded == 0 {
-			v.OnDegraded = roster.Suspend
-		}
-		if v.Keep == 0 {
-			v.Keep = DefaultKeep
-		}
-		if v.Image == "" {
-			v.Image = datadir.ImageFile(o.DataDir, v.Name)
-		}
+		list[i] = list[i].WithDefaults(o.DataDir)
 	}
 	return list
 }
@@ -244,14 +202,14 @@ func (o *Options) Check() error {
 	names, images, tags := map[string]bool{}, map[string]string{}, map[uint64]string{}
 	for i := range o.Volumes {
 		v := &o.Volumes[i]
-		if err := v.check(known); err != nil {
+		if err := v.Check(known); err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
 		}
 		if names[v.Name] {
 			return fmt.Errorf("volume %q: is listed twice", v.Name)
 		}
 		names[v.Name] = true
-		tag := v.tag()
+		tag := v.Tag()
 		if other, ok := tags[tag]; ok {
 			return fmt.Errorf("volumes %q and %q have names that collide in messages between servers: rename one", other, v.Name)
 		}
@@ -281,85 +239,11 @@ func (o *Options) checkPlain() error {
 	return nil
 }
 
-// CheckSize validates a volume size in bytes.
-func CheckSize(size int64) error {
-	if size <= 0 || size%512 != 0 || size > record.MaxSize {
-		return fmt.Errorf("size %d: must be a multiple of 512 bytes, at least 512 and at most %d", size, int64(record.MaxSize))
-	}
-	return nil
-}
-
-// ErrName describes a valid volume name.
-var ErrName = errors.New("a name has 1 to 64 of the characters a-z, A-Z, 0-9, ., _ and -, and begins with a letter or digit")
-
-func (v *VolumeOptions) check(known map[record.ServerID]bool) error {
-	if !client.ValidName(v.Name) {
-		return ErrName
-	}
-	if err := CheckSize(v.Size); err != nil {
-		return err
-	}
-	if v.Keep < 0 {
-		return fmt.Errorf("keep %d: must not be negative", v.Keep)
-	}
-	if len(v.Servers) == 0 {
-		return errors.New("servers: is empty")
-	}
-	all := v.all()
-	if len(all) > replica.MembersMax {
-		return fmt.Errorf("%d servers, at most %d can take part in a volume", len(all), replica.MembersMax)
-	}
-	if len(v.Witnesses) > 0 && len(v.Servers) < 2 {
-		return errors.New("witnesses: a witness needs two servers or more beside it")
-	}
-	for i, id := range all {
-		if !known[id] {
-			return fmt.Errorf("no server is called %s: this one knows %s", id, listed(known))
-		}
-		if slices.Contains(all[:i], id) {
-			return fmt.Errorf("server %s: is listed twice", id)
-		}
-	}
-	return nil
-}
-
-// listed names servers for a message, as "a, b, c".
-func listed(known map[record.ServerID]bool) string {
-	ids := slices.SortedFunc(maps.Keys(known), record.ServerID.Compare)
-	return strings.ReplaceAll(roster.Names(ids), " ", ", ")
-}
-
 // Named returns the configured volumes, for comparison with the data directory.
 func (o *Options) Named() []datadir.Volume {
 	var list []datadir.Volume
 	for i := range o.Volumes {
-		list = append(list, o.Volumes[i].named())
+		list = append(list, o.Volumes[i].Named())
 	}
 	return list
-}
-
-func (v *VolumeOptions) named() datadir.Volume {
-	return datadir.Volume{Name: v.Name, Size: v.Size, Servers: v.all()}
-}
-
-// all returns the servers of every role.
-func (v *VolumeOptions) all() []record.ServerID {
-	return slices.Concat(v.Servers, v.Witnesses, v.Async)
-}
-
-// members returns the initial roster's members.
-func (v *VolumeOptions) members() []roster.Member {
-	list := slices.Concat(roster.Members(roster.Copy, v.Servers...), roster.Members(roster.Witness, v.Witnesses...), roster.Members(roster.Async, v.Async...))
-	slices.SortFunc(list, func(a, b roster.Member) int { return a.ID.Compare(b.ID) })
-	return list
-}
-
-// draw16 draws 16 random bytes, not all zero.
-func draw16(rand func() uint64) (b [16]byte) {
-	binary.LittleEndian.PutUint64(b[:], rand())
-	binary.LittleEndian.PutUint64(b[8:], rand()|1)
-	if wire.Prefilled(b) {
-		b[15]++
-	}
-	return b
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -112,7 +113,7 @@ func TestMemberWithItsOwnConfiguredVolumesRejoins(t *testing.T) {
 		table := c.change
 		c.change = func(o *Options) {
 			if table(o); o.ID == mustID("c") {
-				o.Volumes = []VolumeOptions{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
+				o.Volumes = []volume.Options{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
 			}
 		}
 		c.start(0, 1)
@@ -187,7 +188,7 @@ func TestMemberUsesItsOwnImagePath(t *testing.T) {
 		c.takesPart("copy")
 		c.exchange()
 		c.takesPart("copy")
-		if got, want := c.servers[2].Volume("vol0").opt.Image, datadir.ImageFile(c.options(2).DataDir, "vol0"); got != want {
+		if got, want := c.servers[2].Volume("vol0").Path(), datadir.ImageFile(c.options(2).DataDir, "vol0"); got != want {
 			t.Errorf("the image of c is %s, want %s", got, want)
 		}
 	})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 )
 
 // longDoor is a server's door of commands that last.
@@ -43,7 +43,7 @@ func TestServerRelaysHoursLongCalls(t *testing.T) {
 		b.SetHandler(door)
 		go func() { // ends with the bubble's clock
 			time.Sleep(time.Hour)
-			a.links.To(mustID("b")).Close("the network broke")
+			a.host.Links.To(mustID("b")).Close("the network broke")
 		}()
 		began := time.Now()
 		status, body, err := a.AskLong(t.Context(), mustID("b"), http.MethodPost, "/v1/x?passed=a", nil)

@@ -35,13 +35,13 @@ func TestServerForwardsACommand(t *testing.T) {
 			t.Errorf("a asks a server that nobody knows: %v", err)
 		}
 		// A request too large for any message does not close the link, for which writes would wait.
-		was := c.servers[0].links.To(mustID("b"))
+		was := c.servers[0].host.Links.To(mustID("b"))
 		for _, path := range []string{"/v1/" + strings.Repeat("x", 2000), "/v1/\xff"} {
 			if _, _, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodGet, path, nil); err == nil {
 				t.Errorf("%.20q… is passed on", path)
 			}
 		}
-		if _, _, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodGet, "/v1/status", nil); err != nil || c.servers[0].links.To(mustID("b")) != was {
+		if _, _, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodGet, "/v1/status", nil); err != nil || c.servers[0].host.Links.To(mustID("b")) != was {
 			t.Errorf("the link is another one after requests that it cannot carry: %v", err)
 		}
 		c.kill(1)

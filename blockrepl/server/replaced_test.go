@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -121,7 +122,7 @@ func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 // The new machine's configuration of the volume is as old as the volume, older, or missing.
 func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 	table := func(o *Options, servers ...string) {
-		o.Volumes = []VolumeOptions{{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
+		o.Volumes = []volume.Options{{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 		for _, id := range servers {
 			o.Volumes[0].Servers = append(o.Volumes[0].Servers, mustID(id))
 		}
@@ -135,7 +136,7 @@ func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 		after  func(*Options) // of the new machine
 	}{
 		{"a table of another volume", func(o *Options) { table(o, "a", "b", "c") }, func(o *Options) {
-			o.Volumes = []VolumeOptions{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
+			o.Volumes = []volume.Options{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
 		}},
 		{"a table that does not name it", func(o *Options) { table(o, "a", "b", "c") }, func(o *Options) { table(o, "a", "b") }},
 		{"a table of the volume, which a command made", func(o *Options) { o.Volumes = nil }, func(o *Options) { table(o, "a", "b", "c") }},
@@ -243,7 +244,7 @@ func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 		c.start(0, 1, 2)
 		c.whole("vol0", 0, 1, 2)
 		c.connect(0, "db").write(0, []byte("1"))
-		if err := c.vol(0).timeline.SetHistory(t.Context(), 24*time.Hour); err != nil {
+		if err := c.vol(0).Timeline().SetHistory(t.Context(), 24*time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		c.kill(2)
@@ -253,7 +254,7 @@ func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 		c.replace(2)
 		c.whole("vol0", 0, 1, 2)
 		c.awaitOf(c.vol(2), "history", func(VolumeStatus) bool {
-			h := c.vol(2).timeline.History()
+			h := c.vol(2).Timeline().History()
 			return h != nil && h.WantedSeconds == 24*60*60 && !h.ExactSince.IsZero()
 		})
 	})

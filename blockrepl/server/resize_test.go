@@ -2,7 +2,6 @@ package server
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -56,7 +55,7 @@ func (c *cluster) awaitLinks(which ...int) {
 	c.t.Helper()
 	for _, i := range which {
 		c.await(i, "linked", func(VolumeStatus) bool {
-			ls := c.servers[i].links
+			ls := c.servers[i].host.Links
 			return len(ls.Up()) == len(ls.Others())
 		})
 	}
@@ -111,7 +110,7 @@ func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 		c.useGrowableImages("a", func() {})
 		c.start(0, 1)
 		c.awaitHealthy(0, 1)
-		u, err := c.vol(1).img.Usage()
+		u, err := c.vol(1).Image.Usage()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -197,79 +196,11 @@ func TestResizeDoesNotWaitForASilentServer(t *testing.T) {
 	c.wantRefused(answered(), "server b: its image is examined for another resize") // for the first question
 	free()
 	c.await(1, "applied, and the first question answered", func(s VolumeStatus) bool {
-		return s.Applied == s.Last && !c.vol(1).sizing.busy.Load()
+		answers, _ := c.vol(0).AskSize(t.Context(), 2*testSize)
+		return s.Applied == s.Last && len(answers) == 2 && answers[1].OK
 	})
 	if err := answered(); err != nil {
 		t.Errorf("resize when b answers again: %v", err)
-	}
-}
-
-// Bug: a lagging slave offered new clients the size from before a resize. A connected client may use the new
-// size as soon as it learns it from any server.
-func TestClientOfALaggingSlaveWaitsForTheSize(t *testing.T) {
-	c := newCluster(t, 2, nil)
-	var on atomic.Bool
-	held, let := make(chan struct{}, 1), make(chan struct{})
-	free := sync.OnceFunc(func() { close(let) })
-	t.Cleanup(free)
-	c.useGrowableImages("b", func() {
-		if on.Load() {
-			held <- struct{}{}
-			<-let
-		}
-	})
-	c.start(0, 1)
-	c.awaitHealthy(0, 1)
-	cl := c.connect(0, "client")
-	c.equalImages(0, 1)
-	standing, err := c.vol(1).Connect(t.Context(), ClientInfo{Identity: "client", ReadOnly: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer standing.Close()
-	on.Store(true)
-	cl.write(0, bytes.Repeat([]byte("1"), 512))
-	<-held // b applies nothing
-	on.Store(false)
-	if _, err := c.resize(0, 2*testSize, true); err != nil {
-		t.Fatal(err)
-	}
-	c.await(0, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*testSize })
-	size := make(chan int64, 1)
-	go func() {
-		conn, err := c.vol(1).Connect(context.Background(), ClientInfo{Identity: "client"})
-		if err != nil {
-			t.Errorf("connect to b: %v", err)
-			size <- 0
-			return
-		}
-		size <- conn.Size()
-		conn.Close()
-	}()
-	now := make(chan int64, 1)
-	go func() {
-		size, err := standing.SizeNow(context.Background())
-		if err != nil {
-			t.Errorf("ask b for the size: %v", err)
-		}
-		now <- size
-	}()
-	c.await(1, "asked by its clients", func(VolumeStatus) bool {
-		v := c.vol(1)
-		v.clients.mu.Lock()
-		defer v.clients.mu.Unlock()
-		waits := 0
-		for _, round := range v.clients.rounds {
-			waits += len(round)
-		}
-		return waits >= 2
-	})
-	free()
-	if got := <-size; got != 2*testSize {
-		t.Errorf("b offered %d bytes, want %d", got, 2*testSize)
-	}
-	if got := <-now; got != 2*testSize {
-		t.Errorf("b says %d bytes to a client that is connected, want %d", got, 2*testSize)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Bug: a client that moved across a split brain found its last writes missing, and the operator could discard
@@ -37,14 +38,14 @@ func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
-		if conn, err := c.vol(1).Connect(ctx, ClientInfo{Identity: "db", Addr: "test"}); !errors.Is(err, ErrAborted) || !strings.Contains(err.Error(), "side of server a") {
+		if conn, err := c.vol(1).Connect(ctx, volume.ClientInfo{Identity: "db", Addr: "test"}); !errors.Is(err, volume.ErrAborted) || !strings.Contains(err.Error(), "side of server a") {
 			t.Errorf("db is let in on the side that lacks its last write: %v, %v", conn, err)
 		}
 		if s := c.status(1); !strings.Contains(s.Reason, "db must wait on this server") {
 			t.Errorf("status says %q, want it to name db", s.Reason)
 		}
 
-		looks := c.connectAs(1, ClientInfo{Identity: "looks", StaleOK: true})
+		looks := c.connectAs(1, volume.ClientInfo{Identity: "looks", StaleOK: true})
 		_, err := command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`)
 		if err == nil || !strings.Contains(err.Error(), "looks at b") {
 			t.Errorf("resolve in favour of a, with a client at b: %v", err)

@@ -14,12 +14,13 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // wantPast expects content at the oldest snapshot of server i.
 func (l *lab) wantPast(i int, want []byte) {
 	l.t.Helper()
-	got, t := make([]byte, len(want)), l.vol(i).timeline
+	got, t := make([]byte, len(want)), l.vol(i).Timeline()
 	if err := t.PastAt(l.t.Context(), t.Snapshots()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
 		l.t.Errorf("the snapshot of server %d has other content: %v", i, err)
 	}
@@ -39,7 +40,7 @@ func TestReadsRepairRotInDifferentBlocksOfAllCopies(t *testing.T) {
 			l.flip(i, 500000+int64(i)*4096)
 		}
 		for i := range 3 {
-			c := l.connectAs(i, ClientInfo{Identity: "reader", ReadOnly: true})
+			c := l.connectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 			readers.Go(func() { c.wantRead(0, l.data) })
 		}
 		readers.Wait()
@@ -70,7 +71,7 @@ func TestBlockThatIsWrittenAllTheTimeIsRepaired(t *testing.T) {
 			})
 			want := bytes.Clone(l.data[8192+512:][:3584])
 			time.Sleep(100 * time.Millisecond)
-			l.connectAs(damaged, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(8192+512, want)
+			l.connectAs(damaged, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(8192+512, want)
 			stop()
 			writer.Wait()
 			l.equalImages(0, 1)
@@ -82,29 +83,29 @@ func TestBlockThatIsWrittenAllTheTimeIsRepaired(t *testing.T) {
 func TestRepairRedoesTheWritesThatAPeerLacks(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 		l.flip(0, 8192+3000)
-		l.vol(1).applier.Hold()
+		l.vol(1).Applier.Hold()
 		c := l.connect(0, "client")
 		l.put(c, 8192, []byte("new"))
 		c.wantRead(0, l.data)
-		l.vol(1).applier.Release()
+		l.vol(1).Applier.Release()
 	})
 }
 
 func TestRepairWaitsForTheWritesThatAPeerHasApplied(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		if err := l.vol(1).img.MarkBad(8192, 4096); err != nil {
+		if err := l.vol(1).Image.MarkBad(8192, 4096); err != nil {
 			t.Fatal(err)
 		}
 		before := bytes.Clone(l.data)
-		l.vol(1).applier.Hold()
+		l.vol(1).Applier.Hold()
 		c := l.connect(0, "client")
 		l.put(c, 8192, []byte("new"))
 		c.wantRead(0, l.data)
-		if l.vol(1).img.ReadAt(make([]byte, 4096), 8192) == nil {
+		if l.vol(1).Image.ReadAt(make([]byte, 4096), 8192) == nil {
 			t.Errorf("b took a block from its future; the old one was %q", before[8192:][:3])
 		}
-		l.vol(1).applier.Release()
-		l.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
+		l.vol(1).Applier.Release()
+		l.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
 	})
 }
 
@@ -116,11 +117,11 @@ func TestSnapshotStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
 		l.flip(0, 70000)
 		l.flip(1, 80000)
 		l.flip(1, 900000)
-		l.vol(1).applier.Hold() // so a has overwritten the block that b needs
+		l.vol(1).Applier.Hold() // so a has overwritten the block that b needs
 		c := l.connect(0, "client")
 		l.put(c, 65536, make([]byte, 65536))
 		c.wantRead(0, l.data)
-		l.vol(1).applier.Release()
+		l.vol(1).Applier.Release()
 		l.equalUpTo(1, 0)
 		l.wantPast(0, before)
 		l.wantPast(1, before)
@@ -140,10 +141,10 @@ func TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite(t *testing.T) {
 		}
 		wantLost := func(i int) {
 			t.Helper()
-			c := l.connectAs(i, ClientInfo{Identity: "reader", ReadOnly: true})
+			c := l.connectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 			defer c.Close()
 			err := c.ReadAt(t.Context(), make([]byte, 512), 69632)
-			if _, ok := errors.AsType[*image.DamageError](err); !ok || errors.Is(err, ErrAborted) {
+			if _, ok := errors.AsType[*image.DamageError](err); !ok || errors.Is(err, volume.ErrAborted) {
 				t.Errorf("read at server %d: %v", i, err)
 			}
 			c.wantRead(0, l.data[:69632])
@@ -214,7 +215,7 @@ func TestRotInASampledBlockKeepsTheImageTrusted(t *testing.T) {
 		}
 		l.rotWhileDown(1, 0)
 		l.awaitHealthy(0, 1)
-		l.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
+		l.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
 		if s := l.status(1).Scrub; s.RepairedBlocks != 1 {
 			t.Errorf("b was resynced instead of repaired: %+v", s)
 		}
@@ -254,7 +255,7 @@ func TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks(t *testing.T) {
 			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"heal_after_seconds":600}`)
 			l.flip(1-rotting, 900000) // only the rotting disk has this block
 			l.flip(2, 900000)
-			c := l.connectAs(rotting, ClientInfo{Identity: "reader", ReadOnly: true})
+			c := l.connectAs(rotting, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 			for range 10 {
 				l.flip(rotting, 70000)
 				c.wantRead(65536, l.data[65536:][:8192])
@@ -281,7 +282,7 @@ func TestOnlyNewDamageCondemnsADisk(t *testing.T) {
 			for b := int64(0); atOnce && b < blocks; b++ {
 				l.flip(1, b*apart)
 			}
-			c := l.connectAs(1, ClientInfo{Identity: "reader", ReadOnly: true})
+			c := l.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 			for b := range int64(blocks) {
 				if !atOnce {
 					l.flip(1, b*apart)
@@ -402,7 +403,7 @@ func TestImageThatChangedWhileTheServerWasDownIsScrubbed(t *testing.T) {
 func TestScrubUndoesNothingThatIsBeingAccepted(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 		l.flip(1, 70000)
-		_, err := l.vol(1).scrubber.Accept(t.Context(), func([]byte, int64) error {
+		_, err := l.vol(1).Scrubber.Accept(t.Context(), func([]byte, int64) error {
 			l.verify(0, false)
 			return nil
 		})
@@ -423,8 +424,8 @@ func TestCloneOfUncheckedBlocksGetsSums(t *testing.T) {
 			t.Fatal(rec.Body)
 		}
 		time.Sleep(2 * time.Minute)
-		if !clone.img.HasSum(0) {
-			t.Errorf("no scrub has followed: %+v", clone.scrubber.Status())
+		if !clone.Image.HasSum(0) {
+			t.Errorf("no scrub has followed: %+v", clone.Scrubber.Status())
 		}
 	})
 }

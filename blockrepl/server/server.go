@@ -4,39 +4,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/creation"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
-	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
-	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
-	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
-	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
-	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
-	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -52,54 +43,36 @@ import (
 //	            6 high-water marks, journal, lock
 //
 // A Server is started once. Stop may be called repeatedly, at any time and from any goroutine.
+//
+// Besides those of each volume.Volume, it has these goroutines. Stop waits for all of them.
+//
+//	peer.Links         accepts and dials; each link has a reader, a writer and a watch
+//	volume.Host        stores the high-water marks; watches the free space; retries images that did not open
+//	directory          spreads the cluster's directory
+//	trust              closes the links of revoked certificates; compares the clocks
+//	lifecycle          brings the local volumes in line with the directory
+//	storage            sweeps drafts; brings back the copies of a failed disk; deletes former copies; frees the
+//	                   journal's disk; measures the disks; keeps the thin pool active
+//	heal               replaces members, and drains disks
+//	follow             moves masters to their writers
+//	membership         announces this server, and follows the others' entries
 type Server struct {
-	*relay.Relay // admin requests to and from peers
+	*relay.Relay      // admin requests to and from peers
+	*creation.Creator // nil before Start
 
 	opt        Options
-	data       *datadir.Dir
-	journal    *journal.Journal
-	ring       *apply.Budget
-	space      *space.Watch
-	reclaim    *reclaim.Reclaimer
-	log        *events.Log     // nil until data is open
-	logMerger  logmerge.Merger // warnings of volumes
-	full       fullDisks
-	files      *fileWatch
-	lifecycle  *lifecycle.Volumes
+	host       *volume.Host
+	storage    *storage.Storage
 	directory  *directory.Directory
+	membership *membership.Servers
+	lifecycle  *lifecycle.Volumes
 	clocks     *trust.Clocks
 	trust      *trust.Guard
 	healer     *heal.Healer
 	follower   *follow.Follower
-	meter      *usage.Meter
-	book       *book.Book
-	guard      *overcommit.Guard
-	lvm        *lvm.Store
-	disks      *disks.Set
-	keeper     *disks.Keeper
-	leftovers  *leftover.Keeper
-	drafts     *draft.Drafts
-	logs       atomic.Pointer[datadir.FoundLogs] // the journal's logs when the configuration was last read
 	tables     atomic.Pointer[tables]
-	set        atomic.Pointer[volumeSet] // changed by links.Exchange only
-	links      *peer.Links
-	membership *membership.Servers
-	began      replica.Time // of Start
 	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
 	givingWay chan struct{}
-	// resyncSlots limits concurrent resyncs.
-	resyncSlots  resync.Turns
-	travelTurns  travel.Turns
-	scrubTurns   *scrub.Turns
-	fair         *fair.Server
-	archiveSlots *archiver.Slots
-	rollback     atomic.Pointer[RollbackFunc] // nil until OnRollback
-	onPartial    atomic.Pointer[PartialFunc]  // nil until OnPartial
-
-	background  sync.WaitGroup // high-water marks, the space watcher and image reopening
-	quit        context.CancelFunc
-	running     context.Context    // for background work that may open or add volumes
-	stopRunning context.CancelFunc // cancels it; nil before Start
 
 	mu       sync.Mutex
 	started  bool
@@ -115,13 +88,20 @@ func NewServer(o Options) (*Server, error) {
 	if err := o.Check(); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
-	s := &Server{opt: o, files: newFileWatch(), stopped: make(chan struct{}), givingWay: make(chan struct{}, 1), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns()}
-	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
+	s := &Server{opt: o, stopped: make(chan struct{}), givingWay: make(chan struct{}, 1)}
+	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.host.Links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
 	s.followClusterTime()
-	s.lvm = lvm.New(o.Pool, o.imageDir(), o.Cluster, o.ID.String())
-	s.fair = fair.NewServer(func() time.Duration { return time.Duration(o.Clock()) })
-	s.archiveSlots = archiver.NewSlots()
-	s.ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
+	s.host = volume.NewHost(volume.Config{
+		Cluster: o.Cluster, ID: o.ID, DataDir: o.DataDir, JournalDir: o.JournalDir, WriteTwice: o.WriteTwice, Door: o.Door, Pool: o.Pool,
+		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Archive: o.Archive, Logger: o.Logger,
+		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep,
+	}, s.Relay)
+	s.host.Ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
+	s.host.Tables = func() []datadir.Volume { return s.tables.Load().named }
+	s.host.JudgeTable = func(o *volume.Options) (outside, await []record.ServerID) {
+		return s.outside(o), s.membership.JudgeTable(o.Name).Await
+	}
+	s.host.FetchLimit = func() int { return s.healer.MovesPerServer() }
 	return s, nil
 }
 
@@ -133,7 +113,7 @@ func (s *Server) Start(ctx context.Context) error {
 	if s.started || s.ended {
 		return errors.New("start server: it was started or stopped before")
 	}
-	s.started, s.began = true, s.opt.Clock()
+	s.started, s.host.Began = true, s.opt.Clock()
 	if err := s.start(ctx); err != nil {
 		s.closeAll(false)
 		s.ended = true
@@ -141,64 +121,44 @@ func (s *Server) Start(ctx context.Context) error {
 	}
 	s.emitStart()
 	s.opt.Logger.Info("server started", "server", s.opt.ID.String(), "cluster", s.opt.Cluster,
-		"incarnation", s.data.Identity.Incarnation.String(), "volumes", len(s.all()), "version", s.opt.Version)
+		"incarnation", s.host.Data.Identity.Incarnation.String(), "volumes", len(s.host.All()), "version", s.opt.Version)
 	return nil
 }
 
-func (s *Server) start(ctx context.Context) error {
+func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.openData(); err != nil {
 		return err
 	}
-	if err := s.openDisks(); err != nil {
+	s.storage, err = storage.Open(s.host, s.opt.DiskHost, s.opt.Disks, s.opt.Fleet)
+	if err != nil {
 		return err
 	}
 	if err := s.openDirectory(); err != nil {
 		return err
 	}
+	s.storage.Directory = s.directory
 	s.membership = s.newMembership()
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
 	s.trust = s.newTrust()
-	s.drafts = draft.New(draftServer{s}, s.opt.imageDir(), s.data.Sums)
-	s.links = s.newLinks()
+	s.host.Links = s.newLinks()
 	s.healer = s.newHealer()
-	s.follower = s.newFollower()
-	s.meter = s.newMeter()
-	s.guard = s.newGuard()
-	run, cancel := context.WithCancel(context.Background())
-	s.quit = cancel
-	s.running, s.stopRunning = context.WithCancel(run)
-	s.background.Go(func() { s.data.HighWater.Run(run) })
-	s.background.Go(func() { s.space.Run(run) })
-	for _, v := range s.all() {
-		v.start()
-	}
-	if err := s.links.Start(ctx); err != nil {
+	s.storage.Healer = s.healer
+	s.follower = follow.New(s.host, s.healer)
+	s.Creator = &creation.Creator{Host: s.host, Lifecycle: s.lifecycle, Healer: s.healer, Storage: s.storage}
+	if err := s.host.Start(ctx); err != nil {
 		return err
 	}
 	s.directory.Start()
 	s.Go(s.trust.Run)
 	s.Go(s.clocks.Run)
 	s.lifecycle.Start()
-	s.Go(s.runDrafts)
-	s.Go(s.keeper.Run)
-	s.Go(formerCopies{s}.runOnDisks)
-	s.Go(s.meter.Run)
-	s.reclaim.Add(formerCopies{s})
-	s.background.Go(func() { s.reclaim.Run(s.running) })
-	s.background.Go(func() { s.healer.Run(s.running) })
+	s.storage.Start()
+	s.Go(s.healer.Run)
 	s.Go(s.follower.Run)
 	s.Go(s.membership.Run)
 	s.Go(s.membership.RunOlder)
-	if !s.opt.Pool.IsZero() {
-		s.Go(s.runActivation)
-	}
-	for _, v := range s.all() {
-		if v.fault.retrying() {
-			s.background.Go(func() { s.retryOpen(s.running, v, false) })
-		}
-	}
 	return nil
 }
 
@@ -206,25 +166,24 @@ func (s *Server) start(ctx context.Context) error {
 func (s *Server) openData() error {
 	o := &s.opt
 	var err error
-	s.data, err = datadir.Open(&datadir.Options{Dir: o.DataDir, Journal: o.JournalDir, Cluster: o.Cluster, Server: o.ID, Files: o.Files, Logger: o.Logger, Wall: o.Wall,
-		Draw: func() record.Incarnation { return record.Incarnation(draw16(o.Rand)) }})
+	s.host.Data, err = datadir.Open(&datadir.Options{Dir: o.DataDir, Journal: o.JournalDir, Cluster: o.Cluster, Server: o.ID, Files: o.Files, Logger: o.Logger, Wall: o.Wall,
+		Draw: func() record.Incarnation { return record.Incarnation(volume.NewID(o.Rand)) }})
 	if err != nil {
 		return err
 	}
-	s.log = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent})
-	s.journal, err = o.OpenJournal(journal.Options{Dir: o.recordsDir(), Logger: o.Logger})
+	s.host.Events = events.Open(events.Options{Server: o.ID, Data: o.DataDir, Files: o.Files, Wall: o.Wall, Clock: o.Clock, Logger: o.Logger, OnEvent: o.OnEvent})
+	s.host.Journal, err = o.OpenJournal(journal.Options{Dir: s.host.RecordsDir(), Logger: o.Logger})
 	if err != nil {
 		return fmt.Errorf("open journal: %w", err)
 	}
-	s.space = &space.Watch{Data: o.journalHome(), Volumes: len(o.Volumes), Journal: s.journal.Space, Free: s.freeAt, Logger: o.Logger}
-	s.reclaim = reclaim.New(s.space.JournalDisk, s.journal.FreeUnused)
+	s.host.Space = &space.Watch{Data: s.host.JournalHome(), Volumes: len(o.Volumes), Journal: s.host.Journal.Space, Free: s.host.FreeAt, Logger: o.Logger}
+	s.host.Reclaim = reclaim.New(s.host.Space.JournalDisk, s.host.Journal.FreeUnused)
 	return nil
 }
 
-// openVolumes opens each volume's log and image. One failure does not affect the other volumes, and images
-// are retried. If every volume fails permanently, Start fails, so that the operator notices immediately.
-func (s *Server) openVolumes() (err error) {
-	if err := datadir.Salvage(s.journal, s.opt.Wall, s.opt.Logger); err != nil {
+// openVolumes opens the volumes of the catalog and of the configuration.
+func (s *Server) openVolumes() error {
+	if err := datadir.Salvage(s.host.Journal, s.opt.Wall, s.opt.Logger); err != nil {
 		return err
 	}
 	s.sweepSums()
@@ -232,58 +191,37 @@ func (s *Server) openVolumes() (err error) {
 		return err
 	}
 	s.joinUnlisted()
-	s.ring.Share(len(s.opt.Volumes))
 	s.tables.Store(new(tables).set(s.opt.Volumes, s.opt.Unlisted))
-	logs, err := s.findLogs(s.opt.Logger)
-	if err != nil {
-		return err
-	}
-	s.logs.Store(logs)
-	var broken []error
-	var list []*Volume
-	for _, opt := range s.opt.Volumes {
-		v, err := newVolume(s, opt)
-		if err != nil && !v.fault.retrying() {
-			broken = append(broken, err)
-		}
-		list = append(list, v)
-		if s.disks.Several() { // the choice of the next disk must count it
-			s.set.Store(newVolumeSet(list))
-		}
-	}
-	s.set.Store(newVolumeSet(list))
-	if len(broken) == len(list) {
-		return errors.Join(broken...)
-	}
-	return nil
+	return s.host.Open(s.opt.Volumes)
 }
 
+// Host returns the server's volumes and what they share.
+func (s *Server) Host() *volume.Host { return s.host }
+
+// Storage returns the manager of the server's disks. The server must have been started.
+func (s *Server) Storage() *storage.Storage { return s.storage }
+
 // Volume returns the local volume of that name, or nil.
-func (s *Server) Volume(name string) *Volume { return s.volumesNow().byName[name] }
+func (s *Server) Volume(name string) *volume.Volume { return s.host.ByName(name) }
 
 // Volumes returns all volumes in configuration order.
-func (s *Server) Volumes() []*Volume { return slices.Clone(s.all()) }
+func (s *Server) Volumes() []*volume.Volume { return slices.Clone(s.host.All()) }
 
 // ID is the server's id, Cluster the name of its cluster, Version the program's.
 func (s *Server) ID() record.ServerID { return s.opt.ID }
-func (s *Server) Cluster() string     { return s.opt.Cluster }
-func (s *Server) Version() string     { return s.opt.Version }
+
+func (s *Server) Cluster() string { return s.opt.Cluster }
+func (s *Server) Version() string { return s.opt.Version }
 
 // Go runs f in a goroutine that Stop cancels and waits for. It returns false if the server is stopping.
-func (s *Server) Go(f func(context.Context)) bool {
-	if s.running.Err() != nil {
-		return false
-	}
-	s.background.Go(func() { f(s.running) })
-	return true
-}
+func (s *Server) Go(f func(context.Context)) bool { return s.host.Go(f) }
 
 // Addresses returns where a peer may listen for other servers. The slice is read-only.
-func (s *Server) Addresses(id record.ServerID) []string { return s.links.Addresses(id) }
+func (s *Server) Addresses(id record.ServerID) []string { return s.host.Links.Addresses(id) }
 
 // Linked returns the peers that have an open link.
 func (s *Server) Linked() (ids []record.ServerID) {
-	for _, l := range s.links.Up() {
+	for _, l := range s.host.Links.Up() {
 		ids = append(ids, l.Peer())
 	}
 	return ids
@@ -293,7 +231,7 @@ func (s *Server) Linked() (ids []record.ServerID) {
 // a volume.
 func (s *Server) CheckReach(id record.ServerID) error {
 	switch {
-	case s.links.Knows(id):
+	case s.host.Links.Knows(id):
 		return nil
 	case s.opt.TLS == nil:
 		return fmt.Errorf("server %s does not know server %s: add a [[server]] table for it on every server, and reload them", s.opt.ID, id)
@@ -316,10 +254,10 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 		s.ended = true
 		return nil
 	}
-	s.stopOpening()
+	s.host.StopOpening()
 	s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
-	defer time.AfterFunc(handoverTimeout+drainTimeout, s.disks.Close).Stop() // releases the calls that hang
-	s.drain(ctx, handover)
+	defer time.AfterFunc(volume.StopTimeout, s.host.Disks.Close).Stop() // releases the calls that hang
+	s.host.Drain(ctx, handover)
 	s.stopErr = s.closeAll(ctx.Err() == nil)
 	s.opt.Logger.Info("server stopped", "server", s.opt.ID.String())
 	return s.stopErr
@@ -332,28 +270,6 @@ func (s *Server) Close() error {
 	return s.Stop(ctx, false)
 }
 
-// drain hands over and brings the images to a checkpoint.
-func (s *Server) drain(ctx context.Context, handover bool) {
-	if ctx.Err() != nil {
-		return
-	}
-	var all sync.WaitGroup
-	for _, v := range s.all() {
-		all.Go(func() { v.handOver(ctx, handover) })
-	}
-	all.Wait()
-	for _, v := range s.all() {
-		v.clients.abortAll("the server stops")
-	}
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-	defer cancel()
-	for _, v := range s.all() {
-		all.Go(func() { v.drain(ctx) })
-		all.Go(func() { v.keepImageAtStop(ctx) })
-	}
-	all.Wait()
-}
-
 // closeAll stops and closes everything. If graceful is set, it announces the shutdown to the peers.
 func (s *Server) closeAll(graceful bool) error {
 	var errs []error
@@ -362,31 +278,62 @@ func (s *Server) closeAll(graceful bool) error {
 			errs = append(errs, fmt.Errorf("%s: %w", what, err))
 		}
 	}
-	if s.links != nil {
-		s.links.Stop(graceful)
+	s.host.Close(graceful)
+	if s.host.Disks != nil {
+		s.host.Disks.Close()
 	}
-	for _, v := range s.all() {
-		v.stop(s.quit != nil)
+	if s.host.Journal != nil {
+		keep("close journal", s.host.Journal.Close())
 	}
-	if s.quit != nil {
-		s.quit()
-		s.background.Wait()
-	}
-	if s.disks != nil {
-		s.disks.Close()
-	}
-	if s.journal != nil {
-		keep("close journal", s.journal.Close())
-	}
-	if s.log != nil {
+	if s.host.Events != nil {
 		if graceful {
-			s.emit(client.StateChange{Kind: client.EventStopped, Text: "the server stopped"})
+			s.host.Emit(client.StateChange{Kind: client.EventStopped, Text: "the server stopped"})
 		}
-		s.log.Close()
+		s.host.Events.Close()
 	}
-	s.logMerger.End()
-	if s.data != nil {
-		keep("close data directory", s.data.Close())
+	if s.host.Data != nil {
+		keep("close data directory", s.host.Data.Close())
 	}
 	return errors.Join(errs...)
+}
+
+// VolumeByID returns the local volume with that id, or nil.
+func (s *Server) VolumeByID(id record.VolumeID) *volume.Volume { return s.host.ByID(id) }
+
+// Logger returns the server's log.
+func (s *Server) Logger() *slog.Logger { return s.opt.Logger }
+
+// Wall returns the server's wall-clock time.
+func (s *Server) Wall() time.Time { return s.opt.Wall() }
+
+// Disks returns the server's disks. The server must have been started.
+func (s *Server) Disks() *disks.Set { return s.host.Disks }
+
+// UseDisks applies the [[disk]] tables of a reloaded configuration.
+func (s *Server) UseDisks(list []disks.Config) error { return s.host.Disks.Configure(list) }
+
+// Follower returns the server's part in following writers. The server must have been started.
+func (s *Server) Follower() *follow.Follower { return s.follower }
+
+// newLinks prepares this server's links.
+func (s *Server) newLinks() *peer.Links {
+	return peer.New(peer.Config{
+		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.host.Data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
+		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
+		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
+		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin,
+		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck() },
+		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
+	})
+}
+
+// sweepSums removes the sums of volumes that the journal no longer has, after a crash or `journal remove`.
+func (s *Server) sweepSums() {
+	ids, err := s.host.Journal.Volumes()
+	if err == nil {
+		err = s.host.Data.Sums.Sweep(func(id record.VolumeID) bool { return slices.Contains(ids, id) })
+	}
+	if err != nil {
+		s.opt.Logger.Warn("unused checksums not removed", "err", err)
+	}
 }

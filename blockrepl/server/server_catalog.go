@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"fmt"
-	"log/slog"
 	"path/filepath"
 	"slices"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,50 +18,28 @@ import (
 // with the configured ones, and lists those that are on disk but not served. Goes to: Server.Start, the status
 // and the commands that remove a volume.
 
-// entryOf converts volume options to a catalog entry.
-func (s *Server) entryOf(o *VolumeOptions) datadir.Entry {
-	e := datadir.Entry{
-		Name: o.Name, UUID: o.UUID, Size: o.Size, Servers: o.Servers, Witnesses: o.Witnesses, Async: o.Async,
-		OnDegraded: o.OnDegraded.String(), Keep: o.Keep, Shared: o.Shared, Table: o.table,
-		Former: o.former, Also: o.also,
-	}
-	if o.Image != datadir.ImageFile(s.opt.DataDir, o.Name) { // the default path moves with the data directory
-		e.Image = o.Image
-	}
-	return e
-}
-
-// optionsOf is the inverse of entryOf.
-func (s *Server) optionsOf(e *datadir.Entry) (VolumeOptions, error) {
-	policy, err := roster.ParseOnDegraded(e.OnDegraded)
-	return VolumeOptions{
-		Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
-		OnDegraded: policy, Keep: e.Keep, Shared: e.Shared, Image: e.Path(s.opt.DataDir), table: e.Table,
-		former: e.Former, also: e.Also, Placement: e.Placement, Absent: e.Absent, Template: e.Template,
-	}, err
-}
-
 // openCatalog merges the catalog with the configuration's tables. Every live catalog volume is served; a
 // table controls only the volume that it created. Damaged entries are logged and left untouched.
 func (s *Server) openCatalog() error {
-	list, damaged, err := s.data.Catalog.Load()
+	list, damaged, err := s.host.Data.Catalog.Load()
 	if err != nil {
 		return err
 	}
 	s.lifecycle = lifecycle.New(lifecycle.Options{
-		ID: s.opt.ID, Server: lifecycleServer{s}, Data: s.opt.DataDir, Catalog: s.data.Catalog, Files: s.opt.Files, Images: s.disks, PeerTimeout: s.opt.PeerTimeout,
-		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.admitNew, MayDiscard: s.mayDiscard,
+		ID: s.opt.ID, Server: lifecycleServer{s}, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
+		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.storage.AdmitNew, MayDiscard: s.storage.MayDiscard,
 	}, list)
+	s.host.Catalog, s.storage.Lifecycle = s.lifecycle, s.lifecycle
 	for _, t := range slices.Concat(s.opt.Volumes, s.opt.Unlisted) {
 		s.lifecycle.List(t.Name)
 	}
 	if err := s.renameDuplicates(list); err != nil {
 		return err
 	}
-	var living []VolumeOptions
+	var living []volume.Options
 	for i := range list {
 		if e := &list[i]; !e.IsRemoved() {
-			o, err := s.optionsOf(e)
+			o, err := s.host.OptionsOf(e)
 			if err != nil {
 				damaged[e.UUID] = err
 				continue
@@ -131,11 +109,11 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 
 // markDamaged registers a damaged catalog entry. It reserves the volume's name if the journal has it and no other
 // volume uses it.
-func (s *Server) markDamaged(id record.VolumeID, why error, living []VolumeOptions) {
+func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Options) {
 	name := id.String()
-	if log, err := s.journal.Log(id); err == nil {
+	if log, err := s.host.Journal.Log(id); err == nil {
 		hard, ok, err := datadir.LoadHard(log)
-		taken := slices.ContainsFunc(living, func(o VolumeOptions) bool { return o.Name == hard.State.Name })
+		taken := slices.ContainsFunc(living, func(o volume.Options) bool { return o.Name == hard.State.Name })
 		for _, other := range s.lifecycle.Lost() {
 			taken = taken || other.Name == hard.State.Name
 		}
@@ -146,28 +124,6 @@ func (s *Server) markDamaged(id record.VolumeID, why error, living []VolumeOptio
 	s.lifecycle.Lose(id, name, why)
 	s.opt.Volumes, s.opt.Unlisted = without(s.opt.Volumes, name), without(s.opt.Unlisted, name)
 	s.opt.Logger.Error("a volume takes no part: copy its file from another of its servers, and restart this one", "volume", name, "err", why)
-}
-
-// tag identifies the volume in peer messages. A volume created by command uses its uuid, so it cannot be
-// confused with the remains of an earlier one of the same name.
-func (v *VolumeOptions) tag() uint64 {
-	if v.UUID.IsZero() || v.table {
-		return wire.Tag(namesOf(v).first)
-	}
-	return wire.Tag(v.UUID.String())
-}
-
-// firstLog returns the id of the log that holds the volume's promises before it is created.
-func (v *VolumeOptions) firstLog() record.VolumeID {
-	if v.UUID.IsZero() {
-		return datadir.NameID(v.Name)
-	}
-	return v.UUID
-}
-
-// findLogs finds the logs of the configuration's volumes by name.
-func (s *Server) findLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
-	return datadir.FindLogs(s.journal, s.tables.Load().named, s.lifecycle.Has, log)
 }
 
 // Unserved is a volume on this server's disks that it does not serve.
@@ -182,14 +138,14 @@ type Unserved struct {
 func (s *Server) Unserved() (list []Unserved) {
 	for id, why := range s.lifecycle.Lost() {
 		u := Unserved{Name: why.Name, Why: why.Err}
-		if log, err := s.journal.Log(id); err == nil {
+		if log, err := s.host.Journal.Log(id); err == nil {
 			if hard, ok, err := datadir.LoadHard(log); ok && err == nil {
 				u.State = hard.State
 			}
 		}
 		list = append(list, u)
 	}
-	if len(s.all()) == 0 {
+	if len(s.host.All()) == 0 {
 		list = append(list, s.untabled()...)
 	}
 	slices.SortFunc(list, func(a, b Unserved) int { return cmp.Compare(a.Name, b.Name) })
@@ -198,12 +154,12 @@ func (s *Server) Unserved() (list []Unserved) {
 
 // untabled returns the volumes whose [[volume]] table was removed while this server was still a member.
 func (s *Server) untabled() (list []Unserved) {
-	logs := s.logs.Load()
+	logs := s.host.Logs.Load()
 	if logs == nil {
 		return nil
 	}
 	for name, log := range logs.Whole {
-		if s.byID(log.Volume()) != nil || s.lifecycle.Has(log.Volume()) {
+		if s.host.ByID(log.Volume()) != nil || s.lifecycle.Has(log.Volume()) {
 			continue
 		}
 		hard, ok, err := datadir.LoadHard(log)
@@ -218,13 +174,13 @@ func (s *Server) untabled() (list []Unserved) {
 func (h lifecycleServer) Untabled() (list []datadir.Entry) {
 	for _, u := range h.s.untabled() {
 		st := &u.State
-		o := VolumeOptions{Name: u.Name, UUID: st.UUID, Size: st.Size, OnDegraded: st.OnDegraded, Keep: st.Keep, Shared: st.Shared,
-			Image: datadir.ImageFile(h.s.opt.DataDir, u.Name), table: true}
+		o := volume.Options{Name: u.Name, UUID: st.UUID, Size: st.Size, OnDegraded: st.OnDegraded, Keep: st.Keep, Shared: st.Shared,
+			Image: datadir.ImageFile(h.s.opt.DataDir, u.Name), Table: true}
 		for _, m := range st.Members {
 			to := map[roster.Role]*[]record.ServerID{roster.Copy: &o.Servers, roster.Witness: &o.Witnesses, roster.Async: &o.Async}[m.Role]
 			*to = append(*to, m.ID)
 		}
-		list = append(list, h.s.entryOf(&o))
+		list = append(list, h.s.host.EntryOf(&o))
 	}
 	return list
 }
@@ -238,7 +194,7 @@ func (s *Server) separateWitnesses(list []datadir.Entry) error {
 	}
 	for i := range s.opt.Volumes {
 		o := &s.opt.Volumes[i]
-		if users[o.Image] < 2 || filepath.Dir(o.Image) != s.opt.imageDir() {
+		if users[o.Image] < 2 || filepath.Dir(o.Image) != s.host.ImageDir() {
 			continue
 		}
 		at := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
@@ -257,8 +213,8 @@ func (s *Server) separateWitnesses(list []datadir.Entry) error {
 }
 
 // isBareWitness reports whether the journal shows this server as a witness that has never held the volume's data.
-func (s *Server) isBareWitness(o *VolumeOptions) bool {
-	log, err := s.journal.Log(o.UUID)
+func (s *Server) isBareWitness(o *volume.Options) bool {
+	log, err := s.host.Journal.Log(o.UUID)
 	if err != nil {
 		return false // the volume reports it when it opens
 	}

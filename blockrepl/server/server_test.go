@@ -11,8 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -27,7 +27,7 @@ func TestOneServerKeepsWritesOverRestarts(t *testing.T) {
 			cl.write(0, a)
 			cl.write(512, b)
 			cl.write(4096*3, z)
-			if err := cl.change(OpTrim, 65536, nil, 4096); err != nil {
+			if err := cl.change(volume.OpTrim, 65536, nil, 4096); err != nil {
 				t.Fatal(err)
 			}
 			want := make([]byte, 1<<20)
@@ -66,7 +66,7 @@ func TestThreeServersHoldTheSameData(t *testing.T) {
 		}
 		cl.wantRead(0, want)
 		for i := range 3 {
-			c.connectAs(i, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, want)
+			c.connectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, want)
 		}
 		c.awaitHealthy(0, 1, 2)
 		c.equalImages(0, 1, 2)
@@ -82,8 +82,8 @@ func TestWritesThroughASlave(t *testing.T) {
 		p := noise(r, 4096)
 		cl.write(4096, p)
 		cl.wantRead(4096, p)
-		c.connectAs(0, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(4096, p)
-		c.connectAs(2, ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(4096, p)
+		c.connectAs(0, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(4096, p)
+		c.connectAs(2, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(4096, p)
 		c.equalImages(0, 1, 2)
 	})
 }
@@ -97,9 +97,9 @@ func TestStaleExportReadsWithoutAMaster(t *testing.T) {
 		cl.write(0, p)
 		c.equalImages(0, 1, 2)
 		c.kill(0)
-		c.connectAs(1, ClientInfo{Identity: "client", StaleOK: true}).wantRead(0, p)
-		stale := c.connectAs(1, ClientInfo{Identity: "client", StaleOK: true})
-		if err := stale.change(OpWrite, 0, p, 0); err == nil {
+		c.connectAs(1, volume.ClientInfo{Identity: "client", StaleOK: true}).wantRead(0, p)
+		stale := c.connectAs(1, volume.ClientInfo{Identity: "client", StaleOK: true})
+		if err := stale.change(volume.OpWrite, 0, p, 0); err == nil {
 			t.Fatal("a stale export took a write")
 		}
 	})
@@ -202,7 +202,7 @@ func TestStopIsIdempotentAndSafeConcurrently(t *testing.T) {
 		cl := c.connect(0, "client")
 		ends := make(chan error, 64)
 		for n := range 64 {
-			go func() { ends <- cl.change(OpWrite, int64(n*4096), bytes.Repeat([]byte("x"), 4096), 0) }()
+			go func() { ends <- cl.change(volume.OpWrite, int64(n*4096), bytes.Repeat([]byte("x"), 4096), 0) }()
 		}
 		var wg sync.WaitGroup
 		for range 4 {
@@ -216,11 +216,11 @@ func TestStopIsIdempotentAndSafeConcurrently(t *testing.T) {
 		}
 		wg.Wait()
 		for range 64 {
-			if err := <-ends; err != nil && !errors.Is(err, ErrAborted) {
-				t.Errorf("write during a stop: got %v, want nil or ErrAborted", err)
+			if err := <-ends; err != nil && !errors.Is(err, volume.ErrAborted) {
+				t.Errorf("write during a stop: got %v, want nil or volume.ErrAborted", err)
 			}
 		}
-		if _, err := c.vol(0).Connect(t.Context(), ClientInfo{}); !errors.Is(err, ErrStopped) {
+		if _, err := c.vol(0).Connect(t.Context(), volume.ClientInfo{}); !errors.Is(err, volume.ErrStopped) {
 			t.Errorf("Connect after Stop: got %v, want ErrStopped", err)
 		}
 		if s, err := NewServer(c.options(0)); err != nil || s.Close() != nil {
@@ -236,59 +236,12 @@ func TestInternalRecordsDoNotCountAsClientWrites(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)
 		c.awaitHealthy(0)
-		if st := c.status(0); st.Last == 0 || c.vol(0).busy() {
-			t.Errorf("busy is %t after %d records of the server's own", c.vol(0).busy(), st.Last)
+		if st := c.status(0); st.Last == 0 || c.vol(0).Busy() {
+			t.Errorf("busy is %t after %d records of the server's own", c.vol(0).Busy(), st.Last)
 		}
 		c.connect(0, "client").write(0, make([]byte, 512))
-		if c.vol(0).activity.lastWriteAt.Load() == 0 {
+		if !c.vol(0).Busy() {
 			t.Error("a client's write does not make the volume busy")
-		}
-	})
-}
-
-// The size that a resize had brought became durable with a checkpoint whose fsync had
-// begun before it. After a power cut that took the longer end of the image's file the
-// server did not start any more.
-func TestPowerCutAfterAResizeLeavesAShortImage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newDiskCluster(t, 1, nil)
-		c.start(0)
-		c.keepRecords(0)
-		cl := c.connect(0, "client")
-		one := bytes.Repeat([]byte("1"), 4096)
-		cl.write(0, one)
-		v := c.vol(0)
-		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		resets, before := v.in.journalResets(), v.applier.Applied()
-		if err := v.syncImage(); err != nil { // the fsync of the checkpoint below
-			t.Fatal(err)
-		}
-		if _, err := command[client.ResizeReport](t.Context(), v, "resize", `{"size_bytes":33554432}`); err != nil {
-			t.Fatal(err)
-		}
-		c.await(0, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*testSize })
-		cl.write(testSize, one)
-		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		v.in.synced(resets, before, nil)
-		c.await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == uint64(before) })
-		c.kill(0)
-		if err := os.Truncate(c.imagePath(0), testSize); err != nil {
-			t.Fatal(err)
-		}
-		c.start(0)
-		cl = c.connect(0, "client")
-		cl.wantRead(0, one)
-		cl.wantRead(testSize, one)
-		cl.wantRead(testSize+4096, make([]byte, 4096))
-		c.vol(0).checkpointer.Ask(1)
-		c.await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == s.Last })
-		c.stop(0, false)
-		if err := os.Truncate(c.imagePath(0), testSize); err != nil {
-			t.Fatal(err)
-		}
-		c.start(0)
-		if st := c.status(0); st.State != StateFailed || !strings.Contains(st.Reason, "too small") {
-			t.Errorf("with an image cut after the checkpoint it is %s: %s", st.State, st.Reason)
 		}
 	})
 }

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // API is a server's admin handler. Package admin imports this one, so an external test sets NewAPI
@@ -22,7 +24,7 @@ type API interface {
 
 var (
 	NewAPI func(*Server) API
-	Init   func(context.Context, *Volume, client.InitRequest) (client.InitReport, error)
+	Init   func(context.Context, *volume.Volume, client.InitRequest) (client.InitReport, error)
 )
 
 // apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
@@ -37,6 +39,17 @@ func apiOf(s *Server) API {
 	return api.(API)
 }
 
+// serverOf returns the running server that has v, or nil.
+func serverOf(v *volume.Volume) (found *Server) {
+	apis.Range(func(s, _ any) bool {
+		if slices.Contains(s.(*Server).host.All(), v) {
+			found = s.(*Server)
+		}
+		return found == nil
+	})
+	return found
+}
+
 // The shapes that nearly every test here asks a status for.
 type VolumeStatus = client.VolumeStatus
 
@@ -49,9 +62,9 @@ const (
 )
 
 // command has a server's door carry a command out, as the program does.
-func command[Report any](ctx context.Context, v *Volume, what, body string) (report Report, err error) {
+func command[Report any](ctx context.Context, v *volume.Volume, what, body string) (report Report, err error) {
 	rec := httptest.NewRecorder()
-	apiOf(v.s).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
+	apiOf(serverOf(v)).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
 	if rec.Code == http.StatusOK {
 		err = json.Unmarshal(rec.Body.Bytes(), &report)
 		return report, err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/cockroachdb/pebble/v2"
 )
 
@@ -45,7 +46,7 @@ func (c *cluster) wantFailed(reason string) {
 	if st := statusOf(v); st.State != StateFailed || !strings.Contains(st.Reason, reason) || st.Next == "" {
 		c.t.Errorf("vol1 is %s: %q, next %q; want failed: %q", st.State, st.Reason, st.Next, reason)
 	}
-	if _, err := v.Connect(c.t.Context(), ClientInfo{Identity: "db2", StaleOK: true}); !errors.Is(err, ErrAborted) {
+	if _, err := v.Connect(c.t.Context(), volume.ClientInfo{Identity: "db2", StaleOK: true}); !errors.Is(err, volume.ErrAborted) {
 		c.t.Errorf("vol1 lets a client in: %v", err)
 	}
 	if _, err := v.Verify(c.t.Context(), client.VerifyRequest{}); err == nil {
@@ -53,13 +54,13 @@ func (c *cluster) wantFailed(reason string) {
 	}
 	master := c.servers[0].Volume("vol1")
 	c.awaitOf(master, "the reason from b", func(s VolumeStatus) bool { return strings.Contains(s.Peers[0].Reason, reason) })
-	if a := v.holds(1 << 30); a.OK {
+	if a := v.CanGrow(1 << 30); a.OK {
 		c.t.Error("vol1 can be made larger")
 	}
 }
 
 // awaitOf is await for any volume.
-func (c *cluster) awaitOf(v *Volume, what string, ok func(VolumeStatus) bool) {
+func (c *cluster) awaitOf(v *volume.Volume, what string, ok func(VolumeStatus) bool) {
 	c.t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -68,11 +69,11 @@ func (c *cluster) awaitOf(v *Volume, what string, ok func(VolumeStatus) bool) {
 			return
 		}
 	}
-	c.t.Fatalf("volume %s of server %s never got to: %s; it is %+v", v.Name(), v.s.opt.ID, what, statusOf(v))
+	c.t.Fatalf("volume %s of server %s never got to: %s; it is %+v", v.Name(), serverOf(v).opt.ID, what, statusOf(v))
 }
 
 // has waits until server i has a volume, which it may learn of from a peer.
-func (c *cluster) has(i int, name string) *Volume {
+func (c *cluster) has(i int, name string) *volume.Volume {
 	c.t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -123,7 +124,7 @@ func TestLateImageIsOpenedWithoutAffectingOtherVolumes(t *testing.T) {
 		c.start(1)
 		c.wantFailed("open image")
 		was := c.servers[1].Volume("vol1")
-		link := c.servers[0].links.To(c.addrs[1].ID)
+		link := c.servers[0].host.Links.To(c.addrs[1].ID)
 		back()
 		c.awaitOf(c.servers[0].Volume("vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 		now := c.servers[1].Volume("vol1")
@@ -131,7 +132,7 @@ func TestLateImageIsOpenedWithoutAffectingOtherVolumes(t *testing.T) {
 		if now == was {
 			t.Error("the volume that failed became healthy")
 		}
-		if c.servers[0].links.To(c.addrs[1].ID) != link {
+		if c.servers[0].host.Links.To(c.addrs[1].ID) != link {
 			t.Error("there is a new link; the other volumes lost the one before")
 		}
 		late.write(0, []byte("2")) // which waits for b
@@ -202,10 +203,10 @@ func TestDamagedStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 				c.connectTo(0, "vol1").write(0, []byte("1"))
 				v := c.servers[1].Volume("vol1")
 				c.awaitOf(v, "the state stored", func(VolumeStatus) bool {
-					_, ok, err := v.log.Load().Meta(key)
+					_, ok, err := v.Journal().Meta(key)
 					return ok && err == nil
 				})
-				uuid := *v.published.uuid.Load()
+				uuid := v.UUID()
 				c.stop(1, false)
 				c.spoilMeta(1, append(append([]byte{'m'}, uuid[:]...), key...))
 				for range 2 { // the first start changed nothing
@@ -224,7 +225,7 @@ func TestServerDoesNotStartIfAllVolumesFail(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
 		c.start(0)
 		c.awaitHealthy(0)
-		uuid := *c.servers[0].Volume("vol0").published.uuid.Load()
+		uuid := c.servers[0].Volume("vol0").UUID()
 		c.stop(0, false)
 		c.spoilMeta(0, append(append([]byte{'m'}, uuid[:]...), "hard"...))
 		s, err := NewServer(c.options(0))

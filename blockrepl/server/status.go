@@ -1,26 +1,16 @@
 package server
 
 import (
-	"context"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
-	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/blockrepl/store/space"
-	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: this server's disks, clients and links. Does: collects facts that the state machine lacks or
-// learns late. Goes to: package admin, which combines them with the replica's Status.
+// Comes from: package admin. Does: reports on the server as a whole.
 
 // ErrBadRequest marks an invalid request; a retry cannot succeed.
 var ErrBadRequest = lifecycle.ErrBadRequest
@@ -28,123 +18,19 @@ var ErrBadRequest = lifecycle.ErrBadRequest
 // ErrNotFound means that a volume, record or quarantine does not exist.
 var ErrNotFound = lifecycle.ErrNotFound
 
-// statusTimeout bounds StatusSoon.
-const statusTimeout = 2 * time.Second
-
-// StatusSoon is Status with a short timeout, so that commands respond even if the loop hangs.
-func (v *Volume) StatusSoon(ctx context.Context) (replica.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	return v.Status(ctx)
-}
-
-// Local is a volume's status outside the state machine. It is available even if the loop hangs.
-type Local struct {
-	Image, DataDir string // paths of the image and of the directory that holds the journal
-	ImagePlace     string // Image, or the setting that names its thin pool
-	SizeBytes      int64
-	Clients        []client.ClientStatus
-	Clash          string             // describes two clients that seem to share an identity, if any
-	Work           *client.WorkStatus // nil if none is running
-
-	Retry         time.Duration         // the longest interval between attempts to open the image
-	Late          string                // the last error of opening it, while it is being retried
-	DiskNext      string                // the next step, if that is because of its disk
-	Unseen        string                // why the image is distrusted, while it is being scanned for content
-	JournalFull   bool                  // numbered records are waiting in memory for space
-	ImageFull     bool                  // committed records are waiting for space in the image
-	GoesBack      bool                  // a rollback is running; its undo data needs space too
-	RollbackStall *RollbackStall        // set on the master if the rollback cannot proceed
-	Kept          string                // the largest removed volume that this server keeps; "": none
-	Hangs         time.Duration         // how long the image has been hanging, or 0
-	Missing       []Missing             // files that were deleted or moved under the server
-	Unreadable    Unreadable            // read errors of the image
-	Verify        *client.VerifyFinding // differences between copies that no scrub could repair, or nil
-	Scrub         *client.ScrubStatus   // nil without an image
-
-	Snapshots        *client.BookmarkStatus // nil unless this server lacks a named snapshot
-	SnapshotFindings []travel.Finding
-
-	Counters map[string]uint64 // in addition to those of replica.Status
-}
-
-// Unreadable describes read errors of an image that the volume depends on.
-type Unreadable struct {
-	Reads uint64 // client reads that failed because no peer could serve them
-	Last  string // the newest of them
-	// Stuck is the peer whose resync is blocked by a read error, or zero.
-	Stuck record.ServerID
-	Why   string
-}
-
-func (v *Volume) unreadable() Unreadable {
-	u := &v.readErrors
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	stuck, why := v.transfers.answerer.Stuck()
-	return Unreadable{u.n, u.last, stuck, why}
-}
-
-// Local returns the local status without blocking.
-func (v *Volume) Local() Local {
-	l := Local{
-		Image: v.opt.Image, ImagePlace: v.imagePlace(), DataDir: v.s.opt.journalHome(), SizeBytes: v.published.size.Load(), Clients: v.clients.status(), Work: v.working(),
-		JournalFull: v.freeSpace.Full(space.InJournal), ImageFull: v.freeSpace.Full(space.InImage), Hangs: v.imageHangs(), Unreadable: v.unreadable(), Verify: v.scrubber.Finding(), Scrub: v.scrubber.Status(),
-		Retry: reopenMax, Counters: map[string]uint64{"resync_bytes": v.transfers.answerer.Sent(), "records_mended": v.transfers.mender.Count(),
-			"resync_queries_dropped": v.transfers.answerer.Dropped()},
-	}
-	l.Snapshots, l.SnapshotFindings = v.travels.Status()
-	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
-	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
-	if why := v.fault.openErr.Load(); why != nil {
-		l.Late, l.DiskNext = v.explainClosed(*why)
-	}
-	l.Missing = v.missing()
-	if v.scanning.Load() {
-		l.Unseen = unseen(v.opt.Image)
-	}
-	l.GoesBack, l.RollbackStall = v.PendingRollback() != nil, v.rollbackStall.Load()
-	var size int64
-	for _, e := range v.s.lifecycle.Removed() {
-		if e.Size > size {
-			l.Kept, size = e.Aside(e.Name), e.Size
-		}
-	}
-	if t := v.clients.clash.Load(); t != nil {
-		l.Clash = t.text()
-	}
-	return l
-}
-
-func (cs *clients) status() []client.ClientStatus {
-	list := []client.ClientStatus{}
-	for _, c := range cs.list() {
-		list = append(list, client.ClientStatus{
-			Addr: c.info.Addr, Identity: c.info.Identity, Since: c.since,
-			Reads: c.reads.Load(), Writes: c.writes.Load(), ReadOnly: c.readOnly,
-		})
-	}
-	return list
-}
-
-// Lag returns the age of the oldest record that peer p lacks.
-func (v *Volume) Lag(p *replica.PeerStatus, status *replica.Status) time.Duration {
-	return v.lag(p, status.Hangs)
-}
-
-// Journal is the volume's journal, nil until the volume has one.
-func (v *Volume) Journal() *journal.Log { return v.log.Load() }
+// ErrExists means that the volume name is in use.
+var ErrExists = lifecycle.ErrExists
 
 // Others returns the ids of all peers, unordered.
-func (s *Server) Others() []record.ServerID { return s.links.Others() }
+func (s *Server) Others() []record.ServerID { return s.host.Links.Others() }
 
 // Links returns the link status of each peer, sorted by id.
 func (s *Server) Links() []client.LinkStatus {
 	list := []client.LinkStatus{}
-	for _, id := range s.links.Others() {
-		l := client.LinkStatus{Server: id.String(), Next: s.links.Advice(id)}
-		l.Reason, _ = s.links.Status(id)
-		if up := s.links.To(id); up != nil {
+	for _, id := range s.host.Links.Others() {
+		l := client.LinkStatus{Server: id.String(), Next: s.host.Links.Advice(id)}
+		l.Reason, _ = s.host.Links.Status(id)
+		if up := s.host.Links.To(id); up != nil {
 			l.Up, l.UpSeconds = true, int64(s.opt.Clock().Sub(up.Since()).Seconds())
 		}
 		list = append(list, l)
@@ -154,95 +40,29 @@ func (s *Server) Links() []client.LinkStatus {
 }
 
 // Link returns the reason why the link to a peer is down, or "", and the number of short-lived links.
-func (s *Server) Link(id record.ServerID) (trouble string, flaps uint64) { return s.links.Status(id) }
+func (s *Server) Link(id record.ServerID) (trouble string, flaps uint64) {
+	return s.host.Links.Status(id)
+}
 
 // LinkAdvice returns the remedy if this server and a peer refuse to link, or "".
-func (s *Server) LinkAdvice(id record.ServerID) string { return s.links.Advice(id) }
+func (s *Server) LinkAdvice(id record.ServerID) string { return s.host.Links.Advice(id) }
 
-// imageHangs returns how long the image has been blocked if that exceeds the I/O timeout, otherwise 0.
-// Peers cannot see that, because the journal still accepts every write. It is only reported, since the disk
-// may just be slow.
-func (v *Volume) imageHangs() time.Duration {
-	if d := max(v.applier.Waits(), v.checkpointer.Waits()); d > v.s.opt.IOTimeout {
-		return d.Round(time.Second)
-	}
-	return 0
+// Usage is the resource usage of all volumes of a server.
+type Usage struct {
+	Up          time.Duration // since the server's start
+	DataFree    int64         // in the data directory's file system; 0 if unknown
+	RingBytes   int64         // memory for recent records
+	JournalFree int64         // bytes that the journal can still accept
+	JournalDisk int64
+	LinkFlaps   map[record.ServerID]uint64 // links that broke soon after they were up, by the other server
 }
 
-// ages caches one timestamp per peer, so that a stalled peer's record is read only once.
-type ages struct {
-	mu sync.Mutex // not held while the journal is read
-	of map[record.ServerID]lacked
-}
-
-// lacked is a record that a server lacks.
-type lacked struct {
-	seq  record.Seq
-	time int64 // when it was numbered, ns since 1970
-}
-
-// lag returns the age of the oldest record that p lacks, or a lower bound if that has been trimmed. It
-// returns 0 if p is current or the age is unknown. If hangs is set, the journal is not read.
-func (v *Volume) lag(p *replica.PeerStatus, hangs bool) time.Duration {
-	log := v.log.Load()
-	if p.LagRecords == 0 || log == nil {
-		return 0
+// Usage returns the current usage. The server must have been started.
+func (s *Server) Usage() Usage {
+	u := Usage{Up: s.opt.Clock().Sub(s.host.Began), RingBytes: s.host.Ring.Used(), JournalFree: s.host.Journal.Free(), JournalDisk: s.host.Journal.DiskBytes(), LinkFlaps: map[record.ServerID]uint64{}}
+	u.DataFree, _ = s.opt.Files.Free(s.opt.DataDir)
+	for _, id := range s.host.Links.Others() {
+		_, u.LinkFlaps[id] = s.host.Links.Status(id)
 	}
-	seq := max(p.Durable+1, log.First())
-	v.ages.mu.Lock()
-	known := v.ages.of[p.Server]
-	v.ages.mu.Unlock()
-	if known.seq != seq && !hangs {
-		rec, err := log.Get(seq)
-		if err != nil { // not written yet, just trimmed, or damaged: the next status looks again
-			return 0
-		}
-		known = lacked{seq, rec.Time}
-		v.ages.mu.Lock()
-		if v.ages.of == nil {
-			v.ages.of = map[record.ServerID]lacked{}
-		}
-		v.ages.of[p.Server] = known
-		v.ages.mu.Unlock()
-	}
-	if known.seq == 0 {
-		return 0
-	}
-	return max(0, v.s.opt.Wall().Sub(time.Unix(0, known.time))) // the clock may have been set back
-}
-
-// Loss returns an upper bound on the age of the oldest write that may be missing here, and an estimate of the
-// missing bytes. Writes since the last contact with the master cannot be counted.
-func (v *Volume) Loss(r *promotion.Report) (since time.Duration, bytes int64) {
-	since = time.Duration(r.SilentFor)
-	log := v.log.Load()
-	if r.MissingFirst != 0 && log != nil {
-		if rec, err := log.Get(min(r.MissingFirst-1, log.Last().Seq)); err == nil { // it may have been trimmed
-			since = max(since, v.s.opt.Wall().Sub(time.Unix(0, rec.Time)))
-		}
-		if kept := log.Last().Seq + 1 - log.First(); kept > 0 {
-			bytes = log.Bytes() / int64(kept) * int64(r.MissingLast+1-r.MissingFirst)
-		}
-	}
-	return since, bytes
-}
-
-// unreadable counts the client reads that failed on the last in-sync server, and keeps the last error.
-type unreadable struct {
-	mu   sync.Mutex
-	n    uint64
-	last string
-
-	lost atomic.Uint64 // further reads, of blocks that the Scrubber reports as lost
-}
-
-func (u *unreadable) note(v *Volume, err *image.Error) {
-	u.mu.Lock()
-	u.n++
-	first := u.n == 1
-	u.last = err.Error()
-	u.mu.Unlock()
-	if first {
-		v.logr.Error("image cannot be read, and no other server is in sync; the client gets an error", "err", err)
-	}
+	return u
 }

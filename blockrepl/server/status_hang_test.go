@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // The master of which the image's disk hung called itself healthy, while all reads waited.
@@ -87,7 +88,7 @@ func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 		one, done, sent := bytes.Repeat([]byte("1"), 64<<10), make(chan error, 64), 0
 		st := c.await(0, "not healthy, and why", func(s VolumeStatus) bool {
 			if sent < cap(done) { // the master must first learn of the free space
-				w := &Write{Kind: OpWrite, Off: int64(sent) << 16, Len: int64(len(one)), Data: cl.Alloc(len(one)), Done: func(err error) { done <- err }}
+				w := &volume.Write{Kind: volume.OpWrite, Off: int64(sent) << 16, Len: int64(len(one)), Data: cl.Alloc(len(one)), Done: func(err error) { done <- err }}
 				copy(w.Data, one)
 				cl.Submit(t.Context(), w)
 				sent++

@@ -5,36 +5,12 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 )
-
-// A device that grew was zeroed for minutes, in which nothing was applied, and nothing
-// said so.
-func TestStatusShowsZeroingProgress(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	c.start(0)
-	progress, end := c.servers[0].Volume("vol0").growing()
-	shown := func() *client.WorkStatus {
-		st, _ := ask[client.Status](t, c.servers[0], "GET", "/v1/status", "")
-		return st.Volumes[0].Work
-	}
-	if got := shown(); got != nil {
-		t.Errorf("before there is anything to zero: %+v", got)
-	}
-	for _, done := range []int64{0, 400} {
-		progress(done, 1000)
-		if got := shown(); got == nil || got.What != "resize" || got.DoneBytes != done || got.TotalBytes != 1000 {
-			t.Errorf("work: %+v, want resize: %d of 1000", got, done)
-		}
-	}
-	end()
-	if got := shown(); got != nil {
-		t.Errorf("work that has ended: %+v", got)
-	}
-}
 
 // Bug: promoting the current master was refused, which broke scripts.
 func TestPromotingTheMasterReturnsAReport(t *testing.T) {
@@ -55,7 +31,7 @@ func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 			t.Errorf("promote %s: %+v", body, rep)
 		}
 	}
-	c.vol(0).freeSpace.Missing(space.InJournal, journal.ErrNoSpace)
+	c.vol(0).FreeSpace.Missing(space.InJournal, journal.ErrNoSpace)
 	c.await(0, "promote says that the disk is full", func(VolumeStatus) bool {
 		rep := promote(`{}`)
 		if rep.Already || rep.Allowed {
@@ -63,7 +39,7 @@ func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 		}
 		return strings.Contains(rep.Reason, "refuses writes") // once the next look has found space
 	})
-	c.vol(0).freeSpace.Found(space.InJournal)
+	c.vol(0).FreeSpace.Found(space.InJournal)
 	c.kill(2)
 	c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
 	if rep := promote(`{}`); rep.Already || rep.Allowed || !strings.Contains(rep.Reason, "writes are blocked, waiting for c") || !strings.Contains(rep.Reason, "blockrepl forget vol0 c") {
@@ -78,14 +54,14 @@ func TestHungVolumeStillAnswersCommands(t *testing.T) {
 		c.start(0)
 		c.awaitHealthy(0)
 		hung, resume := make(chan struct{}), make(chan struct{})
-		c.vol(0).in.call(func() { close(hung); <-resume })
+		c.vol(0).OnLoop(func() { close(hung); <-resume })
 		<-hung
 		defer close(resume)
 		for what, body := range map[string]string{
 			"promote": `{}`, "forget": `{"server":"b"}`, "resolve": `{"keep":"a"}`, "resize": `{"size_bytes":512}`, "set": `{}`,
 			"verify": `{}`, "init": `{"content":"keep"}`, "drop": `{}`,
 		} {
-			ctx, cancel := context.WithTimeout(t.Context(), 2*commandTimeout)
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
 			if _, err := command[any](ctx, c.vol(0), what, body); err == nil || ctx.Err() != nil {
 				t.Errorf("%s: %v; the asker has gone: %v", what, err, ctx.Err())

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Bug: the attachment table held up to 4096 identities of 256 bytes as JSON, where "<" takes six bytes, but a
@@ -15,8 +17,8 @@ func TestTableOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)
 		for i := range 1500 {
-			cl := c.connectAs(0, ClientInfo{Identity: fmt.Sprintf("%04d", i) + strings.Repeat("<", 124), Takeover: true})
-			if err := cl.change(OpWrite, 0, make([]byte, 512), 0); err != nil {
+			cl := c.connectAs(0, volume.ClientInfo{Identity: fmt.Sprintf("%04d", i) + strings.Repeat("<", 124), Takeover: true})
+			if err := cl.change(volume.OpWrite, 0, make([]byte, 512), 0); err != nil {
 				t.Logf("identity %d: %v", i, err)
 				break
 			}
@@ -26,7 +28,7 @@ func TestTableOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
 		}
 		checkpoint := func() VolumeStatus {
 			c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last || s.State == StateFailed })
-			if err := c.vol(0).checkpointer.Sync(); err != nil {
+			if err := c.vol(0).Checkpointer.Sync(); err != nil {
 				t.Fatal(err)
 			}
 			c.await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == s.Last || s.State == StateFailed })

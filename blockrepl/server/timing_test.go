@@ -10,18 +10,19 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
 // timings collects a volume's histograms.
-type timings struct{ v *Volume }
+type timings struct{ v *volume.Volume }
 
 func (timings) Describe(chan<- *prometheus.Desc)      {}
 func (c timings) Collect(ch chan<- prometheus.Metric) { c.v.CollectTimings(ch) }
 
 // timedWrites returns the number of measured writes, and their total time in seconds.
-func timedWrites(t *testing.T, v *Volume) (uint64, float64) {
+func timedWrites(t *testing.T, v *volume.Volume) (uint64, float64) {
 	t.Helper()
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(timings{v})
@@ -52,8 +53,8 @@ func TestWritesCarryTheirOwnTime(t *testing.T) {
 				time.Sleep(7 * time.Millisecond) // in the bubble; less than a tick
 				sent := time.Now()
 				conn.write(0, noise(seeded(t), 4096))
-				last := c.vol(0).published.committed()
-				recs, err := c.vol(0).records(nil, last, last, 1, 0)
+				last := c.vol(0).State().Committed
+				recs, err := c.vol(0).Records(last, last, 1, 0)
 				if err != nil {
 					t.Fatal(err)
 				}

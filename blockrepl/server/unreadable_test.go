@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -89,7 +90,7 @@ func TestSlaveRejoinsDespiteAnIrreplaceableDamagedRecord(t *testing.T) {
 			cl.write(i*65536, noise(r, 65536))
 		}
 		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		seq := c.vol(0).log.Load().Last().Seq - 100
+		seq := c.vol(0).Journal().Last().Seq - 100
 		c.stop(0, false) // its image has everything
 		c.spoil(0, seq, func(v []byte) { v[len(v)/2] ^= 1 })
 		c.start(0, 1)
@@ -114,7 +115,7 @@ func TestDamagedUnappliedRecordResyncsASlave(t *testing.T) {
 		w := c.connect(0, "db1")
 		w.writeEight()
 		c.kill(1)
-		w.Submit(t.Context(), &Write{Kind: OpWrite, Len: 1, Data: w.Alloc(1), Done: func(error) {}})
+		w.Submit(t.Context(), &volume.Write{Kind: volume.OpWrite, Len: 1, Data: w.Alloc(1), Done: func(error) {}})
 		c.await(0, "a record that b lacks, so that all are kept", func(s VolumeStatus) bool { return s.Last > s.Committed })
 		c.stop(0, false) // its image has everything that is committed
 		for i := range 2 {
@@ -166,7 +167,7 @@ func TestDamagedResizeIsNoticedWhenItIsApplied(t *testing.T) {
 		c.await(1, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*testSize })
 		w := c.connect(0, "db1")
 		w.write(testSize, bytes.Repeat([]byte("1"), 4096))
-		log := c.vol(1).log.Load()
+		log := c.vol(1).Journal()
 		seq := log.First()
 		for ; seq <= log.Last().Seq; seq++ {
 			if rec, err := log.Get(seq); err == nil && rec.Kind == record.KindResize {

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -41,7 +41,7 @@ func TestVerifyNamesAndRepairsTheWrongCopyAtAnyServer(t *testing.T) {
 // The block and its sum are both outdated, so only the other copies can tell.
 func TestVerifyFindsALostWrite(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
-		if err := l.vol(0).img.Repair(8192, make([]byte, 4096)); err != nil {
+		if err := l.vol(0).Image.Repair(8192, make([]byte, 4096)); err != nil {
 			t.Fatal(err)
 		}
 		if rep := l.verify(1, false); !rep.Repaired || rep.Copies[0].WrongBytes != 4096 {
@@ -271,7 +271,7 @@ func (c *cluster) inheritFinding(i int) {
 	op := datadir.ScrubOps(&client.VerifyFinding{Source: "a", DifferentBytes: 1 << 30, Different: []client.DifferentExtent{{Length: 1 << 30}}})
 	op[1].Value, op[0].Value = op[0].Value, nil
 	time.Sleep(3 * time.Second) // the first state is stored
-	p, err := c.vol(i).log.Load().Write(journal.Batch{Meta: op, Urgent: true})
+	p, err := c.vol(i).Journal().Write(journal.Batch{Meta: op, Urgent: true})
 	call(err)
 	call(p.Wait())
 	c.kill(i)
@@ -319,7 +319,7 @@ func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 		c.connect(0, "db1").write(0, []byte("1"))
 		c.snapshot(0, "monday")
 		for i := range 3 {
-			list, _ := c.vol(i).timeline.AllSnapshots(t.Context())
+			list, _ := c.vol(i).Timeline().AllSnapshots(t.Context())
 			if b, err := list.Find("monday", time.Now()); err != nil || !slices.Equal(b.Servers, []string{"a", "c"}) {
 				t.Errorf("server %d: %+v, %v", i, b, err)
 			}

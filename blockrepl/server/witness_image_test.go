@@ -34,20 +34,20 @@ func TestNewVolumeDoesNotShareTheImageOfARenamedWitness(t *testing.T) {
 	if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "c"}}); err != nil {
 		t.Fatal(err)
 	}
-	path := c.has(2, "db").opt.Image
-	if c.has(2, "old").opt.Image == path {
+	path := c.has(2, "db").Path()
+	if c.has(2, "old").Path() == path {
 		t.Errorf("both volumes have the image %s", path)
 	}
 
 	// The catalog of an earlier release may have them share it.
-	e, _ := c.servers[2].lifecycle.Entry(healVolume{c.has(2, "old")}.ID())
+	e, _ := c.servers[2].lifecycle.Entry(c.has(2, "old").ID())
 	e.Image = filepath.Base(path)
 	if err := c.servers[2].lifecycle.Keep(e); err != nil {
 		t.Fatal(err)
 	}
 	c.stop(2, false)
 	c.start(2)
-	if db, old := c.has(2, "db").opt.Image, c.has(2, "old").opt.Image; db != path || old == path {
+	if db, old := c.has(2, "db").Path(), c.has(2, "old").Path(); db != path || old == path {
 		t.Errorf("after a restart db has the image %s, and old has %s; want %s for db alone", db, old, path)
 	}
 }
@@ -66,7 +66,10 @@ func TestWitnessBecomesACopyOnlyIfItCanHaveAnImage(t *testing.T) {
 	want := func(when, fromHeal, fromOperator string) {
 		t.Helper()
 		before, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*"))
-		for i, err := range []error{healVolume{db}.Invite(t.Context(), mustID("c"), roster.Copy), db.Invite(t.Context(), mustID("c"), roster.Copy)} {
+		invite := func(byOperator bool) error {
+			return serverOf(db).lifecycle.Invite(t.Context(), db, mustID("c"), roster.Copy, byOperator)
+		}
+		for i, err := range []error{invite(false), invite(true)} {
 			if text := []string{fromHeal, fromOperator}[i]; (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {
 				t.Errorf("%s, invitation %d: got %v, want %q", when, i, err, text)
 			}

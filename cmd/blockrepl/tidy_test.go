@@ -23,52 +23,55 @@ const (
 // layers is the house plan: which of our packages each may import. Tests may
 // import their own helpers besides.
 var layers = map[string][]string{
-	"nbd":                       {"nbd/internal/"},
-	"nbd/nbdclient":             {"nbd/internal/proto"}, // programs that only open a volume link it
-	"nbd/":                      {"nbd", "nbd/"},
-	"journal/record":            {},
-	"journal":                   {"journal/record"},
-	"blockrepl/core/replica":    {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                 // wire: the messages, which are plain structs
-	"blockrepl/report/explain":  {"journal/record", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
-	"blockrepl/core/roster":     {"journal/record"},
-	"blockrepl/store/image":     {"journal/record", "blockrepl/core/repair", "blockrepl/store/sums"},
-	"blockrepl/store/relocate":  {"journal/record", "blockrepl/base/clock", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/book"},
-	"blockrepl/store/draft":     {"journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
-	"blockrepl/store/sums":      {"journal/record", "blockrepl/base/atomicfile"},
-	"blockrepl/core/wire":       {"journal/record", "blockrepl/core/roster"},
-	"blockrepl/base/clock":      {"blockrepl/core/replica"},
-	"blockrepl/base/pending":    {},
-	"blockrepl/link/resync":     {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair", "blockrepl/link/fair"},
-	"blockrepl/front/admin":     {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/front/admin/web": {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity"},
-	"blockrepl/base/serial":     {},
-	"blockrepl/base/option":     {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/core/schedule"}, // the CSI driver imports it
-	"blockrepl/base/pod":        {},
-	"blockrepl/base/units":      {"blockrepl/core/sizes"},
-	"blockrepl/client":          {"nbd/nbdclient"},                     // other programs import it, so it has no server code
-	"blockrepl":                 {},                                    // only the map of the floors
-	"blockrepl/server":          {"journal", "journal/", "blockrepl/"}, // but for those that import it, which the compiler sees to
-	"blockrepl/store/datadir":   {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
-	"blockrepl/store/space":     {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
-	"blockrepl/store/apply":     {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
-	"blockrepl/store/past":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
-	"blockrepl/base/loglimit":   {"blockrepl/core/replica"},
-	"blockrepl/cluster/balance": {"blockrepl/client", "blockrepl/base/clock"},
-	"blockrepl/report/hook":     {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
-	"blockrepl/report/events":   {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
-	"blockrepl/link/peer":       {"journal/record", "blockrepl/base/clock", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
-	"blockrepl/front/door":      {"nbd", "journal/record", "blockrepl/server", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/replica/epochs"},
-	"blockrepl/front/refill":    {"journal/record", "blockrepl/"},
-	"blockrepl/front/group":     {"journal/record", "blockrepl/"},
-	"blockrepl/link/relay":      {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
-	"blockrepl/link/fair":       {"journal/record"},
-	"blockrepl/link/peer/":      {},
-	"blockrepl/sim/":            {"journal", "journal/record", "blockrepl/"},
-	"blockrepl/sim":             {"journal", "journal/record", "blockrepl/"},
-	"cmd/blockrepl/e2e":         {"blockrepl/server", "blockrepl/client", "journal", "journal/record", "nbd/"},
-	"bench":                     {"nbd", "nbd/", "journal", "journal/", "blockrepl/", "cmd/"},
-	"bench/floor":               {}, // a yardstick must not share our code
-	"deploy":                    {},
+	"nbd":                        {"nbd/internal/"},
+	"nbd/nbdclient":              {"nbd/internal/proto"}, // programs that only open a volume link it
+	"nbd/":                       {"nbd", "nbd/"},
+	"journal/record":             {},
+	"journal":                    {"journal/record"},
+	"blockrepl/core/replica":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                 // wire: the messages, which are plain structs
+	"blockrepl/report/explain":   {"journal/record", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
+	"blockrepl/core/roster":      {"journal/record"},
+	"blockrepl/store/image":      {"journal/record", "blockrepl/core/repair", "blockrepl/store/sums"},
+	"blockrepl/store/relocate":   {"journal/record", "blockrepl/base/clock", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/book"},
+	"blockrepl/store/draft":      {"journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
+	"blockrepl/store/sums":       {"journal/record", "blockrepl/base/atomicfile"},
+	"blockrepl/core/wire":        {"journal/record", "blockrepl/core/roster"},
+	"blockrepl/base/clock":       {"blockrepl/core/replica"},
+	"blockrepl/base/pending":     {},
+	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair", "blockrepl/link/fair"},
+	"blockrepl/front/admin":      {"journal", "journal/record", "blockrepl/"},
+	"blockrepl/front/admin/web":  {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity"},
+	"blockrepl/base/serial":      {},
+	"blockrepl/base/option":      {"blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/core/roster", "blockrepl/core/schedule"}, // the CSI driver imports it
+	"blockrepl/base/pod":         {},
+	"blockrepl/base/units":       {"blockrepl/core/sizes"},
+	"blockrepl/client":           {"nbd/nbdclient"},                           // other programs import it, so it has no server code
+	"blockrepl":                  {},                                          // only the map of the floors
+	"blockrepl/server":           {"journal", "journal/", "blockrepl/"},       // but for those that import it, which the compiler sees to
+	"blockrepl/volume":           {"journal", "journal/record", "blockrepl/"}, // from the floors below
+	"blockrepl/cluster/storage":  {"journal/record", "blockrepl/"},
+	"blockrepl/cluster/creation": {"journal/record", "blockrepl/"},
+	"blockrepl/store/datadir":    {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
+	"blockrepl/store/space":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
+	"blockrepl/store/past":       {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
+	"blockrepl/base/loglimit":    {"blockrepl/core/replica"},
+	"blockrepl/cluster/balance":  {"blockrepl/client", "blockrepl/base/clock"},
+	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
+	"blockrepl/report/events":    {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
+	"blockrepl/link/peer":        {"journal/record", "blockrepl/base/clock", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
+	"blockrepl/front/door":       {"nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/replica/epochs"},
+	"blockrepl/front/refill":     {"journal/record", "blockrepl/"},
+	"blockrepl/front/group":      {"journal/record", "blockrepl/"},
+	"blockrepl/link/relay":       {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/link/fair":        {"journal/record"},
+	"blockrepl/link/peer/":       {},
+	"blockrepl/sim/":             {"journal", "journal/record", "blockrepl/"},
+	"blockrepl/sim":              {"journal", "journal/record", "blockrepl/"},
+	"cmd/blockrepl/e2e":          {"blockrepl/server", "blockrepl/volume", "blockrepl/client", "journal", "journal/record", "nbd/"},
+	"bench":                      {"nbd", "nbd/", "journal", "journal/", "blockrepl/", "cmd/"},
+	"bench/floor":                {}, // a yardstick must not share our code
+	"deploy":                     {},
 
 	"blockrepl/core/replica/":             {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"}, // parts of replica that need no volume, nor replica itself
 	"blockrepl/store/reclaim":             {},
@@ -90,10 +93,10 @@ var layers = map[string][]string{
 	"blockrepl/store/disks":               {"journal/record", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/book"},
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
-	"blockrepl/cluster/follow":            {"journal/record", "blockrepl/base/clock", "blockrepl/core/"},
+	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/base/clock", "blockrepl/core/"},
 	"blockrepl/cluster/heal":              {"journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/book"},
-	"blockrepl/cluster/lifecycle":         {"blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
-	"blockrepl/cluster/archiver":          {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
+	"blockrepl/cluster/lifecycle":         {"blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/directory"},
+	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
 	"blockrepl/cluster/trust":             {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/report/capacity", "blockrepl/store/datadir"},
@@ -105,8 +108,8 @@ var layers = map[string][]string{
 	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},
 	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
-	"blockrepl/cluster/travel":            {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/link/fair", "blockrepl/store/book"},
-	"blockrepl/cluster/timeline":          {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/cluster/lifecycle", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
+	"blockrepl/volume/travel":             {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/link/fair", "blockrepl/store/book"},
+	"blockrepl/volume/timeline":           {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
 	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/stamps", "blockrepl/base/atomicfile"}, // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                           // merges the servers' reports
 
@@ -131,7 +134,7 @@ var common = []string{"blockrepl/base/jobs", "internal/backoff"}
 
 // floors are the folders of blockrepl, from the top. A package imports from its own floor and from those
 // further down this list.
-var floors = []string{"sim", "front", "server", "cluster", "link", "report", "store", "base", "core", "client"}
+var floors = []string{"sim", "front", "server", "cluster", "volume", "link", "report", "store", "base", "core", "client"}
 
 // floorOf returns a package's index in floors, or -1 for a package outside them.
 func floorOf(name string) int {

@@ -7,15 +7,19 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Follower is one server's part in following writers. It is safe for concurrent use.
 type Follower struct {
-	Options
+	host    *volume.Host
+	healer  *heal.Healer                  // moves copies
 	volumes map[record.VolumeID]*followed // owned by Run
 
 	mu      sync.Mutex // guards reasons
@@ -30,14 +34,16 @@ type followed struct {
 
 // looked is a volume during one round.
 type looked struct {
-	Volume
+	*volume.Volume
 	*followed
 	facts    facts
 	attached []writers.Entry
 }
 
 // New returns a Follower. Its goroutines belong to Run.
-func New(o Options) *Follower { return &Follower{Options: o, volumes: map[record.VolumeID]*followed{}} }
+func New(host *volume.Host, healer *heal.Healer) *Follower {
+	return &Follower{host: host, healer: healer, volumes: map[record.VolumeID]*followed{}}
+}
 
 // Run works until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
@@ -67,7 +73,7 @@ func (f *Follower) round(ctx context.Context) {
 		ordered := l.ordered
 		s := l.decide(&l.facts)
 		if ordered != l.ordered {
-			f.Mover.WithdrawMove(l.ID())
+			f.healer.WithdrawMove(l.ID())
 		}
 		if s.action == rest {
 			reasons[l.ID()] = s.why
@@ -89,20 +95,21 @@ func (f *Follower) round(ctx context.Context) {
 // look returns the volumes that need a decision. A volume without attachments costs nothing until its next record.
 func (f *Follower) look(ctx context.Context) (list []*looked) {
 	kept := map[record.VolumeID]*followed{}
-	for _, v := range f.Host.Volumes() {
-		id, settings := v.ID(), v.Settings()
+	for _, v := range f.host.All() {
+		id, now := v.ID(), v.State()
+		settings := now.Accepted.Settings
 		state, follows := f.volumes[id], settings.Follow() != roster.FollowOff
 		switch {
 		case state != nil && !follows && !state.ordered.IsZero():
-			f.Mover.WithdrawMove(id)
+			f.healer.WithdrawMove(id)
 			continue
-		case !follows, state == nil && !v.Leads():
+		case !follows, state == nil && !now.Leads:
 			continue
 		case state == nil:
 			state = new(followed)
 		}
 		kept[id] = state
-		if v.Leads() && (state.idleAt != v.Committed() || !promotionIn(settings).master.IsZero()) {
+		if now.Leads && (state.idleAt != now.Committed || !promotionIn(settings).master.IsZero()) {
 			list = append(list, &looked{Volume: v, followed: state})
 		}
 	}
@@ -139,17 +146,17 @@ func (f *Follower) survey(ctx context.Context, list []*looked) map[record.Server
 			wanted[id] = append(wanted[id], l.ID())
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.PeerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, f.host.PeerTimeout)
 	defer cancel()
-	replies := map[record.ServerID]Reply{f.ID: f.presences(wanted[f.ID])}
+	replies := map[record.ServerID]Reply{f.host.ID: f.presences(wanted[f.host.ID])}
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for id, volumes := range wanted {
-		if id == f.ID || !f.Host.Linked(id) {
+		if id == f.host.ID || f.host.Links.To(id) == nil {
 			continue
 		}
 		all.Go(func() {
-			r, _ := f.Host.Ask(ctx, id, Request{Look: volumes}) // the reply then lacks the volumes
+			r, _ := f.ask(ctx, id, Request{Look: volumes}) // the reply then lacks the volumes
 			mu.Lock()
 			defer mu.Unlock()
 			replies[id] = r
@@ -163,7 +170,7 @@ func (f *Follower) survey(ctx context.Context, list []*looked) map[record.Server
 // belongs to a client that cannot write.
 func (f *Follower) complete(l *looked, replies map[record.ServerID]Reply) {
 	x := &l.facts
-	x.name, x.now, x.wall, x.draining, x.unfit = l.Name(), f.Clock(), f.Wall(), f.Host.Draining, map[record.ServerID]string{}
+	x.name, x.now, x.wall, x.draining, x.unfit = l.Name(), f.host.Monotonic(), f.host.Wall(), f.draining, map[record.ServerID]string{}
 	for i := range x.status.Peers {
 		id := x.status.Peers[i].Server
 		if p, ok := replies[id].Volumes[l.ID()]; ok {
@@ -188,27 +195,27 @@ func (f *Follower) take(ctx context.Context, l *looked, s *step) {
 	switch s.action {
 	case note:
 		if err = l.change(ctx, s.changes); err == nil && s.why != "" {
-			f.Logger.Info("the operator's promotion has ended; the master follows its writer again", "volume", l.Name(), "reason", s.why)
+			f.host.Logger.Info("the operator's promotion has ended; the master follows its writer again", "volume", l.Name(), "reason", s.why)
 		}
 	case handOver:
-		if _, err = f.Host.Ask(ctx, s.server, Request{Lead: l.ID(), Why: s.why}); err != nil {
-			f.Logger.Warn("cannot hand over to the server that should lead; will try again", "volume", l.Name(), "to", s.server.String(), "err", err)
+		if _, err = f.ask(ctx, s.server, Request{Lead: l.ID(), Why: s.why}); err != nil {
+			f.host.Logger.Warn("cannot hand over to the server that should lead; will try again", "volume", l.Name(), "to", s.server.String(), "err", err)
 		}
 	case fetch:
 		if err = f.fetch(ctx, l, s); err != nil && l.fetches.pause < retryMax { // status keeps the reason
-			f.Logger.Info("no copy moves to the writer's server", "volume", l.Name(), "to", s.server.String(), "reason", err)
+			f.host.Logger.Info("no copy moves to the writer's server", "volume", l.Name(), "to", s.server.String(), "reason", err)
 		}
 	}
-	l.took(s, f.Clock(), err)
+	l.took(s, f.host.Monotonic(), err)
 }
 
 func (f *Follower) fetch(ctx context.Context, l *looked, s *step) error {
-	move, err := f.Mover.PlanToward(ctx, l.ID(), s.server, s.keep)
+	move, err := f.healer.PlanToward(ctx, l.ID(), s.server, s.keep)
 	if err == nil && s.changes != "" {
 		err = l.change(ctx, s.changes)
 	}
 	if err == nil {
-		f.Mover.OrderMove(l.ID(), move, s.why)
+		f.healer.OrderMove(l.ID(), move, s.why)
 	}
 	return err
 }
@@ -226,11 +233,11 @@ func (f *Follower) Serve(ctx context.Context, q Request) (Reply, error) {
 	if q.Lead.IsZero() {
 		return f.presences(q.Look), nil
 	}
-	v := f.Host.Volume(q.Lead)
+	v := f.host.ByID(q.Lead)
 	if v == nil {
 		return Reply{}, errors.New("the volume does not run there")
 	}
-	if why := v.Presence().Unfit; why != "" {
+	if why := f.PresenceOf(v).Unfit; why != "" {
 		return Reply{}, errors.New(why)
 	}
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Promote{ID: id, Graceful: true, Why: q.Why} })
@@ -240,9 +247,15 @@ func (f *Follower) Serve(ctx context.Context, q Request) (Reply, error) {
 func (f *Follower) presences(ids []record.VolumeID) Reply {
 	r := Reply{Volumes: map[record.VolumeID]Presence{}}
 	for _, id := range ids {
-		if v := f.Host.Volume(id); v != nil {
-			r.Volumes[id] = v.Presence()
+		if v := f.host.ByID(id); v != nil {
+			r.Volumes[id] = f.PresenceOf(v)
 		}
 	}
 	return r
 }
+
+func (f *Follower) ask(ctx context.Context, to record.ServerID, q Request) (Reply, error) {
+	return relay.Post[Reply](ctx, f.host.Relay, to, Path, q)
+}
+
+func (f *Follower) draining(id record.ServerID) bool { return f.healer.Profile(id).Draining }

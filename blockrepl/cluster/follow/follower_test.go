@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -45,7 +46,7 @@ var abc = []string{"a", "b", "c"}
 
 // write attaches a client at server i, through the door of another server unless that is "".
 func (l *lab) write(i int, identity, door string) *servertest.Conn {
-	info := server.ClientInfo{Identity: identity, Takeover: true}
+	info := volume.ClientInfo{Identity: identity, Takeover: true}
 	if door != "" {
 		info.Door = record.MustServerID(door)
 	}

@@ -11,6 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -40,13 +42,18 @@ func newStage(t *testing.T) *stage {
 }
 
 func (s *stage) Links() map[record.ServerID]LinkState                         { return s.links }
-func (s *stage) Volumes() []Volume                                            { return []Volume{s} }
-func (s *stage) Leads() bool                                                  { return s.status.Serving }
+func (s *stage) Volumes() []Volume                                            { return []Volume{stageVolume{s}} }
+func (s *stage) State() volume.State                                          { return volume.State{Leads: s.status.Serving} }
 func (s *stage) StatusSoon(context.Context) (replica.Status, error)           { return s.status, nil }
 func (s *stage) Pinned() string                                               { return "" }
 func (s *stage) Rotting() []record.ServerID                                   { return nil }
 func (s *stage) UnreadableFor() (none record.ServerID)                        { return none }
 func (s *stage) Ask(context.Context, record.ServerID, Request) (Reply, error) { return s.reply, nil }
+
+// stageVolume is the stage as a Volume, whose Entry differs from that of a Host.
+type stageVolume struct{ *stage }
+
+func (stageVolume) Entry() (e datadir.Entry) { return e }
 
 func (s *stage) restart() {
 	s.h = healerOn(s, s.dir, &s.now)

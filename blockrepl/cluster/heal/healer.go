@@ -151,7 +151,7 @@ func (h *Healer) MovesPerServer() int {
 }
 
 func (h *Healer) leading() []Volume {
-	return slices.DeleteFunc(h.Host.Volumes(), func(v Volume) bool { return !v.Leads() })
+	return slices.DeleteFunc(h.Host.Volumes(), func(v Volume) bool { return !v.State().Leads })
 }
 
 // beginRound collects finished tasks, and reports whether anything calls for a round at once.

@@ -36,6 +36,8 @@ func (emptyHost) ProfileChanged()                     {}
 func (emptyHost) Announced(record.ServerID, Profile)  {}
 func (emptyHost) Remembered(record.ServerID, Profile) {}
 
+func (emptyHost) Evict(context.Context, Volume) error { return os.ErrClosed }
+
 func (emptyHost) Go(f func(context.Context)) { go f(context.Background()) }
 
 func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }

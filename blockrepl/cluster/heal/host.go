@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -21,6 +22,7 @@ type Options struct {
 	Door        bool // the server holds no volumes
 	Host        Host
 	Storage     Storage
+	Lifecycle   *lifecycle.Volumes
 	Book        *book.Book
 	Data        string   // the data directory
 	Disks       []string // a directory on each file system that a new member writes to
@@ -80,6 +82,8 @@ type Host interface {
 	// Load returns the server's load by its book and, if it can take no further volume, the reason. If volume is not
 	// zero, the space of its former copy counts as free, and Load.Kept is set.
 	Load(volume record.VolumeID) (load placement.Load, unfit string)
+	// Evict stops the local copy and keeps it as a removed volume. It fails while the members need one of its snapshots.
+	Evict(context.Context, Volume) error
 	// Go runs f in a goroutine that the server waits for, unless the server is stopping.
 	Go(f func(context.Context))
 	Event(client.StateChange)
@@ -99,11 +103,7 @@ const (
 
 // Volume is a volume that runs on this server.
 type Volume interface {
-	Name() string
-	ID() record.VolumeID
-	// Leads reports, without blocking, whether this server appears to be the master.
-	Leads() bool
-	StatusSoon(context.Context) (replica.Status, error)
+	lifecycle.Volume
 	// DataBytes returns how much of the local image is allocated.
 	DataBytes() int64
 	Resyncing() *client.ResyncStatus
@@ -123,8 +123,5 @@ type Volume interface {
 	// Vetted reports whether a planned move may copy the local image. If not, it starts the scrub that allows it.
 	Vetted() bool
 
-	Invite(context.Context, record.ServerID, roster.Role) error
-	Move(context.Context, replica.Move) error
-	// Evict stops the local copy and keeps it as a removed volume. It fails while the members need one of its snapshots.
-	Evict(context.Context) error
+	CommandOnce(context.Context, func(id uint64) replica.Event) (replica.Result, error)
 }

@@ -134,7 +134,7 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 	default:
 		adding, cancel := context.WithTimeout(ctx, inviteTimeouts*h.PeerTimeout)
 		defer cancel()
-		if err = l.Invite(adding, m.To, from.Role); err != nil {
+		if err = h.Lifecycle.Invite(adding, l, m.To, from.Role, false); err != nil {
 			h.release(ctx, l, m.To)
 		}
 	}
@@ -160,7 +160,7 @@ func (h *Healer) release(ctx context.Context, l *ledVolume, at record.ServerID) 
 }
 
 func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warning string) error {
-	if err := l.Move(ctx, replica.Move{Start: m, Epoch: l.status.Config.Epoch, Number: l.status.Config.Number}); err != nil {
+	if err := h.move(ctx, l, m); err != nil {
 		h.release(ctx, l, m.To)
 		return err
 	}
@@ -183,8 +183,23 @@ func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warni
 	return nil
 }
 
+// move has the state machine start m, unless the roster has changed since the decision. A zero m cancels the move.
+func (h *Healer) move(ctx context.Context, l *ledVolume, m roster.Move) error {
+	if !m.To.IsZero() {
+		release, err := h.Lifecycle.Directory.Admit(l.ID(), m.To)
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
+	_, err := l.CommandOnce(ctx, func(id uint64) replica.Event {
+		return replica.Move{ID: id, Start: m, Epoch: l.status.Config.Epoch, Number: l.status.Config.Number}
+	})
+	return err
+}
+
 func (h *Healer) cancel(ctx context.Context, l *ledVolume) error {
-	if err := l.Move(ctx, replica.Move{Epoch: l.status.Config.Epoch, Number: l.status.Config.Number}); err != nil {
+	if err := h.move(ctx, l, roster.Move{}); err != nil {
 		return err
 	}
 	m := l.decision.Move

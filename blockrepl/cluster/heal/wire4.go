@@ -113,7 +113,7 @@ func (h *Healer) evict(ctx context.Context, v Volume, may func(own *roster.Roste
 	if err != nil || !may(&status.Config.Roster) {
 		return
 	}
-	if err := v.Evict(ctx); err != nil {
+	if err := h.Host.Evict(ctx, v); err != nil {
 		h.Logger.Warn("cannot set aside a copy that was replaced", "volume", v.Name(), "err", err)
 		return
 	}

@@ -19,7 +19,7 @@ func (s *restoredStage) Entry(record.VolumeID) (datadir.Entry, bool) {
 	return datadir.Entry{Change: 2}, true
 }
 
-func (s *restoredStage) Evict(context.Context) error {
+func (s *restoredStage) Evict(context.Context, Volume) error {
 	s.evicted = true
 	return nil
 }
@@ -36,7 +36,7 @@ func TestReportOfARemovalCostsNoRestoredOrForkedCopy(t *testing.T) {
 	} {
 		s := &restoredStage{stage: newStage(t)}
 		s.h.Host, s.status.Config.Forks, s.reply.Removed = s, c.forks, map[record.VolumeID]uint64{s.ID(): c.change}
-		if s.h.confirmReplaced(t.Context(), observe(t.Context(), []Volume{s})); s.evicted != c.want {
+		if s.h.confirmReplaced(t.Context(), observe(t.Context(), s.Volumes())); s.evicted != c.want {
 			t.Errorf("%s: set aside: %v, want %v", name, s.evicted, c.want)
 		}
 	}

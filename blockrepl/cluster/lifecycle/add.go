@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -53,7 +54,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	}
 	if err := l.Server.Start(&e); err != nil {
 		l.setYoung(e.UUID, false)
-		l.Server.End(e.UUID, func(Life) { err = errors.Join(err, l.purge(&e)) }) // if End does not run, the next start cleans up
+		l.Server.End(e.UUID, func(volume.Life) { err = errors.Join(err, l.purge(&e)) }) // if End does not run, the next start cleans up
 		return err
 	}
 	l.Logger.Info("volume added", "volume", e.Name, "uuid", e.UUID.String(), "bytes", e.Size, "image", e.Path(l.Data))
@@ -189,7 +190,7 @@ func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (sett
 	case !life.Unborn || !l.orphaned(ctx, e, life.Blank):
 		return false, nil
 	}
-	gone, err := l.undoCreate(e, func(life Life) bool { return life.Unborn })
+	gone, err := l.undoCreate(e, func(life volume.Life) bool { return life.Unborn })
 	if gone && err == nil {
 		l.Logger.Warn("the new volume could not be created, and is removed again", "volume", e.Name, "uuid", e.UUID.String())
 	}
@@ -198,8 +199,8 @@ func (l *Volumes) settle(ctx context.Context, e *datadir.Entry, late bool) (sett
 
 // undoCreate stops a new volume and removes it if may accepts its final state. Otherwise it restarts the
 // volume.
-func (l *Volumes) undoCreate(e *datadir.Entry, may func(Life) bool) (gone bool, err error) {
-	ran := l.Server.End(e.UUID, func(life Life) {
+func (l *Volumes) undoCreate(e *datadir.Entry, may func(volume.Life) bool) (gone bool, err error) {
+	ran := l.Server.End(e.UUID, func(life volume.Life) {
 		gone = may(life)
 		if gone {
 			err = l.purge(e)

@@ -164,7 +164,7 @@ func (l *Volumes) latest(id record.VolumeID) core.Volume {
 		d.ID, d.Naming, d.Size = id, namingOf(&own), max(d.Size, own.Size)
 	}
 	if v := l.Server.ByID(id); v != nil {
-		if r := v.Standing().Roster; d.CompareRoster(r.Epoch, r.Number) < 0 && (!listed || d.Epoch.IsZero()) {
+		if r := v.State().Roster; d.CompareRoster(r.Epoch, r.Number) < 0 && (!listed || d.Epoch.IsZero()) {
 			d.Seats = core.SeatsOf(&r)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -134,6 +135,6 @@ func (l *Volumes) withdraw(ctx context.Context, e *datadir.Entry) (born bool, er
 	if life, err := v.Life(ctx); err == nil && !life.Unborn {
 		return true, nil // undoCreate would find the same, but only after stopping the volume's master
 	}
-	gone, err := l.undoCreate(&own, func(life Life) bool { return life.Unborn })
+	gone, err := l.undoCreate(&own, func(life volume.Life) bool { return life.Unborn })
 	return !gone, err
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -25,16 +24,6 @@ func (l *Volumes) IsThere(path string) bool {
 		f.Close() // nothing was written
 	}
 	return !errors.Is(err, fs.ErrNotExist)
-}
-
-// IsDevice reports whether a block device that the operator provided is at path.
-func IsDevice(path string) bool {
-	_, onDisk := disks.Linked(path)
-	if _, thin := lvm.Linked(path); thin || onDisk {
-		return false
-	}
-	st, err := os.Stat(path)
-	return err == nil && st.Mode().Type() == fs.ModeDevice
 }
 
 // purge deletes everything of a stopped volume. The entry is deleted last, so that a restart can finish the
@@ -72,7 +61,7 @@ func (l *Volumes) RemoveImage(path string) error {
 // MoveImage durably renames an image file. A missing file is not an error: a witness has none, and a disk may
 // be absent. Devices are not renamed.
 func (l *Volumes) MoveImage(from, to string) error {
-	if IsDevice(from) {
+	if disks.IsDevice(from) {
 		return nil
 	}
 	err := l.Files.Rename(from, to)

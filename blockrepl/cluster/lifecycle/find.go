@@ -157,7 +157,7 @@ func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name s
 // locationHere returns this server's knowledge of a running volume. It asks the volume's loop, which may hang,
 // whether it is usable only with life, or if the master is mute: without TLS that one answers no request.
 func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Location {
-	st := v.Standing()
+	st := v.State()
 	l.publish(v, &st)
 	at := Location{Name: v.Name(), ID: v.ID(), Members: st.Roster.MemberIDs(), Master: st.Roster.Master(), Epoch: st.Roster.Epoch,
 		Usable: st.Leased, Leased: st.Leased, Source: l.ID}

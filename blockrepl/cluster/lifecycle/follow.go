@@ -7,6 +7,7 @@ import (
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -19,10 +20,10 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	if !listed {
 		return nil
 	}
-	var st Standing
+	var st volume.State
 	v := l.Server.ByID(id)
 	if v != nil {
-		st = v.Standing()
+		st = v.State()
 	}
 	own, known := l.own(id)
 	switch {
@@ -75,7 +76,7 @@ func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error 
 	invited := l.isInvited(id)
 	v := l.Server.ByID(id)
 	d, _ := l.listing(id)
-	if v == nil || !l.isFormer(&d, new(v.Standing())) || invited && d.State == core.Living {
+	if v == nil || !l.isFormer(&d, new(v.State())) || invited && d.State == core.Living {
 		return nil
 	}
 	if d.State == core.Living {
@@ -119,7 +120,7 @@ func (l *Volumes) dismissBlank(ctx context.Context, id record.VolumeID) error {
 func (l *Volumes) keepBlank(ctx context.Context, id record.VolumeID) error {
 	d, _ := l.listing(id)
 	own, _ := l.Entry(id)
-	if v := l.Server.ByID(id); v == nil || !l.isBlankOutside(&d, &own, new(v.Standing())) {
+	if v := l.Server.ByID(id); v == nil || !l.isBlankOutside(&d, &own, new(v.State())) {
 		return nil
 	}
 	return l.Locked(ctx, own.Name, func() error {

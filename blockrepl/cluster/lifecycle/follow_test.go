@@ -32,7 +32,7 @@ func TestBlankCopyOfANonMemberIsDroppedUnlessItIsInvited(t *testing.T) {
 		if time.Sleep(2 * BirthTimeout); d.run.ByID(e.UUID) == nil {
 			t.Fatal("the copy is dropped although no master has confirmed the members")
 		}
-		if err := w.at(1).manager().Invite(t.Context(), e, new(roster.Roster), d.id, roster.Copy); err != nil {
+		if err := w.at(1).manager().invite(t.Context(), e, new(roster.Roster), d.id, roster.Copy); err != nil {
 			t.Fatal(err)
 		}
 		master.start()

@@ -124,7 +124,7 @@ func (l *Volumes) errUnconfirmed(name string) error {
 func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 	v := l.Server.Volume(name)
 	if v != nil {
-		l.publish(v, new(v.Standing()))
+		l.publish(v, new(v.State()))
 	}
 	holders := l.Directory.Table().Holders(name)
 	plain, _, _ := strings.Cut(name, "~")

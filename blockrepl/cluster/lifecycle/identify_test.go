@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -103,14 +104,14 @@ func TestMemberWithoutTheDirectoryFollowsChanges(t *testing.T) {
 func TestOldNameWaitsForTheClientOfADeadMember(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		_, err := w.createAt(0)
-		w.at(2).run.Volume("vol0").(*volume).clients["vol0"] = true
+		w.at(2).run.Volume("vol0").(*fakeVolume).clients["vol0"] = true
 		if err = errors.Join(err, w.at(0).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(OldNameKept)
+		time.Sleep(volume.OldNameKept)
 		w.at(2).kill()
 		for _, wantFree := range []bool{false, true} {
-			if time.Sleep(OldNameKept * 2 / 3); (w.at(1).manager().Available(t.Context(), "vol0") == nil) != wantFree {
+			if time.Sleep(volume.OldNameKept * 2 / 3); (w.at(1).manager().Available(t.Context(), "vol0") == nil) != wantFree {
 				t.Errorf("the old name is free: %v", !wantFree)
 			}
 		}

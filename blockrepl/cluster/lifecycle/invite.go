@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -14,9 +15,30 @@ import (
 // volume, empty, or try out an image. Goes to: add.go on that server.
 
 // Invite asks a peer to add a volume so that it can become a member. If it never becomes one, it drops the
-// volume again. A server with a [[volume]] table for it needs no invitation, and a server that is down
+// volume again. A witness that is to hold data must be able to open an image.
+func (l *Volumes) Invite(ctx context.Context, v Volume, id record.ServerID, role roster.Role, byOperator bool) error {
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return err
+	}
+	e := v.Entry()
+	e.Placement.Tags = status.Config.Tags // they select its disk
+	if filepath.Dir(e.Path(l.Data)) == filepath.Dir(datadir.ImageFile(l.Data, "")) {
+		e.Image = "" // after a rename, Image is a path in this server's data directory
+	}
+	if m, _ := status.Config.Member(id); m.Role == roster.Witness && role != roster.Witness {
+		sized := e
+		sized.Size = max(status.Size, status.Config.Size)
+		if err := l.checkWitness(ctx, sized, id, byOperator); err != nil {
+			return err
+		}
+	}
+	return l.invite(ctx, e, &status.Config.Roster, id, role)
+}
+
+// invite sends the invitation. A server with a [[volume]] table for the volume needs none, and a server that is down
 // adds the volume when it returns (see Rejoin).
-func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
+func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
 	if id != l.ID && !l.Server.Linked(id) {
 		return nil
 	}
@@ -42,9 +64,9 @@ func (l *Volumes) Invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 	return err
 }
 
-// CheckWitness returns an error if a witness could not open an image of e's size. The operator may overwrite an
+// checkWitness returns an error if a witness could not open an image of e's size. The operator may overwrite an
 // existing image, and may choose a witness that cannot be asked.
-func (l *Volumes) CheckWitness(ctx context.Context, e datadir.Entry, id record.ServerID, byOperator bool) error {
+func (l *Volumes) checkWitness(ctx context.Context, e datadir.Entry, id record.ServerID, byOperator bool) error {
 	a, err := l.ask(ctx, id, Request{Do: partImage, Entry: e, Force: byOperator})
 	switch {
 	case a.NoImage != "":
@@ -55,7 +77,7 @@ func (l *Volumes) CheckWitness(ctx context.Context, e datadir.Entry, id record.S
 	return err
 }
 
-// tryImage is the witness's part in CheckWitness.
+// tryImage is the witness's part in checkWitness.
 func (l *Volumes) tryImage(ctx context.Context, e *datadir.Entry, overwrite bool) (why string, err error) {
 	done, err := l.lockNames(ctx, "~trial") // no volume has that name
 	if err != nil {

@@ -9,22 +9,13 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a change of the directory, of a roster or of the catalog. Does: lists the volumes that this server
 // leads, and finds those whose copy here lags behind the directory. Goes to: follow.go.
-
-// Standing is a volume's roster on this server.
-type Standing struct {
-	Roster  roster.Roster // in force if Serving; zero before the volume's creation
-	Size    int64
-	Table   string // the name in the [[volume]] table that created it, or ""
-	Serving bool   // this server is the master, as far as it knows
-	Leased  bool   // and no other master can exist now
-}
 
 // Wake makes the keeper look at the volumes again. It does not block.
 func (l *Volumes) Wake() {
@@ -35,7 +26,7 @@ func (l *Volumes) Wake() {
 }
 
 // publish writes to the directory what this server is the authority on.
-func (l *Volumes) publish(v Volume, st *Standing) {
+func (l *Volumes) publish(v Volume, st *volume.State) {
 	id := v.ID()
 	if id.IsZero() || st.Roster.IsZero() {
 		return
@@ -74,26 +65,26 @@ func (l *Volumes) put(d core.Volume) {
 }
 
 // isOutside reports whether the directory knows that this server is no member.
-func (l *Volumes) isOutside(d *core.Volume, st *Standing) bool {
+func (l *Volumes) isOutside(d *core.Volume, st *volume.State) bool {
 	_, member := st.Roster.Member(l.ID)
 	return !st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID) && (!member || d.CompareRoster(st.Roster.Epoch, st.Roster.Number) > 0)
 }
 
 // isBlankOutside is isOutside for a copy that has never received a roster. The directory may only lag behind the
 // roster that adds this server. A new entry is left to awaitCreation.
-func (l *Volumes) isBlankOutside(d *core.Volume, own *datadir.Entry, st *Standing) bool {
+func (l *Volumes) isBlankOutside(d *core.Volume, own *datadir.Entry, st *volume.State) bool {
 	return own.State == datadir.EntryLiving && st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID)
 }
 
 // isFormer is isOutside for a copy that holds nothing of its own (rule N6).
-func (l *Volumes) isFormer(d *core.Volume, st *Standing) bool {
+func (l *Volumes) isFormer(d *core.Volume, st *volume.State) bool {
 	return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)
 }
 
 // IsStale reports whether the directory calls this server's copy of a volume former or removed. It must not be served.
 func (l *Volumes) IsStale(v Volume) bool {
 	d, listed := l.listing(v.ID())
-	return listed && (l.isFormer(&d, new(v.Standing())) || d.State != core.Living && !l.isOutside(&d, new(v.Standing())))
+	return listed && (l.isFormer(&d, new(v.State())) || d.State != core.Living && !l.isOutside(&d, new(v.State())))
 }
 
 // chore is what the keeper has to do for a volume.
@@ -118,7 +109,7 @@ type choreState struct {
 }
 
 // choreOf returns a volume's chore, or 0. v is nil unless it runs; own is zero for a volume of a table.
-func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *Standing) chore {
+func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *volume.State) chore {
 	switch {
 	case d.State == core.New && st.Serving:
 		return choreSettle
@@ -144,7 +135,7 @@ func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *Stan
 
 // mustYield reports whether a former copy is set aside at once. A server that has witnessed its own removal by the
 // operator keeps the copy for formerKept, in case that was a mistake or the copy is wanted for something else.
-func (l *Volumes) mustYield(d *core.Volume, own *datadir.Entry, st *Standing) bool {
+func (l *Volumes) mustYield(d *core.Volume, own *datadir.Entry, st *volume.State) bool {
 	_, member := st.Roster.Member(l.ID)
 	return member || slices.Contains(d.Evicted, l.ID) || d.State != core.Living || d.Change > own.Change
 }
@@ -193,7 +184,7 @@ func (l *Volumes) runKeeper(ctx context.Context) {
 func (l *Volumes) keep(slow bool) {
 	l.endInvitations()
 	found := map[record.VolumeID]choreState{}
-	look := func(id record.VolumeID, own datadir.Entry, v Volume, st Standing) {
+	look := func(id record.VolumeID, own datadir.Entry, v Volume, st volume.State) {
 		if d, known := l.Directory.Table().Volume(id); known {
 			if c := l.choreOf(&d, &own, v, &st); c != 0 {
 				found[id] = choreState{chore: c, change: d.Change, since: time.Now()}
@@ -201,7 +192,7 @@ func (l *Volumes) keep(slow bool) {
 		}
 	}
 	for _, v := range l.Server.Volumes() {
-		st := v.Standing()
+		st := v.State()
 		l.publish(v, &st)
 		own, _ := l.Entry(v.ID())
 		look(v.ID(), own, v, st)
@@ -212,13 +203,13 @@ func (l *Volumes) keep(slow bool) {
 			l.put(d)
 		}
 		if own.State == datadir.EntryRemoved {
-			look(own.UUID, own, nil, Standing{})
+			look(own.UUID, own, nil, volume.State{})
 		}
 	}
 	if slow {
 		for _, own := range l.Server.Untabled() {
 			if d, listed := l.listing(own.UUID); listed && d.State != core.Living {
-				look(own.UUID, own, nil, Standing{})
+				look(own.UUID, own, nil, volume.State{})
 			}
 		}
 	}

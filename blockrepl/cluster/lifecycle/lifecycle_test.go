@@ -118,7 +118,7 @@ func TestLateWithdrawalDoesNotRestartTheVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		master := w.at(0)
-		v := master.run.Volume("vol0").(*volume)
+		v := master.run.Volume("vol0").(*fakeVolume)
 		if !master.manager().withdrawAll(Request{Entry: v.e}) {
 			t.Error("a committed creation was withdrawn")
 		}
@@ -136,7 +136,7 @@ func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		client := w.at(2).run.Volume("vol0").(*volume)
+		client := w.at(2).run.Volume("vol0").(*fakeVolume)
 		client.clients["vol0"] = true
 		if err := w.at(1).manager().Rename(ctx, "vol0", "vol1", false); !errors.Is(err, ErrExists) && !strings.Contains(err.Error(), "exists") {
 			t.Errorf("renamed to the name of another volume: %v", err)
@@ -176,7 +176,7 @@ func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 			}
 		}
 		for _, name := range []string{"vol0", "vol9"} {
-			v := w.at(0).run.Volume(name).(*volume)
+			v := w.at(0).run.Volume(name).(*fakeVolume)
 			if got := w.at(0).files[v.e.Path("/data")]; got != v.e.UUID.String() {
 				t.Errorf("%s has the image of %s", name, got)
 			}

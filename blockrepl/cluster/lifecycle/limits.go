@@ -15,9 +15,6 @@ const (
 	// usePoll is the initial polling interval while a client waits for a new volume. It grows slowly, to add
 	// little to the roughly 20 ms that a creation takes.
 	usePoll = 2 * time.Millisecond
-	// OldNameKept is how long an old name stays valid after a client that used it lost its connection, since
-	// the client may be reconnecting. A client that detaches cleanly does not come back.
-	OldNameKept = 10 * time.Minute
 	// formerKept is how long a server that the operator has removed from a volume keeps running its copy.
 	formerKept = 10 * time.Minute
 	// masterHeadStart is how long Identify waits for a master before it also asks the cluster.

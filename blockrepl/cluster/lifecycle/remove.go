@@ -14,7 +14,9 @@ import (
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -85,7 +87,7 @@ func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, force, cop
 		return false, l.errNoLonger(id)
 	case copy:
 		return l.removeCopy(ctx, v, force)
-	case v != nil && !l.isListed(id) && v.Standing().Roster.Number == 0:
+	case v != nil && !l.isListed(id) && v.State().Roster.Number == 0:
 		return l.removeUncreated(ctx, v, force)
 	}
 	return l.remove(ctx, Request{Do: partRemove, Entry: datadir.Entry{Name: id.String(), UUID: id}, Force: force})
@@ -180,7 +182,7 @@ func (l *Volumes) removeCopy(ctx context.Context, v Volume, force bool) (kept bo
 	}
 	if slices.Contains(life.Members, l.ID) {
 		l.refresh(ctx, "", v.ID())
-		if d, _ := l.listing(v.ID()); !l.isOutside(&d, new(v.Standing())) {
+		if d, _ := l.listing(v.ID()); !l.isOutside(&d, new(v.State())) {
 			return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; %s", ErrInUse, l.ID, v.Name(), howToLeave(v.Name(), l.ID, life.Master == l.ID))
 		}
 	}
@@ -277,7 +279,7 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	}
 	l.Logger.Info("volume removed", "volume", e.Name, "uuid", e.UUID.String(), "kept", e.Left)
 	err = nil
-	l.Server.End(e.UUID, func(life Life) { // if End does not run, the next start finishes the removal
+	l.Server.End(e.UUID, func(life volume.Life) { // if End does not run, the next start finishes the removal
 		if blank && !life.Blank { // the creation went ahead meanwhile
 			blank, e.State, e.Left = false, datadir.EntryRemoved, RemovedKept
 			if err = l.Keep(*e); err != nil {
@@ -430,7 +432,7 @@ func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
 
 // discard permanently deletes the data of a removed volume.
 func (l *Volumes) discard(e *datadir.Entry) error {
-	if path := e.Path(l.Data); !IsDevice(path) {
+	if path := e.Path(l.Data); !disks.IsDevice(path) {
 		if err := l.RemoveImage(e.Aside(path)); err != nil {
 			return err
 		}

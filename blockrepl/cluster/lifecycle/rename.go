@@ -8,6 +8,7 @@ import (
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -169,7 +170,7 @@ func (l *Volumes) applyNames(e *datadir.Entry) error {
 
 // frees reports whether this server is the one to free a volume's old names. A master of 0.2.0 leaves that to the
 // member with the lowest id.
-func (l *Volumes) frees(st *Standing) bool {
+func (l *Volumes) frees(st *volume.State) bool {
 	return st.Serving || l.Directory.IsMute(st.Roster.Master()) && st.Roster.Members[0].ID == l.ID
 }
 
@@ -177,14 +178,14 @@ func (l *Volumes) frees(st *Standing) bool {
 type oldNameUsers map[record.ServerID]time.Time
 
 // freeNames frees those old names of a volume that no client uses or may reconnect with. The clients of a member
-// that does not answer have OldNameKept to reconnect. The caller holds the volume's command lock.
+// that does not answer have volume.OldNameKept to reconnect. The caller holds the volume's command lock.
 func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldNameUsers) error {
 	d, _ := l.listing(id)
 	v := l.Server.ByID(id)
 	if v == nil || d.State != core.Living || d.Pending || len(d.Also) == 0 {
 		return nil
 	}
-	st := v.Standing()
+	st := v.State()
 	if !l.frees(&st) {
 		return nil
 	}
@@ -205,7 +206,7 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 		if _, seen := (*users)[id]; !seen && v.HasWriterAt(ctx, id) {
 			(*users)[id] = time.Now()
 		}
-		awaited = awaited || time.Since((*users)[id]) < OldNameKept
+		awaited = awaited || time.Since((*users)[id]) < volume.OldNameKept
 	}
 	old := slices.ContainsFunc(st.Roster.MemberIDs(), l.Directory.IsMute) // such a member's roster has no names
 	next := d

@@ -12,6 +12,7 @@ import (
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -99,7 +100,7 @@ func (l *Volumes) KeptImage(e *datadir.Entry) string {
 	if aside := e.Aside(path); l.IsThere(aside) {
 		return aside
 	}
-	if IsDevice(path) {
+	if disks.IsDevice(path) {
 		return path
 	}
 	return ""

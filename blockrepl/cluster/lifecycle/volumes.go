@@ -11,8 +11,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -20,9 +23,9 @@ var (
 	// ErrExists is returned if the name is taken.
 	ErrExists = errors.New("a volume of that name exists")
 	// ErrNotFound is returned if no volume has the name.
-	ErrNotFound = errors.New("not found")
+	ErrNotFound = relay.ErrNotFound
 	// ErrBadRequest is returned for an invalid request; a retry cannot succeed.
-	ErrBadRequest = errors.New("bad request")
+	ErrBadRequest = relay.ErrBadRequest
 	// ErrInUse is returned if clients are, or may be, attached.
 	ErrInUse = errors.New("refused")
 	// ErrIncomplete is returned if a change was decided, but has not been applied everywhere. The servers keep trying.
@@ -69,7 +72,7 @@ type Server interface {
 	Start(e *datadir.Entry) error
 	// End stops a volume even if it is in use, and calls then before the server can shut down. It does
 	// nothing and returns false if the server is already stopping.
-	End(id record.VolumeID, then func(Life)) bool
+	End(id record.VolumeID, then func(volume.Life)) bool
 	// GiveWay stops a volume that a table has only begun to create.
 	GiveWay(name string)
 	// Call makes a volume available to clients under the names in e.
@@ -90,7 +93,7 @@ type Volume interface {
 	ID() record.VolumeID // zero before it has one
 	// Entry returns the catalog entry for a volume that a table created.
 	Entry() datadir.Entry
-	Life(ctx context.Context) (Life, error)
+	Life(ctx context.Context) (volume.Life, error)
 	Clients() []string // names of the attached clients
 	// Uses reports whether clients are attached under that name, or lost their connection and may reconnect
 	// with it.
@@ -99,21 +102,11 @@ type Volume interface {
 	HasWriterAt(ctx context.Context, server record.ServerID) bool
 	// MayLeave returns an error while the members need a snapshot that only this former copy has.
 	MayLeave(ctx context.Context) error
-	// Standing does not block. The server calls Wake when it changes, apart from Leased.
-	Standing() Standing
+	// State does not block. The server calls Wake when its Roster, Size or Serving changes.
+	State() volume.State
+	StatusSoon(context.Context) (replica.Status, error)
 	// SetSettings changes the roster on the master, and returns when that is in force.
 	SetSettings(ctx context.Context, changes roster.Settings) error
-}
-
-// Life describes how far a volume's creation has progressed on this server.
-type Life struct {
-	Blank  bool // the server knows only the volume's options
-	Born   bool // the creation has committed
-	Unborn bool // the first epoch is not committed, so no client can have used it
-	Usable bool // clients can write
-	// Members are its servers, Master the one that leads it.
-	Members []record.ServerID
-	Master  record.ServerID
 }
 
 // Options configures Volumes.

@@ -19,8 +19,10 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -67,13 +69,13 @@ type run struct {
 	manager *Volumes
 	dir     *directory.Directory
 	session uint64
-	set     map[record.VolumeID]*volume
+	set     map[record.VolumeID]*fakeVolume
 	ctx     context.Context
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 }
 
-type volume struct {
+type fakeVolume struct {
 	run     *run
 	e       datadir.Entry
 	clients map[string]bool // by the name with which they came
@@ -110,7 +112,7 @@ func (n *node) manager() *Volumes {
 }
 
 func (n *node) start() {
-	r := &run{n: n, set: map[record.VolumeID]*volume{}}
+	r := &run{n: n, set: map[record.VolumeID]*fakeVolume{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	n.w.mu.Lock()
 	n.w.runs++
@@ -145,7 +147,7 @@ func (n *node) start() {
 		if !e.IsRemoved() { // as a start of the server does
 			from, to = to, from
 			n.w.mu.Lock()
-			r.set[e.UUID] = &volume{run: r, e: e, clients: map[string]bool{}}
+			r.set[e.UUID] = &fakeVolume{run: r, e: e, clients: map[string]bool{}}
 			n.w.mu.Unlock()
 		}
 		if e.State != datadir.EntryGone && (!e.IsRemoved() || manager.holder(path) == "") && manager.IsThere(from) && !manager.IsThere(to) {
@@ -287,25 +289,25 @@ func (r *run) Volumes() (list []Volume) {
 	return list
 }
 
-func (v *volume) HasWriterAt(context.Context, record.ServerID) bool { return false }
+func (v *fakeVolume) HasWriterAt(context.Context, record.ServerID) bool { return false }
 
-// Standing makes the first server the master for good.
-func (v *volume) Standing() Standing {
+// State makes the first server the master for good.
+func (v *fakeVolume) State() volume.State {
 	v.run.n.w.mu.Lock()
 	defer v.run.n.w.mu.Unlock()
 	life := v.life()
 	if !life.Born {
-		return Standing{}
+		return volume.State{}
 	}
 	r := roster.Roster{Epoch: record.Epoch{Counter: 1, Server: life.Master}, Number: 1}
 	for _, id := range life.Members {
 		r.Members = append(r.Members, roster.Member{Server: roster.Server{ID: id}, Role: roster.Copy, Votes: true})
 	}
 	r.Settings = v.run.n.w.settings[v.e.UUID]
-	return Standing{Roster: r, Size: v.e.Size, Serving: life.Master == v.run.n.id, Leased: life.Master == v.run.n.id}
+	return volume.State{Roster: r, Size: v.e.Size, Serving: life.Master == v.run.n.id, Leased: life.Master == v.run.n.id}
 }
 
-func (v *volume) SetSettings(_ context.Context, changes roster.Settings) error {
+func (v *fakeVolume) SetSettings(_ context.Context, changes roster.Settings) error {
 	return v.run.op(func() error {
 		if v.run.n.w.frozen {
 			return ErrInUse
@@ -354,7 +356,7 @@ func (r *run) Leads() int                              { return 0 }
 
 func (r *run) Start(e *datadir.Entry) error {
 	return r.op(func() error {
-		r.set[e.UUID] = &volume{run: r, e: *e, clients: map[string]bool{}}
+		r.set[e.UUID] = &fakeVolume{run: r, e: *e, clients: map[string]bool{}}
 		if path := e.Path("/data"); r.n.files[path] == "" {
 			r.n.files[path] = e.UUID.String()
 		}
@@ -363,7 +365,7 @@ func (r *run) Start(e *datadir.Entry) error {
 	})
 }
 
-func (r *run) End(id record.VolumeID, then func(Life)) bool {
+func (r *run) End(id record.VolumeID, then func(volume.Life)) bool {
 	r.n.w.mu.Lock()
 	v := r.set[id]
 	if r.n.run != r || v == nil {
@@ -401,44 +403,44 @@ func (r *run) DropRecords(id record.VolumeID) error {
 
 func (r *run) Go(f func(context.Context)) { r.wg.Go(func() { f(r.ctx) }) }
 
-func (v *volume) ID() record.VolumeID { return v.e.UUID }
+func (v *fakeVolume) ID() record.VolumeID { return v.e.UUID }
 
-func (v *volume) Name() string {
+func (v *fakeVolume) Name() string {
 	v.run.n.w.mu.Lock()
 	defer v.run.n.w.mu.Unlock()
 	return v.e.Name
 }
 
-func (v *volume) MayLeave(context.Context) error { return nil }
+func (v *fakeVolume) MayLeave(context.Context) error { return nil }
 
-func (v *volume) Entry() datadir.Entry {
+func (v *fakeVolume) Entry() datadir.Entry {
 	v.run.n.w.mu.Lock()
 	defer v.run.n.w.mu.Unlock()
 	return v.e
 }
 
-func (v *volume) Life(context.Context) (Life, error) {
+func (v *fakeVolume) Life(context.Context) (volume.Life, error) {
 	v.run.n.w.mu.Lock()
 	defer v.run.n.w.mu.Unlock()
 	return v.life(), nil
 }
 
 // life brings the volume into being when all its servers have it.
-func (v *volume) life() Life {
+func (v *fakeVolume) life() volume.Life {
 	w, servers := v.run.n.w, serversOf(&v.e)
 	if v.blank {
-		return Life{Blank: true, Unborn: true}
+		return volume.Life{Blank: true, Unborn: true}
 	}
 	born := w.born[v.e.UUID] || !slices.ContainsFunc(founders(&v.e), func(id record.ServerID) bool {
 		r := w.nodes[id].run
 		return r == nil || r.set[v.e.UUID] == nil
 	})
 	w.born[v.e.UUID] = born
-	return Life{Blank: !born, Born: born, Unborn: !born, Usable: born, Members: servers, Master: servers[0]}
+	return volume.Life{Blank: !born, Born: born, Unborn: !born, Usable: born, Members: servers, Master: servers[0]}
 }
 
-func (v *volume) Clients() []string     { return slices.Collect(maps.Keys(v.clients)) }
-func (v *volume) Uses(name string) bool { return v.clients[name] }
+func (v *fakeVolume) Clients() []string     { return slices.Collect(maps.Keys(v.clients)) }
+func (v *fakeVolume) Uses(name string) bool { return v.clients[name] }
 
 // The rest is datadir.Files.
 
@@ -521,3 +523,7 @@ type noLinks struct{}
 
 func (noLinks) Linked(string) bool   { return false }
 func (noLinks) Discard(string) error { return nil }
+
+func (v *fakeVolume) StatusSoon(context.Context) (replica.Status, error) {
+	return replica.Status{}, errors.ErrUnsupported
+}

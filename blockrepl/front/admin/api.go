@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: package client, over HTTP. Does: routes requests to the server and its volumes. Goes to: JSON
@@ -129,7 +130,7 @@ func (d *API) Handle(pattern string, h http.HandlerFunc) { d.mux.Handle(pattern,
 var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence"}
 
 // command registers do as the handler of POST /v1/volumes/{name}/{what}.
-func command[Request, Report any](d *API, what string, do func(context.Context, *server.Volume, Request) (Report, error)) {
+func command[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
 		if err == nil && slices.Contains(anywhere, what) && d.seek(w, r, sought, body) {
@@ -174,7 +175,7 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 }
 
 // query serves GET /v1/volumes/{name}/{what}.
-func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *server.Volume) error) {
+func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *volume.Volume) error) {
 	d.mux.HandleFunc("GET /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		v := d.find(w, r)
 		if v == nil {
@@ -186,7 +187,7 @@ func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *se
 	})
 }
 
-func (d *API) find(w http.ResponseWriter, r *http.Request) *server.Volume {
+func (d *API) find(w http.ResponseWriter, r *http.Request) *volume.Volume {
 	t := targetOf(r)
 	v, err := d.mustBeLocal(t)
 	if err == nil {

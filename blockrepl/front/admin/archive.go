@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -17,7 +18,7 @@ import (
 // Goes to: JSON.
 
 func (d *API) archiveCommands() {
-	command(d, "from-archive", func(ctx context.Context, v *server.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+	command(d, "from-archive", func(ctx context.Context, v *volume.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 		return d.refill.FromArchive(ctx, v, q)
 	})
 	command(d, "drill", d.refill.Drill)

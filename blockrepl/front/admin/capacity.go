@@ -55,7 +55,7 @@ func (m spaceMetrics) export(gauge gaugeFunc, s client.DiskSpace, labels ...stri
 
 // exportCapacity exports the figures of this server's disks and, if it is its turn, of the cluster.
 func (d *API) exportCapacity(ctx context.Context, gauge gaugeFunc) {
-	disks, _ := d.server.DiskUsage(ctx)
+	disks, _ := d.server.Storage().DiskUsage(ctx)
 	for _, disk := range disks {
 		gauge(descDiskState, 1, disk.Name, string(disk.State))
 		if disk.State == client.DiskFailed {

@@ -11,12 +11,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -25,12 +26,12 @@ import (
 // work. Goes to: the command's report. There is one method per command.
 
 // promote returns a refusal in the report rather than as an error, to include the findings.
-func (d *API) promote(ctx context.Context, v *server.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+func (d *API) promote(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 	barred := v.Local().Verify.Suspect() && !q.AcceptDamage
 	res, err := v.Command(ctx, func(id uint64) replica.Event {
 		p := replica.Promote{ID: id, DryRun: q.DryRun || barred, OldMasterDead: q.OldMasterDead, AcceptLoss: q.AcceptLoss}
 		if !q.Automatic {
-			p.Settings = follow.Promoted(v.Settings(), d.server.ID())
+			p.Settings = follow.Promoted(v.State().Accepted.Settings, d.server.ID())
 		}
 		return p
 	})
@@ -47,7 +48,7 @@ func (d *API) promote(ctx context.Context, v *server.Volume, q client.PromoteReq
 	return report, nil
 }
 
-func (d *API) forget(ctx context.Context, v *server.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
+func (d *API) forget(ctx context.Context, v *volume.Volume, q client.ForgetRequest) (out client.ForgetReport, err error) {
 	server, err := parseServer(q.Server)
 	if err != nil {
 		return out, err
@@ -73,7 +74,7 @@ func (d *API) forget(ctx context.Context, v *server.Volume, q client.ForgetReque
 	return out, nil
 }
 
-func (d *API) resolve(ctx context.Context, v *server.Volume, q client.ResolveRequest) (client.PromoteReport, error) {
+func (d *API) resolve(ctx context.Context, v *volume.Volume, q client.ResolveRequest) (client.PromoteReport, error) {
 	keep, err := parseServer(q.Keep)
 	if err != nil {
 		return client.PromoteReport{}, err
@@ -88,7 +89,7 @@ func (d *API) resolve(ctx context.Context, v *server.Volume, q client.ResolveReq
 	return d.promoteReport(v, &res), nil
 }
 
-func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberRequest) (out client.MemberReport, err error) {
+func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberRequest) (out client.MemberReport, err error) {
 	id, err := parseServer(q.Server)
 	if err != nil {
 		return out, err
@@ -114,7 +115,7 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 		if err := d.checkNewMember(ctx, v, id); err != nil {
 			return out, err
 		}
-		if hold, err = v.HoldForMember(ctx, id, role, q.DryRun); err != nil {
+		if hold, err = d.server.Storage().HoldForMember(ctx, v, id, role, q.DryRun); err != nil {
 			return out, err
 		}
 		if !q.DryRun {
@@ -123,7 +124,7 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 				return out, err
 			}
 			defer release()
-			if err := v.Invite(ctx, id, role); err != nil {
+			if err := d.server.Lifecycle().Invite(ctx, v, id, role, true); err != nil {
 				return out, err
 			}
 		}
@@ -143,7 +144,7 @@ func (d *API) member(ctx context.Context, v *server.Volume, q client.MemberReque
 	return out, nil
 }
 
-func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (out client.SetReport, err error) {
+func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (out client.SetReport, err error) {
 	var policy roster.OnDegraded
 	if q.OnDegraded != "" {
 		if policy, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {
@@ -198,7 +199,7 @@ func (d *API) set(ctx context.Context, v *server.Volume, q client.SetRequest) (o
 }
 
 // setHistory sets the history's length. Enabling it requires that all servers support snapshots.
-func setHistory(ctx context.Context, v *server.Volume, seconds int64) error {
+func setHistory(ctx context.Context, v *volume.Volume, seconds int64) error {
 	if _, old := v.Timeline().AllSnapshots(ctx); old != "" && seconds > 0 {
 		return fmt.Errorf("%w: server %s runs an older version, which knows no snapshots; upgrade it first", replica.ErrRefused, old)
 	}
@@ -211,14 +212,14 @@ func historyOf(seconds int64) time.Duration {
 
 // resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every
 // server must apply it, again at each start. Conditions may still change between the check and the numbering.
-func (d *API) resize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
-	if err := server.CheckSize(q.SizeBytes); err != nil {
+func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
+	if err := volume.CheckSize(q.SizeBytes); err != nil {
 		return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	if q.DryRun {
 		return d.planResize(ctx, v, q)
 	}
-	out, hold, err := mayResize(ctx, v, q)
+	out, hold, err := d.mayResize(ctx, v, q)
 	if err != nil {
 		return out, err
 	}
@@ -229,10 +230,10 @@ func (d *API) resize(ctx context.Context, v *server.Volume, q client.ResizeReque
 
 // mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, force turns the
 // error into a warning. An absent member is only a warning. The caller ends the hold.
-func mayResize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (out client.ResizeReport, hold overcommit.Hold, err error) {
+func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, hold overcommit.Hold, err error) {
 	size := q.SizeBytes
 	out = client.ResizeReport{Volume: v.Name(), SizeBytes: size}
-	if size <= v.Size() {
+	if size <= v.State().Size {
 		return out, hold, nil // the state machine answers requests that do not grow the volume
 	}
 	answers, err := v.AskSize(ctx, size)
@@ -265,12 +266,12 @@ func mayResize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (o
 			replica.ErrRefused, doubts, size)
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")
-	hold, err = v.HoldForSize(ctx, size, present, q.DryRun)
+	hold, err = d.server.Storage().HoldForSize(ctx, v, size, present, q.DryRun)
 	out.Overpromised = hold.Warning
 	return out, hold, err
 }
 
-func (d *API) init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {
+func (d *API) init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
 	switch q.Content {
 	case client.InitKeep, client.InitZero, client.InitCopy:
 		return refill.Init(ctx, v, q)
@@ -278,7 +279,7 @@ func (d *API) init(ctx context.Context, v *server.Volume, q client.InitRequest) 
 	return client.InitReport{}, fmt.Errorf("%w: content %q; want %q, %q or %q", server.ErrBadRequest, q.Content, client.InitKeep, client.InitZero, client.InitCopy)
 }
 
-func (d *API) drop(_ context.Context, v *server.Volume, q client.DropRequest) (client.DropReport, error) {
+func (d *API) drop(_ context.Context, v *volume.Volume, q client.DropRequest) (client.DropReport, error) {
 	log, err := journalOf(v)
 	if err != nil {
 		return client.DropReport{}, err

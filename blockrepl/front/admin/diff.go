@@ -7,8 +7,9 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // Comes from: api.go. Does: parses the two moments to compare. Goes to: the volume.
@@ -27,7 +28,7 @@ func (d *API) diff(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func diffHere(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	q := r.URL.Query()
 	off, err := strconv.ParseInt(cmp.Or(q.Get("off"), "0"), 10, 64)
 	if err != nil || q.Get("from") == "" {
@@ -42,7 +43,7 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 }
 
 // changes serves peers that lack a snapshot which this server has.
-func changes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func changes(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	var q timeline.ChangesQuery
 	if err := json.Unmarshal([]byte(r.URL.Query().Get("q")), &q); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)

@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: the dry runs of commands that become records. Does: makes the checks that the state machine
@@ -26,7 +26,7 @@ func isDryRun(body []byte) bool {
 }
 
 // servingStatus returns the volume's status, or an error if a record could not be committed now.
-func (d *API) servingStatus(ctx context.Context, v *server.Volume) (replica.Status, error) {
+func (d *API) servingStatus(ctx context.Context, v *volume.Volume) (replica.Status, error) {
 	status, err := v.StatusSoon(ctx)
 	_, noImage := v.ImageSize()
 	switch master := status.Config.Master(); {
@@ -39,7 +39,7 @@ func (d *API) servingStatus(ctx context.Context, v *server.Volume) (replica.Stat
 	return status, err
 }
 
-func (d *API) planResize(ctx context.Context, v *server.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
+func (d *API) planResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, err error) {
 	status, err := d.servingStatus(ctx, v)
 	if err != nil {
 		return out, err
@@ -47,6 +47,6 @@ func (d *API) planResize(ctx context.Context, v *server.Volume, q client.ResizeR
 	if q.SizeBytes < status.Size {
 		return out, fmt.Errorf("%w: the volume has %d bytes; shrinking would cut off data", replica.ErrRefused, status.Size)
 	}
-	out, _, err = mayResize(ctx, v, q) // a dry run holds nothing
+	out, _, err = d.mayResize(ctx, v, q) // a dry run holds nothing
 	return out, err
 }

@@ -14,7 +14,7 @@ func TestDryRunsCheckButChangeNothing(t *testing.T) {
 		c.AwaitLinks(1) // it places the new volumes
 		c.Connect(0, "db1").Write(0, []byte("1"))
 		c.Snapshot(0, "monday")
-		name, before := c.Vol(0).Name(), c.Vol(0).Committed()
+		name, before := c.Vol(0).Name(), uint64(c.Vol(0).State().Committed)
 		for _, tt := range []struct {
 			path, fields string
 			want         int
@@ -34,7 +34,7 @@ func TestDryRunsCheckButChangeNothing(t *testing.T) {
 			if status != tt.want || report["partial"] != nil {
 				t.Errorf("%s %s: %d %v, want %d", tt.path, tt.fields, status, report, tt.want)
 			}
-			if got, n := c.Vol(0).Committed(), len(c.Servers[0].Volumes()); got != before || n != 1 {
+			if got, n := uint64(c.Vol(0).State().Committed), len(c.Servers[0].Volumes()); got != before || n != 1 {
 				t.Fatalf("%s %s: %d volumes, and %d new records", tt.path, tt.fields, n, got-before)
 			}
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -17,6 +16,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // Comes from: any handler that fails. Does: maps the error to a code and an HTTP status. Goes to: the caller, as
@@ -43,7 +44,7 @@ var errorCodes = []struct {
 	{is(archive.ErrMissing), client.CodeNotFound, http.StatusNotFound},
 	{is(timeline.ErrDamaged), client.CodeDamaged, http.StatusInternalServerError},
 	{is(replica.ErrIncomplete), client.CodeIncomplete, http.StatusInternalServerError},
-	{is(server.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
+	{is(volume.ErrStopped), client.CodeRefused, http.StatusServiceUnavailable},
 	{is(replica.ErrFailed), client.CodeRefused, http.StatusServiceUnavailable},
 	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
 }
@@ -105,7 +106,7 @@ func refuse(w http.ResponseWriter, err error) {
 }
 
 // refuseWithAdvice is like refuse, and adds the advice for the volume's state where that may be the cause.
-func (d *API) refuseWithAdvice(ctx context.Context, w http.ResponseWriter, v *server.Volume, err error) {
+func (d *API) refuseWithAdvice(ctx context.Context, w http.ResponseWriter, v *volume.Volume, err error) {
 	httpStatus, e := classify(err)
 	// If a flag is needed, the advice would suggest the same command without the flag.
 	if e.Needs == "" && e.Code != client.CodeBadRequest && e.Code != client.CodeNotFound {

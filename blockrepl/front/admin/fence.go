@@ -7,10 +7,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // fence reports or raises a client's token. It runs on the master, because another copy may be resyncing.
-func (d *API) fence(ctx context.Context, v *server.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
+func (d *API) fence(ctx context.Context, v *volume.Volume, q client.FenceRequest) (out client.FenceReport, err error) {
 	if !client.ValidClient(q.Client) {
 		return out, fmt.Errorf("%w: client %q: want 1 to %d printable characters", server.ErrBadRequest, q.Client, client.ClientMax)
 	}

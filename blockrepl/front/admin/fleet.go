@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -95,7 +96,7 @@ func parsePlacement(healAfter *int64, tags []string, apart string) (p roster.Pla
 }
 
 // createPlacement copies the placement options of q to o.
-func createPlacement(o *server.VolumeOptions, q *client.CreateRequest) (err error) {
+func createPlacement(o *volume.Options, q *client.CreateRequest) (err error) {
 	switch {
 	case q.Copies < 0 || q.Copies > replica.MembersMax:
 		return fmt.Errorf("%w: %d copies: want 1 to %d", server.ErrBadRequest, q.Copies, replica.MembersMax)
@@ -104,13 +105,13 @@ func createPlacement(o *server.VolumeOptions, q *client.CreateRequest) (err erro
 	}
 	o.Copies = q.Copies
 	if o.Placement, err = parsePlacement(q.HealAfterSeconds, q.Tags, q.Apart); q.HealAfterSeconds != nil {
-		o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, server.NoHealing)
+		o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
 	}
 	return err
 }
 
 // setPlacement copies the placement options of q to ev.
-func (d *API) setPlacement(ctx context.Context, v *server.Volume, ev *replica.SetOptions, q *client.SetRequest) error {
+func (d *API) setPlacement(ctx context.Context, v *volume.Volume, ev *replica.SetOptions, q *client.SetRequest) error {
 	p, err := parsePlacement(q.HealAfterSeconds, *cmp.Or(q.Tags, new([]string)), *cmp.Or(q.Apart, new(string)))
 	ev.Apart = q.Apart
 	if q.HealAfterSeconds != nil {
@@ -127,7 +128,7 @@ func (d *API) setPlacement(ctx context.Context, v *server.Volume, ev *replica.Se
 }
 
 // checkNewMember returns an error if a server that is not yet a member could not stay one.
-func (d *API) checkNewMember(ctx context.Context, v *server.Volume, id record.ServerID) error {
+func (d *API) checkNewMember(ctx context.Context, v *volume.Volume, id record.ServerID) error {
 	status, err := v.StatusSoon(ctx)
 	if _, member := status.Config.Member(id); member || err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: the peers' Followers, promote and status. Does: decodes and converts. Goes to: package follow.
@@ -29,8 +30,8 @@ func (d *API) followRoute() {
 
 // keepPromoted records the operator's promotion of this server if the new roster does not: the server was the
 // master already, or was forced. It returns a warning if that fails.
-func (d *API) keepPromoted(ctx context.Context, v *server.Volume) (warning string) {
-	changes := follow.Promoted(v.Settings(), d.server.ID())
+func (d *API) keepPromoted(ctx context.Context, v *volume.Volume) (warning string) {
+	changes := follow.Promoted(v.State().Accepted.Settings, d.server.ID())
 	if changes == "" {
 		return ""
 	}
@@ -43,8 +44,8 @@ func (d *API) keepPromoted(ctx context.Context, v *server.Volume) (warning strin
 }
 
 // following describes a volume's writers on this server for a cluster survey.
-func following(v *server.Volume, draining bool) overview.Following {
-	p, s := v.Presence(), v.Settings()
+func (d *API) following(v *volume.Volume, draining bool) overview.Following {
+	p, s := d.server.Follower().PresenceOf(v), v.State().Accepted.Settings
 	f := overview.Following{Setting: string(s.Follow()), Promoted: s.Get(roster.KeyPromoted) != "", Writers: len(p.Writers)}
 	if len(p.Writers) > 0 {
 		f.Tunneled, f.Settled, f.Unfit = !p.Writers[0].Door.IsZero(), p.Writers[0].For >= follow.MasterAfter, p.Unfit != "" || draining

@@ -10,7 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -19,7 +19,7 @@ import (
 
 // checkFindings refuses a change that may lose the only intact copy. With accept it returns a warning
 // instead. Role 0 removes the server.
-func checkFindings(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
+func checkFindings(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	status, err := v.StatusSoon(ctx)
 	if err != nil || !status.Serving { // only the master changes members
 		return "", err

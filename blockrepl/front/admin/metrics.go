@@ -117,7 +117,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(descFlaps, prometheus.CounterValue, float64(n), id.String())
 	}
 	m.d.exportCapacity(context.Background(), gauge)
-	snapshots := m.d.server.SnapshotSpace()
+	snapshots := m.d.server.Storage().SnapshotSpace()
 	gauge(descSnapshotBytes, float64(snapshots.Named))
 	gauge(descAtRisk, truth(snapshots.AtRisk()))
 	gauge(descRing, float64(use.RingBytes))

@@ -20,7 +20,7 @@ func (d *API) moves(ctx context.Context, from string) (client.MoveReport, error)
 	if err != nil {
 		return r, err
 	}
-	stays, err := d.server.DiskStays(ctx, id, disk)
+	stays, err := d.server.Storage().DiskStays(ctx, id, disk)
 	if err != nil {
 		r.Silent = []string{server} // the command asks again
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Bug: commands that could still take effect, or had changed something, were reported as refused.
@@ -20,7 +20,7 @@ func TestRefusedMeansThatNothingHappened(t *testing.T) {
 	}{
 		{replica.ErrFenced, client.CodeTimeout},
 		{fmt.Errorf("%w: %w", replica.ErrUnknown, replica.ErrFailed), client.CodeTimeout},
-		{fmt.Errorf("%w: %w", replica.ErrUnknown, server.ErrStopped), client.CodeTimeout},
+		{fmt.Errorf("%w: %w", replica.ErrUnknown, volume.ErrStopped), client.CodeTimeout},
 		{context.Canceled, client.CodeTimeout},
 		{fmt.Errorf("%w: %w", replica.ErrRefused, &directory.NoMajorityError{Voters: 3, Stored: true}), client.CodeTimeout},
 		{fmt.Errorf("%w: %w", replica.ErrIncomplete, replica.ErrRefused), client.CodeIncomplete},

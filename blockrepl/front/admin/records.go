@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -115,7 +116,7 @@ func (d *API) epochOf(l *journal.Log, q journal.Quarantine) (string, error) {
 }
 
 // journalOf returns a volume's journal, or ErrNotFound if it has none yet.
-func journalOf(v *server.Volume) (*journal.Log, error) {
+func journalOf(v *volume.Volume) (*journal.Log, error) {
 	if log := v.Journal(); log != nil {
 		return log, nil
 	}
@@ -124,7 +125,7 @@ func journalOf(v *server.Volume) (*journal.Log, error) {
 
 // streamJournal writes one JournalRecord per line. An error after the first line is sent as a final
 // CommandError line.
-func streamJournal(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func streamJournal(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	log, err := journalOf(v)
 	if err != nil {
 		return err
@@ -215,7 +216,7 @@ func number(text string, unset uint64) (uint64, error) {
 	return n, nil
 }
 
-func (d *API) journalInfo(w http.ResponseWriter, _ *http.Request, v *server.Volume) error {
+func (d *API) journalInfo(w http.ResponseWriter, _ *http.Request, v *volume.Volume) error {
 	log, err := journalOf(v)
 	if err != nil {
 		return err
@@ -237,7 +238,7 @@ func VerifyOf(name string, rep *journal.Report) client.JournalVerify {
 	return out
 }
 
-func journalVerify(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func journalVerify(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	log, err := journalOf(v)
 	if err != nil {
 		return err

@@ -18,8 +18,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -51,7 +51,7 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	for i, v := range volumes {
 		all.Go(func() { st.Volumes[i], words[i] = d.inspect(ctx, v) })
 	}
-	disks, unfit := d.server.DiskUsage(ctx)
+	disks, unfit := d.server.Storage().DiskUsage(ctx)
 	all.Wait()
 	words = append(words, d.unserved(&st)...)
 	r := overview.Of(&st)
@@ -74,15 +74,15 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 		r.Server.Reason = strings.TrimSuffix(strings.Join(why, "; ")+"; "+r.Server.Reason, "; ")
 		r.Server.Next = strings.TrimSuffix("on "+st.Server+": "+strings.Join(slices.Compact(next), "; ")+"; "+r.Server.Next, "; ")
 	}
-	if why, next := d.server.Leftovers().Troubles(); why != "" {
+	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; on "+st.Server+": "+next, "; ")
 	}
-	if why, next := snapshotRisk(d.server.SnapshotSpace()); why != "" {
+	if why, next := snapshotRisk(d.server.Storage().SnapshotSpace()); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
 	}
 	for i, v := range volumes {
 		w := &r.Volumes[i]
-		w.Follow = following(v, profile.Draining)
+		w.Follow = d.following(v, profile.Draining)
 		w.Served.Reads, w.Served.Writes = v.Requests()
 		w.Served.ReadBytes, w.Served.WrittenBytes, _ = v.Traffic()
 	}
@@ -91,8 +91,8 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 
 // fullDisks describes this server's full disks and what to do about them, worded for a reader on another
 // server. It is the cause that all local volumes share.
-func (d *API) fullDisks(volumes []*server.Volume) (why, next string) {
-	full := d.server.FullDisks()
+func (d *API) fullDisks(volumes []*volume.Volume) (why, next string) {
+	full := d.server.Host().FullDisks()
 	if len(full) == 0 || len(volumes) == 0 {
 		return "", ""
 	}
@@ -135,14 +135,14 @@ func (d *API) Volume(ctx context.Context, name string) (client.VolumeStatus, boo
 }
 
 // volume returns a volume's status.
-func (d *API) volume(ctx context.Context, v *server.Volume) client.VolumeStatus {
+func (d *API) volume(ctx context.Context, v *volume.Volume) client.VolumeStatus {
 	st, _ := d.inspect(ctx, v)
 	return st
 }
 
 // inspect returns a volume's status, and its explanation worded for other servers. A volume whose loop does
 // not respond is blocked on its disk, and is reported as failed.
-func (d *API) inspect(ctx context.Context, v *server.Volume) (client.VolumeStatus, overview.Words) {
+func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatus, overview.Words) {
 	say := explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes, Refused: d.refused}
 	away := say
 	away.Away = true
@@ -280,7 +280,7 @@ func Members(st *wire.State) []client.MemberStatus {
 }
 
 // promoteReport converts the state machine's result into a report for the operator.
-func (d *API) promoteReport(v *server.Volume, res *replica.Result) client.PromoteReport {
+func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.PromoteReport {
 	here, r, say := v.Local(), res.Report, explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes}
 	out := client.PromoteReport{Volume: v.Name(), Candidate: d.server.ID().String(), Servers: []client.PromoteServer{}, InSync: []string{}}
 	if res.Err == nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: set and volume create. Does: converts between the typed options of requests and reports, and
@@ -62,7 +63,7 @@ func parseSettings(q *client.SetRequest) (changes roster.Settings, err error) {
 }
 
 // settingsChanges is like parseSettings, and also checks that every member can keep the settings.
-func (d *API) settingsChanges(ctx context.Context, v *server.Volume, q *client.SetRequest) (roster.Settings, error) {
+func (d *API) settingsChanges(ctx context.Context, v *volume.Volume, q *client.SetRequest) (roster.Settings, error) {
 	changes, err := parseSettings(q)
 	if err != nil || changes == "" {
 		return "", err
@@ -76,7 +77,7 @@ func (d *API) settingsChanges(ctx context.Context, v *server.Volume, q *client.S
 }
 
 // startSchedule gives a new volume its schedule. The first server is the master, unless it is down.
-func (d *API) startSchedule(ctx context.Context, o *server.VolumeOptions, plan string) (first error) {
+func (d *API) startSchedule(ctx context.Context, o *volume.Options, plan string) (first error) {
 	for _, id := range o.Servers {
 		_, err := relay.Post[client.SetReport](ctx, d.server.Relay, id, relay.VolumePath(o.Name, o.UUID, "set"), client.SetRequest{Bookmarks: &plan})
 		if err == nil {

@@ -11,18 +11,19 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: api.go. Does: takes, removes and lists snapshots, and serves old content to peers. Goes to:
 // the command's report.
 
-func (d *API) snapshot(ctx context.Context, v *server.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
+func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
 	if err := checkSnapshot(q); err != nil {
 		return out, err
 	}
@@ -54,7 +55,7 @@ func (d *API) snapshot(ctx context.Context, v *server.Volume, q client.BookmarkR
 	}
 	if q.DryRun {
 		status, err := d.servingStatus(ctx, v)
-		b := client.Bookmark{Name: q.Name, Seq: v.Committed(), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
+		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
 		for _, s := range status.Config.InSync {
 			b.Servers = append(b.Servers, s.ID.String())
 		}
@@ -93,12 +94,12 @@ func (d *API) snapshot(ctx context.Context, v *server.Volume, q client.BookmarkR
 }
 
 // isHeld reports whether a server lists b as held.
-func isHeld(ctx context.Context, v *server.Volume, b client.Bookmark) bool {
+func isHeld(ctx context.Context, v *volume.Volume, b client.Bookmark) bool {
 	list, _ := v.Timeline().AllSnapshots(ctx)
 	return slices.ContainsFunc(timeline.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
 }
 
-func heldError(v *server.Volume, name string) error {
+func heldError(v *volume.Volume, name string) error {
 	if past.AlwaysHeld(name) {
 		return fmt.Errorf("%w: snapshot %s belongs to Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name)
 	}
@@ -106,7 +107,7 @@ func heldError(v *server.Volume, name string) error {
 }
 
 // changeHold holds or releases b.
-func changeHold(ctx context.Context, v *server.Volume, q client.BookmarkRequest, b client.Bookmark, basis writers.Basis) (out client.BookmarkReport, err error) {
+func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest, b client.Bookmark, basis writers.Basis) (out client.BookmarkReport, err error) {
 	if !q.Hold && past.AlwaysHeld(b.Name) {
 		return out, heldError(v, b.Name)
 	}
@@ -153,7 +154,7 @@ func (d *API) snapshots(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (d *API) listSnapshots(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func (d *API) listSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	var at client.Moment
 	if text := r.URL.Query().Get(timeline.AtMoment); text != "" {
 		var err error
@@ -180,7 +181,7 @@ func (d *API) listSnapshots(w http.ResponseWriter, r *http.Request, v *server.Vo
 const pastReadMax = 8 << 20
 
 // readPast serves old content to a peer.
-func readPast(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func readPast(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	seq, off, n, err := pastRange(r)
 	if err != nil || n > pastReadMax {
 		return fmt.Errorf("%w: want seq, off, and len of at most %d bytes", server.ErrBadRequest, pastReadMax)
@@ -195,7 +196,7 @@ func readPast(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
 }
 
 // zeroes serves the length of a known run of zeroes in old content to a peer.
-func zeroes(w http.ResponseWriter, r *http.Request, v *server.Volume) error {
+func zeroes(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	seq, off, n, err := pastRange(r)
 	if err != nil || off > math.MaxInt64-n {
 		return fmt.Errorf("%w: want seq, off and len", server.ErrBadRequest)

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -87,12 +88,12 @@ func checkUUID(r *http.Request) error {
 }
 
 // local returns this server's part of the volume, or nil. A name never means a stale copy (rule N6).
-func (d *API) local(t target) *server.Volume {
+func (d *API) local(t target) *volume.Volume {
 	v := d.server.Volume(t.name)
 	if !t.id.IsZero() {
 		v = d.server.VolumeByID(t.id)
 	}
-	if v != nil && (t.id.IsZero() || t.named) && v.IsStale() {
+	if v != nil && (t.id.IsZero() || t.named) && d.server.Lifecycle().IsStale(v) {
 		return nil
 	}
 	return v
@@ -101,7 +102,7 @@ func (d *API) local(t target) *server.Volume {
 func (d *API) isLocal(t target) bool { return d.local(t) != nil }
 
 // mustBeLocal is like local, but returns an error in place of nil.
-func (d *API) mustBeLocal(t target) (*server.Volume, error) {
+func (d *API) mustBeLocal(t target) (*volume.Volume, error) {
 	switch v := d.local(t); {
 	case v != nil:
 		return v, nil

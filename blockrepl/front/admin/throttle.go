@@ -8,6 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -46,7 +47,7 @@ func withLimits(changes roster.Settings, iops, bandwidthBytes *int64) (roster.Se
 }
 
 // limits returns nil if the volume has none.
-func (d *API) limits(v *server.Volume, r *roster.Roster) *client.LimitStatus {
+func (d *API) limits(v *volume.Volume, r *roster.Roster) *client.LimitStatus {
 	st := v.Throttle().Status()
 	if st == nil {
 		return nil

@@ -7,10 +7,11 @@ import (
 	"strconv"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -77,7 +78,7 @@ func (t *diagnosis) snapshots(found []travel.Finding) {
 // checkSnapshots refuses to take away the last copy that has a snapshot. With accept, or if that copy does not answer,
 // it returns a warning instead. accept does not cover a held snapshot, which only a command that names it removes.
 // Role 0 removes the server.
-func checkSnapshots(ctx context.Context, v *server.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
+func checkSnapshots(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, accept bool) (warning string, err error) {
 	status, err := v.StatusSoon(ctx)
 	m, member := status.Config.Member(id)
 	if err != nil || !status.Serving || !member || id == status.Self || m.Role == roster.Witness || role != 0 && role != roster.Witness {

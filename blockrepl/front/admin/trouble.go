@@ -12,11 +12,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: server.Local, the state of a server's disks and clients. Does: describes local problems,
+// Comes from: volume.Local, the state of a server's disks and clients. Does: describes local problems,
 // unless the status already shows a worse one. Goes to: the status.
 
 // Messages for a full journal, which the state machine learns of only at the next disk check.
@@ -37,7 +37,7 @@ type diagnosis struct {
 
 // diagnose sets the state, reasons and advice in st, and returns the texts. It starts with the state
 // machine's findings and then applies local problems, the worst last.
-func diagnose(st *client.VolumeStatus, here *server.Local, status *replica.Status, say explain.Speaker) overview.Words {
+func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Status, say explain.Speaker) overview.Words {
 	t := &diagnosis{VolumeStatus: st, say: say}
 	t.State, t.Words.Next = client.VolumeState(status.State), say.Advice(status.Next)
 	if len(status.Reasons) > 0 {
@@ -103,7 +103,7 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 }
 
 // rollback explains why clients cannot attach during a rollback.
-func (t *diagnosis) rollback(lost *server.RollbackStall) {
+func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 	if lost == nil {
 		t.add("the volume is going back to an earlier state; clients are let in when it is there", "")
 		return
@@ -135,11 +135,11 @@ func (t *diagnosis) rollback(lost *server.RollbackStall) {
 }
 
 // spaceAdvice returns advice on freeing space at path. A removed volume occupies its space for days.
-func (t *diagnosis) spaceAdvice(here *server.Local, path string) string {
+func (t *diagnosis) spaceAdvice(here *volume.Local, path string) string {
 	return spaceAdviceAt(t.say, here, path)
 }
 
-func spaceAdviceAt(say explain.Speaker, here *server.Local, path string) string {
+func spaceAdviceAt(say explain.Speaker, here *volume.Local, path string) string {
 	next := say.Text(makeSpace, path)
 	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
 		next = say.Text("{on}free some space in thin pool %s, for example with lvextend", pool)
@@ -169,7 +169,7 @@ func (t *diagnosis) others(server string) []string {
 func (t *diagnosis) leads() bool { return t.Master == t.say.Self.String() }
 
 // late reports why the last attempt to open the image failed.
-func (t *diagnosis) late(here *server.Local) {
+func (t *diagnosis) late(here *volume.Local) {
 	if here.Late == "" {
 		return
 	}
@@ -184,7 +184,7 @@ func (t *diagnosis) late(here *server.Local) {
 }
 
 // unseen replaces the statement that the image has content while the check for a blank image is still running.
-func (t *diagnosis) unseen(here *server.Local, reasons []health.Reason) {
+func (t *diagnosis) unseen(here *volume.Local, reasons []health.Reason) {
 	if here.Unseen != "" && slices.ContainsFunc(reasons, func(r health.Reason) bool { return r.Why == health.WhyNotBelieved && r.Text == here.Unseen }) {
 		t.instead(client.StateSuspended, t.say.Text("this server reads its image %s to see whether it is blank; then the volume comes into being by itself", here.Image), "")
 	}
@@ -192,7 +192,7 @@ func (t *diagnosis) unseen(here *server.Local, reasons []health.Reason) {
 
 // hang reports a hung image disk. Nothing else reveals it: the journal still accepts writes, and peers cannot
 // see it.
-func (t *diagnosis) hang(here *server.Local) {
+func (t *diagnosis) hang(here *volume.Local) {
 	if here.Hangs == 0 || t.State != client.StateHealthy && t.State != client.StateDegraded && t.State != client.StateCatchingUp {
 		return
 	}
@@ -205,7 +205,7 @@ func (t *diagnosis) hang(here *server.Local) {
 }
 
 // missing reports files that the next start would lack. Their advice comes first, since any other may include a restart.
-func (t *diagnosis) missing(list []server.Missing) {
+func (t *diagnosis) missing(list []volume.Missing) {
 	for _, m := range slices.Backward(list) {
 		if t.State == client.StateHealthy {
 			t.State = client.StateDegraded
@@ -216,7 +216,7 @@ func (t *diagnosis) missing(list []server.Missing) {
 }
 
 // unreadable reports read errors in an image that the volume depends on.
-func (t *diagnosis) unreadable(u *server.Unreadable) {
+func (t *diagnosis) unreadable(u *volume.Unreadable) {
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
 	}

@@ -10,23 +10,23 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // A rollback that gets no further kept all clients out, and status called the volume healthy.
 func TestStuckRollbackGivesAdvice(t *testing.T) {
 	for _, c := range []struct {
-		lost server.RollbackStall
+		lost volume.RollbackStall
 		next string
 	}{
-		{server.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback continues by itself; if it is gone for good, bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
-		{server.RollbackStall{Undo: "before-1"}, "bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
-		{server.RollbackStall{Others: true}, "go back to another snapshot: blockrepl bookmark list vol0"},
-		{server.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback continues by itself"},
+		{volume.RollbackStall{Silent: []string{"a"}, Undo: "before-1"}, "start a, or repair the network to it: then the rollback continues by itself; if it is gone for good, bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
+		{volume.RollbackStall{Undo: "before-1"}, "bring back what the volume held before: blockrepl rollback vol0 --to before-1"},
+		{volume.RollbackStall{Others: true}, "go back to another snapshot: blockrepl bookmark list vol0"},
+		{volume.RollbackStall{Silent: []string{"a", "c"}}, "start a or c, or repair the network to it: then the rollback continues by itself"},
 	} {
 		st := client.VolumeStatus{Name: "vol0", Master: "b"}
-		diagnose(&st, &server.Local{GoesBack: true, RollbackStall: &c.lost}, &replica.Status{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
+		diagnose(&st, &volume.Local{GoesBack: true, RollbackStall: &c.lost}, &replica.Status{State: health.Healthy}, explain.Speaker{Volume: "vol0", Self: record.MustServerID("b")})
 		if st.State != client.StateSuspended || st.Next != c.next {
 			t.Errorf("%+v: %s, next %q, want %q", c.lost, st.State, st.Next, c.next)
 		}
@@ -41,18 +41,18 @@ func TestProblemsNameTheirServerWhenShownRemotely(t *testing.T) {
 	becoming := &replica.Status{State: health.Suspended, Reasons: []health.Reason{{Why: health.WhyBecoming}, {Why: health.WhyAwaitsDisk}}}
 	for _, c := range []struct {
 		name   string
-		here   server.Local
+		here   volume.Local
 		status *replica.Status
 	}{
-		{"journal full", server.Local{JournalFull: true, DataDir: "/srv"}, nil},
-		{"image full", server.Local{ImageFull: true, Image: "/srv/vol0"}, nil},
-		{"no space to go back", server.Local{ImageFull: true, GoesBack: true, DataDir: "/srv", Kept: "vol1~1a2b3c4d"}, becoming},
-		{"image late", server.Local{Late: "mount its disk", Retry: 5 * time.Second}, nil},
-		{"image unseen", server.Local{Unseen: "content", Image: "/srv/vol0"}, unseen},
-		{"image hangs", server.Local{Hangs: time.Minute}, nil},
-		{"reads fail", server.Local{Unreadable: server.Unreadable{Reads: 1, Last: "EIO"}}, nil},
-		{"finding", server.Local{Verify: &client.VerifyFinding{Source: "b", Different: []client.DifferentExtent{{Length: 1}}}}, nil},
-		{"clash", server.Local{Clash: "two clients have one name"}, nil},
+		{"journal full", volume.Local{JournalFull: true, DataDir: "/srv"}, nil},
+		{"image full", volume.Local{ImageFull: true, Image: "/srv/vol0"}, nil},
+		{"no space to go back", volume.Local{ImageFull: true, GoesBack: true, DataDir: "/srv", Kept: "vol1~1a2b3c4d"}, becoming},
+		{"image late", volume.Local{Late: "mount its disk", Retry: 5 * time.Second}, nil},
+		{"image unseen", volume.Local{Unseen: "content", Image: "/srv/vol0"}, unseen},
+		{"image hangs", volume.Local{Hangs: time.Minute}, nil},
+		{"reads fail", volume.Local{Unreadable: volume.Unreadable{Reads: 1, Last: "EIO"}}, nil},
+		{"finding", volume.Local{Verify: &client.VerifyFinding{Source: "b", Different: []client.DifferentExtent{{Length: 1}}}}, nil},
+		{"clash", volume.Local{Clash: "two clients have one name"}, nil},
 	} {
 		if c.status == nil {
 			c.status = &replica.Status{State: health.Healthy}

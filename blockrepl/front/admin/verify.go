@@ -14,14 +14,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the verify command, and the results of scrubs. Does: runs it here or on a server with a copy, and
 // explains the results. Goes to: the report, the status, and the refusal of a promotion.
 
-func (d *API) verify(ctx context.Context, v *server.Volume, q client.VerifyRequest) (client.VerifyReport, error) {
+func (d *API) verify(ctx context.Context, v *volume.Volume, q client.VerifyRequest) (client.VerifyReport, error) {
 	r, err := v.Verify(ctx, q)
 	if err != nil {
 		return r, err
@@ -37,7 +37,7 @@ func (d *API) verify(ctx context.Context, v *server.Volume, q client.VerifyReque
 }
 
 // diagnosisForAll returns a diagnosis whose texts can be read on any server.
-func (d *API) diagnosisForAll(ctx context.Context, v *server.Volume) *diagnosis {
+func (d *API) diagnosisForAll(ctx context.Context, v *volume.Volume) *diagnosis {
 	st := d.volume(ctx, v)
 	return &diagnosis{VolumeStatus: &st, say: explain.Speaker{Volume: v.Name(), Self: d.server.ID(), Passes: d.server.Passes, Away: true}}
 }
@@ -117,7 +117,7 @@ func copies(roster []client.MemberStatus) (ids []string) {
 const lostAdvice = "start any copy that is down; otherwise write these bytes again, for example by restoring their files"
 
 // scrubbed adds the results of scrubs and repairs to the status.
-func (t *diagnosis) scrubbed(here *server.Local) {
+func (t *diagnosis) scrubbed(here *volume.Local) {
 	t.Verify, t.Scrub = here.Verify, here.Scrub
 	if t.State != client.StateHealthy && t.State != client.StateDegraded {
 		return
@@ -186,7 +186,7 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 }
 
 // barPromotion turns the report of a possible promotion into a refusal, because the image is suspect.
-func (d *API) barPromotion(ctx context.Context, v *server.Volume, r *client.PromoteReport) {
+func (d *API) barPromotion(ctx context.Context, v *volume.Volume, r *client.PromoteReport) {
 	r.Allowed, r.Needs, r.Warning = false, "--accept-damage", ""
 	r.Reason = "verify found a difference in its image, which clients and new copies would get"
 	if t := d.diagnosisForAll(ctx, v); t.Verify != nil {
@@ -196,7 +196,7 @@ func (d *API) barPromotion(ctx context.Context, v *server.Volume, r *client.Prom
 
 // warnOf appends doubts about the local image to the warning of a promotion or its dry run, because this image would
 // become the reference for the others.
-func warnOf(here *server.Local, volume, warning string) string {
+func warnOf(here *volume.Local, volume, warning string) string {
 	var doubt string
 	switch {
 	case here.Verify.Suspect():

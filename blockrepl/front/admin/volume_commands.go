@@ -15,10 +15,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -82,7 +83,7 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out client.CreateReport, err error) {
 	name := t.name
 	o, err := volumeOptions(name, &q)
-	if !d.server.CanDraft() { // the clone will pass through the journal, and share nothing
+	if !d.server.Storage().CanDraft() { // the clone will pass through the journal, and share nothing
 		o.Template.Source = record.VolumeID{}
 	}
 	if err == nil {
@@ -118,8 +119,8 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 }
 
 // startHistory turns on a new volume's history, through its first server if this one has no copy.
-func (d *API) startHistory(ctx context.Context, o *server.VolumeOptions, seconds int64) error {
-	if v := d.server.VolumeByID(o.UUID); v != nil && v.Exported() {
+func (d *API) startHistory(ctx context.Context, o *volume.Options, seconds int64) error {
+	if v := d.server.VolumeByID(o.UUID); v != nil && v.State().HasCopy {
 		return setHistory(ctx, v, seconds)
 	}
 	path := relay.VolumePath(o.Name, o.UUID, "set")
@@ -128,8 +129,8 @@ func (d *API) startHistory(ctx context.Context, o *server.VolumeOptions, seconds
 }
 
 // volumeOptions validates a request and converts it to options.
-func volumeOptions(name string, q *client.CreateRequest) (o server.VolumeOptions, err error) {
-	o = server.VolumeOptions{Name: name, Size: q.SizeBytes, Keep: q.KeepBytes, Shared: q.Shared, Image: q.Image}
+func volumeOptions(name string, q *client.CreateRequest) (o volume.Options, err error) {
+	o = volume.Options{Name: name, Size: q.SizeBytes, Keep: q.KeepBytes, Shared: q.Shared, Image: q.Image}
 	if err := o.SetServers(q.Servers, q.Witnesses, q.Async); err != nil {
 		return o, err
 	}
@@ -201,7 +202,7 @@ func (d *API) lastRemoved(next http.HandlerFunc) http.HandlerFunc {
 }
 
 func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {
-	hold, err := d.server.HoldForRestore(ctx, t.name)
+	hold, err := d.server.Storage().HoldForRestore(ctx, t.name)
 	if err != nil {
 		return out, err
 	}
@@ -234,8 +235,8 @@ func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	return list
 }
 
-func volumeLine(ctx context.Context, v *server.Volume) client.VolumeLine {
-	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.Size(), InSync: []string{}, Members: names(v.Members())}
+func volumeLine(ctx context.Context, v *volume.Volume) client.VolumeLine {
+	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.State().Size, InSync: []string{}, Members: names(v.Options().All())}
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return l

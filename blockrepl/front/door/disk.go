@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -65,7 +65,7 @@ func (d *Door) Open(ctx context.Context, r Request, c Client, o Options) (*Disk,
 	r.ID = o.Layout.ID
 	r.Export.ReadOnly = r.Export.ReadOnly || r.Export.Stale || r.Export.At != ""
 	disk := d.newDisk(ctx, r, c, o.Patient)
-	d.join(disk, o.Layout, server.Trail{})
+	d.join(disk, o.Layout, volume.Trail{})
 	l, err := disk.connectFirst(o.Here)
 	if err != nil {
 		disk.Close()

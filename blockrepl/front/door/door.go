@@ -10,7 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -29,8 +29,8 @@ type Request struct {
 	Import bool `json:",omitempty"`
 
 	Via    record.ServerID `json:"-"` // the door, set by the member's end of a tunnel
-	Route  uint64          // see server.ClientInfo
-	Resume *server.Trail   // nil for a new client
+	Route  uint64          // see volume.ClientInfo
+	Resume *volume.Trail   // nil for a new client
 }
 
 // Client is a member's handle on the connection that a Request came by.
@@ -39,8 +39,8 @@ type Client interface {
 	Abort(error) // closes the connection without a reply; never blocks
 }
 
-// Backend serves this server's own copies. Its errors are those of nbd.Exports, server.ErrSuperseded and
-// server.ErrDiverged.
+// Backend serves this server's own copies. Its errors are those of nbd.Exports, volume.ErrSuperseded and
+// volume.ErrDiverged.
 type Backend interface {
 	// Connect opens an upstream that ends with ctx. For a resuming client it waits until the copy can serve reads.
 	Connect(ctx context.Context, r *Request, c Client) (Upstream, Opened, error)
@@ -59,8 +59,8 @@ type Upstream interface {
 	nbd.Grower
 	nbd.MetaReader
 	nbd.Leaver
-	// Attach obtains the generation for the upstream's writes; see server.Conn.Attach.
-	Attach(ctx context.Context, t server.Trail) (record.Seq, error)
+	// Attach obtains the generation for the upstream's writes; see volume.Conn.Attach.
+	Attach(ctx context.Context, t volume.Trail) (record.Seq, error)
 	// Position covers every attach request and write that has completed on the upstream. It never blocks.
 	Position() epochs.Point
 	// Layout returns where the volume is now.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -37,7 +37,7 @@ type world struct {
 	slow     bool // writes never complete, although reads would
 	onAttach func()
 	lose     int           // attach requests whose answers are lost
-	trail    server.Trail  // of the last attach request
+	trail    volume.Trail  // of the last attach request
 	disk     chan struct{} // reads block until it is closed
 	stall    time.Duration // of the query that precedes an attach request
 	freeze   atomic.Int64  // the pause, in ns, of the next call of Position
@@ -119,7 +119,7 @@ func (m *fakeMember) Query(_ context.Context, r *Request, q Question) (Answer, e
 	return Answer{Contexts: []string{r.Identity, r.TLSName}}, nil
 }
 
-func (m *fakeMember) Attach(_ context.Context, t server.Trail) (_ record.Seq, err error) {
+func (m *fakeMember) Attach(_ context.Context, t volume.Trail) (_ record.Seq, err error) {
 	m.locked(func() {
 		if m.trail = t; m.lose > 0 {
 			m.lose, err = m.lose-1, nbd.ErrHang
@@ -267,7 +267,7 @@ func TestClientIsDisconnectedOnlyIfTheVolumeIsGoneOrRejectsIt(t *testing.T) {
 		"removed":                             {a: unknown, b: unknown, removed: true, want: true},
 		"removed while a member is away":      {a: unknown, b: nbd.ErrHang, removed: true, want: true},
 		"the permission was revoked":          {a: unknown, b: unknown, located: Layout{Copies: both, Current: true}, want: true},
-		"the other side of a split brain":     {a: server.ErrDiverged, b: unknown, located: Layout{Copies: both}, want: true},
+		"the other side of a split brain":     {a: volume.ErrDiverged, b: unknown, located: Layout{Copies: both}, want: true},
 	} {
 		inWorld(t, idDoor, func(t *testing.T, w *world) {
 			c := w.open(true)

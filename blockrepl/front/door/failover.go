@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -159,9 +159,9 @@ func (d *Disk) connect(ctx context.Context, resume, here bool) (*upstream, error
 }
 
 // seen returns the trail without its generation, which is stable only during the group's turn.
-func (d *Disk) seen() *server.Trail {
+func (d *Disk) seen() *volume.Trail {
 	trail, _ := d.group.current()
-	return &server.Trail{Seen: trail.Seen}
+	return &volume.Trail{Seen: trail.Seen}
 }
 
 // reroute searches for a member and makes it the group's. The caller holds the group's turn.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -65,7 +65,7 @@ type header struct {
 type arguments struct {
 	Request  *Request     `json:",omitempty"`
 	Question Question     `json:",omitempty"`
-	Trail    server.Trail `json:",omitzero"`
+	Trail    volume.Trail `json:",omitzero"`
 	Context  string       `json:",omitempty"`
 	Limit    int          `json:",omitempty"`
 }
@@ -94,7 +94,7 @@ func parseHeader(b []byte) (header, error) {
 }
 
 // statuses maps a reply's status to the error that it stands for. New ones are appended.
-var statuses = []error{nil, server.ErrSuperseded, server.ErrDiverged, nbd.ErrHang, nbd.ErrUnknownExport, nbd.ErrNotPermitted,
+var statuses = []error{nil, volume.ErrSuperseded, volume.ErrDiverged, nbd.ErrHang, nbd.ErrUnknownExport, nbd.ErrNotPermitted,
 	nbd.ErrTLSRequired, syscall.EPERM, syscall.ENOSPC, syscall.EINVAL, syscall.EIO}
 
 func statusOf(err error) uint8 {

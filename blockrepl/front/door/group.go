@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -22,7 +22,7 @@ type group struct {
 
 	mu     sync.Mutex // never held while blocking
 	route  *route     // nil before the first upstream
-	trail  server.Trail
+	trail  volume.Trail
 	layout Layout
 	next   record.ServerID // has passed a probe, so the next search prefers it
 }
@@ -50,7 +50,7 @@ func newRoute(member record.ServerID) *route {
 var errAbandoned = errors.New("the client abandoned requests on another connection")
 
 // join adds a disk to its client's group. A new group begins with layout and trail.
-func (d *Door) join(disk *Disk, layout Layout, trail server.Trail) {
+func (d *Door) join(disk *Disk, layout Layout, trail volume.Trail) {
 	r := &disk.request
 	key := groupKey{r.ID, r.Identity, r.Export.Token}
 	disk.group = &group{key: key, turn: make(chan struct{}, 1), layout: layout, trail: trail}
@@ -104,7 +104,7 @@ func (g *group) liveRoute() *route {
 	return g.route
 }
 
-func (g *group) current() (server.Trail, Layout) {
+func (g *group) current() (volume.Trail, Layout) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.trail, g.layout

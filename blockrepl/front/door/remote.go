@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -206,7 +206,7 @@ func (r *remote) SizeNow(ctx context.Context) (int64, error) {
 	return ask[int64](ctx, r, header{op: opSize}, nil)
 }
 
-func (r *remote) Attach(ctx context.Context, t server.Trail) (record.Seq, error) {
+func (r *remote) Attach(ctx context.Context, t volume.Trail) (record.Seq, error) {
 	return ask[record.Seq](ctx, r, header{op: opAttach}, &arguments{Trail: t})
 }
 

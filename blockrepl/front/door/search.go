@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -154,7 +154,7 @@ func (e *searchError) Error() string {
 // refusal returns one member's refusal if all members have refused, or nil.
 func (e *searchError) refusal() (err error) {
 	for _, err = range e.errs {
-		if !denied(err) && !unknown(err) && !errors.Is(err, server.ErrDiverged) {
+		if !denied(err) && !unknown(err) && !errors.Is(err, volume.ErrDiverged) {
 			return nil
 		}
 	}
@@ -176,7 +176,7 @@ func denied(err error) bool {
 
 func unknown(err error) bool { return errors.Is(err, nbd.ErrUnknownExport) }
 
-func superseded(err error) bool { return errors.Is(err, server.ErrSuperseded) }
+func superseded(err error) bool { return errors.Is(err, volume.ErrSuperseded) }
 
 // forNewClient converts a failed search into an error of nbd.Exports, whose text reaches the client.
 func forNewClient(err error) error {

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -19,7 +19,7 @@ const stateVersion = 1
 type State struct {
 	Version int
 	Request Request
-	Trail   server.Trail
+	Trail   volume.Trail
 	Layout  Layout
 }
 

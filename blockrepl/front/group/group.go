@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -58,7 +59,7 @@ func CheckVolumes(volumes []string) error {
 	}
 	for i, name := range volumes {
 		if !client.ValidName(name) {
-			return fmt.Errorf("%w: volume %q: %w", server.ErrBadRequest, name, server.ErrName)
+			return fmt.Errorf("%w: volume %q: %w", server.ErrBadRequest, name, volume.ErrName)
 		}
 		if slices.Contains(volumes[:i], name) {
 			return fmt.Errorf("%w: volume %s is named twice", server.ErrBadRequest, name)

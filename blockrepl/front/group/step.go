@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -53,7 +54,7 @@ func (q *Step) answeredBy(outcomes []Outcome) bool {
 
 // Step carries out a step whose name and retention are valid, and returns an outcome for each of q.Here.
 func (s *Service) Step(ctx context.Context, q *Step) ([]Outcome, error) {
-	do := map[string]func(*Attempt, context.Context, *server.Volume) (Outcome, error){
+	do := map[string]func(*Attempt, context.Context, *volume.Volume) (Outcome, error){
 		stepCheck: (*Attempt).check, stepFreeze: (*Attempt).freeze, stepTake: (*Attempt).take, stepUndo: (*Attempt).undo, stepEnd: (*Attempt).end,
 	}[q.Do]
 	if do == nil || q.Time == 0 {
@@ -96,14 +97,14 @@ func (s *Service) Step(ctx context.Context, q *Step) ([]Outcome, error) {
 }
 
 // volume returns the local volume with that id or, if id is zero, that name.
-func (s *Service) volume(name string, id record.VolumeID) *server.Volume {
+func (s *Service) volume(name string, id record.VolumeID) *volume.Volume {
 	if id.IsZero() {
 		return s.server.Volume(name)
 	}
 	return s.server.VolumeByID(id)
 }
 
-func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) {
+func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if err := checkNoRollback(v); err != nil {
 		return Outcome{}, err
 	}
@@ -118,7 +119,7 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 		return Outcome{}, &failure{Text: err.Error()}
 	}
 	status, err := v.StatusSoon(ctx)
-	plan := &client.Bookmark{Name: a.Name, Seq: v.Committed(), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
+	plan := &client.Bookmark{Name: a.Name, Seq: uint64(v.State().Committed), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
 	for _, s := range status.Config.InSync {
 		plan.Servers = append(plan.Servers, s.ID.String())
 	}
@@ -126,7 +127,7 @@ func (a *Attempt) check(ctx context.Context, v *server.Volume) (Outcome, error) 
 }
 
 // settled succeeds if this server leads the volume, and has applied every snapshot that an earlier freeze led to.
-func settled(ctx context.Context, v *server.Volume) error {
+func settled(ctx context.Context, v *volume.Volume) error {
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, DryRun: true} })
 	return err
 }
@@ -141,7 +142,7 @@ func (a *Attempt) find(list client.BookmarkList) *client.Bookmark {
 	return nil
 }
 
-func (a *Attempt) freeze(ctx context.Context, v *server.Volume) (Outcome, error) {
+func (a *Attempt) freeze(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, Group: a.Time} }); err != nil {
 		return Outcome{}, err
 	}
@@ -154,7 +155,7 @@ func (a *Attempt) freeze(ctx context.Context, v *server.Volume) (Outcome, error)
 	return Outcome{}, nil
 }
 
-func (a *Attempt) take(ctx context.Context, v *server.Volume) (Outcome, error) {
+func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	order := &writers.Snapshot{Name: a.Name, Keep: time.Duration(a.KeepSeconds) * time.Second, Hold: a.Hold}
 	res, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time, Snapshot: order} })
 	if err == nil {
@@ -171,7 +172,7 @@ func (a *Attempt) take(ctx context.Context, v *server.Volume) (Outcome, error) {
 }
 
 // undo thaws first, so that a delayed take cannot follow it.
-func (a *Attempt) undo(ctx context.Context, v *server.Volume) (Outcome, error) {
+func (a *Attempt) undo(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if _, err := a.end(ctx, v); err != nil {
 		return Outcome{}, err
 	}
@@ -184,7 +185,7 @@ func (a *Attempt) undo(ctx context.Context, v *server.Volume) (Outcome, error) {
 	return Outcome{}, v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: a.Name, Remove: true})
 }
 
-func (a *Attempt) end(ctx context.Context, v *server.Volume) (Outcome, error) {
+func (a *Attempt) end(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Thaw{ID: id, Group: a.Time} })
 	if errors.Is(err, replica.ErrThawed) {
 		err = nil
@@ -192,7 +193,7 @@ func (a *Attempt) end(ctx context.Context, v *server.Volume) (Outcome, error) {
 	return Outcome{}, err
 }
 
-func checkNoRollback(v *server.Volume) error {
+func checkNoRollback(v *volume.Volume) error {
 	if v.PendingRollback() == nil {
 		return nil
 	}

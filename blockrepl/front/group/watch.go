@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -31,7 +31,7 @@ func (s *Service) watch(a Attempt) error {
 	maps.Copy(ids, a.IDs) // the watcher adds to it
 	a.IDs = ids
 	if !s.server.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), ended) }) {
-		return server.ErrStopped
+		return volume.ErrStopped
 	}
 	s.watches[a.Time] = ended
 	return nil

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,7 +39,7 @@ const partTime = 2 * time.Second
 // to run on a server that has the volume.
 type Step[Request, Report any] struct {
 	Route string
-	Run   func(*Service, context.Context, *server.Volume, Request) (Report, error)
+	Run   func(*Service, context.Context, *volume.Volume, Request) (Report, error)
 }
 
 // The steps. The first is about the source, the others about the partial volume.
@@ -88,7 +88,7 @@ type clone struct {
 // *client.CloneError. So is the loss of the source before that.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
-	q.Local = s.server.CanDraft() && (from.Replace || !s.exists(ctx, q.To+client.PartialSuffix))
+	q.Local = s.server.Storage().CanDraft() && (from.Replace || !s.exists(ctx, q.To+client.PartialSuffix))
 	if err := c.createPartial(ctx, from, q); err != nil || q.DryRun {
 		return c.CloneReport, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -92,7 +93,7 @@ func benchCluster(b *testing.B) *servertest.Cluster {
 }
 
 // fillSource creates and writes the source, and returns a connection to it.
-func fillSource(b *testing.B, c *servertest.Cluster) *server.Conn {
+func fillSource(b *testing.B, c *servertest.Cluster) *volume.Conn {
 	piece, stride := int64(1<<20), int64(1<<20)
 	if *benchScatter {
 		piece, stride = 4096, 8192
@@ -101,7 +102,7 @@ func fillSource(b *testing.B, c *servertest.Cluster) *server.Conn {
 	if _, err := c.Operator(0).Create(b.Context(), "src", client.CreateRequest{SizeBytes: size, Copies: len(c.Servers), KeepBytes: 64 << 20}); err != nil {
 		b.Fatal(err)
 	}
-	conn, err := c.Servers[0].Volume("src").Connect(b.Context(), server.ClientInfo{Identity: "bench"})
+	conn, err := c.Servers[0].Volume("src").Connect(b.Context(), volume.ClientInfo{Identity: "bench"})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -116,8 +117,8 @@ func fillSource(b *testing.B, c *servertest.Cluster) *server.Conn {
 	return conn
 }
 
-func submit(b *testing.B, conn *server.Conn, off int64, data []byte, done func()) {
-	w := &server.Write{Kind: server.OpWrite, Off: off, Len: int64(len(data)), Data: conn.Alloc(len(data)), Done: func(err error) {
+func submit(b *testing.B, conn *volume.Conn, off int64, data []byte, done func()) {
+	w := &volume.Write{Kind: volume.OpWrite, Off: off, Len: int64(len(data)), Data: conn.Alloc(len(data)), Done: func(err error) {
 		if done(); err != nil {
 			b.Error(err)
 		}
@@ -127,7 +128,7 @@ func submit(b *testing.B, conn *server.Conn, off int64, data []byte, done func()
 }
 
 // useSource writes random blocks and reads them back until stop is called.
-func useSource(b *testing.B, conn *server.Conn) (stop func(), longest *time.Duration) {
+func useSource(b *testing.B, conn *volume.Conn) (stop func(), longest *time.Duration) {
 	var user sync.WaitGroup
 	ctx, cancel := context.WithCancel(b.Context())
 	longest = new(time.Duration)

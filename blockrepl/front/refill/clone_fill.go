@@ -9,8 +9,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // Comes from: clone.go, if too few servers can copy the snapshot locally. Does: writes its content to the partial
@@ -62,7 +63,7 @@ func (c *clone) checkNames(ctx context.Context) error {
 
 // Fill copies the source's old content into the partial volume v for partTime, starting at q.Offset. Blocks that
 // an earlier run copied are not written again.
-func (s *Service) Fill(ctx context.Context, v *server.Volume, q client.FillRequest) (r client.FillReport, err error) {
+func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillRequest) (r client.FillReport, err error) {
 	if _, err := v.ImageSize(); err != nil {
 		return r, err
 	}
@@ -70,7 +71,7 @@ func (s *Service) Fill(ctx context.Context, v *server.Volume, q client.FillReque
 	if err != nil {
 		return r, err
 	}
-	size := v.Size()
+	size := v.State().Size
 	if q.Offset < 0 || q.Offset >= size {
 		return r, fmt.Errorf("%w: offset %d of %d bytes", server.ErrBadRequest, q.Offset, size)
 	}
@@ -83,7 +84,7 @@ func (s *Service) Fill(ctx context.Context, v *server.Volume, q client.FillReque
 		return r, err
 	}
 	defer old.Close()
-	conn, err := v.AttachSelf(ctx, server.InitIdentity, uint64(job.gen), writerTable(table).fence())
+	conn, err := v.AttachSelf(ctx, volume.InitIdentity, uint64(job.gen), writerTable(table).fence())
 	if err != nil {
 		return r, err
 	}
@@ -105,7 +106,7 @@ func (s *Service) Fill(ctx context.Context, v *server.Volume, q client.FillReque
 
 // jobOf returns the job of a request, provided that it may write to v. A server of 0.2.0 sends none, and names
 // the source instead.
-func (s *Service) jobOf(ctx context.Context, v *server.Volume, table writerTable, q *client.FillRequest) (*Job, error) {
+func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerTable, q *client.FillRequest) (*Job, error) {
 	if q.Job != "" {
 		return ownedBy(v, table, q.Job)
 	}
@@ -129,7 +130,7 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 }
 
 // fillPart copies from off on for partTime, and returns the offset that it has reached.
-func (s *Service) fillPart(ctx context.Context, v *server.Volume, conn *server.Conn, old *timeline.LookBack, off int64) (next int64, err error) {
+func (s *Service) fillPart(ctx context.Context, v *volume.Volume, conn *volume.Conn, old *timeline.LookBack, off int64) (next int64, err error) {
 	w, slow, size := &writer{conn: conn}, s.throttle(v), conn.Size()
 	for start := time.Now(); err == nil && off < size && time.Since(start) < partTime; {
 		var c copied

@@ -22,6 +22,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -265,9 +266,9 @@ func (t *tally) founders() (list []record.ServerID) {
 }
 
 // owningJob returns the job with that id, provided that it owns the partial volume v.
-func owningJob(ctx context.Context, v *server.Volume, id, name string) (*Job, error) {
+func owningJob(ctx context.Context, v *volume.Volume, id, name string) (*Job, error) {
 	if !client.ValidName(name) {
-		return nil, fmt.Errorf("%w: name %q: %w", server.ErrBadRequest, name, server.ErrName)
+		return nil, fmt.Errorf("%w: name %q: %w", server.ErrBadRequest, name, volume.ErrName)
 	}
 	table, err := v.CurrentWriters(ctx)
 	if err != nil {
@@ -277,16 +278,16 @@ func owningJob(ctx context.Context, v *server.Volume, id, name string) (*Job, er
 }
 
 // Draft advances this server's draft for the partial volume v, for partTime.
-func (s *Service) Draft(ctx context.Context, v *server.Volume, q DraftRequest) (r client.FillReport, err error) {
+func (s *Service) Draft(ctx context.Context, v *volume.Volume, q DraftRequest) (r client.FillReport, err error) {
 	job, err := owningJob(ctx, v, q.Job, q.Name)
 	if err != nil {
 		return r, err
 	}
 	if q.Drop {
-		return r, s.server.DropDraft(ctx, v.UUID())
+		return r, s.server.Storage().DropDraft(ctx, v.UUID())
 	}
 	o := draft.Order{Key: v.UUID(), Volume: cloneID(v.UUID(), job.ID), Name: q.Name, Source: job.Source}
-	r.Next, err = s.server.AdvanceDraft(ctx, o, record.Seq(job.Seq), partTime)
+	r.Next, err = s.server.Storage().AdvanceDraft(ctx, o, record.Seq(job.Seq), partTime)
 	if errors.Is(err, image.ErrNoSpace) {
 		err = fmt.Errorf("%w: server %s: %w; free some space there; or add --force, although the writes to its other volumes may then wait",
 			replica.ErrNeedsFlag, s.server.ID(), err)
@@ -296,7 +297,7 @@ func (s *Service) Draft(ctx context.Context, v *server.Volume, q DraftRequest) (
 
 // CreateClone creates the clone from the drafts, with the members and options of the partial volume v, and deletes v.
 // It continues if the caller goes away.
-func (s *Service) CreateClone(ctx context.Context, v *server.Volume, q CreateCloneRequest) (r CreateCloneReport, err error) {
+func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateCloneRequest) (r CreateCloneReport, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
 	defer cancel()
 	job, err := owningJob(ctx, v, q.Job, q.Name)
@@ -308,7 +309,7 @@ func (s *Service) CreateClone(ctx context.Context, v *server.Volume, q CreateClo
 		return r, err
 	}
 	st := &status.Config
-	o := server.VolumeOptions{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
+	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
 	takeMembers(&o, &st.Roster)
 	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
@@ -329,7 +330,7 @@ func (s *Service) CreateClone(ctx context.Context, v *server.Volume, q CreateClo
 func words(ids []record.ServerID) []string { return strings.Fields(roster.Names(ids)) }
 
 // deletePartial removes a partial volume for good. If that fails, sweepPartial tries again.
-func (s *Service) deletePartial(ctx context.Context, v *server.Volume) {
+func (s *Service) deletePartial(ctx context.Context, v *volume.Volume) {
 	remove := func(name string, id record.VolumeID) error {
 		_, err := relay.PostLong[client.RemoveReport](ctx, s.server.Relay, s.server.ID(), relay.VolumePath(name, id, "remove"), client.RemoveRequest{Force: true})
 		return err
@@ -345,7 +346,7 @@ func (s *Service) deletePartial(ctx context.Context, v *server.Volume) {
 }
 
 // sweepPartial deletes a partial volume that a crash has left beside its complete clone.
-func (s *Service) sweepPartial(ctx context.Context, v *server.Volume) {
+func (s *Service) sweepPartial(ctx context.Context, v *volume.Volume) {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	table, _ := v.Writers(ctx) // without it there is no owner

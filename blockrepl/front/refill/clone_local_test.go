@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // withSource runs f on n servers with real files. The volume src is on a, b and c, and has changed since its
@@ -36,7 +37,7 @@ func withSource(t *testing.T, n int, f func(t *testing.T, c *servertest.Cluster,
 		for range 30 {
 			cl.Write(512*r.Int64N(int64(len(want))/512-20), servertest.Noise(r, 512*(1+r.IntN(20))))
 		}
-		c.Must(nil, cl.Change(server.OpTrim, 64<<10, nil, 2<<20))
+		c.Must(nil, cl.Change(volume.OpTrim, 64<<10, nil, 2<<20))
 		cl.Close()
 		f(t, c, want)
 	})

@@ -12,13 +12,14 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -29,14 +30,14 @@ import (
 const placingWait = 3 * time.Second
 
 // CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier run.
-func (s *Service) CreatePartial(ctx context.Context, v *server.Volume, q client.CloneRequest) (r client.CloneReport, err error) {
+func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.CloneRequest) (r client.CloneReport, err error) {
 	r = client.CloneReport{Volume: q.To, Source: v.Name(), SourceUUID: v.UUID().String(), Partial: q.To + client.PartialSuffix}
-	var o server.VolumeOptions
+	var o volume.Options
 	if err := o.SetServers(q.Servers, q.Witnesses, q.Async); err != nil {
 		return r, err
 	}
 	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
-		return r, fmt.Errorf("%w: name %q: %w; while it is copied, it is called %q", server.ErrBadRequest, q.To, server.ErrName, r.Partial)
+		return r, fmt.Errorf("%w: name %q: %w; while it is copied, it is called %q", server.ErrBadRequest, q.To, volume.ErrName, r.Partial)
 	}
 	if q.DryRun {
 		defer func() { r.Partial, r.UUID = "", "" }() // a client would begin to copy into it
@@ -102,7 +103,7 @@ func copiesOf(status *replica.Status) (names []string) {
 }
 
 // historyOf returns the length of the clone's history, which defaults to the source's.
-func historyOf(ctx context.Context, v *server.Volume, wanted *int64) (seconds int64, err error) {
+func historyOf(ctx context.Context, v *volume.Volume, wanted *int64) (seconds int64, err error) {
 	if wanted != nil {
 		if err := timeline.CheckHistory(time.Duration(min(*wanted, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
 			return 0, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
@@ -118,7 +119,7 @@ func historyOf(ctx context.Context, v *server.Volume, wanted *int64) (seconds in
 
 // newPartial creates the partial volume with the settings of v, and adds it to r. o holds the requested servers,
 // if any.
-func (s *Service) newPartial(ctx context.Context, v *server.Volume, q *client.CloneRequest, o server.VolumeOptions, r *client.CloneReport) error {
+func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.CloneRequest, o volume.Options, r *client.CloneReport) error {
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return err
@@ -161,9 +162,9 @@ func without(s roster.Settings, keys ...string) roster.Settings {
 }
 
 // inherit gives o the options of its source, except its names and its schedule of snapshots, and those that q asks for.
-func inherit(o *server.VolumeOptions, source *wire.State, q *client.CloneRequest) error {
+func inherit(o *volume.Options, source *wire.State, q *client.CloneRequest) error {
 	o.Keep, o.Shared, o.Copies, o.Placement = source.Keep, source.Shared, q.Copies, source.Placement
-	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, server.NoHealing)
+	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
 	o.Template.Settings = without(source.Settings.Chosen(), roster.KeySnapshots)
 	o.OnDegraded = source.OnDegraded
 	if o.OnDegraded == roster.Majority {
@@ -193,7 +194,7 @@ func placesAnew(q *client.CloneRequest) bool {
 
 // place returns o with its servers. Unless q says otherwise, they are those of the source, but for any that is
 // draining, full or down and can be replaced. The first is among those that have the snapshot, if any is.
-func (s *Service) place(ctx context.Context, o server.VolumeOptions, source *roster.Roster, q *client.CloneRequest, have []string) (server.VolumeOptions, error) {
+func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest, have []string) (volume.Options, error) {
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
 	var err error
 	if len(o.Servers) == 0 {
@@ -202,7 +203,7 @@ func (s *Service) place(ctx context.Context, o server.VolumeOptions, source *ros
 			takeMembers(&o, source)
 			o.Async = slices.DeleteFunc(o.Async, draining)
 		}
-		var plan server.VolumeOptions
+		var plan volume.Options
 		if plan, err = s.server.PlanVolume(ctx, o, q.Force); err == nil {
 			o.Servers, o.Witnesses = plan.Servers, plan.Witnesses
 			if i := slices.IndexFunc(o.Servers, func(id record.ServerID) bool { return slices.Contains(have, id.String()) }); i > 0 {
@@ -221,7 +222,7 @@ func (s *Service) place(ctx context.Context, o server.VolumeOptions, source *ros
 }
 
 // takeMembers gives o the members of r, the master first. A move adds a member only for a while.
-func takeMembers(o *server.VolumeOptions, r *roster.Roster) {
+func takeMembers(o *volume.Options, r *roster.Roster) {
 	for _, m := range r.Members {
 		switch {
 		case m.ID == r.Move.To:
@@ -238,7 +239,7 @@ func takeMembers(o *server.VolumeOptions, r *roster.Roster) {
 }
 
 // canDraft reports whether enough servers of o have the snapshot to make the clone from their own copies.
-func canDraft(o *server.VolumeOptions, have []string) bool {
+func canDraft(o *volume.Options, have []string) bool {
 	lacking := slices.DeleteFunc(slices.Clone(o.Servers), func(id record.ServerID) bool { return slices.Contains(have, id.String()) })
 	return !slices.Contains(lacking, o.Servers[0]) && roster.CanFound(slices.Concat(roster.Members(roster.Copy, o.Servers...), roster.Members(roster.Witness, o.Witnesses...)), lacking)
 }
@@ -260,7 +261,7 @@ type ReserveReport struct {
 }
 
 // Reserve makes a job the owner of the partial volume v.
-func (s *Service) Reserve(ctx context.Context, v *server.Volume, q ReserveRequest) (r ReserveReport, err error) {
+func (s *Service) Reserve(ctx context.Context, v *volume.Volume, q ReserveRequest) (r ReserveReport, err error) {
 	if stored, ok := parseJob(q.Job.identity()); !ok || stored != q.Job || q.Job.Kind != kindClone || len(q.Job.identity()) > jobBytesMax {
 		return r, fmt.Errorf("%w: job %q", server.ErrBadRequest, q.Job.identity())
 	}
@@ -279,13 +280,13 @@ func (s *Service) Reserve(ctx context.Context, v *server.Volume, q ReserveReques
 }
 
 // checkPartial returns an error unless v is still called name, and has the size of the snapshot.
-func checkPartial(v *server.Volume, name string, sizeBytes int64) error {
+func checkPartial(v *volume.Volume, name string, sizeBytes int64) error {
 	switch {
 	case v.Name() != name:
 		return fmt.Errorf("%w: %s has just been renamed to %s; see `blockrepl volume list`, then try again", replica.ErrRefused, name, v.Name())
-	case v.Size() != sizeBytes:
+	case v.State().Size != sizeBytes:
 		return fmt.Errorf("%w: %s has %d bytes, and this clone needs %d; choose another name; or, if nobody will finish it: blockrepl volume remove %[2]s",
-			server.ErrExists, name, v.Size(), sizeBytes)
+			server.ErrExists, name, v.State().Size, sizeBytes)
 	}
 	return nil
 }

@@ -8,22 +8,22 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // stepper creates test.partial on server a, and returns a function that takes the least step in its draft of a snapshot.
 func stepper(c *servertest.Cluster, snapshot string) (step func() (done int64)) {
 	ctx, s := c.T.Context(), c.Servers[0]
-	c.Must(c.Operator(0).Create(ctx, "test.partial", client.CreateRequest{SizeBytes: s.Volume("src").Size(), Servers: []string{"a"}}))
+	c.Must(c.Operator(0).Create(ctx, "test.partial", client.CreateRequest{SizeBytes: s.Volume("src").State().Size, Servers: []string{"a"}}))
 	b, _, err := s.Volume("src").Timeline().FindMoment(ctx, snapshot)
 	c.Must(nil, err)
 	o := draft.Order{Key: s.Volume("test.partial").UUID(), Volume: record.VolumeID{1}, Name: "test", Source: s.Volume("src").UUID()}
 	last := int64(0)
 	return func() int64 {
-		done, err := s.AdvanceDraft(ctx, o, record.Seq(b.Seq), 0)
+		done, err := s.Storage().AdvanceDraft(ctx, o, record.Seq(b.Seq), 0)
 		if err != nil || done <= last {
 			c.T.Fatalf("a step leads from byte %d to %d: %v", last, done, err)
 		}
@@ -54,7 +54,7 @@ func TestDraftOfADiscardedSourceAdvancesInSteps(t *testing.T) {
 		want = servertest.Noise(servertest.Seeded(t), len(want))
 		cl.Write(0, want)
 		c.Must(c.Operator(0).Bookmark(t.Context(), "src", client.BookmarkRequest{Name: "full"}))
-		c.Must(nil, cl.Change(server.OpTrim, 0, nil, size))
+		c.Must(nil, cl.Change(volume.OpTrim, 0, nil, size))
 		cl.Read(0, 512) // waits until the trim is applied
 		step := stepper(c, "full")
 		for done := int64(0); done < size; {
@@ -75,7 +75,7 @@ func TestDraftIsExactIfItsSourceChangesBetweenSteps(t *testing.T) {
 		cl := c.ConnectTo(0, "src")
 		for step() < size {
 			cl.Write(512*r.Int64N(size/512), servertest.Noise(r, 512*(1+r.IntN(200))))
-			c.Must(nil, cl.Change(server.OpTrim, 512*r.Int64N(size/512), nil, 512*(1+r.Int64N(1000))))
+			c.Must(nil, cl.Change(volume.OpTrim, 512*r.Int64N(size/512), nil, 512*(1+r.Int64N(1000))))
 		}
 		wantDraft(c, want)
 	})

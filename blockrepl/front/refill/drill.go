@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -37,7 +37,7 @@ type drillFailure struct{ error }
 // drill is one run of Drill.
 type drill struct {
 	*Service
-	v       *server.Volume
+	v       *volume.Volume
 	name    string            // of both the snapshot and the scratch volume
 	servers []record.ServerID // of the scratch volume, this one first
 	scratch record.VolumeID   // zero until it is created
@@ -47,7 +47,7 @@ type drill struct {
 
 // Drill proves that v can be restored from its archive. A fault of the archive is returned in the report's
 // Failure; an error means that the drill could not run.
-func (s *Service) Drill(ctx context.Context, v *server.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
+func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillRequest) (r client.DrillReport, err error) {
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return r, err
@@ -123,14 +123,14 @@ func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.
 }
 
 // restore takes the same steps as the restore command, so that its duration predicts a real restore.
-func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, error) {
+func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, error) {
 	began := time.Now()
 	q := client.FromArchiveRequest{Volume: d.v.UUID().String(), To: strconv.FormatUint(number, 10)}
 	plan, err := d.PlanRestore(ctx, d.name, &q)
 	if err != nil {
 		return nil, drillFailure{err}
 	}
-	o := server.VolumeOptions{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
+	o := volume.Options{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
 	if o, err = d.server.CreateVolume(ctx, o, d.force); err != nil {
 		return nil, fmt.Errorf("create the scratch volume: %w", err)
 	}
@@ -148,13 +148,13 @@ func (d *drill) restore(ctx context.Context, number uint64) (*server.Volume, err
 }
 
 // compare returns a drillFailure at the first byte in which the scratch volume differs from the snapshot.
-func (d *drill) compare(ctx context.Context, scratch *server.Volume, snapshot client.Bookmark) error {
+func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot client.Bookmark) error {
 	old, err := d.v.Timeline().OpenSnapshot(ctx, snapshot)
 	if err != nil {
 		return err
 	}
 	defer old.Close()
-	conn, err := scratch.ConnectSelf(ctx, server.InitIdentity)
+	conn, err := scratch.ConnectSelf(ctx, volume.InitIdentity)
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (d *drill) compare(ctx context.Context, scratch *server.Volume, snapshot cl
 }
 
 // commonHole returns the length of the range at off that is unallocated on both sides.
-func commonHole(ctx context.Context, old *timeline.LookBack, conn *server.Conn, off, end int64) (int64, error) {
+func commonHole(ctx context.Context, old *timeline.LookBack, conn *volume.Conn, off, end int64) (int64, error) {
 	n, err := old.Zeroes(ctx, off, end)
 	if n == 0 || err != nil {
 		return 0, err

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -54,7 +55,7 @@ func drill(c *servertest.Cluster, ctx context.Context) (client.DrillReport, erro
 	return servertest.Command[client.DrillReport](ctx, c.Vol(1), "drill", "{}")
 }
 
-func scratch(c *servertest.Cluster) *server.Volume {
+func scratch(c *servertest.Cluster) *volume.Volume {
 	return c.Servers[0].Volume(client.DrillName(c.Vol(0).UUID().String()))
 }
 
@@ -128,7 +129,7 @@ func TestDrillRemovesTheLeftoversOfACrash(t *testing.T) {
 		if _, err := servertest.Command[client.BookmarkReport](t.Context(), c.Vol(0), "bookmark", `{"name":"`+name+`"}`); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: name, Size: c.Volume.Size, Servers: c.Volume.Servers}, false); err != nil {
+		if _, err := c.Servers[0].CreateVolume(t.Context(), volume.Options{Name: name, Size: c.Volume.Size, Servers: c.Volume.Servers}, false); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := servertest.Command[client.FromArchiveReport](t.Context(), scratch(c), "from-archive", `{"volume":"vol0"}`); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,7 +27,7 @@ import (
 const initStep = 4 << 20
 
 // Init sets the initial content of a volume.
-func Init(ctx context.Context, v *server.Volume, q client.InitRequest) (client.InitReport, error) {
+func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
 	if q.Content == client.InitKeep && !q.Raw {
 		if err := checkRawImage(ctx, v); err != nil {
 			return client.InitReport{}, err
@@ -58,9 +59,9 @@ func (c *content) end() {
 	}
 }
 
-// loader implements server.Loader.
+// loader implements volume.Loader.
 type loader struct {
-	v    *server.Volume
+	v    *volume.Volume
 	open func() (*content, error)
 	// reserve, if set, makes a restore the owner of an existing volume, and returns the id of its job.
 	reserve func(context.Context) (string, error)
@@ -99,13 +100,13 @@ func (l loader) LoadVolume(ctx context.Context) error {
 	defer conn.Close()
 	// The trim discards the content of an earlier attempt.
 	w := &writer{conn: conn}
-	if err := cmp.Or(w.submit(ctx, server.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
+	if err := cmp.Or(w.submit(ctx, volume.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
 		return l.incomplete(fmt.Errorf("init from %s: %w", c.from, err))
 	}
 	err = c.copy(ctx, func(change image.Change) error {
-		kind := server.OpTrim
+		kind := volume.OpTrim
 		if change.Kind == record.KindWrite {
-			kind = server.OpWrite
+			kind = volume.OpWrite
 		}
 		if err := w.submit(ctx, kind, change.Off, change.Len, change.Data); err != nil {
 			return fmt.Errorf("init from %s: write before byte %d: %w; run it again", c.from, change.Off, err)
@@ -126,7 +127,7 @@ func (l loader) LoadVolume(ctx context.Context) error {
 }
 
 // attach takes the volume over, unless it has data to lose. job is "" for an init.
-func (l loader) attach(ctx context.Context) (conn *server.Conn, job string, err error) {
+func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err error) {
 	table, err := checkOverwrite(ctx, l.v)
 	if err != nil {
 		return nil, "", err
@@ -136,7 +137,7 @@ func (l loader) attach(ctx context.Context) (conn *server.Conn, job string, err 
 		if wire.Prefilled(l.v.UUID()) || owner != nil && (owner.Kind != kindRestore || !owner.done) {
 			return nil, "", refuseOverwrite("it holds a clone or an unfinished restore")
 		}
-		conn, err = l.v.AttachSelf(ctx, server.InitIdentity, 0, table.fence())
+		conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, 0, table.fence())
 		return conn, "", err
 	}
 	if job, err = l.reserve(ctx); err != nil {
@@ -148,14 +149,14 @@ func (l loader) attach(ctx context.Context) (conn *server.Conn, job string, err 
 	if owner, err = ownedBy(l.v, table, job); err != nil {
 		return nil, "", err
 	}
-	conn, err = l.v.AttachSelf(ctx, server.InitIdentity, uint64(owner.gen), table.fence())
+	conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.gen), table.fence())
 	return conn, job, err
 }
 
 // checkOverwrite rejects a volume with a client's data, and returns its writers otherwise. An earlier init does not
 // count: it may have been interrupted or used the wrong file.
-func checkOverwrite(ctx context.Context, v *server.Volume) (table writerTable, err error) {
-	conn, err := v.ConnectSelf(ctx, server.InitIdentity)
+func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerTable, err error) {
+	conn, err := v.ConnectSelf(ctx, volume.InitIdentity)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +182,7 @@ func refuseOverwrite(why string) error {
 }
 
 // openSource opens the file or device to copy, and returns its size in bytes. raw accepts a container.
-func openSource(v *server.Volume, path string, raw bool) (src *os.File, size int64, err error) {
+func openSource(v *volume.Volume, path string, raw bool) (src *os.File, size int64, err error) {
 	limit, err := v.ImageSize()
 	if err != nil {
 		return nil, 0, err
@@ -218,7 +219,7 @@ func openSource(v *server.Volume, path string, raw bool) (src *os.File, size int
 }
 
 // copySource calls put with the non-zero pieces of src.
-func copySource(ctx context.Context, v *server.Volume, src *os.File, size int64, put func(image.Change) error) error {
+func copySource(ctx context.Context, v *volume.Volume, src *os.File, size int64, put func(image.Change) error) error {
 	w := v.BeginWork("init", size)
 	defer w.End()
 	buf := make([]byte, initStep)
@@ -242,7 +243,7 @@ func copySource(ctx context.Context, v *server.Volume, src *os.File, size int64,
 }
 
 // isImage reports whether an open file is the volume's image, under whatever name.
-func isImage(v *server.Volume, f *os.File) (bool, error) {
+func isImage(v *volume.Volume, f *os.File) (bool, error) {
 	a, err := f.Stat()
 	if err != nil {
 		return false, err

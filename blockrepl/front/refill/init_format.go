@@ -9,7 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/container"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: init.go. Does: recognizes a file that only contains a disk, which no client could boot or mount from
@@ -30,7 +30,7 @@ func checkRaw(f *os.File) error {
 }
 
 // checkRawImage is checkRaw for an image that is to become the volume as it is.
-func checkRawImage(ctx context.Context, v *server.Volume) error {
+func checkRawImage(ctx context.Context, v *volume.Volume) error {
 	status, err := v.StatusSoon(ctx)
 	if err != nil || !status.Blank || v.Local().Late != "" { // Volume.Init refuses one that exists or has no open image
 		return err

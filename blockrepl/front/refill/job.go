@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,7 +39,7 @@ type Job struct {
 }
 
 // jobFormat is the stored form of a Job. The 1 is its version.
-const jobFormat = server.InitIdentity + " 1 %s %s %d %q by %s %s after %d done %t"
+const jobFormat = volume.InitIdentity + " 1 %s %s %d %q by %s %s after %d done %t"
 
 const (
 	// atMax bounds Job.At, in bytes. It admits any snapshot's name.
@@ -87,7 +87,7 @@ func (t writerTable) fence() (gen record.Seq) {
 // client returns a real client that has written to the volume, or "".
 func (t writerTable) client() string {
 	for _, identity := range slices.Sorted(maps.Keys(t)) {
-		if _, isJob := parseJob(identity); !isJob && identity != server.InitIdentity {
+		if _, isJob := parseJob(identity); !isJob && identity != volume.InitIdentity {
 			return identity
 		}
 	}

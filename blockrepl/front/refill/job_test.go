@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -34,7 +34,7 @@ func TestFirstOfTwoRacingJobsOwnsTheVolume(t *testing.T) {
 	entry := func(id string, after record.Seq) string {
 		return (&Job{Kind: kindClone, Server: record.MustServerID("a"), ID: id, after: after}).identity()
 	}
-	table := writerTable{entry("winner", 0): 3, entry("loser", 0): 4, server.InitIdentity: 5}
+	table := writerTable{entry("winner", 0): 3, entry("loser", 0): 4, volume.InitIdentity: 5}
 	if got := table.owner(); got.ID != "winner" || got.gen != 3 || table.client() != "" {
 		t.Errorf("owner %+v, client %q", got, table.client())
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -49,7 +49,7 @@ func readOld(ctx context.Context, old *timeline.LookBack, p []byte, off int64, a
 }
 
 // findLost reads all old content that a rollback would write, about total bytes, and sums up the lost blocks.
-func findLost(ctx context.Context, v *server.Volume, old *timeline.LookBack, total int64) (lost lostError, err error) {
+func findLost(ctx context.Context, v *volume.Volume, old *timeline.LookBack, total int64) (lost lostError, err error) {
 	work := v.BeginWork("rollback check", total)
 	defer work.End()
 	buf, done := make([]byte, chunkBytes), int64(0)

@@ -20,6 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"golang.org/x/time/rate"
 )
 
@@ -33,9 +34,9 @@ type Service struct {
 
 // New returns the Service of a server, and registers it to carry out the server's rollbacks.
 func New(server *server.Server) *Service {
-	server.OnRollback(runRollback)
+	server.Host().OnRollback(runRollback)
 	s := &Service{server: server, limiter: rate.NewLimiter(busyRate, chunkBytes), placing: make(chan struct{}, 1)}
-	server.OnPartial(s.sweepPartial)
+	server.Storage().OnPartial(s.sweepPartial)
 	return s
 }
 
@@ -55,8 +56,8 @@ type throttle struct {
 	limiter *rate.Limiter
 }
 
-func (s *Service) throttle(v *server.Volume) throttle {
-	return throttle{func() bool { return s.server.BusyBeside(v) }, s.limiter}
+func (s *Service) throttle(v *volume.Volume) throttle {
+	return throttle{func() bool { return s.server.Host().BusyBeside(v) }, s.limiter}
 }
 
 // wait blocks until n more bytes may be copied.

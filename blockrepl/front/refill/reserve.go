@@ -11,7 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -64,7 +64,7 @@ func (s *Service) runsAt(ctx context.Context, at record.ServerID, id string) boo
 }
 
 // admit returns why j may not take v over, or nil.
-func (s *Service) admit(ctx context.Context, v *server.Volume, table writerTable, j *Job) error {
+func (s *Service) admit(ctx context.Context, v *volume.Volume, table writerTable, j *Job) error {
 	switch owner := table.owner(); {
 	case wire.Prefilled(v.UUID()) && table.client() == "":
 		return fmt.Errorf("%w: volume %s holds a complete clone; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
@@ -98,7 +98,7 @@ func (s *Service) describe(j *Job) string {
 }
 
 // reserve makes j the owner of v. complete is set if an earlier run of the same clone has copied everything.
-func (s *Service) reserve(ctx context.Context, v *server.Volume, j Job) (complete bool, err error) {
+func (s *Service) reserve(ctx context.Context, v *volume.Volume, j Job) (complete bool, err error) {
 	err = recordJob(ctx, v, func(table writerTable) (*Job, error) {
 		owner := table.owner()
 		j.done = j.Kind == kindClone && owner != nil && owner.done
@@ -108,7 +108,7 @@ func (s *Service) reserve(ctx context.Context, v *server.Volume, j Job) (complet
 }
 
 // complete records that the job with that id has written all of v.
-func complete(ctx context.Context, v *server.Volume, id string) error {
+func complete(ctx context.Context, v *volume.Volume, id string) error {
 	return recordJob(ctx, v, func(table writerTable) (*Job, error) {
 		j, err := ownedBy(v, table, id)
 		if err == nil {
@@ -119,7 +119,7 @@ func complete(ctx context.Context, v *server.Volume, id string) error {
 }
 
 // ownedBy returns the job with that id, provided that v is still reserved for it and has had no real client.
-func ownedBy(v *server.Volume, table writerTable, id string) (*Job, error) {
+func ownedBy(v *volume.Volume, table writerTable, id string) (*Job, error) {
 	owner := table.owner()
 	if owner == nil || owner.ID != id {
 		return nil, fmt.Errorf("%w: another command has taken over volume %s", replica.ErrRefused, v.Name())
@@ -128,7 +128,7 @@ func ownedBy(v *server.Volume, table writerTable, id string) (*Job, error) {
 }
 
 // recordJob stores the job that decide returns. It calls decide again if the table has changed meanwhile.
-func recordJob(ctx context.Context, v *server.Volume, decide func(writerTable) (*Job, error)) error {
+func recordJob(ctx context.Context, v *volume.Volume, decide func(writerTable) (*Job, error)) error {
 	for try := 1; ; try++ {
 		table, err := v.CurrentWriters(ctx)
 		if err != nil {
@@ -138,7 +138,7 @@ func recordJob(ctx context.Context, v *server.Volume, decide func(writerTable) (
 		if err != nil {
 			return err
 		}
-		if err = storeJob(ctx, v, table, *j); !errors.Is(err, server.ErrAborted) {
+		if err = storeJob(ctx, v, table, *j); !errors.Is(err, volume.ErrAborted) {
 			return err
 		}
 		if try == recordTries || !clock.Sleep(ctx, recordPause) {
@@ -147,8 +147,8 @@ func recordJob(ctx context.Context, v *server.Volume, decide func(writerTable) (
 	}
 }
 
-// storeJob replaces the owner in table with j. It returns server.ErrAborted if another entry came first.
-func storeJob(ctx context.Context, v *server.Volume, table writerTable, j Job) error {
+// storeJob replaces the owner in table with j. It returns volume.ErrAborted if another entry came first.
+func storeJob(ctx context.Context, v *volume.Volume, table writerTable, j Job) error {
 	j.after = 0
 	if owner := table.owner(); owner != nil {
 		j.after = owner.gen
@@ -163,7 +163,7 @@ func storeJob(ctx context.Context, v *server.Volume, table writerTable, j Job) e
 	v.AwaitRelease(ctx)
 	// On a shared volume the master's fence ignores other identities.
 	if table, err = v.Writers(ctx); err == nil && table.owner().identity() != j.identity() {
-		return server.ErrAborted
+		return volume.ErrAborted
 	}
 	return err
 }

@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -38,7 +39,7 @@ func planned(plan *archive.Plan, at string, q *client.FromArchiveRequest) client
 
 // FromArchive restores an archived state into v. If the store becomes unreachable, it waits and resumes where
 // it stopped.
-func (s *Service) FromArchive(ctx context.Context, v *server.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
+func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
 	size, err := v.ImageSize()
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)

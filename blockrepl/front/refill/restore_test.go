@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // The volume grew after the newest base: the size that a restore needs is named before anything is read.

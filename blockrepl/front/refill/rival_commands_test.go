@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -172,7 +172,7 @@ func TestRestoreReplacesNoRunningRestoreAndNoClone(t *testing.T) {
 		time.Sleep(time.Minute) // virtual time
 		c.AwaitArchive(0)
 		c.PutDay("vol0", "sunday", "sunday")
-		sunday := fmt.Sprint(c.Vol(0).Committed())
+		sunday := fmt.Sprint(uint64(c.Vol(0).State().Committed))
 		c.PutDay("vol0", "easter", "easter")
 		time.Sleep(time.Minute) // virtual time
 		c.AwaitArchive(0)

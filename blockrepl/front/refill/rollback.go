@@ -11,12 +11,13 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -28,7 +29,7 @@ const rollbackPoll = 100 * time.Millisecond
 
 // RollBack reverts v to a snapshot or moment, or reports the effect of doing so in a dry run. It supersedes a
 // rollback in progress.
-func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.RollbackRequest) (r client.RollbackReport, err error) {
+func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.RollbackRequest) (r client.RollbackReport, err error) {
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return r, err
@@ -50,8 +51,8 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		return r, &replica.ElsewhereError{Server: m}
 	}
 	r.Volume, r.UUID = v.Name(), v.UUID().String()
-	if m, err := client.ParseMoment(q.To, s.server.Wall()); err == nil && m.Seq > v.Committed() {
-		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, v.Committed())
+	if m, err := client.ParseMoment(q.To, s.server.Wall()); err == nil && m.Seq > uint64(v.State().Committed) {
+		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, uint64(v.State().Committed))
 	}
 	earlier := v.PendingRollback()
 	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
@@ -59,7 +60,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		if r.Done {
 			err = v.CommitChecked(ctx, earlier.End(), &basis)
 		}
-		r.To = client.Bookmark{Name: strconv.FormatUint(v.Committed(), 10), Seq: v.Committed(), Time: s.server.Wall().UTC(), SizeBytes: v.Size(), Servers: []string{}}
+		r.To = client.Bookmark{Name: strconv.FormatUint(uint64(v.State().Committed), 10), Seq: uint64(v.State().Committed), Time: s.server.Wall().UTC(), SizeBytes: v.State().Size, Servers: []string{}}
 		return r, err
 	}
 	back, err := v.Timeline().LookBack(ctx, q.To)
@@ -67,7 +68,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
 	defer back.Close()
-	r.To, r.Records = back.Bookmark, v.Committed()-back.Seq
+	r.To, r.Records = back.Bookmark, uint64(v.State().Committed)-back.Seq
 	if earlier != nil && uint64(earlier.To) == r.To.Seq && (earlier.AcceptLoss || !q.AcceptLoss) { // a retry, perhaps after a lost reply
 		r.Undo = earlier.Undo()
 		if !q.DryRun {
@@ -128,7 +129,7 @@ func (s *Service) RollBack(ctx context.Context, v *server.Volume, q client.Rollb
 
 // checkReadable refuses a rollback that would stall at damaged old content, and so keep all clients out. It reads
 // everything that the rollback will write. A dry run must be quick, and reads only if there is a sign of damage.
-func checkReadable(ctx context.Context, v *server.Volume, back *timeline.LookBack, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
+func checkReadable(ctx context.Context, v *volume.Volume, back *timeline.LookBack, q *client.RollbackRequest, r *client.RollbackReport, silent []string) error {
 	if q.DryRun && !q.AcceptLoss && !slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Damaged }) {
 		return nil
 	}
@@ -157,7 +158,7 @@ func isNow(at string, now time.Time) bool {
 }
 
 // awaitRollback waits until the rollback with that undo snapshot completes or stalls.
-func awaitRollback(ctx context.Context, v *server.Volume, name string, r *client.RollbackReport) error {
+func awaitRollback(ctx context.Context, v *volume.Volume, name string, r *client.RollbackReport) error {
 	for !r.Done && clock.Sleep(ctx, rollbackPoll) {
 		b := v.PendingRollback()
 		if b != nil && b.Name != name {

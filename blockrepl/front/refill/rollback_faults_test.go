@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 )
 
 // renew puts an empty machine in the place of server i, and has it resynced.
@@ -76,7 +76,7 @@ func awaitBack(c *servertest.Cluster, which ...int) {
 
 func wantNobodyLetIn(c *servertest.Cluster, i int) {
 	c.T.Helper()
-	if conn, err := c.Vol(i).Connect(c.T.Context(), server.ClientInfo{Identity: "db1"}); !errors.Is(err, server.ErrAborted) {
+	if conn, err := c.Vol(i).Connect(c.T.Context(), volume.ClientInfo{Identity: "db1"}); !errors.Is(err, volume.ErrAborted) {
 		c.T.Errorf("server %s lets a client in to a mixture: %v", c.Addrs[i].ID, err)
 		if err == nil {
 			conn.Close()
@@ -203,7 +203,7 @@ func TestRollbackToAMomentThatTheMasterCannotShow(t *testing.T) {
 		}
 		p := servertest.Noise(r, 1<<20)
 		cl.Write(1<<19, p)
-		old, seq := cl.Read(0, 8<<20), c.Vol(0).Committed()
+		old, seq := cl.Read(0, 8<<20), uint64(c.Vol(0).State().Committed)
 		cl.Leave()
 		cl.Close()
 		now := spoilVolume(c, r, old)
@@ -265,7 +265,7 @@ func TestRollbackSurvivesAnyServerFailure(t *testing.T) {
 					}
 					ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a server that has started alone admits nobody
 					defer cancel()
-					if conn, err := c.Vol(i).Connect(ctx, server.ClientInfo{Identity: "db1", ReadOnly: true}); err == nil {
+					if conn, err := c.Vol(i).Connect(ctx, volume.ClientInfo{Identity: "db1", ReadOnly: true}); err == nil {
 						p := make([]byte, len(old)) // it ended just now
 						if err := conn.ReadAt(t.Context(), p, 0); err == nil && !bytes.Equal(p, old) {
 							t.Errorf("server %s shows a mixture", c.Addrs[i].ID)

@@ -9,11 +9,11 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // Comes from: the master's sweep, while a rollback is pending. Does: writes the old content, or finds out what
@@ -22,8 +22,8 @@ import (
 // errSuperseded stops a rollback that the operator has replaced with another one.
 var errSuperseded = errors.New("the rollback was superseded")
 
-// runRollback implements server.RollbackFunc.
-func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*server.RollbackStall, error) {
+// runRollback implements volume.RollbackFunc.
+func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*volume.RollbackStall, error) {
 	target, stall, found := findTarget(ctx, v, b)
 	if !found {
 		return stall, fmt.Errorf("%w: no server that answers can show number %d", past.ErrGone, b.To)
@@ -32,7 +32,7 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*s
 	switch lost, damaged := errors.AsType[*lostError](err); {
 	case err == nil, errors.Is(err, errSuperseded):
 		return nil, nil
-	case errors.Is(err, server.ErrAborted), errors.Is(err, replica.ErrRefused), errors.Is(err, replica.ErrUnknown), ctx.Err() != nil:
+	case errors.Is(err, volume.ErrAborted), errors.Is(err, replica.ErrRefused), errors.Is(err, replica.ErrUnknown), ctx.Err() != nil:
 		return nil, err // the volume's own state explains these
 	case damaged:
 		stall.Lost = lost.list[0]
@@ -43,10 +43,10 @@ func runRollback(ctx context.Context, v *server.Volume, b *writers.Rollback) (*s
 }
 
 // findTarget looks up the rollback's target state. It also returns the ways out, in case the rollback stalls.
-func findTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (target client.Bookmark, stall *server.RollbackStall, found bool) {
+func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (target client.Bookmark, stall *volume.RollbackStall, found bool) {
 	to := client.Moment{Seq: uint64(b.To)}
 	list, _ := v.Timeline().SnapshotsAt(ctx, to)
-	stall = &server.RollbackStall{Name: b.Name, To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
+	stall = &volume.RollbackStall{Name: b.Name, To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
 	for i := range list.Bookmarks {
 		if name := list.Bookmarks[i].Name; name == b.Undo() {
 			stall.Undo = name
@@ -65,7 +65,7 @@ func findTarget(ctx context.Context, v *server.Volume, b *writers.Rollback) (tar
 }
 
 // writeBack writes the target's content and ends the rollback.
-func writeBack(ctx context.Context, v *server.Volume, b *writers.Rollback, target client.Bookmark) error {
+func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, target client.Bookmark) error {
 	old, err := v.Timeline().OpenSnapshot(ctx, target)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func writeBack(ctx context.Context, v *server.Volume, b *writers.Rollback, targe
 		}
 	}
 	v.RollbackProceeds()
-	conn, err := v.ConnectSelf(ctx, server.RollbackIdentity)
+	conn, err := v.ConnectSelf(ctx, volume.RollbackIdentity)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func writeBack(ctx context.Context, v *server.Volume, b *writers.Rollback, targe
 }
 
 // rollbackPass copies the old content over every extent that has changed since.
-func rollbackPass(ctx context.Context, v *server.Volume, b *writers.Rollback, w *writer, old *timeline.LookBack) (sum copied, err error) {
+func rollbackPass(ctx context.Context, v *volume.Volume, b *writers.Rollback, w *writer, old *timeline.LookBack) (sum copied, err error) {
 	var total int64
 	for x, err := range old.Changed(ctx) {
 		if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -31,7 +32,7 @@ func spoilVolume(c *servertest.Cluster, r *rand.Rand, held []byte) []byte {
 		cl.Write(int64(off), p)
 		copy(now[off:], p)
 	}
-	if err := cl.Change(server.OpTrim, 1<<20, nil, 2<<20); err != nil {
+	if err := cl.Change(volume.OpTrim, 1<<20, nil, 2<<20); err != nil {
 		c.T.Fatal(err)
 	}
 	clear(now[1<<20 : 3<<20])
@@ -57,7 +58,7 @@ func TestRollbackRestoresASnapshotAndCanBeUndone(t *testing.T) {
 		c.Snapshot(0, "old")
 		now := spoilVolume(c, r, old)
 
-		for _, who := range []server.ClientInfo{{Identity: "backup", ReadOnly: true}, {Identity: "idle"}} { // they have written nothing
+		for _, who := range []volume.ClientInfo{{Identity: "backup", ReadOnly: true}, {Identity: "idle"}} { // they have written nothing
 			open := c.ConnectAs(2, who)
 			var refusal *client.CommandError
 			if _, err := servertest.Command[client.RollbackReport](t.Context(), c.Vol(0), "rollback", `{"to":"old"}`); !errors.As(err, &refusal) || !strings.Contains(refusal.Text, who.Identity) {
@@ -117,7 +118,7 @@ func TestRollbackOutlivesTheMaster(t *testing.T) {
 			c.Await(1, "going back", func(client.VolumeStatus) bool { return goesBack(c.Vol(1)) })
 			time.Sleep(time.Duration(r.Int64N(int64(1100 * time.Millisecond))))
 			if goesBack(c.Vol(1)) {
-				if _, err := c.Vol(1).Connect(t.Context(), server.ClientInfo{Identity: "db1"}); !errors.Is(err, server.ErrAborted) {
+				if _, err := c.Vol(1).Connect(t.Context(), volume.ClientInfo{Identity: "db1"}); !errors.Is(err, volume.ErrAborted) {
 					t.Errorf("a client is let in to a mixture: %v", err)
 				}
 			}
@@ -193,6 +194,6 @@ func TestEveryServerAdmitsClientsRightAfterARollback(t *testing.T) {
 }
 
 // goesBack reports whether a local snapshot records an unfinished rollback.
-func goesBack(v *server.Volume) bool {
+func goesBack(v *volume.Volume) bool {
 	return slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Back != 0 })
 }

@@ -7,9 +7,9 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -28,7 +28,7 @@ const (
 // writer pipelines changes over a connection. Overlapping changes take effect in the order
 // of submission. It is not safe for concurrent use.
 type writer struct {
-	conn     *server.Conn
+	conn     *volume.Conn
 	inflight []inflight // oldest first
 	bytes    int64      // of their payloads
 	err      error      // the first failure; nothing is submitted after it
@@ -44,9 +44,9 @@ type inflight struct {
 
 // submit starts a change, with a copy of data as the payload of an OpWrite. It returns the
 // error of an earlier change, if one has failed.
-func (w *writer) submit(ctx context.Context, kind server.OpKind, off, n int64, data []byte) error {
+func (w *writer) submit(ctx context.Context, kind volume.OpKind, off, n int64, data []byte) error {
 	next := inflight{extent: record.Extent{Lo: off, Hi: off + n}, done: make(chan error, 1)}
-	if kind == server.OpWrite {
+	if kind == volume.OpWrite {
 		next.bytes = n
 	}
 	overlaps := func(o inflight) bool { return o.extent.Overlaps(next.extent) }
@@ -56,8 +56,8 @@ func (w *writer) submit(ctx context.Context, kind server.OpKind, off, n int64, d
 	if w.err != nil {
 		return w.err
 	}
-	op := &server.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { next.done <- err }}
-	if kind == server.OpWrite {
+	op := &volume.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { next.done <- err }}
+	if kind == volume.OpWrite {
 		op.Data = w.conn.Alloc(int(n))
 		copy(op.Data, data)
 	}
@@ -95,7 +95,7 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 		return c, err
 	}
 	if n > chunkBytes {
-		return copied{bytes: n, hole: true}, w.submit(ctx, server.OpHole, off, n, nil)
+		return copied{bytes: n, hole: true}, w.submit(ctx, volume.OpHole, off, n, nil)
 	}
 	n = min(chunkBytes, end-off)
 	want, have := make([]byte, n), make([]byte, n)
@@ -103,8 +103,8 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 		return c, err
 	}
 	err = w.conn.ReadAt(ctx, have, off)
-	if _, lost := errors.AsType[*image.DamageError](err); lost && !errors.Is(err, server.ErrAborted) { // the write heals it
-		return copied{bytes: n, differed: true}, w.submit(ctx, server.OpWrite, off, n, want)
+	if _, lost := errors.AsType[*image.DamageError](err); lost && !errors.Is(err, volume.ErrAborted) { // the write heals it
+		return copied{bytes: n, differed: true}, w.submit(ctx, volume.OpWrite, off, n, want)
 	} else if err != nil {
 		return c, err
 	}
@@ -119,14 +119,14 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 }
 
 // nextRun returns the operation that turns the first n bytes of have into want, or 0 if they are equal.
-func nextRun(want, have []byte) (kind server.OpKind, n int64) {
+func nextRun(want, have []byte) (kind volume.OpKind, n int64) {
 	for lo := 0; lo < len(want); lo += blockBytes {
 		hi := min(lo+blockBytes, len(want))
-		op := server.OpWrite
+		op := volume.OpWrite
 		if bytes.Equal(want[lo:hi], have[lo:hi]) {
 			op = 0
 		} else if record.IsZero(want[lo:hi]) {
-			op = server.OpHole
+			op = volume.OpHole
 		}
 		if lo > 0 && op != kind {
 			break

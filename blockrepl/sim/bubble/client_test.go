@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // nbdClient is one identity with one connection at a time, as the kernel's NBD driver
@@ -42,7 +42,7 @@ const zombieMax = 10 * time.Second
 type attached struct {
 	c      *nbdClient
 	p      *process
-	conn   *server.Conn
+	conn   *volume.Conn
 	ctx    context.Context
 	cancel context.CancelFunc
 	over   bool // guarded by client.mu
@@ -139,7 +139,7 @@ func (c *nbdClient) attach(ctx context.Context, m *machine) bool {
 		stop := context.AfterFunc(pctx, cancel)
 		defer stop()
 		link := context.AfterFunc(ctx, a.cancel)
-		a.conn, err = p.srv.Volume(volumeName).Connect(a.ctx, server.ClientInfo{
+		a.conn, err = p.srv.Volume(volumeName).Connect(a.ctx, volume.ClientInfo{
 			Addr: c.identity, Identity: c.identity, Token: token, Takeover: !c.readOnly && !c.polite, ReadOnly: c.readOnly, StaleOK: c.stale,
 			Gone: func() bool { return false },
 			Abort: func(error) {
@@ -260,15 +260,15 @@ func (c *nbdClient) request(a *attached) {
 
 // submit sends a change over one connection.
 func (a *attached) submit(o *operation) {
-	w := &server.Write{Kind: server.OpWrite, Off: int64(o.lo * sector), Len: int64(o.n * sector)}
+	w := &volume.Write{Kind: volume.OpWrite, Off: int64(o.lo * sector), Len: int64(o.n * sector)}
 	switch {
 	case o.val != 0:
 		w.Data = a.conn.Alloc(o.n * sector)
 		fill(w.Data, o.val)
 	case o.id%2 == 0:
-		w.Kind = server.OpTrim
+		w.Kind = volume.OpTrim
 	default:
-		w.Kind = server.OpZero
+		w.Kind = volume.OpZero
 	}
 	w.Done = func(err error) { a.p.whenAwake(func() { a.answer(o, err) }) }
 	a.p.whenAwake(func() { a.conn.Submit(a.ctx, w) })
@@ -279,7 +279,7 @@ func (a *attached) answer(o *operation, err error) {
 	c := a.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if a.over || a.p.dead() || errors.Is(err, server.ErrAborted) {
+	if a.over || a.p.dead() || errors.Is(err, volume.ErrAborted) {
 		return // no reply reaches the client
 	}
 	for i, x := range c.pending {
@@ -342,12 +342,12 @@ func (w *world) readAll(m *machine) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	p := m.process()
-	var conn *server.Conn
+	var conn *volume.Conn
 	var err error
 	if p == nil {
 		w.fatalf("%s is off", m.name)
 	}
-	conn, err = p.srv.Volume(volumeName).Connect(ctx, server.ClientInfo{Addr: "final", Identity: "final", ReadOnly: true})
+	conn, err = p.srv.Volume(volumeName).Connect(ctx, volume.ClientInfo{Addr: "final", Identity: "final", ReadOnly: true})
 	if err != nil {
 		w.fatalf("connect to %s: %v", m.name, err)
 	}

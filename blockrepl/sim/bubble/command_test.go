@@ -16,7 +16,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 var cutOffs = flag.Int("cutoffs", 2, "how often each command is typed at a server that is cut off")
@@ -169,13 +169,13 @@ func (m *machine) typeCommand(what string, request any, patience time.Duration) 
 
 // putSector fills the first sector through m. The client stays attached until leave is called.
 func (w *world) putSector(m *machine, fill byte) (leave func()) {
-	conn, err := m.process().srv.Volume(volumeName).Connect(context.Background(), server.ClientInfo{Identity: "vm", Takeover: true})
+	conn, err := m.process().srv.Volume(volumeName).Connect(context.Background(), volume.ClientInfo{Identity: "vm", Takeover: true})
 	if err != nil {
 		w.fatalf("connect: %v", err)
 	}
 	p, done := conn.Alloc(sector), make(chan error, 1)
 	copy(p, bytes.Repeat([]byte{fill}, sector))
-	conn.Submit(context.Background(), &server.Write{Kind: server.OpWrite, Len: sector, Data: p, Done: func(err error) { done <- err }})
+	conn.Submit(context.Background(), &volume.Write{Kind: volume.OpWrite, Len: sector, Data: p, Done: func(err error) { done <- err }})
 	if err := <-done; err != nil {
 		w.fatalf("write: %v", err)
 	}
@@ -188,7 +188,7 @@ func (w *world) putSector(m *machine, fill byte) (leave func()) {
 // observe describes the volume as an operator sees it at m.
 func (w *world) observe(m *machine) string {
 	ctx, v := context.Background(), m.process().srv.Volume(volumeName)
-	conn, err := v.Connect(ctx, server.ClientInfo{Identity: "reader", ReadOnly: true})
+	conn, err := v.Connect(ctx, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 	if err != nil {
 		return err.Error()
 	}

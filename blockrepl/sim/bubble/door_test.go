@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -64,13 +65,13 @@ func (doorBackend) Query(context.Context, *door.Request, door.Question) (door.An
 
 func (b doorBackend) Connect(ctx context.Context, r *door.Request, c door.Client) (door.Upstream, door.Opened, error) {
 	v := b.srv.VolumeByID(r.ID)
-	if v == nil || !v.Exported() {
+	if v == nil || !v.State().HasCopy {
 		return nil, door.Opened{}, nbd.ErrUnknownExport
 	}
-	conn, err := v.Connect(ctx, server.ClientInfo{Addr: r.Addr, Door: r.Via, Identity: r.Identity, Token: r.Export.Token,
+	conn, err := v.Connect(ctx, volume.ClientInfo{Addr: r.Addr, Door: r.Via, Identity: r.Identity, Token: r.Export.Token,
 		ReadOnly: r.Export.ReadOnly, Route: r.Route, Resumed: r.Resume != nil, Gone: c.Gone, Abort: c.Abort})
-	if _, old := errors.AsType[*server.OldTokenError](err); old {
-		err = fmt.Errorf("%w: %v", server.ErrSuperseded, err)
+	if _, old := errors.AsType[*volume.OldTokenError](err); old {
+		err = fmt.Errorf("%w: %v", volume.ErrSuperseded, err)
 	}
 	if err == nil && r.Resume != nil {
 		if err = conn.Resume(ctx, *r.Resume); err != nil {
@@ -88,7 +89,7 @@ func (b doorBackend) Connect(ctx context.Context, r *door.Request, c door.Client
 
 // forDoor marks the errors after which a door tries another member.
 func forDoor(err error) error {
-	if errors.Is(err, server.ErrAborted) || errors.Is(err, server.ErrStopped) {
+	if errors.Is(err, volume.ErrAborted) || errors.Is(err, volume.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
 	return err
@@ -97,8 +98,8 @@ func forDoor(err error) error {
 // doorUpstream implements the part of door.Upstream that reads and writes need.
 type doorUpstream struct {
 	door.Upstream
-	conn    *server.Conn
-	volume  *server.Volume
+	conn    *volume.Conn
+	volume  *volume.Volume
 	resends bool
 }
 
@@ -107,9 +108,9 @@ func (u *doorUpstream) ReadAt(ctx context.Context, p []byte, off int64) error {
 }
 
 func (u *doorUpstream) Submit(ctx context.Context, r *nbd.Write) {
-	w := &server.Write{Kind: server.OpWrite, Off: r.Off, Len: r.Len, Data: r.Data}
+	w := &volume.Write{Kind: volume.OpWrite, Off: r.Off, Len: r.Len, Data: r.Data}
 	w.Done = func(err error) {
-		if u.resends && errors.Is(err, server.ErrAborted) {
+		if u.resends && errors.Is(err, volume.ErrAborted) {
 			r.Data = w.Payload()
 		}
 		r.Done(forDoor(err))
@@ -122,7 +123,7 @@ func (u *doorUpstream) SizeNow(ctx context.Context) (int64, error) {
 	return size, forDoor(err)
 }
 
-func (u *doorUpstream) Attach(ctx context.Context, t server.Trail) (record.Seq, error) {
+func (u *doorUpstream) Attach(ctx context.Context, t volume.Trail) (record.Seq, error) {
 	gen, err := u.conn.Attach(ctx, t)
 	return gen, forDoor(err)
 }

@@ -23,7 +23,7 @@ import (
 func (m *machine) diskOf(volume string) (disk string) {
 	p := m.process()
 	p.use(func(context.Context) {
-		if v := p.srv.Volume(volume); v != nil && v.Exported() {
+		if v := p.srv.Volume(volume); v != nil && v.State().HasCopy {
 			disk = p.srv.Disks().Of(v.Local().Image)
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/travel"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 )
 
 // A fleet keeps a model of its snapshots. A volume's only writer takes them between two writes, so it knows their
@@ -102,7 +102,7 @@ func (f *fleet) wantSnapshots() {
 }
 
 // compare returns what one copy still lacks. Wrong content is an error at once.
-func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *server.Volume) string {
+func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *volume.Volume) string {
 	if v == nil {
 		return "it does not run"
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 const (
@@ -310,7 +311,7 @@ func (c *fleetClient) run() {
 		}
 		p := m.process()
 		p.use(func(ctx context.Context) {
-			if v := p.srv.Volume(c.name); v != nil && v.Exported() {
+			if v := p.srv.Volume(c.name); v != nil && v.State().HasCopy {
 				_ = c.session(ctx, p, v, at) // it continues at another server
 			}
 		})
@@ -318,7 +319,7 @@ func (c *fleetClient) run() {
 }
 
 // session writes and verifies through one server for a while.
-func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume, at *string) error {
+func (c *fleetClient) session(ctx context.Context, p *process, v *volume.Volume, at *string) error {
 	length := max(4*peerTimeout, time.Duration(c.stays.Load()))
 	if at != nil {
 		length = 2 * fleetSettleMax
@@ -327,7 +328,7 @@ func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume,
 	defer cancel()
 	defer context.AfterFunc(c.f.ctx, cancel)() // the end of the test waits for the session
 	c.token++
-	conn, err := v.Connect(ctx, server.ClientInfo{Addr: c.name, Identity: c.name, Token: c.token, Gone: func() bool { return false }, Abort: func(error) { cancel() }})
+	conn, err := v.Connect(ctx, volume.ClientInfo{Addr: c.name, Identity: c.name, Token: c.token, Gone: func() bool { return false }, Abort: func(error) { cancel() }})
 	if err != nil {
 		return err
 	}
@@ -348,9 +349,9 @@ func (c *fleetClient) session(ctx context.Context, p *process, v *server.Volume,
 	return nil
 }
 
-func (c *fleetClient) write(ctx context.Context, conn *server.Conn) error {
+func (c *fleetClient) write(ctx context.Context, conn *volume.Conn) error {
 	done := make(chan error, 1)
-	w := &server.Write{Kind: server.OpWrite, Off: int64(c.off), Len: sector, Data: conn.Alloc(sector), Done: func(err error) { done <- err }}
+	w := &volume.Write{Kind: volume.OpWrite, Off: int64(c.off), Len: sector, Data: conn.Alloc(sector), Done: func(err error) { done <- err }}
 	copy(w.Data, c.content[c.off:])
 	conn.Submit(ctx, w)
 	select {

@@ -20,7 +20,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 var groups = flag.Int("groups", 2, "how many schedules with group snapshots run")
@@ -85,7 +85,7 @@ func (c *chain) once(at, step string, do func() bool) {
 
 // volumeConn is the writer's connection to one volume.
 type volumeConn struct {
-	conn *server.Conn
+	conn *volume.Conn
 	ctx  context.Context // ends with the connection
 	end  context.CancelFunc
 }
@@ -112,8 +112,8 @@ func (c *chain) connect(m *machine, name string, token uint64) (l volumeConn) {
 	p.use(func(ctx context.Context) {
 		l.ctx, l.end = context.WithCancel(ctx)
 		defer time.AfterFunc(peerTimeout, l.end).Stop()
-		if v, end := p.srv.Volume(name), l.end; v != nil && v.Exported() {
-			l.conn, _ = v.Connect(l.ctx, server.ClientInfo{Addr: name, Identity: name, Token: token, Gone: func() bool { return false }, Abort: func(error) { end() }})
+		if v, end := p.srv.Volume(name), l.end; v != nil && v.State().HasCopy {
+			l.conn, _ = v.Connect(l.ctx, volume.ClientInfo{Addr: name, Identity: name, Token: token, Gone: func() bool { return false }, Abort: func(error) { end() }})
 		}
 	})
 	if l.conn == nil {
@@ -130,12 +130,12 @@ func (c *chain) write(l *volumeConn, n uint64) bool {
 	ctx, cancel := context.WithTimeout(l.ctx, 3*peerTimeout)
 	defer cancel()
 	done := make(chan error, 1)
-	w := &server.Write{Kind: server.OpWrite, Len: sector, Data: l.conn.Alloc(sector), Done: func(err error) { done <- err }}
+	w := &volume.Write{Kind: volume.OpWrite, Len: sector, Data: l.conn.Alloc(sector), Done: func(err error) { done <- err }}
 	binary.BigEndian.PutUint64(w.Data, n)
 	l.conn.Submit(ctx, w)
 	select {
 	case err := <-done:
-		if err != nil && ctx.Err() == nil && !errors.Is(err, server.ErrAborted) && !errors.Is(err, server.ErrStopped) {
+		if err != nil && ctx.Err() == nil && !errors.Is(err, volume.ErrAborted) && !errors.Is(err, volume.ErrStopped) {
 			c.errorf("write %d: %v", n, err)
 		}
 		return err == nil

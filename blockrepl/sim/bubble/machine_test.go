@@ -14,8 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
@@ -24,8 +22,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // machine is one server: a disk that survives, and at times a process.
@@ -189,7 +189,7 @@ func (m *machine) options(p *process) server.Options {
 	if w.witness != nil {
 		v.Witnesses = []record.ServerID{w.witness.id}
 	}
-	o.Volumes = []server.VolumeOptions{v}
+	o.Volumes = []volume.Options{v}
 	if w.change != nil {
 		w.change(m, &o)
 	}

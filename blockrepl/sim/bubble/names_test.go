@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -177,7 +178,7 @@ func TestRemovalTypedAtAFormerMemberIsDecidedAtTheMaster(t *testing.T) {
 		id := f.mustCreateOn("v", "abc")
 		f.replace("v", "c", "d")
 		f.at("d", func(ctx context.Context, s *server.Server) {
-			if _, err := s.Volume("v").Connect(ctx, server.ClientInfo{Identity: "x"}); err != nil {
+			if _, err := s.Volume("v").Connect(ctx, volume.ClientInfo{Identity: "x"}); err != nil {
 				f.errorf("connect: %v", err)
 			}
 		})
@@ -185,7 +186,7 @@ func TestRemovalTypedAtAFormerMemberIsDecidedAtTheMaster(t *testing.T) {
 			f.errorf("under a client: %v", err)
 		}
 		f.at("c", func(_ context.Context, s *server.Server) {
-			if v := s.VolumeByID(id); v == nil || !v.IsStale() {
+			if v := s.VolumeByID(id); v == nil || !s.Lifecycle().IsStale(v) {
 				f.errorf("c has dropped its copy at once, or would serve it")
 			}
 		})
@@ -448,7 +449,7 @@ func (s *nameSchedule) command(crashes bool) {
 // outlastOldNames waits as long as an old name may stay. A member that restarts during a rename keeps it for clients
 // that may reconnect.
 func (s *nameSchedule) outlastOldNames() {
-	for end := time.Now().Add(lifecycle.OldNameKept); time.Now().Before(end); time.Sleep(peerTimeout) {
+	for end := time.Now().Add(volume.OldNameKept); time.Now().Before(end); time.Sleep(peerTimeout) {
 		living := s.machines[0].process().srv.Directory().Table().Volumes(directory.Living)
 		if !slices.ContainsFunc(living, func(d directory.Volume) bool { return len(d.Also) > 0 }) {
 			return

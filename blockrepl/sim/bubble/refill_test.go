@@ -17,7 +17,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 var refills = flag.Int("refills", 4, "how many schedules with clones and rollbacks run")
@@ -99,7 +99,7 @@ type refillUser struct {
 // prepare takes two snapshots that differ in scattered blocks. The first ends with a long hole.
 func (u *refillUser) prepare() {
 	w, m := u.s.w, u.s.w.machines[0]
-	conn, err := m.process().srv.Volume(volumeName).Connect(context.Background(), server.ClientInfo{Identity: "db1"})
+	conn, err := m.process().srv.Volume(volumeName).Connect(context.Background(), volume.ClientInfo{Identity: "db1"})
 	if err != nil {
 		w.fatalf("connect: %v", err)
 	}
@@ -111,7 +111,7 @@ func (u *refillUser) prepare() {
 			copy(p, bytes.Repeat([]byte{byte(1 + u.rng.IntN(255))}, len(p)))
 			off := sector * u.rng.IntN((span-len(p))/sector)
 			copy(content[off:], p)
-			conn.Submit(context.Background(), &server.Write{Kind: server.OpWrite, Off: int64(off), Len: int64(len(p)), Data: p, Done: func(err error) { done <- err }})
+			conn.Submit(context.Background(), &volume.Write{Kind: volume.OpWrite, Off: int64(off), Len: int64(len(p)), Data: p, Done: func(err error) { done <- err }})
 			if err := <-done; err != nil {
 				w.fatalf("write: %v", err)
 			}
@@ -166,7 +166,7 @@ func (u *refillUser) check(m *machine, name string) (read bool) {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
 		if v := p.srv.Volume(name); v != nil {
-			if conn, err := v.Connect(ctx, server.ClientInfo{Identity: "reader", ReadOnly: true}); err == nil {
+			if conn, err := v.Connect(ctx, volume.ClientInfo{Identity: "reader", ReadOnly: true}); err == nil {
 				defer conn.Close()
 				defer conn.Leave()
 				read = conn.ReadAt(ctx, got, 0) == nil

@@ -14,14 +14,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 var rots = flag.Int("rots", 3, "how many random schedules of rot run")
@@ -337,12 +337,12 @@ func (s *rotSchedule) runClient() {
 		p := s.machines[r.IntN(len(s.machines))].process()
 		p.use(func(ctx context.Context) {
 			v := p.srv.Volume(rotVolume)
-			if v == nil || !v.Exported() {
+			if v == nil || !v.State().HasCopy {
 				return
 			}
 			ctx, cancel := context.WithTimeout(ctx, 3*peerTimeout)
 			defer cancel()
-			conn, err := v.Connect(ctx, server.ClientInfo{Addr: "rot", Identity: "rot", Token: token, Abort: func(error) { cancel() }})
+			conn, err := v.Connect(ctx, volume.ClientInfo{Addr: "rot", Identity: "rot", Token: token, Abort: func(error) { cancel() }})
 			for ; err == nil && ctx.Err() == nil; sleep(ctx, peerTimeout/5) {
 				err = s.round(ctx, p, conn, r)
 			}
@@ -352,7 +352,7 @@ func (s *rotSchedule) runClient() {
 }
 
 // round writes a sector, a block or more, and reads a few blocks.
-func (s *rotSchedule) round(ctx context.Context, p *process, conn *server.Conn, r *rand.Rand) error {
+func (s *rotSchedule) round(ctx context.Context, p *process, conn *volume.Conn, r *rand.Rand) error {
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
@@ -369,7 +369,7 @@ func (s *rotSchedule) round(ctx context.Context, p *process, conn *server.Conn, 
 	}
 	s.unsure = true
 	done := make(chan error, 1)
-	w := &server.Write{Kind: server.OpWrite, Off: int64(s.off), Len: int64(s.n), Data: conn.Alloc(s.n), Done: func(err error) { done <- err }}
+	w := &volume.Write{Kind: volume.OpWrite, Off: int64(s.off), Len: int64(s.n), Data: conn.Alloc(s.n), Done: func(err error) { done <- err }}
 	copy(w.Data, s.content[s.off:])
 	conn.Submit(ctx, w)
 	select {
@@ -389,7 +389,7 @@ func (s *rotSchedule) round(ctx context.Context, p *process, conn *server.Conn, 
 		block := r.IntN(rotBlocks)
 		err := conn.ReadAt(ctx, got, int64(block*rotBlock))
 		switch {
-		case p.dead() || errors.Is(err, server.ErrAborted):
+		case p.dead() || errors.Is(err, volume.ErrAborted):
 			return errors.Join(err, errOff)
 		case err != nil && !s.doomed[block]:
 			s.errorf("block %d at %s: %v, although a copy has it", block, p.m.name, err)

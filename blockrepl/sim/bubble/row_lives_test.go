@@ -10,13 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // Power fails while volumes are created, renamed and removed. Each command is finished or undone, equally on
@@ -82,7 +82,7 @@ func (w *world) useVolumes(i int) {
 
 func (w *world) changeVolume(p *process, r *rand.Rand, name, to string) {
 	what, do := "create", func(ctx context.Context) error {
-		_, err := p.srv.CreateVolume(ctx, server.VolumeOptions{Name: name, Size: 1 << 16}, false)
+		_, err := p.srv.CreateVolume(ctx, volume.Options{Name: name, Size: 1 << 16}, false)
 		return err
 	}
 	switch r.IntN(4) {

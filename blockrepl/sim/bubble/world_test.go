@@ -16,14 +16,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // Bounds and sizes. Times are virtual.
@@ -49,7 +49,7 @@ type world struct {
 	net      *network
 	machines []*machine
 	witness  *machine // one of them, which holds no data; nil: none
-	volume   server.VolumeOptions
+	volume   volume.Options
 	ring     int64
 	memTable uint64
 	large    int64         // journal.Options.LargeBytes
@@ -76,7 +76,7 @@ func inBubble(t *testing.T, seed uint64, n int, body func(w *world)) {
 	seedRuntime(seed)
 	synctest.Test(t, func(*testing.T) {
 		w = &world{seed: seed, begin: time.Now(), net: newNetwork(seed), logs: map[string]int{}, ring: 1 << 20, memTable: 1 << 20}
-		w.volume = server.VolumeOptions{Name: volumeName, Size: sectors * sector, OnDegraded: roster.Suspend}
+		w.volume = volume.Options{Name: volumeName, Size: sectors * sector, OnDegraded: roster.Suspend}
 		for i := range n {
 			name := string(rune('a' + i))
 			w.machines = append(w.machines, &machine{w: w, i: i, id: record.MustServerID(name), name: name, mem: vfs.NewCrashableMem()})

@@ -45,7 +45,7 @@ var healing = area{"blockrepl", []mutation{
 		{"from.Role == Copy && !r.HasInSync(from.ID):", "from.Role == Copy:"},
 	}},
 	{"count a former copy against its own volume", test("TestFormerCopyIsReusedOrNamed"), edits{
-		{"return h.imageBytes(&e)", "return 0 * h.imageBytes(&e)"},
+		{"return s.imageBytes(&e)", "return 0 * s.imageBytes(&e)"},
 	}},
 	{"call an emptied server full for ever", test("TestServerThatWasEmptiedForAFullDiskTakesVolumesAgain"), edits{
 		{"return err != nil || free < d.Need", "return err != nil || free >= 0"},

@@ -4,7 +4,7 @@ package mutants
 var repairs = area{"blockrepl", []mutation{
 	// Self-repair.
 	{"repair no read", test("TestReadsRepairRotInDifferentBlocksOfAllCopies"), edits{
-		{"return v.scrubber != nil && v.scrubber.Mend(damage.Extents())", "return false"},
+		{"return v.Scrubber != nil && v.Scrubber.Mend(damage.Extents())", "return false"},
 	}},
 	{"restore bytes that miss the sum", test("TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite"), edits{
 		{" || im.sumOf(lo) != sums.Of(lo, p) {", " {"},

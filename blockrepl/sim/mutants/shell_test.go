@@ -74,7 +74,7 @@ var shell = area{"blockrepl", []mutation{
 		{"c := image.Change{Kind: a.kindOf(rec), Off: rec.Offset, Len: rec.Length}", "if rec.Kind == record.KindZero { continue }; c := image.Change{Kind: a.kindOf(rec), Off: rec.Offset, Len: rec.Length}"},
 	}},
 	{"apply on over a reset", test("TestServerThatLostItsDataIsResynced"), edits{
-		{"v.applier.Reset(s.Reset.Seq)", ""},
+		{"v.Applier.Reset(s.Reset.Seq)", ""},
 	}},
 	{"store the small state without its records", bubble(0), edits{
 		{"if s.Hard != nil {\n\t\tops", "if s.Hard != nil && len(s.Records) == 0 {\n\t\tops"},

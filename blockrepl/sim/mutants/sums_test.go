@@ -53,7 +53,7 @@ var sumsFiles = area{"blockrepl/store/sums", []mutation{
 }}
 
 // sumsUse are the rules by which a server decides that sums belong to an image.
-var sumsUse = area{"blockrepl/server", []mutation{
+var sumsUse = area{"blockrepl/volume", []mutation{
 	{"S1: keep sums that an older version has outdated", test("TestImageLosesItsSumsIfTheyCannotBeTrusted/an_older_version_ran"), edits{
 		{"if err != nil || summed {", "if err != nil || summed || true {"},
 	}},

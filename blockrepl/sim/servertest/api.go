@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // apis maps each running server to its API. Tests poll the status, and an API is expensive to build.
@@ -29,7 +30,7 @@ func APIOf(s *server.Server) *admin.API {
 }
 
 // Command sends a command for v to the admin API of its server.
-func Command[Report any](ctx context.Context, v *server.Volume, what, body string) (report Report, err error) {
+func Command[Report any](ctx context.Context, v *volume.Volume, what, body string) (report Report, err error) {
 	rec := httptest.NewRecorder()
 	APIOf(ServerOf(v)).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodPost, "/v1/volumes/"+v.Name()+"/"+what, strings.NewReader(body)))
 	if rec.Code == http.StatusOK {
@@ -53,7 +54,7 @@ func Ask[T any](t *testing.T, s *server.Server, method, path, body string) (T, i
 }
 
 // ServerOf returns the running server that has v.
-func ServerOf(v *server.Volume) *server.Server {
+func ServerOf(v *volume.Volume) *server.Server {
 	for key := range apis.Range {
 		if s := key.(*server.Server); slices.Contains(s.Volumes(), v) {
 			return s

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -88,7 +89,7 @@ func MemCluster(t *testing.T, n int, change func(*server.Options)) (*Cluster, []
 
 func clusterOn(t *testing.T, n int, change func(*server.Options), newDisk func() *vfs.MemFS) (*Cluster, []*vfs.MemFS) {
 	mem := new(peertest.Net)
-	c := &Cluster{T: t, Servers: make([]*server.Server, n), Volume: server.VolumeOptions{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
+	c := &Cluster{T: t, Servers: make([]*server.Server, n), Volume: volume.Options{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 	var disks []*vfs.MemFS
 	for _, id := range []string{"a", "b", "c", "d"}[:n] {
 		c.Addrs = append(c.Addrs, server.ServerAddr{ID: mustID(id), Addr: id})

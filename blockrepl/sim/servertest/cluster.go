@@ -25,6 +25,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"go.uber.org/goleak"
@@ -36,7 +37,7 @@ type Cluster struct {
 	T       *testing.T
 	dir     string
 	Addrs   []server.ServerAddr
-	Volume  server.VolumeOptions  // configured on every server
+	Volume  volume.Options        // configured on every server
 	Servers []*server.Server      // nil: not running
 	Change  func(*server.Options) // adjusts the options at each start; may be nil
 	memory  func(*server.Options) // before Change, in a bubble (bubble.go)
@@ -60,7 +61,7 @@ func NewCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 		id := record.MustServerID(string(rune('a' + i)))
 		c.Addrs = append(c.Addrs, server.ServerAddr{ID: id, Addr: freeAddr(t)})
 	}
-	c.Volume = server.VolumeOptions{Name: "vol0", Size: VolumeSize, OnDegraded: roster.Suspend}
+	c.Volume = volume.Options{Name: "vol0", Size: VolumeSize, OnDegraded: roster.Suspend}
 	for _, a := range c.Addrs {
 		c.Volume.Servers = append(c.Volume.Servers, a.ID)
 	}
@@ -121,7 +122,7 @@ func (l testLog) Write(p []byte) (int, error) {
 func (c *Cluster) Options(i int) server.Options {
 	o := server.Options{
 		Cluster: "lab", ID: c.Addrs[i].ID, DataDir: filepath.Join(c.dir, c.Addrs[i].ID.String()),
-		Peers: c.Addrs[i].Addr, Servers: c.Addrs, Volumes: []server.VolumeOptions{c.Volume},
+		Peers: c.Addrs[i].Addr, Servers: c.Addrs, Volumes: []volume.Options{c.Volume},
 		PeerTimeout: time.Second, Version: "test",
 		Logger: slog.New(slog.NewTextHandler(testLog{c.T}, nil)).With("at", c.Addrs[i].ID.String()),
 		OpenJournal: func(o journal.Options) (*journal.Journal, error) {
@@ -212,7 +213,7 @@ func (c *Cluster) Stop(i int, handover bool) {
 }
 
 // Vol returns the volume on server i.
-func (c *Cluster) Vol(i int) *server.Volume { return c.Servers[i].Volume(c.Volume.Name) }
+func (c *Cluster) Vol(i int) *volume.Volume { return c.Servers[i].Volume(c.Volume.Name) }
 
 // Status returns the volume's status on server i. It asks again if the loop does not answer in time, as on a
 // stalled machine.
@@ -225,7 +226,7 @@ func (c *Cluster) Status(i int) client.VolumeStatus {
 		if st.UUID != "" || ctx.Err() != nil {
 			return st
 		}
-		if _, err := v.Status(ctx); errors.Is(err, server.ErrStopped) {
+		if _, err := v.Status(ctx); errors.Is(err, volume.ErrStopped) {
 			return st
 		}
 	}
@@ -259,17 +260,17 @@ func (c *Cluster) AwaitHealthy(which ...int) {
 
 // Conn is a client of a test: its calls wait for the outcome.
 type Conn struct {
-	*server.Conn
+	*volume.Conn
 	c *Cluster
 }
 
 // Connect attaches a client to server i.
 func (c *Cluster) Connect(i int, identity string) *Conn {
-	return c.ConnectAs(i, server.ClientInfo{Identity: identity})
+	return c.ConnectAs(i, volume.ClientInfo{Identity: identity})
 }
 
 // ConnectAs is like Connect, with all of a client's options.
-func (c *Cluster) ConnectAs(i int, info server.ClientInfo) *Conn {
+func (c *Cluster) ConnectAs(i int, info volume.ClientInfo) *Conn {
 	c.T.Helper()
 	tc := &Conn{c: c}
 	info.Addr = "test"
@@ -285,10 +286,10 @@ func (c *Cluster) ConnectAs(i int, info server.ClientInfo) *Conn {
 }
 
 // begin submits one change; its end comes over the channel.
-func (tc *Conn) begin(kind server.OpKind, off int64, data []byte, n int64) <-chan error {
+func (tc *Conn) begin(kind volume.OpKind, off int64, data []byte, n int64) <-chan error {
 	done := make(chan error, 1)
-	w := &server.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
-	if kind == server.OpWrite {
+	w := &volume.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
+	if kind == volume.OpWrite {
 		w.Data, w.Len = tc.Alloc(len(data)), int64(len(data))
 		copy(w.Data, data)
 	}
@@ -297,7 +298,7 @@ func (tc *Conn) begin(kind server.OpKind, off int64, data []byte, n int64) <-cha
 }
 
 // Change submits one change and waits for its end.
-func (tc *Conn) Change(kind server.OpKind, off int64, data []byte, n int64) error {
+func (tc *Conn) Change(kind volume.OpKind, off int64, data []byte, n int64) error {
 	select {
 	case err := <-tc.begin(kind, off, data, n):
 		return err
@@ -309,7 +310,7 @@ func (tc *Conn) Change(kind server.OpKind, off int64, data []byte, n int64) erro
 // Write fails the test unless the write succeeds.
 func (tc *Conn) Write(off int64, data []byte) {
 	tc.c.T.Helper()
-	if err := tc.Change(server.OpWrite, off, data, 0); err != nil {
+	if err := tc.Change(volume.OpWrite, off, data, 0); err != nil {
 		tc.c.T.Fatalf("write %d bytes at %d: %v", len(data), off, err)
 	}
 }

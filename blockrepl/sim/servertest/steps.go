@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // AwaitArchive waits until the archive has a base and all committed records.
@@ -173,7 +174,7 @@ func (c *Cluster) PassName(name string, servers ...string) {
 func (c *Cluster) WantVolume(want []byte, which ...int) {
 	c.T.Helper()
 	for _, i := range which {
-		cl := c.ConnectAs(i, server.ClientInfo{Identity: "reader", ReadOnly: true})
+		cl := c.ConnectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 		if got := cl.Read(0, len(want)); !bytes.Equal(got, want) {
 			c.T.Errorf("server %s has other content", c.Addrs[i].ID)
 		}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -21,7 +21,7 @@ func TestRebuildAndOtherWorkNeverGetTheSameSpace(t *testing.T) {
 		l.Must(b.Take("move", book.Claim{On: other, Request: placement.Request{Bytes: driveBytes}}))
 		l.drives[hit].Fail()
 		l.await("the rebuild lacks space", func() bool { return strings.Contains(l.status(0, "hit").Reason, "too little space") })
-		o := server.VolumeOptions{Name: "new", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID}}
+		o := volume.Options{Name: "new", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID}}
 		if _, err := l.Servers[0].CreateVolume(t.Context(), o, false); err == nil || !strings.Contains(err.Error(), "lacks") {
 			t.Errorf("create: got %v, want a lack of space", err)
 		}
@@ -51,9 +51,9 @@ func TestDiskAtItsReserveIsReportedOnce(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		fill(0)
-		need := l.Servers[0].FullDisks()[0].Need
+		need := l.Servers[0].Host().FullDisks()[0].Need
 		for range 3 {
-			if fill(need + 8<<20); len(l.Servers[0].FullDisks()) > 0 {
+			if fill(need + 8<<20); len(l.Servers[0].Host().FullDisks()) > 0 {
 				t.Error("the disk is still full")
 			}
 			fill(need - 8<<20)
@@ -77,7 +77,7 @@ func TestVolumeThatFitsNowhereIsRefusedByAll(t *testing.T) {
 		l.Start(0, 1, 2)
 		l.linked()
 		for copies := 1; copies <= 3; copies++ {
-			_, err := l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "huge", Size: 8 << 40, Copies: copies}, false)
+			_, err := l.Servers[0].CreateVolume(t.Context(), volume.Options{Name: "huge", Size: 8 << 40, Copies: copies}, false)
 			if err == nil || !strings.Contains(err.Error(), "but none can have it") {
 				t.Errorf("%d copies: got %v", copies, err)
 			}

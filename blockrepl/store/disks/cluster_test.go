@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -70,7 +71,7 @@ func (l *lab) set() *disks.Set { return l.Servers[0].Disks() }
 // create makes a volume that holds its own name, and returns its disk on a.
 func (l *lab) create(name string, p roster.Placement) string {
 	l.T.Helper()
-	o := server.VolumeOptions{Name: name, Size: 1 << 20, Placement: p}
+	o := volume.Options{Name: name, Size: 1 << 20, Placement: p}
 	for _, a := range l.Addrs {
 		o.Servers = append(o.Servers, a.ID)
 	}
@@ -427,9 +428,9 @@ func TestNewMemberGetsADiskWithTheVolumesTags(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		l.tables = []disks.Config{table("d0"), table("d1", "ssd")}
 		l.Start(0, 1, 2)
-		o := server.VolumeOptions{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[1].ID, l.Addrs[2].ID}, Placement: roster.Placement{Tags: "ssd"}}
+		o := volume.Options{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[1].ID, l.Addrs[2].ID}, Placement: roster.Placement{Tags: "ssd"}}
 		l.Must(l.Servers[1].CreateVolume(t.Context(), o, false))
-		l.Must(nil, l.Servers[1].Volume("v").Invite(t.Context(), l.Addrs[0].ID, roster.Copy))
+		l.Must(nil, l.Servers[1].Lifecycle().Invite(t.Context(), l.Servers[1].Volume("v"), l.Addrs[0].ID, roster.Copy, true))
 		if got := l.diskOf("v"); got != "d1" {
 			t.Errorf("the copy is on %s", got)
 		}
@@ -441,7 +442,7 @@ func TestFullDiskStrandsOnlyItsOwnCopies(t *testing.T) {
 		hit, other := l.two(time.Hour)
 		l.drives[hit].Fill(0)
 		l.await("the disk is reported as full", func() bool {
-			full := l.Servers[0].FullDisks()
+			full := l.Servers[0].Host().FullDisks()
 			return len(full) == 1 && full[0].Path == pathOf(hit)
 		})
 		l.write(0, "other", "still")

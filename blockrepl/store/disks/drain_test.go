@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // "Can be pulled" was said after the only copy had moved to another directory of the same drive.
@@ -31,7 +32,7 @@ func TestDiskCannotBePulledWhileItsDriveIsInUse(t *testing.T) {
 		if l.set().Carries("x", l.Options(0).DataDir) {
 			t.Skip("the temporary directory is in /dev/shm")
 		}
-		l.Must(l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "v", Size: 1 << 20}, true))
+		l.Must(l.Servers[0].CreateVolume(t.Context(), volume.Options{Name: "v", Size: 1 << 20}, true))
 		l.write(0, "v", "first")
 		drain := func(disk string) (r client.MoveReport) {
 			l.Must(l.Operator(0).DrainDisk(t.Context(), client.DiskDrainRequest{Server: "a", Disk: disk}))
@@ -54,14 +55,14 @@ func TestDiskCannotBePulledWhileItsDriveIsInUse(t *testing.T) {
 		// The empty disk beside it looks better than the other drive, which has a copy.
 		l.Must(nil, errors.Join(l.set().SetDraining("x", false), l.set().SetDraining("y", false)))
 		l.Must(nil, l.Servers[0].UseDisks([]disks.Config{{Name: "x", Path: drive + "/x", Tags: []string{"t"}}, l.tables[1], other}))
-		l.Must(l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "w", Size: 1 << 20, Placement: roster.Placement{Tags: "t"}}, true))
+		l.Must(l.Servers[0].CreateVolume(t.Context(), volume.Options{Name: "w", Size: 1 << 20, Placement: roster.Placement{Tags: "t"}}, true))
 		other.Tags = []string{"t"}
 		l.Must(nil, l.Servers[0].UseDisks([]disks.Config{l.tables[0], {Name: "y", Path: drive + "/y", Tags: other.Tags}, other}))
 		drain("x")
 		if l.diskOf("w") != "other" {
 			t.Errorf("the copy has moved to %s, although another drive had space", l.diskOf("w"))
 		}
-		if stays, _ := l.Servers[0].DiskStays(t.Context(), l.Addrs[0].ID, "other"); !strings.Contains(stays.Why, "data directory") {
+		if stays, _ := l.Servers[0].Storage().DiskStays(t.Context(), l.Addrs[0].ID, "other"); !strings.Contains(stays.Why, "data directory") {
 			t.Errorf("a disk beside the data directory: %+v", stays)
 		}
 		l.Kill(0)

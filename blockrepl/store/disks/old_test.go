@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,7 +18,7 @@ import (
 func (l *lab) pair() string {
 	l.T.Helper()
 	l.Start(0, 1, 2)
-	l.Must(l.Servers[1].CreateVolume(l.T.Context(), server.VolumeOptions{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[1].ID, l.Addrs[0].ID},
+	l.Must(l.Servers[1].CreateVolume(l.T.Context(), volume.Options{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[1].ID, l.Addrs[0].ID},
 		Witnesses: []record.ServerID{l.Addrs[2].ID}, OnDegraded: roster.Majority, Placement: roster.Placement{HealAfter: 20 * time.Second}}, false))
 	l.healthy("v")
 	l.write(1, "v", "first")
@@ -195,7 +195,7 @@ func TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost(t *testing.T) {
 func TestOnlyCopyOnAReplacedDiskIsCalledLostAndReturnsWithTheOldDisk(t *testing.T) {
 	inLab(t, func(t *testing.T, l *lab) {
 		l.Start(0, 1, 2)
-		l.Must(l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID}}, false))
+		l.Must(l.Servers[0].CreateVolume(t.Context(), volume.Options{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID}}, false))
 		l.write(0, "v", "first")
 		disk := l.diskOf("v")
 		fresh := l.rack.Add(pathOf(disk), driveBytes)

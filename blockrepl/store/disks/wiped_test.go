@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -37,7 +38,7 @@ func onHost(t *testing.T, withDisk bool, body func(t *testing.T, h *host)) {
 			}
 		})
 		h.Start(0)
-		h.Must(h.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "v", Size: 1 << 20}, true))
+		h.Must(h.Servers[0].CreateVolume(t.Context(), volume.Options{Name: "v", Size: 1 << 20}, true))
 		h.write(0, "v", "first")
 		time.Sleep(10 * time.Second) // past the checkpoint, so that no redo brings the block back
 		var err error
@@ -110,7 +111,7 @@ func TestVerifyDoesNotVouchForADeletedImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &lab{Cluster: servertest.NewDiskCluster(t, 3, func(o *server.Options) { o.Volumes = nil })}
 		l.Start(0, 1, 2)
-		l.Must(l.Servers[0].CreateVolume(t.Context(), server.VolumeOptions{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID, l.Addrs[1].ID, l.Addrs[2].ID}}, false))
+		l.Must(l.Servers[0].CreateVolume(t.Context(), volume.Options{Name: "v", Size: 1 << 20, Servers: []record.ServerID{l.Addrs[0].ID, l.Addrs[1].ID, l.Addrs[2].ID}}, false))
 		l.healthy("v")
 		l.write(0, "v", "first")
 		unchecked := func() (servers []string) {

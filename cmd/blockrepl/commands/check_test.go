@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/internal/cmdtest"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -162,7 +163,7 @@ func TestMisnamedDataDirectoryGivesAdvice(t *testing.T) {
 	a, b := record.MustServerID("a"), record.MustServerID("b")
 	o := server.Options{Cluster: "typo", ID: a, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
 		Servers: []server.ServerAddr{{ID: a, Addr: "127.0.0.1:0"}, {ID: b, Addr: "127.0.0.1:1"}},
-		Volumes: []server.VolumeOptions{{Name: "vol0", Size: 1 << 20, Servers: []record.ServerID{a, b}}}}
+		Volumes: []volume.Options{{Name: "vol0", Size: 1 << 20, Servers: []record.ServerID{a, b}}}}
 	s, err := server.NewServer(o)
 	if err != nil {
 		t.Fatal(err)

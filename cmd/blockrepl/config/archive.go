@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/archiver"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 

@@ -7,10 +7,10 @@ import (
 	"io/fs"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
@@ -107,7 +107,7 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		}
 		path := v.ImagePath(c.Data)
 		if i := slices.IndexFunc(created, func(e datadir.Entry) bool { return e.Name == v.Name && !e.IsRemoved() }); i >= 0 {
-			if at := created[i].Path(c.Data); v.Image == "" || c.onDisk(at) || server.ImageThere(at) == nil {
+			if at := created[i].Path(c.Data); v.Image == "" || c.onDisk(at) || volume.ImageThere(at) == nil {
 				path = at // a renamed volume keeps its image path
 			}
 		}
@@ -116,7 +116,7 @@ func (c *Config) checkLogs(logs []datadir.NamedLog) []error {
 		}
 		err := image.Fits(path, cmp.Or(want.Size, int64(v.Size)), want.Grow)
 		if err == nil && want.Size != 0 {
-			err = server.ImageThere(path)
+			err = volume.ImageThere(path)
 		}
 		if errors.Is(err, image.ErrSize) || errors.Is(err, fs.ErrNotExist) { // checkImage reports other errors
 			p.add(fmt.Errorf("volume %q: image %s: %w", v.Name, path, err))

@@ -271,7 +271,7 @@ func (d *process) warnOpen(ln listener) {
 
 // stop shuts down gracefully and waits.
 func (d *process) stop(handover bool) error {
-	d.server.AwaitSaves()
+	d.server.Host().AwaitSaves()
 	began := time.Now()
 	d.keepClients() // first, while their requests can still be answered
 	drained := make(chan struct{})

@@ -8,8 +8,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -17,8 +17,8 @@ import (
 // disk adapts a volume connection to nbd.Disk and door.Link. FUA needs no handling, because every write is
 // durable on all in-sync servers before it completes.
 type disk struct {
-	conn    *server.Conn
-	volume  *server.Volume
+	conn    *volume.Conn
+	volume  *volume.Volume
 	flow    *throttle.Flow
 	resends bool // the caller resends aborted writes, and needs their data back
 	dirty   dirty
@@ -59,7 +59,7 @@ func (d *disk) Free(p []byte) { d.conn.Free(p) }
 
 // write carries an NBD write to the volume. It is pooled, so that requests do not allocate in steady state.
 type write struct {
-	server.Write
+	volume.Write
 	request *nbd.Write
 	resends bool
 }
@@ -78,10 +78,10 @@ func newWrite() *write {
 // finish returns w to the pool and completes the request.
 func (w *write) finish(err error) {
 	r := w.request
-	if err != nil && w.resends && errors.Is(err, server.ErrAborted) {
+	if err != nil && w.resends && errors.Is(err, volume.ErrAborted) {
 		r.Data = w.Payload()
 	}
-	*w = write{Write: server.Write{Done: w.Done}}
+	*w = write{Write: volume.Write{Done: w.Done}}
 	writes.Put(w)
 	r.Done(clientError(err))
 }
@@ -104,16 +104,16 @@ const holeMin = 64 << 10
 // opKind maps an NBD request to an operation. Zeroes that need not stay allocated become a hole, because an
 // allocated extent of zeroes is reported as data once it has been read. A trim is always carried out, since
 // it must free space on every server.
-func opKind(r *nbd.Write) server.OpKind {
+func opKind(r *nbd.Write) volume.OpKind {
 	switch {
 	case r.Op == nbd.OpTrim:
-		return server.OpTrim
+		return volume.OpTrim
 	case r.Op == nbd.OpZero && !r.NoHole && r.Len >= holeMin:
-		return server.OpHole
+		return volume.OpHole
 	case r.Op == nbd.OpZero:
-		return server.OpZero
+		return volume.OpZero
 	}
-	return server.OpWrite
+	return volume.OpWrite
 }
 
 // Flush implements nbd.Disk.
@@ -147,7 +147,7 @@ func (d *disk) Leave() { d.conn.Leave() }
 func (d *disk) Close() error { return d.conn.Close() }
 
 // Attach implements door.Link.
-func (d *disk) Attach(ctx context.Context, t server.Trail) (record.Seq, error) {
+func (d *disk) Attach(ctx context.Context, t volume.Trail) (record.Seq, error) {
 	gen, err := d.conn.Attach(ctx, t)
 	return gen, clientError(err)
 }

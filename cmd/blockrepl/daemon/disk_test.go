@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -14,13 +14,13 @@ import (
 func TestZeroesBecomeAHoleIfTheClientAllowsIt(t *testing.T) {
 	for _, tt := range []struct {
 		r    nbd.Write
-		want server.OpKind
+		want volume.OpKind
 	}{
-		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20}, server.OpHole},
-		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20, NoHole: true}, server.OpZero},
-		{nbd.Write{Op: nbd.OpZero, Len: 4096}, server.OpZero},
-		{nbd.Write{Op: nbd.OpTrim, Len: 512}, server.OpTrim},
-		{nbd.Write{Op: nbd.OpWrite, Len: 1 << 20}, server.OpWrite},
+		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20}, volume.OpHole},
+		{nbd.Write{Op: nbd.OpZero, Len: 1 << 20, NoHole: true}, volume.OpZero},
+		{nbd.Write{Op: nbd.OpZero, Len: 4096}, volume.OpZero},
+		{nbd.Write{Op: nbd.OpTrim, Len: 512}, volume.OpTrim},
+		{nbd.Write{Op: nbd.OpWrite, Len: 1 << 20}, volume.OpWrite},
 	} {
 		if got := opKind(&tt.r); got != tt.want {
 			t.Errorf("%+v becomes kind %d, want %d", tt.r, got, tt.want)

@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/limited"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -248,9 +249,9 @@ func (e *exports) place(ctx context.Context, t *target) error {
 	if !t.ID.IsZero() {
 		v = e.server.VolumeByID(t.ID)
 	}
-	t.here = v != nil && v.Exported() && !v.IsStale()
+	t.here = v != nil && v.State().HasCopy && !e.server.Lifecycle().IsStale(v)
 	if t.here {
-		usable := v.Serves() && (t.Export.Stale || !v.Stranded() && e.ready(ctx, v))
+		usable := v.State().Serves && (t.Export.Stale || !v.State().Stranded && e.ready(ctx, v))
 		status, err := v.StatusSoon(ctx)
 		t.layout, t.holder = layoutOf(&status), status.Holder
 		t.layout.ID = cmp.Or(v.UUID(), t.ID)
@@ -271,7 +272,7 @@ func (e *exports) place(ctx context.Context, t *target) error {
 }
 
 // ready waits up to the peer timeout for a copy that is starting.
-func (e *exports) ready(ctx context.Context, v *server.Volume) bool {
+func (e *exports) ready(ctx context.Context, v *volume.Volume) bool {
 	select {
 	case <-v.Ready():
 		return true

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
@@ -34,7 +34,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 }
 
 // dirtyBitmaps returns the names of a volume's contexts.
-func dirtyBitmaps(ctx context.Context, v *server.Volume) []string {
+func dirtyBitmaps(ctx context.Context, v *volume.Volume) []string {
 	list, _ := v.Timeline().AllSnapshots(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
@@ -60,7 +60,7 @@ func (d *pastDisk) ReadMeta(ctx context.Context, name string, off, n int64, limi
 
 // dirty caches, per connection, the changes since each snapshot.
 type dirty struct {
-	volume *server.Volume
+	volume *volume.Volume
 	at     string // the snapshot that is exported; "": the present
 
 	mu    sync.Mutex // no I/O under it

@@ -6,11 +6,11 @@ import (
 	"syscall"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/timeline"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -21,7 +21,7 @@ import (
 // pastDisk serves a past state of a volume to one connection.
 type pastDisk struct {
 	*timeline.LookBack
-	volume *server.Volume
+	volume *volume.Volume
 	flow   *throttle.Flow
 	dirty  dirty
 }
@@ -34,7 +34,7 @@ func (d *pastDisk) ReadAt(ctx context.Context, p []byte, off int64) error {
 		return err
 	}
 	err := d.LookBack.ReadAt(ctx, p, off)
-	if err != nil && !d.volume.Serves() {
+	if err != nil && !d.volume.State().Serves {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
 	return clientError(err)
@@ -55,7 +55,7 @@ func (d *pastDisk) SizeNow(context.Context) (int64, error) { return d.SizeBytes,
 func (d *pastDisk) Submit(_ context.Context, r *nbd.Write) { r.Done(errPastReadOnly) }
 func (d *pastDisk) Leave()                                 {}
 
-func (d *pastDisk) Attach(context.Context, server.Trail) (record.Seq, error) {
+func (d *pastDisk) Attach(context.Context, volume.Trail) (record.Seq, error) {
 	return 0, errPastReadOnly
 }
 
@@ -83,7 +83,7 @@ func (m *backend) openPast(ctx context.Context, r *door.Request) (*pastDisk, doo
 }
 
 // describePast returns the same information as openPast without opening the export.
-func (m *backend) describePast(ctx context.Context, at string, v *server.Volume) (nbd.Info, error) {
+func (m *backend) describePast(ctx context.Context, at string, v *volume.Volume) (nbd.Info, error) {
 	b, _, err := v.Timeline().FindMoment(ctx, at)
 	if err != nil {
 		return nbd.Info{}, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, clientError(err))
@@ -91,7 +91,7 @@ func (m *backend) describePast(ctx context.Context, at string, v *server.Volume)
 	return m.pastInfo(v, &b), nil
 }
 
-func (m *backend) pastInfo(v *server.Volume, b *client.Bookmark) nbd.Info {
+func (m *backend) pastInfo(v *volume.Volume, b *client.Bookmark) nbd.Info {
 	what := "snapshot"
 	if !client.ValidBookmark(b.Name) {
 		what = "number"

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/nbd"
 )
@@ -33,13 +34,13 @@ var _ door.Backend = (*backend)(nil)
 
 // find returns the requested volume and the client's access to it. A door's client must satisfy the same rules
 // as a direct one, so that a lax door cannot expose the volumes of strict members.
-func (m *backend) find(r *door.Request) (*server.Volume, server.ClientInfo, error) {
+func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, error) {
 	want := &r.Export
 	writes, ok := m.admission.access(r.TLSName, want.Volume)
 	if r.Import {
 		writes, ok = true, true
 	}
-	info := server.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
+	info := volume.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
 		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil,
 		Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	if !r.Via.IsZero() {
@@ -54,7 +55,7 @@ func (m *backend) find(r *door.Request) (*server.Volume, server.ClientInfo, erro
 		return nil, info, fmt.Errorf("%w: volume %s is no unfinished import", nbd.ErrNotPermitted, v.Name())
 	case !r.Via.IsZero() && !r.Import && tls.Mode == "require" && (!r.TLS || tls.CA != "" && r.TLSName == ""):
 		return nil, info, fmt.Errorf("%w: server %s requires TLS of its clients, through a door too", nbd.ErrNotPermitted, m.server.ID())
-	case !ok || v == nil || !v.Exported() || v.IsStale():
+	case !ok || v == nil || !v.State().HasCopy || m.server.Lifecycle().IsStale(v):
 		return nil, info, fmt.Errorf("%w: %q", nbd.ErrUnknownExport, want.Volume)
 	case info.Resumed && info.ReadOnly != want.ReadOnly:
 		return nil, info, fmt.Errorf("%w: %w", nbd.ErrNotPermitted, errRevoked)
@@ -80,7 +81,7 @@ func (m *backend) Query(ctx context.Context, r *door.Request, q door.Question) (
 	default:
 		var readOnly bool
 		readOnly, _, err = v.Offers(ctx, info)
-		a.Info, err = m.info(v, v.Size(), readOnly, info.StaleOK), clientError(err)
+		a.Info, err = m.info(v, v.State().Size, readOnly, info.StaleOK), clientError(err)
 	}
 	return a, err
 }
@@ -112,8 +113,8 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 	}
 	info.Gone, info.Abort = c.Gone, c.Abort
 	conn, err := v.Connect(ctx, info)
-	if _, old := errors.AsType[*server.OldTokenError](err); old && info.Resumed {
-		err = fmt.Errorf("%w: %v", server.ErrSuperseded, err)
+	if _, old := errors.AsType[*volume.OldTokenError](err); old && info.Resumed {
+		err = fmt.Errorf("%w: %v", volume.ErrSuperseded, err)
 	}
 	if err == nil && info.Resumed && !info.StaleOK {
 		if err = conn.Resume(ctx, *r.Resume); err != nil {
@@ -130,12 +131,12 @@ func (m *backend) open(ctx context.Context, r *door.Request, c door.Client) (*di
 
 // flowOf returns a new connection's way through the volume's limits. A backup may have the identity of the machine
 // whose disk it reads, so the kind of export also tells clients apart.
-func flowOf(v *server.Volume, r *door.Request) *throttle.Flow {
+func flowOf(v *volume.Volume, r *door.Request) *throttle.Flow {
 	return v.Throttle().NewFlow(r.Route, fmt.Sprintf("%s past=%t stale=%t read-only=%t", r.Identity, r.Export.At != "", r.Export.Stale, r.Export.ReadOnly))
 }
 
 // currentLayout returns where the volume is according to this server.
-func currentLayout(ctx context.Context, v *server.Volume) (door.Layout, error) {
+func currentLayout(ctx context.Context, v *volume.Volume) (door.Layout, error) {
 	status, err := v.StatusSoon(ctx)
 	return layoutOf(&status), clientError(err)
 }
@@ -177,7 +178,7 @@ func publicAddresses(cfg *config.Config) (list []client.Addr) {
 	return list
 }
 
-func (m *backend) info(v *server.Volume, size int64, readOnly, stale bool) nbd.Info {
+func (m *backend) info(v *volume.Volume, size int64, readOnly, stale bool) nbd.Info {
 	return nbd.Info{
 		Name:        v.Name(),
 		Description: client.DescriptionPrefix + v.Name() + ", " + m.about,
@@ -198,10 +199,10 @@ func clientError(err error) error {
 	// The past may come from a peer, whose loss is no error of the client's.
 	_, unreachable := errors.AsType[*relay.UnreachableError](err)
 	_, silent := errors.AsType[*relay.NoReplyError](err)
-	if unreachable || silent || errors.Is(err, server.ErrAborted) || errors.Is(err, server.ErrStopped) {
+	if unreachable || silent || errors.Is(err, volume.ErrAborted) || errors.Is(err, volume.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
-	var old *server.OldTokenError
+	var old *volume.OldTokenError
 	if errors.As(err, &old) {
 		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, oldTokenRefusal(old))
 	}
@@ -209,6 +210,6 @@ func clientError(err error) error {
 }
 
 // oldTokenRefusal formats the refusal that the server logs and sends to the client.
-func oldTokenRefusal(old *server.OldTokenError) error {
+func oldTokenRefusal(old *volume.OldTokenError) error {
 	return fmt.Errorf(client.OldTokenText+", with which client %q has written already", old.Token, old.Newest, old.Identity)
 }

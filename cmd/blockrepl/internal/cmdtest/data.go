@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -28,7 +29,7 @@ func TwoVolumesWith(t *testing.T, end func(*server.Server) error) (data, uuid st
 	o := server.Options{Cluster: "lab", ID: id, DataDir: filepath.Join(t.TempDir(), "data"), Peers: "127.0.0.1:0",
 		Servers: []server.ServerAddr{{ID: id, Addr: "127.0.0.1:0"}}}
 	for _, name := range []string{"vol0", "vol1"} {
-		o.Volumes = append(o.Volumes, server.VolumeOptions{Name: name, Size: 1 << 20, Servers: []record.ServerID{id}})
+		o.Volumes = append(o.Volumes, volume.Options{Name: name, Size: 1 << 20, Servers: []record.ServerID{id}})
 	}
 	s, err := server.NewServer(o)
 	if err != nil {
@@ -39,7 +40,7 @@ func TwoVolumesWith(t *testing.T, end func(*server.Server) error) (data, uuid st
 	}
 	defer s.Close()
 	for _, v := range s.Volumes() { // Connect waits until the volume is created
-		c, err := v.Connect(t.Context(), server.ClientInfo{Identity: "test", Addr: "test", Abort: func(error) {}})
+		c, err := v.Connect(t.Context(), volume.ClientInfo{Identity: "test", Addr: "test", Abort: func(error) {}})
 		if err != nil {
 			t.Fatal(err)
 		}

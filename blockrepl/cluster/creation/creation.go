@@ -1,0 +1,209 @@
+// Package creation turns the request for a new volume into its catalog entry: it checks the options, chooses the
+// servers and the defaults, and holds the space. Package lifecycle then creates the volume on those servers.
+package creation
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Creator creates the volumes that are requested at one server.
+type Creator struct {
+	Host      *volume.Host
+	Lifecycle *lifecycle.Volumes
+	Healer    *heal.Healer
+	Storage   *storage.Storage
+}
+
+// placeTries bounds how often the servers of a new volume are chosen, while other commands take their space.
+const placeTries = 4
+
+// lostRace is a refusal of a server that had the space a moment ago.
+type lostRace struct{ error }
+
+func (e lostRace) Unwrap() error { return e.error }
+
+// CreateVolume creates a volume on a majority of its servers or more, and returns when clients can use it. It chooses the
+// servers and the policy if o omits them. force skips the free-space check, and the need for a majority of the cluster. After an error the volume is
+// removed again; unreachable servers clean up later.
+func (c *Creator) CreateVolume(ctx context.Context, o volume.Options, force bool) (volume.Options, error) {
+	for try := 1; ; try++ {
+		made, err := c.createVolume(ctx, o, force, false)
+		if _, lost := errors.AsType[lostRace](err); !lost || try == placeTries || len(o.Servers) > 0 && !o.Near {
+			return made, err
+		}
+	}
+}
+
+// PlanVolume is the dry run of CreateVolume. A later call may choose other servers.
+func (c *Creator) PlanVolume(ctx context.Context, o volume.Options, force bool) (volume.Options, error) {
+	return c.createVolume(ctx, o, force, true)
+}
+
+// createVolume validates and completes o, and creates the volume.
+func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dryRun bool) (volume.Options, error) {
+	if !wire.Prefilled(o.UUID) {
+		o.UUID = volume.NewID(c.Host.Rand)
+	}
+	c.awaitFirstLinks(ctx)
+	if err := c.Lifecycle.Available(ctx, o.Name); err != nil {
+		return o, err
+	}
+	some := o.WithDefaults(c.Host.DataDir)
+	if len(o.Servers) == 0 {
+		some.Servers = []record.ServerID{c.Host.ID}
+	}
+	if err := some.Check(c.Host.Known()); err != nil {
+		return o, fmt.Errorf("%w: volume %q: %w", lifecycle.ErrBadRequest, o.Name, err)
+	}
+	placed := len(o.Servers) == 0
+	if err := c.place(ctx, &o, c.Host.EntryOf(&some), force); err != nil {
+		return o, err
+	}
+	if err := cmp.Or(c.chooseFollow(&o, placed), c.CheckSettings(o.Template.Settings, o.All())); err != nil {
+		return o, err
+	}
+	if o.OnDegraded == 0 {
+		o.OnDegraded = policyFor(&o)
+	}
+	o = o.WithDefaults(c.Host.DataDir)
+	e := c.Host.EntryOf(&o)
+	e.Placement, e.Absent, e.Template = o.Placement, o.Absent, o.Template
+	if err := c.Lifecycle.Muster(ctx, &e); err != nil {
+		return o, err
+	}
+	o.Servers, o.Absent = e.Servers, e.Absent
+	hold, err := c.Storage.HoldForNew(ctx, &e, dryRun)
+	o.Warning = hold.Warning
+	if err != nil {
+		return o, lostRace{err}
+	}
+	if dryRun {
+		return o, c.Lifecycle.CheckCreate(ctx, e, force)
+	}
+	err = c.Lifecycle.Create(ctx, e, force)
+	hold.End(ctx, err)
+	return o, err
+}
+
+// policyFor returns the default on_degraded policy.
+func policyFor(o *volume.Options) roster.OnDegraded {
+	if len(o.Servers)+len(o.Witnesses) >= 3 {
+		return roster.Majority
+	}
+	return roster.Suspend
+}
+
+const (
+	// firstLinksWait is how long after its start a server expects the first link to a peer, unless the peer timeout
+	// is shorter. linkPoll is the interval at which it looks.
+	firstLinksWait = 2 * time.Second
+	linkPoll       = 10 * time.Millisecond
+)
+
+// awaitFirstLinks waits for the peers of a server that has just started, so that they do not count as absent.
+func (c *Creator) awaitFirstLinks(ctx context.Context) {
+	unseen := func(id record.ServerID) bool { return c.Host.Links.Incarnation(id).IsZero() }
+	for c.Host.Clock().Sub(c.Host.Began) < min(firstLinksWait, c.Host.PeerTimeout) && slices.ContainsFunc(c.Host.Links.Others(), unseen) {
+		if !clock.Sleep(ctx, linkPoll) {
+			return
+		}
+	}
+}
+
+// place chooses the servers of a new volume if o names none, and then enables healing by default.
+func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry, force bool) error {
+	byDefault := o.Placement.HealAfter == 0
+	o.Placement.HealAfter = max(0, o.Placement.HealAfter)
+	if len(o.Servers) > 0 && !o.Near {
+		return c.CheckPlacement(o.Placement, o.All())
+	}
+	servers := c.Healer.Survey(ctx)
+	iops, bandwidth := o.Template.Settings.Limits()
+	for i := range servers {
+		// A server before 0.2.0 can still receive a plain volume. Its load is unknown, so it ranks last.
+		if servers[i].Unfit == heal.MuteOld && o.Placement == (roster.Placement{}) && iops+bandwidth == 0 {
+			servers[i].Unfit = ""
+		}
+	}
+	e.Placement, e.Template = o.Placement, o.Template
+	var err error
+	if rng := rand.New(rand.NewPCG(c.Host.Rand(), 0)); o.Near {
+		err = c.Lifecycle.PlaceNear(ctx, &e, force, servers, rng)
+	} else {
+		err = c.Lifecycle.Place(ctx, &e, o.Copies, force, servers, rng)
+	}
+	if err != nil {
+		return err
+	}
+	o.Servers, o.Witnesses = e.Servers, e.Witnesses
+	if byDefault && !filepath.IsAbs(o.Image) && c.CheckPlacement(roster.Placement{HealAfter: heal.DefaultAfter}, o.All()) == nil {
+		o.Placement.HealAfter = heal.DefaultAfter
+	}
+	return nil
+}
+
+// CheckPlacement returns an error if one of the members could not keep the options p.
+func (c *Creator) CheckPlacement(p roster.Placement, members []record.ServerID) error {
+	for _, id := range members {
+		if l := c.Host.Links.To(id); l != nil && l.Version() < wire.HealingSince && p != (roster.Placement{}) {
+			return fmt.Errorf("%w: server %s runs an older version, which has no heal_after, tags or apart; upgrade it first", replica.ErrRefused, id)
+		}
+	}
+	return nil
+}
+
+// chooseFollow enters o.Follow or its default in the settings of a new volume. A member of 0.2.0 turns the
+// default off, as well as the setting that a clone inherits.
+func (c *Creator) chooseFollow(o *volume.Options, placed bool) error {
+	follow := cmp.Or(o.Follow, o.Template.Settings.Follow())
+	if placed && o.Follow == "" && follow == roster.FollowOff {
+		follow = roster.FollowMaster
+	}
+	if err := c.CheckFollow(follow, o.All()); err != nil && o.Follow != "" {
+		return err
+	} else if err != nil {
+		follow = roster.FollowOff
+	}
+	o.Template.Settings = o.Template.Settings.With(roster.KeyFollow, follow.Stored()).Apply("")
+	return nil
+}
+
+// CheckFollow returns an error if one of the members could not follow the writer.
+func (c *Creator) CheckFollow(follow roster.Follow, members []record.ServerID) error {
+	for _, id := range members {
+		if l := c.Host.Links.To(id); l != nil && l.Version() < wire.SettingsSince && follow != roster.FollowOff {
+			return fmt.Errorf("%w: server %s runs an older version, which has no follow; upgrade it first", replica.ErrRefused, id)
+		}
+	}
+	return nil
+}
+
+// CheckSettings returns an error if one of the members could not keep the settings. Follow is exempt, because most
+// volumes have it, and such a member merely does not follow.
+func (c *Creator) CheckSettings(settings roster.Settings, members []record.ServerID) error {
+	settings = settings.Apply(roster.KeyFollow + "=")
+	for _, id := range members {
+		if l := c.Host.Links.To(id); l != nil && l.Version() < wire.SettingsSince && settings.Chosen() != "" {
+			return fmt.Errorf("%w: server %s runs an older version, which has no scrub_every, snapshots, iops or bandwidth; upgrade it first", replica.ErrRefused, id)
+		}
+	}
+	return nil
+}

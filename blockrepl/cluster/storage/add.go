@@ -1,0 +1,154 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package lifecycle, before it adds a volume here or makes a witness a copy. Does: checks that the image
+// has a place and the space. Goes to: the answer to the server that asks.
+
+// CheckDisk returns an error if no disk or thin pool can take the image of a new member at path.
+func (s *Storage) CheckDisk(e *datadir.Entry, path string) (err error) {
+	switch {
+	case slices.Contains(e.Witnesses, s.host.ID):
+	case s.host.NeedsDisk(path):
+		_, err = s.diskSpace(e, 0)
+	case !s.host.Pool.IsZero() && s.host.LVM.Holds(path):
+		err = s.host.LVM.CheckPool()
+	}
+	return err
+}
+
+// FreeSpace returns the free space for an image. Devices are checked later, when they are opened.
+func (s *Storage) FreeSpace(e *datadir.Entry) (free int64, err error) {
+	path := e.Path(s.host.DataDir)
+	if free, err = s.host.Files.Free(filepath.Dir(path)); err != nil {
+		free = 0 // assume the worst
+	}
+	if disks.IsDevice(path) || slices.Contains(e.Witnesses, s.host.ID) {
+		return free, nil
+	}
+	need, err := s.needsSpace(e, path)
+	if err != nil {
+		return free, err
+	}
+	if s.host.NeedsDisk(path) || s.host.Disks.Linked(path) {
+		return s.diskSpace(e, need)
+	}
+	var booked int64
+	if filepath.Dir(path) == s.host.ImageDir() {
+		booked = s.host.Book.Sheet(e.UUID).Coming(disks.Data)
+	}
+	if s.host.LVM.Holds(path) && !s.host.Pool.IsZero() {
+		return s.poolSpace(need, booked)
+	}
+	free = max(0, free-booked)
+	if err := image.CanHold(path, e.Size); err != nil {
+		return free, lifecycle.Errorf("server %s: %w", s.host.ID, err)
+	}
+	if missing := min(need, image.SpaceNeedOf(path, e.Size).Left) - free; missing > 0 {
+		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have space", s.host.ID, path, missing>>20+1)
+	}
+	return free, nil
+}
+
+// diskSpace is poolSpace for a server with several disks.
+func (s *Storage) diskSpace(e *datadir.Entry, need int64) (free int64, err error) {
+	d, err := s.host.Book.Sheet(e.UUID).Take(s.host.ClaimOf(e.UUID, e.Size, e.Placement.Tags, e.Template.Source))
+	if err != nil {
+		return 0, lifecycle.Errorf("server %s: %w", s.host.ID, err)
+	}
+	now, _ := s.host.Disks.Get(d.Name)
+	free = max(0, now.FreeBytes-d.ComingBytes)
+	if free < need {
+		err = lifecycle.Errorf("server %s: disk %s lacks %d MiB to take all of it; add --force if it will have space", s.host.ID, d.Name, (need-free)>>20+1)
+	}
+	return free, err
+}
+
+// poolSpace returns the free bytes of the pool for new images, less those that are booked, and an error if they are
+// fewer than size.
+func (s *Storage) poolSpace(size, booked int64) (free int64, err error) {
+	if err := s.host.LVM.Activate(); err != nil {
+		return 0, lifecycle.Errorf("server %s: %w", s.host.ID, err)
+	}
+	free, _, err = s.host.LVM.Space(s.host.Pool)
+	free = max(0, free-booked)
+	if err == nil && free < size {
+		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have space", s.host.ID, s.host.Pool, (size-free)>>20+1)
+	}
+	return free, err
+}
+
+// HoldsNothing reports whether a file has a size but no data. A table that is removed before its volume is
+// created leaves such a file.
+func (s *Storage) HoldsNothing(path string) bool {
+	img, _, err := s.host.OpenImage(image.Options{Path: path})
+	if err != nil {
+		return false
+	}
+	defer img.Close() // nothing was written
+	return img.Blank()
+}
+
+// trialImage is the name of the image that TryImage creates and removes. No volume can have it.
+const trialImage = "~trial.img"
+
+var errNoImageYet = errors.New("the image does not exist yet")
+
+// TryImage opens a witness's image, or creates one beside it if there is none. It leaves nothing behind, so the
+// change of roles need not follow. A master asks for this before it makes the witness a copy: a copy without an
+// image does not vote, which may cost the volume its majority.
+func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
+	v := s.host.ByID(e.UUID)
+	if v == nil || !v.State().Witness { // a former copy has its image open
+		return nil
+	}
+	path := v.Path()
+	for _, other := range s.host.All() {
+		if other.Path() == path && !other.State().Witness {
+			return fmt.Errorf("image %s belongs to volume %s", path, other.Name())
+		}
+	}
+	if !s.Lifecycle.IsThere(path) {
+		if err := image.MayCreate(path); err != nil {
+			return err
+		}
+	}
+	if s.Lifecycle.IsThere(path) {
+		img, _, err := s.host.OpenImage(image.Options{Path: path, Size: e.Size, Create: true, OnCreate: func(bool) error { return errNoImageYet }})
+		switch {
+		case errors.Is(err, errNoImageYet):
+		case err != nil:
+			return err
+		case !overwrite && !img.Blank():
+			return errors.Join(fmt.Errorf("image %s has content; move it away, or overwrite it: blockrepl member add %s %s", path, v.Name(), s.host.ID), img.Close())
+		default:
+			return img.Close()
+		}
+	} else if _, err := os.Readlink(path); err == nil {
+		return fmt.Errorf("image %s is a link to a missing file", path)
+	}
+	return s.tryNewImage(filepath.Join(filepath.Dir(path), trialImage), e)
+}
+
+func (s *Storage) tryNewImage(path string, e *datadir.Entry) error {
+	if err := s.Lifecycle.RemoveImage(path); err != nil { // a crash may have left it
+		return err
+	}
+	img, _, err := s.host.PlaceAndOpen(image.Options{Path: path, Size: e.Size, Create: true}, s.host.ClaimOf(e.UUID, e.Size, e.Placement.Tags, record.VolumeID{}))
+	if err == nil {
+		err = img.Close()
+	}
+	return errors.Join(err, s.Lifecycle.RemoveImage(path))
+}

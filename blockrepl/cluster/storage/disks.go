@@ -1,0 +1,73 @@
+package storage
+
+import (
+	"context"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: the disks, when one fails or returns. Does: reports that, and shows disks.Keeper the copies. It also keeps
+// the thin pool active. Goes to: the events; the volumes, which are closed and reopened.
+
+func (s *Storage) emitDiskChange(d disks.Disk) {
+	e := client.StateChange{Kind: client.EventDiskBack, Text: "disk " + d.Name + " works", Args: map[string]string{"disk": d.Name}}
+	if err := d.Err(); err != nil {
+		e.Kind, e.Text, e.Warn = client.EventDiskFailed, err.Error(), true
+		e.Args["state"], e.Args["reason"], e.Args["next"] = string(d.State), d.Why, d.Next
+		s.host.Logger.Error("a disk cannot be used", "disk", d.Name, "state", string(d.State), "reason", d.Why, "next", d.Next)
+	} else {
+		s.host.Logger.Info("a disk works again", "disk", d.Name)
+	}
+	s.host.Emit(e)
+}
+
+// diskServer implements disks.Server.
+type diskServer struct{ s *Storage }
+
+func (h diskServer) Copies() (list []disks.Copy) {
+	for _, v := range h.s.host.All() {
+		if !v.State().Witness {
+			list = append(list, diskCopy{v, h.s})
+		}
+	}
+	return list
+}
+
+func (h diskServer) Tend(ctx context.Context) { h.s.Leftovers.Round(ctx) }
+
+// diskCopy implements disks.Copy.
+type diskCopy struct {
+	*volume.Volume
+	s *Storage
+}
+
+func (c diskCopy) Handle() string       { return c.Path() }
+func (c diskCopy) Health() disks.Health { return c.ImageHealth() }
+func (c diskCopy) Close()               { c.CloseFailed() }
+
+func (c diskCopy) Case(ctx context.Context) leftover.Case {
+	return c.s.caseOf(ctx, leftover.FailedCopy, c.ID())
+}
+
+// activateEvery is the interval at which a server checks that its thin pool is active.
+const activateEvery = 10 * time.Second
+
+// runActivation keeps the pool active until ctx ends. Placement cannot measure an inactive pool, and a server
+// without volumes has no other reason to activate it.
+func (s *Storage) runActivation(ctx context.Context) {
+	for failed := false; ; {
+		err := s.host.LVM.Activate()
+		if err != nil && !failed {
+			s.host.Logger.Warn("the thin pool cannot be used, so this server takes no new copies; it tries again by itself", "pool", s.host.Pool.String(), "err", err)
+		}
+		failed = err != nil
+		if !clock.Sleep(ctx, activateEvery) {
+			return
+		}
+	}
+}

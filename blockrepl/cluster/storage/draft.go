@@ -1,0 +1,276 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package refill, which clones a volume. Does: gives package draft the source's image and old contents,
+// and makes a draft the image of a new volume. Goes to: package draft, and the volume's opening.
+
+const (
+	// draftSweepEvery is the interval at which a server looks for the remains of clones.
+	draftSweepEvery = time.Second
+	// draftTimeouts is how long a whole draft outlives its partial volume, in peer timeouts. A master tells a member
+	// that missed the creation within two.
+	draftTimeouts = 5
+	// sourceWait bounds the wait for a copy that lags behind the snapshot.
+	sourceWait = 10 * time.Second
+)
+
+// PartialFunc examines a volume whose name is that of a partial clone.
+type PartialFunc func(context.Context, *volume.Volume)
+
+// OnPartial registers the function that the server calls for each such volume, again and again.
+func (s *Storage) OnPartial(f PartialFunc) { s.onPartial.Store(&f) }
+
+// CanDraft reports whether all linked servers can make a clone from their own copies.
+func (s *Storage) CanDraft() bool {
+	for _, l := range s.host.Links.Up() {
+		if l.Version() < wire.FoundersSince {
+			return false
+		}
+	}
+	return true
+}
+
+// AdvanceDraft is draft.Drafts.Advance for this server's copy of the source at seq.
+func (s *Storage) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Seq, limit time.Duration) (done int64, err error) {
+	v := s.host.ByID(o.Source)
+	if v == nil || v.Image == nil {
+		return 0, fmt.Errorf("%w: server %s has no copy of the source", lifecycle.ErrNotFound, s.host.ID)
+	}
+	if v.Scrubber.Finding().Suspect() {
+		return 0, fmt.Errorf("verify has found a difference in the copy of %s on server %s", v.Name(), s.host.ID)
+	}
+	wait, cancel := context.WithTimeout(ctx, sourceWait)
+	defer cancel()
+	view, err := v.Timeline().LookAt(wait, seq)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", lifecycle.ErrNotFound, err)
+	}
+	defer view.Close()
+	if done, err = s.drafts.Advance(ctx, o, draft.Source{Image: v.Image, View: view}, limit); err == nil && done < view.Size {
+		_, _ = v.Timeline().BorrowSnapshot(ctx, client.Bookmark{Seq: uint64(seq), Servers: []string{s.host.ID.String()}}) // keeps the view open for the next call
+	}
+	return done, err
+}
+
+// DropDraft deletes this server's draft for a partial volume.
+func (s *Storage) DropDraft(ctx context.Context, partial record.VolumeID) error {
+	return s.drafts.Drop(ctx, partial)
+}
+
+// runDrafts deletes the remains of clones until ctx ends.
+func (s *Storage) runDrafts(ctx context.Context) {
+	warn := func(err error) {
+		if err != nil && !errors.Is(err, context.Canceled) {
+			s.host.Logger.Warn("an unfinished copy of a clone cannot be deleted; the next start tries again", "err", err)
+		}
+	}
+	isPartial := func(v *volume.Volume) bool { return v != nil && strings.HasSuffix(v.Name(), client.PartialSuffix) }
+	ask := func(partial record.VolumeID) (wanted, mayAdvance bool) {
+		v := s.host.ByID(partial)
+		return isPartial(v), v != nil // a clone continues if its partial volume is renamed
+	}
+	warn(s.drafts.Tidy())
+	for clock.Sleep(ctx, draftSweepEvery) {
+		warn(s.drafts.Sweep(ctx, ask, draftTimeouts*s.host.PeerTimeout))
+		for _, v := range s.host.All() {
+			if f := s.onPartial.Load(); f != nil && isPartial(v) {
+				(*f)(ctx, v)
+			}
+		}
+		s.discardPartials(ctx)
+	}
+	warn(s.drafts.Close())
+}
+
+// discardPartials deletes the partial volumes that the others deleted for good while this server was away.
+func (s *Storage) discardPartials(ctx context.Context) {
+	for _, e := range s.Lifecycle.Removed() {
+		if !strings.HasSuffix(e.Name, client.PartialSuffix) {
+			continue
+		}
+		if d, _ := s.Directory.Table().Volume(e.UUID); d.State == core.Gone {
+			ctx, cancel := context.WithTimeout(ctx, s.host.PeerTimeout)
+			_, _ = s.Lifecycle.Remove(ctx, e.Aside(e.Name), false) // the next sweep tries again
+			cancel()
+		}
+	}
+}
+
+// TakeDraft moves the draft of a new clone to its image's path, if this server has a whole one.
+func (s *Storage) TakeDraft(o *volume.Options) (err error) {
+	if wire.Prefilled(o.UUID) && !s.Lifecycle.IsThere(o.Image) {
+		o.Drafted, err = s.drafts.Take(context.Background(), o.UUID, o.Image) // a call of Advance is short
+	}
+	return err
+}
+
+// needsSpace returns the free space that a new image must find, in bytes. A clone needs none for the blocks that it
+// shares with its source, and a draft has taken its space already.
+func (s *Storage) needsSpace(e *datadir.Entry, path string) (bytes int64, err error) {
+	switch source := s.host.ByID(e.Template.Source); {
+	case e.Template.Source.IsZero():
+	case wire.Prefilled(e.UUID) && !s.drafts.Whole(e.UUID):
+		return 0, lifecycle.Errorf("server %s has lost its copy of %s", s.host.ID, e.Name)
+	case wire.Prefilled(e.UUID):
+		return 0, nil
+	case source != nil && source.Image != nil && s.shares(source, path, e.Placement.Tags):
+		if u, err := source.Image.Usage(); err == nil {
+			return max(0, e.Size-u.Allocated), nil
+		}
+	}
+	return e.Size, nil
+}
+
+// shares reports whether a new image at path, of a volume with these tags, could share the blocks of v's.
+func (s *Storage) shares(v *volume.Volume, path, tags string) bool {
+	switch {
+	case s.host.Disks.Several():
+		return hasTags(placement.FindDisk(s.host.Book.Sheet(record.VolumeID{}).Disks(), s.sharingDisk(v)), s.ownTags(), placement.Split(tags))
+	case s.host.Disks.Linked(v.Path()):
+		return s.sharingDisk(v) != ""
+	}
+	return s.sharesInData(v, path)
+}
+
+// hasTags reports whether d or its server has each of the wanted tags. d may be nil.
+func hasTags(d *placement.Disk, serverTags, wanted []string) bool {
+	if d == nil {
+		return false
+	}
+	_, err := placement.ChooseDisk([]placement.Disk{{Tags: d.Tags}}, serverTags, placement.Request{Tags: wanted})
+	return err == nil
+}
+
+// sharingDisk returns the disk of v if a clone may stay there and share its blocks, or "".
+func (s *Storage) sharingDisk(v *volume.Volume) string {
+	d, _ := s.host.Disks.Get(s.host.Disks.Of(v.Path()))
+	if d.State == disks.OK && !d.Draining && (s.host.Disks.Shares(v.Path()) || d.Name == disks.Data && s.sharesInData(v, v.Path())) {
+		return d.Name
+	}
+	return ""
+}
+
+func (s *Storage) sharesInData(v *volume.Volume, path string) bool {
+	if !s.host.Pool.IsZero() || !v.Pool().IsZero() {
+		return v.Pool() == s.host.Pool
+	}
+	return image.CanReflink(v.Path(), filepath.Dir(path)) == nil
+}
+
+// draftServer implements draft.Server.
+type draftServer struct{ s *Storage }
+
+func (h draftServer) List(dir string) ([]string, error) { return h.s.host.Files.List(dir) }
+func (h draftServer) Has(id record.VolumeID) bool       { return h.s.Lifecycle.Has(id) }
+
+func draftKey(path string) string { return book.Key("draft", path) }
+
+func (h draftServer) Move(from, to string) error {
+	h.s.host.Book.Return(draftKey(from))
+	return h.s.Lifecycle.MoveImage(from, to)
+}
+
+func (h draftServer) Remove(path string) error {
+	h.s.host.Book.Return(draftKey(path))
+	return h.s.Lifecycle.RemoveImage(path)
+}
+
+func (h draftServer) Open(path string, size int64, from *image.Image) (img *image.Image, thin bool, err error) {
+	s := h.s
+	defer func() {
+		if err != nil {
+			s.host.Book.Return(draftKey(path))
+		}
+	}()
+	all := s.host.All()
+	i := slices.IndexFunc(all, func(v *volume.Volume) bool { return v.Image == from })
+	if i < 0 {
+		return nil, false, fmt.Errorf("%w: server %s has closed its copy of the source", lifecycle.ErrNotFound, s.host.ID)
+	}
+	source := all[i]
+	if err := s.placeDraft(path, size, source); err != nil {
+		return nil, false, err
+	}
+	thin = !source.Pool().IsZero() && s.host.Disks.CanThinCopy(source.Path(), path)
+	if thin {
+		if err := from.Sync(); err != nil { // an LVM snapshot does not see the page cache
+			return nil, false, err
+		}
+		if err := s.host.Disks.ThinCopy(source.Path(), path); err != nil {
+			return nil, false, err
+		}
+	}
+	img, _, err = s.host.OpenImage(image.Options{Path: path, Size: size, Create: !thin})
+	return img, thin, err
+}
+
+// placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
+// of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is, and books the
+// data that it will copy, if that fits.
+func (s *Storage) placeDraft(path string, size int64, source *volume.Volume) error {
+	like, near, id := source, "", record.VolumeID{}
+	name, _, _ := strings.Cut(filepath.Base(path), ".img~")
+	if partial := s.host.ByName(name + client.PartialSuffix); partial != nil {
+		like, near, id = partial, s.host.Disks.Of(partial.Path()), partial.ID()
+	}
+	c := s.host.ClaimOf(id, size, cmp.Or(like.State().Roster.Tags, like.Options().Placement.Tags), record.VolumeID{})
+	list := s.host.Book.Sheet(id).Disks()
+	sharing := placement.FindDisk(list, s.sharingDisk(source))
+	switch {
+	case !s.host.Disks.Several() && sharing != nil:
+		return nil
+	case !s.host.Disks.Several():
+		c.On = disks.Data
+	case hasTags(sharing, s.ownTags(), c.Tags) && (sharing.Name == near || sharing.Excess(size) == 0):
+		return s.host.Disks.Place(path, sharing.Name)
+	case slices.ContainsFunc(list, func(d placement.Disk) bool { return d.Overcommit > 0 }):
+		c.HeldDisk = near // the clone takes over the promise to its partial volume
+	}
+	c.NearDisk, c.Bytes, c.Arrived = near, source.DataBytes(), func() int64 { return s.allocatedAt(path, size) }
+	c.Accept = func(g book.Grant) error {
+		if g.Cramped(c.Bytes) {
+			return fmt.Errorf("%w: disk %s lacks %d MiB", image.ErrNoSpace, g.Name, (c.Bytes-g.FreeBytes)>>20+1)
+		}
+		return nil
+	}
+	d, err := s.host.Book.Take(draftKey(path), c)
+	if err != nil || !s.host.Disks.Several() {
+		return err
+	}
+	return s.host.Disks.Place(path, d.Name)
+}
+
+// CheckSpace leaves the reserve to the volumes that have clients.
+func (h draftServer) CheckSpace(img *image.Image) error {
+	if need, ok := img.SpaceNeed(); ok && need.Total > 0 {
+		if u, err := img.Usage(); err == nil && u.Free < space.ImageReserve(need.Total) {
+			return fmt.Errorf("%w: %d MiB are free", image.ErrNoSpace, u.Free>>20)
+		}
+	}
+	return nil
+}

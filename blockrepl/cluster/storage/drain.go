@@ -1,0 +1,156 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the drain of a disk. Does: prepares the image that a copy moves to, and finds out what else the operator
+// would pull with the drive. Goes to: package relocate; the verdict of `disk drain`.
+
+// Draining returns the disks that are being drained.
+func (s *Storage) Draining() []string { return s.host.Disks.Draining() }
+
+// Tags returns the tags that any disk has, sorted.
+func (s *Storage) Tags() []string { return s.host.Disks.Tags() }
+
+// Drain durably starts or ends the drain of a disk.
+func (s *Storage) Drain(disk string, on bool) error { return s.host.Disks.SetDraining(disk, on) }
+
+// Prepare creates a blank image for a running copy on another disk.
+func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (relocate.Target, error) {
+	v := s.host.ByID(id)
+	if v == nil || v.Image == nil {
+		return nil, volume.ErrStopped
+	}
+	// The id keeps it apart from that of a removed namesake, which a hung disk may hold up.
+	t := &spareImage{s: s, v: v, disk: disk, handle: disks.Spare(fmt.Sprintf("%s.%.8s", v.Path(), id))}
+	o := image.Options{Path: t.handle, Size: v.Image.Size(), Create: true}
+	if !s.host.WriteTwice {
+		o.ReflinkFrom = s.host.RecordsDir()
+	}
+	err := s.Lifecycle.RemoveImage(t.handle)
+	if err == nil {
+		err = s.host.Disks.Place(t.handle, disk)
+	}
+	if err == nil {
+		t.img, t.pool, err = s.host.OpenImage(o)
+	}
+	if err != nil {
+		t.Close()
+		return nil, err
+	}
+	return t, nil
+}
+
+// spareImage implements relocate.Target.
+type spareImage struct {
+	s            *Storage
+	v            *volume.Volume
+	handle, disk string
+	img          *image.Image
+	pool         lvm.Name
+	switched     bool
+}
+
+func (t *spareImage) Images() (from, to *image.Image) { return t.v.Image, t.img }
+func (t *spareImage) CheckSpace() error               { return draftServer{t.s}.CheckSpace(t.img) }
+
+// Commit cannot race with a removal, which closes the image before it renames the handle.
+func (t *spareImage) Commit() (moved bool, err error) {
+	set, handle := t.s.host.Disks, t.v.Path()
+	err = set.Switch(handle, t.handle)
+	t.switched = err == nil
+	return set.Of(handle) == t.disk, err
+}
+
+func (t *spareImage) Close() {
+	v := t.v
+	if t.switched {
+		v.MovedTo(t.pool)
+		defer t.s.host.Disks.Sweep() // a logical volume cannot be deleted while it is open
+	}
+	if t.img != nil {
+		_ = t.img.Close() // its content is no longer needed
+	}
+	if err := t.s.Lifecycle.RemoveImage(t.handle); err != nil {
+		t.s.host.Logger.Warn("the image of an unfinished move cannot be deleted; the next start tries again", "volume", v.Name(), "err", err)
+	}
+}
+
+// staysRoute is the path at which a server answers a disk's name with its DiskStays.
+const staysRoute = "/v1/disk-stays"
+
+// DiskStays says why a disk without copies cannot be pulled. It is zero if it can.
+type DiskStays struct {
+	Why  string `json:"why,omitempty"`
+	Next string `json:"next,omitempty"`
+}
+
+// DiskStays asks a server, possibly this one, about one of its disks. A server of 0.3.0 has no objection.
+func (s *Storage) DiskStays(ctx context.Context, server record.ServerID, disk string) (DiskStays, error) {
+	if server == s.host.ID {
+		return s.serveStays(ctx, server, &disk)
+	}
+	stays, err := relay.Post[DiskStays](ctx, s.host.Relay, server, staysRoute, disk)
+	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
+		err = nil
+	}
+	return stays, err
+}
+
+func (s *Storage) serveStays(ctx context.Context, _ record.ServerID, disk *string) (DiskStays, error) {
+	why, next := s.diskStays(ctx, *disk)
+	return DiskStays{why, next}, nil
+}
+
+// Beside names the other disks on the drive of a disk.
+func (s *Storage) Beside(disk string) (names []string) {
+	for _, d := range s.host.Disks.Beside(disk) {
+		names = append(names, d.Name)
+	}
+	return names
+}
+
+func (s *Storage) diskStays(ctx context.Context, disk string) (why, next string) {
+	if disk == disks.Data {
+		return "", "" // it is never pulled
+	}
+	for _, own := range [][2]string{{"data directory", s.host.DataDir}, {"journal", s.host.JournalHome()}} {
+		if s.host.Disks.Carries(disk, own[1]) {
+			return fmt.Sprintf("its drive also holds the %s, %s", own[0], own[1]), fmt.Sprintf("to pull the drive, empty the whole server: blockrepl server drain %s", s.host.ID)
+		}
+	}
+	for _, d := range s.host.Disks.Beside(disk) {
+		used := slices.ContainsFunc(s.Images(), func(im heal.Image) bool { return im.Disk == d.Name && (im.Kept == nil || !im.Kept.Copy) })
+		if used || len(s.Strays(d.Name)) > 0 || !d.Draining { // an empty one may get a copy at any moment
+			return fmt.Sprintf("its drive also holds disk %s/%s", s.host.ID, d.Name), fmt.Sprintf("to pull the drive: blockrepl disk drain %s/%s", s.host.ID, d.Name)
+		}
+	}
+	all := s.host.All()
+	if i := slices.IndexFunc(all, func(v *volume.Volume) bool {
+		return v.Image != nil && !v.InDataDir() && s.host.Disks.Carries(disk, v.Path())
+	}); i >= 0 {
+		return fmt.Sprintf("its drive also holds %s, the image of %s", all[i].Path(), all[i].Name()),
+			fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: blockrepl member add %s SERVER", all[i].Name())
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*s.host.PeerTimeout)
+	defer cancel()
+	for _, name := range append([]string{disk}, s.Beside(disk)...) {
+		if held, ok := s.Leftovers.HeldOn(ctx, name); ok {
+			return fmt.Sprintf("%s is kept, since %s", held.Title, held.Why), "repeat the drain once `blockrepl status` shows the volume as healthy"
+		}
+	}
+	return "", ""
+}

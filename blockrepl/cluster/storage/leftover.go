@@ -1,0 +1,173 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package leftover, and any code that would give up an unused image. Does: lists such images, and asks the
+// servers of their volumes. Goes to: leftover.MayGo; the Scrubber of a copy that has lost blocks.
+
+func (s *Storage) takeOffer(_ context.Context, _ record.ServerID, o *leftover.Offer) (leftover.Wanted, error) {
+	v := s.host.ByID(o.Volume)
+	if v == nil {
+		return leftover.Wanted{}, fmt.Errorf("%w: server %s has no volume %s", lifecycle.ErrNotFound, s.host.ID, o.Volume)
+	}
+	next, err := v.Scrubber.TakeOffer(o.Data, o.Offset)
+	return leftover.Wanted{Offset: next.Lo, Length: next.Len()}, err
+}
+
+// MayDiscard implements lifecycle.Options.MayDiscard.
+func (s *Storage) MayDiscard(ctx context.Context, id record.VolumeID, early bool) error {
+	c := s.caseOf(ctx, leftover.FormerCopy, id)
+	c.Early = early
+	if hold := leftover.MayGo(c); hold != nil {
+		return hold
+	}
+	return nil
+}
+
+// caseOf asks all members of a volume at once, since any of them may be the master by now.
+func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.VolumeID) leftover.Case {
+	c := leftover.Case{Kind: kind, Holder: s.host.ID.String()}
+	listed, _ := s.Directory.Table().Volume(id)
+	name, members := listed.Name, listed.MemberIDs()
+	if v := s.host.ByID(id); v != nil {
+		standing := v.State()
+		name, members = cmp.Or(name, v.Name()), slices.Concat(members, standing.Roster.MemberIDs())
+	} else {
+		c.Fate = s.fateOf(id, &listed)
+		if c.Fate != leftover.Living {
+			return c
+		}
+	}
+	slices.SortFunc(members, record.ServerID.Compare)
+	members = slices.Compact(members)
+	path := "/v1/status?volume=" + url.QueryEscape(name)
+	if kind == leftover.FailedCopy { // a rebuild needs the size of the data
+		path, members = path+"&space", slices.DeleteFunc(members, func(m record.ServerID) bool { return m == s.host.ID })
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*s.host.PeerTimeout)
+	defer cancel()
+	c.Reports = make([]leftover.Report, len(members))
+	var all sync.WaitGroup
+	for i, m := range members {
+		c.Reports[i].Server = m.String()
+		all.Go(func() {
+			st, _ := relay.Get[client.Status](ctx, s.host.Relay, m, path) // any failure counts as silence
+			if w := st.Volume(name); w != nil && w.UUID == id.String() {
+				c.Reports[i].VolumeStatus = *w
+			}
+		})
+	}
+	all.Wait()
+	return c
+}
+
+// fateOf describes a volume that does not run here. listed is zero if the directory lacks it.
+func (s *Storage) fateOf(id record.VolumeID, listed *core.Volume) leftover.Fate {
+	own, known := s.Lifecycle.Entry(id)
+	mayKeep := func(m core.Seat) bool {
+		server, _ := s.Directory.Table().Server(m.ID)
+		return m.Role != roster.Witness && server.State != core.Retired
+	}
+	switch {
+	case listed.State == core.Living || listed.State == core.New:
+		return leftover.Living
+	case known && own.State == datadir.EntryRemoved && !own.IsFormerCopy(), listed.State == core.Removed && slices.ContainsFunc(listed.Members, mayKeep):
+		return leftover.Restorable
+	case known && !own.IsRemoved(): // it is being started
+		return leftover.Living
+	}
+	return leftover.Gone
+}
+
+// leftoverHost implements leftover.Host.
+type leftoverHost struct{ s *Storage }
+
+func (h leftoverHost) Images() (list []leftover.Image) {
+	s := h.s
+	for _, old := range s.host.Disks.OldImages() {
+		id := cmp.Or(old.Volume, h.ownerOf(old.Of))
+		if old.Lost || id.IsZero() {
+			h.Discard(&leftover.Image{Handle: old.Handle}) // its disk was replaced, or its volume deleted
+			continue
+		}
+		listed, _ := s.Directory.Table().Volume(id)
+		im := leftover.Image{Kind: leftover.OldImage, Handle: old.Handle, Volume: id, Disk: old.Disk, Away: old.Err != nil, Absent: old.Absent,
+			Title: fmt.Sprintf("the old image of %s on disk %s", cmp.Or(listed.Name, id.String()), old.Disk), Delete: "rm " + old.Path}
+		if lv, thin := lvm.Target(old.Path); thin {
+			im.Delete = "lvremove " + lv.String()
+		}
+		list = append(list, im)
+	}
+	for _, e := range s.Lifecycle.Removed() {
+		if !e.IsFormerCopy() {
+			continue
+		}
+		if handle := s.Lifecycle.KeptImage(&e); handle != "" {
+			at := s.host.Disks.Locate(handle)
+			listed, _ := s.Directory.Table().Volume(e.UUID)
+			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: handle, Volume: e.UUID, Disk: at.Disk, Away: at.Err != nil, Absent: at.Lost,
+				Due: lifecycle.IsDue(&e), Title: "the former copy " + e.Aside(e.Name),
+				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --force", e.Aside(e.Name), s.host.ID),
+				Rejoin: fmt.Sprintf("blockrepl member add %s %s", cmp.Or(listed.Name, e.Name), s.host.ID)})
+		}
+	}
+	for _, v := range s.host.All() {
+		if m, _ := v.State().Accepted.Member(s.host.ID); m.Role == roster.Witness && v.Image != nil {
+			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: v.Path(), Volume: v.UUID(), Open: true})
+		}
+	}
+	return list
+}
+
+// ownerOf returns the volume that has or had a handle, or zero.
+func (h leftoverHost) ownerOf(handle string) (id record.VolumeID) {
+	for _, e := range h.s.Lifecycle.Removed() {
+		if e.Path(h.s.host.DataDir) == handle {
+			id = e.UUID
+		}
+	}
+	for _, v := range h.s.host.All() {
+		if v.Path() == handle {
+			id = v.ID()
+		}
+	}
+	return id
+}
+
+func (h leftoverHost) Case(ctx context.Context, im *leftover.Image) leftover.Case {
+	return h.s.caseOf(ctx, im.Kind, im.Volume)
+}
+
+func (h leftoverHost) Read(im *leftover.Image, off, n int64) ([]byte, error) {
+	return h.s.host.Disks.ReadUnused(im.Handle, off, n)
+}
+
+func (h leftoverHost) Offer(ctx context.Context, server string, o *leftover.Offer) (leftover.Wanted, error) {
+	if id := record.MustServerID(server); id != h.s.host.ID {
+		return relay.Post[leftover.Wanted](ctx, h.s.host.Relay, id, leftover.Route, o)
+	}
+	return h.s.takeOffer(ctx, h.s.host.ID, o)
+}
+
+func (h leftoverHost) Discard(im *leftover.Image) {
+	if err := h.s.host.Disks.DiscardOld(im.Handle); err != nil {
+		h.s.host.Logger.Warn("an old image cannot be deleted yet", "image", im.Handle, "err", err)
+	}
+}

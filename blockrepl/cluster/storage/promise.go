@@ -1,0 +1,102 @@
+package storage
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the commands that create, restore or grow a volume, or add a member. Does: describes the space that they
+// promise. Goes to: package overcommit.
+
+// guardServer implements overcommit.Server.
+type guardServer struct{ s *Storage }
+
+func (h guardServer) Claim(p *overcommit.Promise) (c book.Claim, needsDisk bool) {
+	v := h.s.host.ByID(p.Volume)
+	c = h.s.host.ClaimOf(p.Volume, p.SizeBytes, strings.Join(p.Tags, ","), p.Source)
+	if v != nil {
+		c.On = v.Copy().Disk
+	} else if e, kept := h.s.Lifecycle.Entry(p.Volume); kept && e.IsRemoved() { // its image comes back where it is
+		c.On = h.s.host.DiskOf(h.s.handleOf(&e))
+	}
+	return c, !h.s.host.Door && (v == nil || v.InDataDir())
+}
+
+func (h guardServer) Ask(ctx context.Context, to record.ServerID, q *overcommit.Request) (overcommit.Answer, error) {
+	return relay.Post[overcommit.Answer](ctx, h.s.host.Relay, to, overcommit.Path, q)
+}
+
+// promiseOf returns the promise to a new volume, or false if it needs none: the operator has chosen its image, or it is
+// a clone that takes over the promise to its partial volume.
+func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
+	p = overcommit.Promise{Volume: e.UUID, SizeBytes: e.Size, Tags: placement.Split(e.Placement.Tags), Source: e.Template.Source}
+	return p, !filepath.IsAbs(e.Image) && !wire.Prefilled(e.UUID)
+}
+
+// AdmitNew is lifecycle.Options.Admit.
+func (s *Storage) AdmitNew(ctx context.Context, e *datadir.Entry) error {
+	if p, needed := promiseOf(e); needed && !slices.Contains(e.Witnesses, s.host.ID) {
+		if err := s.guard.Check(ctx, p); err != nil {
+			return lifecycle.Errorf("%w", err)
+		}
+	}
+	return nil
+}
+
+// HoldForNew holds the space of a new volume on its founders.
+func (s *Storage) HoldForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (overcommit.Hold, error) {
+	p, needed := promiseOf(e)
+	if !needed {
+		return overcommit.Hold{}, nil
+	}
+	absent := func(id record.ServerID) bool { return slices.Contains(roster.IDs(e.Absent), id) }
+	return s.guard.Hold(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun)
+}
+
+// HoldForRestore holds the space of the removed volume of that name, if there is one.
+func (s *Storage) HoldForRestore(ctx context.Context, name string) (overcommit.Hold, error) {
+	d, _ := s.Lifecycle.Restorable(name)
+	var copies []record.ServerID
+	if e, _ := s.Lifecycle.Entry(d.ID); !filepath.IsAbs(e.Image) {
+		for _, m := range d.Members {
+			if m.Role != roster.Witness {
+				copies = append(copies, m.ID)
+			}
+		}
+	}
+	return s.guard.Hold(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, false)
+}
+
+// HoldForSize holds the space for the volume to grow on the given servers.
+func (s *Storage) HoldForSize(ctx context.Context, v *volume.Volume, size int64, at []record.ServerID, dryRun bool) (overcommit.Hold, error) {
+	r := v.State().Roster
+	at = slices.DeleteFunc(at, func(id record.ServerID) bool { m, _ := r.Member(id); return m.Role == roster.Witness })
+	return s.guard.Hold(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
+}
+
+// HoldForMember holds the space for a server to take a role in the volume.
+func (s *Storage) HoldForMember(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, dryRun bool) (overcommit.Hold, error) {
+	r := v.State().Roster
+	if m, member := r.Member(id); role == roster.Witness || member && m.Role != roster.Witness || !v.InDataDir() && !v.Entry().Table {
+		return overcommit.Hold{}, nil
+	}
+	d, _ := s.Directory.Table().Volume(v.UUID()) // a witness does not know the size
+	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.State().Size, v.Options().Size, d.Size), Tags: placement.Split(r.Placement.Tags), DataBytes: 1}
+	if v.Image != nil && v.State().Consistent { // otherwise the new member asks the master later
+		p.DataBytes = max(1, v.DataBytes())
+	}
+	return s.guard.Hold(ctx, p, []record.ServerID{id}, dryRun)
+}

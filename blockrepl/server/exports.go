@@ -1,0 +1,52 @@
+package server
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package door. Does: lists the volumes that clients can open, and opens tunnels to the servers that have them.
+
+// CheckTunnel returns why a peer cannot serve this server's clients now, or nil.
+func (s *Server) CheckTunnel(to record.ServerID) error { return s.host.Links.CheckTunnel(to) }
+
+// DialTunnel opens a connection to a peer's Options.Tunnel.
+func (s *Server) DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, error) {
+	return s.host.Links.DialTunnel(ctx, to)
+}
+
+// ExportsPath is the admin endpoint that returns Exports.
+const ExportsPath = "/v1/exports"
+
+// Exports returns the names of the volumes that this server has a copy of.
+func (s *Server) Exports() (names []string) {
+	for _, v := range s.host.All() {
+		if v.State().HasCopy {
+			names = append(names, v.Name())
+		}
+	}
+	return names
+}
+
+// ClusterExports returns Exports, followed by the other volumes that peers report within the peer timeout.
+func (s *Server) ClusterExports(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, s.opt.PeerTimeout)
+	defer cancel()
+	peers := s.Linked()
+	lists := make([][]string, len(peers))
+	var all sync.WaitGroup
+	for i, id := range peers {
+		all.Go(func() {
+			lists[i], _ = relay.Get[[]string](ctx, s.Relay, id, ExportsPath) // a failure counts as none
+		})
+	}
+	all.Wait()
+	own, others := s.Exports(), slices.Concat(lists...)
+	slices.Sort(others)
+	return append(own, slices.DeleteFunc(slices.Compact(others), func(name string) bool { return slices.Contains(own, name) })...)
+}

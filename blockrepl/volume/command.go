@@ -1,0 +1,174 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+)
+
+// Comes from: any command about a volume. Does: passes it to the loop, and tells a refusal from an unknown outcome.
+// Goes to: replica.Step.
+
+// confirmTimeouts is how many peer timeouts a command waits for a master: enough for a takeover.
+const confirmTimeouts = 3
+
+// Command posts the event built by make and waits up to commandTimeout for its Result. It retries a transient
+// refusal for transientRetry, because scripts issue a command while the previous one's change is still in
+// progress. The error explains a refusal to the operator. It wraps replica.ErrUnknown if the command may have
+// taken effect, or may still do so.
+func (v *Volume) Command(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	again := time.NewTicker(transientRetry / 100)
+	defer again.Stop()
+	for began := v.host.Clock(); ; {
+		res, err := v.CommandOnce(ctx, make)
+		if err == nil && res.Report == nil || errors.Is(err, replica.ErrUnknown) || !isTransient(&res) || v.host.Clock().Sub(began) >= transientRetry {
+			return res, err
+		}
+		select {
+		case <-again.C:
+		case <-ctx.Done():
+			return res, err
+		}
+	}
+}
+
+// CommandOnce is Command without the retries. One that needs other servers first checks that they answer. Forget and
+// Promote are meant for servers that do not, and a group snapshot must not wait while it holds writes back.
+func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.Event) (replica.Result, error) {
+	var err error
+	id, answer := v.results.Ask()
+	defer v.results.Drop(id)
+	ev := make(id)
+	switch ev.(type) {
+	case replica.Snapshot, replica.Resize:
+		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true})
+	case replica.SetOptions, replica.SetMember:
+		_, err = v.confirm(ctx, replica.Confirm{Wait: v.confirmWait()})
+	}
+	if err != nil {
+		return replica.Result{}, err
+	}
+	if _, stops := ev.(replica.Stop); ctx.Err() != nil && !stops {
+		return replica.Result{}, v.givenUp()
+	}
+	down := v.fault.reason.Load() != nil || isClosed(v.loopDone)
+	res, err := v.await(ctx, id, ev, answer)
+	unanswered := err != nil && res.Err == nil
+	if unanswered || !down && (errors.Is(err, replica.ErrFailed) || errors.Is(err, ErrStopped)) { // its record may have reached a peer
+		err = fmt.Errorf("%w: %w", replica.ErrUnknown, err)
+	}
+	if errors.Is(err, replica.ErrUnknown) {
+		err = fmt.Errorf("%w; to find out, once the volume has a master that serves it: blockrepl %s %s", err, showsOutcome(ev), v.Name())
+	}
+	return res, err
+}
+
+// showsOutcome returns the command that shows whether ev has taken effect.
+func showsOutcome(ev replica.Event) string {
+	if _, ok := ev.(replica.Snapshot); ok { // a rollback begins with a snapshot too
+		return "snapshot list"
+	}
+	return "status"
+}
+
+// await posts an event and waits for its Result. If ctx ends first, it withdraws the event.
+func (v *Volume) await(ctx context.Context, id uint64, ev replica.Event, answer <-chan replica.Result) (replica.Result, error) {
+	v.in.post(ev)
+	select {
+	case res := <-answer:
+		return res, explain.Speaker{Volume: v.Name()}.Refusal(&res)
+	case <-ctx.Done():
+		v.in.post(replica.Withdraw{ID: id})
+		return replica.Result{}, fmt.Errorf("volume %s: %w: %w", v.Name(), replica.ErrTimeout, ctx.Err())
+	}
+}
+
+// Confirm waits until this server knows the volume's present state, and returns the basis for a command's record.
+// It waits through a failover, and refuses the command on a server that is cut off.
+func (v *Volume) Confirm(ctx context.Context) (writers.Basis, error) {
+	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true, Apply: v.host.PeerTimeout})
+}
+
+// CommitChecked commits a snapshot record, unless the state that the command has checked has changed.
+func (v *Volume) CommitChecked(ctx context.Context, b writers.Snapshot, basis *writers.Basis) error {
+	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b, Basis: basis} })
+	return err
+}
+
+func (v *Volume) confirmWait() time.Duration {
+	return min(max(transientRetry, confirmTimeouts*v.host.PeerTimeout), commandTimeout/3)
+}
+
+func (v *Volume) confirm(ctx context.Context, ev replica.Confirm) (writers.Basis, error) {
+	id, answer := v.results.Ask()
+	defer v.results.Drop(id)
+	ev.ID = id
+	res, err := v.await(ctx, id, ev, answer)
+	if errors.Is(err, replica.ErrTimeout) {
+		err = v.givenUp()
+	}
+	return res.Basis, err
+}
+
+// givenUp returns the refusal of a command whose context ended before it changed anything.
+func (v *Volume) givenUp() error {
+	return fmt.Errorf("%w: the command ended before it changed volume %s", replica.ErrRefused, v.Name())
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// isTransient reports whether a command was refused only because another change of the volume is under way.
+func isTransient(res *replica.Result) bool {
+	why := res.Why
+	if res.Report != nil {
+		why = res.Report.Why
+	}
+	return len(why) > 0 && !slices.ContainsFunc(why, func(r health.Reason) bool {
+		return r.Why != health.WhyChanging && r.Why != health.WhyHandsOver && r.Why != health.WhyEnding && r.Why != health.WhyNotNow
+	})
+}
+
+// Resolve keeps this server's side of a split brain. Unless forced, it fails while clients are attached on
+// the other side, because the disk would change under their file systems.
+func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.Result, error) {
+	if !q.Force && v.published.split.Load() {
+		there, err := askLoop(ctx, v, v.rep.OtherSide)
+		if err != nil {
+			return replica.Result{}, err
+		}
+		var attached []string
+		all, _ := v.timeline.AllSnapshots(ctx)
+		for _, id := range there {
+			if why, silent := all.Silent[id.String()]; silent && v.host.Links.To(id) != nil { // a server without a link may be gone for good
+				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --force", replica.ErrRefused, id, why)
+			}
+			for _, name := range all.Clients[id.String()] {
+				attached = append(attached, name+" at "+id.String())
+			}
+		}
+		if len(attached) > 0 {
+			slices.Sort(attached)
+			return replica.Result{}, fmt.Errorf("%w: clients are attached on the side that is given up: %s; unmount and detach there; or, if these clients are gone for good, add --force",
+				replica.ErrRefused, strings.Join(attached, ", "))
+		}
+	}
+	return v.Command(ctx, func(id uint64) replica.Event { return replica.Resolve{ID: id, AcceptLoss: q.AcceptLoss} })
+}

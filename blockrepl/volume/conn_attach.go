@@ -1,0 +1,207 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a door that moves its client from one member to another, clients with a token, and the fence command.
+// Does: checks that a client has not been superseded, and attaches it without a write. Goes to: the table of
+// writers, which then rejects that client's older generations and tokens. Package door explains why that is safe.
+
+var (
+	// ErrSuperseded means that a client must not continue anywhere.
+	ErrSuperseded = errors.New("the client was superseded")
+	// ErrDiverged means that this server lacks writes that the client has seen.
+	ErrDiverged = errors.New("this copy lacks writes that the client has seen, after a split brain or an accepted loss")
+)
+
+// Trail records a client's progress on earlier connections.
+type Trail struct {
+	Seen epochs.Point // the newest committed record that it knows of
+	Gen  record.Seq   // its last generation; 0 if it has not written
+	// AsOf is set for Attach: the position just before the request was sent. One that was delayed past another
+	// attachment fails, since the door may have repeated it elsewhere.
+	AsOf record.Seq
+	// Lost lists the routes of later requests whose answer was lost. An attachment with one of them is the door's own.
+	Lost []uint64 `json:",omitempty"`
+	// Unsure lists the servers of those requests, since a member that has restarted may not know the route. It is
+	// set only for a client that cannot go elsewhere: any newer attachment of it there is then the door's own.
+	Unsure []record.ServerID
+}
+
+// check returns why a client with this trail may not continue on journal j, or nil. rolledBack is the generation
+// of the latest rollback.
+func (t *Trail) check(identity string, j epochs.Journal, rival writers.Entry, rolledBack record.Seq) error {
+	own := rival.Identity == writers.Identity(identity) &&
+		(rival.Route != 0 && slices.Contains(t.Lost, rival.Route) || slices.Contains(t.Unsure, rival.Server))
+	switch {
+	case !j.Includes(t.Seen):
+		return ErrDiverged
+	case rolledBack > t.Seen.Seq:
+		return fmt.Errorf("%w: the volume was rolled back", ErrSuperseded)
+	case t.AsOf != 0 && rival.Gen > t.AsOf:
+		return fmt.Errorf("%w: client %q attached while this request was under way", ErrAborted, rival.Identity)
+	case t.Gen != 0 && rival.Gen > t.Gen && !own:
+		return fmt.Errorf("%w: client %q has attached since, through server %s", ErrSuperseded, rival.Identity, rival.Server)
+	}
+	return nil
+}
+
+// Position returns the newest record known here to be committed. It covers every write completed on this server.
+func (v *Volume) Position() epochs.Point {
+	seq := max(v.published.committed(), v.Applier.Applied())
+	return epochs.At(*v.published.epochs.Load(), seq)
+}
+
+// Resume waits like a read, then returns ErrSuperseded or ErrDiverged if the client may not continue here.
+func (c *Conn) Resume(ctx context.Context, t Trail) error {
+	_, err := c.fence(ctx, t)
+	return err
+}
+
+// fence implements Resume. It also returns the lowest generation that the check has not seen.
+func (c *Conn) fence(ctx context.Context, t Trail) (record.Seq, error) {
+	if _, err := c.SizeNow(ctx); err != nil {
+		return 0, err
+	}
+	v := c.v
+	var rival writers.Entry
+	verdict, err := askLoop(ctx, v, func() error {
+		if err := v.rollbackAbort(); err != nil {
+			return err
+		}
+		rival = v.rep.Rival(c.info.Identity)
+		j := epochs.Journal{Epochs: *v.published.epochs.Load(), Last: v.Position().Seq}
+		return t.check(c.info.Identity, j, rival, v.rep.LastAttached(RollbackIdentity))
+	})
+	if err != nil {
+		return 0, err
+	}
+	return rival.Gen + 1, verdict
+}
+
+// Attach checks the trail like Resume, attaches the client as its first write would, and returns the generation.
+// The master rejects the attachment if another came between the two steps. Other errors are those of Write.Done.
+func (c *Conn) Attach(ctx context.Context, t Trail) (record.Seq, error) {
+	if err := c.checkWrite(&Write{Kind: OpZero, Len: 1}); err != nil {
+		return 0, err
+	}
+	fence, err := c.fence(ctx, t)
+	if err != nil {
+		return 0, err
+	}
+	if err := c.attach(fence); err != nil {
+		return 0, err
+	}
+	gen, err := askLoop(ctx, c.v, func() record.Seq { return c.v.rep.Generation(c.id) })
+	if err == nil && gen == 0 {
+		err = ErrAborted
+	}
+	return gen, err
+}
+
+// attach attaches the client as its first write would, unless a rival has generation fence or a later one.
+func (c *Conn) attach(fence record.Seq) error {
+	done := make(chan error, 1)
+	c.enqueue(&op{Op: replica.Op{Conn: c.id, Fence: fence}, conn: c, at: c.v.host.Clock(), done: func(err error) { done <- err }})
+	return <-done // bounded by the connection's context and the io timeout
+}
+
+// Payload returns the data of a write that ended with ErrAborted, so that it can be submitted elsewhere. It is
+// recovered from the record, which spares every successful write a copy. w must not have been submitted twice.
+func (w *Write) Payload() []byte {
+	if w.Kind != OpWrite || !w.encoded {
+		return w.Data
+	}
+	data := record.Alloc(int(w.Len))
+	if len(w.stored) == 0 { // the record stores zeroes without a payload
+		clear(data)
+		return data
+	}
+	data, err := record.Unpack(data[:0], w.codec, w.stored, int(w.Len))
+	if err != nil {
+		panic(fmt.Sprintf("blockrepl: bug: unpack a payload that was packed here: %v", err))
+	}
+	return data
+}
+
+// Fence raises the highest token of identity to token. It does nothing if that is no increase.
+func (v *Volume) Fence(ctx context.Context, identity string, token uint64) error {
+	if _, err := v.Confirm(ctx); err != nil {
+		return err
+	}
+	if newest, err := v.Token(ctx, identity); err != nil || newest >= token {
+		return err
+	}
+	c, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: identity, Token: token, Takeover: true})
+	if err != nil {
+		return err
+	}
+	gen, err := c.Attach(ctx, Trail{})
+	c.Leave()
+	err = errors.Join(err, c.Close())
+	if errors.Is(err, ErrAborted) { // the attach may have been numbered
+		return fmt.Errorf("%w: %w; repeat the request", replica.ErrUnknown, err)
+	}
+	if err != nil {
+		return err
+	}
+	// A client that attaches next must not find the volume held by this connection.
+	for {
+		held, err := askLoop(ctx, v, func() bool { return v.rep.Holder() == identity && v.rep.LastAttached(identity) == gen })
+		if err != nil || !held {
+			return err
+		}
+		if !clock.Sleep(ctx, releasePoll) {
+			return ctx.Err()
+		}
+	}
+}
+
+// Token waits like a read, then returns the highest token of identity.
+func (v *Volume) Token(ctx context.Context, identity string) (uint64, error) {
+	c, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: identity, ReadOnly: true})
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	c.Leave()
+	if _, err := c.SizeNow(ctx); err != nil {
+		return 0, err
+	}
+	return askLoop(ctx, v, func() uint64 { return v.rep.Token(identity) })
+}
+
+// OldTokenError rejects a client that has already written with a newer token. The master would discard all
+// its writes.
+type OldTokenError struct {
+	Identity      string
+	Token, Newest uint64
+}
+
+func (e *OldTokenError) Error() string {
+	return fmt.Sprintf("client %q has written with token %d, newer than %d", e.Identity, e.Newest, e.Token)
+}
+
+// checkToken rejects a token that the master would permanently reject at the first write, when the client
+// could only be disconnected without an explanation. That still happens if this server has not seen the newer
+// token yet.
+func (v *Volume) checkToken(ctx context.Context, info ClientInfo) error {
+	if info.Token == 0 {
+		return nil
+	}
+	newest, err := askLoop(ctx, v, func() uint64 { return v.rep.Token(info.Identity) })
+	if err != nil || info.Token >= newest {
+		return err
+	}
+	return &OldTokenError{info.Identity, info.Token, newest}
+}

@@ -1,0 +1,161 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the daemon, when a client has negotiated an export. Does: decides whether the client may connect
+// and write, and waits until the volume's size is current. Goes to: conn.go.
+
+// Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and
+// Size reflects every completed resize (see settle for the exceptions). If another identity holds the volume,
+// the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
+// stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token.
+func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
+	if info.Gone == nil {
+		info.Gone = func() bool { return false }
+	}
+	if info.Abort == nil {
+		info.Abort = func(error) {}
+	}
+	select {
+	case <-v.created:
+	case <-v.fault.happened:
+		return nil, v.closed()
+	case <-v.loopDone:
+		return nil, ErrStopped
+	case <-ctx.Done():
+		return nil, fmt.Errorf("volume %q: wait until it is created: %w", v.Name(), ctx.Err())
+	}
+	if err := v.rollbackAbort(); err != nil && !info.rollback {
+		return nil, err
+	}
+	readOnly, holder, err := v.Offers(ctx, info)
+	if err == nil {
+		err = v.keepOff(ctx, &info)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if holder != "" {
+		v.logLimited(slog.LevelWarn, "volume is held by another client; offered read-only", "holder", holder, "client", info.Identity, "addr", info.Addr)
+	}
+	info.Export = cmp.Or(info.Export, v.Name())
+	c := &Conn{v: v, info: info, since: v.host.Wall(), opened: v.host.Clock(), gone: make(chan struct{}), readOnly: readOnly}
+	if !v.clients.add(c) {
+		return nil, v.closed()
+	}
+	c.stop = context.AfterFunc(ctx, func() { c.abandon(ErrAborted) })
+	if c.stranded() { // after add, so that dismissStranded cannot miss it
+		c.Leave()
+		return nil, errors.Join(fmt.Errorf("%w: volume %q: %s", ErrAborted, v.Name(), strandedText), c.Close())
+	}
+	err = c.settle(ctx)
+	if err == nil && !info.rollback {
+		err = v.rollbackAbort() // a lagging server has learned of it only now
+	}
+	if err == nil && !readOnly {
+		// Now this server has seen the client's writes through other servers.
+		err = v.checkToken(ctx, info)
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// keepOff rejects a writable connection during a split brain if the client has written on the other side. The
+// client then retries, or returns to that side.
+func (v *Volume) keepOff(ctx context.Context, info *ClientInfo) error {
+	if info.ReadOnly || info.StaleOK || info.Addr == ownAddr || !v.published.split.Load() {
+		return nil
+	}
+	by, err := askLoop(ctx, v, func() record.ServerID { return v.rep.KeepOff(info.Identity) })
+	if err != nil || by.IsZero() {
+		return err
+	}
+	return fmt.Errorf("%w: split brain of volume %q: client %q has written on the side of server %v, and would miss that here", ErrAborted, v.Name(), info.Identity, by)
+}
+
+// settle waits like a read, so that a lagging server does not advertise the size from before a completed
+// resize. It stops waiting after the peer timeout in two cases. Without a master, the client needs a server
+// where its requests can wait, and the size is one it could have seen by connecting earlier. A resync may
+// take hours, and starts with the master's size.
+//
+// A client with a token reconnects by itself. Without a master it is admitted immediately if no resize can be
+// missing, so that its unanswered requests are already queued here when the next master takes over.
+func (c *Conn) settle(ctx context.Context) error {
+	if c.info.StaleOK {
+		return nil
+	}
+	v := c.v
+	began, patience := v.host.Clock(), v.host.PeerTimeout
+	for {
+		if c.info.Token != 0 {
+			masterless, err := askLoop(ctx, v, func() bool {
+				status := v.rep.Status(v.host.Clock())
+				return status.State == health.Suspended && !status.Serving && v.rep.SizeStands()
+			})
+			if err != nil || masterless {
+				return err
+			}
+			patience = v.host.PeerTimeout / 8 // the master may have died just now
+		}
+		wait, cancel := context.WithTimeout(ctx, patience)
+		err := c.whenCurrent(wait, func() error { return nil })
+		late := wait.Err() != nil
+		cancel()
+		if err == nil || ctx.Err() != nil || !late || c.ended() {
+			return err
+		}
+		status, err := v.Status(ctx)
+		if err != nil {
+			return err
+		}
+		switch status.State {
+		case health.Healthy, health.Degraded, health.CatchingUp:
+		default:
+			return nil
+		}
+		if v.host.Clock().Sub(began) > v.host.IOTimeout {
+			return fmt.Errorf("%w: volume %q on this server has been behind for %v", ErrAborted, v.Name(), v.host.IOTimeout)
+		}
+	}
+}
+
+// closed returns the reason why the volume accepts no connections.
+func (v *Volume) closed() error {
+	if why := v.fault.reason.Load(); why != nil {
+		return fmt.Errorf("%w: volume %q failed on this server: %s", ErrAborted, v.Name(), *why)
+	}
+	if v.witness {
+		return fmt.Errorf("this server is a witness of volume %q, and holds no data of it", v.Name())
+	}
+	return ErrStopped
+}
+
+// Offers reports whether Connect would return a read-only connection, and the volume's holder if that is the
+// reason. It returns an OldTokenError if Connect would.
+func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, holder string, err error) {
+	switch {
+	case info.ReadOnly, info.StaleOK:
+		return true, "", nil
+	case info.Takeover, info.Resumed:
+		return false, "", v.checkToken(ctx, info)
+	}
+	status, err := v.Status(ctx)
+	if err != nil {
+		return false, "", err
+	}
+	if status.Holder != "" && status.Holder != info.Identity {
+		return true, status.Holder, nil
+	}
+	return false, "", v.checkToken(ctx, info)
+}

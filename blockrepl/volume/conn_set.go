@@ -1,0 +1,194 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"golang.org/x/sync/semaphore"
+)
+
+// clients is the set of a volume's connections.
+type clients struct {
+	v      *Volume
+	budget *semaphore.Weighted // bytes of unanswered operations
+	gate   *semaphore.Weighted // reads under way
+
+	clash atomic.Pointer[clash] // nil if there is none
+
+	mu     sync.Mutex // guards the maps; no callback runs under it, and nothing waits
+	conns  map[uint64]*Conn
+	cutOff map[caller]time.Time   // when each client lost its connection; it may reconnect
+	rounds map[uint64][]*readWait // reads that wait for their turn
+	closed bool
+	next   uint64
+
+	// Owned by the loop.
+	batch   uint64 // rounds with operations
+	roundID uint64
+}
+
+func (cs *clients) init(v *Volume) {
+	cs.v = v
+	cs.conns, cs.cutOff = map[uint64]*Conn{}, map[caller]time.Time{}
+	cs.rounds = map[uint64][]*readWait{}
+	cs.budget = semaphore.NewWeighted(opsBytesMax)
+	cs.gate = semaphore.NewWeighted(readsMax)
+}
+
+// add registers a connection, here and with the state machine. It returns false if the volume is stopping or
+// has failed.
+func (cs *clients) add(c *Conn) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.closed {
+		return false
+	}
+	cs.next++
+	c.id = cs.next
+	cs.conns[c.id] = c
+	if !c.readOnly { // under mu, so that Open precedes Gone
+		cs.v.in.post(replica.Open{Conn: c.id, Identity: c.info.Identity, Token: c.info.Token, Route: c.info.Route, Takeover: c.info.Takeover, Own: c.info.Addr == ownAddr})
+	}
+	return true
+}
+
+func (cs *clients) remove(c *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delete(cs.conns, c.id)
+	cs.noteLeft(c)
+}
+
+func (cs *clients) list() []*Conn {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	all := make([]*Conn, 0, len(cs.conns))
+	for _, c := range cs.conns {
+		all = append(all, c)
+	}
+	slices.SortFunc(all, func(a, b *Conn) int { return cmp.Compare(a.id, b.id) })
+	return all
+}
+
+// names returns the distinct identities of the connected clients, excluding the server itself.
+func (cs *clients) names() (names []string) {
+	for _, c := range cs.list() {
+		if c.info.Addr != ownAddr && !slices.Contains(names, c.info.Identity) {
+			names = append(names, c.info.Identity)
+		}
+	}
+	return names
+}
+
+// errno wraps err with the errno for the client. If there is none, ok is false: the client must be
+// disconnected so that it retries.
+func (cs *clients) errno(err error) (_ error, ok bool) {
+	var no syscall.Errno
+	switch {
+	case err == nil:
+		return nil, true
+	case errors.Is(err, replica.ErrHeld):
+		no = syscall.EPERM
+	case errors.Is(err, replica.ErrRange):
+		no = syscall.ENOSPC
+	default:
+		return nil, false
+	}
+	return fmt.Errorf("write to volume %q: %w: %w", cs.v.Name(), err, no), true
+}
+
+// acquire waits until o may be in flight: for its turn beside quiet volumes, and for memory.
+func (cs *clients) acquire(ctx context.Context, o *op) (err error) {
+	if o.pass, err = cs.v.Share.Clients.Enter(ctx, o.cost-opCost); err != nil {
+		return err
+	}
+	if err = cs.budget.Acquire(ctx, o.cost); err != nil {
+		o.pass.Leave()
+	}
+	return err
+}
+
+func (cs *clients) release(o *op) {
+	cs.budget.Release(o.cost)
+	o.pass.Leave()
+}
+
+func (cs *clients) finish(o *op, err error) {
+	if !o.conn.pull(o) {
+		return
+	}
+	cs.release(o)
+	o.done(err)
+}
+
+// abort closes a connection at the state machine's request.
+func (cs *clients) abort(id uint64, reason string) {
+	cs.mu.Lock()
+	c := cs.conns[id]
+	cs.mu.Unlock()
+	if c == nil {
+		return
+	}
+	cs.v.logLimited(slog.LevelInfo, "client is sent away without a reply", "client", c.info.Identity, "addr", c.info.Addr, "reason", reason)
+	c.cutOff(reason)
+}
+
+// abortAll closes all connections, and refuses new ones.
+func (cs *clients) abortAll(reason string) {
+	cs.mu.Lock()
+	cs.closed = true
+	cs.mu.Unlock()
+	for _, c := range cs.list() {
+		c.cutOff(reason)
+	}
+}
+
+const strandedText = "this server's disk is full or hangs, and the other servers continue without it"
+
+// stranded reports whether c's requests would wait here although another server could complete them.
+func (c *Conn) stranded() bool {
+	return c.v.published.stranded.Load() && !c.info.StaleOK && c.info.Addr != ownAddr
+}
+
+// dismissStranded closes such connections. Their clients, or the door, continue at another server.
+func (cs *clients) dismissStranded() {
+	for _, c := range cs.list() {
+		if c.stranded() {
+			cs.abort(c.id, strandedText)
+		}
+	}
+}
+
+// caller identifies a client and the volume name that it used.
+type caller struct{ export, identity string }
+
+// cutOffMax bounds the clients that are remembered as cut off; beyond it the others count as gone.
+const cutOffMax = 1024
+
+// noteLeft remembers a client that may reconnect. The caller holds mu.
+func (cs *clients) noteLeft(c *Conn) {
+	key := caller{c.info.Export, c.info.Identity}
+	if c.left.Load() {
+		delete(cs.cutOff, key)
+		return
+	}
+	if len(cs.cutOff) >= cutOffMax {
+		maps.DeleteFunc(cs.cutOff, func(_ caller, at time.Time) bool { return time.Since(at) >= OldNameKept })
+	}
+	if len(cs.cutOff) < cutOffMax {
+		cs.cutOff[key] = time.Now()
+	}
+}
+
+// Conns returns the volume's connections, the oldest first.
+func (v *Volume) Conns() []*Conn { return v.clients.list() }

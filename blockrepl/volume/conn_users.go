@@ -1,0 +1,118 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a command that would change the content under attached clients. Does: finds those clients on
+// all servers, including ones that may be reconnecting. Goes to: the command's refusal.
+
+const (
+	// reconnectGrace is how long a running client may take to reconnect. After that it is considered gone.
+	reconnectGrace = 15 * time.Second
+	// reconnectPoll is the polling interval meanwhile.
+	reconnectPoll = 500 * time.Millisecond
+)
+
+// Users lists a volume's clients by state.
+type Users struct {
+	open        []string          // connected
+	awaited     []string          // recently disconnected
+	unreachable map[string]string // writers whose server does not answer, with that server
+}
+
+// Names returns the distinct names of all clients.
+func (u *Users) Names() []string {
+	list := slices.Concat(u.open, u.awaited, slices.Collect(maps.Keys(u.unreachable)))
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// Refusal explains why the content must not change, or returns "" if it may.
+func (u *Users) Refusal() string {
+	if open := slices.Concat(u.open, u.awaited); len(open) > 0 {
+		return fmt.Sprintf("clients are attached: %s; unmount and detach there; or, if these clients are gone for good, add --force", strings.Join(open, ", "))
+	}
+	for _, name := range slices.Sorted(maps.Keys(u.unreachable)) {
+		return fmt.Sprintf("client %s may still be attached at server %s, which does not answer: start that server, or, if the volume is not mounted on %[1]s any more, add --force", name, u.unreachable[name])
+	}
+	return ""
+}
+
+// AwaitUsers returns the volume's clients. Unless atOnce is set, it waits for those that may reconnect.
+func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err error) {
+	began := v.host.Clock()
+	for {
+		list, _ := v.timeline.AllSnapshots(ctx)
+		attached, err := askLoop(ctx, v, v.rep.Attached)
+		if err != nil {
+			return u, err
+		}
+		u = usersOf(&list, attached, func(id record.ServerID) bool { return v.host.Links.Ended(ctx, id) })
+		if atOnce || len(u.open) > 0 || len(u.awaited) == 0 {
+			return u, nil
+		}
+		if v.host.Clock().Sub(began) >= reconnectGrace {
+			u.awaited = nil
+			return u, nil
+		}
+		if !clock.Sleep(ctx, reconnectPoll) {
+			return u, ctx.Err()
+		}
+	}
+}
+
+// usersOf combines the servers' client lists with the table of writers. ended reports whether a silent server
+// is known to have exited.
+func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(record.ServerID) bool) Users {
+	u := Users{unreachable: map[string]string{}}
+	own := func(name string) bool { return name == RollbackIdentity || isRefill(name) }
+	for _, id := range slices.Sorted(maps.Keys(list.Clients)) {
+		u.open = append(u.open, list.Clients[id]...)
+	}
+	for _, id := range slices.Sorted(maps.Keys(list.Left)) {
+		u.awaited = append(u.awaited, list.Left[id]...)
+	}
+	for i := range attached {
+		e := &attached[i]
+		server := e.Server.String()
+		if own(e.Identity) {
+			continue
+		}
+		if _, silent := list.Silent[server]; silent && !ended(e.Server) {
+			u.unreachable[e.Identity] = server
+		} else if up, reported := list.UpSeconds[server]; !reported || up < reconnectGrace.Seconds() {
+			u.awaited = append(u.awaited, e.Identity)
+		}
+	}
+	slices.Sort(u.open)
+	slices.Sort(u.awaited)
+	u.open = slices.Compact(u.open)
+	there := func(name string) bool { _, found := slices.BinarySearch(u.open, name); return found }
+	u.awaited = slices.DeleteFunc(slices.Compact(u.awaited), func(name string) bool { return own(name) || there(name) })
+	maps.DeleteFunc(u.unreachable, func(name, _ string) bool { return there(name) })
+	return u
+}
+
+// lately returns the clients that recently lost their connection without detaching.
+func (cs *clients) lately(now time.Time) (names []string) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for key, at := range cs.cutOff {
+		if now.Sub(at) < reconnectGrace {
+			names = append(names, key.identity)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

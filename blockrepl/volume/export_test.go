@@ -1,0 +1,62 @@
+package volume
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// The tests on whole servers are in package volume_test, since package server imports this one. They reach inside
+// through this file.
+
+const OpsBytesMax = opsBytesMax
+
+func (v *Volume) DropLease()                  { v.published.lease.Store(0) }
+func (v *Volume) ReplaceImage()               { v.imageGen.Add(1) }
+func (v *Volume) DetectClash()                { v.clients.detectClash() }
+func (v *Volume) SetInitializing(on bool)     { v.initializing.Store(on) }
+func (v *Volume) ReportSynced(seq record.Seq) { v.in.synced(v.in.journalResets(), seq, nil) }
+
+func (v *Volume) Growing() (progress func(done, total int64), end func()) { return v.growing() }
+
+// FillInbox makes the inbox count as full of peers' messages.
+func (v *Volume) FillInbox() {
+	v.in.mu.Lock()
+	defer v.in.mu.Unlock()
+	v.in.now.recv = inboxBytesMax + 1
+}
+
+// QueuedBytes returns the size of the operations that wait for the loop.
+func (v *Volume) QueuedBytes() (n int64) {
+	v.in.mu.Lock()
+	defer v.in.mu.Unlock()
+	for _, o := range v.in.now.ops {
+		n += int64(len(o.Rec.Raw))
+	}
+	return n
+}
+
+// OpenLater makes the connection seem to have come long after the others began to write.
+func (c *Conn) OpenLater() { c.opened = c.opened.Add(2 * clashApart) }
+
+func (c *Conn) ZeroAt(off, n int64) (record.Seq, uint64) { return c.zeroAt(off, n) }
+
+// Waits reports whether an operation is unanswered.
+func (c *Conn) Waits() bool {
+	_, waits := c.oldest()
+	return waits
+}
+
+// AdmitsHole reports whether the loop would believe a result of ZeroAt.
+func (c *Conn) AdmitsHole(at record.Seq, imageGen uint64) bool {
+	o := &op{Op: replica.Op{ZeroAt: at}, conn: c, imageGen: imageGen}
+	return c.v.clients.admit(nil, []*op{o})[0].ZeroAt != 0
+}
+
+// CompleteWith returns what the client hears of an operation that the state machine ends with err.
+func (c *Conn) CompleteWith(err error) (reported error) {
+	o := &op{Op: replica.Op{Conn: c.id}, conn: c, done: func(err error) { reported = err }}
+	if c.push(o) {
+		c.v.clients.complete(replica.Completion{Op: &o.Op, Err: err})
+	}
+	return reported
+}

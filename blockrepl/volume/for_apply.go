@@ -1,0 +1,82 @@
+package volume
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// applyAdapter adapts a Volume to package apply.
+type applyAdapter struct{ v *Volume }
+
+func (a applyAdapter) Stored(id uint64) { a.v.in.stored(id) }
+
+func (a applyAdapter) SetHighWater(k datadir.HighWaterMark, lower bool) {
+	if id := a.v.published.uuid.Load(); id != nil { // without a uuid there is nothing to lose
+		a.v.host.Data.HighWater.Set(*id, k, lower)
+	}
+}
+
+func (a applyAdapter) JournalResets() uint64 { return a.v.in.journalResets() }
+
+func (a applyAdapter) Applied(resets uint64, seq record.Seq, missed []*record.Record) {
+	a.v.in.applied(resets, seq, missed)
+}
+
+func (a applyAdapter) Synced(resets uint64, seq record.Seq, image []saved.Sample) {
+	a.v.in.synced(resets, seq, image)
+}
+
+func (a applyAdapter) Awaited()               { a.v.in.post(replica.Awaited{}) }
+func (a applyAdapter) Mend(damage error) bool { return a.v.transfers.mender.Mend(damage) }
+
+func (a applyAdapter) Unreadable(seq record.Seq, damage error) {
+	a.v.logr.Error("journal record cannot be applied and was not mended", "seq", seq, "err", damage)
+	a.v.in.post(replica.Unreadable{Seq: seq, Apply: true})
+}
+
+func (a applyAdapter) Resize(size int64) error     { return a.v.resizeImage(size) }
+func (a applyAdapter) Full(err error)              { a.v.FreeSpace.Missing(space.InImage, err) }
+func (a applyAdapter) Fits()                       { a.v.FreeSpace.Found(space.InImage) }
+func (a applyAdapter) Fail(what string, err error) { a.v.fail(what, err) }
+
+// newPipeline creates the journal writer, the applier and the checkpointer.
+func (v *Volume) newPipeline(start *saved.Start) {
+	o, t := v.host, v.times
+	at := start.Hard.Checkpoint
+	if m := start.Hard.Resync; m != nil {
+		at = max(at, m.Base)
+	}
+	v.Applier, v.Checkpointer = apply.New(applyAdapter{v}, apply.Options{
+		Image: v.Image, Samples: v.sampler, Ring: &v.ring, Log: v.log.Load, Past: v.Past, Applied: at, Last: start.Last.Seq, Missed: start.Missed,
+		Clock: o.Clock, TookApply: t.Applied, TookSync: t.ImageSynced,
+	})
+	v.writer = apply.NewWriter(applyAdapter{v}, apply.WriterOptions{Log: v.log.Load, Saved: start, Clock: o.Clock, Wall: o.Wall, Took: t.JournalSynced, Reflinks: v.reflinks})
+}
+
+// reflinks reports whether the image takes large writes from the journal without copying them.
+func (v *Volume) reflinks() bool { return v.Image != nil && v.Image.Reflinks() }
+
+// wouldClone reports whether a write is worth keeping uncompressed, so that it can be cloned. This server
+// decides for all, and assumes that their disks are like its own. With an asynchronous copy it prefers to
+// spare the network.
+func (v *Volume) wouldClone(off, n int64) bool {
+	return v.host.Journal.Lends(off, n) && v.reflinks() && !v.published.hasAsync.Load()
+}
+
+// Records returns a non-empty prefix of from..to, from memory if possible, otherwise from the journal.
+func (v *Volume) Records(from, to record.Seq, recordsMax int, bytesMax int64) ([]*record.Record, error) {
+	return v.ring.Read(v.log.Load(), nil, from, to, recordsMax, bytesMax)
+}
+
+// Checkpoint takes a checkpoint now. If that fails, so does the volume.
+func (v *Volume) Checkpoint() error {
+	err := v.Checkpointer.Sync()
+	if err != nil {
+		v.fail("image", err)
+	}
+	return err
+}

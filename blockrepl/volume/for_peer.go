@@ -1,0 +1,162 @@
+package volume
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the links to peers. Does: dispatches incoming messages, and supplies the records to send. Goes
+// to: the volume's loop, resync, record repair and resize.go.
+
+// Peers returns the volumes as the links see them.
+func (h *Host) Peers() (list []peer.Volume) {
+	for _, v := range h.All() {
+		list = append(list, peerAdapter{v})
+	}
+	return list
+}
+
+// Peer returns the one of Peers with that tag, or nil.
+func (h *Host) Peer(tag uint64) peer.Volume {
+	if v := h.ByTag(tag); v != nil {
+		return peerAdapter{v}
+	}
+	return nil
+}
+
+// peerAdapter implements peer.Volume.
+type peerAdapter struct{ v *Volume }
+
+func (l peerAdapter) Tag() uint64 { return l.v.tag }
+
+// Concerns implements peer.Volume. A volume from a [[volume]] table is identified by its name, so any
+// server may have one of the same name.
+func (l peerAdapter) Concerns(id record.ServerID) bool {
+	c := l.v.published.circle.Load()
+	return c.all || slices.Contains(c.ids, id) || l.v.opt.UUID.IsZero() || l.v.opt.Table
+}
+
+func (l peerAdapter) Post(ev replica.Event)         { l.v.in.post(ev) }
+func (l peerAdapter) Warn(text string, args ...any) { l.v.logLimited(slog.LevelWarn, text, args...) }
+
+func (l peerAdapter) Leaving() *wire.Leaving {
+	m := &wire.Leaving{Reason: "the server stops", Restart: true}
+	if e := l.v.published.vow.Load(); e != nil {
+		m.Vow = *e
+	}
+	return m
+}
+
+// Receive queues a peer's message for the loop, unless it is not for the state machine.
+func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
+	v, size := l.v, 0
+	if v.transfers.receive(from, msg) {
+		return
+	}
+	switch m := msg.(type) {
+	case *wire.Scrub:
+		v.Scrubber.Receive(from, m)
+		return
+	case *wire.Allowance:
+		v.throttle.Receive(from.Peer(), m)
+		return
+	case *wire.Quiet:
+		v.Share.Hear(from.Peer(), fair.Neighbours{Writes: m.Writes, Busy: m.Busy})
+		return
+	case *wire.SizeQuery:
+		v.examine(from, m)
+		return
+	case *wire.SizeAnswer:
+		v.sizing.answers.Deliver(m.ID, m)
+		return
+	case *wire.Append:
+		size = recordBytes(m.Records)
+	case *wire.Forward:
+		size = recordBytes(m.Records)
+	}
+	ev := replica.Received{Peer: from.Peer(), Session: from.Session(), Msg: msg}
+	if v.published.uuid.Load() == nil && v.opt.UUID.IsZero() || v.identityChecks.open.Load() != 0 {
+		v.receiveUnconfirmed(ev, size) // a [[volume]] table has yet to create it
+		return
+	}
+	v.in.receive(ev, size)
+}
+
+// reportQuiet tells the other members that this volume disturbs quiet ones here.
+func (v *Volume) reportQuiet(n fair.Neighbours) {
+	r := v.published.roster.Load()
+	for _, id := range r.MemberIDs() {
+		if _, logs := r.Synced(id); logs && n.Own {
+			continue
+		}
+		if l := v.host.Links.To(id); l != nil {
+			l.Send(v.tag, &wire.Quiet{Writes: n.Writes, Busy: n.Busy})
+		}
+	}
+}
+
+func recordBytes(recs []*record.Record) int {
+	n := 0
+	for _, r := range recs {
+		n += len(r.Raw)
+	}
+	return n
+}
+
+// CatchUpDelay throttles catch-up. It never delays records in the ring, which are current, or uncommitted
+// ones, for which clients are waiting.
+func (l peerAdapter) CatchUpDelay(next record.Seq) time.Duration {
+	v := l.v
+	if v.ring.Has(next) || next > v.published.committed() || !v.Busy() && !v.transfers.gate.Crowded() {
+		return 0
+	}
+	return v.activity.catchUp.Delay(time.Now())
+}
+
+// Busy reports whether clients of any server have written lately.
+func (v *Volume) Busy() bool {
+	return v.activity.busy(v.host.Clock())
+}
+
+// Frame returns the next records of a stream: from the ring, or from the journal if the slave is far behind.
+func (l peerAdapter) Frame(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (m *wire.Append, own bool, err error) {
+	v := l.v
+	recs := v.ring.Get(dst, from, to, peer.FrameRecords, peer.FrameBytes)
+	own = len(recs) == 0
+	if own {
+		recs, err = apply.ReadLog(v.log.Load(), dst, from, to, peer.FrameRecords, peer.FrameBytes)
+	}
+	switch {
+	case errors.Is(err, journal.ErrNotYet):
+		return nil, false, nil // the journal is full; Volume.retry resumes the stream
+	case errors.Is(err, journal.ErrTrimmed):
+		if recs, err = v.travels.borrower.Records(from, to, peer.FrameRecords, peer.FrameBytes); err != nil {
+			return nil, false, fmt.Errorf("volume %q: read records from %d to send them: %w", v.Name(), from, err)
+		}
+		own = false
+		if len(recs) == 0 {
+			return nil, false, nil // the borrower resumes the stream
+		}
+	case err != nil:
+		v.transfers.mender.Begin(from, fmt.Errorf("read records from %d to send them: %w", from, err))
+		return nil, false, nil // the repair resumes the stream, or the state machine ends it
+	}
+	commit, floor := v.published.committed(), record.Seq(v.published.floor.Load())
+	// The loop publishes a new epoch before its commit number and before it touches
+	// the journal: as long as the epoch is the stream's, so are commit and records.
+	if *v.published.epoch.Load() != epoch {
+		return nil, false, peer.ErrEpoch
+	}
+	return &wire.Append{Epoch: epoch, Commit: commit, Floor: floor, Records: recs}, own, nil
+}

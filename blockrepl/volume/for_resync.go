@@ -1,0 +1,172 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// transfers moves blocks and records between servers outside the replicated log: for a resync or the
+// repair of the journal. Its messages bypass the loop.
+type transfers struct {
+	copier   *resync.Copier   // resyncs the local image
+	answerer *resync.Answerer // serves the resyncs of peers
+	mender   *resync.Mender
+	extents  resync.Answers // replies to the copier, and from a master of 0.2.0 to the scrubber
+	gate     *fair.Gate
+}
+
+func (t *transfers) init(v *Volume) {
+	t.gate = &v.Share.Background
+	t.copier = resync.NewCopier(resyncAdapter{v}, v.Image, &t.extents, v.host.resyncSlots, v.host.Clock)
+	t.mender = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
+	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.Image, v.tag, v.logr)
+}
+
+// receive handles a peer's message, or returns false if it is of another kind.
+func (t *transfers) receive(from *peer.Link, msg wire.Message) bool {
+	switch m := msg.(type) {
+	case *wire.HashQuery:
+		t.gate.Serve()
+		t.answerer.Ask(from, m)
+	case *wire.ExtentData:
+		t.extents.Deliver(m.ID, m)
+	case *wire.Fetch:
+		t.mender.Lend(from, m)
+	case *wire.Fetched:
+		t.mender.Deliver(m)
+	default:
+		return false
+	}
+	return true
+}
+
+func (t *transfers) stop() {
+	t.copier.Stop()
+	t.answerer.Stop()
+	t.mender.Stop()
+}
+
+// resyncAdapter adapts a Volume to package resync.
+type resyncAdapter struct{ v *Volume }
+
+func (r resyncAdapter) Log() *journal.Log { return r.v.log.Load() }
+
+func (r resyncAdapter) Record(seq record.Seq) (*record.Record, error) {
+	recs, err := r.v.Records(seq, seq, 1, 0)
+	if err != nil {
+		return nil, err
+	}
+	return recs[0], nil
+}
+
+func (r resyncAdapter) Links() []resync.Transport {
+	var up []resync.Transport
+	for _, l := range r.v.host.Links.Up() {
+		up = append(up, l)
+	}
+	return up
+}
+
+func (r resyncAdapter) Alone() bool            { return len(r.v.host.Links.Others()) == 0 }
+func (r resyncAdapter) Mending(seq record.Seq) { r.v.in.post(replica.Mending{Seq: seq}) }
+
+func (r resyncAdapter) Mended() {
+	r.v.in.post(replica.Mending{})
+	r.v.host.Links.Restream(peerAdapter(r))
+}
+
+func (r resyncAdapter) Unreadable(seq record.Seq) { r.v.in.post(replica.Unreadable{Seq: seq}) }
+
+func (r resyncAdapter) Say(level slog.Level, text string, args ...any) {
+	r.v.logLimited(level, text, args...)
+}
+
+// The answering side of a resync.
+
+func (r resyncAdapter) Leads(epoch record.Epoch) bool {
+	return r.v.Image != nil && epoch.Server == r.v.host.ID && *r.v.published.epoch.Load() == epoch && r.v.published.consistent.Load()
+}
+
+func (r resyncAdapter) Gone(damaged repair.Set) bool      { return r.v.Scrubber.Lost(damaged) }
+func (r resyncAdapter) Doubts(x record.Extent) repair.Set { return r.v.Scrubber.Doubts(x) }
+
+func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
+	return r.v.Applier.Reach(ctx, r.v.published.committed())
+}
+
+func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }
+func (r resyncAdapter) Busy() bool           { return r.v.Busy() }
+
+// The receiving side of a resync.
+
+func (r resyncAdapter) Resize(size int64) error { return r.v.resizeImage(size) }
+func (r resyncAdapter) Wrote(off int64)         { r.v.sampler.Note(off) }
+
+func (r resyncAdapter) Await(ctx context.Context, do func() error) error {
+	return r.v.FreeSpace.Await(ctx, do)
+}
+
+func (r resyncAdapter) Unchecked(source record.ServerID) { r.v.Scrubber.Copying(source) }
+func (r resyncAdapter) Lost(x record.Extent)             { r.v.Scrubber.Carried(x) }
+
+func (r resyncAdapter) Copied() []saved.Sample {
+	r.v.Scrubber.Copied()
+	return r.v.sampler.Take()
+}
+
+// order starts or stops a resync for the state machine.
+func (v *Volume) order(o *replica.ResyncOrder) {
+	if !o.Stop {
+		v.imageGen.Add(1)
+	}
+	resets := v.in.journalResets()
+	l := v.host.Links.To(o.To)
+	v.transfers.copier.Order(resync.Order{
+		ResyncOrder: *o,
+		Holes:       l != nil && l.Version() >= wire.HolesSince,
+		Flaws:       l != nil && l.Version() >= wire.SumsSince,
+		Gate:        v.transfers.gate,
+		Ask:         func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
+		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
+		Failed: func(err error) {
+			if e := (*image.Error)(nil); errors.As(err, &e) {
+				v.fail("image", fmt.Errorf("resync: %w", err))
+				return
+			}
+			v.logr.Warn("resync interrupted", "from", o.To.String(), "err", err)
+			v.host.Links.Close(peerAdapter{v}, o.To, o.Session, "resync: "+err.Error())
+		},
+	})
+}
+
+// Resyncing returns the progress of the local resync, or nil.
+func (v *Volume) Resyncing() *client.ResyncStatus {
+	p, ok := v.transfers.copier.Progress()
+	if !ok {
+		return nil
+	}
+	return &client.ResyncStatus{Source: p.Source.String(), DoneBytes: p.Done, TotalBytes: p.Total, SentBytes: p.Sent, LeftSeconds: p.Left.Seconds()}
+}
+
+// working returns the progress of any other operation over the whole image, or nil.
+func (v *Volume) working() *client.WorkStatus {
+	p, ok := v.works.Progress()
+	if !ok {
+		return nil
+	}
+	return &client.WorkStatus{What: p.What, DoneBytes: p.Done, TotalBytes: p.Total, LeftSeconds: p.Left.Seconds(), Waits: p.Waits}
+}

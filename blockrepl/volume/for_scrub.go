@@ -1,0 +1,171 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: reads of the image that meet damage, the sweep, and peers. Does: adapts a Volume to package scrub. Goes
+// to: the Scrubber.
+
+func (v *Volume) newScrubber() *scrub.Scrubber {
+	return scrub.New(scrub.Options{Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.Image, Turns: v.host.scrubTurns,
+		Gate: &v.Share.Background, Saved: v.loadScrub(), Logger: v.logr})
+}
+
+// startScrubber passes on what the opening of the image has shown. A new clone has its source's sums, or lacks them too.
+func (v *Volume) startScrubber() {
+	v.Scrubber.Start(!v.UUID().IsZero() || v.opt.Drafted)
+	if v.sampler != nil && v.sampler.Damaged() {
+		v.Scrubber.Doubt()
+	}
+}
+
+// loadScrub returns the saved state of scrubbing. A damaged one only costs a scrub.
+func (v *Volume) loadScrub() (st scrub.State) {
+	log := v.log.Load()
+	if log == nil {
+		return st
+	}
+	var finding client.VerifyFinding
+	_, err := datadir.LoadScrub(log, &st)
+	found, older := datadir.LoadFinding(log, &finding)
+	if err = errors.Join(err, older); err != nil {
+		v.logr.Warn("the results of the last scrub cannot be read; the volume is scrubbed again", "err", err)
+		return scrub.State{Unchecked: true}
+	}
+	if found {
+		st.Inherit(&finding)
+	}
+	return st
+}
+
+// mendRead is image.Options.Mend. The scrubber is nil while the volume is being opened.
+func (v *Volume) mendRead(damage *image.DamageError) bool {
+	return v.Scrubber != nil && v.Scrubber.Mend(damage.Extents())
+}
+
+// onDamage is image.Options.OnDamage.
+func (v *Volume) onDamage(damage *image.DamageError, waiting bool) {
+	switch {
+	case v.Scrubber == nil:
+	case waiting:
+		v.Scrubber.MendForApplier(damage.Extents())
+	default:
+		v.Scrubber.MendLater(damage.Extents())
+	}
+}
+
+// scrubAdapter implements scrub.Volume.
+type scrubAdapter struct {
+	v    *Volume
+	read atomic.Uint64 // the bytes that clients of this server had read at the last call of Busy
+}
+
+func (a *scrubAdapter) Position() scrub.Position {
+	v := a.v
+	image := v.Applier.ImageVersion()
+	return scrub.Position{Applied: image.Seq, Applying: v.Applier.Applying(), Resets: image.Resets, Roster: v.published.roster.Load(),
+		Epoch: *v.published.epoch.Load(), Whole: v.Image != nil && v.published.consistent.Load() && !v.Image.Redoing()}
+}
+
+func (a *scrubAdapter) Link(id record.ServerID) scrub.Transport {
+	if l := a.v.host.Links.To(id); l != nil {
+		return l
+	}
+	return nil
+}
+
+func (a *scrubAdapter) Hold()                    { a.v.Applier.Hold() }
+func (a *scrubAdapter) Release()                 { a.v.Applier.Release() }
+func (a *scrubAdapter) Stand(c replica.Compared) { a.v.in.post(c) }
+func (a *scrubAdapter) Note(n *replica.Note)     { a.v.PostNote(n) }
+func (a *scrubAdapter) Wall() time.Time          { return a.v.host.Wall() }
+
+func (a *scrubAdapter) Reach(ctx context.Context, seq record.Seq) error {
+	return a.v.Applier.Reach(ctx, seq)
+}
+
+func (a *scrubAdapter) Records(from, to record.Seq) ([]*record.Record, error) {
+	return a.v.Records(from, to, apply.RecordsMax, apply.BytesMax)
+}
+
+func (a *scrubAdapter) Snapshot() (newest record.Seq) {
+	for _, b := range a.v.timeline.Snapshots() {
+		if b.Seq <= a.v.Applier.Applied() {
+			newest = max(newest, b.Seq)
+		}
+	}
+	return newest
+}
+
+func (a *scrubAdapter) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
+	return a.v.timeline.PastAt(ctx, seq, p, off)
+}
+
+func (a *scrubAdapter) CheckPast(from record.Seq) (record.Seq, int64, error) {
+	return a.v.Past.Check(from)
+}
+
+func (a *scrubAdapter) Changed(bytes int64, altered bool) {
+	if altered {
+		a.v.imageGen.Add(1) // invalidates reads in flight
+	}
+	if bytes > 0 {
+		a.v.Checkpointer.Dirtied(bytes)
+	}
+}
+
+func (a *scrubAdapter) Sync() error      { return a.v.Checkpoint() }
+func (a *scrubAdapter) Failed(err error) { a.v.fail("image", err) }
+
+func (a *scrubAdapter) Save(st *scrub.State) error {
+	p, err := a.v.log.Load().Write(journal.Batch{Meta: datadir.ScrubOps(st), Urgent: true})
+	if err != nil {
+		return err
+	}
+	return p.Wait()
+}
+
+func (a *scrubAdapter) Busy() bool {
+	volumes, total := a.v.host.All(), uint64(0)
+	for _, v := range volumes {
+		read, _, _ := v.Traffic()
+		total += read
+	}
+	return a.read.Swap(total) != total || slices.ContainsFunc(volumes, (*Volume).Busy)
+}
+
+func (a *scrubAdapter) Compare(ctx context.Context, l scrub.Transport, q *wire.HashQuery) (*wire.ExtentData, error) {
+	id, answer := a.v.transfers.extents.Ask()
+	defer a.v.transfers.extents.Drop(id)
+	q.ID = id
+	l.Send(a.v.tag, q)
+	select {
+	case m := <-answer:
+		return m, nil
+	case <-l.Done():
+		return nil, fmt.Errorf("the link to server %s was closed", l.Peer())
+	case <-ctx.Done():
+		return nil, fmt.Errorf("it did not answer: %w", ctx.Err())
+	}
+}
+
+func (a *scrubAdapter) VerifyAt(ctx context.Context, id record.ServerID, repair bool) (client.VerifyReport, error) {
+	return relay.PostLong[client.VerifyReport](ctx, a.v.host.Relay, id, relay.VolumePath(a.v.Name(), a.v.UUID(), "verify"), client.VerifyRequest{Repair: repair})
+}

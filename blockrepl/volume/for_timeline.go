@@ -1,0 +1,161 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume's startup. Does: connects its snapshots to the loop and the links. Goes to: package timeline,
+// which takes and reads them, and travel, which fetches those that this server lacks.
+
+// Timeline returns the volume's snapshots, history and old contents.
+func (v *Volume) Timeline() *timeline.Timeline { return v.timeline }
+
+// newTimeline needs the applier.
+func (v *Volume) newTimeline() *timeline.Timeline {
+	o := v.host
+	return timeline.New(timelineAdapter{v}, timeline.Options{
+		Self: o.ID, Relay: v.host.Relay, Store: v.Past, Image: v.Image, Applier: v.Applier, Space: v.host.Reclaim,
+		Stopping: v.stopping, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
+		IgnoresHolds: func(id record.ServerID) bool {
+			l := v.host.Links.To(id)
+			return l != nil && l.Version() < holdsSince
+		},
+	})
+}
+
+// holdsSince is the first wire version whose servers hold snapshots.
+const holdsSince = 5
+
+// timelineAdapter implements timeline.Volume.
+type timelineAdapter struct{ *Volume }
+
+func (v timelineAdapter) Closed() error  { return v.closed() }
+func (v timelineAdapter) Go(f func())    { v.wg.Go(f) }
+func (v timelineAdapter) DriveRollback() { v.driveRollback() }
+
+func (v timelineAdapter) State() timeline.State {
+	return timeline.State{Committed: v.published.committed(), Mixed: record.Seq(v.published.mixedSeq.Load()), Size: v.published.size.Load(), Leads: v.published.hasLease()}
+}
+
+func (v timelineAdapter) Pause(ctx context.Context) error {
+	if !clock.Sleep(ctx, stalePoll) {
+		return ErrAborted
+	}
+	return nil
+}
+
+func (v timelineAdapter) Describe(list *client.BookmarkList) {
+	self := v.host.ID.String()
+	if v.Scrubber.Finding().Suspect() {
+		list.Differing = []string{self}
+	}
+	if names := v.clients.names(); len(names) > 0 {
+		list.Clients = map[string][]string{self: names}
+	}
+	if names := v.clients.lately(time.Now()); len(names) > 0 {
+		list.Left = map[string][]string{self: names}
+	}
+	list.UpSeconds = map[string]float64{self: time.Since(v.began).Seconds()}
+}
+
+func (v timelineAdapter) Present(ctx context.Context) (client.Bookmark, error) {
+	var size int64
+	conn, err := v.Connect(ctx, ClientInfo{Addr: ownAddr, Identity: "diff", ReadOnly: true})
+	if err == nil {
+		defer conn.Close()
+		size, err = conn.SizeNow(ctx)
+	}
+	if errors.Is(err, ErrAborted) {
+		err = fmt.Errorf("what %s holds now is not known: %w", v.Name(), err)
+	}
+	return client.Bookmark{Seq: uint64(v.Applier.Applied()), Time: v.host.Wall().UTC(), SizeBytes: size, Servers: []string{}}, err
+}
+
+// travels keeps the volume's snapshots on this server.
+type travels struct {
+	*travel.Keeper
+	borrower *travel.Borrower
+}
+
+// Keeper returns the part of the volume that fetches missing snapshots, and serves those of other servers.
+func (v *Volume) Keeper() *travel.Keeper { return v.travels.Keeper }
+
+// newTravels needs the applier.
+func (v *Volume) newTravels() travels {
+	return travels{borrower: travel.NewBorrower(travelAdapter{v}), Keeper: travel.New(travelAdapter{v}, travel.Options{
+		Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Turns: &v.host.travelTurns, Book: v.host.Book,
+		Gate:  &v.Share.Background,
+		Limit: v.host.FetchLimit,
+		Reserve: func() int64 {
+			_, reserve := v.host.Journal.Space()
+			return reserve
+		},
+	})}
+}
+
+// borrowPosition answers a lookup below the journal's start. The loop calls it.
+func (v *Volume) borrowPosition(seq record.Seq) {
+	v.travels.borrower.Position(seq, v.rep.Status(v.host.Clock()).First, func(pos record.Pos, err error) {
+		if err != nil {
+			v.logr.Debug("records cannot be borrowed", "seq", seq+1, "err", err)
+		}
+		v.in.post(replica.Looked{Seq: seq, Pos: pos, OK: err == nil})
+	})
+}
+
+// travelAdapter implements travel.Volume and travel.Lenders.
+type travelAdapter struct{ *Volume }
+
+func (v travelAdapter) Consistent() bool          { return v.published.consistent.Load() }
+func (v travelAdapter) Busy() bool                { return v.host.BusyBeside(nil) }
+func (v travelAdapter) Others() []record.ServerID { return v.host.Links.Others() }
+func (v travelAdapter) Restream()                 { v.host.Links.Restream(peerAdapter{v.Volume}) }
+
+// travelSince is the first wire version whose servers send and fetch snapshots.
+const travelSince = 5
+
+func (v travelAdapter) Link(id record.ServerID) travel.LinkKind {
+	switch l := v.host.Links.To(id); {
+	case l == nil:
+		return 0
+	case !l.Private():
+		return travel.LinkPlain
+	case l.Version() < travelSince:
+		return travel.LinkOld
+	}
+	return travel.LinkCurrent
+}
+
+func (v travelAdapter) Lost(b past.Snapshot) {
+	v.PostNote(&replica.Note{Text: replica.NoteSnapshotLost, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq)}, Warn: true})
+}
+
+func (v travelAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
+	l := v.host.Links.To(peer)
+	if l == nil {
+		return nil, fmt.Errorf("server %s is away", peer)
+	}
+	return v.transfers.mender.Borrow(ctx, l, from, to, bytesMax)
+}
+
+// Go starts f from the loop, which ends before the volume waits for its goroutines. A link may call it at any time.
+func (v travelAdapter) Go(f func(context.Context)) {
+	v.in.call(func() {
+		v.wg.Go(func() {
+			ctx, cancel := v.untilStop()
+			defer cancel()
+			f(ctx)
+		})
+	})
+}

@@ -1,0 +1,200 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
+	"github.com/blockrepl/blockrepl/blockrepl/report/events"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Config is the part of a server's options that its volumes need. server.Options describes the fields.
+type Config struct {
+	Cluster                string
+	ID                     record.ServerID
+	DataDir, JournalDir    string
+	WriteTwice, Door       bool
+	Pool                   lvm.Name
+	PeerTimeout, IOTimeout time.Duration
+	Archive                *archiver.Options
+	Logger                 *slog.Logger
+	Clock                  func() replica.Time
+	Wall                   func() time.Time // the cluster's time
+	Rand                   func() uint64
+	Files                  datadir.Files
+	OpenFile               func(image.Options) (*image.Image, error)
+	AfterStep              func(*replica.Replica)
+}
+
+// Host has the volumes of one server, and everything that they share. The server fills in the exported fields as it
+// starts: Links before Start, and the others before Open. They do not change afterwards.
+type Host struct {
+	Config
+	Began   replica.Time // when the server started
+	Data    *datadir.Dir
+	Events  *events.Log
+	Journal *journal.Journal
+	Ring    *apply.Budget
+	Space   *space.Watch
+	Reclaim *reclaim.Reclaimer
+	LVM     *lvm.Store
+	Disks   *disks.Set
+	Book    *book.Book
+	Keeper  *disks.Keeper
+	Relay   *relay.Relay
+	Links   *peer.Links
+	Catalog Catalog
+
+	// Tables returns the [[volume]] tables of the current configuration.
+	Tables func() []datadir.Volume
+	// JudgeTable returns the servers that a table does not list, and those that must answer before it creates a volume.
+	JudgeTable func(*Options) (outside, await []record.ServerID)
+	// FetchLimit returns how many volumes may fetch snapshots at a time.
+	FetchLimit func() int
+
+	// Logs are the journal's logs when the configuration was last read.
+	Logs atomic.Pointer[datadir.FoundLogs]
+	// Running ends when the server begins to stop. It is for background work that may open or add volumes.
+	Running context.Context
+
+	set      atomic.Pointer[volumeSet]    // changed by Links.Exchange only
+	rollback atomic.Pointer[RollbackFunc] // nil until OnRollback
+	full     fullDisks
+	files    *fileWatch
+	warnings logmerge.Merger
+
+	// The volumes take turns at these.
+	fair         *fair.Server
+	resyncSlots  resync.Turns
+	travelTurns  travel.Turns
+	scrubTurns   *scrub.Turns
+	archiveSlots *archiver.Slots
+
+	background  sync.WaitGroup
+	stopRunning context.CancelFunc // ends Running
+	quit        context.CancelFunc // ends the work that outlasts the volumes; nil before Start
+}
+
+// Catalog is the server's list of its volumes, including the removed ones. lifecycle.Volumes implements it.
+type Catalog interface {
+	Has(record.VolumeID) bool
+	Entries() []datadir.Entry
+	Removed() []datadir.Entry
+	// Wake reports that a volume's roster, size or master has changed. It does not block.
+	Wake()
+	// Locked runs f while no command changes the volume of that name.
+	Locked(ctx context.Context, name string, f func() error) error
+	// Meet asks a peer whether its volume with that id is the one that a table is about to create here.
+	Meet(ctx context.Context, name string, id record.VolumeID, from record.ServerID, role roster.Role) (same bool, err error)
+}
+
+// NewHost returns a Host without volumes. It opens nothing.
+func NewHost(c Config, r *relay.Relay) *Host {
+	h := &Host{Config: c, Relay: r, files: newFileWatch(), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns(), archiveSlots: archiver.NewSlots()}
+	h.Running, h.stopRunning = context.WithCancel(context.Background())
+	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
+	h.fair = fair.NewServer(h.Monotonic)
+	relay.Route(r, astrayRoute, h.serveAstray)
+	return h
+}
+
+// Monotonic returns the reading of Clock as a duration.
+func (h *Host) Monotonic() time.Duration { return time.Duration(h.Clock()) }
+
+// Emit adds an event to the server's event log.
+func (h *Host) Emit(e client.StateChange) { h.Events.Add(e) }
+
+// Go runs f in a goroutine that Close waits for. It returns false if the server is stopping.
+func (h *Host) Go(f func(context.Context)) bool {
+	if h.Running.Err() != nil {
+		return false
+	}
+	h.GoAnyway(f)
+	return true
+}
+
+// GoAnyway is like Go, but runs f even if its context has ended.
+func (h *Host) GoAnyway(f func(context.Context)) { h.background.Go(func() { f(h.Running) }) }
+
+// RecordsDir returns the directory with the journal's files.
+func (h *Host) RecordsDir() string { return datadir.RecordsDir(h.DataDir, h.JournalDir) }
+
+// JournalHome returns the configured directory that holds the journal.
+func (h *Host) JournalHome() string {
+	return cmp.Or(datadir.OwnJournalDir(h.DataDir, h.JournalDir), h.DataDir)
+}
+
+// ImageDir returns the directory with the images, or with the links to them.
+func (h *Host) ImageDir() string { return filepath.Dir(datadir.ImageFile(h.DataDir, "")) }
+
+// Known returns the set of the cluster's servers.
+func (h *Host) Known() map[record.ServerID]bool {
+	known := map[record.ServerID]bool{h.ID: true}
+	for _, id := range h.Links.Others() {
+		known[id] = true
+	}
+	return known
+}
+
+// FindLogs finds the logs of the configuration's volumes by name.
+func (h *Host) FindLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
+	return datadir.FindLogs(h.Journal, h.Tables(), h.Catalog.Has, log)
+}
+
+// Had reports whether the journal has the volume, as it does after its table was removed from the
+// configuration. A file at the image's path is then that volume's image.
+func (h *Host) Had(id record.VolumeID) bool {
+	ids, err := h.Journal.Volumes()
+	return err == nil && slices.Contains(ids, id)
+}
+
+// LastRoster returns a volume's roster from the journal, or nil.
+func (h *Host) LastRoster(id record.VolumeID) *roster.Roster {
+	if !h.Had(id) {
+		return nil
+	}
+	log, err := h.Journal.Log(id)
+	if err != nil {
+		return nil
+	}
+	hard, ok, err := datadir.LoadHard(log)
+	if !ok || err != nil || hard.State.IsZero() {
+		return nil
+	}
+	return &hard.State.Roster
+}
+
+// DropRecords deletes a stopped volume from the journal.
+func (h *Host) DropRecords(id record.VolumeID) error {
+	if err := datadir.DropRecords(h.Journal, id); err != nil {
+		return err
+	}
+	h.Data.HighWater.Drop(id)
+	return h.Data.Sums.Remove(id)
+}

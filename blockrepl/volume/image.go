@@ -1,0 +1,260 @@
+package volume
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
+	"github.com/blockrepl/blockrepl/blockrepl/store/book"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the opening of a volume, and the status. Does: chooses the disk of a new image, opens files and logical
+// volumes alike, and measures them. Goes to: packages disks and lvm, or the file system.
+
+// NeedsDisk reports whether an image that is created at path would go onto a disk other than disks.Data.
+func (h *Host) NeedsDisk(path string) bool {
+	if !h.Disks.Several() {
+		return false
+	}
+	vacant, _ := h.Disks.Vacant(path)
+	return vacant
+}
+
+// ClaimOf describes a new image of a volume. It goes where its space is booked. Otherwise a clone prefers the disk of
+// its source, if that shares blocks.
+func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) book.Claim {
+	c := book.Claim{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
+	c.HeldDisk = h.Book.Bookings()[volume].Disk
+	if v := h.ByID(source); !source.IsZero() && v != nil && v.Image != nil && h.Disks.Shares(v.opt.Image) {
+		c.NearDisk = h.Disks.Of(v.opt.Image)
+	}
+	return c
+}
+
+// PlaceAndOpen is OpenImage, but first chooses a disk for an image that is to be created.
+func (h *Host) PlaceAndOpen(o image.Options, c book.Claim) (*image.Image, lvm.Name, error) {
+	if !h.NeedsDisk(o.Path) {
+		return h.OpenImage(o)
+	}
+	d, err := h.Book.Sheet(c.Volume).Take(c) // from now on the book sees the copy itself
+	if _, empty := h.Disks.Vacant(o.Path); err == nil && o.OnCreate != nil && d.Name != disks.Data {
+		err, o.OnCreate = o.OnCreate(empty), func(bool) error { return nil }
+	}
+	if err == nil {
+		err = h.Disks.Place(o.Path, d.Name)
+	}
+	if err != nil {
+		return nil, lvm.Name{}, &image.Error{Op: "create", Path: o.Path, Err: err}
+	}
+	return h.OpenImage(o)
+}
+
+// OpenImage opens an image. The pool is zero unless the image is a logical volume of this server.
+func (h *Host) OpenImage(o image.Options) (img *image.Image, pool lvm.Name, err error) {
+	if h.Disks.Linked(o.Path) {
+		return h.Disks.Open(o)
+	}
+	if h.LVM.Holds(o.Path) {
+		return h.LVM.Open(o)
+	}
+	img, err = h.OpenFile(o)
+	return img, pool, err
+}
+
+// DiskOf is disks.Set.Of, but reads no link on a server with one disk.
+func (h *Host) DiskOf(handle string) string {
+	if !h.Disks.Several() && filepath.Dir(handle) == h.ImageDir() {
+		return disks.Data
+	}
+	return h.Disks.Of(handle)
+}
+
+// FreeAt returns the free bytes of a directory's file system, or of a pool.
+func (h *Host) FreeAt(place string) (int64, error) {
+	if d, ok := h.Disks.At(place); ok {
+		return d.FreeBytes, nil
+	}
+	if !strings.HasPrefix(place, lvm.Prefix) {
+		return h.Files.Free(place)
+	}
+	pool, err := lvm.Parse(place)
+	if err != nil {
+		return 0, err
+	}
+	free, _, err := h.LVM.Space(pool)
+	return free, err
+}
+
+// thinImage is an image that package lvm holds.
+type thinImage struct{ lv, pool lvm.Name }
+
+// usePool notes the thin pool of the image, or zero, once its handle leads there.
+func (v *Volume) usePool(pool lvm.Name) {
+	if pool.IsZero() {
+		v.thin.Store(nil)
+		return
+	}
+	lv, _ := lvm.Linked(v.opt.Image)
+	v.thin.Store(&thinImage{lv, pool})
+}
+
+// MovedTo notes that the image lies on another disk now. pool is zero unless that is a thin pool.
+func (v *Volume) MovedTo(pool lvm.Name) {
+	v.usePool(pool)
+	v.FreeSpace.Moved(v.spaceSource())
+}
+
+// Pool returns the thin pool of the image, or zero.
+func (v *Volume) Pool() lvm.Name { return cmp.Or(v.thin.Load(), new(thinImage)).pool }
+
+// LogicalVolume returns the image as GROUP/NAME, or "" unless this server created it in a thin pool.
+func (v *Volume) LogicalVolume() string {
+	if thin := v.thin.Load(); thin != nil {
+		return thin.lv.String()
+	}
+	return ""
+}
+
+// InDataDir reports whether the server, not the operator, has chosen the place of the image.
+func (v *Volume) InDataDir() bool {
+	return filepath.Dir(v.opt.Image) == v.host.ImageDir()
+}
+
+// Pinned returns why the copy must not move automatically, or "". On another host, a path that the operator chose may
+// hold other data.
+func (v *Volume) Pinned() string {
+	if !v.InDataDir() {
+		return "its image " + v.opt.Image + " lies outside the data directory"
+	}
+	return ""
+}
+
+// imagePlace returns the source of the image's space: its disk or thin pool as configured, or else its path.
+func (v *Volume) imagePlace() string {
+	if at := v.host.Disks.Locate(v.opt.Image); at.Place != "" {
+		return at.Place
+	}
+	if v.Pool().IsZero() {
+		return v.opt.Image
+	}
+	return v.Pool().Setting()
+}
+
+// allocated returns the bytes that the image takes, or false if it is a plain file or device. It waits for no disk
+// that hangs.
+func (v *Volume) allocated() (bytes int64, ok bool) {
+	if v.host.Disks.Linked(v.opt.Image) {
+		bytes, ok = v.host.Disks.Allocated(v.opt.Image)
+		if !ok {
+			bytes = v.published.size.Load()
+		}
+		return min(bytes, v.published.size.Load()), true
+	}
+	thin := v.thin.Load()
+	if thin == nil {
+		return 0, false
+	}
+	bytes, err := v.host.LVM.Allocated(thin.lv)
+	if err != nil {
+		bytes = v.published.size.Load()
+	}
+	return min(bytes, v.published.size.Load()), true
+}
+
+// DataBytes returns how much of the image is allocated, or its full size if that is unknown.
+func (v *Volume) DataBytes() int64 {
+	if bytes, ok := v.allocated(); ok {
+		return bytes
+	}
+	size := v.published.size.Load()
+	if need := image.SpaceNeedOf(v.opt.Image, size); need.Total > 0 && v.Pinned() == "" {
+		return max(0, size-need.Left)
+	}
+	return size
+}
+
+// Space returns the disk space of the local copy, or nil if there is none or it cannot be measured.
+func (v *Volume) Space() *client.SpaceStatus {
+	size, err := v.ImageSize()
+	if err != nil {
+		return nil
+	}
+	if used, ok := v.allocated(); ok {
+		free, _ := v.host.FreeAt(v.imagePlace()) // a pool that cannot be measured accepts no write
+		return &client.SpaceStatus{UsedBytes: used, FreeBytes: free}
+	}
+	used, dir := size, v.host.DataDir
+	if st, err := os.Stat(v.opt.Image); err == nil && st.Mode().IsRegular() {
+		used, dir = max(0, size-image.SpaceNeedOf(v.opt.Image, size).Left), filepath.Dir(v.opt.Image)
+	}
+	free, err := v.host.Files.Free(dir)
+	if err != nil {
+		return nil
+	}
+	return &client.SpaceStatus{UsedBytes: used, FreeBytes: free}
+}
+
+// CopyDisk returns the disk of the local copy, or nil if it lies on none. It does not block.
+func (v *Volume) CopyDisk() *client.CopyDisk {
+	if c := v.Copy(); c.Disk != "" {
+		return &client.CopyDisk{Server: v.host.ID.String(), Disk: c.Disk, UsedBytes: c.UsedBytes}
+	}
+	return nil
+}
+
+// Copy returns the disk and the space of the local copy. It does not block.
+func (v *Volume) Copy() usage.Copy {
+	c := usage.Copy{Volume: v.ID()}
+	r := v.State().Roster
+	if m, member := r.Member(v.host.ID); member && m.Role == roster.Witness || !member && v.witness || !v.InDataDir() {
+		return c
+	}
+	c.Disk, c.SizeBytes = v.host.DiskOf(v.opt.Image), max(v.published.size.Load(), v.opt.Size)
+	if v.FreeSpace != nil {
+		c.UsedBytes = max(0, c.SizeBytes-v.FreeSpace.Left(c.SizeBytes))
+	}
+	return c
+}
+
+// explainClosed completes the reason why an image is not open with the present state of its disk. next is "" if
+// that disk works.
+func (v *Volume) explainClosed(reason string) (why, next string) {
+	at, obstacle := v.host.Disks.Locate(v.opt.Image), v.host.Keeper.Obstacle(v.opt.Image)
+	e, ok := errors.AsType[*disks.Error](at.Err)
+	if ok {
+		reason, next = e.Error(), e.Next
+	}
+	switch {
+	case ok && at.Lost && errors.Is(obstacle, leftover.ErrUnserved):
+		return v.explainLoss(at)
+	case obstacle != nil:
+		return reason + "; " + obstacle.Error(), next
+	}
+	return reason, next
+}
+
+// explainLoss describes a copy that went with a replaced disk, and has no source for a rebuild.
+func (v *Volume) explainLoss(at disks.Location) (why, next string) {
+	r := v.State().Roster
+	others := slices.DeleteFunc(copiesOf(&r), func(id record.ServerID) bool { return id == v.host.ID })
+	next = fmt.Sprintf("if the old disk still works, %s; otherwise give the volume up: blockrepl volume remove %s --force; then restore it from an archive or a backup",
+		disks.PutBack(at), v.Name())
+	if len(others) == 0 {
+		return fmt.Sprintf("the volume is lost: its only copy was on disk %s, which was replaced by an empty one", at.Disk), next
+	}
+	return fmt.Sprintf("disk %s was replaced by an empty one, and no server serves the volume, so the copy cannot be rebuilt", at.Disk),
+		fmt.Sprintf("bring back a copy (%s); `blockrepl promote %s --dry-run` there says whether it can lead. If none is left: %s", roster.Names(others), v.Name(), next)
+}

@@ -1,0 +1,248 @@
+package volume
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: client goroutines, link readers, committer, applier, checkpointer, timers and commands. Does:
+// queues a volume's events while its loop is busy. Goes to: the loop, which takes them as one batch.
+//
+// Operations are bounded by opsBytesMax, reads by readsMax and peer messages by inboxBytesMax; the sender
+// blocks or drops. Each disk goroutine posts a single number. The rest is a few events per link, client or
+// command.
+type inbox struct {
+	wake chan struct{} // capacity 1: something was posted
+
+	mu     sync.Mutex
+	taken  sync.Cond // signalled when peers' messages were taken, and at close
+	closed bool
+	now    arrivals
+	spare  arrivals // the arrays of the last round, for reuse
+	// resets counts those of the journal. Results of work that began before the last one are dropped.
+	resets uint64
+	// rounds counts calls of take. stuck is set when the inbox has been full for inboxPatience without one.
+	rounds atomic.Uint64
+	stuck  bool
+}
+
+// arrivals is the input of one round of the loop.
+type arrivals struct {
+	events  []replica.Event
+	ops     []*op
+	reads   []*readWait
+	calls   []func()
+	recv    int64 // bytes of peers' messages in events
+	stored  uint64
+	applied record.Seq
+	missed  []*record.Record // with applied
+	synced  record.Seq
+	image   []saved.Sample // of the image, with synced
+}
+
+// onlyReplicates reports whether the round has nothing but disk completions, streamed records and
+// acknowledgements.
+func (t *arrivals) onlyReplicates() bool {
+	for _, ev := range t.events {
+		m, _ := ev.(replica.Received)
+		switch m.Msg.(type) {
+		case *wire.Append, *wire.Ack:
+		default:
+			return false
+		}
+	}
+	return len(t.ops) == 0 && len(t.calls) == 0
+}
+
+func newInbox() *inbox {
+	in := &inbox{wake: make(chan struct{}, 1)}
+	in.taken.L = &in.mu
+	return in
+}
+
+func (in *inbox) notify() {
+	select {
+	case in.wake <- struct{}{}:
+	default:
+	}
+}
+
+// take returns everything queued. The result is valid until the next call.
+func (in *inbox) take() *arrivals {
+	in.mu.Lock()
+	in.now, in.spare = in.spare, in.now
+	t := &in.now
+	clear(t.events)
+	clear(t.ops)
+	clear(t.reads)
+	clear(t.calls)
+	*t = arrivals{events: t.events[:0], ops: t.ops[:0], reads: t.reads[:0], calls: t.calls[:0]}
+	in.rounds.Add(1)
+	in.stuck = false
+	if in.spare.recv > 0 {
+		in.taken.Broadcast()
+	}
+	in.mu.Unlock()
+	return &in.spare
+}
+
+// post adds an event. It never waits.
+func (in *inbox) post(ev replica.Event) {
+	in.mu.Lock()
+	if !in.closed {
+		in.now.events = append(in.now.events, ev)
+	}
+	in.mu.Unlock()
+	in.notify()
+}
+
+// postIf adds an event unless the journal has been reset since resets was read.
+func (in *inbox) postIf(resets uint64, ev replica.Event) {
+	in.mu.Lock()
+	if !in.closed && resets == in.resets {
+		in.now.events = append(in.now.events, ev)
+	}
+	in.mu.Unlock()
+	in.notify()
+}
+
+// receive adds a peer message of n bytes. It blocks while the inbox is full, to slow the peer down. It does
+// not wait for a hung loop, because other volumes share the link; it then drops streamed records, which a
+// slave requests again. Senders bound all other messages.
+func (in *inbox) receive(ev replica.Received, n int) {
+	in.mu.Lock()
+	defer in.notify()
+	defer in.mu.Unlock()
+	for in.now.recv > inboxBytesMax && !in.closed && !in.stuck {
+		in.awaitTakeLocked()
+	}
+	if _, records := ev.Msg.(*wire.Append); in.closed || records && in.now.recv > inboxBytesMax {
+		return
+	}
+	in.now.events = append(in.now.events, ev)
+	in.now.recv += int64(n)
+}
+
+// awaitTakeLocked waits for the next take, for at most inboxPatience.
+func (in *inbox) awaitTakeLocked() {
+	rounds := in.rounds.Load()
+	late := time.AfterFunc(inboxPatience, func() {
+		in.mu.Lock()
+		defer in.mu.Unlock()
+		if in.rounds.Load() == rounds {
+			in.stuck = true
+			in.taken.Broadcast()
+		}
+	})
+	in.taken.Wait()
+	late.Stop()
+}
+
+// submit adds a client's operation; false after close.
+func (in *inbox) submit(o *op) bool {
+	in.mu.Lock()
+	ok := !in.closed
+	if ok {
+		in.now.ops = append(in.now.ops, o)
+	}
+	in.mu.Unlock()
+	in.notify()
+	return ok
+}
+
+// withdraw drops the operations of a closed connection, whose share of opsBytesMax is about to be released.
+func (in *inbox) withdraw(c *Conn) {
+	in.mu.Lock()
+	in.now.ops = slices.DeleteFunc(in.now.ops, func(o *op) bool { return o.conn == c })
+	in.mu.Unlock()
+}
+
+// read adds a read that waits for its turn; false after close.
+func (in *inbox) read(w *readWait) bool {
+	in.mu.Lock()
+	ok := !in.closed
+	if ok {
+		in.now.reads = append(in.now.reads, w)
+	}
+	in.mu.Unlock()
+	in.notify()
+	return ok
+}
+
+// call schedules f on the loop. After close it returns false, and f never runs.
+func (in *inbox) call(f func()) bool {
+	in.mu.Lock()
+	ok := !in.closed
+	if ok {
+		in.now.calls = append(in.now.calls, f)
+	}
+	in.mu.Unlock()
+	in.notify()
+	return ok
+}
+
+// stored, applied and synced keep the highest number only.
+
+func (in *inbox) stored(id uint64) {
+	in.mu.Lock()
+	in.now.stored = max(in.now.stored, id)
+	in.mu.Unlock()
+	in.notify()
+}
+
+func (in *inbox) applied(resets uint64, seq record.Seq, missed []*record.Record) {
+	in.mu.Lock()
+	if resets == in.resets {
+		in.now.applied = max(in.now.applied, seq)
+		in.now.missed = append(in.now.missed, missed...)
+	}
+	in.mu.Unlock()
+	in.notify()
+}
+
+func (in *inbox) synced(resets uint64, seq record.Seq, image []saved.Sample) {
+	in.mu.Lock()
+	if resets == in.resets && seq >= in.now.synced {
+		in.now.synced, in.now.image = seq, image
+	}
+	in.mu.Unlock()
+	in.notify()
+}
+
+// journalResets must be read before starting work that is reported through applied or synced.
+func (in *inbox) journalResets() uint64 {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.resets
+}
+
+// reset notes a reset of the journal.
+func (in *inbox) reset() {
+	in.mu.Lock()
+	in.resets++
+	in.now.applied, in.now.missed, in.now.synced, in.now.image = 0, nil, 0, nil
+	in.mu.Unlock()
+}
+
+// close rejects further input and wakes blocked senders.
+func (in *inbox) close() {
+	in.mu.Lock()
+	in.closed = true
+	in.taken.Broadcast()
+	in.mu.Unlock()
+	in.notify()
+}
+
+// drained reports whether the inbox is closed and empty: the loop ends.
+func (in *inbox) drained() bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.closed && len(in.now.events) == 0 && len(in.now.calls) == 0 && len(in.now.ops) == 0 && len(in.now.reads) == 0
+}

@@ -1,0 +1,179 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package refill. Does: gives clone, restore and init what they need beyond a client's connection. Goes to:
+// the volume's loop and image.
+
+// The identities under which a server writes to its own volumes.
+const (
+	InitIdentity     = "blockrepl init" // also of clone and restore, whose records begin with it
+	RollbackIdentity = writers.RollbackIdentity
+)
+
+// ConnectSelf opens a connection under one of these identities. RollbackIdentity takes the
+// volume over from its holder, and is the only one admitted during a rollback.
+func (v *Volume) ConnectSelf(ctx context.Context, identity string) (*Conn, error) {
+	rollback := identity == RollbackIdentity
+	return v.connectSelf(ctx, ClientInfo{Identity: identity, Takeover: rollback, rollback: rollback})
+}
+
+func (v *Volume) connectSelf(ctx context.Context, info ClientInfo) (*Conn, error) {
+	info.Addr = ownAddr
+	c, err := v.Connect(ctx, info)
+	if err == nil {
+		c.Leave() // it never reconnects, so it must not keep an old name of the volume alive
+	}
+	return c, err
+}
+
+// AttachSelf opens a connection and takes the volume over at once. It returns ErrAborted if a rival has attached
+// with generation fence or a later one; see writers.MarkPayload.
+func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, fence record.Seq) (*Conn, error) {
+	c, err := v.connectSelf(ctx, ClientInfo{Identity: identity, Token: token, Takeover: true})
+	if err != nil {
+		return nil, err
+	}
+	if err := c.attach(fence); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// isRefill reports whether an identity is that of an init, a clone or a restore.
+func isRefill(identity string) bool { return strings.HasPrefix(identity, InitIdentity) }
+
+// releasePoll is the interval at which AwaitRelease checks the holder.
+const releasePoll = 10 * time.Millisecond
+
+// AwaitRelease waits, for at most the peer timeout, until InitIdentity no longer holds the
+// volume, so that a client that attaches right after the command can write.
+func (v *Volume) AwaitRelease(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout)
+	defer cancel()
+	for {
+		if status, err := v.Status(ctx); err != nil || !isRefill(status.Holder) || !clock.Sleep(ctx, releasePoll) {
+			return
+		}
+	}
+}
+
+// IsZero reports whether the whole volume reads as zeroes.
+func (c *Conn) IsZero(ctx context.Context) (zero bool, err error) {
+	err = c.whenCurrent(ctx, func() (err error) {
+		zero, err = c.v.Image.IsZero(0, c.v.Image.Size())
+		if _, damaged := errors.AsType[*image.DamageError](err); damaged {
+			return nil // zero is false
+		}
+		return err
+	})
+	return zero, err
+}
+
+// Writers returns the identities that have attached to the volume, each with its newest generation.
+func (v *Volume) Writers(ctx context.Context) (map[string]record.Seq, error) {
+	return askLoop(ctx, v, func() map[string]record.Seq {
+		table := map[string]record.Seq{}
+		for _, identity := range v.rep.Writers() {
+			table[identity] = v.rep.LastAttached(identity)
+		}
+		return table
+	})
+}
+
+// CurrentWriters is like Writers, but first waits as a new connection does, until this server has caught up.
+func (v *Volume) CurrentWriters(ctx context.Context) (map[string]record.Seq, error) {
+	c, err := v.connectSelf(ctx, ClientInfo{Identity: InitIdentity, ReadOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return v.Writers(ctx)
+}
+
+// ImageSize returns the size of the local image in bytes, or the reason why none is open.
+func (v *Volume) ImageSize() (int64, error) {
+	if v.Image == nil {
+		return 0, v.closed()
+	}
+	return v.Image.Size(), nil
+}
+
+// Loader supplies the content of an InitCopy. Init calls one of its methods.
+type Loader interface {
+	// LoadImage overwrites the whole image of a volume that has not been created yet.
+	LoadImage(context.Context, *image.Image) error
+	// LoadVolume writes to an existing volume as a client.
+	LoadVolume(context.Context) error
+}
+
+// Init sets the volume's initial content. mode is client.InitKeep, InitZero or InitCopy; only
+// the last uses from. A volume that does not exist yet is then created on this server alone.
+func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client.InitReport, err error) {
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return out, err
+	}
+	if v.Image == nil {
+		return out, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
+	}
+	if !v.initializing.CompareAndSwap(false, true) {
+		return out, fmt.Errorf("%w: another init is under way", replica.ErrRefused)
+	}
+	defer v.initializing.Store(false)
+	if !status.Blank && mode == client.InitCopy {
+		if err := from.LoadVolume(ctx); err != nil {
+			return out, err
+		}
+		return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.published.size.Load(), Existed: true}, nil
+	}
+	if !status.Blank {
+		return out, fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, status.Epoch)
+	}
+	defer v.in.post(replica.InitEnd{}) // even if only the reply to InitStart was lost
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id} }); err != nil {
+		return out, err
+	}
+	if err := v.prepareImage(ctx, mode, from); err != nil {
+		return out, err
+	}
+	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Init{ID: id} }); err != nil {
+		return out, err
+	}
+	v.Checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
+	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.published.size.Load()}, nil
+}
+
+// prepareImage writes the image's initial content. It has exclusive access: after InitStart this server
+// neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
+// also blocks a resync because that starts by resetting the applier.
+func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) error {
+	v.Applier.Hold()
+	defer v.Applier.Release()
+	switch mode {
+	case client.InitZero:
+		return v.Image.ZeroAll(ctx, nil)
+	case client.InitKeep:
+		if err := v.forgetSums(); err != nil { // it may have been filled since it was opened
+			return err
+		}
+	case client.InitCopy:
+		if err := from.LoadImage(ctx, v.Image); err != nil {
+			return err
+		}
+	}
+	return v.Image.Sync() // the image's writer may not have synced it
+}

@@ -1,0 +1,52 @@
+package volume
+
+import "time"
+
+// The shell's limits, each with the behavior when it is reached. The state machine, the journal, the image
+// and the wire format have their own.
+const (
+	// opsBytesMax bounds the payload of a volume's unanswered operations, in
+	// bytes. Beyond it Submit waits: the client's connection is not read further.
+	opsBytesMax = 256 << 20
+	// opCost is charged per operation on top of its payload, in bytes, so that opsBytesMax also bounds their
+	// number.
+	opCost = 1 << 10
+	// readsMax bounds a volume's waiting and running reads. Beyond it ReadAt blocks for at most the I/O
+	// timeout.
+	readsMax = 4096
+	// findingsWait bounds a request to a peer about the result of a verify.
+	findingsWait = 5 * time.Second
+	// stalePoll is the interval at which a stale=ok read checks whether the image is consistent again.
+	stalePoll = 50 * time.Millisecond
+	// holeCheckMax is how long an image write may have been running before zeroAt skips its check. The
+	// client's zeroes then get a record.
+	holeCheckMax = 50 * time.Millisecond
+	// applyLinger is how long writes gather while nobody reads (replica/linger.go).
+	applyLinger = 25 * time.Millisecond
+	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
+	// the loop stalls for inboxPatience, streamed records are dropped instead.
+	inboxBytesMax = 64 << 20
+	inboxPatience = 500 * time.Millisecond
+
+	// reopenMin and reopenMax bound the exponential backoff for reopening an image that failed at startup.
+	reopenMin = 500 * time.Millisecond
+	reopenMax = 10 * time.Second
+	// clashApart is how long after one connection's first write a new connection is attributed to a different
+	// client.
+	clashApart = time.Second
+	// sweepEvery is the interval of the sweep.
+	sweepEvery = time.Second
+	// commandTimeout bounds a command of the operator.
+	commandTimeout = 60 * time.Second
+	// transientRetry is how long a command is retried while another change of the volume blocks it.
+	transientRetry = 5 * time.Second
+	// handoverTimeout bounds the handover at shutdown. drainTimeout bounds the next step for all volumes
+	// together: applying committed records and the final fsyncs.
+	handoverTimeout = 6 * time.Second
+	drainTimeout    = 3 * time.Second
+	// StopTimeout is their sum.
+	StopTimeout = handoverTimeout + drainTimeout
+)
+
+// DefaultKeep is the default of Options.Keep, in bytes.
+const DefaultKeep = 4 << 30

@@ -1,0 +1,406 @@
+package volume
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the inbox, which collects client requests, peer messages and disk completions.
+// Does: feeds them to the state machine and executes its effects, journal batches first. Only
+// the journal can block the loop, when its disk falls behind.
+// Goes to: the journal writer, the links, the applier and the clients.
+
+// runLoop serializes all events of the volume.
+//
+// Rejected: running a round in whichever goroutine has the input. A hung volume would block a link that others
+// share, and ARCHITECTURE.md has the little that it gains.
+func (v *Volume) runLoop() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for armed := replica.Time(0); ; {
+		select {
+		case <-v.in.wake:
+		case <-timer.C:
+			armed = 0
+		}
+		v.round()
+		if v.in.drained() {
+			return
+		}
+		if armed != v.nextTick { // a Reset may wake another thread
+			armed = v.nextTick
+			timer.Reset(max(0, armed.Sub(v.host.Clock())))
+		}
+	}
+}
+
+// round feeds one batch from the inbox to the state machine and executes the effects.
+func (v *Volume) round() {
+	t := v.in.take()
+	now := v.host.Clock()
+	// Most rounds create no record. If one numbers a write that was held back, the time is still later than that
+	// write's arrival, and at most a tick old.
+	if !t.onlyReplicates() || now >= v.nextTick {
+		v.rep.SetWall(v.host.Wall().UnixNano())
+	}
+	// Disk completions come first, because this round's events may change the meaning of their numbers.
+	if t.stored > 0 {
+		v.times.Stored(v.host.ID, t.stored, now)
+		v.step(now, replica.Stored{ID: t.stored})
+	}
+	if t.applied > 0 {
+		v.step(now, replica.Applied{Seq: t.applied, Missed: t.missed})
+	}
+	if t.synced > 0 {
+		v.step(now, replica.ImageSynced{Seq: t.synced, Image: t.image})
+	}
+	if v.roundAt != 0 && now.Sub(v.roundAt) > v.host.PeerTimeout/2 {
+		v.dropClosed(now)
+	}
+	v.roundAt = now
+	for _, ev := range t.events {
+		v.step(now, ev)
+	}
+	if subs := v.clients.admit(v.subs[:0], t.ops); len(subs) > 0 {
+		v.step(now, replica.Submit{Ops: subs})
+		clear(subs)
+		v.subs = subs
+	}
+	if id := v.clients.round(t.reads); id != 0 {
+		v.step(now, replica.Read{ID: id})
+	}
+	if now >= v.nextTick {
+		v.nextTick = now.Add(v.tickAfter(now))
+		v.step(now, replica.Tick{})
+	}
+	for _, f := range t.calls {
+		f()
+	}
+	v.retry()
+	v.endBatch()
+}
+
+// tickAfter returns the time until the next Tick. The volumes of a server tick together, so that it wakes once
+// for all of them and their heartbeats share a write.
+func (v *Volume) tickAfter(now replica.Time) time.Duration {
+	every := v.host.PeerTimeout / 8
+	if len(v.host.All()) == 1 {
+		return every
+	}
+	return clock.AtLeast(now.Sub(v.host.Began), every)
+}
+
+// admit appends to dst the operations whose connections are still open. It checks each socket once per round:
+// a server that wakes from a long pause must not number writes that its clients have abandoned.
+func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
+	if len(ops) == 0 {
+		return dst
+	}
+	cs.batch++
+	for _, o := range ops {
+		c := o.conn
+		if c.asked != cs.batch {
+			c.asked = cs.batch
+			if c.info.Gone() {
+				c.abandon(ErrAborted)
+			}
+		}
+		select {
+		case <-c.gone:
+		default:
+			if o.imageGen != cs.v.imageGen.Load() {
+				o.ZeroAt = 0 // the image was replaced since the check
+			}
+			dst = append(dst, &o.Op)
+		}
+	}
+	return dst
+}
+
+// dropClosed drops the connections that clients closed while the loop was paused by a stopped process or a hung
+// disk. Those clients may have resent their writes elsewhere and overwritten them since, so the copies queued
+// here must be discarded before any other event.
+func (v *Volume) dropClosed(now replica.Time) {
+	for _, c := range v.clients.list() {
+		if !c.readOnly && c.info.Gone() {
+			v.step(now, replica.Gone{Conn: c.id})
+			c.abandon(ErrAborted)
+		}
+	}
+}
+
+// step feeds one event to the state machine. Effects are normally batched. A cut or reset of the journal is
+// executed immediately, after all earlier effects, because it changes which records the numbers refer to.
+func (v *Volume) step(now replica.Time, ev replica.Event) {
+	if m, ok := ev.(replica.Received); ok {
+		v.times.Received(m, now)
+		if _, join := m.Msg.(*wire.Join); join {
+			v.endBatch()
+		}
+	}
+	v.rep.Step(now, ev, &v.eff)
+	if inspect := v.host.AfterStep; inspect != nil {
+		inspect(v.rep)
+	}
+	if n := len(v.eff.Stores); n > 0 && (v.eff.Stores[n-1].Cut != nil || v.eff.Stores[n-1].Reset != nil) || v.eff.Resync != nil {
+		v.endBatch()
+	}
+}
+
+// endBatch publishes the new state, then executes the effects.
+func (v *Volume) endBatch() {
+	v.publish()
+	if v.published.updateCircle(v.rep) {
+		v.host.Links.Reconsider(peerAdapter{v})
+	}
+	if v.eff.Wake != 0 {
+		v.nextTick = min(v.nextTick, v.eff.Wake)
+	}
+	v.carryOut(&v.eff)
+	v.eff.Reset()
+}
+
+// publish makes the state machine's position visible to readers and senders, and acts on its changes.
+func (v *Volume) publish() {
+	wasStranded := v.published.stranded.Load()
+	if v.published.updateStanding(v.rep) {
+		v.host.Catalog.Wake()
+	}
+	v.published.update(v.rep)
+	v.times.Committed(v.rep.Commit(), v.roundAt)
+	if v.published.stranded.Load() != wasStranded {
+		v.clients.dismissStranded()
+	}
+	if !v.becomesCopy && v.rep.NeedsImage() {
+		v.becomesCopy = true
+		v.host.openCopy(v)
+	}
+	if !v.isCreated() && v.published.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
+		close(v.created)
+	}
+}
+
+func (v *Volume) isCreated() bool {
+	select {
+	case <-v.created:
+		return true
+	default:
+		return false
+	}
+}
+
+// sizeKnown reports whether the volume's size is known. After a restart it is not until the redo ends, which may
+// include a resize.
+func (v *Volume) sizeKnown() bool {
+	return v.rep.StaleReadable() || v.rep.Status(v.host.Clock()).Resync != nil
+}
+
+func (v *Volume) carryOut(e *replica.Effects) {
+	for i := range e.Stores {
+		v.store(&e.Stores[i])
+	}
+	for _, c := range e.CloseLinks {
+		v.host.Links.Close(peerAdapter{v}, c.Peer, c.Session, v.Name()+": "+explain.Detail(c.Reason))
+	}
+	for i := range e.Sends {
+		m := &e.Sends[i]
+		v.host.Links.Send(m.To, m.Session, v.tag, m.Msg)
+	}
+	for i := range e.Streams {
+		st := &e.Streams[i]
+		v.host.Links.Stream(peerAdapter{v}, st)
+	}
+	if e.Apply != 0 {
+		v.Applier.To(e.Apply)
+	}
+	if e.SyncImage != 0 {
+		v.Checkpointer.Ask(e.SyncImage)
+	}
+	for i := range e.Complete {
+		v.clients.complete(e.Complete[i])
+	}
+	for _, id := range e.Reads {
+		v.clients.grant(id)
+	}
+	for _, a := range e.Abort {
+		v.clients.abort(a.Conn, explain.Detail(a.Reason))
+	}
+	for _, l := range e.Lookups {
+		v.lookUp(l)
+	}
+	if e.Resync != nil {
+		v.order(e.Resync)
+	}
+	if e.Trim != 0 {
+		v.Trim(e.Trim)
+	}
+	if e.Fail != nil {
+		v.Applier.Close()
+		v.fail(e.Fail.What, e.Fail.Err)
+	}
+	for i := range e.Results {
+		v.results.Deliver(e.Results[i].ID, e.Results[i])
+	}
+	for i := range e.Notes {
+		v.reporter.note(&e.Notes[i])
+	}
+	v.reporter.emitChanges(e)
+}
+
+// store hands one batch to the journal writer, and to the ring from which the links send.
+func (v *Volume) store(s *saved.Store) {
+	if v.writer.Dead() {
+		return
+	}
+	v.activity.wrote(s.Records, v.roundAt)
+	v.Share.Logged(s.Records, v.rep.Commit())
+	v.times.Numbered(v.host.ID, v.rep.Epoch(), s, v.roundAt)
+	if err := v.openLog(s); err != nil {
+		v.fail("journal", v.writer.Fail(s, err))
+		return
+	}
+	v.noteStore(s)
+	if s.Accepts {
+		if err := v.forgetSums(); err != nil {
+			v.fail("image", err)
+		}
+	}
+	full, failed := v.writer.Write(s)
+	if full != nil {
+		v.FreeSpace.Missing(space.InJournal, full)
+	}
+	if failed != nil {
+		v.fail("journal", failed)
+	}
+}
+
+// openLog opens the volume's log once its uuid is known.
+func (v *Volume) openLog(s *saved.Store) error {
+	if s.Hard == nil || s.Hard.State.UUID.IsZero() || v.published.uuid.Load() != nil {
+		return nil
+	}
+	id := s.Hard.State.UUID
+	log, err := v.host.Journal.Log(id)
+	if err != nil {
+		return fmt.Errorf("open journal of volume %s: %w", id, err)
+	}
+	if v.Image != nil {
+		v.Image.RenameSums(id)
+	}
+	v.log.Store(log)
+	v.published.uuid.Store(&id)
+	return nil
+}
+
+// noteStore updates the ring of recent records, the applier and the links for a journal batch.
+func (v *Volume) noteStore(s *saved.Store) {
+	if s.Hard != nil {
+		v.published.epochs.Store(&s.Hard.Epochs)
+		v.timeline.NoteInSync(s.Hard.State.InSync)
+		v.travels.NoteRoster(&s.Hard.State.Roster)
+		v.timeline.NoteSettings(s.Hard.State.Settings)
+		v.throttle.Adopt(&s.Hard.State.Roster)
+	}
+	if v.archiver != nil && (s.Cut != nil || s.Reset != nil) {
+		v.archiver.CancelTrim()
+	}
+	if s.Cut != nil {
+		v.ring.Cut(s.Cut.Seq)
+		v.Applier.Cut(s.Cut.Seq)
+		v.host.Links.Unstream(peerAdapter{v})
+	}
+	if s.Reset != nil {
+		v.ring.Clear()
+		v.host.Links.Unstream(peerAdapter{v})
+		v.Applier.Reset(s.Reset.Seq)
+		if v.Past != nil {
+			v.Past.Drop("the journal begins anew, and the image may be copied from another server")
+		}
+		v.travels.NoteReset()
+		v.in.reset()
+		v.imageGen.Add(1)
+	}
+	v.ring.Add(s.Records, v.Applier.Applied())
+}
+
+// retry writes the batches that were waiting for space.
+func (v *Volume) retry() {
+	found, failed := v.writer.Retry()
+	if failed != nil {
+		v.fail("journal", failed)
+	}
+	if found {
+		v.FreeSpace.Found(space.InJournal)
+		v.host.Links.Restream(peerAdapter{v}) // records evicted from the ring are now in the journal
+	}
+}
+
+// Trim discards records through upto, except those that the archive or a past state still needs. It must run on
+// the loop.
+func (v *Volume) Trim(upto record.Seq) {
+	if v.archiver != nil {
+		upto = v.archiver.LimitTrim(upto)
+	}
+	if v.Past != nil {
+		upto = v.Past.Trim(upto)
+	}
+	upto, err := v.writer.Trim(upto)
+	var c *journal.CorruptError
+	switch {
+	case err == nil:
+	case errors.As(err, &c):
+		v.transfers.mender.Begin(upto, err)
+	default:
+		v.fail("journal", err)
+	}
+}
+
+// complete answers an operation.
+func (cs *clients) complete(done replica.Completion) {
+	if done.Op.Conn == 0 {
+		return
+	}
+	o := opOf(done.Op)
+	if err, ok := cs.errno(done.Err); ok {
+		if err == nil && o.Fence == 0 {
+			cs.v.times.Answered(timedAs[o.kind], o.cost-opCost, cs.v.roundAt.Sub(o.at))
+		}
+		cs.finish(o, err)
+	} else {
+		o.conn.cutOff(done.Err.Error())
+	}
+}
+
+// lookUp finds the header sum of an old record for the state machine.
+func (v *Volume) lookUp(l replica.Lookup) {
+	if l.Borrow {
+		v.borrowPosition(l.Seq)
+		return
+	}
+	pos, err := v.position(l.Seq)
+	if l.Mend && err != nil && v.transfers.mender.MendThen(l.Seq, err, func() { v.lookUp(replica.Lookup{Seq: l.Seq}) }) {
+		return
+	}
+	if err != nil {
+		v.logr.Debug("record looked up is not there", "seq", l.Seq, "err", err)
+	}
+	v.in.post(replica.Looked{Seq: l.Seq, Pos: pos, OK: err == nil})
+}
+
+func (v *Volume) position(seq record.Seq) (record.Pos, error) {
+	log := v.log.Load()
+	if log == nil {
+		return record.Pos{}, errors.New("the journal is not open")
+	}
+	return log.Position(seq)
+}

@@ -1,0 +1,322 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+)
+
+// Comes from: the sweep of each volume, and a graceful stop. Does: notices files that were deleted, moved or replaced
+// under the running server, and saves an image while it is open. Goes to: the status and the events.
+
+const (
+	// lookEvery is the least time between two looks at the server's own files.
+	lookEvery = 2 * time.Second
+	// saveRetryMax bounds the pause after a failed attempt to save an image, which may have copied most of it.
+	saveRetryMax = time.Minute
+	// saveWaitMax bounds the wait of a graceful stop for the images that are being saved. Our systemd unit waits 45 seconds.
+	saveWaitMax = 30 * time.Second
+	// missingNamed bounds the files that the status names.
+	missingNamed = 3
+)
+
+// Missing describes files that the next start would lack.
+type Missing struct{ Why, Next string }
+
+// fileWatch watches a volume's image, or the server's other files.
+type fileWatch struct {
+	turn    chan struct{} // a lock, which guards the fields below it
+	missing atomic.Pointer[Missing]
+	saving  atomic.Bool // a deleted image is being copied
+
+	due      time.Time // of the next look
+	suspects []string  // the files that the last look has missed
+}
+
+func newFileWatch() *fileWatch { return &fileWatch{turn: make(chan struct{}, 1)} }
+
+// start runs look in the background if that is due. It may hang with its disk, so only one runs at a time.
+func (w *fileWatch) start(background func(func()), look func()) {
+	select {
+	case w.turn <- struct{}{}:
+	default:
+		return
+	}
+	if time.Now().Before(w.due) {
+		<-w.turn
+		return
+	}
+	background(func() {
+		defer func() { <-w.turn }()
+		look()
+	})
+}
+
+// note sets what is missing, and reports whether that begins a trouble.
+func (w *fileWatch) note(m *Missing) bool { return w.missing.Swap(m) == nil && m != nil }
+
+func missingEvent(m *Missing) client.StateChange {
+	return client.StateChange{Kind: client.EventFileMissing, Text: m.Why, Warn: true, Args: map[string]string{"reason": m.Why, "next": m.Next}}
+}
+
+// watchFiles is the sweep's part. Files in memory have no other owner who could delete them.
+func (v *Volume) watchFiles() {
+	if _, real := v.host.Files.(datadir.OSFiles); !real {
+		return
+	}
+	v.host.files.start(v.wg.Go, v.host.lookAtFiles)
+	if v.Image != nil {
+		v.file.start(v.wg.Go, func() { v.keepImage(context.Background()) })
+	}
+}
+
+// AwaitSaves waits, for half a minute at most, while deleted images are being saved. Call it before Stop, which would
+// give them only seconds.
+func (h *Host) AwaitSaves() {
+	ctx, cancel := context.WithTimeout(context.Background(), saveWaitMax)
+	defer cancel()
+	for _, v := range h.All() {
+		if v.file.saving.Load() {
+			v.logr.Warn("the stop waits until the deleted image is saved")
+			v.keepImageAtStop(ctx)
+		}
+	}
+}
+
+// keepImageAtStop gives a deleted image its last chance, until ctx ends.
+func (v *Volume) keepImageAtStop(ctx context.Context) {
+	if v.Image == nil || v.Image.FileName() == "" {
+		return
+	}
+	select {
+	case v.file.turn <- struct{}{}:
+		defer func() { <-v.file.turn }()
+		v.keepImage(ctx)
+	case <-ctx.Done():
+	}
+	if m := v.file.missing.Load(); m != nil {
+		v.logr.Error("the server stops, although the image is not at its path", "reason", m.Why)
+	}
+}
+
+// keepImage makes sure that the volume's handle leads to the open image.
+func (v *Volume) keepImage(ctx context.Context) {
+	if v.fault.imageErr.Load() != nil { // a journal that has failed is no reason to lose the image too
+		return
+	}
+	path, linked, standing := v.findImage()
+	var err error
+	if !linked || standing != image.InPlace {
+		v.Image.HoldFile(func() { // a move to another disk may have been switching the files
+			err = v.putBack()
+			path, _, standing = v.findImage()
+		})
+	}
+	switch {
+	case standing == image.Deleted:
+		v.saveImage(ctx, path)
+	case err != nil:
+		v.imageMissing(fmt.Sprintf("the image is no longer at %s, and the next start would not find it: %v", path, err), "put it back, or mount its disk again")
+	default:
+		v.file.note(nil)
+	}
+}
+
+// astray says why the next start would not find the open image, or returns "". It looks now, unlike the status.
+func (v *Volume) astray() (why string) {
+	if _, real := v.host.Files.(datadir.OSFiles); !real || v.Image == nil {
+		return ""
+	}
+	v.Image.HoldFile(func() { // a move to another disk may be switching the files
+		if path, linked, standing := v.findImage(); !linked {
+			why = fmt.Sprintf("the link %s to its image was deleted or replaced", v.opt.Image)
+		} else if standing != image.InPlace {
+			why = fmt.Sprintf("its image %s was deleted or moved; keep the server running until it has saved it", path)
+		}
+	})
+	return why
+}
+
+// findImage returns the path that the image should have, and how it stands there. linked is false if the handle
+// should be a link to that path, and is not.
+func (v *Volume) findImage() (path string, linked bool, standing image.Standing) {
+	handle, set := v.opt.Image, v.host.Disks
+	if thin := v.thin.Load(); thin != nil {
+		vacant, _ := set.Vacant(handle)
+		return "/dev/" + thin.lv.String(), !vacant, image.InPlace
+	}
+	path, linked = handle, true
+	if name := v.Image.FileName(); v.InDataDir() && disks.IsImagePath(name) {
+		var works bool
+		path, works = set.PathOf(name)
+		if !works {
+			return handle, true, image.InPlace // the status reports the disk
+		}
+		linked = set.LeadsTo(handle, path)
+	}
+	standing, _ = v.Image.Standing(path) // a disk that fails is reported elsewhere
+	return path, linked, standing
+}
+
+// putBack restores the names of an image that still has one.
+func (v *Volume) putBack() error {
+	path, linked, standing := v.findImage()
+	if !linked {
+		aside, err := v.host.Disks.Relink(v.opt.Image, path)
+		if err != nil {
+			return err
+		}
+		v.imageSaved(v.opt.Image, "the link %s was deleted or replaced; the server has made it again", aside)
+	}
+	if standing == image.Moved {
+		aside, err := v.Image.LinkBack(path)
+		if err != nil {
+			return err
+		}
+		v.imageSaved(path, "the image %s was renamed; the server has given it that name again, and the other name takes space until you delete it", aside)
+	}
+	return nil
+}
+
+// saveImage copies a deleted image to a new file at path, while it stays in use.
+func (v *Volume) saveImage(ctx context.Context, path string) {
+	why := fmt.Sprintf("the image %s was deleted, and is lost if this server stops", path)
+	if v.file.missing.Load() == nil {
+		v.imageMissing(why+"; it is being saved", "keep the server running")
+	}
+	if v.Image.Moving() { // a drain saves it too
+		return
+	}
+	began := time.Now()
+	v.file.saving.Store(true)
+	defer v.file.saving.Store(false)
+	aside, err := v.copyImage(ctx, path)
+	if err == nil {
+		v.file.note(nil)
+		v.imageSaved(path, "the image %s was deleted; the server has saved it from the open file", aside)
+		return
+	}
+	v.file.due = time.Now().Add(min(10*time.Since(began), saveRetryMax))
+	next := "keep the server running, and remove that obstacle: it tries again by itself"
+	if disk := v.host.Disks.Of(v.opt.Image); disk != "" && v.host.Disks.Several() {
+		next += fmt.Sprintf("; or save the copy elsewhere: blockrepl disk drain %s/%s", v.host.ID, disk)
+	}
+	v.imageMissing(fmt.Sprintf("%s; it cannot be saved: %v", why, err), next)
+}
+
+func (v *Volume) copyImage(ctx context.Context, path string) (aside string, err error) {
+	u, err := v.Image.Usage()
+	if err != nil {
+		return "", err
+	}
+	need, _ := v.Image.SpaceNeed()
+	margin := space.ImageReserve(need.Total) / 4 // the rest of the reserve is only borrowed: the switch frees the old file
+	if u.Free < u.Allocated+margin {
+		return "", fmt.Errorf("its disk lacks %s of free space", units.BytesInText(u.Allocated+margin-u.Free))
+	}
+	reflinkFrom := v.host.RecordsDir()
+	if v.host.WriteTwice {
+		reflinkFrom = ""
+	}
+	twin, err := v.Image.Twin(path, reflinkFrom, !disks.IsImagePath(path)) // a disk's probe knows whether it is mounted
+	if err != nil {
+		return "", err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() { // it ends with this call
+		select {
+		case <-v.stopping:
+			cancel(ErrStopped)
+		case <-ctx.Done():
+		}
+	}()
+	err = relocate.Save(ctx, v.Image, twin, margin, v.host.PeerTimeout)
+	return twin.Aside, err
+}
+
+func (v *Volume) imageMissing(why, next string) {
+	if m := (&Missing{why, next}); v.file.note(m) {
+		v.logr.Error("the image is not at its path", "reason", why)
+		v.emit(missingEvent(m))
+	}
+}
+
+func (v *Volume) imageSaved(path, format, aside string) {
+	e := client.StateChange{Kind: client.EventFileSaved, Text: fmt.Sprintf(format, path), Warn: true, Args: map[string]string{"path": path}}
+	if aside != "" {
+		e.Text, e.Args["aside"] = e.Text+"; the file that was there is now "+aside, aside
+	}
+	v.logr.Warn("the image is at its path again", "what", e.Text)
+	v.emit(e)
+}
+
+// HoldsDeleted implements disks.Options.HoldsDeleted.
+func (h *Host) HoldsDeleted(disk string) bool {
+	return slices.ContainsFunc(h.All(), func(v *Volume) bool {
+		if v.Image == nil || !h.Disks.Holds(disk, v.Image.FileName()) {
+			return false
+		}
+		standing, _ := v.Image.Standing(v.Image.FileName())
+		return standing == image.Deleted
+	})
+}
+
+// lookAtFiles checks the journal and the data directory. A file counts once two looks have missed it, since the server
+// may have been removing it.
+func (h *Host) lookAtFiles() {
+	w := h.files
+	state, sums := h.Data.Missing(&datadir.Options{Dir: h.DataDir, Journal: h.JournalDir, Files: h.Files}, h.Catalog.Entries())
+	state = append(state, h.Journal.Missing()...)
+	before := w.suspects
+	w.suspects, w.due = slices.Concat(state, sums), time.Now().Add(lookEvery)
+	slices.Sort(w.suspects)
+	isNew := func(path string) bool {
+		_, known := slices.BinarySearch(before, path)
+		return !known
+	}
+	m := describeMissing(slices.DeleteFunc(state, isNew), slices.DeleteFunc(sums, isNew))
+	if w.note(m) {
+		h.Logger.Error("files of the server are missing", "reason", m.Why, "next", m.Next)
+		h.Emit(missingEvent(m))
+	}
+}
+
+func describeMissing(state, sums []string) *Missing {
+	list := func(paths []string) string {
+		if more := len(paths) - missingNamed; more > 0 {
+			return fmt.Sprintf("%s and %d more", strings.Join(paths[:missingNamed], ", "), more)
+		}
+		return strings.Join(paths, ", ")
+	}
+	switch {
+	case len(state) > 0:
+		return &Missing{"files that the next start needs were deleted or moved: " + list(state),
+			"keep the server running, and move them back if they still exist. Otherwise back up each volume that no unharmed server has in sync, " +
+				"or copy its image away if it has failed; only then start this server with an empty data directory"}
+	case len(sums) > 0:
+		return &Missing{"checksums were deleted or moved: " + list(sums), "run `blockrepl verify VOLUME` while the server still has them open; then restart it, and a scrub makes them anew"}
+	}
+	return nil
+}
+
+// missing returns what the next start would lack of this volume.
+func (v *Volume) missing() (list []Missing) {
+	for _, w := range []*fileWatch{v.file, v.host.files} {
+		if m := w.missing.Load(); m != nil {
+			list = append(list, *m)
+		}
+	}
+	return list
+}

@@ -1,0 +1,295 @@
+package volume
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
+	"github.com/blockrepl/blockrepl/journal"
+)
+
+// Comes from: newVolume. Does: reads a volume's journal, high-water marks and image, and decides whether to trust them.
+// Goes to: the state machine, as saved.Start.
+
+// opener is one attempt to open a volume's files.
+type opener struct {
+	*Volume
+	retried    bool // an earlier attempt has logged the findings
+	wantsImage bool // open the image even if the saved role is witness
+	// closed, if not nil, is why the image is to stay closed.
+	closed error
+	// rebuildOn, if not "", is the disk on which the copy gets a new image.
+	rebuildOn string
+}
+
+// failure names the part that failed.
+type failure struct {
+	what string
+	err  error
+}
+
+// open loads the saved state and opens the image. If only the image fails, the state is still returned.
+func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
+	var start saved.Start
+	var expect datadir.Image
+	log, err := v.findLog(logs)
+	if err == nil {
+		start, expect, err = v.load(log)
+	}
+	if err != nil {
+		return saved.Start{}, &failure{"journal", fmt.Errorf("%w; put the data directory back, or start with an empty one", err)}
+	}
+	if v.holdsNothing(&start) {
+		v.witness = true
+		return start, nil
+	}
+	named := v.opt.Named()
+	renamed := ""
+	if v.opt.UUID.IsZero() {
+		renamed = datadir.Renamed(v.host.DataDir, &named, v.host.Tables(), logs.Whole)
+	}
+	if err := v.openImage(&start, &expect, renamed); err != nil {
+		return start, &failure{"image", err}
+	}
+	if err := v.openPast(&start); err != nil {
+		return start, &failure{"journal", err}
+	}
+	return start, nil
+}
+
+// load reads the saved state and checks it against the high-water marks.
+func (v opener) load(log *journal.Log) (saved.Start, datadir.Image, error) {
+	if log == nil {
+		// A volume has no uuid until it is created.
+		var err error
+		if log, err = v.host.Journal.Log(v.opt.firstLog()); err != nil {
+			return saved.Start{}, datadir.Image{}, fmt.Errorf("open journal: %w", err)
+		}
+		start, _, err := datadir.LoadSaved(log)
+		if err != nil {
+			return start, datadir.Image{}, err
+		}
+		v.log.Store(log)
+		return start, datadir.Image{}, nil
+	}
+	start, expect, err := datadir.LoadSaved(log)
+	if err == nil {
+		err = timeline.HideHistory(log, &start)
+	}
+	if err == nil {
+		err = v.dropOutdatedSums(log)
+	}
+	if err != nil {
+		return start, expect, err
+	}
+	v.log.Store(log)
+	v.published.uuid.Store(&start.Hard.State.UUID)
+	start.DistrustReason = v.host.Data.HighWater.Forgotten(log, &start)
+	if start.DistrustReason != "" && !v.retried {
+		v.logr.Warn("this server forgot what it had acknowledged; it must be resynced", "reason", start.DistrustReason)
+	}
+	return start, expect, nil
+}
+
+// openImage opens the image, or creates it for a new volume. A missing image of an existing volume is not
+// recreated, since its disk may not be mounted yet. An image is distrusted if it is empty, has content
+// unknown to the journal, or differs from the samples of the last checkpoint.
+func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed string) error {
+	if v.closed != nil {
+		return v.closed
+	}
+	known := !start.Hard.State.Epoch.IsZero()
+	if start.DistrustReason == "" && known && start.Last.Seq == 0 && len(start.Hard.Epochs) == 0 && !start.Hard.State.HasInSync(v.host.ID) {
+		// A witness that becomes a copy needs a resync, but has lost nothing. A reason that is new to the state
+		// machine would give the server a new incarnation, and so cost the volume a vote that it may depend on.
+		defer func() { start.Hard.DistrustReason = cmp.Or(start.Hard.DistrustReason, start.DistrustReason) }()
+	}
+	size := v.opt.Size
+	if known {
+		size = expect.Size
+		if size != v.opt.Size && !v.retried {
+			v.logr.Info("the volume has another size than the configuration names, which counts at its creation only; `blockrepl resize` changes it",
+				"bytes", size, "configured", v.opt.Size)
+		}
+	}
+	o := image.Options{Path: v.opt.Image, Size: size, Create: true, Grow: expect.Grow, Mend: v.mendRead, OnDamage: v.onDamage}
+	if !v.host.WriteTwice {
+		o.ReflinkFrom = v.host.RecordsDir()
+		o.OnReflinkRefused = func(err error) {
+			v.logr.Warn("the file system refuses to clone; large writes go to the disk twice until the server restarts", "err", err)
+		}
+	}
+	if known {
+		o.OnCreate = func(empty bool) error {
+			if !empty && start.Last.Seq != 0 && !v.awaitsResync(start) { // a witness that becomes a copy never had one
+				return imageLost(v.opt.Image)
+			}
+			return v.emptied(start)
+		}
+	}
+	if err := v.rebuild(start); err != nil {
+		return err
+	}
+	claim := v.host.ClaimOf(cmp.Or(start.Hard.State.UUID, v.opt.UUID), size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
+	img, pool, err := v.host.PlaceAndOpen(o, claim)
+	if err != nil {
+		return err
+	}
+	v.Image, v.sampler = img, apply.NewSampler(img, v.logr)
+	v.usePool(pool)
+	v.openSums(start)
+	switch {
+	case o.OnCreate != nil && img.Created(): // emptied has set the reason
+	case known && start.Last.Seq == 0 && start.DistrustReason == "" && !img.Blank():
+		start.DistrustReason = fmt.Sprintf("the image %s has content, and the journal has no record", v.opt.Image)
+	case !known && !img.Blank() && start.DistrustReason == "" && !v.opt.Drafted:
+		start.ImageMismatch = unseen(v.opt.Image)
+		v.scanning.Store(true)
+		return nil
+	case renamed != "" && start.DistrustReason == "":
+		start.ImageMismatch = renamed
+		v.logr.Warn("volume does not come into being by itself", "reason", start.ImageMismatch)
+		return nil
+	default:
+		why := v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint)
+		v.sampler.Begin(start.Hard.Image)
+		if why == "" || start.DistrustReason != "" {
+			return nil
+		}
+		start.ImageMismatch = why
+	}
+	v.logr.Warn("image is not believed", "reason", cmp.Or(start.DistrustReason, start.ImageMismatch))
+	return nil
+}
+
+// rebuild points the handle at a new image. The copy is distrusted first, so that no crash leaves an empty image
+// that passes for it.
+func (v opener) rebuild(start *saved.Start) error {
+	if v.rebuildOn == "" {
+		return nil
+	}
+	if err := v.distrust(start, "its disk "+v.host.Disks.Of(v.opt.Image)+" was given up"); err != nil {
+		return err
+	}
+	return v.host.Disks.Rebuild(v.opt.Image, v.rebuildOn, v.ID())
+}
+
+// awaitsResync reports whether a copy on one of the disks is distrusted, so that its content no longer matters.
+func (v *Volume) awaitsResync(start *saved.Start) bool {
+	return cmp.Or(start.DistrustReason, start.Hard.DistrustReason) != "" && v.host.Disks.Linked(v.opt.Image)
+}
+
+func imageLost(path string) error {
+	return fmt.Errorf("%w: mount its disk or correct the path; if it is lost, make an empty file, as the user that the server runs as, to be filled from another server: touch %s", fs.ErrNotExist, path)
+}
+
+// ImageThere returns an error if the image of an existing volume is missing.
+func ImageThere(path string) error {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && image.MayCreate(path) == nil {
+		return imageLost(path)
+	}
+	return nil
+}
+
+// emptied durably records that the image was empty, before it is recreated. Otherwise a crash would leave an
+// image that looks valid.
+func (v opener) emptied(start *saved.Start) error {
+	if start.DistrustReason != "" {
+		return nil // already distrusted
+	}
+	return v.distrust(start, fmt.Sprintf("the image %s was empty", v.opt.Image))
+}
+
+// distrust durably records that the copy must be resynced.
+func (v opener) distrust(start *saved.Start, why string) error {
+	start.DistrustReason = why
+	h := start.Hard
+	h.DistrustReason = start.DistrustReason
+	p, err := v.log.Load().Write(journal.Batch{Meta: datadir.MetaOps(&saved.Store{Hard: &h}), Urgent: true})
+	if err == nil {
+		err = p.Wait()
+	}
+	if err != nil {
+		return fmt.Errorf("note that it was empty: %w", err)
+	}
+	return nil
+}
+
+// findLog returns the volume's log, or nil if the volume has not been created.
+func (v opener) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
+	if v.opt.UUID.IsZero() {
+		return logs.Of(v.Name())
+	}
+	log, err := v.host.Journal.Log(v.opt.UUID)
+	if err != nil {
+		return nil, err
+	}
+	if hard, _, err := datadir.LoadHard(log); err != nil || hard.State.Name == "" {
+		return nil, err
+	}
+	return log, nil
+}
+
+// holdsNothing reports whether this server is a witness without data. A former copy keeps its data.
+func (v opener) holdsNothing(saved *saved.Start) bool {
+	if v.wantsImage || saved.Last.Seq != 0 {
+		return false
+	}
+	if saved.Hard.State.IsZero() {
+		return slices.Contains(v.opt.Witnesses, v.host.ID)
+	}
+	m, ok := saved.Hard.State.Member(v.host.ID)
+	return ok && m.Role == roster.Witness
+}
+
+// unseen returns the status text for an image with unknown content.
+func unseen(path string) string {
+	return fmt.Sprintf("the image %s has content, and the journal knows nothing of it", path)
+}
+
+// scanBlank reads a new volume's device or allocated file, the only way to know that it is blank. The state
+// machine then creates the volume; if there is content, the operator must run init. The scan stops at the
+// first non-zero byte, or when init or a peer creates the volume.
+func (v *Volume) scanBlank() {
+	defer v.scanning.Store(false)
+	w := v.works.Begin("look", v.Image.Size())
+	defer w.End()
+	found, off, err := resync.LookBlank(v.Image, w, func() bool {
+		select {
+		case <-v.stopping:
+		case <-v.created:
+		default:
+			return false
+		}
+		return true
+	})
+	switch {
+	case err != nil:
+		v.logr.Error("the image cannot be read, so nobody knows whether it is blank", "err", err)
+	case found == resync.HasContent:
+		v.logr.Warn("the image has content, and the journal knows nothing of it", "image", v.opt.Image, "offset", off)
+	}
+	if found != resync.Blank {
+		return
+	}
+	v.Image.KnownBlank()
+	v.logr.Info("the image is new: it holds nothing but zeroes", "image", v.opt.Image)
+	v.in.post(replica.Blank{})
+	seen := make(chan struct{})
+	v.in.call(func() { close(seen) })
+	select {
+	case <-seen:
+	case <-v.stopping:
+	}
+}

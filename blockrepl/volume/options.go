@@ -1,0 +1,227 @@
+package volume
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Options configures one volume. Size, the servers, OnDegraded, Shared and Keep apply only at creation;
+// afterwards the volume's own state holds them.
+type Options struct {
+	Name       string
+	Size       int64             // bytes, a multiple of 512
+	Servers    []record.ServerID // a full copy each; the first creates the volume
+	Witnesses  []record.ServerID // vote and hold no data
+	Async      []record.ServerID // non-voting copies that writes do not wait for
+	OnDegraded roster.OnDegraded // 0: roster.Suspend
+	Keep       int64             // bytes; 0: DefaultKeep
+	Shared     bool
+	// History is the initial length of the history; SetHistory overrides it.
+	History time.Duration
+	Image   string // a device or file; "": DataDir/images/NAME.img
+	// UUID is set for a volume created by command. If zero, it is generated at creation. CreateVolume keeps only
+	// one that is wire.Prefilled.
+	UUID  record.VolumeID
+	Table bool // created by a [[volume]] table, although UUID is set
+	// Former and Also are earlier names, as in datadir.Entry.
+	Former, Also []string
+
+	// Copies is the number of servers that CreateVolume chooses if Servers is empty; 0: the default.
+	Copies    int
+	Placement roster.Placement
+	// Near makes Servers and Witnesses a preference: CreateVolume replaces those that are unfit, and picks the first.
+	Near bool
+	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
+	Absent   []roster.Server
+	Template datadir.Template
+	Warning  string // set by CreateVolume; see overcommit.Hold
+	// Follow overrides that of Template.Settings. If it is "", a volume that the cluster places follows its writer.
+	Follow  roster.Follow
+	Drafted bool // this run has made the image from a draft
+}
+
+// NoHealing as Options.Placement.HealAfter turns healing off, where zero selects the default.
+const NoHealing time.Duration = -1
+
+// WithDefaults returns the options with zero fields replaced by their defaults.
+func (v *Options) WithDefaults(dataDir string) Options {
+	o := *v
+	o.OnDegraded = cmp.Or(o.OnDegraded, roster.Suspend)
+	o.Keep = cmp.Or(o.Keep, DefaultKeep)
+	o.Image = cmp.Or(o.Image, datadir.ImageFile(dataDir, o.Name))
+	return o
+}
+
+// SetServers parses the servers that a request names for a new volume.
+func (v *Options) SetServers(servers, witnesses, async []string) error {
+	if len(servers) == 0 && len(witnesses)+len(async) > 0 {
+		return fmt.Errorf("%w: beside a witness or an asynchronous copy, name the servers of the volume", relay.ErrBadRequest)
+	}
+	for _, part := range []struct {
+		to   *[]record.ServerID
+		from []string
+	}{{&v.Servers, servers}, {&v.Witnesses, witnesses}, {&v.Async, async}} {
+		for _, text := range part.from {
+			id, err := record.ParseServerID(text)
+			if err != nil {
+				return fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
+			}
+			*part.to = append(*part.to, id)
+		}
+	}
+	return nil
+}
+
+// CheckSize validates a volume size in bytes.
+func CheckSize(size int64) error {
+	if size <= 0 || size%512 != 0 || size > record.MaxSize {
+		return fmt.Errorf("size %d: must be a multiple of 512 bytes, at least 512 and at most %d", size, int64(record.MaxSize))
+	}
+	return nil
+}
+
+// ErrName describes a valid volume name.
+var ErrName = errors.New("a name has 1 to 64 of the characters a-z, A-Z, 0-9, ., _ and -, and begins with a letter or digit")
+
+// Check validates the options. known are the servers that they may name.
+func (v *Options) Check(known map[record.ServerID]bool) error {
+	if !client.ValidName(v.Name) {
+		return ErrName
+	}
+	if err := CheckSize(v.Size); err != nil {
+		return err
+	}
+	if v.Keep < 0 {
+		return fmt.Errorf("keep %d: must not be negative", v.Keep)
+	}
+	if len(v.Servers) == 0 {
+		return errors.New("servers: is empty")
+	}
+	all := v.All()
+	if len(all) > replica.MembersMax {
+		return fmt.Errorf("%d servers, at most %d can take part in a volume", len(all), replica.MembersMax)
+	}
+	if len(v.Witnesses) > 0 && len(v.Servers) < 2 {
+		return errors.New("witnesses: a witness needs two servers or more beside it")
+	}
+	for i, id := range all {
+		if !known[id] {
+			return fmt.Errorf("no server is called %s: this one knows %s", id, listed(known))
+		}
+		if slices.Contains(all[:i], id) {
+			return fmt.Errorf("server %s: is listed twice", id)
+		}
+	}
+	return nil
+}
+
+// listed names servers for a message, as "a, b, c".
+func listed(known map[record.ServerID]bool) string {
+	ids := slices.SortedFunc(maps.Keys(known), record.ServerID.Compare)
+	return strings.ReplaceAll(roster.Names(ids), " ", ", ")
+}
+
+// Named returns the facts that are compared with the data directory.
+func (v *Options) Named() datadir.Volume {
+	return datadir.Volume{Name: v.Name, Size: v.Size, Servers: v.All()}
+}
+
+// All returns the servers of every role.
+func (v *Options) All() []record.ServerID {
+	return slices.Concat(v.Servers, v.Witnesses, v.Async)
+}
+
+// members returns the initial roster's members.
+func (v *Options) members() []roster.Member {
+	list := slices.Concat(roster.Members(roster.Copy, v.Servers...), roster.Members(roster.Witness, v.Witnesses...), roster.Members(roster.Async, v.Async...))
+	slices.SortFunc(list, func(a, b roster.Member) int { return a.ID.Compare(b.ID) })
+	return list
+}
+
+// Tag identifies the volume in peer messages. A volume created by command uses its uuid, so it cannot be
+// confused with the remains of an earlier one of the same name.
+func (v *Options) Tag() uint64 {
+	if v.UUID.IsZero() || v.Table {
+		return wire.Tag(namesOf(v).first)
+	}
+	return wire.Tag(v.UUID.String())
+}
+
+// firstLog returns the id of the log that holds the volume's promises before it is created.
+func (v *Options) firstLog() record.VolumeID {
+	if v.UUID.IsZero() {
+		return datadir.NameID(v.Name)
+	}
+	return v.UUID
+}
+
+// NewID draws the id of a volume or of an incarnation. It is neither zero nor wire.Prefilled.
+func NewID(rand func() uint64) (id record.VolumeID) {
+	binary.LittleEndian.PutUint64(id[:], rand())
+	binary.LittleEndian.PutUint64(id[8:], rand()|1)
+	if wire.Prefilled(id) {
+		id[15]++
+	}
+	return id
+}
+
+// EntryOf converts volume options to a catalog entry.
+func (h *Host) EntryOf(o *Options) datadir.Entry {
+	e := datadir.Entry{
+		Name: o.Name, UUID: o.UUID, Size: o.Size, Servers: o.Servers, Witnesses: o.Witnesses, Async: o.Async,
+		OnDegraded: o.OnDegraded.String(), Keep: o.Keep, Shared: o.Shared, Table: o.Table,
+		Former: o.Former, Also: o.Also,
+	}
+	if o.Image != datadir.ImageFile(h.DataDir, o.Name) { // the default path moves with the data directory
+		e.Image = o.Image
+	}
+	return e
+}
+
+// OptionsOf is the inverse of EntryOf.
+func (h *Host) OptionsOf(e *datadir.Entry) (Options, error) {
+	policy, err := roster.ParseOnDegraded(e.OnDegraded)
+	return Options{
+		Name: e.Name, UUID: e.UUID, Size: e.Size, Servers: e.Servers, Witnesses: e.Witnesses, Async: e.Async,
+		OnDegraded: policy, Keep: e.Keep, Shared: e.Shared, Image: e.Path(h.DataDir), Table: e.Table,
+		Former: e.Former, Also: e.Also, Placement: e.Placement, Absent: e.Absent, Template: e.Template,
+	}, err
+}
+
+// names is an immutable set of a volume's names.
+type names struct {
+	now, first   string
+	former, also []string // as in datadir.Entry
+}
+
+func namesOf(o *Options) *names {
+	n := &names{now: o.Name, first: o.Name, former: o.Former, also: o.Also}
+	if len(o.Former) > 0 {
+		n.first = o.Former[0]
+	}
+	return n
+}
+
+// Name is the volume's name.
+func (v *Volume) Name() string { return v.names.Load().now }
+
+// Options returns the options that the volume was opened with, but with its current names.
+func (v *Volume) Options() *Options {
+	o, n := v.opt, v.names.Load()
+	o.Name, o.Former, o.Also = n.now, n.former, n.also
+	return &o
+}

@@ -1,0 +1,183 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the resize command. Does: checks that every server's image can grow to the new size. Goes to:
+// the state machine, which numbers the resize.
+//
+// A numbered resize cannot be undone, and is redone at every start, so a mistyped size could fail all servers
+// permanently. Changes between the check and the numbering are not detected.
+
+// linkPoll is the interval at which a resize checks whether the silent servers have been excluded.
+const linkPoll = 10 * time.Millisecond
+
+// sizing holds the size queries in flight.
+type sizing struct {
+	busy    atomic.Bool // a peer's query is being served
+	answers pending.Answers[*wire.SizeAnswer]
+}
+
+// SizeAnswer reports whether a server's image can grow to a size.
+type SizeAnswer struct {
+	wire.SizeAnswer
+	Server record.ServerID
+	// Absent is set if the server did not answer, and the volume can grow without it. It follows when it returns.
+	Absent bool
+}
+
+// AskSize queries this server, then all other copies in parallel. A peer that does not answer within
+// peer_timeout counts as uncertain.
+func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) {
+	answers := []SizeAnswer{{SizeAnswer: v.CanGrow(size), Server: v.host.ID}}
+	status, err := v.statusAfterExclusions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout)
+	defer cancel()
+	var asked []func() SizeAnswer
+	for _, m := range status.Config.Members {
+		if m.ID != v.host.ID && m.Role != roster.Witness {
+			asked = append(asked, v.askSizeOf(ctx, &status, m.ID, size))
+		}
+	}
+	for _, answer := range asked {
+		answers = append(answers, answer())
+	}
+	return answers, nil
+}
+
+// statusAfterExclusions returns the status once the in-sync servers without a link are excluded, if the policy does that
+// within a few peer timeouts. A resize would have to wait as long for its commit.
+func (v *Volume) statusAfterExclusions(ctx context.Context) (replica.Status, error) {
+	unlinked := func(s roster.Server) bool { return s.ID != v.host.ID && v.host.Links.To(s.ID) == nil }
+	for began := v.host.Clock(); ; {
+		status, err := v.StatusSoon(ctx)
+		if err != nil || status.Config.OnDegraded == roster.Suspend || !slices.ContainsFunc(status.Config.InSync, unlinked) ||
+			v.host.Clock().Sub(began) > exclusionTimeouts*v.host.PeerTimeout || !clock.Sleep(ctx, linkPoll) {
+			return status, err
+		}
+	}
+}
+
+// exclusionTimeouts bounds that wait, in peer timeouts. It covers a takeover.
+const exclusionTimeouts = 3
+
+// growsWithout reports whether the volume may grow although a member does not answer: writes do not wait for that
+// member, and a majority runs. A device does not grow by itself, so only the operator can vouch for an absent one.
+func (v *Volume) growsWithout(status *replica.Status, id record.ServerID) bool {
+	var silent []record.ServerID
+	for _, m := range status.Config.Members {
+		if m.ID == id || m.ID != v.host.ID && v.host.Links.To(m.ID) == nil {
+			silent = append(silent, m.ID)
+		}
+	}
+	return !status.Config.HasInSync(id) && roster.CanFound(status.Config.Members, silent) && !disks.IsDevice(v.opt.Image)
+}
+
+// askSizeOf sends a query and returns a function that waits for the answer. A slave without a link to a member
+// that the volume needs refers the operator to the master, even with force, since the master may have one.
+func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id record.ServerID, size int64) func() SizeAnswer {
+	absent := v.growsWithout(status, id)
+	unknown := func(why string) SizeAnswer { return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id, absent} }
+	l := v.host.Links.To(id)
+	switch {
+	case l == nil && status.Role != wire.RoleMaster && !absent:
+		return func() SizeAnswer {
+			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", status.Config.Master())}, id, false}
+		}
+	case l == nil:
+		return func() SizeAnswer { return unknown("there is no link to it, bring it back") }
+	}
+	n, answer := v.sizing.answers.Ask()
+	l.Send(v.tag, &wire.SizeQuery{ID: n, Size: size})
+	return func() SizeAnswer {
+		defer v.sizing.answers.Drop(n)
+		select {
+		case m := <-answer:
+			return SizeAnswer{*m, id, false}
+		case <-l.Done():
+			return unknown("the link to it was closed, try again")
+		case <-ctx.Done():
+			return unknown(fmt.Sprintf("it did not answer within %v, look at its status", v.host.PeerTimeout))
+		}
+	}
+}
+
+// examine serves a peer's query in a goroutine, so that the disk cannot block the link. One query at a time
+// suffices.
+func (v *Volume) examine(l resync.Transport, m *wire.SizeQuery) {
+	if !v.sizing.busy.CompareAndSwap(false, true) {
+		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
+		return
+	}
+	v.wg.Go(func() {
+		a := v.CanGrow(m.Size)
+		a.ID = m.ID
+		v.sizing.busy.Store(false)
+		l.Send(v.tag, &a)
+	})
+}
+
+// CanGrow reports whether the local image can grow to size.
+func (v *Volume) CanGrow(size int64) wire.SizeAnswer {
+	if size <= v.published.size.Load() {
+		return wire.SizeAnswer{OK: true}
+	}
+	if v.witness {
+		return wire.SizeAnswer{OK: true}
+	}
+	if v.Image == nil {
+		return wire.SizeAnswer{Force: true, Reason: v.closed().Error()}
+	}
+	missing, err := v.Image.Holds(size)
+	switch {
+	case err != nil:
+		return wire.SizeAnswer{Force: !errors.Is(err, image.ErrSize), Reason: err.Error()}
+	case missing > 0:
+		return wire.SizeAnswer{Force: true, Reason: fmt.Sprintf("the file system of image %s lacks %d MiB to take all of it", v.Image.Path(), missing>>20+1)}
+	}
+	return wire.SizeAnswer{OK: true}
+}
+
+// resizeImage resizes the image and shows progress. Zeroing the new part of a device may take minutes and
+// blocks the applier, since later records may write there. It cannot start earlier, because the volume does
+// not own those bytes until the resize is numbered.
+func (v *Volume) resizeImage(size int64) error {
+	progress, end := v.growing()
+	defer end()
+	return v.Image.Resize(size, progress)
+}
+
+// growing returns callbacks that show zeroing in the status once it starts.
+func (v *Volume) growing() (progress func(done, total int64), end func()) {
+	var w *resync.Work
+	progress = func(done, total int64) {
+		if w == nil {
+			w = v.works.Begin("resize", total)
+		}
+		w.Reach(done)
+	}
+	return progress, func() {
+		if w != nil {
+			w.End()
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a rollback in the table of writers. Does: keeps clients out until it ends, and has the master run it. Goes
+// to: package refill, which writes the old content.
+
+// RollbackFunc writes the old content of b and commits the record that ends the rollback. It returns
+// a RollbackStall with its error if it cannot read that content.
+type RollbackFunc func(ctx context.Context, v *Volume, b *writers.Rollback) (*RollbackStall, error)
+
+// OnRollback registers the function that a master calls, repeatedly if it fails, while a rollback is pending.
+func (h *Host) OnRollback(f RollbackFunc) { h.rollback.Store(&f) }
+
+// PendingRollback returns the rollback in progress, or nil. Every server keeps it in its table of writers, even
+// after a resync, so a rollback survives a failover.
+func (v *Volume) PendingRollback() *writers.Rollback {
+	if b := v.published.rollback.Load(); b != nil || v.Past == nil {
+		return b
+	}
+	// Versions before 0.2.0 record a rollback only in the snapshot, not in the table that they store or send.
+	if b, ok := v.Past.Back(); ok {
+		return &writers.Rollback{Name: b.Name, To: b.Back}
+	}
+	return nil
+}
+
+// CheckNoRollback returns a refusal for a command while a rollback is in progress.
+func (v *Volume) CheckNoRollback() error {
+	if v.PendingRollback() == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %s is going back to an earlier state; try again when it is there: blockrepl status %[2]s", replica.ErrRefused, v.Name())
+}
+
+// rollbackAbort returns the error for a connecting client during a rollback, or nil.
+func (v *Volume) rollbackAbort() error {
+	b := v.PendingRollback()
+	if b == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %q is going back to an earlier state; what it held before is snapshot %s", ErrAborted, v.Name(), b.Name)
+}
+
+// driveRollback disconnects clients during a rollback and, on the master, runs it. It returns when the
+// attempt ends or the volume stops.
+func (v *Volume) driveRollback() {
+	b := v.PendingRollback()
+	if b == nil {
+		v.rollbackStall.Store(nil)
+		return
+	}
+	for _, c := range v.clients.list() {
+		if !c.info.rollback {
+			c.cutOff("the volume is going back to an earlier state")
+		}
+	}
+	run := v.host.rollback.Load()
+	if !v.published.hasLease() || run == nil { // not the master, or not yet
+		v.rollbackStall.Store(nil)
+		return
+	}
+	ctx, cancel := v.untilStop()
+	defer cancel()
+	was := v.rollbackStall.Load()
+	stall, err := (*run)(ctx, v, b)
+	if stall != nil {
+		stall.Repeated = was != nil && was.Name == stall.Name
+	}
+	v.rollbackStall.Store(stall)
+	if err != nil {
+		v.logLimited(slog.LevelWarn, "rollback is interrupted; the master tries again", "bookmark", b.Name, "err", err)
+	}
+}
+
+// RollbackProceeds reports that the cause of a stall is gone. The rest of the rollback may take hours.
+func (v *Volume) RollbackProceeds() { v.rollbackStall.Store(nil) }
+
+// RollbackStall describes a rollback whose target no reachable server can read.
+type RollbackStall struct {
+	Name     string // of the rollback
+	Repeated bool   // the attempt before has stalled too
+	// If the target was found, one of these says why it cannot be read.
+	Lost  record.Extent // the first block that is damaged everywhere
+	Cause string
+
+	To     uint64   // the target's number
+	Undo   string   // the undo snapshot; "" if that is unavailable too
+	Others bool     // other snapshots are available
+	Silent []string // unreachable servers, which may have the target
+}

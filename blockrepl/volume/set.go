@@ -1,0 +1,257 @@
+package volume
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the server's start and stop, and package lifecycle. Does: adds, replaces and ends the volumes of a running
+// server. Goes to: the open links, which greet the peers of each volume that comes.
+
+// volumeSet is an immutable set of a server's volumes.
+type volumeSet struct {
+	list   []*Volume          // in the order of the options
+	byName map[string]*Volume // also by old names that still work
+	byTag  map[uint64]*Volume
+}
+
+func newVolumeSet(list []*Volume) *volumeSet {
+	set := &volumeSet{list: list, byName: map[string]*Volume{}, byTag: map[uint64]*Volume{}}
+	for _, v := range list {
+		for _, old := range v.names.Load().also {
+			set.byName[old] = v
+		}
+	}
+	for _, v := range list { // current names take precedence
+		set.byName[v.Name()], set.byTag[v.tag] = v, v
+	}
+	return set
+}
+
+// volumesNow returns the current set, which is empty before Start.
+func (h *Host) volumesNow() *volumeSet {
+	if set := h.set.Load(); set != nil {
+		return set
+	}
+	return new(volumeSet)
+}
+
+// All returns the current volumes, in the order of the configuration. The slice is read-only.
+func (h *Host) All() []*Volume { return h.volumesNow().list }
+
+// ByName returns the volume that clients open under that name, or nil.
+func (h *Host) ByName(name string) *Volume { return h.volumesNow().byName[name] }
+
+// ByTag returns the volume that has the tag in messages between servers, or nil.
+func (h *Host) ByTag(tag uint64) *Volume { return h.volumesNow().byTag[tag] }
+
+// ByID returns the volume with that id, or nil.
+func (h *Host) ByID(id record.VolumeID) *Volume {
+	for _, v := range h.All() {
+		if v.ID() == id {
+			return v
+		}
+	}
+	return nil
+}
+
+// ImageOf returns the name of the volume whose image is at path, or "".
+func (h *Host) ImageOf(path string) string {
+	for _, v := range h.All() {
+		if v.opt.Image == path && (!v.witness || v.InDataDir()) { // a witness may become a copy; a device may serve another volume until then
+			return v.Name()
+		}
+	}
+	return ""
+}
+
+// BusyBeside reports whether clients are writing to a volume other than v. Unfinished clones do not count.
+func (h *Host) BusyBeside(v *Volume) bool {
+	return slices.ContainsFunc(h.All(), func(o *Volume) bool {
+		return o != v && o.Busy() && !strings.HasSuffix(o.Name(), client.PartialSuffix)
+	})
+}
+
+// Open opens each volume's log and image. One failure does not affect the other volumes, and images are retried. If
+// every volume fails permanently, Open fails, so that the operator notices immediately.
+func (h *Host) Open(volumes []Options) error {
+	h.Ring.Share(len(volumes))
+	logs, err := h.FindLogs(h.Logger)
+	if err != nil {
+		return err
+	}
+	h.Logs.Store(logs)
+	var broken []error
+	var list []*Volume
+	for _, opt := range volumes {
+		v, err := newVolume(h, opt)
+		if err != nil && !v.fault.retrying() {
+			broken = append(broken, err)
+		}
+		list = append(list, v)
+		if h.Disks.Several() { // the choice of the next disk must count it
+			h.set.Store(newVolumeSet(list))
+		}
+	}
+	h.set.Store(newVolumeSet(list))
+	if len(broken) == len(list) {
+		return errors.Join(broken...)
+	}
+	return nil
+}
+
+// Start starts the volumes that Open has opened, and then the links.
+func (h *Host) Start(ctx context.Context) error {
+	run, quit := context.WithCancel(context.Background())
+	h.quit = quit
+	h.background.Go(func() { h.Data.HighWater.Run(run) })
+	h.background.Go(func() { h.Space.Run(run) })
+	for _, v := range h.All() {
+		v.start()
+	}
+	if err := h.Links.Start(ctx); err != nil {
+		return err
+	}
+	for _, v := range h.All() {
+		h.Retry(v)
+	}
+	return nil
+}
+
+// Add opens and starts a volume. If it cannot be opened, it is added nevertheless, as failed, and returned with the
+// error. If the server is stopping, Add returns nil and ErrStopped.
+func (h *Host) Add(o Options) (*Volume, error) {
+	v, err := newVolume(h, o)
+	added := false
+	h.Links.Exchange(func() peer.Volume {
+		if h.Running.Err() != nil {
+			return nil
+		}
+		added = true
+		h.set.Store(newVolumeSet(append(slices.Clone(h.All()), v)))
+		h.Ring.Share(len(h.All()))
+		v.start()
+		return peerAdapter{v}
+	})
+	if !added {
+		v.stop(false)
+		return nil, ErrStopped
+	}
+	return v, err
+}
+
+// Call registers a volume under its new names.
+func (h *Host) Call(e *datadir.Entry) {
+	h.Links.Exchange(func() peer.Volume {
+		v := h.ByID(e.UUID)
+		if v == nil {
+			return nil
+		}
+		v.names.Store(namesOf(&Options{Name: e.Name, Former: e.Former, Also: e.Also}))
+		h.set.Store(newVolumeSet(h.All()))
+		return nil
+	})
+}
+
+// End stops the volume that which returns, even if it is in use, and calls then before the server can shut down. It
+// returns false if there is no such volume, or the server is already stopping.
+func (h *Host) End(which func() *Volume, then func(Life)) bool {
+	var done chan struct{}
+	h.Links.Exchange(func() peer.Volume {
+		v := which()
+		if h.Running.Err() != nil || v == nil {
+			return nil
+		}
+		h.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(h.All()), func(o *Volume) bool { return o == v })))
+		done = make(chan struct{})
+		h.background.Go(func() { // Stop waits for it
+			defer close(done)
+			v.stop(true)
+			h.Links.Forget(peerAdapter{v})
+			status := v.rep.Status(h.Clock()) // its loop has ended
+			then(v.life(&status))
+		})
+		return nil
+	})
+	if done == nil {
+		return false
+	}
+	<-done
+	return true
+}
+
+// exchange replaces v with again. It does nothing and returns false if ctx has ended or v was removed.
+func (h *Host) exchange(ctx context.Context, v, again *Volume) (done bool) {
+	h.Links.Exchange(func() peer.Volume {
+		if ctx.Err() != nil || !slices.Contains(h.All(), v) {
+			return nil
+		}
+		done = true
+		return h.replace(v, again)
+	})
+	return done
+}
+
+// replace swaps again in for v and starts it. It must run inside links.Exchange.
+func (h *Host) replace(v, again *Volume) peer.Volume {
+	list := slices.Clone(h.All())
+	list[slices.Index(list, v)] = again
+	h.set.Store(newVolumeSet(list))
+	again.start()
+	return peerAdapter{again}
+}
+
+// StopOpening ends Running, so that no further volume is opened. It does not wait for a hung device.
+func (h *Host) StopOpening() {
+	h.Links.Exchange(func() peer.Volume {
+		h.stopRunning()
+		return nil
+	})
+}
+
+// Drain hands over and brings the images to a checkpoint. It takes StopTimeout at most, unless an image hangs.
+func (h *Host) Drain(ctx context.Context, handover bool) {
+	if ctx.Err() != nil {
+		return
+	}
+	var all sync.WaitGroup
+	for _, v := range h.All() {
+		all.Go(func() { v.handOver(ctx, handover) })
+	}
+	all.Wait()
+	for _, v := range h.All() {
+		v.clients.abortAll("the server stops")
+	}
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	for _, v := range h.All() {
+		all.Go(func() { v.drain(ctx) })
+		all.Go(func() { v.keepImageAtStop(ctx) })
+	}
+	all.Wait()
+}
+
+// Close ends the links, the volumes and the background work, in that order. If graceful is set, it announces the
+// shutdown to the peers.
+func (h *Host) Close(graceful bool) {
+	if h.Links != nil {
+		h.Links.Stop(graceful)
+	}
+	for _, v := range h.All() {
+		v.stop(h.quit != nil)
+	}
+	h.stopRunning()
+	if h.quit != nil {
+		h.quit()
+	}
+	h.background.Wait()
+	h.warnings.End()
+}

@@ -1,0 +1,180 @@
+package volume
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the volume's loop, the only writer once the volume runs. Does: holds what other goroutines need
+// to know without asking the loop. Goes to: connections, links and background work.
+
+// State is a volume on this server, as of the loop's last round.
+type State struct {
+	Roster    roster.Roster  // in force if Serving; zero before the volume's creation
+	Accepted  *roster.Roster // the newest that this server has accepted; read-only
+	Epoch     record.Epoch   // that this server leads or follows
+	Committed record.Seq     // the highest number that this server knows to be committed
+	Size      int64          // in bytes
+	Table     string         // the name in the [[volume]] table that created the volume, or ""
+
+	Leads   bool // this server appears to be the master
+	Serving bool // it has also begun to serve, and has not failed
+	Leased  bool // and no other master can exist now
+
+	Witness    bool // the volume was opened without an image
+	HasCopy    bool // clients may open it here; witnesses and removed members have no copy
+	Serves     bool // that copy has neither failed nor stopped
+	Consistent bool // the image is the state after some record
+	// Stranded means that the other servers continue without this one, because its disk is full or hangs. It then
+	// serves only stale reads.
+	Stranded bool
+}
+
+// State returns the volume's state without blocking, even if the loop hangs. A round that ends meanwhile may show in
+// only some of the fields, but the roster is never older than the lease. Status is exact, and has more.
+func (v *Volume) State() State {
+	p := &v.published
+	leased := v.host.Clock() < replica.Time(p.lease.Load()) // before the roster
+	now, failed := p.standing.Load(), v.fault.reason.Load() != nil
+	st := State{
+		Roster: now.Roster, Accepted: p.roster.Load(), Epoch: *p.epoch.Load(), Committed: p.committed(), Size: p.size.Load(),
+		Serving: now.Serving && !failed,
+		Witness: v.witness, HasCopy: p.hasCopy.Load(), Consistent: p.consistent.Load(), Stranded: p.stranded.Load(),
+	}
+	st.Leads, st.Leased = st.Epoch.Server == v.host.ID, st.Serving && leased
+	st.Serves = st.HasCopy && !failed && !isClosed(v.loopDone)
+	if v.opt.Table || v.opt.UUID.IsZero() {
+		st.Table = v.names.Load().first
+	}
+	return st
+}
+
+// published is the state machine's position. The loop updates it before it executes a round's effects, so it
+// reflects a commit before any client or peer learns of it.
+type published struct {
+	commit     atomic.Uint64
+	floor      atomic.Uint64
+	lease      atomic.Int64 // replica.Time; 0: none
+	size       atomic.Int64
+	mixedSeq   atomic.Uint64 // Replica.Mixed
+	consistent atomic.Bool   // the image is the state after some record, so stale=ok may read it
+	hasCopy    atomic.Bool   // this server has a copy to export
+	stranded   atomic.Bool   // replica.Stranded
+	alone      atomic.Bool   // no other server could serve a read
+	split      atomic.Bool   // this server knows of a split brain
+	hasAsync   atomic.Bool   // the volume has an asynchronous copy
+	epoch      atomic.Pointer[record.Epoch]
+	vow        atomic.Pointer[record.Epoch]     // sent to peers at a graceful stop
+	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
+	roster     atomic.Pointer[roster.Roster]
+	circle     atomic.Pointer[circle]
+	standing   atomic.Pointer[standing]
+
+	// These change with the journal batch that stores them.
+	uuid   atomic.Pointer[record.VolumeID] // nil until the volume is created
+	epochs atomic.Pointer[[]wire.EpochStart]
+}
+
+// standing is the part of the position whose changes concern the cluster's directory.
+type standing struct {
+	Roster  roster.Roster
+	Size    int64
+	Serving bool
+}
+
+// update copies the position of rep.
+func (p *published) update(rep *replica.Replica) {
+	// The epoch goes first. A sender reads commit and then the epoch, so if it sees the old epoch, its commit
+	// number belongs to that epoch.
+	if e := rep.Epoch(); p.epoch.Load() == nil || *p.epoch.Load() != e {
+		p.epoch.Store(new(e))
+	}
+	// Then the commit number: a reader that still sees the old lease and the new number merely waits.
+	p.commit.Store(uint64(rep.Commit()))
+	p.lease.Store(int64(rep.Lease()))
+	p.floor.Store(uint64(rep.Floor()))
+	if e := rep.Vow(); p.vow.Load() == nil || *p.vow.Load() != e {
+		p.vow.Store(new(e))
+	}
+	if r, old := rep.Roster(), p.roster.Load(); old == nil || old.Epoch != r.Epoch || old.Number != r.Number {
+		p.roster.Store(new(*r))
+	}
+	p.consistent.Store(rep.StaleReadable())
+	p.alone.Store(rep.Alone())
+	p.split.Store(rep.Split())
+	p.hasAsync.Store(rep.HasAsync())
+	p.stranded.Store(rep.Stranded())
+	p.hasCopy.Store(rep.HasCopy())
+	p.size.Store(rep.Size())
+	p.rollback.Store(rep.Rollback())
+	p.mixedSeq.Store(uint64(rep.Mixed()))
+}
+
+// updateStanding copies the roster of rep, and reports whether it has changed. It must precede update, so that no
+// reader sees a lease with an earlier roster.
+func (p *published) updateStanding(rep *replica.Replica) bool {
+	r, serving := rep.Standing()
+	if st := p.standing.Load(); st != nil && st.Roster.Compare(r) == 0 && st.Serving == serving && st.Size == rep.Size() {
+		return false
+	}
+	p.standing.Store(&standing{Roster: *r, Serving: serving, Size: rep.Size()})
+	return true
+}
+
+func (p *published) committed() record.Seq { return record.Seq(p.commit.Load()) }
+
+// hasLease reports whether this server is a serving master. The lease may have expired.
+func (p *published) hasLease() bool { return p.lease.Load() != 0 }
+
+// circle is the set of servers that a volume greets on every new link.
+type circle struct {
+	ids []record.ServerID
+	all bool
+}
+
+// updateCircle copies the circle of rep, and reports whether it has changed.
+func (p *published) updateCircle(rep *replica.Replica) bool {
+	var scratch [2 * replica.MembersMax]record.ServerID
+	ids, all := rep.Circle(scratch[:0])
+	if c := p.circle.Load(); c != nil && c.all == all && slices.Equal(c.ids, ids) {
+		return false
+	}
+	p.circle.Store(&circle{append([]record.ServerID(nil), ids...), all})
+	return true
+}
+
+// activity measures the writes of clients, through any server. Background work yields to them.
+type activity struct {
+	lastWriteAt  atomic.Int64      // replica.Time of the last batch with a client's record
+	writtenBytes atomic.Int64      // since the volume was opened
+	catchUp      peer.CatchUpLimit // on kept records that are sent while clients write
+}
+
+// wrote counts a batch of the journal.
+func (a *activity) wrote(recs []*record.Record, now replica.Time) {
+	var n int64
+	for _, r := range recs {
+		if r.Kind.ChangesImage() {
+			n += int64(len(r.Raw))
+		}
+	}
+	if n > 0 {
+		a.lastWriteAt.Store(int64(now))
+		a.catchUp.Wrote(n)
+		a.writtenBytes.Add(n)
+	}
+}
+
+// busy reports whether clients have written within the last second.
+func (a *activity) busy(now replica.Time) bool {
+	at := replica.Time(a.lastWriteAt.Load())
+	return at != 0 && now.Sub(at) < time.Second
+}

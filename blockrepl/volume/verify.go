@@ -1,0 +1,202 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: POST …/verify on a copy. Does: checks the request, and has the Scrubber scrub all copies. It also
+// collects what scrubs have found on the other copies. Goes to: the VerifyReport; moves and member changes.
+
+// acceptIdentity is the client that writes the blocks of an image which was changed on purpose.
+const acceptIdentity = InitIdentity
+
+// Verify scrubs all copies now.
+func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report client.VerifyReport, err error) {
+	status, err := v.StatusSoon(ctx)
+	switch {
+	case err != nil:
+		return report, err
+	case v.Image == nil:
+		return report, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
+	case !status.Serving && (status.Role != wire.RoleSlave || status.Resync != nil || status.Committed == 0 || status.Config.Master() == status.Self):
+		why, _ := explain.Status(&status, nil)
+		return report, fmt.Errorf("%w: this server does not follow a master now: %s", replica.ErrRefused, why)
+	}
+	choice, err := choiceOf(q, &status)
+	if err != nil {
+		return report, err
+	}
+	var accepted int64
+	if choice.Always {
+		if accepted, err = v.accept(ctx); err != nil {
+			return report, fmt.Errorf("accept the image of volume %q: %w", v.Name(), err)
+		}
+	}
+	work := v.works.Begin("verify", v.Image.Size())
+	defer work.End()
+	if report, err = v.Scrubber.Verify(ctx, scrub.Order{Choice: choice, Repair: q.Repair || choice.Always, Reach: work.Reach}); err != nil {
+		return report, fmt.Errorf("verify volume %q: %w", v.Name(), err)
+	}
+	report.Volume, report.AcceptedBytes = v.Name(), accepted
+	v.doubtAstray(ctx, report.Copies)
+	return report, nil
+}
+
+// astrayRoute is the path at which a server answers a volume's id with the result of Volume.astray.
+const astrayRoute = "/v1/image-astray"
+
+func (h *Host) serveAstray(_ context.Context, _ record.ServerID, id *record.VolumeID) (string, error) {
+	if v := h.ByID(*id); v != nil {
+		return v.astray(), nil
+	}
+	return "", nil
+}
+
+// doubtAstray marks as unchecked each copy whose image is not at its path. The scrub has read the open file, which says
+// nothing about what the next start finds. A server that does not answer, such as one of 0.3.0, keeps its result.
+func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) {
+	ctx, cancel := context.WithTimeout(ctx, findingsWait)
+	defer cancel()
+	var all sync.WaitGroup
+	for i := range copies {
+		c := &copies[i]
+		switch id := record.MustServerID(c.Server); {
+		case c.Skipped != "":
+		case id == v.host.ID:
+			c.Skipped = v.astray()
+		case v.host.Relay.Passes(id):
+			all.Go(func() { c.Skipped, _ = relay.Post[string](ctx, v.host.Relay, id, astrayRoute, v.UUID()) })
+		}
+	}
+	all.Wait()
+}
+
+// choiceOf returns the copy that the operator has chosen as the right one, if any.
+func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, error) {
+	copies, name := copiesOf(&status.Config.Roster), cmp.Or(q.Accept, q.From)
+	i := slices.IndexFunc(copies, func(id record.ServerID) bool { return id.String() == name })
+	switch {
+	case q.Accept != "" && q.From != "":
+		return repair.Choice{}, fmt.Errorf("%w: use either --accept or --from", relay.ErrBadRequest)
+	case name != "" && i < 0:
+		return repair.Choice{}, fmt.Errorf("%w: server %s has no copy of volume %s; the copies are on %s", relay.ErrBadRequest, name, status.Name, roster.Names(copies))
+	case q.Accept != "" && copies[i] != status.Self:
+		return repair.Choice{}, fmt.Errorf("%w: only server %s can accept its image: add --server %[2]s", relay.ErrBadRequest, name)
+	case q.Accept != "":
+		return repair.Choice{Server: status.Self, Always: true}, nil
+	case q.From != "" && !q.Repair:
+		return repair.Choice{}, fmt.Errorf("%w: --from overwrites other copies, so it needs --repair", relay.ErrBadRequest)
+	case q.From != "":
+		return repair.Choice{Server: copies[i]}, nil
+	case q.Repair && len(copies) == 2 && !status.Serving: // two copies have no majority, and this chooses the master
+		return repair.Choice{Server: status.Config.Master()}, nil
+	}
+	return repair.Choice{}, nil
+}
+
+// accept writes to the volume the blocks that changed in the image without a record, and returns their bytes.
+func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
+	c, err := v.ConnectSelf(ctx, acceptIdentity)
+	if err != nil {
+		return 0, err
+	}
+	defer func() {
+		err = errors.Join(err, c.Close())
+		v.AwaitRelease(ctx)
+	}()
+	if c.readOnly {
+		return 0, fmt.Errorf("%w: a client holds the volume; detach it first", replica.ErrRefused)
+	}
+	return v.Scrubber.Accept(ctx, func(p []byte, off int64) error {
+		done := make(chan error, 1)
+		w := &Write{Kind: OpWrite, Off: off, Len: int64(len(p)), Data: c.Alloc(len(p)), Done: func(err error) { done <- err }}
+		copy(w.Data, p)
+		c.Submit(ctx, w)
+		if err := <-done; err != nil {
+			return err
+		}
+		return v.Applier.Reach(ctx, v.published.committed())
+	})
+}
+
+// copiesOf returns the members that hold data.
+func copiesOf(r *roster.Roster) (ids []record.ServerID) {
+	for _, m := range r.Members {
+		if m.Role != roster.Witness {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// Findings returns the differences that stand on the volume's copies. Copies that cannot be reached are left out. If
+// a reachable one does not answer, Findings returns an error along with the findings of the rest.
+func (v *Volume) Findings(ctx context.Context, r *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error) {
+	all, err := v.conditions(ctx, copiesOf(r))
+	found := map[record.ServerID]*client.VerifyFinding{}
+	for id, st := range all {
+		if st.Verify != nil {
+			found[id] = st.Verify
+		}
+	}
+	return found, err
+}
+
+// RepairedLately returns those of the servers whose copy needed a repair a short while ago, as far as they answer.
+func (v *Volume) RepairedLately(ctx context.Context, ids []record.ServerID) []record.ServerID {
+	all, _ := v.conditions(ctx, ids)
+	return slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool {
+		return all[id] == nil || all[id].Scrub == nil || !all[id].Scrub.RepairedLately
+	})
+}
+
+// Rotting returns the copies whose disks keep damaging blocks. Only the master knows them.
+func (v *Volume) Rotting() []record.ServerID { return v.Scrubber.Rotting() }
+
+// Vetted reports whether a planned move may copy this image. If not, it starts the scrub that allows it.
+func (v *Volume) Vetted() bool { return v.Scrubber.Vetted() }
+
+// conditions reads the results of scrubs from the status of the reachable servers, which every release serves.
+func (v *Volume) conditions(ctx context.Context, ids []record.ServerID) (map[record.ServerID]*client.VolumeStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, findingsWait)
+	defer cancel()
+	list, errs := make([]*client.VolumeStatus, len(ids)), make([]error, len(ids))
+	var all sync.WaitGroup
+	for i, id := range ids {
+		if id == v.host.ID {
+			list[i] = &client.VolumeStatus{Verify: v.Scrubber.Finding(), Scrub: v.Scrubber.Status()}
+		} else if v.host.Relay.Passes(id) {
+			all.Go(func() {
+				st, err := relay.Get[client.Status](ctx, v.host.Relay, id, "/v1/status?volume="+url.QueryEscape(v.Name()))
+				list[i] = st.Volume(v.Name())
+				if err != nil {
+					errs[i] = fmt.Errorf("ask server %s for its verify result: %w", id, err)
+				}
+			})
+		}
+	}
+	all.Wait()
+	found := map[record.ServerID]*client.VolumeStatus{}
+	for i, st := range list {
+		if st != nil {
+			found[ids[i]] = st
+		}
+	}
+	return found, cmp.Or(errs...)
+}

@@ -1,0 +1,446 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
+	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
+	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
+	"github.com/blockrepl/blockrepl/blockrepl/report/events"
+	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
+	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
+	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
+	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Volume is one volume on this server: the state machine and the goroutines that execute its decisions. These run
+// from start to stop:
+//
+//	loop          owns rep and eff; takes the inbox, steps the state machine, carries out its effects (loop.go)
+//	committer     waits for the journal's fsyncs (apply.Writer)
+//	applier       brings committed records to the image (apply.Applier)
+//	checkpointer  fsyncs the image (apply.Checkpointer)
+//	sweep         disconnects clients whose requests wait too long, and starts the housekeeping (sweep.go)
+//	travel        fetches the snapshots that this copy lacks (package travel)
+//	archiver      sends records to the archive, if there is one (package archiver)
+//
+// These start on demand:
+//
+//	resync        copies a whole image, answers a peer's resync, or mends a record (package resync)
+//	scrub         checks and repairs the image (package scrub)
+//	timeline      takes and expires snapshots, and runs a rollback (package timeline, rollback.go)
+//	scanBlank     finds out whether a new image is empty (open.go)
+//	examine       answers a peer's query before a resize (resize.go)
+//	keepImage     saves an image that was deleted (missing.go)
+//
+// stop ends them all. The Host runs those that may replace the volume: retryOpen and openCopy (reopen.go), and
+// checkIdentity (namesake.go).
+//
+// The exported fields are the parts that the floors above may use. They do not change.
+type Volume struct {
+	host  *Host
+	names atomic.Pointer[names]
+	tag   uint64  // identifies the volume in peer messages
+	opt   Options // as opened; Options returns the current names
+	began time.Time
+	logr  *slog.Logger
+
+	// The path of a write, in its order.
+	throttle     *throttle.Gate
+	clients      clients
+	in           *inbox
+	rep          *replica.Replica // the state machine; owned by the loop
+	published    published        // its position, for other goroutines
+	ring         apply.Ring       // the newest records, in memory
+	writer       *apply.Writer
+	log          atomic.Pointer[journal.Log] // nil if it could not be opened
+	Applier      *apply.Applier
+	Image        *image.Image // nil if opening failed or this server is a witness
+	Checkpointer *apply.Checkpointer
+
+	// Owned by the loop.
+	eff         replica.Effects
+	nextTick    replica.Time
+	roundAt     replica.Time  // when the last round began
+	subs        []*replica.Op // scratch for Submit
+	becomesCopy bool          // openCopy was called
+
+	// The image. imageGen grows whenever anything but a record changes it; reads in flight are then repeated.
+	imageGen     atomic.Uint64
+	thin         atomic.Pointer[thinImage] // nil unless package lvm holds it
+	witness      bool                      // there is no image, since this server holds no data of the volume
+	scanning     atomic.Bool               // scanBlank is running
+	initializing atomic.Bool               // an init or a restore is running, so the content is incomplete
+	sampler      *apply.Sampler
+	file         *fileWatch
+	FreeSpace    *space.Account
+	Past         *past.Past // nil without an image
+
+	// Commands and background work.
+	results        pending.Answers[replica.Result]
+	sizing         sizing
+	identityChecks identityChecks
+	transfers      transfers
+	Scrubber       *scrub.Scrubber
+	timeline       *timeline.Timeline
+	travels        travels
+	archiver       *archiver.Archiver // nil: there is no archive
+	activity       activity
+	Share          *fair.Volume // restrains the volume while quiet ones write
+
+	// For the status, the metrics and the log.
+	reporter      reporter
+	times         *timing.Times
+	works         resync.Works
+	ages          ages
+	readErrors    unreadable
+	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
+
+	wg       sync.WaitGroup // all goroutines but the loop
+	created  chan struct{}  // closed by the loop once the volume exists and its size is known
+	stopping chan struct{}  // closed by stop
+	loopDone chan struct{}
+	fault    fault
+}
+
+// newVolume opens a volume without starting it. On error it still returns the volume, in a failed state that
+// reports the error to clients, the operator and peers, and neither trusts nor modifies its files. An image
+// that cannot be opened is retried (reopen.go).
+func newVolume(h *Host, opt Options) (*Volume, error) {
+	v := bareVolume(h, opt)
+	return v, v.openAll(h.Logs.Load(), false)
+}
+
+// openAll opens the log and the image, and builds the state machine.
+func (v *Volume) openAll(logs *datadir.FoundLogs, wantsImage bool) error {
+	return v.openWith(opener{wantsImage: wantsImage}, logs)
+}
+
+func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
+	o.Volume = v
+	saved, broken := o.open(logs)
+	v.assemble(saved)
+	if broken == nil {
+		return nil
+	}
+	if broken.what == "image" {
+		v.fault.openFailed(broken)
+	}
+	v.fail(broken.what, broken.err) // the loop's first event
+	return fmt.Errorf("volume %q: %w", v.Name(), broken.err)
+}
+
+func bareVolume(h *Host, opt Options) *Volume {
+	v := &Volume{
+		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), stopping: make(chan struct{}), created: make(chan struct{}),
+		fault: fault{happened: make(chan struct{})}, file: newFileWatch(),
+	}
+	v.works.Clock = h.Clock
+	v.times, v.throttle = timing.New(), v.newThrottle()
+	v.Share = h.fair.NewVolume(v.reportQuiet)
+	v.names.Store(namesOf(&opt))
+	v.logr = h.warnings.Logger(h.Logger.Handler(), v.Name)
+	v.reporter.init(v)
+	return v
+}
+
+// assemble builds the state machine and its helpers from the saved state.
+func (v *Volume) assemble(saved saved.Start) {
+	h, opt := v.host, &v.opt
+	v.ring.Budget = h.Ring
+	h.Data.HighWater.Drop(datadir.NameID(v.names.Load().first)) // written by versions before 0.2.0; the file has one slot per volume
+	saved.Image.At = saved.Hard.Checkpoint
+	v.newPipeline(&saved)
+	v.timeline, v.travels = v.newTimeline(), v.newTravels()
+	v.timeline.NoteSettings(saved.Hard.State.Settings)
+	v.throttle.Adopt(&saved.Hard.State.Roster)
+	epochs := slices.Clone(saved.Hard.Epochs)
+	v.published.epochs.Store(&epochs)
+	v.archiver = v.newArchiver()
+	v.watchSpace()
+	now := v.FreeSpace.Now()
+	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
+	cfg := replica.Config{
+		Self: h.ID, Incarnation: h.Data.Identity.Incarnation, PeerTimeout: h.PeerTimeout,
+		First: opt.Servers[0], Absent: opt.Absent, Drafted: opt.Drafted, OpBase: h.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
+		Create: wire.State{
+			Roster: roster.Roster{
+				Members: opt.members(),
+				Options: roster.Options{OnDegraded: opt.OnDegraded, Keep: opt.Keep, Settings: opt.Template.Settings},
+				Healing: roster.Healing{Placement: opt.Placement},
+			},
+			Size: opt.Size, Shared: opt.Shared, Name: v.names.Load().first, UUID: cmp.Or(opt.UUID, NewID(h.Rand)),
+		},
+	}
+	if opt.UUID.IsZero() { // defined by a table, and possibly created long ago
+		cfg.Outside, cfg.Await = h.JudgeTable(opt)
+	}
+	v.clients.init(v)
+	v.rep = replica.New(cfg, saved, h.Clock())
+	v.reporter.story = events.NewStory(h.ID, &saved.Hard.State)
+	v.activity.catchUp = peer.NewCatchUpLimit()
+	v.Scrubber = v.newScrubber()
+	v.transfers.init(v)
+	v.publish()
+	v.published.updateCircle(v.rep)
+}
+
+// start starts the goroutines.
+func (v *Volume) start() {
+	v.startScrubber()
+	for _, run := range []func(){v.writer.Run, v.Applier.Run, v.Checkpointer.Run, v.runSweep} {
+		v.wg.Go(run)
+	}
+	if v.opt.Drafted && v.Image != nil {
+		v.Checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
+	}
+	if v.scanning.Load() {
+		v.wg.Go(v.scanBlank)
+	}
+	if v.archiver != nil {
+		v.wg.Go(func() {
+			ctx, cancel := v.untilStop()
+			defer cancel()
+			v.archiver.Run(ctx)
+		})
+	}
+	v.travels.Start()
+	travelAdapter{v}.Go(v.travels.Run)
+	go func() {
+		defer close(v.loopDone)
+		v.runLoop()
+	}()
+}
+
+// untilStop returns a context that ends when the volume stops. The caller must be a goroutine of v.wg.
+func (v *Volume) untilStop() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	v.wg.Go(func() {
+		select {
+		case <-v.stopping:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
+}
+
+// fault is a volume's failure on this server, which lasts until the volume is reopened.
+type fault struct {
+	journal, image sync.Once
+	reason         atomic.Pointer[string] // of the first failure; nil before
+	inJournal      atomic.Bool
+	imageErr       atomic.Pointer[string] // of the image's first failure; set before reason
+	happened       chan struct{}          // closed at the first failure
+	openErr        atomic.Pointer[string] // the last open error, while the image is being retried (reopen.go)
+}
+
+// record notes a failure of the image or the journal, and calls first if that part has not failed before.
+func (f *fault) record(what string, err error, first func(why string)) {
+	once := &f.journal
+	if what == "image" {
+		once = &f.image
+	} else {
+		f.inJournal.Store(true)
+	}
+	once.Do(func() {
+		if once == &f.image {
+			f.imageErr.Store(new(fmt.Sprint(err)))
+		}
+		why := fmt.Sprintf("%s: %v", what, err)
+		if f.reason.CompareAndSwap(nil, &why) {
+			close(f.happened)
+		}
+		first(why)
+	})
+}
+
+// onlyImage reports whether the image has failed, and the journal has not.
+func (f *fault) onlyImage() bool { return f.reason.Load() != nil && !f.inJournal.Load() }
+
+// openFailed notes a failed attempt to open the image.
+func (f *fault) openFailed(e *failure) { f.openErr.Store(new(e.what + ": " + e.err.Error())) }
+
+// retrying reports whether the image could not be opened, and is being retried.
+func (f *fault) retrying() bool { return f.openErr.Load() != nil }
+
+// fail reports a journal or image failure to the state machine, once each. It disconnects all clients itself,
+// because the state machine does not track read-only ones.
+func (v *Volume) fail(what string, err error) {
+	v.fault.record(what, err, func(why string) {
+		late := v.fault.retrying()
+		if !late { // otherwise the state machine's note suffices
+			v.logr.Error("volume failed", "what", what, "err", err)
+		}
+		late = late || what == "image" && v.Image != nil && v.Image.Guarded() // disks.Keeper opens it again
+		v.in.post(replica.Failed{What: what, Err: err, Late: late})
+		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}}) // later commands are queued after Failed
+		v.clients.abortAll("the volume failed on this server")
+	})
+}
+
+// Status returns the state machine's status.
+func (v *Volume) Status(ctx context.Context) (replica.Status, error) {
+	status, err := askLoop(ctx, v, func() replica.Status { return v.rep.Status(v.host.Clock()) })
+	status.Name = v.Name()
+	return status, err
+}
+
+// askLoop runs f on the volume's loop and returns its result.
+func askLoop[T any](ctx context.Context, v *Volume, f func() T) (answer T, err error) {
+	got := make(chan T, 1)
+	if !v.in.call(func() { got <- f() }) {
+		return answer, ErrStopped
+	}
+	select {
+	case answer = <-got:
+		return answer, nil
+	case <-ctx.Done():
+		return answer, fmt.Errorf("volume %q: ask for its state: %w", v.Name(), ctx.Err())
+	case <-v.loopDone:
+		return answer, ErrStopped
+	}
+}
+
+// Post passes an event to the state machine without blocking.
+func (v *Volume) Post(ev replica.Event) { v.in.post(ev) }
+
+// OnLoop has the loop run f, which must not block. After the stop it returns false, and f never runs.
+func (v *Volume) OnLoop(f func()) bool { return v.in.call(f) }
+
+// Path returns the path of the image, or of the link to it.
+func (v *Volume) Path() string { return v.opt.Image }
+
+// ErrStopped means that the server is stopping or has stopped.
+var ErrStopped = apply.ErrStopped
+
+// handOver asks the state machine to stop, and waits up to handoverTimeout for its answer.
+func (v *Volume) handOver(ctx context.Context, handover bool) {
+	v.awaitCommit(ctx)
+	wait, cancel := context.WithTimeout(ctx, handoverTimeout)
+	var watch sync.WaitGroup
+	watch.Go(func() { v.host.Links.WhenAlone(wait, cancel) })
+	defer watch.Wait()
+	defer cancel()
+	_, err := v.Command(wait, func(id uint64) replica.Event { return replica.Stop{ID: id, Handover: handover} })
+	if err != nil && !errors.Is(err, ErrStopped) {
+		v.logr.Warn("stopping without handover", "err", err)
+	}
+}
+
+// awaitCommit waits until the whole journal is applied, but only briefly. A slave receives the commit number up to
+// applyLinger late, and its image should hold every answered write after a stop.
+func (v *Volume) awaitCommit(ctx context.Context) {
+	if log := v.log.Load(); log != nil && v.Image != nil {
+		wait, cancel := context.WithTimeout(ctx, 4*applyLinger)
+		defer cancel()
+		_ = v.Applier.Reach(wait, log.Last().Seq) // the rest may never commit
+	}
+}
+
+// drain waits for the applier, fsyncs the image and stores a checkpoint, so that the next start has nothing
+// to redo.
+func (v *Volume) drain(ctx context.Context) {
+	if !v.Applier.Wait(ctx) || v.fault.reason.Load() != nil || v.Image == nil {
+		return
+	}
+	if err := v.Checkpointer.Sync(); err != nil {
+		v.fail("image", err)
+		return
+	}
+	// Two rounds ensure that ImageSynced was processed and its Store queued. The committer waits for the
+	// Store on close.
+	for range 2 {
+		if _, err := v.Status(ctx); err != nil {
+			return
+		}
+	}
+}
+
+// stop ends clients, resync, loop, committer, applier and checkpointer, in that order, then closes the image.
+// The links must already be closed. running reports whether start was called.
+func (v *Volume) stop(running bool) {
+	v.clients.abortAll("the server stops")
+	v.Scrubber.Stop() // first: a resync may be waiting for a repair
+	v.transfers.stop()
+	v.in.close()
+	if running {
+		<-v.loopDone
+		v.writer.Close()
+		v.Applier.Close()
+		v.Checkpointer.Close()
+		close(v.stopping)
+		v.wg.Wait()
+	}
+	v.throttle.Close()
+	v.reporter.close()
+	v.results.Close(replica.Result{Err: ErrStopped})
+	v.ring.Clear()
+	v.FreeSpace.Close()
+	if v.Image == nil {
+		return
+	}
+	if v.Past != nil {
+		v.Past.Close()
+	}
+	if err := v.Image.Close(); err != nil {
+		v.logr.Warn("image not closed", "err", err)
+	}
+}
+
+// ID is like UUID, but also knows the uuid with which a command is creating the volume.
+func (v *Volume) ID() record.VolumeID {
+	if id := v.published.uuid.Load(); id != nil {
+		return *id
+	}
+	return v.opt.UUID
+}
+
+// UUID returns the volume's uuid, or zero before the volume has been created.
+func (v *Volume) UUID() record.VolumeID {
+	if id := v.published.uuid.Load(); id != nil {
+		return *id
+	}
+	return record.VolumeID{}
+}
+
+// Ready returns a channel that is closed once Connect no longer waits for the volume's creation or redo.
+func (v *Volume) Ready() <-chan struct{} { return v.created }
+
+// Throttle returns the gate at which the requests of clients wait for the volume's limits. A Conn does not pass
+// it by itself, so clone, rollback and restore are not limited.
+func (v *Volume) Throttle() *throttle.Gate { return v.throttle }
+
+func (v *Volume) newThrottle() *throttle.Gate {
+	return throttle.New(throttle.Options{Self: v.host.ID, IOTimeout: v.host.IOTimeout, Send: func(to record.ServerID, m *wire.Allowance) bool {
+		l := v.host.Links.To(to)
+		if l == nil || l.Version() < wire.TypeAllowance.Since() {
+			return false
+		}
+		l.Send(v.tag, m)
+		return true
+	}})
+}
