@@ -57,7 +57,7 @@ func (s *Source) copyTo(to destination, pipeBytes int64) (size int64, err error)
 			to.read(read)
 		}
 	}
-	if size, err = s.checkEnd(read, pipeBytes); err != nil {
+	if size, err = s.checkEnd(front, read, pipeBytes); err != nil {
 		return 0, err
 	}
 	if err := to.reserve(size); err != nil {
@@ -67,14 +67,16 @@ func (s *Source) copyTo(to destination, pipeBytes int64) (size int64, err error)
 }
 
 // checkEnd returns the size of a source that has been read to its end, unless its copy cannot be whole.
-func (s *Source) checkEnd(read, pipeBytes int64) (size int64, err error) {
-	switch {
+func (s *Source) checkEnd(front []byte, read, pipeBytes int64) (size int64, err error) {
+	switch claimed, by := claimedBytes(front); {
 	case s.changed != nil:
 		return s.SizeBytes, s.changed()
 	case s.SizeBytes > 0:
 		return s.SizeBytes, nil
 	case read < pipeBytes:
 		return 0, fmt.Errorf("%s ended after %d bytes, but --size promised %d", s.Name, read, pipeBytes)
+	case pipeBytes == 0 && read < claimed: // the death of a pipe's writer looks like the end
+		return 0, fmt.Errorf("%s ended after %d bytes, but its %s needs %d (--size %[2]d accepts that)", s.Name, read, by, claimed)
 	}
 	return read, nil
 }

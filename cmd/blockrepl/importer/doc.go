@@ -10,5 +10,6 @@
 //	qemu.go    checks an image with qemu-img, and reads it through qemu-nbd
 //	nbd.go     reads an NBD export
 //	copy.go    passes on the blocks that are not zero
+//	claim.go   finds the size that a disk's own headers claim, which exposes a pipe that broke
 //	run.go     creates the partial volume, fills it and renames it
 package importer

@@ -39,8 +39,9 @@ type Report struct {
 	client.CreateReport
 	Source       string  `json:"source"`
 	Format       string  `json:"format"`
-	SourceBytes  int64   `json:"source_bytes"`  // the disk's size; 0 in the dry run for a pipe
-	WrittenBytes int64   `json:"written_bytes"` // without zeroes
+	Piped        bool    `json:"piped,omitempty"` // the source has no size of its own
+	SourceBytes  int64   `json:"source_bytes"`    // the disk's size; 0 in the dry run for a pipe
+	WrittenBytes int64   `json:"written_bytes"`   // without zeroes
 	Seconds      float64 `json:"seconds"`
 	Restarted    bool    `json:"restarted,omitempty"` // the remains of an earlier import are deleted
 }
@@ -48,7 +49,7 @@ type Report struct {
 // Run imports s, or with Create.DryRun only checks that it could.
 func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 	began, partial := time.Now(), im.Volume+client.PartialSuffix
-	r = Report{Source: s.Name, Format: s.Format, SourceBytes: s.SizeBytes}
+	r = Report{Source: s.Name, Format: s.Format, Piped: s.SizeBytes == 0, SourceBytes: s.SizeBytes}
 	create := im.Create
 	if create.SizeBytes != 0 && create.SizeBytes < s.SizeBytes {
 		return r, term.Usagef("--size %s: %s has %d bytes", units.Exact(create.SizeBytes), s.Name, s.SizeBytes)

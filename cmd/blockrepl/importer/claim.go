@@ -1,0 +1,41 @@
+package importer
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+)
+
+// claimedBytes returns how large a disk must be according to the partition table or the file system in its front, and
+// names that. It returns 0 if it recognizes none. front has frontBytes.
+func claimedBytes(front []byte) (n int64, by string) {
+	const ext4 = 1024 // the offset of its superblock
+	le, be := binary.LittleEndian, binary.BigEndian
+	product := func(count, unit uint64) int64 { return int64(min(count, math.MaxInt64/max(1, unit)) * unit) }
+	switch {
+	case bytes.HasPrefix(front[512:], []byte("EFI PART")):
+		return product(le.Uint64(front[512+32:])+1, 512), "partition table" // up to the second copy of its header
+	case bytes.HasPrefix(front[4096:], []byte("EFI PART")):
+		return product(le.Uint64(front[4096+32:])+1, 4096), "partition table"
+	case bytes.HasPrefix(front, []byte("XFSB")):
+		return product(be.Uint64(front[8:]), uint64(be.Uint32(front[4:]))), "file system"
+	case le.Uint16(front[ext4+56:]) == 0xef53 && le.Uint32(front[ext4+24:]) <= 6:
+		blocks := uint64(le.Uint32(front[ext4+4:]))
+		if wide := le.Uint32(front[ext4+96:])&0x80 != 0; wide {
+			blocks |= uint64(le.Uint32(front[ext4+336:])) << 32
+		}
+		return product(blocks, 1024<<le.Uint32(front[ext4+24:])), "file system"
+	case le.Uint16(front[510:]) != 0xaa55:
+		return 0, ""
+	}
+	for at := 446; at < 510; at += 16 { // the four entries of an MBR
+		entry := front[at:]
+		if entry[0]&0x7f != 0 { // boot code, not a table
+			return 0, ""
+		}
+		if used := entry[4] != 0; used {
+			n = max(n, product(uint64(le.Uint32(entry[8:]))+uint64(le.Uint32(entry[12:])), 512))
+		}
+	}
+	return n, "partition table"
+}
