@@ -43,6 +43,8 @@ type ServerStatus struct {
 	Draining bool              `json:"draining,omitempty"` // its volumes move away, and it accepts no new ones
 	Door     bool              `json:"door,omitempty"`     // it never holds a copy
 	Cordon
+	// IgnoresCordons is set for a server of 0.3.0 while any server is cordoned or in maintenance.
+	IgnoresCordons bool `json:"ignores_cordons,omitempty"`
 	// OnlyVolumes holds the patterns of the volumes that a limited door may open. Such a door is listed while it
 	// runs, and without them if it is silent and its certificate ends soon.
 	OnlyVolumes []string `json:"only_volumes,omitempty"`

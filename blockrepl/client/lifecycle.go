@@ -66,6 +66,8 @@ type CreateReport struct {
 	Placement *Placement `json:"placement,omitempty"` // nil if none of its options is set
 	// Warning names a disk that is promised much more than its size, or is "".
 	Warning string `json:"warning,omitempty"`
+	// Shortfall is set if cordons leave the volume with only two members. It says what follows, and what to type.
+	Shortfall string `json:"shortfall,omitempty"`
 	Degraded
 }
 

@@ -151,7 +151,12 @@ func (h membershipHost) SendOlder(ctx context.Context, to record.ServerID, list 
 
 func (h healHost) Profile(id record.ServerID) heal.Profile {
 	e := h.s.membership.Entry(id)
-	return heal.Profile{Place: e.Place, Tags: e.Tags, Door: e.Door, Draining: e.Draining}
+	p := heal.Profile{Place: e.Place, Tags: e.Tags, Door: e.Door, Draining: e.Draining, Cordoned: e.Cordon.Lasting}
+	if end := e.Cordon.Until; !end.IsZero() {
+		p.Maintenance = max(0, end.Sub(h.s.Wall()))
+		p.RanOut = p.Maintenance == 0
+	}
+	return p
 }
 
 func (h healHost) ProfileChanged() { h.s.membership.Reconsider() }

@@ -118,7 +118,7 @@ func stayWith(source *client.ClusterVolume, s *clusterState, p *parameters, plac
 		switch {
 		case m.Role == client.RoleAsync:
 			continue
-		case !server.Answers || server.Draining || p.apart() != "" && (label == "" || slices.Contains(labels, label)):
+		case !server.Answers || server.Draining || server.Closed() || p.apart() != "" && (label == "" || slices.Contains(labels, label)):
 			return nil, nil
 		case m.Role == client.RoleWitness:
 			witnesses = append(witnesses, m.Server)

@@ -45,6 +45,8 @@ func (f *Follower) PresenceOf(v *volume.Volume) (p Presence) {
 		p.Unfit = "its disk has damaged blocks lately"
 	case v.DiskBlocks():
 		p.Unfit = "its disk is full or hangs"
+	case f.healer.Profile(f.host.ID).Maintenance > 0:
+		p.Unfit = "it is in maintenance"
 	}
 	return p
 }

@@ -131,6 +131,9 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 				m.Hold = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
 			}
 		}
+		if profile.RanOut { // perhaps while all servers were off, or by a clock that is still wrong after a boot
+			m.Hold = max(m.Hold, min(outageWindow, f.Roster.HealAfter)-(now-l.since))
+		}
 		f.Members[p.Server] = m
 	}
 }

@@ -57,7 +57,7 @@ type MemberCondition struct {
 	// set if the server has not said so yet.
 	Leaving, MayBeLeaving bool
 	Outage                string        // the mass outage that it is part of, or ""
-	Hold                  time.Duration // the rest of its grace period after such an outage
+	Hold                  time.Duration // the rest of its grace period after such an outage, or after a maintenance
 	Order                 Order
 }
 

@@ -65,6 +65,7 @@ type observed struct {
 // ledVolume is the state of a volume that this server leads. None of it is needed to resume a move.
 type ledVolume struct {
 	observed
+	since    time.Duration // when this server began to serve it
 	decision Decision
 	progress map[record.ServerID]*progress // of the absent members
 	filling  record.ServerID               // the witness that this server has turned into a copy, until that is in sync
@@ -240,7 +241,7 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 			continue
 		}
 		if l == nil {
-			l = &ledVolume{progress: map[record.ServerID]*progress{}}
+			l = &ledVolume{since: now, progress: map[record.ServerID]*progress{}}
 			h.led[o.ID()] = l
 		}
 		l.observed = o

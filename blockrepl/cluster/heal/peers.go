@@ -23,20 +23,10 @@ type Profile struct {
 	Tags     []string          `json:"tags,omitempty"`
 	Door     bool              `json:"door,omitempty"` // it holds no volumes
 	Draining bool              `json:"draining,omitempty"`
-	// Cordoned and Maintenance, the time that is left of it, always come from this server's directory.
+	// The remaining fields always come from this server's directory.
 	Cordoned    bool          `json:"-"`
-	Maintenance time.Duration `json:"-"`
-}
-
-// Sheds returns why the server hands over the volumes that it leads, or "". It completes "the server is ...".
-func (p Profile) Sheds() string {
-	switch {
-	case p.Draining:
-		return "being drained"
-	case p.Maintenance > 0:
-		return placement.InMaintenance
-	}
-	return ""
+	Maintenance time.Duration `json:"-"` // the time that is left of it
+	RanOut      bool          `json:"-"` // its last maintenance ended by the clock, not by a command
 }
 
 // unfit returns why the server accepts no volumes, or "".

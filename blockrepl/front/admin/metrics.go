@@ -99,6 +99,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	for name := range unreachable {
 		gauge(descState, 1, name, string(client.StateUnreachable))
 	}
+	m.d.exportCordons(gauge)
 	gauge(descLost, float64(len(membership.Lost(m.d.server.Directory().Table())[m.d.server.ID()])))
 	for _, v := range m.d.server.Volumes() {
 		v.CollectTimings(ch)

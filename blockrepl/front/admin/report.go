@@ -58,7 +58,7 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	for i := range r.Volumes {
 		r.Volumes[i].Away = &words[i]
 	}
-	r.Server.Disks, r.Server.Unfit = disks, unfit
+	r.Server.Disks, r.Server.Unfit, r.KnowsCordons = disks, unfit, true
 	profile := d.server.Healer().Profile(d.server.ID())
 	r.Server.Door, r.Server.MaxConnections = profile.Door, d.opt.MaxConnections
 	r.Server.Place, r.Server.Tags, r.Server.Draining = profile.Place, profile.Tags, profile.Draining

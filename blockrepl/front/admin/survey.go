@@ -95,6 +95,7 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 	list := append([]overview.Report{}, reports...)
 	out := client.ClusterStatus{Status: own, Servers: overview.Servers(list, away), ClusterVolumes: overview.Volumes(own.Server, list)}
 	d.addAbsences(&out, before)
+	d.addCordons(out.Servers, reports)
 	for i := range out.Servers {
 		s := &out.Servers[i]
 		if id, err := record.ParseServerID(s.Server); err == nil && !s.Runs() && s.Next != "" && !d.server.Passes(id) {

@@ -193,15 +193,19 @@ func placesAnew(q *client.CloneRequest) bool {
 }
 
 // place returns o with its servers. Unless q says otherwise, they are those of the source, but for any that is
-// draining, full or down and can be replaced. The first is among those that have the snapshot, if any is.
+// draining, cordoned, full or down and can be replaced. The first is among those that have the snapshot, if any is.
 func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Roster, q *client.CloneRequest, have []string) (volume.Options, error) {
 	draining := func(id record.ServerID) bool { return s.server.Healer().Profile(id).Draining }
+	closed := func(id record.ServerID) bool {
+		p := s.server.Healer().Profile(id)
+		return p.Cordoned || p.Maintenance > 0
+	}
 	var err error
 	if len(o.Servers) == 0 {
 		o.Near = !placesAnew(q)
 		if o.Near {
 			takeMembers(&o, source)
-			o.Async = slices.DeleteFunc(o.Async, draining)
+			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), closed)
 		}
 		var plan volume.Options
 		if plan, err = s.server.PlanVolume(ctx, o, q.Force); err == nil {
@@ -209,7 +213,7 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 			if i := slices.IndexFunc(o.Servers, func(id record.ServerID) bool { return slices.Contains(have, id.String()) }); i > 0 {
 				o.Servers[0], o.Servers[i] = o.Servers[i], o.Servers[0]
 			}
-		} else if !o.Near {
+		} else if !o.Near || slices.ContainsFunc(slices.Concat(o.Servers, o.Witnesses), closed) {
 			return o, err
 		}
 		o.Near = false // after an error the source's own servers may still do, as if the operator had named them

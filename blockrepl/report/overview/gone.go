@@ -51,6 +51,6 @@ func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVol
 // hasSpare reports whether a server that is no member of v could become one.
 func hasSpare(s *client.ClusterStatus, v *client.ClusterVolume) bool {
 	return slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool {
-		return o.Answers && !o.Door && !o.Draining && !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == o.Server })
+		return o.Answers && !o.Door && !o.Draining && !o.Closed() && !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == o.Server })
 	})
 }

@@ -20,6 +20,8 @@ import (
 type Report struct {
 	Server  client.ServerStatus `json:"server"`
 	Volumes []Word              `json:"volumes"`
+	// KnowsCordons is false for a server of 0.3.0.
+	KnowsCordons bool `json:"knows_cordons,omitempty"`
 }
 
 // Word is one server's view of a volume: a client.VolumeStatus without the details.

@@ -69,7 +69,7 @@ func (s *statusResponse) head(p *page) []string {
 	list := slices.Clone(s.Servers)
 	if len(list) > smallCluster && !s.all {
 		list = slices.DeleteFunc(list, func(v client.ServerStatus) bool {
-			return serverColour(&v) == term.Green && !v.Draining && v.Server != s.filter.Server
+			return serverColour(&v) == term.Green && !v.Draining && !v.Closed() && v.Server != s.filter.Server
 		})
 	}
 	slices.SortStableFunc(list, func(a, b client.ServerStatus) int {
@@ -95,6 +95,7 @@ func (s *statusResponse) head(p *page) []string {
 		lines = append(lines, p.note("    ", affectsText(hurt[v.Server]), "")...)
 		lines = append(lines, p.note("    next: ", v.Next, term.Bold)...)
 	}
+	lines = append(lines, p.note("! ", ignoredCordonsText(s.Servers), term.Yellow)...)
 	if n := len(s.Servers) - len(list); n > 0 {
 		lines = append(lines, term.Count(uint64(n), "healthy server")+"; to list them: blockrepl server list")
 	}
@@ -129,6 +130,11 @@ func serverRow(v *client.ServerStatus) []string {
 }
 
 func serverState(v *client.ServerStatus) string {
+	return strings.TrimSuffix(runState(v)+", "+v.Cordon.Text(), ", ")
+}
+
+// runState describes a server apart from its cordon.
+func runState(v *client.ServerStatus) string {
 	switch {
 	case v.Linked:
 		return "not asked"

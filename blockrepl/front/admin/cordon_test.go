@@ -1,0 +1,140 @@
+package admin_test
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+)
+
+func surveyAt(c *servertest.Cluster, i int) client.ClusterStatus {
+	st, err := c.Operator(i).ClusterStatus(c.T.Context(), "")
+	c.Must(nil, err)
+	return st
+}
+
+func membersOf(c *servertest.Cluster, i int, volume string) (ids string) {
+	st := surveyAt(c, i)
+	for _, m := range st.ClusterVolume(volume).Roster {
+		ids += m.Server
+	}
+	return ids
+}
+
+func TestCordonedServerGetsOnlyTheCopiesThatNameIt(t *testing.T) {
+	servertest.InBubble(t, 4, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2, 3)
+		c.AwaitLinks(0, 1, 2, 3)
+		ctx, a := t.Context(), c.Operator(0)
+		c.Must(a.Cordon(ctx, client.CordonRequest{Servers: []string{"c"}, DryRun: true}))
+		c.Must(a.Cordon(ctx, client.CordonRequest{Servers: []string{"d"}}))
+		for i := range 6 {
+			name := fmt.Sprint("v", i)
+			c.Must(c.Operator(i%4).Create(ctx, name, client.CreateRequest{SizeBytes: 1 << 20, Copies: 2 + i%2}))
+			if got := membersOf(c, 0, name); got != "abc" {
+				t.Errorf("%s is on %s", name, got)
+			}
+		}
+		c.Must(a.Create(ctx, "far", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Async: []string{"d"}}))
+		c.Must(a.Bookmark(ctx, "far", client.BookmarkRequest{Name: "s"}))
+		c.Must(a.Clone(ctx, "far", client.CloneRequest{At: "s", To: "near"}, nil))
+		if got := membersOf(c, 0, "far") + " " + membersOf(c, 0, "near"); got != "abd ab" {
+			t.Errorf("the volume that names d, and its clone, are on %s", got)
+		}
+		if _, err := a.Clone(ctx, "far", client.CloneRequest{At: "s", To: "four", Copies: 4}, nil); err == nil || !strings.Contains(err.Error(), "uncordon d") {
+			t.Errorf("four copies on three open servers: got %v", err)
+		}
+		plan, err := a.Drain(ctx, client.DrainRequest{Server: "c", DryRun: true})
+		if err != nil || len(plan.Moves) == 0 || slices.ContainsFunc(plan.Moves, func(m client.CopyMove) bool { return m.To == "d" }) {
+			t.Errorf("the drain of c: got %+v, %v", plan, err)
+		}
+		c.Must(a.Set(ctx, "v1", client.SetRequest{HealAfterSeconds: new(int64(10))}))
+		c.Kill(2)
+		time.Sleep(time.Minute)
+		if got := membersOf(c, 0, "v1"); got != "abc" {
+			t.Errorf("v1 was healed to %s", got)
+		}
+		c.Must(a.Cordon(ctx, client.CordonRequest{Servers: []string{"d"}, Undo: true}))
+		time.Sleep(time.Minute)
+		if got := membersOf(c, 0, "v1"); got != "abd" {
+			t.Errorf("after the uncordon v1 is on %s", got)
+		}
+	})
+}
+
+func TestMaintenanceMovesMastersAndHoldsHealingAcrossRestarts(t *testing.T) {
+	servertest.InBubble(t, 4, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2, 3)
+		c.AwaitLinks(0, 1, 2, 3)
+		ctx := t.Context()
+		master := func(volume string) string { return new(surveyAt(c, 0)).ClusterVolume(volume).Master }
+		c.Must(c.Operator(0).Create(ctx, "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c", "a", "b"}, HealAfterSeconds: new(int64(10))}))
+		c.Must(c.Operator(0).Create(ctx, "alone", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c"}}))
+		c.Must(c.Operator(0).Cordon(ctx, client.CordonRequest{All: true, MaintenanceSeconds: 60}))
+		time.Sleep(5 * time.Second)
+		if got := master("v"); got != "c" {
+			t.Errorf("with all servers in maintenance the master is %q", got)
+		}
+		c.Must(c.Operator(0).Cordon(ctx, client.CordonRequest{Servers: []string{"a", "b", "d"}, Undo: true}))
+		time.Sleep(5 * time.Second)
+		if moved, kept := master("v"), master("alone"); moved != "a" && moved != "b" || kept != "c" {
+			t.Errorf("the masters are %q and %q", moved, kept)
+		}
+		c.Stop(2, true)
+		r, err := c.Operator(1).Cordon(ctx, client.CordonRequest{Servers: []string{"c"}, MaintenanceSeconds: 180})
+		c.Must(r, err)
+		for _, i := range []int{0, 1, 3} {
+			c.Kill(i)
+		}
+		c.Start(0, 1, 3)
+		time.Sleep(170 * time.Second)
+		st, end := surveyAt(c, 3), r.Servers[0].MaintenanceUntil
+		if i := slices.IndexFunc(st.Servers, func(s client.ServerStatus) bool { return s.InMaintenance() }); i < 0 || st.Servers[i].Server != "c" || !st.Servers[i].MaintenanceUntil.Equal(end) {
+			t.Errorf("the status lacks the end %v: %+v", end, st.Servers)
+		}
+		if healed, err := c.Operator(0).Heal(ctx, client.HealRequest{}); err != nil || len(healed.Servers) > 0 || membersOf(c, 0, "v") != "abc" {
+			t.Errorf("during the maintenance: heal returned %v, %v, and v is on %s", healed, err, membersOf(c, 0, "v"))
+		}
+		body, err := c.Operator(3).Get(ctx, "/metrics")
+		c.Must(body, err)
+		if text, _ := io.ReadAll(body); !strings.Contains(string(text), `blockrepl_server_maintenance_end_timestamp_seconds{cluster="lab",server="c"}`) {
+			t.Error("the metrics lack the end")
+		}
+		time.Sleep(time.Minute)
+		if got := membersOf(c, 0, "v"); got != "abd" {
+			t.Errorf("after the maintenance v is on %s", got)
+		}
+		events, _, err := c.Operator(0).ReadEvents(client.EventQuery{}).Next(ctx)
+		over := slices.DeleteFunc(events, func(e client.StateChange) bool { return e.Kind != client.EventMaintenanceOver })
+		if err != nil || len(over) != 1 || over[0].Args["server"] != "c" {
+			t.Errorf("the events of its end: got %+v, %v", over, err)
+		}
+	})
+}
+
+func TestMaintenanceThatRanOutWhileAllWereOffLeavesTimeToReturn(t *testing.T) {
+	servertest.InBubble(t, 4, nil, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0, 1, 2, 3)
+		c.AwaitLinks(0, 1, 2, 3)
+		c.Must(c.Operator(0).Create(t.Context(), "v", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}, HealAfterSeconds: new(int64(40))}))
+		c.Must(c.Operator(0).Cordon(t.Context(), client.CordonRequest{All: true, MaintenanceSeconds: 120}))
+		c.Stop(2, true)
+		time.Sleep(time.Minute)
+		for _, i := range []int{0, 1, 3} {
+			c.Kill(i)
+		}
+		time.Sleep(time.Hour)
+		c.Start(0, 1, 3)
+		for _, want := range []string{"abc", "abd"} {
+			time.Sleep(30 * time.Second)
+			if got := membersOf(c, 0, "v"); got != want {
+				t.Errorf("v is on %s, want %s", got, want)
+			}
+		}
+	})
+}

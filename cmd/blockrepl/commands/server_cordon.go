@@ -1,0 +1,234 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func serverCordonCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "cordon",
+		Usage:     "keep new copies off a server, or begin its maintenance",
+		UsageText: "blockrepl server cordon SERVER [SERVER …] [--maintenance TIME]\nblockrepl server cordon --all --maintenance TIME",
+		Description: `SERVER keeps what it holds, but gets no new copy or witness unless you name it in --servers,
+--async, --witnesses or "volume member add". Use that for a far server with asynchronous copies.
+The cordon lasts until "blockrepl server uncordon", and survives restarts. SERVER need not run.
+
+With --maintenance the cordon ends by itself after TIME. Until then SERVER hands over the volumes
+that it leads, and is not replaced however long it is away. The command waits for the handovers.
+A master stays if no other copy may take over. Repeat the command to change the end.
+
+With --all no master moves, and a new volume needs --servers. Type that before you shut the
+whole cluster down.
+
+Servers of 0.3.0 know no cordons. The command names them, and says what follows from that.
+
+EXAMPLES:
+   blockrepl server cordon far1
+   blockrepl server cordon c --maintenance 4h && ssh c poweroff
+   blockrepl server cordon --all --maintenance 1d
+
+EXIT STATUS:
+   0 done   1 an error, or a master has not left in time   2 wrong usage   3 refused, as without a majority
+   4 stored, but a server's version ignores it   6 the server does not answer`,
+		Flags: adminFlags(
+			&cli.StringFlag{Name: "maintenance", Usage: "for `TIME`, such as 4h or 2d: masters leave, and nothing is healed away"},
+			&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"},
+			noWaitFlag(), noMajorityFlag(), dryRunFlag(),
+		),
+		Action: func(c *cli.Context) error { return cordonServers(c, false) },
+	}
+}
+
+func serverUncordonCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "uncordon",
+		Usage:     "end the cordon, maintenance or drain of a server",
+		UsageText: "blockrepl server uncordon SERVER [SERVER …]\nblockrepl server uncordon --all",
+		Description: `SERVER gets new copies again. If it is away, it is replaced as soon as its absence exceeds a
+volume's heal_after. "blockrepl server balance" gives it masters back at once.
+
+--all ends only the maintenance of all servers. A cordon without an end and a drain stay.
+
+EXAMPLES:
+   blockrepl server uncordon c
+   blockrepl server uncordon --all
+
+EXIT STATUS:
+   0 done   1 an error   2 wrong usage   3 refused, as without a majority   6 the server does not answer`,
+		Flags:  adminFlags(&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"}, noMajorityFlag(), dryRunFlag()),
+		Action: func(c *cli.Context) error { return cordonServers(c, true) },
+	}
+}
+
+func cordonRequest(c *cli.Context, undo bool) (client.CordonRequest, error) {
+	q := client.CordonRequest{Servers: c.Args().Slice(), All: c.Bool("all"), Undo: undo, NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	text := c.String("maintenance")
+	length, valid := units.ParseDuration(text)
+	switch {
+	case q.All == (len(q.Servers) > 0):
+		return q, term.Usagef("server %s: give either SERVER or --all", c.Command.Name)
+	case c.IsSet("maintenance") && (!valid || length < time.Second || length > client.MaintenanceMax):
+		return q, term.Usagef("server cordon: --maintenance %q: want a time of at most %s, such as 4h; to end one: blockrepl server uncordon", text, units.Period(client.MaintenanceMax))
+	case q.All && !undo && length == 0:
+		return q, term.Usagef("server cordon: --all needs an end, such as --maintenance 4h")
+	}
+	q.MaintenanceSeconds = int64(length.Seconds())
+	return q, nil
+}
+
+// cordonOutcome is the output of cordon and uncordon.
+type cordonOutcome struct {
+	client.CordonReport
+	// Leaving lists the volumes whose master has yet to leave a server in maintenance, and Staying those whose master cannot.
+	Leaving   []string `json:"leaving,omitempty"`
+	Staying   []string `json:"staying,omitempty"`
+	Undrained []string `json:"undrained,omitempty"` // the servers whose drain has ended too
+}
+
+func cordonServers(c *cli.Context, undo bool) error {
+	q, err := cordonRequest(c, undo)
+	if err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	var out cordonOutcome
+	if out.CordonReport, err = askOnce(c, a.Cordon, q); err != nil {
+		return err
+	}
+	ctx, stop := interruptible(c)
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	defer cancel()
+	st, err := a.ClusterStatus(ctx, "")
+	switch {
+	case err != nil:
+	case undo:
+		err = out.undrain(ctx, a, &st, &q)
+	case q.MaintenanceSeconds > 0:
+		err = out.awaitMasters(ctx, a, &st, !q.DryRun && !c.Bool("no-wait"))
+	}
+	if c.Bool("json") {
+		err = cmp.Or(err, term.PrintJSON(c.App.Writer, out))
+	} else {
+		out.print(c, c.App.Writer, &st, undo)
+	}
+	if err == nil && !undo && len(out.Ignoring) > 0 {
+		return term.QuietExit(term.ExitUnhealthy)
+	}
+	return err
+}
+
+// undrain ends the drains of the servers that q names.
+func (o *cordonOutcome) undrain(ctx context.Context, a *client.Client, st *client.ClusterStatus, q *client.CordonRequest) error {
+	for _, s := range st.Servers {
+		if !s.Draining || !slices.Contains(q.Servers, s.Server) {
+			continue
+		}
+		if !q.DryRun {
+			if _, err := a.Drain(ctx, client.DrainRequest{Server: s.Server, Undo: true}); err != nil {
+				return fmt.Errorf("%s is still being drained: %v", s.Server, err)
+			}
+		}
+		o.Undrained = append(o.Undrained, s.Server)
+	}
+	return nil
+}
+
+// awaitMasters fills in Leaving and Staying. With wait it returns when no master is left to leave.
+func (o *cordonOutcome) awaitMasters(ctx context.Context, a *client.Client, st *client.ClusterStatus, wait bool) error {
+	const poll = 200 * time.Millisecond
+	for o.findMasters(st); wait && len(o.Leaving) > 0; o.findMasters(st) {
+		if !clock.Sleep(ctx, poll) {
+			return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("the masters of %s have not left yet", someOf(o.Leaving)),
+				Next: "repeat the command to wait longer; `blockrepl status` shows what holds them up"}
+		}
+		if now, err := a.ClusterStatus(ctx, ""); err == nil {
+			*st = now
+		}
+	}
+	return nil
+}
+
+// findMasters sorts the volumes that the selected servers lead into Leaving and Staying.
+func (o *cordonOutcome) findMasters(st *client.ClusterStatus) {
+	selected := func(id string) bool {
+		return slices.ContainsFunc(o.Servers, func(s client.ServerCordon) bool { return s.Server == id })
+	}
+	mayLead := func(id string) bool {
+		return !selected(id) && slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool {
+			return s.Server == id && s.Answers && !s.Draining && !s.InMaintenance()
+		})
+	}
+	o.Leaving, o.Staying = nil, nil
+	for _, v := range st.ClusterVolumes {
+		switch {
+		case !selected(v.Master) || v.Server != v.Master:
+		case slices.ContainsFunc(v.InSync, mayLead) && !slices.Contains(o.Ignoring, v.Master):
+			o.Leaving = append(o.Leaving, v.Name)
+		default:
+			o.Staying = append(o.Staying, v.Name)
+		}
+	}
+}
+
+func (o *cordonOutcome) print(c *cli.Context, w io.Writer, st *client.ClusterStatus, undo bool) {
+	is := would(c, "is", "would be")
+	for _, s := range o.Servers {
+		text := cmp.Or(s.Text(), "open to new copies")
+		if undo && s.Cordoned {
+			text = "still cordoned; to end that: blockrepl server uncordon " + s.Server
+		}
+		fmt.Fprintf(w, "%s %s %s\n", s.Server, is, text)
+	}
+	for _, id := range o.Undrained {
+		fmt.Fprintf(w, "the drain of %s %s ended\n", id, is)
+	}
+	if undo {
+		return
+	}
+	if len(o.Leaving) > 0 {
+		fmt.Fprintf(w, "the masters of %s %s\n", someOf(o.Leaving), would(c, "are leaving", "would leave"))
+	}
+	if len(o.Staying) > 0 && !c.Bool("all") {
+		fmt.Fprintf(w, "warning: the masters of %s stay, since no other copy can take over now\n", someOf(o.Staying))
+	}
+	if space := st.Capacity; space != nil && !c.Bool("dry-run") && !c.Bool("all") && space.LargestBytes == 0 {
+		fmt.Fprintln(w, "warning: too few servers are left for a new volume, unless it has --servers or fewer --copies")
+	}
+	if len(o.Ignoring) > 0 {
+		fmt.Fprintf(w, "warning: "+ignoredCordons+"\nnext: upgrade them; until then, `blockrepl volume set VOLUME heal_after=off` stops the healing\n", strings.Join(o.Ignoring, ", "))
+	}
+}
+
+// ignoredCordons is the format of the warning about servers of 0.3.0.
+const ignoredCordons = "servers of 0.3.0 know no cordons (%s): they keep their masters, heal in spite of a maintenance, " +
+	"and may put copies on a cordoned server that is down or runs 0.3.0"
+
+// ignoredCordonsText returns that warning for a status, or "".
+func ignoredCordonsText(servers []client.ServerStatus) string {
+	var older []string
+	for _, s := range servers {
+		if s.IgnoresCordons {
+			older = append(older, s.Server)
+		}
+	}
+	if older == nil {
+		return ""
+	}
+	return fmt.Sprintf(ignoredCordons, someOf(older))
+}
