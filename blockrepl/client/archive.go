@@ -143,7 +143,7 @@ type FromArchiveReport struct {
 	Time      time.Time `json:"time"`       // of record Number
 	SizeBytes int64     `json:"size_bytes"` // of the volume then, at least
 	ReadBytes int64     `json:"read_bytes"` // upper bound of the download
-	// SourceUUID identifies the archived volume. Servers of 0.2.0 omit it.
+	// SourceUUID identifies the archived volume.
 	SourceUUID string `json:"source_uuid,omitempty"`
 	// Options is as in ArchiveVolume. The caller gives them to the volume that it creates.
 	Options map[string]string `json:"options,omitempty"`

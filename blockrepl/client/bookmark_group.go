@@ -1,9 +1,6 @@
 package client
 
-import (
-	"context"
-	"errors"
-)
+import "context"
 
 // GroupMax is the largest number of volumes in a GroupBookmarkRequest.
 const GroupMax = 64
@@ -35,10 +32,5 @@ type GroupBookmarkReport struct {
 // The snapshots of a group have exactly the same Time. After an unknown outcome, the group is complete if every
 // volume has the snapshot with that Time. The servers remove an incomplete group by themselves.
 func (c *Client) GroupBookmark(ctx context.Context, q GroupBookmarkRequest) (GroupBookmarkReport, error) {
-	report, err := post[GroupBookmarkReport](ctx, c, "/v1/bookmarks", q)
-	if e, ok := errors.AsType[*CommandError](err); ok && e.Code == "" {
-		e.Next = "a server of an older version cannot take snapshots of several volumes at once: upgrade it first; otherwise, " + e.Next
-		e.Code = CodeRefused
-	}
-	return report, err
+	return post[GroupBookmarkReport](ctx, c, "/v1/bookmarks", q)
 }

@@ -57,10 +57,10 @@ type BookmarkRequest struct {
 	// UnlessHeld makes Remove refuse a held snapshot. Servers before 0.4.0 reject it.
 	UnlessHeld bool `json:"unless_held,omitempty"`
 	// Hold makes the snapshot Held. With Existing, no snapshot is taken: that of this name is held, or released
-	// if Hold is false. Servers of 0.2.0 reject both.
+	// if Hold is false.
 	Hold     bool `json:"hold,omitempty"`
 	Existing bool `json:"existing,omitempty"`
-	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
+	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 

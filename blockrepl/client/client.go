@@ -34,7 +34,7 @@ type Client struct {
 	// Server, if set, is the id of the server to which requests are forwarded.
 	Server string
 	// UUID, if set, selects the volume of each request that names one. Such a request follows a rename, and never
-	// reaches another volume that has taken the name. Servers of 0.2.0 go by the name.
+	// reaches another volume that has taken the name.
 	UUID string
 	// Passed, if set, is called when a command was forwarded to another server and run there.
 	Passed func(server string)

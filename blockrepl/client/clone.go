@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -24,7 +25,6 @@ type CloneRequest struct {
 	Async     []string `json:"async,omitempty"`
 	Force     bool     `json:"force,omitempty"` // skip the free-space check
 	// Copies, Tags and Apart have the servers chosen again, as in CreateRequest. Those left out are the source's.
-	// Servers of 0.2.0 reject them.
 	Copies int      `json:"copies,omitempty"`
 	Tags   []string `json:"tags,omitempty"`
 	Apart  string   `json:"apart,omitempty"`
@@ -35,7 +35,7 @@ type CloneRequest struct {
 	// Options holds the other options in which the clone differs from its source, named and spelled as in
 	// docs/options.md. Servers of 0.3.0 reject it.
 	Options map[string]string `json:"options,omitempty"`
-	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
+	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
@@ -44,7 +44,7 @@ type CloneReport struct {
 	Volume   string   `json:"volume"`
 	Source   string   `json:"source"`
 	Bookmark Bookmark `json:"bookmark"`
-	// UUID and SourceUUID identify the two volumes. Servers of 0.2.0 omit them.
+	// UUID and SourceUUID identify the two volumes.
 	UUID       string `json:"uuid,omitempty"`
 	SourceUUID string `json:"source_uuid,omitempty"`
 	// Partial is the volume's temporary name, or "" once the clone is complete.
@@ -93,8 +93,7 @@ func (e *CloneError) Error() string {
 func (e *CloneError) Unwrap() error { return e.Err }
 
 // CloneUpdate is one line of the answer to POST /v1/volumes/{name}/clone?wait, which runs the whole
-// clone. Every line but the last has Work. If the last has Partial and no Failure, the server has
-// ignored "wait" and only created the partial volume.
+// clone. Every line but the last has Work.
 type CloneUpdate struct {
 	CloneReport
 	Work    *WorkStatus   `json:"work,omitempty"`
@@ -129,9 +128,7 @@ func (c *Client) Clone(ctx context.Context, volume string, q CloneRequest, progr
 		case u.Failure != nil:
 			return r, &CloneError{r.Partial, u.Copied, u.Failure}
 		case u.Work == nil && r.Partial != "":
-			partial := *c
-			partial.UUID = r.UUID
-			return partial.cloneInSteps(ctx, r, progress)
+			return r, &CloneError{r.Partial, false, errors.New("the server is too old to copy it: upgrade the server")}
 		case u.Work == nil:
 			return r, nil
 		case progress != nil:

@@ -9,12 +9,12 @@ import (
 	"testing"
 )
 
-func TestCloneFollowsNewAndOldServers(t *testing.T) {
+func TestCloneReportsProgressAndFailures(t *testing.T) {
 	const partial = `{"volume":"x","partial":"x.partial","servers":["b"],"bookmark":{"size_bytes":512},"history_seconds":600`
 	const working = partial + `,"work":{"done_bytes":512}}` + "\n"
 	for name, c := range map[string]struct{ answer, requests, err string }{
 		"done":         {working + `{"volume":"x"}`, "clone", "<nil>"},
-		"older server": {partial + "}", "clone fill set rename", "<nil>"},
+		"older server": {working + partial + "}", "clone", "too old"},
 		"rename fails": {working + partial + `,"copied":true,"failure":{"error":"no"}}`, "clone", "cannot be renamed: no"},
 		"cut off":      {working, "clone", "x.partial is not whole"},
 	} {
@@ -22,7 +22,7 @@ func TestCloneFollowsNewAndOldServers(t *testing.T) {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			what := filepath.Base(r.URL.Path)
 			requests = append(requests, what)
-			fmt.Fprintln(w, strings.TrimSpace(map[string]string{"clone": c.answer, "fill": `{"next":512}`}[what]))
+			fmt.Fprintln(w, strings.TrimSpace(c.answer))
 		}))
 		var done int64
 		r, err := New(Addr(server.Listener.Addr().String())).Clone(t.Context(), "vol0", CloneRequest{To: "x"}, func(w WorkStatus) { done = w.DoneBytes })

@@ -14,7 +14,7 @@ type ClusterStatus struct {
 	Servers []ServerStatus `json:"servers"`
 	// ClusterVolumes has one entry for each volume of the cluster, by name.
 	ClusterVolumes []ClusterVolume `json:"cluster_volumes"`
-	// Capacity is the space of the cluster. A server of 0.2.0 omits it.
+	// Capacity is the space of the cluster.
 	Capacity *Capacity `json:"capacity,omitempty"`
 	// Incomplete says why ClusterVolumes may lack volumes, and which servers to start. It is "" if the queried server
 	// reaches half of the cluster.

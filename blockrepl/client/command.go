@@ -113,7 +113,7 @@ type ResizeRequest struct {
 	SizeBytes int64 `json:"size_bytes"`
 	// Force proceeds even if a server lacks the disk space for the full size, or is unreachable.
 	Force bool `json:"force"`
-	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
+	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
@@ -274,7 +274,7 @@ func (c *Client) Init(ctx context.Context, volume string, q InitRequest) (InitRe
 // and compare them. They repair whatever a checksum or a majority shows to be wrong.
 type VerifyRequest struct {
 	// Repair also overwrites blocks that have no majority: with those of From or, on the slave of a volume with only
-	// two copies, with the master's. A server of 0.2.0 repairs nothing without it.
+	// two copies, with the master's.
 	Repair bool `json:"repair"`
 	// From names the copy that is right where the copies cannot decide. It needs Repair.
 	From string `json:"from,omitempty"`

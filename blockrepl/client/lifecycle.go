@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/url"
 )
 
@@ -32,7 +31,7 @@ type CreateRequest struct {
 	Tags   []string `json:"tags,omitempty"`
 	Apart  string   `json:"apart,omitempty"`
 	// Chosen says that the caller has chosen Servers by Tags and Apart. The volume keeps both, and its copies go onto
-	// disks with the tags. Servers of 0.2.0 reject it.
+	// disks with the tags.
 	Chosen bool `json:"chosen,omitempty"`
 	// HealAfterSeconds is as in Placement. The default is an hour if Servers and Image are empty, and otherwise off.
 	HealAfterSeconds *int64 `json:"heal_after_seconds,omitempty"`
@@ -47,9 +46,9 @@ type CreateRequest struct {
 	Label             string `json:"label,omitempty"`
 	Origin            string `json:"origin,omitempty"`
 	// CloneOf is the source's uuid if this is the partial volume of a clone. Its name must then end in PartialSuffix,
-	// and blocks that it can share with the source need no free space. Servers of 0.2.0 reject the field.
+	// and blocks that it can share with the source need no free space.
 	CloneOf string `json:"clone_of,omitempty"`
-	// DryRun runs the checks and changes nothing. Servers before 0.2.0 reject the request.
+	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
@@ -94,7 +93,7 @@ func (c *Client) Create(ctx context.Context, volume string, q CreateRequest) (Cr
 // RenameRequest is the body of POST /v1/volumes/{name}/rename.
 type RenameRequest struct {
 	To string `json:"to"`
-	// Force proceeds without a majority of the cluster's servers. Servers of 0.2.0 reject it.
+	// Force proceeds without a majority of the cluster's servers.
 	Force bool `json:"force,omitempty"`
 }
 
@@ -183,9 +182,5 @@ type Presence struct {
 // Presence tells a removed volume from one whose servers are away. It asks about the volume
 // with that uuid, or about any volume of that name if uuid is "".
 func (c *Client) Presence(ctx context.Context, name, uuid string) (Presence, error) {
-	p, err := get[Presence](ctx, c, "/v1/volumes/"+url.PathEscape(name)+"/presence?uuid="+url.QueryEscape(uuid))
-	if no, ok := errors.AsType[*CommandError](err); ok && no.Code == "" { // an unknown route has no code
-		return c.presenceByStatus(ctx, name, uuid)
-	}
-	return p, err
+	return get[Presence](ctx, c, "/v1/volumes/"+url.PathEscape(name)+"/presence?uuid="+url.QueryEscape(uuid))
 }

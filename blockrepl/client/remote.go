@@ -128,8 +128,6 @@ func dialRemote(ctx context.Context, addr Addr, conf *tls.Config) (net.Conn, err
 	raw.Close()
 	var known *remoteError // of VerifyConnection
 	switch {
-	case err == nil && conf.NextProtos[0] == JoinProtocol:
-		return nil, &remoteError{err: errors.New("the server runs an older version, which other servers cannot join"), next: "upgrade it"}
 	case err == nil:
 		return nil, &remoteError{err: errors.New("the server's version takes no commands from other hosts"), next: "upgrade it"}
 	case errors.As(err, &known), isAlert(err), ctx.Err() != nil:

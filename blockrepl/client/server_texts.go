@@ -3,7 +3,7 @@ package client
 import "strings"
 
 // These answers can be recognized only by their text, so servers must keep the wording. NBD has no field for a
-// reason (see also OldTokenText), and servers before 0.2.0 have no code for an unknown field.
+// reason (see also OldTokenText), and no error code stands for an unknown field.
 
 // DescriptionPrefix begins the NBD description of every export, and tells a volume from another server's disk.
 const DescriptionPrefix = "blockrepl volume "

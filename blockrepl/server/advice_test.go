@@ -77,8 +77,8 @@ func TestRestoreSaysWhenClientsMustWait(t *testing.T) {
 	})
 }
 
-// Bug: a busy server was said to keep no events, and to need an upgrade.
-func TestBusyServerIsCalledBusy(t *testing.T) {
+// Bug: the calls of peers waited for the same slots as the commands that they forward.
+func TestServerThatIsBusyWithCommandsStillAnswersItsPeers(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 		var asked sync.WaitGroup
 		release := make(chan struct{})
@@ -86,14 +86,16 @@ func TestBusyServerIsCalledBusy(t *testing.T) {
 		defer close(release)
 		l.servers[1].SetHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))
 		for range 100 {
-			asked.Go(func() { _, _, _ = l.servers[0].Ask(t.Context(), mustID("b"), "GET", "/v1/status", nil) })
+			asked.Go(func() { _, _, _ = l.servers[0].Forward(t.Context(), mustID("b"), "GET", "/v1/status", nil) })
 		}
 		synctest.Wait()
-		const busy = "commands of other servers"
-		if said := l.servers[0].EventLog(t.Context(), &client.EventQuery{}, false).Servers[1].Error; !strings.Contains(said, busy) {
+		if _, body, _ := l.servers[0].Forward(t.Context(), mustID("b"), "GET", "/v1/status", nil); !strings.Contains(string(body), "commands of other servers") {
+			t.Errorf("one more command: %s", body)
+		}
+		if said := l.servers[0].EventLog(t.Context(), &client.EventQuery{}, false).Servers[1].Error; said != "" {
 			t.Errorf("events: %q", said)
 		}
-		if b := call[client.ClusterStatus](l, 0, "GET", "/v1/status?cluster", "").Servers[1]; !strings.Contains(b.Reason, busy) || b.Next != "try again" {
+		if b := call[client.ClusterStatus](l, 0, "GET", "/v1/status?cluster", "").Servers[1]; !b.Answers {
 			t.Errorf("status: %q, next %q", b.Reason, b.Next)
 		}
 	})

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -63,33 +62,22 @@ func (s *Server) EventLog(ctx context.Context, q *client.EventQuery, here bool) 
 	if here {
 		return log
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.opt.PeerTimeout)
-	defer cancel()
-	others := s.host.Links.Others()
-	theirs := make([]client.ServerEvents, len(others))
-	var all sync.WaitGroup
-	for i, id := range others {
-		all.Go(func() { theirs[i] = s.eventsOf(ctx, id, q) })
+	for _, r := range eventsRoute.Within(s.opt.PeerTimeout).All(ctx, s.Relay, s.Others(), q.Values()) {
+		log.Servers = append(log.Servers, eventsIn(r))
 	}
-	all.Wait()
-	log.Servers = append(log.Servers, theirs...)
 	slices.SortFunc(log.Servers, func(a, b client.ServerEvents) int {
 		return record.MustServerID(a.Server).Compare(record.MustServerID(b.Server))
 	})
 	return log
 }
 
-// eventsOf asks another server.
-func (s *Server) eventsOf(ctx context.Context, id record.ServerID, q *client.EventQuery) client.ServerEvents {
-	there, err := relay.Get[client.EventLog](ctx, s.Relay, id, "/v1/events/log?here&"+q.Values().Encode())
-	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-		err = fmt.Errorf("server %s keeps no events: upgrade it", id)
+// eventsIn returns the events in a peer's reply, or its error.
+func eventsIn(r relay.Reply[client.EventLog]) client.ServerEvents {
+	if r.Err == nil && len(r.Answer.Servers) != 1 {
+		r.Err = errors.New("the answer is not what this version expects")
 	}
-	if err == nil && len(there.Servers) != 1 {
-		err = errors.New("the answer is not what this version expects")
+	if r.Err != nil {
+		return client.ServerEvents{Server: r.From.String(), Error: r.Err.Error(), Events: []client.StateChange{}}
 	}
-	if err != nil {
-		return client.ServerEvents{Server: id.String(), Error: err.Error(), Events: []client.StateChange{}}
-	}
-	return there.Servers[0]
+	return r.Answer.Servers[0]
 }

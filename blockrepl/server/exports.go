@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -20,9 +19,6 @@ func (s *Server) DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, 
 	return s.host.Links.DialTunnel(ctx, to)
 }
 
-// ExportsPath is the admin endpoint that returns Exports.
-const ExportsPath = "/v1/exports"
-
 // Exports returns the names of the volumes that this server has a copy of.
 func (s *Server) Exports() (names []string) {
 	for _, v := range s.host.All() {
@@ -35,18 +31,10 @@ func (s *Server) Exports() (names []string) {
 
 // ClusterExports returns Exports, followed by the other volumes that peers report within the peer timeout.
 func (s *Server) ClusterExports(ctx context.Context) []string {
-	ctx, cancel := context.WithTimeout(ctx, s.opt.PeerTimeout)
-	defer cancel()
-	peers := s.Linked()
-	lists := make([][]string, len(peers))
-	var all sync.WaitGroup
-	for i, id := range peers {
-		all.Go(func() {
-			lists[i], _ = relay.Get[[]string](ctx, s.Relay, id, ExportsPath) // a failure counts as none
-		})
+	own, others := s.Exports(), []string(nil)
+	for _, names := range exportsRoute.Within(s.opt.PeerTimeout).Each(ctx, s.Relay, s.Linked(), relay.None{}) {
+		others = append(others, names...)
 	}
-	all.Wait()
-	own, others := s.Exports(), slices.Concat(lists...)
 	slices.Sort(others)
 	return append(own, slices.DeleteFunc(slices.Compact(others), func(name string) bool { return slices.Contains(own, name) })...)
 }

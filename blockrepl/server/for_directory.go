@@ -7,7 +7,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -28,7 +27,9 @@ func (s *Server) openDirectory() (err error) {
 		Unlisted: func(c core.Claim) bool { return s.lifecycle.HasUnlisted(c) },
 	})
 	if err == nil {
-		relay.Route(s.Relay, directory.Route, s.directory.Serve)
+		directory.Route.Serve(s.Relay, func(ctx context.Context, q *directory.Request) (directory.Reply, error) {
+			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
+		})
 	}
 	return err
 }
@@ -45,21 +46,28 @@ func (h directoryHost) Others() []record.ServerID {
 	return h.s.host.Links.Others()
 }
 
-func (h directoryHost) Link(id record.ServerID) (link directory.LinkState) {
-	if l := h.s.host.Links.To(id); l != nil {
-		link.Session, link.Mute = l.Session(), l.Version() < wire.DirectorySince || !l.Private()
+// steadyTimeouts is how long a link must last, in peer timeouts, for its server not to be in a crash loop.
+const steadyTimeouts = 5
+
+func (h directoryHost) Link(id record.ServerID) core.Link {
+	if h.s.host.Links == nil {
+		return core.Link{}
 	}
-	return link
+	l := h.s.host.Links.To(id)
+	if l == nil {
+		return core.Link{}
+	}
+	return core.Link{Session: l.Session(), Plain: !l.Private(), Mute: relay.IsMute(l), Shaky: l.IsShaky(steadyTimeouts * h.s.opt.PeerTimeout)}
 }
 
 func (h directoryHost) Ask(ctx context.Context, to record.ServerID, q *directory.Request) (directory.Reply, error) {
-	return relay.Post[directory.Reply](ctx, h.s.Relay, to, directory.Route, q)
+	return directory.Route.Call(ctx, h.s.Relay, to, q)
 }
 
-// The paths under which a server tells its peers the time, and whether it refuses a certificate.
-const (
-	clockRoute   = "/peer/clock"
-	refusesRoute = "/peer/refuses"
+// The calls by which a server learns a peer's time, and whether it refuses a certificate.
+var (
+	clockRoute   = relay.Route[relay.None, time.Time]{Path: "/peer/clock"}
+	refusesRoute = relay.Route[core.Certificate, bool]{Path: "/peer/refuses"}
 )
 
 // Trust returns the guard that decides which certificates this server accepts. The server must have been started.
@@ -75,19 +83,17 @@ func (s *Server) followClusterTime() {
 	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Peers: s.trustPeers, Wall: o.Wall, Emit: s.Emit,
 		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 		WallOf: func(ctx context.Context, id record.ServerID) (time.Time, error) {
-			return relay.Post[time.Time](ctx, s.Relay, id, clockRoute, struct{}{})
+			return clockRoute.Call(ctx, s.Relay, id, relay.None{})
 		}})
-	relay.Route(s.Relay, clockRoute, func(context.Context, record.ServerID, *struct{}) (time.Time, error) { return s.clocks.Host(), nil })
+	clockRoute.Serve(s.Relay, func(context.Context, relay.None) (time.Time, error) { return s.clocks.Host(), nil })
 	o.Wall = s.clocks.Now
 }
 
 func (s *Server) newTrust() *trust.Guard {
 	o := &s.opt
-	relay.Route(s.Relay, refusesRoute, func(_ context.Context, _ record.ServerID, c *core.Certificate) (bool, error) {
-		return s.trust.Refuses(*c), nil
-	})
+	refusesRoute.Serve(s.Relay, func(_ context.Context, c core.Certificate) (bool, error) { return s.trust.Refuses(c), nil })
 	refusedBy := func(ctx context.Context, id record.ServerID, c core.Certificate) (bool, error) {
-		return relay.Post[bool](ctx, s.Relay, id, refusesRoute, c)
+		return refusesRoute.Call(ctx, s.Relay, id, c)
 	}
 	return trust.New(trust.Options{ID: o.ID, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.host.Emit,
 		Wall: s.clocks.Host, Clocks: s.clocks, Clock: func() time.Duration { return time.Duration(o.Clock()) }, Logger: o.Logger,
@@ -96,7 +102,7 @@ func (s *Server) newTrust() *trust.Guard {
 
 // admitPeer implements relay.Config.Admit.
 func (s *Server) admitPeer(ctx context.Context, l *peer.Link, path string) error {
-	if path == refusesRoute {
+	if path == refusesRoute.Path {
 		return nil
 	}
 	return s.trust.Vouch(ctx, l.Peer(), l.Certificate())
@@ -104,12 +110,7 @@ func (s *Server) admitPeer(ctx context.Context, l *peer.Link, path string) error
 
 func (s *Server) trustPeers() (list []trust.Peer) {
 	for _, id := range s.host.Links.Others() {
-		l := s.host.Links.To(id)
-		p := trust.Peer{ID: id, Linked: l != nil}
-		if l != nil && l.Version() < wire.DirectorySince {
-			p.Older, p.Incarnation, p.Certificate = true, l.Incarnation(), l.Certificate()
-		}
-		list = append(list, p)
+		list = append(list, trust.Peer{ID: id, Linked: s.host.Links.To(id) != nil})
 	}
 	return list
 }

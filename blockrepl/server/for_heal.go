@@ -6,10 +6,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -21,18 +19,16 @@ func (s *Server) Healer() *heal.Healer { return s.healer }
 func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
-		ID: o.ID, Door: o.Door, Host: healHost{s}, Storage: s.storage, Lifecycle: s.lifecycle, Book: s.host.Book, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
-		Redundant: s.lifecycle.Redundant,
-		Disks:     []string{s.host.JournalHome(), s.host.ImageDir()},
-		Clock:     func() time.Duration { return time.Duration(o.Clock()) },
+		ID: o.ID, Door: o.Door, Host: healHost{s}, Relay: s.Relay, Storage: s.storage, Lifecycle: s.lifecycle, Book: s.host.Book, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		Disks: []string{s.host.JournalHome(), s.host.ImageDir()},
+		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 	}, o.Fleet)
 }
 
 // healHost implements heal.Host.
 type healHost struct{ s *Server }
 
-func (h healHost) Event(e client.StateChange)                     { h.s.host.Events.Add(e) }
-func (h healHost) Entry(id record.VolumeID) (datadir.Entry, bool) { return h.s.lifecycle.Entry(id) }
+func (h healHost) Event(e client.StateChange) { h.s.host.Events.Add(e) }
 
 func (h healHost) Unserved() (names []string) {
 	for _, u := range append(h.s.Unserved(), h.s.untabled()...) {
@@ -41,31 +37,10 @@ func (h healHost) Unserved() (names []string) {
 	return names
 }
 
-func (h healHost) Links() map[record.ServerID]heal.LinkState {
-	others := h.s.host.Links.Others()
-	links := make(map[record.ServerID]heal.LinkState, len(others))
-	for _, id := range others {
-		switch l := h.s.host.Links.To(id); {
-		case l == nil:
-			links[id] = heal.LinkState{}
-		case l.Version() < wire.HealingSince:
-			links[id] = heal.LinkState{Session: l.Session(), Mute: heal.MuteOld}
-		case !l.Private():
-			links[id] = heal.LinkState{Session: l.Session(), Mute: heal.MutePlain}
-		default:
-			links[id] = heal.LinkState{Session: l.Session()}
-		}
-	}
-	return links
-}
-
-func (h healHost) Ask(ctx context.Context, to record.ServerID, q heal.Request) (heal.Reply, error) {
-	return relay.Post[heal.Reply](ctx, h.s.Relay, to, heal.Path, q)
-}
+func (h healHost) View() directory.View { return h.s.directory.View() }
 
 func (h healHost) Promote(ctx context.Context, to record.ServerID, name string, id record.VolumeID) (client.PromoteReport, error) {
-	q := client.PromoteRequest{Automatic: true}
-	return relay.Post[client.PromoteReport](ctx, h.s.Relay, to, relay.VolumePath(name, id, q.Route()), q)
+	return PromoteRoute.On(name, id).Command(ctx, h.s.Relay, to, client.PromoteRequest{})
 }
 
 func (h healHost) Volumes() (list []heal.Volume) {
@@ -78,10 +53,3 @@ func (h healHost) Volumes() (list []heal.Volume) {
 func (h healHost) Go(f func(context.Context)) { h.s.Go(f) }
 
 func (h healHost) Load(id record.VolumeID) (placement.Load, string) { return h.s.storage.Load(id) }
-
-func (h healHost) Evict(ctx context.Context, v heal.Volume) error {
-	if err := v.MayLeave(ctx); err != nil {
-		return err
-	}
-	return h.s.lifecycle.Evict(ctx, v)
-}

@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -11,14 +10,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: package lifecycle, which creates, renames and removes volumes. Does: adds a volume to the
-// running server or removes it, and relays steps to peers. Goes to: the server's volume set and its open
+// running server or removes it. Goes to: the server's volume set and its open
 // links.
 
 // Lifecycle returns the manager that creates, renames and removes volumes.
@@ -27,9 +25,6 @@ func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
 // lifecycleServer adapts a Server to package lifecycle.
 type lifecycleServer struct{ s *Server }
 
-func (h lifecycleServer) Others() []record.ServerID            { return h.s.host.Links.Others() }
-func (h lifecycleServer) IsDoor(id record.ServerID) bool       { return h.s.Healer().Profile(id).Door }
-func (h lifecycleServer) Linked(id record.ServerID) bool       { return h.s.host.Links.To(id) != nil }
 func (h lifecycleServer) DropRecords(id record.VolumeID) error { return h.s.host.DropRecords(id) }
 func (h lifecycleServer) Go(f func(context.Context)) {
 	h.s.host.GoAnyway(f)
@@ -47,16 +42,6 @@ func (h lifecycleServer) ByID(id record.VolumeID) lifecycle.Volume {
 		return v
 	}
 	return nil
-}
-
-// Ask relays one step of a command to a peer.
-func (h lifecycleServer) Ask(ctx context.Context, to record.ServerID, q *lifecycle.Request) (lifecycle.Answer, error) {
-	path := relay.VolumePath(q.Entry.Name, record.VolumeID{}, "part") // the body has the uuid
-	a, err := relay.Post[lifecycle.Answer](ctx, h.s.Relay, to, path, q)
-	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && q.Passed { // a whole command, not one of its checks
-		err = fmt.Errorf("%w: %w; the command may still take effect; to find out: blockrepl volume list", replica.ErrUnknown, err)
-	}
-	return a, err
 }
 
 func (h lifecycleServer) MayAdd(e *datadir.Entry, again bool) error {
@@ -166,11 +151,6 @@ func (h lifecycleServer) Incarnation(id record.ServerID) record.Incarnation {
 	return cmp.Or(h.s.host.Links.Incarnation(id), known.Incarnation)
 }
 
-func (h lifecycleServer) NeedsAllMembers(id record.ServerID) bool {
-	l := h.s.host.Links.To(id)
-	return l != nil && l.Version() < wire.FoundersSince
-}
-
 func (h lifecycleServer) Call(e *datadir.Entry)                     { h.s.host.Call(e) }
 func (h lifecycleServer) Had(id record.VolumeID) bool               { return h.s.host.Had(id) }
 func (h lifecycleServer) ImageOf(path string) string                { return h.s.host.ImageOf(path) }
@@ -178,13 +158,4 @@ func (h lifecycleServer) FreeSpace(e *datadir.Entry) (int64, error) { return h.s
 
 func (h lifecycleServer) TryImage(e *datadir.Entry, overwrite bool) error {
 	return h.s.storage.TryImage(e, overwrite)
-}
-
-func (h lifecycleServer) Leads() (n int) {
-	for _, v := range h.s.host.All() {
-		if v.State().Leads {
-			n++
-		}
-	}
-	return n
 }

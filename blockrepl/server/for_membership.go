@@ -12,9 +12,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -129,24 +126,6 @@ func (h membershipHost) CameBackEmpty(volumes []string) {
 		Args: map[string]string{"held": held}})
 }
 
-func (h membershipHost) Older() map[record.ServerID]uint64 {
-	older := map[record.ServerID]uint64{}
-	for _, l := range h.s.host.Links.Up() {
-		if l.Version() < wire.DirectorySince {
-			older[l.Peer()] = l.Session()
-		}
-	}
-	return older
-}
-
-func (h membershipHost) SendOlder(ctx context.Context, to record.ServerID, list []datadir.Joined) error {
-	_, err := relay.Post[struct{}](ctx, h.s.Relay, to, membership.OlderPath, list)
-	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-		return nil // it gets the list after its upgrade
-	}
-	return err
-}
-
 // The healer reads the servers' profiles from the directory.
 
 func (h healHost) Profile(id record.ServerID) heal.Profile {
@@ -163,10 +142,4 @@ func (h healHost) ProfileChanged() { h.s.membership.Reconsider() }
 
 func (h healHost) Remembered(id record.ServerID, p heal.Profile) {
 	h.s.membership.Remembered(id, entered(p))
-}
-
-func (h healHost) Announced(id record.ServerID, p heal.Profile) {
-	if l := h.s.host.Links.To(id); l != nil && l.Version() < wire.DirectorySince {
-		h.s.membership.Announced(id, entered(p))
-	}
 }

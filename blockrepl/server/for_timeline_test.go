@@ -3,9 +3,6 @@ package server
 import (
 	"bytes"
 	"errors"
-	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strconv"
 	"strings"
@@ -38,15 +35,14 @@ func TestSnapshotListWaitsForTheCallersPosition(t *testing.T) {
 			want  time.Duration
 		}{{0, 0, 0}, {1, 100 * time.Millisecond, 100 * time.Millisecond}, {1, snapshotsWait, snapshotsWait / 2}} {
 			synctest.Wait()
-			path := fmt.Sprintf("/v1/volumes/vol0/bookmarks?%s&%s=%d", timeline.OwnOnly, timeline.After, uint64(v.Applier.Applied())+q.ahead)
+			query := timeline.ListQuery{After: uint64(v.Applier.Applied()) + q.ahead}
 			if q.ahead > 0 {
 				time.AfterFunc(q.write, func() { conn.begin(volume.OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
 			}
 			began := time.Now()
-			rec := httptest.NewRecorder()
-			apiOf(serverOf(v)).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
-			if took := time.Since(began); rec.Code != http.StatusOK || took < q.want || took > q.want+10*time.Millisecond {
-				t.Errorf("%+v: answer %d after %v", q, rec.Code, took)
+			_, err := timeline.ListRoute.On(v.Name(), v.UUID()).Call(t.Context(), c.servers[0].Relay, c.servers[1].ID(), query)
+			if took := time.Since(began); err != nil || took < q.want || took > q.want+10*time.Millisecond {
+				t.Errorf("%+v: error %v after %v", q, err, took)
 			}
 			time.Sleep(2 * snapshotsWait) // in the bubble: the write is over
 		}
@@ -67,7 +63,7 @@ func TestSnapshotListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 		if got := c.vol(0).Applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}
-		if list, _ := c.vol(0).Timeline().AllSnapshots(t.Context()); len(list.Silent) > 0 {
+		if list := c.vol(0).Timeline().AllSnapshots(t.Context()); len(list.Silent) > 0 {
 			t.Fatal(list.Silent)
 		}
 		if got := c.vol(1).Applier.Applied(); got < answered {

@@ -1,7 +1,8 @@
 package server
 
 import (
-	"net/http"
+	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -134,7 +136,12 @@ func TestFailedRejoinIsRetried(t *testing.T) {
 		c.awaitHealthy(0, 1)
 		c.member("copy")
 		for i := range 2 {
-			c.servers[i].SetHandler(http.NotFoundHandler())
+			c.servers[i].Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
+				if c.Verb == "has" {
+					return errors.New("busy")
+				}
+				return serve()
+			})
 		}
 		c.start(2)
 		time.Sleep(10 * time.Second)
@@ -142,7 +149,7 @@ func TestFailedRejoinIsRetried(t *testing.T) {
 			t.Fatal("c has a volume that nobody has described")
 		}
 		for i := range 2 {
-			c.servers[i].SetHandler(apiOf(c.servers[i]))
+			c.servers[i].Intercept(nil)
 		}
 		c.takesPart("copy")
 	})

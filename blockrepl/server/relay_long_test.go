@@ -46,13 +46,13 @@ func TestServerRelaysHoursLongCalls(t *testing.T) {
 			a.host.Links.To(mustID("b")).Close("the network broke")
 		}()
 		began := time.Now()
-		status, body, err := a.AskLong(t.Context(), mustID("b"), http.MethodPost, "/v1/x?passed=a", nil)
+		status, body, err := a.Forward(t.Context(), mustID("b"), http.MethodPost, "/v1/x?passed=a", nil)
 		if took := time.Since(began); err != nil || status != http.StatusOK || string(body) != "POST /v1/x?passed=a" || took < door.lasts {
 			t.Errorf("after %v: %d %q, %v", took, status, body, err)
 		}
 		for _, patience := range []time.Duration{time.Second, time.Hour} {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			if _, _, err := a.AskLong(ctx, mustID("b"), http.MethodGet, "/v1/x", nil); err == nil {
+			if _, _, err := a.Forward(ctx, mustID("b"), http.MethodGet, "/v1/x", nil); err == nil {
 				t.Errorf("an answer came within %v", patience)
 			}
 			cancel()
@@ -64,7 +64,7 @@ func TestServerRelaysHoursLongCalls(t *testing.T) {
 			door.canceled = make(chan struct{})
 		}
 		// The asking server is gone, and dismisses nothing.
-		go func() { _, _, _ = a.AskLong(t.Context(), mustID("b"), http.MethodGet, "/v1/x", nil) }()
+		go func() { _, _, _ = a.Forward(t.Context(), mustID("b"), http.MethodGet, "/v1/x", nil) }()
 		time.Sleep(time.Hour)
 		c.kill(0)
 		began = time.Now()

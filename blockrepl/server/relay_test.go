@@ -21,32 +21,32 @@ func TestServerForwardsACommand(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		defer cancel()
 		for _, id := range []string{"a", "b"} {
-			status, body, err := c.servers[0].Ask(ctx, mustID(id), http.MethodGet, "/v1/status", nil)
+			status, body, err := c.servers[0].Forward(ctx, mustID(id), http.MethodGet, "/v1/status", nil)
 			var st client.Status
 			if err != nil || status != http.StatusOK || json.Unmarshal(body, &st) != nil || st.Server != id {
 				t.Errorf("a asks %s for its status: %d %s, %v", id, status, body, err)
 			}
 		}
-		status, body, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodPost, "/v1/volumes/vol0/forget", []byte(`{"server":"no id!"}`))
+		status, body, err := c.servers[0].Forward(ctx, mustID("b"), http.MethodPost, "/v1/volumes/vol0/forget", []byte(`{"server":"no id!"}`))
 		if err != nil || status != http.StatusBadRequest || !strings.Contains(string(body), "bad-request") {
 			t.Errorf("a refusal of b comes as %d %s, %v", status, body, err)
 		}
-		if _, _, err := c.servers[0].Ask(ctx, mustID("x"), http.MethodGet, "/v1/status", nil); err == nil || !strings.Contains(err.Error(), "knows no server x") {
+		if _, _, err := c.servers[0].Forward(ctx, mustID("x"), http.MethodGet, "/v1/status", nil); err == nil || !strings.Contains(err.Error(), "knows no server x") {
 			t.Errorf("a asks a server that nobody knows: %v", err)
 		}
 		// A request too large for any message does not close the link, for which writes would wait.
 		was := c.servers[0].host.Links.To(mustID("b"))
 		for _, path := range []string{"/v1/" + strings.Repeat("x", 2000), "/v1/\xff"} {
-			if _, _, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodGet, path, nil); err == nil {
+			if _, _, err := c.servers[0].Forward(ctx, mustID("b"), http.MethodGet, path, nil); err == nil {
 				t.Errorf("%.20q… is passed on", path)
 			}
 		}
-		if _, _, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodGet, "/v1/status", nil); err != nil || c.servers[0].host.Links.To(mustID("b")) != was {
+		if _, _, err := c.servers[0].Forward(ctx, mustID("b"), http.MethodGet, "/v1/status", nil); err != nil || c.servers[0].host.Links.To(mustID("b")) != was {
 			t.Errorf("the link is another one after requests that it cannot carry: %v", err)
 		}
 		c.kill(1)
 		c.await(0, "b is away", func(st VolumeStatus) bool { return st.State == client.StateSuspended })
-		if _, _, err := c.servers[0].Ask(ctx, mustID("b"), http.MethodGet, "/v1/status", nil); err == nil || !strings.Contains(err.Error(), "no link") {
+		if _, _, err := c.servers[0].Forward(ctx, mustID("b"), http.MethodGet, "/v1/status", nil); err == nil || !strings.Contains(err.Error(), "no link") {
 			t.Errorf("a asks a server that is away: %v", err)
 		}
 	})

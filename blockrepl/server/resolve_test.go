@@ -3,13 +3,13 @@ package server
 import (
 	"context"
 	"errors"
-	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -53,12 +53,17 @@ func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
 		if err := looks.Close(); err != nil {
 			t.Fatal(err)
 		}
-		c.servers[1].SetHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+		c.servers[1].Intercept(func(ctx context.Context, c relay.Call, serve func() error) error {
+			if strings.HasPrefix(c.Path, "GET ") {
+				<-ctx.Done()
+			}
+			return serve()
+		})
 		_, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`)
 		if err == nil || !strings.Contains(err.Error(), "did not say which clients") {
 			t.Errorf("resolve in favour of a, while b does not say who is attached there: %v", err)
 		}
-		c.servers[1].SetHandler(apiOf(c.servers[1]))
+		c.servers[1].Intercept(nil)
 		if _, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`); err != nil {
 			t.Errorf("resolve in favour of a without clients at b: %v", err)
 		}

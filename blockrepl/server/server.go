@@ -57,7 +57,7 @@ import (
 //	follow             moves masters to their writers
 //	membership         announces this server, and follows the others' entries
 type Server struct {
-	*relay.Relay      // admin requests to and from peers
+	*relay.Relay      // calls and forwarded requests, to and from peers
 	*creation.Creator // nil before Start
 
 	opt        Options
@@ -90,6 +90,7 @@ func NewServer(o Options) (*Server, error) {
 	}
 	s := &Server{opt: o, stopped: make(chan struct{}), givingWay: make(chan struct{}, 1)}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.host.Links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
+	s.serveRoutes()
 	s.followClusterTime()
 	s.host = volume.NewHost(volume.Config{
 		Cluster: o.Cluster, ID: o.ID, DataDir: o.DataDir, JournalDir: o.JournalDir, WriteTwice: o.WriteTwice, Door: o.Door, Pool: o.Pool,
@@ -158,7 +159,6 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.Go(s.healer.Run)
 	s.Go(s.follower.Run)
 	s.Go(s.membership.Run)
-	s.Go(s.membership.RunOlder)
 	return nil
 }
 

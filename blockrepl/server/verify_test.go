@@ -319,7 +319,7 @@ func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 		c.connect(0, "db1").write(0, []byte("1"))
 		c.snapshot(0, "monday")
 		for i := range 3 {
-			list, _ := c.vol(i).Timeline().AllSnapshots(t.Context())
+			list := c.vol(i).Timeline().AllSnapshots(t.Context())
 			if b, err := list.Find("monday", time.Now()); err != nil || !slices.Equal(b.Servers, []string{"a", "c"}) {
 				t.Errorf("server %d: %+v, %v", i, b, err)
 			}

@@ -155,7 +155,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 			return replica.Result{}, err
 		}
 		var attached []string
-		all, _ := v.timeline.AllSnapshots(ctx)
+		all := v.timeline.AllSnapshots(ctx)
 		for _, id := range there {
 			if why, silent := all.Silent[id.String()]; silent && v.host.Links.To(id) != nil { // a server without a link may be gone for good
 				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --force", replica.ErrRefused, id, why)

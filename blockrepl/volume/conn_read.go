@@ -133,14 +133,13 @@ func (c *Conn) tryRead(x record.Extent, see func() error) (bool, error) {
 	return c.wasCurrent(imageGen, c.v.host.Clock()), err
 }
 
-// awaitsRepair reports whether a read has met damage that a copy which has not answered may still repair. A copy of
-// 0.2.0 never will, so then the client must move to it.
+// awaitsRepair reports whether a read has met damage that a copy which has not answered may still repair.
 func (v *Volume) awaitsRepair(err error) bool {
 	if err == nil {
 		return false // before damage is allocated
 	}
 	damage, ok := errors.AsType[*image.DamageError](err)
-	return ok && !v.Scrubber.Lost(damage.Extents()) && !v.Scrubber.OldInSync()
+	return ok && !v.Scrubber.Lost(damage.Extents())
 }
 
 // readError returns the error of blocks that no copy has, since the rest of the image is still readable. It turns
@@ -158,7 +157,7 @@ func (v *Volume) readError(err error) error {
 	case damaged && v.Scrubber.Lost(damage.Extents()):
 		v.readErrors.lost.Add(1)
 		return err
-	case damaged && !v.Scrubber.OldInSync(): // it was lost until a moment ago, so the client should try again
+	case damaged: // it was lost until a moment ago, so the client should try again
 	case errors.Is(err, image.ErrClosed), errors.Is(err, image.ErrRange):
 	case v.published.alone.Load() && !errors.Is(err, image.ErrFailed):
 		v.readErrors.note(v, e)

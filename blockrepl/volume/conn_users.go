@@ -53,7 +53,7 @@ func (u *Users) Refusal() string {
 func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err error) {
 	began := v.host.Clock()
 	for {
-		list, _ := v.timeline.AllSnapshots(ctx)
+		list := v.timeline.AllSnapshots(ctx)
 		attached, err := askLoop(ctx, v, v.rep.Attached)
 		if err != nil {
 			return u, err

@@ -25,7 +25,7 @@ type transfers struct {
 	copier   *resync.Copier   // resyncs the local image
 	answerer *resync.Answerer // serves the resyncs of peers
 	mender   *resync.Mender
-	extents  resync.Answers // replies to the copier, and from a master of 0.2.0 to the scrubber
+	extents  resync.Answers // replies to the copier
 	gate     *fair.Gate
 }
 
@@ -134,11 +134,8 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		v.imageGen.Add(1)
 	}
 	resets := v.in.journalResets()
-	l := v.host.Links.To(o.To)
 	v.transfers.copier.Order(resync.Order{
 		ResyncOrder: *o,
-		Holes:       l != nil && l.Version() >= wire.HolesSince,
-		Flaws:       l != nil && l.Version() >= wire.SumsSince,
 		Gate:        v.transfers.gate,
 		Ask:         func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },

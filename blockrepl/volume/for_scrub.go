@@ -3,15 +3,12 @@ package volume
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -149,23 +146,4 @@ func (a *scrubAdapter) Busy() bool {
 		total += read
 	}
 	return a.read.Swap(total) != total || slices.ContainsFunc(volumes, (*Volume).Busy)
-}
-
-func (a *scrubAdapter) Compare(ctx context.Context, l scrub.Transport, q *wire.HashQuery) (*wire.ExtentData, error) {
-	id, answer := a.v.transfers.extents.Ask()
-	defer a.v.transfers.extents.Drop(id)
-	q.ID = id
-	l.Send(a.v.tag, q)
-	select {
-	case m := <-answer:
-		return m, nil
-	case <-l.Done():
-		return nil, fmt.Errorf("the link to server %s was closed", l.Peer())
-	case <-ctx.Done():
-		return nil, fmt.Errorf("it did not answer: %w", ctx.Err())
-	}
-}
-
-func (a *scrubAdapter) VerifyAt(ctx context.Context, id record.ServerID, repair bool) (client.VerifyReport, error) {
-	return relay.PostLong[client.VerifyReport](ctx, a.v.host.Relay, id, relay.VolumePath(a.v.Name(), a.v.UUID(), "verify"), client.VerifyRequest{Repair: repair})
 }

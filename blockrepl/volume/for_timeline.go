@@ -27,15 +27,8 @@ func (v *Volume) newTimeline() *timeline.Timeline {
 	return timeline.New(timelineAdapter{v}, timeline.Options{
 		Self: o.ID, Relay: v.host.Relay, Store: v.Past, Image: v.Image, Applier: v.Applier, Space: v.host.Reclaim,
 		Stopping: v.stopping, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
-		IgnoresHolds: func(id record.ServerID) bool {
-			l := v.host.Links.To(id)
-			return l != nil && l.Version() < holdsSince
-		},
 	})
 }
-
-// holdsSince is the first wire version whose servers hold snapshots.
-const holdsSince = 5
 
 // timelineAdapter implements timeline.Volume.
 type timelineAdapter struct{ *Volume }
@@ -122,19 +115,9 @@ func (v travelAdapter) Busy() bool                { return v.host.BusyBeside(nil
 func (v travelAdapter) Others() []record.ServerID { return v.host.Links.Others() }
 func (v travelAdapter) Restream()                 { v.host.Links.Restream(peerAdapter{v.Volume}) }
 
-// travelSince is the first wire version whose servers send and fetch snapshots.
-const travelSince = 5
-
-func (v travelAdapter) Link(id record.ServerID) travel.LinkKind {
-	switch l := v.host.Links.To(id); {
-	case l == nil:
-		return 0
-	case !l.Private():
-		return travel.LinkPlain
-	case l.Version() < travelSince:
-		return travel.LinkOld
-	}
-	return travel.LinkCurrent
+func (v travelAdapter) Link(id record.ServerID) (linked, plain bool) {
+	l := v.host.Links.To(id)
+	return l != nil, l != nil && !l.Private()
 }
 
 func (v travelAdapter) Lost(b past.Snapshot) {

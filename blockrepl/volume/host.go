@@ -120,7 +120,7 @@ func NewHost(c Config, r *relay.Relay) *Host {
 	h.Running, h.stopRunning = context.WithCancel(context.Background())
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.fair = fair.NewServer(h.Monotonic)
-	relay.Route(r, astrayRoute, h.serveAstray)
+	h.serveRoutes()
 	return h
 }
 

@@ -20,7 +20,7 @@ import (
 // volume's loop, which would otherwise resync from the wrong volume.
 
 const (
-	// identityTries bounds the queries to a peer that cannot answer them, as before 0.2.0, or that lacks the volume.
+	// identityTries bounds the queries to a peer that lacks the volume.
 	// Any other peer is asked for as long as its link lasts.
 	identityTries = 3
 	// heldBackMax bounds the messages buffered per peer meanwhile: heartbeats and one resync attempt.
@@ -99,8 +99,8 @@ func (v *Volume) askIdentity(ctx context.Context, from record.ServerID, h *heldB
 			return false
 		case v.published.uuid.Load() != nil: // another peer has confirmed a volume
 			return *v.published.uuid.Load() == h.id
-		case try >= identityTries && (lacks || link.Version() < wire.DirectorySince || !link.Private()):
-			return !lacks
+		case try >= identityTries && lacks:
+			return false
 		}
 	}
 }

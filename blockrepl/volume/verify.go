@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
@@ -50,7 +48,7 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 	}
 	work := v.works.Begin("verify", v.Image.Size())
 	defer work.End()
-	if report, err = v.Scrubber.Verify(ctx, scrub.Order{Choice: choice, Repair: q.Repair || choice.Always, Reach: work.Reach}); err != nil {
+	if report, err = v.Scrubber.Verify(ctx, scrub.Order{Choice: choice, Reach: work.Reach}); err != nil {
 		return report, fmt.Errorf("verify volume %q: %w", v.Name(), err)
 	}
 	report.Volume, report.AcceptedBytes = v.Name(), accepted
@@ -58,11 +56,11 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 	return report, nil
 }
 
-// astrayRoute is the path at which a server answers a volume's id with the result of Volume.astray.
-const astrayRoute = "/v1/image-astray"
+// astrayRoute answers a volume's id with the result of Volume.astray.
+var astrayRoute = relay.Route[record.VolumeID, string]{Path: "/v1/image-astray"}
 
-func (h *Host) serveAstray(_ context.Context, _ record.ServerID, id *record.VolumeID) (string, error) {
-	if v := h.ByID(*id); v != nil {
+func (h *Host) serveAstray(_ context.Context, id record.VolumeID) (string, error) {
+	if v := h.ByID(id); v != nil {
 		return v.astray(), nil
 	}
 	return "", nil
@@ -71,20 +69,13 @@ func (h *Host) serveAstray(_ context.Context, _ record.ServerID, id *record.Volu
 // doubtAstray marks as unchecked each copy whose image is not at its path. The scrub has read the open file, which says
 // nothing about what the next start finds. A server that does not answer, such as one of 0.3.0, keeps its result.
 func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) {
-	ctx, cancel := context.WithTimeout(ctx, findingsWait)
-	defer cancel()
-	var all sync.WaitGroup
-	for i := range copies {
-		c := &copies[i]
-		switch id := record.MustServerID(c.Server); {
-		case c.Skipped != "":
-		case id == v.host.ID:
-			c.Skipped = v.astray()
-		case v.host.Relay.Passes(id):
-			all.Go(func() { c.Skipped, _ = relay.Post[string](ctx, v.host.Relay, id, astrayRoute, v.UUID()) })
-		}
+	var servers []record.ServerID
+	for _, c := range copies {
+		servers = append(servers, record.MustServerID(c.Server))
 	}
-	all.Wait()
+	for i, r := range astrayRoute.Within(findingsWait).All(ctx, v.host.Relay, servers, v.UUID()) {
+		copies[i].Skipped = cmp.Or(copies[i].Skipped, r.Answer)
+	}
 }
 
 // choiceOf returns the copy that the operator has chosen as the right one, if any.
@@ -174,29 +165,19 @@ func (v *Volume) Vetted() bool { return v.Scrubber.Vetted() }
 
 // conditions reads the results of scrubs from the status of the reachable servers, which every release serves.
 func (v *Volume) conditions(ctx context.Context, ids []record.ServerID) (map[record.ServerID]*client.VolumeStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, findingsWait)
-	defer cancel()
-	list, errs := make([]*client.VolumeStatus, len(ids)), make([]error, len(ids))
-	var all sync.WaitGroup
-	for i, id := range ids {
-		if id == v.host.ID {
-			list[i] = &client.VolumeStatus{Verify: v.Scrubber.Finding(), Scrub: v.Scrubber.Status()}
-		} else if v.host.Relay.Passes(id) {
-			all.Go(func() {
-				st, err := relay.Get[client.Status](ctx, v.host.Relay, id, "/v1/status?volume="+url.QueryEscape(v.Name()))
-				list[i] = st.Volume(v.Name())
-				if err != nil {
-					errs[i] = fmt.Errorf("ask server %s for its verify result: %w", id, err)
-				}
-			})
-		}
-	}
-	all.Wait()
 	found := map[record.ServerID]*client.VolumeStatus{}
-	for i, st := range list {
-		if st != nil {
-			found[ids[i]] = st
+	if slices.Contains(ids, v.host.ID) {
+		found[v.host.ID] = &client.VolumeStatus{Verify: v.Scrubber.Finding(), Scrub: v.Scrubber.Status()}
+	}
+	peers := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { return id == v.host.ID || !v.host.Relay.Passes(id) })
+	var failure error
+	for _, r := range StatusRoute.Within(findingsWait).All(ctx, v.host.Relay, peers, StatusQuery{Volume: v.Name()}) {
+		if st := r.Answer.Volume(v.Name()); st != nil {
+			found[r.From] = st
+		}
+		if r.Err != nil && failure == nil {
+			failure = fmt.Errorf("ask server %s for its verify result: %w", r.From, r.Err)
 		}
 	}
-	return found, cmp.Or(errs...)
+	return found, failure
 }

@@ -437,7 +437,7 @@ func (v *Volume) Throttle() *throttle.Gate { return v.throttle }
 func (v *Volume) newThrottle() *throttle.Gate {
 	return throttle.New(throttle.Options{Self: v.host.ID, IOTimeout: v.host.IOTimeout, Send: func(to record.ServerID, m *wire.Allowance) bool {
 		l := v.host.Links.To(to)
-		if l == nil || l.Version() < wire.TypeAllowance.Since() {
+		if l == nil {
 			return false
 		}
 		l.Send(v.tag, m)

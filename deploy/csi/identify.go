@@ -61,7 +61,7 @@ func originOf(p parameters, source *csi.VolumeContentSource) string {
 }
 
 // checkExisting returns AlreadyExists if v was created for another request. A volume without an origin, as after an
-// interruption or on servers of 0.2.0, is compared by its options.
+// interruption or from an earlier driver, is compared by its options.
 func (c *creation) checkExisting(v *client.ClusterVolume) error {
 	if v.Detail == nil {
 		return status.Errorf(codes.Unavailable, "volume %s exists, but its master does not answer", v.Name)

@@ -16,7 +16,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -77,9 +76,7 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 	if err := c.place(ctx, &o, c.Host.EntryOf(&some), force); err != nil {
 		return o, err
 	}
-	if err := cmp.Or(c.chooseFollow(&o, placed), c.CheckSettings(o.Template.Settings, o.All())); err != nil {
-		return o, err
-	}
+	chooseFollow(&o, placed)
 	if o.OnDegraded == 0 {
 		o.OnDegraded = policyFor(&o)
 	}
@@ -133,16 +130,9 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 	byDefault := o.Placement.HealAfter == 0
 	o.Placement.HealAfter = max(0, o.Placement.HealAfter)
 	if len(o.Servers) > 0 && !o.Near {
-		return c.CheckPlacement(o.Placement, o.All())
+		return nil
 	}
 	servers := c.Healer.Survey(ctx)
-	iops, bandwidth := o.Template.Settings.Limits()
-	for i := range servers {
-		// A server before 0.2.0 can still receive a plain volume. Its load is unknown, so it ranks last.
-		if servers[i].Unfit == heal.MuteOld && o.Placement == (roster.Placement{}) && iops+bandwidth == 0 {
-			servers[i].Unfit = ""
-		}
-	}
 	e.Placement, e.Template = o.Placement, o.Template
 	var err error
 	if rng := rand.New(rand.NewPCG(c.Host.Rand(), 0)); o.Near {
@@ -154,56 +144,17 @@ func (c *Creator) place(ctx context.Context, o *volume.Options, e datadir.Entry,
 		return err
 	}
 	o.Servers, o.Witnesses = e.Servers, e.Witnesses
-	if byDefault && !filepath.IsAbs(o.Image) && c.CheckPlacement(roster.Placement{HealAfter: heal.DefaultAfter}, o.All()) == nil {
+	if byDefault && !filepath.IsAbs(o.Image) {
 		o.Placement.HealAfter = heal.DefaultAfter
 	}
 	return nil
 }
 
-// CheckPlacement returns an error if one of the members could not keep the options p.
-func (c *Creator) CheckPlacement(p roster.Placement, members []record.ServerID) error {
-	for _, id := range members {
-		if l := c.Host.Links.To(id); l != nil && l.Version() < wire.HealingSince && p != (roster.Placement{}) {
-			return fmt.Errorf("%w: server %s runs an older version, which has no heal_after, tags or apart; upgrade it first", replica.ErrRefused, id)
-		}
-	}
-	return nil
-}
-
-// chooseFollow enters o.Follow or its default in the settings of a new volume. A member of 0.2.0 turns the
-// default off, as well as the setting that a clone inherits.
-func (c *Creator) chooseFollow(o *volume.Options, placed bool) error {
+// chooseFollow enters o.Follow or its default in the settings of a new volume.
+func chooseFollow(o *volume.Options, placed bool) {
 	follow := cmp.Or(o.Follow, o.Template.Settings.Follow())
 	if placed && o.Follow == "" && follow == roster.FollowOff {
 		follow = roster.FollowMaster
 	}
-	if err := c.CheckFollow(follow, o.All()); err != nil && o.Follow != "" {
-		return err
-	} else if err != nil {
-		follow = roster.FollowOff
-	}
 	o.Template.Settings = o.Template.Settings.With(roster.KeyFollow, follow.Stored()).Apply("")
-	return nil
-}
-
-// CheckFollow returns an error if one of the members could not follow the writer.
-func (c *Creator) CheckFollow(follow roster.Follow, members []record.ServerID) error {
-	for _, id := range members {
-		if l := c.Host.Links.To(id); l != nil && l.Version() < wire.SettingsSince && follow != roster.FollowOff {
-			return fmt.Errorf("%w: server %s runs an older version, which has no follow; upgrade it first", replica.ErrRefused, id)
-		}
-	}
-	return nil
-}
-
-// CheckSettings returns an error if one of the members could not keep the settings. Follow is exempt, because most
-// volumes have it, and such a member merely does not follow.
-func (c *Creator) CheckSettings(settings roster.Settings, members []record.ServerID) error {
-	settings = settings.Apply(roster.KeyFollow + "=")
-	for _, id := range members {
-		if l := c.Host.Links.To(id); l != nil && l.Version() < wire.SettingsSince && settings.Chosen() != "" {
-			return fmt.Errorf("%w: server %s runs an older version, which has no scrub_every, snapshots, iops or bandwidth; upgrade it first", replica.ErrRefused, id)
-		}
-	}
-	return nil
 }

@@ -5,11 +5,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -22,7 +24,7 @@ var ErrOvertaken = errors.New("another command has just changed it; look at the 
 
 // CheckMajority returns a *core.NoMajorityError unless a majority is linked.
 func (d *Directory) CheckMajority() error {
-	if e := core.Majority(d.Voters(), func(id record.ServerID) bool { return id == d.opt.ID || d.opt.Host.Link(id).Session != 0 }); e != nil {
+	if e := core.Majority(d.Voters(), func(id record.ServerID) bool { return d.Sees(id).Linked() }); e != nil {
 		return e
 	}
 	return nil
@@ -89,7 +91,7 @@ func (d *Directory) Doubt(ctx context.Context) *core.NoMajorityError {
 	voters, counts := d.Voters(), map[record.ServerID]bool{}
 	var unmerged []record.ServerID
 	doubt := func() *core.NoMajorityError {
-		few := core.Majority(voters, func(id record.ServerID) bool { return counts[id] || d.IsMute(id) })
+		few := core.Majority(voters, func(id record.ServerID) bool { return counts[id] || d.Sees(id).Mute })
 		if few == nil || 2*len(few.Missing) <= few.Voters {
 			return nil
 		}
@@ -97,10 +99,10 @@ func (d *Directory) Doubt(ctx context.Context) *core.NoMajorityError {
 		return few
 	}
 	for a := range d.poll(ctx, voters, &Request{}) {
-		if a.err == nil && !a.Counts {
-			unmerged = append(unmerged, a.from)
+		if a.Err == nil && !a.Answer.Counts {
+			unmerged = append(unmerged, a.From)
 		}
-		counts[a.from] = a.err == nil && a.Counts
+		counts[a.From] = a.Err == nil && a.Answer.Counts
 		if doubt() == nil {
 			break
 		}
@@ -167,8 +169,8 @@ func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entr
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
 	defer cancel()
 	for a := range d.poll(ctx, servers, &Request{Entries: entries, Durable: true}) {
-		if a.err == nil {
-			stored = append(stored, a.from)
+		if a.Err == nil {
+			stored = append(stored, a.From)
 		}
 	}
 	return stored
@@ -179,8 +181,8 @@ func (d *Directory) IgnoringCordons(ctx context.Context, servers []record.Server
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
 	defer cancel()
 	for a := range d.poll(ctx, servers, &Request{}) {
-		if a.err == nil && !a.Cordons && !a.Door {
-			names = append(names, a.from.String())
+		if a.Err == nil && !a.Answer.Cordons && !a.Answer.Door {
+			names = append(names, a.From.String())
 		}
 	}
 	slices.Sort(names)
@@ -202,7 +204,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 	ctx, cancel := context.WithTimeout(parent, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()
 	agreed, unmerged := map[record.ServerID]bool{}, map[record.ServerID]bool{}
-	agrees := func(id record.ServerID) bool { return agreed[id] || d.opt.Host.Link(id).Mute }
+	agrees := func(id record.ServerID) bool { return agreed[id] || d.Sees(id).Mute }
 	lacking := func() int {
 		few := core.Majority(voters, agrees)
 		switch {
@@ -219,19 +221,19 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 		var again []record.ServerID
 		for a := range d.poll(ctx, ask, q) {
 			switch {
-			case a.err != nil && a.from == d.opt.ID:
-				own = a.err
-			case a.err != nil:
-			case a.Door:
-				voters = slices.DeleteFunc(slices.Clone(voters), func(id record.ServerID) bool { return id == a.from })
-			case a.Taken != nil && a.Taken.IsVeto():
-				return a.Taken
-			case a.Taken != nil:
-				taken = a.Taken
-			case a.Counts:
-				agreed[a.from] = true
+			case a.Err != nil && a.From == d.opt.ID:
+				own = a.Err
+			case a.Err != nil:
+			case a.Answer.Door:
+				voters = slices.DeleteFunc(slices.Clone(voters), func(id record.ServerID) bool { return id == a.From })
+			case a.Answer.Taken != nil && a.Answer.Taken.IsVeto():
+				return a.Answer.Taken
+			case a.Answer.Taken != nil:
+				taken = a.Answer.Taken
+			case a.Answer.Counts:
+				agreed[a.From] = true
 			default:
-				again, unmerged[a.from] = append(again, a.from), true
+				again, unmerged[a.From] = append(again, a.From), true
 			}
 			if lacking() == 0 && !q.Hold {
 				return nil
@@ -259,34 +261,9 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 	}
 }
 
-type answer struct {
-	from record.ServerID
-	Reply
-	err error
-}
-
 // poll sends q to those of the servers that are linked, this one included, and yields their answers until ctx
 // ends. The requests continue if the caller stops early, so that every server gets a change.
-func (d *Directory) poll(ctx context.Context, servers []record.ServerID, q *Request) func(func(answer) bool) {
-	return func(yield func(answer) bool) {
-		answers, asked := make(chan answer, len(servers)), 0
-		for _, id := range servers {
-			if (id == d.opt.ID || d.opt.Host.Link(id).speaks()) && d.opt.Host.Go(func(ctx context.Context) {
-				r, err := d.ask(ctx, id, q)
-				answers <- answer{id, r, err}
-			}) {
-				asked++
-			}
-		}
-		for range asked {
-			select {
-			case a := <-answers:
-				if !yield(a) {
-					return
-				}
-			case <-ctx.Done():
-				return
-			}
-		}
-	}
+func (d *Directory) poll(ctx context.Context, servers []record.ServerID, q *Request) iter.Seq[relay.Reply[Reply]] {
+	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return !d.Sees(id).Linked() || d.Sees(id).Mute })
+	return relay.Gather(ctx, d.opt.Host.Go, servers, func(ctx context.Context, to record.ServerID) (Reply, error) { return d.ask(ctx, to, q) })
 }

@@ -33,20 +33,12 @@ type Options struct {
 type Host interface {
 	// Others returns the other servers of the cluster.
 	Others() []record.ServerID
-	Link(record.ServerID) LinkState
-	// Ask passes a request to Serve on a peer.
+	Link(record.ServerID) core.Link
+	// Ask calls Route on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error)
 	// Go runs f in a goroutine that the server cancels and waits for when it stops.
 	Go(f func(context.Context)) bool
 }
-
-// LinkState describes the connection to another server.
-type LinkState struct {
-	Session uint64 // 0: down
-	Mute    bool   // it cannot carry the directory
-}
-
-func (l LinkState) speaks() bool { return l.Session != 0 && !l.Mute }
 
 // Directory is one server's copy of the cluster's directory. It is safe for concurrent use.
 type Directory struct {
@@ -115,9 +107,6 @@ func (d *Directory) AwaitPeers(ctx context.Context) bool {
 		return false
 	}
 }
-
-// IsMute reports whether a server is linked, but does not take part in the directory.
-func (d *Directory) IsMute(id record.ServerID) bool { return d.opt.Host.Link(id).Mute }
 
 // LinkUp must be called when a link has come up. It does not block.
 func (d *Directory) LinkUp() { signal(d.wake) }
@@ -190,25 +179,6 @@ func (d *Directory) mergeLocked(entries []core.Entry) []core.Entry {
 func (d *Directory) announce() {
 	close(*d.changed.Swap(new(make(chan struct{}))))
 	signal(d.dirty)
-}
-
-// Voters returns the servers that count toward a majority, this one included unless it is a door.
-func (d *Directory) Voters() (ids []record.ServerID) {
-	t := d.Table()
-	for _, s := range t.Servers() { // the links may not know the newest yet
-		if s.Votes() && s.ID != d.opt.ID {
-			ids = append(ids, s.ID)
-		}
-	}
-	for _, id := range d.opt.Host.Others() {
-		if _, known := t.Server(id); !known {
-			ids = append(ids, id)
-		}
-	}
-	if !d.opt.Door {
-		ids = append(ids, d.opt.ID)
-	}
-	return ids
 }
 
 func check(entries []core.Entry) error {

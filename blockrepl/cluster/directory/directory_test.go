@@ -103,10 +103,10 @@ func (n *node) Others() (ids []record.ServerID) {
 	return ids
 }
 
-func (n *node) Link(id record.ServerID) LinkState {
+func (n *node) Link(id record.ServerID) core.Link {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
-	return LinkState{Session: n.w.links[[2]record.ServerID{n.id, id}]}
+	return core.Link{Session: n.w.links[[2]record.ServerID{n.id, id}]}
 }
 
 func (n *node) Go(f func(context.Context)) bool {

@@ -32,7 +32,7 @@
 // compare digests and fetch the buckets that differ. Each server also compares with one peer after another, soon
 // after a change and seldom otherwise, so that a change gets past a broken link or the crash of its author.
 //
-// A linked peer that cannot keep the directory, because it runs 0.2.0 or its link is not private, counts as agreeing.
+// A server of 0.3.0 exchanges no directory over a link without TLS. While it is linked, it counts as agreeing.
 //
 // # Format
 //
@@ -42,6 +42,7 @@
 // A damaged line is skipped; the server then counts toward no majority until it has merged with one again.
 //
 //	directory.go  Directory: the table, and changes to it
+//	view.go       the servers, as this one sees them
 //	file.go       the file, and the goroutine that writes it
 //	serve.go      requests between servers
 //	spread.go     pushing changes and comparing digests

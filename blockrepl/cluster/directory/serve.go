@@ -6,13 +6,14 @@ import (
 	"slices"
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a peer's Directory, or this one. Does: answers one request. Goes to: the table and the grants.
 
-// Route is the path under which peers reach Serve.
-const Route = "/peer/directory"
+// Route leads to Serve on a peer. An operator who runs servers without TLS has declared their network trusted.
+var Route = relay.Route[*Request, Reply]{Path: "/peer/directory", Plain: true}
 
 // Request is a message to another Directory. Its parts are optional, and are carried out in this order.
 type Request struct {
@@ -48,7 +49,7 @@ type Reply struct {
 
 // Serve answers a server's request.
 func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request) (r Reply, err error) {
-	if q.From < 0 || len(q.Keys)+len(q.Names)+len(q.Claims) > batchMax {
+	if q == nil || q.From < 0 || len(q.Keys)+len(q.Names)+len(q.Claims) > batchMax {
 		return r, errors.New("a request to the directory is out of bounds")
 	}
 	if err := check(q.Entries); err != nil {

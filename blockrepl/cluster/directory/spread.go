@@ -52,7 +52,7 @@ func (d *Directory) watchLinksLocked() {
 	others := d.opt.Host.Others()
 	maps.DeleteFunc(d.peers, func(id record.ServerID, p *peer) bool { return d.opt.Host.Link(id).Session != p.session })
 	for _, id := range others {
-		if l := d.opt.Host.Link(id); l.speaks() && d.peers[id] == nil {
+		if l := d.opt.Host.Link(id); l.Session != 0 && !l.Mute && d.peers[id] == nil {
 			d.peers[id] = &peer{session: l.Session, unsent: map[core.Key]bool{}, fetch: true}
 		}
 	}

@@ -39,7 +39,7 @@ type facts struct {
 	wall     time.Time
 }
 
-const muteText = "it does not answer, runs an older version, or has a link without TLS"
+const muteText = "it does not answer, or has a link without TLS"
 
 type action uint8
 

@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 
@@ -42,7 +43,9 @@ type looked struct {
 
 // New returns a Follower. Its goroutines belong to Run.
 func New(host *volume.Host, healer *heal.Healer) *Follower {
-	return &Follower{host: host, healer: healer, volumes: map[record.VolumeID]*followed{}}
+	f := &Follower{host: host, healer: healer, volumes: map[record.VolumeID]*followed{}}
+	route.Serve(host.Relay, f.serve)
+	return f
 }
 
 // Run works until ctx ends.
@@ -146,23 +149,13 @@ func (f *Follower) survey(ctx context.Context, list []*looked) map[record.Server
 			wanted[id] = append(wanted[id], l.ID())
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.host.PeerTimeout)
-	defer cancel()
+	linked := slices.DeleteFunc(slices.Collect(maps.Keys(wanted)), func(id record.ServerID) bool { return f.host.Links.To(id) == nil })
 	replies := map[record.ServerID]Reply{f.host.ID: f.presences(wanted[f.host.ID])}
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	for id, volumes := range wanted {
-		if id == f.host.ID || f.host.Links.To(id) == nil {
-			continue
-		}
-		all.Go(func() {
-			r, _ := f.ask(ctx, id, Request{Look: volumes}) // the reply then lacks the volumes
-			mu.Lock()
-			defer mu.Unlock()
-			replies[id] = r
-		})
+	for _, r := range relay.AskAll(ctx, linked, func(ctx context.Context, id record.ServerID) (Reply, error) {
+		return route.Within(f.host.PeerTimeout).Call(ctx, f.host.Relay, id, Request{Look: wanted[id]})
+	}) {
+		replies[r.From] = r.Answer // after an error it lacks the volumes
 	}
-	all.Wait()
 	return replies
 }
 
@@ -198,7 +191,7 @@ func (f *Follower) take(ctx context.Context, l *looked, s *step) {
 			f.host.Logger.Info("the operator's promotion has ended; the master follows its writer again", "volume", l.Name(), "reason", s.why)
 		}
 	case handOver:
-		if _, err = f.ask(ctx, s.server, Request{Lead: l.ID(), Why: s.why}); err != nil {
+		if _, err = route.Call(ctx, f.host.Relay, s.server, Request{Lead: l.ID(), Why: s.why}); err != nil {
 			f.host.Logger.Warn("cannot hand over to the server that should lead; will try again", "volume", l.Name(), "to", s.server.String(), "err", err)
 		}
 	case fetch:
@@ -228,8 +221,8 @@ func (l *looked) change(ctx context.Context, changes roster.Settings) error {
 	return err
 }
 
-// Serve answers a request.
-func (f *Follower) Serve(ctx context.Context, q Request) (Reply, error) {
+// serve answers a request.
+func (f *Follower) serve(ctx context.Context, q Request) (Reply, error) {
 	if q.Lead.IsZero() {
 		return f.presences(q.Look), nil
 	}
@@ -252,10 +245,6 @@ func (f *Follower) presences(ids []record.VolumeID) Reply {
 		}
 	}
 	return r
-}
-
-func (f *Follower) ask(ctx context.Context, to record.ServerID, q Request) (Reply, error) {
-	return relay.Post[Reply](ctx, f.host.Relay, to, Path, q)
 }
 
 func (f *Follower) draining(id record.ServerID) bool { return f.healer.Profile(id).Draining }

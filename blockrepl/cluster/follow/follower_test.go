@@ -184,12 +184,12 @@ func TestBalanceLeavesAMasterAtItsWriter(t *testing.T) {
 	})
 }
 
-func TestMasterStaysAwayFromAnOlderServer(t *testing.T) {
+func TestMasterStaysAwayFromAServerThatDoesNotAnswer(t *testing.T) {
 	inLab(t, 3, client.CreateRequest{Servers: abc, Follow: "master"}, func(t *testing.T, l *lab) {
 		l.Hide(1, "follower")
 		l.write(1, "vm", "")
 		l.after(time.Minute, "a")
-		if got := l.Status(0).NotFollowing; !strings.Contains(got, "older version") {
+		if got := l.Status(0).NotFollowing; !strings.Contains(got, "does not answer") {
 			t.Errorf("the status says %q", got)
 		}
 	})

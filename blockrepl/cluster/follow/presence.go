@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -51,8 +52,8 @@ func (f *Follower) PresenceOf(v *volume.Volume) (p Presence) {
 	return p
 }
 
-// Path is the admin endpoint at which a server answers a Request. Servers of 0.2.0 lack it.
-const Path = "/v1/follower"
+// route leads to serve on a server.
+var route = relay.Route[Request, Reply]{Path: "/v1/follower"}
 
 // Request is a message between Followers.
 type Request struct {

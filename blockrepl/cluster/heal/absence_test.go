@@ -2,15 +2,19 @@ package heal
 
 import (
 	"context"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -25,15 +29,15 @@ type stage struct {
 	h      *Healer
 	dir    string
 	now    time.Duration
-	links  map[record.ServerID]LinkState
+	links  map[record.ServerID]directory.Link
 	status replica.Status
-	reply  Reply // of every server to every request
+	reply  offer // of every server to every request
 }
 
 func newStage(t *testing.T) *stage {
-	s := &stage{namedVolume: namedVolume{name: "v"}, t: t, dir: t.TempDir(), links: map[record.ServerID]LinkState{}}
+	s := &stage{namedVolume: namedVolume{name: "v"}, t: t, dir: t.TempDir(), links: map[record.ServerID]directory.Link{}}
 	for _, name := range []string{"b", "c", "d", "e"} {
-		s.links[id(name)] = LinkState{Session: 1}
+		s.links[id(name)] = directory.Link{Session: 1}
 	}
 	s.status.Serving, s.status.Config.Roster = true, factsOf(t, "c behind").Roster
 	s.status.Peers = []replica.PeerStatus{{Server: id("b"), Role: roster.Copy, State: health.Live, InSync: true}, {Server: id("c"), Role: roster.Copy, State: health.Down}}
@@ -41,14 +45,23 @@ func newStage(t *testing.T) *stage {
 	return s
 }
 
-func (s *stage) Links() map[record.ServerID]LinkState                         { return s.links }
-func (s *stage) Volumes() []Volume                                            { return []Volume{stageVolume{s}} }
-func (s *stage) State() volume.State                                          { return volume.State{Leads: s.status.Serving} }
-func (s *stage) StatusSoon(context.Context) (replica.Status, error)           { return s.status, nil }
-func (s *stage) Pinned() string                                               { return "" }
-func (s *stage) Rotting() []record.ServerID                                   { return nil }
-func (s *stage) UnreadableFor() (none record.ServerID)                        { return none }
-func (s *stage) Ask(context.Context, record.ServerID, Request) (Reply, error) { return s.reply, nil }
+func (s *stage) View() directory.View {
+	view := directory.View{{ID: id("a"), Self: true}}
+	for _, id := range slices.SortedFunc(maps.Keys(s.links), record.ServerID.Compare) {
+		view = append(view, directory.Seen{ID: id, Link: s.links[id]})
+	}
+	return view
+}
+func (s *stage) Volumes() []Volume                                  { return []Volume{stageVolume{s}} }
+func (s *stage) State() volume.State                                { return volume.State{Leads: s.status.Serving} }
+func (s *stage) StatusSoon(context.Context) (replica.Status, error) { return s.status, nil }
+func (s *stage) Pinned() string                                     { return "" }
+func (s *stage) Rotting() []record.ServerID                         { return nil }
+func (s *stage) UnreadableFor() (none record.ServerID)              { return none }
+func (s *stage) serve(peer *relay.Relay) {
+	loadRoute.Serve(peer, func(context.Context, loadQuery) (offer, error) { return s.reply, nil })
+	reserveRoute.Serve(peer, func(context.Context, Reservation) (offer, error) { return s.reply, nil })
+}
 
 // stageVolume is the stage as a Volume, whose Entry differs from that of a Host.
 type stageVolume struct{ *stage }
@@ -118,7 +131,11 @@ func TestOnlyAServerThatHasJustStartedAdoptsAbsences(t *testing.T) {
 		other, s := newStage(t), newStage(t)
 		other.run(50*time.Minute, time.Minute)
 		s.run(uptime, time.Minute)
-		if _, err := s.h.Serve(t.Context(), Request{Do: doAnnounce, From: id("b"), Absences: other.h.absencesLocked(other.now)}); err != nil {
+		b := relay.New(relay.Config{Self: id("b"), Carry: func(ctx context.Context, _ record.ServerID, deliver func(context.Context, *relay.Relay)) error {
+			deliver(ctx, s.h.Relay)
+			return nil
+		}})
+		if _, err := announceRoute.Call(t.Context(), b, id("a"), announcement{Absences: other.h.absencesLocked(other.now)}); err != nil {
 			t.Fatal(err)
 		}
 		s.want(s.run(0, 0), Wait, left)
@@ -135,11 +152,11 @@ func TestMomentInSyncEndsAnAbsence(t *testing.T) {
 // Bug: a restarted server counted all absences from its own start, so they seemed to have begun together.
 func TestServerThatDiedLongAgoIsPartOfNoOutageAfterARestart(t *testing.T) {
 	s := newStage(t)
-	s.links[id("e")] = LinkState{}
+	s.links[id("e")] = directory.Link{}
 	s.run(20*time.Minute, time.Minute)
 	s.save()
 	s.restart()
-	s.links[id("c")] = LinkState{}
+	s.links[id("c")] = directory.Link{}
 	s.want(s.run(time.Hour, time.Minute), Start, 0)
 }
 
@@ -147,9 +164,9 @@ func TestOnlyALastingOutageGivesStragglersMoreTime(t *testing.T) {
 	for away, left := range map[time.Duration]time.Duration{time.Second: 0, time.Minute: 10*time.Minute - time.Second} {
 		s := newStage(t)
 		s.run(time.Hour, time.Minute)
-		s.links[id("c")], s.links[id("d")] = LinkState{}, LinkState{}
+		s.links[id("c")], s.links[id("d")] = directory.Link{}, directory.Link{}
 		s.want(s.run(away, time.Second), Block, 0)
-		s.links[id("d")] = LinkState{Session: 2}
+		s.links[id("d")] = directory.Link{Session: 2}
 		s.now += time.Second
 		s.want(s.run(0, 0), map[bool]Action{true: Start, false: Wait}[left == 0], left)
 	}
@@ -171,13 +188,15 @@ func TestCopyIsSparedWhileItsResyncAdvances(t *testing.T) {
 	s.want(s.run(2*time.Minute, time.Second), Start, 0)
 	s.want(advance(2), Block, 0)
 	for session := range uint64(relapsesMax) {
-		s.links[id("c")] = LinkState{Session: 2 + session}
+		s.links[id("c")] = directory.Link{Session: 2 + session}
 		advance(2)
 	}
 	s.want(advance(2), Start, 0)
 }
 
-func (s *stage) Move(context.Context, replica.Move) error { return nil }
+func (s *stage) CommandOnce(context.Context, func(uint64) replica.Event) (r replica.Result, _ error) {
+	return r, nil
+}
 
 func TestServerThatStalledAMoveComesLast(t *testing.T) {
 	s := newStage(t)
@@ -192,23 +211,6 @@ func TestServerThatStalledAMoveComesLast(t *testing.T) {
 		if step, err := v.Replace(s.h.serversLocked(), placement.Leaver{ID: "c"}, rand.New(rand.NewPCG(seed, 0))); err != nil || step.To != "e" {
 			t.Fatalf("got %+v, %v; want e", step, err)
 		}
-	}
-}
-
-func TestArbiterInACrashLoopLosesItsOffice(t *testing.T) {
-	s := newStage(t)
-	s.h.ID = id("z")
-	for i, c := range []struct {
-		after time.Duration
-		want  string
-	}{{time.Minute, "b"}, {2 * time.Second, "c"}, {2 * time.Second, "c"}} {
-		s.now += c.after
-		if s.links[id("b")] = (LinkState{Session: uint64(2 + i)}); s.h.arbiter() != id(c.want) {
-			t.Errorf("after restart %d of b the arbiter is %v, want %s", i+1, s.h.arbiter(), c.want)
-		}
-	}
-	if s.now += time.Minute; s.h.arbiter() != id("b") {
-		t.Errorf("after b has settled the arbiter is %v", s.h.arbiter())
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -19,12 +20,12 @@ import (
 // Goes to: their Healers. No command waits for a move.
 
 // server resolves an id that the operator typed.
-func (h *Healer) server(name string) (id record.ServerID, link LinkState, err error) {
+func (h *Healer) server(name string) (id record.ServerID, link directory.Seen, err error) {
 	if id, err = record.ParseServerID(name); err != nil {
 		return id, link, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 	}
-	link, ok := h.Host.Links()[id]
-	if !ok && id != h.ID {
+	link, ok := h.Host.View().Of(id)
+	if !ok {
 		return id, link, fmt.Errorf("%w: the cluster has no server %s", lifecycle.ErrNotFound, id)
 	}
 	return id, link, nil
@@ -32,18 +33,19 @@ func (h *Healer) server(name string) (id record.ServerID, link LinkState, err er
 
 // collect merges the reports of all servers. masters has the server that reported each volume.
 func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[record.VolumeID]record.ServerID, silent []string) {
-	replies, silent := h.askAll(ctx, h.reachable(), Request{Do: doReport, Query: q})
-	all.Held, all.Orphans = replies[q.Member].Report.Held, replies[q.Member].Report.Orphans
+	asked := askAll(ctx, h, reportRoute, h.reachable(), q)
+	replies, silent := asked.Answers(), asked.Failed()
+	all.Held, all.Orphans = replies[q.Member].Held, replies[q.Member].Orphans
 	all.Copying, masters = map[string]int64{}, map[record.VolumeID]record.ServerID{}
 	for id, r := range replies {
-		maps.Copy(all.Copying, r.Report.Copying)
-		all.Local = append(all.Local, r.Report.Local...)
-		for _, v := range r.Report.Led {
+		maps.Copy(all.Copying, r.Copying)
+		all.Local = append(all.Local, r.Local...)
+		for _, v := range r.Led {
 			if masters[v.ID].IsZero() { // around a handover, two servers may report it
 				v.Disks = map[string]string{}
 				for _, member := range v.Members() {
 					if id, err := record.ParseServerID(member); err == nil {
-						v.Disks[member] = replies[id].Report.Disks[v.ID]
+						v.Disks[member] = replies[id].Disks[v.ID]
 					}
 				}
 				all.Led, masters[v.ID] = append(all.Led, v), id
@@ -102,7 +104,7 @@ func (r *Report) unled(server string) []client.CopyMove {
 	for _, name := range slices.Sorted(maps.Keys(r.Held)) {
 		m := client.CopyMove{Volume: name, From: server, Cause: roster.Drain.String(), State: client.MoveWaiting, Reason: "the old copy is being set aside"}
 		if !r.Held[name] {
-			m.State, m.Reason, m.Next = client.MoveBlocked, "its master does not answer, or runs an older version", "blockrepl status "+name
+			m.State, m.Reason, m.Next = client.MoveBlocked, "its master does not answer", "blockrepl status "+name
 		}
 		if slices.Contains(r.Orphans, name) {
 			m.State, m.Reason = client.MoveBlocked, "it has moved, but no server leads it now"
@@ -124,12 +126,10 @@ func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.M
 		return out, err
 	case q.DryRun && q.Undo:
 		return out, fmt.Errorf("%w: undo has no dry run", lifecycle.ErrBadRequest)
-	case id != h.ID && link.Session == 0:
+	case !link.Linked():
 		return out, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl heal %[1]s --all-volumes`", id)
-	case link.Mute == MuteOld:
-		return out, fmt.Errorf("server %s runs an older version: upgrade it first", id)
 	case !q.DryRun:
-		_, err = h.ask(ctx, id, Request{Do: doDrain, Profile: Profile{Draining: !q.Undo}})
+		_, err = ask(ctx, h, drainRoute, id, Profile{Draining: !q.Undo})
 		return out, err
 	}
 	all, _, silent := h.collect(ctx, Query{Member: id, Plan: true})
@@ -163,19 +163,18 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 		if err != nil {
 			return out, err
 		}
-		if id == h.ID || link.Session != 0 {
+		if link.Linked() {
 			return out, fmt.Errorf("server %s is running; to move its volumes away, type `blockrepl server drain %[1]s`", id)
 		}
 		orders[id] = order
 	}
 	out.Servers = []string{}
-	for id, link := range h.Host.Links() {
-		if orders[id] != 0 || len(q.Servers) == 0 && link.Session == 0 && !h.Profile(id).Door && h.Profile(id).Maintenance == 0 {
-			orders[id], out.Servers = order, append(out.Servers, id.String())
+	for _, s := range h.Host.View() {
+		if orders[s.ID] != 0 || len(q.Servers) == 0 && !s.Linked() && !s.Door && h.Profile(s.ID).Maintenance == 0 {
+			orders[s.ID], out.Servers = order, append(out.Servers, s.ID.String())
 		}
 	}
-	slices.Sort(out.Servers)
-	_, out.Silent = h.askAll(ctx, h.reachable(), Request{Do: doOrder, Orders: orders})
+	out.Silent = askAll(ctx, h, orderRoute, h.reachable(), orders).Failed()
 	return out, nil
 }
 
@@ -211,11 +210,13 @@ func (h *Healer) Level(ctx context.Context, q client.LevelRequest, attached func
 	for i := 0; i < len(out.Moves) && !q.DryRun; i++ {
 		m := &out.Moves[i]
 		id, move := ids[m.Volume], roster.Move{From: record.MustServerID(m.From), To: record.MustServerID(m.To), Cause: roster.Balance}
-		to, order := masters[id], Request{Do: doBalance, Moves: map[record.VolumeID]roster.Move{id: move}}
+		var err error
 		if m.From == m.To {
-			to, order = move.From, Request{Do: doRelocate, Disk: DiskRequest{Name: m.ToDisk, Volume: id}}
+			_, err = ask(ctx, h, relocateRoute, move.From, DiskRequest{Name: m.ToDisk, Volume: id})
+		} else {
+			_, err = ask(ctx, h, levelRoute, masters[id], map[record.VolumeID]roster.Move{id: move})
 		}
-		if _, err := h.ask(ctx, to, order); err != nil {
+		if err != nil {
 			return out, fmt.Errorf("order the move of %s (%d earlier ones go ahead): %w", m.Volume, i, err)
 		}
 		m.State = client.MoveWaiting

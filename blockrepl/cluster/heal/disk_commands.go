@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -18,27 +19,18 @@ import (
 // report with those of the masters. Goes to: the operator.
 
 // askDisk sends a request about a disk to its server.
-func (h *Healer) askDisk(ctx context.Context, server, do string, q DiskRequest) (id record.ServerID, r DiskReport, err error) {
+func (h *Healer) askDisk(ctx context.Context, server string, rt relay.Route[DiskRequest, DiskReport], q DiskRequest) (id record.ServerID, r DiskReport, err error) {
 	id, link, err := h.server(server)
 	switch {
 	case err != nil:
 		return id, r, err
-	case h.Profile(id).Door:
+	case link.Door:
 		return id, r, fmt.Errorf("%w: server %s is only a door, and has no disks", lifecycle.ErrNotFound, id)
-	case id != h.ID && link.Session == 0:
+	case !link.Linked():
 		return id, r, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl heal %[1]s --all-volumes`", id)
 	}
-	if link.Mute != MuteOld {
-		load, err := h.ask(ctx, id, Request{Do: doLoad})
-		if err != nil {
-			return id, r, err
-		}
-		if len(load.Load.Disks) > 0 {
-			reply, err := h.ask(ctx, id, Request{Do: do, Disk: q})
-			return id, reply.Disk, err
-		}
-	}
-	return id, r, fmt.Errorf("server %s runs an older version, which has one disk: upgrade it, or type `blockrepl server drain %[1]s`", id)
+	r, err = ask(ctx, h, rt, id, q)
+	return id, r, err
 }
 
 // DrainDisk serves client.Client.DrainDisk.
@@ -48,10 +40,10 @@ func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out 
 	case q.DryRun && q.Undo:
 		return out, fmt.Errorf("%w: undo has no dry run", lifecycle.ErrBadRequest)
 	case !q.DryRun:
-		_, _, err = h.askDisk(ctx, q.Server, doDrainDisk, DiskRequest{Name: q.Disk, On: !q.Undo})
+		_, _, err = h.askDisk(ctx, q.Server, drainDiskRoute, DiskRequest{Name: q.Disk, On: !q.Undo})
 		return out, err
 	}
-	id, disk, err := h.askDisk(ctx, q.Server, doDisk, DiskRequest{Name: q.Disk})
+	id, disk, err := h.askDisk(ctx, q.Server, diskRoute, DiskRequest{Name: q.Disk})
 	if err != nil {
 		return out, err
 	}
@@ -78,10 +70,10 @@ func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out 
 
 // diskMoves is Moves for one disk. A server that is away counts as silent, since the drain continues after its restart.
 func (h *Healer) diskMoves(ctx context.Context, server, name string) (out client.MoveReport, err error) {
-	if id, link, err := h.server(server); err == nil && id != h.ID && link.Session == 0 {
+	if _, link, err := h.server(server); err == nil && !link.Linked() {
 		return client.MoveReport{Moves: []client.CopyMove{}, Silent: []string{server}}, nil
 	}
-	id, disk, err := h.askDisk(ctx, server, doDisk, DiskRequest{Name: name})
+	id, disk, err := h.askDisk(ctx, server, diskRoute, DiskRequest{Name: name})
 	if err != nil {
 		return out, err
 	}

@@ -128,24 +128,43 @@ func (h *Healer) copies(ctx context.Context, match func(Image) bool) (list []rel
 	return list
 }
 
-// serveDisk answers the requests about one disk.
-func (h *Healer) serveDisk(ctx context.Context, do string, q DiskRequest) (r DiskReport, err error) {
-	sheet := h.Book.Sheet(record.VolumeID{})
-	moves := h.mover.Moves()
-	if placement.FindDisk(sheet.Disks(), q.Name) == nil && q.Name != placement.DefaultDisk { // that one is not listed while it is unused
-		return r, fmt.Errorf("%w: server %s has no disk %q; see `blockrepl disk list`", lifecycle.ErrNotFound, h.ID, q.Name)
+// findDisk returns the beginning of a disk's report, or an error if this server has no such disk.
+func (h *Healer) findDisk(name string) (DiskReport, error) {
+	if placement.FindDisk(h.Book.Sheet(record.VolumeID{}).Disks(), name) == nil && name != placement.DefaultDisk { // that one is not listed while it is unused
+		return DiskReport{}, fmt.Errorf("%w: server %s has no disk %q; see `blockrepl disk list`", lifecycle.ErrNotFound, h.ID, name)
 	}
-	r.Name, r.Draining = q.Name, slices.Contains(h.Storage.Draining(), q.Name)
-	switch do {
-	case doDrainDisk:
-		defer signal(h.wakeMover)
-		return r, h.drainDisk(q.Name, q.On, r.Draining)
-	case doRelocate:
-		defer signal(h.wakeMover)
-		for _, c := range h.copies(ctx, func(im Image) bool { return im.ID == q.Volume && im.Disk != q.Name }) {
-			h.mover.Order(c, q.Name)
-		}
-		return r, nil
+	return DiskReport{Name: name, Draining: slices.Contains(h.Storage.Draining(), name)}, nil
+}
+
+// serveDrainDisk starts or stops draining a disk.
+func (h *Healer) serveDrainDisk(_ context.Context, q DiskRequest) (DiskReport, error) {
+	r, err := h.findDisk(q.Name)
+	if err != nil {
+		return r, err
+	}
+	defer signal(h.wakeMover)
+	return r, h.drainDisk(q.Name, q.On, r.Draining)
+}
+
+// relocateTo orders the move of a volume's copy to a disk.
+func (h *Healer) relocateTo(ctx context.Context, q DiskRequest) (DiskReport, error) {
+	r, err := h.findDisk(q.Name)
+	if err != nil {
+		return r, err
+	}
+	defer signal(h.wakeMover)
+	for _, c := range h.copies(ctx, func(im Image) bool { return im.ID == q.Volume && im.Disk != q.Name }) {
+		h.mover.Order(c, q.Name)
+	}
+	return r, nil
+}
+
+// listDisk returns the contents of a disk.
+func (h *Healer) listDisk(ctx context.Context, q DiskRequest) (DiskReport, error) {
+	sheet, moves := h.Book.Sheet(record.VolumeID{}), h.mover.Moves()
+	r, err := h.findDisk(q.Name)
+	if err != nil {
+		return r, err
 	}
 	r.Copies = relocate.Plan(sheet, h.copies(ctx, func(im Image) bool { return im.Disk == q.Name }), moves)
 	r.Strays = h.Storage.Strays(q.Name)

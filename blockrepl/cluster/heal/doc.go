@@ -39,7 +39,7 @@
 //	findings.go   pauses moves while a finding of verify stands
 //	peers.go      the other servers: links, and the operator's orders
 //	disks.go      moves between this server's disks, and the copies that fit on none
-//	wire4.go      sets replaced copies aside where the directory cannot
+//	evicted.go   an old member whose copy is not set aside
 //	requests.go   requests between servers
 //	report.go     moves as status shows them
 //	commands.go   drain, heal, balance, and the list of moves

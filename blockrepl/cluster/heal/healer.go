@@ -29,27 +29,26 @@ type Healer struct {
 	started                        time.Duration
 	requested                      bool // the arbiter holds a SlotRequest of this server; owned by Run
 
-	mu          sync.Mutex // guards the fields below and all they point to; never held while blocking
-	settings    Settings
-	revision    uint64 // counts changes of this server's profile
-	stored      stored
-	unsaved     bool
-	leaving     []record.VolumeID                               // the copies that must leave this server; nil until that is known
-	diskTags    []string                                        // of this server
-	absent      map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
-	heals       bool                                            // one of them has heal_after
-	avoid       map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
-	diskCheck   *diskCheck                                      // the latest, or nil
-	changed     bool                                            // links, profiles or orders have changed since the last round
-	peers       map[record.ServerID]*peer
-	led         map[record.VolumeID]*ledVolume
-	balancing   map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
-	acting      int                             // tasks at work on volumes
-	turns       map[record.VolumeID]*turn
-	booking     bool // the masters are being asked for the data of resyncs
-	unconfirmed map[record.VolumeID]*backoff
-	confirming  bool
-	slots       slots
+	mu        sync.Mutex // guards the fields below and all they point to; never held while blocking
+	settings  Settings
+	revision  uint64 // counts changes of this server's profile
+	stored    stored
+	unsaved   bool
+	leaving   []record.VolumeID                               // the copies that must leave this server; nil until that is known
+	diskTags  []string                                        // of this server
+	absent    map[record.VolumeID]map[record.ServerID]absence // of the volumes that run here
+	heals     bool                                            // one of them has heal_after
+	avoid     map[record.ServerID]time.Duration               // servers to which a move has failed, and until when they come last
+	diskCheck *diskCheck                                      // the latest, or nil
+	changed   bool                                            // links, profiles or orders have changed since the last round
+	peers     map[record.ServerID]*peer
+	led       map[record.VolumeID]*ledVolume
+	balancing map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
+	acting    int                             // tasks at work on volumes
+	turns     map[record.VolumeID]*turn
+	booking   bool                              // the masters are being asked for the data of resyncs
+	evicted   map[record.VolumeID]time.Duration // since when; see orphaned
+	slots     slots
 
 	maintenanceEnds map[record.ServerID]time.Duration // as of the last round
 }
@@ -96,7 +95,7 @@ func New(o Options, s Settings) *Healer {
 		Options: o, wake: make(chan struct{}, 1), wakeAnnouncer: make(chan struct{}, 1), saving: make(chan struct{}, 1),
 		stored: stored{Orders: map[record.ServerID]Order{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
-		turns: map[record.VolumeID]*turn{}, unconfirmed: map[record.VolumeID]*backoff{},
+		turns:  map[record.VolumeID]*turn{},
 		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
@@ -116,6 +115,7 @@ func New(o Options, s Settings) *Healer {
 	h.Configure(s)
 	h.watchLinks()
 	h.adoptLocked(now, h.stored.Absences)
+	h.serveRoutes()
 	return h
 }
 
@@ -181,7 +181,7 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	h.watchOutagesLocked(now)
 	h.watchTurnsLocked(now, volumes)
 	h.bookResyncsLocked(ctx, volumes)
-	h.watchFormerCopiesLocked(ctx, now, volumes)
+	h.watchEvictionsLocked(now, volumes)
 	events := append(h.watchMaintenanceLocked(now), h.decideLocked(ctx, now, volumes)...)
 	h.pollResyncsLocked(ctx, now)
 	request, pause := h.slotRequestLocked(now), h.pauseLocked(volumes)
@@ -213,7 +213,7 @@ func observe(ctx context.Context, volumes []Volume) []observed {
 
 func (h *Healer) pauseLocked(volumes []observed) time.Duration {
 	pause := restTimeouts * h.PeerTimeout
-	if len(h.unconfirmed)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.status.State != health.Healthy }) {
+	if len(h.evicted)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.status.State != health.Healthy }) {
 		pause = h.PeerTimeout
 	}
 	active := len(h.turns) > 0

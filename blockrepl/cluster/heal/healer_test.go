@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -21,8 +23,8 @@ import (
 // emptyHost has no volumes, and a peer b that is away. Package bubble tests whole servers.
 type emptyHost struct{}
 
-func (emptyHost) Links() map[record.ServerID]LinkState {
-	return map[record.ServerID]LinkState{id("b"): {}}
+func (emptyHost) View() directory.View {
+	return directory.View{{ID: id("a"), Self: true}, {ID: id("b")}}
 }
 func (emptyHost) Volumes() []Volume        { return nil }
 func (emptyHost) Unserved() []string       { return nil }
@@ -33,18 +35,14 @@ func (emptyHost) Load(record.VolumeID) (placement.Load, string) {
 
 func (emptyHost) Profile(record.ServerID) (p Profile) { return p }
 func (emptyHost) ProfileChanged()                     {}
-func (emptyHost) Announced(record.ServerID, Profile)  {}
 func (emptyHost) Remembered(record.ServerID, Profile) {}
 
 func (emptyHost) Evict(context.Context, Volume) error { return os.ErrClosed }
 
 func (emptyHost) Go(f func(context.Context)) { go f(context.Background()) }
 
-func (emptyHost) Entry(record.VolumeID) (e datadir.Entry, ok bool) { return e, false }
-
-func (emptyHost) Ask(context.Context, record.ServerID, Request) (Reply, error) {
-	return Reply{}, os.ErrClosed
-}
+// serve declares the answers of the peers.
+func (emptyHost) serve(*relay.Relay) {}
 
 func (emptyHost) Promote(context.Context, record.ServerID, string, record.VolumeID) (client.PromoteReport, error) {
 	return client.PromoteReport{}, os.ErrClosed
@@ -65,7 +63,13 @@ func healerOn(host Host, dir string, now *time.Duration) *Healer {
 
 func healerWith(disks book.Server, host Host, dir string, now *time.Duration) *Healer {
 	clock := func() time.Duration { return *now }
-	return New(Options{ID: id("a"), Host: host, Storage: noStorage{}, Book: book.New(disks, clock), Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
+	peer := relay.New(relay.Config{})
+	host.(interface{ serve(*relay.Relay) }).serve(peer)
+	own := relay.New(relay.Config{Self: id("a"), Carry: func(ctx context.Context, _ record.ServerID, deliver func(context.Context, *relay.Relay)) error {
+		deliver(ctx, peer)
+		return nil
+	}})
+	return New(Options{ID: id("a"), Host: host, Relay: own, Storage: noStorage{}, Book: book.New(disks, clock), Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
 		Clock: clock, Logger: slog.New(slog.DiscardHandler)}, Settings{})
 }
 
@@ -137,13 +141,15 @@ type resyncHost struct {
 	noStorage
 }
 
-func (resyncHost) Links() map[record.ServerID]LinkState {
-	return map[record.ServerID]LinkState{id("b"): {Session: 1}}
+func (resyncHost) View() directory.View {
+	return directory.View{{ID: id("a"), Self: true}, {ID: id("b"), Link: directory.Link{Session: 1}}}
 }
 func (resyncHost) Images() []Image { return []Image{{ID: record.VolumeID{'v'}, Disk: "data"}} }
 
-func (resyncHost) Ask(context.Context, record.ServerID, Request) (Reply, error) {
-	return Reply{Report: Report{Led: []Led{{ID: record.VolumeID{'v'}, Volume: placement.Volume{DataBytes: 70}}}}}, nil
+func (resyncHost) serve(peer *relay.Relay) {
+	reportRoute.Serve(peer, func(context.Context, Query) (Report, error) {
+		return Report{Led: []Led{{ID: record.VolumeID{'v'}, Volume: placement.Volume{DataBytes: 70}}}}, nil
+	})
 }
 
 type resyncDisks struct{ emptyDisks }

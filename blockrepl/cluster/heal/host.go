@@ -8,9 +8,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -21,6 +23,7 @@ type Options struct {
 	ID          record.ServerID
 	Door        bool // the server holds no volumes
 	Host        Host
+	Relay       *relay.Relay
 	Storage     Storage
 	Lifecycle   *lifecycle.Volumes
 	Book        *book.Book
@@ -31,8 +34,6 @@ type Options struct {
 	Clock       func() time.Duration // monotonic
 	Rand        func() uint64
 	Logger      *slog.Logger
-	// Redundant, if not nil, reports whether the directory has all that a peer could say about the volumes.
-	Redundant func(peer record.ServerID, volumes []record.VolumeID) bool
 }
 
 // Settings are the options that can change while the server runs.
@@ -62,44 +63,25 @@ func (s Settings) Check() error {
 
 // Host is the server that a Healer runs on.
 type Host interface {
-	// Links returns an entry for every other server of the cluster. It does not block.
-	Links() map[record.ServerID]LinkState
+	// View returns the cluster's servers. It does not block.
+	View() directory.View
 	// Profile returns another server's profile from the directory, and ProfileChanged has this server's entered
-	// there. Announced and Remembered enter what a peer of 0.2.0 has sent, and what a file of 0.2.0 holds. None blocks.
+	// there. Remembered enters one from a file of 0.2.0. None blocks.
 	Profile(record.ServerID) Profile
 	ProfileChanged()
-	Announced(record.ServerID, Profile)
 	Remembered(record.ServerID, Profile)
-	// Ask sends a request to the Healer of another server.
-	Ask(ctx context.Context, to record.ServerID, q Request) (Reply, error)
 	// Promote asks another server to become the master of the volume with that id.
 	Promote(ctx context.Context, to record.ServerID, name string, id record.VolumeID) (client.PromoteReport, error)
 	Volumes() []Volume
 	// Unserved names the volumes that are on disk but not running.
 	Unserved() []string
-	// Entry returns a volume's catalog entry, which outlasts its removal.
-	Entry(record.VolumeID) (datadir.Entry, bool)
 	// Load returns the server's load by its book and, if it can take no further volume, the reason. If volume is not
 	// zero, the space of its former copy counts as free, and Load.Kept is set.
 	Load(volume record.VolumeID) (load placement.Load, unfit string)
-	// Evict stops the local copy and keeps it as a removed volume. It fails while the members need one of its snapshots.
-	Evict(context.Context, Volume) error
 	// Go runs f in a goroutine that the server waits for, unless the server is stopping.
 	Go(f func(context.Context))
 	Event(client.StateChange)
 }
-
-// LinkState is the connection to another server.
-type LinkState struct {
-	Session uint64 // 0: down
-	Mute    string // why it carries no requests of this package, or ""
-}
-
-// The values of Link.Mute.
-const (
-	MuteOld   = "older version"
-	MutePlain = "link without TLS"
-)
 
 // Volume is a volume that runs on this server.
 type Volume interface {

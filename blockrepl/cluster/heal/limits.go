@@ -53,9 +53,8 @@ const (
 	warmTimeouts      = 2  // an arbiter collects requests before its first grant
 	busyTimeouts      = 2  // the longest backoff while the suitable servers are busy
 	retryTimeouts     = 30 // the longest backoff after other failures
-	orphanTimeouts    = 8  // the backoff of confirmReplaced from which an evicted copy counts as orphaned
+	orphanTimeouts    = 8  // how long an evicted copy waits before it counts as orphaned
 	inviteTimeouts    = 5  // the chosen server may take to add the volume
-	steadyTimeouts    = 5  // an arbiter's link must last, or the next server takes the office
 	startupTimeouts   = 10 // a server adopts the absences that its peers have counted
 	firstLookTimeouts = 2  // a new master watches an absent member before it calls it stalled
 	activeParts       = 4  // looks per peer_timeout while moves are due or under way

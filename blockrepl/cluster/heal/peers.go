@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -54,7 +55,7 @@ type stored struct {
 
 // peer is the state of another server.
 type peer struct {
-	LinkState
+	directory.Link
 	since     time.Duration     // when the link last came up or went down, or when this server started
 	lasted    time.Duration     // how long its previous link was up; 0: there was none
 	returned  bool              // this link ended a noticeable absence
@@ -72,7 +73,7 @@ type peer struct {
 	worked          time.Duration // when Resyncs.Work last changed
 }
 
-func (p *peer) reachable() bool { return p.Session != 0 && p.Mute == "" }
+func (p *peer) reachable() bool { return p.Session != 0 && !p.Plain }
 
 // Profile returns the last known profile of a server, which may be this one.
 func (h *Healer) Profile(id record.ServerID) Profile {
@@ -127,15 +128,18 @@ func (h *Healer) ProfilesChanged() {
 func (h *Healer) watchLinks() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	links, now := h.Host.Links(), h.Clock()
-	for id, l := range links {
-		p := h.peers[id]
+	view, now := h.Host.View(), h.Clock()
+	for _, s := range view {
+		if s.Self {
+			continue
+		}
+		id, l, p := s.ID, directory.Link{Session: s.Session, Plain: s.Plain}, h.peers[s.ID]
 		if p == nil {
 			p = &peer{since: now}
 			h.peers[id] = p
 		}
-		if p.LinkState != l {
-			next := peer{LinkState: l, since: now, lasted: p.lasted, diskTags: p.diskTags, leaving: p.leaving}
+		if p.Link != l {
+			next := peer{Link: l, since: now, lasted: p.lasted, diskTags: p.diskTags, leaving: p.leaving}
 			if p.Session != 0 {
 				next.lasted = max(now-p.since, 1)
 				h.relapseLocked(id)
@@ -144,7 +148,7 @@ func (h *Healer) watchLinks() {
 			*p = next
 			h.changedLocked()
 		}
-		if p.reachable() && id.Compare(h.ID) < 0 && !h.Host.Profile(id).Door {
+		if s.Works() && id.Compare(h.ID) < 0 {
 			h.slots.first = false
 		}
 		if l.Session != 0 && h.stored.Orders[id] != 0 {
@@ -153,7 +157,7 @@ func (h *Healer) watchLinks() {
 		}
 	}
 	for id := range h.peers {
-		if _, ok := links[id]; !ok { // it was retired
+		if _, ok := view.Of(id); !ok { // it was retired
 			delete(h.peers, id)
 			delete(h.avoid, id)
 			delete(h.stored.Orders, id)
@@ -162,7 +166,7 @@ func (h *Healer) watchLinks() {
 	}
 }
 
-// runAnnouncer sends the absences over new links, and this server's profile for peers of 0.2.0.
+// runAnnouncer sends the absences over new links.
 // It is separate from the main loop, which must not
 // wait for a frozen peer.
 func (h *Healer) runAnnouncer(ctx context.Context) {
@@ -195,19 +199,19 @@ func (h *Healer) runSaver(ctx context.Context) {
 
 func (h *Healer) announce(ctx context.Context) {
 	h.mu.Lock()
-	profile, revision, sessions := h.profileLocked(h.ID), h.revision, map[record.ServerID]uint64{}
+	revision, sessions := h.revision, map[record.ServerID]uint64{}
 	for id, p := range h.peers {
 		if p.reachable() && p.announced != p.Session && h.Clock() >= p.retry.at {
 			p.retry.extend(h.Clock(), h.PeerTimeout, retryTimeouts*h.PeerTimeout)
 			sessions[id] = p.Session
 		}
 	}
-	q := Request{Do: doAnnounce, Profile: profile, DiskTags: h.diskTags, Leaving: h.leaving}
+	q := announcement{DiskTags: h.diskTags, Leaving: h.leaving}
 	if len(sessions) > 0 && h.heals {
 		q.Absences = h.absencesLocked(h.Clock())
 	}
 	h.mu.Unlock()
-	replies, _ := h.askAll(ctx, slices.Collect(maps.Keys(sessions)), q)
+	replies := askAll(ctx, h, announceRoute, slices.Collect(maps.Keys(sessions)), q).Answers()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for id := range replies {
@@ -253,20 +257,11 @@ func (h *Healer) setDraining(on bool) {
 	}
 }
 
-// reachable returns this server and the peers that can answer requests, by id. Doors lead and hold nothing, so
+// reachable returns the servers that can answer calls, by id. Doors lead and hold nothing, so
 // they are left out.
 func (h *Healer) reachable() []record.ServerID {
 	h.watchLinks()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	list := []record.ServerID{h.ID}
-	for id, p := range h.peers {
-		if p.reachable() && !h.Host.Profile(id).Door {
-			list = append(list, id)
-		}
-	}
-	slices.SortFunc(list, record.ServerID.Compare)
-	return list
+	return h.Host.View().Where(directory.Seen.Works)
 }
 
 // serversLocked returns all servers except doors, without their loads.
@@ -278,10 +273,13 @@ func (h *Healer) serversLocked() (list []placement.Server) {
 	}
 	add(h.ID, h.diskTags, "")
 	for id, p := range h.peers {
-		if p.Session == 0 {
+		switch {
+		case p.Session == 0:
 			add(id, p.diskTags, "no link")
-		} else {
-			add(id, p.diskTags, p.Mute)
+		case p.Plain:
+			add(id, p.diskTags, "link without TLS")
+		default:
+			add(id, p.diskTags, "")
 		}
 	}
 	slices.SortFunc(list, func(a, b placement.Server) int { return cmp.Compare(a.ID, b.ID) })
@@ -295,7 +293,7 @@ func (h *Healer) Survey(ctx context.Context) []placement.Server {
 
 // surveyFor is Survey for a new member of a volume; see Host.Load.
 func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placement.Server {
-	replies, _ := h.askAll(ctx, h.reachable(), Request{Do: doLoad, Reservation: Reservation{Volume: volume}})
+	replies := askAll(ctx, h, loadRoute, h.reachable(), loadQuery{For: Reservation{Volume: volume}}).Answers()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var list []placement.Server
@@ -307,7 +305,7 @@ func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placem
 			r.Profile.Cordoned, r.Profile.Maintenance = known.Cordoned, known.Maintenance
 			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, cmp.Or(r.Profile.unfit(), r.Unfit)
 		} else {
-			s.Away = h.profileLocked(id).unfit() == "" && h.peers[id] != nil && h.peers[id].Mute == ""
+			s.Away = h.profileLocked(id).unfit() == "" && h.peers[id] != nil && !h.peers[id].Plain
 			s.Unfit = cmp.Or(s.Unfit, "no answer on its link")
 		}
 		if !r.Profile.Door {

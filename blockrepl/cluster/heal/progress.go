@@ -58,7 +58,7 @@ func (h *Healer) advancedLocked(now time.Duration, l *ledVolume, p *replica.Peer
 	case looping: // it repeats the steps below in each of its lives
 	case closer, member.Role == roster.Witness && member.Votes && p.State == health.Live:
 		g.at = now
-	case p.State == health.Resync && server.Mute != "": // its link carries no requests of this package
+	case p.State == health.Resync && server.Plain: // it cannot be asked
 		g.at = now
 	case p.State == health.Resync:
 		g.at = max(g.at, server.worked)
@@ -105,20 +105,17 @@ func (h *Healer) pollResyncsLocked(ctx context.Context, now time.Duration) {
 }
 
 func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) {
-	reply, err := h.ask(ctx, id, Request{Do: doLoad, Resyncs: true})
+	reply, err := ask(ctx, h, loadRoute, id, loadQuery{Resyncs: true})
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p.polling = false
-	switch {
-	case err != nil:
-	case reply.Resyncs == nil: // a server of 0.2.0 gets the benefit of the doubt
-		p.worked = h.Clock()
-	default:
-		if p.polled && reply.Resyncs.Work != p.resyncs.Work {
-			p.worked = h.Clock()
-		}
-		p.resyncs, p.polled = *reply.Resyncs, true
+	if err != nil || reply.Resyncs == nil {
+		return
 	}
+	if p.polled && reply.Resyncs.Work != p.resyncs.Work {
+		p.worked = h.Clock()
+	}
+	p.resyncs, p.polled = *reply.Resyncs, true
 }
 
 // resyncs answers a poll.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -23,7 +24,7 @@ func (s *stage) resync(d time.Duration) (last Decision) {
 }
 
 func (s *stage) reconnect(name string) {
-	s.links[id(name)] = LinkState{Session: s.links[id(name)].Session + 1}
+	s.links[id(name)] = directory.Link{Session: s.links[id(name)].Session + 1}
 }
 
 func TestCatchUpIsProgressOnlyWhileTheLagShrinks(t *testing.T) {
@@ -76,7 +77,7 @@ func TestSteadyResyncIsSparedAfterEarlierReboots(t *testing.T) {
 func TestOlderWitnessIsNamedAsTheObstacleToASwap(t *testing.T) {
 	s := newStage(t)
 	s.run(0, 0)
-	s.reply = Reply{Unfit: "has a former copy"}
+	s.reply = offer{Unfit: "has a former copy"}
 	_, err := s.h.invite(context.Background(), s.h.led[s.ID()], roster.Move{From: id("c"), To: id("b"), Cause: roster.Heal}, Reservation{})
 	if err == nil || !strings.Contains(err.Error(), "upgrade it") {
 		t.Errorf("got %v", err)

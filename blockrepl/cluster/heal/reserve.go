@@ -28,7 +28,7 @@ type Reservation struct {
 	Number uint64       `json:"number,omitempty"`
 	// Witness is set if the server is the volume's witness, and is to become a copy.
 	Witness bool `json:"witness,omitempty"`
-	// Tags, SizeBytes and Heal choose the disk of a copy; see placement.Request. Masters of 0.2.0 send none of them.
+	// Tags, SizeBytes and Heal choose the disk of a copy; see placement.Request.
 	Tags      []string `json:"tags,omitempty"`
 	SizeBytes int64    `json:"size_bytes,omitempty"`
 	Heal      bool     `json:"heal,omitempty"`
@@ -50,7 +50,11 @@ func (h *Healer) endTurnLocked(volume record.VolumeID) {
 
 // load returns this server's profile and load, less the space that it has promised. The free space includes a
 // former copy of the given volume, which a new copy would overwrite.
-func (h *Healer) load(volume record.VolumeID) (r Reply) {
+func (h *Healer) load(_ context.Context, q loadQuery) (r offer, err error) {
+	if q.Resyncs {
+		r.Resyncs = h.resyncs()
+	}
+	volume := q.For.Volume
 	r.Load, r.Unfit = h.Host.Load(volume)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -58,11 +62,11 @@ func (h *Healer) load(volume record.VolumeID) (r Reply) {
 	if r.Load.Busy && !volume.IsZero() {
 		h.checkDisksLocked() // the turns of a hung disk never end, and masters must not queue for them
 	}
-	return r
+	return r, nil
 }
 
 // completeLocked adds to a reply what the Healer knows. The turn of the given volume does not count.
-func (h *Healer) completeLocked(r *Reply, volume record.VolumeID) {
+func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 	turns := len(h.turns)
 	if h.turns[volume] != nil {
 		turns--
@@ -77,8 +81,8 @@ func (h *Healer) completeLocked(r *Reply, volume record.VolumeID) {
 }
 
 // reserve is load, but if the reply is neither unfit nor busy, the volume now has a turn and its space.
-func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
-	refusal := cmp.Or(h.checkDisks(ctx), h.makeWay(ctx, want))
+func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
+	refusal := cmp.Or(h.checkDisks(ctx), h.checkNotRunning(ctx, want))
 	r.Load, r.Unfit = h.Host.Load(want.Volume)
 	r.Swaps = true
 	t := h.beginTurn(&r, want, refusal)
@@ -107,7 +111,7 @@ func (h *Healer) reserve(ctx context.Context, want *Reservation) (r Reply) {
 }
 
 // beginTurn completes the reply. It returns the volume's new turn, or nil if the reply is unfit or busy.
-func (h *Healer) beginTurn(r *Reply, want *Reservation, refusal error) *turn {
+func (h *Healer) beginTurn(r *offer, want *Reservation, refusal error) *turn {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.endTurnLocked(want.Volume)
@@ -122,16 +126,11 @@ func (h *Healer) beginTurn(r *Reply, want *Reservation, refusal error) *turn {
 	return h.turns[want.Volume]
 }
 
-// makeWay returns an error if the volume still runs here. A copy that was replaced is set aside first.
-func (h *Healer) makeWay(ctx context.Context, want *Reservation) error {
-	running := func() []observed {
-		return slices.DeleteFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return o.status.Blank || want.Witness })
-	}
-	if list := running(); len(list) > 0 {
-		h.confirmReplaced(ctx, list)
-		if len(running()) > 0 {
-			return errors.New("has a former copy") // the operator removed it from the volume, and decides about the data
-		}
+// checkNotRunning returns an error if a copy of the volume still runs here. One that was replaced is about to be set
+// aside. If the operator removed it from the volume, the operator decides about its data.
+func (h *Healer) checkNotRunning(ctx context.Context, want *Reservation) error {
+	if !want.Witness && slices.ContainsFunc(observe(ctx, h.find(want.Volume)), func(o observed) bool { return !o.status.Blank }) {
+		return errors.New("has a former copy")
 	}
 	return nil
 }
@@ -180,7 +179,7 @@ func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
 	unbooked, booked := map[record.VolumeID]bool{}, sync.OnceValue(h.Book.Bookings)
 	for _, o := range volumes {
 		master := o.status.Config.Master()
-		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || p.Session == 0 || p.Mute != "" || h.booking {
+		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || !p.reachable() || h.booking {
 			continue
 		}
 		if !booked()[o.ID()].Data {
@@ -193,10 +192,10 @@ func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
 	h.booking = true
 	slices.SortFunc(masters, record.ServerID.Compare)
 	h.tasks.Go(func() {
-		replies, _ := h.askAll(ctx, slices.Compact(masters), Request{Do: doReport, Query: Query{Member: h.ID}}) // the next round asks again
+		replies := askAll(ctx, h, reportRoute, slices.Compact(masters), Query{Member: h.ID}).Answers() // the next round asks again
 		disks := h.diskOfEach()
 		for _, r := range replies {
-			for _, v := range r.Report.Led {
+			for _, v := range r.Led {
 				if unbooked[v.ID] && disks[v.ID] != "" {
 					h.Book.Expect(v.ID, disks[v.ID], v.DataBytes)
 				}

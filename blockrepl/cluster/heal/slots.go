@@ -9,12 +9,13 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Step 3 of a heal: the master waits for a slot, so that few copies run at a time and the most urgent go first.
 
-// slots limits the moves of the whole cluster. The connected server with the lowest id is the arbiter.
+// slots limits the moves of the whole cluster. The acting server (directory.View) is the arbiter.
 //
 // The arbiter stores nothing: masters repeat their requests while they have moves, and a new arbiter collects
 // those before it grants anything. Each side of a partition has its own arbiter, which costs only bandwidth.
@@ -111,7 +112,7 @@ func (o *observed) caughtUp(id record.ServerID) bool {
 // startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not
 // answer, the next round retries; a frozen one loses its links, and with them its office.
 func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
-	reply, err := h.ask(ctx, h.arbiter(), Request{Do: doSlots, SlotRequest: c})
+	granted, err := ask(ctx, h, slotsRoute, h.Host.View().Acting().ID, c)
 	if err != nil {
 		h.Logger.Debug("no slots for moves", "err", err)
 		return
@@ -119,21 +120,15 @@ func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, id := range c.Wanted {
-		if slices.Contains(reply.Granted, id) {
+		if slices.Contains(granted, id) {
 			h.goLocked(ctx, h.led[id], h.start)
 		}
 	}
 }
 
-// arbiter returns the connected server with the lowest id. It skips one in a crash loop, which would never finish
-// its warm-up.
-func (h *Healer) arbiter() record.ServerID {
-	list := h.reachable()
+// grant is the arbiter's side of startGranted.
+func (h *Healer) grant(ctx context.Context, c SlotRequest) ([]record.VolumeID, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	steady := steadyTimeouts * h.PeerTimeout
-	return list[slices.IndexFunc(list, func(id record.ServerID) bool { // this server always qualifies
-		p := h.peers[id]
-		return p == nil || p.lasted == 0 || p.lasted >= steady || h.Clock()-p.since >= steady
-	})]
+	return h.slots.request(h.Clock(), relay.CallOf(ctx).From, c, h.settings.MovesPerCluster), nil
 }

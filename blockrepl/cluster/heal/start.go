@@ -58,14 +58,12 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 			return err
 		}
 	}
-	servers, err := h.candidates(ctx, l)
-	if err != nil {
-		return err
-	}
+	servers := h.candidates(ctx, l)
 	v := l.describe()
 	v.DataBytes = l.DataBytes()
 	leaver := l.decision.Leaver
 	leaver.Heal = l.decision.Rank > RankPlanned
+	var err error
 	for range startTries {
 		var step placement.Step
 		if step, err = v.Replace(servers, leaver, h.rng()); err != nil {
@@ -96,22 +94,18 @@ func (h *Healer) start(ctx context.Context, l *ledVolume) error {
 }
 
 // candidates surveys the servers, and marks those that this move must not use.
-func (h *Healer) candidates(ctx context.Context, l *ledVolume) ([]placement.Server, error) {
+func (h *Healer) candidates(ctx context.Context, l *ledVolume) []placement.Server {
 	servers := h.surveyFor(ctx, l.ID())
 	h.mu.Lock()
 	planned := h.balancing[l.ID()].To
 	h.mu.Unlock()
 	for i := range servers {
 		s := &servers[i]
-		id := record.MustServerID(s.ID)
-		switch _, member := l.status.Config.Member(id); {
-		case member && s.Unfit == MuteOld: // as the next master it would forget the move
-			return nil, fmt.Errorf("server %s runs an older version", id)
-		case l.decision.Move.Cause == roster.Balance && id != planned:
+		if l.decision.Move.Cause == roster.Balance && record.MustServerID(s.ID) != planned {
 			s.Unfit, s.Full = "not planned", false
 		}
 	}
-	return servers, nil
+	return servers
 }
 
 // invite reserves space on the move's new server, and has it add the volume or, if it is the witness, try out an
@@ -121,12 +115,9 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 	from, _ := r.Member(m.From)
 	_, witness := r.Member(m.To)
 	want.Volume, want.Epoch, want.Number, want.Witness = l.ID(), r.Epoch, r.Number, witness
-	reply, err := h.ask(ctx, m.To, Request{Do: doReserve, Reservation: want})
+	reply, err := ask(ctx, h, reserveRoute, m.To, want)
 	switch {
 	case err != nil:
-	case witness && !reply.Swaps:
-		h.release(ctx, l, m.To)
-		return "", errors.New("older version, whose witness cannot become a copy: upgrade it")
 	case reply.Unfit != "":
 		return "", errors.New(reply.Unfit)
 	case reply.Load.Busy:
@@ -156,7 +147,7 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 }
 
 func (h *Healer) release(ctx context.Context, l *ledVolume, at record.ServerID) {
-	_, _ = h.ask(ctx, at, Request{Do: doRelease, Reservation: Reservation{Volume: l.ID()}}) // otherwise it expires
+	_, _ = ask(ctx, h, releaseRoute, at, Reservation{Volume: l.ID()}) // otherwise it expires
 }
 
 func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warning string) error {

@@ -238,10 +238,10 @@ func (l *Volumes) lacking(ctx context.Context, e *datadir.Entry, servers []recor
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
 	for _, id := range without(servers, l.ID) {
-		if !l.Server.Linked(id) {
+		if !l.answers(id) {
 			continue
 		}
-		if a, err := l.ask(ctx, id, Request{Do: partHas, Entry: *e}); err == nil && !a.Has {
+		if a, err := hasPart.Call(ctx, l.Relay, id, subject{*e}); err == nil && !a.Has {
 			n++
 		}
 	}

@@ -5,11 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -128,16 +129,11 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 		return nil, err
 	}
 	d, _ := l.listing(id)
-	var old sync.WaitGroup
-	var oldApplied []record.ServerID
-	old.Go(func() { oldApplied = l.notifyMute(ctx, id) })
 	d.Removal = 0 // a server of 0.3.0 would reject the field; the others get it from the directory
-	q := Request{Do: partFollow, Entry: datadir.Entry{Name: d.Name, UUID: id}, Listing: &d}
-	for from := range l.poll(ctx, slices.DeleteFunc(d.MemberIDs(), l.Directory.IsMute), q) {
+	for from := range poll(ctx, l, followPart, d.MemberIDs(), listedEntry{named(d.Name, id), &d}) {
 		applied = append(applied, from)
 	}
-	old.Wait()
-	return append(slices.Concat(applied, oldApplied), l.ID), nil
+	return append(applied, l.ID), nil
 }
 
 // unfinished returns the error of a step that follows the decision of a change, or nil. That is no refusal, because the
@@ -201,17 +197,20 @@ func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
 }
 
 // atMaster finds a volume's master. If that is another server which can decide a command, it passes q on.
-func (l *Volumes) atMaster(ctx context.Context, q Request) (at Location, a Answer, passed bool, err error) {
+func (l *Volumes) atMaster(ctx context.Context, rt relay.Route[order, decision], q order) (at Location, a decision, passed bool, err error) {
 	at = l.find(ctx, q.Entry.Name, q.Entry.UUID, fromMaster)
 	if !at.Leased {
 		l.refresh(ctx, "", q.Entry.UUID)
 		at = l.improve(ctx, l.newMembers(&at, q.Entry.UUID), q.Entry.Name, q.Entry.UUID, at, fromMaster)
 	}
-	if q.Passed || at.rank() < fromMember || at.Source != at.Master || at.Master == l.ID || l.Directory.IsMute(at.Master) {
+	if q.Passed || at.rank() < fromMember || at.Source != at.Master || at.Master == l.ID || l.Directory.Sees(at.Master).Plain {
 		return at, a, false, nil
 	}
 	q.Passed = true
-	a, err = l.ask(ctx, at.Master, q)
+	a, err = rt.Call(ctx, l.Relay, at.Master, q)
+	if _, lost := errors.AsType[*relay.NoReplyError](err); lost {
+		err = fmt.Errorf("%w: %w; the command may still take effect; to find out: blockrepl volume list", replica.ErrUnknown, err)
+	}
 	return at, a, true, err
 }
 

@@ -23,22 +23,19 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 	d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
 	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
 		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
-	listed := !l.Directory.IsMute(e.Servers[0]) // a master without the directory would not keep the entry current
 	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, force)
 	if err != nil {
 		return err
 	}
-	if listed { // or the master would list it by itself, like a volume from before the directory
-		l.Directory.Tell(ctx, founders(&e), d.Entry())
-	}
-	if err = l.createOnFounders(ctx, e, force); err == nil && listed {
+	l.Directory.Tell(ctx, founders(&e), d.Entry()) // or the master would list it by itself, like a volume from before the directory
+	if err = l.createOnFounders(ctx, e, force); err == nil {
 		d.State = core.Living
 		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
 		if err = l.agree(ctx, d, force); err == nil {
 			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
 		}
 	}
-	if err != nil || !listed {
+	if err != nil {
 		release()
 	}
 	return err
@@ -47,23 +44,15 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 // createOnFounders creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
 // leaves nothing behind; an unreachable server cleans up after BirthTimeout.
 func (l *Volumes) createOnFounders(ctx context.Context, e datadir.Entry, force bool) error {
-	release, err := l.reserve(ctx, e.Name, e.UUID)
-	if err != nil {
+	if err := l.CheckCreate(ctx, e, force); err != nil {
 		return err
 	}
-	defer release()
-	q := Request{Do: partCheck, Entry: e, Force: force, Template: e.Template}
-	all := founders(&e)
-	if _, err := l.askAll(ctx, all, q); err != nil {
-		return err
-	}
-	q.Do, q.Absent = partAdd, e.Absent
-	_, err = l.askAll(ctx, all, q) // each runs Volumes.add
+	q := founding{subject{e}, force, e.Absent, e.Template}
+	err := addPart.All(ctx, l.Relay, founders(&e), q).Err() // each runs Volumes.add
 	if err == nil {
-		q.Do = partAwait
-		_, err = l.askAll(ctx, l.usable(&e), q)
+		err = awaitPart.All(ctx, l.Relay, l.usable(&e), q).Err()
 	}
-	if err == nil || l.withdrawAll(q) {
+	if err == nil || l.withdrawAll(e) {
 		return nil // the creation may have committed at the last moment
 	}
 	return err
@@ -71,8 +60,7 @@ func (l *Volumes) createOnFounders(ctx context.Context, e datadir.Entry, force b
 
 // CheckCreate asks the founders of a new volume whether they could add it.
 func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, force bool) error {
-	_, err := l.askAll(ctx, founders(&e), Request{Do: partCheck, Entry: e, Force: force, Template: e.Template})
-	return err
+	return checkPart.All(ctx, l.Relay, founders(&e), founding{subject: subject{e}, Force: force, Template: e.Template}).Err()
 }
 
 // usable returns the servers that must be serving a new volume when the command returns: the master and the
@@ -107,15 +95,14 @@ func (l *Volumes) awaitUse(ctx context.Context, name string) error {
 
 // withdrawAll aborts a creation. Only the first server can commit it, so that server decides whether it is
 // too late. An unreachable server aborts on its own.
-func (l *Volumes) withdrawAll(q Request) (born bool) {
+func (l *Volumes) withdrawAll(e datadir.Entry) (born bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*l.PeerTimeout) // even if the caller has gone
 	defer cancel()
-	q.Do = partWithdraw
-	if a, err := l.ask(ctx, q.Entry.Servers[0], q); err == nil && a.Born {
+	if born, err := withdrawPart.Call(ctx, l.Relay, e.Servers[0], subject{e}); err == nil && born {
 		return true
 	}
-	if _, err := l.askAll(ctx, founders(&q.Entry)[1:], q); err != nil {
-		l.Logger.Warn("a server still has the volume that could not be created; it will remove it by itself", "volume", q.Entry.Name, "err", err)
+	if err := withdrawPart.All(ctx, l.Relay, founders(&e)[1:], subject{e}).Err(); err != nil {
+		l.Logger.Warn("a server still has the volume that could not be created; it will remove it by itself", "volume", e.Name, "err", err)
 	}
 	return false
 }

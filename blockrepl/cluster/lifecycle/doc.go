@@ -13,7 +13,7 @@
 // changes are numbered, and the entry with the higher number wins.
 //
 //	volumes.go  Volumes: the entries of one server, and locks on names
-//	part.go     requests between servers
+//	part.go     calls between servers
 //	identify.go Identify: which volume has a name
 //	find.go     Locate: which servers have a volume
 //	claim.go    taking a name at a majority of the cluster
@@ -28,7 +28,7 @@
 //	namesakes.go which of several removed volumes had a name last
 //	keeper.go   lists volumes in the directory, and notices where this server lags behind it
 //	follow.go   applies the directory to this server's copy
-//	wire4.go    peers and volumes without the directory
+//	unlisted.go volumes that the directory lacks
 //	invite.go   a server that is to become a member
 //	rejoin.go   a server that lost its disk, or has missed that
 //	files.go    renaming and deleting images

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"iter"
 	"slices"
-	"sync"
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -19,7 +17,7 @@ import (
 // Location is one server's answer to the question which servers have a volume.
 type Location struct {
 	Name    string            `json:"name"`
-	ID      record.VolumeID   `json:"id,omitzero"` // zero before its creation, and from a server of wire 3
+	ID      record.VolumeID   `json:"id,omitzero"` // zero before its creation
 	Members []record.ServerID `json:"members"`     // witnesses included
 	Master  record.ServerID   `json:"master,omitzero"`
 	Epoch   record.Epoch      `json:"epoch,omitzero"`
@@ -98,7 +96,7 @@ func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeI
 	switch {
 	case !listed:
 		return l.doubt(ctx, "there is a volume "+name)
-	case d.State == core.Living && !slices.ContainsFunc(d.MemberIDs(), l.Server.Linked):
+	case d.State == core.Living && !slices.ContainsFunc(d.MemberIDs(), l.answers):
 		return errUnreachable(&d)
 	}
 	return nil
@@ -139,15 +137,15 @@ func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name s
 	if best.rank() >= enough {
 		return best
 	}
-	for from, a := range l.poll(ctx, servers, Request{Do: partFind, Entry: datadir.Entry{Name: name, UUID: id}}) {
-		at := a.located(from, name, id)
+	for from, a := range poll(ctx, l, findPart, servers, named(name, id)) {
+		at := a.Location
 		if l.Directory.Merge(from, a.Entries) != nil || id.IsZero() && l.isListed(at.ID) { // only the directory names a volume that it lists
 			continue
 		}
 		if at.outranks(&best) {
 			best = at
 		}
-		if best.rank() >= enough || best.Usable && l.Directory.IsMute(best.Master) {
+		if best.rank() >= enough {
 			break
 		}
 	}
@@ -155,7 +153,7 @@ func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name s
 }
 
 // locationHere returns this server's knowledge of a running volume. It asks the volume's loop, which may hang,
-// whether it is usable only with life, or if the master is mute: without TLS that one answers no request.
+// whether it is usable only with life, or if the master is mute: that one answers no call.
 func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Location {
 	st := v.State()
 	l.publish(v, &st)
@@ -164,7 +162,7 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 	if d, _ := l.listing(at.ID); l.isFormer(&d, &st) {
 		return Location{Name: d.Name, ID: d.ID, Members: d.MemberIDs(), Master: d.Master(), Source: l.ID}
 	}
-	if (life || l.Directory.IsMute(at.Master)) && !at.Usable || st.Roster.IsZero() {
+	if (life || l.Directory.Sees(at.Master).Mute) && !at.Usable || st.Roster.IsZero() {
 		ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout/4)
 		defer cancel()
 		if life, err := v.Life(ctx); err == nil {
@@ -174,8 +172,19 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 	return at
 }
 
-// answerFind is this server's answer to partFind.
-func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeID) (a Answer) {
+// finding answers findPart.
+type finding struct {
+	Has      bool              `json:"has,omitempty"` // a running volume has the name
+	Location Location          `json:"location,omitzero"`
+	Entries  []core.Entry      `json:"entries,omitempty"` // of the directory
+	Removed  bool              `json:"removed,omitempty"` // a removed volume or a former copy has the name
+	Entry    *datadir.Entry    `json:"entry,omitempty"`   // the one that can be restored
+	Kept     []record.VolumeID `json:"kept,omitempty"`    // see keptUnder
+	Stopped  bool              `json:"stopped,omitempty"` // see fateOf
+	Deleted  bool              `json:"deleted,omitempty"`
+}
+
+func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeID) (a finding) {
 	v := l.Server.Volume(name)
 	a.Has = v != nil
 	if !id.IsZero() {
@@ -198,7 +207,7 @@ func (l *Volumes) answerFind(ctx context.Context, name string, id record.VolumeI
 	if removed {
 		a.Entry, a.Kept = &last, l.keptUnder(name)
 	}
-	l.answerWire4(&a, name, id)
+	a.Stopped, a.Deleted = l.fateOf(id)
 	return a
 }
 
@@ -208,7 +217,7 @@ func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id rec
 		at, err := l.Locate(ctx, name, record.VolumeID{})
 		return at.Source, err == nil && at.Source != l.ID
 	}
-	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
+	for from, a := range poll(ctx, l, findPart, l.others(), named(name, record.VolumeID{})) {
 		if a.Entry != nil {
 			return from, true
 		}
@@ -217,35 +226,4 @@ func (l *Volumes) Holder(ctx context.Context, name string, removed bool) (id rec
 		}
 	}
 	return id, ok
-}
-
-// poll asks the linked peers among servers in parallel, and yields their answers as they arrive. It skips peers
-// that fail or take longer than the peer timeout, so one hung server cannot hide the others.
-func (l *Volumes) poll(ctx context.Context, servers []record.ServerID, q Request) iter.Seq2[record.ServerID, Answer] {
-	type reply struct {
-		from record.ServerID
-		Answer
-		err error
-	}
-	return func(yield func(record.ServerID, Answer) bool) {
-		var all sync.WaitGroup
-		defer all.Wait()
-		ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
-		defer cancel()
-		replies, asked := make(chan reply, len(servers)), 0
-		for _, id := range servers {
-			if id != l.ID && l.Server.Linked(id) {
-				asked++
-				all.Go(func() {
-					a, err := l.ask(ctx, id, q)
-					replies <- reply{id, a, err}
-				})
-			}
-		}
-		for range asked {
-			if r := <-replies; r.err == nil && !yield(r.from, r.Answer) {
-				return
-			}
-		}
-	}
 }

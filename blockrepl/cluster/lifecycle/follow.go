@@ -41,7 +41,7 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	} else if !d.Has(l.ID) {
 		return l.becomeFormer(ctx, own)
 	}
-	e.Unacked = slices.DeleteFunc(slices.Clone(e.Members), func(id record.ServerID) bool { return l.answers(id) && !l.Directory.IsMute(id) })
+	e.Unacked = slices.DeleteFunc(slices.Clone(e.Members), func(id record.ServerID) bool { return l.answers(id) && !l.Directory.Sees(id).Mute })
 	if !e.IsRemoved() {
 		l.Server.GiveWay(e.Name)
 	}
@@ -172,12 +172,18 @@ func (l *Volumes) settlePending(ctx context.Context, id record.VolumeID) error {
 	return nil
 }
 
+// outcome is the result of applyChange.
+type outcome struct {
+	Entry *datadir.Entry `json:"entry,omitempty"`
+	Taken bool           `json:"taken,omitempty"` // another volume here has the name
+}
+
 // applyChange gives this server's copy the name and state of e, if due accepts its present entry. It returns the
 // resulting entry.
-func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool, due func(own *datadir.Entry) bool) (a Answer, err error) {
+func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool, due func(own *datadir.Entry) bool) (a outcome, err error) {
 	own, here := l.own(e.UUID)
 	if _, known := l.Entry(e.UUID); !here || !known && !e.IsRemoved() && l.Server.ByID(e.UUID) == nil {
-		return Answer{Entry: e}, nil // nothing to change here
+		return outcome{Entry: e}, nil // nothing to change here
 	}
 	done, err := l.lockNames(ctx, own.Name, e.Name)
 	if err != nil {
@@ -189,10 +195,10 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool,
 	if known { // it may have changed meanwhile
 		own = now
 	} else if _, here := l.own(e.UUID); !here { // or have been deleted for good, and must not return as a removed volume
-		return Answer{Entry: e}, nil
+		return outcome{Entry: e}, nil
 	}
 	if own.IsRemoved() && len(own.Members) == 0 && !e.IsRemoved() {
-		return Answer{Entry: e}, nil // a former member's copy neither follows a rename nor overrules it
+		return outcome{Entry: e}, nil // a former member's copy neither follows a rename nor overrules it
 	}
 	if !due(&own) {
 		return a, nil

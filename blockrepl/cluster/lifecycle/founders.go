@@ -2,10 +2,10 @@ package lifecycle
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -22,8 +22,6 @@ func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
 	if len(silent) == 0 || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	present := withoutAll(serversOf(e), silent)
-	old := slices.IndexFunc(present, l.Server.NeedsAllMembers)
 	members := slices.Concat(roster.Members(roster.Copy, e.Servers...), roster.Members(roster.Witness, e.Witnesses...))
 	var why string
 	switch {
@@ -31,8 +29,6 @@ func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
 		why = "a new volume needs a majority of its members"
 	case filepath.IsAbs(e.Image): // it would overwrite whatever it finds there
 		why = "every server must examine the image " + e.Image + " first"
-	case old >= 0:
-		why = fmt.Sprintf("server %s runs an older version, which needs all members to create a volume", present[old])
 	}
 	if why != "" {
 		return fmt.Errorf("no link to server %s, and %s; start %[1]s, or choose other servers", roster.Names(silent), why)
@@ -50,19 +46,9 @@ func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
 func (l *Volumes) silent(ctx context.Context, e *datadir.Entry) (list []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	ids := without(founders(e), l.ID)
-	silent := make([]bool, len(ids))
-	var all sync.WaitGroup
-	for i, id := range ids {
-		all.Go(func() {
-			_, err := l.ask(ctx, id, Request{Do: partHas, Entry: datadir.Entry{Name: e.Name, UUID: e.UUID}})
-			silent[i] = err != nil && (ctx.Err() != nil || !l.Server.Linked(id))
-		})
-	}
-	all.Wait()
-	for i, id := range ids {
-		if silent[i] {
-			list = append(list, id)
+	for _, r := range hasPart.All(ctx, l.Relay, without(founders(e), l.ID), named(e.Name, e.UUID)) {
+		if errors.Is(r.Err, context.DeadlineExceeded) || r.Err != nil && !l.answers(r.From) {
+			list = append(list, r.From)
 		}
 	}
 	return list

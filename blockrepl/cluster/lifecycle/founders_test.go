@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -10,18 +9,13 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func TestHungMemberIsAbsentUnlessAFounderIsOld(t *testing.T) {
+func TestHungMemberIsAbsent(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		w.locked(func() { w.at(0).hung = true })
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
-		again := e
 		err := w.at(1).manager().Muster(t.Context(), &e)
 		if err != nil || roster.Names(e.Servers) != "b a c" || roster.Names(roster.IDs(e.Absent)) != "a" {
 			t.Errorf("servers %v, absent %v: %v", e.Servers, e.Absent, err)
-		}
-		w.locked(func() { w.at(2).old = true })
-		if err := w.at(1).manager().Muster(t.Context(), &again); err == nil || !strings.Contains(err.Error(), "c runs an older version") {
-			t.Errorf("beside an older server: %v", err)
 		}
 	})
 }
@@ -30,8 +24,8 @@ func TestHungMemberIsAbsentUnlessAFounderIsOld(t *testing.T) {
 func TestUndoneCreationIsNotRevivedByTheAbsentMember(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{7}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
-		q := Request{Do: partAdd, Entry: e, Absent: []roster.Server{{ID: w.at(2).id}}}
-		if _, err := w.at(1).manager().Part(t.Context(), e.Name, &q); err != nil {
+		q := founding{subject: subject{e}, Absent: []roster.Server{{ID: w.at(2).id}}}
+		if _, err := addPart.Call(t.Context(), w.at(1).run.relay, w.at(1).id, q); err != nil {
 			t.Fatal(err)
 		}
 		w.at(2).manager().Rejoin(Membership{Name: e.Name, ID: e.UUID, Members: w.ids(), Role: roster.Copy, Joined: true, Unproven: true})

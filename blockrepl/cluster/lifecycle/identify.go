@@ -60,20 +60,14 @@ func (l *Volumes) Identify(ctx context.Context, name string) (record.VolumeID, e
 	case !fresh:
 		return record.VolumeID{}, l.errUnconfirmed(name)
 	}
-	// A volume that the directory lacks may have the name, if its master does not keep the directory.
-	var here Location
-	if v := l.Server.ByID(id); v != nil && !id.IsZero() {
-		here = l.locationHere(ctx, v, len(l.mute()) > 0)
-	}
-	if err == nil && len(l.mute()) == 0 {
+	if err == nil {
 		return id, nil
 	}
-	switch at := l.search(ctx, name, record.VolumeID{}, here); {
-	case at.Usable || err != nil && at.rank() > fromNobody && !errors.Is(err, ErrUnconfirmed):
+	at := l.search(ctx, name, record.VolumeID{}, Location{}) // a volume that the directory lacks may have the name
+	if at.Usable || at.rank() > fromNobody && !errors.Is(err, ErrUnconfirmed) {
 		return at.ID, nil
-	default:
-		return id, err
 	}
+	return id, err
 }
 
 // Resolve is Identify for a client. A client that knows the id gets that volume if it has the name, even in a
@@ -108,12 +102,7 @@ func (l *Volumes) Resolve(ctx context.Context, name string, id record.VolumeID, 
 }
 
 func (l *Volumes) errUnconfirmed(name string) error {
-	var away []record.ServerID
-	for _, id := range l.Directory.Voters() {
-		if id != l.ID && !l.Server.Linked(id) {
-			away = append(away, id)
-		}
-	}
+	away := slices.DeleteFunc(l.Directory.Voters(), l.answers)
 	if len(away) == 0 {
 		return fmt.Errorf("server %s %w %s: the other servers do not answer; try again", l.ID, ErrUnconfirmed, name)
 	}
@@ -167,7 +156,7 @@ func (l *Volumes) confirm(ctx context.Context, name string) (byMaster record.Vol
 	masterless := make(chan struct{})
 	both.Go(func() {
 		at := l.find(ctx, name, proposed, fromMaster)
-		if now, err := l.Guess(name); err == nil && now == proposed && (at.Leased || at.Usable && l.Directory.IsMute(at.Master)) {
+		if now, err := l.Guess(name); err == nil && now == proposed && (at.Leased || at.Usable && l.Directory.Sees(at.Master).Mute) {
 			byMaster = proposed
 			cancel()
 		}
@@ -262,9 +251,6 @@ func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID)
 	}
 	return Presence{Silent: slices.DeleteFunc(d.MemberIDs(), l.answers)}
 }
-
-// answers reports whether a server is this one or has a link.
-func (l *Volumes) answers(id record.ServerID) bool { return id == l.ID || l.Server.Linked(id) }
 
 // aside is datadir.Entry.Aside.
 func aside(name string, id record.VolumeID) string { return name + "~" + id.String()[:8] }

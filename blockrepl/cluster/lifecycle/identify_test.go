@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -24,7 +25,9 @@ func TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt(t *testing.T) {
 			}
 		}
 		unknown, bystander := record.VolumeID{9}, w.at(4)
-		w.locked(func() { w.at(5).door, w.at(5).hung = true, true })
+		w.locked(func() { w.at(5).hung = true })
+		w.at(0).manager().Directory.Put((&core.Server{ID: w.at(5).id, Profile: core.Profile{Addr: "f:1", Door: true}}).Entry())
+		w.settle()
 		want("it runs", "vol0", e.UUID, false)
 		want("it runs, by name", "vol0", record.VolumeID{}, false)
 		want("only a door is silent", "vol0", unknown, true)
@@ -83,20 +86,6 @@ func TestRemovedVolumeKeepsItsNameUntilHalfOfItsMembersStop(t *testing.T) {
 		w.settle()
 		if err := w.at(3).manager().Available(t.Context(), "vol0"); err != nil || len(w.names()) > 0 {
 			t.Errorf("after their return: %v", err)
-		}
-	})
-}
-
-// Server c runs 0.2.0.
-func TestMemberWithoutTheDirectoryFollowsChanges(t *testing.T) {
-	inWorld(t, 1, 3, func(t *testing.T, w *world) {
-		w.locked(func() { w.at(2).old = true })
-		_, err := w.createAt(0)
-		if err = errors.Join(err, w.at(1).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil || w.at(2).run.Volume("vol9") == nil {
-			t.Fatalf("c has missed the rename: %v", err)
-		}
-		if _, err := w.at(1).manager().Remove(t.Context(), "vol9", false); err != nil || w.at(2).run.Volume("vol9") != nil {
-			t.Errorf("c has missed the removal: %v", err)
 		}
 	})
 }
@@ -166,7 +155,7 @@ func TestServerThatStartsAloneOpensTheVolumeThatItLeads(t *testing.T) {
 	})
 }
 
-// Without TLS a link carries neither the directory nor requests.
+// Without TLS a link to a server of 0.3.0 carries no calls.
 func TestSlaveOfAMuteMasterNeedsNoMajorityOfTheCluster(t *testing.T) {
 	inWorld(t, 1, 5, func(t *testing.T, w *world) {
 		e, _ := w.createAt(0)

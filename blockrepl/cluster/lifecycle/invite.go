@@ -39,11 +39,11 @@ func (l *Volumes) Invite(ctx context.Context, v Volume, id record.ServerID, role
 // invite sends the invitation. A server with a [[volume]] table for the volume needs none, and a server that is down
 // adds the volume when it returns (see Rejoin).
 func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roster, id record.ServerID, role roster.Role) error {
-	if id != l.ID && !l.Server.Linked(id) {
+	if !l.answers(id) {
 		return nil
 	}
 	if e.Table {
-		if a, err := l.ask(ctx, id, Request{Do: partFind, Entry: datadir.Entry{Name: e.Name}}); err != nil || a.Has {
+		if a, err := findPart.Call(ctx, l.Relay, id, named(e.Name, record.VolumeID{})); err != nil || a.Has || l.Directory.Sees(id).Plain {
 			return nil
 		}
 	}
@@ -55,36 +55,34 @@ func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 		*list = without(*list, id)
 	}
 	addServer(&e, id, role)
-	q := Request{Do: partHas, Entry: e}
-	if a, err := l.ask(ctx, id, q); err != nil || a.Has {
+	if a, err := hasPart.Call(ctx, l.Relay, id, subject{e}); err != nil || a.Has {
 		return err
 	}
-	q.Do = partAdd // it runs Volumes.add
-	_, err := l.ask(ctx, id, q)
+	_, err := addPart.Call(ctx, l.Relay, id, founding{subject: subject{e}}) // it runs Volumes.add
 	return err
 }
 
 // checkWitness returns an error if a witness could not open an image of e's size. The operator may overwrite an
 // existing image, and may choose a witness that cannot be asked.
 func (l *Volumes) checkWitness(ctx context.Context, e datadir.Entry, id record.ServerID, byOperator bool) error {
-	a, err := l.ask(ctx, id, Request{Do: partImage, Entry: e, Force: byOperator})
+	why, err := imagePart.Call(ctx, l.Relay, id, order{subject: subject{e}, Force: byOperator})
 	switch {
-	case a.NoImage != "":
-		return fmt.Errorf("%w: the witness %s cannot hold a copy: %s", ErrInUse, id, a.NoImage)
+	case why != "":
+		return fmt.Errorf("%w: the witness %s cannot hold a copy: %s", ErrInUse, id, why)
 	case byOperator && !errors.Is(err, context.DeadlineExceeded):
-		return nil // it is down, runs 0.2.0 or older, or rejects the request on this link
+		return nil // it is down, or its link lacks TLS
 	}
 	return err
 }
 
 // tryImage is the witness's part in checkWitness.
-func (l *Volumes) tryImage(ctx context.Context, e *datadir.Entry, overwrite bool) (why string, err error) {
+func (l *Volumes) tryImage(ctx context.Context, q order) (why string, err error) {
 	done, err := l.lockNames(ctx, "~trial") // no volume has that name
 	if err != nil {
 		return "", err
 	}
 	defer done()
-	if err := l.Server.TryImage(e, overwrite); err != nil {
+	if err := l.Server.TryImage(&q.Entry, q.Force); err != nil {
 		return err.Error(), nil
 	}
 	return "", nil

@@ -40,7 +40,7 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 		return // perhaps only this copy, which is about to stop
 	}
 	d := was
-	// A server of 0.2.0 renames a volume through the catalogs of its members.
+	// The catalog is ahead if the volume was renamed before its servers had a directory.
 	if !known && st.Serving || known && own.Change > d.Change && d.Has(l.ID) {
 		d.ID, d.Naming = id, namingOf(&own)
 	}
@@ -127,7 +127,7 @@ func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *volu
 		return choreDismiss
 	case d.Pending && d.Has(l.ID):
 		return choreSettle
-	case v != nil && len(d.Also) > 0 && l.frees(st):
+	case v != nil && len(d.Also) > 0 && st.Serving:
 		return choreFree
 	}
 	return 0

@@ -36,7 +36,7 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 	}
 	_ = l.Directory.RefreshRemoved(ctx, name) // the restore needs a majority anyway, unless it is forced
 	kept := map[record.ServerID][]record.VolumeID{l.ID: l.keptUnder(name)}
-	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partFind, Entry: datadir.Entry{Name: name}}) {
+	for from, a := range poll(ctx, l, findPart, l.others(), named(name, record.VolumeID{})) {
 		kept[from] = a.Kept
 		if a.Kept == nil && a.Entry != nil { // a server of 0.3.0 names only its last
 			kept[from] = []record.VolumeID{a.Entry.UUID}

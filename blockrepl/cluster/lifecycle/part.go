@@ -5,79 +5,141 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
-	"strings"
-	"sync"
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the server that coordinates a command. Does: runs one step of it on this server. Goes to: the
+// Comes from: the server that coordinates a command. Does: runs one part of it on this server. Goes to: the
 // other files of this package, and the reply.
 
-// Request asks one server to run a step of a command that involves several.
-type Request struct {
-	Do    string        `json:"do"`
-	Entry datadir.Entry `json:"entry"`
-	Force bool          `json:"force,omitempty"`
-	To    string        `json:"to,omitempty"` // another name for the volume
-	// Absent and Template are those of a new volume's Entry. Servers of 0.2.0 reject them.
-	Absent   []roster.Server  `json:"absent,omitempty"`
-	Template datadir.Template `json:"template,omitzero"`
-	// They reject these too. Passed is set if the sender takes the receiver for the master.
-	Passed  bool         `json:"passed,omitempty"`
-	Listing *core.Volume `json:"listing,omitempty"` // the volume's entry in the directory
-}
-
-// Values of Request.Do.
-const (
-	partCheck    = "check"    // could the volume be added?
-	partAdd      = "add"      // add it
-	partAwait    = "await"    // answer when clients can use it
-	partWithdraw = "withdraw" // abort its creation, unless committed
-	partHas      = "has"      // is it there?
-	partImage    = "image"    // could the witness open an image?
-	partUnused   = "unused"   // refuse while clients are attached
-	partNotify   = "hear"     // it was removed, restored or renamed
-	partRename   = "rename"   // decide its rename
-	partRemove   = "remove"   // decide its removal
-	partFollow   = "follow"   // apply its entry in the directory
-	partName     = "name"     // refuse where another volume has the name
-	partUses     = "uses"     // by which old names are clients attached?
-	partDiscard  = "discard"  // delete a removed one for good
-	partFind     = "find"     // is there one of this name, living or removed?
+// The parts. serveParts names the function behind each.
+var (
+	checkPart    = part[founding, relay.None]("check", "")     // could the volume be added?
+	addPart      = part[founding, relay.None]("add", "")       // add it
+	awaitPart    = part[founding, relay.None]("await", "")     // answer when clients can use it
+	withdrawPart = part[subject, bool]("withdraw", "born")     // abort its creation; true: too late
+	hasPart      = part[subject, having]("has", "")            // is it there?
+	imagePart    = part[order, string]("image", "no_image")    // why could the witness not open an image?
+	unusedPart   = part[subject, relay.None]("unused", "")     // refuse while clients are attached
+	hearPart     = part[subject, outcome]("hear", "")          // it was removed, restored or renamed
+	renamePart   = part[order, decision]("rename", "")         // decide its rename
+	removePart   = part[order, decision]("remove", "")         // decide its removal
+	followPart   = part[listedEntry, relay.None]("follow", "") // apply its entry in the directory
+	namePart     = part[order, relay.None]("name", "")         // refuse if another volume has the name To
+	usesPart     = part[subject, []string]("uses", "uses")     // by which old names are clients attached?
+	discardPart  = part[subject, relay.None]("discard", "")    // delete a removed one for good
+	findPart     = part[subject, finding]("find", "")          // is there one of this name, living or removed?
 )
 
-// Answer is the reply to a Request. Fields that do not apply to the request are zero. Only servers before 0.2.0
-// place volumes by FreeBytes and Leads.
-type Answer struct {
-	FreeBytes int64          `json:"free_bytes,omitempty"` // where the image would be
-	Leads     int            `json:"leads,omitempty"`      // volumes of which the server is master
-	Born      bool           `json:"born,omitempty"`       // too late to withdraw
-	Has       bool           `json:"has,omitempty"`
-	Removed   bool           `json:"removed,omitempty"` // one that can be restored
-	Taken     bool           `json:"taken,omitempty"`   // another volume or command here has the name
-	Uses      []string       `json:"uses,omitempty"`    // old names
-	Entry     *datadir.Entry `json:"entry,omitempty"`
-	Stopped   bool           `json:"stopped,omitempty"`  // the volume with the uuid is here, but does not run
-	Deleted   bool           `json:"deleted,omitempty"`  // it was removed while this server was a member
-	NoImage   string         `json:"no_image,omitempty"` // why the witness could not open one
-	Location  Location       `json:"location,omitzero"`
-	Entries   []core.Entry   `json:"entries,omitempty"` // of the directory
-	// Kept lists the restorable volumes of the name; see keptUnder.
-	Kept []record.VolumeID `json:"kept,omitempty"`
+// request is the request of any part.
+type request interface{ volume() *datadir.Entry }
+
+func part[Request request, Answer any](verb, out string) relay.Route[Request, Answer] {
+	name := func(q Request) string { return q.volume().Name }
+	// The directory confirms a name by asking the volume's master (rule N3), so that works without TLS too.
+	return relay.Route[Request, Answer]{Path: "/v1/volumes/{name}/part", Plain: verb == "find", Envelope: relay.Envelope[Request]{Verb: verb, Out: out, Name: name}}
 }
 
-// Part runs this server's step of a command that another server coordinates. The error names this server.
-func (l *Volumes) Part(ctx context.Context, name string, q *Request) (Answer, error) {
-	a, err := l.part(ctx, name, q)
-	if _, named := errors.AsType[serverError](err); err != nil && !named {
-		err = Errorf("server %s: %w", l.ID, err)
-	}
-	return a, err
+// subject is the volume that a part is about.
+type subject struct {
+	Entry datadir.Entry `json:"entry"`
+}
+
+func (s subject) volume() *datadir.Entry { return &s.Entry }
+
+func named(name string, id record.VolumeID) subject {
+	return subject{datadir.Entry{Name: name, UUID: id}}
+}
+
+// founding is a step of a creation. Absent and Template replace those of the entry.
+type founding struct {
+	subject
+	Force    bool             `json:"force,omitempty"`
+	Absent   []roster.Server  `json:"absent,omitempty"`
+	Template datadir.Template `json:"template,omitzero"`
+}
+
+func (q founding) volume() *datadir.Entry {
+	q.Entry.Absent, q.Entry.Template = q.Absent, q.Template
+	return &q.Entry
+}
+
+// order carries the operator's choices.
+type order struct {
+	subject
+	Force  bool   `json:"force,omitempty"`
+	To     string `json:"to,omitempty"`     // another name for the volume
+	Passed bool   `json:"passed,omitempty"` // the sender takes the receiver for the master
+}
+
+// listedEntry carries the volume's entry in the directory.
+type listedEntry struct {
+	subject
+	Listing *core.Volume `json:"listing,omitempty"`
+}
+
+// having answers hasPart.
+type having struct {
+	Has   bool           `json:"has,omitempty"`
+	Entry *datadir.Entry `json:"entry,omitempty"`
+}
+
+// decision is the master's answer to a rename or a removal.
+type decision struct {
+	Kept    bool         `json:"removed,omitempty"` // the removed volume can be restored
+	Entries []core.Entry `json:"entries,omitempty"` // of the directory
+}
+
+func (l *Volumes) serveParts() {
+	serve(l, checkPart, silently(l.check))
+	serve(l, addPart, silently(func(ctx context.Context, q founding) error {
+		l.noteInvitation(q.Entry.UUID)
+		return l.add(ctx, *q.volume(), false)
+	}))
+	serve(l, awaitPart, silently(l.awaitBirth))
+	serve(l, withdrawPart, func(ctx context.Context, q subject) (bool, error) { return l.withdraw(ctx, &q.Entry) })
+	serve(l, hasPart, l.answerHas)
+	serve(l, imagePart, l.tryImage)
+	serve(l, unusedPart, silently(l.checkUnused))
+	serve(l, hearPart, func(ctx context.Context, q subject) (outcome, error) { return l.hear(ctx, &q.Entry) })
+	serve(l, renamePart, func(ctx context.Context, q order) (decision, error) { return l.decided(q, false, l.rename(ctx, q)) })
+	serve(l, removePart, func(ctx context.Context, q order) (decision, error) {
+		kept, err := l.remove(ctx, q)
+		return l.decided(q, kept, err)
+	})
+	serve(l, followPart, silently(l.followListing))
+	serve(l, namePart, silently(l.checkName))
+	serve(l, usesPart, l.usedNames)
+	serve(l, discardPart, silently(func(ctx context.Context, q subject) error { return l.discardHere(ctx, &q.Entry) }))
+	findPart.Serve(l.Relay, func(ctx context.Context, q subject) (finding, error) {
+		return l.answerFind(ctx, q.Entry.Name, q.Entry.UUID), nil
+	})
+}
+
+// serve serves a part that needs the volume's uuid. Its errors name this server.
+func serve[Request request, Answer any](l *Volumes, rt relay.Route[Request, Answer], f func(context.Context, Request) (Answer, error)) {
+	rt.Serve(l.Relay, func(ctx context.Context, q Request) (a Answer, err error) {
+		if e := q.volume(); e.UUID.IsZero() {
+			err = fmt.Errorf("%w: volume %q has no uuid", ErrBadRequest, e.Name)
+		} else {
+			a, err = f(ctx, q)
+		}
+		if _, ok := errors.AsType[serverError](err); err != nil && !ok {
+			err = Errorf("server %s: %w", l.ID, err)
+		}
+		return a, err
+	})
+}
+
+// silently adapts a part that has no answer.
+func silently[Request any](f func(context.Context, Request) error) func(context.Context, Request) (relay.None, error) {
+	return func(ctx context.Context, q Request) (relay.None, error) { return relay.None{}, f(ctx, q) }
 }
 
 // serverError is an error whose text names the server that it is about.
@@ -85,134 +147,92 @@ type serverError struct{ error }
 
 func (e serverError) Unwrap() error { return e.error }
 
-// Errorf is fmt.Errorf for a text that names this server, so that Part does not name it again.
+// Errorf is fmt.Errorf for a text that names this server, so that a part does not name it again.
 func Errorf(format string, args ...any) error { return serverError{fmt.Errorf(format, args...)} }
 
-func (l *Volumes) part(ctx context.Context, name string, q *Request) (a Answer, err error) {
-	e := &q.Entry
-	switch {
-	case q.Do == partFind:
-		return l.answerFind(ctx, name, e.UUID), nil
-	case e.Name != name || e.UUID.IsZero():
-		return a, fmt.Errorf("%w: part of volume %q for %q", ErrBadRequest, e.Name, name)
+// check returns an error if this server could not add the volume.
+func (l *Volumes) check(ctx context.Context, q founding) error {
+	e := q.volume()
+	l.clearLeftover(ctx, e.Name)
+	if l.Server.Volume(e.Name) != nil {
+		l.catchUp(ctx, e.Name)
 	}
-	e.Absent, e.Template = q.Absent, q.Template
-	switch q.Do {
-	case partCheck:
-		l.clearLeftover(ctx, name)
-		if l.Server.Volume(name) != nil {
-			l.catchUp(ctx, name)
-		}
-		a.Leads = l.Server.Leads()
-		a.FreeBytes, err = l.Server.FreeSpace(e)
-		if q.Force {
-			err = nil
-		}
-		if l.Admit != nil {
-			err = cmp.Or(l.Admit(ctx, e), err)
-		}
-		if why := l.mayAdd(e, false); why != nil {
-			err = why
-		}
-	case partAdd:
-		l.noteInvitation(e.UUID)
-		err = l.add(ctx, *e, false)
-	case partAwait:
-		if err = l.awaitUse(ctx, name); err == nil && len(q.Absent) > 0 {
-			err = l.keepBorn(ctx, e.UUID)
-		}
-	case partWithdraw:
-		a.Born, err = l.withdraw(ctx, e)
-	case partHas:
-		err = l.keepBlank(ctx, e.UUID)
-		own, ok := l.Entry(e.UUID)
-		if v := l.Server.ByID(e.UUID); !ok && v != nil { // a table made it
-			own, ok = v.Entry(), true
-		}
-		a.Has, a.Entry = ok && !own.IsRemoved(), &own
-	case partImage:
-		a.NoImage, err = l.tryImage(ctx, e, q.Force)
-	case partUnused:
-		if v := l.Server.ByID(e.UUID); v != nil {
-			err = inUse(e.Name, v.Clients())
-		}
-	case partNotify:
-		a, err = l.hear(ctx, e)
-	case partDiscard:
-		err = l.discardHere(ctx, e)
-	case partRename, partRemove:
-		a, err = l.decide(ctx, *q)
-	case partFollow:
-		if err = l.Directory.Merge(l.ID, []core.Entry{{Volume: q.Listing}}); err == nil {
-			err = l.follow(ctx, e.UUID, true)
-		}
-	case partName:
-		if v := l.Server.Volume(q.To); v != nil && v.ID() != e.UUID {
-			l.catchUp(ctx, q.To)
-		}
-		if v := l.Server.Volume(q.To); !e.IsRemoved() || v == nil || !v.ID().IsZero() { // a table's unfinished volume yields to a restored one
-			err = l.Free(q.To, e.UUID)
-		}
-	case partUses:
-		if v := l.Server.ByID(e.UUID); v != nil {
-			a.Uses = slices.DeleteFunc(slices.Clone(e.Also), func(name string) bool { return !v.Uses(name) })
-		}
-	default:
-		err = fmt.Errorf("%w: this version does not know the part %q", ErrBadRequest, q.Do)
+	_, err := l.Server.FreeSpace(e)
+	if q.Force {
+		err = nil
 	}
-	return a, err
+	if l.Admit != nil {
+		err = cmp.Or(l.Admit(ctx, e), err)
+	}
+	return cmp.Or(l.mayAdd(e, false), err)
 }
 
-// decide runs a command that another server has passed on. Its errors are worded for the operator already.
-func (l *Volumes) decide(ctx context.Context, q Request) (a Answer, err error) {
-	if q.Do == partRename {
-		err = l.rename(ctx, q)
-	} else {
-		a.Removed, err = l.remove(ctx, q)
+// awaitBirth returns once clients can use the volume. If a member is absent, it also stores that.
+func (l *Volumes) awaitBirth(ctx context.Context, q founding) error {
+	if err := l.awaitUse(ctx, q.Entry.Name); err != nil || len(q.Absent) == 0 {
+		return err
 	}
+	return l.keepBorn(ctx, q.Entry.UUID)
+}
+
+func (l *Volumes) answerHas(ctx context.Context, q subject) (having, error) {
+	err := l.keepBlank(ctx, q.Entry.UUID)
+	own, ok := l.Entry(q.Entry.UUID)
+	if v := l.Server.ByID(q.Entry.UUID); !ok && v != nil { // a table made it
+		own, ok = v.Entry(), true
+	}
+	return having{ok && !own.IsRemoved(), &own}, err
+}
+
+func (l *Volumes) checkUnused(_ context.Context, q subject) error {
+	if v := l.Server.ByID(q.Entry.UUID); v != nil {
+		return inUse(q.Entry.Name, v.Clients())
+	}
+	return nil
+}
+
+func (l *Volumes) followListing(ctx context.Context, q listedEntry) error {
+	if err := l.Directory.Merge(l.ID, []core.Entry{{Volume: q.Listing}}); err != nil {
+		return err
+	}
+	return l.follow(ctx, q.Entry.UUID, true)
+}
+
+func (l *Volumes) checkName(ctx context.Context, q order) error {
+	if v := l.Server.Volume(q.To); v != nil && v.ID() != q.Entry.UUID {
+		l.catchUp(ctx, q.To)
+	}
+	return l.Free(q.To, q.Entry.UUID)
+}
+
+func (l *Volumes) usedNames(_ context.Context, q subject) ([]string, error) {
+	v := l.Server.ByID(q.Entry.UUID)
+	return slices.DeleteFunc(slices.Clone(q.Entry.Also), func(name string) bool { return v == nil || !v.Uses(name) }), nil
+}
+
+// decided returns the outcome of a command that another server has passed on. Its error is worded for the operator
+// already.
+func (l *Volumes) decided(q order, kept bool, err error) (decision, error) {
 	if err != nil {
-		return a, serverError{err}
+		return decision{}, serverError{err}
 	}
 	d, _ := l.listing(q.Entry.UUID)
-	a.Entries = []core.Entry{d.Entry()}
-	return a, nil
+	return decision{kept, []core.Entry{d.Entry()}}, nil
 }
 
-// ask runs a request on a server, which may be this one. The error names the server.
-func (l *Volumes) ask(ctx context.Context, to record.ServerID, q Request) (Answer, error) {
-	if to != l.ID {
-		return l.Server.Ask(ctx, to, &q)
-	}
-	return l.Part(ctx, q.Entry.Name, &q)
+// poll asks the linked peers among servers, and yields their answers as they arrive. It skips peers that fail or take
+// longer than the peer timeout, so one hung server cannot hide the others.
+func poll[Request, Answer any](ctx context.Context, l *Volumes, rt relay.Route[Request, Answer], servers []record.ServerID, q Request) iter.Seq2[record.ServerID, Answer] {
+	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return id == l.ID || !l.answers(id) })
+	return rt.Within(l.PeerTimeout).Each(ctx, l.Relay, servers, q)
 }
 
-// askAll asks several servers in parallel and joins their errors into one line.
-func (l *Volumes) askAll(ctx context.Context, to []record.ServerID, q Request) ([]Answer, error) {
-	answers, errs := make([]Answer, len(to)), make([]error, len(to))
-	var all sync.WaitGroup
-	for i, id := range to {
-		all.Go(func() { answers[i], errs[i] = l.ask(ctx, id, q) })
-	}
-	all.Wait()
-	return answers, inOneLine(errs)
-}
+// answers reports whether a server is this one or has a link.
+func (l *Volumes) answers(id record.ServerID) bool { return l.Directory.Sees(id).Linked() }
 
-// inOneLine joins errors, omitting duplicates.
-func inOneLine(errs []error) error {
-	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })
-	switch len(errs) {
-	case 0:
-		return nil
-	case 1:
-		return errs[0]
-	}
-	var texts []string
-	for _, err := range errs {
-		if !slices.Contains(texts, err.Error()) {
-			texts = append(texts, err.Error())
-		}
-	}
-	return errors.New(strings.Join(texts, "; "))
+// others returns the other servers of the cluster.
+func (l *Volumes) others() []record.ServerID {
+	return l.Directory.View().Where(func(s core.Seen) bool { return !s.Self })
 }
 
 // without returns a copy of list without id.

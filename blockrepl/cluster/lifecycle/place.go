@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -61,7 +60,7 @@ func (l *Volumes) place(ctx context.Context, e *datadir.Entry, q placement.Reque
 			return fmt.Errorf("volume %s needs %d servers, but %s can have it: %w", e.Name, copies+witnesses, only(running(servers, names)), cmp.Or(refusal, err))
 		}
 		for i, err := range errs {
-			if s := placement.Find(servers, names[i]); err != nil && ids[i] != l.ID && !l.Server.Linked(ids[i]) {
+			if s := placement.Find(servers, names[i]); err != nil && ids[i] != l.ID && !l.answers(ids[i]) {
 				s.Unfit, s.Away = "no link", true
 			} else if err != nil && i < copies && witnesses > 0 && !s.NoCopy {
 				s.NoCopy = true // it may only lack space, and still serve as the witness
@@ -91,18 +90,13 @@ func running(servers []placement.Server, chosen []string) int {
 func (l *Volumes) checkEach(ctx context.Context, e datadir.Entry, force bool, away func(i int) bool) []error {
 	ctx, cancel := context.WithTimeout(ctx, 2*l.PeerTimeout)
 	defer cancel()
-	e.Placement = roster.Placement{} // servers before 0.2.0 reject the field
 	ids := slices.Concat(e.Servers, e.Witnesses)
+	asked := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { return away(slices.Index(ids, id)) })
+	e.Placement = roster.Placement{} // the survey has matched the tags
 	errs := make([]error, len(ids))
-	var all sync.WaitGroup
-	for i, id := range ids {
-		if !away(i) {
-			all.Go(func() {
-				_, errs[i] = l.ask(ctx, id, Request{Do: partCheck, Entry: e, Force: force, Template: datadir.Template{Source: e.Template.Source}})
-			})
-		}
+	for _, r := range checkPart.All(ctx, l.Relay, asked, founding{subject: subject{e}, Force: force, Template: datadir.Template{Source: e.Template.Source}}) {
+		errs[slices.Index(ids, r.From)] = r.Err
 	}
-	all.Wait()
 	return errs
 }
 

@@ -91,12 +91,11 @@ func (m *Membership) provesBirth(from record.ServerID, e *datadir.Entry) bool {
 }
 
 func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
-	q := Request{Do: partHas, Entry: datadir.Entry{Name: m.Name, UUID: m.ID, OnDegraded: roster.Suspend.String()}}
 	for _, from := range without(m.Members, l.ID) {
-		if !l.Server.Linked(from) {
+		if !l.answers(from) {
 			continue
 		}
-		a, err := l.ask(ctx, from, q)
+		a, err := hasPart.Call(ctx, l.Relay, from, named(m.Name, m.ID))
 		if err != nil || !a.Has || a.Entry == nil || m.Unproven && !m.provesBirth(from, a.Entry) {
 			continue
 		}
@@ -150,11 +149,11 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 	}
 	wait, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	a, err := l.ask(wait, from, Request{Do: partHas, Entry: datadir.Entry{Name: name, UUID: id}})
+	a, err := hasPart.Call(wait, l.Relay, from, named(name, id))
 	switch {
 	case wait.Err() != nil:
 		return false, fmt.Errorf("ask server %s: %w", from, wait.Err())
-	case err != nil && l.Directory.IsMute(from): // its link carries no requests, or it is too old: go by the name
+	case err != nil && l.Directory.Sees(from).Plain: // it cannot be asked, so go by the name
 		return true, nil
 	case err != nil:
 		return false, fmt.Errorf("ask server %s: %w", from, err)

@@ -90,16 +90,16 @@ func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, force, cop
 	case v != nil && !l.isListed(id) && v.State().Roster.Number == 0:
 		return l.removeUncreated(ctx, v, force)
 	}
-	return l.remove(ctx, Request{Do: partRemove, Entry: datadir.Entry{Name: id.String(), UUID: id}, Force: force})
+	return l.remove(ctx, order{subject: named(id.String(), id), Force: force})
 }
 
 // remove decides a removal, or has the master do so. The entry stays pending, and holds the name, until so many
 // members have stopped that the rest cannot elect a master.
-func (l *Volumes) remove(ctx context.Context, q Request) (kept bool, err error) {
+func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 	id := q.Entry.UUID
-	at, a, passed, err := l.atMaster(ctx, q)
+	at, a, passed, err := l.atMaster(ctx, removePart, q)
 	if passed {
-		return a.Removed, l.adopt(ctx, &at, &a, err)
+		return a.Kept, l.adopt(ctx, &at, &a, err)
 	}
 	done, err := l.command(ctx, id)
 	if err != nil {
@@ -139,7 +139,7 @@ func (l *Volumes) mayBeKept(ctx context.Context, d *core.Volume) bool {
 		if m.Role == roster.Witness || l.isRetired(m.ID) {
 			return false
 		}
-		a, err := l.ask(ctx, m.ID, Request{Do: partHas, Entry: datadir.Entry{Name: d.Name, UUID: d.ID}})
+		a, err := hasPart.Call(ctx, l.Relay, m.ID, named(d.Name, d.ID))
 		return err != nil || a.Has || a.Entry != nil && a.Entry.State == datadir.EntryRemoved
 	})
 }
@@ -336,8 +336,7 @@ func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location) erro
 // clientsOf returns an error if clients are attached to one of the linked members.
 func (l *Volumes) clientsOf(ctx context.Context, e datadir.Entry, members []record.ServerID) error {
 	members = slices.DeleteFunc(slices.Clone(members), func(id record.ServerID) bool { return !l.answers(id) })
-	_, err := l.askAll(ctx, members, Request{Do: partUnused, Entry: e})
-	return err
+	return unusedPart.All(ctx, l.Relay, members, subject{e}).Err()
 }
 
 // inUse returns an error that lists the attached clients, or nil if there are none.
@@ -402,14 +401,11 @@ func (l *Volumes) discardNamed(ctx context.Context, e *datadir.Entry, force bool
 // discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server
 // keeps it until it expires.
 func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry) error {
-	var to []record.ServerID
 	for _, id := range append(without(e.Members, l.ID), l.ID) { // this server last, so that the command can be retried here
-		if id == l.ID || l.Server.Linked(id) {
-			to = append(to, id)
+		if !l.answers(id) {
+			continue
 		}
-	}
-	for _, id := range to {
-		if _, err := l.ask(ctx, id, Request{Do: partDiscard, Entry: *e}); err != nil {
+		if _, err := discardPart.Call(ctx, l.Relay, id, subject{*e}); err != nil {
 			return err
 		}
 	}

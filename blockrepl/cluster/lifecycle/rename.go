@@ -36,16 +36,16 @@ func (l *Volumes) errBlank(name string) error {
 
 // RenameByID is like Rename, whatever the volume is called.
 func (l *Volumes) RenameByID(ctx context.Context, id record.VolumeID, to string, force bool) error {
-	return l.rename(ctx, Request{Do: partRename, Entry: datadir.Entry{Name: id.String(), UUID: id}, To: to, Force: force})
+	return l.rename(ctx, order{subject: named(id.String(), id), To: to, Force: force})
 }
 
 func (l *Volumes) errNoLonger(id record.VolumeID) error {
 	return fmt.Errorf("%w: server %s no longer has the volume with uuid %s", ErrNotFound, l.ID, id)
 }
 
-func (l *Volumes) rename(ctx context.Context, q Request) error {
+func (l *Volumes) rename(ctx context.Context, q order) error {
 	id := q.Entry.UUID
-	at, a, passed, err := l.atMaster(ctx, q)
+	at, a, passed, err := l.atMaster(ctx, renamePart, q)
 	if passed {
 		return l.adopt(ctx, &at, &a, err)
 	}
@@ -66,11 +66,6 @@ func (l *Volumes) rename(ctx context.Context, q Request) error {
 	if err := l.mayRename(ctx, &d, &at, &q); err != nil {
 		return err
 	}
-	unreserve, err := l.reserve(ctx, q.To, id)
-	if err != nil {
-		return err
-	}
-	defer unreserve()
 	release, err := l.claim(ctx, core.Claim{Name: q.To, Volume: id}, q.Force)
 	if err != nil {
 		return err
@@ -107,7 +102,7 @@ func (l *Volumes) mayBeUndone(ctx context.Context, id record.VolumeID) bool {
 }
 
 // adopt applies the outcome of a command that the master has run.
-func (l *Volumes) adopt(ctx context.Context, at *Location, a *Answer, err error) error {
+func (l *Volumes) adopt(ctx context.Context, at *Location, a *decision, err error) error {
 	if err != nil {
 		return serverError{err}
 	}
@@ -117,7 +112,7 @@ func (l *Volumes) adopt(ctx context.Context, at *Location, a *Answer, err error)
 	return unfinished("change", l.follow(ctx, at.ID, true))
 }
 
-func (l *Volumes) mayRename(ctx context.Context, d *core.Volume, at *Location, q *Request) error {
+func (l *Volumes) mayRename(ctx context.Context, d *core.Volume, at *Location, q *order) error {
 	switch {
 	case d.State != core.Living || at.rank() < fromMember:
 		return l.errNoLonger(q.Entry.UUID)
@@ -131,15 +126,12 @@ func (l *Volumes) mayRename(ctx context.Context, d *core.Volume, at *Location, q
 		return fmt.Errorf("%w: clients are still attached to volume %s by %d old names; detach some", ErrInUse, d.Name, alsoMax)
 	}
 	away := slices.DeleteFunc(slices.Clone(at.Members), l.answers)
-	if !q.Force && len(away) > 0 && slices.ContainsFunc(at.Members, l.Directory.IsMute) {
-		return fmt.Errorf("%w: server %s of volume %s does not answer, and beside a server of 0.2.0 all have to take the new name: start it", ErrInUse, away[0], d.Name)
-	}
 	if !q.Force && !at.Leased && !d.Blocks(l.answers) {
 		return fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --force", ErrInUse, d.Name, inWords(away))
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	_, err := l.askAll(ctx, withoutAll(at.Members, away), Request{Do: partName, Entry: datadir.Entry{Name: d.Name, UUID: d.ID}, To: q.To})
+	err := namePart.All(ctx, l.Relay, withoutAll(at.Members, away), order{subject: named(d.Name, d.ID), To: q.To}).Err()
 	if ctx.Err() != nil {
 		return nil // a member that hangs catches up like one that is down
 	}
@@ -168,12 +160,6 @@ func (l *Volumes) applyNames(e *datadir.Entry) error {
 	return nil
 }
 
-// frees reports whether this server is the one to free a volume's old names. A master of 0.2.0 leaves that to the
-// member with the lowest id.
-func (l *Volumes) frees(st *volume.State) bool {
-	return st.Serving || l.Directory.IsMute(st.Roster.Master()) && st.Roster.Members[0].ID == l.ID
-}
-
 // oldNameUsers holds the members at which clients use an old name, or may do so, and when that was last seen.
 type oldNameUsers map[record.ServerID]time.Time
 
@@ -186,7 +172,7 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 		return nil
 	}
 	st := v.State()
-	if !l.frees(&st) {
+	if !st.Serving {
 		return nil
 	}
 	used := slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !v.Uses(name) })
@@ -194,10 +180,10 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 	if *users == nil {
 		*users = oldNameUsers{}
 	}
-	for from, a := range l.poll(ctx, silent, Request{Do: partUses, Entry: datadir.Entry{Name: d.Name, UUID: id, Also: d.Also}}) {
-		used, silent = append(used, a.Uses...), without(silent, from)
+	for from, names := range poll(ctx, l, usesPart, silent, subject{datadir.Entry{Name: d.Name, UUID: id, Also: d.Also}}) {
+		used, silent = append(used, names...), without(silent, from)
 		delete(*users, from)
-		if len(a.Uses) > 0 {
+		if len(names) > 0 {
 			(*users)[from] = time.Now()
 		}
 	}
@@ -208,16 +194,13 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 		}
 		awaited = awaited || time.Since((*users)[id]) < volume.OldNameKept
 	}
-	old := slices.ContainsFunc(st.Roster.MemberIDs(), l.Directory.IsMute) // such a member's roster has no names
 	next := d
 	next.Change, next.Also = d.Change+1, slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !slices.Contains(used, name) })
-	if len(next.Also) == len(d.Also) || awaited || old && len(silent) > 0 {
+	if len(next.Also) == len(d.Also) || awaited {
 		return nil
 	}
-	if !old {
-		if err := v.SetSettings(ctx, next.Naming.Settings()); err != nil {
-			return nil // the roster cannot change now; the keeper tries again
-		}
+	if err := v.SetSettings(ctx, next.Naming.Settings()); err != nil {
+		return nil // the roster cannot change now; the keeper tries again
 	}
 	if l.Directory.Commit(ctx, false, next.Entry()) != nil {
 		l.put(next) // freeing a name needs no majority

@@ -65,11 +65,6 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 			return err
 		}
 	}
-	unreserve, err := l.reserve(ctx, e.Name, e.UUID)
-	if err != nil {
-		return err
-	}
-	defer unreserve()
 	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // healing replaces those
 	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, force)
 	if err != nil {
@@ -112,7 +107,7 @@ func (l *Volumes) findLive(ctx context.Context, e *datadir.Entry) (name string, 
 	if slices.Contains(e.Members, l.ID) {
 		return "", at // removed everywhere, though some peers may not know yet
 	}
-	for from, a := range l.poll(ctx, l.Server.Others(), Request{Do: partHas, Entry: *e}) {
+	for from, a := range poll(ctx, l, hasPart, l.others(), subject{*e}) {
 		if a.Has && a.Entry != nil {
 			return a.Entry.Name, from
 		}

@@ -37,17 +37,8 @@ var (
 
 // Server is the server that runs the volumes.
 type Server interface {
-	// Others returns the other servers of the cluster. Linked reports whether one is reachable.
-	Others() []record.ServerID
-	Linked(id record.ServerID) bool
-	// IsDoor reports whether a server is known never to hold a volume.
-	IsDoor(id record.ServerID) bool
 	// Incarnation returns a peer's last known incarnation, or zero.
 	Incarnation(id record.ServerID) record.Incarnation
-	// NeedsAllMembers reports whether a linked server is too old to create a volume with a majority.
-	NeedsAllMembers(id record.ServerID) bool
-	// Ask runs a request on a peer.
-	Ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error)
 
 	// Volume and ByID return the running volume with that client-visible name or that uuid, or nil.
 	Volume(name string) Volume
@@ -64,8 +55,6 @@ type Server interface {
 	// TryImage returns an error unless a witness could open an image of e's size. Without overwrite, the image
 	// must have no content. Calls do not overlap.
 	TryImage(e *datadir.Entry, overwrite bool) error
-	// Leads counts the volumes of which this server is master.
-	Leads() int
 
 	// Start starts a volume. After any error but ErrStopped the volume is still registered, and shows as
 	// failed.
@@ -113,6 +102,7 @@ type Volume interface {
 type Options struct {
 	ID          record.ServerID
 	Server      Server
+	Relay       *relay.Relay
 	Data        string // the data directory
 	Catalog     *datadir.Catalog
 	Directory   *directory.Directory
@@ -155,9 +145,8 @@ type Volumes struct {
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
 	refused map[record.VolumeID]string // why this member could not add the volume
 
-	reserved map[string]bool // names that a command at this server is giving to a volume
-	chores   map[record.VolumeID]choreState
-	invited  map[record.VolumeID]time.Time // when a master last asked this server to add the volume
+	chores  map[record.VolumeID]choreState
+	invited map[record.VolumeID]time.Time // when a master last asked this server to add the volume
 }
 
 func (l *Volumes) setYoung(id record.VolumeID, young bool) {
@@ -173,10 +162,11 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 func New(o Options, entries []datadir.Entry) *Volumes {
 	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
 		busy: map[string]chan struct{}{}, listed: map[string]bool{}, young: map[record.VolumeID]bool{},
-		refused: map[record.VolumeID]string{}, reserved: map[string]bool{}, invited: map[record.VolumeID]time.Time{}, wake: make(chan struct{}, 1)}
+		refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}, wake: make(chan struct{}, 1)}
 	for _, e := range entries {
 		l.entries[e.UUID] = e
 	}
+	l.serveParts()
 	return l
 }
 

@@ -21,6 +21,7 @@ import (
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -57,8 +58,7 @@ type node struct {
 	records map[record.VolumeID]bool
 	run     *run // nil: it is dead
 	hung    bool // it answers no request
-	door    bool
-	old     bool // it runs 0.2.0
+	old     bool // it runs 0.3.0, and its links lack TLS
 	busy    bool // it refuses every request
 	asked   int  // searches that it has answered
 }
@@ -68,6 +68,7 @@ type run struct {
 	n       *node
 	manager *Volumes
 	dir     *directory.Directory
+	relay   *relay.Relay
 	session uint64
 	set     map[record.VolumeID]*fakeVolume
 	ctx     context.Context
@@ -126,9 +127,11 @@ func (n *node) start() {
 	if err != nil || len(damaged) > 0 {
 		n.w.t.Errorf("server %v: %v, %v", n.id, err, damaged)
 	}
-	r.dir, _ = directory.Open(directory.Options{ID: n.id, Door: n.door, Host: directoryHost{r}, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
+	r.dir, _ = directory.Open(directory.Options{ID: n.id, Host: directoryHost{r}, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
 		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c core.Claim) bool { return r.manager.HasUnlisted(c) }})
-	manager := New(Options{Images: noLinks{}, Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
+	r.relay = relay.New(relay.Config{Self: n.id, Carry: r.carry})
+	r.relay.Intercept(r.count)
+	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
 	defer func() { // only now others reach it
 		n.w.mu.Lock()
 		r.manager = manager
@@ -207,11 +210,7 @@ func (w *world) locked(f func()) {
 	f()
 }
 
-func (r *run) IsDoor(id record.ServerID) bool { return r.n.w.nodes[id].door }
-
 func (r *run) Incarnation(record.ServerID) record.Incarnation { return record.Incarnation{1} }
-
-func (r *run) NeedsAllMembers(id record.ServerID) bool { return r.n.w.nodes[id].old }
 
 func (r *run) Linked(id record.ServerID) bool {
 	r.n.w.mu.Lock()
@@ -220,18 +219,23 @@ func (r *run) Linked(id record.ServerID) bool {
 	return r.n.run == r && to != nil && to.run != nil && to.run.manager != nil
 }
 
-func (r *run) Ask(ctx context.Context, id record.ServerID, q *Request) (Answer, error) {
-	return call(ctx, r, id, func(ctx context.Context, to *run) (Answer, error) {
+func (r *run) carry(ctx context.Context, id record.ServerID, deliver func(context.Context, *relay.Relay)) error {
+	_, err := call(ctx, r, id, func(ctx context.Context, to *run) (none struct{}, err error) {
 		if to.n.busy {
-			return Answer{}, errors.New("busy")
+			return none, errors.New("busy")
 		}
-		if q.Do == partFind {
-			r.n.w.mu.Lock()
-			to.n.asked++
-			r.n.w.mu.Unlock()
-		}
-		return to.manager.Part(ctx, q.Entry.Name, q)
+		deliver(ctx, to.relay)
+		return none, nil
 	})
+	return err
+}
+
+// count counts the searches of peers.
+func (r *run) count(_ context.Context, c relay.Call, serve func() error) error {
+	if c.Verb == findPart.Verb && c.From != r.n.id {
+		r.n.w.locked(func() { r.n.asked++ })
+	}
+	return serve()
 }
 
 func call[A any](ctx context.Context, r *run, id record.ServerID, serve func(context.Context, *run) (A, error)) (a A, err error) {
@@ -267,11 +271,11 @@ func (h directoryHost) Go(f func(context.Context)) bool {
 	return true
 }
 
-func (h directoryHost) Link(id record.ServerID) (l directory.LinkState) {
+func (h directoryHost) Link(id record.ServerID) (l core.Link) {
 	h.n.w.mu.Lock()
 	defer h.n.w.mu.Unlock()
 	if to := h.n.w.nodes[id]; id != h.n.id && h.n.run == h.run && to != nil && to.run != nil && to.run.manager != nil {
-		l.Session, l.Mute = to.run.session, to.old || h.n.old
+		l.Session, l.Mute, l.Plain = to.run.session, to.old || h.n.old, to.old || h.n.old
 	}
 	return l
 }
@@ -352,7 +356,6 @@ func (r *run) FreeSpace(*datadir.Entry) (int64, error) { return 0, nil }
 func (r *run) Untabled() []datadir.Entry               { return nil }
 func (r *run) ImageOf(string) string                   { return "" } // all have entries
 func (r *run) TryImage(*datadir.Entry, bool) error     { return nil }
-func (r *run) Leads() int                              { return 0 }
 
 func (r *run) Start(e *datadir.Entry) error {
 	return r.op(func() error {

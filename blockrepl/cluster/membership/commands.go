@@ -68,7 +68,6 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 		all = append(all, o.ID)
 	}
 	d.StoreAt(ctx, all, e.Entry())
-	s.tellOlder(ctx)
 	_, err = s.followLocked()
 	return err
 }

@@ -10,5 +10,5 @@
 //	membership.go  Servers: the goroutine that follows the directory
 //	decide.go      the decisions, as pure functions
 //	commands.go    join and retire
-//	older.go       servers and files of 0.2.0
+//	inherit.go     the files of 0.2.0
 package membership

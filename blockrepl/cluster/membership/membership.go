@@ -40,9 +40,6 @@ type Host interface {
 	DirectoryChanged()
 	// CameBackEmpty is called once if this server finds that its former data directory had these volumes.
 	CameBackEmpty(volumes []string)
-	// Older returns the sessions of the links to servers of 0.2.0, and SendOlder posts a list to OlderPath on one.
-	Older() map[record.ServerID]uint64
-	SendOlder(ctx context.Context, to record.ServerID, list []datadir.Joined) error
 }
 
 // Servers is one server's view of the cluster's servers. It is safe for concurrent use.
@@ -66,7 +63,7 @@ type Servers struct {
 func New(o Options) *Servers {
 	s := &Servers{opt: o, wake: make(chan struct{}, 1), changing: make(chan struct{}, 1), fresh: !o.Directory.Merged()}
 	s.tables.Store(&o.Tables)
-	s.loadOlder()
+	s.inheritList()
 	s.seed(o.Tables)
 	own := s.Entry(o.ID)
 	s.moved = own.Incarnation == o.Incarnation && own.Addr != addrIn(o.Tables, o.ID)
@@ -276,6 +273,5 @@ func (s *Servers) AddTables(ctx context.Context, list []peer.ServerAddr) error {
 		all = append(all, e.ID)
 	}
 	s.opt.Directory.StoreAt(ctx, all, s.Entry(s.opt.ID).Entry()) // at once, or after a crash they would dial the old address
-	s.tellOlder(ctx)
 	return nil
 }

@@ -97,32 +97,11 @@ func upgraded(t *testing.T) *Servers {
 func TestFilesOfTheReleaseBecomeEntries(t *testing.T) {
 	s := upgraded(t)
 	s.Remembered(d, core.Profile{Tags: []string{"ssd"}})
-	if got := fmt.Sprint(s.Addresses(), s.Entry(d).Tags, s.rows()); got != "[{a a:1} {d 10.0.0.4:10810}] [ssd] [{d 10.0.0.4:10810 1 false} {e host-e:1 3 true}]" {
+	if got := fmt.Sprint(s.Addresses(), s.Entry(d).Tags, []datadir.Joined{rowOf(s.Entry(d)), rowOf(s.Entry(e))}); got != "[{a a:1} {d 10.0.0.4:10810}] [ssd] [{d 10.0.0.4:10810 1 false} {e host-e:1 3 true}]" {
 		t.Errorf("got %s", got)
 	}
 	s.put(retired(s.Entry(d)))
-	if s.loadOlder(); len(s.Addresses()) != 1 {
+	if s.inheritList(); len(s.Addresses()) != 1 {
 		t.Errorf("the file has brought a retired server back: %v", s.Addresses())
-	}
-}
-
-func TestListOfAnOlderServerMergesByItsRules(t *testing.T) {
-	s := upgraded(t)
-	for _, c := range []struct {
-		row  datadir.Joined
-		wins bool
-	}{
-		{datadir.Joined{ID: e, Addr: "z:1", Change: 3}, false},
-		{datadir.Joined{ID: e, Addr: "e:2", Change: 4}, true},
-		{datadir.Joined{ID: e, Addr: "e:1", Change: 4}, false},
-		{datadir.Joined{ID: e, Addr: "e:3", Change: 4}, true},
-		{datadir.Joined{ID: e, Addr: "e:1", Change: 4, Left: true}, true},
-	} {
-		if err := s.MergeOlder([]datadir.Joined{c.row}); err != nil {
-			t.Fatal(err)
-		}
-		if got := rowOf(s.Entry(e)); (got == c.row) != c.wins {
-			t.Errorf("after %+v the row is %+v", c.row, got)
-		}
 	}
 }

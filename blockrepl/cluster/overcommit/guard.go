@@ -15,23 +15,19 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-const (
-	// Path is the route at which a server answers a Request.
-	Path = "/v1/overcommit"
-	// holdTime is how long a hold lasts if its command dies.
-	holdTime = 2 * time.Minute
-)
+// holdTime is how long a hold lasts if its command dies.
+const holdTime = 2 * time.Minute
 
 // Server is the server that a Guard runs on.
 type Server interface {
 	// Claim describes the image for the promise. needsDisk is false if the image belongs on none of the disks.
 	Claim(*Promise) (c book.Claim, needsDisk bool)
-	Ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error)
 }
 
 // Promise is the size that a copy of a volume is to have.
@@ -45,66 +41,77 @@ type Promise struct {
 	Source record.VolumeID `json:"source,omitzero"`
 }
 
-// Request is a step of a command at one server.
-type Request struct {
-	Do     string `json:"do"`
+// request is a step of a command at one server.
+type request struct {
 	Ticket uint64 `json:"ticket,omitempty"` // identifies one command of the sender
 	Promise
 }
 
-// The values of Request.Do.
-const (
-	doTry  = "try"  // answer as for doHold, but hold nothing
-	doHold = "hold" // check the promise, and count it
-	doKeep = "keep" // the command has succeeded
-	doDrop = "drop" // it has failed
-)
-
-// Answer is the reply to a Request.
-type Answer struct {
+// verdict is a server's answer to a promise.
+type verdict struct {
 	Held    bool   `json:"held,omitempty"`
 	Refusal string `json:"refusal,omitempty"`
 	Warning string `json:"warning,omitempty"`
+}
+
+// The steps.
+var (
+	tryRoute  = route[verdict]("try")     // answer as for holdRoute, but hold nothing
+	holdRoute = route[verdict]("hold")    // check the promise, and count it
+	keepRoute = route[relay.None]("keep") // the command has succeeded
+	dropRoute = route[relay.None]("drop") // it has failed
+)
+
+func route[Answer any](verb string) relay.Route[request, Answer] {
+	return relay.Route[request, Answer]{Path: "/v1/overcommit", Envelope: relay.Envelope[request]{Verb: verb}}
 }
 
 // Guard is one server's part in the promises of commands.
 type Guard struct {
 	ID      record.ServerID
 	Server  Server
+	Relay   *relay.Relay
 	Book    *book.Book
 	Timeout time.Duration // for a peer's answer
 
 	tickets atomic.Uint64
 }
 
-// Serve answers a request.
-func (g *Guard) Serve(_ context.Context, from record.ServerID, q *Request) (Answer, error) {
-	key := book.Key("command of "+from.String(), q.Ticket)
-	switch q.Do {
-	case doTry:
-		return g.answer(&q.Promise, func(c book.Claim) (book.Grant, error) { return g.Book.Sheet(c.Volume).Take(c) }), nil
-	case doHold:
-		var held bool
-		a := g.answer(&q.Promise, func(c book.Claim) (book.Grant, error) {
-			grant, err := g.Book.Take(key, c)
-			held = err == nil
-			return grant, err
-		})
-		a.Held = held
-		return a, nil
-	case doKeep:
-		g.Book.Keep(key) // this copy may learn of its new size later
-	case doDrop:
-		g.Book.Return(key)
-	default:
-		return Answer{}, errors.New("this version does not know the request " + q.Do)
+// Serve makes the Guard answer the steps of commands, those of its own server included.
+func (g *Guard) Serve() {
+	key := func(ctx context.Context, q request) string {
+		return book.Key("command of "+relay.CallOf(ctx).From.String(), q.Ticket)
 	}
-	return Answer{}, nil
+	tryRoute.Serve(g.Relay, func(_ context.Context, q request) (verdict, error) { return g.try(&q.Promise), nil })
+	holdRoute.Serve(g.Relay, func(ctx context.Context, q request) (verdict, error) { return g.hold(key(ctx, q), &q.Promise), nil })
+	keepRoute.Serve(g.Relay, func(ctx context.Context, q request) (relay.None, error) {
+		g.Book.Keep(key(ctx, q)) // this copy may learn of its new size later
+		return relay.None{}, nil
+	})
+	dropRoute.Serve(g.Relay, func(ctx context.Context, q request) (relay.None, error) {
+		g.Book.Return(key(ctx, q))
+		return relay.None{}, nil
+	})
+}
+
+func (g *Guard) try(p *Promise) verdict {
+	return g.answer(p, func(c book.Claim) (book.Grant, error) { return g.Book.Sheet(c.Volume).Take(c) })
+}
+
+func (g *Guard) hold(key string, p *Promise) verdict {
+	var held bool
+	v := g.answer(p, func(c book.Claim) (book.Grant, error) {
+		grant, err := g.Book.Take(key, c)
+		held = err == nil
+		return grant, err
+	})
+	v.Held = held
+	return v
 }
 
 // Check returns an *Error if this server would refuse the promise.
-func (g *Guard) Check(ctx context.Context, p Promise) error {
-	if a, _ := g.Serve(ctx, g.ID, &Request{Do: doTry, Promise: p}); a.Refusal != "" {
+func (g *Guard) Check(_ context.Context, p Promise) error {
+	if a := g.try(&p); a.Refusal != "" {
 		return &Error{a.Refusal}
 	}
 	return nil
@@ -112,21 +119,21 @@ func (g *Guard) Check(ctx context.Context, p Promise) error {
 
 // answer claims the promise by take. Free space for a thin image and tags only guide the choice of its disk: other checks
 // enforce them, and the operator can override those.
-func (g *Guard) answer(p *Promise, take func(book.Claim) (book.Grant, error)) Answer {
+func (g *Guard) answer(p *Promise, take func(book.Claim) (book.Grant, error)) verdict {
 	c, needsDisk := g.Server.Claim(p)
 	if !needsDisk {
-		return Answer{}
+		return verdict{}
 	}
 	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, holdTime
 	c.Accept = func(d book.Grant) error { return judge(g.ID, p, d) }
 	d, err := take(c)
 	if _, none := errors.AsType[*placement.NoDiskError](err); none {
-		return Answer{} // other checks refuse a disk that cannot be used
+		return verdict{} // other checks refuse a disk that cannot be used
 	}
 	if err != nil {
-		return Answer{Refusal: err.Error()}
+		return verdict{Refusal: err.Error()}
 	}
-	return Answer{Warning: warning(g.ID, p, d)}
+	return verdict{Warning: warning(g.ID, p, d)}
 }
 
 // judge returns an error if the disk cannot keep the promise.

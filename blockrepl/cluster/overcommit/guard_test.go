@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -26,16 +27,18 @@ func (h *host) Disks(record.VolumeID) ([]book.Disk, []string) {
 }
 func (h *host) Copies() []book.Copy               { return h.copies }
 func (h *host) Claim(*Promise) (book.Claim, bool) { return book.Claim{}, true }
-func (h *host) Ask(context.Context, record.ServerID, *Request) (Answer, error) {
-	return Answer{}, errors.New("no link")
-}
 
 func (h *host) has(volume byte, sizeMiB int64) {
 	h.copies = []book.Copy{{Volume: record.VolumeID{volume}, Disk: "data", SizeBytes: sizeMiB * mib}}
 }
 
 func (h *host) guard() *Guard {
-	return &Guard{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Book: book.New(h, func() time.Duration { return h.now })}
+	g := &Guard{ID: record.MustServerID("a"), Server: h, Timeout: time.Hour, Book: book.New(h, func() time.Duration { return h.now })}
+	g.Relay = relay.New(relay.Config{Self: g.ID, Carry: func(context.Context, record.ServerID, func(context.Context, *relay.Relay)) error {
+		return errors.New("no link")
+	}})
+	g.Serve()
+	return g
 }
 
 // holder returns a function that holds a size for a volume on h and on an absent server.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -30,18 +29,18 @@ type Hold struct {
 }
 
 // Hold has each of the servers hold the promise, or returns an *Error. With dryRun it only asks. A server that
-// cannot be asked counts as consenting: it runs 0.2.0, or is absent and gets its copy as it would by healing.
+// cannot be asked counts as consenting: it is absent, and gets its copy as it would by healing.
 //
 // All commands ask the servers one by one and in the same order. Otherwise two commands could each take the last space
 // of a different server, and both fail.
 func (g *Guard) Hold(ctx context.Context, p Promise, servers []record.ServerID, dryRun bool) (Hold, error) {
 	h := Hold{guard: g, ticket: g.tickets.Add(1)}
-	q := Request{Do: doHold, Ticket: h.ticket, Promise: p}
+	step := holdRoute
 	if dryRun {
-		q.Do = doTry
+		step = tryRoute
 	}
 	for _, id := range slices.SortedFunc(slices.Values(servers), func(a, b record.ServerID) int { return strings.Compare(a.String(), b.String()) }) {
-		a, err := g.ask(ctx, id, &q)
+		a, err := step.Within(g.Timeout).Call(ctx, g.Relay, id, request{h.ticket, p})
 		if a.Held || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) { // it may hold it without having answered
 			h.at = append(h.at, id)
 		}
@@ -59,22 +58,11 @@ func (g *Guard) Hold(ctx context.Context, p Promise, servers []record.ServerID, 
 
 // End ends the hold. err is the command's result.
 func (h Hold) End(ctx context.Context, err error) {
-	q := Request{Do: doKeep, Ticket: h.ticket}
+	step := keepRoute
 	if err != nil {
-		q.Do = doDrop
+		step = dropRoute
 	}
-	var all sync.WaitGroup
-	for _, id := range h.at {
-		all.Go(func() { _, _ = h.guard.ask(context.WithoutCancel(ctx), id, &q) }) // otherwise it expires
+	if len(h.at) > 0 { // a hold expires where this fails
+		step.Within(h.guard.Timeout).All(context.WithoutCancel(ctx), h.guard.Relay, h.at, request{Ticket: h.ticket})
 	}
-	all.Wait()
-}
-
-func (g *Guard) ask(ctx context.Context, to record.ServerID, q *Request) (Answer, error) {
-	if to == g.ID {
-		return g.Serve(ctx, to, q)
-	}
-	ctx, cancel := context.WithTimeout(ctx, g.Timeout)
-	defer cancel()
-	return g.Server.Ask(ctx, to, q)
 }

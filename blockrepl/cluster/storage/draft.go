@@ -45,16 +45,6 @@ type PartialFunc func(context.Context, *volume.Volume)
 // OnPartial registers the function that the server calls for each such volume, again and again.
 func (s *Storage) OnPartial(f PartialFunc) { s.onPartial.Store(&f) }
 
-// CanDraft reports whether all linked servers can make a clone from their own copies.
-func (s *Storage) CanDraft() bool {
-	for _, l := range s.host.Links.Up() {
-		if l.Version() < wire.FoundersSince {
-			return false
-		}
-	}
-	return true
-}
-
 // AdvanceDraft is draft.Drafts.Advance for this server's copy of the source at seq.
 func (s *Storage) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Seq, limit time.Duration) (done int64, err error) {
 	v := s.host.ByID(o.Source)

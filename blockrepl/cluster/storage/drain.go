@@ -89,8 +89,8 @@ func (t *spareImage) Close() {
 	}
 }
 
-// staysRoute is the path at which a server answers a disk's name with its DiskStays.
-const staysRoute = "/v1/disk-stays"
+// staysRoute answers a disk's name with its DiskStays.
+var staysRoute = relay.Route[string, DiskStays]{Path: "/v1/disk-stays"}
 
 // DiskStays says why a disk without copies cannot be pulled. It is zero if it can.
 type DiskStays struct {
@@ -100,18 +100,15 @@ type DiskStays struct {
 
 // DiskStays asks a server, possibly this one, about one of its disks. A server of 0.3.0 has no objection.
 func (s *Storage) DiskStays(ctx context.Context, server record.ServerID, disk string) (DiskStays, error) {
-	if server == s.host.ID {
-		return s.serveStays(ctx, server, &disk)
-	}
-	stays, err := relay.Post[DiskStays](ctx, s.host.Relay, server, staysRoute, disk)
+	stays, err := staysRoute.Call(ctx, s.host.Relay, server, disk)
 	if _, old := errors.AsType[*relay.UnsupportedError](err); old {
 		err = nil
 	}
 	return stays, err
 }
 
-func (s *Storage) serveStays(ctx context.Context, _ record.ServerID, disk *string) (DiskStays, error) {
-	why, next := s.diskStays(ctx, *disk)
+func (s *Storage) serveStays(ctx context.Context, disk string) (DiskStays, error) {
+	why, next := s.diskStays(ctx, disk)
 	return DiskStays{why, next}, nil
 }
 

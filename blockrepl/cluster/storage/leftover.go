@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
-	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -16,13 +13,17 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: package leftover, and any code that would give up an unused image. Does: lists such images, and asks the
 // servers of their volumes. Goes to: leftover.MayGo; the Scrubber of a copy that has lost blocks.
 
-func (s *Storage) takeOffer(_ context.Context, _ record.ServerID, o *leftover.Offer) (leftover.Wanted, error) {
+// offerRoute offers the blocks of an unused image to a copy that has lost them.
+var offerRoute = relay.Route[leftover.Offer, leftover.Wanted]{Path: "/v1/leftover"}
+
+func (s *Storage) takeOffer(_ context.Context, o leftover.Offer) (leftover.Wanted, error) {
 	v := s.host.ByID(o.Volume)
 	if v == nil {
 		return leftover.Wanted{}, fmt.Errorf("%w: server %s has no volume %s", lifecycle.ErrNotFound, s.host.ID, o.Volume)
@@ -57,24 +58,17 @@ func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.Volu
 	}
 	slices.SortFunc(members, record.ServerID.Compare)
 	members = slices.Compact(members)
-	path := "/v1/status?volume=" + url.QueryEscape(name)
+	q := volume.StatusQuery{Volume: name}
 	if kind == leftover.FailedCopy { // a rebuild needs the size of the data
-		path, members = path+"&space", slices.DeleteFunc(members, func(m record.ServerID) bool { return m == s.host.ID })
+		q.Space, members = true, slices.DeleteFunc(members, func(m record.ServerID) bool { return m == s.host.ID })
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*s.host.PeerTimeout)
-	defer cancel()
-	c.Reports = make([]leftover.Report, len(members))
-	var all sync.WaitGroup
-	for i, m := range members {
-		c.Reports[i].Server = m.String()
-		all.Go(func() {
-			st, _ := relay.Get[client.Status](ctx, s.host.Relay, m, path) // any failure counts as silence
-			if w := st.Volume(name); w != nil && w.UUID == id.String() {
-				c.Reports[i].VolumeStatus = *w
-			}
-		})
+	for _, r := range volume.StatusRoute.Within(2*s.host.PeerTimeout).All(ctx, s.host.Relay, members, q) { // any failure counts as silence
+		report := leftover.Report{Server: r.From.String()}
+		if w := r.Answer.Volume(name); w != nil && w.UUID == id.String() {
+			report.VolumeStatus = *w
+		}
+		c.Reports = append(c.Reports, report)
 	}
-	all.Wait()
 	return c
 }
 
@@ -160,10 +154,7 @@ func (h leftoverHost) Read(im *leftover.Image, off, n int64) ([]byte, error) {
 }
 
 func (h leftoverHost) Offer(ctx context.Context, server string, o *leftover.Offer) (leftover.Wanted, error) {
-	if id := record.MustServerID(server); id != h.s.host.ID {
-		return relay.Post[leftover.Wanted](ctx, h.s.host.Relay, id, leftover.Route, o)
-	}
-	return h.s.takeOffer(ctx, h.s.host.ID, o)
+	return offerRoute.Call(ctx, h.s.host.Relay, record.MustServerID(server), *o)
 }
 
 func (h leftoverHost) Discard(im *leftover.Image) {

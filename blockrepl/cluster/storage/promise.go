@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -33,10 +32,6 @@ func (h guardServer) Claim(p *overcommit.Promise) (c book.Claim, needsDisk bool)
 		c.On = h.s.host.DiskOf(h.s.handleOf(&e))
 	}
 	return c, !h.s.host.Door && (v == nil || v.InDataDir())
-}
-
-func (h guardServer) Ask(ctx context.Context, to record.ServerID, q *overcommit.Request) (overcommit.Answer, error) {
-	return relay.Post[overcommit.Answer](ctx, h.s.host.Relay, to, overcommit.Path, q)
 }
 
 // promiseOf returns the promise to a new volume, or false if it needs none: the operator has chosen its image, or it is

@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/usage"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -51,11 +50,11 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	h.Keeper = disks.NewKeeper(h.Disks, h.Book, diskServer{s})
 	s.Leftovers = leftover.NewKeeper(leftoverHost{s}, h.PeerTimeout, h.Logger)
 	s.drafts = draft.New(draftServer{s}, h.ImageDir(), h.Data.Sums)
-	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Book: h.Book, Timeout: 2 * h.PeerTimeout}
+	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Book: h.Book, Timeout: 2 * h.PeerTimeout}
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
-	relay.Route(h.Relay, leftover.Route, s.takeOffer)
-	relay.Route(h.Relay, staysRoute, s.serveStays)
-	relay.Route(h.Relay, overcommit.Path, s.guard.Serve)
+	offerRoute.Serve(h.Relay, s.takeOffer)
+	staysRoute.Serve(h.Relay, s.serveStays)
+	s.guard.Serve()
 	return s, nil
 }
 

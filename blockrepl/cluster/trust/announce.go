@@ -54,7 +54,7 @@ func (g *Guard) announce() {
 	g.own = nil
 	g.mu.Unlock()
 	t := g.opt.Directory.Table()
-	entries := g.announceOlder(t)
+	var entries []core.Entry
 	if o != nil && describe(o.cert).Name == g.opt.ID.String() {
 		c := g.credential(g.opt.ID, g.opt.Incarnation, o.cert)
 		c.Begins, c.Ends = o.cert.NotBefore, o.cert.NotAfter

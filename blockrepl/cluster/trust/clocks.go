@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -179,26 +180,24 @@ func (c *Clocks) read(ctx context.Context) *comparison {
 		wall time.Time
 		at   time.Duration
 	}
-	peers := slices.DeleteFunc(slices.Clone(c.opt.Peers()), func(p Peer) bool { return !p.Linked || p.Older })
-	answers := make([]answer, len(peers))
-	var all sync.WaitGroup
-	for i, p := range peers {
-		all.Go(func() {
-			asked := c.opt.Clock()
-			wall, err := c.opt.WallOf(ctx, p.ID)
-			if took := c.opt.Clock() - asked; err == nil && took <= clockWait { // this process may have been paused
-				answers[i] = answer{wall, asked + took/2}
-			}
-		})
-	}
-	all.Wait()
-	r := &comparison{at: c.opt.Clock(), own: c.opt.Wall().Round(0), others: map[record.ServerID]time.Time{}}
-	for i, a := range answers {
-		if a.wall.IsZero() {
-			r.silent = true
-		} else {
-			r.others[peers[i].ID] = a.wall.Round(0).Add(r.at - a.at)
+	var linked []record.ServerID
+	for _, p := range c.opt.Peers() {
+		if p.Linked {
+			linked = append(linked, p.ID)
 		}
+	}
+	answers := relay.AskAll(ctx, linked, func(ctx context.Context, id record.ServerID) (answer, error) {
+		asked := c.opt.Clock()
+		wall, err := c.opt.WallOf(ctx, id)
+		took := c.opt.Clock() - asked
+		if err == nil && took > clockWait { // this process may have been paused
+			err = context.DeadlineExceeded
+		}
+		return answer{wall, asked + took/2}, err
+	}).Answers()
+	r := &comparison{at: c.opt.Clock(), own: c.opt.Wall().Round(0), others: map[record.ServerID]time.Time{}, silent: len(answers) < len(linked)}
+	for id, a := range answers {
+		r.others[id] = a.wall.Round(0).Add(r.at - a.at)
 	}
 	return r
 }

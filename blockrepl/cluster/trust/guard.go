@@ -52,10 +52,6 @@ type Directory interface {
 type Peer struct {
 	ID     record.ServerID
 	Linked bool
-	// Older is set if it is linked, but keeps no directory. Only then are the fields below set.
-	Older       bool
-	Incarnation record.Incarnation
-	Certificate *x509.Certificate // nil without TLS
 }
 
 // Options configures a Guard.

@@ -40,8 +40,6 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	for _, p := range g.opt.Peers() {
 		switch {
 		case r.Role == core.ServerRole && r.Name == p.ID.String():
-		case p.Older:
-			report.Ignoring = append(report.Ignoring, p.ID.String())
 		case !p.Linked:
 			report.Away = append(report.Away, p.ID.String())
 		}

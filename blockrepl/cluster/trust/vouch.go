@@ -5,11 +5,11 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -74,19 +74,10 @@ func (g *Guard) hear(ctx context.Context, id record.ServerID, c core.Certificate
 		g.opt.Clock() < g.began+wait && clock.Sleep(ctx, startPoll) {
 		peers = g.opt.Peers()
 	}
-	ask := vouchers(peers, id)
-	refused, errs := make([]bool, len(ask)), make([]error, len(ask))
-	var all sync.WaitGroup
-	for i, to := range ask {
-		all.Go(func() { refused[i], errs[i] = g.opt.RefusedBy(ctx, to, c) })
-	}
-	all.Wait()
-	for i, err := range errs {
-		if err != nil {
-			continue
-		}
+	ask := func(ctx context.Context, to record.ServerID) (bool, error) { return g.opt.RefusedBy(ctx, to, c) }
+	for _, refused := range relay.AskAll(ctx, vouchers(peers, id), ask).Answers() {
 		answers++
-		if refused[i] {
+		if refused {
 			refusals++
 		}
 	}
@@ -97,7 +88,7 @@ func (g *Guard) hear(ctx context.Context, id record.ServerID, c core.Certificate
 func vouchers(peers []Peer, id record.ServerID) (ask []record.ServerID) {
 	at := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == id })
 	for _, p := range slices.Concat(peers[at+1:], peers[:max(at, 0)]) {
-		if p.Linked && !p.Older && len(ask) < vouchersMax {
+		if p.Linked && len(ask) < vouchersMax {
 			ask = append(ask, p.ID)
 		}
 	}

@@ -58,7 +58,7 @@ type Profile struct {
 	Tags        []string           `json:"tags,omitempty"`
 	Door        bool               `json:"door,omitempty"` // it holds no volumes
 	Draining    bool               `json:"draining,omitempty"`
-	Older       bool               `json:"older,omitempty"` // it runs 0.2.0, and a peer has written this for it
+	Older       bool               `json:"older,omitempty"` // a server of 0.3.0 wrote this for a peer of 0.2.0
 }
 
 // ServerKey returns the key of a server's entry.

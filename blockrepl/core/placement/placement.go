@@ -78,7 +78,7 @@ type Load struct {
 	Full       bool  `json:"full,omitempty"` // it is unfit for lack of free space
 	// Kept names its largest former copy or removed volume, as `volume remove` takes it, or is "".
 	Kept string `json:"kept,omitempty"`
-	// Disks replaces the three sizes above. Servers of 0.2.0 neither send nor read it.
+	// Disks replaces the three sizes above.
 	Disks []Disk `json:"disks,omitempty"`
 }
 

@@ -38,7 +38,6 @@ type node struct {
 	cfg      Config
 	r        *Replica
 	up       bool
-	old      bool // its links carry no settings
 	links    map[record.ServerID]uint64
 	log      []*record.Record // durable; log[i].Seq == first+i
 	base     record.Pos
@@ -152,8 +151,8 @@ func (c *cluster) start(ids ...string) {
 func (c *cluster) link(a, b *node) {
 	c.session++
 	a.links[b.id], b.links[a.id] = c.session, c.session
-	a.step(LinkUp{b.id, c.session, b.cfg.Incarnation, a.old || b.old})
-	b.step(LinkUp{a.id, c.session, a.cfg.Incarnation, a.old || b.old})
+	a.step(LinkUp{b.id, c.session, b.cfg.Incarnation})
+	b.step(LinkUp{a.id, c.session, a.cfg.Incarnation})
 }
 
 func (c *cluster) unlink(a, b *node) {

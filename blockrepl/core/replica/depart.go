@@ -15,7 +15,7 @@ import (
 // departure is the state of a stopping slave that has asked its master to exclude it.
 type departure struct {
 	command uint64 // the Stop to answer; 0: none
-	until   Time   // deadline, in case the master runs a version before 0.2.0 or lacks a majority
+	until   Time   // deadline, in case the master lacks a majority
 }
 
 // departParts: the master has PeerTimeout/departParts to exclude the slave.

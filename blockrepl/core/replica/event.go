@@ -32,7 +32,6 @@ type LinkUp struct {
 	Peer        record.ServerID
 	Session     uint64
 	Incarnation record.Incarnation
-	NoSettings  bool // the link is too old to carry roster.Settings
 }
 
 // LinkDown: the link is closed; nothing of Session arrives after it.

@@ -68,7 +68,7 @@ func (r *Replica) join(p *peer) {
 	case fresh && (r.first > 1 || !m.Votes || m.Server != p.server()):
 		r.joinResync(p, health.Fact(health.WhyIsBlank))
 		return
-	case fresh && wire.Prefilled(r.hard.State.UUID) && !r.waited(p.id): // a server of 0.2.0 would not ask for it
+	case fresh && wire.Prefilled(r.hard.State.UUID) && !r.waited(p.id): // the records lack the cloned content
 		r.joinResync(p, health.Fact(health.WhyIsBlank))
 		return
 	case fresh && g.Size != r.hard.State.Size: // it promised the creation with another configuration

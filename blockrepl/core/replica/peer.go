@@ -77,7 +77,6 @@ type linkState struct {
 	greeting *wire.Greeting // the newest; nil before the first
 	// borrows: it follows from before the start of our journal. borrowFailed: no other server had those records.
 	borrows, borrowFailed bool
-	noSettings            bool // LinkUp.NoSettings
 
 	greetedAt Time // when it came
 	// emptied is set if that greeting was blank although the roster here had the peer in sync. A blank greeting
@@ -159,7 +158,7 @@ func (r *Replica) setPeers(members []roster.Member) {
 			continue
 		}
 		if p.session != 0 { // it may be added again
-			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation, p.noSettings}, since: r.now})
+			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation}, since: r.now})
 		}
 	}
 	r.peers = peers
@@ -196,7 +195,7 @@ func (r *Replica) linkUp(ev LinkUp) {
 	if p.session != 0 {
 		r.unlink(p, health.Fact(health.WhyNewerLink))
 	}
-	p.linkState = linkState{session: ev.Session, noSettings: ev.NoSettings}
+	p.linkState = linkState{session: ev.Session}
 	p.incarnation, p.lastHeard, p.remembered = ev.Incarnation, r.now, r.memory.Of(p.id)
 	p.vowed, p.progressAt, p.probation.Stops = false, r.now, false
 	if r.now.Sub(p.since) > r.cfg.PeerTimeout {

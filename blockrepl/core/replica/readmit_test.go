@@ -118,7 +118,7 @@ func TestGracefullyStoppedServerRemembersItsDeparture(t *testing.T) {
 	}
 }
 
-// A server before 0.2.0 sends only Leaving. It is excluded at once, without waiting for the timeout.
+// A server that sends only Leaving is excluded at once, without waiting for the timeout.
 func TestDepartingServerIsExcludedAtOnce(t *testing.T) {
 	c := three(t, roster.Majority)
 	a, s := c.node("a"), c.node("c")

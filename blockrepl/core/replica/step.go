@@ -48,7 +48,7 @@ func (r *Replica) received(ev Received) {
 		return
 	}
 	p.lastHeard = r.now
-	r.keepSettings(p, ev.Msg)
+	r.keepSettings(ev.Msg)
 	switch m := ev.Msg.(type) {
 	case *wire.Append:
 		r.onAppend(p, m)

@@ -67,8 +67,8 @@ func (r *Replica) learnMembers(g *wire.Greeting) {
 }
 
 // unconfirmed returns the servers of Config.Outside that have not yet denied having the volume. An empty
-// replacement for the volume's creator must not create a second one. Versions before 0.2.0 never reply and a server
-// may be off, so each wait is bounded; next is the earliest deadline.
+// replacement for the volume's creator must not create a second one. A server may be off,
+// so each wait is bounded; next is the earliest deadline.
 func (r *Replica) unconfirmed() (list []record.ServerID, next Time) {
 	if len(r.awaited) > 0 { // this wait ends with an event
 		return r.awaited, r.now.Add(r.cfg.PeerTimeout)

@@ -20,7 +20,7 @@ import (
 // If To is the volume's witness, the two servers swap roles in a single roster, and no move is recorded. The
 // voters stay the same, and From must be out of sync, so neither the majority nor the copies in sync change.
 
-// Healing is the part of a roster that concerns automatic changes of members. Wire version 3 does not carry it.
+// Healing is the part of a roster that concerns automatic changes of members.
 type Healing struct {
 	Placement
 	Move Move `json:",omitzero"`

@@ -115,9 +115,8 @@ type Roster struct {
 // Options are the operator's settings for the volume.
 type Options struct {
 	OnDegraded OnDegraded
-	Keep       int64 // bytes of records that are kept for servers that are away
-	// Settings is not carried by wire version 4.
-	Settings Settings `json:",omitempty"`
+	Keep       int64    // bytes of records that are kept for servers that are away
+	Settings   Settings `json:",omitempty"`
 }
 
 // Master returns the server that leads under this roster.

@@ -26,9 +26,6 @@ type coder struct {
 	off int    // decoding: bytes taken so far
 	err error
 
-	version3 bool // encoding: omit the fields that version 4 added
-	version4 bool // encoding: omit the fields that version 5 added
-
 	// head is where the fields end and the records begin.
 	head int
 	// raws are the records' bytes, encoded: they follow b and are not copied.

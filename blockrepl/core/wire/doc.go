@@ -62,7 +62,7 @@
 //	state    epoch, u64 number, list(life, enum role, flag votes) members,
 //	         list(life) in-sync, list(u64 id, life, epoch, u64 number) forks, epoch overruled,
 //	         enum on-degraded, size keep, uuid volume, text name, size,
-//	         u8 (1: shared; 2, since version 4: healing follows; 4, since version 5: text settings follows)
+//	         u8 (1: shared; 2: healing follows; 4: text settings follows)
 //	healing  i64 heal-after, text tags, text apart, server from, server to, enum cause,
 //	         list(server) evicted
 //	start    epoch, pos first, flag forced, flag loss               (34 bytes)
@@ -98,10 +98,10 @@
 //	19 TakeOver       epoch
 //	20 Query          u64 id
 //	21 HashQuery      epoch, u64 id, size offset, size block, size length, list(u64) hashes;
-//	                  since version 4, block 0 without hashes asks for the holes
+//	                  block 0 without hashes asks for the holes
 //	22 ExtentData     epoch, u64 id, size offset, size length, u64 applied,
 //	                  list(size offset, size length, flag zero, enum codec, blob data) chunks;
-//	                  since version 5, zero also carries twice the flaw (1: lost, 2: unchecked)
+//	                  zero also carries twice the flaw (1: lost, 2: unchecked)
 //	23 Leaving        text reason, flag failed, flag restart, epoch vow
 //	24 Fetch          u64 seq
 //	25 Fetched        u64 seq, u32 count; records

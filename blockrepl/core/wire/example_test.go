@@ -26,10 +26,6 @@ type filler struct {
 	u64  func(name string) uint64
 	text func(name string) string
 	n    func(name string, max int) int // of a list, or one of max choices
-	// version3 leaves the fields zero that version 4 added.
-	version3 bool
-	// version4 leaves the fields zero that version 5 added.
-	version4 bool
 }
 
 func (f *filler) message(t Type) Message {
@@ -58,14 +54,6 @@ func (f *filler) value(name string, v reflect.Value, t Type) {
 	case *roster.Cause:
 		*p = roster.Cause(f.n(name, int(roster.Balance)+1))
 		return
-	case *roster.Healing:
-		if f.version3 {
-			return
-		}
-	case *roster.Settings:
-		if f.version3 || f.version4 {
-			return
-		}
 	case *Flaw:
 		return // it shares a byte with Zero; see TestChunkCarriesItsFlaw
 	case *Role:

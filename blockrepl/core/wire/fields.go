@@ -41,10 +41,10 @@ func (s *State) fields(c *coder) {
 	if s.Shared {
 		bits |= stateShared
 	}
-	if !s.Healing.IsZero() && !c.version3 {
+	if !s.Healing.IsZero() {
 		bits |= stateHealing
 	}
-	if s.Settings != "" && !c.version4 {
+	if s.Settings != "" {
 		bits |= stateSettings
 	}
 	c.enum("shared", &bits, stateShared|stateHealing|stateSettings)
@@ -62,7 +62,7 @@ func (s *State) fields(c *coder) {
 	}
 }
 
-// The bits of the byte that is the flag "shared" in version 3.
+// The bits of the byte "shared".
 const (
 	stateShared   = 1
 	stateHealing  = 2 // a roster.Healing follows

@@ -145,35 +145,3 @@ func docWord(field string) string {
 	}
 	return strings.ToLower(b.String())
 }
-
-// Version 3 lacks the roster's healing options, and version 4 its settings. Their frames still decode, and their
-// peers receive exactly those bytes.
-func TestFramesOfOlderVersionsOmitNewFields(t *testing.T) {
-	wantOldFrames(t, 3, func(s *State) { s.Tags, s.Settings = "ssd", "a=b" })
-	wantOldFrames(t, 4, func(s *State) { s.Settings = "a=b" })
-}
-
-func wantOldFrames(t *testing.T, version uint16, addNewFields func(*State)) {
-	t.Helper()
-	for _, typ := range []Type{TypeGreeting, TypePrepare, TypePromise, TypeJoin, TypeStateUpdate, TypeHandoverReady} {
-		text, err := os.ReadFile(filepath.Join("testdata", fmt.Sprint(version), typ.String()+".hex"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		fill, want := counted(), plain(t, string(text))
-		fill.version3, fill.version4 = version == 3, version == 4
-		m := fill.message(typ)
-		if f, err := NewReader(bytes.NewReader(want)).Next(); err != nil || !reflect.DeepEqual(f.Message, m) {
-			t.Errorf("%s decodes as %+v, %v\nwant %+v", typ, f, err, m)
-		}
-		holder := reflect.ValueOf(m).Elem()
-		if typ == TypePromise {
-			holder = holder.FieldByName("Greeting")
-		}
-		addNewFields(holder.FieldByName("State").Addr().Interface().(*State))
-		w := Writer{Version: version}
-		if err := w.Add(Tag("vol0"), m); err != nil || !bytes.Equal(w.AppendTo(nil), want) {
-			t.Errorf("%s is encoded as %x, %v\nwant %x", typ, w.AppendTo(nil), err, want)
-		}
-	}
-}

@@ -11,13 +11,18 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// The range of protocol versions that this program speaks. Version 4 adds Clients, with which the
-// sides of a split brain list their clients. Version 5 adds a volume's settings to the roster.
-// A peer is never sent a message that its version lacks (Type.Since).
+// The range of protocol versions that this program speaks: its own, and that of the previous release.
 const (
-	Version       = 5
-	OldestVersion = 3
+	Version       = 6
+	OldestVersion = 5
 )
+
+// PlainCallsSince is the first protocol version whose servers exchange the directory over a link without TLS.
+// Its messages are those of version 5.
+const PlainCallsSince = 6
+
+// bridge is the release that speaks OldestVersion and the versions before it.
+const bridge = "0.3.0"
 
 // Nonce is random for each start of a server, even with a copied data directory. Equal nonces mean that a
 // server has dialed itself.
@@ -138,6 +143,9 @@ func Check(mine *Side, theirs *Hello) (version uint16, err error) {
 	}
 	version = min(mine.VersionMax, theirs.VersionMax)
 	switch {
+	case theirs.VersionMax < min(mine.VersionMin, OldestVersion):
+		return refuse(CauseVersion, "server %s (%s) is too old to run beside server %s (%s): upgrade all servers to %s first, or stop all servers once and upgrade them together",
+			theirs.Server, theirs.Software, mine.Server, mine.Software, bridge)
 	case version == 0 || version < max(mine.VersionMin, theirs.VersionMin):
 		return refuse(CauseVersion, "server %s (%s) speaks protocol versions %d to %d, server %s (%s) speaks %d to %d; upgrade the older one",
 			mine.Server, mine.Software, mine.VersionMin, mine.VersionMax,

@@ -79,7 +79,7 @@ func TestBothSidesLearnTheReasonForARefusal(t *testing.T) {
 		{"dialler does not know the other", func(a, b *Side) { a.Known = abc[:1] }, ErrUnknownServer, []string{"server b is not in the configuration of server a"}},
 		{"acceptor does not know the other", func(a, b *Side) { b.Known = abc[1:] }, ErrUnknownServer, []string{"server a is not in the configuration of server b"}},
 		{"another server answers", func(a, b *Side) { a.Expect = abc[2] }, ErrWrongServer, []string{"server b answers", "dialled c"}},
-		{"no common version", func(a, b *Side) { b.VersionMin, b.VersionMax = 5, 7 }, ErrNoCommonVersion, []string{"3 to 4", "5 to 7", "0.a", "0.b"}},
+		{"no common version", func(a, b *Side) { a.VersionMax, b.VersionMin, b.VersionMax = 6, 7, 9 }, ErrNoCommonVersion, []string{"3 to 6", "7 to 9", "0.a", "0.b"}},
 		{"no version at all", func(a, b *Side) { b.VersionMin, b.VersionMax = 0, 0; a.VersionMin = 0 }, ErrNoCommonVersion, []string{"0 to 0"}},
 	} {
 		for _, swap := range []bool{false, true} {
@@ -250,4 +250,15 @@ func FuzzHandshake(f *testing.F) {
 			t.Fatalf("accepted %+v with version %d", theirs, v)
 		}
 	})
+}
+
+func TestTooOldServerIsToldHowToUpgrade(t *testing.T) {
+	mine := side("a")
+	mine.VersionMin, mine.VersionMax = OldestVersion, Version
+	_, err := Check(mine, &side("b").Hello)
+	for _, want := range []string{"server b (", "is too old", "upgrade all servers to 0.3.0 first", "stop all servers once"} {
+		if !errors.Is(err, ErrNoCommonVersion) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
 }

@@ -50,21 +50,3 @@ const (
 	// keepBuffers is how many slice headers a Writer keeps between batches.
 	keepBuffers = 4096
 )
-
-// HealingSince is the first protocol version that carries roster.Healing.
-const HealingSince = 4
-
-// SettingsSince is the first protocol version that carries roster.Settings.
-const SettingsSince = 5
-
-// DirectorySince is the first protocol version whose servers keep the directory.
-const DirectorySince = 5
-
-// FoundersSince is the first protocol version whose servers create a volume with a majority of its members.
-const FoundersSince = 5
-
-// HolesSince is the first protocol version in which a HashQuery may ask for holes.
-const HolesSince = 4
-
-// SumsSince is the first protocol version with Scrub and Chunk.Flaw.
-const SumsSince = 5

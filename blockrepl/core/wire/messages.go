@@ -260,7 +260,7 @@ type Query struct{ ID uint64 }
 // HashQuery asks the master to compare its image with these hashes of
 // consecutive blocks (the last may be short), XXH3-64 each.
 //
-// With Block 0 and no hashes it asks for the master's holes instead, in a range of any length (HolesSince). The
+// With Block 0 and no hashes it asks for the master's holes instead, in a range of any length. The
 // answer lists them as ascending Zero chunks, and its Length may be less than asked.
 type HashQuery struct {
 	Epoch  record.Epoch

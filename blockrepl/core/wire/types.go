@@ -79,14 +79,3 @@ func (*Clients) messageType() Type       { return TypeClients }
 func (*Scrub) messageType() Type         { return TypeScrub }
 func (*Allowance) messageType() Type     { return TypeAllowance }
 func (*Quiet) messageType() Type         { return TypeQuiet }
-
-// Since returns the first protocol version with this message. An older server would treat it as corruption.
-func (t Type) Since() uint16 {
-	switch {
-	case t >= TypeScrub:
-		return SumsSince
-	case t >= TypeClients:
-		return 4
-	}
-	return OldestVersion
-}

@@ -16,9 +16,6 @@ import (
 //	bufs.WriteTo(conn)           or, where there is no writev: conn.Write(w.AppendTo(buf[:0]))
 //	w.Reset()
 type Writer struct {
-	// Version is the link's protocol version; 0 means the newest.
-	Version uint16
-
 	// heads holds the headers and fields of all frames, without their records. Invariant: heads[:done] is in
 	// bufs.
 	heads []byte
@@ -37,7 +34,7 @@ func (w *Writer) Add(tag uint64, m Message) error {
 	if data, ok := m.(*ExtentData); ok {
 		w.grow(HeaderSize + data.maxBytes()) // avoids repeated doubling
 	}
-	*c = coder{enc: true, version3: w.Version == 3, version4: w.Version == 3 || w.Version == 4, b: append(w.heads, make([]byte, HeaderSize)...), raws: c.raws[:0]}
+	*c = coder{enc: true, b: append(w.heads, make([]byte, HeaderSize)...), raws: c.raws[:0]}
 	defer func() { clear(c.raws) }()
 	if err := c.encode(m); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -61,7 +62,6 @@ func New(s *server.Server, o Options) *API {
 		answer(w, report)
 	})
 	d.mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Events()) })
-	d.mux.HandleFunc("GET "+server.ExportsPath, func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Exports()) })
 	d.mux.HandleFunc("GET /v1/events/log", d.eventLog)
 	metrics := sync.OnceValue(d.metrics)
 	d.mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) })
@@ -80,11 +80,8 @@ func New(s *server.Server, o Options) *API {
 	command(d, "fence", d.fence)
 
 	d.mux.HandleFunc("GET /v1/volumes/{name}/bookmarks", d.snapshots)
-	d.query("past", readPast)
-	d.query("zeroes", zeroes)
 	d.mux.HandleFunc("GET /v1/volumes/{name}/diff", d.diff)
 	d.mux.HandleFunc("GET /v1/volumes/{name}/presence", d.presence)
-	d.query("changes", changes)
 	d.query("journal", streamJournal)
 	d.query("journal/info", d.journalInfo)
 	d.query("journal/verify", journalVerify)
@@ -95,16 +92,15 @@ func New(s *server.Server, o Options) *API {
 	d.volumeCommands()
 	d.cloneCommands()
 	d.groupCommands()
-	d.travelRoutes()
 	d.serverCommands()
 	d.revokeCommands()
 	d.fleetCommands()
-	d.followRoute()
 	d.archiveCommands()
 	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)
 	if o.Pprof {
 		d.profileRoutes()
 	}
+	d.serveRoutes()
 	s.SetHandler(d)
 	return d
 }
@@ -133,7 +129,7 @@ var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmar
 func command[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) {
 	d.mux.HandleFunc("POST /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, bodyMax))
-		if err == nil && slices.Contains(anywhere, what) && d.seek(w, r, sought, body) {
+		if err == nil && slices.Contains(anywhere, what) && d.seek(w, r, relay.Sought, body) {
 			return
 		}
 		if err == nil && what == "verify" && d.verifyElsewhere(w, r, body) {
@@ -199,7 +195,7 @@ func (d *API) find(w http.ResponseWriter, r *http.Request) *volume.Volume {
 	}
 	status, e := classify(err)
 	e.Next = "its volumes are: " + strings.Join(names, ", ")
-	if q := r.URL.Query(); !q.Has(passed) && !q.Has(sought) {
+	if q := r.URL.Query(); !q.Has(relay.Passed) && !q.Has(relay.Sought) {
 		if has, ok := d.holder(r.Context(), t, false); ok {
 			e.Next = fmt.Sprintf("server %s has it: add --server %[1]s", has)
 		} else if why := d.server.Lifecycle().WhyMissing(r.Context(), t.name, t.id); why != nil {

@@ -10,18 +10,19 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: the volume clone command, and the server that runs it. Does: streams a clone's progress, and serves
-// its steps. Goes to: package refill.
+// Comes from: the volume clone command. Does: streams a clone's progress, and serves the steps that a program may
+// request by itself. Goes to: package refill.
 
 // cloneCommands registers the handlers.
 func (d *API) cloneCommands() {
-	createPartial := stepHandler(d, refill.CreatePartialStep)
+	createPartial := stepHandler(d, "clone", d.refill.CreatePartial)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/clone", func(w http.ResponseWriter, r *http.Request) {
-		// A server before 0.2.0 may relay "wait". A relayed answer is buffered and could show no progress, so that
-		// server's client requests the steps itself.
-		if q := r.URL.Query(); q.Has("wait") && !q.Has(passed) {
+		// A forwarded answer is buffered, and could show no progress.
+		if q := r.URL.Query(); q.Has("wait") && !q.Has(relay.Passed) {
 			d.clone(w, r)
 		} else {
 			createPartial(w, r)
@@ -35,23 +36,17 @@ func (d *API) cloneCommands() {
 		r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
 		d.named(w, r)
 	})
-	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.ReserveStep.Route, stepHandler(d, refill.ReserveStep))
-	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.DraftStep.Route, stepHandler(d, refill.DraftStep))
-	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.CreateCloneStep.Route, stepHandler(d, refill.CreateCloneStep))
-	d.mux.HandleFunc("POST /v1/volumes/{name}/"+refill.FillStep.Route, stepHandler(d, refill.FillStep))
-	d.mux.HandleFunc("GET "+refill.JobsPath+"{id}", func(w http.ResponseWriter, r *http.Request) {
-		answer(w, d.refill.Runs(r.PathValue("id")))
-	})
+	d.mux.HandleFunc("POST /v1/volumes/{name}/fill", stepHandler(d, "fill", d.refill.Fill))
 }
 
 // stepHandler runs a step here, or forwards it to a server with the volume.
-func stepHandler[Request, Report any](d *API, step refill.Step[Request, Report]) http.HandlerFunc {
-	return clusterHandler(d, step.Route, func(ctx context.Context, t target, q Request) (none Report, err error) {
+func stepHandler[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) http.HandlerFunc {
+	return clusterHandler(d, what, func(ctx context.Context, t target, q Request) (none Report, err error) {
 		v, err := d.mustBeLocal(t)
 		if err != nil {
 			return none, cmp.Or(d.server.Lifecycle().WhyMissing(ctx, t.name, t.id), err)
 		}
-		return step.Run(d.refill, ctx, v, q)
+		return do(ctx, v, q)
 	}, d.isLocal)
 }
 

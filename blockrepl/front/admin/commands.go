@@ -155,10 +155,10 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 		return out, fmt.Errorf("%w: keep of %d bytes", server.ErrBadRequest, q.KeepBytes)
 	}
 	change := replica.SetOptions{OnDegraded: policy, Keep: q.KeepBytes}
-	if err := d.setPlacement(ctx, v, &change, &q); err != nil {
+	if err := setPlacement(&change, &q); err != nil {
 		return out, err
 	}
-	if change.Settings, err = d.settingsChanges(ctx, v, &q); err != nil {
+	if change.Settings, err = parseSettings(&q); err != nil {
 		return out, err
 	}
 	if q.HistorySeconds != nil { // a bad value must not leave the other options changed
@@ -198,11 +198,8 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 	return out, nil
 }
 
-// setHistory sets the history's length. Enabling it requires that all servers support snapshots.
+// setHistory sets the history's length.
 func setHistory(ctx context.Context, v *volume.Volume, seconds int64) error {
-	if _, old := v.Timeline().AllSnapshots(ctx); old != "" && seconds > 0 {
-		return fmt.Errorf("%w: server %s runs an older version, which knows no snapshots; upgrade it first", replica.ErrRefused, old)
-	}
 	return v.Timeline().SetHistory(ctx, historyOf(seconds))
 }
 

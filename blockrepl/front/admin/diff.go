@@ -2,21 +2,20 @@ package admin
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strconv"
 
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
 
 // Comes from: api.go. Does: parses the two moments to compare. Goes to: the volume.
 
 // diff serves a diff, or forwards the request if this server lacks the volume.
 func (d *API) diff(w http.ResponseWriter, r *http.Request) {
-	if d.seek(w, r, passed, nil) {
+	if d.seek(w, r, relay.Passed, nil) {
 		return
 	}
 	v := d.find(w, r)
@@ -39,19 +38,5 @@ func diffHere(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 		return err
 	}
 	answer(w, report)
-	return nil
-}
-
-// changes serves peers that lack a snapshot which this server has.
-func changes(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	var q timeline.ChangesQuery
-	if err := json.Unmarshal([]byte(r.URL.Query().Get("q")), &q); err != nil {
-		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-	}
-	a, err := v.Timeline().ChangesFor(r.Context(), &q)
-	if err != nil {
-		return err
-	}
-	answer(w, a)
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 )
 
 // Events returns the events stored on all servers.
@@ -21,5 +22,5 @@ func (d *API) eventLog(w http.ResponseWriter, r *http.Request) {
 		answerError(w, http.StatusBadRequest, client.CommandError{Text: err.Error(), Code: client.CodeBadRequest})
 		return
 	}
-	answer(w, d.server.EventLog(r.Context(), &q, params.Has("here") || params.Has(passed)))
+	answer(w, d.server.EventLog(r.Context(), &q, params.Has("here") || params.Has(relay.Passed)))
 }

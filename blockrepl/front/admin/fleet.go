@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -20,22 +19,10 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the commands that drain, heal and level, the placement options of other commands, and the peers'
-// Healers. Does: decodes and validates. Goes to: package heal.
-
-// healerBodyMax bounds a heal.Request, in bytes. It may name every volume of a server.
-const healerBodyMax = 1 << 20
+// Comes from: the commands that drain, heal and level, and the placement options of other commands.
+// Does: decodes and validates. Goes to: package heal.
 
 func (d *API) fleetCommands() {
-	d.mux.HandleFunc("POST "+heal.Path, func(w http.ResponseWriter, r *http.Request) {
-		var q heal.Request // unknown fields are allowed, for peers of later versions
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, healerBodyMax)).Decode(&q); err != nil {
-			refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
-			return
-		}
-		reply, err := d.server.Healer().Serve(r.Context(), q)
-		answerOrRefuse(w, reply, err)
-	})
 	d.mux.HandleFunc("GET /v1/moves", func(w http.ResponseWriter, r *http.Request) {
 		report, err := d.moves(r.Context(), r.URL.Query().Get("from"))
 		answerOrRefuse(w, report, err)
@@ -112,7 +99,7 @@ func createPlacement(o *volume.Options, q *client.CreateRequest) (err error) {
 }
 
 // setPlacement copies the placement options of q to ev.
-func (d *API) setPlacement(ctx context.Context, v *volume.Volume, ev *replica.SetOptions, q *client.SetRequest) error {
+func setPlacement(ev *replica.SetOptions, q *client.SetRequest) error {
 	p, err := parsePlacement(q.HealAfterSeconds, *cmp.Or(q.Tags, new([]string)), *cmp.Or(q.Apart, new(string)))
 	ev.Apart = q.Apart
 	if q.HealAfterSeconds != nil {
@@ -121,11 +108,7 @@ func (d *API) setPlacement(ctx context.Context, v *volume.Volume, ev *replica.Se
 	if q.Tags != nil {
 		ev.Tags = &p.Tags
 	}
-	if p == (roster.Placement{}) {
-		return err
-	}
-	status, err := v.StatusSoon(ctx)
-	return cmp.Or(err, d.server.CheckPlacement(p, status.Config.MemberIDs()))
+	return err
 }
 
 // checkNewMember returns an error if a server that is not yet a member could not stay one.
@@ -134,8 +117,7 @@ func (d *API) checkNewMember(ctx context.Context, v *volume.Volume, id record.Se
 	if _, member := status.Config.Member(id); member || err != nil {
 		return err
 	}
-	ids := []record.ServerID{id}
-	return cmp.Or(d.checkNotDraining(id), d.server.CheckPlacement(status.Config.Placement, ids), d.server.CheckSettings(status.Config.Settings, ids))
+	return d.checkNotDraining(id)
 }
 
 func (d *API) checkNotDraining(ids ...record.ServerID) error {

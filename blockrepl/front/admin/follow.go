@@ -2,31 +2,16 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/http"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: the peers' Followers, promote and status. Does: decodes and converts. Goes to: package follow.
-
-func (d *API) followRoute() {
-	d.mux.HandleFunc("POST "+follow.Path, func(w http.ResponseWriter, r *http.Request) {
-		var q follow.Request // unknown fields are allowed, for peers of later versions
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, healerBodyMax)).Decode(&q); err != nil {
-			refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
-			return
-		}
-		reply, err := d.server.Follower().Serve(r.Context(), q)
-		answerOrRefuse(w, reply, err)
-	})
-}
+// Comes from: promote and status. Does: converts. Goes to: package follow.
 
 // keepPromoted records the operator's promotion of this server if the new roster does not: the server was the
 // master already, or was forced. It returns a warning if that fails.

@@ -15,17 +15,9 @@ import (
 // Comes from: a command that another server must run, or a request addressed to one. Does: forwards it
 // through package relay. Goes to: the caller, with the answering server's name.
 
-const (
-	// passed marks a forwarded request, which is not forwarded again.
-	passed = "passed"
-	// sought marks a request forwarded to a server with the volume, which may forward it once more to the
-	// master.
-	sought = "sought"
-)
-
 // elsewhere returns the server to which err redirects the request, or zero.
 func elsewhere(r *http.Request, err error) record.ServerID {
-	if e, ok := errors.AsType[*replica.ElsewhereError](err); ok && !r.URL.Query().Has(passed) {
+	if e, ok := errors.AsType[*replica.ElsewhereError](err); ok && !r.URL.Query().Has(relay.Passed) {
 		return e.Server
 	}
 	return record.ServerID{}
@@ -34,7 +26,7 @@ func elsewhere(r *http.Request, err error) record.ServerID {
 // seek forwards a request for a volume that only a peer has, and reports whether it did.
 func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []byte) bool {
 	t, q := targetOf(r), r.URL.Query()
-	if d.isLocal(t) || q.Has(passed) || q.Has(sought) {
+	if d.isLocal(t) || q.Has(relay.Passed) || q.Has(relay.Sought) {
 		return false
 	}
 	to, ok := d.holder(r.Context(), t, false)
@@ -50,7 +42,7 @@ func (d *API) seek(w http.ResponseWriter, r *http.Request, param string, body []
 
 // pass forwards a request and copies the answer. why prefixes the error if the server is unreachable.
 func (d *API) pass(w http.ResponseWriter, r *http.Request, to record.ServerID, path string, body []byte, why string) {
-	status, text, err := d.server.AskLong(r.Context(), to, r.Method, path, body)
+	status, text, err := d.server.Forward(r.Context(), to, r.Method, path, body)
 	if _, lost := errors.AsType[*relay.NoReplyError](err); lost && r.Method != http.MethodGet {
 		e := client.CommandError{Text: "the outcome is unknown: " + err.Error() + "; the command may still take effect; the status shows whether it did", Code: client.CodeTimeout}
 		if name := r.PathValue("name"); name != "" {
@@ -81,7 +73,7 @@ func (d *API) named(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	q := r.URL.Query()
-	q.Set(passed, d.server.ID().String())
+	q.Set(relay.Passed, d.server.ID().String())
 	there := url.URL{Path: "/v1/" + r.PathValue("path"), RawQuery: q.Encode()} // escapes a question mark in the path
 	d.pass(w, r, to, there.RequestURI(), body, "")
 }

@@ -5,8 +5,6 @@ import "time"
 const (
 	// bodyMax bounds the body of a command, in bytes.
 	bodyMax = 64 << 10
-	// serverListMax bounds a peer's list of the cluster's servers, in bytes.
-	serverListMax = 256 << 10
 	// recordsMax is the page size of the journal endpoint, in records.
 	recordsMax = 1000
 	// forgetTimeout bounds how long forget waits for the other in-sync servers to record the exclusion.

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -51,7 +50,7 @@ func (d *API) checkRemoved(ctx context.Context, id record.ServerID, force bool) 
 	if !d.server.Passes(id) {
 		return nil, nil // nothing can be restored from it anyway
 	}
-	list, err := relay.Get[client.VolumeList](ctx, d.server.Relay, id, "/v1/volumes")
+	list, err := listRoute.Call(ctx, d.server.Relay, id, listQuery{})
 	if err != nil && !force {
 		return nil, fmt.Errorf("cannot see whether server %s keeps removed volumes: %w; try again", id, err)
 	}

@@ -180,7 +180,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 		st.Resync = v.Resyncing()
 	}
 	st.Archive, st.Bookmarks = v.Archived(), here.Snapshots
-	st.Settings, st.Limits = settingsOf(status.Config.Settings), d.limits(v, &status.Config.Roster)
+	st.Settings, st.Limits = settingsOf(status.Config.Settings), v.Throttle().Status()
 	st.Label, st.Origin = status.Config.Settings.Text(roster.KeyLabel), status.Config.Settings.Text(roster.KeyOrigin)
 	st.NotFollowing = d.server.Follower().Reason(status.Config.UUID)
 	st.Placement, st.Move = placementOf(status.Config.Placement), d.server.Healer().Status(&status)

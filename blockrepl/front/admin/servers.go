@@ -2,38 +2,23 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the retire command, and peers of 0.2.0 that send their list of servers. Does: checks that no volume needs a
+// Comes from: the retire command. Does: checks that no volume needs a
 // retiring server. Goes to: the server, which stores and propagates the change.
 
 // serverCommands registers the cluster membership endpoints.
 func (d *API) serverCommands() {
-	d.mux.HandleFunc("POST "+membership.OlderPath, func(w http.ResponseWriter, r *http.Request) {
-		var list []datadir.Joined
-		err := json.NewDecoder(http.MaxBytesReader(w, r.Body, serverListMax)).Decode(&list)
-		if err == nil {
-			err = d.server.Membership().MergeOlder(list)
-		}
-		if err != nil {
-			refuse(w, fmt.Errorf("%w: %w", server.ErrBadRequest, err))
-			return
-		}
-		answer(w, struct{}{})
-	})
 	d.mux.HandleFunc("GET /v1/membership", func(w http.ResponseWriter, _ *http.Request) { answer(w, d.membership()) })
 	d.mux.HandleFunc("POST /v1/retire", func(w http.ResponseWriter, r *http.Request) {
 		var q client.RetireRequest
@@ -107,9 +92,9 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if len(lost) > 0 {
 		warnings = append(warnings, "these volumes stay unreachable until you remove them: "+strings.Join(lost, ", "))
 	}
-	if deaf := d.untold(&survey, id); len(deaf) > 0 {
+	if deaf := d.server.Directory().View().Where(func(s directory.Seen) bool { return s.Mute && s.ID != id }); len(deaf) > 0 {
 		warnings = append(warnings, fmt.Sprintf("these servers keep no directory with this one: %s; if their files have a [[server]] table for %s, upgrade them, or repeat this command on them",
-			strings.Join(deaf, ", "), id))
+			roster.Names(deaf), id))
 	}
 	return strings.Join(warnings, "; "), d.server.Retire(ctx, id, q.Force)
 }
@@ -150,16 +135,4 @@ func checkNoneHidden(s *client.ClusterStatus, id record.ServerID, mayHide func(r
 	}
 	return fmt.Errorf("servers %s do not answer, and may have volumes together with server %s: start them first; if they are gone for good, add --force",
 		strings.Join(away, ", "), id)
-}
-
-// untold returns the running servers whose tables would keep a retired server: they run 0.2.0, or their link
-// carries no requests.
-func (d *API) untold(s *client.ClusterStatus, id record.ServerID) (list []string) {
-	for i := range s.Servers {
-		o := &s.Servers[i]
-		if other, err := record.ParseServerID(o.Server); err == nil && other != id && (o.Linked && !o.Answers || d.server.Membership().Entry(other).Older) {
-			list = append(list, o.Server)
-		}
-	}
-	return list
 }

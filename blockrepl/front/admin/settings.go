@@ -9,7 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -62,24 +61,10 @@ func parseSettings(q *client.SetRequest) (changes roster.Settings, err error) {
 	return withLimits(changes, q.IOPS, q.BandwidthBytes)
 }
 
-// settingsChanges is like parseSettings, and also checks that every member can keep the settings.
-func (d *API) settingsChanges(ctx context.Context, v *volume.Volume, q *client.SetRequest) (roster.Settings, error) {
-	changes, err := parseSettings(q)
-	if err != nil || changes == "" {
-		return "", err
-	}
-	status, err := v.StatusSoon(ctx)
-	if err != nil {
-		return "", err
-	}
-	members := status.Config.MemberIDs()
-	return changes, cmp.Or(d.server.CheckFollow(changes.Follow(), members), d.server.CheckSettings(status.Config.Settings.Apply(changes), members))
-}
-
 // startSchedule gives a new volume its schedule. The first server is the master, unless it is down.
 func (d *API) startSchedule(ctx context.Context, o *volume.Options, plan string) (first error) {
 	for _, id := range o.Servers {
-		_, err := relay.Post[client.SetReport](ctx, d.server.Relay, id, relay.VolumePath(o.Name, o.UUID, "set"), client.SetRequest{Bookmarks: &plan})
+		_, err := server.SetRoute.On(o.Name, o.UUID).Command(ctx, d.server.Relay, id, client.SetRequest{Bookmarks: &plan})
 		if err == nil {
 			return nil
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
 )
 
-// Comes from: the snapshot command with several volumes, and the server that coordinates it. Does: validates
+// Comes from: the snapshot command with several volumes. Does: validates
 // the request. Goes to: package group.
 
 // groupCommands registers the handlers.
@@ -33,21 +33,8 @@ func (d *API) groupCommands() {
 		}
 		answer(w, report)
 	})
-	d.mux.HandleFunc("POST "+group.StepPath, func(w http.ResponseWriter, r *http.Request) {
-		var q group.Step
-		var outcomes []group.Outcome
-		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
-		if err == nil {
-			err = checkSnapshot(client.BookmarkRequest{Name: q.Name, KeepSeconds: q.KeepSeconds})
-		}
-		if err == nil {
-			outcomes, err = groups.Step(r.Context(), &q)
-		}
-		if err != nil {
-			refuse(w, err)
-			return
-		}
-		answer(w, outcomes)
+	groups.Serve(func(a group.Attempt) error {
+		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
 	})
 }
 

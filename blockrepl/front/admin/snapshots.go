@@ -2,25 +2,22 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: api.go. Does: takes, removes and lists snapshots, and serves old content to peers. Goes to:
+// Comes from: api.go. Does: takes, removes and lists snapshots. Goes to:
 // the command's report.
 
 func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkRequest) (out client.BookmarkReport, err error) {
@@ -34,7 +31,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 	if err := v.CheckNoRollback(); err != nil {
 		return out, err // the content is inconsistent, and any snapshot may be needed to recover
 	}
-	list, old := v.Timeline().AllSnapshots(ctx)
+	list := v.Timeline().AllSnapshots(ctx)
 	list = timeline.WithMissing(list)
 	there := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return b.Name == q.Name })
 	switch {
@@ -47,8 +44,6 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 	case !q.Remove && there >= 0:
 		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl bookmark remove %s %s",
 			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name)
-	case !q.Remove && old != "":
-		return out, fmt.Errorf("%w: server %s runs an older version, which knows no snapshots; upgrade it first", replica.ErrRefused, old)
 	}
 	if err := timeline.CheckRoom(list); err != nil && !q.Remove {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
@@ -59,7 +54,6 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 		for _, s := range status.Config.InSync {
 			b.Servers = append(b.Servers, s.ID.String())
 		}
-		v.Timeline().NoteIgnoredHold(&b)
 		if q.Remove {
 			b = list.Bookmarks[there]
 		}
@@ -77,7 +71,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 		}
 		return out, nil
 	}
-	list, _ = v.Timeline().AllSnapshots(ctx)
+	list = v.Timeline().AllSnapshots(ctx)
 	for _, b := range list.Bookmarks {
 		if b.Name == q.Name {
 			out.Bookmark = b
@@ -95,7 +89,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 
 // isHeld reports whether a server lists b as held.
 func isHeld(ctx context.Context, v *volume.Volume, b client.Bookmark) bool {
-	list, _ := v.Timeline().AllSnapshots(ctx)
+	list := v.Timeline().AllSnapshots(ctx)
 	return slices.ContainsFunc(timeline.WithMissing(list).Bookmarks, func(o client.Bookmark) bool { return o.Seq == b.Seq && o.Held })
 }
 
@@ -118,7 +112,6 @@ func changeHold(ctx context.Context, v *volume.Volume, q client.BookmarkRequest,
 		return out, fmt.Errorf("%w: snapshot %s of %s went before it could be held", server.ErrNotFound, b.Name, v.Name())
 	}
 	b.Held = q.Hold
-	v.Timeline().NoteIgnoredHold(&b)
 	return client.BookmarkReport{Volume: v.Name(), Bookmark: b}, err
 }
 
@@ -142,9 +135,9 @@ func checkSnapshot(q client.BookmarkRequest) error {
 // keepMax bounds the time that a snapshot is kept.
 const keepMax = 100 * 365 * 24 * time.Hour
 
-// snapshots serves the snapshot list. Peers request only this server's part.
+// snapshots serves the snapshot list.
 func (d *API) snapshots(w http.ResponseWriter, r *http.Request) {
-	if !r.URL.Query().Has(timeline.OwnOnly) && d.seek(w, r, passed, nil) {
+	if d.seek(w, r, relay.Passed, nil) {
 		return
 	}
 	if v := d.find(w, r); v != nil {
@@ -155,66 +148,12 @@ func (d *API) snapshots(w http.ResponseWriter, r *http.Request) {
 }
 
 func (d *API) listSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	var at client.Moment
-	if text := r.URL.Query().Get(timeline.AtMoment); text != "" {
-		var err error
-		if at, err = client.ParseMoment(text, v.Timeline().Now()); err != nil {
-			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
+	at, err := v.Timeline().ParseMoment(r.URL.Query().Get("at"))
+	if err != nil {
+		return err
 	}
-	if r.URL.Query().Has(timeline.OwnOnly) {
-		if seq, err := strconv.ParseUint(r.URL.Query().Get(timeline.After), 10, 64); err == nil {
-			v.Timeline().AwaitApplied(r.Context(), record.Seq(seq))
-		}
-		list := v.Timeline().OwnSnapshots()
-		v.Timeline().AddOwnMoment(&list, at)
-		answer(w, list)
-		return nil
-	}
-	list, _ := v.Timeline().SnapshotsAt(r.Context(), at)
+	list := v.Timeline().SnapshotsAt(r.Context(), at)
 	list.Stale = v.Timeline().IsStale(r.Context(), &list)
 	answer(w, timeline.WithMissing(list))
 	return nil
-}
-
-// pastReadMax bounds one read of old content, in bytes.
-const pastReadMax = 8 << 20
-
-// readPast serves old content to a peer.
-func readPast(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	seq, off, n, err := pastRange(r)
-	if err != nil || n > pastReadMax {
-		return fmt.Errorf("%w: want seq, off, and len of at most %d bytes", server.ErrBadRequest, pastReadMax)
-	}
-	p := make([]byte, n)
-	if err := v.Timeline().PastAt(r.Context(), seq, p, off); err != nil {
-		return err
-	}
-	w.Header().Set("Content-Type", "application/octet-stream")
-	_, _ = w.Write(p) // fails only if the caller has gone
-	return nil
-}
-
-// zeroes serves the length of a known run of zeroes in old content to a peer.
-func zeroes(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
-	seq, off, n, err := pastRange(r)
-	if err != nil || off > math.MaxInt64-n {
-		return fmt.Errorf("%w: want seq, off and len", server.ErrBadRequest)
-	}
-	if n, err = v.Timeline().ZeroesAt(r.Context(), seq, off, off+n); err != nil {
-		return err
-	}
-	answer(w, n)
-	return nil
-}
-
-func pastRange(r *http.Request) (seq record.Seq, off, n int64, err error) {
-	q := r.URL.Query()
-	number, err1 := strconv.ParseUint(q.Get("seq"), 10, 64)
-	off, err2 := strconv.ParseInt(q.Get("off"), 10, 64)
-	n, err3 := strconv.ParseInt(q.Get("len"), 10, 64)
-	if err = errors.Join(err1, err2, err3); err == nil && (off < 0 || n < 0) {
-		err = server.ErrBadRequest
-	}
-	return record.Seq(number), off, n, err
 }

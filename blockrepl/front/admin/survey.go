@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -31,17 +31,22 @@ func (d *API) status(w http.ResponseWriter, r *http.Request) {
 	case q.Has("cluster"):
 		answer(w, withDoors{d}.Survey(r.Context(), q.Get("detail")))
 	case q.Has("volume"):
-		st := d.about()
-		if v, ok := d.Volume(r.Context(), q.Get("volume")); ok {
-			if local := d.server.Volume(v.Name); local != nil && q.Has("space") && v.State != client.StateFailed { // its disk may hang
-				v.Space = local.Space()
-			}
-			st.Volumes = append(st.Volumes, v)
-		}
-		answer(w, st)
+		answer(w, d.statusOf(r.Context(), volume.StatusQuery{Volume: q.Get("volume"), Space: relay.Flag(q.Has("space"))}))
 	default:
 		answer(w, d.Status(r.Context()))
 	}
+}
+
+// statusOf returns the local status of one volume.
+func (d *API) statusOf(ctx context.Context, q volume.StatusQuery) client.Status {
+	st := d.about()
+	if v, ok := d.Volume(ctx, q.Volume); ok {
+		if local := d.server.Volume(v.Name); local != nil && bool(q.Space) && v.State != client.StateFailed { // its disk may hang
+			v.Space = local.Space()
+		}
+		st.Volumes = append(st.Volumes, v)
+	}
+	return st
 }
 
 // withDoors is the API as the status and the page show it: its survey also lists the limited doors and wrong clocks.
@@ -112,31 +117,29 @@ func (d *API) Survey(ctx context.Context, detail string) client.ClusterStatus {
 
 // ask collects the reports of this server and the others. away lists the servers that sent none.
 func (d *API) ask(ctx context.Context, others []record.ServerID) (own client.Status, reports []overview.Report, away []client.ServerStatus) {
-	fetched, errs := make([]overview.Report, len(others)), make([]error, len(others))
-	var all sync.WaitGroup
-	for i, id := range others {
-		all.Go(func() { fetched[i], errs[i] = d.reportOf(ctx, id, "/v1/") })
-	}
+	var replies relay.Replies[overview.Report]
+	var asking sync.WaitGroup
+	asking.Go(func() { replies = reportRoute.All(ctx, d.server.Relay, others, relay.None{}) })
 	own, report := d.report(ctx)
-	all.Wait()
+	asking.Wait()
 	reports = append(reports, report)
-	for i, err := range errs {
-		if err == nil {
-			reports = append(reports, fetched[i])
+	for _, r := range replies {
+		if r.Err == nil {
+			reports = append(reports, r.Answer)
 		}
 	}
 	direct := reports
-	for i, id := range others {
-		if errs[i] == nil {
+	for _, r := range replies {
+		if r.Err == nil {
 			continue
 		}
-		if by, ok := linked(direct, id); ok {
-			if r, err := d.reportOf(ctx, by, "/v1/servers/"+id.String()+"/"); err == nil {
-				reports = append(reports, r)
+		if by, ok := linked(direct, r.From); ok {
+			if far, err := farReportRoute.On(r.From.String(), record.VolumeID{}).Call(ctx, d.server.Relay, by, relay.None{}); err == nil {
+				reports = append(reports, far)
 				continue
 			}
 		}
-		away = append(away, d.absent(id, errs[i]))
+		away = append(away, d.absent(r.From, r.Err))
 	}
 	return own, reports, away
 }
@@ -150,21 +153,6 @@ func linked(reports []overview.Report, id record.ServerID) (by record.ServerID, 
 		}
 	}
 	return by, false
-}
-
-// reportOf fetches a peer's report or, through the peer, that of the server in path. It falls back to the
-// status endpoint for servers before 0.2.0.
-func (d *API) reportOf(ctx context.Context, to record.ServerID, path string) (overview.Report, error) {
-	r, err := relay.Get[overview.Report](ctx, d.server.Relay, to, path+"report")
-	if isType[*relay.UnsupportedError](err) {
-		var st client.Status
-		st, err = relay.Get[client.Status](ctx, d.server.Relay, to, path+"status")
-		r = overview.Of(&st)
-	}
-	if err == nil && r.Server.Server == "" {
-		err = fmt.Errorf("server %s sent an empty report", to)
-	}
-	return r, err
 }
 
 // absent explains why a server did not report.
@@ -193,13 +181,11 @@ func (d *API) detail(ctx context.Context, own *client.Status, v *client.ClusterV
 	if v.Server == own.Server {
 		return own.Volume(v.Name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, surveyWait)
-	defer cancel()
 	id, err := record.ParseServerID(v.Server)
 	if err != nil {
 		return nil
 	}
-	st, err := relay.Get[client.Status](ctx, d.server.Relay, id, "/v1/status?volume="+url.QueryEscape(v.Name))
+	st, err := volume.StatusRoute.Within(surveyWait).Call(ctx, d.server.Relay, id, volume.StatusQuery{Volume: v.Name})
 	if err != nil {
 		return nil
 	}

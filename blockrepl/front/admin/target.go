@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -123,5 +124,9 @@ func (d *API) holder(ctx context.Context, t target, removed bool) (record.Server
 
 // forwardedPath returns the path under which this server passes a command on.
 func (d *API) forwardedPath(t target, what string) string {
-	return relay.VolumePath(t.name, t.id, what+"?"+passed+"="+d.server.ID().String())
+	parameters := url.Values{relay.Passed: {d.server.ID().String()}}
+	if !t.id.IsZero() {
+		parameters.Set(client.UUIDParameter, t.id.String())
+	}
+	return "/v1/volumes/" + url.PathEscape(t.name) + "/" + what + "?" + parameters.Encode()
 }

@@ -8,8 +8,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -44,20 +42,6 @@ func withLimits(changes roster.Settings, iops, bandwidthBytes *int64) (roster.Se
 		changes = changes.With(l.key, text)
 	}
 	return changes, nil
-}
-
-// limits returns nil if the volume has none.
-func (d *API) limits(v *volume.Volume, r *roster.Roster) *client.LimitStatus {
-	st := v.Throttle().Status()
-	if st == nil {
-		return nil
-	}
-	for _, m := range r.Members {
-		if m.Role != roster.Witness && d.server.CheckSettings(r.Settings, []record.ServerID{m.ID}) != nil {
-			st.Unenforced = append(st.Unenforced, m.ID.String())
-		}
-	}
-	return st
 }
 
 // limited exports a volume's limits and their effect.

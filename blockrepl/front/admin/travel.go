@@ -3,62 +3,17 @@ package admin
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"strconv"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the servers that fetch snapshots, the status, and member remove. Does: passes each to package travel.
+// Comes from: the status, and member remove. Does: asks package travel about the snapshots.
 // Goes to: their answers.
-
-func (d *API) travelRoutes() {
-	// Unlike query, it searches neither for the volume nor for advice: servers repeat these requests.
-	route := func(method, what string, do func(http.ResponseWriter, *http.Request, *travel.Keeper) error) {
-		d.mux.HandleFunc(method+" /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
-			v, err := d.mustBeLocal(targetOf(r))
-			if err == nil {
-				err = do(w, r, v.Keeper())
-			}
-			if err != nil {
-				refuse(w, err)
-			}
-		})
-	}
-	route(http.MethodGet, travel.ReportRoute, snapshotReport)
-	route(http.MethodPost, travel.PageRoute, snapshotPage)
-}
-
-func snapshotReport(w http.ResponseWriter, r *http.Request, k *travel.Keeper) error {
-	reach, err := strconv.ParseUint(r.URL.Query().Get(travel.ReachParameter), 10, 64)
-	if err != nil {
-		return fmt.Errorf("%w: want %s, a number", server.ErrBadRequest, travel.ReachParameter)
-	}
-	report, err := k.Report(r.Context(), record.Seq(reach))
-	if err == nil {
-		answer(w, report)
-	}
-	return err
-}
-
-func snapshotPage(w http.ResponseWriter, r *http.Request, k *travel.Keeper) error {
-	var q travel.Query
-	if err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q); err != nil {
-		return err
-	}
-	page, err := k.Serve(r.Context(), &q)
-	if err == nil {
-		w.Header().Set("Content-Type", "application/octet-stream")
-		_, _ = w.Write(page) // fails only if the caller has gone
-	}
-	return err
-}
 
 // snapshots reports the named snapshots that this server lacks. Those of a server that is being resynced are on
 // their way, like its image.

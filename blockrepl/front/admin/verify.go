@@ -47,7 +47,7 @@ func (d *API) diagnosisForAll(ctx context.Context, v *volume.Volume) *diagnosis 
 func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byte) bool {
 	t, self := targetOf(r), d.server.ID().String()
 	var q client.VerifyRequest
-	if r.URL.Query().Has(passed) || readBody(bytes.NewReader(body), &q) != nil {
+	if r.URL.Query().Has(relay.Passed) || readBody(bytes.NewReader(body), &q) != nil {
 		return false
 	}
 	if st, ok := d.Volume(r.Context(), t.name); ok && (len(st.Roster) == 0 || slices.Contains(copies(st.Roster), self) && cmp.Or(q.Accept, self) == self) {
@@ -63,8 +63,7 @@ func (d *API) verifyElsewhere(w http.ResponseWriter, r *http.Request, body []byt
 	return true
 }
 
-// verifyAtCopy has the first able copy lead the verify, normally the master. A slave of 0.2.0 checks only itself, so
-// the next one is asked too.
+// verifyAtCopy has the first able copy lead the verify, normally the master.
 func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q client.VerifyRequest) (out client.VerifyReport, err error) {
 	order := copies(v.Roster)
 	for _, first := range []string{v.Master, q.Accept} {
@@ -75,7 +74,6 @@ func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q clien
 	if q.Accept != "" {
 		order = order[:min(1, len(order))]
 	}
-	var reports []client.VerifyReport
 	var failure error
 	t := target{name: v.Name}
 	_ = t.id.UnmarshalText([]byte(v.UUID)) // without one, the name must do
@@ -83,25 +81,15 @@ func (d *API) verifyAtCopy(ctx context.Context, v *client.ClusterVolume, q clien
 		var r client.VerifyReport
 		id, err := record.ParseServerID(name)
 		if err == nil {
-			r, err = relay.PostLong[client.VerifyReport](ctx, d.server.Relay, id, d.forwardedPath(t, "verify"), q)
+			r, err = relay.Post[client.VerifyReport](ctx, d.server.Relay, id, d.forwardedPath(t, "verify"), q)
 		}
-		r.Server = name
-		switch {
-		case err != nil:
-			failure = cmp.Or(failure, err)
-		case r.Copies != nil:
+		if err == nil {
+			r.Server = name
 			return r, nil
-		default:
-			reports = append(reports, r)
 		}
+		failure = cmp.Or(failure, err)
 	}
-	if len(reports) == 0 {
-		return out, cmp.Or(failure, errors.New("no server has a copy of volume "+v.Name))
-	}
-	worst := max(0, slices.IndexFunc(reports, func(r client.VerifyReport) bool { return r.DifferentBytes > 0 && !r.Repaired }))
-	out = reports[worst]
-	out.Others = slices.Delete(reports, worst, worst+1)
-	return out, nil
+	return out, cmp.Or(failure, errors.New("no server has a copy of volume "+v.Name))
 }
 
 // copies returns the members that hold data.
@@ -157,7 +145,7 @@ func found(x *client.VerifyFinding) string {
 func verdict(x *client.VerifyFinding) string {
 	switch {
 	case !x.Suspect():
-		return fmt.Sprintf("the image of %s is damaged, and %[1]s runs 0.2.0, which cannot be repaired from here", x.Source)
+		return fmt.Sprintf("the image of %s is damaged, and was not repaired", x.Source)
 	case len(x.Absent) > 0:
 		return "either image may be the damaged one, because " + strings.Join(x.Absent, " and ") + " did not vote"
 	}
@@ -173,14 +161,12 @@ func (t *diagnosis) remedy(x *client.VerifyFinding) string {
 		return !slices.ContainsFunc(t.Peers, func(p client.PeerStatus) bool { return p.Server == id && p.State == "down" })
 	})
 	switch {
-	case !x.Suspect() && t.Master == x.Source: // its clients read the damage
-		return fmt.Sprintf("on %s: blockrepl promote %s; then upgrade %s, and type %s", t.say.Self, t.Name, x.Source, again)
 	case !x.Suspect():
-		return fmt.Sprintf("upgrade %s; then %s", x.Source, again)
+		return again
 	case len(down) > 0:
 		return fmt.Sprintf("start %s, whose vote is missing; then %s", strings.Join(down, " and "), again)
 	case len(absent) > 0:
-		return fmt.Sprintf("upgrade %s or let it catch up, then %s; or %s", strings.Join(absent, " and "), again, byHand)
+		return fmt.Sprintf("wait until %s has caught up, then %s; or %s", strings.Join(absent, " and "), again, byHand)
 	}
 	return byHand
 }

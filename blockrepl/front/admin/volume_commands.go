@@ -29,22 +29,13 @@ import (
 // volumeCommands registers the handlers.
 func (d *API) volumeCommands() {
 	d.mux.HandleFunc("GET /v1/volumes", func(w http.ResponseWriter, r *http.Request) {
-		before := d.server.Directory().Table()
-		list := d.volumeList(r.Context())
-		if !r.URL.Query().Has("here") {
-			d.addOthers(r.Context(), &list)
-			d.addUnreachable(&list, before)
-		}
-		answer(w, list)
+		answer(w, d.list(r.Context(), r.URL.Query().Has("here")))
 	})
 	cluster(d, "create", d.create, nil)
 	cluster(d, "remove", d.remove, d.removesHere)
 	cluster(d, "rename", d.rename, d.isLocal)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/restore",
 		d.lastRemoved(clusterHandler(d, "restore", d.restore, func(t target) bool { return d.server.Lifecycle().Restores(t.name) })))
-	cluster(d, "part", func(ctx context.Context, t target, q lifecycle.Request) (lifecycle.Answer, error) {
-		return d.server.Lifecycle().Part(ctx, t.name, &q)
-	}, nil)
 }
 
 // cluster serves POST /v1/volumes/{name}/{what} for a command that involves several servers. If has reports
@@ -61,7 +52,7 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 		if err == nil {
 			err = readBody(bytes.NewReader(body), &q)
 		}
-		if err == nil && has != nil && !has(t) && !r.URL.Query().Has(passed) {
+		if err == nil && has != nil && !has(t) && !r.URL.Query().Has(relay.Passed) {
 			if to, ok := d.holder(r.Context(), t, what == "restore" || strings.Contains(t.name, "~")); ok {
 				d.pass(w, r, to, d.forwardedPath(t, what), body, "")
 				return
@@ -83,9 +74,6 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out client.CreateReport, err error) {
 	name := t.name
 	o, err := volumeOptions(name, &q)
-	if !d.server.Storage().CanDraft() { // the clone will pass through the journal, and share nothing
-		o.Template.Source = record.VolumeID{}
-	}
 	if err == nil {
 		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
 	}
@@ -123,8 +111,7 @@ func (d *API) startHistory(ctx context.Context, o *volume.Options, seconds int64
 	if v := d.server.VolumeByID(o.UUID); v != nil && v.State().HasCopy {
 		return setHistory(ctx, v, seconds)
 	}
-	path := relay.VolumePath(o.Name, o.UUID, "set")
-	_, err := relay.Post[client.SetReport](ctx, d.server.Relay, o.Servers[0], path, client.SetRequest{HistorySeconds: &seconds})
+	_, err := server.SetRoute.On(o.Name, o.UUID).Command(ctx, d.server.Relay, o.Servers[0], client.SetRequest{HistorySeconds: &seconds})
 	return err
 }
 
@@ -218,6 +205,17 @@ func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (o
 	return out, nil
 }
 
+// list returns the volumes of the cluster or, with here, of this server.
+func (d *API) list(ctx context.Context, here bool) client.VolumeList {
+	before := d.server.Directory().Table()
+	list := d.volumeList(ctx)
+	if !here {
+		d.addOthers(ctx, &list)
+		d.addUnreachable(&list, before)
+	}
+	return list
+}
+
 // volumeList returns a summary of each local volume.
 func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	volumes := d.server.Volumes()
@@ -273,17 +271,10 @@ func useNewestSizes(volumes []client.VolumeLine, theirs []client.VolumeList) {
 
 // addOthers adds the volumes that only peers have.
 func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
-	ctx, cancel := context.WithTimeout(ctx, othersWait)
-	defer cancel()
-	linked := d.server.Linked()
-	theirs := make([]client.VolumeList, len(linked))
-	var all sync.WaitGroup
-	for i, id := range linked {
-		all.Go(func() {
-			theirs[i], _ = relay.Get[client.VolumeList](ctx, d.server.Relay, id, "/v1/volumes?here") // an incomplete list is better than none
-		})
+	var theirs []client.VolumeList
+	for _, r := range listRoute.Within(othersWait).All(ctx, d.server.Relay, d.server.Linked(), listQuery{Here: true}) {
+		theirs = append(theirs, r.Answer) // an incomplete list is better than none
 	}
-	all.Wait()
 	stale := func(v client.VolumeLine) bool { // this server is no longer a member, so prefer a peer's line
 		return len(v.Members) > 0 && !slices.Contains(v.Members, d.server.ID().String()) && slices.ContainsFunc(theirs, func(l client.VolumeList) bool {
 			return slices.ContainsFunc(l.Volumes, func(o client.VolumeLine) bool { return o.UUID == v.UUID })

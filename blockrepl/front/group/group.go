@@ -44,7 +44,7 @@ type Attempt struct {
 	Name        string   `json:"name"`
 	KeepSeconds int64    `json:"keep_seconds,omitempty"`
 	Volumes     []string `json:"volumes"`
-	// IDs holds the volumes that the names meant when the command began. It is empty from a server of 0.2.0.
+	// IDs holds the volumes that the names meant when the command began.
 	IDs  map[string]record.VolumeID `json:"ids,omitempty"`
 	Hold bool                       `json:"hold,omitempty"`
 }
@@ -137,22 +137,23 @@ func (r *round) report(outcomes []Outcome) client.GroupBookmarkReport {
 // Remove removes a snapshot from those volumes of a valid request that have it.
 func (s *Service) Remove(ctx context.Context, q *client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
 	report := client.GroupBookmarkReport{Name: q.Name}
-	ids := map[string]record.VolumeID{}
+	ids, masters := map[string]record.VolumeID{}, map[string]record.ServerID{}
 	for _, name := range q.Volumes { // a mistyped volume must not look like one without the snapshot
-		if _, err := s.locate(ctx, name, ids); err != nil {
+		master, err := s.locate(ctx, name, ids)
+		if err != nil {
 			return report, err
 		}
+		masters[name] = master
 	}
 	var failures []string
 	outcome := replica.ErrRefused
 	for _, name := range q.Volumes {
-		path := relay.VolumePath(name, ids[name], "bookmark")
-		one, err := relay.PostLong[client.BookmarkReport](ctx, s.server.Relay, s.server.ID(), path, client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun})
+		one, err := server.SnapshotRoute.On(name, ids[name]).Command(ctx, s.server.Relay, masters[name], client.BookmarkRequest{Name: q.Name, Remove: true, DryRun: q.DryRun})
 		if e, ok := errors.AsType[*client.CommandError](err); err == nil {
 			report.Bookmarks = append(report.Bookmarks, one)
 		} else if !ok || e.Code != client.CodeNotFound {
 			failures = append(failures, fmt.Sprintf("volume %s: %v", name, err))
-			if ok && e.Code == client.CodeTimeout {
+			if _, lost := errors.AsType[*relay.NoReplyError](err); lost || ok && e.Code == client.CodeTimeout {
 				outcome = replica.ErrUnknown
 			}
 		}

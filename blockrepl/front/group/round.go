@@ -5,7 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -18,9 +19,6 @@ import (
 
 // Comes from: group.go and watch.go. Does: finds the masters, and sends a step to all of them in parallel, in
 // one request per server. Goes to: step.go on those servers.
-
-// StepPath is where a server accepts a Step from a peer.
-const StepPath = "/v1/bookmarks/step"
 
 // failure explains why a step failed for a volume.
 type failure struct {
@@ -65,7 +63,7 @@ func (s *Service) newRound(a Attempt) *round {
 }
 
 // run sends a step for some volumes, and returns their outcomes in the same order.
-func (r *round) run(ctx context.Context, do string, wait time.Duration, volumes []string) []Outcome {
+func (r *round) run(ctx context.Context, do step, wait time.Duration, volumes []string) []Outcome {
 	outcomes := make([]Outcome, len(volumes))
 	if do == stepCheck || do == stepUndo { // freeze and take must reach the same server, and quickly
 		r.findMasters(ctx, volumes, outcomes)
@@ -80,18 +78,12 @@ func (r *round) run(ctx context.Context, do string, wait time.Duration, volumes 
 	if do == stepFreeze {
 		r.froze = led
 	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	var all sync.WaitGroup
-	for master, names := range led {
-		all.Go(func() {
-			for i, o := range r.ask(ctx, master, &Step{do, r.Attempt, names}) {
-				o.Volume = names[i]
-				outcomes[index[o.Volume]] = o
-			}
-		})
+	for _, reply := range r.send(ctx, do, wait, led) {
+		for i, o := range outcomesIn(reply, led[reply.From]) {
+			o.Volume = led[reply.From][i]
+			outcomes[index[o.Volume]] = o
+		}
 	}
-	all.Wait()
 	return outcomes
 }
 
@@ -119,26 +111,29 @@ func (s *Service) locate(ctx context.Context, name string, ids map[string]record
 	return cmp.Or(at.Master, at.Source), err
 }
 
-// ask sends a step to one server, and returns an outcome for each of q.Here.
-func (r *round) ask(ctx context.Context, to record.ServerID, q *Step) []Outcome {
-	outcomes, err := relay.Post[[]Outcome](ctx, r.s.server.Relay, to, StepPath, q)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeBadRequest && len(q.IDs) > 0 {
-		byName := *q // a server of 0.2.0 rejects unknown fields
-		byName.IDs = nil
-		outcomes, err = relay.Post[[]Outcome](ctx, r.s.server.Relay, to, StepPath, &byName)
+// send sends a step to the masters, each with the volumes that it leads.
+func (r *round) send(ctx context.Context, do step, wait time.Duration, led map[record.ServerID][]string) relay.Replies[[]Outcome] {
+	return relay.AskAll(ctx, slices.Collect(maps.Keys(led)), func(ctx context.Context, master record.ServerID) ([]Outcome, error) {
+		q := Step{r.Attempt, led[master]}
+		outcomes, err := do.Within(wait).Call(ctx, r.s.server.Relay, master, q)
+		if err == nil && !q.answeredBy(do, outcomes) {
+			err = fmt.Errorf("server %s sent an invalid answer", master)
+		}
+		return outcomes, err
+	})
+}
+
+// outcomesIn returns an outcome for each of the volumes that a reply is about.
+func outcomesIn(reply relay.Reply[[]Outcome], volumes []string) []Outcome {
+	err := reply.Err
+	if err == nil {
+		return reply.Answer
 	}
-	if err == nil && q.answeredBy(outcomes) {
-		return outcomes
-	} else if err == nil {
-		err = fmt.Errorf("server %s sent an invalid answer", to)
-	}
-	outcomes = make([]Outcome, len(q.Here))
-	for i, name := range q.Here {
+	outcomes := make([]Outcome, len(volumes))
+	for i, name := range volumes {
 		f := transient(name, err)
 		if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 			f = &failure{Text: fmt.Sprintf("volume %s: %s", name, e.Why), Next: e.Next, Transient: !e.Linked}
-		} else if _, old := errors.AsType[*relay.UnsupportedError](err); old {
-			f = &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which cannot take snapshots of several volumes at once", name, to), Next: "upgrade it first"}
 		}
 		outcomes[i].Failure = f
 	}
@@ -146,15 +141,7 @@ func (r *round) ask(ctx context.Context, to record.ServerID, q *Step) []Outcome 
 }
 
 // end releases the servers that were asked to freeze. One that misses the step finishes by itself.
-func (r *round) end(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, endWait)
-	defer cancel()
-	var all sync.WaitGroup
-	for master, names := range r.froze {
-		all.Go(func() { r.ask(ctx, master, &Step{stepEnd, r.Attempt, names}) })
-	}
-	all.Wait()
-}
+func (r *round) end(ctx context.Context) { r.send(ctx, stepEnd, endWait, r.froze) }
 
 // undo removes the attempt's snapshots, retrying for the given time. It returns the volumes that may still have one.
 func (r *round) undo(ctx context.Context, patience time.Duration) (left []string) {

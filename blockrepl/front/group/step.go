@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
@@ -20,18 +22,21 @@ import (
 // Comes from: round.go, on this server or a peer. Does: carries out one step for the volumes that this server
 // leads. Goes to: replica/freeze.go.
 
-// The steps; see the package's documentation.
-const (
-	stepCheck  = "check"
-	stepFreeze = "freeze"
-	stepTake   = "take"
-	stepUndo   = "undo"
-	stepEnd    = "end"
-)
+// StepPath is that of all steps.
+const StepPath = "/v1/bookmarks/step"
 
-// Step is the body of a request to StepPath.
+// The steps; see the package's documentation.
+var stepCheck, stepFreeze, stepTake, stepUndo, stepEnd = route("check"), route("freeze"), route("take"), route("undo"), route("end")
+
+// step is the call of one of them. It returns an outcome for each of Step.Here.
+type step = *relay.Route[Step, []Outcome]
+
+func route(verb string) step {
+	return &relay.Route[Step, []Outcome]{Path: StepPath, Envelope: relay.Envelope[Step]{Verb: verb}}
+}
+
+// Step is the request of a step.
 type Step struct {
-	Do string `json:"do"`
 	Attempt
 	Here []string `json:"here"` // the volumes that the receiver is believed to lead
 }
@@ -46,26 +51,45 @@ type Outcome struct {
 }
 
 // answeredBy reports whether a peer's answer has everything that the step promises.
-func (q *Step) answeredBy(outcomes []Outcome) bool {
+func (q *Step) answeredBy(do step, outcomes []Outcome) bool {
 	return len(outcomes) == len(q.Here) && !slices.ContainsFunc(outcomes, func(o Outcome) bool {
-		return o.Failure == nil && (q.Do == stepCheck && o.Plan == nil || q.Do == stepTake && !q.took(o.Snapshot))
+		return o.Failure == nil && (do == stepCheck && o.Plan == nil || do == stepTake && !q.took(o.Snapshot))
 	})
 }
 
-// Step carries out a step whose name and retention are valid, and returns an outcome for each of q.Here.
-func (s *Service) Step(ctx context.Context, q *Step) ([]Outcome, error) {
-	do := map[string]func(*Attempt, context.Context, *volume.Volume) (Outcome, error){
+// Serve makes the Service carry out the steps. check validates an attempt's name and retention.
+func (s *Service) Serve(check func(Attempt) error) {
+	for do, each := range map[step]action{
 		stepCheck: (*Attempt).check, stepFreeze: (*Attempt).freeze, stepTake: (*Attempt).take, stepUndo: (*Attempt).undo, stepEnd: (*Attempt).end,
-	}[q.Do]
-	if do == nil || q.Time == 0 {
-		return nil, fmt.Errorf("%w: step %q of attempt %d", server.ErrBadRequest, q.Do, q.Time)
+	} {
+		do.Serve(s.server.Relay, func(ctx context.Context, q Step) ([]Outcome, error) {
+			if err := check(q.Attempt); err != nil {
+				return nil, err
+			}
+			return s.carryOut(ctx, do, each, &q)
+		})
+	}
+}
+
+// clone returns a copy that shares no map with the coordinator, which may be this server.
+func (a Attempt) clone() Attempt {
+	a.IDs = maps.Clone(a.IDs)
+	return a
+}
+
+// action is a step for one volume.
+type action func(*Attempt, context.Context, *volume.Volume) (Outcome, error)
+
+func (s *Service) carryOut(ctx context.Context, do step, each action, q *Step) ([]Outcome, error) {
+	if q.Time == 0 {
+		return nil, fmt.Errorf("%w: the attempt has no time", server.ErrBadRequest)
 	}
 	if err := errors.Join(CheckVolumes(q.Volumes), CheckVolumes(q.Here)); err != nil {
 		return nil, err
 	}
-	switch q.Do {
+	switch do {
 	case stepFreeze:
-		if err := s.watch(q.Attempt); err != nil {
+		if err := s.watch(q.Attempt.clone()); err != nil {
 			return nil, err
 		}
 	case stepEnd:
@@ -79,7 +103,7 @@ func (s *Service) Step(ctx context.Context, q *Step) ([]Outcome, error) {
 		all.Go(func() {
 			var err error
 			if v := s.volume(name, q.IDs[name]); v != nil {
-				outcomes[i], err = do(&q.Attempt, ctx, v)
+				outcomes[i], err = each(&q.Attempt, ctx, v)
 			} else {
 				err = fmt.Errorf("server %s no longer has it", s.server.ID())
 			}
@@ -111,10 +135,7 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	list, old := v.Timeline().AllSnapshots(ctx)
-	if old != "" {
-		return Outcome{}, &failure{Text: fmt.Sprintf("volume %s: server %s runs an older version, which knows no snapshots", v.Name(), old), Next: "upgrade it first"}
-	}
+	list := v.Timeline().AllSnapshots(ctx)
 	if err := timeline.CheckRoom(list); err != nil {
 		return Outcome{}, &failure{Text: err.Error()}
 	}
@@ -164,7 +185,7 @@ func (a *Attempt) take(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if err != nil {
 		return Outcome{}, err
 	}
-	list, _ := v.Timeline().AllSnapshots(ctx)
+	list := v.Timeline().AllSnapshots(ctx)
 	if b := a.find(list); a.took(b) {
 		return Outcome{Snapshot: b, Frozen: res.Frozen}, nil
 	}
@@ -179,7 +200,7 @@ func (a *Attempt) undo(ctx context.Context, v *volume.Volume) (Outcome, error) {
 	if err := settled(ctx, v); err != nil {
 		return Outcome{}, err
 	}
-	if list, _ := v.Timeline().AllSnapshots(ctx); !a.took(a.find(timeline.WithMissing(list))) {
+	if list := v.Timeline().AllSnapshots(ctx); !a.took(a.find(timeline.WithMissing(list))) {
 		return Outcome{}, nil
 	}
 	return Outcome{}, v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: a.Name, Remove: true})

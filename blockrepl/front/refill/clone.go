@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -15,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -35,33 +34,57 @@ const retryDelay = time.Second
 // failure.
 const partTime = 2 * time.Second
 
-// Step is a step of a clone. Package admin serves Run at POST /v1/volumes/{name}/{Route}, because the step has
-// to run on a server that has the volume.
-type Step[Request, Report any] struct {
-	Route string
-	Run   func(*Service, context.Context, *volume.Volume, Request) (Report, error)
-}
-
-// The steps. The first is about the source, the others about the partial volume.
+// The steps, each on a server that has the volume. The first is about the source, the others about the partial volume.
 var (
-	CreatePartialStep = Step[client.CloneRequest, client.CloneReport]{"clone", (*Service).CreatePartial}
-	ReserveStep       = Step[ReserveRequest, ReserveReport]{"reserve", (*Service).Reserve}
-	DraftStep         = Step[DraftRequest, client.FillReport]{"draft", (*Service).Draft}
-	CreateCloneStep   = Step[CreateCloneRequest, CreateCloneReport]{"create-clone", (*Service).CreateClone}
-	FillStep          = Step[client.FillRequest, client.FillReport]{"fill", (*Service).Fill}
+	createPartialStep = step[client.CloneRequest, client.CloneReport]("clone")
+	reserveStep       = step[ReserveRequest, ReserveReport]("reserve")
+	draftStep         = step[DraftRequest, client.FillReport]("draft")
+	createCloneStep   = step[CreateCloneRequest, CreateCloneReport]("create-clone")
+	fillStep          = step[client.FillRequest, client.FillReport]("fill")
 )
 
-// call runs the step for the partial volume of c at a server.
-func (s Step[Request, Report]) call(ctx context.Context, c *clone, server string, q Request) (Report, error) {
-	return postPartial[Report](ctx, c, server, s.Route, q)
+func step[Request, Report any](name string) relay.Route[Request, Report] {
+	return relay.Route[Request, Report]{Path: "/v1/volumes/{name}/" + name, Long: true}
 }
 
-func postPartial[Report any](ctx context.Context, c *clone, server, route string, request any) (none Report, err error) {
+// Serve makes the Service run the steps of clones, those that its own server requests included.
+func (s *Service) Serve() {
+	serveStep(s, createPartialStep, s.CreatePartial)
+	serveStep(s, reserveStep, s.Reserve)
+	serveStep(s, draftStep, s.Draft)
+	serveStep(s, createCloneStep, s.CreateClone)
+	serveStep(s, fillStep, s.Fill)
+	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {
+		return s.Runs(relay.CallOf(ctx).Volume.Name), nil
+	})
+}
+
+func serveStep[Request, Report any](s *Service, rt relay.Route[Request, Report], run func(context.Context, *volume.Volume, Request) (Report, error)) {
+	rt.Serve(s.server.Relay, func(ctx context.Context, q Request) (none Report, err error) {
+		v, err := s.server.Host().Called(ctx)
+		if about := relay.CallOf(ctx).Volume; err != nil {
+			return none, cmp.Or(s.server.Lifecycle().WhyMissing(ctx, about.Name, about.ID), err)
+		}
+		return run(ctx, v, q)
+	})
+}
+
+// call runs a step for the partial volume of c at a server.
+func call[Request, Report any](ctx context.Context, c *clone, rt relay.Route[Request, Report], server string, q Request) (none Report, err error) {
 	to, err := record.ParseServerID(server)
 	if err != nil {
 		return none, err
 	}
-	return relay.PostLong[Report](ctx, c.s.server.Relay, to, relay.VolumePath(cmp.Or(c.Partial, c.Volume), c.partialID, route), request)
+	return rt.On(cmp.Or(c.Partial, c.Volume), c.partialID).Command(ctx, c.s.server.Relay, to, q)
+}
+
+// holder returns a server that has a volume, preferably this one. It also returns this one if none is found.
+func (s *Service) holder(ctx context.Context, name string, id record.VolumeID) record.ServerID {
+	if v := s.server.VolumeByID(id); !id.IsZero() && v != nil && !s.server.Lifecycle().IsStale(v) {
+		return s.server.ID()
+	}
+	at, _ := s.server.Lifecycle().Locate(ctx, name, id) // the step then says why
+	return cmp.Or(at.Source, s.server.ID())
 }
 
 // CloneSource names the volume to clone.
@@ -80,7 +103,7 @@ type clone struct {
 	sourceID, partialID record.VolumeID
 	members             []record.ServerID // of the partial volume
 	roster              []roster.Member   // the same with their roles; nil if its servers cannot draft
-	job                 string            // its id; "" if the servers cannot record one
+	job                 string            // its id
 }
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
@@ -88,7 +111,7 @@ type clone struct {
 // *client.CloneError. So is the loss of the source before that.
 func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
 	c := &clone{s: s}
-	q.Local = s.server.Storage().CanDraft() && (from.Replace || !s.exists(ctx, q.To+client.PartialSuffix))
+	q.Local = from.Replace || !s.exists(ctx, q.To+client.PartialSuffix)
 	if err := c.createPartial(ctx, from, q); err != nil || q.DryRun {
 		return c.CloneReport, err
 	}
@@ -137,12 +160,14 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 
 // createPartial runs the first step, and learns the ids of both volumes.
 func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.CloneRequest) (err error) {
-	self := c.s.server
-	path := relay.VolumePath(from.Name, from.ID, CreatePartialStep.Route)
+	to := c.s.holder(ctx, from.Name, from.ID)
 	if from.Server != "" {
-		path = "/v1/servers/" + url.PathEscape(from.Server) + strings.TrimPrefix(path, "/v1")
+		if to, err = record.ParseServerID(from.Server); err != nil {
+			return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
 	}
-	if c.CloneReport, err = relay.PostLong[client.CloneReport](ctx, self.Relay, self.ID(), path, q); err != nil || q.DryRun {
+	c.CloneReport, err = createPartialStep.On(from.Name, from.ID).Command(ctx, c.s.server.Relay, to, q)
+	if err != nil || q.DryRun {
 		return err
 	}
 	source, err := c.s.locate(ctx, c.Source, c.SourceUUID)
@@ -154,8 +179,7 @@ func (c *clone) createPartial(ctx context.Context, from CloneSource, q client.Cl
 	return err
 }
 
-// reserve makes job the owner of the partial volume, at the first server that can. If only servers of 0.2.0 have
-// copies, the clone proceeds without a reservation.
+// reserve makes job the owner of the partial volume, at the first server that can.
 func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 	servers := slices.Clone(c.Servers)
 	for _, id := range c.members {
@@ -164,12 +188,10 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 		}
 	}
 	q := ReserveRequest{Job: job, Name: c.Partial, SizeBytes: c.Bookmark.SizeBytes}
-	var old bool
 	var failure, absence error
 	for _, server := range servers {
-		r, err := ReserveStep.call(ctx, c, server, q)
+		r, err := call(ctx, c, reserveStep, server, q)
 		refusal, refused := errors.AsType[*client.CommandError](err)
-		_, unsupported := errors.AsType[*relay.UnsupportedError](err)
 		switch {
 		case err == nil:
 			c.roster, c.Degraded = r.Members, client.DegradedBy(slices.Compact(slices.Sorted(slices.Values(append(r.Absent, c.Absent...)))))
@@ -178,16 +200,11 @@ func (c *clone) reserve(ctx context.Context, job Job) (copied bool, err error) {
 				c.Servers = r.Servers
 			}
 			return r.Copied, nil
-		case unsupported:
-			old = true
 		case refused && refusal.Code != client.CodeNotFound:
 			failure = cmp.Or(failure, err)
 		default:
 			absence = cmp.Or(absence, err)
 		}
-	}
-	if failure == nil && old {
-		return false, nil
 	}
 	return false, cmp.Or(failure, absence, fmt.Errorf("no server has a copy of %s yet", c.Partial))
 }
@@ -204,8 +221,8 @@ func (c *clone) startHistory(ctx context.Context) (err error) {
 	if c.HistorySeconds == 0 {
 		return nil
 	}
-	for _, server := range c.Servers {
-		if _, err = postPartial[client.SetReport](ctx, c, server, "set", client.SetRequest{HistorySeconds: &c.HistorySeconds}); err == nil {
+	for _, at := range c.Servers {
+		if _, err = call(ctx, c, server.SetRoute, at, client.SetRequest{HistorySeconds: &c.HistorySeconds}); err == nil {
 			return nil
 		}
 	}
@@ -228,7 +245,7 @@ func (c *clone) finishDrafted(ctx context.Context) error {
 }
 
 func (c *clone) rename(ctx context.Context) error {
-	_, err := postPartial[client.RenameReport](ctx, c, c.s.server.ID().String(), "rename", client.RenameRequest{To: c.Volume})
+	_, err := call(ctx, c, server.RenameRoute, c.s.holder(ctx, c.Partial, c.partialID).String(), client.RenameRequest{To: c.Volume})
 	return err
 }
 

@@ -23,12 +23,7 @@ func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) erro
 	began, total := time.Now(), c.Bookmark.SizeBytes
 	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
 	for i, failures := 0, 0; q.Offset < total; {
-		if c.job == "" { // the server goes by names
-			if err := c.checkNames(ctx); err != nil {
-				return err
-			}
-		}
-		part, err := FillStep.call(ctx, c, c.Servers[i], q)
+		part, err := call(ctx, c, fillStep, c.Servers[i], q)
 		if err == nil && (part.Next <= q.Offset || part.Next > total) {
 			err = fmt.Errorf("server %s copied from byte %d to %d of %d", c.Servers[i], q.Offset, part.Next, total)
 		}
@@ -46,17 +41,6 @@ func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) erro
 		failures, q.Offset = 0, part.Next
 		left := time.Since(began).Seconds() / float64(q.Offset) * float64(total-q.Offset)
 		progress(client.WorkStatus{What: "clone", DoneBytes: q.Offset, TotalBytes: total, LeftSeconds: left})
-	}
-	if c.job == "" {
-		return c.checkNames(ctx)
-	}
-	return nil
-}
-
-// checkNames returns an error if the name of either volume has passed to another one.
-func (c *clone) checkNames(ctx context.Context) error {
-	if c.s.namePassed(ctx, c.Source, c.sourceID) || c.s.namePassed(ctx, c.Partial, c.partialID) {
-		return fmt.Errorf("the name %s or %s passed to another volume during the copy", c.Source, c.Partial)
 	}
 	return nil
 }
@@ -104,8 +88,8 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 	return r, err
 }
 
-// jobOf returns the job of a request, provided that it may write to v. A server of 0.2.0 sends none, and names
-// the source instead.
+// jobOf returns the job of a request, provided that it may write to v. A program that requests the steps itself
+// sends none, and names the source instead.
 func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerTable, q *client.FillRequest) (*Job, error) {
 	if q.Job != "" {
 		return ownedBy(v, table, q.Job)
@@ -118,7 +102,7 @@ func (s *Service) jobOf(ctx context.Context, v *volume.Volume, table writerTable
 	return &j, s.admit(ctx, v, table, &j)
 }
 
-// openSource opens the state that a job copies. It looks up the source's current name for servers of 0.2.0.
+// openSource opens the state that a job copies.
 func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest) (*timeline.LookBack, error) {
 	source, err := s.server.Lifecycle().Locate(ctx, q.Source, j.Source)
 	if errors.Is(err, server.ErrNotFound) {

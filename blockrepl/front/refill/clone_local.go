@@ -17,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
@@ -95,7 +94,7 @@ func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(client
 			first = cmp.Or(first, server)
 		}
 	}
-	r, err := CreateCloneStep.call(ctx, c, first, CreateCloneRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds})
+	r, err := call(ctx, c, createCloneStep, first, CreateCloneRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds})
 	if err != nil {
 		if !c.awaitOutcome(ctx, id) {
 			return false, notCreated{err}
@@ -181,7 +180,7 @@ func (c *clone) draftAll(ctx context.Context, progress func(client.WorkStatus)) 
 // draftAt advances one server's draft until it is whole or has failed.
 func (c *clone) draftAt(ctx context.Context, id record.ServerID, news chan<- drafted) {
 	for n := (drafted{server: id}); n.err == nil && n.done < c.Bookmark.SizeBytes; {
-		r, err := DraftStep.call(ctx, c, id.String(), DraftRequest{Job: c.job, Name: c.Volume})
+		r, err := call(ctx, c, draftStep, id.String(), DraftRequest{Job: c.job, Name: c.Volume})
 		n.done, n.err = r.Next, err
 		select {
 		case news <- n:
@@ -193,13 +192,11 @@ func (c *clone) draftAt(ctx context.Context, id record.ServerID, news chan<- dra
 
 // dropDrafts frees the space of the drafts. One that it misses goes when the partial volume is renamed.
 func (c *clone) dropDrafts(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, runningWait)
-	defer cancel()
-	var all sync.WaitGroup
-	for _, server := range c.Servers {
-		all.Go(func() { _, _ = DraftStep.call(ctx, c, server, DraftRequest{Job: c.job, Name: c.Volume, Drop: true}) })
+	var servers []record.ServerID
+	for _, m := range c.roster {
+		servers = append(servers, m.ID)
 	}
-	all.Wait()
+	draftStep.On(c.Partial, c.partialID).Within(runningWait).All(ctx, c.s.server.Relay, servers, DraftRequest{Job: c.job, Name: c.Volume, Drop: true})
 }
 
 // tally decides, without I/O, when enough drafts are whole.
@@ -321,7 +318,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 		return r, err
 	}
 	if q.HistorySeconds != 0 { // the caller makes sure of it, unless it has died
-		_, _ = relay.Post[client.SetReport](ctx, s.server.Relay, o.Servers[0], relay.VolumePath(o.Name, o.UUID, "set"), client.SetRequest{HistorySeconds: &q.HistorySeconds})
+		_, _ = server.SetRoute.On(o.Name, o.UUID).Command(ctx, s.server.Relay, o.Servers[0], client.SetRequest{HistorySeconds: &q.HistorySeconds})
 	}
 	s.deletePartial(ctx, v)
 	return CreateCloneReport{Servers: words(slices.Concat(o.Servers, o.Async)), Absent: words(roster.IDs(o.Absent))}, nil
@@ -332,7 +329,7 @@ func words(ids []record.ServerID) []string { return strings.Fields(roster.Names(
 // deletePartial removes a partial volume for good. If that fails, sweepPartial tries again.
 func (s *Service) deletePartial(ctx context.Context, v *volume.Volume) {
 	remove := func(name string, id record.VolumeID) error {
-		_, err := relay.PostLong[client.RemoveReport](ctx, s.server.Relay, s.server.ID(), relay.VolumePath(name, id, "remove"), client.RemoveRequest{Force: true})
+		_, err := server.RemoveRoute.On(name, id).Command(ctx, s.server.Relay, s.server.ID(), client.RemoveRequest{Force: true})
 		return err
 	}
 	e := datadir.Entry{Name: v.Name(), UUID: v.UUID()}

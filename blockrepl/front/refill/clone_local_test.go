@@ -3,19 +3,21 @@ package refill_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -74,19 +76,15 @@ func wantClone(c *servertest.Cluster, name string, want []byte, which ...int) {
 
 // refuse makes server i fail the requests whose path ends in step, after it has served them if late is set.
 func refuse(c *servertest.Cluster, i int, step string, late bool) {
-	next := servertest.APIOf(c.Servers[i])
-	c.Servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !strings.HasSuffix(r.URL.Path, step) {
-			next.ServeHTTP(w, r)
-			return
+	c.Servers[i].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+		if !strings.HasSuffix(call.Path, step) {
+			return serve()
 		}
 		if late {
-			w.WriteHeader(http.StatusConflict)
-			next.ServeHTTP(w, r)
-			return
+			_ = serve() // its answer is lost
 		}
-		http.Error(w, `{"error":"broken"}`, http.StatusConflict)
-	}))
+		return errors.New("broken")
+	})
 }
 
 func TestServersCloneFromTheirOwnCopies(t *testing.T) {
@@ -247,14 +245,13 @@ func TestInterruptedCloneKeepsItsDraftsUntilARestart(t *testing.T) {
 
 func TestCloneOutlivesAFounderAndALostAnswer(t *testing.T) {
 	withSource(t, 3, func(t *testing.T, c *servertest.Cluster, want []byte) {
-		var once sync.Once
-		next := servertest.APIOf(c.Servers[1])
-		c.Servers[1].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if strings.HasSuffix(r.URL.Path, "/create-clone") {
-				once.Do(func() { w.WriteHeader(http.StatusConflict); r.URL.Path = "/none" })
+		var refused atomic.Bool
+		c.Servers[1].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+			if strings.HasSuffix(call.Path, "/create-clone") && !refused.Swap(true) {
+				return errors.New("broken")
 			}
-			next.ServeHTTP(w, r)
-		}))
+			return serve()
+		})
 		cloneGold(c, t.Context(), client.CloneRequest{To: "again", Servers: []string{"b", "a", "c"}})
 		refuse(c, 1, "/create-clone", true)
 		cloneGold(c, t.Context(), client.CloneRequest{To: "unheard", Servers: []string{"b", "a", "c"}})

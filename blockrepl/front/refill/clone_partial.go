@@ -65,7 +65,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 }
 
 // findPartial adds the existing partial volume to r. A server with a copy of it also predicts whether Reserve will
-// admit job, for dry runs and for servers of 0.2.0, which skip that step.
+// admit job, for dry runs.
 func (s *Service) findPartial(ctx context.Context, at *lifecycle.Location, job *Job, r *client.CloneReport) error {
 	r.UUID, r.Servers = at.ID.String(), []string{cmp.Or(at.Master, at.Source).String()}
 	p := s.server.VolumeByID(at.ID)
@@ -110,7 +110,7 @@ func historyOf(ctx context.Context, v *volume.Volume, wanted *int64) (seconds in
 		}
 		return *wanted, nil
 	}
-	list, _ := v.Timeline().AllSnapshots(ctx)
+	list := v.Timeline().AllSnapshots(ctx)
 	for _, h := range list.History {
 		seconds = max(seconds, h.WantedSeconds)
 	}
@@ -222,7 +222,7 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 	if i := slices.IndexFunc(all, draining); i >= 0 {
 		return o, cmp.Or(err, fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, all[i]))
 	}
-	return o, s.server.CheckSettings(o.Template.Settings, all)
+	return o, nil
 }
 
 // takeMembers gives o the members of r, the master first. A move adds a member only for a while.

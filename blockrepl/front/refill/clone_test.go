@@ -2,6 +2,7 @@ package refill_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -14,12 +15,12 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
-// cloneTo fills the partial clone of a snapshot by way of server i, from the beginning. Like a server of 0.2.0, it
-// reserves nothing.
+// cloneTo fills the partial clone of a snapshot by way of server i, from the beginning. It reserves nothing.
 func cloneTo(c *servertest.Cluster, i int, at, to string) (client.CloneReport, error) {
 	r, err := refill.New(c.Servers[i]).CreatePartial(c.T.Context(), c.Vol(i), client.CloneRequest{At: at, To: to})
 	if err != nil {
@@ -159,15 +160,13 @@ func TestCloneIsOneCommand(t *testing.T) {
 		door := servertest.APIOf(c.Servers[0])
 		clone := func(broken string, at ...int) (last client.CloneUpdate) {
 			for _, i := range at {
-				next := servertest.APIOf(c.Servers[i])
-				defer c.Servers[i].SetHandler(next)
-				c.Servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-					if strings.HasSuffix(r.URL.Path, broken) || strings.HasSuffix(r.URL.Path, "/draft") {
-						http.Error(w, `{"error":"broken"}`, http.StatusConflict)
-						return
+				defer c.Servers[i].Intercept(nil)
+				c.Servers[i].Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+					if strings.HasSuffix(call.Path, broken) || strings.HasSuffix(call.Path, "/draft") {
+						return errors.New("broken")
 					}
-					next.ServeHTTP(w, r)
-				}))
+					return serve()
+				})
 			}
 			rec := httptest.NewRecorder()
 			door.ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol0/clone?wait",
@@ -183,7 +182,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		if u := clone("/fill", 1, 2); u.Failure == nil || u.Copied || u.Partial != "test.partial" || c.Servers[1].Volume("test") != nil {
 			t.Errorf("no server can copy: %+v", u)
 		}
-		if u := clone("/rename", 0, 1); u.Failure == nil || !u.Copied {
+		if u := clone("/rename", 0, 1, 2); u.Failure == nil || !u.Copied {
 			t.Errorf("the rename fails: %+v", u)
 		}
 		if _, err := c.Servers[1].Lifecycle().Remove(t.Context(), "test.partial", true); err != nil {

@@ -2,6 +2,7 @@ package refill
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -116,9 +117,10 @@ func (d *drill) run(ctx context.Context) error {
 	return nil
 }
 
-// snapshot sends an admin request, because the master may change during the drill.
+// snapshot looks for the master each time, because that may change during the drill.
 func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.Bookmark, error) {
-	r, err := relay.PostLong[client.BookmarkReport](ctx, d.server.Relay, d.server.ID(), relay.VolumePath(d.v.Name(), d.v.UUID(), "bookmark"), q)
+	at, _ := d.server.Lifecycle().Locate(ctx, d.v.Name(), d.v.UUID()) // this server then says why
+	r, err := server.SnapshotRoute.On(d.v.Name(), d.v.UUID()).Command(ctx, d.server.Relay, cmp.Or(at.Master, d.server.ID()), q)
 	return r.Bookmark, err
 }
 
@@ -215,8 +217,7 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 	defer cancel()
 	var errs []error
 	remove := func(name string, id record.VolumeID) {
-		path := relay.VolumePath(name, id, "remove")
-		_, err := relay.PostLong[client.RemoveReport](ctx, d.server.Relay, d.server.ID(), path, client.RemoveRequest{Force: true})
+		_, err := server.RemoveRoute.On(name, id).Command(ctx, d.server.Relay, d.server.ID(), client.RemoveRequest{Force: true})
 		if e, refused := errors.AsType[*client.CommandError](err); err != nil && !(refused && e.Code == client.CodeNotFound) {
 			errs = append(errs, fmt.Errorf("remove volume %s: %w", name, err))
 		}
@@ -230,7 +231,7 @@ func (d *drill) cleanUp(ctx context.Context, scratch record.VolumeID, number uin
 		}
 	}
 	isOurs := func(b client.Bookmark) bool { return b.Name == d.name && (number == 0 || b.Seq == number) }
-	if list, _ := d.v.Timeline().AllSnapshots(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
+	if list := d.v.Timeline().AllSnapshots(ctx); slices.ContainsFunc(list.Bookmarks, isOurs) {
 		if _, err := d.snapshot(ctx, client.BookmarkRequest{Name: d.name, Remove: true}); err != nil {
 			errs = append(errs, fmt.Errorf("remove snapshot %s: %w", d.name, err))
 		}

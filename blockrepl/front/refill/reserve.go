@@ -21,8 +21,8 @@ import (
 // Safety does not depend on knowing whether an earlier job still runs. Each job writes with a higher token than
 // the one before, so the master discards the earlier job's writes.
 
-// JobsPath, followed by an id, is where a server answers whether it is running that job.
-const JobsPath = "/v1/jobs/"
+// runsRoute asks a server whether it is running the job with the id {name}.
+var runsRoute = relay.Route[relay.None, bool]{Path: "GET /v1/jobs/{name}"}
 
 const (
 	// runningWait bounds that question. A server that takes longer counts as stopped.
@@ -54,12 +54,7 @@ func (s *Service) Runs(id string) bool {
 
 // runsAt is like Runs, for any server.
 func (s *Service) runsAt(ctx context.Context, at record.ServerID, id string) bool {
-	if at == s.server.ID() {
-		return s.Runs(id)
-	}
-	ctx, cancel := context.WithTimeout(ctx, runningWait)
-	defer cancel()
-	runs, err := relay.Get[bool](ctx, s.server.Relay, at, JobsPath+id)
+	runs, err := runsRoute.On(id, record.VolumeID{}).Within(runningWait).Call(ctx, s.server.Relay, at, relay.None{})
 	return err == nil && runs
 }
 

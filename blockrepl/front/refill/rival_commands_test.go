@@ -103,7 +103,7 @@ func TestCloneThatWasTakenOverStops(t *testing.T) {
 				c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "monday", Remove: true}))
 				c.PutDay("vol0", "sunday", "monday")
 				c.Must(cloneDay(c, t.Context(), 1, "monday"))
-			}, "/jobs/")
+			}, "/jobs/{name}")
 			_, err := cloneDay(c, t.Context(), 0, "monday")
 			if race.step == "fill" {
 				wantRefusal(c, err, "another command has taken over")
@@ -152,14 +152,6 @@ func TestCloneLeavesANewVolumeOfItsPartialNameAlone(t *testing.T) {
 			t.Errorf("got %v, want an error that names no volume to remove", err)
 		}
 		c.WantDay(0, "test.partial", noDay)
-	})
-}
-
-func TestCloneWorksOnServersThatCannotReserve(t *testing.T) {
-	withTwoDays(t, false, nil, func(t *testing.T, c *servertest.Cluster) {
-		c.Before("reserve", func() {}, "/reserve")
-		c.Must(cloneDay(c, t.Context(), 0, "monday"))
-		c.WantDay(0, "test", "monday")
 	})
 }
 

@@ -83,7 +83,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		r.Extents++
 		r.Bytes += x.Len()
 	}
-	all, _ := v.Timeline().AllSnapshots(ctx)
+	all := v.Timeline().AllSnapshots(ctx)
 	if err := checkReadable(ctx, v, back, &q, &r, slices.Sorted(maps.Keys(all.Silent))); err != nil {
 		return r, err
 	}

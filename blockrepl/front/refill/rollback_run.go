@@ -45,7 +45,7 @@ func runRollback(ctx context.Context, v *volume.Volume, b *writers.Rollback) (*v
 // findTarget looks up the rollback's target state. It also returns the ways out, in case the rollback stalls.
 func findTarget(ctx context.Context, v *volume.Volume, b *writers.Rollback) (target client.Bookmark, stall *volume.RollbackStall, found bool) {
 	to := client.Moment{Seq: uint64(b.To)}
-	list, _ := v.Timeline().SnapshotsAt(ctx, to)
+	list := v.Timeline().SnapshotsAt(ctx, to)
 	stall = &volume.RollbackStall{Name: b.Name, To: to.Seq, Silent: slices.Sorted(maps.Keys(list.Silent))}
 	for i := range list.Bookmarks {
 		if name := list.Bookmarks[i].Name; name == b.Undo() {

@@ -57,6 +57,12 @@ func (l *Link) Version() uint16 { return l.version }
 // Since is when the link came up.
 func (l *Link) Since() replica.Time { return l.up }
 
+// IsShaky reports whether both this link and the one before it have lasted for less than limit.
+func (l *Link) IsShaky(limit time.Duration) bool {
+	before := time.Duration(l.server.lasted.Load())
+	return before != 0 && before < limit && l.links.cfg.Clock().Sub(l.up) < limit
+}
+
 // Private reports whether the link is safe from forgery over the network: it uses TLS or stays on this host.
 func (l *Link) Private() bool { return private(l.conn) }
 
@@ -68,13 +74,8 @@ func private(conn net.Conn) bool {
 	return !ok || tcp.IP.IsLoopback() // other transports are local
 }
 
-// Send queues a message for the volume with that tag, or drops it if the peer's version does not support it.
-// Send never blocks; if the queue overflows, the link is closed.
-func (l *Link) Send(tag uint64, msg wire.Message) {
-	if wire.TypeOf(msg).Since() <= l.version {
-		l.out.control(tag, msg)
-	}
-}
+// Send queues a message for the volume with that tag. It never blocks; if the queue overflows, the link is closed.
+func (l *Link) Send(tag uint64, msg wire.Message) { l.out.control(tag, msg) }
 
 // Done is closed when the link has ended.
 func (l *Link) Done() <-chan struct{} { return l.done }
@@ -129,6 +130,7 @@ func (l *Link) run() {
 	others.Wait()
 	l.down()
 	l.closeUsers()
+	l.server.lasted.Store(max(1, int64(l.links.cfg.Clock().Sub(l.up))))
 	l.server.link.CompareAndSwap(l, nil)
 	close(l.done)
 	l.links.wg.Go(func() { l.links.probeExit(l.server) })

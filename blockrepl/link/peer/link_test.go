@@ -210,3 +210,28 @@ func TestStoppingServerAnnouncesItsDeparture(t *testing.T) {
 		})
 	}
 }
+
+func TestLinkIsShakyWhileItsServerKeepsRestarting(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *peertest.Net) {
+		const limit = time.Minute
+		a := newSide(t, n, "a", nil).start()
+		newSide(t, n, "b", nil).start()
+		relink := func() *Link {
+			old := a.await("b")
+			old.Close("a restart")
+			<-old.Done()
+			return a.await("b")
+		}
+		if a.await("b").IsShaky(limit) {
+			t.Error("the first link is shaky")
+		}
+		l := relink()
+		if !l.IsShaky(limit) {
+			t.Error("a new link after a short one is not shaky")
+		}
+		time.Sleep(limit)
+		if l.IsShaky(limit) || relink().IsShaky(limit) {
+			t.Error("a link that has lasted, or the next one, is shaky")
+		}
+	})
+}

@@ -24,7 +24,8 @@ type server struct {
 	gone  context.Context          // ends when the peer leaves the cluster
 	leave context.CancelFunc
 
-	stalled atomic.Bool // the last handshake that this server started timed out
+	lasted  atomic.Int64 // how long its previous link was up, as a time.Duration; 0: there was none
+	stalled atomic.Bool  // the last handshake that this server started timed out
 
 	installing sync.Mutex // serializes replacing the link
 

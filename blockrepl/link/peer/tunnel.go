@@ -19,10 +19,7 @@ import (
 //	"BRTU" | its id (8) | the id that it dialled (8)
 //
 // and the rest belongs to the caller.
-const (
-	tunnelMagic = "BRTU"
-	tunnelSince = 4 // the first wire version whose servers accept tunnels
-)
+const tunnelMagic = "BRTU"
 
 // TunnelFunc serves a tunnel until it or ctx ends. certified reports whether the peer presented its server
 // certificate; otherwise it connected over loopback in a cluster without TLS.
@@ -52,8 +49,6 @@ func (ls *Links) CheckTunnel(to record.ServerID) error {
 	switch l := ls.To(to); {
 	case l == nil:
 		return errors.New("no link to it")
-	case l.version < tunnelSince:
-		return errors.New("its version serves no doors: upgrade it")
 	case !l.Private():
 		return errors.New("doors need TLS between servers: configure [peer_tls]")
 	}

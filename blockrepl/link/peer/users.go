@@ -80,7 +80,7 @@ func (l *Link) admitLocked(v Volume) {
 }
 
 func (l *Link) upEvent() replica.LinkUp {
-	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc, NoSettings: l.version < wire.SettingsSince}
+	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc}
 }
 
 func (u *users) noteGreeting(tag uint64) {

@@ -63,12 +63,12 @@ func TestPausedServerKeepsItsLinks(t *testing.T) {
 func TestHungWriteClosesTheLink(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		b := newSide(t, n, "b", nil).start()
-		conn, version, err := dialAs(t, n, "a", wire.OldestVersion, wire.Version)
+		conn, _, err := dialAs(t, n, "a", wire.OldestVersion, wire.Version)
 		if err != nil {
 			t.Fatal(err)
 		}
 		b.await("a").Send(1, &wire.Ask{Body: make([]byte, 256<<10)})
-		w := wire.Writer{Version: version}
+		w := wire.Writer{}
 		if err := w.Add(0, &wire.Heartbeat{}); err != nil {
 			t.Fatal(err)
 		}

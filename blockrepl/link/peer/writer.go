@@ -12,7 +12,7 @@ import (
 // runWriter sends until the link is closed. It holds at most one frame of records.
 func (l *Link) runWriter() {
 	var (
-		w     = wire.Writer{Version: l.version}
+		w     = wire.Writer{}
 		queue []outgoing
 		recs  []*record.Record
 		own   bool // recs must be freed here

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -22,8 +24,7 @@ import (
 //	GET /v1/errands/NAME       polls likewise, over any link
 //	DELETE /v1/errands/NAME    cancels the call; not answered
 //
-// "errand" is the name for a long call in the released protocol. A server before 0.2.0 ignores the name,
-// and answers within askTimeout or not at all.
+// "errand" is the name for a long call in the released protocol.
 
 const (
 	longKey  = "errand="
@@ -60,18 +61,14 @@ func (a caller) answer(m wire.Answer) {
 	a.link.Send(0, &m)
 }
 
-// AskLong is Ask without a time limit. Canceling ctx cancels the request on the peer.
-func (r *Relay) AskLong(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
-	if to == r.cfg.Self {
-		a := r.serve(ctx, &wire.Ask{Method: method, Path: path, Body: body})
-		return int(a.Status), a.Body, nil
-	}
+// askLong is ask without a time limit. Canceling ctx cancels the request on the peer.
+func (r *Relay) askLong(ctx context.Context, to record.ServerID, q *wire.Ask) (*wire.Answer, error) {
 	name := fmt.Sprintf("%v-%x-%x", r.cfg.Self, r.cfg.Wall().UnixNano(), r.long.started.Add(1))
-	status, answer, err = r.Ask(ctx, to, method, withParameter(path, longKey+name), body)
+	a, err := r.ask(ctx, to, &wire.Ask{Method: q.Method, Path: withParameter(q.Path, longKey+name), Body: q.Body}, false)
 	begun, lastReply := false, r.cfg.Clock()
 	for ctx.Err() == nil {
 		switch {
-		case err == nil && status == http.StatusAccepted:
+		case err == nil && a.Status == http.StatusAccepted:
 			begun, lastReply = true, r.cfg.Clock()
 		case err == nil || !begun || r.cfg.Clock().Sub(lastReply) > orphanTimeout:
 			if begun {
@@ -80,22 +77,19 @@ func (r *Relay) AskLong(ctx context.Context, to record.ServerID, method, path st
 			if begun && err != nil {
 				err = &NoReplyError{err}
 			}
-			return status, answer, err
+			return a, err
 		default:
 			clock.Sleep(ctx, pollRetry)
 		}
-		status, answer, err = r.Ask(ctx, to, http.MethodGet, longPath+name, nil)
+		a, err = r.ask(ctx, to, &wire.Ask{Method: http.MethodGet, Path: longPath + name}, false)
 	}
 	r.cancelLong(to, name)
-	if err == nil {
-		err = ctx.Err()
-	}
-	return 0, nil, err
+	return nil, cmp.Or(err, ctx.Err())
 }
 
 // cancelLong releases a long call. If the message is lost, the peer times out.
 func (r *Relay) cancelLong(to record.ServerID, name string) {
-	if l, err := r.linkTo(to); err == nil {
+	if l, err := r.linkTo(to, false); err == nil {
 		l.Send(0, &wire.Ask{Method: http.MethodDelete, Path: longPath + name})
 	}
 }
@@ -140,24 +134,25 @@ func (s *longCalls) end(name string) {
 	delete(s.list, name)
 }
 
-// poll delivers a poll or a cancellation, and reports whether the call exists.
-func (s *longCalls) poll(l *peer.Link, q *wire.Ask) bool {
-	e := s.find(strings.TrimPrefix(q.Path, longPath))
-	if e == nil {
-		return false
-	}
-	if q.Method == http.MethodDelete {
+// acceptPoll delivers a poll or a cancellation to its long call.
+func (r *Relay) acceptPoll(back caller, q *wire.Ask) {
+	e := r.long.find(strings.TrimPrefix(q.Path, longPath))
+	switch {
+	case e == nil && q.Method == http.MethodDelete:
+	case e == nil:
+		back.answer(*refuse(http.StatusNotFound, client.CommandError{Code: client.CodeTimeout, Next: "look at its log and at `blockrepl status` before you type the command again",
+			Text: fmt.Sprintf("the outcome is unknown: server %s does not carry out this command any more", r.cfg.Self)}))
+	case q.Method == http.MethodDelete:
 		select {
 		case e.gone <- struct{}{}:
 		default:
 		}
-		return true
+	default:
+		select {
+		case e.asks <- back:
+		default: // the previous poll is still queued; the caller retries
+		}
 	}
-	select {
-	case e.asks <- caller{l, q.ID}:
-	default: // the previous poll is still queued; the caller retries
-	}
-	return true
 }
 
 // stillWanted reports whether the caller still waits for a command. The request may have lain in a buffer while this
@@ -178,13 +173,13 @@ func (r *Relay) stillWanted(ctx context.Context, l *peer.Link, e *longCall) bool
 }
 
 // serveLong runs a command until its answer is delivered or the caller stops polling.
-func (r *Relay) serveLong(ctx context.Context, e *longCall, first caller, q *wire.Ask) {
+func serveLong(ctx context.Context, e *longCall, first caller, serve func(context.Context) *wire.Answer) {
 	done := make(chan *wire.Answer, 1)
 	var work sync.WaitGroup
 	defer work.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	work.Go(func() { done <- r.serve(ctx, q) })
+	work.Go(func() { done <- serve(ctx) })
 	turn := time.NewTimer(keepAlive)
 	defer turn.Stop()
 	var end *wire.Answer

@@ -1,19 +1,28 @@
-// Package relay carries admin requests between servers over their peer links, so
-// that the operator can send any command to any server. A relayed request reaches
-// the same HTTP handler as one sent to the peer's admin address.
+// Package relay carries requests between servers over their links. There are two kinds:
 //
-// Callers use [Get], [Post] and [PostLong]. A request is sent at most once. After a
-// [NoReplyError] its outcome is unknown. Only private links carry requests.
+//   - A call is one server's own request to another. A [Route] declares it with its types. [Route.Call] asks one
+//     server, and [Route.All] several. A call to this server is a Go call.
+//   - [Relay.Forward] passes on an operator's request, so that any server accepts any command. It reaches the same
+//     HTTP handler as a request to the peer's admin address. Calls pass neither that handler nor its slots.
+//
+// A request is sent at most once. After a [NoReplyError] its outcome is unknown. A link without TLS carries only the
+// routes that are declared Plain.
+//
+//	route.go    Route: declaring, calling and serving
+//	all.go      asking several servers
+//	encode.go   the bytes of a call
+//	errors.go   refusals and failures
+//	forward.go  an operator's requests
+//	relay.go    sending and receiving both kinds
+//	long.go     requests without a time limit
 package relay
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"math"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,22 +35,13 @@ import (
 )
 
 const (
-	// askTimeout bounds a relayed request on both servers.
+	// askTimeout bounds a request on both servers.
 	askTimeout = 2 * time.Minute
-	// inboundMax bounds the concurrent requests from peers. Further ones are rejected as busy.
-	inboundMax = 64
-	// answerMax bounds a relayed answer, in bytes.
+	// forwardedMax bounds the concurrent requests that peers have forwarded. Further ones are rejected as busy.
+	forwardedMax = 64
+	// answerMax bounds an answer, in bytes.
 	answerMax = 16 << 20
 )
-
-// UnreachableError explains why a request was not sent, and how to fix that.
-type UnreachableError struct {
-	Why, Next string
-	Linked    bool // a link exists, but cannot carry requests
-}
-
-// Error returns the reason and the advice in one line.
-func (e *UnreachableError) Error() string { return e.Why + ": " + e.Next }
 
 // Config connects a Relay to its server.
 type Config struct {
@@ -49,42 +49,63 @@ type Config struct {
 	Links func() *peer.Links // first called after the server has started
 	Clock func() replica.Time
 	Wall  func() time.Time
-	// Admit, if not nil, may delay or refuse a command to or from a peer. Queries pass without it.
+	// Admit, if not nil, may delay or refuse a request to or from a peer. Queries pass without it.
 	Admit func(ctx context.Context, l *peer.Link, path string) error
+	// Carry, if not nil, replaces the links in a test. It passes the peer's Relay to deliver, or returns an error.
+	Carry func(ctx context.Context, to record.ServerID, deliver func(context.Context, *Relay)) error
 }
 
 // Relay sends requests to peers and serves theirs. It is safe for concurrent use.
 type Relay struct {
-	cfg     Config
-	handler atomic.Pointer[http.Handler] // nil until SetHandler
-	answers pending.Answers[*wire.Answer]
-	busy    chan struct{} // one token per inbound request
-	long    longCalls
-	routes  map[string]*route // by path; see Route
+	cfg       Config
+	admin     atomic.Pointer[http.Handler] // nil until SetHandler
+	classify  atomic.Pointer[Classifier]
+	intercept atomic.Pointer[Interceptor]
+	answers   pending.Answers[*wire.Answer]
+	forwarded chan struct{} // one token per forwarded request that is being served
+	long      longCalls
+
+	mu       sync.RWMutex // guards handlers
+	handlers []*handler
 }
 
-// New returns a Relay that rejects inbound requests until SetHandler is called.
-func New(cfg Config) *Relay { return &Relay{cfg: cfg, busy: make(chan struct{}, inboundMax)} }
+// New returns a Relay that serves nothing yet.
+func New(cfg Config) *Relay {
+	r := &Relay{cfg: cfg, forwarded: make(chan struct{}, forwardedMax)}
+	r.SetClassifier(func(err error) (int, client.CommandError) {
+		return http.StatusConflict, client.CommandError{Text: err.Error(), Code: client.CodeRefused}
+	})
+	return r
+}
 
-// Ask sends a request to the admin handler of a server, possibly this one, and returns its answer undecoded.
-// An error means that no answer arrived.
-func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
+// carry sends a request to a peer. An error means that no answer arrived.
+func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long, plain bool) (a *wire.Answer, err error) {
+	switch {
+	case r.cfg.Carry != nil:
+		err = r.cfg.Carry(ctx, to, func(ctx context.Context, there *Relay) {
+			in := newInbound(*q)
+			a = there.serve(ctx, r.cfg.Self, there.handler(in.calls), in)
+		})
+		return a, err
+	case long:
+		return r.askLong(ctx, to, q)
+	}
+	return r.ask(ctx, to, q, plain)
+}
+
+// ask sends one message and waits for its answer, for at most askTimeout.
+func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, plain bool) (*wire.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	q := &wire.Ask{Method: method, Path: path, Body: body}
 	if _, err := wire.Encode(nil, q); err != nil { // an unencodable message would close the link
-		return 0, nil, fmt.Errorf("pass a command on to server %s: %w", to, err)
+		return nil, fmt.Errorf("pass a command on to server %s: %w", to, err)
 	}
-	if to == r.cfg.Self {
-		a := r.serve(ctx, q)
-		return int(a.Status), a.Body, nil
-	}
-	l, err := r.linkTo(to)
+	l, err := r.linkTo(to, plain)
 	if err != nil {
-		return 0, nil, err
+		return nil, err
 	}
 	if err := r.admit(ctx, l, q); err != nil {
-		return 0, nil, &UnreachableError{err.Error(), admitAdvice, true}
+		return nil, &UnreachableError{err.Error(), admitAdvice, true}
 	}
 	id, reply := r.answers.Ask()
 	defer r.answers.Drop(id)
@@ -92,11 +113,11 @@ func (r *Relay) Ask(ctx context.Context, to record.ServerID, method, path string
 	l.Send(0, q)
 	select {
 	case a := <-reply:
-		return int(a.Status), a.Body, nil
+		return a, nil
 	case <-l.Done():
-		return 0, nil, &NoReplyError{fmt.Errorf("the link to server %s broke before it answered", to)}
+		return nil, &NoReplyError{fmt.Errorf("the link to server %s broke before it answered", to)}
 	case <-ctx.Done():
-		return 0, nil, &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, ctx.Err())}
+		return nil, &NoReplyError{fmt.Errorf("server %s has not answered: %w", to, ctx.Err())}
 	}
 }
 
@@ -110,29 +131,26 @@ func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask) error {
 	return r.cfg.Admit(ctx, l, q.Path)
 }
 
-// NoReplyError means that a request was sent but not answered. It may have been executed.
-type NoReplyError struct{ why error }
-
-func (e *NoReplyError) Error() string { return e.why.Error() }
-func (e *NoReplyError) Unwrap() error { return e.why }
-
-// linkTo returns the link to a peer if it can carry requests.
-func (r *Relay) linkTo(to record.ServerID) (*peer.Link, error) {
+// linkTo returns the link to a peer if it can carry a request.
+func (r *Relay) linkTo(to record.ServerID, plain bool) (*peer.Link, error) {
 	l := r.cfg.Links().To(to)
 	switch {
 	case !r.cfg.Links().Knows(to):
 		return nil, fmt.Errorf("server %[2]s knows no server %[1]s in the cluster", to, r.cfg.Self)
 	case l == nil:
 		return nil, &UnreachableError{fmt.Sprintf("no link from server %s to server %s", r.cfg.Self, to), "start it, or repair the network", false}
-	case !l.Private():
-		return nil, &UnreachableError{fmt.Sprintf("server %s takes commands from other servers only over TLS", to), "configure [peer_tls], or type the command on its own host", true}
+	case IsMute(l) || !l.Private() && !plain:
+		return nil, errNeedsTLS(to)
 	}
 	return l, nil
 }
 
-// Passes reports whether a request can currently be relayed to a peer.
+// IsMute reports whether a link carries no request at all: it lacks TLS, and the peer runs 0.3.0.
+func IsMute(l *peer.Link) bool { return !l.Private() && l.Version() < wire.PlainCallsSince }
+
+// Passes reports whether every kind of request can currently be sent to a peer.
 func (r *Relay) Passes(to record.ServerID) bool {
-	_, err := r.linkTo(to)
+	_, err := r.linkTo(to, false)
 	return err == nil
 }
 
@@ -148,103 +166,75 @@ func (r *Relay) Receive(l *peer.Link, m wire.Message) {
 
 // accept starts serving a peer's request, or rejects it.
 func (r *Relay) accept(l *peer.Link, q *wire.Ask) {
-	answerError := func(status int, e client.CommandError) {
-		body, _ := json.Marshal(e) // strings only
-		l.Send(0, &wire.Answer{ID: q.ID, Status: uint16(status), Body: body})
+	back := caller{l, q.ID}
+	reject := func(status int, text, next string) {
+		back.answer(*refuse(status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused}))
 	}
-	refuse := func(status int, text, next string) {
-		answerError(status, client.CommandError{Text: text, Next: next, Code: client.CodeRefused})
+	path, longName := splitName(q.Path)
+	in := newInbound(wire.Ask{Method: q.Method, Path: path, Body: q.Body})
+	h, slots := r.handler(in.calls), r.forwarded
+	if h != nil {
+		slots = h.slots
 	}
-	if !l.Private() {
-		refuse(http.StatusForbidden, fmt.Sprintf("server %s takes commands from other servers only over TLS", r.cfg.Self), "configure [peer_tls], or type the command on its own host")
-		return
-	}
-	if r.acceptRoute(l, q) {
+	if !l.Private() && (h == nil || !h.plain) {
+		e := errNeedsTLS(r.cfg.Self)
+		reject(http.StatusForbidden, e.Why, e.Next)
 		return
 	}
 	if strings.HasPrefix(q.Path, longPath) {
-		if !r.long.poll(l, q) && q.Method != http.MethodDelete {
-			answerError(http.StatusNotFound, client.CommandError{Code: client.CodeTimeout, Next: "look at its log and at `blockrepl status` before you type the command again",
-				Text: fmt.Sprintf("the outcome is unknown: server %s does not carry out this command any more", r.cfg.Self)})
-		}
+		r.acceptPoll(back, q)
 		return
 	}
 	select {
-	case r.busy <- struct{}{}:
+	case slots <- struct{}{}:
 	default:
-		refuse(http.StatusServiceUnavailable, fmt.Sprintf("server %s carries out %d commands of other servers", r.cfg.Self, inboundMax), "try again")
+		reject(http.StatusServiceUnavailable, fmt.Sprintf("server %s carries out %d commands of other servers", r.cfg.Self, cap(slots)), "try again")
 		return
 	}
 	admitted := func(ctx context.Context) bool {
 		err := r.admit(ctx, l, q)
 		if err != nil {
-			refuse(http.StatusForbidden, err.Error(), admitAdvice)
+			reject(http.StatusForbidden, err.Error(), admitAdvice)
 		}
 		return err == nil
 	}
-	if path, name := splitName(q.Path); name != "" {
-		e := r.long.begin(name)
+	serve := func(ctx context.Context) *wire.Answer { return r.serve(ctx, l.Peer(), h, in) }
+	if longName != "" {
+		e := r.long.begin(longName)
 		r.cfg.Links().Go(func(ctx context.Context) {
-			defer func() { <-r.busy }()
+			defer func() { <-slots }()
 			if admitted(ctx) && (q.Method == http.MethodGet || r.stillWanted(ctx, l, e)) {
-				r.serveLong(ctx, e, caller{l, q.ID}, &wire.Ask{Method: q.Method, Path: path, Body: q.Body})
+				serveLong(ctx, e, back, serve)
 			}
 			if ctx.Err() == nil { // a stopping server must not refuse a last poll: the command may have taken effect
-				r.long.end(name)
+				r.long.end(longName)
 			}
 		})
 		return
 	}
 	r.cfg.Links().Go(func(ctx context.Context) {
-		defer func() { <-r.busy }()
+		defer func() { <-slots }()
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
 		if admitted(ctx) {
-			l.Send(0, r.serve(ctx, q))
+			back.answer(*serve(ctx))
 		}
 	})
 }
 
-// SetHandler sets the admin handler that serves relayed requests.
-func (r *Relay) SetHandler(h http.Handler) { r.handler.Store(&h) }
-
-// serve runs a request through the local handler.
-func (r *Relay) serve(ctx context.Context, q *wire.Ask) *wire.Answer {
-	a := &answerWriter{header: http.Header{}, status: http.StatusOK}
-	req, err := http.NewRequestWithContext(ctx, q.Method, "http://blockrepl"+q.Path, bytes.NewReader(q.Body))
-	handler := r.handler.Load()
-	switch {
-	case err != nil:
-		http.Error(a, err.Error(), http.StatusBadRequest)
-	case handler == nil:
-		a.status = http.StatusServiceUnavailable
-		_ = json.NewEncoder(&a.body).Encode(client.CommandError{ // into memory
-			Text: fmt.Sprintf("server %s takes no commands yet", r.cfg.Self), Next: "try again", Code: client.CodeRefused})
-	default:
-		req.Header.Set("Content-Type", "application/json")
-		(*handler).ServeHTTP(a, req)
+// serve answers a peer's request. h is nil unless that is a call.
+func (r *Relay) serve(ctx context.Context, from record.ServerID, h *handler, in *inbound) *wire.Answer {
+	if h == nil {
+		return r.serveForwarded(ctx, &in.Ask)
 	}
-	if a.body.Len() > answerMax {
-		a.status = http.StatusInternalServerError
-		a.body.Reset()
-		_ = json.NewEncoder(&a.body).Encode(client.CommandError{ // into memory
-			Text: fmt.Sprintf("the answer of server %s has more than %d bytes", r.cfg.Self, answerMax), Next: "ask it on its own host"})
-	}
-	return &wire.Answer{ID: q.ID, Status: uint16(min(a.status, math.MaxUint16)), Body: a.body.Bytes()}
+	return r.serveCall(ctx, from, h, in)
 }
 
-// answerWriter keeps an answer in memory.
-type answerWriter struct {
-	header http.Header
-	status int
-	body   bytes.Buffer
-}
-
-func (a *answerWriter) Header() http.Header    { return a.header }
-func (a *answerWriter) WriteHeader(status int) { a.status = status }
-func (a *answerWriter) Write(p []byte) (int, error) {
-	if a.body.Len() > answerMax {
-		return 0, fmt.Errorf("write answer: %d bytes are too many", a.body.Len()+len(p))
+// bounded replaces an answer that is too large by a refusal.
+func (r *Relay) bounded(a *wire.Answer) *wire.Answer {
+	if len(a.Body) <= answerMax {
+		return a
 	}
-	return a.body.Write(p)
+	return refuse(http.StatusInternalServerError, client.CommandError{
+		Text: fmt.Sprintf("the answer of server %s has more than %d bytes", r.cfg.Self, answerMax), Next: "ask it on its own host"})
 }

@@ -2,71 +2,193 @@ package relay
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a peer's request that is no admin request. Does: passes it to a function that learns who sent it.
-// Goes to: the packages of the server that talk to their like on other servers.
+// Comes from: any code that needs something from a server. Does: calls the function that serves the route there,
+// directly if that server is this one. Goes to: encode.go for the bytes; relay.go and long.go carry them.
 
-// routeInboundMax bounds the concurrent requests to one route. Every server of a cluster may send a few at once.
+// routeInboundMax bounds the concurrent calls of one route from peers. Every server of a cluster may send a few at once.
 const routeInboundMax = 1024
 
-type route struct {
-	serve func(ctx context.Context, from record.ServerID, body []byte) (any, error)
-	busy  chan struct{} // one token per request
+// Route declares a call between servers. The package that serves it keeps it in a variable:
+//
+//	var loadRoute = relay.Route[LoadRequest, Load]{Path: "/peer/load"}
+//
+// A receiver ignores the fields that it does not know, so a later release may add some.
+type Route[Request, Answer any] struct {
+	// Path identifies the route, and may contain {name}; see On. A path that begins with "GET " declares a query.
+	Path string
+	// Long lifts the time limit, and cancels the call on the peer when the caller's context ends. Otherwise the peer
+	// finishes a call that the caller has given up.
+	Long bool
+	// Plain allows the call over a link without TLS.
+	Plain bool
+	// Envelope is zero except for the routes that share a path in release 0.3.0.
+	Envelope[Request]
+
+	volume  Volume
+	timeout time.Duration
 }
 
-// Route serves the requests that peers Post to path. No admin address reaches it, and it needs no admin handler.
-// It must be called before the links start.
-func Route[Request, Answer any](r *Relay, path string, serve func(ctx context.Context, from record.ServerID, q *Request) (Answer, error)) {
-	if r.routes == nil {
-		r.routes = map[string]*route{}
-	}
-	r.routes[path] = &route{busy: make(chan struct{}, routeInboundMax), serve: func(ctx context.Context, from record.ServerID, body []byte) (any, error) {
-		var q Request // unknown fields are allowed, for peers of later versions
-		if err := json.Unmarshal(body, &q); err != nil {
-			return nil, fmt.Errorf("decode request: %w", err)
-		}
-		return serve(ctx, from, &q)
-	}}
+// Volume is the volume that a call is about. Unless ID is zero, the call reaches that volume or none, even if the
+// name has passed to another.
+type Volume struct {
+	Name string
+	ID   record.VolumeID
 }
 
-// acceptRoute starts serving a request to a route, and reports whether there is one for it.
-func (r *Relay) acceptRoute(l *peer.Link, q *wire.Ask) bool {
-	to := r.routes[q.Path]
-	if to == nil {
-		return false
-	}
-	reply := func(answer any, err error) {
-		status := uint16(http.StatusOK)
-		if err != nil {
-			status, answer = http.StatusConflict, client.CommandError{Text: err.Error(), Code: client.CodeRefused}
-		}
-		body, _ := json.Marshal(answer) // the caller rejects an empty body
-		l.Send(0, &wire.Answer{ID: q.ID, Status: status, Body: body})
-	}
-	select {
-	case to.busy <- struct{}{}:
-	default:
-		reply(nil, fmt.Errorf("server %s is busy", r.cfg.Self))
-		return true
-	}
-	r.cfg.Links().Go(func(ctx context.Context) {
-		defer func() { <-to.busy }()
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// On returns the route for a call about a volume. The serving function gets it from CallOf.
+func (rt Route[Request, Answer]) On(name string, id record.VolumeID) Route[Request, Answer] {
+	rt.volume = Volume{name, id}
+	return rt
+}
+
+// Within returns the route with a time limit for each call.
+func (rt Route[Request, Answer]) Within(limit time.Duration) Route[Request, Answer] {
+	rt.timeout = limit
+	return rt
+}
+
+// Call runs the route on a server. On this one it is a Go call, which returns the function's own error and shares
+// the memory that q refers to. A peer's errors have these types:
+//
+//	*client.CommandError   the server refused; it has the code of the function's error
+//	*UnsupportedError      the server lacks the route
+//	*UnreachableError      the request was not sent
+//	*NoReplyError          the request was sent, and its outcome is unknown
+func (rt Route[Request, Answer]) Call(ctx context.Context, r *Relay, to record.ServerID, q Request) (a Answer, err error) {
+	if rt.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, rt.timeout)
 		defer cancel()
-		if err := r.admit(ctx, l, &wire.Ask{Method: http.MethodPost, Path: q.Path}); err != nil { // a route ignores the method
-			reply(nil, err)
-			return
+	}
+	if to == r.cfg.Self {
+		h := r.handler(func(h *handler) bool { return h.path == rt.Path && h.verb == rt.Verb })
+		if h == nil {
+			return a, r.errNotReady()
 		}
-		reply(to.serve(ctx, l.Peer(), q.Body))
-	})
-	return true
+		return h.local.(func(context.Context, Call, Request) (Answer, error))(ctx, Call{From: to, Volume: rt.volume}, q)
+	}
+	ask, err := rt.encodeRequest(r.cfg.Self, q)
+	if err != nil {
+		return a, fmt.Errorf("encode a request to server %s: %w", to, err)
+	}
+	reply, err := r.carry(ctx, to, ask, rt.Long, rt.Plain)
+	if err != nil {
+		return a, err
+	}
+	return rt.decodeReply(to, reply)
 }
+
+// Command is like Call, but this server's errors are of type *client.CommandError too. It is for a caller that
+// branches on their codes.
+func (rt Route[Request, Answer]) Command(ctx context.Context, r *Relay, to record.ServerID, q Request) (Answer, error) {
+	a, err := rt.Call(ctx, r, to, q)
+	if err != nil && to == r.cfg.Self {
+		_, e := (*r.classify.Load())(err)
+		return a, &e
+	}
+	return a, err
+}
+
+// Serve makes f the function that serves the route on this server.
+func (rt Route[Request, Answer]) Serve(r *Relay, f func(context.Context, Request) (Answer, error)) {
+	local := func(ctx context.Context, c Call, q Request) (a Answer, err error) {
+		c.Path, c.Verb, c.Request = rt.Path, rt.Verb, q
+		serve := func() error {
+			a, err = f(context.WithValue(ctx, callKey{}, c), q)
+			return err
+		}
+		if around := r.intercept.Load(); around != nil && *around != nil {
+			err = (*around)(ctx, c, serve)
+			return a, err
+		}
+		err = serve()
+		return a, err
+	}
+	remote := func(ctx context.Context, c Call, in *inbound) ([]byte, error) {
+		var q Request
+		if err := rt.decodeRequest(in, &q); err != nil {
+			return nil, fmt.Errorf("server %s cannot decode the request: %w", r.cfg.Self, err)
+		}
+		a, err := local(ctx, c, q)
+		if err != nil {
+			return nil, err
+		}
+		return rt.encodeAnswer(a)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.handlers = slices.DeleteFunc(r.handlers, func(h *handler) bool { return h.path == rt.Path && h.verb == rt.Verb })
+	r.handlers = append(r.handlers, &handler{rt.Path, rt.Verb, rt.Plain, make(chan struct{}, routeInboundMax), local, remote})
+}
+
+// None is the request or the answer of a route that needs none.
+type None struct{}
+
+// Call describes a call to the function that serves it.
+type Call struct {
+	From   record.ServerID
+	Volume Volume
+	// Path and Verb are the route's, and Request is the function's argument.
+	Path, Verb string
+	Request    any
+}
+
+type callKey struct{}
+
+// CallOf returns the call that ctx belongs to.
+func CallOf(ctx context.Context) Call {
+	c, _ := ctx.Value(callKey{}).(Call)
+	return c
+}
+
+// handler is a route that this server serves.
+type handler struct {
+	path, verb string
+	plain      bool
+	slots      chan struct{} // one token per call from a peer
+	local      any           // a func(context.Context, Call, Request) (Answer, error)
+	remote     func(context.Context, Call, *inbound) ([]byte, error)
+}
+
+// handler returns the first one that matches, or nil.
+func (r *Relay) handler(matches func(*handler) bool) *handler {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if i := slices.IndexFunc(r.handlers, matches); i >= 0 {
+		return r.handlers[i]
+	}
+	return nil
+}
+
+// serveCall answers a peer's call.
+func (r *Relay) serveCall(ctx context.Context, from record.ServerID, h *handler, in *inbound) *wire.Answer {
+	var body []byte
+	volume, err := in.volume(h.path)
+	if err == nil {
+		body, err = h.remote(ctx, Call{From: from, Volume: volume}, in)
+	}
+	if _, hidden := errors.AsType[*UnsupportedError](err); hidden {
+		return &wire.Answer{Status: http.StatusNotFound}
+	}
+	if err != nil {
+		return refuse((*r.classify.Load())(err))
+	}
+	return r.bounded(&wire.Answer{Status: http.StatusOK, Body: body})
+}
+
+// Interceptor runs in place of a route's function, which it may run by calling serve. Tests use it to observe, delay
+// or fail calls.
+type Interceptor func(ctx context.Context, c Call, serve func() error) error
+
+// Intercept passes all calls that this server serves through f, its own included. nil ends that.
+func (r *Relay) Intercept(f Interceptor) { r.intercept.Store(&f) }

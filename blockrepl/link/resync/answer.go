@@ -31,7 +31,7 @@ type Source interface {
 	Doubts(record.Extent) repair.Set
 }
 
-// Answerer serves the hash queries of peers that resync or verify against this image. It handles one at a
+// Answerer serves the hash queries of peers that resync from this image. It handles one at a
 // time, in a goroutine that the first query starts.
 //
 // Comes from: a peer's HashQuery. Does: compares the hashes with
@@ -130,12 +130,12 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
 	if holes {
 		a.listHoles(m, out)
-		a.remark(l, out, nil, extentsOf(out.Chunks)...)
+		a.remark(out, nil, extentsOf(out.Chunks)...)
 		out.Applied = a.v.Applying()
 		a.send(l, out, 0)
 		return nil
 	}
-	c := comparing{Answerer: a, carries: l.Version() >= wire.SumsSince}
+	c := comparing{Answerer: a}
 	read, err := c.compare(m, out)
 	if errors.Is(err, image.ErrNoSpace) {
 		return nil // the peer retries, and succeeds once the image is whole
@@ -145,7 +145,7 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		return nil // the peer retries
 	}
 	a.unstick(l.Peer(), m.Offset)
-	a.remark(l, out, c.lost, record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length})
+	a.remark(out, c.lost, record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length})
 	out.Applied = a.v.Applying()
 	a.send(l, out, read)
 	return nil
@@ -180,7 +180,7 @@ func (a *Answerer) unstick(peer record.ServerID, off int64) {
 	}
 }
 
-// Stuck returns the peer whose resync or verify is blocked by an unreadable part of the image, and the error.
+// Stuck returns the peer whose resync is blocked by an unreadable part of the image, and the error.
 // peer is zero if there is none.
 func (a *Answerer) Stuck() (peer record.ServerID, why string) {
 	a.mu.Lock()
@@ -215,8 +215,7 @@ func (a *Answerer) pause(n int64) error {
 // comparing is the answer to one query in the making.
 type comparing struct {
 	*Answerer
-	carries bool       // the peer can mark blocks as lost
-	lost    repair.Set // so far
+	lost repair.Set // so far
 }
 
 // compare adds the differing blocks to out and returns the number of bytes read. If the volume has shrunk,
@@ -245,7 +244,7 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 		}
 	}()
 	hole, err := a.img.ReadUnlessHole(data, off)
-	if damage, ok := errors.AsType[*image.DamageError](err); ok && a.carries && a.v.Gone(damage.Extents()) {
+	if damage, ok := errors.AsType[*image.DamageError](err); ok && a.v.Gone(damage.Extents()) {
 		a.lost, err = a.lost.With(damage.Extents()...), nil
 	}
 	if err != nil {

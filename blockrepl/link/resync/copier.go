@@ -38,8 +38,6 @@ type Target interface {
 // Order is a resync order with its callbacks, which must not block.
 type Order struct {
 	replica.ResyncOrder
-	Holes  bool                  // the source answers hole queries
-	Flaws  bool                  // the source has sums, and names the blocks that lack them
 	Gate   *fair.Gate            // paces the copy beside quiet volumes; may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)

@@ -113,9 +113,6 @@ func (c *copying) copyAll(ctx context.Context) error {
 // plan returns the next plan, from off on. A file gets the master's holes without being read. A device is compared
 // there too, because zeroing it may take longer and allocate it.
 func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
-	if !c.order.Holes {
-		return plan{Extent: record.Extent{Lo: off, Hi: c.order.Size}}, nil
-	}
 	theirs, flaws, err := c.askHoles(ctx, off)
 	for i := 0; err == nil && c.img.FastZero() && i < len(theirs.holes); i++ {
 		err = c.clear(ctx, theirs.holes[i])
@@ -291,9 +288,6 @@ func (c *copying) take(m *wire.ExtentData) error {
 		if err := c.write(ch); err != nil {
 			return err
 		}
-	}
-	if !c.order.Flaws {
-		flaws = allUnchecked(chunks)
 	}
 	if err := c.copyFlaws(flaws, record.Extent{Lo: w.off, Hi: w.off + w.len}); err != nil {
 		return err

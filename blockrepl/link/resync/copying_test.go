@@ -211,7 +211,7 @@ func TestHungCopyDoesNotBlockTheLink(t *testing.T) {
 		v, hangs := newTarget(openImage(t, 100*windowBytes)), make(chan struct{})
 		v.wrote = func() { <-hangs }
 		asked := make(chan *wire.HashQuery, 1000)
-		newCopier(t, v, &answers, NewTurns()).Order(v.order(v.img.Size(), func(q *wire.HashQuery) { asked <- q }))
+		newCopier(t, v, &answers, NewTurns()).Order(v.order(v.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) { asked <- q })))
 		time.Sleep(3 * askAgain)
 		if len(asked) <= inFlight {
 			t.Fatalf("%d queries were sent, want %d and again", len(asked), inFlight)
@@ -243,10 +243,22 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 				answers.Deliver(q.ID, &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length})
 			})
 		})
+		o.Ask = withoutHoles(&answers, o.Ask)
 		o.Gate = &share.Background
 		newCopier(t, v, &answers, NewTurns()).Order(o)
 		if <-v.over; v.failed != nil || next != size {
 			t.Errorf("copied %d bytes: %v", next, v.failed)
 		}
 	})
+}
+
+// withoutHoles answers the hole queries as a master that has none, and passes the others to ask.
+func withoutHoles(answers *Answers, ask func(*wire.HashQuery)) func(*wire.HashQuery) {
+	return func(q *wire.HashQuery) {
+		if q.Block != 0 {
+			ask(q)
+			return
+		}
+		answers.Deliver(q.ID, &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length})
+	}
 }

@@ -1,7 +1,7 @@
 // Package resync repairs one server's copy of a volume from its peers.
 //
 //	Copier    replaces the image by the master's, window by window, when it is ordered
-//	Answerer  the master's side of that; it also serves the verify of a slave of 0.2.0
+//	Answerer  the master's side of that
 //	Mender    fetches damaged journal records from any server
 //
 // Images are compared by block hashes, so only differing blocks are transferred. Holes that both images
@@ -21,7 +21,6 @@ import (
 // Transport is a connection to one peer.
 type Transport interface {
 	Peer() record.ServerID
-	Version() uint16                   // of the protocol
 	Send(tag uint64, msg wire.Message) // about the volume of that tag; never waits
 	Close(reason string)
 	Done() <-chan struct{} // closed when the link has ended

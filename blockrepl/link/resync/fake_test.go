@@ -37,7 +37,6 @@ func newLink(peer string, hear func(wire.Message)) *fakeTransport {
 }
 
 func (l *fakeTransport) Peer() record.ServerID           { return l.peer }
-func (l *fakeTransport) Version() uint16                 { return wire.HolesSince }
 func (l *fakeTransport) Send(_ uint64, msg wire.Message) { l.hear(msg) }
 func (l *fakeTransport) Done() <-chan struct{}           { return l.done }
 

@@ -16,10 +16,7 @@ import (
 // then outvote the copies that are right.
 
 // remark appends the flaws of the extents to an answer.
-func (a *Answerer) remark(l Transport, out *wire.ExtentData, lost repair.Set, covered ...record.Extent) {
-	if l.Version() < wire.SumsSince {
-		return
-	}
+func (a *Answerer) remark(out *wire.ExtentData, lost repair.Set, covered ...record.Extent) {
 	var unchecked []record.Extent
 	for _, x := range covered {
 		x.Hi = min(x.Hi, a.img.Size())
@@ -45,11 +42,6 @@ func extentsOf(chunks []wire.Chunk) (list []record.Extent) {
 		list = append(list, record.Extent{Lo: k.Offset, Hi: k.Offset + k.Length})
 	}
 	return list
-}
-
-// allUnchecked returns the flaws of content from a master without sums.
-func allUnchecked(chunks []wire.Chunk) []wire.Chunk {
-	return appendFlaws(nil, wire.FlawUnchecked, repair.Set(nil).With(extentsOf(chunks)...).Coarse(uncheckedMax))
 }
 
 // splitFlaws separates the content of an answer from its flaws.

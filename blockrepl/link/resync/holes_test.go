@@ -60,7 +60,7 @@ func copyByHoles(t *testing.T, v *target, master *image.Image, from int64, see f
 		}
 		a.Ask(l, q)
 	})
-	o.Holes, o.From = true, from
+	o.From = from
 	c.Order(o)
 	<-v.over
 	c.Stop()

@@ -128,8 +128,6 @@ func (s *Scrubber) ask(ctx context.Context, to record.ServerID, q *request, limi
 		r, err = s.answer(ctx, to, q)
 	case l == nil:
 		err = errNoLink
-	case isOld(l):
-		r, err = s.askOld(ctx, l, q)
 	default:
 		r, err = s.exchange(ctx, l, q)
 	}

@@ -7,7 +7,6 @@
 //	answer.go  this copy's side of all three
 //	chores.go  starts scrubs when they are due, retries lost blocks, reports repairs
 //	disk.go    the image, in the terms of package repair
-//	old.go     copies of 0.2.0
 //
 // Package repair makes the decisions. Any copy can lead a scrub, normally the master. Each keeps its own
 // position and findings (state.go), so another one can resume.
@@ -27,7 +26,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -61,10 +59,6 @@ type Volume interface {
 	// Busy reports whether clients use this server's disks.
 	Busy() bool
 	Wall() time.Time
-
-	// Compare and VerifyAt serve copies of 0.2.0: the first sends a query to a master, the second runs verify on a slave.
-	Compare(context.Context, Transport, *wire.HashQuery) (*wire.ExtentData, error)
-	VerifyAt(ctx context.Context, id record.ServerID, repair bool) (client.VerifyReport, error)
 }
 
 // Position is the state of the local copy at one moment.
@@ -85,7 +79,6 @@ func (p Position) continues(next Position) bool {
 // Transport is a connection to one peer.
 type Transport interface {
 	Peer() record.ServerID
-	Version() uint16
 	Send(tag uint64, msg wire.Message) // never waits
 	Done() <-chan struct{}             // closed when the link has ended
 }

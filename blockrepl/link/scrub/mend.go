@@ -119,7 +119,7 @@ func (s *Scrubber) mendPiece(ctx context.Context, x record.Extent, how patience,
 		} else if err != nil {
 			s.log.Debug("blocks were not repaired", "extent", x.String(), "err", err)
 		}
-		if len(left) > 0 && !sure && !s.Lost(left) && time.Now().Before(until) && s.v.Position().Whole && !s.OldInSync() && clock.Sleep(ctx, retryPause) {
+		if len(left) > 0 && !sure && !s.Lost(left) && time.Now().Before(until) && s.v.Position().Whole && clock.Sleep(ctx, retryPause) {
 			continue
 		}
 		s.record(x, left, sure && !how.applier)
@@ -286,24 +286,10 @@ func (m *mending) write(ctx context.Context, all bool) error {
 		if versions[i], err = m.redone(src.reply, m.x, now); err != nil || !m.how.applier && src.High > now.Applied {
 			continue
 		}
-		// A copy of 0.2.0 would also return damaged bytes, so those count only if they match our sum.
-		old := isOld(m.v.Link(src.id))
-		current[i] = all && !m.how.applier && !old
-		if !old || m.haveSums() {
-			m.heard = append(m.heard, src.id)
-		}
+		current[i] = all && !m.how.applier
+		m.heard = append(m.heard, src.id)
 	}
 	return m.choose(versions, current)
-}
-
-// haveSums reports whether all blocks that are left have a sum.
-func (m *mending) haveSums() bool {
-	for i := range blocksIn(m.x) {
-		if b := blockOf(m.x, i); m.left.Overlaps(b) && !m.img.HasSum(b.Lo) {
-			return false
-		}
-	}
-	return true
 }
 
 // restore writes the blocks of which a version matches our sum. It needs no numbers.

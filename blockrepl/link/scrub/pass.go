@@ -162,7 +162,7 @@ func (p *pass) askAll(ctx context.Context, q *request) ([]*reply, error) {
 func (p *pass) insist(ctx context.Context, id record.ServerID, q *request) (r *reply, err error) {
 	for range stepTries {
 		r, err = p.ask(ctx, id, q, stepWait)
-		if err == nil || errors.Is(err, errNoLink) || errors.Is(err, errOldSlave) || errors.Is(err, context.DeadlineExceeded) || !clock.Sleep(ctx, stepPause) {
+		if err == nil || errors.Is(err, errNoLink) || errors.Is(err, context.DeadlineExceeded) || !clock.Sleep(ctx, stepPause) {
 			break
 		}
 	}

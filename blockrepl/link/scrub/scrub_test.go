@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
@@ -23,51 +22,32 @@ import (
 )
 
 // The volume is thin, and has one block of data.
-const size, dataAt = 1 << 40, 5 << 30
+const size, dataAt, dataBytes = 1 << 40, 5 << 30, 64 << 10
 
 var (
 	master, slave = record.MustServerID("a"), record.MustServerID("b")
-	data          = bytes.Repeat([]byte("x"), oldBlock)
+	data          = bytes.Repeat([]byte("x"), dataBytes)
 )
 
-// underOldMaster is an idle slave whose master runs 0.2.0. Package server tests all that needs no such master.
-type underOldMaster struct{ Volume }
+// unlinked is an idle slave without links. Package server tests all that needs other copies.
+type unlinked struct{ Volume }
 
-func (underOldMaster) Position() Position {
+func (unlinked) Position() Position {
 	a, b := roster.Member{Role: roster.Copy}, roster.Member{Role: roster.Copy}
 	a.ID, b.ID = master, slave
 	return Position{Roster: &roster.Roster{Members: []roster.Member{a, b}}, Epoch: record.Epoch{Counter: 1, Server: master}, Whole: true}
 }
 
-func (underOldMaster) Link(record.ServerID) Transport          { return oldLink{} }
-func (underOldMaster) Reach(context.Context, record.Seq) error { return nil }
-func (underOldMaster) Hold()                                   {}
-func (underOldMaster) Release()                                {}
-func (underOldMaster) Changed(int64, bool)                     {}
-func (underOldMaster) Sync() error                             { return nil }
-func (underOldMaster) Save(*State) error                       { return nil }
-func (underOldMaster) Stand(replica.Compared)                  {}
-func (underOldMaster) Busy() bool                              { return false }
-func (underOldMaster) Wall() time.Time                         { return time.Now() }
-
-// Compare answers as if the slave had only zeroes.
-func (underOldMaster) Compare(_ context.Context, _ Transport, q *wire.HashQuery) (*wire.ExtentData, error) {
-	m, end := &wire.ExtentData{Offset: q.Offset, Length: q.Length}, q.Offset+q.Length
-	switch covers := q.Offset <= dataAt && dataAt < end; {
-	case q.Block == 0 && covers:
-		m.Chunks = []wire.Chunk{{Offset: q.Offset, Length: dataAt - q.Offset, Zero: true}, {Offset: dataAt + oldBlock, Length: end - dataAt - oldBlock, Zero: true}}
-	case q.Block == 0:
-		m.Chunks = []wire.Chunk{{Offset: q.Offset, Length: q.Length, Zero: true}}
-	case covers:
-		m.Chunks = []wire.Chunk{{Offset: dataAt, Length: oldBlock, Codec: record.CodecNone, Data: data}}
-	}
-	return m, nil
-}
-
-type oldLink struct{ Transport }
-
-func (oldLink) Peer() record.ServerID { return master }
-func (oldLink) Version() uint16       { return wire.SumsSince - 1 }
+func (unlinked) Link(record.ServerID) Transport          { return nil }
+func (unlinked) Reach(context.Context, record.Seq) error { return nil }
+func (unlinked) Hold()                                   {}
+func (unlinked) Release()                                {}
+func (unlinked) Changed(int64, bool)                     {}
+func (unlinked) Sync() error                             { return nil }
+func (unlinked) Save(*State) error                       { return nil }
+func (unlinked) Stand(replica.Compared)                  {}
+func (unlinked) Busy() bool                              { return false }
+func (unlinked) Wall() time.Time                         { return time.Now() }
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -88,35 +68,22 @@ func open(t *testing.T, path string, disk *sumstest.Disk, blank bool) *image.Ima
 }
 
 func started(t *testing.T, img *image.Image, saved State) *Scrubber {
-	s := New(Options{Self: slave, Volume: underOldMaster{}, Image: img, Turns: NewTurns(), Saved: saved, Logger: slog.New(slog.DiscardHandler)})
+	s := New(Options{Self: slave, Volume: unlinked{}, Image: img, Turns: NewTurns(), Saved: saved, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(s.Stop)
 	s.Start(true)
 	return s
 }
 
-// With a sum, the zeroes would outvote the master's data after its upgrade.
-func TestHoleIsComparedWithTheDataOfAnOldMaster(t *testing.T) {
-	img := open(t, filepath.Join(t.TempDir(), "img"), sumstest.New(), false)
-	r, err := started(t, img, State{}).Verify(t.Context(), Order{Reach: func(int64) {}})
-	must(t, err)
-	if r.Left == nil || r.Left.UndecidedBytes != oldBlock || r.Left.Different[0].Offset != dataAt {
-		t.Errorf("%+v, left %+v", r, r.Left)
-	}
-	if img.HasSum(dataAt) || !img.HasSum(dataAt/2) || !img.HasSum(2*dataAt) {
-		t.Error("exactly the holes of both copies must get sums")
-	}
-}
-
 func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 	path, disk := filepath.Join(t.TempDir(), "img"), sumstest.New()
 	img := open(t, path, disk, true)
-	must(t, img.Apply([]image.Change{{Kind: record.KindWrite, Off: dataAt, Len: oldBlock, Data: data}}))
+	must(t, img.Apply([]image.Change{{Kind: record.KindWrite, Off: dataAt, Len: dataBytes, Data: data}}))
 	must(t, img.Sync())
 	must(t, img.Close())
 	must(t, disk.Remove("d/01"+strings.Repeat("00", len(record.VolumeID{})-1)+".sums"))
 	img = open(t, path, disk, false)
 	s := started(t, img, State{Since: time.Now(), Checked: time.Now(), Probed: true})
-	must(t, img.ReadAt(make([]byte, oldBlock), dataAt))
+	must(t, img.ReadAt(make([]byte, dataBytes), dataAt))
 	s.Tick()
 	s.wg.Wait()
 	if st := s.now(); !st.Unchecked || st.Tried {
@@ -126,7 +93,7 @@ func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 
 func TestOnlyDamageBehindTheRunningScrubCountsDuringAnInquiry(t *testing.T) {
 	for at, strikes := range map[int64]int{1 << 30: 0, 3 << 30: 1, 5 << 30: 0} { // read before the start, since, and not yet
-		s := New(Options{Self: slave, Volume: underOldMaster{}, Saved: State{Next: 2 << 30, Wear: repair.Wear{Unproven: 3}}})
+		s := New(Options{Self: slave, Volume: unlinked{}, Saved: State{Next: 2 << 30, Wear: repair.Wear{Unproven: 3}}})
 		s.state.Next = 4 << 30
 		s.repaired(repair.Set{{Lo: at, Hi: at + repair.Block}}, true, false)
 		if w := s.now().Wear; len(w.Strikes) != strikes {
@@ -137,7 +104,7 @@ func TestOnlyDamageBehindTheRunningScrubCountsDuringAnInquiry(t *testing.T) {
 
 // resyncing is a copy in a resync, whose journal fails for a while.
 type resyncing struct {
-	underOldMaster
+	unlinked
 	failure error
 	stored  State
 }

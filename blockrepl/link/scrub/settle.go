@@ -123,10 +123,6 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 		case !ends && t.now().Dispute.Undecided.Overlaps(b):
 		case o.Condition == repair.Unchecked && right:
 			order.Adopt.Append(b)
-		case isOld(t.v.Link(o.Server)):
-			t.orders[0].Dispute.Outvoted.Append(b)
-			t.orders[0].Dispute.Rival = o.Server
-			t.copies[j].wrong.add(repair.Set{b})
 		default:
 			k := slices.IndexFunc(order.Take, func(k take) bool { return k.From == winner.Server })
 			if k < 0 {
@@ -157,7 +153,7 @@ func (t *poll) undecided(b record.Extent, ballots []repair.Ballot) {
 func (t *poll) carryOut(ctx context.Context) error {
 	var all sync.WaitGroup
 	for j, c := range t.copies {
-		if t.ballots[j] == nil || isOld(t.v.Link(c.id)) {
+		if t.ballots[j] == nil {
 			continue
 		}
 		q := &t.orders[j]

@@ -45,7 +45,7 @@ type State struct {
 // Dispute holds the differences between copies that a scrub could not repair.
 type Dispute struct {
 	Undecided repair.Set        `json:"undecided,omitempty"` // there is no majority
-	Outvoted  repair.Set        `json:"outvoted,omitempty"`  // Rival is wrong, but runs 0.2.0
+	Outvoted  repair.Set        `json:"outvoted,omitempty"`  // Rival is wrong, and could not be repaired; only 0.3.0 has stored this
 	Rival     record.ServerID   `json:"rival,omitzero"`      // a copy that differs from this one
 	Absent    []record.ServerID `json:"absent,omitempty"`    // did not vote
 	Number    record.Seq        `json:"number,omitempty"`
@@ -206,11 +206,10 @@ func (s *Scrubber) passedLocked(blocks repair.Set) bool {
 	return s.resumed <= blocks[0].Lo && blocks[0].Hi <= s.state.Next-windowBytes
 }
 
-// standLocked tells the state machine if this copy's fitness to lead has changed. A master of 0.2.0 would not
-// understand a repaired copy's reluctance.
+// standLocked tells the state machine if this copy's fitness to lead has changed.
 func (s *Scrubber) standLocked(p Position) {
 	next := replica.Compared{Differs: len(s.state.Dispute.Undecided) > 0}
-	next.Repaired = p.Whole && s.state.Wear.Lately(s.v.Wall()) && !isOld(s.v.Link(p.Epoch.Server))
+	next.Repaired = p.Whole && s.state.Wear.Lately(s.v.Wall())
 	if next != s.stands {
 		s.stands = next
 		s.v.Stand(next)

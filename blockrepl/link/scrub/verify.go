@@ -16,7 +16,6 @@ import (
 // Order is the operator's part in a Verify.
 type Order struct {
 	Choice repair.Choice
-	Repair bool            // also repair the slaves of 0.2.0
 	Reach  func(off int64) // receives the progress
 }
 
@@ -40,15 +39,10 @@ func (s *Scrubber) Verify(ctx context.Context, o Order) (client.VerifyReport, er
 	if err := p.run(ctx, 0); err != nil {
 		return client.VerifyReport{}, err
 	}
-	others := p.verifyOld(ctx, o.Repair)
 	s.mu.Lock()
 	s.vettedAt = time.Now()
 	s.mu.Unlock()
-	r := p.report()
-	if i := slices.IndexFunc(others, func(o client.VerifyReport) bool { return o.Reason != "" }); i >= 0 {
-		r.Reason, r.Next = others[i].Reason, others[i].Next
-	}
-	return r, nil
+	return p.report(), nil
 }
 
 func (p *pass) report() client.VerifyReport {
@@ -94,7 +88,7 @@ func (s *Scrubber) runVetting() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if slices.ContainsFunc(r.Copies, func(c client.VerifiedCopy) bool {
-		return c.Skipped != "" && inSync(record.MustServerID(c.Server)) && !isOld(s.v.Link(record.MustServerID(c.Server)))
+		return c.Skipped != "" && inSync(record.MustServerID(c.Server))
 	}) {
 		s.vettedAt = time.Time{}
 	}

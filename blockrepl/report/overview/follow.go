@@ -7,7 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Following is one server's view of a volume's writers. It is zero from a server of 0.2.0.
+// Following is one server's view of a volume's writers.
 type Following struct {
 	Setting  string `json:"setting"`            // master, copy or off
 	Promoted bool   `json:"promoted,omitempty"` // the operator has chosen the master

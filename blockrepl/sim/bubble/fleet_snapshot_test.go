@@ -3,18 +3,18 @@ package bubble
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 )
@@ -149,14 +149,13 @@ func withSnapshots(t *testing.T, n int, servers string, body func(f *fleet, v *f
 // withhold keeps a machine from sending snapshots until it restarts, or release is called.
 func (f *fleet) withhold(m *machine) (release func()) {
 	p := m.process()
-	p.srv.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, travel.PageRoute) {
-			http.NotFound(w, r)
-		} else {
-			p.door.ServeHTTP(w, r)
+	p.srv.Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
+		if c.Path == travel.PageRoute.Path {
+			return errors.New("withheld")
 		}
-	}))
-	return func() { p.srv.SetHandler(p.door) }
+		return serve()
+	})
+	return func() { p.srv.Intercept(nil) }
 }
 
 func TestSnapshotsOutliveAllServersOfTheirVolume(t *testing.T) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -18,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -279,12 +279,12 @@ func (f *fleet) wantSilence() {
 	var requests atomic.Int64
 	for _, m := range f.machines {
 		if p := m.process(); p != nil {
-			p.srv.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if r.URL.Path == heal.Path {
+			p.srv.Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
+				if c.Path == heal.Path && c.From != m.id {
 					requests.Add(1)
 				}
-				p.door.ServeHTTP(w, r)
-			}))
+				return serve()
+			})
 		}
 	}
 	if time.Sleep(2 * fleetHealAfter); requests.Load() > 0 {

@@ -1,15 +1,11 @@
 package bubble
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/front/group"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -36,7 +33,7 @@ type chain struct {
 	written  atomic.Uint64
 	longest  atomic.Int64 // the longest wait for a write, in ns
 	// intercept, if set, sees each step before a server does, and returns false to drop it.
-	intercept atomic.Pointer[func(m *machine, q *group.Step) bool]
+	intercept atomic.Pointer[func(m *machine, verb string) bool]
 }
 
 func inChain(t *testing.T, seed uint64, body func(c *chain)) {
@@ -59,26 +56,19 @@ func inChain(t *testing.T, seed uint64, body func(c *chain)) {
 
 // tap passes the steps that m receives through c.intercept.
 func (c *chain) tap(m *machine) {
-	p := m.process()
-	p.srv.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if see := c.intercept.Load(); see != nil && r.URL.Path == group.StepPath {
-			body, _ := io.ReadAll(r.Body) // from memory
-			r.Body = io.NopCloser(bytes.NewReader(body))
-			var q group.Step
-			if json.Unmarshal(body, &q) != nil || !(*see)(m, &q) {
-				http.NotFound(w, r)
-				return
-			}
+	m.process().srv.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+		if see := c.intercept.Load(); see != nil && call.Path == group.StepPath && !(*see)(m, call.Verb) {
+			return errors.New("the step is lost")
 		}
-		p.door.ServeHTTP(w, r)
-	}))
+		return serve()
+	})
 }
 
 // once runs do when server at receives a step for the first time. The step is delivered if do returns true.
 func (c *chain) once(at, step string, do func() bool) {
 	var done atomic.Bool
-	see := func(m *machine, q *group.Step) bool {
-		return m.name != at || q.Do != step || done.Swap(true) || do()
+	see := func(m *machine, verb string) bool {
+		return m.name != at || verb != step || done.Swap(true) || do()
 	}
 	c.intercept.Store(&see)
 }
@@ -269,7 +259,7 @@ func TestGroupSnapshotOfADeadCoordinatorIsUndone(t *testing.T) {
 // A complete group stays although no master learns the outcome.
 func TestGroupSnapshotOutlivesItsCoordinator(t *testing.T) {
 	inChain(t, seedOf(), func(c *chain) {
-		see := func(_ *machine, q *group.Step) bool { return q.Do != "end" }
+		see := func(_ *machine, verb string) bool { return verb != "end" }
 		c.intercept.Store(&see)
 		c.mustTake("d", "whole")
 		time.Sleep(4 * replica.FreezeMax)

@@ -58,7 +58,4 @@ var healing = area{"blockrepl", []mutation{
 	{"call a server with a stopped volume drained", test("TestDrainWaitsForAVolumeWhoseTableIsGone"), edits{
 		{"append(h.s.Unserved(), h.s.untabled()...)", "h.s.Unserved()[:0]"},
 	}},
-	{"believe a removal that a restore has undone", test("TestReportOfARemovalCostsNoRestoredOrForkedCopy"), edits{
-		{"change > e.Change &&", "change != e.Change &&"},
-	}},
 }}

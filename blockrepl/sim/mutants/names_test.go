@@ -42,7 +42,7 @@ var names = area{"blockrepl", []mutation{
 		{"return choreDismiss", "return 0"},
 	}},
 	{"take a peer's refusal for the same volume", test("TestRefusalOfAPeerDoesNotConfirmItsVolume"), edits{
-		{"case err != nil && l.Directory.IsMute(from):", "case err != nil:"},
+		{"case err != nil && l.Directory.Sees(from).Plain:", "case err != nil:"},
 	}},
 	{"give a removal no number", test("TestRestoreBringsBackTheNamesakeThatWasRemovedLast"), edits{
 		{"	d.Removal++\n", ""},

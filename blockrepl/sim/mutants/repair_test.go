@@ -70,9 +70,6 @@ var repairs = area{"blockrepl", []mutation{
 	{"count the vote of a copy of unchecked blocks", test("TestVoteOverwritesOnlyWhatIsProvedWrong"), edits{
 		{"repeats := b.Condition == Unchecked &&", "repeats := false &&"},
 	}},
-	{"skip the data of an old master", test("TestHoleIsComparedWithTheDataOfAnOldMaster"), edits{
-		{"return data[0], nil", "return record.Extent{}, nil"},
-	}},
 	{"scrub an image that is being accepted", test("TestScrubUndoesNothingThatIsBeingAccepted"), edits{
 		{"return s.accepting > 0", "return false"},
 	}},

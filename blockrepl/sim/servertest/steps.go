@@ -15,6 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -92,34 +93,23 @@ func (c *Cluster) Operator(i int) *client.Client {
 	return client.NewWithTransport("test", apiTransport{APIOf(c.Servers[i])})
 }
 
-// filter shows every request between servers to see, which returns false to hide the route.
-func (c *Cluster) filter(see func(*http.Request) bool) {
-	for _, s := range c.Servers {
-		api := APIOf(s)
-		s.SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if see(r) {
-				api.ServeHTTP(w, r)
-			} else {
-				http.NotFound(w, r)
-			}
-		}))
-	}
-}
-
-// Hide makes server i answer "not found" to the requests whose path ends in route, until it restarts.
+// Hide makes server i lack the routes whose path ends in route, until it restarts.
 func (c *Cluster) Hide(i int, route string) {
-	api := APIOf(c.Servers[i])
-	c.Servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/"+route) {
-			http.NotFound(w, r)
-		} else {
-			api.ServeHTTP(w, r)
+	s := c.Servers[i]
+	s.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+		if calls(call, route) {
+			return &relay.UnsupportedError{Server: s.ID()}
 		}
-	}))
+		return serve()
+	})
 }
 
-// Before runs do once, before the first request whose path ends in step. Paths that contain hidden get no answer
-// but "not found".
+// calls reports whether the path of a call ends in a step.
+func calls(call relay.Call, step string) bool {
+	return strings.HasSuffix(call.Path, "/"+strings.TrimPrefix(step, "/"))
+}
+
+// Before runs do once, before the first call whose path ends in step. The servers lack the routes that end in hidden.
 func (c *Cluster) Before(step string, do func(), hidden ...string) {
 	var done atomic.Bool
 	c.T.Cleanup(func() {
@@ -127,12 +117,17 @@ func (c *Cluster) Before(step string, do func(), hidden ...string) {
 			c.T.Errorf("no step %s was seen", step)
 		}
 	})
-	c.filter(func(r *http.Request) bool {
-		if strings.HasSuffix(r.URL.Path, "/"+step) && !done.Swap(true) {
-			do()
-		}
-		return !slices.ContainsFunc(hidden, func(part string) bool { return strings.Contains(r.URL.Path, part) })
-	})
+	for _, s := range c.Servers {
+		s.Intercept(func(_ context.Context, call relay.Call, serve func() error) error {
+			if calls(call, step) && !done.Swap(true) {
+				do()
+			}
+			if slices.ContainsFunc(hidden, func(step string) bool { return calls(call, step) }) {
+				return &relay.UnsupportedError{Server: s.ID()}
+			}
+			return serve()
+		})
+	}
 }
 
 // Must reports a call's error.

@@ -17,8 +17,6 @@ import (
 // blocks. Goes to: package scrub on those copies; the deletion of old images; the status.
 
 const (
-	// Route is the path at which a server takes an Offer from its peers.
-	Route = "/v1/leftover"
 	// OfferMax bounds the data of an Offer, in bytes.
 	OfferMax = 256 << 10
 	// blockBytes is the unit in which an image is read again after an error.

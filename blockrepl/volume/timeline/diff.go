@@ -2,9 +2,7 @@ package timeline
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/url"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -64,7 +62,7 @@ func (t *Timeline) Changes(ctx context.Context, from, to string) (*Changes, erro
 // snapshotsAround is around for the name of a snapshot or a client.Moment.
 func (t *Timeline) snapshotsAround(ctx context.Context, at string) (below, above client.Bookmark, err error) {
 	if client.ValidBookmark(at) {
-		list, _ := t.AllSnapshots(ctx)
+		list := t.AllSnapshots(ctx)
 		below, err = list.Find(at, t.Now())
 		return below, below, t.doubt(ctx, &list, at, err)
 	}
@@ -72,7 +70,7 @@ func (t *Timeline) snapshotsAround(ctx context.Context, at string) (below, above
 	if err != nil {
 		return below, above, err
 	}
-	list, _ := t.SnapshotsAt(ctx, m)
+	list := t.SnapshotsAt(ctx, m)
 	below, above, err = around(&list, m, t.Now())
 	return below, above, t.doubt(ctx, &list, at, err)
 }
@@ -92,12 +90,7 @@ func (c *Changes) until(ctx context.Context, reach uint64, off int64, limit int)
 	if c.at == c.t.o.Self {
 		return c.t.changesHere(ctx, &q, c.view)
 	}
-	text, err := json.Marshal(q)
-	if err != nil {
-		return nil, 0, fmt.Errorf("encode question for changes: %w", err)
-	}
-	path := relay.VolumePath(c.t.v.Name(), c.t.v.UUID(), "changes?q="+url.QueryEscape(string(text)))
-	a, err := relay.Get[ChangesAnswer](ctx, c.t.o.Relay, c.at, path)
+	a, err := ChangesRoute.On(c.t.v.Name(), c.t.v.UUID()).Call(ctx, c.t.o.Relay, c.at, q)
 	if err != nil {
 		return nil, 0, fmt.Errorf("ask server %v what changed since %s: %w", c.at, c.From.Name, err)
 	}
@@ -119,12 +112,12 @@ type ChangesAnswer struct {
 	Next    int64           `json:"next"`
 }
 
-// ChangesFor answers another server.
-func (t *Timeline) ChangesFor(ctx context.Context, q *ChangesQuery) (a ChangesAnswer, err error) {
+// ServeChanges answers another server.
+func (t *Timeline) ServeChanges(ctx context.Context, q ChangesQuery) (a ChangesAnswer, err error) {
 	if q.Off < 0 || q.Limit < 1 || q.Limit > changesMax {
 		return a, fmt.Errorf("%w: %d changes from byte %d on", relay.ErrBadRequest, q.Limit, q.Off)
 	}
-	a.Extents, a.Next, err = t.changesHere(ctx, q, nil)
+	a.Extents, a.Next, err = t.changesHere(ctx, &q, nil)
 	return a, err
 }
 

@@ -83,7 +83,7 @@ func (t *Timeline) FindMoment(ctx context.Context, at string) (found, below clie
 			return found, below, err
 		}
 	}
-	list, _ := t.SnapshotsAt(ctx, m)
+	list := t.SnapshotsAt(ctx, m)
 	if m == (client.Moment{}) {
 		below, err = list.Find(at, t.o.Wall())
 	} else {

@@ -95,8 +95,8 @@ func (l *LookBack) open(ctx context.Context, openLocal func() error) error {
 		}
 		if id, bad := record.ParseServerID(name); bad == nil && id != self {
 			l.from = id
-			_, err = askRange[relay.Bytes](ctx, l, id, "past", 0, 1) // makes the peer open its view
-			if errors.Is(err, ErrDamaged) {                          // it concerns only the first block
+			_, err = askRange(ctx, l, id, PastRoute, 0, 1) // makes the peer open its view
+			if errors.Is(err, ErrDamaged) {                // it concerns only the first block
 				err = nil
 			}
 		}
@@ -154,7 +154,7 @@ func (l *LookBack) readFrom(ctx context.Context, from record.ServerID, p []byte,
 		return l.t.readView(ctx, view, p, off)
 	}
 	for part := range slices.Chunk(p, pastReadMax) {
-		data, err := askRange[relay.Bytes](ctx, l, from, "past", off, int64(len(part)))
+		data, err := askRange(ctx, l, from, PastRoute, off, int64(len(part)))
 		if err != nil {
 			return err
 		}
@@ -179,7 +179,7 @@ func (l *LookBack) Zeroes(ctx context.Context, off, end int64) (n int64, err err
 	if !l.zero.Load() {
 		return 0, nil
 	}
-	n, err = askRange[int64](ctx, l, l.from, "zeroes", off, end-off)
+	n, err = askRange(ctx, l, l.from, ZeroesRoute, off, end-off)
 	return min(n, end-off), err
 }
 
@@ -207,9 +207,8 @@ func (l *LookBack) Changed(ctx context.Context) iter.Seq2[record.Extent, error] 
 }
 
 // askRange sends a query about a range to a peer.
-func askRange[Answer any](ctx context.Context, l *LookBack, from record.ServerID, query string, off, n int64) (Answer, error) {
-	path := relay.VolumePath(l.volumeName(), l.id, fmt.Sprintf("%s?seq=%d&off=%d&len=%d", query, l.Seq, off, n))
-	a, err := relay.Get[Answer](ctx, l.peers, from, path)
+func askRange[Answer any](ctx context.Context, l *LookBack, from record.ServerID, rt relay.Route[Range, Answer], off, n int64) (Answer, error) {
+	a, err := rt.On(l.volumeName(), l.id).Call(ctx, l.peers, from, Range{l.Seq, off, n})
 	if e, refused := errors.AsType[*client.CommandError](err); refused {
 		err = fmt.Errorf("server %v cannot read number %d of %s: %s", from, l.Seq, l.volumeName(), e.Text)
 		if e.Code == client.CodeDamaged {

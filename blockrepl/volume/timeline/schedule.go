@@ -76,7 +76,7 @@ func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error
 	if take, remove := state.Due(plan, own, t.scheduleNow()); len(take)+len(remove) == 0 || !t.v.State().Leads {
 		return nil
 	}
-	all, _ := t.AllSnapshots(ctx)
+	all := t.AllSnapshots(ctx)
 	list := scheduled(all)
 	take, _ := state.Due(plan, list, t.scheduleNow())
 	if CheckRoom(all) != nil { // no server would keep a further one, so the old ones go first
@@ -94,7 +94,7 @@ func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error
 		state.Took(name, t.scheduleNow())
 	}
 	// Listed again, so that an old snapshot goes only if some server could keep the new one.
-	all, _ = t.AllSnapshots(ctx)
+	all = t.AllSnapshots(ctx)
 	return t.removeSurplus(ctx, plan, scheduled(all))
 }
 

@@ -3,19 +3,15 @@ package timeline
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -25,15 +21,6 @@ import (
 
 // snapshotsWait bounds how long the list of snapshots waits for other servers.
 const snapshotsWait = 1500 * time.Millisecond
-
-// OwnOnly is a parameter of GET /v1/volumes/{name}/bookmarks that limits the list to the queried server.
-const OwnOnly = "own"
-
-// After is a parameter that delays the answer until a number is applied, by at most half of snapshotsWait.
-const After = "behind"
-
-// AtMoment is a parameter that names a moment to look up.
-const AtMoment = "at"
 
 // AwaitApplied waits until seq is applied, but only briefly, since this server may be far behind.
 func (t *Timeline) AwaitApplied(ctx context.Context, seq record.Seq) {
@@ -85,72 +72,49 @@ func CheckRoom(list client.BookmarkList) error {
 		list.Volume, len(named))
 }
 
-// AllSnapshots queries all copies of the volume in parallel. Those that none can read are in all.Missing. old names a server whose version lacks
-// snapshots, if one was found.
-func (t *Timeline) AllSnapshots(ctx context.Context) (all client.BookmarkList, old string) {
+// AllSnapshots queries all copies of the volume in parallel. Those that none can read are in all.Missing.
+func (t *Timeline) AllSnapshots(ctx context.Context) client.BookmarkList {
 	return t.SnapshotsAt(ctx, client.Moment{})
 }
 
 // SnapshotsAt is like AllSnapshots, and also finds the readable state closest to a moment.
-func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) (all client.BookmarkList, old string) {
-	all = t.OwnSnapshots()
+func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) client.BookmarkList {
+	all := t.OwnSnapshots()
 	t.AddOwnMoment(&all, at)
 	status, err := t.v.StatusSoon(ctx)
 	if err != nil {
 		all.Silent = map[string]string{t.o.Self.String(): err.Error()}
 		settleLacked(&all)
-		return all, ""
+		return all
 	}
-	ctx, cancel := context.WithTimeout(ctx, snapshotsWait)
-	defer cancel()
-	var (
-		asked sync.WaitGroup
-		mu    sync.Mutex // guards all and old
-	)
+	var copies []record.ServerID
 	for _, m := range status.Config.Members {
-		if m.ID == t.o.Self || m.Role == roster.Witness {
-			continue
+		if m.ID != t.o.Self && m.Role != roster.Witness {
+			copies = append(copies, m.ID)
 		}
-		asked.Go(func() {
-			list, err := t.snapshotsOf(ctx, m.ID, at)
-			mu.Lock()
-			defer mu.Unlock()
-			if _, ok := errors.AsType[*relay.UnsupportedError](err); ok {
-				old = m.ID.String()
-			}
-			if err != nil {
-				if all.Silent == nil {
-					all.Silent = map[string]string{}
-				}
-				all.Silent[m.ID.String()] = err.Error()
-			}
-			join(&all, &list)
-		})
 	}
-	asked.Wait()
+	q := ListQuery{After: uint64(max(t.o.Applier.Applied(), t.v.State().Committed))}
+	if at != (client.Moment{}) {
+		q.At = at.String()
+	}
+	for _, r := range ListRoute.On(t.v.Name(), t.v.UUID()).Within(snapshotsWait).All(ctx, t.o.Relay, copies, q) {
+		if r.Err != nil {
+			all.Silent = merged(all.Silent, map[string]string{r.From.String(): r.Err.Error()})
+		}
+		join(&all, &r.Answer)
+	}
 	slices.SortFunc(all.Bookmarks, func(a, b client.Bookmark) int { return cmp.Compare(a.Seq, b.Seq) })
 	if copies := status.Config.Count(roster.Copy, roster.Async); 2*len(all.Differing) >= copies {
 		all.Differing = nil // without a majority, either side may be wrong
 	}
 	settleLacked(&all)
 	for i := range all.Bookmarks {
-		t.NoteIgnoredHold(&all.Bookmarks[i])
 		all.Bookmarks[i].Servers = preferIntact(all.Bookmarks[i].Servers, all.Differing)
 	}
 	if all.Moment != nil {
 		all.Moment.Servers = preferIntact(all.Moment.Servers, all.Differing)
 	}
-	return all, old
-}
-
-// NoteIgnoredHold sets b.HoldIgnoredBy.
-func (t *Timeline) NoteIgnoredHold(b *client.Bookmark) {
-	b.HoldIgnoredBy = nil
-	for _, name := range b.Servers {
-		if id, err := record.ParseServerID(name); b.Held && err == nil && t.o.IgnoresHolds(id) {
-			b.HoldIgnoredBy = append(b.HoldIgnoredBy, name)
-		}
-	}
+	return all
 }
 
 // preferIntact omits the servers whose images failed verification, unless no others remain.
@@ -200,15 +164,6 @@ func merged[V any](all, own map[string]V) map[string]V {
 	}
 	maps.Copy(all, own)
 	return all
-}
-
-func (t *Timeline) snapshotsOf(ctx context.Context, id record.ServerID, at client.Moment) (client.BookmarkList, error) {
-	// Without After, a lagging peer could list a removed snapshot and block the reuse of its name.
-	query := fmt.Sprintf("bookmarks?%s&%s=%d", OwnOnly, After, max(t.o.Applier.Applied(), t.v.State().Committed))
-	if at != (client.Moment{}) {
-		query += "&" + AtMoment + "=" + url.QueryEscape(at.String())
-	}
-	return relay.Get[client.BookmarkList](ctx, t.o.Relay, id, relay.VolumePath(t.v.Name(), t.v.UUID(), query))
 }
 
 // CommitSnapshot commits a record that takes or removes a snapshot, or starts or ends a rollback.

@@ -81,8 +81,6 @@ type Options struct {
 	Clock          func() replica.Time
 	Wall           func() time.Time
 	Logger         *slog.Logger
-	// IgnoresHolds reports whether another server runs a version without holds.
-	IgnoresHolds func(record.ServerID) bool
 }
 
 // Timeline is the past of one volume, as seen from this server. It is safe for concurrent use, except for

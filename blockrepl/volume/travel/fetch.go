@@ -14,7 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -274,9 +273,7 @@ func (x *transfer) step(ctx context.Context, from record.ServerID, q Query) (don
 		return false, err
 	}
 	defer end()
-	wait, cancel := context.WithTimeout(ctx, pageWait)
-	defer cancel()
-	body, err := relay.Post[relay.Bytes](wait, x.o.Relay, from, x.path(PageRoute), q)
+	body, err := PageRoute.On(x.v.Name(), x.v.UUID()).Within(pageWait).Call(ctx, x.o.Relay, from, q)
 	if err != nil {
 		return false, fmt.Errorf("ask server %s: %w", from, err)
 	}

@@ -27,7 +27,7 @@ func (s *survey) own() *Report { return s.reports[s.self] }
 
 // current reports whether r reflects every removal that this server has seen.
 func (s *survey) current(r *Report) bool {
-	return r.old || r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing
+	return r.Epoch == s.own().Epoch && r.Applied >= s.floor && !r.Resyncing
 }
 
 func find(list []past.Snapshot, b past.Snapshot) (past.Snapshot, bool) {
@@ -81,7 +81,6 @@ type want struct {
 // fate says why a wanted snapshot has no source. The zero value means that it has one.
 type fate struct {
 	lost   bool              // every copy answered, and none has it
-	old    []record.ServerID // have it, but cannot send it
 	unsure []record.ServerID // may have it
 	plain  bool              // one of those cannot be asked without TLS
 	beyond bool              // it is damaged here, and no other server has it intact
@@ -96,17 +95,13 @@ func (s *survey) wants() (list []want) {
 		}
 		w := want{Snapshot: b}
 		for _, id := range s.holders(b) {
-			switch r := s.reports[id]; {
-			case id == s.self || b.Damaged && !r.has(b, true):
-			case r.old:
-				w.old = append(w.old, id)
-			default:
+			if id != s.self && (!b.Damaged || s.reports[id].has(b, true)) {
 				w.sources = append(w.sources, id)
 			}
 		}
 		if len(w.sources) > 0 {
-			w.fate, w.flawed = fate{}, !s.reports[w.sources[0]].has(b, true)
-		} else if len(w.old) == 0 {
+			w.flawed = !s.reports[w.sources[0]].has(b, true)
+		} else {
 			w.beyond = b.Damaged
 			w.unsure = s.unsure(b)
 			w.plain = slices.ContainsFunc(w.unsure, func(id record.ServerID) bool { return slices.Contains(s.plain, id) })
@@ -127,7 +122,7 @@ func (s *survey) unsure(b past.Snapshot) []record.ServerID {
 		if r == nil {
 			return false
 		}
-		return id == s.self || r.old || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
+		return id == s.self || r.Resyncing || r.lists(b) || r.Epoch == own.Epoch && r.Applied >= b.Seq && r.Applied <= own.Applied
 	})
 }
 
@@ -144,7 +139,7 @@ func (s *survey) spare() (ev replica.Spare, holds bool) {
 	for _, id := range s.own().Copies {
 		switch r := s.reports[id]; {
 		case r == nil:
-		case !r.old && slices.ContainsFunc(rare, func(b past.Snapshot) bool { return r.serves(b) && r.has(b, b.Damaged) }):
+		case slices.ContainsFunc(rare, func(b past.Snapshot) bool { return r.serves(b) && r.has(b, b.Damaged) }):
 			holds = true
 		default:
 			ev.Except = append(ev.Except, id)
@@ -177,25 +172,15 @@ func (s *survey) moveWait() moveWait {
 	lacked := s.lackedBy(r)
 	// A move in progress keeps other members from being healed, so it must not wait in vain then.
 	urgent := r.Stuck != "" && slices.ContainsFunc(s.roster.OutOfSync(), func(id record.ServerID) bool { return id != from })
-	lacked = slices.DeleteFunc(lacked, func(b past.Snapshot) bool { return (r.old || urgent || !s.canBeSent(b)) && !s.onlyOn(from, b) })
+	lacked = slices.DeleteFunc(lacked, func(b past.Snapshot) bool { return urgent && !s.onlyOn(from, b) })
 	if len(lacked) == 0 {
 		return moveWait{}
 	}
 	what := names(lacked)
-	switch {
-	case r.old:
-		return moveWait{fmt.Sprintf("only %s has %s, and %s runs a version that cannot fetch snapshots", from, what, to), "upgrade " + to.String()}
-	case !s.canBeSent(lacked[0]):
-		return moveWait{fmt.Sprintf("%s lacks %s, and %s runs a version that cannot send snapshots", to, what, from), "upgrade " + from.String()}
-	case r.Stuck != "":
+	if r.Stuck != "" {
 		return moveWait{fmt.Sprintf("%s cannot fetch %s: %s", to, what, r.Stuck), fmt.Sprintf("repair that on %s, or remove snapshots that you no longer need", to)}
 	}
 	return moveWait{why: fmt.Sprintf("%s is still fetching %s", to, what)}
-}
-
-// canBeSent reports whether a server that has b runs a version that sends snapshots.
-func (s *survey) canBeSent(b past.Snapshot) bool {
-	return slices.ContainsFunc(s.holders(b), func(id record.ServerID) bool { return !s.reports[id].old })
 }
 
 // lackedBy returns the snapshots of which another copy has a better content than r, oldest first. It omits those
@@ -243,7 +228,7 @@ func (s *survey) neededHere() []past.Snapshot {
 func (s *survey) members() []record.ServerID {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(s.reports)), func(id record.ServerID) bool {
 		r := s.reports[id]
-		return id == s.self || !r.old && (!slices.Contains(r.Copies, id) || slices.Contains(r.Copies, s.self))
+		return id == s.self || !slices.Contains(r.Copies, id) || slices.Contains(r.Copies, s.self)
 	})
 }
 

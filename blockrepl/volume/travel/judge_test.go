@@ -17,7 +17,7 @@ var (
 )
 
 // draining returns a's survey at number 10, while c replaces b. Each word describes one of the three: it has monday,
-// lacks it, has it damaged, or is silent. A suffix adds that it runs 0.2.0 or cannot fetch.
+// lacks it, has it damaged, or is silent. A suffix adds that it cannot fetch.
 func draining(words string) *survey {
 	s := &survey{self: a, floor: 10, reports: map[record.ServerID]*Report{}, roster: &roster.Roster{}}
 	s.roster.Move = roster.Move{From: b, To: c, Cause: roster.Drain}
@@ -25,7 +25,7 @@ func draining(words string) *survey {
 	for i, word := range strings.Fields(words) {
 		s.roster.InSync = append(s.roster.InSync, roster.Server{ID: ids[i]})
 		word, suffix, _ := strings.Cut(word, ",")
-		r, snapshot := &Report{Applied: 10, Copies: ids, old: suffix == "old"}, monday
+		r, snapshot := &Report{Applied: 10, Copies: ids}, monday
 		if snapshot.Damaged = word == "damaged"; suffix == "stuck" {
 			r.Stuck = "no space"
 		}
@@ -47,13 +47,9 @@ func TestMoveWaitsForEverySnapshotThatCanArrive(t *testing.T) {
 		"has has has":             {},
 		"lacks lacks lacks":       {},
 		"damaged damaged damaged": {},
-		"has,old has,old lacks":   {},
-		"has has lacks,old":       {},
 		"has has lacks":           {why: "c is still fetching snapshot monday"},
 		"has has damaged":         {why: "c is still fetching snapshot monday"},
 		"has silent has":          {why: "b has not listed its snapshots yet"},
-		"lacks has lacks,old":     {"only b has snapshot monday, and c runs a version that cannot fetch snapshots", "upgrade c"},
-		"lacks has,old lacks":     {"c lacks snapshot monday, and b runs a version that cannot send snapshots", "upgrade b"},
 		"has has lacks,stuck":     {"c cannot fetch snapshot monday: no space", "repair that on c, or remove snapshots that you no longer need"},
 	} {
 		if got := draining(words).moveWait(); got != want {

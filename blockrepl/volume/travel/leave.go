@@ -57,7 +57,10 @@ func (k *Keeper) MayLeave(ctx context.Context) error {
 	if needed := s.neededHere(); len(needed) > 0 {
 		return fmt.Errorf("it stays until the volume's servers have fetched %s", names(needed))
 	}
-	silent := slices.ContainsFunc(asked, func(id record.ServerID) bool { return k.v.Link(id) == 0 && id != s.self })
+	silent := slices.ContainsFunc(asked, func(id record.ServerID) bool {
+		linked, _ := k.v.Link(id)
+		return !linked && id != s.self
+	})
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.silentSince.IsZero() {

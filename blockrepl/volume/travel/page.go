@@ -4,14 +4,14 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/zeebo/xxh3"
-
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/zeebo/xxh3"
 )
 
-// PageRoute is the route of a volume at which a server answers a Query with a page.
-const PageRoute = "bookmark-page"
+// PageRoute leads to Keeper.ServePage.
+var PageRoute = relay.Route[Query, relay.Bytes]{Path: "/v1/volumes/{name}/bookmark-page"}
 
 // Query asks for the next blocks of a snapshot.
 type Query struct {

@@ -19,8 +19,8 @@ import (
 // Comes from: fetch.go on another server. Does: reads the blocks of a snapshot that were written before the asker's
 // state, or that differ from its hashes. Goes to: that server, as a page.
 
-// Serve answers a query. It waits for one of the server's turns, and yields to clients as a resync does.
-func (k *Keeper) Serve(ctx context.Context, q *Query) ([]byte, error) {
+// ServePage answers a query. It waits for one of the server's turns, and yields to clients as a resync does.
+func (k *Keeper) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	if k.o.Store == nil {
 		return nil, fmt.Errorf("%w: %s", past.ErrGone, q.Name)
 	}
@@ -33,7 +33,7 @@ func (k *Keeper) Serve(ctx context.Context, q *Query) ([]byte, error) {
 	case q.Off < 0 || q.Off > b.Size || q.End != 0 && (q.End <= q.Off || q.End > b.Size),
 		len(q.Hashes) > 0 && (int64(len(q.Hashes)) != 8*blocks || q.End-q.Off > compareBytes):
 		return nil, fmt.Errorf("%w: bytes %d to %d of snapshot %s, with %d bytes of hashes", relay.ErrBadRequest, q.Off, q.End, q.Name, len(q.Hashes))
-	case q.End == 0 && !k.knowsChanges(ctx, q, own):
+	case q.End == 0 && !k.knowsChanges(ctx, &q, own):
 		return (&page{unlisted: true}).encode(k.v.UUID()), nil
 	case q.End != 0 && k.o.Applier.Applied() < b.Seq:
 		return nil, fmt.Errorf("server %s has not applied number %d again since its restart", k.o.Self, b.Seq)
@@ -46,7 +46,7 @@ func (k *Keeper) Serve(ctx context.Context, q *Query) ([]byte, error) {
 	if q.End != 0 {
 		read = k.compared
 	}
-	p, err := read(b, q)
+	p, err := read(b, &q)
 	if errors.Is(err, past.ErrUnlisted) {
 		p, err = page{unlisted: true}, nil
 	}

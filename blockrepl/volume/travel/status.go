@@ -82,15 +82,13 @@ func (k *Keeper) Status() (*client.BookmarkStatus, []Finding) {
 
 func status(volume string, lacked []past.Snapshot, fates map[record.Seq]fate, p progress) (*client.BookmarkStatus, []Finding) {
 	st := &client.BookmarkStatus{Missing: len(lacked), Fetching: p.name, Source: p.source.String(), DoneBytes: p.done, TotalBytes: p.total}
-	var lost, beyond, old, unsure, coming []past.Snapshot
+	var lost, beyond, unsure, coming []past.Snapshot
 	for _, b := range lacked {
 		switch f, judged := fates[b.Seq]; {
 		case f.lost || !judged && b.Lost:
 			lost, st.Lost = append(lost, b), append(st.Lost, b.Name)
 		case f.beyond:
 			beyond = append(beyond, b)
-		case len(f.old) > 0:
-			old = append(old, b)
 		case len(f.unsure) > 0:
 			unsure = append(unsure, b)
 		default:
@@ -111,9 +109,6 @@ func status(volume string, lacked []past.Snapshot, fates map[record.Seq]fate, p 
 	add(beyond, "{at}", "", func(what string, _ fate) (string, string) {
 		return fmt.Sprintf("%s may be damaged, and no server that answers has an intact copy", what),
 			fmt.Sprintf("copy what is still readable, then: blockrepl bookmark remove %s %s", volume, beyond[0].Name)
-	})
-	add(old, "{at}", "", func(what string, f fate) (string, string) {
-		return fmt.Sprintf("%s cannot be fetched from %s, whose version sends none", what, roster.Names(f.old)), "upgrade " + roster.Names(f.old)
 	})
 	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
 		next := fmt.Sprintf("start %s, or repair the network", roster.Names(f.unsure))

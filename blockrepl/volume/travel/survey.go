@@ -18,12 +18,18 @@ import (
 // Comes from: a start, a new roster, a resync, or a snapshot that is missing here. Does: collects the other
 // servers' reports and adopts their lists. Goes to: judge.go, and with its verdicts to the state machine and fetch.go.
 
-// ReportRoute is the route of a volume at which a server answers with its Report. ReachParameter delays the answer
-// until that number is applied, but only briefly.
-const (
-	ReportRoute    = "inventory"
-	ReachParameter = "reach"
-)
+// ReportRoute leads to Keeper.ServeReport.
+var ReportRoute = relay.Route[ReportQuery, *Report]{Path: "GET /v1/volumes/{name}/inventory"}
+
+// ReportQuery delays the answer until the number Reach is applied, but only briefly.
+type ReportQuery struct {
+	Reach uint64 `json:"reach,string"`
+}
+
+// ServeReport is Report for a peer.
+func (k *Keeper) ServeReport(ctx context.Context, q ReportQuery) (*Report, error) {
+	return k.Report(ctx, record.Seq(q.Reach))
+}
 
 // Report is what one server knows about a volume's named snapshots.
 type Report struct {
@@ -35,8 +41,6 @@ type Report struct {
 	Resyncing bool `json:"resyncing,omitempty"`
 	// Stuck says why the server cannot fetch what it lacks.
 	Stuck string `json:"stuck,omitempty"`
-
-	old bool // LinkOld
 }
 
 // Report answers another server. Every snapshot in it is durable here.
@@ -93,7 +97,7 @@ func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool)
 	moves := status.Role == wire.RoleMaster && s.moveEnds()
 	all := moves || k.o.Store.Lacks()
 	k.ask(ctx, s, slices.DeleteFunc(slices.Clone(own.Copies), func(id record.ServerID) bool {
-		return !all && (k.heard[id] || k.v.Link(id) == LinkOld)
+		return !all && k.heard[id]
 	}))
 	k.adopt(s)
 	if !all && k.o.Store.Lacks() {
@@ -128,25 +132,15 @@ func (k *Keeper) newSurvey(own *Report, status *replica.Status) *survey {
 func (k *Keeper) ask(ctx context.Context, s *survey, servers []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, queueWait)
 	defer cancel()
-	var (
-		all sync.WaitGroup
-		mu  sync.Mutex // guards s
-	)
 	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return s.reports[id] != nil })
-	for _, id := range servers {
-		all.Go(func() {
-			r, err := k.reportOf(ctx, id, s.floor)
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case err == nil:
-				s.reports[id] = r
-			case k.v.Link(id) == LinkPlain:
-				s.plain = append(s.plain, id)
-			}
-		})
+	for _, r := range relay.AskAll(ctx, servers, func(ctx context.Context, id record.ServerID) (*Report, error) { return k.reportOf(ctx, id, s.floor) }) {
+		switch _, plain := k.v.Link(r.From); {
+		case r.Answer != nil && r.Err == nil:
+			s.reports[r.From] = r.Answer
+		case plain:
+			s.plain = append(s.plain, r.From)
+		}
 	}
-	all.Wait()
 }
 
 func (k *Keeper) reportOf(ctx context.Context, id record.ServerID, reach record.Seq) (*Report, error) {
@@ -155,23 +149,15 @@ func (k *Keeper) reportOf(ctx context.Context, id record.ServerID, reach record.
 		return nil, err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, askWait)
-	defer cancel()
-	if k.v.Link(id) == LinkOld {
-		return k.reportOfOld(ctx, id, reach)
-	}
-	r, err := relay.Get[Report](ctx, k.o.Relay, id, k.path(fmt.Sprintf("%s?%s=%d", ReportRoute, ReachParameter, reach)))
-	return &r, err
+	return ReportRoute.On(k.v.Name(), k.v.UUID()).Within(askWait).Call(ctx, k.o.Relay, id, ReportQuery{uint64(reach)})
 }
-
-func (k *Keeper) path(what string) string { return relay.VolumePath(k.v.Name(), k.v.UUID(), what) }
 
 // adopt merges the lists of the servers that have applied all that this one has. Any other may still list a
 // removed snapshot.
 func (k *Keeper) adopt(s *survey) {
 	own := s.own()
 	for id, r := range s.reports {
-		if id == s.self || !s.current(r) || r.old {
+		if id == s.self || !s.current(r) {
 			continue
 		}
 		named := slices.Concat(r.Have, r.Missing)

@@ -13,7 +13,6 @@
 //	turns.go   the limits that a server's volumes share
 //	status.go  progress and obstacles
 //	records.go borrows records that the master lacks, which spares a returning server its resync
-//	old.go     servers of 0.2.0
 //
 // The package sees the running volume through Volume. At rest it sends nothing.
 package travel
@@ -92,21 +91,11 @@ type Volume interface {
 	Busy() bool
 	// Others returns all other servers of the cluster.
 	Others() []record.ServerID
-	// Link describes the connection to another server.
-	Link(record.ServerID) LinkKind
+	// Link reports whether a server has a link, and whether that lacks TLS and so carries no snapshots.
+	Link(record.ServerID) (linked, plain bool)
 	// Lost reports that no copy has a snapshot. It does not block.
 	Lost(past.Snapshot)
 }
-
-// LinkKind is the kind of connection to another server.
-type LinkKind uint8
-
-// The kinds. Zero means that there is none.
-const (
-	LinkCurrent LinkKind = 1
-	LinkOld     LinkKind = 2 // the server lists its snapshots, but neither sends nor fetches any
-	LinkPlain   LinkKind = 3 // without TLS it carries no requests
-)
 
 // Options configures a Keeper.
 type Options struct {

@@ -2,10 +2,10 @@ package travel_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -101,15 +102,13 @@ func (l *lab) wantAll(i int) {
 
 // servePages counts the pages that server i sends. Those beyond the limit are refused.
 func (l *lab) servePages(i int, limit int64) {
-	api := servertest.APIOf(l.Servers[i])
-	l.Servers[i].SetHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, travel.PageRoute) && l.pages.Add(1) > limit {
+	l.Servers[i].Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
+		if c.Path == travel.PageRoute.Path && l.pages.Add(1) > limit {
 			l.pages.Add(-1)
-			http.NotFound(w, r)
-			return
+			return errors.New("no more pages")
 		}
-		api.ServeHTTP(w, r)
-	}))
+		return serve()
+	})
 }
 
 func (l *lab) eventsOf(i int, kind client.EventKind) []client.StateChange {
@@ -156,7 +155,7 @@ func TestFetchContinuesAfterARestartAndFromAnotherServer(t *testing.T) {
 		l.write(0, 6<<20)
 		l.take(0, "old")
 		l.write(0, 6<<20)
-		l.Hide(0, travel.PageRoute)
+		l.Hide(0, travel.PageRoute.Path)
 		l.servePages(2, 4)
 		l.renew(1)
 		st := l.Await(1, "stuck", func(s client.VolumeStatus) bool { return s.State == client.StateDegraded && s.Bookmarks != nil })
@@ -164,7 +163,7 @@ func TestFetchContinuesAfterARestartAndFromAnotherServer(t *testing.T) {
 			l.T.Errorf("with a part of the snapshot: %q, %+v", st.Reason, l.Vol(1).Timeline().Snapshots())
 		}
 		l.Kill(1)
-		l.Hide(2, travel.PageRoute)
+		l.Hide(2, travel.PageRoute.Path)
 		l.servePages(0, 100)
 		l.Start(1)
 		if l.wantAll(1); l.pages.Load() != 6 {
@@ -179,8 +178,8 @@ func (l *lab) soleHolder() {
 	l.take(0, "old")
 	l.write(4096, 64<<10)
 	l.wantAll(2)
-	l.Hide(0, travel.PageRoute)
-	l.Hide(2, travel.PageRoute)
+	l.Hide(0, travel.PageRoute.Path)
+	l.Hide(2, travel.PageRoute.Path)
 	l.renew(1)
 	l.Await(1, "aware of it", func(s client.VolumeStatus) bool { return s.Bookmarks != nil })
 	l.Stop(0, false)

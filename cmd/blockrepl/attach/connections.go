@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 )
@@ -88,9 +87,6 @@ func (a *attachment) dialSeveral(ctx context.Context, server client.Addr, first 
 		name.Queues = a.Connections
 	}
 	conn, err := dialNBD(ctx, server, first, name.String(), a.Silence)
-	if unknownOption(err) {
-		return nil, fmt.Errorf("%w, because it runs an older version", errOneOnly)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -116,12 +112,6 @@ func (a *attachment) dialSeveral(ctx context.Context, server client.Addr, first 
 		return nil, err
 	}
 	return conn, nil
-}
-
-// unknownOption reports whether a server has refused an export name for an option that it does not know.
-func unknownOption(err error) bool {
-	refusal, ok := errors.AsType[*nbdclient.Refusal](err)
-	return ok && client.IsUnknownOption(refusal.Text)
 }
 
 // onDeadLink handles the kernel's report of a dead connection. With several, the report may concern one that was

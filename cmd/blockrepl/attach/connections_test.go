@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -150,12 +149,6 @@ func (e oddExports) Open(_ context.Context, _ *nbd.Client, name string) (nbd.Dis
 func TestUnsafeServerGetsOneConnection(t *testing.T) {
 	var opened atomic.Int32
 	for why, describe := range map[string]func(string) (string, error){
-		"older version": func(name string) (string, error) {
-			if strings.Contains(name, "queues=") {
-				return "", fmt.Errorf("%w: unknown option", nbd.ErrNotPermitted)
-			}
-			return "", nil
-		},
 		"load balancer": func(string) (string, error) { return fmt.Sprint("server ", opened.Add(1)%2), nil },
 	} {
 		server, err := nbd.NewServer(nbd.Options{Exports: oddExports{&layer{size: 1 << 20}, describe}, Logger: slog.New(slog.DiscardHandler)})

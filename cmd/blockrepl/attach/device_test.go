@@ -79,7 +79,7 @@ func TestDeviceWithHungRequestsIsNotGrown(t *testing.T) {
 	} {
 		k.put("sys/nbd0/size", "2048")
 		k.put("sys/nbd0/stat", tt.stat)
-		if a.grow(sizeOffer{size: 2 << 20}); a.device.size() != tt.want {
+		if a.grow(2 << 20); a.device.size() != tt.want {
 			t.Errorf("%q: the device has %d bytes, want %d", tt.stat, a.device.size(), tt.want)
 		}
 	}

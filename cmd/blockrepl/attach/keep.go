@@ -39,7 +39,7 @@ func (a *attachment) adopt(conn *nbdConn) error {
 
 // watch keeps the device connected until ctx ends or that fails. It returns errDetached if the device is gone.
 // larger may be nil.
-func (a *attachment) watch(ctx context.Context, dead <-chan struct{}, larger <-chan sizeOffer) (err error) {
+func (a *attachment) watch(ctx context.Context, dead <-chan struct{}, larger <-chan int64) (err error) {
 	a.lookout = client.Lookout{As: client.Opener{Client: a.Client}, Volume: a.Volume}
 	defer a.lookout.Close()
 	silent := time.NewTicker(silencePoll)
@@ -58,8 +58,8 @@ func (a *attachment) watch(ctx context.Context, dead <-chan struct{}, larger <-c
 				return errors.New("attach: the kernel's messages ended")
 			}
 			err = a.onDeadLink(ctx)
-		case offer := <-larger:
-			a.grow(offer)
+		case size := <-larger:
+			a.grow(size)
 		case <-a.lookout.Answered():
 			a.leaveSilent(time.Now())
 		case now := <-silent.C:

@@ -8,7 +8,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -37,10 +36,10 @@ func (b balanceCluster) Survey(ctx context.Context) client.ClusterStatus {
 }
 
 // Promote implements balance.Cluster.
-func (b balanceCluster) Promote(ctx context.Context, server, volume string, q client.PromoteRequest) (r client.PromoteReport, err error) {
-	id, err := record.ParseServerID(server)
+func (b balanceCluster) Promote(ctx context.Context, to, volume string, q client.PromoteRequest) (r client.PromoteReport, err error) {
+	id, err := record.ParseServerID(to)
 	if err != nil {
 		return r, err
 	}
-	return relay.Post[client.PromoteReport](ctx, b.Relay, id, relay.VolumePath(volume, record.VolumeID{}, q.Route()), q)
+	return server.PromoteRoute.On(volume, record.VolumeID{}).Command(ctx, b.Relay, id, q)
 }

@@ -35,7 +35,7 @@ func (e *exports) ListMeta(ctx context.Context, c *nbd.Client, name string) ([]s
 
 // dirtyBitmaps returns the names of a volume's contexts.
 func dirtyBitmaps(ctx context.Context, v *volume.Volume) []string {
-	list, _ := v.Timeline().AllSnapshots(ctx)
+	list := v.Timeline().AllSnapshots(ctx)
 	var names []string
 	for _, b := range list.Bookmarks {
 		if !b.Automatic { // automatic snapshots are numerous and short-lived

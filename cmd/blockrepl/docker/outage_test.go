@@ -111,49 +111,6 @@ func TestOutageNeverLooksLikeARemoval(t *testing.T) {
 	wantKnown(t, "another host has removed it", restarted(t, p), false)
 }
 
-// withoutPresence is the transport to a server of 0.2.0, which lacks that route.
-type withoutPresence struct{ http.Transport }
-
-func (w *withoutPresence) RoundTrip(r *http.Request) (*http.Response, error) {
-	if !strings.HasSuffix(r.URL.Path, "/presence") {
-		return w.Transport.RoundTrip(r)
-	}
-	reply := httptest.NewRecorder()
-	http.NotFound(reply, r)
-	return reply.Result(), nil
-}
-
-func TestServerWithoutPresenceTellsARemovalFromAnOutage(t *testing.T) {
-	door, member := doorAndMember(t)
-	member.start()
-	door.start()
-	o, old := door.Options, new(withoutPresence)
-	old.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", door.Admin.Addr().Target())
-	}
-	o.Admin = client.NewWithTransport(door.Admin.Addr(), old)
-	p := newHost(t, o)
-	eventually(t, func() error { return create(p, "data", "size=16MiB", "copies=1") })
-
-	member.stop()
-	wantKnown(t, "its member is away", p, true)
-	uuid, _ := p.seen.uuid("data")
-	wantError(t, p.whyMissing(t.Context(), nil, "data", uuid), "start or retire these: b")
-
-	member.start()
-	other := newHost(t, member.Options)
-	eventually(t, func() error { _, err := lookUp(t.Context(), o.Admin, "data"); return err })
-	if err := p.whyMissing(t.Context(), nil, "data", uuid); !isAway(err) {
-		t.Errorf("its member has returned since the list was made: got %v, want an error that can end", err)
-	}
-	eventually(t, func() error { return removeData(t.Context(), other) })
-	eventually(t, func() error { return removeData(t.Context(), p) })
-	wantKnown(t, "another host has removed it", p, false)
-	_, err := p.Mount(t.Context(), &volume.MountRequest{Name: "data"})
-	wantError(t, err, "no running server has the volume")
-	must(t, create(p, "data", "size=16MiB", "copies=1"))
-}
-
 func TestRenamedVolumeIsForgottenUnderItsOldName(t *testing.T) {
 	p := newHost(t, startServer(t))
 	newTarget(t, p, "data")

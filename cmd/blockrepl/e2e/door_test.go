@@ -366,7 +366,7 @@ func TestProgramNeedsOneAddress(t *testing.T) {
 
 func TestDoorBesideTheReleasedVersion(t *testing.T) {
 	t.Parallel()
-	released := releasedProgram(t, wire3Commit)
+	released := releasedProgram(t, previousCommit)
 	c := newCluster(t, setup{size: "16MiB", doors: []string{"d"}, onDegraded: "majority"})
 	for _, s := range c.servers {
 		s.program = released
@@ -375,10 +375,6 @@ func TestDoorBesideTheReleasedVersion(t *testing.T) {
 	d := c.doors[0]
 	d.start()
 	c.awaitHealthy()
-	c.await(soon, "the door asks for an upgrade", func() (bool, string) {
-		_, err := dial(d, "")
-		return strings.Contains(fmt.Sprint(err), "upgrade it"), fmt.Sprint(err)
-	})
 	upgrade := func(s *server) {
 		s.stop(syscall.SIGTERM)
 		s.program = ""
@@ -386,7 +382,6 @@ func TestDoorBesideTheReleasedVersion(t *testing.T) {
 		c.awaitHealthy()
 	}
 	first := c.slave()
-	upgrade(first)
 	rng := newRand(t)
 	h := newHistory(rng, 256)
 	c.await(soon, "the door serves", func() (bool, string) { err := h.readAll(d, "readonly"); return err == nil, fmt.Sprint(err) })

@@ -160,7 +160,7 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 	first.start()
 	c.await(soon, "the new version names the other one", func() (bool, string) {
 		text := first.tail(50)
-		return strings.Contains(text, "upgrade"), text
+		return strings.Contains(text, "stop all servers once"), text
 	})
 	l.awaitWrites(c, 50, soon)
 
@@ -182,8 +182,8 @@ func TestServersAreUpgradedTogether(t *testing.T) {
 // releasedCommit is release 0.1.
 const releasedCommit = "99cc3ac"
 
-// wire3Commit speaks wire 3, the oldest that this program can link with. It lies between 0.1 and 0.2.0.
-const wire3Commit = "96d9739"
+// previousCommit is release 0.3.0, the oldest that this program can link with.
+const previousCommit = "af01a069"
 
 // releasedProgram builds a commit from the project's history.
 func releasedProgram(t *testing.T, commit string) string {

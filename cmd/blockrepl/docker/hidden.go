@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// The cluster's directory lacks the volumes that only servers of 0.2.0 have. This file can go with the last of them.
+// The cluster's directory lacks the volumes of servers that have never written to it: those that have been down since
+// they ran 0.2.0.
 
 // copiesDefault is the servers' choice in a cluster of three or more.
 const copiesDefault = 3

@@ -1,0 +1,68 @@
+package membership
+
+import (
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the files of release 0.2.0, which had no directory. It kept the joins, moves and retirements in
+// DATA/servers, where a row's Change is an entry's Term, and its peers' profiles in DATA/fleet. Does: converts them.
+// Goes to: the servers' entries.
+
+// rowOf returns an entry's row, which is zero if a server of 0.2.0 would have none.
+func rowOf(e core.Server) datadir.Joined {
+	if e.Term == 0 {
+		return datadir.Joined{}
+	}
+	return datadir.Joined{ID: e.ID, Addr: e.Addr, Change: e.Term, Left: e.State == core.Retired}
+}
+
+// withRow returns the entry that results from a row, and whether the row supersedes e by the rules of 0.2.0.
+func withRow(e core.Server, j datadir.Joined) (core.Server, bool) {
+	own := rowOf(e)
+	if j.Change < own.Change || j.Change == own.Change && (own.Left && !j.Left || own.Left == j.Left && j.Addr <= own.Addr) {
+		return e, false
+	}
+	if j.Left != own.Left {
+		e.Change, e.State = e.Change+1, core.Active
+		if j.Left {
+			e.State = core.Retired
+		}
+	}
+	if j.Change == e.Term {
+		e.Version++
+	}
+	e.ID, e.Term, e.Addr = j.ID, j.Change, j.Addr
+	return e, true
+}
+
+// inheritList merges DATA/servers, and leaves the file as it is.
+func (s *Servers) inheritList() {
+	list, err := datadir.LoadJoined(s.opt.Data, s.opt.Files)
+	if err != nil && !s.opt.Directory.Merged() {
+		s.opt.Logger.Error("the list of servers that joined by command cannot be read; waiting for a peer to send it", "err", err)
+	}
+	for _, j := range list {
+		e, newer := withRow(s.Entry(j.ID), j)
+		if newer && client.Addr(j.Addr).Check() == nil {
+			s.put(e)
+		}
+	}
+}
+
+// Remembered enters a peer's profile from DATA/fleet, unless the directory has a better one.
+func (s *Servers) Remembered(id record.ServerID, p core.Profile) {
+	if e := s.Entry(id); !e.ID.IsZero() && e.Version == 0 {
+		p.Term, p.Addr = e.Term, e.Addr
+		s.put(core.Server{ID: id, Profile: p})
+	}
+}
+
+// MayHideVolumes reports whether a server may have volumes that the directory does not know: it is not known to
+// keep the directory itself.
+func (s *Servers) MayHideVolumes(id record.ServerID) bool {
+	e := s.Entry(id)
+	return !e.Door && !e.Awaited() && (e.Older || e.Version == 0)
+}

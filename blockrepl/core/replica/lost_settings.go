@@ -1,0 +1,33 @@
+package replica
+
+import "github.com/blockrepl/blockrepl/blockrepl/core/wire"
+
+// Comes from: any message that carries a roster. Does: restores the volume's settings on a member whose state was
+// stored by release 0.2.0, which dropped them. Goes to: the message's handler.
+
+// keepSettings takes the settings from a peer that has the same roster.
+func (r *Replica) keepSettings(m wire.Message) {
+	st, own := stateIn(m), &r.hard.State
+	if st != nil && st.UUID == own.UUID && own.Settings == "" && r.master == nil && st.Compare(&own.Roster) == 0 {
+		own.Settings = st.Settings
+	}
+}
+
+// stateIn returns the state that a message carries, or nil.
+func stateIn(m wire.Message) *wire.State {
+	switch m := m.(type) {
+	case *wire.Greeting:
+		return &m.State
+	case *wire.Prepare:
+		return &m.State
+	case *wire.Promise:
+		return &m.Greeting.State
+	case *wire.Join:
+		return &m.State
+	case *wire.StateUpdate:
+		return &m.State
+	case *wire.HandoverReady:
+		return &m.State
+	}
+	return nil
+}

@@ -1,0 +1,81 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a server's call, which passes no HTTP router. Does: finds its volume. Goes to: the functions that also
+// serve the operator.
+
+// The queries between the APIs of two servers.
+var (
+	reportRoute = relay.Route[relay.None, overview.Report]{Path: "GET /v1/report"}
+	// farReportRoute asks for the report of the server {name}, to which the caller has no link.
+	farReportRoute = relay.Route[relay.None, overview.Report]{Path: "GET /v1/servers/{name}/report"}
+	listRoute      = relay.Route[listQuery, client.VolumeList]{Path: "GET /v1/volumes"}
+)
+
+type listQuery struct {
+	Here relay.Flag `json:"here,omitzero"` // only the receiver's volumes
+}
+
+func (d *API) serveRoutes() {
+	r := d.server.Relay
+	r.SetClassifier(classify)
+	d.refill.Serve()
+	reportRoute.Serve(r, func(ctx context.Context, _ relay.None) (overview.Report, error) {
+		_, report := d.report(ctx)
+		return report, nil
+	})
+	farReportRoute.Serve(r, func(ctx context.Context, q relay.None) (overview.Report, error) {
+		id, err := record.ParseServerID(relay.CallOf(ctx).Volume.Name)
+		if err != nil {
+			return overview.Report{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+		}
+		return reportRoute.Call(ctx, r, id, q)
+	})
+	listRoute.Serve(r, func(ctx context.Context, q listQuery) (client.VolumeList, error) {
+		return d.list(ctx, bool(q.Here)), nil
+	})
+	volume.StatusRoute.Serve(r, func(ctx context.Context, q volume.StatusQuery) (client.Status, error) { return d.statusOf(ctx, q), nil })
+
+	serveCommand(d, server.RemoveRoute, "volume remove", d.remove)
+	serveCommand(d, server.RenameRoute, "volume rename", d.rename)
+	serveCommand(d, server.SetRoute, "set", onLocal(d, d.set))
+	serveCommand(d, server.SnapshotRoute, "bookmark", onLocal(d, d.snapshot))
+	serveCommand(d, server.PromoteRoute, "promote", onLocal(d, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+		q.Automatic = true
+		return d.promote(ctx, v, q)
+	}))
+}
+
+// serveCommand serves a command that a server sends by itself, and logs a refusal.
+func serveCommand[Request, Report any](d *API, rt relay.Route[Request, Report], what string, do func(context.Context, target, Request) (Report, error)) {
+	rt.Serve(d.server.Relay, func(ctx context.Context, q Request) (Report, error) {
+		about := relay.CallOf(ctx).Volume
+		report, err := do(ctx, target{name: about.Name, id: about.ID}, q)
+		if err != nil {
+			d.opt.Logger.Warn("command refused", "command", what, "volume", about.Name, "err", err)
+		}
+		return report, err
+	})
+}
+
+// onLocal adapts a command that needs this server's part of the volume.
+func onLocal[Request, Report any](d *API, do func(context.Context, *volume.Volume, Request) (Report, error)) func(context.Context, target, Request) (Report, error) {
+	return func(ctx context.Context, t target, q Request) (none Report, err error) {
+		v, err := d.mustBeLocal(t)
+		if err != nil {
+			return none, err
+		}
+		return do(ctx, v, q)
+	}
+}

@@ -1,0 +1,226 @@
+package relay
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: route.go. Does: turns calls into the requests that release 0.3.0 sends and serves, and back. No other
+// file knows their form. Goes to: a wire.Ask and its wire.Answer.
+//
+//	POST PATH?uuid=ID   the request is the body, as JSON
+//	GET PATH?uuid=ID&…  the request's JSON fields are parameters, so each must be a string; a url.Values goes as it is
+//
+// The parameters in a route's Path are always sent, and a request matches the route only if it has them.
+
+// Envelope describes a route's place in a JSON object that serves several routes. Routes do not wrap their
+// messages otherwise.
+type Envelope[Request any] struct {
+	Verb    string // the value of the field "do", which selects the route
+	In, Out string // the fields that hold the request and the answer; "": they are the whole object
+	Signed  bool   // the field "from" names the sender
+	// Name, if not nil, returns the value of {name} in the path. It replaces On.
+	Name func(Request) string
+}
+
+// Bytes is the type of an answer that is not JSON.
+type Bytes []byte
+
+// Flag is a field of a query whose parameter has no value. Its tag needs omitzero.
+type Flag bool
+
+// MarshalText returns no text.
+func (Flag) MarshalText() ([]byte, error) { return nil, nil }
+
+// UnmarshalText sets the flag.
+func (f *Flag) UnmarshalText([]byte) error {
+	*f = true
+	return nil
+}
+
+// The parameters that mark an operator's request which a server has forwarded. Such a request is never a call.
+const (
+	Passed = "passed" // it is not forwarded again
+	Sought = "sought" // it went to a server with the volume, which may forward it once more, to the master
+)
+
+// splitPath returns the parts of a route's Path.
+func splitPath(declared string) (method, path string, fixed url.Values) {
+	path, query := strings.CutPrefix(declared, "GET ")
+	path, parameters, _ := strings.Cut(path, "?")
+	fixed, _ = url.ParseQuery(parameters) // a constant of the program
+	if query {
+		return http.MethodGet, path, fixed
+	}
+	return http.MethodPost, path, fixed
+}
+
+func (rt *Route[Request, Answer]) encodeRequest(from record.ServerID, q Request) (*wire.Ask, error) {
+	method, path, parameters := splitPath(rt.Path)
+	name := rt.volume.Name
+	if rt.Name != nil {
+		name = rt.Name(q)
+	}
+	if !rt.volume.ID.IsZero() {
+		parameters.Set(client.UUIDParameter, rt.volume.ID.String())
+	}
+	body, err := json.Marshal(q)
+	switch values, asIs := any(q).(url.Values); {
+	case err != nil:
+	case method == http.MethodPost:
+		body, err = rt.wrap(from, body)
+	case asIs:
+		for key, list := range values {
+			parameters[key] = list
+		}
+	case rt.In != "":
+		parameters.Set(rt.In, string(body))
+	default:
+		var fields map[string]string
+		err = json.Unmarshal(body, &fields)
+		for key, value := range fields {
+			parameters.Set(key, value)
+		}
+	}
+	ask := &wire.Ask{Method: method, Path: strings.Replace(path, "{name}", url.PathEscape(name), 1)}
+	if len(parameters) > 0 {
+		ask.Path += "?" + parameters.Encode()
+	}
+	if method == http.MethodPost {
+		ask.Body = body
+	}
+	return ask, err
+}
+
+// wrap puts a request's JSON into its envelope.
+func (e *Envelope[Request]) wrap(from record.ServerID, request json.RawMessage) ([]byte, error) {
+	if e.Verb == "" {
+		return request, nil
+	}
+	fields := map[string]json.RawMessage{}
+	if e.In != "" {
+		fields[e.In] = request
+	} else if err := json.Unmarshal(request, &fields); err != nil {
+		return nil, err
+	}
+	fields["do"], _ = json.Marshal(e.Verb) // a string
+	if e.Signed {
+		fields["from"], _ = json.Marshal(from.String())
+	}
+	return json.Marshal(fields)
+}
+
+func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
+	switch values, asIs := any(q).(*url.Values); {
+	case in.Method == http.MethodPost:
+		return unwrap(in.Body, rt.In, q)
+	case asIs:
+		*values = in.parameters
+		return nil
+	case rt.In != "":
+		return json.Unmarshal([]byte(in.parameters.Get(rt.In)), q)
+	}
+	fields := map[string]string{}
+	for key := range in.parameters {
+		fields[key] = in.parameters.Get(key)
+	}
+	text, _ := json.Marshal(fields) // strings only
+	return json.Unmarshal(text, q)
+}
+
+// unwrap decodes one field of an object, or all of the text if field is "". A missing field is zero.
+func unwrap(text []byte, field string, into any) error {
+	if field == "" {
+		return json.Unmarshal(text, into)
+	}
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(text, &fields); err != nil || fields[field] == nil {
+		return err
+	}
+	return json.Unmarshal(fields[field], into)
+}
+
+func (rt *Route[Request, Answer]) encodeAnswer(a Answer) ([]byte, error) {
+	if raw, ok := any(a).(Bytes); ok {
+		return raw, nil
+	}
+	if rt.Out != "" {
+		return json.Marshal(map[string]Answer{rt.Out: a})
+	}
+	return json.Marshal(a)
+}
+
+func (rt *Route[Request, Answer]) decodeReply(from record.ServerID, reply *wire.Answer) (a Answer, err error) {
+	if reply.Status != http.StatusOK {
+		return a, refusal(from, reply)
+	}
+	if raw, ok := any(&a).(*Bytes); ok {
+		*raw = reply.Body
+	} else if err := unwrap(reply.Body, rt.Out, &a); err != nil {
+		return a, fmt.Errorf("decode the answer of server %s: %w", from, err)
+	}
+	return a, nil
+}
+
+// inbound is a peer's request: a call, or an operator's request that the peer has forwarded.
+type inbound struct {
+	wire.Ask
+	path       string // escaped, without the parameters
+	parameters url.Values
+	verb       *string // nil until a route has needed it
+}
+
+func newInbound(q wire.Ask) *inbound {
+	path, query, _ := strings.Cut(q.Path, "?")
+	parameters, _ := url.ParseQuery(query) // it skips the malformed ones
+	return &inbound{Ask: q, path: path, parameters: parameters}
+}
+
+// calls reports whether the request is a call of h.
+func (in *inbound) calls(h *handler) bool {
+	if _, ok := in.name(h.path); !ok || in.parameters.Has(Passed) || in.parameters.Has(Sought) {
+		return false
+	}
+	method, _, fixed := splitPath(h.path)
+	for key := range fixed {
+		if !in.parameters.Has(key) {
+			return false
+		}
+	}
+	if h.verb != "" && in.verb == nil {
+		var envelope struct{ Do string }
+		_ = json.Unmarshal(in.Body, &envelope) // a malformed body has no verb
+		in.verb = &envelope.Do
+	}
+	return method == in.Method && (h.verb == "" || h.verb == *in.verb)
+}
+
+// name reports whether the request has a route's path, and returns the escaped value of {name}.
+func (in *inbound) name(declared string) (name string, ok bool) {
+	path, _, _ := strings.Cut(strings.TrimPrefix(declared, "GET "), "?")
+	before, after, named := strings.Cut(path, "{name}")
+	if !named {
+		return "", path == in.path
+	}
+	name, begins := strings.CutPrefix(in.path, before)
+	name, ends := strings.CutSuffix(name, after)
+	return name, begins && ends && name != "" && !strings.Contains(name, "/")
+}
+
+// volume returns the volume that a call of a route is about. A malformed uuid must not fall back to the name.
+func (in *inbound) volume(declared string) (v Volume, err error) {
+	escaped, _ := in.name(declared)
+	v.Name, err = url.PathUnescape(escaped)
+	if text := in.parameters.Get(client.UUIDParameter); text != "" {
+		err = cmp.Or(err, v.ID.UnmarshalText([]byte(text)))
+	}
+	return v, err
+}

@@ -1,0 +1,68 @@
+package relay
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// UnreachableError explains why a request was not sent, and how to fix that.
+type UnreachableError struct {
+	Why, Next string
+	Linked    bool // a link exists, but cannot carry the request
+}
+
+// Error returns the reason and the advice in one line.
+func (e *UnreachableError) Error() string { return e.Why + ": " + e.Next }
+
+// NoReplyError means that a request was sent but not answered. It may have been executed.
+type NoReplyError struct{ why error }
+
+func (e *NoReplyError) Error() string { return e.why.Error() }
+func (e *NoReplyError) Unwrap() error { return e.why }
+
+// UnsupportedError means that a server predates the request's route.
+type UnsupportedError struct{ Server record.ServerID }
+
+func (e *UnsupportedError) Error() string {
+	return fmt.Sprintf("server %s runs an older version, which lacks this request: upgrade it", e.Server)
+}
+
+// errNeedsTLS is the error for a request that a link without TLS does not carry to a server.
+func errNeedsTLS(to record.ServerID) *UnreachableError {
+	return &UnreachableError{fmt.Sprintf("server %s takes commands from other servers only over TLS", to), "configure [peer_tls], or type the command on its own host", true}
+}
+
+// errNotReady is the refusal of a server that is still starting.
+func (r *Relay) errNotReady() *client.CommandError {
+	return &client.CommandError{Text: fmt.Sprintf("server %s takes no commands yet", r.cfg.Self), Next: "try again", Code: client.CodeRefused}
+}
+
+// Classifier returns the HTTP status and the code with which an error goes to a peer.
+type Classifier func(error) (status int, e client.CommandError)
+
+// SetClassifier replaces the Classifier of a new Relay, which calls every error a refusal.
+func (r *Relay) SetClassifier(f Classifier) { r.classify.Store(&f) }
+
+// refuse encodes a refusal.
+func refuse(status int, e client.CommandError) *wire.Answer {
+	body, _ := json.Marshal(e) // strings only
+	return &wire.Answer{Status: uint16(min(status, math.MaxUint16)), Body: body}
+}
+
+// refusal decodes an unsuccessful answer. A server refuses in JSON unless it lacks the route.
+func refusal(from record.ServerID, a *wire.Answer) error {
+	e := new(client.CommandError)
+	switch {
+	case json.Unmarshal(a.Body, e) == nil && e.Text != "":
+		return e
+	case a.Status == http.StatusNotFound || a.Status == http.StatusMethodNotAllowed:
+		return &UnsupportedError{from}
+	}
+	return &client.CommandError{Text: fmt.Sprintf("server %s answered with status %d", from, a.Status)}
+}

@@ -1,0 +1,87 @@
+package relay
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: an operator's request that another server must run. Does: passes its bytes on. Goes to: that server's
+// admin handler, as if the operator had sent it there.
+
+// Forward sends an operator's request to a server, possibly this one, and returns the answer undecoded. It has no
+// time limit, and canceling ctx cancels the request on the peer. An error means that no answer arrived.
+func (r *Relay) Forward(ctx context.Context, to record.ServerID, method, path string, body []byte) (status int, answer []byte, err error) {
+	var a *wire.Answer
+	q := &wire.Ask{Method: method, Path: path, Body: body}
+	if to == r.cfg.Self {
+		a = r.serveForwarded(ctx, q)
+	} else if a, err = r.carry(ctx, to, q, true, false); err != nil {
+		return 0, nil, err
+	}
+	return int(a.Status), a.Body, nil
+}
+
+// Post is Forward for a command whose answer the caller needs decoded. Its errors are those of Route.Call on a peer.
+func Post[Answer any](ctx context.Context, r *Relay, to record.ServerID, path string, request any) (a Answer, err error) {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return a, fmt.Errorf("encode request: %w", err)
+	}
+	return forwardDecoded[Answer](ctx, r, to, http.MethodPost, path, body)
+}
+
+// Get is like Post, for a query.
+func Get[Answer any](ctx context.Context, r *Relay, to record.ServerID, path string) (Answer, error) {
+	return forwardDecoded[Answer](ctx, r, to, http.MethodGet, path, nil)
+}
+
+func forwardDecoded[Answer any](ctx context.Context, r *Relay, to record.ServerID, method, path string, body []byte) (a Answer, err error) {
+	status, body, err := r.Forward(ctx, to, method, path, body)
+	if err != nil {
+		return a, err
+	}
+	return new(Route[None, Answer]).decodeReply(to, &wire.Answer{Status: uint16(status), Body: body})
+}
+
+// SetHandler sets the admin handler that serves forwarded requests.
+func (r *Relay) SetHandler(h http.Handler) { r.admin.Store(&h) }
+
+// serveForwarded runs a request through the admin handler.
+func (r *Relay) serveForwarded(ctx context.Context, q *wire.Ask) *wire.Answer {
+	admin := r.admin.Load()
+	if admin == nil {
+		return refuse(http.StatusServiceUnavailable, *r.errNotReady())
+	}
+	w := &answerWriter{header: http.Header{}, status: http.StatusOK}
+	req, err := http.NewRequestWithContext(ctx, q.Method, "http://blockrepl"+q.Path, bytes.NewReader(q.Body))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	} else {
+		req.Header.Set("Content-Type", "application/json")
+		(*admin).ServeHTTP(w, req)
+	}
+	return r.bounded(&wire.Answer{Status: uint16(min(w.status, math.MaxUint16)), Body: w.body.Bytes()})
+}
+
+// answerWriter keeps an answer in memory.
+type answerWriter struct {
+	header http.Header
+	status int
+	body   bytes.Buffer
+}
+
+func (a *answerWriter) Header() http.Header    { return a.header }
+func (a *answerWriter) WriteHeader(status int) { a.status = status }
+func (a *answerWriter) Write(p []byte) (int, error) {
+	if a.body.Len() > answerMax {
+		return 0, fmt.Errorf("write answer: %d bytes are too many", a.body.Len()+len(p))
+	}
+	return a.body.Write(p)
+}

@@ -1,0 +1,33 @@
+package server
+
+import (
+	"context"
+	"net/url"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+)
+
+// The commands that a server sends by itself, as steps of its own work. Package admin serves them with the functions
+// behind the operator's commands. Unlike those they are not forwarded, so the caller chooses the server.
+var (
+	PromoteRoute  = relay.Route[client.PromoteRequest, client.PromoteReport]{Path: "/v1/volumes/{name}/promote?" + client.AutomaticParameter}
+	SetRoute      = relay.Route[client.SetRequest, client.SetReport]{Path: "/v1/volumes/{name}/set", Long: true}
+	SnapshotRoute = relay.Route[client.BookmarkRequest, client.BookmarkReport]{Path: "/v1/volumes/{name}/bookmark", Long: true}
+	RenameRoute   = relay.Route[client.RenameRequest, client.RenameReport]{Path: "/v1/volumes/{name}/rename", Long: true}
+	RemoveRoute   = relay.Route[client.RemoveRequest, client.RemoveReport]{Path: "/v1/volumes/{name}/remove", Long: true}
+)
+
+// The queries that a server answers by itself.
+var (
+	exportsRoute = relay.Route[relay.None, []string]{Path: "GET /v1/exports"}
+	eventsRoute  = relay.Route[url.Values, client.EventLog]{Path: "GET /v1/events/log?here"}
+)
+
+func (s *Server) serveRoutes() {
+	exportsRoute.Serve(s.Relay, func(context.Context, relay.None) ([]string, error) { return s.Exports(), nil })
+	eventsRoute.Serve(s.Relay, func(ctx context.Context, parameters url.Values) (client.EventLog, error) {
+		q, err := client.ParseEventQuery(parameters)
+		return s.EventLog(ctx, &q, true), err
+	})
+}

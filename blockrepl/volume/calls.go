@@ -1,0 +1,59 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
+)
+
+// Comes from: a server's call about one volume. Does: finds the volume. Goes to: its timeline, its snapshots, or the
+// function that another package has declared.
+
+// StatusRoute returns a server's status of one volume. Package admin serves it.
+var StatusRoute = relay.Route[StatusQuery, client.Status]{Path: "GET /v1/status?volume"}
+
+// StatusQuery names the volume. Space asks for the space that it takes, too.
+type StatusQuery struct {
+	Volume string     `json:"volume"`
+	Space  relay.Flag `json:"space,omitzero"`
+}
+
+// Called returns the volume that a call is about, or ErrNotFound.
+func (h *Host) Called(ctx context.Context) (*Volume, error) {
+	about := relay.CallOf(ctx).Volume
+	if about.ID.IsZero() {
+		if v := h.ByName(about.Name); v != nil {
+			return v, nil
+		}
+		return nil, fmt.Errorf("%w: server %s has no volume %q", relay.ErrNotFound, h.ID, about.Name)
+	}
+	if v := h.ByID(about.ID); v != nil {
+		return v, nil
+	}
+	return nil, fmt.Errorf("%w: server %s no longer has the volume that was called %s (uuid %s)", relay.ErrNotFound, h.ID, about.Name, about.ID)
+}
+
+// Serve serves a route about a volume with f, a method of the part of that volume which part returns.
+func Serve[Part, Request, Answer any](h *Host, rt relay.Route[Request, Answer], part func(*Volume) Part, f func(Part, context.Context, Request) (Answer, error)) {
+	rt.Serve(h.Relay, func(ctx context.Context, q Request) (none Answer, err error) {
+		v, err := h.Called(ctx)
+		if err != nil {
+			return none, err
+		}
+		return f(part(v), ctx, q)
+	})
+}
+
+func (h *Host) serveRoutes() {
+	astrayRoute.Serve(h.Relay, h.serveAstray)
+	Serve(h, timeline.ListRoute, (*Volume).Timeline, (*timeline.Timeline).ServeList)
+	Serve(h, timeline.PastRoute, (*Volume).Timeline, (*timeline.Timeline).ServePast)
+	Serve(h, timeline.ZeroesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeZeroes)
+	Serve(h, timeline.ChangesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeChanges)
+	Serve(h, travel.ReportRoute, (*Volume).Keeper, (*travel.Keeper).ServeReport)
+	Serve(h, travel.PageRoute, (*Volume).Keeper, (*travel.Keeper).ServePage)
+}
