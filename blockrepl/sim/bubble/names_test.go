@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -16,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -40,7 +40,11 @@ func (f *fleet) typed(at, volume string, id record.VolumeID, what string, reques
 	alive := p.use(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 		defer cancel()
-		err = p.post(ctx, relay.VolumePath(volume, id, what), request, report)
+		path := "/v1/volumes/" + url.PathEscape(volume) + "/" + what
+		if !id.IsZero() {
+			path += "?" + client.UUIDParameter + "=" + id.String()
+		}
+		err = p.post(ctx, path, request, report)
 	})
 	if !alive {
 		err = errOff

@@ -23,7 +23,7 @@ func Plan(ctx context.Context, o Options) error {
 	defer a.known.Close()
 	var refusals []error
 	for _, server := range a.Servers {
-		info, err := a.ask(ctx, server, "")
+		info, err := a.ask(ctx, server)
 		if err != nil {
 			refusals = append(refusals, fmt.Errorf("attach: %s: %w", server, err))
 			continue

@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
 // NBD cannot announce a resize on an open connection, so the servers are polled with NBD_OPT_INFO. They serve
@@ -55,13 +56,16 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 
 // askSize queries one server, chosen round-robin, for the volume's size.
 func (a *attachment) askSize(ctx context.Context, turn int) (size int64, larger bool) {
-	ctx, cancel := context.WithTimeout(ctx, sizeAskWait)
-	defer cancel()
 	servers := a.servers()
-	server := servers[turn%len(servers)]
-	info, err := askNBD(ctx, server, client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.known.ID(server, a.Servers)}.String())
+	info, err := a.ask(ctx, servers[turn%len(servers)])
 	have := a.device.size()
 	return info.Size, err == nil && have != 0 && info.Size > have
+}
+
+func (a *attachment) ask(ctx context.Context, server client.Addr) (nbdclient.Export, error) {
+	ctx, cancel := context.WithTimeout(ctx, sizeAskWait)
+	defer cancel()
+	return askNBD(ctx, server, client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.known.ID(server, a.Servers)}.String())
 }
 
 // grow resizes the device, but only while its requests are completing (see nbdKernel.resize). Otherwise it
