@@ -27,12 +27,26 @@
 //	cover     which fault met which state                   cover_test.go
 //	replay    seeds, traces, and the proof that they repeat replay_test.go
 //	shorten   what a failing schedule needs                 shorten_test.go
-//	refill    clones and rollbacks under these faults       refill_test.go
-//	group     snapshots of several volumes at one instant   group_test.go
-//	fleet     many volumes that heal, with their clients    fleet*_test.go
-//	rot       damaged images, sums and journals in a fleet  rot_test.go
-//	doors     clients behind doors, and fences              door*_test.go
+//	fleet     many volumes that heal, and their oracle      fleet*_test.go
 //	rows      one test for each fault in the manual         row_*_test.go
+//
+// TestSchedules fights over one volume with many clients. TestFleet plays everything else at once:
+//
+//	profile   draws a plan from a seed                      profile_test.go, motif_test.go
+//	plan      the cluster and its actions, also as a script plan_test.go, testdata/*.plan
+//	trial     performs the actions                          trial_test.go
+//	front     NBD and the command line, as users meet them  front_test.go
+//	order     the commands, and what each should change     order*_test.go
+//	strike    faults that end without a trace               strike_test.go
+//	harm      faults that destroy durable bytes             harm_test.go
+//	files     images that lose their path while open        files_test.go
+//	user      the clients, which verify all that they read  user_test.go
+//	ledger    what clients and operator know from replies   ledger_test.go
+//	calm      ends the faults, and waits for health         calm_test.go
+//	advice    the operator who obeys each `next:`           advice_test.go
+//	audit     compares the cluster with the ledger          audit_test.go
+//	meetings  which command met which fault                 meetings_test.go
+//	random    the tests, and the shrinking of a plan        fleet_random_test.go
 //
 // # Rules that make a bubble work
 //

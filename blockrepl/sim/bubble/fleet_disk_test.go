@@ -14,7 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
 )
 
 // Fleets whose servers have several disks.
@@ -66,6 +65,9 @@ func (f *fleet) wantNoLeftovers() {
 	f.until(peerTimeout, func() string {
 		for _, m := range f.machines {
 			p := m.process()
+			if p == nil || m.drives == nil {
+				continue
+			}
 			var linked, stored []string
 			names, _ := p.disk.mem.List(dataDir + "/images")
 			for _, name := range names {
@@ -154,7 +156,7 @@ func TestOnlyCopySurvivesAPowerCutAtAnyCallOfItsMove(t *testing.T) {
 			from, p := a.diskOf("sole"), a.process()
 			var calls atomic.Int64
 			a.drives.onChange.Store(new(func(*process) {
-				if (calledFrom("relocate.(*Mover).startLocked.func1") || calls.Load() > 0) && calls.Add(1) == at {
+				if (calledFrom(diskMover) || calls.Load() > 0) && calls.Add(1) == at {
 					p.die(int(at%3*50), false)
 				}
 			}))
@@ -237,104 +239,4 @@ func TestBalanceLevelsDisksAndRepairsTags(t *testing.T) {
 		f.settle()
 		f.wantNoRepairs()
 	})
-}
-
-// Disks fail, hang, fill up, are unmounted, swapped and drained, one server at a time. Odd seeds play three
-// servers, so that no copy can leave its server.
-func TestFleetsOutliveTheirDisks(t *testing.T) {
-	first := seedOf()
-	for seed := first; seed < first+uint64(max(1, *fleets/2)) && !t.Failed(); seed++ {
-		inFleetOf(t, seed, 4-int(seed%2), 2, withDrives(3), func(f *fleet) {
-			s := &fleetSchedule{fleet: f, rng: f.rand('f')}
-			for i := range 4 {
-				f.create(fmt.Sprint("v", i), client.CreateRequest{Copies: 3 - i/3, Tags: []string{"ssd"}[:max(0, 1-i)]})
-				f.all()[i].snapshots.every.Store(20)
-			}
-			for range 3 {
-				f.settle()
-				s.diskEpisode(s.pick())
-			}
-			f.settle()
-			f.wantNoLeftovers()
-			f.wantSnapshots()
-			f.wantSilence()
-		})
-	}
-}
-
-// diskEpisode plays one fault of a disk of m, for a moment or beyond heal_after, and undoes it.
-func (s *fleetSchedule) diskEpisode(m *machine) {
-	d, order := m.drives, s.rng.Perm(len(m.drives.names))
-	disk, second := d.names[order[0]], d.names[order[1]]
-	drive, fault := d.At(mountOf(disk)), s.rng.IntN(8)
-	s.tracef("fault %d of %s/%s, beside %s", fault, m.name, disk, second)
-	hit := s.on(m, disk)
-	last := func() { s.linger([]time.Duration{4 * peerTimeout, 3 * fleetHealAfter}[s.rng.IntN(2)]) }
-	var others []string
-	for _, v := range s.all() {
-		if !slices.Contains(hit, v.name) && (fault != 4 || m.diskOf(v.name) != second) {
-			others = append(others, v.name)
-		}
-	}
-	switch fault {
-	case 0, 1, 2:
-		[]func(){drive.Fail, drive.Hang, func() { drive.Fill(0) }}[fault]()
-		defer s.lasting(drive.Repair)()
-		s.undisturbed(others, last)
-	case 3:
-		d.Mount(mountOf(disk), nil)
-		defer d.Mount(mountOf(disk), drive)
-		s.untouched(func() { s.undisturbed(others, last) }, d.At(mountOf(disk)))
-	case 4:
-		m.crash(s.rng.IntN(101))
-		d.Swap(mountOf(disk), mountOf(second))
-		defer d.Swap(mountOf(disk), mountOf(second))
-		s.untouched(func() { s.restart(m); last() }, drive, d.At(mountOf(disk)))
-	default:
-		s.drainEpisode(m, disk, second)
-	}
-}
-
-// untouched fails if body changes one of the drives.
-func (s *fleetSchedule) untouched(body func(), list ...*diskstest.Drive) {
-	changes := func() (n int) {
-		for _, d := range list {
-			n += d.Changes()
-		}
-		return n
-	}
-	before := changes()
-	if body(); changes() != before {
-		s.errorf("a drive in the wrong place was changed")
-	}
-}
-
-// drainEpisode drains a disk. In the middle of a move the machine loses power, or the drive second fails.
-func (s *fleetSchedule) drainEpisode(m *machine, disk, second string) {
-	p, other := m.process(), m.drives.At(mountOf(second))
-	at, keep, dies := 1+s.rng.Int64N(30), s.rng.IntN(101), s.rng.IntN(2) == 0
-	var calls atomic.Int64
-	m.drives.onChange.Store(new(func(*process) {
-		switch {
-		case calls.Load() == 0 && !calledFrom("relocate.(*Mover).startLocked.func1") || calls.Add(1) != at:
-		case dies:
-			p.die(keep, false)
-		default:
-			other.Fail()
-		}
-	}))
-	_ = s.try("/v1/drain-disk", client.DiskDrainRequest{Server: m.name, Disk: disk}, new(any)) // it may die before it answers
-	time.Sleep(2 * peerTimeout)
-	if m.drives.onChange.Store(nil); p.dead() {
-		p.bury()
-		s.restart(m)
-	}
-	s.linger(fleetHealAfter)
-	other.Repair()
-	s.awaitMoves(m.name+"/"+disk, func(moves []client.CopyMove) bool { // only a lack of the tag is an excuse
-		return !slices.ContainsFunc(moves, func(o client.CopyMove) bool {
-			return len(s.machines) > 3 || o.State != client.MoveBlocked || !strings.Contains(o.Reason, "no tag ssd")
-		})
-	})
-	s.drainDisk(m, disk, false)
 }

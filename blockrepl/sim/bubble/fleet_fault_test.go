@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // The faults of a fleet. Each is recorded for the oracle, and lasts until its undo is called or the run ends.
@@ -32,7 +33,7 @@ func (d *disk) hang() (release func()) {
 
 // mayHang reports whether a journal can hang for long. Once its memtable is full, a write waits for the hung fsync
 // under a mutex. The write of a second volume would wait for that mutex, which stops virtual time.
-func (f *fleet) mayHang() bool { return len(f.all()) == 1 }
+func (f *fleet) mayHang() bool { return len(f.all()) == 1 && !f.crowded }
 
 // hangDisk makes the machine's disks hang. Unless mayHang, only the creation of files in its image directory does.
 func (f *fleet) hangDisk(m *machine) (undo func()) {
@@ -132,4 +133,22 @@ func (f *fleet) restartInTurn(machines []*machine, every time.Duration, kill boo
 func (f *fleet) drain(m *machine, on bool) {
 	f.must("/v1/drain", client.DrainRequest{Server: m.name, Undo: !on})
 	f.faults[m.i].drained.Store(on)
+}
+
+func (f *fleet) restart(m *machine) {
+	if err := m.boot(); err != nil {
+		f.fatalf("start %s: %v", m.name, err)
+	}
+}
+
+// nextMove waits for a move to start, and returns "" if none does in time.
+func (f *fleet) nextMove(within, poll time.Duration) (volume string, move roster.Move) {
+	seen := len(f.eventsOf(client.EventMove))
+	for began := time.Now(); time.Since(began) < within; time.Sleep(poll) {
+		if list := f.eventsOf(client.EventMove); len(list) > seen {
+			e := list[seen]
+			return e.Volume, roster.Move{From: f.host(e.Args["from"]).id, To: f.host(e.Args["to"]).id}
+		}
+	}
+	return "", move
 }

@@ -40,6 +40,8 @@ type fleet struct {
 	faults  []faults    // by machine
 	undo    []func()    // of the faults that last
 	judged  atomic.Bool // the oracle is at work
+	strange atomic.Bool // a fault has struck that it does not know, such as a partition
+	crowded bool        // a journal may have more writers than all shows
 
 	guard   sync.Mutex
 	volumes []*fleetVolume
@@ -214,7 +216,7 @@ func (f *fleet) watch() {
 				moves++
 			}
 		}
-		if moves > f.limit {
+		if moves > f.limit && !f.strange.Load() {
 			f.errorf("%d copies are under way, the limit is %d", moves, f.limit)
 			return
 		}

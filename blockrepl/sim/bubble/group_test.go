@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,8 +18,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
-
-var groups = flag.Int("groups", 2, "how many schedules with group snapshots run")
 
 // groupVolumes are first led by a, b and c, and have a copy on each. Server d has none.
 var groupVolumes = []string{"v0", "v1", "v2"}
@@ -327,71 +324,4 @@ func TestConcurrentGroupSnapshots(t *testing.T) {
 			c.errorf("%d commands took the same name", won.Load())
 		}
 	})
-}
-
-// One fault strikes each command at a random step. A reported group is complete, any other is complete or
-// gone, and all show one instant.
-func TestGroupSnapshotsUnderFaults(t *testing.T) {
-	outcomes := map[bool]int{}
-	first := seedOf()
-	for seed := first; seed < first+uint64(*groups) && !t.Failed(); seed++ {
-		inChain(t, seed, func(c *chain) {
-			rng, taken := c.rand('g'), map[string]bool{}
-			c.net.setDelay(20 * time.Millisecond)
-			for n := range 6 {
-				victim, other := c.machines[rng.IntN(4)], c.machines[rng.IntN(4)]
-				fault, after, keep := rng.IntN(5), time.Duration(rng.IntN(40))*time.Millisecond, rng.IntN(101)
-				var struck sync.WaitGroup
-				c.once(c.lead("v1").Self.String(), []string{"freeze", "take"}[rng.IntN(2)], func() bool {
-					struck.Go(func() {
-						time.Sleep(after)
-						c.strike(fault, victim, other, keep)
-					})
-					return true
-				})
-				name := fmt.Sprint("g", n)
-				taken[name] = c.take(c.machines[rng.IntN(4)].name, name) == nil
-				outcomes[taken[name]]++
-				c.intercept.Store(nil)
-				struck.Wait()
-				c.awaitWrites()
-				time.Sleep(7 * time.Second) // the victim is back in sync, and the masters have settled the attempt
-			}
-			for name, reported := range taken {
-				if reported {
-					c.wantGroup(name, len(groupVolumes))
-				} else {
-					c.wantGroup(name, 0, len(groupVolumes))
-				}
-			}
-		})
-	}
-	t.Logf("%d groups were reported, %d commands failed", outcomes[true], outcomes[false])
-}
-
-// strike plays a fault, and returns when it is over.
-func (c *chain) strike(fault int, victim, other *machine, keep int) {
-	switch fault {
-	case 0, 1:
-		victim.crash([]int{100, keep}[fault])
-		time.Sleep(2 * peerTimeout)
-		if err := victim.boot(); err != nil {
-			c.errorf("start %s: %v", victim.name, err)
-			return
-		}
-		c.tap(victim)
-	case 2:
-		for _, m := range c.machines {
-			c.net.block(victim.name, m.name, true)
-			c.net.block(m.name, victim.name, true)
-		}
-		time.Sleep(3 * peerTimeout)
-		c.net.heal()
-	case 3:
-		c.net.reset(victim.name, other.name)
-	case 4:
-		for _, volume := range groupVolumes { // refused where the victim leads or has no copy
-			_ = c.try("/v1/servers/"+victim.name+"/volumes/"+volume+"/promote", client.PromoteRequest{}, new(any))
-		}
-	}
 }

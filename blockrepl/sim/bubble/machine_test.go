@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -57,6 +58,8 @@ type process struct {
 	port *port
 	srv  *server.Server
 	door *admin.API
+
+	tunnels atomic.Pointer[door.Door] // nil unless it serves NBD
 
 	// Status queries and commands in progress keep the process from being closed.
 	ctx    context.Context
@@ -111,7 +114,6 @@ func (m *machine) start(prepare func(*process)) error {
 	prepare(p)
 	srv, err := server.NewServer(m.options(p))
 	if err == nil {
-		p.door = admin.New(srv, admin.Options{})
 		err = srv.Start(context.Background())
 	}
 	if err != nil {
@@ -123,10 +125,13 @@ func (m *machine) start(prepare func(*process)) error {
 		m.w.tracef("%s does not start: %v", m.name, err)
 		return err
 	}
-	p.srv = srv
+	p.srv, p.door = srv, admin.New(srv, admin.Options{})
 	p.disk.slow.Store(int64(m.w.slow))
 	m.proc = p
 	m.w.tracef("%s started", m.name)
+	if m.w.started != nil {
+		m.w.started(p)
+	}
 	return nil
 }
 
@@ -194,6 +199,9 @@ func (m *machine) options(p *process) server.Options {
 		w.change(m, &o)
 	}
 	m.drives.install(p, &o)
+	if w.amend != nil {
+		w.amend(p, &o)
+	}
 	return o
 }
 

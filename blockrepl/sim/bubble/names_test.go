@@ -3,14 +3,10 @@ package bubble
 import (
 	"context"
 	"errors"
-	"flag"
-	"fmt"
-	"math/rand/v2"
 	"net/url"
 	"path"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -23,8 +19,6 @@ import (
 )
 
 // Promise 10: a name opens the volume that has it now, and the cluster knows each volume until it is removed.
-
-var nameFleets = flag.Int("name-fleets", 4, "how many random fleets reuse names")
 
 // at runs f on a server, which must be running.
 func (f *fleet) at(name string, do func(context.Context, *server.Server)) {
@@ -77,9 +71,12 @@ func (f *fleet) mustCreateOn(name, servers string) record.VolumeID {
 	return id
 }
 
+func (f *fleet) resolve(at, name string) (record.VolumeID, error) {
+	return f.host(at).process().resolve(name)
+}
+
 // resolve finds a volume as a client of that server does, but waits only briefly.
-func (f *fleet) resolve(at, name string) (id record.VolumeID, err error) {
-	p := f.host(at).process()
+func (p *process) resolve(name string) (id record.VolumeID, err error) {
 	if !p.use(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, 2*peerTimeout)
 		defer cancel()
@@ -268,220 +265,4 @@ func TestDirectoryIsBuiltFromWhatTheServersHave(t *testing.T) {
 			}
 		})
 	})
-}
-
-// An operator creates, renames, removes and restores volumes with few names, while servers crash, are cut off, or
-// return after their volumes have moved and every removed one has expired. Clients of all servers open the names.
-func TestFleetsReuseNames(t *testing.T) {
-	first := seedOf()
-	if testing.Short() {
-		*nameFleets = 1
-	}
-	for seed := first; seed < first+uint64(*nameFleets) && !t.Failed(); seed++ {
-		inFleet(t, seed, 5+int(seed%2), 3, func(f *fleet) {
-			s := &nameSchedule{fleet: f, rng: f.rand('n'), holders: map[string]*holder{}, doubtful: map[record.VolumeID]bool{}}
-			for _, m := range f.machines {
-				f.running.Go(func() { s.runClient(m) })
-			}
-			for range 8 {
-				s.episode()
-			}
-			f.bootAll()
-			s.outlastOldNames()
-			f.until(peerTimeout, s.unsettled)
-			if s.judged == 0 {
-				f.errorf("no client has opened a volume")
-			}
-		})
-	}
-}
-
-var fewNames = []string{"v0", "v1", "v2"}
-
-type nameSchedule struct {
-	*fleet
-	rng      *rand.Rand
-	late     *machine                 // off since an earlier episode
-	doubtful map[record.VolumeID]bool // a command about it has failed, and may still take effect
-	removed  []directory.Claim
-
-	mu      sync.Mutex
-	holders map[string]*holder // from the end of the command that gave the name to the start of one that may take it
-	judged  int
-}
-
-type holder struct{ id record.VolumeID }
-
-func (s *nameSchedule) holder(name string) *holder {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.holders[name]
-}
-
-func (s *nameSchedule) setHolder(name string, h *holder) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if was := s.holders[name]; was != nil && h != nil && was.id != h.id {
-		s.errorf("%s was given to %v while %v had it", name, h.id, was.id)
-	}
-	if s.holders[name] = h; h != nil && s.doubtful[h.id] {
-		delete(s.holders, name)
-	}
-}
-
-// runClient is the oracle of a server's clients.
-func (s *nameSchedule) runClient(m *machine) {
-	for r := s.rand('c'<<8 | uint64(m.i)); s.ctx.Err() == nil; sleep(s.ctx, peerTimeout/5) {
-		name := fewNames[r.IntN(len(fewNames))]
-		h := s.holder(name)
-		id, err := s.resolve(m.name, name)
-		if h == nil || h != s.holder(name) || err != nil {
-			continue
-		}
-		if id != h.id {
-			s.errorf("%s opens %v at %s, but %v has the name", name, id, m.name, h.id)
-		}
-		s.mu.Lock()
-		s.judged++
-		s.mu.Unlock()
-	}
-}
-
-func (s *nameSchedule) anyRunning() *machine {
-	list := slices.DeleteFunc(slices.Clone(s.machines), func(m *machine) bool { return m.process() == nil })
-	return list[s.rng.IntN(len(list))]
-}
-
-func (s *nameSchedule) episode() {
-	if s.late == nil {
-		s.late = s.anyRunning()
-		s.late.crash(s.rng.IntN(101))
-		time.Sleep(time.Duration(s.rng.IntN(3)) * fleetHealAfter)
-	} else if s.rng.IntN(2) == 0 {
-		for _, m := range s.machines {
-			p := m.process()
-			p.use(func(ctx context.Context) { p.srv.Lifecycle().Expire(ctx, lifecycle.RemovedKept) })
-		}
-		if s.rng.IntN(2) == 0 {
-			s.cutOff(s.late.name + s.anyRunning().name)
-		}
-		s.bootAll()
-		s.late = nil
-	}
-	for range 8 {
-		var fault sync.WaitGroup
-		victim, other, kind, keep := s.anyRunning(), s.anyRunning(), s.rng.IntN(10), s.rng.IntN(101)
-		delay := time.Duration(s.rng.Int64N(int64(30 * time.Millisecond)))
-		fault.Go(func() { // in the middle of the command
-			switch time.Sleep(delay); kind {
-			case 0:
-				victim.crash(keep)
-			case 1:
-				s.cutOff(victim.name + other.name)
-			case 2, 3, 4:
-				s.net.heal()
-			}
-		})
-		s.command(kind == 0)
-		if fault.Wait(); kind == 0 {
-			if err := victim.boot(); err != nil {
-				s.fatalf("start %s: %v", victim.name, err)
-			}
-		}
-		time.Sleep(time.Duration(s.rng.Int64N(int64(3 * peerTimeout))))
-	}
-	s.net.heal()
-	time.Sleep(5 * peerTimeout)
-}
-
-// newest returns the latest entry of a volume at the running servers.
-func (s *nameSchedule) newest(id record.VolumeID) (n directory.Naming) {
-	for _, m := range s.machines {
-		if p := m.process(); p != nil {
-			if d, ok := p.srv.Directory().Table().Volume(id); ok && (n.Name == "" || d.Naming.Compare(n) > 0) {
-				n = d.Naming
-			}
-		}
-	}
-	return n
-}
-
-func (s *nameSchedule) command(crashes bool) {
-	at, name, to := s.anyRunning().name, fewNames[s.rng.IntN(len(fewNames))], fewNames[s.rng.IntN(len(fewNames))]
-	id, err := s.resolve(at, name)
-	if h := s.holder(name); err != nil && h != nil && s.rng.IntN(2) == 0 {
-		id, err = h.id, nil
-	}
-	switch kind := s.rng.IntN(4); {
-	case (err != nil || kind == 0) && len(s.removed) > 0 && s.rng.IntN(3) == 0:
-		c := s.removed[len(s.removed)-1]
-		if s.removed = s.removed[:len(s.removed)-1]; s.typed(at, c.Name+"~"+c.Volume.String()[:8], record.VolumeID{}, "restore", client.RestoreRequest{}, new(any)) == nil {
-			s.setHolder(c.Name, &holder{c.Volume})
-		}
-	case err != nil || kind == 0:
-		var servers string
-		for _, i := range s.rng.Perm(len(s.machines))[:3] {
-			servers += s.machines[i].name
-		}
-		if id, err := s.createOn(at, name, servers, false); err == nil {
-			s.setHolder(name, &holder{id})
-		}
-	default:
-		before := s.newest(id)
-		was := s.holder(before.Name)
-		if was != nil && was.id == id {
-			s.setHolder(before.Name, nil)
-		}
-		if kind == 1 {
-			if err = s.typed(at, name, id, "remove", client.RemoveRequest{}, new(any)); err == nil {
-				s.removed = append(s.removed, directory.Claim{Name: before.Name, Volume: id})
-			}
-		} else if err = s.typed(at, name, id, "rename", client.RenameRequest{To: to}, new(any)); err == nil {
-			s.setHolder(to, &holder{id})
-		}
-		if err == nil {
-			return
-		}
-		if time.Sleep(8 * peerTimeout); crashes || s.newest(id).Compare(before) != 0 {
-			s.doubtful[id] = true
-		} else if was != nil && was.id == id {
-			s.setHolder(before.Name, was)
-		}
-	}
-}
-
-// outlastOldNames waits as long as an old name may stay. A member that restarts during a rename keeps it for clients
-// that may reconnect.
-func (s *nameSchedule) outlastOldNames() {
-	for end := time.Now().Add(volume.OldNameKept); time.Now().Before(end); time.Sleep(peerTimeout) {
-		living := s.machines[0].process().srv.Directory().Table().Volumes(directory.Living)
-		if !slices.ContainsFunc(living, func(d directory.Volume) bool { return len(d.Also) > 0 }) {
-			return
-		}
-	}
-}
-
-// unsettled returns how the servers still differ from the directory, or "".
-func (s *nameSchedule) unsettled() string {
-	table := s.machines[0].process().srv.Directory().Table()
-	living := table.Volumes(directory.Living)
-	for _, name := range fewNames {
-		if h, holders := s.holder(name), table.Holders(name); len(holders) > 1 || h != nil && (len(holders) == 0 || holders[0].ID != h.id) {
-			return fmt.Sprintf("%s belongs to %+v, want %v", name, holders, h)
-		}
-	}
-	for _, m := range s.machines {
-		srv := m.process().srv
-		listed := s.survey(m.name).ClusterVolumes
-		if srv.Directory().Table().Digest() != table.Digest() || len(listed) != len(living) {
-			return fmt.Sprintf("%s has another directory, or lists %+v in place of %+v", m.name, listed, living)
-		}
-		for i, d := range living {
-			v := srv.VolumeByID(d.ID)
-			if d.Pending || len(d.Also) > 0 || listed[i].UUID != d.ID.String() || (v != nil) != d.Has(m.id) || v != nil && v.Name() != d.Name {
-				return fmt.Sprintf("%s lists %+v, and runs it: %v; the directory has %+v", m.name, listed[i], v != nil, d)
-			}
-		}
-	}
-	return ""
 }

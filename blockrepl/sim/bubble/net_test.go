@@ -43,6 +43,7 @@ type network struct {
 type half struct {
 	key      string
 	from, to string
+	intact   bool       // no bit flips, since NBD and tunnels have no checksums
 	rng      *rand.Rand // its own, so that its delays do not depend on the traffic of others
 	cond     sync.Cond  // on network.mu; both ends wait here
 
@@ -145,7 +146,7 @@ func (n *network) collect() {
 			}
 			data := slices.Clone(h.fresh[:k])
 			h.fresh = h.fresh[k:]
-			if n.corrupt > 0 && h.rng.Float64() < n.corrupt {
+			if n.corrupt > 0 && !h.intact && h.rng.Float64() < n.corrupt {
 				data[h.rng.IntN(k)] ^= 1 << h.rng.IntN(8)
 				n.flips++
 			}

@@ -92,6 +92,7 @@ func (p *port) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	there := &half{key: key + ">", from: p.name, to: to, rng: generator(n.seed, key+">")}
 	back := &half{key: key + "<", from: to, to: p.name, rng: generator(n.seed, key+"<")}
 	there.cond.L, back.cond.L = &n.mu, &n.mu
+	there.intact, back.intact = addr == to+nbdPort, addr == to+nbdPort
 	w := &connection{key: key, halves: [2]*half{there, back}, ends: 2}
 	mine := &conn{p: p, w: w, in: back, out: there, remote: memAddr(addr)}
 	theirs := &conn{p: l.p, w: w, in: there, out: back, remote: memAddr(p.name)}
@@ -245,7 +246,21 @@ func (c *conn) Close() error {
 	return nil
 }
 
-func (c *conn) LocalAddr() net.Addr { return memAddr(c.p.name) }
+// endAddr is a local address that leads back to its connection, whatever wraps that.
+type endAddr struct {
+	memAddr
+	c *conn
+}
+
+func (c *conn) LocalAddr() net.Addr { return endAddr{memAddr(c.p.name), c} }
+
+// protect ends the bit flips in a connection, as TLS would.
+func protect(wrapped net.Conn) {
+	c := wrapped.LocalAddr().(endAddr).c
+	c.p.n.mu.Lock()
+	defer c.p.n.mu.Unlock()
+	c.in.intact, c.out.intact = true, true
+}
 
 func (c *conn) RemoteAddr() net.Addr { return c.remote }
 

@@ -72,12 +72,12 @@ func TestSeedsReplay(t *testing.T) {
 	if !exact {
 		t.Skip("needs the edited runtime: go run ./blockrepl/sim/replay")
 	}
-	tests := []string{"TestSchedules", "TestFleetsHealAndDrain", "TestRotReachesNoClient", "TestDoorsAndFencesUnderFaults"}
-	args := []string{"-test.run=^(" + strings.Join(tests, "|") + ")$", fmt.Sprint("-from=", firstSchedule()), fmt.Sprint("-schedules=", *replays),
-		"-fleets=1", "-rots=1", "-doors=1", "-shorten=false"}
+	const plans = 3
+	args := []string{"-test.run=^TestSchedules$|^TestFleet$/^all$", fmt.Sprint("-from=", firstSchedule()), fmt.Sprint("-schedules=", *replays),
+		fmt.Sprint("-fleets=", plans), "-shorten=false"}
 	first := traces(t, "GOGC=400", args...)
 	second := traces(t, "GOGC=250", append(args, "-test.shuffle=on")...)
-	if want := *replays + len(tests) - 1; len(first) != want || len(second) != want {
+	if want := *replays + plans; len(first) != want || len(second) != want {
 		t.Fatalf("got %d and %d traces, want %d", len(first), len(second), want)
 	}
 	for name, a := range first {

@@ -26,7 +26,7 @@ var (
 	live      = flag.Bool("live", false, "print what happens when it happens, for a schedule that hangs")
 	offFlag   = flag.String("off", "", "faults that never strike, by name, separated by commas")
 	faultsFor = flag.Duration("faults-for", 0, "how long faults strike; 0: drawn from the seed")
-	showAll   = flag.Bool("trace", false, "a failure shows all that happened")
+	showAll   = flag.Bool("whole", false, "a failure shows all that happened")
 )
 
 // refuse fails the test for an error reply to a change. Even a full disk must not cause one, since it would

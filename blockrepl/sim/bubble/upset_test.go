@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -102,7 +103,7 @@ func (s *schedule) quiet() bool {
 	}
 	s.op.finish()
 	if !w.eventually(quietMax, func() bool {
-		if w.serving() {
+		if w.serving() && w.snapshotsArrived() {
 			return true
 		}
 		s.op.obey()
@@ -112,6 +113,29 @@ func (s *schedule) quiet() bool {
 	}
 	for _, m := range w.machines {
 		m.damaged.Store(false)
+	}
+	return true
+}
+
+// snapshotsArrived reports whether all copies have the same snapshots. A copy fetches them once it is in sync, and the
+// volume is healthy while they are on their way.
+func (w *world) snapshotsArrived() bool {
+	var first []string
+	for i, m := range w.copies() {
+		var names []string
+		p := m.process()
+		p.use(func(context.Context) {
+			for _, b := range p.srv.Volume(volumeName).Timeline().Snapshots() {
+				names = append(names, b.Name)
+			}
+		})
+		slices.Sort(names)
+		if i == 0 {
+			first = names
+		}
+		if !slices.Equal(names, first) {
+			return false
+		}
 	}
 	return true
 }

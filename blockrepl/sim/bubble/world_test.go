@@ -57,6 +57,8 @@ type world struct {
 	slow     time.Duration // fsyncs of a log take up to
 	still    atomic.Bool   // clients ask for nothing new
 	change   func(*machine, *server.Options)
+	amend    func(*process, *server.Options) // runs last; may be nil
+	started  func(*process)                  // may be nil
 
 	history  history
 	replayed int                   // journals whose replay was compared with their image

@@ -1,6 +1,6 @@
 package mutants
 
-const doorSchedules = "TestDoorsAndFencesUnderFaults"
+const doorSchedules = "TestFleet/doors"
 
 // door holds the rules of doors and fences, on both sides of a tunnel.
 var door = area{"blockrepl", []mutation{

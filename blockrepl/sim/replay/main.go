@@ -1,7 +1,7 @@
 // Replay runs the tests of package bubble on a Go runtime that makes the same choices in each run, so that a seed
 // replays exactly. Its arguments are those of `go test`:
 //
-//	go run ./blockrepl/sim/replay -run TestSchedules -seed 7 -trace
+//	go run ./blockrepl/sim/replay -run TestSchedules -seed 7 -whole
 //
 // It edits copies of some files of the installed Go, and passes them to the compiler as an overlay. The installation
 // and the product stay as they are. The first run compiles all dependencies again, which takes two minutes.

@@ -1,0 +1,241 @@
+package bubble
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/commands"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/daemon"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/nbd"
+	"github.com/blockrepl/blockrepl/nbd/nbdclient"
+)
+
+// A fleet meets its servers as users do: clients speak NBD to the daemon's exports, and the operator types command lines.
+
+const nbdPort = ":10809"
+
+// acceptTunnels makes the process serve the doors of others, once serveNBD has run.
+func (p *process) acceptTunnels(o *server.Options) {
+	o.Tunnel = func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
+		protect(conn)
+		if d := p.tunnels.Load(); d != nil {
+			d.Serve(ctx, conn, from, certified)
+		}
+	}
+}
+
+// serveNBD serves clients until the process ends.
+func (p *process) serveNBD() {
+	m := p.m
+	cfg := &config.Config{Cluster: "lab", ID: m.name, Peers: client.Addr(m.name + ":1"), PeerTimeout: term.Duration(peerTimeout), IOTimeout: term.Duration(ioTimeout),
+		Servers: make([]config.Server, len(m.w.machines))}
+	log := slog.New(logHandler{w: m.w, name: m.name})
+	exports, tunnels := daemon.Exports(p.srv, cfg, log)
+	p.tunnels.Store(tunnels)
+	go p.use(func(ctx context.Context) {
+		srv, err := nbd.NewServer(nbd.Options{Exports: exports, Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			m.w.errorf("%s: %v", m.name, err)
+			return
+		}
+		defer srv.Close()
+		if ln, err := p.port.Listen(ctx, m.name+nbdPort); err == nil { // or it has died already
+			_ = srv.Serve(ctx, loopbackListener{ln, m.name}) // it ends with ctx
+		}
+	})
+}
+
+// loopbackListener shows the connections from its own host as coming from 127.0.0.1.
+type loopbackListener struct {
+	net.Listener
+	host string
+}
+
+type loopbackConn struct{ net.Conn }
+
+func (loopbackConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
+
+func (l loopbackListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err == nil && c.RemoteAddr().String() == l.host {
+		c = loopbackConn{c}
+	}
+	return c, err
+}
+
+// export is a client's connection.
+type export struct {
+	*nbdclient.Conn
+	raw  net.Conn
+	p    *process // the server
+	stop func() bool
+}
+
+// open connects from a host to an export of p. The connection ends with ctx.
+func open(ctx context.Context, from *port, p *process, name string, patience time.Duration) (*export, error) {
+	if p == nil {
+		return nil, errOff
+	}
+	dialing, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	raw, err := from.Dial(dialing, p.m.name+nbdPort)
+	if err != nil {
+		return nil, err
+	}
+	e := &export{raw: raw, p: p, stop: context.AfterFunc(ctx, func() { raw.Close() })}
+	_ = raw.SetDeadline(time.Now().Add(patience)) // a closed connection fails below
+	h, err := nbdclient.Greet(raw)
+	if err == nil {
+		e.Conn, err = h.Go(name)
+	}
+	if err != nil {
+		e.drop()
+		return nil, err
+	}
+	return e, nil
+}
+
+// send sends a request, and gives it that long for its reply.
+func (e *export) send(r *nbdclient.Request, patience time.Duration) error {
+	if err := e.raw.SetDeadline(time.Now().Add(patience)); err != nil {
+		return err
+	}
+	if err := e.Send(r); err != nil {
+		return err
+	}
+	return e.Flush()
+}
+
+// do sends a request and waits for its reply.
+func (e *export) do(r *nbdclient.Request, patience time.Duration) error {
+	if err := e.send(r, patience); err != nil {
+		return err
+	}
+	for {
+		got, err := e.Recv()
+		if err != nil {
+			return err
+		}
+		if got == r {
+			return r.Err
+		}
+	}
+}
+
+// leave disconnects in good order, and gives the server a moment to notice.
+func (e *export) leave() {
+	_ = e.raw.SetDeadline(time.Now().Add(peerTimeout)) // the connection may have ended
+	if e.Disconnect() == nil {
+		_, _ = io.Copy(io.Discard, e.raw)
+	}
+	e.drop()
+}
+
+func (e *export) drop() {
+	e.stop()
+	e.raw.Close()
+}
+
+// RoundTrip passes a request to the machine's admin API, as its socket would.
+func (m *machine) RoundTrip(q *http.Request) (*http.Response, error) {
+	p := m.process()
+	if p == nil || p.dead() {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
+	body, pipe := io.Pipe()
+	w := &streamWriter{p: p, pipe: pipe, header: http.Header{}, begun: make(chan int, 1)}
+	hangUp := context.AfterFunc(q.Context(), func() { pipe.CloseWithError(q.Context().Err()) })
+	go func() {
+		defer hangUp()
+		alive := p.use(func(ctx context.Context) {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			defer context.AfterFunc(q.Context(), cancel)()
+			served := q.Clone(ctx)
+			if served.Body == nil {
+				served.Body = http.NoBody
+			}
+			p.door.ServeHTTP(w, served)
+		})
+		if !alive {
+			pipe.CloseWithError(syscall.ECONNRESET)
+		}
+		w.WriteHeader(http.StatusOK)
+		pipe.Close()
+	}()
+	select {
+	case code := <-w.begun:
+		if code == 0 {
+			return nil, &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
+		}
+		return &http.Response{StatusCode: code, Status: http.StatusText(code), Header: w.sent, Body: body, ContentLength: -1, Request: q}, nil
+	case <-q.Context().Done():
+		return nil, q.Context().Err()
+	}
+}
+
+// streamWriter is an http.ResponseWriter that sends nothing while its process is paused, or after its end.
+type streamWriter struct {
+	p            *process
+	pipe         *io.PipeWriter
+	header, sent http.Header
+	once         sync.Once
+	begun        chan int // gets the status, or 0 if the process has ended
+}
+
+func (w *streamWriter) Header() http.Header { return w.header }
+func (w *streamWriter) Flush()              { w.WriteHeader(http.StatusOK) }
+
+func (w *streamWriter) ended() bool {
+	w.p.awake()
+	return w.p.dead() || w.p.ctx.Err() != nil
+}
+
+func (w *streamWriter) WriteHeader(code int) {
+	if w.ended() {
+		code = 0
+		w.pipe.CloseWithError(syscall.ECONNRESET)
+	}
+	w.once.Do(func() {
+		w.sent = w.header.Clone()
+		w.begun <- code
+	})
+}
+
+func (w *streamWriter) Write(b []byte) (int, error) {
+	w.WriteHeader(http.StatusOK)
+	return w.pipe.Write(b)
+}
+
+// admin returns a client of the machine's admin API.
+func (m *machine) admin() *client.Client { return client.NewWithTransport(client.DefaultAddr, m) }
+
+// answer is the end of a command line.
+type answer struct {
+	status         int
+	stdout, stderr string
+}
+
+// shell types a command line, without the program's name, on the machine's host. The end of ctx is a Ctrl-C.
+func (m *machine) shell(ctx context.Context, line string) answer {
+	var stdout, stderr bytes.Buffer
+	status := commands.Run(ctx, strings.Fields(line), commands.Env{Stdout: &stdout, Stderr: &stderr, Transport: func(client.Addr) http.RoundTripper { return m }})
+	return answer{status, stdout.String(), strings.TrimSpace(stderr.String())}
+}
+
+// decode reads the output of a command with --json.
+func (a answer) decode(report any) error { return json.Unmarshal([]byte(a.stdout), report) }

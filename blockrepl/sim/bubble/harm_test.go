@@ -1,0 +1,350 @@
+package bubble
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks/diskstest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+)
+
+// The faults that destroy durable bytes. Each strikes only if `status` calls the volumes healthy, and spares one copy
+// of each until the next calm. So nothing may be lost.
+
+// silentFaults keep no copy from answering.
+var silentFaults = []string{"rot", "doom", "clock", "archive", "tight"}
+
+func init() {
+	maps.Copy(kinds, map[string]kind{
+		"rot":      {fault: (*trial).rot, variants: []string{"flip", "flip", "lost-write", "misplaced-write", "cold"}, needs: inMemory},
+		"doom":     {fault: (*trial).doom, needs: inMemory},
+		"rot-file": {fault: owning((*trial).rotFile), variants: []string{"journal", "sums"}, needs: inMemory},
+		"empty":    {fault: owning((*trial).empty), needs: inMemory},
+		"lose":     {fault: owning((*trial).lose)},
+		"new-disk": {fault: owning((*trial).replaceDrive), needs: hasDrives},
+	})
+}
+
+// harm is the damage to a volume since the last calm.
+type harm struct {
+	spared   *machine
+	unsummed map[*machine]bool // true: its sums are damaged, so its image must not be; false: the reverse
+	rotten   map[int]bool      // blocks
+	doomed   map[int]bool      // blocks that are destroyed on all copies
+	rewrites bool              // the client is to write those again
+}
+
+func (h *harm) isHarmed() bool { return h.spared != nil || h.isDoomed() }
+func (h *harm) isDoomed() bool { return len(h.doomed) > 0 }
+
+// mayFail reports whether a read may get an error. A rotten block may, if a fault keeps the good copy away.
+func (h *harm) mayFail(lo, n int, troubled bool) bool {
+	for block := lo / blockSectors; block*blockSectors < lo+n; block++ {
+		if h.doomed[block] || troubled && h.rotten[block] {
+			return true
+		}
+	}
+	return false
+}
+
+func (h *harm) toRewrite() (block int, ok bool) {
+	if !h.rewrites || !h.isDoomed() {
+		return 0, false
+	}
+	return slices.Min(slices.Collect(maps.Keys(h.doomed))), true
+}
+
+func (h *harm) rewritten(lo, n int) {
+	if lo%blockSectors == 0 && n >= blockSectors {
+		delete(h.doomed, lo/blockSectors)
+	}
+}
+
+// mayHarm reports whether m may lose its copies of the volumes, and if so chooses a copy of each that is spared.
+func (t *trial) mayHarm(m *machine, volumes []*ledger) bool {
+	t.awaitOrders()
+	status, ok := t.survey()
+	if !ok || locked(t, t.doubts) || t.lost != nil && !t.isRetired(status) {
+		return false
+	}
+	spared := map[*ledger]*machine{}
+	for _, listed := range status.ClusterVolumes {
+		v := locked(t, func() *ledger { return t.ledgerOf(listed.UUID) })
+		if v == nil || listed.State != client.StateHealthy || listed.Move != nil || !t.hasAllSnapshots(&listed) {
+			return false
+		}
+		if !slices.Contains(volumes, v) {
+			continue
+		}
+		others := slices.DeleteFunc(slices.Clone(listed.InSync), func(name string) bool { return name == m.name })
+		was := locked(t, func() *machine { return v.spared })
+		if len(others) == 0 || was != nil && !slices.Contains(others, was.name) || locked(t, v.isDoomed) {
+			return false
+		}
+		spared[v] = was
+		if was == nil {
+			spared[v] = t.host(others[0])
+		}
+	}
+	t.with(func() {
+		for _, v := range volumes {
+			v.spared = spared[v]
+		}
+	})
+	return true
+}
+
+// hasAllSnapshots reports whether every copy has every snapshot. A volume is healthy while some are on their way.
+func (t *trial) hasAllSnapshots(v *client.ClusterVolume) bool {
+	list, err := t.snapshotsOf(v)
+	return err == nil && len(list.Missing)+len(list.Damaged) == 0 && !slices.ContainsFunc(list.Bookmarks, func(b client.Bookmark) bool {
+		return !b.Automatic && len(b.Servers) < len(v.InSync)
+	})
+}
+
+// mayWipe is mayHarm for all that m stores. A removed volume may have had its only copy there.
+func (t *trial) mayWipe(m *machine) bool {
+	if t.wiped || !t.mayHarm(m, t.living()) {
+		return false
+	}
+	t.wiped = true
+	t.with(func() {
+		for _, v := range t.ledgers {
+			v.expired = v.expired || v.state.is(absent)
+		}
+	})
+	return true
+}
+
+// file is a file on one of a machine's file systems.
+type file struct {
+	fs   vfs.FS
+	path string
+}
+
+func (f file) read(off int64, n int) []byte {
+	b := make([]byte, n)
+	if open, err := f.fs.Open(f.path); err == nil {
+		_, _ = open.ReadAt(b, off) // it is zero past its end
+		open.Close()
+	}
+	return b
+}
+
+func (t *trial) overwrite(f file, off int64, b []byte) {
+	open, err := f.fs.OpenReadWrite(f.path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		t.fatalf("%v", err)
+	}
+	defer open.Close()
+	if _, err := open.WriteAt(b, off); err != nil {
+		t.fatalf("%v", err)
+	}
+	t.tracef("%d bytes of %s are damaged at %d", len(b), f.path, off)
+}
+
+func (t *trial) flip(s *scene, f file, off int64) {
+	t.overwrite(f, off, []byte{f.read(off, 1)[0] + 1 + byte(s.rng.IntN(100))})
+}
+
+// imageOf returns the image of a volume on a machine that runs, and its drive. The file system is nil if there is none.
+func (t *trial) imageOf(m *machine, v *ledger) (f file, disk string) {
+	p := m.process()
+	if v == nil || p == nil || p.paused.Load() != nil {
+		return f, ""
+	}
+	p.use(func(context.Context) {
+		if own := p.srv.VolumeByID(v.volumeID()); own != nil && own.State().HasCopy {
+			f.fs, _ = t.storage(p)
+			f.path = own.Local().Image
+		}
+	})
+	if f.fs == nil || m.drives == nil {
+		return f, ""
+	}
+	if target, err := m.drives.Host(smallFiles{p.disk}).Readlink(f.path); err == nil {
+		f.path = target
+	}
+	for _, disk := range m.drives.names {
+		if rest, ok := strings.CutPrefix(f.path, mountOf(disk)); ok {
+			return file{m.drives.At(mountOf(disk)).Files().FS, rest}, disk
+		}
+	}
+	return file{}, ""
+}
+
+// marks notes whether the sums or the image of a copy are damaged, and reports false if the other already is.
+func (h *harm) marks(m *machine, sums bool) bool {
+	if was, ok := h.unsummed[m]; ok {
+		return was == sums
+	}
+	if h.unsummed == nil {
+		h.unsummed, h.rotten = map[*machine]bool{}, map[int]bool{}
+	}
+	h.unsummed[m] = sums
+	return true
+}
+
+// rot damages blocks of an image. A write that a disk has lost leaves an older content, here zeroes.
+func (t *trial) rot(s *scene) func() {
+	if f, _ := t.imageOf(s.m, s.v); f.fs == nil || !t.mayHarm(s.m, []*ledger{s.v}) {
+		return nil
+	}
+	f, _ := t.imageOf(s.m, s.v)
+	if f.fs == nil || !locked(t, func() bool { return s.v.marks(s.m, false) }) {
+		return nil
+	}
+	for range 1 + s.rng.IntN(3) {
+		block := s.rng.IntN(t.sectors() / blockSectors)
+		if s.with == "cold" {
+			block = t.hotBlocks()
+		}
+		t.with(func() { s.v.rotten[block] = true })
+		switch off := int64(block * image.BlockBytes); s.with {
+		case "lost-write":
+			t.overwrite(f, off, make([]byte, image.BlockBytes))
+		case "misplaced-write":
+			t.overwrite(f, off, f.read((off+3*image.BlockBytes)%int64(t.sectors()*sector), image.BlockBytes))
+		default:
+			t.flip(s, f, off+s.rng.Int64N(image.BlockBytes))
+		}
+	}
+	return func() {}
+}
+
+// doom destroys one block on all copies of a volume that has no past. Reads of it may fail until it is written again.
+func (t *trial) doom(s *scene) func() {
+	if !t.quiet || s.v == nil || t.bucket != nil || len(s.v.snapshots) > 0 || s.v.history {
+		return nil
+	}
+	resume, ok := t.park(s.v)
+	if !ok {
+		return nil
+	}
+	defer t.with(resume)
+	time.Sleep(peerTimeout) // all copies apply the last write
+	block := s.rng.IntN(t.sectors() / blockSectors)
+	t.with(func() { s.v.doomed = map[int]bool{block: true} })
+	for _, m := range t.holders() {
+		if f, _ := t.imageOf(m, s.v); f.fs != nil {
+			t.flip(s, f, int64(block*image.BlockBytes+s.rng.IntN(image.BlockBytes)))
+		}
+	}
+	return func() {}
+}
+
+// rotFile damages a byte near the end of a server's journal, or of its checksums, while it is off.
+func (t *trial) rotFile(s *scene) func() {
+	m, sums := s.m, s.with == "sums"
+	if m.i >= t.servers || !t.mayWipe(m) {
+		return nil
+	}
+	for _, v := range t.living() {
+		if sums && !locked(t, func() bool { return v.marks(m, true) }) {
+			return nil
+		}
+	}
+	m.crash(s.kept())
+	dir := path.Join(dataDir, s.with)
+	names, _ := m.mem.List(dir)
+	names = slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return !sums && !strings.HasSuffix(name, ".log") })
+	if len(names) > 0 {
+		f := file{m.mem, path.Join(dir, names[s.rng.IntN(len(names))])}
+		if size := usedBytes(m.mem, f.path); size > 0 {
+			t.flip(s, f, size-1-s.rng.Int64N(min(size, 8192)))
+		}
+	}
+	return func() {
+		if m.boot() != nil { // the journal is refused, so the server gets new disks
+			t.wipe(m)
+			t.revive(m)
+		}
+	}
+}
+
+func (t *trial) wipe(m *machine) {
+	m.forgets(vfs.NewCrashableMem())
+	if m.drives != nil {
+		for _, disk := range m.drives.names {
+			m.drives.Mount(mountOf(disk), diskstest.NewDrive(driveBytes).Crashable())
+		}
+	}
+}
+
+// empty replaces a server by a machine without data. One that has no part in any volume may go at any time.
+func (t *trial) empty(s *scene) func() {
+	t.awaitOrders()
+	p := s.m.process()
+	if idle := len(p.srv.Volumes())+len(p.images()) == 0; t.wiped || !idle && !t.mayWipe(s.m) {
+		return nil
+	}
+	t.wiped = true
+	s.m.crash(100)
+	t.wipe(s.m)
+	t.forgetDrains(s.m)
+	return func() { t.revive(s.m) }
+}
+
+// forgetDrains allows a server that has lost its disks to forget that it was drained.
+func (t *trial) forgetDrains(m *machine) {
+	t.with(func() {
+		for what, f := range t.draining {
+			if what[:1] == m.name {
+				f.change(absent)(unknown)
+			}
+		}
+	})
+}
+
+// replaceDrive puts a blank drive in the place of one, while its server is off.
+func (t *trial) replaceDrive(s *scene) func() {
+	if s.m.drives == nil || !t.mayWipe(s.m) {
+		return nil
+	}
+	disk := t.driveOf(s.m, s)
+	s.m.crash(s.kept())
+	blank := diskstest.NewDrive(driveBytes).Crashable()
+	if err := confirmReplacement(blank); err != nil {
+		t.fatalf("%v", err)
+	}
+	s.m.drives.Mount(mountOf(disk), blank)
+	t.forgetDrains(s.m)
+	return func() { t.revive(s.m) }
+}
+
+// confirmReplacement creates the file that the manual asks for.
+func confirmReplacement(d *diskstest.Drive) error {
+	f, err := d.Files().Create("/blockrepl-replace")
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close(), d.Files().SyncDir("/"))
+}
+
+// lose switches a server off for good, if each volume has a spare.
+func (t *trial) lose(s *scene) func() {
+	needed := func(v *ledger) bool { return v.ssd || v.size == nil || v.most >= t.servers || v.copies < 2 }
+	if t.lost != nil || t.retiring != nil || t.servers < 4 || s.m.i >= t.servers || slices.ContainsFunc(t.living(), needed) || !t.mayWipe(s.m) {
+		return nil
+	}
+	s.m.crash(0)
+	t.lost = s.m
+	return func() {}
+}
+
+// roster returns the roster of the volume's master, or nil.
+func (t *trial) roster(v *ledger) *roster.Roster {
+	if status := t.leader(v); status.Serving {
+		return &status.Config.Roster
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+package bubble
+
+import (
+	"context"
+	"encoding/json"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// order is a command line, with what the operator expects of it. Its functions run under the trial's mutex.
+type order struct {
+	line string
+	// begin notes the start of one attempt, and returns the function that notes its end. Both may be nil.
+	begin      func() func(outcome, answer)
+	finally    func() // after the last attempt; may be nil
+	mustWork   bool   // in a cluster at rest
+	once       bool   // a second attempt may mean another volume
+	mayBeWrong bool   // it may name a server that is retired
+	hurried    bool   // clients write fast meanwhile
+}
+
+// sets is the begin of a command that sets one fact.
+func sets(f *fact, value string) func() func(outcome, answer) {
+	return func() func(outcome, answer) {
+		end := f.change(value)
+		return func(o outcome, _ answer) { end(o) }
+	}
+}
+
+// patienceMax is when the operator interrupts a command that goes on and on.
+const patienceMax = 40 * time.Second
+
+// outcomeOf reads an exit status as a script would.
+func outcomeOf(a answer) outcome {
+	var e client.CommandError
+	_ = json.Unmarshal([]byte(a.stderr[strings.LastIndex(a.stderr, "\n")+1:]), &e) // without a code, a failure has had no effect
+	switch {
+	case a.status == term.ExitOK:
+		return done
+	case e.Code == client.CodeTimeout || e.Code == client.CodeIncomplete:
+		return unknown
+	}
+	return refused
+}
+
+// typeOrder types a command. At most two run at once, so that a name cannot change hands under a third.
+func (t *trial) typeOrder(k kind, s *scene) {
+	if len(t.typing) > 1 {
+		t.awaitOrders()
+	}
+	o := k.command(t, s)
+	if o == nil {
+		t.tracef("skipped")
+		return
+	}
+	t.typist, o.mayBeWrong = s.m, t.retiring != nil
+	o.mustWork = o.mustWork && t.quiet && s.how != beside && s.how != interrupted && s.m.process() != nil
+	patience := patienceMax
+	if s.how == interrupted {
+		patience = time.Duration(math.Exp(s.rng.Float64()*math.Log(2000)) * float64(time.Millisecond))
+	}
+	typing := new(sync.WaitGroup)
+	t.typing = append(t.typing, typing)
+	typing.Go(func() {
+		t.attempt(s, o, patience)
+		if s.how == repeated && !o.once {
+			o.mustWork = false
+			t.attempt(s, o, patience)
+		}
+		if o.finally != nil {
+			t.with(o.finally)
+		}
+	})
+	if s.how != beside {
+		t.awaitOrders()
+	}
+}
+
+func (t *trial) awaitOrders() {
+	for _, typing := range t.typing {
+		typing.Wait()
+	}
+	t.typing = nil
+}
+
+// attempt runs a command once, and tells the ledger and the table of meetings.
+func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
+	var end func(outcome, answer)
+	var faults []string
+	t.with(func() {
+		if o.begin != nil {
+			end = o.begin()
+		}
+		for _, f := range t.active {
+			faults = append(faults, f.kind)
+		}
+		faults = append(faults, s.how)
+		t.watching[&faults] = true
+		if o.hurried {
+			t.hurryUp(true)
+		}
+	})
+	a, result := t.typeLine(s.m, o.line, patience)
+	t.with(func() {
+		if end != nil {
+			end(result, a)
+		}
+		if o.hurried {
+			t.hurryUp(false)
+		}
+		delete(t.watching, &faults)
+		t.unsure = t.unsure || result == unknown
+	})
+	t.met.typed(s.do, slices.Compact(slices.Sorted(slices.Values(faults))), result)
+	if a.status == term.ExitUsage && !o.mayBeWrong || o.mustWork && result != done {
+		t.errorf("`%s` has failed for no reason: %s", o.line, a.stderr)
+	}
+}
+
+// typeLine types a command with --json, and interrupts it after patience.
+func (t *trial) typeLine(m *machine, line string, patience time.Duration) (answer, outcome) {
+	ctx, cancel := context.WithCancel(t.ctx)
+	defer cancel()
+	ctrlC := time.AfterFunc(patience, cancel)
+	t.tracef("%s$ %s", m.name, line)
+	a := m.shell(ctx, line+" --json")
+	result := outcomeOf(a)
+	if !ctrlC.Stop() && result != done {
+		result = unknown
+	}
+	t.tracef("%s$ %s: %s, status %d. %s", m.name, line, result, a.status, a.stderr)
+	return a, result
+}

@@ -1,0 +1,183 @@
+package bubble
+
+import (
+	"flag"
+	"fmt"
+	"io"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A plan is all that a fleet does: its cluster, and a list of actions. It is drawn from a seed, or read from a script:
+//
+//	cluster seed=7 servers=5 drives=2 limit=2 delay=2ms
+//	create with=3
+//	calm
+//	isolate at=master for=8s
+//	rollback after=20ms at=victim how=interrupted n=17
+//
+// An action that does not fit the state of the cluster is skipped, so any part of a plan is a plan.
+type plan struct {
+	setup
+	actions []action
+}
+
+// setup describes the cluster.
+type setup struct {
+	seed    uint64
+	servers int           // that hold volumes
+	doors   int           // further servers, which hold none
+	drives  int           // of each server; 0: its images lie in the data directory
+	limit   int           // of the moves in the cluster
+	delay   time.Duration // of the network, at most
+	archive bool
+	files   bool // the servers use real files
+	large   bool // volumes take several chunks of a copy
+	lone    bool // there is one volume and no snapshot, so a journal can hang; see fleet.mayHang
+}
+
+// action is a fault, a command or a wait.
+type action struct {
+	do     string        // a key of kinds
+	after  time.Duration // since the previous action
+	at     string        // a server's name or part; see trial.server
+	volume int           // an index into the trial's volumes, modulo their number; -1 is the newest
+	with   string        // one of the kind's variants
+	how    string        // one of manners, for a command
+	lasts  time.Duration // of a fault; 0: until the next calm
+	n      int           // decides all further choices
+}
+
+// The manners in which a command is typed. Without one, the next action waits for the command's end.
+const (
+	beside      = "beside"      // the next action begins meanwhile
+	interrupted = "interrupted" // by Ctrl-C
+	repeated    = "repeated"    // at once, whatever its outcome was
+)
+
+var manners = []string{"", "", "", interrupted, repeated}
+
+// kind is one sort of action. It has one of the three functions.
+type kind struct {
+	fault    func(*trial, *scene) (undo func()) // nil: it was skipped
+	command  func(*trial, *scene) *order        // likewise
+	wait     func(*trial, *scene)
+	variants []string
+	needs    func(*setup) bool // nil: any cluster will do
+	judged   bool              // the oracle of healing knows this fault
+}
+
+// kinds is filled in init, because its functions refer to it.
+var kinds = map[string]kind{}
+
+func (s *setup) fields() *flag.FlagSet {
+	f := flag.NewFlagSet("cluster", flag.ContinueOnError)
+	f.Uint64Var(&s.seed, "seed", 0, "")
+	f.IntVar(&s.servers, "servers", 0, "")
+	f.IntVar(&s.doors, "doors", 0, "")
+	f.IntVar(&s.drives, "drives", 0, "")
+	f.IntVar(&s.limit, "limit", 0, "")
+	f.DurationVar(&s.delay, "delay", 0, "")
+	f.BoolVar(&s.archive, "archive", false, "")
+	f.BoolVar(&s.files, "files", false, "")
+	f.BoolVar(&s.large, "large", false, "")
+	f.BoolVar(&s.lone, "lone", false, "")
+	return f
+}
+
+func (a *action) fields() *flag.FlagSet {
+	f := flag.NewFlagSet("action", flag.ContinueOnError)
+	f.DurationVar(&a.after, "after", 0, "")
+	f.StringVar(&a.at, "at", "", "")
+	f.IntVar(&a.volume, "volume", 0, "")
+	f.StringVar(&a.with, "with", "", "")
+	f.StringVar(&a.how, "how", "", "")
+	f.DurationVar(&a.lasts, "for", 0, "")
+	f.IntVar(&a.n, "n", 0, "")
+	return f
+}
+
+// spell returns a line of a script, without the fields that are zero.
+func spell(word string, f *flag.FlagSet) string {
+	f.VisitAll(func(field *flag.Flag) {
+		if value := field.Value.String(); value != field.DefValue {
+			word += " " + field.Name + "=" + value
+		}
+	})
+	return word
+}
+
+func (a action) String() string {
+	var shown action
+	f := shown.fields() // this clears them
+	shown = a
+	return spell(a.do, f)
+}
+
+func (p *plan) String() string {
+	var shown setup
+	f := shown.fields()
+	shown = p.setup
+	lines := []string{spell("cluster", f)}
+	for _, a := range p.actions {
+		lines = append(lines, a.String())
+	}
+	return strings.Join(lines, "\n") + "\n"
+}
+
+// parsePlan reads a script. A # begins a comment.
+func parsePlan(script string) (*plan, error) {
+	p := &plan{}
+	for i, line := range strings.Split(script, "\n") {
+		line, _, _ = strings.Cut(line, "#")
+		words := strings.Fields(line)
+		if len(words) == 0 {
+			continue
+		}
+		if err := p.add(words[0], words[1:]); err != nil {
+			return nil, fmt.Errorf("line %d: %w", i+1, err)
+		}
+	}
+	if p.servers == 0 {
+		return nil, fmt.Errorf("the script has no line `cluster servers=N`")
+	}
+	return p, nil
+}
+
+func (p *plan) add(word string, fields []string) error {
+	if word == "cluster" {
+		return setFields(p.setup.fields(), fields)
+	}
+	if _, ok := kinds[word]; !ok {
+		return fmt.Errorf("there is no action %q", word)
+	}
+	p.actions = append(p.actions, action{do: word})
+	return setFields(p.actions[len(p.actions)-1].fields(), fields)
+}
+
+func setFields(f *flag.FlagSet, fields []string) error {
+	f.SetOutput(io.Discard)
+	for _, field := range fields {
+		name, value, _ := strings.Cut(field, "=")
+		if err := f.Set(name, value); err != nil {
+			return fmt.Errorf("%s: %w", field, err)
+		}
+	}
+	return nil
+}
+
+func TestPlanSurvivesItsScript(t *testing.T) {
+	for _, pr := range profiles {
+		want := pr.draw(seedOf())
+		if got, err := parsePlan(want.String()); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v, %v; want %v", pr.name, got, err, want)
+		}
+	}
+	for _, script := range []string{"", "cluster servers=3\ndance", "cluster servers=3\ncrash for=long", "cluster servers=3 colour=red"} {
+		if _, err := parsePlan(script); err == nil {
+			t.Errorf("%q is accepted", script)
+		}
+	}
+}

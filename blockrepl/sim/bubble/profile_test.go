@@ -1,0 +1,170 @@
+package bubble
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+)
+
+// profile is a way to draw plans. A seed switches a random part of its commands and faults on, so that rare pairs meet.
+type profile struct {
+	name             string
+	quick            int               // plans that run without -fleets
+	cluster          func(d *dealer)   // changes the setup, and creates the first volumes
+	commands, faults string            // those that it may use; "": all
+	motifs           []func(d *dealer) // each round consists of a few
+}
+
+var profiles = []profile{
+	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair}},
+	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
+		faults: "isolate freeze crash", motifs: []func(*dealer){cutOffMidway, cutOffMidway, hitMidway, twoAtOnce}},
+	{name: "space", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("3") }, commands: "snapshot hold", faults: "shrink fill", motifs: []func(*dealer){soleFault, underFault}},
+	{name: "clocks", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("history") }, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, underFault}},
+	{name: "files", quick: 1, cluster: func(d *dealer) { d.files = true; d.size(3, 0, 0).create("3") }, motifs: []func(*dealer){unlinked, underFault}},
+	{name: "heal", quick: 1, cluster: healingCluster, commands: "drain snapshot snapshot-remove", faults: "crash stop crash-loop fill hang", motifs: []func(*dealer){lostMember}},
+	{name: "disks", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 3).create("ssd3", "3", "3", "2") },
+		commands: "disk-drain undrain balance snapshot", faults: "drive new-disk crash-in", motifs: []func(*dealer){failingDrive, failingDrive, movingDisk, underFault, lastGoodCopy}},
+	{name: "follow", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create(d.oneOf("2", "3")) }, motifs: []func(*dealer){followedWriter}},
+	{name: "names", quick: 1, cluster: func(d *dealer) { d.size([]int{3, 5, 6}[d.IntN(3)], 0, 0).create(d.oneOf("3", "1")) },
+		commands: "create remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, forgottenName, namesakes}},
+	{name: "rot", quick: 1, cluster: func(d *dealer) { d.size(5, 0, 0).create("3") },
+		commands: "drain scrub", faults: "rot rot-file doom crash", motifs: []func(*dealer){rotting, rotting, lastGoodCopy}},
+	{name: "groups", quick: 1, cluster: func(d *dealer) { d.size(4, 0, 0).slow().create("3", "3", "3") },
+		commands: "group promote", faults: "crash isolate reset freeze", motifs: []func(*dealer){hitMidway, hitMidway, twoAtOnce}},
+	{name: "doors", quick: 1, cluster: func(d *dealer) { d.size(4, 2, 0).create("3", d.oneOf("1", "3"), "3", "3") },
+		commands: "drain", faults: "freeze isolate crash", motifs: []func(*dealer){troubledDoor, troubledDoor, troubledDoor, missedMove}},
+	{name: "refills", quick: 1, cluster: func(d *dealer) { d.large = true; d.size(3, 0, 0).slow().create("3") },
+		commands: "clone rollback", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitRefill, twoAtOnce}},
+}
+
+// dealer draws a plan.
+type dealer struct {
+	*rand.Rand
+	plan
+	commands, faults []string // that are switched on
+	volume           int      // of the present motif
+}
+
+func (pr *profile) draw(seed uint64) *plan {
+	d := &dealer{Rand: generator(seed, pr.name)}
+	d.seed, d.limit, d.delay = seed, 1+d.IntN(3), []time.Duration{time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond}[d.IntN(3)]
+	pr.cluster(d)
+	d.commands, d.faults = d.swarm(pr.commands, func(k kind) bool { return k.command != nil }), d.swarm(pr.faults, func(k kind) bool { return k.fault != nil })
+	d.add(action{do: "calm"})
+	for range 3 {
+		d.prepare()
+		for range 1 + d.IntN(3) {
+			d.volume = d.IntN(6)
+			pr.motifs[d.IntN(len(pr.motifs))](d)
+		}
+		d.add(action{do: "calm", after: d.about(2 * time.Second)})
+	}
+	return &d.plan
+}
+
+// swarm returns a random part of the named kinds that suit the cluster.
+func (d *dealer) swarm(names string, is func(kind) bool) []string {
+	list, share := strings.Fields(names), 0.75
+	if names == "" {
+		list, share = slices.Sorted(maps.Keys(kinds)), 0.1+0.4*d.Float64()
+	}
+	list = slices.DeleteFunc(list, func(name string) bool { return !is(kinds[name]) || !d.suits(name) })
+	d.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	return list[:1+int(share*float64(len(list)))]
+}
+
+func (s *setup) suits(name string) bool {
+	return kinds[name].needs == nil || kinds[name].needs(s)
+}
+
+func (d *dealer) oneOf(list ...string) string { return list[d.IntN(len(list))] }
+
+// about returns a duration with that mean.
+func (d *dealer) about(mean time.Duration) time.Duration {
+	return time.Millisecond + time.Duration(d.ExpFloat64()*float64(mean)).Round(time.Millisecond)
+}
+
+// add appends an action if it suits the cluster, and draws what it leaves open.
+func (d *dealer) add(a action) {
+	if !d.suits(a.do) {
+		return
+	}
+	if k := kinds[a.do]; a.do != "calm" {
+		a.volume, a.n = d.volume, d.IntN(1000)
+		if a.with == "" && k.variants != nil {
+			a.with = d.oneOf(k.variants...)
+		}
+	}
+	d.actions = append(d.actions, a)
+}
+
+func (d *dealer) command() string { return d.oneOf(d.commands...) }
+func (d *dealer) fault() string   { return d.oneOf(d.faults...) }
+func (d *dealer) anyone() string  { return d.oneOf("", "master", "master", "slave", "door") }
+
+func (d *dealer) size(servers, doors, drives int) *dealer {
+	d.servers, d.doors, d.drives = servers, doors, drives
+	return d
+}
+
+// slow makes commands last long enough to be hit.
+func (d *dealer) slow() *dealer {
+	d.delay = 20 * time.Millisecond
+	return d
+}
+
+// create creates volumes whose clients have one habit after another.
+func (d *dealer) create(shapes ...string) {
+	first := d.IntN(int(habits))
+	if d.doors > 0 {
+		first = 0
+	}
+	for i, shape := range shapes {
+		d.actions = append(d.actions, action{do: "create", with: shape, n: first + i})
+	}
+}
+
+// prepare adds the commands without which those that are switched on would find nothing to do.
+func (d *dealer) prepare() {
+	for _, need := range [][]string{
+		{"snapshot", "snapshot-remove", "hold", "release", "rollback", "clone"},
+		{"backup-wait", "backup-drill", "backup-restore"},
+		{"member-add", "member-remove"},
+		{"drain", "undrain"},
+		{"create", "remove", "undelete"},
+		{"remove", "undelete"},
+	} {
+		if slices.ContainsFunc(need[1:], func(name string) bool { return slices.Contains(d.commands, name) }) {
+			for d.volume = range map[bool]int{true: 2, false: 1}[need[0] == "snapshot" || need[0] == "backup-wait"] {
+				d.add(action{do: need[0], after: d.about(time.Second)})
+			}
+		}
+	}
+}
+
+func anyCluster(d *dealer) {
+	d.size(3+d.IntN(4), d.IntN(5)/3*(1+d.IntN(2)), d.IntN(2)*(2+d.IntN(2)))
+	d.archive, d.lone = d.IntN(3) == 0, d.IntN(10) == 0
+	d.create("3")
+	for range 2 {
+		if !d.lone && d.IntN(3) > 0 {
+			d.actions = append(d.actions, action{do: "create", with: d.oneOf(kinds["create"].variants...), n: d.IntN(1000)})
+		}
+	}
+}
+
+// healingCluster has eight servers, or so few that witnesses and former copies occupy those that fit.
+func healingCluster(d *dealer) {
+	d.size([]int{8, 4, 5}[d.IntN(3)], 0, 0)
+	d.delay, d.lone = time.Millisecond, d.servers < 8 && d.IntN(2) == 0
+	for range map[bool]int{true: 1, false: 3 + d.servers/8*2}[d.lone] {
+		if d.servers < 8 {
+			d.create(d.oneOf("2", "3", "ssd2", "ssd2", "ssd3", "ssd3"))
+		} else {
+			d.create(d.oneOf("2", "3"))
+		}
+	}
+}
