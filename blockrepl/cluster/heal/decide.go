@@ -187,7 +187,7 @@ func (f *Facts) due(m roster.Member) Decision {
 	case d.Action == Start:
 	case f.Members[m.ID].Draining:
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: m.ID.String() + " is being drained"}
-	case f.Members[m.ID].Leaving && m.Role != roster.Witness:
+	case f.Members[m.ID].Leaving: // also a witness, which keeps its image if it was a copy
 		d = Decision{Action: Start, Move: roster.Move{From: m.ID, Cause: roster.Drain}, Rank: RankPlanned, Why: "the disk of " + m.ID.String() + " is being drained"}
 		if f.Members[m.ID].Trouble == Failed && !f.Roster.HasInSync(m.ID) {
 			d.Move.Cause, d.Rank = roster.Heal, RankDegraded
