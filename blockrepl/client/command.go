@@ -140,6 +140,8 @@ type SetRequest struct {
 	BandwidthBytes    *int64  `json:"bandwidth_bytes,omitempty"`
 	// Follow is master, copy or off. Any of them also ends the effect of an earlier Promote.
 	Follow string `json:"follow,omitempty"`
+	// DryRun runs the checks, and reports the options as they would be. Servers of 0.3.0 reject it.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 // Settings holds the options of a volume's periodic work, and the limits of its clients.

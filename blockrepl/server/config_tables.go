@@ -6,13 +6,16 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -215,6 +218,7 @@ func (s *Server) UseTables(ctx context.Context, volumes, unlisted []volume.Optio
 	if err := s.lifecycle.ListOnly(ctx, names); err != nil {
 		problems = append(problems, err)
 	}
+	s.createPlaced()
 	for _, o := range volumes {
 		if v := s.Volume(o.Name); v != nil && v.Name() == o.Name {
 			continue
@@ -226,6 +230,29 @@ func (s *Server) UseTables(ctx context.Context, volumes, unlisted []volume.Optio
 		added = append(added, o.Name)
 	}
 	return added, problems
+}
+
+// createPlaced creates the volumes of the tables that name no servers, in the background. It retries until that
+// succeeds or the configuration is reloaded.
+func (s *Server) createPlaced() {
+	current := s.tables.Load()
+	for _, o := range current.unlisted {
+		if len(o.Servers) > 0 {
+			continue
+		}
+		s.Go(func(ctx context.Context) {
+			retry := backoff.Between(s.opt.PeerTimeout/4, 16*s.opt.PeerTimeout)
+			for failures := 1; s.tables.Load() == current; failures++ {
+				err := s.CreateOnce(ctx, o)
+				if err == nil || !clock.Sleep(ctx, retry.After(failures)+time.Duration(s.opt.Rand()%uint64(retry.Min))) { // servers that try together refuse each other
+					return
+				}
+				if failures == 3 {
+					s.opt.Logger.Warn("a volume of the configuration cannot be created yet; retrying", "volume", o.Name, "err", err)
+				}
+			}
+		})
+	}
 }
 
 func (s *Server) addTable(o volume.Options) error {

@@ -156,6 +156,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.Go(s.clocks.Run)
 	s.lifecycle.Start()
 	s.storage.Start()
+	s.createPlaced()
 	s.Go(s.healer.Run)
 	s.Go(s.follower.Run)
 	s.Go(s.membership.Run)

@@ -62,6 +62,7 @@ func (v *Options) WithDefaults(dataDir string) Options {
 	o := *v
 	o.OnDegraded = cmp.Or(o.OnDegraded, roster.Suspend)
 	o.Keep = cmp.Or(o.Keep, DefaultKeep)
+	o.Placement.HealAfter = max(0, o.Placement.HealAfter)
 	o.Image = cmp.Or(o.Image, datadir.ImageFile(dataDir, o.Name))
 	return o
 }

@@ -124,7 +124,7 @@ var layers = map[string][]string{
 	"cmd/blockrepl/term":     {"blockrepl/base/units"},
 
 	"cmd/blockrepl/loopback":         {},
-	"cmd/blockrepl/redact":           {"cmd/blockrepl/config"},
+	"cmd/blockrepl/redact":           {"blockrepl/base/option", "cmd/blockrepl/config"},
 	"cmd/blockrepl/limited":          {"nbd", "journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/directory", "blockrepl/front/door", "cmd/blockrepl/cert"},
 	"cmd/blockrepl/internal/cmdtest": {"journal/record", "blockrepl/", "cmd/blockrepl/cert"},
 }

@@ -215,7 +215,7 @@ type yesNo struct{}
 
 func (yesNo) parse(text string) (any, string, error) {
 	switch strings.ToLower(text) {
-	case "yes", "y", "true", "t", "on", "1", "":
+	case "yes", "y", "true", "t", "on", "1":
 		return true, "", nil
 	case "no", "n", "false", "f", Off, "0":
 		return false, "", nil

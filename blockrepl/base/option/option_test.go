@@ -47,7 +47,7 @@ func TestValuesAreReadAsPeopleTypeThem(t *testing.T) {
 		"on_degraded=majority":        {"on-degraded=Majority"},
 		"follow=off":                  {"follow=no"},
 		"keep=1GiB":                   {"keep=1g"},
-		"shared=yes":                  {"shared", "shared=True"},
+		"shared=yes":                  {"shared=1", "shared=True"},
 		"label=off":                   {"label="},
 		"label=a=b, c":                nil,
 	} {
@@ -93,6 +93,13 @@ func TestInvalidValuesAreRefusedByName(t *testing.T) {
 		if v := Of(&q); v.Check() == nil {
 			t.Errorf("the request %v is accepted", v)
 		}
+	}
+}
+
+func TestListsThatAShellHasSplitAreJoined(t *testing.T) {
+	got := JoinLists(strings.Fields("snapshots=hourly:24, daily:7, weekly:4 tags=ssd, iops=2k shared"))
+	if want := []string{"snapshots=hourly:24,daily:7,weekly:4", "tags=ssd,", "iops=2k", "shared"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

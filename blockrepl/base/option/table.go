@@ -27,8 +27,8 @@ type Option struct {
 	Default string   // a value, or a description if it depends on other options
 	Change  Change
 
-	// Late options are set only when a clone, import or restore has filled the volume. They would keep or slow down
-	// the filling.
+	// Late options are set only when a clone, import or restore has filled the volume. Most would keep or slow down
+	// the filling, and none is needed for it.
 	Late bool
 	// Archived options are stored in a backup. They fit any cluster, so they never prevent a restore.
 	Archived bool
@@ -88,12 +88,6 @@ var All = []*Option{{
 	Name: Copies, Arg: "N", Default: "3", Change: ByMember, field: "copies", kind: copies{},
 	Help: "The number of servers that are chosen for copies. Two copies also get a witness.",
 }, {
-	Name: Tags, Aliases: []string{"tag"}, Arg: "TAGS", Default: Off, Change: BySet, field: "tags", kind: tags{},
-	Help: "Copies go only to servers with all of these tags, such as ssd,fast.",
-}, {
-	Name: Apart, Arg: "LABEL", Default: Off, Change: BySet, field: "apart", kind: placeLabel{},
-	Help: "No two members share this label of place, such as zone or rack.",
-}, {
 	Name: Servers, Arg: "IDS", Default: "chosen automatically", Change: ByMember, field: "servers", kind: servers{},
 	Help: "Each of these servers holds a copy, such as a,b,c. The first is the master.",
 }, {
@@ -108,14 +102,6 @@ var All = []*Option{{
 	Help: "The response to a silent server. suspend: writes wait for it. continue: the master writes alone. " +
 		"majority: the others continue while more than half of them answer, and replace a silent master.",
 }, {
-	Name: HealAfter, Arg: "TIME", Default: "1h; off with servers or image", Change: BySet, field: "heal_after_seconds",
-	kind: period{least: time.Second, most: roster.HealAfterMax, example: "30m or 7d", zeroMisleads: true},
-	Help: "A member that is away or out of sync for this long is replaced, such as 30m.",
-}, {
-	Name: Follow, Arg: "WHAT", Default: "master; off with servers", Change: BySet, field: "follow", kind: choice{"master", "copy", Off},
-	Help: "master: the server at which the only writer has stayed for 30 s becomes the master. " +
-		"copy: after 10 minutes it also gets a copy, if it has none.",
-}, {
 	Name: Keep, Arg: "SIZE", Default: "4GiB", Change: BySet, Archived: true, field: "keep_bytes", kind: size{},
 	Help: "This much of the newest writes is kept for servers that are away. Beyond it they are resynced.",
 }, {
@@ -126,9 +112,13 @@ var All = []*Option{{
 	Name: Snapshots, Aliases: []string{"bookmarks"}, Arg: "SCHEDULE", Default: Off, Change: BySet, Late: true, Archived: true, field: "bookmarks", kind: plan{},
 	Help: "Snapshots are taken by the clock, and this many are kept, such as hourly:24,daily:7,weekly:4,monthly:12.",
 }, {
-	Name: ScrubEvery, Arg: "TIME", Default: "30d", Change: BySet, Archived: true, field: "scrub_every_seconds",
+	Name: ScrubEvery, Arg: "TIME", Default: "30d", Change: BySet, Late: true, Archived: true, field: "scrub_every_seconds",
 	kind: period{least: time.Second, most: leapYear, example: "7d", monthsLikely: true},
 	Help: "Each copy reads and checks all its data once in this period, such as 7d.",
+}, {
+	Name: Follow, Arg: "WHAT", Default: "master; off with servers", Change: BySet, field: "follow", kind: choice{"master", "copy", Off},
+	Help: "master: the server at which the only writer has stayed for 30 s becomes the master. " +
+		"copy: after 10 minutes it also gets a copy, if it has none.",
 }, {
 	Name: IOPS, Arg: "N", Default: Off, Change: BySet, Late: true, Archived: true, field: "iops", kind: requests{},
 	Help: "All clients together may make this many requests per second, such as 2000 or 2k.",
@@ -136,7 +126,17 @@ var All = []*Option{{
 	Name: Bandwidth, Arg: "SIZE", Default: Off, Change: BySet, Late: true, Archived: true, field: "bandwidth_bytes", kind: rate{},
 	Help: "All clients together may read and write this much per second, such as 100MiB or 1Gbit.",
 }, {
-	Name: Label, Arg: "TEXT", Default: Off, Change: BySet, Archived: true, field: "label", kind: label{},
+	Name: HealAfter, Arg: "TIME", Default: "1h; off with servers or image", Change: BySet, field: "heal_after_seconds",
+	kind: period{least: time.Second, most: roster.HealAfterMax, example: "30m or 7d", zeroMisleads: true},
+	Help: "A member that is away or out of sync for this long is replaced, such as 30m.",
+}, {
+	Name: Tags, Aliases: []string{"tag"}, Arg: "TAGS", Default: Off, Change: BySet, field: "tags", kind: tags{},
+	Help: "Copies go only to servers with all of these tags, such as ssd,fast.",
+}, {
+	Name: Apart, Arg: "LABEL", Default: Off, Change: BySet, field: "apart", kind: placeLabel{},
+	Help: "No two members share this label of place, such as zone or rack.",
+}, {
+	Name: Label, Arg: "TEXT", Default: Off, Change: BySet, Late: true, Archived: true, field: "label", kind: label{},
 	Help: "A note of at most 128 bytes on the volume's purpose. The status, the page and the metrics show it.",
 }, {
 	Name: Shared, Default: "no", Archived: true, field: "shared", kind: yesNo{},
@@ -173,6 +173,9 @@ func Settable(o *Option) bool { return o.Change == BySet }
 
 // IsLate selects the options that are set after a volume has been filled.
 func IsLate(o *Option) bool { return o.Late }
+
+// IsEarly selects the options that a volume needs before it is filled. Servers of 0.3.0 take all of them at its creation.
+func IsEarly(o *Option) bool { return !o.Late }
 
 // Except selects all options but the named ones.
 func Except(names ...string) Filter {

@@ -44,6 +44,18 @@ func (in *Input) Add(name, text string) error {
 	return nil
 }
 
+// JoinLists rejoins the KEY=VALUE words that a shell has split after a comma, as in snapshots=hourly:24, daily:7.
+func JoinLists(words []string) (joined []string) {
+	for _, word := range words {
+		if last := len(joined) - 1; last >= 0 && strings.HasSuffix(joined[last], ",") && !strings.Contains(word, "=") {
+			joined[last] += word
+		} else {
+			joined = append(joined, word)
+		}
+	}
+	return joined
+}
+
 // Check validates values that came from a request or an archive, not from Input.
 func (v Values) Check() error {
 	for name := range v {
@@ -63,11 +75,14 @@ func (v Values) Check() error {
 
 // CheckMembers returns an error if v both names the servers of a new volume and asks for them to be chosen.
 func (v Values) CheckMembers() error {
-	if v.isOn(Servers) && (v.isOn(Copies) || v.isOn(Tags) || v.isOn(Apart)) {
+	if v.isOn(Servers) && v.ChoosesServers() {
 		return errors.New("either name the servers, or have them chosen by copies, tags and apart")
 	}
 	return nil
 }
+
+// ChoosesServers reports whether v says how the servers of a new volume are to be chosen.
+func (v Values) ChoosesServers() bool { return v.isOn(Copies) || v.isOn(Tags) || v.isOn(Apart) }
 
 func (v Values) isOn(name string) bool { return v[name] != "" && v[name] != Off }
 
@@ -113,6 +128,17 @@ func (v Values) Words() (words []string) {
 		}
 	}
 	return words
+}
+
+// Command returns the command line that gives a volume these values.
+func (v Values) Command(volume string) string {
+	words := v.Words()
+	for i, word := range words {
+		if strings.HasPrefix(word, Label+"=") { // the only value that can hold a shell's special characters
+			words[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+	}
+	return "blockrepl " + string(BySet) + " " + volume + " " + strings.Join(words, " ")
 }
 
 // String formats the values for a report: "history 24h, iops 2000".

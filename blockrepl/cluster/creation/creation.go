@@ -81,6 +81,9 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 		o.OnDegraded = policyFor(&o)
 	}
 	o = o.WithDefaults(c.Host.DataDir)
+	if o.History > 0 { // so that the master starts it even if this server dies first
+		o.Template.Settings = o.Template.Settings.With(roster.KeyHistory, o.History.String())
+	}
 	e := c.Host.EntryOf(&o)
 	e.Placement, e.Absent, e.Template = o.Placement, o.Absent, o.Template
 	if err := c.Lifecycle.Muster(ctx, &e); err != nil {

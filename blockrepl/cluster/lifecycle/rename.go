@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -71,7 +72,7 @@ func (l *Volumes) rename(ctx context.Context, q order) error {
 		return err
 	}
 	d.Also = append(slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return name == q.To }), d.Name)
-	d.Change, d.Name = d.Change+1, q.To
+	d.Change, d.Name, d.Table = d.Change+1, q.To, cmp.Or(d.Table, d.Name)
 	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
 	if err := l.agree(ctx, d, q.Force); err != nil {
 		release()

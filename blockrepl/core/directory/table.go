@@ -164,6 +164,20 @@ func (t *Table) Holders(name string) (list []Volume) {
 	return list
 }
 
+// Former returns a volume that had a name and has given it up, by a removal or a rename. A living one comes first.
+func (t *Table) Former(name string) (former Volume, found bool) {
+	for e := range t.All() {
+		v := e.Volume
+		if v == nil || v.Change == 0 || v.State == New || v.State == Living && v.Name == name {
+			continue
+		}
+		if (v.Name == name || v.Table == name) && former.State != Living {
+			former, found = *v, true
+		}
+	}
+	return former, found
+}
+
 // Removals returns the volumes that were removed under a name, deleted ones included, the highest Removal first.
 func (t *Table) Removals(name string) (list []Volume) {
 	for e := range t.All() {

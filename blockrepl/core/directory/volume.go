@@ -19,7 +19,8 @@ type Volume struct {
 	Naming
 	Size int64 `json:"size,omitempty"` // bytes; the larger wins, since no volume shrinks
 	Seats
-	// Table is the name in the [[volume]] table that created it, or "". It outlasts a rename (rule N8).
+	// Table is its first name if a [[volume]] table has created it, or if it was renamed. No table creates another
+	// volume of that name (rule N8).
 	Table string `json:"table,omitempty"`
 	// Removal orders the removals under one name: it exceeds that of each namesake which was removed earlier. The
 	// larger wins. It is 0 if the volume was never removed, or by a server of 0.3.0.

@@ -225,7 +225,8 @@ type SetOptions struct {
 	Tags, Apart *string
 	Settings    roster.Settings // changes, for Settings.Apply
 	// Seen, if not nil, holds the settings on which the decision was based. The command fails if they have changed.
-	Seen *roster.Settings
+	Seen   *roster.Settings
+	DryRun bool // only check that the change could be made
 }
 
 // Move starts replacing a member or, if Start is zero, cancels the replacement in progress.

@@ -29,11 +29,7 @@ func (r *Replica) setOptions(ev SetOptions) {
 		r.refuse(ev.ID, health.Reason{Why: health.WhyFewVoters, Seq: record.Seq(r.hard.State.Lasting())})
 		return
 	}
-	next := r.hard.State.Roster
-	next.OnDegraded, next.Keep = cmp.Or(ev.OnDegraded, next.OnDegraded), cmp.Or(ev.Keep, next.Keep)
-	next.HealAfter = *cmp.Or(ev.HealAfter, &next.HealAfter)
-	next.Tags, next.Apart = *cmp.Or(ev.Tags, &next.Tags), *cmp.Or(ev.Apart, &next.Apart)
-	next.Settings = next.Settings.Apply(ev.Settings)
+	next := ev.Applied(r.hard.State.Roster)
 	if next.Options == r.hard.State.Options && next.Placement == r.hard.State.Placement {
 		r.result(Result{ID: ev.ID})
 		return
@@ -46,7 +42,18 @@ func (r *Replica) setOptions(ev SetOptions) {
 	}
 	if have, need := r.canAccept(&next); have < need {
 		r.refuse(ev.ID, health.VotesOf(&next, have, need))
+	} else if ev.DryRun {
+		r.result(Result{ID: ev.ID})
 	} else if r.propose(next, ev.ID) != nil {
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 	}
+}
+
+// Applied returns next with the options of ev.
+func (ev *SetOptions) Applied(next roster.Roster) roster.Roster {
+	next.OnDegraded, next.Keep = cmp.Or(ev.OnDegraded, next.OnDegraded), cmp.Or(ev.Keep, next.Keep)
+	next.HealAfter = *cmp.Or(ev.HealAfter, &next.HealAfter)
+	next.Tags, next.Apart = *cmp.Or(ev.Tags, &next.Tags), *cmp.Or(ev.Apart, &next.Apart)
+	next.Settings = next.Settings.Apply(ev.Settings)
+	return next
 }

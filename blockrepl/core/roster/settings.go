@@ -17,14 +17,15 @@ const SettingsMax = 2048
 
 // The keys of Settings.
 const (
-	KeyScrubEvery = "scrub_every" // a time.Duration; 0s is off
-	KeySnapshots  = "bookmarks"   // a schedule.Plan
-	KeyIOPS       = "iops"        // requests per second, in decimal
-	KeyBandwidth  = "bandwidth"   // bytes per second, in decimal
-	KeyNames      = "names"       // the names that a renamed volume has kept; see package directory
-	KeyFollow     = "follow"      // a Follow other than FollowOff
-	KeyPromoted   = "promoted"    // the master that the operator chose; see package follow
-	KeyFetched    = "fetched"     // the servers that got a copy for their writer lately; see package follow
+	KeyScrubEvery = "scrub_every"   // a time.Duration; 0s is off
+	KeySnapshots  = "bookmarks"     // a schedule.Plan
+	KeyIOPS       = "iops"          // requests per second, in decimal
+	KeyBandwidth  = "bandwidth"     // bytes per second, in decimal
+	KeyHistory    = "first_history" // a time.Duration: the history that a new volume is to start; its log holds any later one
+	KeyNames      = "names"         // the names that a renamed volume has kept; see package directory
+	KeyFollow     = "follow"        // a Follow other than FollowOff
+	KeyPromoted   = "promoted"      // the master that the operator chose; see package follow
+	KeyFetched    = "fetched"       // the servers that got a copy for their writer lately; see package follow
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -60,7 +61,7 @@ func (s Settings) Apply(changes Settings) Settings {
 
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "=")
+	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
@@ -17,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -142,69 +139,6 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 		}
 	}
 	return out, nil
-}
-
-func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (out client.SetReport, err error) {
-	var policy roster.OnDegraded
-	if q.OnDegraded != "" {
-		if policy, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {
-			return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
-	}
-	if q.KeepBytes < 0 {
-		return out, fmt.Errorf("%w: keep of %d bytes", server.ErrBadRequest, q.KeepBytes)
-	}
-	change := replica.SetOptions{OnDegraded: policy, Keep: q.KeepBytes}
-	if err := setPlacement(&change, &q); err != nil {
-		return out, err
-	}
-	if change.Settings, err = parseSettings(&q); err != nil {
-		return out, err
-	}
-	if q.HistorySeconds != nil { // a bad value must not leave the other options changed
-		if err := timeline.CheckHistory(historyOf(*q.HistorySeconds)); err != nil {
-			return out, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
-	}
-	if q.HistorySeconds == nil || change != (replica.SetOptions{}) {
-		if _, err = v.Command(ctx, func(id uint64) replica.Event {
-			change.ID = id
-			return change
-		}); err != nil {
-			return out, err
-		}
-	}
-	if q.HistorySeconds != nil {
-		err := setHistory(ctx, v, *q.HistorySeconds)
-		if err != nil && change != (replica.SetOptions{}) {
-			return out, fmt.Errorf("%w: the other options are set; as for the history: %w", replica.ErrIncomplete, err)
-		}
-		if err != nil {
-			return out, err
-		}
-	}
-	out = client.SetReport{Volume: v.Name(), OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the status times out
-	if status, err := v.StatusSoon(ctx); err == nil {
-		out.OnDegraded, out.KeepBytes = status.Config.OnDegraded.String(), status.Config.Keep
-		out.Label = status.Config.Settings.Text(roster.KeyLabel)
-		out.Placement, out.Settings = placementOf(status.Config.Placement), settingsOf(status.Config.Settings)
-	}
-	out.HistorySeconds = q.HistorySeconds
-	if out.HistorySeconds == nil {
-		if h := v.Timeline().History(); h != nil {
-			out.HistorySeconds = &h.WantedSeconds
-		}
-	}
-	return out, nil
-}
-
-// setHistory sets the history's length.
-func setHistory(ctx context.Context, v *volume.Volume, seconds int64) error {
-	return v.Timeline().SetHistory(ctx, historyOf(seconds))
-}
-
-func historyOf(seconds int64) time.Duration {
-	return time.Duration(min(seconds, math.MaxInt64/int64(time.Second))) * time.Second
 }
 
 // resize first checks that every server can grow. Once the resize has a number it cannot be undone, and every

@@ -5,16 +5,10 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -67,50 +61,6 @@ func answerOrRefuse(w http.ResponseWriter, report any, err error) {
 	answer(w, report)
 }
 
-// parsePlacement validates placement options. A nil healAfter yields zero.
-func parsePlacement(healAfter *int64, tags []string, apart string) (p roster.Placement, err error) {
-	seconds := *cmp.Or(healAfter, new(int64))
-	if seconds < 0 || seconds > int64(roster.HealAfterMax.Seconds()) {
-		err = fmt.Errorf("heal_after of %d seconds: want at most a year, or off", seconds)
-	}
-	if err = cmp.Or(err, placement.CheckTags(tags)); err == nil && apart != "" {
-		err = placement.CheckWord("apart", apart)
-	}
-	if err != nil {
-		return p, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-	}
-	tags = slices.Compact(slices.Sorted(slices.Values(tags)))
-	return roster.Placement{HealAfter: time.Duration(seconds) * time.Second, Tags: strings.Join(tags, ","), Apart: apart}, nil
-}
-
-// createPlacement copies the placement options of q to o.
-func createPlacement(o *volume.Options, q *client.CreateRequest) (err error) {
-	switch {
-	case q.Copies < 0 || q.Copies > replica.MembersMax:
-		return fmt.Errorf("%w: %d copies: want 1 to %d", server.ErrBadRequest, q.Copies, replica.MembersMax)
-	case len(q.Servers) > 0 && (q.Copies != 0 || !q.Chosen && (len(q.Tags) > 0 || q.Apart != "")):
-		return fmt.Errorf("%w: either name the servers, or have them chosen by copies, tags and apart", server.ErrBadRequest)
-	}
-	o.Copies = q.Copies
-	if o.Placement, err = parsePlacement(q.HealAfterSeconds, q.Tags, q.Apart); q.HealAfterSeconds != nil {
-		o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
-	}
-	return err
-}
-
-// setPlacement copies the placement options of q to ev.
-func setPlacement(ev *replica.SetOptions, q *client.SetRequest) error {
-	p, err := parsePlacement(q.HealAfterSeconds, *cmp.Or(q.Tags, new([]string)), *cmp.Or(q.Apart, new(string)))
-	ev.Apart = q.Apart
-	if q.HealAfterSeconds != nil {
-		ev.HealAfter = &p.HealAfter
-	}
-	if q.Tags != nil {
-		ev.Tags = &p.Tags
-	}
-	return err
-}
-
 // checkNewMember returns an error if a server that is not yet a member could not stay one.
 func (d *API) checkNewMember(ctx context.Context, v *volume.Volume, id record.ServerID) error {
 	status, err := v.StatusSoon(ctx)
@@ -127,14 +77,6 @@ func (d *API) checkNotDraining(ids ...record.ServerID) error {
 		}
 	}
 	return nil
-}
-
-// placementOf returns nil if no option is set.
-func placementOf(p roster.Placement) *client.Placement {
-	if p == (roster.Placement{}) {
-		return nil
-	}
-	return &client.Placement{HealAfterSeconds: int64(p.HealAfter.Seconds()), Tags: placement.Split(p.Tags), Apart: p.Apart}
 }
 
 // move adds the replacement of a member to the explanation. The text omits exact times, so that status can

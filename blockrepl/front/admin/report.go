@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -180,10 +181,11 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 		st.Resync = v.Resyncing()
 	}
 	st.Archive, st.Bookmarks = v.Archived(), here.Snapshots
-	st.Settings, st.Limits = settingsOf(status.Config.Settings), v.Throttle().Status()
-	st.Label, st.Origin = status.Config.Settings.Text(roster.KeyLabel), status.Config.Settings.Text(roster.KeyOrigin)
+	options := option.Report(&status.Config.Roster)
+	st.Settings, st.Limits = options.Settings, v.Throttle().Status()
+	st.Label, st.Origin = options.Label, status.Config.Settings.Text(roster.KeyOrigin)
 	st.NotFollowing = d.server.Follower().Reason(status.Config.UUID)
-	st.Placement, st.Move = placementOf(status.Config.Placement), d.server.Healer().Status(&status)
+	st.Placement, st.Move = options.Placement, d.server.Healer().Status(&status)
 	there := st
 	words := diagnose(&there, &here, &status, away)
 	diagnose(&st, &here, &status, say)

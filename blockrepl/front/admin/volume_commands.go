@@ -4,22 +4,19 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -73,12 +70,9 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 
 func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out client.CreateReport, err error) {
 	name := t.name
-	o, err := volumeOptions(name, &q)
+	o, err := newOptions(name, &q)
 	if err == nil {
-		err = cmp.Or(createPlacement(&o, &q), d.checkNotDraining(slices.Concat(o.Servers, o.Witnesses, o.Async)...))
-	}
-	if err == nil {
-		_, err = parseSettings(&client.SetRequest{Bookmarks: &q.Bookmarks})
+		err = d.checkNotDraining(o.All()...)
 	}
 	if err == nil && q.DryRun {
 		o, err = d.server.PlanVolume(ctx, o, q.Force)
@@ -86,63 +80,17 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	} else if err == nil {
 		o, err = d.server.CreateVolume(ctx, o, q.Force)
 	}
+	if err == nil && !q.DryRun && o.History > 0 { // a master of 0.3.0 does not start it by itself, and a repeated command is refused
+		err = d.server.Finish(context.WithoutCancel(ctx), name, o.UUID, o.Servers, option.Values{option.History: units.Period(o.History)})
+	}
 	if err != nil {
 		return out, err
 	}
-	if q.HistorySeconds != 0 && !q.DryRun {
-		if err := d.startHistory(ctx, &o, q.HistorySeconds); err != nil {
-			return out, fmt.Errorf("volume %s is created, but keeps no history: %w; try again: blockrepl set %s history=%v", name, err, name, time.Duration(q.HistorySeconds)*time.Second)
-		}
-	}
-	if q.Bookmarks != "" && !q.DryRun {
-		if err := d.startSchedule(ctx, &o, q.Bookmarks); err != nil {
-			return out, fmt.Errorf("volume %s is created, but has no schedule: %w; try again: blockrepl set %s bookmarks=%s", name, err, name, q.Bookmarks)
-		}
-	}
 	return client.CreateReport{
 		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
-		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: placementOf(o.Placement),
+		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: option.PlacementOf(o.Placement),
 		Warning: o.Warning, Degraded: client.DegradedBy(names(roster.IDs(o.Absent))),
 	}, nil
-}
-
-// startHistory turns on a new volume's history, through its first server if this one has no copy.
-func (d *API) startHistory(ctx context.Context, o *volume.Options, seconds int64) error {
-	if v := d.server.VolumeByID(o.UUID); v != nil && v.State().HasCopy {
-		return setHistory(ctx, v, seconds)
-	}
-	_, err := server.SetRoute.On(o.Name, o.UUID).Command(ctx, d.server.Relay, o.Servers[0], client.SetRequest{HistorySeconds: &seconds})
-	return err
-}
-
-// volumeOptions validates a request and converts it to options.
-func volumeOptions(name string, q *client.CreateRequest) (o volume.Options, err error) {
-	o = volume.Options{Name: name, Size: q.SizeBytes, Keep: q.KeepBytes, Shared: q.Shared, Image: q.Image}
-	if err := o.SetServers(q.Servers, q.Witnesses, q.Async); err != nil {
-		return o, err
-	}
-	if err := timeline.CheckHistory(time.Duration(min(q.HistorySeconds, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
-		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-	}
-	limits, err := withLimits("", &q.IOPS, &q.BandwidthBytes)
-	if err != nil {
-		return o, err
-	}
-	o.Template.Settings = o.Template.Settings.Apply(limits)
-	if q.CloneOf != "" && (o.Template.Source.UnmarshalText([]byte(q.CloneOf)) != nil || !strings.HasSuffix(name, client.PartialSuffix)) {
-		return o, fmt.Errorf("%w: clone_of %q: want a uuid, and a volume whose name ends in %s", server.ErrBadRequest, q.CloneOf, client.PartialSuffix)
-	}
-	if q.Follow != "" {
-		if o.Follow, err = roster.ParseFollow(q.Follow); err != nil {
-			return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
-	}
-	if q.OnDegraded != "" {
-		if o.OnDegraded, err = roster.ParseOnDegraded(q.OnDegraded); err != nil {
-			return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
-	}
-	return o, nil
 }
 
 // removesHere reports whether this server takes a removal, which package lifecycle may still pass to the master.

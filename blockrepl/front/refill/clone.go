@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -137,14 +137,14 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 	if !copied && q.Local && c.roster != nil && slices.Contains(c.Bookmark.Servers, c.Servers[0]) {
 		var made bool
 		if made, err = c.fromDrafts(ctx, q.Force, report); made {
-			return c.CloneReport, c.finishDrafted(ctx)
+			return c.CloneReport, c.finishDrafted(ctx, q)
 		}
 	}
 	if !copied && err == nil {
 		err = c.fill(ctx, report)
 	}
 	if err == nil {
-		err = c.startHistory(ctx)
+		err = c.setOptions(ctx, q)
 	}
 	copied = err == nil
 	if copied {
@@ -216,30 +216,24 @@ func (c *clone) forgetLostName(ctx context.Context) {
 	}
 }
 
-// startHistory runs after the copy, because the history would otherwise keep every copied byte.
-func (c *clone) startHistory(ctx context.Context) (err error) {
-	if c.HistorySeconds == 0 {
-		return nil
+// setOptions sets the options after the copy. A history or a schedule would otherwise keep what is copied, and the
+// partial volume may stem from a run with other options.
+func (c *clone) setOptions(ctx context.Context, q *client.CloneRequest) error {
+	values := option.Values(q.Options).Only(option.Settable)
+	if c.HistorySeconds > 0 {
+		values = values.With(option.Of(&client.SetRequest{HistorySeconds: &c.HistorySeconds}))
 	}
-	for _, at := range c.Servers {
-		if _, err = call(ctx, c, server.SetRoute, at, client.SetRequest{HistorySeconds: &c.HistorySeconds}); err == nil {
-			return nil
-		}
+	var servers volume.Options
+	if err := servers.SetServers(c.Servers, nil, nil); err != nil {
+		return err
 	}
-	return fmt.Errorf("start its history: %w", err)
+	return c.s.server.Finish(ctx, cmp.Or(c.Partial, c.Volume), c.partialID, servers.Servers, values)
 }
 
-// finishDrafted starts the history of a clone that is complete and has its name.
-func (c *clone) finishDrafted(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), createTimeout)
-	defer cancel()
-	err := c.startHistory(ctx)
-	for err != nil && clock.Sleep(ctx, retryDelay) { // the same command could not make up for it
-		err = c.startHistory(ctx)
-	}
-	if err != nil {
-		return &client.CloneError{Err: fmt.Errorf("volume %s is complete, but keeps no history: %w; try again: blockrepl set %[1]s history=%[3]v",
-			c.Volume, err, time.Duration(c.HistorySeconds)*time.Second)}
+// finishDrafted sets the options of a clone that is complete and has its name.
+func (c *clone) finishDrafted(ctx context.Context, q *client.CloneRequest) error {
+	if err := c.setOptions(context.WithoutCancel(ctx), q); err != nil { // repeating the command would not set them
+		return &client.CloneError{Err: err}
 	}
 	return nil
 }

@@ -308,6 +308,8 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	st := &status.Config
 	o := volume.Options{Name: q.Name, UUID: cloneID(v.UUID(), job.ID), Size: status.Size, OnDegraded: st.OnDegraded, Keep: st.Keep,
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
+	o.History = time.Duration(q.HistorySeconds) * time.Second
+	o.Template.Settings = o.Template.Settings.Apply(roster.Settings("").With(roster.KeyLabel, st.Settings.Get(roster.KeyLabel)))
 	takeMembers(&o, &st.Roster)
 	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
 		if !slices.Contains(q.Founders, id) {
@@ -316,9 +318,6 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 	}
 	if o, err = s.server.CreateVolume(ctx, o, false); err != nil {
 		return r, err
-	}
-	if q.HistorySeconds != 0 { // the caller makes sure of it, unless it has died
-		_, _ = server.SetRoute.On(o.Name, o.UUID).Command(ctx, s.server.Relay, o.Servers[0], client.SetRequest{HistorySeconds: &q.HistorySeconds})
 	}
 	s.deletePartial(ctx, v)
 	return CreateCloneReport{Servers: words(slices.Concat(o.Servers, o.Async)), Absent: words(roster.IDs(o.Absent))}, nil

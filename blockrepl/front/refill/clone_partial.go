@@ -3,23 +3,21 @@ package refill
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -32,8 +30,8 @@ const placingWait = 3 * time.Second
 // CreatePartial creates the partial volume for a clone of v, or finds the one from an earlier run.
 func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.CloneRequest) (r client.CloneReport, err error) {
 	r = client.CloneReport{Volume: q.To, Source: v.Name(), SourceUUID: v.UUID().String(), Partial: q.To + client.PartialSuffix}
-	var o volume.Options
-	if err := o.SetServers(q.Servers, q.Witnesses, q.Async); err != nil {
+	given, err := cloneOptions(&q)
+	if err != nil {
 		return r, err
 	}
 	if !client.ValidName(q.To) || !client.ValidName(r.Partial) {
@@ -48,9 +46,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 	}
 	r.Bookmark = back.Bookmark
 	back.Close()
-	if r.HistorySeconds, err = historyOf(ctx, v, q.HistorySeconds); err != nil {
-		return r, err
-	}
+	r.HistorySeconds = historyOf(ctx, v, q.HistorySeconds)
 	if err := s.server.Lifecycle().Available(ctx, q.To); err != nil {
 		return r, err
 	}
@@ -61,7 +57,7 @@ func (s *Service) CreatePartial(ctx context.Context, v *volume.Volume, q client.
 		job := s.describeJob(kindClone, v.UUID(), r.Bookmark.Seq, q.At)
 		return r, s.findPartial(ctx, &at, &job, &r)
 	}
-	return r, s.newPartial(ctx, v, &q, o, &r)
+	return r, s.newPartial(ctx, v, &q, given, &r)
 }
 
 // findPartial adds the existing partial volume to r. A server with a copy of it also predicts whether Reserve will
@@ -102,30 +98,40 @@ func copiesOf(status *replica.Status) (names []string) {
 	return names
 }
 
+// cloneOptions returns the options in which a clone is to differ from its source.
+func cloneOptions(q *client.CloneRequest) (option.Values, error) {
+	given := option.Values(q.Options).With(option.Of(q))
+	err := cmp.Or(given.Check(), given.CheckMembers())
+	if given[option.Image] != "" {
+		err = errors.New("a clone cannot be given an image")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	return given, nil
+}
+
 // historyOf returns the length of the clone's history, which defaults to the source's.
-func historyOf(ctx context.Context, v *volume.Volume, wanted *int64) (seconds int64, err error) {
+func historyOf(ctx context.Context, v *volume.Volume, wanted *int64) (seconds int64) {
 	if wanted != nil {
-		if err := timeline.CheckHistory(time.Duration(min(*wanted, math.MaxInt64/int64(time.Second))) * time.Second); err != nil {
-			return 0, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
-		return *wanted, nil
+		return *wanted
 	}
 	list := v.Timeline().AllSnapshots(ctx)
 	for _, h := range list.History {
 		seconds = max(seconds, h.WantedSeconds)
 	}
-	return seconds, nil
+	return seconds
 }
 
-// newPartial creates the partial volume with the settings of v, and adds it to r. o holds the requested servers,
-// if any.
-func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.CloneRequest, o volume.Options, r *client.CloneReport) error {
+// newPartial creates the partial volume with the options of v and the given ones, and adds it to r.
+func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.CloneRequest, given option.Values, r *client.CloneReport) error {
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
-	if err := inherit(&o, &status.Config, q); err != nil {
-		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	o := inherited(&status.Config, placesAnew(q))
+	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil { // both would keep what is copied
+		return err
 	}
 	o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes
 	if q.Local {
@@ -153,39 +159,19 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	return err
 }
 
-// without returns s without some keys.
-func without(s roster.Settings, keys ...string) roster.Settings {
-	for _, key := range keys {
-		s = s.With(key, "")
-	}
-	return s.Apply("")
-}
-
-// inherit gives o the options of its source, except its names and its schedule of snapshots, and those that q asks for.
-func inherit(o *volume.Options, source *wire.State, q *client.CloneRequest) error {
-	o.Keep, o.Shared, o.Copies, o.Placement = source.Keep, source.Shared, q.Copies, source.Placement
+// inherited returns the options that a clone takes from its source: all but its names and its schedule of snapshots.
+func inherited(source *wire.State, placedAnew bool) volume.Options {
+	o := volume.Options{OnDegraded: source.OnDegraded, Keep: source.Keep, Shared: source.Shared, Placement: source.Placement}
 	o.Placement.HealAfter = cmp.Or(o.Placement.HealAfter, volume.NoHealing)
-	o.Template.Settings = without(source.Settings.Chosen(), roster.KeySnapshots)
-	o.OnDegraded = source.OnDegraded
+	o.Template.Settings = source.Settings.Chosen().Apply(roster.KeySnapshots + "=")
 	if o.OnDegraded == roster.Majority {
 		o.OnDegraded = 0 // the default, which is majority if there are enough servers
 	}
-	switch {
-	case !placesAnew(q):
-		return nil
-	case q.Copies < 0 || q.Copies > replica.MembersMax:
-		return fmt.Errorf("%d copies: want 1 to %d", q.Copies, replica.MembersMax)
-	case len(q.Servers) > 0:
-		return fmt.Errorf("either name the servers, or have them chosen by copies, tags and apart")
-	case q.Apart != "":
-		if err := placement.CheckWord("apart", q.Apart); err != nil {
-			return err
-		}
+	if placedAnew {
+		lasting := source.Appoint(source.Move.To, 0)
+		o.Copies = lasting.Count(roster.Copy)
 	}
-	lasting := source.Appoint(source.Move.To, 0)
-	o.Copies = cmp.Or(o.Copies, lasting.Count(roster.Copy))
-	o.Placement.Tags, o.Placement.Apart = cmp.Or(strings.Join(q.Tags, ","), source.Tags), cmp.Or(q.Apart, source.Apart)
-	return placement.CheckTags(q.Tags)
+	return o
 }
 
 func placesAnew(q *client.CloneRequest) bool {

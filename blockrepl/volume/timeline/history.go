@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -13,7 +12,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal"
@@ -24,9 +22,6 @@ import (
 // retains the records between them.
 
 const (
-	// historyMin and historyMax bound the history of a volume.
-	historyMin = 10 * time.Minute
-	historyMax = 366 * 24 * time.Hour
 	// Automatic snapshots are historyEvery apart, or 1/historyParts of the history if that is longer.
 	historyEvery = 10 * time.Minute
 	historyParts = 500
@@ -68,7 +63,8 @@ func (t *Timeline) historyDue(h past.History, now replica.Time) (wanted time.Dur
 		return 0, false
 	}
 	if h.Wanted == 0 {
-		return t.o.InitialHistory, leads && t.o.InitialHistory > 0 // the first automatic snapshot turns the history on
+		first := cmp.Or(time.Duration(t.firstHistory.Load()), t.o.InitialHistory)
+		return first, leads && first > 0 // the first automatic snapshot turns the history on
 	}
 	if t.v.PendingRollback() != nil || h.Wanted < 0 {
 		return 0, false
@@ -125,21 +121,10 @@ func (t *Timeline) takeAutomatic(ctx context.Context, keep time.Duration) error 
 
 // SetHistory sets how far back all servers of the volume keep every moment. Zero turns the history off.
 func (t *Timeline) SetHistory(ctx context.Context, keep time.Duration) error {
-	if err := CheckHistory(keep); err != nil {
-		return fmt.Errorf("%w: %w", relay.ErrBadRequest, err)
-	}
 	if err := t.v.CheckNoRollback(); err != nil {
 		return err
 	}
 	return t.takeAutomatic(ctx, keep)
-}
-
-// CheckHistory validates the length of a history.
-func CheckHistory(keep time.Duration) error {
-	if keep != 0 && (keep < historyMin || keep > historyMax) {
-		return fmt.Errorf("history of %v: want 10m to 366d", keep)
-	}
-	return nil
 }
 
 // History reports how far back the local history reaches, or nil if it is off.

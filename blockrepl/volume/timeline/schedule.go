@@ -35,8 +35,10 @@ type scheduler struct {
 	failing bool // the last round failed, and was logged
 }
 
-// NoteSettings adopts the roster's schedule. It ignores one that only a later version can read.
+// NoteSettings adopts the roster's schedule and first history. It ignores values that only a later version can read.
 func (t *Timeline) NoteSettings(s roster.Settings) {
+	first, _ := time.ParseDuration(s.Get(roster.KeyHistory))
+	t.firstHistory.Store(int64(first))
 	plan, _ := schedule.Parse(s.Get(roster.KeySnapshots))
 	if old := t.scheduler.plan.Swap(&plan); old == nil || *old != plan {
 		t.scheduler.changed.Store(true)

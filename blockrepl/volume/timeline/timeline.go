@@ -98,6 +98,8 @@ type Timeline struct {
 	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
 	seenInSync   []roster.Server // owned by NoteInSync
 	hasNewInSync atomic.Bool     // one of them is new and unaware of the history
+
+	firstHistory atomic.Int64 // a time.Duration; see roster.KeyHistory
 }
 
 // job tracks a goroutine that Sweep starts.

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"os"
 	"slices"
 	"strings"
@@ -31,7 +32,7 @@ var aliases = []alias{
 	{now: "docker serve", flags: map[string]string{"state": "state-dir"}},
 	{now: "docker release", force: true},
 
-	{now: "volume create", flags: map[string]string{"bookmarks": "snapshots"}, force: true},
+	{now: "volume create", force: true}, // package option has the old names of its options
 	{now: "volume clone", force: true},
 	{now: "volume rename", force: true},
 	{now: "volume remove", force: true},
@@ -153,7 +154,7 @@ func (l *line) translateOptions(words []string) {
 			continue
 		}
 		name, _, _ := strings.Cut(strings.TrimLeft(words[i], "-"), "=")
-		if now := renamedFlag(l.path, name); now != "" {
+		if now := cmp.Or(renamedFlag(l.path, name), optionFlagOf(l.command, name)); now != "" {
 			words[i] = "--" + now + strings.TrimLeft(words[i], "-")[len(name):]
 			name = now
 		}

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/urfave/cli/v2"
@@ -25,6 +25,8 @@ func backupRestoreCommand() *cli.Command {
 		UsageText: "blockrepl backup restore VOLUME [--archive URL] [--at TIME|NUMBER] [--dry-run] [options]",
 		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --at.
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created first.
+The backup supplies the options that no flag gives, except those that choose the servers or
+depend on them. The label comes back only under the same name.
 
 It is refused once a client has written to the volume, if it is a clone, or while another restore
 fills it. To go back on a volume in use, see "blockrepl snapshot rollback"; to look at an old
@@ -41,13 +43,20 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused, the message says why
    6 the server does not answer`,
-		Flags: withTimeout(adminFlags(placeFlags(
+		Flags: withTimeout(adminFlags(placeFlags(append([]cli.Flag{
 			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, or at a number (default: the newest state)"},
 			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive, or has this uuid (default: VOLUME)"},
 			dryRunFlag(),
-		)...), 7*24*time.Hour),
+		}, optionFlags(option.Any, restoreDefault)...)...)...), 7*24*time.Hour),
 		Action: restore,
 	}
+}
+
+func restoreDefault(o *option.Option) string {
+	if o.Archived {
+		return "as in the backup"
+	}
+	return o.Default
 }
 
 func restore(c *cli.Context) error {
@@ -67,6 +76,10 @@ func restore(c *cli.Context) error {
 		return err
 	}
 	q := client.FromArchiveRequest{ArchivePlace: at, Volume: c.String("source"), To: to, DryRun: c.Bool("dry-run")}
+	given, err := readOptions(c, option.Any)
+	if err != nil {
+		return err
+	}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
@@ -75,18 +88,28 @@ func restore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if _, fixed := given.Split(option.Settable); there && len(fixed) > 0 {
+		fmt.Fprintf(c.App.ErrWriter, "warning: %s exists, so these options have no effect now: %v\n", volume, fixed)
+	}
 	var r client.FromArchiveReport
 	if !there && q.DryRun {
 		return command(c, a.PlanRestore, volume, q, &r, func(w io.Writer) { printRestore(w, &r, toUse(c, r.Volume)) })
 	}
 	if !there {
-		if err := createRestored(c, a, volume, &q); err != nil {
+		if err := createRestored(c, a, volume, &q, given); err != nil {
 			return err
 		}
 	}
 	stop := showProgress(c, a, volume)
 	defer stop()
-	err = command(c, a.FromArchive, volume, q, &r, func(w io.Writer) {
+	fill := func(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+		r, err := a.FromArchive(ctx, volume, q)
+		if err != nil || q.DryRun {
+			return r, err
+		}
+		return r, setLate(c, a, volume, archivedOptions(c, a, &r).With(given).Only(option.Settable))
+	}
+	err = command(c, fill, volume, q, &r, func(w io.Writer) {
 		stop()
 		printRestore(w, &r, toUse(c, r.Volume))
 	})
@@ -97,12 +120,31 @@ func restore(c *cli.Context) error {
 	return err
 }
 
+// archivedOptions returns the options of the backup for which the restored volume has no value of its own.
+func archivedOptions(c *cli.Context, a *client.Client, r *client.FromArchiveReport) option.Values {
+	if len(r.Options) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), findWait)
+	defer cancel()
+	var own option.Values
+	s, _ := a.ClusterStatus(ctx, r.Volume) // without an answer, the backup's options win
+	if v := s.ClusterVolume(r.Volume); v != nil && v.Detail != nil {
+		own = option.OfStatus(v.Detail).Changed()
+	}
+	sameName := cmp.Or(c.String("source"), r.Volume) == r.Volume
+	return option.Values(r.Options).Only(func(o *option.Option) bool { return own[o.Name] == "" && (sameName || o.Name != option.Label) })
+}
+
 func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
 	moment := fmt.Sprintf("%s, number %d", client.FormatTime(r.Time), r.Number)
 	if r.Done {
 		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, use)
 	} else {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
+	}
+	if len(r.Options) > 0 {
+		fmt.Fprintln(w, "the backup has these options:", option.Values(r.Options))
 	}
 	if r.Lost {
 		fmt.Fprintln(w, "newer records are in the archive, but after a gap, and no base makes them useful")
@@ -144,14 +186,16 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 
 // createRestored creates a volume of the archived size, provided that the archive has the requested state. It
 // binds a to the new volume, and q to the archived one.
-func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest) error {
+func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest, given option.Values) error {
 	ctx, stop := interruptible(c)
 	defer stop()
 	plan, err := a.PlanRestore(ctx, volume, *q)
 	if err != nil {
 		return err
 	}
-	r, err := a.Create(ctx, volume, client.CreateRequest{SizeBytes: plan.VolumeBytes, KeepBytes: int64(config.DefaultKeep)})
+	create := client.CreateRequest{SizeBytes: plan.VolumeBytes}
+	option.Fill(&create, option.Values(plan.Options).With(given).Only(option.IsEarly))
+	r, err := a.Create(ctx, volume, create)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
@@ -26,22 +27,22 @@ func diskListCommand() *cli.Command {
 the copies' full sizes. LARGEST is the largest volume that "volume create" accepts there.
 See docs/capacity.md.
 
-With --copies, --tag or --apart it also prints the space for volumes with those options.
+With --copies, --tags or --apart it also prints the space for volumes with those options.
 
 EXAMPLES:
    blockrepl disk list
-   blockrepl disk list --copies 2 --tag ssd
+   blockrepl disk list --copies 2 --tags ssd
    blockrepl disk list --json | jq .offer.largest_bytes
 
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
-		Flags: adminFlags(
-			&cli.IntFlag{Name: "copies", Usage: "show the space for volumes with `N` copies", DefaultText: "3"},
-			&cli.StringSliceFlag{Name: "tag", Usage: "show the space for volumes that need `TAG` (repeat for more)"},
-			&cli.StringFlag{Name: "apart", Usage: "show the space for volumes that are kept apart by `LABEL`"},
-		),
+		Flags:  adminFlags(optionFlags(choosesServers, nil)...),
 		Action: diskList,
 	}
+}
+
+func choosesServers(o *option.Option) bool {
+	return o.Name == option.Copies || o.Name == option.Tags || o.Name == option.Apart
 }
 
 // diskLine is a row of `disk list`.
@@ -61,10 +62,12 @@ func diskList(c *cli.Context) error {
 	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
 		return err
 	}
-	var q client.CreateRequest
-	if err := placementFlags(c, &q); err != nil {
-		return term.Usagef("disk list: %w", err)
+	values, err := readOptions(c, choosesServers)
+	if err != nil {
+		return err
 	}
+	var q client.CreateRequest
+	option.Fill(&q, values)
 	a, err := newAdmin(c)
 	if err != nil {
 		return err

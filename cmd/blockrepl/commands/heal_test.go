@@ -8,16 +8,16 @@ import (
 
 func TestSetParsesPlacementOptions(t *testing.T) {
 	for words, want := range map[string]string{
-		"heal_after=2d tags=ssd,fast apart=rack": `"heal_after_seconds":172800,"tags":["ssd","fast"],"apart":"rack"}`,
+		"heal_after=2d tags=ssd,fast apart=rack": `"heal_after_seconds":172800,"tags":["fast","ssd"],"apart":"rack"}`,
 		"heal_after=off tags=off apart=off":      `"heal_after_seconds":0,"tags":[],"apart":""}`,
 		"keep=1GiB":                              `"keep_bytes":1073741824}`, // servers before 0.2.0 reject unknown fields
 		"heal_after=":                            "want a time",
 		"heal_after=366d":                        "want a time",
-		"tags=ssd,":                              `tag ""`,
+		"tags=ssd,a/b":                           `tag "a/b"`,
 		"apart=zone,rack":                        `apart "zone,rack"`,
 	} {
-		q, err := parseSet(strings.Fields(words))
-		got, _ := json.Marshal(q)
+		in, err := parseSet(strings.Fields(words))
+		got, _ := json.Marshal(in.Values.Set())
 		if err != nil {
 			got = []byte(err.Error())
 		}

@@ -450,8 +450,8 @@ func TestReloadNamesUnappliedSettings(t *testing.T) {
 	}
 	previews(t, edited, "a reload does not change this; restart the server: limits.handshakes, nbd_tls, volume.vol1.image",
 		"a reload does not change this; type the command: volume.vol0.size: blockrepl resize vol0 1GiB",
-		"a reload does not change this; type the command: volume.vol0.on_degraded: blockrepl set vol0 on_degraded=continue",
-		"a reload does not change this; type the command: volume.vol0.keep: blockrepl set vol0 keep=1GiB",
+		"a reload does not change this; type the command: volume.vol0.on_degraded: blockrepl volume set vol0 on_degraded=continue",
+		"a reload does not change this; type the command: volume.vol0.keep: blockrepl volume set vol0 keep=1GiB",
 		"a volume keeps its own value, whatever this file says: volume.vol0.shared (has false)")
 	s.reload()
 	s.reload() // named until it is so
@@ -460,8 +460,8 @@ func TestReloadNamesUnappliedSettings(t *testing.T) {
 	}
 	runUntil(t, "vol2", "status", "--admin", s.admin+"2")
 	line := `level=WARN msg="part of the configuration is not in force" need_restart="limits.handshakes, nbd_tls, volume.vol1.image" ` +
-		`by_command="volume.vol0.size: blockrepl resize vol0 1GiB; volume.vol0.on_degraded: blockrepl set vol0 on_degraded=continue; ` +
-		`volume.vol0.keep: blockrepl set vol0 keep=1GiB" as_created="volume.vol0.shared (has false)"`
+		`by_command="volume.vol0.size: blockrepl resize vol0 1GiB; volume.vol0.on_degraded: blockrepl volume set vol0 on_degraded=continue; ` +
+		`volume.vol0.keep: blockrepl volume set vol0 keep=1GiB" as_created="volume.vol0.shared (has false)"`
 	log := s.end()
 	wantLog(t, log, line, `changed="[admin volume.vol2]"`, line, "changed=[]")
 	if n := strings.Count(log, "is not in force"); n != 2 {

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -44,12 +45,8 @@ func resize(c *cli.Context) error {
 	if err := term.CheckArgs(c, 2, 2, "VOLUME and SIZE"); err != nil {
 		return err
 	}
-	v := config.Volume{Name: c.Args().First(), Keep: config.DefaultKeep}
-	var err error
-	if v.Size, err = config.ParseSize(c.Args().Get(1)); err == nil {
-		err = v.CheckSizes()
-	}
-	if err != nil {
+	size, err := config.ParseSize(c.Args().Get(1))
+	if err := cmp.Or(err, size.CheckVolume()); err != nil {
 		return term.Usagef("volume resize: %w", err)
 	}
 	a, err := newAdmin(c)
@@ -64,16 +61,16 @@ func resize(c *cli.Context) error {
 		return r, err
 	}
 	var r client.ResizeReport
-	return command(c, grow, v.Name, client.ResizeRequest{SizeBytes: int64(v.Size), Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+	return command(c, grow, c.Args().First(), client.ResizeRequest{SizeBytes: int64(size), Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
 		defer warnOverpromised(w, r.Overpromised)
 		if c.Bool("dry-run") {
-			fmt.Fprintf(w, "%s would have %s\n", v.Name, v.Size)
+			fmt.Fprintf(w, "%s would have %s\n", c.Args().First(), size)
 			if r.Warning != "" {
 				fmt.Fprintln(w, "warning:", r.Warning)
 			}
 			return
 		}
-		fmt.Fprintf(w, "%s has %s now; devices of `blockrepl attach` grow within seconds, other clients must attach again\n", v.Name, v.Size)
+		fmt.Fprintf(w, "%s has %s now; devices of `blockrepl attach` grow within seconds, other clients must attach again\n", c.Args().First(), size)
 		if r.Warning != "" {
 			fmt.Fprintln(w, "warning: it was resized although", r.Warning)
 		}

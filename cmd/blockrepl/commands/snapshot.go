@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -151,8 +151,8 @@ func createSnapshot(c *cli.Context, volumes []string, name, expire string) error
 	if err := checkWord(name); err != nil {
 		return term.Usagef("%s: %w. To list those of a volume: blockrepl snapshot list %s", commandName(c), err, volumes[0])
 	}
-	keep, err := config.ParseDays(expire)
-	if err != nil {
+	keep, ok := units.ParseDays(expire)
+	if !ok {
 		return term.Usagef("%s: %q: want a time such as 12h or 7d", commandName(c), expire)
 	}
 	return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})

@@ -14,7 +14,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -173,7 +172,7 @@ func historyText(h *client.HistoryStatus) string {
 	stamp := client.FormatTime
 	switch {
 	case h.Since.IsZero():
-		return fmt.Sprintf("none yet of %v, or its disk has no space", config.PeriodOf(h.WantedSeconds))
+		return fmt.Sprintf("none yet of %v, or its disk has no space", units.Period(time.Duration(h.WantedSeconds)*time.Second))
 	case h.ExactSince.IsZero():
 		return "back to automatic snapshots since " + stamp(h.Since)
 	case h.ExactSince.Equal(h.Since):

@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
@@ -371,7 +372,7 @@ func (s *statusResponse) detail(p *page) []string {
 	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // these also reflect the other servers' reports
 	d.Resync, d.Quarantines, d.Limits = nil, nil, nil
 	if d.Scrub != nil { // a server of 0.2.0 has no settings
-		d.Settings = cmp.Or(d.Settings, defaultSettings())
+		d.Settings = cmp.Or(d.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
 	}
 	lines := serverLines(&st, p)
 	for _, text := range slices.Concat(extras(v), copyTexts(v)) {

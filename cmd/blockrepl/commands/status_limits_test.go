@@ -20,7 +20,8 @@ func TestStatusNamesTheLimitThatIsReached(t *testing.T) {
 }
 
 func TestSetReadsLimits(t *testing.T) {
-	q, err := parseSet([]string{"iops=off", "bandwidth=100MiB"})
+	in, err := parseSet([]string{"iops=off", "bandwidth=100MiB"})
+	q := in.Values.Set()
 	if err != nil || *q.IOPS != 0 || *q.BandwidthBytes != 100<<20 {
 		t.Errorf("got %+v, %v", q, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -86,10 +87,10 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 		line("  ", "label: "+v.Label, "")
 	}
 	if v.Placement != nil {
-		line("  ", "placement: "+placementText(v.Placement), "")
+		line("  ", "placement: "+notable(&client.SetReport{Placement: v.Placement}, option.HealAfter).String(), "")
 	}
 	if v.Settings != nil {
-		line("  ", "settings: "+settingsText(v.Settings), "")
+		line("  ", "settings: "+notable(&client.SetReport{Settings: v.Settings}, option.Snapshots, option.ScrubEvery, option.Follow).String(), "")
 	}
 	for _, text := range limitNotes(v.Limits) {
 		line("  ", text, "")

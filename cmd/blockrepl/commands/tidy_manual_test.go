@@ -95,7 +95,7 @@ func TestTidyPagesAreListedInTheReadme(t *testing.T) {
 
 // A quoted word with an underscore is a key of the configuration or of the set command.
 func TestTidyPagesNameKeysThatExist(t *testing.T) {
-	keys := slices.Clone(setKeys)
+	var keys []string
 	for _, table := range [][]string{nil, {"nbd_tls"}, {"nbd_tls", "client"}, {"peer_tls"}, {"nbd_socket"}, {"limits"}, {"hook"}, {"server"}, {"volume"}} {
 		keys = append(keys, config.Keys(table)...)
 	}

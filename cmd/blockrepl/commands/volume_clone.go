@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -21,12 +21,12 @@ func volumeCloneCommand() *cli.Command {
 		UsageText: "blockrepl volume clone VOLUME@SNAPSHOT NAME [options]",
 		Description: `Creates the volume NAME with what VOLUME held at SNAPSHOT, and copies it while VOLUME stays in
 use. Afterwards neither depends on the other. The new volume can be used when the command
-ends. It has the options and the healing of VOLUME, but not its schedule of snapshots, and a
-history of the same length, which begins now.
+ends. It has the options of VOLUME, except its label and its schedule of snapshots, unless flags
+give others. Its history begins now.
 
 It is on the servers of VOLUME, except any that is draining, full or down and can be replaced.
 Each copies it locally; on XFS, btrfs and thin LVM the two volumes share their blocks. With
---servers, --copies, --tag or --apart it may go elsewhere, and is then copied over the network.
+--servers, --copies, --tags or --apart it may go elsewhere, and is then copied over the network.
 
 While it is copied it is called NAME.partial. If that is interrupted, the same command
 continues it; to give it up, type "blockrepl volume remove NAME.partial". Until then a clone of
@@ -35,22 +35,22 @@ anything else to NAME is refused.
 EXAMPLES:
    blockrepl snapshot create vol0@monday && blockrepl volume clone vol0@monday test
    blockrepl volume clone vol0@monday test --servers d,e
-   blockrepl volume clone vol0@monday test --copies 2 --tag ssd
+   blockrepl volume clone vol0@monday test --copies 2 --tags ssd
    blockrepl volume clone vol0@-15m test
 ` + volumeExits,
-		Flags: withTimeout(adminFlags(
-			&cli.IntFlag{Name: "copies", Usage: "choose `N` servers for copies; two also get a witness", DefaultText: "as VOLUME"},
-			&cli.StringSliceFlag{Name: "tag", Usage: "choose servers with `TAG` (repeat for more)"},
-			&cli.StringFlag{Name: "apart", Usage: "choose servers that differ in this `LABEL` of place, such as zone or rack"},
-			&cli.StringFlag{Name: "servers", Usage: "a copy on each of these `IDS`, as a,b,c; the first leads (default: the servers of VOLUME)"},
-			&cli.StringFlag{Name: "witness", Usage: "beside --servers: these `IDS` vote and hold no data"},
-			&cli.StringFlag{Name: "async", Usage: "beside --servers: a copy on these `IDS`, too, for which no write waits"},
-			&cli.StringFlag{Name: "history", Usage: "go back to any moment of the last `TIME`, such as 24h, or off (default: as VOLUME)"},
-			dryRunFlag(),
-			ignoreSpaceFlag(), noMajorityFlag(),
-		), 7*24*time.Hour),
+		Flags:  withTimeout(adminFlags(append(optionFlags(ofClone, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
 		Action: volumeClone,
 	}
+}
+
+// ofClone selects the options of a clone. It cannot have an image, since its partial volume may need one too.
+var ofClone = option.Except(option.Image)
+
+func cloneDefault(o *option.Option) string {
+	if o.Name == option.Snapshots || o.Name == option.Label {
+		return o.Default
+	}
+	return "as VOLUME"
 }
 
 func volumeClone(c *cli.Context) error {
@@ -65,27 +65,18 @@ func volumeClone(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run"),
-		Servers: splitIDs(c.String("servers")), Witnesses: splitIDs(c.String("witness")), Async: splitIDs(c.String("async"))}
+	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run")}
 	if !client.ValidName(q.To + client.PartialSuffix) {
 		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
 	}
 	if err := checkWord(q.To); err != nil {
 		return term.Usagef("volume clone: %w", err)
 	}
-	placed := client.CreateRequest{Servers: q.Servers}
-	if err := placementFlags(c, &placed); err != nil {
-		return term.Usagef("volume clone: %w", err)
+	values, err := readOptions(c, ofClone)
+	if err != nil {
+		return err
 	}
-	q.Copies, q.Tags, q.Apart = placed.Copies, placed.Tags, placed.Apart
-	if text := c.String("history"); text != "" {
-		history, err := config.ParseHistory(text)
-		if err != nil {
-			return term.Usagef("volume clone: %w", err)
-		}
-		seconds := int64(time.Duration(history).Seconds())
-		q.HistorySeconds = &seconds
-	}
+	q.Options = option.Fill(&q, values)
 	a, err := newAdmin(c)
 	if err != nil {
 		return err

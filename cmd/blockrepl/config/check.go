@@ -1,7 +1,9 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -28,7 +30,6 @@ const (
 	maxSize      = Size(units.VolumeMax)
 	sector       = 512 // bytes; the kernel's NBD client counts in these
 	minSize      = Size(units.VolumeMin)
-	MinKeep      = Size(64 << 20)       // bytes; two of the largest records
 	minIOTimeout = 2 * time.Millisecond // io_timeout below this closes every connection
 )
 
@@ -193,27 +194,24 @@ func (c *Config) checkVolumes(p *problems) {
 			p.addf("volume %q is listed twice", v.Name)
 		}
 		names[v.Name] = true
-		p.add(v.CheckSizes())
+		if err := cmp.Or(v.checkSize(), v.Values().CheckMembers()); err != nil {
+			p.addf("volume %q: %w", v.Name, err)
+		}
 		c.checkMembers(p, v)
+		if v.isPlaced() && len(v.all()) > 0 {
+			p.addf("volume %q: beside a witness or an asynchronous copy, name the servers of the volume", v.Name)
+		}
 		if c.Door && slices.Contains(v.all(), c.ID) {
 			p.addf("volume %q would be on this server, which is a door: name its servers with `servers`, on every server", v.Name)
 		}
 		if n := len(v.all()); n > replica.MembersMax {
 			p.addf("volume %q would be on %d servers, and at most %d are allowed: name its servers with `servers`", v.Name, n, replica.MembersMax)
 		}
-		if policy, err := roster.ParseOnDegraded(v.OnDegraded); err != nil {
-			p.addf("volume %q: %w", v.Name, err)
-		} else if policy == roster.Majority && len(v.Servers)+len(v.Witnesses) < 3 && !c.exists(v.Name) {
+		if v.OnDegraded == roster.Majority.String() && !v.isPlaced() && len(v.Servers)+len(v.Witnesses) < 3 && !c.exists(v.Name) {
 			p.addf("volume %q: on_degraded = majority needs three servers or more, of which one may be a witness", v.Name)
 		}
-		if v.Image == "" {
-			continue
-		}
-		if !filepath.IsAbs(v.Image) {
-			p.addf("volume %q: image %q: want an absolute path", v.Name, v.Image)
-		}
-		if !slices.Contains(v.copies(), c.ID) {
-			continue // the image is on another host
+		if v.Image == "" || !slices.Contains(v.copies(), c.ID) {
+			continue // it names no image on this host
 		}
 		image := filepath.Clean(v.Image)
 		if other, ok := images[image]; ok {
@@ -223,18 +221,11 @@ func (c *Config) checkVolumes(p *problems) {
 	}
 }
 
-// CheckSizes validates Size and Keep.
-func (v *Volume) CheckSizes() error {
+func (v *Volume) checkSize() error {
 	if v.Size == 0 {
-		return fmt.Errorf("volume %q: size is missing", v.Name)
+		return errors.New("size is missing")
 	}
-	if err := v.Size.CheckVolume(); err != nil {
-		return fmt.Errorf("volume %q: %w", v.Name, err)
-	}
-	if v.Keep < MinKeep {
-		return fmt.Errorf("volume %q: keep %s: want at least %s", v.Name, v.Keep, MinKeep)
-	}
-	return nil
+	return v.Size.CheckVolume()
 }
 
 // CheckVolume returns an error if s is not a valid volume size.

@@ -1,11 +1,13 @@
 package config
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -102,19 +104,13 @@ func compareVolumes(p *problems, configs []*Config) {
 			if o.Size != v.Size {
 				differ("size", v.Size, o.Size)
 			}
-			for _, list := range []struct {
-				key       string
-				has, want []string
-			}{{"servers", v.Servers, o.Servers}, {"witnesses", v.Witnesses, o.Witnesses}, {"async", v.Async, o.Async}} {
-				if !slices.Equal(list.has, list.want) {
-					differ(list.key, list.has, list.want)
+			has, want := v.Values(), o.Values()
+			for _, opt := range option.All {
+				// The other options may differ, since only the first server's count, and an image is local.
+				decides := opt.Change == option.ByMember || opt.Name == option.Shared || opt.Name == option.OnDegraded
+				if decides && has[opt.Name] != want[opt.Name] {
+					differ(opt.Name, cmp.Or(has[opt.Name], opt.Default), cmp.Or(want[opt.Name], opt.Default))
 				}
-			}
-			if o.Shared != v.Shared {
-				differ("shared", v.Shared, o.Shared)
-			}
-			if o.OnDegraded != v.OnDegraded {
-				differ("on_degraded", v.OnDegraded, o.OnDegraded)
 			}
 		}
 	}

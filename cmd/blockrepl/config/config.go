@@ -1,7 +1,6 @@
 package config
 
 import (
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -59,6 +58,8 @@ type Config struct {
 	// Held marks the volumes of which this server is a member, even if the file omits it. It is nil until
 	// MarkHeld is called.
 	Held map[string]bool
+
+	slips []string
 }
 
 // Server is one server of the cluster.
@@ -67,22 +68,6 @@ type Server struct {
 	Addr client.Addr `toml:"addr"` // its peers address, as the others reach it
 	// Door says that no majority needs the server, even before its first start.
 	Door bool `toml:"door,omitempty"`
-}
-
-// Volume configures one volume. Most settings apply only at creation. Afterwards `blockrepl resize` changes
-// size, `blockrepl set` changes on_degraded and keep, `blockrepl member` changes the servers, and shared is
-// fixed.
-type Volume struct {
-	Name       string   `toml:"name"`
-	Size       Size     `toml:"size"`
-	Servers    []string `toml:"servers"`
-	Witnesses  []string `toml:"witnesses"` // vote and hold no data
-	Async      []string `toml:"async"`     // copies that writes do not wait for
-	OnDegraded string   `toml:"on_degraded"`
-	Keep       Size     `toml:"keep"`
-	History    Period   `toml:"history"` // initial value; `blockrepl set` changes it
-	Shared     bool     `toml:"shared"`
-	Image      string   `toml:"image"`
 }
 
 // NBDTLS configures TLS for NBD clients.
@@ -173,6 +158,12 @@ func (c *Config) Complete() {
 	}
 	for i := range c.Volumes {
 		v := &c.Volumes[i]
+		if v.Keep == 0 {
+			v.Keep = DefaultKeep
+		}
+		if v.isPlaced() {
+			continue // it has the defaults of `volume create`
+		}
 		if len(v.Servers) == 0 { // default: every server without another role
 			for _, s := range c.Servers {
 				if !slices.Contains(v.all(), s.ID) {
@@ -183,9 +174,6 @@ func (c *Config) Complete() {
 		if v.OnDegraded == "" {
 			v.OnDegraded = defaultOnDegraded
 		}
-		if v.Keep == 0 {
-			v.Keep = DefaultKeep
-		}
 	}
 	for i := range c.NBDTLS.Clients {
 		if c.NBDTLS.Clients[i].Access == "" {
@@ -193,12 +181,6 @@ func (c *Config) Complete() {
 		}
 	}
 }
-
-// all returns the volume's members.
-func (v *Volume) all() []string { return slices.Concat(v.Servers, v.Witnesses, v.Async) }
-
-// copies returns the members that hold data.
-func (v *Volume) copies() []string { return slices.Concat(v.Servers, v.Async) }
 
 // Server returns the server with the given id, or nil.
 func (c *Config) Server(id string) *Server {
@@ -258,12 +240,4 @@ func (v *Volume) role(id string) string {
 		}
 	}
 	return client.RoleCopy
-}
-
-// ImagePath returns the path of the volume's image, given the data directory.
-func (v *Volume) ImagePath(data string) string {
-	if v.Image == "" {
-		return filepath.Join(data, "images", v.Name+".img")
-	}
-	return filepath.Clean(v.Image)
 }

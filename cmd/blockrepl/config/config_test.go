@@ -77,7 +77,9 @@ func TestConfigurationMistakesAreNamed(t *testing.T) {
 		{"key of an inline table in two cases", "cluster", "disk = [{ name = \"a\", Name = \"b\" }]\ncluster", `"disk.Name" and "disk.name"`},
 		{"key in two tables that are merged", "", "[[nbd_tls.client]]\nname = \"a\"\n[[NBD_TLS.client]]\nname = \"b\"\n", `:23: "NBD_TLS.client" and "nbd_tls.client"`},
 		{"place as a text in another case", "cluster", "Place = \"north\"\ncluster", "want labels"},
-		{"wrong type", `shared = false`, `shared = "no"`, `:20: key "volume.shared": want a boolean`},
+		{"wrong type", `shared = false`, `shared = "perhaps"`, `:20: shared "perhaps": want yes or no`},
+		{"option of a later volume", "", volume + "name = \"vol1\"\nkeep = \"much\"\n", `:23: keep "much"`},
+		{"servers named and chosen", "", "copies = 2\n", "either name the servers"},
 		{"not TOML", `cluster = "lab"`, `cluster = lab`, `:2: `},
 		{"no cluster", `cluster = "lab"`, ``, "cluster is missing"},
 		{"archive without a scheme", "", "[archive]\nurl = \"backups\"\n", "want file:///path or s3://bucket/prefix"},
@@ -201,12 +203,12 @@ func TestServersOfOneClusterMustAgree(t *testing.T) {
 		"same id":         {`id = "b"`, `id = "a"`, "have the same id"},
 		"another cluster": {`"lab"`, `"lib"`, `cluster "lib", but a.toml has "lab"`},
 		"another size":    {`"1GiB"`, `"2GiB"`, "size 2GiB, but 1GiB in a.toml"},
-		"other members":   {`servers = ["a", "b"]`, `servers = ["b", "a"]`, "servers [b a], but [a b]"},
+		"other members":   {`servers = ["a", "b"]`, `servers = ["b", "a"]`, "servers b,a, but a,b"},
 		"no such volume":  {`"vol0"`, `"vol1"`, `volume "vol1" is unknown to a.toml`},
 		"another address": {`addr = "127.0.0.1:10810"`, `addr = "127.0.0.1:10830"`, `b.toml: server "a": addr "127.0.0.1:10830", but "127.0.0.1:10810" in a.toml`},
 		"own address":     {`addr = "127.0.0.1:10820"`, `addr = "127.0.0.1:10821"`, `a.toml: server "b": addr "127.0.0.1:10820", but "127.0.0.1:10821" in b.toml`},
 		"one more server": {`[[volume]]`, "[[server]]\nid = \"c\"\naddr = \"127.0.0.1:1\"\n[[volume]]", `a.toml: server "c" of b.toml is missing`},
-		"shared":          {`shared = false`, `shared = true`, "shared true, but false in a.toml"},
+		"shared":          {`shared = false`, `shared = true`, "shared yes, but no in a.toml"},
 		"policy":          {`"suspend"`, `"continue"`, "on_degraded continue, but suspend in a.toml"},
 		"one with TLS":    {`[[volume]]`, "[peer_tls]\ncert = \"c\"\nkey = \"k\"\nca = \"a\"\n[[volume]]", "a.toml and b.toml: only one has peer_tls"},
 		"another timeout": {"cluster", "peer_timeout = \"5s\"\ncluster", "peer_timeout 5s, but 2s in a.toml"},
@@ -255,7 +257,7 @@ servers = ["b", "c"]
 		`a.toml: server "b": addr "h:2", but "h:1" in b.toml`,
 		`c.toml: server "b": addr "h:3", but "h:1" in b.toml`,
 		`c.toml: volume "vol0": size 2GiB, but 1GiB in b.toml`,
-		`c.toml: volume "vol0": shared true, but false in b.toml`,
+		`c.toml: volume "vol0": shared yes, but no in b.toml`,
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -287,32 +289,49 @@ func TestSizes(t *testing.T) {
 }
 
 func TestVolumeFlag(t *testing.T) {
-	v, err := parseVolumeFlag("vol0 size=1GiB servers=a,b keep=1GiB on_degraded=continue shared image=/dev/x")
-	if err != nil {
+	var c Config
+	if err := c.readVolumeFlag("vol0 size=1GiB servers=a,b keep=1GiB on_degraded=continue shared image=/dev/x"); err != nil {
 		t.Fatal(err)
 	}
+	v := c.Volumes[0]
 	if v.Name != "vol0" || v.Size != 1<<30 || len(v.Servers) != 2 || v.Keep != 1<<30 || v.OnDegraded != "continue" || !v.Shared || v.Image != "/dev/x" {
 		t.Errorf("parsed %+v", v)
 	}
 	for _, s := range []string{"", "size=1GiB", "vol0 siz=1GiB", "vol0 size=big", "vol0 shared=perhaps"} {
-		if _, err := parseVolumeFlag(s); err == nil {
-			t.Errorf("parseVolumeFlag(%q): want an error", s)
+		if err := c.readVolumeFlag(s); err == nil {
+			t.Errorf("readVolumeFlag(%q): want an error", s)
 		}
 	}
 }
 
-func TestHistorySettingRoundTrips(t *testing.T) {
-	for text, want := range map[string]time.Duration{"off": 0, "24h": 24 * time.Hour, "7d": 7 * 24 * time.Hour, "90m": 90 * time.Minute} {
-		h, err := ParseHistory(text)
-		again, err2 := ParseHistory(h.String())
-		if time.Duration(h) != want || err != nil || again != h || err2 != nil {
-			t.Errorf("%q is %v, %v; written %q, %v", text, h, err, h.String(), err2)
+func TestVolumeTableTakesEveryOptionAsTyped(t *testing.T) {
+	cfg, err := parsed(t, goodConfig+`history = "1d12h"
+bookmarks = { hourly = 24, daily = 7 }
+scrub-every = "1m"
+follow = false
+iops = 0
+bandwidth = "100Mb"
+heal_after = "1w"
+label = "team a"
+[[volume]]
+name = "placed"
+size = 1048576
+copies = 2
+tags = ["ssd", "fast"]
+`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []string{
+		"history 36h, snapshots hourly:24,daily:7, scrub_every 1m, follow off, iops off, bandwidth 100000256B/s, heal_after 7d, label team a",
+		"copies 2, tags fast,ssd",
+	} {
+		if got := cfg.Volumes[i].Options.String(); got != want {
+			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	for _, text := range []string{"1", "5m", "400d", "-1h", "day"} {
-		if h, err := ParseHistory(text); err == nil {
-			t.Errorf("%q is taken for %v", text, h)
-		}
+	if slips := cfg.Slips(); len(slips) != 2 || !strings.HasPrefix(slips[1], `volume "vol0": scrub_every=1m is read as 1 minute`) {
+		t.Errorf("got the warnings %q", slips)
 	}
 }
 

@@ -123,11 +123,9 @@ func (c *Config) overrideLists(ctx *cli.Context) error {
 	if list := values(ctx, "volume"); len(list) > 0 {
 		c.Volumes = nil
 		for _, s := range list {
-			v, err := parseVolumeFlag(s)
-			if err != nil {
+			if err := c.readVolumeFlag(s); err != nil {
 				return err
 			}
-			c.Volumes = append(c.Volumes, v)
 		}
 	}
 	return nil
@@ -143,50 +141,6 @@ func values(ctx *cli.Context, name string) []string {
 		}
 	}
 	return list
-}
-
-var volumeFlagKeys = []string{"size", "servers", "witnesses", "async", "on_degraded", "keep", "history", "shared", "image"}
-
-// parseVolumeFlag reads "vol0 size=1GiB servers=a,b,c".
-func parseVolumeFlag(s string) (Volume, error) {
-	words := strings.Fields(s)
-	if len(words) == 0 || strings.Contains(words[0], "=") {
-		return Volume{}, term.Usagef("--volume %q: want 'NAME size=1GiB servers=a,b,c'", s)
-	}
-	v := Volume{Name: words[0]}
-	for _, word := range words[1:] {
-		key, value, _ := strings.Cut(word, "=")
-		var err error
-		switch key {
-		case "size":
-			v.Size, err = ParseSize(value)
-		case "keep":
-			v.Keep, err = ParseSize(value)
-		case "history":
-			v.History, err = ParseHistory(value)
-		case "servers":
-			v.Servers = strings.Split(value, ",")
-		case "witnesses":
-			v.Witnesses = strings.Split(value, ",")
-		case "async":
-			v.Async = strings.Split(value, ",")
-		case "on_degraded":
-			v.OnDegraded = value
-		case "image":
-			v.Image = value
-		case "shared":
-			v.Shared = true
-			if value != "" {
-				v.Shared, err = strconv.ParseBool(value)
-			}
-		default:
-			return v, term.Usagef("--volume %q: unknown key %q%s", s, key, term.DidYouMean(key, volumeFlagKeys))
-		}
-		if err != nil {
-			return v, term.Usagef("--volume %q: %w", s, err)
-		}
-	}
-	return v, nil
 }
 
 // Bounds of the timeouts. Below the minimum, heartbeats (four per timeout) drown in scheduling noise. Above

@@ -123,7 +123,11 @@ func ReadText(path string) (string, error) {
 // differ only in case.
 func (c *Config) Parse(text string) error {
 	where := c.Source()
-	meta, err := toml.Decode(text, c)
+	file := struct {
+		*Config
+		Volumes []map[string]any `toml:"volume"` // hides that of Config; see readVolumes
+	}{Config: c}
+	meta, err := toml.Decode(text, &file)
 	if perr, ok := errors.AsType[toml.ParseError](err); ok {
 		// The library's text repeats the position; Message alone lacks the key
 		// when a value does not fit its type.
@@ -163,8 +167,14 @@ func (c *Config) Parse(text string) error {
 		problems = append(problems, fmt.Errorf("%s:%d: %q and %q are the same key, and only one of them would count: spell it in lower case everywhere",
 			where, lineOf(text, pair[0]), pair[0].String(), pair[1].String()))
 	}
+	if len(problems) == 0 {
+		problems = c.readVolumes(text, file.Volumes)
+	}
 	seen := map[string]bool{}
 	for _, key := range meta.Undecoded() {
+		if strings.EqualFold(key[0], "volume") {
+			continue
+		}
 		if seen[key.String()] || len(key) > 1 && seen[toml.Key(key[:len(key)-1]).String()] {
 			continue // a whole unknown table is named once
 		}
@@ -180,7 +190,12 @@ func (c *Config) Parse(text string) error {
 }
 
 // Keys returns the valid keys of the TOML table at path, or the top-level keys if path is empty.
-func Keys(path []string) []string { return knownKeys(reflect.TypeFor[Config](), path) }
+func Keys(path []string) []string {
+	if slices.Equal(path, []string{"volume"}) {
+		return volumeKeys()
+	}
+	return knownKeys(reflect.TypeFor[Config](), path)
+}
 
 // knownKeys lists the keys of the table at path.
 func knownKeys(t reflect.Type, path toml.Key) []string {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -41,10 +40,9 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 	}
 	own := c.LocalVolumes()
 	for _, v := range c.Volumes {
-		policy, _ := roster.ParseOnDegraded(v.OnDegraded) // checked by Config.Check
-		vo := volume.Options{Name: v.Name, Size: int64(v.Size), OnDegraded: policy, Keep: int64(v.Keep), History: time.Duration(v.History), Shared: v.Shared, Image: v.Image}
+		vo := volume.Options{Name: v.Name, Size: int64(v.Size)}
+		_ = vo.Use(v.Values()) // Config.Check reports an unknown server, and nothing else can be wrong
 		o.Untabled = append(o.Untabled, idsOf(slices.DeleteFunc(v.all(), func(id string) bool { return c.Server(id) != nil }))...)
-		vo.Servers, vo.Witnesses, vo.Async = idsOf(v.Servers), idsOf(v.Witnesses), idsOf(v.Async)
 		if slices.ContainsFunc(own, func(o Volume) bool { return o.Name == v.Name }) {
 			o.Volumes = append(o.Volumes, vo)
 		} else {

@@ -4,6 +4,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"slices"
 )
 
 // Comes from: a parsed configuration. Does: lists every validation rule once. Goes to: check and reload,
@@ -124,13 +125,13 @@ func (c *Config) Check() []error {
 }
 
 // CheckHost returns the problems on this host that would stop the server or one of its volumes, and notes on
-// harmless outdated settings.
+// outdated settings and likely slips.
 func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
 	outdated = append(s.savedMembers(), c.removedTables()...) // first, because it sets Held
 	wrong = s.find(hostRules, func(*rule) bool { return true })
-	return wrong, append(outdated, s.notes...)
+	return wrong, slices.Concat(outdated, s.notes, c.slips)
 }
 
 // CheckStart returns the problems that prevent startup and those that are only logged. Volume problems are

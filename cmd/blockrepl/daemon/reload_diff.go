@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -161,14 +162,17 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	} else if size < has.SizeBytes {
 		l.created = append(l.created, fmt.Sprintf("%s (has %s)", key("size"), config.Size(has.SizeBytes))) // it never shrinks
 	}
-	if next.OnDegraded != has.OnDegraded {
-		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s on_degraded=%s", key("on_degraded"), next.Name, next.OnDegraded))
+	wanted, now := next.Values(), option.OfStatus(has)
+	if next.Keep.Sectors() == config.Size(has.KeepBytes).Sectors() { // servers before 0.2.0 did not round 100MB to sectors
+		delete(wanted, option.Keep)
 	}
-	if next.Keep.Sectors() != config.Size(has.KeepBytes).Sectors() { // servers before 0.2.0 did not round 100MB to sectors
-		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s keep=%s", key("keep"), next.Name, next.Keep))
+	if wanted[option.History] == option.Off { // the example file has always had that line
+		delete(wanted, option.History)
 	}
-	if next.History != 0 && (has.History == nil || config.PeriodOf(has.History.WantedSeconds) != next.History) {
-		l.command = append(l.command, fmt.Sprintf("%s: blockrepl set %s history=%v", key("history"), next.Name, next.History))
+	for _, name := range option.Names(option.Settable) {
+		if value := wanted[name]; value != "" && value != now[name] {
+			l.command = append(l.command, key(name)+": "+option.Values{name: value}.Command(next.Name))
+		}
 	}
 	if text := next.MembersWarning(self, l.file, has.Roster); text != "" {
 		l.members = append(l.members, text)

@@ -79,8 +79,7 @@ func (p *plugin) Create(ctx context.Context, r *volume.CreateRequest) error {
 
 func (p *plugin) createMissing(ctx context.Context, name string, w *wish) error {
 	// Low limits could make the formatting outlast the request, and a snapshot of an empty volume is of no use.
-	// Servers of 0.3.0 take the label and scrub_every only afterwards.
-	now, later := w.Values.Split(func(o *option.Option) bool { return !o.Late && o.Name != option.Label && o.Name != option.ScrubEvery })
+	now, later := w.Values.Split(option.IsEarly)
 	q := client.CreateRequest{SizeBytes: w.sizeBytes}
 	option.Fill(&q, now)
 	v, err := p.find(ctx, name)

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 )
 
@@ -50,6 +51,9 @@ func (r *Redactor) Config(text string) (string, error) {
 
 // known reports whether a configuration has the key with that dotted path.
 func known(path string) bool {
+	if key, ofVolume := strings.CutPrefix(path, "volume."); ofVolume && option.Find(key) != nil {
+		return true
+	}
 	t := reflect.TypeFor[config.Config]()
 	for key := range strings.SplitSeq(path, ".") {
 		if t.Kind() == reflect.Slice {

@@ -172,12 +172,16 @@ func OptionTexts(flags []cli.Flag) (list []OptionText) {
 	return list
 }
 
-// flagValue extracts the back-quoted placeholder from an option's usage.
+// flagValue extracts the back-quoted placeholder from an option's usage. One that is followed by a tab is no part of
+// the text.
 func flagValue(usage string) (value, text string) {
 	before, rest, ok := strings.Cut(usage, "`")
 	value, after, closed := strings.Cut(rest, "`")
 	if !ok || !closed {
 		return "VALUE", usage
+	}
+	if rest, apart := strings.CutPrefix(after, "\t"); apart {
+		return value, before + rest
 	}
 	return value, before + value + after
 }

@@ -1,0 +1,91 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: volume create and volume set. Does: has package option validate and convert the options of a request.
+// Goes to: package creation; the roster and the history of a volume.
+
+// newOptions returns the options of the volume that q asks for.
+func newOptions(name string, q *client.CreateRequest) (o volume.Options, err error) {
+	o = volume.Options{Name: name, Size: q.SizeBytes, Image: q.Image}
+	given := option.Of(q).Only(option.Except(option.Image)) // a request may name a file in the data directory
+	if err := given.CheckMembers(); err != nil && (!q.Chosen || q.Copies != 0) {
+		return o, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	if q.CloneOf != "" && (o.Template.Source.UnmarshalText([]byte(q.CloneOf)) != nil || !strings.HasSuffix(name, client.PartialSuffix)) {
+		return o, fmt.Errorf("%w: clone_of %q: want a uuid, and a volume whose name ends in %s", server.ErrBadRequest, q.CloneOf, client.PartialSuffix)
+	}
+	return o, o.Use(given)
+}
+
+// changeOf validates a request, and converts it. history is nil if that stays as it is.
+func changeOf(q *client.SetRequest) (change replica.SetOptions, history *time.Duration, err error) {
+	given := option.Of(q)
+	if err := cmp.Or(given.Check(), roster.CheckText(roster.KeyOrigin, *cmp.Or(q.Origin, new(string)))); err != nil {
+		return change, nil, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	s := given.Stored()
+	if q.Origin != nil {
+		s.Settings = s.Settings.WithText(roster.KeyOrigin, *q.Origin)
+	}
+	return replica.SetOptions{OnDegraded: s.OnDegraded, Keep: s.Keep, HealAfter: s.HealAfter, Tags: s.Tags, Apart: s.Apart, Settings: s.Settings}, s.History, nil
+}
+
+func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (out client.SetReport, err error) {
+	change, history, err := changeOf(&q)
+	if err != nil {
+		return out, err
+	}
+	changesRoster := change != replica.SetOptions{}
+	if changesRoster || history == nil {
+		_, err := v.Command(ctx, func(id uint64) replica.Event {
+			change.ID, change.DryRun = id, q.DryRun
+			return change
+		})
+		if err != nil {
+			return out, err
+		}
+	}
+	if history != nil && !q.DryRun {
+		err := setHistory(ctx, v, *history)
+		if err != nil && changesRoster {
+			return out, fmt.Errorf("%w: the other options are set; as for the history: %w", replica.ErrIncomplete, err)
+		}
+		if err != nil {
+			return out, err
+		}
+	}
+	out = client.SetReport{OnDegraded: q.OnDegraded, KeepBytes: q.KeepBytes} // fallback if the status times out
+	if status, err := v.StatusSoon(ctx); err == nil {
+		out = option.Report(new(change.Applied(status.Config.Roster))) // a dry run has changed nothing
+	}
+	out.Volume, out.HistorySeconds = v.Name(), q.HistorySeconds
+	if h := v.Timeline().History(); h != nil && history == nil {
+		out.HistorySeconds = &h.WantedSeconds
+	}
+	return out, nil
+}
+
+// setHistory sets the history's length. The one that the volume was created with then no longer counts.
+func setHistory(ctx context.Context, v *volume.Volume, length time.Duration) error {
+	if err := v.Timeline().SetHistory(ctx, length); err != nil {
+		return err
+	}
+	if st := v.State(); st.Roster.Settings.Get(roster.KeyHistory) != "" {
+		_ = v.SetSettings(ctx, roster.KeyHistory+"=") // if it stays, it counts only on a master that has forgotten the history
+	}
+	return nil
+}

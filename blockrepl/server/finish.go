@@ -1,0 +1,38 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// finishWait bounds Finish, and finishPause separates its rounds.
+	finishWait  = 30 * time.Second
+	finishPause = 100 * time.Millisecond
+)
+
+// Finish sets options of a volume that has just been created or filled, through the first of its servers that can.
+func (s *Server) Finish(ctx context.Context, name string, id record.VolumeID, servers []record.ServerID, values option.Values) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, finishWait)
+	defer cancel()
+	for len(values) > 0 {
+		for _, server := range servers {
+			_, failure := SetRoute.On(name, id).Command(ctx, s.Relay, server, values.Set())
+			if failure == nil {
+				return nil
+			}
+			err = cmp.Or(err, failure)
+		}
+		if !clock.Sleep(ctx, finishPause) {
+			return fmt.Errorf("%w: volume %s exists, but lacks some options: %v; set them: %s", replica.ErrIncomplete, name, err, values.Command(name))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,102 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// The commands that create a volume take its options as flags. Package option describes them.
+
+// optionFlags returns a flag for each selected option. defaultOf, if not nil, describes other defaults.
+func optionFlags(selected option.Filter, defaultOf func(*option.Option) string) (flags []cli.Flag) {
+	for _, o := range option.All {
+		if !selected(o) {
+			continue
+		}
+		byDefault := o.Default
+		if defaultOf != nil {
+			byDefault = defaultOf(o)
+		}
+		switch usage := "`" + o.Arg + "`\t" + o.Help; {
+		case o.Arg == "":
+			flags = append(flags, &cli.BoolFlag{Name: o.Flag(), Usage: o.Help})
+		case o.Name == option.Tags: // it may be repeated
+			flags = append(flags, &cli.StringSliceFlag{Name: o.Flag(), Usage: usage, DefaultText: byDefault})
+		default:
+			flags = append(flags, &cli.StringFlag{Name: o.Flag(), Usage: usage, DefaultText: byDefault})
+		}
+	}
+	return flags
+}
+
+// optionFlagOf returns the flag of a command for which name is another spelling, such as an option's alias, or "".
+func optionFlagOf(c *cli.Command, name string) string {
+	has := func(name string) bool {
+		return slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
+	}
+	if o := option.Find(name); c != nil && o != nil && has(o.Flag()) && !has(name) {
+		return o.Flag()
+	}
+	return ""
+}
+
+// readOptions reads the flags of optionFlags, and warns of likely slips.
+func readOptions(c *cli.Context, selected option.Filter) (option.Values, error) {
+	var in option.Input
+	var err error
+	for _, o := range option.All {
+		text := c.String(o.Flag())
+		if o.Name == option.Tags {
+			text = strings.Join(c.StringSlice(o.Flag()), ",")
+		}
+		if selected(o) && c.IsSet(o.Flag()) && text != "" {
+			err = cmp.Or(err, in.Add(o.Name, text))
+		}
+	}
+	if err := cmp.Or(err, in.Values.CheckMembers()); err != nil {
+		return nil, term.Usagef("%s: %w", commandName(c), err)
+	}
+	warnOfSlips(c, &in)
+	return in.Values, nil
+}
+
+// warnOfSlips warns also if standard error is not a terminal, since the mistake is in the script.
+func warnOfSlips(c *cli.Context, in *option.Input) {
+	for _, warning := range in.Warnings {
+		fmt.Fprintln(c.App.ErrWriter, "warning:", warning)
+	}
+}
+
+// lateWait bounds setLate, and latePause separates its attempts.
+const (
+	lateWait  = 30 * time.Second
+	latePause = 200 * time.Millisecond
+)
+
+// setLate sets the options that a volume gets once it is filled. An interrupt does not cancel that.
+func setLate(c *cli.Context, a *client.Client, volume string, late option.Values) error {
+	if len(late) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), lateWait)
+	defer cancel()
+	for {
+		_, err := a.Set(ctx, volume, late.Set())
+		if err == nil {
+			return nil
+		}
+		if !clock.Sleep(ctx, latePause) {
+			return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has its content, but lacks some options: %w", volume, err), Next: late.Command(volume)}
+		}
+	}
+}

@@ -1,0 +1,173 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// Comes from: a [[volume]] table, or the flag --volume. Does: reads its name and size, and has package option read the
+// rest. Goes to: check.go, and options.go.
+
+// Volume describes a volume to create. Once it exists, commands change it. The tags serve GET /v1/config.
+type Volume struct {
+	Name       string   `toml:"name"`
+	Size       Size     `toml:"size"`
+	Servers    []string `toml:"servers"`
+	Witnesses  []string `toml:"witnesses"`
+	Async      []string `toml:"async"`
+	OnDegraded string   `toml:"on_degraded"`
+	Keep       Size     `toml:"keep"`
+	Shared     bool     `toml:"shared"`
+	Image      string   `toml:"image"`
+	// Options holds the other options.
+	Options option.Values `toml:"options,omitempty"`
+}
+
+// volumeKeys returns the keys of a [[volume]] table.
+func volumeKeys() []string { return append([]string{"name", "size"}, option.Names(option.Any)...) }
+
+// errUnknownKey means that a [[volume]] table cannot have a key.
+var errUnknownKey = errors.New("unknown key")
+
+// volumeInput collects the keys of one volume.
+type volumeInput struct {
+	option.Input
+	name string
+	size Size
+}
+
+func (in *volumeInput) add(key, text string) (err error) {
+	switch o := option.Find(key); {
+	case strings.EqualFold(key, "name"):
+		in.name = text
+	case strings.EqualFold(key, "size"):
+		in.size, err = ParseSize(text)
+	case o == nil:
+		err = errUnknownKey
+	case text == "", text == "0" && o.Name == option.Keep: // both select the default
+	default:
+		err = in.Add(key, text)
+	}
+	return err
+}
+
+// addVolume appends the volume that in describes.
+func (c *Config) addVolume(in *volumeInput) {
+	var q client.CreateRequest
+	option.Fill(&q, in.Values)
+	c.Volumes = append(c.Volumes, Volume{Name: in.name, Size: in.size, Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async,
+		OnDegraded: q.OnDegraded, Keep: Size(q.KeepBytes), Shared: q.Shared, Image: q.Image,
+		Options: in.Values.Only(option.Except(option.Servers, option.Witnesses, option.Async, option.OnDegraded, option.Keep, option.Shared, option.Image))})
+	for _, warning := range in.Warnings {
+		c.slips = append(c.slips, fmt.Sprintf("volume %q: %s", in.name, warning))
+	}
+}
+
+// Slips says how each option was read that is valid, but probably not what was meant.
+func (c *Config) Slips() []string { return c.slips }
+
+// readVolumes reads the decoded [[volume]] tables of a file with that text.
+func (c *Config) readVolumes(text string, tables []map[string]any) (p problems) {
+	for i, table := range tables {
+		var in volumeInput
+		for _, key := range slices.Sorted(maps.Keys(table)) {
+			err := in.add(key, textOf(table[key]))
+			if errors.Is(err, errUnknownKey) {
+				err = fmt.Errorf("%w %q%s", err, "volume."+key, term.DidYouMean(key, volumeKeys()))
+			}
+			if err != nil {
+				p.addf("%s:%d: %w", c.Source(), lineOf(fromVolume(text, i), toml.Key{"volume", key}), err)
+			}
+		}
+		c.addVolume(&in)
+	}
+	return p
+}
+
+// textOf spells a TOML value as on a command line: ["a", "b"] is a,b, and { daily = 7 } is daily:7.
+func textOf(value any) string {
+	var words []string
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			words = append(words, textOf(item))
+		}
+	case map[string]any:
+		for _, key := range slices.Sorted(maps.Keys(value)) {
+			words = append(words, key+":"+textOf(value[key]))
+		}
+	default:
+		return fmt.Sprint(value)
+	}
+	return strings.Join(words, ",")
+}
+
+// fromVolume blanks the lines before the [[volume]] table with that index, so that lineOf finds a key of that table.
+func fromVolume(text string, index int) string {
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if m := tableLine.FindStringSubmatch(line); m == nil || !strings.EqualFold(m[1], "volume") {
+			continue
+		}
+		if index == 0 {
+			return strings.Repeat("\n", i) + strings.Join(lines[i:], "\n")
+		}
+		index--
+	}
+	return text
+}
+
+// readVolumeFlag reads "vol0 size=1GiB servers=a,b,c".
+func (c *Config) readVolumeFlag(s string) error {
+	words := option.JoinLists(strings.Fields(s))
+	if len(words) == 0 || strings.Contains(words[0], "=") {
+		return term.Usagef("--volume %q: want 'NAME size=1GiB servers=a,b,c'", s)
+	}
+	in := volumeInput{name: words[0]}
+	for _, word := range words[1:] {
+		key, text, _ := strings.Cut(word, "=")
+		if key == option.Shared {
+			text = cmp.Or(text, "yes")
+		}
+		if err := in.add(key, text); errors.Is(err, errUnknownKey) {
+			return term.Usagef("--volume %q: %w %q%s", s, err, key, term.DidYouMean(key, volumeKeys()))
+		} else if err != nil {
+			return term.Usagef("--volume %q: %w", s, err)
+		}
+	}
+	c.addVolume(&in)
+	return nil
+}
+
+// Values returns all the options of the volume.
+func (v *Volume) Values() option.Values {
+	return v.Options.With(option.Of(&client.CreateRequest{Servers: v.Servers, Witnesses: v.Witnesses, Async: v.Async,
+		OnDegraded: v.OnDegraded, KeepBytes: int64(v.Keep), Shared: v.Shared, Image: v.Image}))
+}
+
+// isPlaced reports whether the cluster chooses the volume's servers.
+func (v *Volume) isPlaced() bool { return len(v.Servers) == 0 && v.Options.ChoosesServers() }
+
+// all returns the volume's members.
+func (v *Volume) all() []string { return slices.Concat(v.Servers, v.Witnesses, v.Async) }
+
+// copies returns the members that hold data.
+func (v *Volume) copies() []string { return slices.Concat(v.Servers, v.Async) }
+
+// ImagePath returns the path of the volume's image, given the data directory.
+func (v *Volume) ImagePath(data string) string {
+	if v.Image == "" {
+		return filepath.Join(data, "images", v.Name+".img")
+	}
+	return filepath.Clean(v.Image)
+}
