@@ -226,6 +226,9 @@ type RollbackRequest struct {
 	Force  bool   `json:"force"` // proceed even if clients are attached
 	// AcceptLoss writes zeroes in place of old content that no server can read. Servers before 0.4.0 reject it.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
+	// IgnoreSpace and Disconnect each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	Disconnect  bool `json:"disconnect,omitempty"`
 }
 
 // RollbackReport is the response to a RollbackRequest.

@@ -75,7 +75,8 @@ type ForgetRequest struct {
 	Server string `json:"server"`
 	Force  bool   `json:"force"` // proceed even without a majority of the members
 	// Undo readmits the server as soon as it keeps up, without probation.
-	Undo bool `json:"undo,omitempty"`
+	Undo   bool `json:"undo,omitempty"`
+	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // ForgetReport is the response to a successful ForgetRequest. Warning names the server that must not be
@@ -100,7 +101,8 @@ type ResolveRequest struct {
 	// one.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
 	// Force proceeds even if clients are attached to the discarded side.
-	Force bool `json:"force,omitempty"`
+	Force  bool `json:"force,omitempty"`
+	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // Resolve ends a split brain. The side of q.Keep survives; the others quarantine their diverged records.
@@ -115,6 +117,9 @@ type ResizeRequest struct {
 	Force bool `json:"force"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
+	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	NoMajority  bool `json:"no_majority,omitempty"`
 }
 
 // SetRequest is the body of POST /v1/volumes/{name}/set, handled by the master. Zero fields leave their
@@ -249,7 +254,8 @@ type InitRequest struct {
 	From    string `json:"from"`    // with InitCopy: a path on the server's host
 	// Raw accepts content that looks like a compressed file or a format such as qcow2. A server of 0.3.0 always
 	// does, and refuses the field.
-	Raw bool `json:"raw,omitempty"`
+	Raw    bool `json:"raw,omitempty"`
+	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // The initial content of a volume.
@@ -282,6 +288,7 @@ type VerifyRequest struct {
 	From string `json:"from,omitempty"`
 	// Accept names a server whose image was changed on purpose. The changes are written to the volume.
 	Accept string `json:"accept,omitempty"`
+	DryRun bool   `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // VerifyReport is the answer to a VerifyRequest.

@@ -92,12 +92,15 @@ func (c *Client) DrainDisk(ctx context.Context, q DiskDrainRequest) (MoveReport,
 type HealRequest struct {
 	Servers    []string `json:"servers,omitempty"`     // empty: all that are away
 	AllVolumes bool     `json:"all_volumes,omitempty"` // including those with heal_after off
+	DryRun     bool     `json:"dry_run,omitempty"`     // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // HealReport is the response to a HealRequest.
 type HealReport struct {
 	Servers []string `json:"servers"`          // these are being replaced
 	Silent  []string `json:"silent,omitempty"` // connected servers that did not take the order
+	// Moves holds the plan of a dry run.
+	Moves []CopyMove `json:"moves,omitempty"`
 }
 
 // Heal replaces servers that are away at once, even after a mass outage. It returns without waiting.

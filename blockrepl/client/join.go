@@ -102,6 +102,18 @@ func (c *Client) Invite(ctx context.Context, q InviteRequest) (InviteReport, err
 	return post[InviteReport](ctx, c, "/v1/invite", q)
 }
 
+// PlanInvite is the dry run of Invite. It has a route of its own, because servers of 0.3.0 would ignore a field.
+func (c *Client) PlanInvite(ctx context.Context, q InviteRequest) (InviteReport, error) {
+	r, err := post[InviteReport](ctx, c, PlanInvitePath, q)
+	return r, explainNoRoute(err, "has no dry run for this command")
+}
+
+// The endpoints of PlanInvite and PlanJoin.
+const (
+	PlanInvitePath = "/v1/plan-invite"
+	PlanJoinPath   = "/v1/plan-join"
+)
+
 // JoinPath is the endpoint for joining servers. It requires only the token.
 const JoinPath = "/v1/join"
 
@@ -134,6 +146,16 @@ type ServerAddress struct {
 // Join redeems an invitation at the server that issued it. It sends the secret only after the server has
 // shown a certificate from the CA that the token identifies.
 func Join(ctx context.Context, addr Addr, t JoinToken) (JoinReport, error) {
+	return join(ctx, addr, t, JoinPath)
+}
+
+// PlanJoin is the dry run of Join. The token stays valid, and the report has no keys.
+func PlanJoin(ctx context.Context, addr Addr, t JoinToken) (JoinReport, error) {
+	r, err := join(ctx, addr, t, PlanJoinPath)
+	return r, explainNoRoute(err, "has no dry run for this command")
+}
+
+func join(ctx context.Context, addr Addr, t JoinToken, path string) (JoinReport, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{JoinProtocol},
 		InsecureSkipVerify: true, // VerifyConnection verifies against the token
 		VerifyConnection: func(s tls.ConnectionState) error {
@@ -150,7 +172,7 @@ func Join(ctx context.Context, addr Addr, t JoinToken) (JoinReport, error) {
 		return dialRemote(ctx, addr, conf)
 	}}}}
 	defer c.Close()
-	return post[JoinReport](ctx, c, JoinPath, JoinRequest{t.secret[:]})
+	return post[JoinReport](ctx, c, path, JoinRequest{t.secret[:]})
 }
 
 // verify checks that a server belongs to the token's cluster. The server's chain must end with the CA's
@@ -172,6 +194,10 @@ type RetireRequest struct {
 	// Force proceeds even if no majority of the servers answers, or if this one is a member of an unreachable
 	// volume or has the last copy of a removed one.
 	Force bool `json:"force,omitempty"`
+	// NoMajority and AcceptLoss each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	NoMajority bool `json:"no_majority,omitempty"`
+	AcceptLoss bool `json:"accept_loss,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // RetireReport confirms that the server has left the cluster.

@@ -49,6 +49,9 @@ type CreateRequest struct {
 	CloneOf string `json:"clone_of,omitempty"`
 	// DryRun runs the checks and changes nothing.
 	DryRun bool `json:"dry_run,omitempty"`
+	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	NoMajority  bool `json:"no_majority,omitempty"`
 }
 
 // CreateReport describes the new volume, which is ready for use.
@@ -93,7 +96,8 @@ func (c *Client) Create(ctx context.Context, volume string, q CreateRequest) (Cr
 type RenameRequest struct {
 	To string `json:"to"`
 	// Force proceeds without a majority of the cluster's servers.
-	Force bool `json:"force,omitempty"`
+	Force  bool `json:"force,omitempty"`
+	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // RenameReport is the response to a RenameRequest.
@@ -116,6 +120,11 @@ type RemoveRequest struct {
 	// Copy removes only the server's leftover copy of a volume that it has left. It is refused while the
 	// server is a member.
 	Copy bool `json:"copy,omitempty"`
+	// Disconnect, NoMajority and AcceptLoss each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	Disconnect bool `json:"disconnect,omitempty"`
+	NoMajority bool `json:"no_majority,omitempty"`
+	AcceptLoss bool `json:"accept_loss,omitempty"`
+	DryRun     bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // RemoveReport is the response to a RemoveRequest.
@@ -132,7 +141,8 @@ func (c *Client) Remove(ctx context.Context, volume string, q RemoveRequest) (Re
 
 // RestoreRequest is the body of POST /v1/volumes/{name}/restore.
 type RestoreRequest struct {
-	Force bool `json:"force,omitempty"` // as in RenameRequest
+	Force  bool `json:"force,omitempty"`   // as in RenameRequest
+	DryRun bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // RestoreReport is the response to a RestoreRequest.

@@ -18,6 +18,10 @@ type RevokeRequest struct {
 	Certificate []byte    `json:"certificate,omitempty"` // DER; in place of the fields above
 	Now         time.Time `json:"now,omitzero"`          // by the caller's clock
 	Force       bool      `json:"force,omitempty"`       // proceed without a majority
+	// NoMajority and IgnoreClocks each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	NoMajority   bool `json:"no_majority,omitempty"`
+	IgnoreClocks bool `json:"ignore_clocks,omitempty"`
+	DryRun       bool `json:"dry_run,omitempty"` // run the checks and change nothing; servers of 0.3.0 reject it
 }
 
 // RevokeReport confirms a revocation.

@@ -1,6 +1,10 @@
 package client
 
-import "strings"
+import (
+	"errors"
+	"slices"
+	"strings"
+)
 
 // These answers can be recognized only by their text, so servers must keep the wording. NBD has no field for a
 // reason (see also OldTokenText), and no error code stands for an unknown field.
@@ -27,4 +31,20 @@ func (e *CommandError) lackedOption() string {
 		}
 	}
 	return ""
+}
+
+// explainNoRoute explains the answer of an older server to a route that it lacks, which has no code. lack says
+// what such a server cannot do.
+func explainNoRoute(err error, lack string) error {
+	if e, ok := errors.AsType[*CommandError](err); ok && e.Code == "" {
+		return &CommandError{Text: "the server runs an older version, which " + lack + "; nothing was changed", Next: "upgrade it first", Code: CodeRefused}
+	}
+	return err
+}
+
+// lacksOverrides reports whether a server has refused a command because it overrides only all checks at once.
+func (e *CommandError) lacksOverrides() bool {
+	return e.Code == CodeBadRequest && slices.ContainsFunc([]string{"ignore_space", "no_majority", "disconnect", "accept_loss", "ignore_clocks"}, func(field string) bool {
+		return strings.Contains(e.Text, `unknown field "`+field+`"`)
+	})
 }

@@ -26,6 +26,8 @@ func (s *Server) Rename(ctx context.Context, name string, id record.VolumeID, q 
 	switch {
 	case !client.ValidName(q.To):
 		err = fmt.Errorf("%w: name %q: %w", ErrBadRequest, q.To, volume.ErrName)
+	case q.DryRun:
+		return nil, s.lifecycle.PlanRename(ctx, name, id, q.To, q.Force)
 	case id.IsZero():
 		err = s.lifecycle.Rename(ctx, name, q.To, q.Force)
 	default:

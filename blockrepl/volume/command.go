@@ -170,5 +170,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 				replica.ErrRefused, strings.Join(attached, ", "))
 		}
 	}
-	return v.Command(ctx, func(id uint64) replica.Event { return replica.Resolve{ID: id, AcceptLoss: q.AcceptLoss} })
+	return v.Command(ctx, func(id uint64) replica.Event {
+		return replica.Resolve{ID: id, AcceptLoss: q.AcceptLoss, DryRun: q.DryRun}
+	})
 }

@@ -157,6 +157,21 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: v.published.size.Load()}, nil
 }
 
+// PlanInit is the dry run of Init. It leaves the checks of a Loader to the caller.
+func (v *Volume) PlanInit(ctx context.Context, mode string) (out client.InitReport, err error) {
+	status, err := v.StatusSoon(ctx)
+	switch {
+	case err != nil:
+	case v.Image == nil:
+		err = fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
+	case status.Blank:
+		_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id, DryRun: true} })
+	case mode != client.InitCopy:
+		err = fmt.Errorf("%w: the volume exists, in epoch %v", replica.ErrRefused, status.Epoch)
+	}
+	return client.InitReport{Volume: v.Name(), Content: mode, SizeBytes: status.Size, Existed: !status.Blank}, err
+}
+
 // prepareImage writes the image's initial content. It has exclusive access: after InitStart this server
 // neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
 // also blocks a resync because that starts by resetting the applier.

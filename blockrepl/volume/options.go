@@ -45,6 +45,8 @@ type Options struct {
 	Placement roster.Placement
 	// Near makes Servers and Witnesses a preference: CreateVolume replaces those that are unfit, and picks the first.
 	Near bool
+	// NoMajority creates the volume although no majority of the cluster answers.
+	NoMajority bool
 	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
 	Absent   []roster.Server
 	Template datadir.Template

@@ -40,6 +40,7 @@ type SizeAnswer struct {
 	Server record.ServerID
 	// Absent is set if the server did not answer, and the volume can grow without it. It follows when it returns.
 	Absent bool
+	Silent bool // it could not be asked, or did not answer
 }
 
 // AskSize queries this server, then all other copies in parallel. A peer that does not answer within
@@ -96,12 +97,14 @@ func (v *Volume) growsWithout(status *replica.Status, id record.ServerID) bool {
 // that the volume needs refers the operator to the master, even with force, since the master may have one.
 func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id record.ServerID, size int64) func() SizeAnswer {
 	absent := v.growsWithout(status, id)
-	unknown := func(why string) SizeAnswer { return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id, absent} }
+	unknown := func(why string) SizeAnswer {
+		return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id, absent, true}
+	}
 	l := v.host.Links.To(id)
 	switch {
 	case l == nil && status.Role != wire.RoleMaster && !absent:
 		return func() SizeAnswer {
-			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", status.Config.Master())}, id, false}
+			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", status.Config.Master())}, id, false, false}
 		}
 	case l == nil:
 		return func() SizeAnswer { return unknown("there is no link to it, bring it back") }
@@ -112,7 +115,7 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 		defer v.sizing.answers.Drop(n)
 		select {
 		case m := <-answer:
-			return SizeAnswer{*m, id, false}
+			return SizeAnswer{*m, id, false, false}
 		case <-l.Done():
 			return unknown("the link to it was closed, try again")
 		case <-ctx.Done():

@@ -40,6 +40,9 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 	if err != nil {
 		return report, err
 	}
+	if q.DryRun {
+		return planVerify(&status), nil
+	}
 	var accepted int64
 	if choice.Always {
 		if accepted, err = v.accept(ctx); err != nil {
@@ -76,6 +79,19 @@ func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) 
 	for i, r := range astrayRoute.Within(findingsWait).All(ctx, v.host.Relay, servers, v.UUID()) {
 		copies[i].Skipped = cmp.Or(copies[i].Skipped, r.Answer)
 	}
+}
+
+// planVerify names the copies that a verify would check.
+func planVerify(status *replica.Status) client.VerifyReport {
+	r := client.VerifyReport{Volume: status.Name, Source: status.Config.Master().String(), ComparedBytes: status.Size, Different: []client.DifferentExtent{}}
+	for _, id := range copiesOf(&status.Config.Roster) {
+		c := client.VerifiedCopy{Server: id.String()}
+		if m, _ := status.Config.Member(id); m.Role == roster.Copy && !status.Config.HasInSync(id) {
+			c.Skipped = "it is not in sync"
+		}
+		r.Copies = append(r.Copies, c)
+	}
+	return r
 }
 
 // choiceOf returns the copy that the operator has chosen as the right one, if any.

@@ -40,7 +40,7 @@ type lostRace struct{ error }
 func (e lostRace) Unwrap() error { return e.error }
 
 // CreateVolume creates a volume on a majority of its servers or more, and returns when clients can use it. It chooses the
-// servers and the policy if o omits them. force skips the free-space check, and the need for a majority of the cluster. After an error the volume is
+// servers and the policy if o omits them. force skips the free-space check. After an error the volume is
 // removed again; unreachable servers clean up later.
 func (c *Creator) CreateVolume(ctx context.Context, o volume.Options, force bool) (volume.Options, error) {
 	for try := 1; ; try++ {
@@ -96,9 +96,9 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 		return o, lostRace{err}
 	}
 	if dryRun {
-		return o, c.Lifecycle.CheckCreate(ctx, e, force)
+		return o, c.Lifecycle.CheckCreate(ctx, e, force, o.NoMajority)
 	}
-	err = c.Lifecycle.Create(ctx, e, force)
+	err = c.Lifecycle.Create(ctx, e, force, o.NoMajority)
 	hold.End(ctx, err)
 	return o, err
 }

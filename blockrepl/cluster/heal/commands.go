@@ -124,10 +124,10 @@ func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.M
 	switch {
 	case err != nil:
 		return out, err
-	case q.DryRun && q.Undo:
-		return out, fmt.Errorf("%w: undo has no dry run", lifecycle.ErrBadRequest)
 	case !link.Linked():
 		return out, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl heal %[1]s --all-volumes`", id)
+	case q.DryRun && q.Undo:
+		return out, nil
 	case !q.DryRun:
 		_, err = ask(ctx, h, drainRoute, id, Profile{Draining: !q.Undo})
 		return out, err
@@ -174,8 +174,27 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 			orders[s.ID], out.Servers = order, append(out.Servers, s.ID.String())
 		}
 	}
+	if q.DryRun {
+		out.Moves, out.Silent = h.planHeal(ctx, orders)
+		return out, nil
+	}
 	out.Silent = askAll(ctx, h, orderRoute, h.reachable(), orders).Failed()
 	return out, nil
+}
+
+// planHeal returns the moves that the orders would cause.
+func (h *Healer) planHeal(ctx context.Context, orders map[record.ServerID]Order) (moves []client.CopyMove, silent []string) {
+	for _, id := range slices.SortedFunc(maps.Keys(orders), record.ServerID.Compare) {
+		all, _, unheard := h.collect(ctx, Query{Member: id, Plan: true})
+		var volumes []placement.Volume
+		for _, v := range all.Led {
+			if !v.Spared || orders[id] == OrderAll {
+				volumes = append(volumes, v.Volume)
+			}
+		}
+		moves, silent = append(moves, planned(placement.Drain(h.Survey(ctx), volumes, id.String(), h.rng()), roster.Heal)...), unheard
+	}
+	return moves, silent
 }
 
 // Level serves client.Client.Level. Only healthy volumes move. attached reports whether clients use a volume at

@@ -36,15 +36,12 @@ func (h *Healer) askDisk(ctx context.Context, server string, rt relay.Route[Disk
 // DrainDisk serves client.Client.DrainDisk.
 func (h *Healer) DrainDisk(ctx context.Context, q client.DiskDrainRequest) (out client.MoveReport, err error) {
 	out.Moves = []client.CopyMove{}
-	switch {
-	case q.DryRun && q.Undo:
-		return out, fmt.Errorf("%w: undo has no dry run", lifecycle.ErrBadRequest)
-	case !q.DryRun:
+	if !q.DryRun {
 		_, _, err = h.askDisk(ctx, q.Server, drainDiskRoute, DiskRequest{Name: q.Disk, On: !q.Undo})
 		return out, err
 	}
 	id, disk, err := h.askDisk(ctx, q.Server, diskRoute, DiskRequest{Name: q.Disk})
-	if err != nil {
+	if err != nil || q.Undo {
 		return out, err
 	}
 	var all Report

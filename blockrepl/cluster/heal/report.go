@@ -43,7 +43,9 @@ type Report struct {
 // Led is a volume as its master reports it.
 type Led struct {
 	placement.Volume
-	ID      record.VolumeID  `json:"id"`
+	ID record.VolumeID `json:"id"`
+	// Spared is set if heal_after is off. Servers of 0.3.0 omit it.
+	Spared  bool             `json:"spared,omitempty"`
 	Healthy bool             `json:"healthy"`
 	Move    *client.CopyMove `json:"move,omitempty"`
 }
@@ -107,7 +109,7 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 		if !o.status.Serving || !member && (!q.Member.IsZero() || !q.Plan && move == nil) {
 			continue
 		}
-		led := Led{Volume: *o.describe(), ID: o.ID(), Healthy: o.status.State == health.Healthy, Move: move}
+		led := Led{Volume: *o.describe(), ID: o.ID(), Spared: o.status.Config.HealAfter == 0, Healthy: o.status.State == health.Healthy, Move: move}
 		led.DataBytes = o.DataBytes()
 		if q.Plan {
 			led.Fixed = o.fixed(ctx)

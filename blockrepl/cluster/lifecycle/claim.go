@@ -198,11 +198,7 @@ func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
 
 // atMaster finds a volume's master. If that is another server which can decide a command, it passes q on.
 func (l *Volumes) atMaster(ctx context.Context, rt relay.Route[order, decision], q order) (at Location, a decision, passed bool, err error) {
-	at = l.find(ctx, q.Entry.Name, q.Entry.UUID, fromMaster)
-	if !at.Leased {
-		l.refresh(ctx, "", q.Entry.UUID)
-		at = l.improve(ctx, l.newMembers(&at, q.Entry.UUID), q.Entry.Name, q.Entry.UUID, at, fromMaster)
-	}
+	at = l.locateForCommand(ctx, q.Entry.Name, q.Entry.UUID)
 	if q.Passed || at.rank() < fromMember || at.Source != at.Master || at.Master == l.ID || l.Directory.Sees(at.Master).Plain {
 		return at, a, false, nil
 	}
@@ -212,6 +208,16 @@ func (l *Volumes) atMaster(ctx context.Context, rt relay.Route[order, decision],
 		err = fmt.Errorf("%w: %w; the command may still take effect; to find out: blockrepl volume list", replica.ErrUnknown, err)
 	}
 	return at, a, true, err
+}
+
+// locateForCommand looks for a volume's master, also among members that this server has not heard of yet.
+func (l *Volumes) locateForCommand(ctx context.Context, name string, id record.VolumeID) Location {
+	at := l.find(ctx, name, id, fromMaster)
+	if at.Leased {
+		return at
+	}
+	l.refresh(ctx, "", id)
+	return l.improve(ctx, l.newMembers(&at, id), name, id, at, fromMaster)
 }
 
 // newMembers returns the members in the directory that at does not list.

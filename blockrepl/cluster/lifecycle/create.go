@@ -18,20 +18,20 @@ import (
 // and then to add it; if one fails, the others withdraw it. Goes to: add.go, here and on the peers.
 
 // Create reserves the name at a majority of the cluster, creates the volume, and lists it in the directory.
-// force proceeds without that majority.
-func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error {
+// noMajority proceeds without that majority, and ignoreSpace without space for the full size.
+func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMajority bool) error {
 	d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
 	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
 		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
-	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, force)
+	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, noMajority)
 	if err != nil {
 		return err
 	}
 	l.Directory.Tell(ctx, founders(&e), d.Entry()) // or the master would list it by itself, like a volume from before the directory
-	if err = l.createOnFounders(ctx, e, force); err == nil {
+	if err = l.createOnFounders(ctx, e, ignoreSpace); err == nil {
 		d.State = core.Living
 		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
-		if err = l.agree(ctx, d, force); err == nil {
+		if err = l.agree(ctx, d, noMajority); err == nil {
 			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now
 		}
 	}
@@ -44,7 +44,7 @@ func (l *Volumes) Create(ctx context.Context, e datadir.Entry, force bool) error
 // createOnFounders creates a volume on all its servers but e.Absent, and returns once clients can use it. A failed creation
 // leaves nothing behind; an unreachable server cleans up after BirthTimeout.
 func (l *Volumes) createOnFounders(ctx context.Context, e datadir.Entry, force bool) error {
-	if err := l.CheckCreate(ctx, e, force); err != nil {
+	if err := l.CheckCreate(ctx, e, force, true); err != nil { // the claim has settled the majority
 		return err
 	}
 	q := founding{subject{e}, force, e.Absent, e.Template}
@@ -59,8 +59,11 @@ func (l *Volumes) createOnFounders(ctx context.Context, e datadir.Entry, force b
 }
 
 // CheckCreate asks the founders of a new volume whether they could add it.
-func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, force bool) error {
-	return checkPart.All(ctx, l.Relay, founders(&e), founding{subject: subject{e}, Force: force, Template: e.Template}).Err()
+func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, ignoreSpace, noMajority bool) error {
+	if err := l.checkMajority(noMajority); err != nil {
+		return err
+	}
+	return checkPart.All(ctx, l.Relay, founders(&e), founding{subject: subject{e}, Force: ignoreSpace, Template: e.Template}).Err()
 }
 
 // usable returns the servers that must be serving a new volume when the command returns: the master and the

@@ -111,7 +111,7 @@ func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 		return false, l.errNoLonger(id)
 	}
 	if !q.Force {
-		if err := cmp.Or(l.unused(ctx, &d, &at), l.Directory.CheckMajority()); err != nil {
+		if err := cmp.Or(l.unused(ctx, &d, &at, Override{}), l.Directory.CheckMajority()); err != nil {
 			return false, err
 		}
 	}
@@ -169,27 +169,39 @@ func (l *Volumes) RemoveCopy(ctx context.Context, name string, force bool) (kept
 	if v := l.Server.Volume(name); v != nil {
 		return l.removeCopy(ctx, v, force)
 	}
-	if slices.ContainsFunc(l.Removed(), func(e datadir.Entry) bool { return e.Name == name && e.IsFormerCopy() }) {
+	if l.hasFormerCopy(name) {
 		return true, nil // the keeper came first
 	}
 	return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 }
 
+func (l *Volumes) hasFormerCopy(name string) bool {
+	return slices.ContainsFunc(l.Removed(), func(e datadir.Entry) bool { return e.Name == name && e.IsFormerCopy() })
+}
+
 func (l *Volumes) removeCopy(ctx context.Context, v Volume, force bool) (kept bool, err error) {
+	if err := l.checkCopy(ctx, v, force); err != nil {
+		return false, err
+	}
+	return l.removeOwn(ctx, v, nil)
+}
+
+// checkCopy returns an error if this server is a member of the volume or, unless force is set, has clients of it.
+func (l *Volumes) checkCopy(ctx context.Context, v Volume, force bool) error {
 	life, err := v.Life(ctx)
 	if err != nil {
-		return false, err
+		return err
 	}
 	if slices.Contains(life.Members, l.ID) {
 		l.refresh(ctx, "", v.ID())
 		if d, _ := l.listing(v.ID()); !l.isOutside(&d, new(v.State())) {
-			return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; %s", ErrInUse, l.ID, v.Name(), howToLeave(v.Name(), l.ID, life.Master == l.ID))
+			return fmt.Errorf("%w: server %s is one of the servers of volume %s; %s", ErrInUse, l.ID, v.Name(), howToLeave(v.Name(), l.ID, life.Master == l.ID))
 		}
 	}
 	if err := inUse(v.Name(), v.Clients()); err != nil && !force {
-		return false, err
+		return err
 	}
-	return l.removeOwn(ctx, v, nil)
+	return nil
 }
 
 // howToLeave returns the commands that take a server out of a volume. A replacement comes first, since a volume may
@@ -314,11 +326,22 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 }
 
 // unused returns an error if clients are attached to any server, or may be attached to one that does not answer.
-func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location) error {
+func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location, skip Override) error {
 	master, members := at.Master, at.Members
 	if at.rank() < fromMember {
 		master, members = d.Master(), d.MemberIDs()
 	}
+	if err := l.checkAnswering(d, at, master, members); err != nil && !skip.Majority {
+		return err
+	}
+	if skip.Clients {
+		return nil
+	}
+	return l.clientsOf(ctx, datadir.Entry{Name: d.Name, UUID: d.ID}, members)
+}
+
+// checkAnswering returns an error if the volume may be served by members that do not answer.
+func (l *Volumes) checkAnswering(d *core.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
 	const next = "or, if it is gone for good, add --force"
 	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
 		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); bring it back; %s", ErrInUse, d.Name, inWords(members), next)
@@ -330,7 +353,7 @@ func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location) erro
 		return fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --force",
 			ErrInUse, d.Name, inWords(slices.DeleteFunc(slices.Clone(members), l.answers)))
 	}
-	return l.clientsOf(ctx, datadir.Entry{Name: d.Name, UUID: d.ID}, members)
+	return nil
 }
 
 // clientsOf returns an error if clients are attached to one of the linked members.
@@ -386,16 +409,24 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	}
 }
 
-// discardNamed is discardAll for a command. Advice for a full disk names former copies, so one that the volume is known
-// to need takes force.
+// discardNamed is discardAll for a command.
 func (l *Volumes) discardNamed(ctx context.Context, e *datadir.Entry, force bool) error {
+	if err := l.checkDiscard(ctx, e, force); err != nil {
+		return err
+	}
+	return l.discardAll(ctx, e)
+}
+
+// checkDiscard protects a former copy that its volume is known to need, because the advice for a full disk names
+// former copies.
+func (l *Volumes) checkDiscard(ctx context.Context, e *datadir.Entry, force bool) error {
 	if !force {
 		if hold, ok := errors.AsType[*leftover.Hold](l.mayDiscard(ctx, e, false)); ok && hold.Needed {
 			return fmt.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `blockrepl status %s` advises; or, to destroy the data that only this copy has, add --force",
 				ErrInUse, e.Aside(e.Name), hold, e.Name)
 		}
 	}
-	return l.discardAll(ctx, e)
+	return nil
 }
 
 // discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server

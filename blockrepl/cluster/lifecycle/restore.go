@@ -23,26 +23,40 @@ import (
 // several that had the name; see LastRemoved. force proceeds without a majority of the cluster.
 func (l *Volumes) Restore(ctx context.Context, name string, force bool) (plain string, err error) {
 	plain, _, _ = strings.Cut(name, "~")
-	e, ok := l.lastRemoved(name)
-	if !ok {
-		return plain, cmp.Or(l.doubt(ctx, "there is a removed volume "+name), fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name))
-	}
-	if now, at := l.findLive(ctx, &e); now != "" {
-		return plain, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
-	}
-	if e.IsFormerCopy() {
-		return plain, l.errFormerCopy(&e)
-	}
-	if err = l.restore(ctx, &e, force); errors.Is(err, ErrExists) {
-		err = fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, e.Name)
-	}
+	e, err := l.toRestore(ctx, name)
 	if err != nil {
 		return plain, err
+	}
+	if err := l.restore(ctx, &e, force); err != nil {
+		return plain, adviseRename(err, e.Name)
 	}
 	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
 	_ = l.awaitUse(ctx, plain) // the restore has succeeded either way; status shows any delay
 	return plain, nil
+}
+
+// toRestore returns the removed volume that name means, if this server can restore it.
+func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, error) {
+	e, ok := l.lastRemoved(name)
+	if !ok {
+		return e, cmp.Or(l.doubt(ctx, "there is a removed volume "+name), fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name))
+	}
+	if now, at := l.findLive(ctx, &e); now != "" {
+		return e, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
+	}
+	if e.IsFormerCopy() {
+		return e, l.errFormerCopy(&e)
+	}
+	return e, nil
+}
+
+// adviseRename adds the way out to an error that says that a removed volume's name is taken.
+func adviseRename(err error, name string) error {
+	if errors.Is(err, ErrExists) {
+		return fmt.Errorf("%w; to have both, first type `blockrepl volume rename %s NAME`", err, name)
+	}
+	return err
 }
 
 func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) error {

@@ -62,7 +62,7 @@ func (s *Storage) HoldForNew(ctx context.Context, e *datadir.Entry, dryRun bool)
 }
 
 // HoldForRestore holds the space of the removed volume of that name, if there is one.
-func (s *Storage) HoldForRestore(ctx context.Context, name string) (overcommit.Hold, error) {
+func (s *Storage) HoldForRestore(ctx context.Context, name string, dryRun bool) (overcommit.Hold, error) {
 	d, _ := s.Lifecycle.Restorable(name)
 	var copies []record.ServerID
 	if e, _ := s.Lifecycle.Entry(d.ID); !filepath.IsAbs(e.Image) {
@@ -72,7 +72,7 @@ func (s *Storage) HoldForRestore(ctx context.Context, name string) (overcommit.H
 			}
 		}
 	}
-	return s.guard.Hold(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, false)
+	return s.guard.Hold(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, dryRun)
 }
 
 // HoldForSize holds the space for the volume to grow on the given servers.

@@ -30,11 +30,11 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 		return report, fmt.Errorf("server %s cannot revoke its own certificate: type this on the host of another server, or name one with --host", r.Name)
 	}
 	report.Unseen = r.Serial == "" && !g.hasSeen(r) // before the revocation closes the connections
-	if err := g.commit(ctx, r, q.Force); err != nil {
+	report.Revocation = listed(r)
+	if err := g.commit(ctx, r, q.Force || q.NoMajority, q.DryRun); err != nil || q.DryRun {
 		return report, err
 	}
 	g.sweep() // before the command returns
-	report.Revocation = listed(r)
 	g.opt.Logger.Info("certificate revoked", "role", r.Role, "name", r.Name)
 	g.opt.Emit(client.StateChange{Kind: client.EventCertificateRevoked, Text: "revoked " + report.Revocation.Text(), Args: map[string]string{"role": r.Role, "name": r.Name}})
 	for _, p := range g.opt.Peers() {
@@ -81,8 +81,8 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 	}
 	var agreed bool
 	r.Until, agreed = g.now(ctx)
-	if !agreed && !q.Force {
-		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --force, which also revokes what %s is issued until %s",
+	if !agreed && !q.Force && !q.IgnoreClocks {
+		return r, fmt.Errorf("the servers' clocks differ by an hour or more: correct them, or add --ignore-clocks, which also revokes what %s is issued until %s",
 			q.Name, r.Until.UTC().Format(time.RFC3339))
 	}
 	// The CA's clock may be ahead of the servers'. The caller's is often the CA's.
@@ -128,7 +128,7 @@ func (g *Guard) isPeer(id record.ServerID) bool {
 
 // commit stores r at a majority. A server that r locks out cannot answer, so a majority of the others is enough: it
 // has a member in every majority of all.
-func (g *Guard) commit(ctx context.Context, r core.Revocation, force bool) error {
+func (g *Guard) commit(ctx context.Context, r core.Revocation, force, dryRun bool) error {
 	voters := slices.DeleteFunc(g.opt.Directory.Voters(), func(id record.ServerID) bool { return r.Role == core.ServerRole && id.String() == r.Name })
 	peers := g.opt.Peers()
 	linked := func(id record.ServerID) bool {
@@ -136,6 +136,9 @@ func (g *Guard) commit(ctx context.Context, r core.Revocation, force bool) error
 	}
 	if few := core.Majority(voters, linked); few != nil && !force {
 		return few
+	}
+	if dryRun {
+		return nil
 	}
 	err := g.opt.Directory.Commit(ctx, force, r.Entry())
 	if all, ok := errors.AsType[*core.NoMajorityError](err); ok {

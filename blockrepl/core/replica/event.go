@@ -164,12 +164,14 @@ type Forget struct {
 	Server record.ServerID
 	Force  bool
 	Undo   bool
+	DryRun bool // answer, but change nothing
 }
 
 // Resolve: the operator keeps this server's side of a split brain.
 type Resolve struct {
 	ID         uint64
 	AcceptLoss bool // also abandon writes that this side may have committed without this server
+	DryRun     bool // answer, but change nothing
 }
 
 // Confirm: a command is about to make its checks, or its change. A master answers once each voter has been heard
@@ -251,7 +253,10 @@ type SetMember struct {
 // InitStart: the operator is about to write the volume's initial content to this image. After its Result only
 // Init can create the volume, even across restarts. Until Init or InitEnd this server also refuses to join a
 // master, whose resync would write to the same image.
-type InitStart struct{ ID uint64 }
+type InitStart struct {
+	ID     uint64
+	DryRun bool // answer, but change nothing
+}
 
 // Init: the operator creates the volume on this server alone, from the content of its image. It ends an
 // InitStart even if it is refused.

@@ -242,6 +242,9 @@ func (r *Replica) forget(ev Forget) {
 	case !inSync(r.state(), ev.Server) && !inSync(&r.hard.State, ev.Server) && p.probation.At == probation.Awaited:
 		r.refuse(ev.ID, health.Because(health.WhyChanging))
 		return
+	case ev.DryRun:
+		r.planExclusion(p, ev)
+		return
 	case r.dropped(ev.Server): // already proposed: reply once that is in force or forced (forceIfStuck)
 		r.master.commands = append(r.master.commands, rosterCommand{ev.ID, r.hard.State.Number, r.forgetWarnings(p, &r.hard.State.Roster), ev.Force})
 		return
@@ -255,6 +258,16 @@ func (r *Replica) forget(ev Forget) {
 	} else {
 		p.probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 	}
+}
+
+// planExclusion answers the dry run of a Forget as exclude would.
+func (r *Replica) planExclusion(p *peer, ev Forget) {
+	next, have, need := r.without(p.id, p.needsCopy || ev.Force)
+	if have < need && !ev.Force {
+		r.needsForce(ev, health.VotesOf(&next, have, need))
+		return
+	}
+	r.result(Result{ID: ev.ID, Why: r.forgetWarnings(p, &next)})
 }
 
 // exclude proposes the roster for a Forget, or leads alone if forced to. It returns false if it refused the
@@ -301,6 +314,10 @@ func (r *Replica) forgetUnpromised(ev Forget) {
 	lost := r.promiseOf(ev.Server) != nil && !r.promiseCounts(ev.Server)
 	if (have < need || !lost) && !ev.Force {
 		r.needsForce(ev, health.VotesOf(r.candidate.vote.Newest(), have, need))
+		return
+	}
+	if ev.DryRun {
+		r.result(Result{ID: ev.ID, Why: barred(ev.Server)})
 		return
 	}
 	if have < need {

@@ -83,6 +83,10 @@ func (r *Replica) initStart(ev InitStart) {
 	if !r.mayInit(ev.ID) {
 		return
 	}
+	if ev.DryRun {
+		r.result(Result{ID: ev.ID})
+		return
+	}
 	r.distrustReason, r.imageMismatch = r.cfg.Say(health.Fact(health.WhyInitWrites)), false
 	r.hard.DistrustReason = r.distrustReason
 	r.initializing = true

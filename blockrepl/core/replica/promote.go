@@ -18,8 +18,9 @@ import (
 //
 // Invariant: unless it is open, awaited is empty and handoverAsked is false.
 type survey struct {
-	ask       Promote
-	resolveID uint64 // ID of the Resolve command, if the survey is for that instead
+	ask        Promote
+	resolveID  uint64 // ID of the Resolve command, if the survey is for that instead
+	resolveDry bool   // that command is a dry run
 	// Invariant: unless open is set, awaited is empty and handoverAsked is false.
 	open          bool
 	awaited       []record.ServerID // peers that have yet to reply

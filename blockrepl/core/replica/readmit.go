@@ -33,6 +33,8 @@ func (r *Replica) unforget(ev Forget) {
 		r.refuse(ev.ID, health.Because(health.WhyNotMemberOf, append([]record.ServerID{ev.Server}, r.hard.State.MemberIDs()...)...))
 	case inSync(&r.hard.State, p.id):
 		r.result(Result{ID: ev.ID, Why: []health.Reason{{Why: health.WhyUnchanged}, health.Because(health.WhyIsInSync, p.id)}})
+	case ev.DryRun:
+		r.result(Result{ID: ev.ID})
 	default:
 		p.probation.Forgive()
 		r.result(Result{ID: ev.ID})

@@ -132,9 +132,9 @@ func (r *Replica) resolve(ev Resolve) {
 	case r.promoting(), r.survey.open:
 		r.refuse(ev.ID, health.Because(health.WhyPromoting))
 	case ev.AcceptLoss:
-		r.keepSide(ev.ID)
+		r.keepSide(ev.ID, ev.DryRun)
 	default:
-		r.beginSurvey(survey{resolveID: ev.ID})
+		r.beginSurvey(survey{resolveID: ev.ID, resolveDry: ev.DryRun})
 	}
 }
 
@@ -160,7 +160,7 @@ func (r *Replica) resolveRefusal() []health.Reason {
 
 // judgeSide ends the survey of a Resolve.
 func (r *Replica) judgeSide() {
-	id, silent := r.survey.resolveID, r.survey.awaited
+	id, dryRun, silent := r.survey.resolveID, r.survey.resolveDry, r.survey.awaited
 	r.survey = survey{}
 	if why := r.resolveRefusal(); len(why) > 0 {
 		r.refuse(id, why...)
@@ -183,12 +183,16 @@ func (r *Replica) judgeSide() {
 		r.refuse(id, health.VotesOf(&st.Roster, have, need), health.Because(health.WhySideContinued))
 		return
 	}
-	r.keepSide(id)
+	r.keepSide(id, dryRun)
 }
 
 // keepSide leads alone and overrules every known roster. A later epoch, such as a concurrent Resolve of
 // another side, is a new split brain. The losers' diverged records are quarantined when they join.
-func (r *Replica) keepSide(command uint64) {
+func (r *Replica) keepSide(command uint64, dryRun bool) {
+	if dryRun {
+		r.result(Result{ID: command})
+		return
+	}
 	r.leadAlone(true)
 	r.promoted(&candidate{why: promoting, epoch: r.epoch(), command: command})
 }

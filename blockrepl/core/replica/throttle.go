@@ -63,6 +63,10 @@ func (r *Replica) adjustThrottle() {
 
 // forgetThrottling handles a Forget of the out-of-sync server for which clients are throttled.
 func (r *Replica) forgetThrottling(ev Forget) {
+	if ev.DryRun {
+		r.result(Result{ID: ev.ID})
+		return
+	}
 	p := r.peer(ev.Server)
 	p.probation.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
 	r.adjustThrottle()

@@ -40,6 +40,7 @@ func (d *API) archiveCommands() {
 			answer(w, found)
 		})
 	}
+	d.mux.HandleFunc("POST "+client.RemoveBackupPath, d.serveRemoveBackup)
 	look("/v1/archive", listArchive)
 	look("/v1/archive/verify", d.verifyArchive)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -53,7 +54,7 @@ func (d *API) forget(ctx context.Context, v *volume.Volume, q client.ForgetReque
 	soon, cancel := context.WithTimeout(ctx, forgetTimeout)
 	defer cancel()
 	res, err := v.Command(soon, func(id uint64) replica.Event {
-		return replica.Forget{ID: id, Server: server, Force: q.Force, Undo: q.Undo}
+		return replica.Forget{ID: id, Server: server, Force: q.Force, Undo: q.Undo, DryRun: q.DryRun}
 	})
 	if errors.Is(err, replica.ErrTimeout) && ctx.Err() == nil {
 		return out, fmt.Errorf("%w: %w: %v is excluded once every other server in sync has noted it; now: %s; to find out: blockrepl status %s",
@@ -65,7 +66,9 @@ func (d *API) forget(ctx context.Context, v *volume.Volume, q client.ForgetReque
 	// The command succeeded, so return the warning even if reading the status times out.
 	st := d.volume(ctx, v)
 	out = client.ForgetReport{Volume: v.Name(), Warning: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), InSync: st.InSync}
-	if st.State == client.StateSuspended && st.Next != "" { // without advice, writes are about to resume
+	if q.DryRun {
+		out.InSync = slices.DeleteFunc(out.InSync, func(id string) bool { return id == q.Server && !q.Undo })
+	} else if st.State == client.StateSuspended && st.Next != "" { // without advice, writes are about to resume
 		out.Waits = st.Reason + "; next: " + st.Next
 	}
 	return out, nil
@@ -82,6 +85,9 @@ func (d *API) resolve(ctx context.Context, v *volume.Volume, q client.ResolveReq
 	res, err := v.Resolve(ctx, q)
 	if err != nil {
 		return client.PromoteReport{}, err
+	}
+	if q.DryRun {
+		return client.PromoteReport{Volume: v.Name(), Candidate: q.Keep, Allowed: true}, nil
 	}
 	return d.promoteReport(v, &res), nil
 }
@@ -159,7 +165,7 @@ func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeReque
 	return out, err
 }
 
-// mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, force turns the
+// mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, a flag turns the
 // error into a warning. An absent member is only a warning. The caller ends the hold.
 func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, hold overcommit.Hold, err error) {
 	size := q.SizeBytes
@@ -172,6 +178,7 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 		return out, hold, err
 	}
 	var never, perhaps, absent []string
+	var flags []string // that q lacks to override the doubts
 	var present []record.ServerID
 	for _, a := range answers {
 		if !a.Absent {
@@ -184,6 +191,11 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 			absent = append(absent, fmt.Sprintf("server %v is absent: the volume is degraded until %[1]v has caught up or is replaced", a.Server))
 		case a.Force:
 			perhaps = append(perhaps, text)
+			if a.Silent && !q.NoMajority {
+				flags = append(flags, "--no-majority")
+			} else if !a.Silent && !q.IgnoreSpace {
+				flags = append(flags, "--ignore-space")
+			}
 		default:
 			never = append(never, text)
 		}
@@ -192,9 +204,9 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 	switch {
 	case len(never) > 0:
 		return out, hold, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
-	case len(perhaps) > 0 && !q.Force:
-		return out, hold, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add --force if all of them will have space for %d bytes",
-			replica.ErrRefused, doubts, size)
+	case len(flags) > 0 && !q.Force:
+		return out, hold, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add %s if all of them will have space for %d bytes",
+			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), size)
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")
 	hold, err = d.server.Storage().HoldForSize(ctx, v, size, present, q.DryRun)

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -62,11 +63,12 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if id == d.server.ID() {
 		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
 	}
+	noMajority := q.Force || q.NoMajority
 	if d.server.Trust().IsDoor(id) { // it has nothing but its certificate
-		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: q.Force})
+		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: noMajority, DryRun: q.DryRun})
 		return "", err
 	}
-	release, err := d.server.Directory().ClaimRetirement(ctx, q.Force, id) // before the survey, which must stay true
+	release, err := d.server.Directory().ClaimRetirement(ctx, noMajority, id) // before the survey, which must stay true
 	if err != nil {
 		return "", err
 	}
@@ -74,11 +76,11 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	ctx, cancel := context.WithTimeout(ctx, directory.ClaimKept)
 	defer cancel()
 	survey := d.Survey(ctx, "")
-	lost, err := needed(&survey, id, q.Force, d.server.Membership().MayHideVolumes)
+	lost, err := needed(&survey, id, noMajority, d.server.Membership().MayHideVolumes)
 	if err != nil {
 		return "", err
 	}
-	kept, err := d.checkRemoved(ctx, id, q.Force)
+	kept, err := d.checkRemoved(ctx, id, q.Force || q.AcceptLoss)
 	if err != nil {
 		return "", err
 	}
@@ -96,7 +98,12 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 		warnings = append(warnings, fmt.Sprintf("these servers keep no directory with this one: %s; if their files have a [[server]] table for %s, upgrade them, or repeat this command on them",
 			roster.Names(deaf), id))
 	}
-	return strings.Join(warnings, "; "), d.server.Retire(ctx, id, q.Force)
+	if e, listed := d.server.Directory().Table().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {
+		return "", fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
+	} else if !q.DryRun {
+		err = d.server.Retire(ctx, id, noMajority)
+	}
+	return strings.Join(warnings, "; "), err
 }
 
 // needed returns an error if a volume needs the server or, unless force is set, may need it. With force an

@@ -74,11 +74,12 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	if err == nil {
 		err = d.checkNotDraining(o.All()...)
 	}
+	o.NoMajority = q.Force || q.NoMajority
 	if err == nil && q.DryRun {
-		o, err = d.server.PlanVolume(ctx, o, q.Force)
+		o, err = d.server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace)
 		o.UUID = record.VolumeID{}
 	} else if err == nil {
-		o, err = d.server.CreateVolume(ctx, o, q.Force)
+		o, err = d.server.CreateVolume(ctx, o, q.Force || q.IgnoreSpace)
 	}
 	if err == nil && !q.DryRun && o.History > 0 { // a master of 0.3.0 does not start it by itself, and a repeated command is refused
 		err = d.server.Finish(context.WithoutCancel(ctx), name, o.UUID, o.Servers, option.Values{option.History: units.Period(o.History)})
@@ -100,13 +101,19 @@ func (d *API) removesHere(t target) bool {
 
 func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out client.RemoveReport, err error) {
 	var kept bool
+	skip := lifecycle.Override{Clients: q.Force || q.Disconnect, Majority: q.Force || q.NoMajority, Loss: q.Force || q.AcceptLoss}
+	force := skip != lifecycle.Override{}
+	if q.DryRun || force && !q.Force { // a forced removal makes no checks, so those that q wants come first
+		kept, err = d.server.Lifecycle().PlanRemove(ctx, t.name, t.id, q.Copy, skip)
+	}
 	switch {
+	case err != nil, q.DryRun:
 	case !t.id.IsZero():
-		kept, err = d.server.Lifecycle().RemoveByID(ctx, t.id, q.Force, q.Copy)
+		kept, err = d.server.Lifecycle().RemoveByID(ctx, t.id, force, q.Copy)
 	case q.Copy:
-		kept, err = d.server.Lifecycle().RemoveCopy(ctx, t.name, q.Force)
+		kept, err = d.server.Lifecycle().RemoveCopy(ctx, t.name, force)
 	default:
-		kept, err = d.server.Lifecycle().Remove(ctx, t.name, q.Force)
+		kept, err = d.server.Lifecycle().Remove(ctx, t.name, force)
 	}
 	if err != nil {
 		return out, err
@@ -137,8 +144,13 @@ func (d *API) lastRemoved(next http.HandlerFunc) http.HandlerFunc {
 }
 
 func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {
-	hold, err := d.server.Storage().HoldForRestore(ctx, t.name)
+	hold, err := d.server.Storage().HoldForRestore(ctx, t.name, q.DryRun)
 	if err != nil {
+		return out, err
+	}
+	if q.DryRun {
+		out.Volume, err = d.server.Lifecycle().PlanRestore(ctx, t.name, q.Force)
+		out.Warning = hold.Warning
 		return out, err
 	}
 	out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force)

@@ -33,6 +33,9 @@ func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.I
 			return client.InitReport{}, err
 		}
 	}
+	if q.DryRun {
+		return planInit(ctx, v, q)
+	}
 	return v.Init(ctx, q.Content, loader{v: v, open: func() (*content, error) {
 		src, size, err := openSource(v, q.From, q.Raw)
 		if err != nil {
@@ -42,6 +45,35 @@ func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.I
 			return copySource(ctx, v, src, size, put)
 		}}, nil
 	}})
+}
+
+// planInit makes the checks of Init, and those of its loader.
+func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {
+	r, err := v.PlanInit(ctx, q.Content)
+	if err != nil || q.Content != client.InitCopy {
+		return r, err
+	}
+	src, _, err := openSource(v, q.From, q.Raw)
+	if err != nil {
+		return r, err
+	}
+	defer src.Close()
+	if !r.Existed {
+		return r, nil
+	}
+	table, err := checkOverwrite(ctx, v)
+	if err != nil {
+		return r, err
+	}
+	return r, checkNoJob(v, table)
+}
+
+// checkNoJob refuses an init of a volume that a clone or a restore fills.
+func checkNoJob(v *volume.Volume, table writerTable) error {
+	if owner := table.owner(); wire.Prefilled(v.UUID()) || owner != nil && (owner.Kind != kindRestore || !owner.done) {
+		return refuseOverwrite("it holds a clone or an unfinished restore")
+	}
+	return nil
 }
 
 // content is an open file or archive to load.
@@ -132,10 +164,9 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 	if err != nil {
 		return nil, "", err
 	}
-	owner := table.owner()
 	if l.reserve == nil {
-		if wire.Prefilled(l.v.UUID()) || owner != nil && (owner.Kind != kindRestore || !owner.done) {
-			return nil, "", refuseOverwrite("it holds a clone or an unfinished restore")
+		if err := checkNoJob(l.v, table); err != nil {
+			return nil, "", err
 		}
 		conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, 0, table.fence())
 		return conn, "", err
@@ -146,7 +177,8 @@ func (l loader) attach(ctx context.Context) (conn *volume.Conn, job string, err 
 	if table, err = l.v.Writers(ctx); err != nil {
 		return nil, "", err
 	}
-	if owner, err = ownedBy(l.v, table, job); err != nil {
+	owner, err := ownedBy(l.v, table, job)
+	if err != nil {
 		return nil, "", err
 	}
 	conn, err = l.v.AttachSelf(ctx, volume.InitIdentity, uint64(owner.gen), table.fence())

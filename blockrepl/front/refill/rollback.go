@@ -55,7 +55,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return r, fmt.Errorf("%w: volume %s has no number %d yet; its last one is %d", server.ErrBadRequest, v.Name(), m.Seq, uint64(v.State().Committed))
 	}
 	earlier := v.PendingRollback()
-	if earlier != nil && q.Force && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
+	if earlier != nil && (q.Force || q.AcceptLoss) && q.To != "" && isNow(q.To, s.server.Wall()) { // the way out if neither state is readable
 		r.Done = !q.DryRun
 		if r.Done {
 			err = v.CommitChecked(ctx, earlier.End(), &basis)
@@ -91,7 +91,8 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return refuse("the rollback needs a snapshot to undo it, but %w", err)
 	}
 	r.Short = shortOf(all.RoomBytes, status.Config.InSync, r.Bytes)
-	users, err := v.AwaitUsers(ctx, q.Force)
+	disconnect := q.Force || q.Disconnect
+	users, err := v.AwaitUsers(ctx, disconnect)
 	if err != nil {
 		return r, err
 	}
@@ -99,17 +100,15 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 	if q.DryRun {
 		return r, nil
 	}
-	if !q.Force {
-		if why := users.Refusal(); why != "" {
-			return refuse("%s", why)
-		}
-		if id, n := least(r.Short); id != "" {
-			return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is space, add --force",
-				id, n>>20, v.Name(), r.Bytes>>20)
-		}
+	if why := users.Refusal(); why != "" && !disconnect {
+		return refuse("%s", why)
+	}
+	if id, n := least(r.Short); id != "" && !q.Force && !q.IgnoreSpace {
+		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is space, add --force",
+			id, n>>20, v.Name(), r.Bytes>>20)
 	}
 	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
-	basis.Unused = !q.Force
+	basis.Unused = !disconnect
 	if err := v.CommitChecked(ctx, order, basis.For(r.To.Name)); err != nil {
 		return r, err
 	}

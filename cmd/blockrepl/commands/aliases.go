@@ -60,24 +60,19 @@ var aliases = []alias{
 	{old: "heal", now: "server heal"},
 	{old: "balance", now: "server balance", flags: map[string]string{"copies": "move-copies"}},
 
-	{old: "cert revoked", now: "cert list", hidden: certRevokedCommand},
+	{old: "cert revoked", now: "cert list --revoked"},
 	{old: "cert", now: "cert create", flags: map[string]string{"server": "for-server", "client": "for-client", "admin": "for-admin", "view": "for-viewer"}},
 	{now: "cert revoke", force: true},
 }
 
 // withAliases adds the hidden commands and flags to the tree.
 func withAliases(commands []*cli.Command) []*cli.Command {
-	root := &cli.Command{Subcommands: commands}
 	for _, a := range aliases {
 		var spellings []*cli.Command
 		if a.hidden != nil {
-			parent, _ := descend(commands, strings.Fields(a.old))
-			if parent == nil {
-				parent = root
-			}
 			c := a.hidden()
 			c.Hidden = true
-			parent.Subcommands, spellings = append(parent.Subcommands, c), append(spellings, c)
+			commands, spellings = append(commands, c), append(spellings, c)
 		}
 		if !a.force {
 			continue
@@ -87,7 +82,7 @@ func withAliases(commands []*cli.Command) []*cli.Command {
 			c.Flags = append(c.Flags, &cli.BoolFlag{Name: "force", Hidden: true, Usage: "override every check that a flag can override"})
 		}
 	}
-	return root.Subcommands
+	return commands
 }
 
 // line is a command line in today's spelling.

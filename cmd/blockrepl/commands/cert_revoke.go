@@ -49,7 +49,8 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "role", Usage: "NAME has this `ROLE`: server, client, admin or view"},
 			&cli.BoolFlag{Name: "older", Usage: "spare the certificate that the server NAME uses"},
 			&cli.StringFlag{Name: "file", Usage: "revoke only the certificate in `FILE`"},
-			noMajorityFlag(),
+			noMajorityFlag(), dryRunFlag(),
+			&cli.BoolFlag{Name: "ignore-clocks", Usage: "continue although the servers' clocks differ by an hour or more"},
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "look NAME up in `DIR`, as setup and cert leave it"},
 		),
 		Action: certRevoke,
@@ -102,6 +103,11 @@ func certRevoke(c *cli.Context) error {
 	}
 	if c.Bool("json") {
 		err = term.PrintJSON(c.App.Writer, r)
+	} else if q.DryRun {
+		fmt.Fprintln(c.App.Writer, "would revoke "+r.Revocation.Text())
+		if r.Unseen {
+			fmt.Fprintf(c.App.Writer, "warning: no certificate of %s is known here, so check the name\n", r.Revocation.Name)
+		}
 	} else {
 		showRevoked(c.App.Writer, &r)
 	}
@@ -112,7 +118,9 @@ func certRevoke(c *cli.Context) error {
 }
 
 func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
-	q = client.RevokeRequest{Name: c.Args().First(), Role: c.String("role"), Older: c.Bool("older"), Force: forced(c, "no-majority")}
+	force := forced(c, "no-majority", "ignore-clocks")
+	q = client.RevokeRequest{Name: c.Args().First(), Role: c.String("role"), Older: c.Bool("older"), DryRun: c.Bool("dry-run"),
+		Force: force, NoMajority: only(c, "no-majority", force), IgnoreClocks: only(c, "ignore-clocks", force)}
 	if err := checkCertOptions(c); err != nil {
 		return q, err
 	}
@@ -206,24 +214,6 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 	}
 	if len(r.Ignoring) > 0 {
 		fmt.Fprintf(w, "these servers still accept them until you upgrade them: %s\n", strings.Join(r.Ignoring, ", "))
-	}
-}
-
-func certRevokedCommand() *cli.Command {
-	return &cli.Command{
-		Name:      "revoked",
-		Usage:     "list the certificates that the cluster refuses",
-		UsageText: "blockrepl cert revoked [--admin ADDR | --host HOST] [--server ID] [--json]",
-		Description: `Lists what "blockrepl cert revoke" has revoked, and the certificates of servers that were
-retired or replaced. With --server it shows what that server knows.
-
-EXAMPLES:
-   blockrepl cert revoked
-
-EXIT STATUS:
-   0 done   1 an error   2 wrong usage   6 the server does not answer`,
-		Flags:  adminFlags(),
-		Action: certRevoked,
 	}
 }
 

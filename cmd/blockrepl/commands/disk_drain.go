@@ -44,7 +44,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
-		Flags:  adminFlags(),
+		Flags:  adminFlags(dryRunFlag()),
 		Action: func(c *cli.Context) error { return drainDisk(c, true) },
 	}
 }
@@ -67,13 +67,13 @@ func drainDisk(c *cli.Context, undo bool) error {
 	switch {
 	case err != nil:
 		return err
-	case q.DryRun:
+	case q.DryRun && !undo:
 		if len(r.Removed) > 0 && !c.Bool("json") {
 			fmt.Fprintf(c.App.Writer, "%s keeps %s; a drain does not move those\n", name, keptText(r.Removed))
 		}
 		return printPlan(c, &r)
 	case undo:
-		return conclude(c, r, name+" accepts copies again", nil)
+		return conclude(c, r, name+would(c, " accepts", " would accept")+" copies again", nil)
 	case c.Bool("no-wait"):
 		return conclude(c, r, name+" is being drained; to watch: blockrepl disk drain "+name, nil)
 	}

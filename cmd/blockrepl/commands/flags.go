@@ -45,3 +45,6 @@ func would(c *cli.Context, done, planned string) string {
 	}
 	return done
 }
+
+// only reports whether flag is given without Force, which forced has decided. The request then carries it alone.
+func only(c *cli.Context, flag string, force bool) bool { return c.Bool(flag) && !force }

@@ -25,7 +25,7 @@ EXAMPLES:
    blockrepl server heal
    blockrepl server heal c --all-volumes
 ` + moveExits,
-		Flags:  adminFlags(&cli.BoolFlag{Name: "all-volumes", Usage: "include volumes whose heal_after is off"}, noWaitFlag()),
+		Flags:  adminFlags(&cli.BoolFlag{Name: "all-volumes", Usage: "include volumes whose heal_after is off"}, noWaitFlag(), dryRunFlag()),
 		Action: healServers,
 	}
 }
@@ -35,7 +35,7 @@ func healServers(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	q := client.HealRequest{Servers: c.Args().Slice(), AllVolumes: c.Bool("all-volumes")}
+	q := client.HealRequest{Servers: c.Args().Slice(), AllVolumes: c.Bool("all-volumes"), DryRun: c.Bool("dry-run")}
 	r, err := askOnce(c, a.Heal, q)
 	names := strings.Join(r.Servers, " ")
 	switch {
@@ -43,6 +43,10 @@ func healServers(c *cli.Context) error {
 		return err
 	case len(r.Servers) == 0:
 		return conclude(c, r, "no server is away", nil)
+	case q.DryRun && c.Bool("json"):
+		return conclude(c, r, "", blockedError(r.Moves))
+	case q.DryRun:
+		return printPlan(c, &client.MoveReport{Moves: r.Moves, Silent: r.Silent})
 	case len(r.Silent) > 0:
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("the order did not reach %s", strings.Join(r.Silent, " ")), Next: "repeat the command"}
 	case c.Bool("no-wait"):

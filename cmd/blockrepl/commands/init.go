@@ -41,6 +41,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "zero", Usage: "the volume is empty; what the image holds is destroyed"},
 			&cli.StringFlag{Name: "from", Usage: "the volume holds what `FILE`, or a device, holds; the rest is empty"},
 			&cli.BoolFlag{Name: "raw", Usage: "take the bytes as they are, even if they look compressed or like qcow2"},
+			dryRunFlag(),
 		), 24*time.Hour),
 		Action: initVolume,
 	}
@@ -64,15 +65,15 @@ func initVolume(c *cli.Context) error {
 	return command(c, a.Init, c.Args().First(), q, &r, func(w io.Writer) {
 		stop()
 		if r.Existed {
-			fmt.Fprintf(w, "%s was empty, and now holds %s\n", r.Volume, q.From)
+			fmt.Fprintf(w, would(c, "%s was empty, and now holds %s\n", "%s is empty, and would hold %s\n"), r.Volume, q.From)
 			return
 		}
-		fmt.Fprintf(w, "%s was created with %s; the other servers copy it when they are there\n", r.Volume, units.Bytes(r.SizeBytes))
+		fmt.Fprintf(w, would(c, "%s was created with %s; the other servers copy it when they are there\n", "%s would be created with %s\n"), r.Volume, units.Bytes(r.SizeBytes))
 	})
 }
 
 func initRequest(c *cli.Context) (client.InitRequest, error) {
-	q := client.InitRequest{Raw: c.Bool("raw")}
+	q := client.InitRequest{Raw: c.Bool("raw"), DryRun: c.Bool("dry-run")}
 	given := 0
 	for content, yes := range map[string]bool{client.InitKeep: c.Bool("as-is"), client.InitZero: c.Bool("zero"), client.InitCopy: c.IsSet("from")} {
 		if yes {

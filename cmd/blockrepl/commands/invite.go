@@ -57,7 +57,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "the CA is in `DIR`/ca, as setup and cert leave it"},
 			&cli.StringFlag{Name: "volumes", Usage: "invite a door that opens only the volumes that match `PATTERNS`, separated by commas"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
-			noMajorityFlag(),
+			noMajorityFlag(), dryRunFlag(),
 		),
 		Action: invite,
 	}
@@ -114,10 +114,17 @@ func invite(c *cli.Context) error {
 		return err
 	}
 	token, valid := client.NewJoinToken(ca.Cert), c.Duration("valid")
-	r, err := a.Invite(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds()),
+	send := a.Invite
+	if c.Bool("dry-run") {
+		send = a.PlanInvite
+	}
+	r, err := send(ctx, client.InviteRequest{Server: id, Addr: string(addr), Keys: string(keys), Proof: token.Proof(), ValidSeconds: int64(valid.Seconds()),
 		Force: forced(c, "no-majority")})
 	if err != nil {
 		return err
+	}
+	if c.Bool("dry-run") {
+		return conclude(c, inviteReport{Server: id}, fmt.Sprintf("server %s at %s would be invited to cluster %s, for %s", id, addr, running.Cluster, term.Duration(valid)), nil)
 	}
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)})

@@ -58,6 +58,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "door", Usage: "hold no volumes, and only serve this host's clients"},
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
+			dryRunFlag(),
 		},
 		Action: join,
 	}
@@ -84,14 +85,21 @@ func join(c *cli.Context) error {
 	if err := errors.Join(absent(configFile), absent(filepath.Join(p.Dir, "pki"))); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	defer cancel()
+	if c.Bool("dry-run") {
+		r, err := client.PlanJoin(ctx, addr, token)
+		if err == nil {
+			_, err = fmt.Fprintf(c.App.Writer, "would write %s and the keys beside it: server %s of cluster %s; the token is still unused\n", configFile, r.Server, r.Cluster)
+		}
+		return err
+	}
 	if _, _, err := serverIDs(); err != nil {
 		return err
 	}
 	if err := makeReadable(p.Dir); err != nil {
 		return fmt.Errorf("join: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
 	r, err := client.Join(ctx, addr, token)
 	if err != nil {
 		return err

@@ -37,7 +37,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   3 refused, the message names the flag   6 the server does not answer`,
 		Flags: adminFlags(
-			noMajorityFlag(),
+			noMajorityFlag(), dryRunFlag(),
 			&cli.BoolFlag{Name: "undo", Usage: "take SERVER back as soon as it has everything"},
 		),
 		Action: exclude,
@@ -53,19 +53,19 @@ func exclude(c *cli.Context) error {
 		return err
 	}
 	var r client.ForgetReport
-	request := client.ForgetRequest{Server: c.Args().Get(1), Force: forced(c, "no-majority"), Undo: c.Bool("undo")}
+	request := client.ForgetRequest{Server: c.Args().Get(1), Force: forced(c, "no-majority"), Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
 	if request.Force && request.Undo {
 		return term.Usagef("--no-majority and --undo exclude each other")
 	}
 	return command(c, a.Forget, c.Args().First(), request, &r, func(w io.Writer) {
 		if request.Undo {
-			fmt.Fprintf(w, "%s is taken back as soon as it has everything; in sync now: %s\n", request.Server, cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
+			fmt.Fprintf(w, "%s %s taken back as soon as it has everything; in sync now: %s\n", request.Server, would(c, "is", "would be"), cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
 			return
 		}
 		if r.Waits != "" {
 			fmt.Fprintf(w, "%s is excluded, but writes are still blocked: %s\n", request.Server, r.Waits)
 		} else {
-			fmt.Fprintf(w, "%s continues without %s; in sync: %s\n", c.Args().First(), request.Server, cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
+			fmt.Fprintf(w, "%s %s without %s; in sync: %s\n", c.Args().First(), would(c, "continues", "would continue"), request.Server, cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
 		}
 		if r.Warning != "" {
 			fmt.Fprintf(w, "warning: %s\n", r.Warning)

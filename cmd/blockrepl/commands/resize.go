@@ -61,7 +61,9 @@ func resize(c *cli.Context) error {
 		return r, err
 	}
 	var r client.ResizeReport
-	return command(c, grow, c.Args().First(), client.ResizeRequest{SizeBytes: int64(size), Force: forced(c, "ignore-space") || forced(c, "no-majority"), DryRun: c.Bool("dry-run")}, &r, func(w io.Writer) {
+	q := client.ResizeRequest{SizeBytes: int64(size), Force: forced(c, "ignore-space", "no-majority"), DryRun: c.Bool("dry-run")}
+	q.IgnoreSpace, q.NoMajority = only(c, "ignore-space", q.Force), only(c, "no-majority", q.Force)
+	return command(c, grow, c.Args().First(), q, &r, func(w io.Writer) {
 		defer warnOverpromised(w, r.Overpromised)
 		if c.Bool("dry-run") {
 			fmt.Fprintf(w, "%s would have %s\n", c.Args().First(), size)

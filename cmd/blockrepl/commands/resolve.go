@@ -35,7 +35,7 @@ EXIT STATUS:
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "winner", Usage: "the `SERVER` whose side is kept"},
 			&cli.BoolFlag{Name: "accept-loss", Usage: "give up what other servers of that side may have written without it"},
-			disconnectFlag(),
+			disconnectFlag(), dryRunFlag(),
 		),
 		Action: resolve,
 	}
@@ -54,8 +54,8 @@ func resolve(c *cli.Context) error {
 		return err
 	}
 	var r client.PromoteReport
-	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, AcceptLoss: c.Bool("accept-loss"), Force: forced(c, "disconnect")}, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s keeps the side of %s; the others set theirs aside and follow it\n", c.Args().First(), keep)
+	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, DryRun: c.Bool("dry-run"), AcceptLoss: c.Bool("accept-loss"), Force: forced(c, "disconnect")}, &r, func(w io.Writer) {
+		fmt.Fprintf(w, would(c, "%s keeps the side of %s; the others set theirs aside and follow it\n", "%s would keep the side of %s; the others would set theirs aside\n"), c.Args().First(), keep)
 		showInSync(w, r.InSync, r.Warning)
 	})
 }

@@ -29,7 +29,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
-		Flags: adminFlags(noMajorityFlag(),
+		Flags: adminFlags(noMajorityFlag(), dryRunFlag(),
 			&cli.BoolFlag{Name: "accept-loss", Usage: "continue although SERVER has the last copy of a removed volume"}),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
@@ -40,11 +40,12 @@ EXIT STATUS:
 				return err
 			}
 			var r client.RetireReport
+			force := forced(c, "no-majority", "accept-loss")
 			ask := func(ctx context.Context, id string, _ struct{}) (client.RetireReport, error) {
-				return a.Retire(ctx, client.RetireRequest{Server: id, Force: forced(c, "no-majority") || forced(c, "accept-loss")})
+				return a.Retire(ctx, client.RetireRequest{Server: id, DryRun: c.Bool("dry-run"), Force: force, NoMajority: only(c, "no-majority", force), AcceptLoss: only(c, "accept-loss", force)})
 			}
 			return command(c, ask, c.Args().First(), struct{}{}, &r, func(w io.Writer) {
-				fmt.Fprintf(w, "server %s is out of the cluster; stop blockrepl on its host\n", r.Server)
+				fmt.Fprintf(w, "server %s %s\n", r.Server, would(c, "is out of the cluster; stop blockrepl on its host", "would be retired"))
 				if r.Warning != "" {
 					fmt.Fprintf(w, "warning: %s\n", r.Warning)
 				}

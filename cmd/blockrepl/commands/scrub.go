@@ -32,6 +32,8 @@ of a volume with two copies, --repair alone chooses the master, except with --al
 If you changed a stopped server's image on purpose, start the server and type --accept SERVER
 before a client attaches. That writes the changes to all copies; a read would undo them.
 
+--dry-run reads no data. It checks the options, and names the copies that would take part.
+
 EXAMPLES:
    blockrepl volume scrub vol0
    blockrepl volume scrub --all --repair
@@ -46,6 +48,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "repair", Usage: "exit with 0 if all damage was repaired"},
 			&cli.StringFlag{Name: "winner", Usage: "with --repair: the copy on `SERVER` is right where there is no majority"},
 			&cli.StringFlag{Name: "accept", Usage: "the image on `SERVER` was changed on purpose, and replaces the others"},
+			dryRunFlag(),
 		), 24*time.Hour),
 		Action: verify,
 	}
@@ -59,7 +62,7 @@ func verify(c *cli.Context) error {
 	if err := term.CheckArgs(c, least, least, "VOLUME or --all"); err != nil {
 		return err
 	}
-	q := client.VerifyRequest{Repair: c.Bool("repair"), From: c.String("winner"), Accept: c.String("accept")}
+	q := client.VerifyRequest{Repair: c.Bool("repair"), From: c.String("winner"), Accept: c.String("accept"), DryRun: c.Bool("dry-run")}
 	if c.Bool("all") && q.From+q.Accept != "" {
 		return &term.Failure{Code: term.ExitUsage, Err: errors.New("volume scrub: --winner and --accept need the name of one volume, not --all")}
 	}
@@ -72,7 +75,7 @@ func verify(c *cli.Context) error {
 	}
 	volume := c.Args().First()
 	var r client.VerifyReport
-	if err := command(c, verifier(c, a), volume, q, &r, func(w io.Writer) { showVerify(w, &r) }); err != nil {
+	if err := command(c, verifier(c, a), volume, q, &r, func(w io.Writer) { showScrub(w, &r, q) }); err != nil {
 		return err
 	}
 	return verifyFailure(&r, q)
@@ -102,7 +105,7 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 	for _, v := range cluster.ClusterVolumes {
 		one, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 		// On the slave of two copies, Repair would decide a tie for the master. That choice needs a volume's name.
-		r, err := verifier(c, a)(one, v.Name, client.VerifyRequest{})
+		r, err := verifier(c, a)(one, v.Name, client.VerifyRequest{DryRun: q.DryRun})
 		cancel()
 		if ctx.Err() != nil {
 			return cmp.Or(err, ctx.Err())
@@ -114,7 +117,7 @@ func verifyAll(c *cli.Context, a *client.Client, q client.VerifyRequest) error {
 		}
 		reports = append(reports, r)
 		if !c.Bool("json") {
-			showVerify(c.App.Writer, &r)
+			showScrub(c.App.Writer, &r, q)
 		}
 		if err := verifyFailure(&r, q); err != nil {
 			bad, worst = append(bad, v.Name), err
@@ -166,6 +169,27 @@ func uncheckedFailure(r *client.VerifyReport) error {
 	}
 	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("volume scrub %s: the data on %s was not checked", r.Volume, strings.Join(unchecked, " and ")),
 		Next: fmt.Sprintf("blockrepl status %s shows why; scrub again once all copies are in sync", r.Volume)}
+}
+
+// showScrub prints the report of a scrub, or of its dry run.
+func showScrub(w io.Writer, r *client.VerifyReport, q client.VerifyRequest) {
+	if !q.DryRun {
+		showVerify(w, r)
+		return
+	}
+	fmt.Fprintf(w, "%s: %s would be checked, and repaired where a checksum or a majority decides\n", r.Volume, units.Bytes(r.ComparedBytes))
+	for _, c := range r.Copies {
+		switch {
+		case c.Skipped != "":
+			fmt.Fprintf(w, "  %s: would not be checked: %s\n", c.Server, c.Skipped)
+		case c.Server == q.Accept:
+			fmt.Fprintf(w, "  %s: its changes would be written to all copies\n", c.Server)
+		case c.Server == q.From:
+			fmt.Fprintf(w, "  %s: would win where there is no majority\n", c.Server)
+		default:
+			fmt.Fprintf(w, "  %s: would be checked\n", c.Server)
+		}
+	}
 }
 
 func showVerify(w io.Writer, r *client.VerifyReport) {

@@ -51,7 +51,7 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
-		Flags:  adminFlags(),
+		Flags:  adminFlags(dryRunFlag()),
 		Action: func(c *cli.Context) error { return drainServer(c, true) },
 	}
 }
@@ -69,7 +69,7 @@ func drainServer(c *cli.Context, undo bool) error {
 	switch {
 	case err != nil:
 		return err
-	case q.DryRun:
+	case q.DryRun && !undo:
 		if r.Removed, err = removedOn(c, a, q.Server); err != nil {
 			return err
 		}
@@ -78,7 +78,7 @@ func drainServer(c *cli.Context, undo bool) error {
 		}
 		return printPlan(c, &r)
 	case undo:
-		return conclude(c, r, q.Server+" accepts volumes again", nil)
+		return conclude(c, r, q.Server+would(c, " accepts", " would accept")+" volumes again", nil)
 	case c.Bool("no-wait"):
 		return conclude(c, r, q.Server+" is being drained; to watch: blockrepl server drain "+q.Server, nil)
 	}

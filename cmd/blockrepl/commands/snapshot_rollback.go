@@ -66,7 +66,8 @@ func rollback(c *cli.Context, volume, to string) error {
 	if err != nil {
 		return err
 	}
-	q := client.RollbackRequest{To: to, DryRun: true, Force: forced(c, "ignore-space") || forced(c, "disconnect"), AcceptLoss: c.Bool("accept-loss")}
+	force := forced(c, "ignore-space", "disconnect")
+	q := client.RollbackRequest{To: to, DryRun: true, Force: force, IgnoreSpace: only(c, "ignore-space", force), Disconnect: only(c, "disconnect", force), AcceptLoss: c.Bool("accept-loss")}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err

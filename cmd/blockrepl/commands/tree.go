@@ -57,6 +57,7 @@ func tree() []*cli.Command {
 			backupWaitCommand(),
 			backupDrillCommand(),
 			backupRestoreCommand(),
+			backupRemoveCommand(),
 		),
 		noun("server", "add, empty and remove the servers of the cluster", serverHelp,
 			serverListCommand(),

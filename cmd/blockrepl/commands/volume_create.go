@@ -62,7 +62,8 @@ func volumeCreate(c *cli.Context) error {
 		return err
 	}
 	q := client.CreateRequest{SizeBytes: int64(size), DryRun: c.Bool("dry-run")}
-	q.Force = forced(c, "ignore-space") || forced(c, "no-majority")
+	q.Force = forced(c, "ignore-space", "no-majority")
+	q.IgnoreSpace, q.NoMajority = only(c, "ignore-space", q.Force), only(c, "no-majority", q.Force)
 	option.Fill(&q, values)
 	var r client.CreateReport
 	return command(c, a.Create, name, q, &r, func(w io.Writer) {

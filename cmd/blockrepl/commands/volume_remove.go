@@ -31,7 +31,7 @@ EXAMPLES:
    blockrepl volume remove vol1~1a2b3c4d
 ` + volumeExits,
 		Flags: adminFlags(
-			yesFlag(),
+			yesFlag(), dryRunFlag(),
 			disconnectFlag(), noMajorityFlag(),
 			&cli.BoolFlag{Name: "accept-loss", Usage: "delete a former copy although the volume still needs its data"},
 			&cli.StringFlag{Name: "copy", Usage: "remove only the copy of `SERVER`, which no longer belongs to VOLUME"},
@@ -49,11 +49,15 @@ func volumeRemove(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	force := forced(c, "disconnect", "no-majority", "accept-loss")
+	q := client.RemoveRequest{Copy: c.String("copy") != "", DryRun: c.Bool("dry-run"), Force: force,
+		Disconnect: only(c, "disconnect", force), NoMajority: only(c, "no-majority", force), AcceptLoss: only(c, "accept-loss", force)}
+	is := would(c, "is", "would be")
 	var r client.RemoveReport
 	if server := c.String("copy"); server != "" {
 		a.Server = server
-		return command(c, a.Remove, name, client.RemoveRequest{Force: forced(c, "disconnect") || forced(c, "no-majority") || forced(c, "accept-loss"), Copy: true}, &r, func(w io.Writer) {
-			fmt.Fprintf(w, "the copy of %s on server %s is removed\n", name, server)
+		return command(c, a.Remove, name, q, &r, func(w io.Writer) {
+			fmt.Fprintf(w, "the copy of %s on server %s %s removed\n", name, server, is)
 		})
 	}
 	what := "removes"
@@ -63,12 +67,12 @@ func volumeRemove(c *cli.Context) error {
 	if err := confirm(c, fmt.Sprintf("This %s %s. Type its name to continue:", what, name), name); err != nil {
 		return err
 	}
-	return command(c, a.Remove, name, client.RemoveRequest{Force: forced(c, "disconnect") || forced(c, "no-majority") || forced(c, "accept-loss")}, &r, func(w io.Writer) {
+	return command(c, a.Remove, name, q, &r, func(w io.Writer) {
 		if strings.Contains(name, "~") && r.KeptSeconds == 0 {
-			fmt.Fprintf(w, "%s is deleted for good\n", name)
+			fmt.Fprintf(w, "%s %s deleted for good\n", name, is)
 			return
 		}
-		fmt.Fprintf(w, "%s is removed", name)
+		fmt.Fprintf(w, "%s %s removed", name, is)
 		if r.KeptSeconds > 0 {
 			fmt.Fprintf(w, "; to have it back within %s: blockrepl volume undelete %s", term.Retention(r.KeptSeconds), name)
 		}

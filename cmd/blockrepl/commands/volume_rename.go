@@ -27,7 +27,7 @@ Afterwards correct what names the volume: its [[volume]] table, the clients' per
 EXAMPLES:
    blockrepl volume rename vol1 db
 ` + volumeExits,
-		Flags: adminFlags(noMajorityFlag()),
+		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
 				return err
@@ -41,8 +41,8 @@ EXAMPLES:
 				return err
 			}
 			var r client.RenameReport
-			return command(c, a.Rename, name, client.RenameRequest{To: to, Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
-				fmt.Fprintf(w, "%s is called %s now", name, to)
+			return command(c, a.Rename, name, client.RenameRequest{To: to, DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
+				fmt.Fprintf(w, would(c, "%s is called %s now", "%s would be called %s"), name, to)
 				if slices.Contains(r.OldNames, name) {
 					fmt.Fprintf(w, "; its clients can continue using %s until they detach", name)
 				}

@@ -22,7 +22,7 @@ EXAMPLES:
    blockrepl volume undelete vol1
    blockrepl volume undelete vol1~1a2b3c4d
 ` + volumeExits,
-		Flags: adminFlags(noMajorityFlag()),
+		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
 		Action: func(c *cli.Context) error {
 			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
 				return err
@@ -32,8 +32,12 @@ EXAMPLES:
 				return err
 			}
 			var r client.RestoreReport
-			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
+			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
 				defer warnOverpromised(w, r.Warning)
+				if c.Bool("dry-run") {
+					fmt.Fprintf(w, "%s would be back\n", r.Volume)
+					return
+				}
 				if r.Waits != "" {
 					fmt.Fprintf(w, "%s is restored, but clients cannot use it yet: %s\nnext: blockrepl status %[1]s\n", r.Volume, r.Waits)
 					return

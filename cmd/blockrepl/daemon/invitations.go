@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
@@ -98,12 +99,16 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 // InviteAgain is the advice that accompanies every rejected token.
 const InviteAgain = "type `blockrepl invite` again, for a new one"
 
-// invite serves POST /v1/invite.
+// invite serves POST /v1/invite, and its dry run.
 func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
 	var q client.InviteRequest
 	err := json.NewDecoder(req.Body).Decode(&q)
 	if err == nil {
 		err = r.checkInvite(&q)
+	}
+	if err == nil && req.URL.Path == client.PlanInvitePath {
+		reply(w, client.InviteReport{})
+		return
 	}
 	if err == nil && !isLimited(&q) { // a limited door keeps its old certificate until the new one is taken up
 		err = withCertificate(req.Context(), &q, r.server.Trust().Invite)
@@ -182,7 +187,10 @@ func NoPeerTLSError(id string) error {
 	return fmt.Errorf("server %s has no [peer_tls], without which a new server could not prove that it is the invited one: make certificates with `blockrepl cert`, configure them on every server, and restart them", id)
 }
 
-// join serves POST client.JoinPath. The caller needs a token but no certificate.
+// errPlanned ends the dry run of a join, which must leave its invitation unused.
+var errPlanned = errors.New("a dry run")
+
+// join serves POST client.JoinPath, and its dry run. The caller needs a token but no certificate.
 func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	var q client.JoinRequest
 	if err := json.NewDecoder(req.Body).Decode(&q); err != nil {
@@ -198,6 +206,10 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 	}
 	out.Shared = shared
 	err = r.invited.redeem(q.Secret, time.Now(), func(i *client.InviteRequest) error {
+		if req.URL.Path == client.PlanJoinPath {
+			out.Server, out.Addr = i.Server, client.Addr(i.Addr)
+			return cmp.Or(r.checkInvite(i), errPlanned)
+		}
 		if isLimited(i) {
 			return r.joinLimited(req.Context(), i, &out)
 		}
@@ -218,7 +230,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		out.Server, out.Addr, out.Keys = i.Server, client.Addr(i.Addr), i.Keys
 		return err
 	})
-	if err != nil {
+	if err != nil && !errors.Is(err, errPlanned) {
 		r.log.Warn("a server may not join the cluster", "addr", req.RemoteAddr, "err", err)
 		admin.Refuse(w, err.Error(), InviteAgain)
 		return

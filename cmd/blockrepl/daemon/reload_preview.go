@@ -33,6 +33,8 @@ func (r *reloader) handler(next http.Handler) http.Handler {
 	mux.HandleFunc("POST "+client.ReconnectPath, r.admission.serveReconnect)
 	mux.HandleFunc("POST /v1/invite", r.invite)
 	mux.HandleFunc("POST "+client.JoinPath, r.join)
+	mux.HandleFunc("POST "+client.PlanInvitePath, r.invite)
+	mux.HandleFunc("POST "+client.PlanJoinPath, r.join)
 	return mux
 }
 

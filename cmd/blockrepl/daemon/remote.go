@@ -120,7 +120,7 @@ func (c remoteConn) abort() { _ = c.Conn.(*tls.Conn).NetConn().Close() }
 // byRole rejects requests that the certificate's role does not permit.
 func byRole(cluster string, next http.Handler, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == client.JoinPath { // authenticated by token instead
+		if r.URL.Path == client.JoinPath || r.URL.Path == client.PlanJoinPath { // authenticated by token instead
 			next.ServeHTTP(w, r)
 			return
 		}

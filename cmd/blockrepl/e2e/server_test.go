@@ -206,6 +206,12 @@ const commandWait = 90 * time.Second
 // cli runs the program with args, bounded in time.
 func cli(t *testing.T, args ...string) outcome {
 	t.Helper()
+	return cliOf(t, program, args...)
+}
+
+// cliOf is cli for any version of the program.
+func cliOf(t *testing.T, program string, args ...string) outcome {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), commandWait)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)

@@ -1,0 +1,30 @@
+package client
+
+import "context"
+
+// RemoveBackupPath is where any server accepts a RemoveBackupRequest. Servers of 0.3.0 lack it.
+const RemoveBackupPath = "/v1/archive/remove"
+
+// RemoveBackupRequest asks to delete all backups of a removed volume from the server's own archive.
+type RemoveBackupRequest struct {
+	Volume string `json:"volume"` // its name in the archive, or its uuid
+	// Cluster is the cluster that made the backups; "" is the server's. The server cannot see the volumes of another.
+	Cluster string `json:"cluster,omitempty"`
+	DryRun  bool   `json:"dry_run,omitempty"`
+}
+
+// RemoveBackupReport describes the backups that were deleted, or would be.
+type RemoveBackupReport struct {
+	Volume  string `json:"volume"`
+	UUID    string `json:"uuid"`
+	Archive string `json:"archive"`
+	Objects int    `json:"objects"`
+	Bytes   int64  `json:"bytes"`
+	Done    bool   `json:"done"` // false in a dry run
+}
+
+// RemoveBackup deletes backups for good. It is refused while the cluster has the volume, or may have it.
+func (c *Client) RemoveBackup(ctx context.Context, q RemoveBackupRequest) (RemoveBackupReport, error) {
+	r, err := post[RemoveBackupReport](ctx, c, RemoveBackupPath, q)
+	return r, explainNoRoute(err, "cannot remove backups")
+}

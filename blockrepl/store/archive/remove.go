@@ -1,0 +1,63 @@
+package archive
+
+import (
+	"context"
+	"errors"
+)
+
+// Comes from: the command backup remove. Does: deletes all objects of one volume. Goes to: the store.
+
+// removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
+var removalOrder = []string{basesDir, stretchesDir, partsDir, chunksDir, damagedDir}
+
+// Usage counts the objects of a volume, without its head and locks.
+type Usage struct {
+	Objects int
+	Bytes   int64
+}
+
+// Usage returns what Remove would delete.
+func (a *Archive) Usage(ctx context.Context) (Usage, error) {
+	return a.eachObject(ctx, func(string) error { return nil })
+}
+
+// Remove deletes the volume's backups for good, under the lock of server. No server may be sending the volume.
+// The head goes last, so that a repeated call still finds the volume by its name.
+func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error) {
+	l, err := a.Lock(ctx, server)
+	if err != nil {
+		return u, err
+	}
+	defer func() { err = errors.Join(err, l.Release(context.WithoutCancel(ctx))) }()
+	u, err = a.eachObject(ctx, func(name string) error {
+		if err := l.Renew(ctx); err != nil {
+			return err
+		}
+		return a.Store.Delete(ctx, name)
+	})
+	if err != nil {
+		return u, err
+	}
+	return u, a.Store.Delete(ctx, join(headsDir, a.Volume.String()))
+}
+
+// eachObject calls visit for each object in removalOrder, and counts those for which it succeeds.
+func (a *Archive) eachObject(ctx context.Context, visit func(name string) error) (u Usage, err error) {
+	for _, dir := range removalOrder {
+		var list []Object // a store need not list correctly while objects go
+		err := a.Store.List(ctx, a.dir(dir), func(o Object) error {
+			list = append(list, o)
+			return nil
+		})
+		if err != nil {
+			return u, err
+		}
+		for _, o := range list {
+			if err := visit(join(a.dir(dir), o.Name)); err != nil {
+				return u, err
+			}
+			u.Objects, u.Bytes = u.Objects+1, u.Bytes+o.Bytes
+		}
+	}
+	return u, nil
+}

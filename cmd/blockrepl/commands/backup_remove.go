@@ -1,0 +1,66 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func backupRemoveCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "remove",
+		Usage:     "delete all backups of a removed volume",
+		UsageText: "blockrepl backup remove NAME [--yes] [--cluster NAME] [options]",
+		Description: `Deletes everything that the server's archive holds of the volume NAME, for good. The backups of a
+removed volume never expire by themselves. The command is refused while the cluster has the
+volume. If several volumes had the name, give the id that "blockrepl backup list" prints.
+
+On a terminal it asks for the volume's name; elsewhere it needs --yes. After an interruption,
+type it again. A bucket with versioning keeps the deleted objects until its rules expire them.
+
+EXAMPLES:
+   blockrepl backup remove vol1 --dry-run
+   blockrepl backup remove vol1
+` + volumeExits,
+		Flags: withTimeout(adminFlags(yesFlag(), dryRunFlag(),
+			&cli.StringFlag{Name: "cluster", Usage: "the backups were made by the cluster `NAME` (default: the server's)"},
+		), 24*time.Hour),
+		Action: backupRemove,
+	}
+}
+
+func backupRemove(c *cli.Context) error {
+	if err := term.CheckArgs(c, 1, 1, "NAME"); err != nil {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	q := client.RemoveBackupRequest{Volume: c.Args().First(), Cluster: c.String("cluster"), DryRun: true}
+	if !c.Bool("dry-run") {
+		plan, err := askOnce(c, a.RemoveBackup, q)
+		if err != nil {
+			return err
+		}
+		if err := confirm(c, fmt.Sprintf("This deletes %s for good. Type the volume's name to continue:", backupsText(&plan)), plan.Volume); err != nil {
+			return err
+		}
+		q.Volume, q.DryRun = plan.UUID, false // the name may pass on while the operator reads
+	}
+	remove := func(ctx context.Context, _ string, q client.RemoveBackupRequest) (client.RemoveBackupReport, error) {
+		return a.RemoveBackup(ctx, q)
+	}
+	var r client.RemoveBackupReport
+	return command(c, remove, "", q, &r, func(w io.Writer) { fmt.Fprintln(w, would(c, "deleted", "would delete"), backupsText(&r)) })
+}
+
+func backupsText(r *client.RemoveBackupReport) string {
+	return fmt.Sprintf("the backups of %s (%.8s), %s in %s, from %s", r.Volume, r.UUID, units.Bytes(r.Bytes), term.Count(uint64(r.Objects), "object"), r.Archive)
+}

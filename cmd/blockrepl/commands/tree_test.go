@@ -1,0 +1,116 @@
+package commands
+
+import (
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// readOnly lists the commands that change nothing, apart from a file that they are asked to write.
+var readOnly = []string{
+	"check", "status", "events", "jobs", "report", "version", "completion",
+	"volume list", "volume show", "volume member list", "snapshot list", "snapshot diff",
+	"backup status", "backup list", "backup verify", "backup wait", "server list", "disk list", "cert list",
+	"journal list", "journal show", "journal verify", "journal dump",
+}
+
+// daemons run until they are stopped. The dry run of serve is check.
+var daemons = []string{"serve", "dev", "docker serve"}
+
+// eachVerb calls visit for every visible command that does something itself.
+func eachVerb(visit func(path string, c *cli.Command)) {
+	walk(newApp(io.Discard, io.Discard).Commands, nil, func(path []string, c *cli.Command) {
+		if !c.Hidden && len(c.Subcommands) == 0 {
+			visit(strings.Join(path, " "), c)
+		}
+	})
+}
+
+func TestWhateverChangesSomethingHasADryRun(t *testing.T) {
+	eachVerb(func(path string, c *cli.Command) {
+		if want := !slices.Contains(readOnly, path) && !slices.Contains(daemons, path); hasFlag(c.Flags, "dry-run") != want {
+			t.Errorf("%s has --dry-run: %v, want %v", path, !want, want)
+		}
+	})
+}
+
+// sharedFlags gives the one meaning of each flag that is described in more than one way.
+var sharedFlags = map[string]string{
+	"accept-damage": "continue although a scrub has found a difference",
+	"accept-loss":   "continue although data is given up",
+	"all":           "leave nothing out",
+	"apart":         "the volume's option",
+	"async":         "the server gets an asynchronous copy",
+	"at":            "a moment of a volume's past",
+	"cluster":       "the cluster's name",
+	"copies":        "the volume's option",
+	"dir":           "the directory of the command's own files",
+	"door":          "the server holds no volumes",
+	"from":          "read this file",
+	"history":       "the volume's option",
+	"on-degraded":   "the volume's option",
+	"output":        "write this file",
+	"size":          "the size of the new volume",
+	"tag":           "the volume's option",
+	"valid":         "how long the credential lasts",
+	"watch":         "continue until interrupted",
+	"winner":        "this server's data is kept",
+	"witness":       "the server votes, and holds no data",
+	"yes":           "do not ask",
+}
+
+func TestAFlagHasOneMeaning(t *testing.T) {
+	first := map[string][2]string{} // the command that has the flag first, and its text there
+	defaults := regexp.MustCompile(` \(default: .*`)
+	eachVerb(func(path string, c *cli.Command) {
+		if path == "serve" || path == "check" { // their flags are the keys of the configuration
+			return
+		}
+		for _, o := range term.OptionTexts(c.VisibleFlags()) {
+			name, text := strings.TrimLeft(o.Names[0], "-"), defaults.ReplaceAllString(o.Usage, "")
+			if name == "force" {
+				t.Errorf("%s shows --force; name the check that is overridden", path)
+			}
+			if other, seen := first[name]; !seen {
+				first[name] = [2]string{path, text}
+			} else if other[1] != text && sharedFlags[name] == "" {
+				t.Errorf("--%s is %q in %s, and %q in %s: rename one, or add their meaning to sharedFlags", name, other[1], other[0], text, path)
+			}
+		}
+	})
+}
+
+func TestWrongGuessesGetASuggestion(t *testing.T) {
+	for typed, want := range map[string]string{
+		"volume ls": `"volume list"`, "volume rm db": `"volume remove"`, "volume destroy db": `"volume remove"`, "volume grow": `"volume resize"`,
+		"volumes": `"volume"`, "snap create": `"snapshot"`, "volume snapshot db": `"snapshot"`, "snapshot clone": `"volume clone"`,
+		"snapshot delete": `"snapshot remove"`, "snapshot restore": `"snapshot rollback"`, "snapshot protect": `"snapshot hold"`,
+		"server add": `"server invite"`, "server remove": `"server retire"`, "node": `"server"`, "df": `"disk"`, "map": `"attach"`,
+		"create": `"volume create" or "snapshot create" or "cert create"`, "scrub": `"volume scrub"`, "promot": `"volume promote"`,
+		"volume resise": `"volume resize"`, "volume member rm": `"volume member remove"`, "volume rename a b --dryrun": `"--dry-run"`,
+		"snapshot create db monday":   "blockrepl snapshot create db@monday",
+		"rollback db@monday":          "blockrepl snapshot rollback db@monday",
+		"volume create db --size 10G": "SIZE is an argument",
+	} {
+		if code, out, errs := runHere(t, strings.Fields(typed)...); code != term.ExitUsage || out != "" || !strings.Contains(errs, want) {
+			t.Errorf("%s: exit %d, stdout %q, stderr %q, want %s", typed, code, out, errs, want)
+		}
+	}
+}
+
+func TestEachHabitHasOneRow(t *testing.T) {
+	seen := map[string]bool{}
+	for theirs := range habits {
+		for word := range strings.FieldsSeq(theirs) {
+			if seen[word] {
+				t.Errorf("%s has two rows, whose order is random", word)
+			}
+			seen[word] = true
+		}
+	}
+}
