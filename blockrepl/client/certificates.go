@@ -149,7 +149,7 @@ func (c *CertificateStatus) advice() string {
 	case slices.Contains(c.Uses, "peers"):
 		return "on the host that has the CA, type: blockrepl cert renew"
 	}
-	return "replace " + c.File + " and reload the server; `blockrepl cert` makes certificates"
+	return "replace " + c.File + " and reload the server; `blockrepl cert create` makes certificates"
 }
 
 // endText says when the certificates of the servers, or that of their CA, end.

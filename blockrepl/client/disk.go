@@ -97,7 +97,7 @@ func (d *Disk) Flush() error {
 	return d.explain("flush", err)
 }
 
-// Size fetches the volume's current size in bytes. Space added by `blockrepl resize` is usable at once.
+// Size fetches the volume's current size in bytes. Space added by `blockrepl volume resize` is usable at once.
 func (d *Disk) Size() (int64, error) {
 	size, err := d.s.askSize(d.ctx)
 	return size, d.explain("ask for the size of", err)

@@ -20,7 +20,7 @@ import (
 func Example() {
 	server := answers(map[string]string{
 		"GET /v1/status": `{"cluster":"lab","server":"a","volumes":[
-			{"name":"vol0","state":"suspended","reason":"c does not answer","next":"blockrepl forget vol0 c"}]}`,
+			{"name":"vol0","state":"suspended","reason":"c does not answer","next":"blockrepl volume member exclude vol0 c"}]}`,
 		"POST /v1/volumes/vol0/forget": `{"volume":"vol0","in_sync":["a","b"],"warning":"c must not be promoted now"}`,
 	})
 	defer server.Close()

@@ -9,7 +9,7 @@ import (
 )
 
 func troubled(name, reason string, away ...string) ClusterVolume {
-	v := ClusterVolume{Name: name, State: StateDegraded, Reason: reason, Next: "start it; or: blockrepl forget " + name + " c"}
+	v := ClusterVolume{Name: name, State: StateDegraded, Reason: reason, Next: "start it; or: blockrepl volume member exclude " + name + " c"}
 	for _, id := range []string{"a", "b", "c"} {
 		v.Roster = append(v.Roster, MemberStatus{Server: id, InSync: !slices.Contains(away, id)})
 	}
@@ -34,9 +34,9 @@ func TestGroupsReportASharedProblemOnce(t *testing.T) {
 	}
 	want := []string{
 		"split: two masters; ",
-		"other: it lacks 9 records; start it; or: blockrepl forget other c",
-		"disk2 disk10: disk2, and the other 1 likewise: it lacks 9 records; start it; or: blockrepl forget VOLUME c",
-		"x y: both: no answer; start it; or: blockrepl forget VOLUME c",
+		"other: it lacks 9 records; start it; or: blockrepl volume member exclude other c",
+		"disk2 disk10: disk2, and the other 1 likewise: it lacks 9 records; start it; or: blockrepl volume member exclude VOLUME c",
+		"x y: both: no answer; start it; or: blockrepl volume member exclude VOLUME c",
 		"fine: ; ",
 	}
 	if !slices.Equal(got, want) {

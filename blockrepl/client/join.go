@@ -31,7 +31,7 @@ type JoinToken struct {
 const joinTokenVersion = 1
 
 // ErrJoinToken is returned for a malformed or truncated token.
-var ErrJoinToken = errors.New("this is not a whole token: copy the line that `blockrepl invite` printed")
+var ErrJoinToken = errors.New("this is not a whole token: copy the line that `blockrepl server invite` printed")
 
 // joinText is an encoding that is easy to read aloud.
 var joinText = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
@@ -163,7 +163,7 @@ func join(ctx context.Context, addr Addr, t JoinToken, path string) (JoinReport,
 				return nil // dialRemote reports the mismatch
 			}
 			if err := t.verify(s.PeerCertificates); err != nil {
-				return &remoteError{err: err, next: "type the line that `blockrepl invite` printed, as it is"}
+				return &remoteError{err: err, next: "type the line that `blockrepl server invite` printed, as it is"}
 			}
 			return nil
 		},

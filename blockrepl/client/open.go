@@ -93,7 +93,7 @@ func (o *Opener) Open(ctx context.Context, volume string, addrs ...Addr) (*Disk,
 	}
 }
 
-// LoadTLS loads the files that `blockrepl cert --client NAME` wrote to dir: ca-cert.pem, which verifies
+// LoadTLS loads the files that `blockrepl cert create --for-client NAME` wrote to dir: ca-cert.pem, which verifies
 // servers, client-cert.pem and client-key.pem.
 func LoadTLS(dir string) (*tls.Config, error) {
 	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "client-cert.pem"), filepath.Join(dir, "client-key.pem"))

@@ -30,7 +30,7 @@ const (
 	HolderView   = "view"   // may read everything that an admin can, except volume data
 )
 
-// Holder is the owner of a certificate issued by `blockrepl cert`.
+// Holder is the owner of a certificate issued by `blockrepl cert create`.
 type Holder struct{ Cluster, Role, Name string }
 
 // URL returns the holder as encoded in a certificate.
@@ -50,7 +50,7 @@ func HolderOf(cert *x509.Certificate) Holder {
 }
 
 // NewRemote returns a Client for a server on another host. addr is the server's peer address, and dir holds
-// the output of `blockrepl cert --admin NAME` or `--view NAME`. It returns an error if that certificate is
+// the output of `blockrepl cert create --for-admin NAME` or `--view NAME`. It returns an error if that certificate is
 // unusable.
 func NewRemote(addr Addr, dir string) (*Client, error) {
 	conf, err := LoadTLS(dir)
@@ -64,9 +64,9 @@ func NewRemote(addr Addr, dir string) (*Client, error) {
 	holder := HolderOf(leaf)
 	switch {
 	case holder.Role != HolderAdmin && holder.Role != HolderView:
-		return nil, fmt.Errorf("certificate %q in %s is for a %s, and not for commands: make one with `blockrepl cert --admin NAME`", leaf.Subject.CommonName, dir, orOther(holder.Role))
+		return nil, fmt.Errorf("certificate %q in %s is for a %s, and not for commands: make one with `blockrepl cert create --for-admin NAME`", leaf.Subject.CommonName, dir, orOther(holder.Role))
 	case time.Now().After(leaf.NotAfter):
-		return nil, fmt.Errorf("certificate %q in %s expired %s: make a new one with `blockrepl cert --%s %s`", leaf.Subject.CommonName, dir,
+		return nil, fmt.Errorf("certificate %q in %s expired %s: make a new one with `blockrepl cert create --for-%s %s`", leaf.Subject.CommonName, dir,
 			leaf.NotAfter.UTC().Format("2006-01-02 15:04 MST"), holder.Role, holder.Name)
 	case time.Now().Before(leaf.NotBefore):
 		return nil, fmt.Errorf("certificate %q in %s is valid from %s: correct this host's clock", leaf.Subject.CommonName, dir, leaf.NotBefore.UTC().Format("2006-01-02 15:04 MST"))

@@ -35,7 +35,7 @@ func TestLastCopyOfARemovedVolumeKeepsItsServer(t *testing.T) {
 			t.Errorf("a keeps %+v, and the witness %+v", list.RemovedOn("a"), list.RemovedOn("c"))
 		}
 		st := call[client.ClusterStatus](l, 2, "GET", "/v1/status?cluster", "")
-		if a, b := st.Servers[0], st.Servers[1]; a.Removed != 1 || !strings.HasSuffix(b.Next, "blockrepl retire b") {
+		if a, b := st.Servers[0], st.Servers[1]; a.Removed != 1 || !strings.HasSuffix(b.Next, "blockrepl server retire b") {
 			t.Errorf("a keeps %d removed volumes; the advice for b is %q", a.Removed, b.Next)
 		}
 		l.start(1)

@@ -65,14 +65,14 @@ func TestForgetWithoutAMajorityNamesItsRequirements(t *testing.T) {
 			return s.State == StateSuspended && !slices.ContainsFunc(s.Peers, func(p client.PeerStatus) bool { return p.State != "down" })
 		})
 		_, err := command[client.ForgetReport](t.Context(), c.vol(0), "forget", `{"server":"b"}`)
-		if err == nil || !strings.Contains(err.Error(), "1 of 3 votes answer, 2 are needed; add --force") {
+		if err == nil || !strings.Contains(err.Error(), "1 of 3 votes answer, 2 are needed; add --no-majority") {
 			t.Errorf("by a master: %v", err)
 		}
 		c.kill(0)
 		c.start(0)
 		c.await(0, "a candidate", func(s VolumeStatus) bool { return s.Role == "candidate" && s.Next != "" })
 		_, err = command[client.ForgetReport](t.Context(), c.vol(0), "forget", `{"server":"b"}`)
-		if err == nil || !strings.Contains(err.Error(), "1 of 3 votes answer, 2 are needed; add --force") {
+		if err == nil || !strings.Contains(err.Error(), "1 of 3 votes answer, 2 are needed; add --no-majority") {
 			t.Errorf("by a candidate: %v", err)
 		}
 		got, err := command[client.ForgetReport](t.Context(), c.vol(0), "forget", `{"server":"b","force":true}`)

@@ -28,7 +28,7 @@ func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key ar
 		}
 	}
 	if store == nil {
-		return nil, nil, fmt.Errorf("%w: this server's configuration has no archive: name one with --from URL", ErrBadRequest)
+		return nil, nil, fmt.Errorf("%w: this server's configuration has no archive: name one with --archive URL", ErrBadRequest)
 	}
 	return archive.WithRetries(store, archive.CommandPatience, nil), key, nil
 }

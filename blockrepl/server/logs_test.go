@@ -68,7 +68,7 @@ func TestDamagedJournalStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 			for range 2 { // the second run uses the findings of the first
 				c.start(1)
 				st := c.await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
-				if !strings.Contains(st.Next, "blockrepl forget vol0 b") {
+				if !strings.Contains(st.Next, "blockrepl volume member exclude vol0 b") {
 					t.Errorf("status says %q, and then: %q", st.Reason, st.Next)
 				}
 				second.write(1<<20, one)
@@ -179,7 +179,7 @@ func TestSoleServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 		c.spoilState(0, uuid, false)
 		c.start(0)
 		st := c.await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		if !strings.Contains(st.Reason, "state is damaged") || !strings.Contains(st.Next, "blockrepl promote vol0") {
+		if !strings.Contains(st.Reason, "state is damaged") || !strings.Contains(st.Next, "blockrepl volume promote vol0") {
 			t.Errorf("status says %q, and then: %q", st.Reason, st.Next)
 		}
 		if got := c.vol(0).Journal().Last(); got != last {

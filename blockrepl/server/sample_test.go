@@ -70,7 +70,7 @@ func TestOtherDiskIsNotMistakenForTheImage(t *testing.T) {
 		}
 		c.start(0)
 		st := c.await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		if !strings.Contains(st.Next, "blockrepl promote vol0") {
+		if !strings.Contains(st.Next, "blockrepl volume promote vol0") {
 			t.Errorf("next is %q", st.Next)
 		}
 		if _, err := c.promote(0, replica.Promote{AcceptLoss: true}); err != nil {

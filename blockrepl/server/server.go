@@ -237,7 +237,7 @@ func (s *Server) CheckReach(id record.ServerID) error {
 	case s.opt.TLS == nil:
 		return fmt.Errorf("server %s does not know server %s: add a [[server]] table for it on every server, and reload them", s.opt.ID, id)
 	}
-	return fmt.Errorf("server %s does not know server %s: type `blockrepl invite %s ADDRESS` where the CA is, or add a [[server]] table for it on every server, and reload them", s.opt.ID, id, id)
+	return fmt.Errorf("server %s does not know server %s: type `blockrepl server invite %s ADDRESS` where the CA is, or add a [[server]] table for it on every server, and reload them", s.opt.ID, id, id)
 }
 
 // Stop shuts down in the order documented on Server. With handover, a master first asks a live in-sync slave

@@ -41,7 +41,7 @@ func TestMasterWithAHungImageReportsItAndCanBeReplaced(t *testing.T) {
 		hangs := func(s VolumeStatus) bool {
 			return s.State == StateSuspended && strings.Contains(s.Reason, "image has not answered")
 		}
-		if st := c.await(0, "not healthy, and why", hangs); !strings.Contains(st.Next, "(b): blockrepl promote vol0") {
+		if st := c.await(0, "not healthy, and why", hangs); !strings.Contains(st.Next, "(b): blockrepl volume promote vol0") {
 			t.Errorf("next %q", st.Next)
 		}
 		if rep, err := c.promote(1, replica.Promote{}); err != nil {

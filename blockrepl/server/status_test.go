@@ -42,7 +42,7 @@ func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 	c.vol(0).FreeSpace.Found(space.InJournal)
 	c.kill(2)
 	c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
-	if rep := promote(`{}`); rep.Already || rep.Allowed || !strings.Contains(rep.Reason, "writes are blocked, waiting for c") || !strings.Contains(rep.Reason, "blockrepl forget vol0 c") {
+	if rep := promote(`{}`); rep.Already || rep.Allowed || !strings.Contains(rep.Reason, "writes are blocked, waiting for c") || !strings.Contains(rep.Reason, "blockrepl volume member exclude vol0 c") {
 		t.Errorf("promote while writes wait: %+v", rep)
 	}
 }

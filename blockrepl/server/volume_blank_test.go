@@ -43,7 +43,7 @@ func TestImageWithAByteAtItsEndIsNotBlank(t *testing.T) {
 		st := c.await(1, "diverged", func(s VolumeStatus) bool {
 			return s.State == StateDiverged && strings.Contains(s.Reason, "has content") && strings.Contains(s.Next, "init")
 		})
-		if !strings.Contains(st.Next, "--keep") || !strings.Contains(st.Next, "--zero") {
+		if !strings.Contains(st.Next, "--as-is") || !strings.Contains(st.Next, "--zero") {
 			t.Errorf("next: %s", st.Next)
 		}
 		if st := c.status(0); st.State != StateSuspended || !strings.Contains(st.Reason, "image of b") {

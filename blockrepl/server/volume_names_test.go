@@ -31,7 +31,7 @@ func TestRenamedVolumeIsNotCreatedAgain(t *testing.T) {
 			if s.State == StateHealthy {
 				t.Fatal("vol9 came into being")
 			}
-			return strings.Contains(s.Reason, `name it "vol0" again`) && strings.Contains(s.Next, "blockrepl init vol9")
+			return strings.Contains(s.Reason, `name it "vol0" again`) && strings.Contains(s.Next, "blockrepl volume init vol9")
 		})
 	}
 	rename("vol0")

@@ -158,7 +158,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 		all := v.timeline.AllSnapshots(ctx)
 		for _, id := range there {
 			if why, silent := all.Silent[id.String()]; silent && v.host.Links.To(id) != nil { // a server without a link may be gone for good
-				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --force", replica.ErrRefused, id, why)
+				return replica.Result{}, fmt.Errorf("%w: server %v has a link, but did not say which clients are attached there (%s): type the same command again; or, if no client is attached there, add --disconnect", replica.ErrRefused, id, why)
 			}
 			for _, name := range all.Clients[id.String()] {
 				attached = append(attached, name+" at "+id.String())
@@ -166,7 +166,7 @@ func (v *Volume) Resolve(ctx context.Context, q client.ResolveRequest) (replica.
 		}
 		if len(attached) > 0 {
 			slices.Sort(attached)
-			return replica.Result{}, fmt.Errorf("%w: clients are attached on the side that is given up: %s; unmount and detach there; or, if these clients are gone for good, add --force",
+			return replica.Result{}, fmt.Errorf("%w: clients are attached on the side that is given up: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect",
 				replica.ErrRefused, strings.Join(attached, ", "))
 		}
 	}

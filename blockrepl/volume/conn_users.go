@@ -41,10 +41,10 @@ func (u *Users) Names() []string {
 // Refusal explains why the content must not change, or returns "" if it may.
 func (u *Users) Refusal() string {
 	if open := slices.Concat(u.open, u.awaited); len(open) > 0 {
-		return fmt.Sprintf("clients are attached: %s; unmount and detach there; or, if these clients are gone for good, add --force", strings.Join(open, ", "))
+		return fmt.Sprintf("clients are attached: %s; unmount and detach there; or, if these clients are gone for good, add --disconnect", strings.Join(open, ", "))
 	}
 	for _, name := range slices.Sorted(maps.Keys(u.unreachable)) {
-		return fmt.Sprintf("client %s may still be attached at server %s, which does not answer: start that server, or, if the volume is not mounted on %[1]s any more, add --force", name, u.unreachable[name])
+		return fmt.Sprintf("client %s may still be attached at server %s, which does not answer: start that server, or, if the volume is not mounted on %[1]s any more, add --disconnect", name, u.unreachable[name])
 	}
 	return ""
 }

@@ -250,11 +250,11 @@ func (v *Volume) explainClosed(reason string) (why, next string) {
 func (v *Volume) explainLoss(at disks.Location) (why, next string) {
 	r := v.State().Roster
 	others := slices.DeleteFunc(copiesOf(&r), func(id record.ServerID) bool { return id == v.host.ID })
-	next = fmt.Sprintf("if the old disk still works, %s; otherwise give the volume up: blockrepl volume remove %s --force; then restore it from an archive or a backup",
+	next = fmt.Sprintf("if the old disk still works, %s; otherwise give the volume up: blockrepl volume remove %s --disconnect --no-majority; then restore it from an archive or a backup",
 		disks.PutBack(at), v.Name())
 	if len(others) == 0 {
 		return fmt.Sprintf("the volume is lost: its only copy was on disk %s, which was replaced by an empty one", at.Disk), next
 	}
 	return fmt.Sprintf("disk %s was replaced by an empty one, and no server serves the volume, so the copy cannot be rebuilt", at.Disk),
-		fmt.Sprintf("bring back a copy (%s); `blockrepl promote %s --dry-run` there says whether it can lead. If none is left: %s", roster.Names(others), v.Name(), next)
+		fmt.Sprintf("bring back a copy (%s); `blockrepl volume promote %s --dry-run` there says whether it can lead. If none is left: %s", roster.Names(others), v.Name(), next)
 }

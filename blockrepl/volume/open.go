@@ -119,7 +119,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 	if known {
 		size = expect.Size
 		if size != v.opt.Size && !v.retried {
-			v.logr.Info("the volume has another size than the configuration names, which counts at its creation only; `blockrepl resize` changes it",
+			v.logr.Info("the volume has another size than the configuration names, which counts at its creation only; `blockrepl volume resize` changes it",
 				"bytes", size, "configured", v.opt.Size)
 		}
 	}

@@ -100,7 +100,7 @@ func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, er
 	i := slices.IndexFunc(copies, func(id record.ServerID) bool { return id.String() == name })
 	switch {
 	case q.Accept != "" && q.From != "":
-		return repair.Choice{}, fmt.Errorf("%w: use either --accept or --from", relay.ErrBadRequest)
+		return repair.Choice{}, fmt.Errorf("%w: use either --accept or --winner", relay.ErrBadRequest)
 	case name != "" && i < 0:
 		return repair.Choice{}, fmt.Errorf("%w: server %s has no copy of volume %s; the copies are on %s", relay.ErrBadRequest, name, status.Name, roster.Names(copies))
 	case q.Accept != "" && copies[i] != status.Self:
@@ -108,7 +108,7 @@ func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, er
 	case q.Accept != "":
 		return repair.Choice{Server: status.Self, Always: true}, nil
 	case q.From != "" && !q.Repair:
-		return repair.Choice{}, fmt.Errorf("%w: --from overwrites other copies, so it needs --repair", relay.ErrBadRequest)
+		return repair.Choice{}, fmt.Errorf("%w: --winner overwrites other copies, so it needs --repair", relay.ErrBadRequest)
 	case q.From != "":
 		return repair.Choice{Server: copies[i]}, nil
 	case q.Repair && len(copies) == 2 && !status.Serving: // two copies have no majority, and this chooses the master

@@ -125,7 +125,7 @@ func (h *Healer) Drain(ctx context.Context, q client.DrainRequest) (out client.M
 	case err != nil:
 		return out, err
 	case !link.Linked():
-		return out, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl heal %[1]s --all-volumes`", id)
+		return out, fmt.Errorf("server %s is away: start it first; if it is gone for good, type `blockrepl server heal %[1]s --all-volumes`", id)
 	case q.DryRun && q.Undo:
 		return out, nil
 	case !q.DryRun:

@@ -223,7 +223,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 	case c.Order != 0:
 		d.Why = fmt.Sprintf("%s is away, and the operator ordered its replacement", m.ID)
 	case c.Outage != "" && c.Maintenance == 0:
-		d.Action, d.Why, d.Next = Block, c.Outage, "restore their network or power; if they are gone for good: blockrepl heal"
+		d.Action, d.Why, d.Next = Block, c.Outage, "restore their network or power; if they are gone for good: blockrepl server heal"
 	case left > 0:
 		d.Action, d.Left = Wait, left
 	}
@@ -242,14 +242,14 @@ func (f *Facts) obstacle(m roster.Member) (why, next string) {
 	case f.Pinned != "" && m.Role == roster.Copy:
 		return f.Pinned, byHand(f.Name, m.ID)
 	case len(f.Roster.Members) >= replica.MembersMax:
-		return fmt.Sprintf("a volume cannot have more than %d members", replica.MembersMax), fmt.Sprintf("blockrepl member remove %s %s", f.Name, m.ID)
+		return fmt.Sprintf("a volume cannot have more than %d members", replica.MembersMax), fmt.Sprintf("blockrepl volume member remove %s %s", f.Name, m.ID)
 	}
 	return f.absentVoter(m.ID)
 }
 
 // byHand returns the commands that replace a member.
 func byHand(volume string, id record.ServerID) string {
-	return fmt.Sprintf("blockrepl member add %s SERVER, then blockrepl member remove %[1]s %s", volume, id)
+	return fmt.Sprintf("blockrepl volume member add %s SERVER, then blockrepl volume member remove %[1]s %s", volume, id)
 }
 
 // absentVoter returns why the replacement of from could not complete; see roster.Roster.Advance.
@@ -258,9 +258,9 @@ func (f *Facts) absentVoter(from record.ServerID) (why, next string) {
 		switch {
 		case f.Members[m.ID].Trouble.votes() || !m.Votes:
 		case f.Roster.HasInSync(m.ID):
-			return fmt.Sprintf("writes wait for %s", m.ID), fmt.Sprintf("start %s, or: blockrepl forget %s %[1]s", m.ID, f.Name)
+			return fmt.Sprintf("writes wait for %s", m.ID), fmt.Sprintf("start %s, or: blockrepl volume member exclude %s %[1]s", m.ID, f.Name)
 		case f.Members[from].Trouble.votes():
-			return fmt.Sprintf("%s must return or be replaced first", m.ID), fmt.Sprintf("start %s; if it is gone for good: blockrepl heal %[1]s --all-volumes", m.ID)
+			return fmt.Sprintf("%s must return or be replaced first", m.ID), fmt.Sprintf("start %s; if it is gone for good: blockrepl server heal %[1]s --all-volumes", m.ID)
 		}
 	}
 	return "", ""

@@ -35,7 +35,7 @@ const (
 	startTimeout = 30 * time.Second
 	// startTries bounds the servers that one attempt asks for space.
 	startTries = 8
-	// balanceTries bounds the attempts at a move of `balance --copies`. After that its plan is out of date.
+	// balanceTries bounds the attempts at a move of `server balance --move-copies`. After that its plan is out of date.
 	balanceTries = 3
 	// raceTries is how often a move may fail before it counts as failing. A single failure is usually a race with
 	// another change.

@@ -134,7 +134,7 @@ func (h *Healer) orderLocked(orders map[record.ServerID]Order) {
 	h.changedLocked()
 }
 
-// levelLocked accepts the moves of `balance --copies`. The next round drops those that this server does not lead.
+// levelLocked accepts the moves of `server balance --move-copies`. The next round drops those that this server does not lead.
 func (h *Healer) levelLocked(moves map[record.VolumeID]roster.Move) {
 	maps.Copy(h.balancing, moves)
 	h.changedLocked()

@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: package follow, which wants a copy at a volume's writer. Does: plans that move, and orders it like
-// one of `balance --copies`. Goes to: step 2 of a heal.
+// one of `server balance --move-copies`. Goes to: step 2 of a heal.
 
 // PlanToward returns the next move that brings a copy of a volume to a server. It replaces none of keep.
 func (h *Healer) PlanToward(ctx context.Context, volume record.VolumeID, to record.ServerID, keep []record.ServerID) (roster.Move, error) {

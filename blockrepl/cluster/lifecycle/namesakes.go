@@ -52,7 +52,7 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 	case len(last) == 0:
 		return name, nil
 	case len(last) > 1:
-		return "", fmt.Errorf("%w: no server can tell which of %s was removed last; choose one, as in `blockrepl volume restore %s`", ErrInUse, strings.Join(names, ", "), names[0])
+		return "", fmt.Errorf("%w: no server can tell which of %s was removed last; choose one, as in `blockrepl volume undelete %s`", ErrInUse, strings.Join(names, ", "), names[0])
 	case !slices.Contains(slices.Concat(slices.Collect(maps.Values(kept))...), last[0]):
 		d, _ := l.listing(last[0])
 		away := slices.DeleteFunc(d.MemberIDs(), func(id record.ServerID) bool { _, answered := kept[id]; return answered || l.isRetired(id) })

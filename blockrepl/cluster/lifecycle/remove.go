@@ -207,11 +207,11 @@ func (l *Volumes) checkCopy(ctx context.Context, v Volume, force bool) error {
 // howToLeave returns the commands that take a server out of a volume. A replacement comes first, since a volume may
 // need all its votes.
 func howToLeave(volume string, id record.ServerID, master bool) string {
-	steps := fmt.Sprintf("first put another server in its place with `blockrepl member add %s SERVER`", volume)
+	steps := fmt.Sprintf("first put another server in its place with `blockrepl volume member add %s SERVER`", volume)
 	if master {
-		steps += fmt.Sprintf(", make another copy the master with `blockrepl promote %s --server SERVER`", volume)
+		steps += fmt.Sprintf(", make another copy the master with `blockrepl volume promote %s --server SERVER`", volume)
 	}
-	return steps + fmt.Sprintf(", then type `blockrepl member remove %s %s`", volume, id)
+	return steps + fmt.Sprintf(", then type `blockrepl volume member remove %s %s`", volume, id)
 }
 
 // removeUncreated removes a volume that awaits its creation, which the directory does not list.
@@ -342,7 +342,7 @@ func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location, skip
 
 // checkAnswering returns an error if the volume may be served by members that do not answer.
 func (l *Volumes) checkAnswering(d *core.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
-	const next = "or, if it is gone for good, add --force"
+	const next = "or, if it is gone for good, add --no-majority"
 	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
 		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); bring it back; %s", ErrInUse, d.Name, inWords(members), next)
 	}
@@ -350,7 +350,7 @@ func (l *Volumes) checkAnswering(d *core.Volume, at *Location, master record.Ser
 		return fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; bring it back; %s", ErrInUse, master, d.Name, next)
 	}
 	if !at.Leased && !d.Blocks(l.answers) {
-		return fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --force",
+		return fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --no-majority",
 			ErrInUse, d.Name, inWords(slices.DeleteFunc(slices.Clone(members), l.answers)))
 	}
 	return nil
@@ -368,7 +368,7 @@ func inUse(volume string, clients []string) error {
 		return nil
 	}
 	slices.Sort(clients)
-	return fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --force", ErrInUse, volume, slices.Compact(clients))
+	return fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --disconnect", ErrInUse, volume, slices.Compact(clients))
 }
 
 // runExpiry deletes removed volumes when their retention ends.
@@ -422,7 +422,7 @@ func (l *Volumes) discardNamed(ctx context.Context, e *datadir.Entry, force bool
 func (l *Volumes) checkDiscard(ctx context.Context, e *datadir.Entry, force bool) error {
 	if !force {
 		if hold, ok := errors.AsType[*leftover.Hold](l.mayDiscard(ctx, e, false)); ok && hold.Needed {
-			return fmt.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `blockrepl status %s` advises; or, to destroy the data that only this copy has, add --force",
+			return fmt.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `blockrepl status %s` advises; or, to destroy the data that only this copy has, add --accept-loss",
 				ErrInUse, e.Aside(e.Name), hold, e.Name)
 		}
 	}

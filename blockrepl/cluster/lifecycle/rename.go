@@ -128,7 +128,7 @@ func (l *Volumes) mayRename(ctx context.Context, d *core.Volume, at *Location, q
 	}
 	away := slices.DeleteFunc(slices.Clone(at.Members), l.answers)
 	if !q.Force && !at.Leased && !d.Blocks(l.answers) {
-		return fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --force", ErrInUse, d.Name, inWords(away))
+		return fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --no-majority", ErrInUse, d.Name, inWords(away))
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()

@@ -43,7 +43,7 @@ func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, er
 		return e, cmp.Or(l.doubt(ctx, "there is a removed volume "+name), fmt.Errorf("%w: server %s has no removed volume %q", ErrNotFound, l.ID, name))
 	}
 	if now, at := l.findLive(ctx, &e); now != "" {
-		return e, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
+		return e, fmt.Errorf("%w: volume %s lives on server %s, and server %s has only a former copy; to have it take part again: blockrepl volume member add %[2]s %[4]s", ErrInUse, now, at, l.ID)
 	}
 	if e.IsFormerCopy() {
 		return e, l.errFormerCopy(&e)

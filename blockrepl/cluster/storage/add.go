@@ -57,7 +57,7 @@ func (s *Storage) FreeSpace(e *datadir.Entry) (free int64, err error) {
 		return free, lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
 	if missing := min(need, image.SpaceNeedOf(path, e.Size).Left) - free; missing > 0 {
-		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --force if it will have space", s.host.ID, path, missing>>20+1)
+		return free, lifecycle.Errorf("server %s: the file system of image %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, path, missing>>20+1)
 	}
 	return free, nil
 }
@@ -71,7 +71,7 @@ func (s *Storage) diskSpace(e *datadir.Entry, need int64) (free int64, err error
 	now, _ := s.host.Disks.Get(d.Name)
 	free = max(0, now.FreeBytes-d.ComingBytes)
 	if free < need {
-		err = lifecycle.Errorf("server %s: disk %s lacks %d MiB to take all of it; add --force if it will have space", s.host.ID, d.Name, (need-free)>>20+1)
+		err = lifecycle.Errorf("server %s: disk %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, d.Name, (need-free)>>20+1)
 	}
 	return free, err
 }
@@ -85,7 +85,7 @@ func (s *Storage) poolSpace(size, booked int64) (free int64, err error) {
 	free, _, err = s.host.LVM.Space(s.host.Pool)
 	free = max(0, free-booked)
 	if err == nil && free < size {
-		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --force if it will have space", s.host.ID, s.host.Pool, (size-free)>>20+1)
+		err = lifecycle.Errorf("server %s: thin pool %s lacks %d MiB to take all of it; add --ignore-space if it will have space", s.host.ID, s.host.Pool, (size-free)>>20+1)
 	}
 	return free, err
 }
@@ -132,7 +132,7 @@ func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 		case err != nil:
 			return err
 		case !overwrite && !img.Blank():
-			return errors.Join(fmt.Errorf("image %s has content; move it away, or overwrite it: blockrepl member add %s %s", path, v.Name(), s.host.ID), img.Close())
+			return errors.Join(fmt.Errorf("image %s has content; move it away, or overwrite it: blockrepl volume member add %s %s", path, v.Name(), s.host.ID), img.Close())
 		default:
 			return img.Close()
 		}

@@ -140,7 +140,7 @@ func (s *Storage) diskStays(ctx context.Context, disk string) (why, next string)
 		return v.Image != nil && !v.InDataDir() && s.host.Disks.Carries(disk, v.Path())
 	}); i >= 0 {
 		return fmt.Sprintf("its drive also holds %s, the image of %s", all[i].Path(), all[i].Name()),
-			fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: blockrepl member add %s SERVER", all[i].Name())
+			fmt.Sprintf("to pull the drive, first give the volume a copy elsewhere: blockrepl volume member add %s SERVER", all[i].Name())
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*s.host.PeerTimeout)
 	defer cancel()

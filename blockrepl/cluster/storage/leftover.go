@@ -118,8 +118,8 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 			listed, _ := s.Directory.Table().Volume(e.UUID)
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: handle, Volume: e.UUID, Disk: at.Disk, Away: at.Err != nil, Absent: at.Lost,
 				Due: lifecycle.IsDue(&e), Title: "the former copy " + e.Aside(e.Name),
-				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --force", e.Aside(e.Name), s.host.ID),
-				Rejoin: fmt.Sprintf("blockrepl member add %s %s", cmp.Or(listed.Name, e.Name), s.host.ID)})
+				Delete: fmt.Sprintf("blockrepl volume remove %s --copy %s --accept-loss", e.Aside(e.Name), s.host.ID),
+				Rejoin: fmt.Sprintf("blockrepl volume member add %s %s", cmp.Or(listed.Name, e.Name), s.host.ID)})
 		}
 	}
 	for _, v := range s.host.All() {

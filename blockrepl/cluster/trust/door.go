@@ -91,7 +91,7 @@ func (g *Guard) AddSilentDoors(list []client.ServerStatus) []client.ServerStatus
 
 // DoorAdvice says how to renew a limited door that does not answer.
 func DoorAdvice(id string) string {
-	return fmt.Sprintf("start it and let the servers reach its port, then type: blockrepl cert renew %s; if it is gone for good: blockrepl retire %[1]s", id)
+	return fmt.Sprintf("start it and let the servers reach its port, then type: blockrepl cert renew %s; if it is gone for good: blockrepl server retire %[1]s", id)
 }
 
 // RevokedForDoors returns the revocations that a limited door must keep. It has no entries of servers, so it gets one

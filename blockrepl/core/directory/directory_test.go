@@ -120,7 +120,7 @@ func TestHalfIsNoMajority(t *testing.T) {
 	if Majority([]record.ServerID{a, b}, only) == nil || Majority([]record.ServerID{a}, only) != nil {
 		t.Error("one of two is a majority, or one of one is none")
 	}
-	want := "this change needs 2 of the cluster's 3 servers, and only 1 can store it: start 1 of b, c; if they are gone for good, add --force"
+	want := "this change needs 2 of the cluster's 3 servers, and only 1 can store it: start 1 of b, c; if they are gone for good, add --no-majority"
 	if got := Majority([]record.ServerID{c, b, a}, only).Error(); got != want {
 		t.Errorf("got %q", got)
 	}

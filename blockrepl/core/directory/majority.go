@@ -26,7 +26,7 @@ func (e *NoMajorityError) Error() string {
 	if e.Stored {
 		text += " (it may still take effect)"
 	}
-	return fmt.Sprintf("%s%s: %s; if they are gone for good, add --force", text, e.unmergedNote(), e.Next())
+	return fmt.Sprintf("%s%s: %s; if they are gone for good, add --no-majority", text, e.unmergedNote(), e.Next())
 }
 
 // Reason says why a server that lacks the majority may have missed changes.

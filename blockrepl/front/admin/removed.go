@@ -57,7 +57,7 @@ func (d *API) checkRemoved(ctx context.Context, id record.ServerID, force bool) 
 	kept := list.RemovedOn(id.String())
 	for _, k := range kept {
 		if len(k.Servers) == 1 && !force {
-			return nil, fmt.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `blockrepl volume restore %[2]s`, "+
+			return nil, fmt.Errorf("server %s has the last reachable copy of the removed volume %s: restore it with `blockrepl volume undelete %[2]s`, "+
 				"or delete it for good with `blockrepl volume remove %[2]s`", id, k.Name)
 		}
 	}

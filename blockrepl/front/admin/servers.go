@@ -138,8 +138,8 @@ func checkNoneHidden(s *client.ClusterStatus, id record.ServerID, mayHide func(r
 	case 0:
 		return nil
 	case 1:
-		return fmt.Errorf("server %s does not answer, and may have volumes together with server %s: start it first; if it is gone for good, add --force", away[0], id)
+		return fmt.Errorf("server %s does not answer, and may have volumes together with server %s: start it first; if it is gone for good, add --no-majority", away[0], id)
 	}
-	return fmt.Errorf("servers %s do not answer, and may have volumes together with server %s: start them first; if they are gone for good, add --force",
+	return fmt.Errorf("servers %s do not answer, and may have volumes together with server %s: start them first; if they are gone for good, add --no-majority",
 		strings.Join(away, ", "), id)
 }

@@ -18,15 +18,15 @@ func TestDeadServersCanBeRemoved(t *testing.T) {
 		want   string
 	}{
 		{"only it is away", []string{"d"}, "a", false, ""},
-		{"another one is away", []string{"c"}, "a", false, "server c does not answer, and may have volumes together with server d: start it first; if it is gone for good, add --force"},
-		{"two others are", []string{"b", "c", "d"}, "a", false, "servers b, c do not answer, and may have volumes together with server d: start them first; if they are gone for good, add --force"},
+		{"another one is away", []string{"c"}, "a", false, "server c does not answer, and may have volumes together with server d: start it first; if it is gone for good, add --no-majority"},
+		{"two others are", []string{"b", "c", "d"}, "a", false, "servers b, c do not answer, and may have volumes together with server d: start them first; if they are gone for good, add --no-majority"},
 		{"one that keeps the directory is away", []string{"e"}, "a", false, ""},
 		{"they are gone", []string{"b", "c", "d"}, "a", true, ""},
 		{"a volume needs it", nil, "d", true, "server d has a part in volume vol0: type `blockrepl server drain d` first"},
 		{"a volume needs it, and it is away", []string{"d"}, "d", false, "server d has a part in volume vol0: start it and type `blockrepl server drain d` first; " +
-			"if it is gone for good: blockrepl heal d --all-volumes; then: blockrepl retire d"},
+			"if it is gone for good: blockrepl server heal d --all-volumes; then: blockrepl server retire d"},
 		{"no other can take its place", []string{"a", "b", "c", "e"}, "d", true, "server d has a part in volume vol0: no other server can take its place, so add one with " +
-			"`blockrepl invite` and type `blockrepl server drain d` first; to keep fewer copies instead, see `blockrepl member remove --help`"},
+			"`blockrepl server invite` and type `blockrepl server drain d` first; to keep fewer copies instead, see `blockrepl volume member remove --help`"},
 	} {
 		var s client.ClusterStatus
 		for _, id := range []string{"a", "b", "c", "d", "e"} {

@@ -42,7 +42,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 	case q.UnlessHeld && list.Bookmarks[there].Held:
 		return out, heldError(v, q.Name)
 	case !q.Remove && there >= 0:
-		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl bookmark remove %s %s",
+		return out, fmt.Errorf("%w: there is a snapshot %q of %s; take another name; or, if nobody needs that snapshot, remove it first: blockrepl snapshot remove %s@%s",
 			replica.ErrRefused, q.Name, client.FormatTime(list.Bookmarks[there].Time), v.Name(), q.Name)
 	}
 	if err := timeline.CheckRoom(list); err != nil && !q.Remove {
@@ -79,7 +79,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 		}
 	}
 	if len(list.Silent) > 0 {
-		return out, fmt.Errorf("%w: no server that answers could keep snapshot %q, but another may have it; to find out, once all answer: blockrepl bookmark list %s", replica.ErrUnknown, q.Name, v.Name())
+		return out, fmt.Errorf("%w: no server that answers could keep snapshot %q, but another may have it; to find out, once all answer: blockrepl snapshot list %s", replica.ErrUnknown, q.Name, v.Name())
 	}
 	if err := v.Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: q.Name, Remove: true}); err != nil {
 		return out, fmt.Errorf("%w: no server could keep snapshot %q, and it may be listed as lost: %w", replica.ErrIncomplete, q.Name, err)
@@ -97,7 +97,7 @@ func heldError(v *volume.Volume, name string) error {
 	if past.AlwaysHeld(name) {
 		return fmt.Errorf("%w: snapshot %s belongs to Kubernetes or Proxmox, and is always held; delete it there", replica.ErrRefused, name)
 	}
-	return fmt.Errorf("%w: snapshot %s of %s is held; if nobody needs it, release it first: blockrepl bookmark release %[3]s %[2]s", replica.ErrRefused, name, v.Name())
+	return fmt.Errorf("%w: snapshot %s of %s is held; if nobody needs it, release it first: blockrepl snapshot release %[3]s@%[2]s", replica.ErrRefused, name, v.Name())
 }
 
 // changeHold holds or releases b.

@@ -45,12 +45,12 @@ func checkSnapshots(ctx context.Context, v *volume.Volume, id record.ServerID, r
 	case !sure:
 		return fmt.Sprintf("%s may be the last server with the content of %s", id, lost), nil
 	case held != "":
-		return "", fmt.Errorf("%w: only %s has the content of the held %s; wait until `blockrepl bookmark list %s` shows another server, or give it up first: blockrepl bookmark remove %[4]s NAME",
+		return "", fmt.Errorf("%w: only %s has the content of the held %s; wait until `blockrepl snapshot list %s` shows another server, or give it up first: blockrepl snapshot remove %[4]s@NAME",
 			replica.ErrRefused, id, held, v.Name())
 	case accept:
 		return fmt.Sprintf("this loses %s, whose content no other copy has", lost), nil
 	default:
-		return "", fmt.Errorf("%w: only %s has the content of %s; wait until `blockrepl bookmark list %s` shows another server, or add --yes to accept the loss",
+		return "", fmt.Errorf("%w: only %s has the content of %s; wait until `blockrepl snapshot list %s` shows another server, or add --yes to accept the loss",
 			replica.ErrRefused, id, lost, v.Name())
 	}
 }

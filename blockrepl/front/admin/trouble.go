@@ -74,7 +74,7 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 		t.add(say.Text("{at}%s", here.Clash), "")
 	}
 	if why := archiveTrouble(st.Archive); why != "" {
-		t.add(say.Text("{at}%s", why), "blockrepl archive status")
+		t.add(say.Text("{at}%s", why), "blockrepl backup status")
 		st.Archive.Late = true
 	}
 	st.Reason, st.Next, st.LocalReason = t.Words.Reason(), t.Words.Next, strings.Join(t.Local, "; ")
@@ -115,18 +115,18 @@ func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 	damaged := lost.Lost.Len() > 0
 	switch {
 	case lost.Undo != "" && next != nil:
-		next = append(next, fmt.Sprintf("if it is gone for good, bring back what the volume held before: blockrepl rollback %s --to %s", t.Name, lost.Undo))
+		next = append(next, fmt.Sprintf("if it is gone for good, bring back what the volume held before: blockrepl snapshot rollback %s@%s", t.Name, lost.Undo))
 	case lost.Undo != "":
-		next = append(next, fmt.Sprintf("bring back what the volume held before: blockrepl rollback %s --to %s", t.Name, lost.Undo))
+		next = append(next, fmt.Sprintf("bring back what the volume held before: blockrepl snapshot rollback %s@%s", t.Name, lost.Undo))
 	case lost.Others:
-		next = append(next, fmt.Sprintf("go back to another snapshot: blockrepl bookmark list %s", t.Name))
+		next = append(next, fmt.Sprintf("go back to another snapshot: blockrepl snapshot list %s", t.Name))
 	case next == nil && !damaged:
-		next = append(next, fmt.Sprintf("restore it from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl rollback %s --to -0s --force", t.Name))
+		next = append(next, fmt.Sprintf("restore it from an archive or a backup as another volume. This one holds a mixture of two states; to look for files in it: blockrepl snapshot rollback %s@-0s --accept-loss", t.Name))
 	}
 	why := "no server that answers can show"
 	switch {
 	case damaged:
-		next = append(next, fmt.Sprintf("to finish it with zeroes in place of the damaged blocks: blockrepl rollback %s --to %d --accept-loss", t.Name, lost.To))
+		next = append(next, fmt.Sprintf("to finish it with zeroes in place of the damaged blocks: blockrepl snapshot rollback %s@%d --accept-loss", t.Name, lost.To))
 		why = fmt.Sprintf("is damaged at offset %d on every server that answers", lost.Lost.Lo)
 	case lost.Cause != "":
 		why = "cannot be read: " + lost.Cause
@@ -178,7 +178,7 @@ func (t *diagnosis) late(here *volume.Local) {
 		next = t.say.Text("{at}%s", here.DiskNext)
 	}
 	if others := t.others(t.say.Self.String()); t.leads() && len(others) > 0 {
-		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl promote %s", strings.Join(others, " "), t.Name)
+		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl volume promote %s", strings.Join(others, " "), t.Name)
 	}
 	t.instead(t.State, t.say.Text("{at}%s", here.Late), next)
 }
@@ -198,7 +198,7 @@ func (t *diagnosis) hang(here *volume.Local) {
 	}
 	next := t.say.Text("repair the disk, then restart this server")
 	if others := t.others(t.Master); t.leads() && len(others) > 0 {
-		next = fmt.Sprintf("on another server in sync (%s): blockrepl promote %s; then %s", strings.Join(others, " "), t.Name, next)
+		next = fmt.Sprintf("on another server in sync (%s): blockrepl volume promote %s; then %s", strings.Join(others, " "), t.Name, next)
 	}
 	t.State, t.Words.Next = client.StateSuspended, ""
 	t.add(t.say.Text("this server's image has not answered for %v; reads here wait for it, and in the end writes", here.Hangs), next)
@@ -233,7 +233,7 @@ func (t *diagnosis) unreadable(u *volume.Unreadable) {
 	// This overrides other advice, because nothing else unblocks the resync.
 	t.Words.Next = "write over these bytes from a client (what they held is lost), and the resync continues by itself"
 	if others := t.others(t.Master); len(others) > 0 {
-		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
+		t.Words.Next = fmt.Sprintf("on another server in sync (%s), which has these bytes: blockrepl volume promote %s; then replace the disk of %s", strings.Join(others, " "), t.Name, t.Master)
 	}
 	t.add(fmt.Sprintf("the resync of %s cannot pass: %s", u.Stuck, u.Why), "")
 }

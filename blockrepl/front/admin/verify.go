@@ -154,8 +154,8 @@ func verdict(x *client.VerifyFinding) string {
 
 // remedy returns the next step for a finding of this server.
 func (t *diagnosis) remedy(x *client.VerifyFinding) string {
-	again := "blockrepl verify " + t.Name
-	byHand := fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; then name the intact one: %s --repair --from SERVER", t.say.Self, x.Source, again)
+	again := "blockrepl volume scrub " + t.Name
+	byHand := fmt.Sprintf("check the files through %s and through %s, since each serves its own copy; then name the intact one: %s --repair --winner SERVER", t.say.Self, x.Source, again)
 	absent := slices.DeleteFunc(slices.Clone(x.Absent), func(id string) bool { return !slices.Contains(t.Members, id) })
 	down := slices.DeleteFunc(slices.Clone(absent), func(id string) bool {
 		return !slices.ContainsFunc(t.Peers, func(p client.PeerStatus) bool { return p.Server == id && p.State == "down" })
@@ -188,7 +188,7 @@ func warnOf(here *volume.Local, volume, warning string) string {
 	case here.Verify.Suspect():
 		doubt = "in the image of this server " + found(here.Verify)
 	case here.Scrub != nil && here.Scrub.RepairedLately:
-		doubt = "this server's disk damaged blocks within the last day, which were repaired; check it again: blockrepl verify " + volume
+		doubt = "this server's disk damaged blocks within the last day, which were repaired; check it again: blockrepl volume scrub " + volume
 	default:
 		return warning
 	}

@@ -223,5 +223,5 @@ func checkNoRollback(v *volume.Volume) error {
 
 func exists(volume string, b *client.Bookmark) *failure {
 	return &failure{Text: fmt.Sprintf("volume %s has a snapshot %q of %s", volume, b.Name, client.FormatTime(b.Time)),
-		Next: fmt.Sprintf("choose another name, or if you no longer need that snapshot: blockrepl bookmark remove %s %s", volume, b.Name)}
+		Next: fmt.Sprintf("choose another name, or if you no longer need that snapshot: blockrepl snapshot remove %s@%s", volume, b.Name)}
 }

@@ -71,7 +71,7 @@ func (s *Service) runWatch(ctx context.Context, r *round, ended <-chan struct{})
 			return
 		}
 	}
-	log.Warn("an interrupted group snapshot may be incomplete; remove it with `blockrepl bookmark remove`")
+	log.Warn("an interrupted group snapshot may be incomplete; remove it with `blockrepl snapshot remove`")
 }
 
 // survey checks some volumes. It returns those that did not answer, and whether any lacks the attempt's snapshot.

@@ -286,7 +286,7 @@ func (s *Service) Draft(ctx context.Context, v *volume.Volume, q DraftRequest) (
 	o := draft.Order{Key: v.UUID(), Volume: cloneID(v.UUID(), job.ID), Name: q.Name, Source: job.Source}
 	r.Next, err = s.server.Storage().AdvanceDraft(ctx, o, record.Seq(job.Seq), partTime)
 	if errors.Is(err, image.ErrNoSpace) {
-		err = fmt.Errorf("%w: server %s: %w; free some space there; or add --force, although the writes to its other volumes may then wait",
+		err = fmt.Errorf("%w: server %s: %w; free some space there; or add --ignore-space, although the writes to its other volumes may then wait",
 			replica.ErrNeedsFlag, s.server.ID(), err)
 	}
 	return r, err

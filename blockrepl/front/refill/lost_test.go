@@ -64,7 +64,7 @@ func TestRollbackAcceptsTheLossOfADamagedBlock(t *testing.T) {
 			to := c.Vol(0).Timeline().Snapshots()[0].Seq
 			if stalled {
 				c.Must(nil, c.Vol(0).Timeline().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: to}))
-				advice := fmt.Sprintf("blockrepl rollback vol0 --to %d --accept-loss", to)
+				advice := fmt.Sprintf("blockrepl snapshot rollback vol0@%d --accept-loss", to)
 				c.Await(0, "naming the way out", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, advice) })
 			}
 			r, err := rollback(c, 0, fmt.Sprintf(`{"to":"%d","accept_loss":true}`, to))
@@ -84,7 +84,9 @@ func TestRollbackThatStallsAtDamageNamesTheWayOut(t *testing.T) {
 	withRottenSnapshot(t, func(t *testing.T, c *servertest.Cluster, _, now []byte) {
 		v := c.Vol(0)
 		c.Must(nil, v.Timeline().CommitSnapshot(t.Context(), writers.Snapshot{Name: "undo", RollbackTo: v.Timeline().Snapshots()[0].Seq}))
-		c.Await(0, "naming the way out", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, "blockrepl rollback vol0 --to undo") })
+		c.Await(0, "naming the way out", func(s client.VolumeStatus) bool {
+			return strings.Contains(s.Next, "blockrepl snapshot rollback vol0@undo")
+		})
 		if r, err := rollback(c, 0, `{"to":"m"}`); err != nil || r.Done {
 			t.Errorf("the same rollback again: %+v, %v; want it to end undone", r, err)
 		}

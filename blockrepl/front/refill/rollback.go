@@ -104,7 +104,7 @@ func (s *Service) RollBack(ctx context.Context, v *volume.Volume, q client.Rollb
 		return refuse("%s", why)
 	}
 	if id, n := least(r.Short); id != "" && !q.Force && !q.IgnoreSpace {
-		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is space, add --force",
+		return refuse("server %s has space for %d MiB of what %s holds now, and up to %d MiB would be kept, to undo the rollback; free some on the disk of its journal; or, if clients may have to wait until there is space, add --ignore-space",
 			id, n>>20, v.Name(), r.Bytes>>20)
 	}
 	order := writers.Snapshot{Name: undoName(s.server.Wall(), &all), RollbackTo: record.Seq(r.To.Seq), AcceptLoss: q.AcceptLoss}
@@ -143,7 +143,7 @@ func checkReadable(ctx context.Context, v *volume.Volume, back *timeline.LookBac
 	if lost.bytes == 0 || q.AcceptLoss {
 		return nil
 	}
-	next := "choose another from `blockrepl bookmark list " + v.Name() + "`; or, to go back with zeroes in their place, add --accept-loss"
+	next := "choose another from `blockrepl snapshot list " + v.Name() + "`; or, to go back with zeroes in their place, add --accept-loss"
 	if len(silent) > 0 {
 		next = "start " + strings.Join(silent, " and ") + ", which may have them; or " + next
 	}

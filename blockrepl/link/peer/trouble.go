@@ -227,7 +227,7 @@ func (ls *Links) Advice(id record.ServerID) string {
 		return fmt.Sprintf("compare the clocks of %s and %s; if they are right: blockrepl cert renew", ls.cfg.Self, id)
 	case isDistrusted(err), isAlert(err):
 		return fmt.Sprintf("%s and %s need the same ca-cert.pem, and valid certificates from that CA: "+
-			"replace the wrong one (blockrepl cert --server ID=HOST), and reload its server", ls.cfg.Self, id)
+			"replace the wrong one (blockrepl cert create --for-server ID=HOST), and reload its server", ls.cfg.Self, id)
 	}
 	return ""
 }

@@ -122,7 +122,7 @@ func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, plain 
 }
 
 // admitAdvice accompanies an error of Config.Admit.
-const admitAdvice = "compare `blockrepl cert revoked` on the servers"
+const admitAdvice = "compare `blockrepl cert list --revoked` on the servers"
 
 func (r *Relay) admit(ctx context.Context, l *peer.Link, q *wire.Ask) error {
 	if r.cfg.Admit == nil || q.Method == http.MethodGet {

@@ -85,7 +85,7 @@ func Warnings(s *client.ServerStatus) (list []client.DiskWarning) {
 		if text := Overpromised(s.Server, ForPlacement(d)); text != "" {
 			next := "writes wait once it is full; add space, or limit new volumes with `overcommit` in the server's configuration"
 			if d.Overcommit > 0 {
-				next = "add space, remove volumes, or move copies to emptier disks: blockrepl balance --copies"
+				next = "add space, remove volumes, or move copies to emptier disks: blockrepl server balance --move-copies"
 			}
 			warn(client.WarnPromised, text, next)
 		}

@@ -62,7 +62,7 @@ func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (
 	}
 	for _, tag := range p.Tags {
 		if !slices.Contains(tags, tag) {
-			return "no disk has the tag " + tag + inUse(tags), "give disks that tag, or type: blockrepl set %s tags=TAGS"
+			return "no disk has the tag " + tag + inUse(tags), "give disks that tag, or type: blockrepl volume set %s tags=TAGS"
 		}
 	}
 	hasAll := func(s placement.Server) bool {
@@ -70,10 +70,10 @@ func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (
 		return err == nil
 	}
 	if !slices.ContainsFunc(servers, hasAll) {
-		return "no disk has all of the tags " + strings.Join(p.Tags, ","), "give disks all of them, or type: blockrepl set %s tags=TAGS"
+		return "no disk has all of the tags " + strings.Join(p.Tags, ","), "give disks all of them, or type: blockrepl volume set %s tags=TAGS"
 	}
 	if p.Apart != "" && !slices.ContainsFunc(servers, func(s placement.Server) bool { return s.Place[p.Apart] != "" }) {
-		return "no server has the label " + p.Apart + " in its place", "add it to the place of each server, or type: blockrepl set %s apart=off"
+		return "no server has the label " + p.Apart + " in its place", "add it to the place of each server, or type: blockrepl volume set %s apart=off"
 	}
 	volume := describe(v)
 	if p.HealAfterSeconds == 0 || !volume.Barred(servers) {
@@ -86,7 +86,7 @@ func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (
 	if p.Apart != "" {
 		wants, off = append(wants, "apart="+p.Apart), append(off, "apart=off")
 	}
-	return "no spare server meets " + strings.Join(wants, " and "), "add a server that does, or type: blockrepl set %s " + strings.Join(off, " ")
+	return "no spare server meets " + strings.Join(wants, " and "), "add a server that does, or type: blockrepl volume set %s " + strings.Join(off, " ")
 }
 
 func inUse(tags []string) string {

@@ -39,7 +39,7 @@ var notes = map[string]noted{
 	replica.NoteResync:     {client.EventResync, "the image here is compared with that of {master}, and what differs is copied"},
 	replica.NoteResyncOver: {client.EventResyncOver, "the image here is whole again"},
 
-	replica.NoteSplit:     {client.EventSplit, "split brain: this server and {peer} both continued; choose a side with `blockrepl resolve`"},
+	replica.NoteSplit:     {client.EventSplit, "split brain: this server and {peer} both continued; choose a side with `blockrepl volume resolve`"},
 	replica.NoteSplitOver: {client.EventSplitOver, "split brain is resolved"},
 
 	replica.NoteSetAside:     {client.EventSetAside, "records {first} to {last}, which the master lacks, are set aside"},

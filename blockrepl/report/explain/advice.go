@@ -13,12 +13,12 @@ import (
 // commands maps advice to the command to type.
 var commands = map[health.Do]string{
 	health.DoStatus:    "blockrepl status {volume}",
-	health.DoPromote:   "blockrepl promote {volume}",
-	health.DoForget:    "blockrepl forget {volume} {id}",
-	health.DoTakeBack:  "blockrepl forget {volume} {id} --undo",
-	health.DoResolve:   "blockrepl resolve {volume} --keep {id}",
-	health.DoInit:      "blockrepl init {volume}",
-	health.DoAddMember: "blockrepl member add {volume} {id}",
+	health.DoPromote:   "blockrepl volume promote {volume}",
+	health.DoForget:    "blockrepl volume member exclude {volume} {id}",
+	health.DoTakeBack:  "blockrepl volume member exclude {volume} {id} --undo",
+	health.DoResolve:   "blockrepl volume resolve {volume} --winner {id}",
+	health.DoInit:      "blockrepl volume init {volume}",
+	health.DoAddMember: "blockrepl volume member add {volume} {id}",
 }
 
 // acts maps advice that is not a command to its text.
@@ -196,7 +196,7 @@ func purpose(a *health.Advice) string {
 	case health.DoResolve:
 		return "keep the writes of {server} and set those of {other} aside"
 	case health.DoInit:
-		if a.Flags[0] == "--keep" {
+		if a.Flags[0] == "--as-is" {
 			return "create the volume from the data in this image, which the other servers copy then"
 		}
 		return "create the volume empty, and destroy what this image holds"

@@ -68,29 +68,29 @@ func TestAdviceEndsWithTheCommand(t *testing.T) {
 		list []health.Advice
 	}{
 		{"", nil},
-		{"start c; or, to continue without c: blockrepl forget vol0 c", []health.Advice{{Do: health.DoStart, Servers: servers("c")}, {Do: health.DoForget, Servers: servers("c")}}},
-		{"start c; or, to continue without c, with one copy of the data: blockrepl forget vol0 c", []health.Advice{{Do: health.DoStart, Servers: servers("c")}, {Do: health.DoForget, Servers: servers("c"), Alone: true}}},
-		{"start c; or, if c is off for good: blockrepl forget vol0 c", []health.Advice{{Do: health.DoStart, Servers: servers("c")}, {Do: health.DoForget, Servers: servers("c"), Off: servers("c")}}},
+		{"start c; or, to continue without c: blockrepl volume member exclude vol0 c", []health.Advice{{Do: health.DoStart, Servers: servers("c")}, {Do: health.DoForget, Servers: servers("c")}}},
+		{"start c; or, to continue without c, with one copy of the data: blockrepl volume member exclude vol0 c", []health.Advice{{Do: health.DoStart, Servers: servers("c")}, {Do: health.DoForget, Servers: servers("c"), Alone: true}}},
+		{"start c; or, if c is off for good: blockrepl volume member exclude vol0 c", []health.Advice{{Do: health.DoStart, Servers: servers("c")}, {Do: health.DoForget, Servers: servers("c"), Off: servers("c")}}},
 		{"start c; then check the disk of b and the network to it", []health.Advice{{Do: health.DoStart, Servers: servers("c")}, {Do: health.DoCheck, Then: true, Servers: servers("b")}}},
-		{"to resync c: blockrepl forget vol0 c", []health.Advice{{Do: health.DoForget, Servers: servers("c"), Resync: true}}},
-		{"to take c back now: blockrepl forget vol0 c --undo", []health.Advice{{Do: health.DoTakeBack, Servers: servers("c")}}},
-		{"to continue without this server, on the master, b: blockrepl forget vol0 a; or repair the disk of this server, and restart it",
+		{"to resync c: blockrepl volume member exclude vol0 c", []health.Advice{{Do: health.DoForget, Servers: servers("c"), Resync: true}}},
+		{"to take c back now: blockrepl volume member exclude vol0 c --undo", []health.Advice{{Do: health.DoTakeBack, Servers: servers("c")}}},
+		{"to continue without this server, on the master, b: blockrepl volume member exclude vol0 a; or repair the disk of this server, and restart it",
 			[]health.Advice{{Do: health.DoForget, At: servers("b"), Servers: servers("a")}, {Do: health.DoRepairDisk, Servers: servers("a")}}},
-		{"stop this server; then on b or c: blockrepl promote vol0", []health.Advice{{Do: health.DoStop}, {Do: health.DoPromote, Then: true, At: servers("b c")}}},
-		{"repair or restart b; or switch b off; then blockrepl forget vol0 b",
+		{"stop this server; then on b or c: blockrepl volume promote vol0", []health.Advice{{Do: health.DoStop}, {Do: health.DoPromote, Then: true, At: servers("b c")}}},
+		{"repair or restart b; or switch b off; then blockrepl volume member exclude vol0 b",
 			[]health.Advice{{Do: health.DoRestart, Servers: servers("b")}, {Do: health.DoSwitchOff, Servers: servers("b")}, {Do: health.DoForget, Then: true, Servers: servers("b")}}},
-		{"see whether one is the master, on b or c: blockrepl status vol0; then start b and c, or repair the network; or, if b and c are off for good: blockrepl promote vol0",
+		{"see whether one is the master, on b or c: blockrepl status vol0; then start b and c, or repair the network; or, if b and c are off for good: blockrepl volume promote vol0",
 			[]health.Advice{{Do: health.DoReach, Servers: servers("b c")}, {Do: health.DoPromote, Off: servers("b c")}}},
-		{"to create the volume from the data in this image, which the other servers copy then: blockrepl init vol0 --keep; or, to create the volume empty, and destroy what this image holds: blockrepl init vol0 --zero",
-			[]health.Advice{{Do: health.DoInit, Flags: []string{"--keep"}}, {Do: health.DoInit, Flags: []string{"--zero"}}}},
-		{"restore the data directory and image of this server or b, both of the same moment; or, to continue without what was lost, on the server with the highest number: blockrepl promote vol0",
+		{"to create the volume from the data in this image, which the other servers copy then: blockrepl volume init vol0 --as-is; or, to create the volume empty, and destroy what this image holds: blockrepl volume init vol0 --zero",
+			[]health.Advice{{Do: health.DoInit, Flags: []string{"--as-is"}}, {Do: health.DoInit, Flags: []string{"--zero"}}}},
+		{"restore the data directory and image of this server or b, both of the same moment; or, to continue without what was lost, on the server with the highest number: blockrepl volume promote vol0",
 			[]health.Advice{{Do: health.DoRestore, Servers: servers("a b")}, {Do: health.DoPromote, Highest: true, Loss: true}}},
-		{"to continue without what was lost, on the one with the highest number, b or c: blockrepl promote vol0", []health.Advice{{Do: health.DoPromote, Highest: true, Loss: true, At: servers("b c")}}},
-		{"to continue without what was lost, on b: blockrepl promote vol0", []health.Advice{{Do: health.DoPromote, Highest: true, Loss: true, At: servers("b")}}},
+		{"to continue without what was lost, on the one with the highest number, b or c: blockrepl volume promote vol0", []health.Advice{{Do: health.DoPromote, Highest: true, Loss: true, At: servers("b c")}}},
+		{"to continue without what was lost, on b: blockrepl volume promote vol0", []health.Advice{{Do: health.DoPromote, Highest: true, Loss: true, At: servers("b")}}},
 		{"free some space on b, in the file system of /srv/b", []health.Advice{{Do: health.DoMakeSpace, Servers: servers("b"), Path: "/srv/b"}}},
-		{"stop the clients of vol0 and compare both sides; then to keep the writes of this server and set those of b aside: blockrepl resolve vol0 --keep a; or, to keep the writes of b and set those of this server aside, on b: blockrepl resolve vol0 --keep b",
+		{"stop the clients of vol0 and compare both sides; then to keep the writes of this server and set those of b aside: blockrepl volume resolve vol0 --winner a; or, to keep the writes of b and set those of this server aside, on b: blockrepl volume resolve vol0 --winner b",
 			health.Resolve(servers("a")[0], servers("b")[0])},
-		{"to have the volume here too, on the master, b: blockrepl member add vol0 a; or remove the volume from this server's configuration, and restart this server",
+		{"to have the volume here too, on the master, b: blockrepl volume member add vol0 a; or remove the volume from this server's configuration, and restart this server",
 			[]health.Advice{{Do: health.DoAddMember, At: servers("b"), Servers: servers("a")}, {Do: health.DoUnconfigure}}},
 	} {
 		if got := speaker.Advice(x.list); got != x.want {
@@ -107,14 +107,14 @@ func TestAdviceNamesTheHostOfUnforwardedCommands(t *testing.T) {
 		want string
 		list []health.Advice
 	}{
-		{"to resync this server: blockrepl forget vol0 a", []health.Advice{{Do: health.DoForget, At: servers("c"), Servers: servers("a"), Resync: true}}},
-		{"to resync this server, on the master, b: blockrepl forget vol0 a", []health.Advice{{Do: health.DoForget, At: servers("b"), Servers: servers("a"), Resync: true}}},
+		{"to resync this server: blockrepl volume member exclude vol0 a", []health.Advice{{Do: health.DoForget, At: servers("c"), Servers: servers("a"), Resync: true}}},
+		{"to resync this server, on the master, b: blockrepl volume member exclude vol0 a", []health.Advice{{Do: health.DoForget, At: servers("b"), Servers: servers("a"), Resync: true}}},
 		{"blockrepl status vol0 --server c", []health.Advice{{Do: health.DoStatus, At: servers("c")}}},
 		{"on b: blockrepl status vol0", []health.Advice{{Do: health.DoStatus, At: servers("b")}}},
-		{"blockrepl promote vol0 --server c; or start b", []health.Advice{{Do: health.DoPromote, At: servers("b c d")}, {Do: health.DoStart, Servers: servers("b")}}},
-		{"stop this server; then on b or c: blockrepl promote vol0", []health.Advice{{Do: health.DoStop}, {Do: health.DoPromote, Then: true, At: servers("b c")}}},
-		{"to keep the writes of c and set those of this server aside: blockrepl resolve vol0 --keep c", []health.Advice{{Do: health.DoResolve, Servers: servers("c a")}}},
-		{"to have the volume here too: blockrepl member add vol0 a --server c", []health.Advice{{Do: health.DoAddMember, At: servers("c"), Servers: servers("a")}}},
+		{"blockrepl volume promote vol0 --server c; or start b", []health.Advice{{Do: health.DoPromote, At: servers("b c d")}, {Do: health.DoStart, Servers: servers("b")}}},
+		{"stop this server; then on b or c: blockrepl volume promote vol0", []health.Advice{{Do: health.DoStop}, {Do: health.DoPromote, Then: true, At: servers("b c")}}},
+		{"to keep the writes of c and set those of this server aside: blockrepl volume resolve vol0 --winner c", []health.Advice{{Do: health.DoResolve, Servers: servers("c a")}}},
+		{"to have the volume here too: blockrepl volume member add vol0 a --server c", []health.Advice{{Do: health.DoAddMember, At: servers("c"), Servers: servers("a")}}},
 	} {
 		if got := linked.Advice(x.list); got != x.want {
 			t.Errorf("got  %s\nwant %s", got, x.want)
@@ -130,10 +130,10 @@ func TestRefusalGivesReasonAndAdvice(t *testing.T) {
 		err  error
 		why  []health.Reason
 	}{
-		{"refused: 1 of 3 votes answer, 2 are needed; add --force only if no other server leads, and nobody promotes c or another server that is out of sync; else two masters continue, and the writes of one are lost",
+		{"refused: 1 of 3 votes answer, 2 are needed; add --no-majority only if no other server leads, and nobody promotes c or another server that is out of sync; else two masters continue, and the writes of one are lost",
 			replica.ErrNeedsFlag, []health.Reason{{Why: health.WhyVotes, Votes: health.Votes{Of: 3, Have: 1, Need: 2}}, {Why: health.WhyNeedsForce, Servers: servers("c")}}},
 		{"refused: a is the master; promote another server first", replica.ErrRefused, []health.Reason{{Why: health.WhyIsMaster, Servers: servers("a")}}},
-		{"timed out: the master, a, answers but has not handed over; if a still leads, stop it, or cut it off from the other servers and the clients; then type: blockrepl promote vol0 --old-master-dead",
+		{"timed out: the master, a, answers but has not handed over; if a still leads, stop it, or cut it off from the other servers and the clients; then type: blockrepl volume promote vol0 --old-master-dead",
 			replica.ErrTimeout, []health.Reason{{Why: health.WhyNoHandover, Servers: servers("a")}, {Why: health.WhyIfItLeads, Servers: servers("a")}}},
 		{"refused: only b can do that", &replica.ElsewhereError{Server: record.MustServerID("b")}, nil},
 	} {

@@ -39,7 +39,7 @@ func following(v *client.ClusterVolume, all []statement) (stays, hint string) {
 		stays = "its master follows its writer"
 	case slices.ContainsFunc(all, func(w statement) bool { return w.Follow.Setting == "" }): // set would refuse
 	case v.State == client.StateHealthy && v.Reason == "" && at.by != v.Master && at.Follow.Settled && !at.Follow.Unfit:
-		hint = fmt.Sprintf("its writer is at the slave %s, and would be faster at the master: blockrepl set %s follow=master", at.by, v.Name)
+		hint = fmt.Sprintf("its writer is at the slave %s, and would be faster at the master: blockrepl volume set %s follow=master", at.by, v.Name)
 	}
 	return stays, hint
 }

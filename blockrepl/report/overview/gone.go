@@ -26,12 +26,12 @@ func IfGone(s *client.ClusterStatus, server string) string {
 			spare = spare || hasSpare(s, v)
 		}
 	}
-	heal := fmt.Sprintf("blockrepl heal %s --all-volumes; then: blockrepl retire %[1]s", server)
+	heal := fmt.Sprintf("blockrepl server heal %s --all-volumes; then: blockrepl server retire %[1]s", server)
 	switch {
 	case !member:
-		return "if it is gone for good: blockrepl retire " + server
+		return "if it is gone for good: blockrepl server retire " + server
 	case !spare:
-		return fmt.Sprintf("if it is gone for good, replace its machine: blockrepl invite %s ADDRESS; or add a server, and: %s", server, heal)
+		return fmt.Sprintf("if it is gone for good, replace its machine: blockrepl server invite %s ADDRESS; or add a server, and: %s", server, heal)
 	}
 	return "if it is gone for good: " + heal
 }
@@ -43,7 +43,7 @@ func BeforeRetiring(s *client.ClusterStatus, server string, v *client.ClusterVol
 	case !slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == server && o.Runs() }):
 		return fmt.Sprintf("start it and type `%s` first; %s", drain, IfGone(s, server))
 	case !hasSpare(s, v):
-		return fmt.Sprintf("no other server can take its place, so add one with `blockrepl invite` and type `%s` first; to keep fewer copies instead, see `blockrepl member remove --help`", drain)
+		return fmt.Sprintf("no other server can take its place, so add one with `blockrepl server invite` and type `%s` first; to keep fewer copies instead, see `blockrepl volume member remove --help`", drain)
 	}
 	return fmt.Sprintf("type `%s` first", drain)
 }

@@ -8,11 +8,11 @@ import (
 )
 
 func TestAdviceForADeadServerFitsItsVolumes(t *testing.T) {
-	const heal = "blockrepl heal c --all-volumes; then: blockrepl retire c"
+	const heal = "blockrepl server heal c --all-volumes; then: blockrepl server retire c"
 	for _, c := range []struct{ members, inSync, want string }{
-		{"a b", "a b", "if it is gone for good: blockrepl retire c"},
+		{"a b", "a b", "if it is gone for good: blockrepl server retire c"},
 		{"a c", "a", "if it is gone for good: " + heal},
-		{"a b c", "a b", "if it is gone for good, replace its machine: blockrepl invite c ADDRESS; or add a server, and: " + heal},
+		{"a b c", "a b", "if it is gone for good, replace its machine: blockrepl server invite c ADDRESS; or add a server, and: " + heal},
 		{"a c", "c", "it has the only current copy of v"},
 	} {
 		v := client.ClusterVolume{Name: "v", InSync: strings.Fields(c.inSync)}

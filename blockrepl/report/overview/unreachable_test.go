@@ -15,7 +15,7 @@ func TestKnownVolumeThatNoServerReportsIsUnreachable(t *testing.T) {
 		state        client.VolumeState
 		says         string
 	}{
-		{"its server is away", "b", nil, client.StateUnreachable, "no answer from b | start b; if its data is lost for good: blockrepl volume remove db --force"},
+		{"its server is away", "b", nil, client.StateUnreachable, "no answer from b | start b; if its data is lost for good: blockrepl volume remove db --no-majority"},
 		{"its server is revoked", "r", nil, client.StateUnreachable, "the link to r is refused | repair the refused link to r"},
 		{"its server is empty", "a", nil, client.StateUnreachable, "missing from the data directory of a | restart a with the data disk mounted"},
 		{"its server is retired", "z", nil, client.StateUnreachable, "has retired z | if its data"},

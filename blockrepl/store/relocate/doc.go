@@ -16,5 +16,5 @@
 //	4  move.go          changes wait, the last blocks are copied, and both files are fsynced
 //	5  image/mirror.go  the image's link is switched, and the open image takes the new file
 //
-// Package heal asks the masters to replace the copies that must leave. `balance --copies` enters at step 2.
+// Package heal asks the masters to replace the copies that must leave. `server balance --move-copies` enters at step 2.
 package relocate

@@ -68,7 +68,7 @@ func CheckRoom(list client.BookmarkList) error {
 	if len(named) < past.NamedMax {
 		return nil
 	}
-	return fmt.Errorf("volume %s has %d snapshots, and may have no more; choose one from `blockrepl bookmark list %[1]s`, and remove it: blockrepl snapshot remove %[1]s@NAME",
+	return fmt.Errorf("volume %s has %d snapshots, and may have no more; choose one from `blockrepl snapshot list %[1]s`, and remove it: blockrepl snapshot remove %[1]s@NAME",
 		list.Volume, len(named))
 }
 

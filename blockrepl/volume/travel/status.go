@@ -104,11 +104,11 @@ func status(volume string, lacked []past.Snapshot, fates map[record.Seq]fate, p 
 	}
 	add(lost, "", "", func(what string, _ fate) (string, string) {
 		return "no copy has the content of " + what + ", which is lost",
-			fmt.Sprintf("start a server that had a copy, if one is left; to accept the loss: blockrepl bookmark remove %s %s", volume, lost[0].Name)
+			fmt.Sprintf("start a server that had a copy, if one is left; to accept the loss: blockrepl snapshot remove %s@%s", volume, lost[0].Name)
 	})
 	add(beyond, "{at}", "", func(what string, _ fate) (string, string) {
 		return fmt.Sprintf("%s may be damaged, and no server that answers has an intact copy", what),
-			fmt.Sprintf("copy what is still readable, then: blockrepl bookmark remove %s %s", volume, beyond[0].Name)
+			fmt.Sprintf("copy what is still readable, then: blockrepl snapshot remove %s@%s", volume, beyond[0].Name)
 	})
 	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
 		next := fmt.Sprintf("start %s, or repair the network", roster.Names(f.unsure))

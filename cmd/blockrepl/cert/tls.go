@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// ServerFiles returns the paths of a server's files in a directory that `blockrepl cert` created.
+// ServerFiles returns the paths of a server's files in a directory that `blockrepl cert create` created.
 func ServerFiles(dir string) (cert, key, ca string) {
 	return filepath.Join(dir, "server-cert.pem"), filepath.Join(dir, "server-key.pem"), filepath.Join(dir, "ca-cert.pem")
 }

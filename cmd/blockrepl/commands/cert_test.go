@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// makePKI runs `blockrepl cert` and returns its output directory.
+// makePKI runs `blockrepl cert create` and returns its output directory.
 func makePKI(t *testing.T, cluster string, more ...string) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "pki")

@@ -48,7 +48,7 @@ func TestOutdatedServerListDisablesNoCopy(t *testing.T) {
 	defer b.Close()
 	args := []string{"--cluster", "lab", "--id", "a", "--data", data, "--server", "a=127.0.0.1:10810", "--server", "b=" + b.Addr().String(),
 		"--volume", "vol0 size=1MiB servers=b", "--volume", "vol1 size=1MiB servers=a"}
-	const correct = `volume "vol0" has other servers than this file names, and keeps them until ` + "`blockrepl member` changes them; correct the file: servers = ['a']"
+	const correct = `volume "vol0" has other servers than this file names, and keeps them until ` + "`blockrepl volume member` changes them; correct the file: servers = ['a']"
 	code, out, errs := runHere(t, append([]string{"check"}, args...)...)
 	if code != 0 || strings.Count(out, "note: ") != 1 || !strings.Contains(out, "note: "+correct) || !strings.Contains(out, "2 volumes\n") {
 		t.Errorf("check: exit %d: %s%s", code, out, errs)

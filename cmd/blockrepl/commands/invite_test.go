@@ -16,7 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// authorityOf reads the CA's certificate of a directory that `blockrepl cert` made.
+// authorityOf reads the CA's certificate of a directory that `blockrepl cert create` made.
 func authorityOf(t *testing.T, pki string) *x509.Certificate {
 	t.Helper()
 	block, _ := pem.Decode(cmdtest.ReadFile(t, filepath.Join(pki, "ca", "ca-cert.pem")))

@@ -29,7 +29,7 @@ type reloadable struct {
 	next             func() string // message to systemd
 }
 
-// startReloadable starts one with the keys of a directory of `blockrepl cert`.
+// startReloadable starts one with the keys of a directory of `blockrepl cert create`.
 func startReloadable(t *testing.T, pki, tables string) *reloadable {
 	t.Helper()
 	s := &reloadable{t: t, dir: t.TempDir()}
@@ -449,7 +449,7 @@ func TestReloadNamesUnappliedSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	previews(t, edited, "a reload does not change this; restart the server: limits.handshakes, nbd_tls, volume.vol1.image",
-		"a reload does not change this; type the command: volume.vol0.size: blockrepl resize vol0 1GiB",
+		"a reload does not change this; type the command: volume.vol0.size: blockrepl volume resize vol0 1GiB",
 		"a reload does not change this; type the command: volume.vol0.on_degraded: blockrepl volume set vol0 on_degraded=continue",
 		"a reload does not change this; type the command: volume.vol0.keep: blockrepl volume set vol0 keep=1GiB",
 		"a volume keeps its own value, whatever this file says: volume.vol0.shared (has false)")
@@ -460,7 +460,7 @@ func TestReloadNamesUnappliedSettings(t *testing.T) {
 	}
 	runUntil(t, "vol2", "status", "--admin", s.admin+"2")
 	line := `level=WARN msg="part of the configuration is not in force" need_restart="limits.handshakes, nbd_tls, volume.vol1.image" ` +
-		`by_command="volume.vol0.size: blockrepl resize vol0 1GiB; volume.vol0.on_degraded: blockrepl volume set vol0 on_degraded=continue; ` +
+		`by_command="volume.vol0.size: blockrepl volume resize vol0 1GiB; volume.vol0.on_degraded: blockrepl volume set vol0 on_degraded=continue; ` +
 		`volume.vol0.keep: blockrepl volume set vol0 keep=1GiB" as_created="volume.vol0.shared (has false)"`
 	log := s.end()
 	wantLog(t, log, line, `changed="[admin volume.vol2]"`, line, "changed=[]")

@@ -131,7 +131,7 @@ func TestExpiredCertificateIsReportedBeforeConnecting(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, _, errs := runHere(t, "status", "--host", "127.0.0.1:1", "--certificates", old)
-	if code != term.ExitUsage || !strings.Contains(errs, "expired") || !strings.Contains(errs, "`blockrepl cert --admin old`") {
+	if code != term.ExitUsage || !strings.Contains(errs, "expired") || !strings.Contains(errs, "`blockrepl cert create --for-admin old`") {
 		t.Errorf("exit %d, %s", code, errs)
 	}
 }

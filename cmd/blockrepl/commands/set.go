@@ -73,7 +73,8 @@ func set(c *cli.Context) error {
 	request.DryRun = c.Bool("dry-run")
 	var r client.SetReport
 	err = command(c, a.Set, c.Args().First(), request, &r, func(w io.Writer) {
-		fmt.Fprintf(w, "%s%s %v\n", r.Volume, would(c, ":", " would have:"), notable(&r, option.Keep).With(in.Values))
+		text := strings.Replace(notable(&r, option.Keep).With(in.Values).String(), ", snapshots ", ", "+snapshotWord(c)+"s ", 1)
+		fmt.Fprintf(w, "%s%s %s\n", r.Volume, would(c, ":", " would have:"), text)
 	})
 	if err == nil && (request.Tags != nil || request.Apart != nil || request.HealAfterSeconds != nil) {
 		warnUnhealable(c, a, &r)

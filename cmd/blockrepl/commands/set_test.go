@@ -12,7 +12,7 @@ func TestSetAndStatusWarnOfATagThatNoDiskHas(t *testing.T) {
 	c.start("a")
 	runUntil(t, "healthy", "volume", "list", "--admin", c.servers["a"].admin)
 	const warning = "no disk has the tag SSD"
-	c.do("a", "set vol0 tags=SSD", term.ExitOK, warning, "blockrepl set vol0 tags=")
+	c.do("a", "set vol0 tags=SSD", term.ExitOK, warning, "blockrepl volume set vol0 tags=")
 	c.do("a", "status", term.ExitOK, warning)
 	c.do("a", "status vol0", term.ExitOK, warning)
 	c.do("a", "set vol0 tags=off apart=rack", term.ExitOK, "no server has the label rack")

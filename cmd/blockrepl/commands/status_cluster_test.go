@@ -27,7 +27,7 @@ func clusterOf(volumes int, away bool) *client.ClusterStatus {
 			Slowest: &client.ServerWait{Server: "b", WaitStatus: client.WaitStatus{MedianMilli: 0.84}}}
 		if away {
 			v.State, v.InSync, v.Reason = client.StateDegraded, v.InSync[:2], fmt.Sprintf("c is not in sync: it lacks %d records", i+1)
-			v.Next = "start c; or, to continue without c: blockrepl forget " + v.Name + " c"
+			v.Next = "start c; or, to continue without c: blockrepl volume member exclude " + v.Name + " c"
 			v.Roster = []client.MemberStatus{{Server: "a", InSync: true}, {Server: "b", InSync: true}, {Server: "c"}}
 		}
 		s.ClusterVolumes = append(s.ClusterVolumes, v)
@@ -62,7 +62,7 @@ func TestProblemsAreListedFirstAndOnce(t *testing.T) {
 		"cluster lab: 2 of 3 servers answer, 19 of 20 volumes are not healthy",
 		"c       no answer", "! connection refused", "next: start it", "a       up 3d 2h   1.2.3    118 GiB",
 		"database-10  suspended", "! writes are blocked", "next: start b",
-		"database-1   degraded", "! database-1, and the other 17 likewise: c is not in sync: it lacks 1 records", "next: start c; or, to continue without c: blockrepl forget VOLUME c",
+		"database-1   degraded", "! database-1, and the other 17 likewise: c is not in sync: it lacks 1 records", "next: start c; or, to continue without c: blockrepl volume member exclude VOLUME c",
 		"database-8   healthy",
 	} {
 		next := strings.Index(text, want)

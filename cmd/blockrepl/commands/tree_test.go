@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -39,24 +40,20 @@ func TestWhateverChangesSomethingHasADryRun(t *testing.T) {
 	})
 }
 
-// sharedFlags gives the one meaning of each flag that is described in more than one way.
+// sharedFlags gives the one meaning of each flag that is described in more than one way, apart from the options
+// of a volume.
 var sharedFlags = map[string]string{
 	"accept-damage": "continue although a scrub has found a difference",
 	"accept-loss":   "continue although data is given up",
 	"all":           "leave nothing out",
-	"apart":         "the volume's option",
 	"async":         "the server gets an asynchronous copy",
 	"at":            "a moment of a volume's past",
 	"cluster":       "the cluster's name",
-	"copies":        "the volume's option",
 	"dir":           "the directory of the command's own files",
 	"door":          "the server holds no volumes",
 	"from":          "read this file",
-	"history":       "the volume's option",
-	"on-degraded":   "the volume's option",
 	"output":        "write this file",
 	"size":          "the size of the new volume",
-	"tag":           "the volume's option",
 	"valid":         "how long the credential lasts",
 	"watch":         "continue until interrupted",
 	"winner":        "this server's data is kept",
@@ -78,7 +75,7 @@ func TestAFlagHasOneMeaning(t *testing.T) {
 			}
 			if other, seen := first[name]; !seen {
 				first[name] = [2]string{path, text}
-			} else if other[1] != text && sharedFlags[name] == "" {
+			} else if other[1] != text && sharedFlags[name] == "" && option.Find(name) == nil {
 				t.Errorf("--%s is %q in %s, and %q in %s: rename one, or add their meaning to sharedFlags", name, other[1], other[0], text, path)
 			}
 		}

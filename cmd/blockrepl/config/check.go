@@ -144,7 +144,7 @@ func (c *Config) checkTLS(p *problems) {
 		p.addf("nbd_tls: mode %q: want off, allow or require", c.NBDTLS.Mode)
 	}
 	if (c.NBDTLS.Mode == "allow" || c.NBDTLS.Mode == "require") && (c.NBDTLS.Cert == "" || c.NBDTLS.Key == "") {
-		p.addf("nbd_tls: mode %q needs cert and key; `blockrepl cert` makes them", c.NBDTLS.Mode)
+		p.addf("nbd_tls: mode %q needs cert and key; `blockrepl cert create` makes them", c.NBDTLS.Mode)
 	}
 	if len(c.NBDTLS.Clients) > 0 && (c.NBDTLS.Mode != "require" || c.NBDTLS.CA == "") {
 		p.addf("nbd_tls: permissions of clients need mode \"require\" and ca: without them no client has a name")
@@ -172,11 +172,11 @@ func (c *Config) checkTLS(p *problems) {
 		return
 	}
 	if c.Peers != "" && c.Peers.Check() == nil && !c.Peers.Local() {
-		p.addf("peers %q is off loopback without TLS: set [peer_tls] cert, key and ca (`blockrepl cert` makes them) or insecure = true", c.Peers)
+		p.addf("peers %q is off loopback without TLS: set [peer_tls] cert, key and ca (`blockrepl cert create` makes them) or insecure = true", c.Peers)
 	}
 	for _, s := range c.Servers {
 		if s.ID != c.ID && s.Addr.Check() == nil && !s.Addr.Local() {
-			p.addf("server %q: addr %q is off loopback without TLS: set [peer_tls] cert, key and ca (`blockrepl cert` makes them) or insecure = true", s.ID, s.Addr)
+			p.addf("server %q: addr %q is off loopback without TLS: set [peer_tls] cert, key and ca (`blockrepl cert create` makes them) or insecure = true", s.ID, s.Addr)
 		}
 	}
 }

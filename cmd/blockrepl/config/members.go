@@ -11,7 +11,7 @@ import (
 )
 
 // Comes from: a volume's current members. Does: compares them with the file, which applies only at creation
-// and is outdated by `blockrepl member`. Goes to: check, startup and reload, which print the correction.
+// and is outdated by `blockrepl volume member`. Goes to: check, startup and reload, which print the correction.
 
 // MarkHeld records in c.Held the volumes of which this server is actually a member.
 func (c *Config) MarkHeld(takesPart func(volume string) bool) {
@@ -59,7 +59,7 @@ func (v *Volume) MembersWarning(id string, file *Config, members []client.Member
 	if same {
 		return ""
 	}
-	return fmt.Sprintf("volume %q has other servers than this file names, and keeps them until `blockrepl member` changes them; correct the file: %s", v.Name, membersTOML(members))
+	return fmt.Sprintf("volume %q has other servers than this file names, and keeps them until `blockrepl volume member` changes them; correct the file: %s", v.Name, membersTOML(members))
 }
 
 // membersTOML formats members as the keys of a [[volume]] table.

@@ -23,7 +23,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: `blockrepl invite`, then `blockrepl join`. Does: stores the new server's certificate and hands
+// Comes from: `blockrepl server invite`, then `blockrepl join`. Does: stores the new server's certificate and hands
 // it out once. Goes to: the new server, and the cluster's server list.
 
 const (
@@ -97,7 +97,7 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 }
 
 // InviteAgain is the advice that accompanies every rejected token.
-const InviteAgain = "type `blockrepl invite` again, for a new one"
+const InviteAgain = "type `blockrepl server invite` again, for a new one"
 
 // invite serves POST /v1/invite, and its dry run.
 func (r *reloader) invite(w http.ResponseWriter, req *http.Request) {
@@ -184,7 +184,7 @@ func withCertificate(ctx context.Context, q *client.InviteRequest, f func(contex
 
 // NoPeerTLSError explains that server id cannot invite others without peer TLS.
 func NoPeerTLSError(id string) error {
-	return fmt.Errorf("server %s has no [peer_tls], without which a new server could not prove that it is the invited one: make certificates with `blockrepl cert`, configure them on every server, and restart them", id)
+	return fmt.Errorf("server %s has no [peer_tls], without which a new server could not prove that it is the invited one: make certificates with `blockrepl cert create`, configure them on every server, and restart them", id)
 }
 
 // errPlanned ends the dry run of a join, which must leave its invitation unused.

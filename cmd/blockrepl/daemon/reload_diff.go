@@ -158,7 +158,7 @@ func (l *unapplied) volume(self, data string, was, next config.Volume, has *clie
 	}
 	if size := int64(next.Size); has.SizeBytes == 0 { // a witness does not know
 	} else if size > has.SizeBytes {
-		l.command = append(l.command, fmt.Sprintf("%s: blockrepl resize %s %s", key("size"), next.Name, next.Size))
+		l.command = append(l.command, fmt.Sprintf("%s: blockrepl volume resize %s %s", key("size"), next.Name, next.Size))
 	} else if size < has.SizeBytes {
 		l.created = append(l.created, fmt.Sprintf("%s (has %s)", key("size"), config.Size(has.SizeBytes))) // it never shrinks
 	}

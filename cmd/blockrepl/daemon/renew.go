@@ -56,7 +56,7 @@ func (n *renewals) register(api *admin.API) {
 func (n *renewals) step(do func(*http.Request, []byte) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if n.keys.links == nil {
-			admin.Refuse(w, "server "+n.keys.id+" has no [peer_tls]", "make certificates with `blockrepl cert`, install them, and restart the server")
+			admin.Refuse(w, "server "+n.keys.id+" has no [peer_tls]", "make certificates with `blockrepl cert create`, install them, and restart the server")
 			return
 		}
 		var answer any
@@ -186,7 +186,7 @@ func unreached(to record.ServerID, err error) error {
 		return &client.CommandError{Text: "it does not answer", Next: "start it, then type: blockrepl cert renew " + to.String()}
 	}
 	return &client.CommandError{Text: fmt.Sprintf("it has no link, and accepts no renewal without one: %v", err),
-		Next: fmt.Sprintf("make its certificate with `blockrepl cert --server %s=HOST`, install that on its host, and reload it", to)}
+		Next: fmt.Sprintf("make its certificate with `blockrepl cert create --for-server %s=HOST`, install that on its host, and reload it", to)}
 }
 
 // dial tries each address of a server.

@@ -165,7 +165,7 @@ func TestConcurrentCreationsYieldOneIntactVolume(t *testing.T) {
 
 	must(t, create(hosts[0], "data"))
 	must(t, create(hosts[1], "data", "size=16MiB"))
-	wantError(t, create(hosts[0], "data", "size=1GiB"), "blockrepl resize docker.data 1GiB")
+	wantError(t, create(hosts[0], "data", "size=1GiB"), "blockrepl volume resize docker.data 1GiB")
 	if string(content(t, o, "docker.data")) != string(before) {
 		t.Error("a repeated create changed the volume")
 	}

@@ -64,7 +64,7 @@ func TestServerJoinsARunningCluster(t *testing.T) {
 	}
 	wantExit(t, away.command("member", "add", volumeName, "d"), 0)
 	wantExit(t, away.command("volume", "create", "vol1", "1MiB", "--servers", away.id+",d"), 0)
-	wantExit(t, m.command("retire", "d"), 3, "blockrepl member remove")
+	wantExit(t, m.command("retire", "d"), 3, "blockrepl volume member remove")
 	write := func(text string) {
 		t.Helper()
 		cl, err := dial(c.master(), "client=db1")

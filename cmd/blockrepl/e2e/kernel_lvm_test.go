@@ -25,15 +25,15 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 			says 'image in vg-0/blockrepl-db-' blockrepl status db`},
 		{"TrimFreesChunks", `io db -c 'discard 4100k 8M' -c 'write -z 20M 8M' -c 'read -P 1 0 4100k' -c 'read -P 0 4100k 8M' -c 'read -P 1 12292k 4092k'
 			await uses db 8`},
-		{"Grow", `blockrepl resize db 49MiB
+		{"Grow", `blockrepl volume resize db 49MiB
 			io db -c 'read -P 0 32M 17M' -c 'write -P 3 48M 1M'
-			await uses db 9; blockrepl verify db --server b`},
-		{"Clone", `blockrepl bookmark db monday; io db -c 'write -P 9 48M 64k'; blockrepl volume clone db@monday copy
+			await uses db 9; blockrepl volume scrub db --server b`},
+		{"Clone", `blockrepl snapshot create db@monday; io db -c 'write -P 9 48M 64k'; blockrepl volume clone db@monday copy
 			has copy db; await uses copy 9; io copy -c 'read -P 3 48M 1M'; io db -c 'write -P 3 48M 64k'
-			says blockrepl-db- lvm lvs -o origin; blockrepl verify copy --server b`},
+			says blockrepl-db- lvm lvs -o origin; blockrepl volume scrub copy --server b`},
 		{"RenameRemoveAndRestore", `blockrepl volume rename copy old
 			blockrepl volume remove --yes old; has copy db
-			blockrepl volume restore old; healthy old; io old -c 'read -P 3 48M 1M'
+			blockrepl volume undelete old; healthy old; io old -c 'read -P 3 48M 1M'
 			blockrepl volume remove --yes old
 			blockrepl volume create copy 8MiB --servers a; has copy copy db
 			discard old; has copy db
@@ -41,27 +41,27 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 			discard copy; has db`},
 		{"MemberAdd", `blockrepl volume create added 16MiB --servers b
 			qemu-io -f raw -c 'write -P 4 1M 2M' 'nbd://127.0.0.1:10002/added%3Fclient=test'
-			blockrepl member add added a; healthy added
-			has added db; await uses added 2; blockrepl verify added`},
+			blockrepl volume member add added a; healthy added
+			has added db; await uses added 2; blockrepl volume scrub added`},
 		{"DrainMovesACopyIntoThePool", `blockrepl volume create moved 16MiB --servers b,c
 			blockrepl server drain c
 			has added db moved; healthy moved`},
 		{"Reboot", `crash a; lvm vgchange --activate n vg-0
 			blockrepl check --config /fs/a.toml
-			start a; healthy db; io db -c 'read -P 3 48M 1M'; blockrepl verify db --server b; has added db moved`},
+			start a; healthy db; io db -c 'read -P 3 48M 1M'; blockrepl volume scrub db --server b; has added db moved`},
 		{"CrashAtCreation", `touch /fs/die-after-lvcreate
 			says . blockrepl volume create half 8MiB --servers b,a --admin 127.0.0.1:11002
 			await gone a; has added db half moved
 			start a; await has added db moved`},
 		{"CrashAtGrowth", `healthy db; touch /fs/die-after-lvextend
-			says . blockrepl resize db 64MiB
+			says . blockrepl volume resize db 64MiB
 			await gone a; start a; healthy db; io db -c 'read -P 0 49M 15M'`},
 		{"LostVolumeIsRefilledOnRequest", `crash a; lvm lvremove --yes "$(readlink /fs/a/data/images/added.img)"
 			start a; await says 'is missing; if it is lost' blockrepl status added --server a; has db moved
 			rm /fs/a/data/images/added.img; touch /fs/a/data/images/added.img
 			await says 'image could be opened' cat /fs/a.log; has added db moved
 			await says 'forget added a' blockrepl status added --server b
-			blockrepl forget added a; healthy added; await uses added 2`},
+			blockrepl volume member exclude added a; healthy added; await uses added 2`},
 		// Each 4 KiB write takes a chunk of 64 KiB, and the page cache hides that from the pool.
 		{"FullPoolHoldsWrites", `blockrepl volume create big 256MiB --servers a --force
 			(qemu-img bench -f raw -w --pattern 5 -c 3200 -d 32 -s 4k -S 64k 'nbd://127.0.0.1:10001/big%3Fclient=test' && touch /fs/written) >/fs/bench.log 2>&1 &
@@ -71,7 +71,7 @@ func TestRecipeImagesInAThinPool(t *testing.T) {
 			await test -e /fs/written; healthy big; await uses big 200
 			io big -c 'read -P 5 204736k 4k' -c 'read -P 0 204740k 60k'
 			if dmesg | grep 'out-of-data-space\|I/O error'; then exit 1; fi`},
-		{"CopyLeaves", `blockrepl member remove moved a --yes
+		{"CopyLeaves", `blockrepl volume member remove moved a --yes
 			await blockrepl volume remove moved --copy a --yes; has added big db moved
 			discard moved; has added big db`},
 		{"ForeignVolumeIsLeftAlone", `lvm lvchange --deltag blockrepl:lab:a "$(readlink /fs/a/data/images/big.img)"
@@ -104,11 +104,11 @@ func TestRecipeThinPoolsAsDisks(t *testing.T) {
 			io db -c 'write -P 1 0 16M'; await uses db 16
 			says 'a/one' blockrepl disk list`},
 		{"Clone", `group vg2; await says 'a/two  *ok' blockrepl disk list; healthy
-			blockrepl bookmark db monday; io db -c 'write -P 2 0 1M'; blockrepl volume clone db@monday copy --servers a,b
-			on copy vg1; says blockrepl-db lvm lvs -o origin vg1; io copy -c 'read -P 1 0 16M'; healthy copy; blockrepl verify copy`},
+			blockrepl snapshot create db@monday; io db -c 'write -P 2 0 1M'; blockrepl volume clone db@monday copy --servers a,b
+			on copy vg1; says blockrepl-db lvm lvs -o origin vg1; io copy -c 'read -P 1 0 16M'; healthy copy; blockrepl volume scrub copy`},
 		{"Drain", `blockrepl disk drain a/one
 			on db vg2; on copy vg2; await holds vg1 0; await uses db 16
-			io db -c 'read -P 2 0 1M' -c 'read -P 1 1M 15M'; blockrepl verify db
+			io db -c 'read -P 2 0 1M' -c 'read -P 1 1M 15M'; blockrepl volume scrub db
 			blockrepl volume remove --yes copy; discard copy; await holds vg2 1`},
 		{"DrainOutlastsAReboot", `crash a; lvm vgchange --activate n vg1 vg2
 			sed -i 's,executable = "",executable = "/bin/false",' /etc/lvm/lvmlocal.conf; start a
@@ -126,13 +126,13 @@ func TestRecipeThinPoolsAsDisks(t *testing.T) {
 			if dmesg | grep 'out-of-data-space\|I/O error'; then exit 1; fi
 			blockrepl volume remove --yes big; discard big; await holds vg1 0`},
 		{"PoolIsReplacedWhileTheServerIsDown", `crash a; lvm lvremove --yes vg2/thin; pool vg2; start a
-			healthy db; await uses db 17; blockrepl verify db`},
+			healthy db; await uses db 17; blockrepl volume scrub db`},
 		{"DriveFailsAndIsReplaced", `healthy; vg=$(readlink /fs/a/data/images/db.img | cut -d/ -f3)
 			dmsetup wipe_table --force drive-$vg
 			await says 'disk .* has failed' blockrepl status
 			io db -c 'write -P 4 17M 1M'
 			await unplug $vg; rm /fs/$vg; group $vg
-			healthy db; await uses db 18; blockrepl verify db; healthy`},
+			healthy db; await uses db 18; blockrepl volume scrub db; healthy`},
 		{"EarlierPoolReturnsWithAnOnlyCopy", `blockrepl volume remove --yes db; discard db
 			blockrepl disk drain a/one; blockrepl volume create only 8MiB --servers a; on only vg2
 			io only -c 'write -P 6 0 1M'; crash a

@@ -85,7 +85,7 @@ func dialTLS(t *testing.T, s *server, dir, query string) *nbdClient {
 	return &nbdClient{c, s}
 }
 
-// TestTLSForClientsAndPeers uses the certificates of `blockrepl cert` both ways.
+// TestTLSForClientsAndPeers uses the certificates of `blockrepl cert create` both ways.
 func TestTLSForClientsAndPeers(t *testing.T) {
 	t.Parallel()
 	need(t, "nbdinfo", "nbdcopy", "qemu-io", "nbd-client", "cmp")

@@ -98,7 +98,7 @@ func TestWebPagesRunTheCluster(t *testing.T) {
 	c.awaitVolume(sa, soon, "split brain", func(v *client.VolumeStatus) bool { return v.State == client.StateSplitBrain })
 	pages(sa, "split-brain", "b")
 	b.await("#members", "side of a[^]*side of b")
-	b.await(".note code", "blockrepl resolve vol0")
+	b.await(".note code", "blockrepl volume resolve vol0")
 }
 
 // paste runs the command that the page shows in a shell, with more flags.

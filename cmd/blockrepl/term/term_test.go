@@ -55,7 +55,7 @@ func TestLinesAreTruncatedAndWrapped(t *testing.T) {
 			t.Errorf("%q: got %q, want %q", tt.line, got, tt.want)
 		}
 	}
-	if got := Wrap("start c; or, to continue without c: blockrepl forget vol0 c", 40); !slices.Equal(got, []string{"start c; or, to continue without c:", "blockrepl forget vol0 c"}) {
+	if got := Wrap("start c; or, to continue without c: blockrepl volume member exclude vol0 c", 40); !slices.Equal(got, []string{"start c; or, to continue without c:", "blockrepl volume member exclude vol0 c"}) {
 		t.Errorf("got %q", got)
 	}
 	if got := Fold("  c    down    -   behind 1 record, 932 B, 43.2s", 40); !slices.Equal(got, []string{"  c    down    -   behind 1", "        record, 932 B, 43.2s"}) {

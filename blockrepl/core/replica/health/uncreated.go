@@ -32,7 +32,7 @@ func (f *Facts) nonEmpty() ([]Reason, []Advice) {
 		}
 		return []Reason{{Why: WhyMayExist, Servers: away}}, []Advice{next}
 	}
-	return nil, []Advice{{Do: DoInit, Flags: []string{"--keep"}}, {Do: DoInit, Flags: []string{"--zero"}}}
+	return nil, []Advice{{Do: DoInit, Flags: []string{"--as-is"}}, {Do: DoInit, Flags: []string{"--zero"}}}
 }
 
 // uncreated explains why the volume has not been created, with advice. Every blank server reports this, not

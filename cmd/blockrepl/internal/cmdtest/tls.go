@@ -12,7 +12,7 @@ import (
 )
 
 // PKI creates a CA and a certificate for each holder, such as "server-a" or "client-db1". It returns their
-// directory, laid out as by `blockrepl cert`.
+// directory, laid out as by `blockrepl cert create`.
 func PKI(t *testing.T, cluster string, holders ...string) string {
 	t.Helper()
 	const valid = 5 * 365 * 24 * time.Hour

@@ -123,7 +123,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           volumes: *volumes
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, or a base to restore from, for 5 minutes; run blockrepl archive status"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, or a base to restore from, for 5 minutes; run blockrepl backup status"
       - alert: BlockreplJournalSpace
         expr: blockrepl_journal_free_bytes < 2 * 1024 * 1024 * 1024
         for: 5m
