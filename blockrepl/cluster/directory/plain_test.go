@@ -53,8 +53,13 @@ func TestLinksWithoutTLSCarryTheDirectoryButNoCommands(t *testing.T) {
 			}
 		}
 		c.Must(nil, create(0, "own", "a"))
+		time.Sleep(time.Second) // virtual time, in which the entry spreads
 		want(create(1, "own", "b"), "server a has own")
 		want(create(0, "shared", "a", "b"), "only over TLS")
+		list, err := c.Operator(1).Volumes(t.Context())
+		if err != nil || len(list.Volumes) != 1 {
+			t.Errorf("b lists %+v, %v; want no volume that it calls unreachable", list.Volumes, err)
+		}
 
 		c.Must(c.Operator(1).Remove(t.Context(), "vol0", client.RemoveRequest{Force: true}))
 		time.Sleep(time.Minute) // virtual time
@@ -63,5 +68,7 @@ func TestLinksWithoutTLSCarryTheDirectoryButNoCommands(t *testing.T) {
 				t.Errorf("server %s has missed the removal", s.ID())
 			}
 		}
+		_, err = c.Operator(1).Retire(t.Context(), client.RetireRequest{Server: "a"}) // it has the volume "own"
+		want(err, "may have volumes")
 	})
 }

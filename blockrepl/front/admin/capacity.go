@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/journal/record"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -84,8 +84,6 @@ func (d *API) exportCapacity(ctx context.Context, gauge gaugeFunc) {
 
 // exportsCluster reports whether this server is among the first running ones that are no doors.
 func (d *API) exportsCluster() bool {
-	before := slices.DeleteFunc(d.server.Linked(), func(id record.ServerID) bool {
-		return id.String() > d.server.ID().String() || d.server.Healer().Profile(id).Door
-	})
+	before := d.server.Directory().View().Where(func(s directory.Seen) bool { return s.Linked() && !s.Door && s.ID.Compare(d.server.ID()) < 0 })
 	return len(before) < capacityExporters
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -23,11 +24,17 @@ func (d *API) markConflicts(s *client.ClusterStatus) {
 		}
 		v, listed := table.Volume(id)
 		if !listed {
-			v.Name, v.State = s.ClusterVolumes[i].Name, directory.Living
+			v.ID, v.Name, v.State = id, s.ClusterVolumes[i].Name, directory.Living
 		}
 		for _, name := range v.Names() {
-			if v.Opens(name) {
-				holders[name], namesOf[i] = append(holders[name], id), append(namesOf[i], name)
+			if !v.Opens(name) {
+				continue
+			}
+			namesOf[i] = append(namesOf[i], name)
+			for _, h := range append(table.Holders(name), v) { // the survey lacks the volumes behind links without TLS
+				if h.Opens(name) && !slices.Contains(holders[name], h.ID) {
+					holders[name] = append(holders[name], h.ID)
+				}
 			}
 		}
 	}

@@ -39,12 +39,11 @@ func (d *API) serverCommands() {
 
 func (d *API) membership() client.Membership {
 	out := client.Membership{Linked: []string{}, Unlinked: []string{}, Retired: []string{}}
-	linked := append(d.server.Linked(), d.server.ID())
 	for _, e := range d.server.Directory().Table().Servers() {
 		list := &out.Unlinked
 		if e.State == directory.Retired {
 			list = &out.Retired
-		} else if slices.Contains(linked, e.ID) {
+		} else if d.server.Directory().Sees(e.ID).Linked() {
 			list = &out.Linked
 		}
 		*list = append(*list, e.ID.String())
@@ -76,7 +75,7 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	ctx, cancel := context.WithTimeout(ctx, directory.ClaimKept)
 	defer cancel()
 	survey := d.Survey(ctx, "")
-	lost, err := needed(&survey, id, noMajority, d.server.Membership().MayHideVolumes)
+	lost, err := needed(&survey, id, noMajority, d.mayHide)
 	if err != nil {
 		return "", err
 	}
@@ -104,6 +103,11 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 		err = d.server.Retire(ctx, id, noMajority)
 	}
 	return strings.Join(warnings, "; "), err
+}
+
+// mayHide reports whether a survey may lack the volumes of a server that has not answered it.
+func (d *API) mayHide(id record.ServerID) bool {
+	return d.server.Membership().MayHideVolumes(id) || d.server.Directory().Sees(id).Plain
 }
 
 // needed returns an error if a volume needs the server or, unless force is set, may need it. With force an

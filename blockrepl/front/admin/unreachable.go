@@ -51,7 +51,7 @@ func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table) {
 		listed[v.UUID] = true
 	}
 	for _, k := range d.living(before) {
-		if listed[k.UUID] {
+		if listed[k.UUID] || slices.ContainsFunc(k.Members, d.notAsked) {
 			continue
 		}
 		neverLed := func(v client.VolumeLine) bool {
@@ -67,12 +67,17 @@ func (d *API) addUnreachable(list *client.VolumeList, before *directory.Table) {
 	sortVolumes(list)
 }
 
+// notAsked reports whether a member runs, but cannot be asked because its link lacks TLS.
+func (d *API) notAsked(m client.MemberStatus) bool {
+	return d.server.Directory().Sees(record.MustServerID(m.Server)).Plain
+}
+
 // outOfReach returns the names of the volumes that neither this server nor a linked one has. It asks nobody.
 func (d *API) outOfReach() map[string]bool {
-	t, linked := d.server.Directory().Table(), append(d.server.Linked(), d.server.ID())
+	t := d.server.Directory().Table()
 	has := func(m directory.Seat) bool {
 		e, _ := t.Server(m.ID)
-		return slices.Contains(linked, m.ID) && !membership.Lacks(m, e.Incarnation)
+		return d.server.Directory().Sees(m.ID).Linked() && !membership.Lacks(m, e.Incarnation)
 	}
 	names := map[string]bool{}
 	for _, v := range t.Volumes(directory.Living) {
