@@ -23,6 +23,7 @@ import (
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -34,7 +35,12 @@ func (c *cluster) add(i int, name string, which ...int) error {
 	for _, i := range which {
 		o.Servers = append(o.Servers, c.addrs[i].ID)
 	}
-	_, err := c.servers[i].lifecycle.Part(c.t.Context(), name, &lifecycle.Request{Do: "add", Entry: c.servers[i].host.EntryOf(&o)})
+	peer := relay.New(relay.Config{Carry: func(ctx context.Context, _ record.ServerID, deliver func(context.Context, *relay.Relay)) error {
+		deliver(ctx, c.servers[i].Relay)
+		return nil
+	}})
+	add := relay.Route[datadir.Entry, relay.None]{Path: "/v1/volumes/{name}/part", Envelope: relay.Envelope[datadir.Entry]{Verb: "add", In: "entry"}}
+	_, err := add.On(name, record.VolumeID{}).Call(c.t.Context(), peer, c.addrs[i].ID, c.servers[i].host.EntryOf(&o))
 	return err
 }
 
@@ -68,7 +74,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.awaitOf(s.Volume("vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
-	if err := c.add(0, "vol1", 0); !errors.Is(err, ErrExists) {
+	if err := c.add(0, "vol1", 0); err == nil || !strings.Contains(err.Error(), ErrExists.Error()) {
 		t.Errorf("a second one of the name: %v", err)
 	}
 	c.volume.Name = "vol1"

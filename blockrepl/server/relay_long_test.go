@@ -3,13 +3,9 @@ package server
 import (
 	"context"
 	"net/http"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 )
 
 // longDoor is a server's door of commands that last.
@@ -19,10 +15,6 @@ type longDoor struct {
 }
 
 func (d *longDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == heal.Path || strings.HasSuffix(r.URL.Path, travel.ReportRoute) { // a peer announces itself, or asks for snapshots
-		_, _ = w.Write([]byte("{}"))
-		return
-	}
 	select {
 	case <-time.After(d.lasts):
 		_, _ = w.Write([]byte(r.Method + " " + r.URL.RequestURI()))
