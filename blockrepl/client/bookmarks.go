@@ -30,7 +30,7 @@ type Bookmark struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// Held is set if the snapshot neither expires nor is dropped for space. A server counts as full instead.
 	Held bool `json:"held,omitempty"`
-	// HoldIgnoredBy lists those of Servers that run 0.2.0, and so may drop it although it is held.
+	// HoldIgnoredBy is empty, except from a server of 0.3.0 that has older peers.
 	HoldIgnoredBy []string `json:"hold_ignored_by,omitempty"`
 	// UsedBytes is the size of the old contents that were saved between it and the next snapshot, on the server
 	// where that is largest. Older snapshots may need them too.
@@ -234,7 +234,7 @@ type RollbackRequest struct {
 // RollbackReport is the response to a RollbackRequest.
 type RollbackReport struct {
 	Volume string   `json:"volume"`
-	UUID   string   `json:"uuid,omitempty"` // of the volume; servers of 0.2.0 omit it
+	UUID   string   `json:"uuid,omitempty"` // of the volume
 	To     Bookmark `json:"to"`
 	// Upper bounds on the changes since To: a rewritten extent may hold the same data.
 	Extents int    `json:"extents"`

@@ -56,7 +56,7 @@ type ServerStatus struct {
 	Listed bool `json:"listed,omitempty"`
 	// MaxConnections is how many NBD connections it accepts; 0 if it does not say.
 	MaxConnections int `json:"max_connections,omitempty"`
-	// Disks is empty for a door, and for a server of 0.2.0.
+	// Disks is empty for a door.
 	Disks []DiskStatus `json:"disks,omitempty"`
 	// ClockAheadSeconds is set if its clock is off: by how much it is ahead of most servers or, if they do not agree, of
 	// the queried one. It is negative for a clock that is behind.

@@ -12,7 +12,7 @@ type LimitStatus struct {
 	// Waits counts the requests that have waited on this server since it opened the volume, and WaitSeconds their time.
 	Waits       uint64  `json:"waits"`
 	WaitSeconds float64 `json:"wait_seconds"`
-	// Unenforced lists the copies on servers of 0.2.0, whose clients are not limited.
+	// Unenforced is empty, except from a server of 0.3.0 that has older peers.
 	Unenforced []string `json:"unenforced,omitempty"`
 }
 

@@ -28,7 +28,7 @@ type RevokeRequest struct {
 type RevokeReport struct {
 	Revocation Revocation `json:"revocation"`
 	Away       []string   `json:"away,omitempty"`     // servers that learn of it when they return
-	Ignoring   []string   `json:"ignoring,omitempty"` // servers whose version knows no revocations
+	Ignoring   []string   `json:"ignoring,omitempty"` // empty, except from a server of 0.3.0 that has older peers
 	// Unseen is set if the server knows no certificate of that holder. The name may be wrong, but it may also be
 	// that of a client which is not connected to this server.
 	Unseen bool `json:"unseen,omitempty"`

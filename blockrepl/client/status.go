@@ -102,7 +102,7 @@ type VolumeStatus struct {
 	// Work is nil unless a verify, an init, or the zeroing of a device's new part is
 	// under way here.
 	Work *WorkStatus `json:"work,omitempty"`
-	// Scrub is nil on a server without a copy, and on one of 0.2.0.
+	// Scrub is nil on a server without a copy.
 	Scrub *ScrubStatus `json:"scrub,omitempty"`
 	// Verify is set while this image differs from another copy and no scrub could repair that. It survives a restart.
 	Verify      *VerifyFinding     `json:"verify,omitempty"`
@@ -209,8 +209,8 @@ type VerifyFinding struct {
 	DifferentBytes int64             `json:"different_bytes"`
 	Different      []DifferentExtent `json:"different"` // as in VerifyReport
 
-	// The vote of the copies. Both are zero on a server of 0.2.0, which takes none.
-	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // Source is outvoted, but runs 0.2.0
+	// The vote of the copies.
+	SourceDamagedBytes int64 `json:"source_damaged_bytes,omitempty"` // Source is outvoted, but was not repaired
 	UndecidedBytes     int64 `json:"undecided_bytes,omitempty"`      // there is no majority
 	// Absent lists the copies that did not vote.
 	Absent []string `json:"absent,omitempty"`

@@ -87,7 +87,7 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 		free = min(free, imageFree)
 	}
 	load.Disks = s.host.Book.Sheet(id).Disks()
-	for _, d := range load.Disks { // a master of 0.2.0 sees the disk with the most space
+	for _, d := range load.Disks { // placement ranks the servers by their disks with the most space
 		if len(load.Disks) == 1 && d.Name == disks.Data || d.Unfit == "" && !d.Draining && d.FreeBytes >= load.FreeBytes {
 			load.TotalBytes, load.FreeBytes, load.SizeBytes = d.TotalBytes, d.FreeBytes, d.SizeBytes
 		}

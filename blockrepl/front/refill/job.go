@@ -15,8 +15,7 @@ import (
 // and whether another may follow it. Goes to: reserve.go.
 //
 // A job is stored as the identity of a client that attaches and writes nothing. The table of writers is part of
-// the log, so the job survives crashes, failovers and resyncs, even on servers of 0.2.0. Those take it for a real
-// client, and so refuse to fill the volume by its name alone.
+// the log, so the job survives crashes, failovers and resyncs.
 
 // The kinds of jobs.
 const (

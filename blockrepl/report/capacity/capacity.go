@@ -109,7 +109,7 @@ func addUse(to, s *client.DiskSpace) {
 	to.PromisedBytes += s.PromisedBytes
 }
 
-// disksOf returns a server's disks. One that lists none, because it does not answer, runs 0.2.0 or is seen through a
+// disksOf returns a server's disks. One that lists none, because it does not answer or is seen through a
 // limited door, gets a disk of which at most the free space is known.
 func disksOf(s *client.ServerStatus) []client.DiskStatus {
 	if len(s.Disks) > 0 {

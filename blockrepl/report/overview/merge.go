@@ -111,7 +111,7 @@ func merge(all []statement) client.ClusterVolume {
 	for i := range all {
 		w := &all[i]
 		v.SizeBytes = max(v.SizeBytes, w.SizeBytes) // a witness reports 0
-		if slices.Contains(first.InSync, w.by) {    // a master of 0.2.0 knows no label
+		if slices.Contains(first.InSync, w.by) {
 			v.Label = cmp.Or(v.Label, w.Label)
 		}
 		v.ArchiveLate = v.ArchiveLate || w.ArchiveLate
@@ -190,23 +190,12 @@ func add(v *client.ClusterVolume, words *Words, w *statement) {
 	}
 }
 
-// words returns the server's explanation for a reader elsewhere. Servers before 0.2.0 word it for a local reader, so
-// their name is prefixed.
+// words returns the server's explanation for a reader elsewhere.
 func (s *statement) words() Words {
-	if s.Away != nil {
-		return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next}
+	if s.Away == nil {
+		return Words{}
 	}
-	w := Words{}
-	if s.Reason != "" {
-		w.Seen = []string{s.by + ": " + s.Reason}
-	}
-	if s.Local != "" {
-		w.Seen, w.Local = nil, w.Seen
-	}
-	if s.Next != "" {
-		w.Next = "on " + s.by + ": " + s.Next
-	}
-	return w
+	return Words{slices.Clone(s.Away.Seen), slices.Clone(s.Away.Local), s.Away.Next}
 }
 
 // addWaits adds the effect of the limits on one server to sum. Either may be nil.

@@ -114,16 +114,6 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 	}
 }
 
-// A server before 0.2.0 words its reason for a local reader, and does not split it into parts.
-func TestOlderServersReasonIsAttributedToIt(t *testing.T) {
-	list := reports(t, "a master 3.a healthy a,b\nb failed 3.a failed a,b")
-	w := &list[1].Volumes[0]
-	w.Away, w.Reason, w.Next = nil, "fsync: input/output error", "repair the disk"
-	if v := Volumes("a", list)[0]; v.Reason != "b: fsync: input/output error" || v.Next != "on b: repair the disk" || v.State != client.StateDegraded {
-		t.Errorf("got %s: %s; next: %s", v.State, v.Reason, v.Next)
-	}
-}
-
 func squeeze(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 func TestVolumesAreDistinguishedByIdentity(t *testing.T) {

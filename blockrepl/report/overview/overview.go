@@ -33,9 +33,6 @@ type Word struct {
 	State     client.VolumeState `json:"state"`
 	Reason    string             `json:"reason,omitempty"`
 	Next      string             `json:"next,omitempty"`
-	// Local is the part of Reason that concerns this server's own disks and clients. Servers before 0.2.0 read it,
-	// and send no Away.
-	Local string `json:"local,omitempty"`
 	// Away is the explanation worded for a reader on another server.
 	Away        *Words                    `json:"away,omitempty"`
 	Epoch       string                    `json:"epoch"`
@@ -85,7 +82,7 @@ func Of(st *client.Status) Report {
 
 func word(v *client.VolumeStatus, server string) Word {
 	return Word{
-		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next, Local: v.LocalReason,
+		Name: v.Name, UUID: v.UUID, SizeBytes: v.SizeBytes, Role: v.Role, State: v.State, Reason: v.Reason, Next: v.Next,
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits, Disk: v.Disk, Placement: v.Placement,

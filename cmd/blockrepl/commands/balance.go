@@ -92,9 +92,6 @@ func spreadMasters(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if st.Servers == nil {
-		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s runs an older version, which shows only itself", st.Server), Next: "upgrade it, or ask another one with --admin"}
-	}
 	out, say := c.App.Writer, !c.Bool("json")
 	r := balanceReport{Moves: []doneMove{}, Leads: st.Leads()}
 	for _, m := range st.Moves() {

@@ -111,9 +111,6 @@ func certRevoke(c *cli.Context) error {
 	} else {
 		showRevoked(c.App.Writer, &r)
 	}
-	if err == nil && len(r.Ignoring) > 0 {
-		err = term.QuietExit(term.ExitUnhealthy)
-	}
 	return err
 }
 
@@ -211,9 +208,6 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 		if r.Revocation.Role == client.HolderServer {
 			fmt.Fprintln(w, "until then they accept the revoked key; if it was stolen, open their peer port only to the remaining servers before they return")
 		}
-	}
-	if len(r.Ignoring) > 0 {
-		fmt.Fprintf(w, "these servers still accept them until you upgrade them: %s\n", strings.Join(r.Ignoring, ", "))
 	}
 }
 

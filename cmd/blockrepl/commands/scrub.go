@@ -149,9 +149,8 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 			}
 		}
 		f.Err, f.Next = fmt.Errorf("volume scrub %s: the images differed, and are repaired", r.Volume), "check the disk of "+strings.Join(wrong, " and ")
-	default: // a server of 0.2.0 sends neither a reason nor advice
-		f.Err = fmt.Errorf("volume scrub %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ"))
-		f.Next = cmp.Or(r.Next, "scrub the other slaves too, and check the files through each server; repair this one only if the master's are whole")
+	default:
+		f.Err, f.Next = fmt.Errorf("verify %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ")), cmp.Or(r.Next, "blockrepl status "+r.Volume)
 	}
 	return f
 }
@@ -193,10 +192,6 @@ func showScrub(w io.Writer, r *client.VerifyReport, q client.VerifyRequest) {
 }
 
 func showVerify(w io.Writer, r *client.VerifyReport) {
-	if r.Copies == nil {
-		showComparison(w, r)
-		return
-	}
 	if r.AcceptedBytes > 0 {
 		fmt.Fprintf(w, "%s: %s of changes on server %s were written to all copies\n", r.Volume, units.Bytes(r.AcceptedBytes), r.Server)
 	}
@@ -230,22 +225,6 @@ func copyOutcome(c *client.VerifiedCopy, left *client.VerifyFinding) string {
 		parts = append(parts, "not checked: "+c.Skipped)
 	}
 	return strings.Join(parts, "; ")
-}
-
-// showComparison prints the reports of servers of 0.2.0, each of which compares its image with the master's.
-func showComparison(w io.Writer, r *client.VerifyReport) {
-	outcome, whose := "differ", ""
-	if r.Repaired {
-		outcome = "differed and were copied"
-	}
-	if r.Server != "" {
-		whose = " of server " + r.Server
-	}
-	fmt.Fprintf(w, "%s: %s%s compared with server %s, %s %s\n", r.Volume, units.Bytes(r.ComparedBytes), whose, r.Source, units.Bytes(r.DifferentBytes), outcome)
-	showExtents(w, "  ", r.Different)
-	for i := range r.Others {
-		showComparison(w, &r.Others[i])
-	}
 }
 
 func showExtents(w io.Writer, indent string, list []client.DifferentExtent) {

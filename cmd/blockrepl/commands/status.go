@@ -93,8 +93,7 @@ type statusResponse struct {
 	ignoreArchive bool   // for the exit status
 }
 
-// isCluster reports whether s covers the cluster. With --server, or from a server before 0.2.0, it covers one
-// server.
+// isCluster reports whether s covers the cluster. With --server it covers one server.
 func (s *statusResponse) isCluster() bool { return s.Servers != nil }
 
 // askStatus fetches the status, restricted to the volume argument if there is one.
