@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/internal/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 )
 
 // Limits of the search for a server.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockrepl/blockrepl/internal/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 

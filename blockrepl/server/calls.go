@@ -25,6 +25,7 @@ var (
 )
 
 func (s *Server) serveRoutes() {
+	jobsRoute.Serve(s.Relay, func(_ context.Context, all bool) ([]client.Job, error) { return s.host.Jobs.List(all), nil })
 	exportsRoute.Serve(s.Relay, func(context.Context, relay.None) ([]string, error) { return s.Exports(), nil })
 	eventsRoute.Serve(s.Relay, func(ctx context.Context, parameters url.Values) (client.EventLog, error) {
 		q, err := client.ParseEventQuery(parameters)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -22,7 +23,8 @@ func (s *Server) Directory() *directory.Directory { return s.directory }
 func (s *Server) openDirectory() (err error) {
 	o := &s.opt
 	s.directory, err = directory.Open(directory.Options{
-		ID: o.ID, Door: o.Door, Host: directoryHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		Jobs: s.host.Jobs,
+		ID:   o.ID, Door: o.Door, Host: directoryHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Clock:    func() time.Duration { return time.Duration(o.Clock()) },
 		Unlisted: func(c core.Claim) bool { return s.lifecycle.HasUnlisted(c) },
 	})
@@ -36,8 +38,6 @@ func (s *Server) openDirectory() (err error) {
 
 // directoryHost implements directory.Host.
 type directoryHost struct{ s *Server }
-
-func (h directoryHost) Go(f func(context.Context)) bool { return h.s.Go(f) }
 
 func (h directoryHost) Others() []record.ServerID {
 	if h.s.host.Links == nil {
@@ -78,9 +78,9 @@ func (s *Server) Clocks() *trust.Clocks { return s.clocks }
 
 // followClusterTime replaces the host's clock in the options with the cluster's time. It needs the relay, and must
 // precede every other use of that clock.
-func (s *Server) followClusterTime() {
+func (s *Server) followClusterTime(runner *jobs.Runner) {
 	o := &s.opt
-	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Peers: s.trustPeers, Wall: o.Wall, Emit: s.Emit,
+	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Jobs: runner, Peers: s.trustPeers, Wall: o.Wall, Emit: s.Emit,
 		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 		WallOf: func(ctx context.Context, id record.ServerID) (time.Time, error) {
 			return clockRoute.Call(ctx, s.Relay, id, relay.None{})
@@ -95,7 +95,7 @@ func (s *Server) newTrust() *trust.Guard {
 	refusedBy := func(ctx context.Context, id record.ServerID, c core.Certificate) (bool, error) {
 		return refusesRoute.Call(ctx, s.Relay, id, c)
 	}
-	return trust.New(trust.Options{ID: o.ID, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.host.Emit,
+	return trust.New(trust.Options{ID: o.ID, Jobs: s.host.Jobs, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.host.Emit,
 		Wall: s.clocks.Host, Clocks: s.clocks, Clock: func() time.Duration { return time.Duration(o.Clock()) }, Logger: o.Logger,
 		PeerTimeout: o.PeerTimeout, RefusedBy: refusedBy})
 }

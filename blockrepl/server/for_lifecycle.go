@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -26,9 +25,6 @@ func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
 type lifecycleServer struct{ s *Server }
 
 func (h lifecycleServer) DropRecords(id record.VolumeID) error { return h.s.host.DropRecords(id) }
-func (h lifecycleServer) Go(f func(context.Context)) {
-	h.s.host.GoAnyway(f)
-}
 
 func (h lifecycleServer) Volume(name string) lifecycle.Volume {
 	if v := h.s.Volume(name); v != nil {

@@ -2,7 +2,6 @@ package server
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -332,10 +331,7 @@ func TestVolumeHasOneHighWaterMark(t *testing.T) {
 				t.Errorf("its name has a mark, too: %+v", got)
 			}
 			d.HighWater.Set(named, datadir.HighWaterMark{Durable: record.Pos{Seq: 1, Sum: 1}}, false) // as an older server did
-			ctx, cancel := context.WithCancel(t.Context())
-			cancel()
-			d.HighWater.Run(ctx) // it writes once more
-			if err := d.Close(); err != nil {
+			if err := errors.Join(d.HighWater.Write(), d.Close()); err != nil {
 				t.Fatal(err)
 			}
 			c.start(0)

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/creation"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
@@ -44,18 +45,8 @@ import (
 //
 // A Server is started once. Stop may be called repeatedly, at any time and from any goroutine.
 //
-// Besides those of each volume.Volume, it has these goroutines. Stop waits for all of them.
-//
-//	peer.Links         accepts and dials; each link has a reader, a writer and a watch
-//	volume.Host        stores the high-water marks; watches the free space; retries images that did not open
-//	directory          spreads the cluster's directory
-//	trust              closes the links of revoked certificates; compares the clocks
-//	lifecycle          brings the local volumes in line with the directory
-//	storage            sweeps drafts; brings back the copies of a failed disk; deletes former copies; frees the
-//	                   journal's disk; measures the disks; keeps the thin pool active
-//	heal               replaces members, and drains disks
-//	follow             moves masters to their writers
-//	membership         announces this server, and follows the others' entries
+// Its goroutines are those of each volume.Volume and of peer.Links, the writer of the event log, two for each disk, and
+// the steps of its jobs (package jobs), which Jobs lists.
 type Server struct {
 	*relay.Relay      // calls and forwarded requests, to and from peers
 	*creation.Creator // nil before Start
@@ -91,10 +82,11 @@ func NewServer(o Options) (*Server, error) {
 	s := &Server{opt: o, stopped: make(chan struct{}), givingWay: make(chan struct{}, 1)}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.host.Links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
 	s.serveRoutes()
-	s.followClusterTime()
+	runner := jobs.New(o.Logger)
+	s.followClusterTime(runner)
 	s.host = volume.NewHost(volume.Config{
 		Cluster: o.Cluster, ID: o.ID, DataDir: o.DataDir, JournalDir: o.JournalDir, WriteTwice: o.WriteTwice, Door: o.Door, Pool: o.Pool,
-		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Archive: o.Archive, Logger: o.Logger,
+		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Archive: o.Archive, Logger: o.Logger, Jobs: runner,
 		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep,
 	}, s.Relay)
 	s.host.Ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
@@ -139,6 +131,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 	}
 	s.storage.Directory = s.directory
 	s.membership = s.newMembership()
+	s.membership.Follow(s.host.Jobs)
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
@@ -151,15 +144,11 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.host.Start(ctx); err != nil {
 		return err
 	}
-	s.directory.Start()
-	s.Go(s.trust.Run)
-	s.Go(s.clocks.Run)
 	s.lifecycle.Start()
 	s.storage.Start()
 	s.createPlaced()
+	s.host.Jobs.Start()
 	s.Go(s.healer.Run)
-	s.Go(s.follower.Run)
-	s.Go(s.membership.Run)
 	return nil
 }
 
@@ -215,7 +204,7 @@ func (s *Server) Cluster() string { return s.opt.Cluster }
 func (s *Server) Version() string { return s.opt.Version }
 
 // Go runs f in a goroutine that Stop cancels and waits for. It returns false if the server is stopping.
-func (s *Server) Go(f func(context.Context)) bool { return s.host.Go(f) }
+func (s *Server) Go(f func(context.Context)) bool { return s.host.Jobs.Go(f) }
 
 // Addresses returns where a peer may listen for other servers. The slice is read-only.
 func (s *Server) Addresses(id record.ServerID) []string { return s.host.Links.Addresses(id) }
@@ -242,7 +231,8 @@ func (s *Server) CheckReach(id record.ServerID) error {
 
 // Stop shuts down in the order documented on Server. With handover, a master first asks a live in-sync slave
 // to take over. Client connections are closed without a reply. Stop returns within ten seconds unless the data
-// directory or an image outside Options.Disks hangs; ctx can only shorten that. Later calls wait for the first.
+// directory or an image outside Options.Disks hangs; ctx can only shorten that. If a job hangs there, Stop names it in
+// an error soon afterwards, and leaves the files open until the job returns. Later calls wait for the first.
 func (s *Server) Stop(ctx context.Context, handover bool) error {
 	if s.stopping.Swap(true) { // not a sync.Once: virtual time stands still while a goroutine waits for a mutex
 		<-s.stopped
@@ -258,8 +248,16 @@ func (s *Server) Stop(ctx context.Context, handover bool) error {
 	s.host.StopOpening()
 	s.opt.Logger.Info("server stops", "server", s.opt.ID.String(), "handover", handover)
 	defer time.AfterFunc(volume.StopTimeout, s.host.Disks.Close).Stop() // releases the calls that hang
-	s.host.Drain(ctx, handover)
-	s.stopErr = s.closeAll(ctx.Err() == nil)
+	var late <-chan time.Time
+	if ctx.Err() == nil {
+		late = time.After(volume.StopTimeout + jobsTimeout)
+	}
+	closed := make(chan error, 1)
+	go func() {
+		s.host.Drain(ctx, handover)
+		closed <- s.closeAll(ctx.Err() == nil)
+	}()
+	s.stopErr = s.awaitClosing(closed, late)
 	s.opt.Logger.Info("server stopped", "server", s.opt.ID.String())
 	return s.stopErr
 }
@@ -280,6 +278,12 @@ func (s *Server) closeAll(graceful bool) error {
 		}
 	}
 	s.host.Close(graceful)
+	if s.directory != nil {
+		s.directory.Close()
+	}
+	if s.storage != nil {
+		s.storage.Close()
+	}
 	if s.host.Disks != nil {
 		s.host.Disks.Close()
 	}

@@ -26,7 +26,7 @@ func (s *Server) openCatalog() error {
 		return err
 	}
 	s.lifecycle = lifecycle.New(lifecycle.Options{
-		ID: s.opt.ID, Server: lifecycleServer{s}, Relay: s.Relay, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
+		ID: s.opt.ID, Server: lifecycleServer{s}, Relay: s.Relay, Jobs: s.host.Jobs, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
 		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.storage.AdmitNew, MayDiscard: s.storage.MayDiscard,
 	}, list)
 	s.host.Catalog, s.storage.Lifecycle = s.lifecycle, s.lifecycle

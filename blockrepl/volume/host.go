@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -44,6 +44,7 @@ type Config struct {
 	PeerTimeout, IOTimeout time.Duration
 	Archive                *archiver.Options
 	Logger                 *slog.Logger
+	Jobs                   *jobs.Runner // canceled when the server begins to stop
 	Clock                  func() replica.Time
 	Wall                   func() time.Time // the cluster's time
 	Rand                   func() uint64
@@ -96,9 +97,7 @@ type Host struct {
 	scrubTurns   *scrub.Turns
 	archiveSlots *archiver.Slots
 
-	background  sync.WaitGroup
-	stopRunning context.CancelFunc // ends Running
-	quit        context.CancelFunc // ends the work that outlasts the volumes; nil before Start
+	lasting *jobs.Runner // for the jobs that outlast the volumes; nil before Start
 }
 
 // Catalog is the server's list of its volumes, including the removed ones. lifecycle.Volumes implements it.
@@ -117,7 +116,7 @@ type Catalog interface {
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
 	h := &Host{Config: c, Relay: r, files: newFileWatch(), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns(), archiveSlots: archiver.NewSlots()}
-	h.Running, h.stopRunning = context.WithCancel(context.Background())
+	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.fair = fair.NewServer(h.Monotonic)
 	h.serveRoutes()
@@ -129,18 +128,6 @@ func (h *Host) Monotonic() time.Duration { return time.Duration(h.Clock()) }
 
 // Emit adds an event to the server's event log.
 func (h *Host) Emit(e client.StateChange) { h.Events.Add(e) }
-
-// Go runs f in a goroutine that Close waits for. It returns false if the server is stopping.
-func (h *Host) Go(f func(context.Context)) bool {
-	if h.Running.Err() != nil {
-		return false
-	}
-	h.GoAnyway(f)
-	return true
-}
-
-// GoAnyway is like Go, but runs f even if its context has ended.
-func (h *Host) GoAnyway(f func(context.Context)) { h.background.Go(func() { f(h.Running) }) }
 
 // RecordsDir returns the directory with the journal's files.
 func (h *Host) RecordsDir() string { return datadir.RecordsDir(h.DataDir, h.JournalDir) }

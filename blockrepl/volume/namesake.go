@@ -56,7 +56,7 @@ func (v *Volume) receiveUnconfirmed(m replica.Received, size int) {
 			}
 			v.identityChecks.held[m.Peer] = h
 			v.identityChecks.open.Add(1)
-			v.host.GoAnyway(func(ctx context.Context) { v.checkIdentity(ctx, m.Peer, h, self) })
+			v.host.Jobs.Go(func(ctx context.Context) { v.checkIdentity(ctx, m.Peer, h, self) })
 		}
 	}
 	switch {

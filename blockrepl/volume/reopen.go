@@ -7,7 +7,8 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -24,21 +25,24 @@ import (
 // Retry keeps trying to open the image of a new volume, if that has failed.
 func (h *Host) Retry(v *Volume) {
 	if v.fault.retrying() {
-		h.GoAnyway(func(ctx context.Context) { h.retryOpen(ctx, v, false) })
+		h.retryOpen(v, false)
 	}
 }
 
-// retryOpen retries opening v's image until it succeeds or ctx ends. Each volume has its own goroutine,
-// because opening a device may hang.
-func (h *Host) retryOpen(ctx context.Context, v *Volume, wantsImage bool) {
-	for wait := reopenMin; clock.Sleep(ctx, wait); wait = min(2*wait, reopenMax) {
-		if h.Disks.Linked(v.opt.Image) {
-			return // disks.Keeper takes over
+// retryOpen adds a job that tries to open v's image until that succeeds.
+func (h *Host) retryOpen(v *Volume, wantsImage bool) {
+	var job *jobs.Job
+	job = h.Jobs.Add(jobs.Kind{Name: "open image", Retry: backoff.Between(reopenMin, reopenMax)}, func(ctx context.Context) (err error) {
+		if slices.Contains(h.All(), v) && !h.Disks.Linked(v.opt.Image) { // otherwise it is gone, or disks.Keeper takes over
+			err = h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.Logs.Load())
 		}
-		if err := h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.Logs.Load()); err == nil || errors.Is(err, ErrStopped) {
-			return
+		if err == nil || errors.Is(err, ErrStopped) {
+			job.End()
 		}
-	}
+		return err
+	})
+	job.About(v.Name(), "")
+	job.WakeIn(reopenMin)
 }
 
 // openAgain replaces a volume without an image. It does not repeat the first attempt's log lines.
@@ -90,9 +94,9 @@ func (h *Host) currentLogs(v *Volume) *datadir.FoundLogs {
 // openCopy replaces a witness volume with one that has an image.
 func (h *Host) openCopy(v *Volume) {
 	v.logr.Info("this server becomes a copy")
-	h.background.Go(func() { // Stop cancels this before it ends the loops
+	h.Jobs.Go(func(context.Context) { // Stop cancels this before it ends the loops
 		if again := h.replaceWitness(v); again != nil && again.fault.retrying() {
-			h.retryOpen(h.Running, again, true)
+			h.retryOpen(again, true)
 		}
 	})
 }

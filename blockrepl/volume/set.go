@@ -7,9 +7,11 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -108,12 +110,19 @@ func (h *Host) Open(volumes []Options) error {
 	return nil
 }
 
+const marksUnwritten = "marks not written"
+
 // Start starts the volumes that Open has opened, and then the links.
 func (h *Host) Start(ctx context.Context) error {
-	run, quit := context.WithCancel(context.Background())
-	h.quit = quit
-	h.background.Go(func() { h.Data.HighWater.Run(run) })
-	h.background.Go(func() { h.Space.Run(run) })
+	h.lasting = h.Jobs.Part(nil, h.Logger)
+	marks := h.lasting.Add(jobs.Kind{Name: "save high-water marks", Routine: true, Gap: datadir.HighWaterEvery, Retry: jobs.Steady(datadir.HighWaterEvery), Warn: marksUnwritten},
+		func(context.Context) error { return h.Data.HighWater.Write() })
+	h.Data.HighWater.Watch(marks.Wake)
+	h.lasting.Add(jobs.Kind{Name: "watch space", Routine: true, Every: space.Every}, func(context.Context) error {
+		h.Space.Check()
+		return nil
+	}).Wake() // the shares that were computed during the start did not count all volumes
+	h.lasting.Start()
 	for _, v := range h.All() {
 		v.start()
 	}
@@ -172,7 +181,7 @@ func (h *Host) End(which func() *Volume, then func(Life)) bool {
 		}
 		h.set.Store(newVolumeSet(slices.DeleteFunc(slices.Clone(h.All()), func(o *Volume) bool { return o == v })))
 		done = make(chan struct{})
-		h.background.Go(func() { // Stop waits for it
+		h.Jobs.Go(func(context.Context) { // Stop waits for it
 			defer close(done)
 			v.stop(true)
 			h.Links.Forget(peerAdapter{v})
@@ -212,7 +221,7 @@ func (h *Host) replace(v, again *Volume) peer.Volume {
 // StopOpening ends Running, so that no further volume is opened. It does not wait for a hung device.
 func (h *Host) StopOpening() {
 	h.Links.Exchange(func() peer.Volume {
-		h.stopRunning()
+		h.Jobs.Cancel()
 		return nil
 	})
 }
@@ -246,12 +255,14 @@ func (h *Host) Close(graceful bool) {
 		h.Links.Stop(graceful)
 	}
 	for _, v := range h.All() {
-		v.stop(h.quit != nil)
+		v.stop(h.lasting != nil)
 	}
-	h.stopRunning()
-	if h.quit != nil {
-		h.quit()
+	h.Jobs.Stop()
+	if h.lasting != nil {
+		h.lasting.Stop()
+		if err := h.Data.HighWater.Write(); err != nil {
+			h.Logger.Warn(marksUnwritten, "err", err)
+		}
 	}
-	h.background.Wait()
 	h.warnings.End()
 }

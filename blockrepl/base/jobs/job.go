@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 // Kind says when the steps of a job run.
@@ -24,11 +24,13 @@ type Kind struct {
 	Retry backoff.Policy
 	// Warn is logged at the first of several failures, unless it is "".
 	Warn string
-	// Limit bounds the steps of this Name that the server runs at a time, unless it is nil. It must take no lock.
+	// Limit bounds the steps of this Name that the server runs at a time, unless it is nil. It must take no lock. If it
+	// grows, the owner calls Runner.Readmit.
 	Limit func() int
 	// Offered means that only Offer starts a step, because the owner must check first that it is still due.
 	Offered bool
-	// Then is woken after each step, unless it is nil.
+	// Then is the job that makes the offers, or nil. It is woken after each step, and when a pause ends that has
+	// refused an offer.
 	Then *Job
 	// Describe completes the job's line in the list, unless it is nil. It must not wait for a disk or a peer.
 	Describe func(*client.Job)
@@ -37,7 +39,10 @@ type Kind struct {
 // AtMost returns a constant Kind.Limit.
 func AtMost(steps int) func() int { return func() int { return steps } }
 
-// Step does a job's work once. The steps of one job never overlap.
+// Steady returns a Kind.Retry that does not grow, for a step that is cheap and must soon succeed.
+func Steady(pause time.Duration) backoff.Policy { return backoff.Between(pause, pause) }
+
+// Step does a job's work once. The steps of one job never overlap. The context is that of the Runner.
 type Step func(context.Context) error
 
 // Job is one piece of background work. Its methods are safe for concurrent use, and do not block.
@@ -57,7 +62,6 @@ type Job struct {
 	running bool
 	ended   bool // End was called
 	began   time.Time
-	cancel  context.CancelFunc // of the running step
 
 	failures int   // in a row
 	err      error // of the last step
@@ -97,17 +101,24 @@ func (j *Job) WakeIn(d time.Duration) {
 	}
 }
 
-// Offer starts a step, unless one is under way or the job pauses; it reports which. step replaces the job's, unless it
-// is nil. Under a Limit the highest urgency goes first, and among equals the earliest offer.
+// Offer starts a step, unless one is under way or the job pauses; it reports which. step replaces the job's, also one
+// that waits for its turn, unless it is nil.
+// Under a Limit the highest urgency goes first, and among equals the earliest offer.
 func (j *Job) Offer(urgency int, step Step) (taken bool) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
 	j.urgency = urgency
-	if j.running || j.queued || time.Now().Before(j.retryAt) {
+	if step != nil && !j.running {
+		j.step = step
+	}
+	if j.running || j.queued {
 		return false
 	}
-	if step != nil {
-		j.step = step
+	if time.Now().Before(j.retryAt) {
+		if j.kind.Then != nil {
+			j.kind.Then.planLocked(j.retryAt)
+		}
+		return false
 	}
 	j.planLocked(time.Now())
 	return true
@@ -120,40 +131,34 @@ func (j *Job) Pause(d time.Duration) {
 	j.pause = max(d, 1)
 }
 
-// Cancel cancels the step that is running or planned. The job can be woken again.
-func (j *Job) Cancel() {
-	j.r.mu.Lock()
-	defer j.r.mu.Unlock()
-	j.unplanLocked()
-	if j.cancel != nil {
-		j.cancel()
-	}
-}
-
 // End removes the job. A running step continues, and stays in the list until it returns.
 func (j *Job) End() {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
 	j.ended = true
 	j.unplanLocked()
-	if j.cancel == nil {
+	j.running = j.running && j.step != nil // the work of Begin has no step to wait for
+	if !j.running {
 		j.removeLocked()
 	}
 }
 
 // State describes the steps of a job.
 type State struct {
-	Busy     bool          // a step runs, or waits for its turn
-	Pause    time.Duration // until Offer can start the next
-	Failures int           // in a row
-	Err      error         // of the last step
+	Busy     bool      // a step runs, or waits for its turn
+	Next     time.Time // from when on Offer can start a step; zero before the first
+	Failures int       // in a row
+	Err      error     // of the last step
 }
+
+// Pausing reports whether the pause after the last step has not ended yet.
+func (s State) Pausing() bool { return time.Now().Before(s.Next) }
 
 // State returns the job's present state.
 func (j *Job) State() State {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
-	return State{j.running || j.queued, max(0, time.Until(j.retryAt)), j.failures, j.err}
+	return State{j.running || j.queued, j.retryAt, j.failures, j.err}
 }
 
 func (j *Job) removeLocked() {
@@ -202,13 +207,11 @@ func (j *Job) advance() {
 }
 
 func (j *Job) startLocked() {
-	ctx, cancel := context.WithCancel(j.r.ctx)
 	step := j.step
-	j.queued, j.running, j.began, j.cancel, j.pause = false, true, time.Now(), cancel, 0
+	j.queued, j.running, j.began, j.pause = false, true, time.Now(), 0
 	j.r.active.Go(func() {
-		defer cancel()
-		err := step(ctx)
-		if ctx.Err() != nil {
+		err := step(j.r.ctx)
+		if j.r.ctx.Err() != nil {
 			err = nil // a canceled step has not failed
 		}
 		if j.finish(err) == 1 && j.kind.Warn != "" {
@@ -224,7 +227,7 @@ func (j *Job) startLocked() {
 func (j *Job) finish(err error) int {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
-	j.running, j.cancel, j.err, j.progress = false, nil, err, progress{}
+	j.running, j.err, j.progress = false, err, progress{}
 	pause, now := j.pause, time.Now()
 	if err == nil {
 		j.failures = 0

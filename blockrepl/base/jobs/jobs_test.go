@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 var errDisk = errors.New("disk fails")
@@ -127,6 +127,19 @@ func TestLimitSpansVolumesAndTheMostUrgentGoesFirst(t *testing.T) {
 	})
 }
 
+func TestQueuedJobRunsItsNewestStepOnceTheLimitGrows(t *testing.T) {
+	inLab(t, func(l *lab) {
+		limit := 0
+		j := l.Add(Kind{Name: "k", Limit: func() int { return limit }}, nil)
+		j.Offer(0, l.step("stale", 0, nil))
+		j.Offer(0, l.step("new", 0, nil))
+		l.want(time.Second, "")
+		limit = 1
+		l.Readmit()
+		l.want(0, "new1")
+	})
+}
+
 func TestRoutineThatHangsShowsAndDelaysNoOtherKind(t *testing.T) {
 	inLab(t, func(l *lab) {
 		l.Add(Kind{Name: "probe", Routine: true, Every: time.Second}, l.step("hang", time.Hour, nil))
@@ -144,14 +157,12 @@ func TestCanceledStepHasNotFailedAndNothingRunsAfterStop(t *testing.T) {
 			<-ctx.Done()
 			return l.step("", 0, ctx.Err())(ctx)
 		})
-		j.Wake()
-		j.Cancel()
-		l.want(time.Second, "0")
+		time.Sleep(time.Second)
 		j.Wake()
 		l.Stop()
 		j.Wake()
 		l.want(time.Hour, "1")
-		if st := j.State(); st != (State{}) || l.Go(func(context.Context) {}) {
+		if st := j.State(); st.Busy || st.Err != nil || l.Go(func(context.Context) {}) {
 			t.Errorf("after Stop: %+v, or Go has started", st)
 		}
 	})

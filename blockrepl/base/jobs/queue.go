@@ -8,7 +8,7 @@ import (
 
 // Due is a job that a Queue should have.
 type Due struct {
-	Key            string // identifies the subject, which has one step at a time
+	Key            string // identifies the subject, which has one step at a time; of equal keys the last counts
 	Volume, Detail string // for the list
 	// Cause is any comparable value. When it changes, the job begins anew, without its failures.
 	Cause   any
@@ -17,11 +17,10 @@ type Due struct {
 	Step    func(context.Context, *Job) error
 }
 
-// queue is the state of Runner.Queue. It belongs to the steps of look.
+// queue is the state of Runner.Queue. It belongs to the steps of kind.Then.
 type queue struct {
 	r     *Runner
 	kind  Kind
-	look  *Job
 	items map[string]item // by Due.Key
 }
 
@@ -34,19 +33,24 @@ type item struct {
 // look says, after each step, and when a pause ends. So a step starts only if it has just been found due.
 func (r *Runner) Queue(look, k Kind, due func() []Due) *Job {
 	q := &queue{r: r, kind: k, items: map[string]item{}}
-	q.look = r.Add(look, func(context.Context) error {
+	q.kind.Offered = true
+	q.kind.Then = r.Add(look, func(context.Context) error {
 		q.keep(due())
 		return nil
 	})
-	q.kind.Offered, q.kind.Then = true, q.look
-	return q.look
+	return q.kind.Then
 }
 
 // keep offers the jobs that are due, and ends the others once their steps have returned.
 func (q *queue) keep(list []Due) {
-	wanted := map[string]bool{}
-	for _, d := range list {
-		wanted[d.Key] = true
+	wanted := map[string]*Due{}
+	for i := range list {
+		wanted[list[i].Key] = &list[i]
+	}
+	for i, d := range list {
+		if wanted[d.Key] != &list[i] {
+			continue
+		}
 		it, known := q.items[d.Key]
 		if known && it.cause != d.Cause && it.endIfIdle() {
 			known = false
@@ -58,11 +62,8 @@ func (q *queue) keep(list []Due) {
 		}
 		it.About(d.Volume, d.Detail)
 		it.Offer(d.Urgency, func(ctx context.Context) error { return d.Step(ctx, it.Job) })
-		if pause := it.State().Pause; pause > 0 {
-			q.look.WakeIn(pause)
-		}
 	}
-	maps.DeleteFunc(q.items, func(key string, it item) bool { return !wanted[key] && it.endIfIdle() })
+	maps.DeleteFunc(q.items, func(key string, it item) bool { return wanted[key] == nil && it.endIfIdle() })
 }
 
 func (j *Job) delay(d time.Duration) {

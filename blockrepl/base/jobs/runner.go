@@ -20,6 +20,7 @@ package jobs
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -108,6 +109,15 @@ func (r *Runner) Stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.runners = slices.DeleteFunc(r.runners, func(o *Runner) bool { return o == r })
+}
+
+// Readmit starts the steps for which a raised Kind.Limit has made room.
+func (r *Runner) Readmit() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(r.lines)) {
+		r.lines[name].admitLocked()
+	}
 }
 
 // admitLocked starts the most urgent jobs that the limit allows.

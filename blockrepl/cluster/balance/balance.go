@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -35,45 +35,50 @@ type Keeper struct {
 	log     *slog.Logger
 	calm    time.Duration
 	on      atomic.Bool
+
+	// Owned by look.
+	plan     *schedule // nil while the Keeper is disabled
+	lookedAt time.Time
 }
 
 // New returns a disabled Keeper. calm is how long the cluster must be healthy before it moves anything.
-func New(self string, c Cluster, calm time.Duration, log *slog.Logger) *Keeper {
-	return &Keeper{self: self, cluster: c, log: log, calm: calm}
+func New(self string, c Cluster, calm time.Duration, runner *jobs.Runner, log *slog.Logger) *Keeper {
+	k := &Keeper{self: self, cluster: c, log: log, calm: calm, lookedAt: time.Now()}
+	runner.Add(jobs.Kind{Name: "balance masters", Routine: true, Every: calm / 8}, k.look)
+	return k
 }
 
 // Set enables or disables the Keeper. Enabling it schedules one rebalance.
 func (k *Keeper) Set(on bool) { k.on.Store(on) }
 
-// Run watches the cluster until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
-	p, was := schedule{calm: k.calm}, time.Now()
-	on := false
-	for clock.Sleep(ctx, k.calm/8) {
-		now := time.Now()
-		if !k.on.Load() {
-			on = false
-			continue
-		}
-		if !on {
-			on, p = true, schedule{calm: k.calm}
-			p.upset(now)
-		}
-		links := k.cluster.Links()
-		if slices.ContainsFunc(links, func(l client.LinkStatus) bool { return l.Server < k.self }) {
-			continue
-		}
-		if slices.ContainsFunc(links, func(l client.LinkStatus) bool { return !l.Up || time.Duration(l.UpSeconds)*time.Second < now.Sub(was) }) {
-			p.upset(now)
-		}
-		was = now
-		if !p.due {
-			continue
-		}
-		if st := k.cluster.Survey(ctx); p.now(now, allHealthy(&st)) {
-			k.spread(ctx, st.Moves())
-		}
+// look moves the masters if that is due.
+func (k *Keeper) look(ctx context.Context) error {
+	now := time.Now()
+	if !k.on.Load() {
+		k.plan = nil
+		return nil
 	}
+	if k.plan == nil {
+		k.plan = &schedule{calm: k.calm}
+		k.plan.upset(now)
+	}
+	links := k.cluster.Links()
+	if slices.ContainsFunc(links, func(l client.LinkStatus) bool { return l.Server < k.self }) {
+		return nil
+	}
+	if slices.ContainsFunc(links, func(l client.LinkStatus) bool {
+		return !l.Up || time.Duration(l.UpSeconds)*time.Second < now.Sub(k.lookedAt)
+	}) {
+		k.plan.upset(now)
+	}
+	k.lookedAt = now
+	if !k.plan.due {
+		return nil
+	}
+	if st := k.cluster.Survey(ctx); k.plan.now(now, allHealthy(&st)) {
+		k.spread(ctx, st.Moves())
+	}
+	return nil
 }
 
 // allHealthy reports whether all servers respond, none is in maintenance, and all volumes are healthy.

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -100,15 +101,14 @@ const calm = 30 * time.Second
 // keep runs a Keeper of a server while f runs.
 func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Keeper, log *bytes.Buffer)) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancel(t.Context())
+		runner := jobs.New(slog.New(slog.DiscardHandler))
 		c, log := newFake(), new(bytes.Buffer)
-		k := New(self, c, calm, slog.New(slog.NewTextHandler(log, nil)))
+		k := New(self, c, calm, runner, slog.New(slog.NewTextHandler(log, nil)))
 		k.Set(true)
-		defer synctest.Wait()
-		defer cancel()
+		defer runner.Stop()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		go k.Run(ctx)
+		runner.Start()
 		f(t, c, k, log)
 	})
 }

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -265,5 +265,5 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 // ends. The requests continue if the caller stops early, so that every server gets a change.
 func (d *Directory) poll(ctx context.Context, servers []record.ServerID, q *Request) iter.Seq[relay.Reply[Reply]] {
 	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return !d.Sees(id).Linked() || d.Sees(id).Mute })
-	return relay.Gather(ctx, d.opt.Host.Go, servers, func(ctx context.Context, to record.ServerID) (Reply, error) { return d.ask(ctx, to, q) })
+	return relay.Gather(ctx, d.opt.Jobs.Go, servers, func(ctx context.Context, to record.ServerID) (Reply, error) { return d.ask(ctx, to, q) })
 }

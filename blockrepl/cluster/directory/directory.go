@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -18,6 +19,7 @@ type Options struct {
 	ID          record.ServerID
 	Door        bool // the server holds no volumes
 	Host        Host
+	Jobs        *jobs.Runner
 	Data        string // the data directory
 	Files       datadir.Files
 	PeerTimeout time.Duration
@@ -28,7 +30,7 @@ type Options struct {
 	Unlisted func(core.Claim) bool
 }
 
-// Host is the server that a Directory runs on. Only Ask may block. Others, Link and Go are called under the
+// Host is the server that a Directory runs on. Only Ask may block. Others and Link are called under the
 // Directory's lock.
 type Host interface {
 	// Others returns the other servers of the cluster.
@@ -36,35 +38,34 @@ type Host interface {
 	Link(record.ServerID) core.Link
 	// Ask calls Route on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error)
-	// Go runs f in a goroutine that the server cancels and waits for when it stops.
-	Go(f func(context.Context)) bool
 }
 
 // Directory is one server's copy of the cluster's directory. It is safe for concurrent use.
 type Directory struct {
-	opt     Options
-	table   atomic.Pointer[core.Table] // replaced under mu
-	merged  atomic.Bool
-	changed atomic.Pointer[chan struct{}]
-	wake    chan struct{} // runSpreader
-	dirty   chan struct{} // wakes runWriter
-	urgent  chan struct{} // likewise, and it does not linger
-	file    file          // owned by runWriter
-	heard   chan struct{} // closed by runSpreader; see AwaitPeers
+	opt             Options
+	table           atomic.Pointer[core.Table] // replaced under mu
+	merged          atomic.Bool
+	spreader, saver *jobs.Job
+	file            file          // owned by saver
+	heard           chan struct{} // see AwaitPeers
+	endStart        func()        // closes heard, once
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
 	grants    core.Grants
+	watchers  []func()
 	peers     map[record.ServerID]*peer
 	comparing int
 	rest      time.Duration // the present pause between comparisons
 	compareAt time.Duration
+	turn      uint64        // selects the peer of the next comparison
+	startEnds time.Duration // when AwaitPeers gives up; 0 before the first step of spreader
 	unwritten map[core.Key]bool
 	flushed   []chan error // callers that wait for the next write
 }
 
 // Open reads the directory of a data directory. It fails only for the file of a later release.
 func Open(o Options) (*Directory, error) {
-	d := &Directory{opt: o, wake: make(chan struct{}, 1), dirty: make(chan struct{}, 1), urgent: make(chan struct{}, 1), file: file{files: o.Files, path: Path(o.Data)},
+	d := &Directory{opt: o, file: file{files: o.Files, path: Path(o.Data)},
 		peers: map[record.ServerID]*peer{}, unwritten: map[core.Key]bool{}, heard: make(chan struct{})}
 	d.grants.Alive = func(c core.Claimant) bool { return c.Server == o.ID || o.Host.Link(c.Server).Session == c.Session }
 	table, err := d.file.load(o.Logger)
@@ -76,21 +77,29 @@ func Open(o Options) (*Directory, error) {
 	}
 	d.table.Store(table)
 	d.merged.Store(d.file.merged)
-	d.changed.Store(new(make(chan struct{})))
+	d.endStart = sync.OnceFunc(func() { close(d.heard) })
+	d.saver = o.Jobs.Add(jobs.Kind{Name: "save directory", Routine: true, Retry: jobs.Steady(o.PeerTimeout), Warn: "cannot save the directory; retrying"}, d.save)
+	d.spreader = o.Jobs.Add(jobs.Kind{Name: "spread directory", Routine: true}, d.spread)
+	d.spreader.Wake()
 	return d, nil
 }
 
-// Start begins to write and exchange the directory. Table, Changed and Put work before.
-func (d *Directory) Start() {
-	d.opt.Host.Go(d.runWriter)
-	d.opt.Host.Go(d.runSpreader)
+// Close saves the last changes. The jobs must have stopped.
+func (d *Directory) Close() {
+	if err := d.save(context.Background()); err != nil {
+		d.opt.Logger.Warn("cannot save the directory; the other servers will supply its last changes", "err", err)
+	}
 }
 
 // Table returns the present table.
 func (d *Directory) Table() *core.Table { return d.table.Load() }
 
-// Changed returns a channel that is closed at the next change of Table or Merged.
-func (d *Directory) Changed() <-chan struct{} { return *d.changed.Load() }
+// Watch has wake called after each change of Table or Merged. It runs under the Directory's lock, and must not block.
+func (d *Directory) Watch(wake func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.watchers = append(d.watchers, wake)
+}
 
 // Merged reports whether this server has merged with a majority of the others (core.MayCount) since its data
 // directory was made or its file was damaged. Until then the table may lack anything, and the server counts
@@ -102,14 +111,15 @@ func (d *Directory) Merged() bool { return d.merged.Load() }
 func (d *Directory) AwaitPeers(ctx context.Context) bool {
 	select {
 	case <-d.heard:
-		return true
+	case <-d.opt.Jobs.Context().Done():
 	case <-ctx.Done():
 		return false
 	}
+	return true
 }
 
 // LinkUp must be called when a link has come up. It does not block.
-func (d *Directory) LinkUp() { signal(d.wake) }
+func (d *Directory) LinkUp() { d.spreader.Wake() }
 
 // Put merges entries and sends them to the peers, without waiting for them or for the disk. It fails only for an
 // invalid entry.
@@ -121,7 +131,7 @@ func (d *Directory) Put(entries ...core.Entry) error {
 	defer d.mu.Unlock()
 	if changed := d.mergeLocked(entries); len(changed) > 0 {
 		d.pushLocked(changed, nil)
-		signal(d.urgent)
+		d.saver.Wake()
 	}
 	return nil
 }
@@ -132,7 +142,7 @@ func (d *Directory) Flush(ctx context.Context) error {
 	d.mu.Lock()
 	d.flushed = append(d.flushed, done)
 	d.mu.Unlock()
-	signal(d.urgent)
+	d.saver.Wake()
 	ctx, cancel := context.WithTimeout(ctx, answerTimeouts*d.opt.PeerTimeout)
 	defer cancel()
 	select {
@@ -164,21 +174,23 @@ func (d *Directory) mergeLocked(entries []core.Entry) []core.Entry {
 	for _, e := range changed {
 		d.unwritten[e.Key()] = true
 		if e.Server != nil {
-			signal(d.urgent) // an emptied server learns from these entries whom it must wait for
+			d.saver.Wake() // an emptied server learns from these entries whom it must wait for
 		}
 	}
 	if d.rest > d.opt.PeerTimeout {
 		d.rest, d.compareAt = d.opt.PeerTimeout, d.opt.Clock()+d.opt.PeerTimeout
-		signal(d.wake)
+		d.spreader.Wake()
 	}
-	d.announce()
+	d.announceLocked()
 	return changed
 }
 
-// announce wakes the watchers and the writer.
-func (d *Directory) announce() {
-	close(*d.changed.Swap(new(make(chan struct{}))))
-	signal(d.dirty)
+// announceLocked wakes the watchers. The peers have the change too, so its save can wait for more.
+func (d *Directory) announceLocked() {
+	for _, wake := range d.watchers {
+		wake()
+	}
+	d.saver.WakeIn(d.opt.PeerTimeout / 2)
 }
 
 func check(entries []core.Entry) error {
@@ -188,11 +200,4 @@ func check(entries []core.Entry) error {
 		}
 	}
 	return nil
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
@@ -35,12 +36,10 @@ type world struct {
 
 type node struct {
 	*Directory
-	w      *world
-	id     record.ServerID
-	files  datadirtest.Files
-	ctx    context.Context
-	cancel func()
-	tasks  sync.WaitGroup
+	w     *world
+	id    record.ServerID
+	files datadirtest.Files
+	jobs  *jobs.Runner
 }
 
 func inWorld(t *testing.T, n int, f func(*world)) {
@@ -62,20 +61,20 @@ func inWorld(t *testing.T, n int, f func(*world)) {
 
 func (n *node) start() {
 	began := time.Now()
-	n.ctx, n.cancel = context.WithCancel(context.Background())
-	d, err := Open(Options{ID: n.id, Host: n, Data: "/", Files: n.files, PeerTimeout: time.Second, Rand: func() uint64 { return 0 },
+	n.jobs = jobs.New(slog.New(slog.DiscardHandler))
+	d, err := Open(Options{ID: n.id, Host: n, Jobs: n.jobs, Data: "/", Files: n.files, PeerTimeout: time.Second, Rand: func() uint64 { return 0 },
 		Clock: func() time.Duration { return time.Since(began) }, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		n.w.t.Fatal(err)
 	}
 	n.Directory = d
-	d.Start()
+	n.jobs.Start()
 }
 
 func (n *node) stop() {
 	n.connect(false, n.w.nodes...)
-	n.cancel()
-	n.tasks.Wait()
+	n.jobs.Stop()
+	n.Close()
 }
 
 func (n *node) connect(up bool, others ...*node) {
@@ -107,11 +106,6 @@ func (n *node) Link(id record.ServerID) core.Link {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	return core.Link{Session: n.w.links[[2]record.ServerID{n.id, id}]}
-}
-
-func (n *node) Go(f func(context.Context)) bool {
-	n.tasks.Go(func() { f(n.ctx) })
-	return true
 }
 
 func (n *node) Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error) {
@@ -165,7 +159,8 @@ func TestChangeCostsOneMessageAPeerAndPassesABrokenLink(t *testing.T) {
 		time.Sleep(time.Hour)
 		first, last := w.nodes[0], w.nodes[11]
 		first.connect(false, last)
-		before, changed := w.asked.Load(), last.Changed()
+		before, changed := w.asked.Load(), make(chan struct{})
+		last.Watch(sync.OnceFunc(func() { close(changed) }))
 		if err := first.Put(volume(1, "v")); err != nil {
 			t.Fatal(err)
 		}
@@ -257,7 +252,7 @@ func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
 	if err != nil || os.WriteFile(filepath.Join(dir, "directory"), b, 0o600) != nil {
 		t.Fatal(err)
 	}
-	d, err := Open(Options{Data: dir, Files: datadir.OSFiles{}, Logger: slog.New(slog.DiscardHandler)})
+	d, err := Open(Options{Jobs: jobs.New(nil), Data: dir, Files: datadir.OSFiles{}, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,13 +4,7 @@
 // # Reading
 //
 // [Directory.Table] returns an immutable copy and takes no lock. It may lag behind the cluster;
-// [Directory.Refresh] first asks half of the cluster. A watcher takes the channel before it looks:
-//
-//	for {
-//		changed := d.Changed()
-//		use(d.Table())
-//		select { case <-changed: case <-ctx.Done(): return }
-//	}
+// [Directory.Refresh] first asks half of the cluster. [Directory.Watch] reports its changes.
 //
 // # Writing
 //
@@ -43,7 +37,7 @@
 //
 //	directory.go  Directory: the table, and changes to it
 //	view.go       the servers, as this one sees them
-//	file.go       the file, and the goroutine that writes it
+//	file.go       the file, and the job that writes it
 //	serve.go      requests between servers
 //	spread.go     pushing changes and comparing digests
 //	commit.go     asking a majority

@@ -13,7 +13,6 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -169,35 +168,15 @@ func (f *file) append(b []byte) error {
 	return nil
 }
 
-// runWriter owns the file until ctx ends. Changes that arrive during one write share the next.
-func (d *Directory) runWriter(ctx context.Context) {
-	var retry <-chan time.Time
-	for ctx.Err() == nil {
-		select {
-		case <-ctx.Done():
-		case <-d.urgent:
-		case <-retry:
-		case <-d.dirty: // the peers have this change too, so it can wait for more
-			select {
-			case <-ctx.Done():
-			case <-d.urgent:
-			case <-time.After(d.opt.PeerTimeout / 2):
-			}
-		}
-		d.mu.Lock()
-		table, merged, keys, flushed := d.Table(), d.Merged(), d.unwritten, d.flushed
-		d.unwritten, d.flushed = map[core.Key]bool{}, nil
-		d.mu.Unlock()
-		err := d.file.write(table, keys, merged)
-		for _, done := range flushed {
-			done <- err
-		}
-		if err != nil && retry == nil {
-			d.opt.Logger.Warn("cannot save the directory; retrying", "err", err)
-		}
-		retry = nil
-		if err != nil {
-			retry = time.After(d.opt.PeerTimeout)
-		}
+// save writes the changes to the file. Those that arrive during one write share the next.
+func (d *Directory) save(context.Context) error {
+	d.mu.Lock()
+	table, merged, keys, flushed := d.Table(), d.Merged(), d.unwritten, d.flushed
+	d.unwritten, d.flushed = map[core.Key]bool{}, nil
+	d.mu.Unlock()
+	err := d.file.write(table, keys, merged)
+	for _, done := range flushed {
+		done <- err
 	}
+	return err
 }

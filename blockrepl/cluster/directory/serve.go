@@ -63,7 +63,7 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 		}
 	}
 	if q.Urgent {
-		signal(d.urgent)
+		d.saver.Wake()
 	}
 	t := d.Table()
 	r.Digest = t.Digest()
@@ -116,7 +116,7 @@ func (d *Directory) apply(from record.ServerID, q *Request) *core.TakenError {
 	defer d.mu.Unlock()
 	if p := d.peers[from]; p != nil && q.Fetch {
 		p.fetch = true
-		signal(d.wake)
+		d.spreader.Wake()
 	}
 	for _, c := range q.Release {
 		d.grants.Release(c)

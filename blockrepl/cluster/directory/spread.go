@@ -4,9 +4,8 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -18,12 +17,11 @@ import (
 type peer struct {
 	session uint64
 	unsent  map[core.Key]bool
-	fetch   bool // digests are to be compared, and the peer's differing buckets fetched
-	offer   bool // with fetch: the peer is then asked to fetch in turn
-	fetched bool // that has succeeded on this link
-	intact  bool // and the peer counted toward a majority when it began
-	busy    bool
-	retryAt time.Duration
+	fetch   bool      // digests are to be compared, and the peer's differing buckets fetched
+	offer   bool      // with fetch: the peer is then asked to fetch in turn
+	fetched bool      // that has succeeded on this link
+	intact  bool      // and the peer counted toward a majority when it began
+	job     *jobs.Job // exchanges with it
 }
 
 // pushLocked queues entries for the linked peers, except those in skip.
@@ -44,59 +42,59 @@ func (d *Directory) pushLocked(entries []core.Entry, skip map[record.ServerID]bo
 			p.fetch, p.offer = true, true
 		}
 	}
-	signal(d.wake)
+	d.spreader.Wake()
 }
 
 // watchLinksLocked brings peers up to date with the links.
 func (d *Directory) watchLinksLocked() {
-	others := d.opt.Host.Others()
-	maps.DeleteFunc(d.peers, func(id record.ServerID, p *peer) bool { return d.opt.Host.Link(id).Session != p.session })
-	for _, id := range others {
+	for id, p := range d.peers {
+		if d.opt.Host.Link(id).Session != p.session {
+			p.job.End()
+			delete(d.peers, id)
+		}
+	}
+	for _, id := range d.opt.Host.Others() {
 		if l := d.opt.Host.Link(id); l.Session != 0 && !l.Mute && d.peers[id] == nil {
-			d.peers[id] = &peer{session: l.Session, unsent: map[core.Key]bool{}, fetch: true}
+			job := d.opt.Jobs.Add(jobs.Kind{Name: "exchange directory", Routine: true, Offered: true, Retry: jobs.Steady(d.opt.PeerTimeout / 2), Then: d.spreader}, nil)
+			job.About("", "with "+id.String())
+			d.peers[id] = &peer{session: l.Session, unsent: map[core.Key]bool{}, fetch: true, job: job}
 		}
 	}
 }
 
-// runSpreader starts the exchanges that are due, until ctx ends.
-func (d *Directory) runSpreader(ctx context.Context) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	starting := time.After(min(firstLinksWait, d.opt.PeerTimeout))
-	endStart := sync.OnceFunc(func() { starting = nil; close(d.heard) })
-	defer endStart()
-	for turn := d.opt.Rand() >> 1; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-d.wake:
-		case <-timer.C:
-		case <-starting:
-			endStart()
-		}
-		if (starting != nil || !d.Merged()) && d.noteMerged() {
-			endStart()
-		}
-		d.mu.Lock()
-		d.watchLinksLocked()
-		now := d.opt.Clock()
-		if now >= d.compareAt {
-			d.rest = min(max(d.rest*3/2, d.opt.PeerTimeout), restTimeoutsMax*d.opt.PeerTimeout)
-			d.compareAt, turn = now+d.rest, turn+1
-			if ids := slices.SortedFunc(maps.Keys(d.peers), record.ServerID.Compare); len(ids) > 0 {
-				p := d.peers[ids[turn%uint64(len(ids))]]
-				p.fetch, p.offer = true, true
-			}
-		}
-		timer.Reset(d.startExchangesLocked(now) - now)
-		d.mu.Unlock()
-	}
-}
-
-// noteMerged reports whether this server has merged with a majority over its present links, and records that.
-func (d *Directory) noteMerged() bool {
+// spread starts the exchanges that are due.
+func (d *Directory) spread(context.Context) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	now := d.opt.Clock()
+	if d.startEnds == 0 {
+		d.startEnds, d.turn = now+min(firstLinksWait, d.opt.PeerTimeout), d.opt.Rand()>>1
+	}
+	starting := now < d.startEnds
+	if merged := (starting || !d.Merged()) && d.noteMergedLocked(); merged || !starting {
+		d.endStart()
+	} else {
+		d.spreader.WakeIn(d.startEnds - now)
+	}
+	d.watchLinksLocked()
+	ids := slices.SortedFunc(maps.Keys(d.peers), record.ServerID.Compare)
+	if now >= d.compareAt {
+		d.rest = min(max(d.rest*3/2, d.opt.PeerTimeout), restTimeoutsMax*d.opt.PeerTimeout)
+		d.compareAt, d.turn = now+d.rest, d.turn+1
+		if len(ids) > 0 {
+			p := d.peers[ids[d.turn%uint64(len(ids))]]
+			p.fetch, p.offer = true, true
+		}
+	}
+	for _, id := range ids {
+		d.startExchangeLocked(id, d.peers[id])
+	}
+	d.spreader.Pause(d.compareAt - now)
+	return nil
+}
+
+// noteMergedLocked reports whether this server has merged with a majority over its present links, and records that.
+func (d *Directory) noteMergedLocked() bool {
 	voters := d.Voters() // under the lock, so that they include those that the fetches have brought
 	if d.Merged() {
 		return core.Majority(voters, func(id record.ServerID) bool { return d.sourceLocked(id) >= core.Forgetful }) == nil
@@ -109,8 +107,8 @@ func (d *Directory) noteMerged() bool {
 		return false
 	}
 	d.merged.Store(true)
-	d.announce()
-	signal(d.urgent) // after a crash the servers that it has heard may be away
+	d.announceLocked()
+	d.saver.Wake() // after a crash the servers that it has heard may be away
 	return true
 }
 
@@ -127,31 +125,24 @@ func (d *Directory) sourceLocked(id record.ServerID) core.Source {
 	return core.Unseen
 }
 
-// startExchangesLocked returns when it must be called again.
-func (d *Directory) startExchangesLocked(now time.Duration) (next time.Duration) {
-	next = d.compareAt
-	for id, p := range d.peers {
-		fetch := p.fetch && d.comparing < comparesMax
-		if p.busy || !fetch && len(p.unsent) == 0 {
-			continue
-		}
-		if now < p.retryAt {
-			next = min(next, p.retryAt)
-			continue
-		}
-		keys, offer := p.unsent, p.offer
-		p.unsent, p.busy = map[core.Key]bool{}, true
-		if fetch {
-			p.fetch, p.offer = false, false
-			d.comparing++
-		}
-		d.opt.Host.Go(func(ctx context.Context) { d.exchange(ctx, id, p, keys, fetch, offer) })
+// startExchangeLocked starts an exchange with a peer, if one is due and none is under way.
+func (d *Directory) startExchangeLocked(id record.ServerID, p *peer) {
+	keys, fetch, offer := p.unsent, p.fetch && d.comparing < comparesMax, p.offer
+	if !fetch && len(keys) == 0 {
+		return
 	}
-	return next
+	if !p.job.Offer(0, func(ctx context.Context) error { return d.exchange(ctx, id, p, keys, fetch, offer) }) {
+		return
+	}
+	p.unsent = map[core.Key]bool{}
+	if fetch {
+		p.fetch, p.offer = false, false
+		d.comparing++
+	}
 }
 
 // exchange sends changes to a peer and, with fetch, compares digests.
-func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, keys map[core.Key]bool, fetch, offer bool) {
+func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, keys map[core.Key]bool, fetch, offer bool) error {
 	var entries []core.Entry
 	for key := range keys {
 		e, _ := d.Table().Get(key)
@@ -161,25 +152,18 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 	if err == nil && fetch {
 		intact, err = d.compare(ctx, to, offer)
 	}
-	if err != nil {
-		d.opt.Logger.Debug("cannot exchange the directory with a server", "peer", to.String(), "err", err)
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p.busy = false
 	if fetch {
 		d.comparing--
 		p.fetched, p.intact = p.fetched || err == nil, p.intact || intact && err == nil
 	}
-	if len(keys) > 0 {
-		p.retryAt = d.opt.Clock() + pushPause
-	}
 	if err != nil {
-		p.fetch, p.offer, p.retryAt = true, true, d.opt.Clock()+d.opt.PeerTimeout/2
+		p.fetch, p.offer = true, true
+	} else if len(keys) > 0 {
+		p.job.Pause(pushPause)
 	}
-	if fetch || p.fetch || len(p.unsent) > 0 {
-		signal(d.wake)
-	}
+	return err
 }
 
 func (d *Directory) send(ctx context.Context, to record.ServerID, entries []core.Entry) error {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -21,7 +21,7 @@ import (
 type Follower struct {
 	host    *volume.Host
 	healer  *heal.Healer                  // moves copies
-	volumes map[record.VolumeID]*followed // owned by Run
+	volumes map[record.VolumeID]*followed // owned by round
 
 	mu      sync.Mutex // guards reasons
 	reasons map[record.VolumeID]string
@@ -41,18 +41,11 @@ type looked struct {
 	attached []writers.Entry
 }
 
-// New returns a Follower. Its goroutines belong to Run.
+// New returns a Follower, and adds its job.
 func New(host *volume.Host, healer *heal.Healer) *Follower {
 	f := &Follower{host: host, healer: healer, volumes: map[record.VolumeID]*followed{}}
-	route.Serve(host.Relay, f.serve)
+	host.Jobs.Add(jobs.Kind{Name: "follow writers", Routine: true, Every: lookEvery}, f.round)
 	return f
-}
-
-// Run works until ctx ends.
-func (f *Follower) Run(ctx context.Context) {
-	for clock.Sleep(ctx, lookEvery) {
-		f.round(ctx)
-	}
 }
 
 // Reason returns why a volume that this server leads does not follow its writer, or "".
@@ -63,7 +56,7 @@ func (f *Follower) Reason(id record.VolumeID) string {
 }
 
 // round decides on each volume once, and waits for the steps.
-func (f *Follower) round(ctx context.Context) {
+func (f *Follower) round(ctx context.Context) error {
 	list := f.look(ctx)
 	replies := f.survey(ctx, list)
 	ctx, cancel := context.WithTimeout(ctx, stepsTimeout)
@@ -93,6 +86,7 @@ func (f *Follower) round(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.reasons = reasons
+	return nil
 }
 
 // look returns the volumes that need a decision. A volume without attachments costs nothing until its next record.

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -59,7 +59,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	}
 	l.Logger.Info("volume added", "volume", e.Name, "uuid", e.UUID.String(), "bytes", e.Size, "image", e.Path(l.Data))
 	if !born {
-		l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 2*l.PeerTimeout) })
+		l.Jobs.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 2*l.PeerTimeout) })
 	}
 	return nil
 }

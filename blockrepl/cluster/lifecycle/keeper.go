@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -18,12 +18,7 @@ import (
 // leads, and finds those whose copy here lags behind the directory. Goes to: follow.go.
 
 // Wake makes the keeper look at the volumes again. It does not block.
-func (l *Volumes) Wake() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *Volumes) Wake() { l.keeper.Wake() }
 
 // publish writes to the directory what this server is the authority on.
 func (l *Volumes) publish(v Volume, st *volume.State) {
@@ -98,14 +93,11 @@ const (
 	choreDismiss                  // drop a blank copy that the volume has gone on without
 )
 
-// choreState tracks a chore that has been found.
-type choreState struct {
+// choreCause identifies a chore.
+type choreCause struct {
 	chore
-	change  uint64    // of the entry that calls for it
-	since   time.Time // when it was first found
-	retryAt time.Time
-	running bool
-	users   oldNameUsers // for choreFree
+	volume record.VolumeID
+	change uint64 // of the entry that calls for it
 }
 
 // choreOf returns a volume's chore, or 0. v is nil unless it runs; own is zero for a volume of a table.
@@ -156,40 +148,30 @@ func lags(own *datadir.Entry, d *core.Volume, v Volume) bool {
 	return d.Change > own.Change || own.IsRemoved() && d.Change > 0 || !own.IsRemoved() && (name != d.Name || !slices.Equal(own.Also, d.Also))
 }
 
-// runKeeper runs until ctx ends.
-func (l *Volumes) runKeeper(ctx context.Context) {
-	tick := time.NewTicker(l.PeerTimeout)
-	defer tick.Stop()
-	for slowAt := time.Now(); ; {
-		changed := l.Directory.Changed()
-		slow := !time.Now().Before(slowAt)
-		l.keep(slow)
-		if slow {
-			slowAt = time.Now().Add(untabledTimeouts * l.PeerTimeout)
-		}
-		if !clock.Sleep(ctx, keeperPause) {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		case <-l.wake:
-		case <-tick.C:
-		}
-	}
-}
-
-// keep looks at each volume once, and with slow also at those whose table is missing. It does not wait for chores.
-func (l *Volumes) keep(slow bool) {
+// dueChores looks at each volume once, and now and then also at those whose table is missing.
+func (l *Volumes) dueChores() (due []jobs.Due) {
 	l.endInvitations()
-	found := map[record.VolumeID]choreState{}
+	known := l.users
+	l.users = map[choreCause]*oldNameUsers{}
 	look := func(id record.VolumeID, own datadir.Entry, v Volume, st volume.State) {
-		if d, known := l.Directory.Table().Volume(id); known {
-			if c := l.choreOf(&d, &own, v, &st); c != 0 {
-				found[id] = choreState{chore: c, change: d.Change, since: time.Now()}
-			}
+		d, listed := l.Directory.Table().Volume(id)
+		if !listed {
+			return
 		}
+		c := choreCause{l.choreOf(&d, &own, v, &st), id, d.Change}
+		if c.chore == 0 {
+			return
+		}
+		users := cmp.Or(known[c], new(oldNameUsers))
+		l.users[c] = users
+		wait := map[chore]time.Duration{choreDiscard: formerKept, choreSettle: pendingTimeouts * l.PeerTimeout}[c.chore]
+		due = append(due, jobs.Due{Key: id.String(), Volume: d.Name, Cause: c, After: wait, Step: func(ctx context.Context, j *jobs.Job) error {
+			err := l.doChore(ctx, c, users)
+			if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !few && j.State().Failures == 0 && ctx.Err() == nil {
+				l.Logger.Warn("cannot bring a volume in line with the directory; retrying", "uuid", id.String(), "err", err)
+			}
+			return err
+		}})
 	}
 	for _, v := range l.Server.Volumes() {
 		st := v.State()
@@ -206,14 +188,15 @@ func (l *Volumes) keep(slow bool) {
 			look(own.UUID, own, nil, volume.State{})
 		}
 	}
-	if slow {
+	if !time.Now().Before(l.slowAt) {
+		l.slowAt = time.Now().Add(untabledTimeouts * l.PeerTimeout)
 		for _, own := range l.Server.Untabled() {
 			if d, listed := l.listing(own.UUID); listed && d.State != core.Living {
 				look(own.UUID, own, nil, volume.State{})
 			}
 		}
 	}
-	l.startChores(found)
+	return due
 }
 
 // removedAsMember reports whether a removal in this server's catalog concerns the volume's present members. With
@@ -223,38 +206,14 @@ func (l *Volumes) removedAsMember(own *datadir.Entry, d *core.Volume) bool {
 	return d.Has(l.ID) && slices.Contains(own.Members, l.ID) && (len(d.Members) == 1 || slices.ContainsFunc(others, d.Has))
 }
 
-// startChores starts those of the chores that are due, one for each volume at a time.
-func (l *Volumes) startChores(found map[record.VolumeID]choreState) {
+func (l *Volumes) doChore(ctx context.Context, c choreCause, users *oldNameUsers) error {
+	id := c.volume
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	for id, c := range l.chores {
-		if c.running || found[id].chore == c.chore && found[id].change == c.change {
-			found[id] = c
-		}
+	commanded := l.busy[id.String()+"~"] != nil
+	l.mu.Unlock()
+	if commanded { // the command may make the chore needless
+		return nil
 	}
-	l.chores = found
-	for id, c := range found {
-		wait := map[chore]time.Duration{choreDiscard: formerKept, choreSettle: pendingTimeouts * l.PeerTimeout}[c.chore]
-		if c.running || time.Since(c.since) < wait || time.Now().Before(c.retryAt) || l.busy[id.String()+"~"] != nil {
-			continue
-		}
-		c.running = true
-		found[id] = c
-		l.Server.Go(func(ctx context.Context) {
-			err := l.doChore(ctx, id, &c)
-			if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !few && c.retryAt.IsZero() && ctx.Err() == nil {
-				l.Logger.Warn("cannot bring a volume in line with the directory; retrying", "uuid", id.String(), "err", err)
-			}
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			c.running, c.retryAt = false, time.Now().Add(l.PeerTimeout/2)
-			l.chores[id] = c
-			l.Wake()
-		})
-	}
-}
-
-func (l *Volumes) doChore(ctx context.Context, id record.VolumeID, c *choreState) error {
 	switch c.chore {
 	case choreFollow:
 		return l.follow(ctx, id, true)
@@ -269,7 +228,7 @@ func (l *Volumes) doChore(ctx context.Context, id record.VolumeID, c *choreState
 	}
 	defer done()
 	if c.chore == choreFree {
-		return l.freeNames(ctx, id, &c.users)
+		return l.freeNames(ctx, id, users)
 	}
 	return l.settlePending(ctx, id)
 }

@@ -61,7 +61,7 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	l.mu.Lock()
 	why = l.refused[m.ID]
 	l.mu.Unlock()
-	l.Server.Go(func(ctx context.Context) {
+	l.Jobs.Go(func(ctx context.Context) {
 		err := l.rejoin(ctx, &m)
 		if l.isLive(m.ID) || errors.Is(err, errNoTable) || m.Unproven && errors.Is(err, errUndescribed) {
 			err = nil

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -369,14 +368,6 @@ func inUse(volume string, clients []string) error {
 	}
 	slices.Sort(clients)
 	return fmt.Errorf("%w: clients are attached to volume %s: %v; unmount and detach there; or, if these clients are gone for good, add --disconnect", ErrInUse, volume, slices.Compact(clients))
-}
-
-// runExpiry deletes removed volumes when their retention ends.
-func (l *Volumes) runExpiry(ctx context.Context) {
-	l.Expire(ctx, 0)
-	for clock.Sleep(ctx, expiryEvery) {
-		l.Expire(ctx, expiryEvery)
-	}
 }
 
 // Expire deducts passed from the retention of each removed volume and deletes the expired ones, except former

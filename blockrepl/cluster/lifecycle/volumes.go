@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -72,8 +73,6 @@ type Server interface {
 	Untabled() []datadir.Entry
 	// DropRecords deletes a stopped volume's data from the journal.
 	DropRecords(id record.VolumeID) error
-	// Go runs f in a goroutine. On shutdown the server cancels f's context and waits for it.
-	Go(f func(context.Context))
 }
 
 // Volume is a volume that runs on this server.
@@ -103,6 +102,7 @@ type Options struct {
 	ID          record.ServerID
 	Server      Server
 	Relay       *relay.Relay
+	Jobs        *jobs.Runner
 	Data        string // the data directory
 	Catalog     *datadir.Catalog
 	Directory   *directory.Directory
@@ -134,7 +134,9 @@ type Images interface {
 // Volumes manages the volumes of one server that were created, renamed or removed by command.
 type Volumes struct {
 	Options
-	wake chan struct{} // the keeper
+	keeper *jobs.Job                    // finds the chores
+	slowAt time.Time                    // when it next looks at the volumes whose table is missing
+	users  map[choreCause]*oldNameUsers // of its chores
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
 	entries map[record.VolumeID]datadir.Entry
@@ -145,7 +147,6 @@ type Volumes struct {
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
 	refused map[record.VolumeID]string // why this member could not add the volume
 
-	chores  map[record.VolumeID]choreState
 	invited map[record.VolumeID]time.Time // when a master last asked this server to add the volume
 }
 
@@ -162,21 +163,29 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 func New(o Options, entries []datadir.Entry) *Volumes {
 	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
 		busy: map[string]chan struct{}{}, listed: map[string]bool{}, young: map[record.VolumeID]bool{},
-		refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}, wake: make(chan struct{}, 1)}
+		refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}}
 	for _, e := range entries {
 		l.entries[e.UUID] = e
 	}
+	l.keeper = o.Jobs.Queue(jobs.Kind{Name: "watch volumes", Routine: true, Every: o.PeerTimeout, Gap: keeperPause},
+		jobs.Kind{Name: "follow directory", Routine: true, Gap: o.PeerTimeout / 2}, l.dueChores)
 	l.serveParts()
 	return l
 }
 
 // Start resumes unfinished creations and notifications, and starts expiring removed volumes.
 func (l *Volumes) Start() {
-	l.Server.Go(l.runExpiry)
-	l.Server.Go(l.runKeeper)
-	l.Server.Go(l.runNotifier)
+	l.Directory.Watch(l.Wake)
+	l.Wake()
+	var passed time.Duration
+	l.Jobs.Add(jobs.Kind{Name: "expire removed volumes", Routine: true, Every: expiryEvery}, func(ctx context.Context) error {
+		l.Expire(ctx, passed)
+		passed = expiryEvery
+		return nil
+	}).Wake()
+	l.Jobs.Go(l.runNotifier)
 	for _, e := range l.in(datadir.EntryNew) {
-		l.Server.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 0) })
+		l.Jobs.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 0) })
 	}
 }
 

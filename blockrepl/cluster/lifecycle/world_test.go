@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -71,9 +72,7 @@ type run struct {
 	relay   *relay.Relay
 	session uint64
 	set     map[record.VolumeID]*fakeVolume
-	ctx     context.Context
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	jobs    *jobs.Runner
 }
 
 type fakeVolume struct {
@@ -114,7 +113,7 @@ func (n *node) manager() *Volumes {
 
 func (n *node) start() {
 	r := &run{n: n, set: map[record.VolumeID]*fakeVolume{}}
-	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.jobs = jobs.New(n.w.log)
 	n.w.mu.Lock()
 	n.w.runs++
 	n.run, r.session = r, n.w.runs
@@ -127,11 +126,11 @@ func (n *node) start() {
 	if err != nil || len(damaged) > 0 {
 		n.w.t.Errorf("server %v: %v, %v", n.id, err, damaged)
 	}
-	r.dir, _ = directory.Open(directory.Options{ID: n.id, Host: directoryHost{r}, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
+	r.dir, _ = directory.Open(directory.Options{ID: n.id, Host: directoryHost{r}, Jobs: r.jobs, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
 		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c core.Claim) bool { return r.manager.HasUnlisted(c) }})
 	r.relay = relay.New(relay.Config{Self: n.id, Carry: r.carry})
 	r.relay.Intercept(r.count)
-	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
+	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Jobs: r.jobs, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
 	defer func() { // only now others reach it
 		n.w.mu.Lock()
 		r.manager = manager
@@ -141,7 +140,7 @@ func (n *node) start() {
 			}
 		}
 		n.w.mu.Unlock()
-		r.dir.Start()
+		r.jobs.Start()
 		manager.Start()
 	}()
 	for _, e := range list {
@@ -173,8 +172,7 @@ func (n *node) kill() {
 	n.run = nil
 	n.w.mu.Unlock()
 	if r != nil {
-		r.cancel()
-		r.wg.Wait()
+		r.jobs.Stop()
 	}
 }
 
@@ -192,7 +190,7 @@ func (r *run) op(f func() error) error {
 	}
 	if w.deadly > 0 && w.r.IntN(w.deadly) == 0 {
 		r.n.run = nil
-		r.cancel()
+		r.jobs.Cancel()
 		if w.r.IntN(2) == 0 {
 			return errDead
 		}
@@ -254,22 +252,14 @@ func call[A any](ctx context.Context, r *run, id record.ServerID, serve func(con
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(to.ctx, cancel)()
-	if a, err = serve(ctx, to); to.ctx.Err() != nil || r.ctx.Err() != nil {
+	defer context.AfterFunc(to.jobs.Context(), cancel)()
+	if a, err = serve(ctx, to); to.jobs.Context().Err() != nil || r.jobs.Context().Err() != nil {
 		return *new(A), errDead
 	}
 	return a, err
 }
 
 type directoryHost struct{ *run }
-
-func (h directoryHost) Go(f func(context.Context)) bool {
-	if h.ctx.Err() != nil {
-		return false
-	}
-	h.run.Go(f)
-	return true
-}
 
 func (h directoryHost) Link(id record.ServerID) (l core.Link) {
 	h.n.w.mu.Lock()
@@ -403,8 +393,6 @@ func (r *run) DropRecords(id record.VolumeID) error {
 		return nil
 	})
 }
-
-func (r *run) Go(f func(context.Context)) { r.wg.Go(func() { f(r.ctx) }) }
 
 func (v *fakeVolume) ID() record.VolumeID { return v.e.UUID }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -46,7 +47,7 @@ type Host interface {
 type Servers struct {
 	opt    Options
 	tables atomic.Pointer[[]peer.ServerAddr]
-	wake   chan struct{}
+	job    *jobs.Job
 
 	// changing is held while the links are changed, and by a command until a majority has answered: the server
 	// that it retires may be part of that. It guards the fields below.
@@ -61,7 +62,7 @@ type Servers struct {
 
 // New seeds the directory from the configuration and from the files of 0.2.0.
 func New(o Options) *Servers {
-	s := &Servers{opt: o, wake: make(chan struct{}, 1), changing: make(chan struct{}, 1), fresh: !o.Directory.Merged()}
+	s := &Servers{opt: o, changing: make(chan struct{}, 1), fresh: !o.Directory.Merged()}
 	s.tables.Store(&o.Tables)
 	s.inheritList()
 	s.seed(o.Tables)
@@ -116,38 +117,26 @@ func (s *Servers) JudgeTable(name string) Table {
 }
 
 // Reconsider must be called when Host.Profile has changed, or a table's volume was added. It does not block.
-func (s *Servers) Reconsider() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+func (s *Servers) Reconsider() { s.job.Wake() }
+
+// Follow adds the job that acts on the changes of the directory and of this server's profile. It precedes Reconsider.
+func (s *Servers) Follow(runner *jobs.Runner) {
+	s.job = runner.Add(jobs.Kind{Name: "follow servers", Routine: true, Retry: jobs.Steady(s.opt.PeerTimeout), Warn: "cannot reach the cluster's servers; retrying"}, s.follow)
+	s.opt.Directory.Watch(s.job.Wake)
+	s.job.Wake()
 }
 
-// Run follows the directory until ctx ends.
-func (s *Servers) Run(ctx context.Context) {
-	for {
-		changed := s.opt.Directory.Changed()
-		var retry <-chan time.Time
-		if s.lock(ctx) != nil {
-			return
-		}
-		settled, err := s.followLocked()
-		s.unlock()
-		if err != nil && ctx.Err() == nil {
-			s.opt.Logger.Warn("cannot reach the cluster's servers; retrying", "err", err)
-		}
-		if err != nil || !settled {
-			retry = time.After(s.opt.PeerTimeout)
-		}
-		s.opt.Host.DirectoryChanged()
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		case <-s.wake:
-		case <-retry:
-		}
+func (s *Servers) follow(ctx context.Context) error {
+	if err := s.lock(ctx); err != nil {
+		return err
 	}
+	settled, err := s.followLocked()
+	s.unlock()
+	if !settled {
+		s.job.Pause(s.opt.PeerTimeout)
+	}
+	s.opt.Host.DirectoryChanged()
+	return err
 }
 
 func (s *Servers) lock(ctx context.Context) error {

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -86,7 +87,7 @@ func upgraded(t *testing.T) *Servers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table, err := directory.Open(directory.Options{ID: a, Host: alone{}, Data: dir, Files: datadir.OSFiles{}, Logger: log})
+	table, err := directory.Open(directory.Options{ID: a, Host: alone{}, Jobs: jobs.New(log), Data: dir, Files: datadir.OSFiles{}, Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,9 +2,7 @@ package storage
 
 import (
 	"context"
-	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
@@ -26,19 +24,15 @@ func (s *Storage) emitDiskChange(d disks.Disk) {
 	s.host.Emit(e)
 }
 
-// diskServer implements disks.Server.
-type diskServer struct{ s *Storage }
-
-func (h diskServer) Copies() (list []disks.Copy) {
-	for _, v := range h.s.host.All() {
+// copies returns the volumes that disks.Keeper looks after.
+func (s *Storage) copies() (list []disks.Copy) {
+	for _, v := range s.host.All() {
 		if !v.State().Witness {
-			list = append(list, diskCopy{v, h.s})
+			list = append(list, diskCopy{v, s})
 		}
 	}
 	return list
 }
-
-func (h diskServer) Tend(ctx context.Context) { h.s.Leftovers.Round(ctx) }
 
 // diskCopy implements disks.Copy.
 type diskCopy struct {
@@ -52,22 +46,4 @@ func (c diskCopy) Close()               { c.CloseFailed() }
 
 func (c diskCopy) Case(ctx context.Context) leftover.Case {
 	return c.s.caseOf(ctx, leftover.FailedCopy, c.ID())
-}
-
-// activateEvery is the interval at which a server checks that its thin pool is active.
-const activateEvery = 10 * time.Second
-
-// runActivation keeps the pool active until ctx ends. Placement cannot measure an inactive pool, and a server
-// without volumes has no other reason to activate it.
-func (s *Storage) runActivation(ctx context.Context) {
-	for failed := false; ; {
-		err := s.host.LVM.Activate()
-		if err != nil && !failed {
-			s.host.Logger.Warn("the thin pool cannot be used, so this server takes no new copies; it tries again by itself", "pool", s.host.Pool.String(), "err", err)
-		}
-		failed = err != nil
-		if !clock.Sleep(ctx, activateEvery) {
-			return
-		}
-	}
 }

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -72,29 +71,27 @@ func (s *Storage) DropDraft(ctx context.Context, partial record.VolumeID) error 
 	return s.drafts.Drop(ctx, partial)
 }
 
-// runDrafts deletes the remains of clones until ctx ends.
-func (s *Storage) runDrafts(ctx context.Context) {
-	warn := func(err error) {
-		if err != nil && !errors.Is(err, context.Canceled) {
-			s.host.Logger.Warn("an unfinished copy of a clone cannot be deleted; the next start tries again", "err", err)
-		}
+func (s *Storage) warnOfDraft(err error) {
+	if err != nil && !errors.Is(err, context.Canceled) {
+		s.host.Logger.Warn("an unfinished copy of a clone cannot be deleted; the next start tries again", "err", err)
 	}
+}
+
+// sweepDrafts deletes the remains of clones.
+func (s *Storage) sweepDrafts(ctx context.Context) error {
 	isPartial := func(v *volume.Volume) bool { return v != nil && strings.HasSuffix(v.Name(), client.PartialSuffix) }
 	ask := func(partial record.VolumeID) (wanted, mayAdvance bool) {
 		v := s.host.ByID(partial)
 		return isPartial(v), v != nil // a clone continues if its partial volume is renamed
 	}
-	warn(s.drafts.Tidy())
-	for clock.Sleep(ctx, draftSweepEvery) {
-		warn(s.drafts.Sweep(ctx, ask, draftTimeouts*s.host.PeerTimeout))
-		for _, v := range s.host.All() {
-			if f := s.onPartial.Load(); f != nil && isPartial(v) {
-				(*f)(ctx, v)
-			}
+	s.warnOfDraft(s.drafts.Sweep(ctx, ask, draftTimeouts*s.host.PeerTimeout))
+	for _, v := range s.host.All() {
+		if f := s.onPartial.Load(); f != nil && isPartial(v) {
+			(*f)(ctx, v)
 		}
-		s.discardPartials(ctx)
 	}
-	warn(s.drafts.Close())
+	s.discardPartials(ctx)
+	return nil
 }
 
 // discardPartials deletes the partial volumes that the others deleted for good while this server was away.

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -52,27 +51,26 @@ func (f formerCopies) offers(copies []datadir.Entry, freed func(bytes int64)) []
 	return reclaim.FormerOffers(images)
 }
 
-// runOnDisks deletes the former copies on each disk that is nearly full, until ctx ends.
-func (f formerCopies) runOnDisks(ctx context.Context) {
-	for clock.Sleep(ctx, f.s.host.PeerTimeout/2) {
-		if !f.s.host.Disks.Several() {
-			continue
+// freeDisks deletes the former copies on each disk that is nearly full.
+func (f formerCopies) freeDisks(context.Context) error {
+	if !f.s.host.Disks.Several() {
+		return nil
+	}
+	byDisk := map[string][]datadir.Entry{}
+	for _, e := range f.s.Lifecycle.Removed() {
+		if handle := f.s.handleOf(&e); e.IsFormerCopy() && f.s.host.Disks.Linked(handle) {
+			name := f.s.host.Disks.Of(handle)
+			byDisk[name] = append(byDisk[name], e)
 		}
-		byDisk := map[string][]datadir.Entry{}
-		for _, e := range f.s.Lifecycle.Removed() {
-			if handle := f.s.handleOf(&e); e.IsFormerCopy() && f.s.host.Disks.Linked(handle) {
-				name := f.s.host.Disks.Of(handle)
-				byDisk[name] = append(byDisk[name], e)
-			}
-		}
-		for _, name := range slices.Sorted(maps.Keys(byDisk)) {
-			for _, o := range f.offersOn(name, byDisk[name]) {
-				if f.nearlyFull(name) {
-					o.Give()
-				}
+	}
+	for _, name := range slices.Sorted(maps.Keys(byDisk)) {
+		for _, o := range f.offersOn(name, byDisk[name]) {
+			if f.nearlyFull(name) {
+				o.Give()
 			}
 		}
 	}
+	return nil
 }
 
 func (f formerCopies) offersOn(disk string, copies []datadir.Entry) []reclaim.Offer {

@@ -5,8 +5,11 @@
 package storage
 
 import (
+	"context"
 	"sync/atomic"
+	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -17,6 +20,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+const (
+	// activateEvery is the interval at which a server checks that its thin pool is active.
+	activateEvery = 10 * time.Second
+	// restTimeouts is the interval at which a server with one disk looks at its unused images, in peer timeouts.
+	restTimeouts = 5
 )
 
 // Storage manages the disks of one server. It is safe for concurrent use.
@@ -47,27 +57,43 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 		return nil, err
 	}
 	h.Book = book.New(bookServer{s}, h.Monotonic)
-	h.Keeper = disks.NewKeeper(h.Disks, h.Book, diskServer{s})
+	h.Keeper = disks.NewKeeper(h.Disks, h.Book, h.Jobs, s.copies)
 	s.Leftovers = leftover.NewKeeper(leftoverHost{s}, h.PeerTimeout, h.Logger)
 	s.drafts = draft.New(draftServer{s}, h.ImageDir(), h.Data.Sums)
 	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Book: h.Book, Timeout: 2 * h.PeerTimeout}
-	s.meter = usage.New(usage.Options{Server: usageServer{s}, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
+	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
 	offerRoute.Serve(h.Relay, s.takeOffer)
 	staysRoute.Serve(h.Relay, s.serveStays)
 	s.guard.Serve()
 	return s, nil
 }
 
-// Start starts the background work, which ends with the Host.
+// Start adds the jobs.
 func (s *Storage) Start() {
 	h := s.host
-	h.Go(s.runDrafts)
-	h.Go(h.Keeper.Run)
-	h.Go(formerCopies{s}.runOnDisks)
-	h.Go(s.meter.Run)
+	h.Jobs.Go(func(context.Context) { s.warnOfDraft(s.drafts.Tidy()) })
+	h.Jobs.Add(jobs.Kind{Name: "sweep clones", Routine: true, Every: draftSweepEvery}, s.sweepDrafts)
+	s.meter.FollowGrowth()
+	var leftovers, reclaim *jobs.Job
+	leftovers = h.Jobs.Add(jobs.Kind{Name: "tend unused images", Routine: true, Every: h.PeerTimeout}, func(ctx context.Context) error {
+		s.Leftovers.Round(ctx)
+		if !h.Disks.Several() { // only a second disk gets old images, which cannot wait
+			leftovers.Pause(restTimeouts * h.PeerTimeout)
+		}
+		return nil
+	})
+	h.Jobs.Add(jobs.Kind{Name: "free image disks", Routine: true, Every: h.PeerTimeout / 2}, formerCopies{s}.freeDisks)
 	h.Reclaim.Add(formerCopies{s})
-	h.Go(h.Reclaim.Run)
-	if !h.Pool.IsZero() {
-		h.Go(s.runActivation)
+	reclaim = h.Jobs.Add(jobs.Kind{Name: "free journal disk", Routine: true}, func(context.Context) error {
+		reclaim.Pause(h.Reclaim.Check())
+		return nil
+	})
+	reclaim.Wake()
+	if !h.Pool.IsZero() { // placement cannot measure an inactive pool, and a server without volumes does not activate it
+		h.Jobs.Add(jobs.Kind{Name: "activate pool", Routine: true, Every: activateEvery,
+			Warn: "the thin pool cannot be used, so this server takes no new copies; it tries again by itself"}, func(context.Context) error { return h.LVM.Activate() }).Wake()
 	}
 }
+
+// Close deletes the drafts. The jobs must have stopped.
+func (s *Storage) Close() { s.warnOfDraft(s.drafts.Close()) }

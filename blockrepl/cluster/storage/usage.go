@@ -97,5 +97,3 @@ func (h usageServer) Measure(st client.DiskStatus) (r usage.Reading, err error) 
 	}
 	return r, nil
 }
-
-func (h usageServer) Go(f func(context.Context)) bool { return h.s.host.Go(f) }

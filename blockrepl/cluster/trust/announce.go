@@ -28,10 +28,8 @@ func (g *Guard) Use(c *x509.Certificate, renewed bool) {
 
 // LinkUp must be called when a link has come up. It does not block.
 func (g *Guard) LinkUp() {
-	select {
-	case g.wake <- struct{}{}:
-	default: // Run is due already
-	}
+	g.pending.Store(true)
+	g.job.Wake()
 }
 
 // Publish is for a command that has called Use. It returns when a majority knows the certificate, so that a

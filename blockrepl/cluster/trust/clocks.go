@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -32,6 +33,7 @@ const (
 // ClockOptions configures Clocks.
 type ClockOptions struct {
 	ID     record.ServerID
+	Jobs   *jobs.Runner
 	Peers  func() []Peer
 	Wall   func() time.Time                                          // this host's clock
 	WallOf func(context.Context, record.ServerID) (time.Time, error) // asks a peer for that of its host
@@ -43,7 +45,7 @@ type ClockOptions struct {
 type Clocks struct {
 	opt  ClockOptions
 	last atomic.Pointer[comparison] // nil before the first
-	wake chan struct{}              // capacity 1
+	job  *jobs.Job
 
 	mu    sync.Mutex // guards wrong and the writers of last
 	wrong bool       // the last event said that this host's clock is wrong
@@ -62,7 +64,14 @@ type comparison struct {
 }
 
 // NewClocks returns a Clocks. It follows this host's clock until it has compared.
-func NewClocks(o ClockOptions) *Clocks { return &Clocks{opt: o, wake: make(chan struct{}, 1)} }
+func NewClocks(o ClockOptions) *Clocks {
+	c := &Clocks{opt: o}
+	c.job = o.Jobs.Add(jobs.Kind{Name: "compare clocks", Routine: true}, func(ctx context.Context) error {
+		c.compare(ctx)
+		return nil
+	})
+	return c
+}
 
 // Now returns the cluster's time without blocking. That is this host's time, unless the other servers contradict it.
 // A jump of this host's clock counts only after they were asked.
@@ -85,24 +94,7 @@ func (c *Clocks) Now() time.Time {
 func (c *Clocks) Host() time.Time { return c.opt.Wall() }
 
 // Recheck requests a comparison. It does not block.
-func (c *Clocks) Recheck() {
-	select {
-	case c.wake <- struct{}{}:
-	default: // Run is due already
-	}
-}
-
-// Run compares the clocks on request, until ctx ends.
-func (c *Clocks) Run(ctx context.Context) {
-	for {
-		select {
-		case <-c.wake:
-			c.compare(ctx)
-		case <-ctx.Done():
-			return
-		}
-	}
-}
+func (c *Clocks) Recheck() { c.job.Wake() }
 
 // Offset says how far a server's clock is off.
 type Offset struct {

@@ -32,7 +32,7 @@ func TestClusterTimeFollowsTheMajority(t *testing.T) {
 			var hours []int
 			began := time.Now()
 			wall := func(i int) time.Time { return time.Now().Add(time.Duration(hours[i]) * time.Hour) }
-			clocks := NewClocks(ClockOptions{ID: record.MustServerID("a"), Emit: func(client.StateChange) {},
+			clocks := NewClocks(ClockOptions{Jobs: idleJobs(), ID: record.MustServerID("a"), Emit: func(client.StateChange) {},
 				Wall: func() time.Time { return wall(0) }, Clock: func() time.Duration { return time.Since(began) },
 				WallOf: func(_ context.Context, id record.ServerID) (time.Time, error) { return wall(int(id[0] - 'a')), nil },
 				Peers: func() (list []Peer) {
@@ -58,7 +58,7 @@ func TestSlowPeerIsNotCalledWrong(t *testing.T) {
 	for _, delay := range []time.Duration{clockWait - time.Millisecond, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			clocks := NewClocks(ClockOptions{ID: record.MustServerID("a"), Wall: time.Now, Clock: func() time.Duration { return time.Since(began) },
+			clocks := NewClocks(ClockOptions{Jobs: idleJobs(), ID: record.MustServerID("a"), Wall: time.Now, Clock: func() time.Duration { return time.Since(began) },
 				Peers: func() []Peer { return []Peer{{ID: record.MustServerID("b"), Linked: true}} },
 				WallOf: func(context.Context, record.ServerID) (time.Time, error) {
 					defer time.Sleep(delay)

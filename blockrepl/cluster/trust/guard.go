@@ -21,9 +21,11 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -40,7 +42,7 @@ const (
 // Directory is the part of the cluster's directory that a Guard uses.
 type Directory interface {
 	Table() *core.Table
-	Changed() <-chan struct{}
+	Watch(wake func())
 	Merged() bool
 	Voters() []record.ServerID
 	Put(...core.Entry) error
@@ -59,6 +61,7 @@ type Options struct {
 	ID          record.ServerID
 	Incarnation record.Incarnation
 	Directory   Directory
+	Jobs        *jobs.Runner
 	Peers       func() []Peer
 	Emit        func(client.StateChange)
 	Wall        func() time.Time // this host's clock, by which TLS goes
@@ -72,9 +75,11 @@ type Options struct {
 
 // Guard decides which certificates a server accepts. It is safe for concurrent use.
 type Guard struct {
-	opt   Options
-	began time.Duration
-	wake  chan struct{} // capacity 1
+	opt     Options
+	began   time.Duration
+	job     *jobs.Job
+	swept   uint64      // Table.TrustChanges at the last sweep; owned by job
+	pending atomic.Bool // an announcement is due
 
 	announcing sync.Mutex // keeps announcements in order
 
@@ -90,9 +95,13 @@ type connection struct {
 	abort func(error)
 }
 
-// New returns a Guard. It closes and announces nothing before Run.
+// New returns a Guard. It closes and announces nothing before its jobs start.
 func New(o Options) *Guard {
-	return &Guard{opt: o, began: o.Clock(), wake: make(chan struct{}, 1), open: map[*connection]bool{}, verdicts: map[record.ServerID]verdict{}}
+	g := &Guard{opt: o, began: o.Clock(), open: map[*connection]bool{}, verdicts: map[record.ServerID]verdict{}}
+	g.job = o.Jobs.Add(jobs.Kind{Name: "enforce revocations", Routine: true}, g.follow)
+	g.job.Wake()
+	o.Directory.Watch(g.job.Wake)
+	return g
 }
 
 // RefusedError means that the cluster no longer accepts a certificate.
@@ -213,25 +222,14 @@ func (g *Guard) sweep() {
 	}
 }
 
-// Run follows the directory until ctx ends.
-func (g *Guard) Run(ctx context.Context) {
-	var swept uint64
-	for pending := false; ; {
-		changed := g.opt.Directory.Changed()
-		if n := g.opt.Directory.Table().TrustChanges(); n != swept {
-			swept = n
-			g.sweep()
-		}
-		if pending && g.opt.Directory.Merged() { // an earlier table may lack the credentials that are replaced
-			pending = false
-			g.announce()
-		}
-		select {
-		case <-changed:
-		case <-g.wake:
-			pending = true
-		case <-ctx.Done():
-			return
-		}
+// follow closes the connections that the directory now refuses, and announces this server's certificate.
+func (g *Guard) follow(context.Context) error {
+	if n := g.opt.Directory.Table().TrustChanges(); n != g.swept {
+		g.swept = n
+		g.sweep()
 	}
+	if g.opt.Directory.Merged() && g.pending.Swap(false) { // an earlier table may lack the credentials that are replaced
+		g.announce()
+	}
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -23,23 +24,20 @@ var a, b = record.MustServerID("a"), record.MustServerID("b")
 // table is the directory of server a, whose peers have the entries in missed.
 type table struct {
 	now     atomic.Pointer[core.Table]
-	changed chan struct{}
+	changed func()
 	missed  []core.Entry
 	linked  time.Time // from when on a majority answers
 }
 
 func (d *table) Table() *core.Table        { return d.now.Load() }
-func (d *table) Changed() <-chan struct{}  { return d.changed }
+func (d *table) Watch(wake func())         { d.changed = wake }
 func (d *table) Merged() bool              { return true }
 func (d *table) Voters() []record.ServerID { return []record.ServerID{a} }
 
 func (d *table) Put(entries ...core.Entry) error {
 	next, _ := d.Table().Merge(entries...)
 	d.now.Store(next)
-	select {
-	case d.changed <- struct{}{}:
-	default:
-	}
+	d.changed()
 	return nil
 }
 
@@ -54,6 +52,8 @@ func (d *table) Refresh(context.Context, []core.Key, ...string) error {
 	return d.Put(d.missed...)
 }
 
+func idleJobs() *jobs.Runner { return jobs.New(slog.New(slog.DiscardHandler)) }
+
 // newGuard returns the guard of server a. It has a linked peer for each of skews, whose clock is that far ahead.
 func newGuard(t *testing.T, skews ...time.Duration) (*Guard, *table) {
 	var peers []Peer
@@ -63,13 +63,15 @@ func newGuard(t *testing.T, skews ...time.Duration) (*Guard, *table) {
 		peers, ahead[id] = append(peers, Peer{ID: id, Linked: true}), skew
 	}
 	wallOf := func(_ context.Context, id record.ServerID) (time.Time, error) { return time.Now().Add(ahead[id]), nil }
-	d, began := &table{changed: make(chan struct{}, 1)}, time.Now()
+	d, began := new(table), time.Now()
+	runner := idleJobs()
+	t.Cleanup(runner.Stop)
 	d.now.Store(new(core.Table))
 	uptime := func() time.Duration { return time.Since(began) }
-	clocks := NewClocks(ClockOptions{ID: a, Peers: func() []Peer { return peers }, Wall: time.Now, WallOf: wallOf, Clock: uptime})
-	g := New(Options{ID: a, Directory: d, Peers: func() []Peer { return peers }, Emit: func(client.StateChange) {}, Wall: time.Now, Clocks: clocks,
+	clocks := NewClocks(ClockOptions{ID: a, Jobs: runner, Peers: func() []Peer { return peers }, Wall: time.Now, WallOf: wallOf, Clock: uptime})
+	g := New(Options{ID: a, Directory: d, Jobs: runner, Peers: func() []Peer { return peers }, Emit: func(client.StateChange) {}, Wall: time.Now, Clocks: clocks,
 		Clock: uptime, Logger: slog.New(slog.DiscardHandler)})
-	go g.Run(t.Context())
+	runner.Start()
 	return g, d
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -38,10 +39,11 @@ type Options struct {
 
 // API is the http.Handler of a server's admin API. It is safe for concurrent use.
 type API struct {
-	server *server.Server
-	refill *refill.Service
-	opt    Options
-	mux    *http.ServeMux
+	server   *server.Server
+	refill   *refill.Service
+	balancer *balance.Keeper
+	opt      Options
+	mux      *http.ServeMux
 	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a
 	// damaged block costs pebble about 50 ms.
 	epochs sync.Map // quarantine → string
@@ -56,6 +58,7 @@ func New(s *server.Server, o Options) *API {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	d := &API{server: s, refill: refill.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
+	d.balancer = d.newBalancer()
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
 		_, report := d.report(r.Context())
@@ -63,6 +66,9 @@ func New(s *server.Server, o Options) *API {
 	})
 	d.mux.HandleFunc("GET /v1/events", func(w http.ResponseWriter, _ *http.Request) { answer(w, s.Events()) })
 	d.mux.HandleFunc("GET /v1/events/log", d.eventLog)
+	d.mux.HandleFunc("GET /v1/jobs", func(w http.ResponseWriter, r *http.Request) {
+		answer(w, s.Jobs(r.Context(), r.URL.Query().Has("all"), r.URL.Query().Has(relay.Passed)))
+	})
 	metrics := sync.OnceValue(d.metrics)
 	d.mux.HandleFunc("GET /metrics", func(w http.ResponseWriter, r *http.Request) { metrics().ServeHTTP(w, r) })
 

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 const (

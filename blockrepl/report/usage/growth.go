@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -52,19 +52,13 @@ type stored struct {
 	Disks   map[string]series `json:"disks"`
 }
 
-// Run samples the disks until ctx ends. The samples are only advice, so a file that cannot be read or written costs a
-// line in the log.
-func (m *Meter) Run(ctx context.Context) {
+// FollowGrowth adds the job that samples the disks. The samples are only advice, so a file that cannot be read or
+// written costs a line in the log.
+func (m *Meter) FollowGrowth() {
 	if err := m.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		m.Logger.Warn("the growth of the disks is measured anew", "err", err)
 	}
-	for failed := false; clock.Sleep(ctx, sampleEvery); {
-		err := m.sample(ctx)
-		if err != nil && !failed {
-			m.Logger.Warn("the growth of the disks cannot be saved", "err", err)
-		}
-		failed = err != nil
-	}
+	m.Jobs.Add(jobs.Kind{Name: "sample growth", Routine: true, Every: sampleEvery, Warn: "the growth of the disks cannot be saved"}, m.sample)
 }
 
 func (m *Meter) sample(ctx context.Context) error {

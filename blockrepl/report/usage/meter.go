@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/report/capacity"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -40,8 +41,6 @@ type Server interface {
 	Copies() []Copy
 	// Measure examines one of Disks, or the journal's.
 	Measure(client.DiskStatus) (Reading, error)
-	// Go runs f in a goroutine, unless the server is stopping.
-	Go(f func(context.Context)) bool
 }
 
 // Copy is a volume that runs on the server. Disk is "" for a witness, and for an image that lies on none of the disks.
@@ -61,6 +60,7 @@ type Reading struct {
 
 // Options configures a Meter.
 type Options struct {
+	Jobs       *jobs.Runner
 	Server     Server
 	Data       string // the data directory
 	JournalDir string
@@ -91,7 +91,7 @@ type gauge struct {
 	running chan struct{} // closed at its end; nil if there is none
 }
 
-// New returns a Meter. Run makes it follow the disks' growth.
+// New returns a Meter. FollowGrowth makes it follow the disks' growth.
 func New(o Options) *Meter { return &Meter{Options: o, samples: map[string]series{}} }
 
 // Disks returns the figures of all disks. The journal counts toward the disk whose file system it shares, or else has
@@ -203,7 +203,7 @@ func (m *Meter) start(disks []client.DiskStatus) (gauges []*gauge, pending []cha
 // itself. A disk that hangs must not keep the server from stopping.
 func (m *Meter) goRead(g *gauge, d client.DiskStatus) bool {
 	if d.State == client.DiskJournal {
-		return m.Server.Go(func(context.Context) { m.read(g, d) })
+		return m.Jobs.Go(func(context.Context) { m.read(g, d) })
 	}
 	go m.read(g, d)
 	return true

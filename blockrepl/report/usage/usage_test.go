@@ -1,16 +1,15 @@
 package usage
 
 import (
-	"context"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
@@ -42,14 +41,9 @@ func (h *host) Measure(d client.DiskStatus) (Reading, error) {
 	return r, nil
 }
 
-func (h *host) Go(f func(context.Context)) bool {
-	go f(context.Background())
-	return true
-}
-
 func (h *host) meter(dir string) *Meter {
 	began := time.Now()
-	return New(Options{Server: h, Data: dir, JournalDir: "/data", Files: unsynced{}, Logger: slog.New(slog.DiscardHandler), Clock: func() time.Duration { return time.Since(began) }})
+	return New(Options{Server: h, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Data: dir, JournalDir: "/data", Files: unsynced{}, Logger: slog.New(slog.DiscardHandler), Clock: func() time.Duration { return time.Since(began) }})
 }
 
 // unsynced spares the host's disk hundreds of fsyncs.
@@ -67,17 +61,15 @@ func (u unsynced) Create(path string) (datadir.File, error) {
 // run starts a server for some samples, each after a growth of step, and returns the growth that it then reports.
 func (h *host) run(t *testing.T, dir string, samples int, step int64) int64 {
 	m := h.meter(dir)
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer cancel()
-	running.Go(func() { m.Run(ctx) })
+	m.FollowGrowth()
+	m.Jobs.Start()
+	defer m.Jobs.Stop()
 	for synctest.Wait(); samples > 0; samples-- {
 		h.used.Add(step)
 		time.Sleep(sampleEvery)
 		synctest.Wait()
 	}
-	return m.Disks(ctx)[0].GrowthBytes
+	return m.Disks(t.Context())[0].GrowthBytes
 }
 
 func TestJournalCountsTowardTheDiskThatItShares(t *testing.T) {

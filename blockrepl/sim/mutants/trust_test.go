@@ -34,7 +34,7 @@ var certificates = area{"blockrepl", []mutation{
 		{"agreedTime(r.own, slices.Collect(maps.Values(r.others)), skewMax)", "agreedTime(r.own, slices.Collect(maps.Values(r.others))[:0], skewMax)"},
 	}},
 	{"N7: leave open what a revoked certificate has opened", test(openConnections), edits{
-		{"TrustChanges(); n != swept {", "TrustChanges(); n != swept && false {"},
+		{"TrustChanges(); n != g.swept {", "TrustChanges(); n != g.swept && false {"},
 	}},
 	{"N7: admit at a start without asking", test("TestStartedServerAsksBeforeItAdmits"), edits{
 		{"c != nil && left > 0 {", "c != nil && left > 0 && false {"},

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/blockrepl/blockrepl/internal/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 )
 
 // Comes from: failed store calls. Does: retries transient errors with backoff, honoring Retry-After. Goes to:

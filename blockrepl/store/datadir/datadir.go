@@ -103,7 +103,7 @@ func (d *Dir) unlock() (err error) {
 	return err
 }
 
-// Close releases the directory. HighWater.Run must have returned.
+// Close releases the directory. No HighWater.Write may be running.
 func (d *Dir) Close() error {
 	err := d.HighWater.close()
 	if err != nil {

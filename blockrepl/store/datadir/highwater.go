@@ -3,7 +3,6 @@ package datadir
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -47,8 +46,8 @@ const (
 	highWaterSlot  = 64 << 10
 	highWaterHead  = 16
 	highWaterSize  = 64
-	// highWaterEvery is the minimum interval between writes of the file.
-	highWaterEvery = 200 * time.Millisecond
+	// HighWaterEvery is the minimum interval between writes of the file.
+	HighWaterEvery = 200 * time.Millisecond
 )
 
 // VolumesMax bounds the volumes of one server: the high-water file has space for them. More are
@@ -75,13 +74,13 @@ type HighWaterFile struct {
 	uses  uint64
 	dirty bool
 	gen   uint64
-	wake  chan struct{} // capacity 1
+	wake  func() // see Watch
 }
 
 // openHighWater reads the high-water marks or makes the file.
 func openHighWater(o *Options) (*HighWaterFile, error) {
 	path := filepath.Join(o.Dir, "marks")
-	m := &HighWaterFile{log: o.Logger, byVol: map[record.VolumeID]HighWaterMark{}, used: map[record.VolumeID]uint64{}, wake: make(chan struct{}, 1)}
+	m := &HighWaterFile{log: o.Logger, byVol: map[record.VolumeID]HighWaterMark{}, used: map[record.VolumeID]uint64{}, wake: func() {}}
 	f, err := o.Files.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, m.create(o, path)
@@ -119,7 +118,7 @@ func (m *HighWaterFile) create(o *Options, path string) error {
 		return fmt.Errorf("create marks: %w", err)
 	}
 	m.file = f
-	if err := m.write(); err != nil {
+	if err := m.Write(); err != nil {
 		f.Close()
 		return err
 	}
@@ -153,69 +152,43 @@ func (m *HighWaterFile) Set(v record.VolumeID, k HighWaterMark, lower bool) {
 	if k.Following == old.Following && k.Durable.Seq < old.Durable.Seq && !lower {
 		k.Durable = old.Durable
 	}
-	changed := old != k
-	if changed {
+	if old != k {
 		m.byVol[v] = k
-		m.dirty = true
+		m.touchLocked()
 	}
 	m.mu.Unlock()
-	if changed {
-		m.notify()
-	}
 }
 
 // Drop forgets a high-water mark.
 func (m *HighWaterFile) Drop(v record.VolumeID) {
 	m.mu.Lock()
-	_, had := m.byVol[v]
+	defer m.mu.Unlock()
+	if _, had := m.byVol[v]; had {
+		m.touchLocked()
+	}
 	delete(m.byVol, v)
 	delete(m.used, v)
-	m.dirty = m.dirty || had
-	m.mu.Unlock()
-	if had {
-		m.notify()
+}
+
+func (m *HighWaterFile) touchLocked() {
+	if !m.dirty {
+		m.dirty = true
+		m.wake()
 	}
 }
 
-func (m *HighWaterFile) notify() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
+// Watch has wake called whenever the marks need a Write. It must not block.
+func (m *HighWaterFile) Watch(wake func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.wake = wake
+	if m.dirty {
+		wake()
 	}
 }
 
-// Run writes the file when something changed, at most every highWaterEvery, and once
-// more when ctx ends.
-func (m *HighWaterFile) Run(ctx context.Context) {
-	failing := false
-	note := func(err error) {
-		if err != nil && !failing {
-			m.log.Warn("marks not written", "err", err)
-		}
-		failing = err != nil
-		if failing {
-			m.notify() // retry after highWaterEvery
-		}
-	}
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			note(m.write())
-			return
-		case <-m.wake:
-		}
-		note(m.write())
-		timer.Reset(highWaterEvery)
-		select {
-		case <-ctx.Done():
-		case <-timer.C:
-		}
-	}
-}
-
-func (m *HighWaterFile) write() error {
+// Write stores the marks if they have changed. Calls must not overlap, and a failed one must be repeated.
+func (m *HighWaterFile) Write() error {
 	m.mu.Lock()
 	if !m.dirty && m.gen > 0 {
 		m.mu.Unlock()

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
@@ -35,6 +37,7 @@ const (
 // Copy is a volume on this server, as the Keeper sees it. Its methods may be called after the volume was removed.
 type Copy interface {
 	ID() record.VolumeID
+	Name() string
 	Handle() string
 	// Health does not block. It fails the volume if the disk of its image has been given up.
 	Health() Health
@@ -55,19 +58,13 @@ type Survey struct {
 	Need      placement.Request
 }
 
-// Server is the server whose copies a Keeper keeps.
-type Server interface {
-	Copies() []Copy
-	// Tend looks after the images that the server no longer uses. Calls do not overlap.
-	Tend(ctx context.Context)
-}
-
 // Keeper brings back the copies of disks that have failed.
 type Keeper struct {
-	set     *Set
-	server  Server
-	book    *book.Book
-	tending atomic.Bool // Server.Tend is running
+	set      *Set
+	copies   func() []Copy // of the server
+	book     *book.Book
+	look     *jobs.Job // finds the copies that are due
+	lookedAt time.Time // owned by look
 
 	mu       sync.Mutex          // guards troubles and their fields
 	troubles map[string]*trouble // by handle
@@ -77,82 +74,62 @@ type Keeper struct {
 type trouble struct {
 	down, well time.Duration // how long it has been out of service in total, and in service since
 	tries      int           // to open it again
-	pause      time.Duration // until the next attempt
-	busy       bool          // an attempt is under way
-	state      State         // of its disk at the last attempt
 	obstacle   error         // to a rebuild
 }
 
-// NewKeeper returns a Keeper that does nothing before Run.
-func NewKeeper(set *Set, b *book.Book, server Server) *Keeper {
-	return &Keeper{set: set, server: server, book: b, troubles: map[string]*trouble{}}
+// NewKeeper returns a Keeper, and adds its jobs.
+func NewKeeper(set *Set, b *book.Book, runner *jobs.Runner, copies func() []Copy) *Keeper {
+	k := &Keeper{set: set, copies: copies, book: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
+	every := set.o.PeerTimeout / 4
+	k.look = runner.Queue(jobs.Kind{Name: "watch copies", Routine: true, Every: every}, jobs.Kind{Name: "recover copy", Gap: every}, k.due)
+	set.keeper.Store(k.look)
+	runner.Add(jobs.Kind{Name: "delete images", Routine: true, Every: sweepTimeouts * set.o.PeerTimeout}, func(context.Context) error {
+		set.Sweep()
+		return nil
+	}).Wake()
+	return k
 }
 
-// Run keeps the copies until ctx ends. Each failed copy has at most one goroutine.
-func (k *Keeper) Run(ctx context.Context) {
-	var attempts sync.WaitGroup
-	defer attempts.Wait()
-	every := k.set.o.PeerTimeout / 4
-	k.set.Sweep()
-	for round, last := 1, time.Now(); ; round++ {
-		wait := every
-		if !k.set.Several() && len(k.troubles) == 0 {
-			wait = retryTimeouts * k.set.o.PeerTimeout
+// due returns the failed copies. A change in the state of a copy's disk cuts the pause before its next attempt short.
+func (k *Keeper) due() (due []jobs.Due) {
+	passed := min(time.Since(k.lookedAt), k.set.o.PeerTimeout/4)
+	k.lookedAt = time.Now()
+	present := map[string]bool{}
+	for _, c := range k.copies() {
+		present[c.Handle()] = true
+		if k.count(c, passed) {
+			due = append(due, jobs.Due{Key: c.Handle(), Volume: c.Name(), Cause: stateOf(k.set.Locate(c.Handle())),
+				Step: func(ctx context.Context, j *jobs.Job) error { return k.attempt(ctx, j, c) }})
 		}
-		if !sleep(ctx, wait, k.set.news) {
-			return
-		}
-		passed := min(time.Since(last), every)
-		last = time.Now()
-		copies := map[string]Copy{}
-		for _, c := range k.server.Copies() {
-			copies[c.Handle()] = c
-			if k.due(c, passed) {
-				attempts.Go(func() { k.attempt(ctx, c) })
-			}
-		}
-		k.forget(copies)
-		if (round%4 == 0 || wait > every) && k.tending.CompareAndSwap(false, true) {
-			attempts.Go(func() { // it waits for peers
-				defer k.tending.Store(false)
-				k.server.Tend(ctx)
-			})
-		}
-		if round%(4*sweepTimeouts) == 0 {
-			k.set.Sweep()
-		}
-	}
-}
-
-// due counts the time that has passed for a copy, and reports whether an attempt should begin.
-func (k *Keeper) due(c Copy, passed time.Duration) bool {
-	h := c.Health()
-	var state State
-	var linked bool
-	if h.Failed {
-		state, linked = stateOf(k.set.Locate(c.Handle())), k.set.Linked(c.Handle())
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	t := k.troubles[c.Handle()]
-	switch {
+	maps.DeleteFunc(k.troubles, func(handle string, t *trouble) bool {
+		return !present[handle] || t.well > wellTimeouts*k.set.o.PeerTimeout
+	})
+	if !k.set.Several() && len(k.troubles) == 0 {
+		k.look.Pause(retryTimeouts * k.set.o.PeerTimeout)
+	}
+	return due
+}
+
+// count adds the time that has passed to a copy's history, and reports whether the copy needs an attempt.
+func (k *Keeper) count(c Copy, passed time.Duration) bool {
+	failed := c.Health().Failed
+	linked := failed && k.set.Linked(c.Handle())
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch t := k.troubles[c.Handle()]; {
 	case t == nil && !linked: // later the operator may replace the link by an empty file
 		return false
 	case t == nil:
-		t = &trouble{}
-		k.troubles[c.Handle()] = t
-	case !h.Failed:
+		k.troubles[c.Handle()] = &trouble{}
+	case !failed:
 		t.well += passed
-		return false
 	default:
-		t.down, t.pause = t.down+passed, t.pause-passed
+		t.down, t.well = t.down+passed, 0
 	}
-	t.well = 0
-	if t.busy || t.pause > 0 && !h.Open && state == t.state {
-		return false
-	}
-	t.busy, t.state = true, state
-	return true
+	return failed
 }
 
 func stateOf(at Location) State {
@@ -163,16 +140,6 @@ func stateOf(at Location) State {
 		return Failed
 	}
 	return OK
-}
-
-func (k *Keeper) forget(copies map[string]Copy) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for handle, t := range k.troubles {
-		if !t.busy && (copies[handle] == nil || t.well > wellTimeouts*k.set.o.PeerTimeout) {
-			delete(k.troubles, handle)
-		}
-	}
 }
 
 func (k *Keeper) update(handle string, change func(*trouble)) (now trouble) {
@@ -186,32 +153,32 @@ func (k *Keeper) update(handle string, change func(*trouble)) (now trouble) {
 }
 
 // attempt takes the next step for a failed copy.
-func (k *Keeper) attempt(ctx context.Context, c Copy) {
-	handle, pause := c.Handle(), time.Duration(0)
-	defer func() { k.update(handle, func(t *trouble) { t.busy, t.pause = false, pause }) }()
+func (k *Keeper) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
+	handle, retry := c.Handle(), backoff.Between(k.set.o.PeerTimeout/4, retryTimeouts*k.set.o.PeerTimeout)
 	t, at := k.update(handle, func(*trouble) {}), k.set.Locate(handle)
 	if c.Health().Open {
 		c.Close()
-		pause = k.backoff(t.tries)
-		return
+		j.Pause(retry.After(t.tries + 1))
+		return at.Err
 	}
 	if at.Err != nil || t.tries >= triesMax && at.Disk != Data {
-		var err error
-		if pause, err = k.rebuild(ctx, c, at, t.down); err == nil {
-			return
+		pause, err := k.rebuild(ctx, c, at, t.down)
+		if err == nil {
+			return nil
 		}
 		k.update(handle, func(t *trouble) { t.obstacle = err })
+		if at.Err != nil {
+			k.update(handle, func(t *trouble) { t.tries = 0 }) // the disk explains its failures
+			j.Pause(pause)
+			return fmt.Errorf("%w; %w", at.Err, err)
+		}
 	}
-	if at.Err == nil {
-		_ = c.Reopen(ctx, "") // the volume reports it
-		pause = k.backoff(k.update(handle, func(t *trouble) { t.tries++ }).tries)
-	} else {
-		k.update(handle, func(t *trouble) { t.tries = 0 }) // the disk explains its failures
+	err := c.Reopen(ctx, "")
+	t = k.update(handle, func(t *trouble) { t.tries++ })
+	if err != nil {
+		j.Pause(retry.After(t.tries + 1))
 	}
-}
-
-func (k *Keeper) backoff(tries int) time.Duration {
-	return min(k.set.o.PeerTimeout/4<<min(tries, 8), retryTimeouts*k.set.o.PeerTimeout)
+	return err
 }
 
 // wait returns how much longer a copy waits for its disk, or false if it waits indefinitely.

@@ -113,7 +113,7 @@ func (s *Set) note(ctx context.Context, d *disk, f finding) {
 		s.o.Changed(now)
 	}
 	if was.State != f.State {
-		signal(s.news)
+		s.wakeKeeper()
 		s.requestSweep(d)
 	}
 }

@@ -10,8 +10,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
@@ -43,7 +45,7 @@ type Set struct {
 	o        Options
 	dir      string // of the handles
 	watchers sync.WaitGroup
-	news     chan struct{} // wakes the Keeper
+	keeper   atomic.Pointer[jobs.Job] // of the Keeper; nil before there is one
 
 	// changing is held while links or DATA/disks change, and never across a call to a disk.
 	changing sync.Mutex
@@ -98,7 +100,13 @@ func Open(o Options, list []Config) (*Set, error) {
 }
 
 func newSet(o Options) *Set {
-	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), news: make(chan struct{}, 1)}
+	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, ""))}
+}
+
+func (s *Set) wakeKeeper() {
+	if look := s.keeper.Load(); look != nil {
+		look.Wake()
+	}
 }
 
 // recall applies an entry of DATA/disks at the start. A disk stays in use for as long as it holds images.
@@ -301,7 +309,7 @@ func (s *Set) SetDraining(name string, on bool) error {
 	if err != nil {
 		set(was)
 	}
-	signal(s.news)
+	s.wakeKeeper()
 	return err
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the rounds of disks.Keeper. Does: has each image judged, and offers its bytes to the copies that have lost
+// Comes from: a job of the server. Does: has each image judged, and offers its bytes to the copies that have lost
 // blocks. Goes to: package scrub on those copies; the deletion of old images; the status.
 
 const (

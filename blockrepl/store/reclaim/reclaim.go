@@ -1,7 +1,6 @@
 package reclaim
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"time"
@@ -78,20 +77,6 @@ func (r *Reclaimer) Disk() Disk {
 	defer r.mu.Unlock()
 	d.Free += r.credit.beyond(d.Free, time.Now())
 	return d
-}
-
-// Run keeps space free until ctx ends.
-func (r *Reclaimer) Run(ctx context.Context) {
-	t := time.NewTimer(every)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-			t.Reset(r.Check())
-		}
-	}
 }
 
 // Check looks at the disk once, frees what is due, and returns the time until the next look. It has one caller.

@@ -23,7 +23,7 @@ func TestLowDiskIsAskedForWhatItHasSetAside(t *testing.T) {
 		want := func(when string, checks int, calls int64) {
 			t.Helper()
 			for range checks {
-				w.check()
+				w.Check()
 				synctest.Wait()
 			}
 			if got := asked.Swap(0); got != calls || d.reported[len(d.reported)-1].Disk.Short() {

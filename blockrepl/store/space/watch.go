@@ -1,7 +1,6 @@
 package space
 
 import (
-	"context"
 	"log/slog"
 	"math"
 	"path/filepath"
@@ -52,28 +51,14 @@ type Watch struct {
 
 	mu       sync.Mutex // guards accounts and their mutable fields
 	accounts []*Account
-	checks   int // checks so far; only Run changes it, under mu
+	checks   int // checks so far; only Check changes it, under mu
 	// imageNeed is the reserve for the images that share the journal's file system, as of the last check.
 	imageNeed atomic.Int64
 	total     atomic.Int64 // the size of that file system
 }
 
-// Run checks the space periodically until ctx ends.
-func (w *Watch) Run(ctx context.Context) {
-	t := time.NewTicker(Every)
-	defer t.Stop()
-	for {
-		w.check() // at once: shares computed during startup did not count all volumes
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
-	}
-}
-
-// check notifies the volumes whose available space has changed.
-func (w *Watch) check() {
+// Check notifies the volumes whose available space has changed. The server calls it at intervals of Every.
+func (w *Watch) Check() {
 	w.mu.Lock()
 	accounts := slices.Clone(w.accounts)
 	w.checks++

@@ -56,11 +56,11 @@ func TestImagesShareAFileSystemsFreeSpace(t *testing.T) {
 	thin := func() *disk { return &disk{still: image.SpaceNeed{Left: 1 << 40}} }
 	one := thin()
 	w, _ := watched(&free, one)
-	w.check()
+	w.Check()
 	all := []*disk{thin(), thin(), thin()}
 	w, accounts := watched(&free, all...)
-	w.check() // before that not all are known
-	w.check()
+	w.Check() // before that not all are known
+	w.Check()
 	var promised int64
 	for _, d := range all {
 		promised += d.reported[len(d.reported)-1].Image.Bytes
@@ -72,7 +72,7 @@ func TestImagesShareAFileSystemsFreeSpace(t *testing.T) {
 	for _, r := range accounts[1:] {
 		r.Close()
 	}
-	w.check()
+	w.Check()
 	if got := all[0].reported[len(all[0].reported)-1].Image.Bytes; got != alone {
 		t.Errorf("the last one left may take %d MiB, want %d", got/mib, alone/mib)
 	}
@@ -83,12 +83,12 @@ func TestAllocatedImageNeedsNoSpace(t *testing.T) {
 	free := int64(20 * mib)
 	d := &disk{}
 	w, _ := watched(&free, d)
-	w.check()
+	w.Check()
 	if s := d.reported[0]; s.Image.Bytes != boundless || s.Free != free || !d.keeps {
 		t.Errorf("with 20 MiB free it may take %d bytes, %d of records; it keeps its blocks: %v", s.Image.Bytes, s.Free, d.keeps)
 	}
 	free = 900 * mib
-	w.check()
+	w.Check()
 	if d.keeps {
 		t.Error("it keeps its blocks where there is space")
 	}
@@ -99,7 +99,7 @@ func TestWriteWithoutSpaceIsReportedAtOnceAndRetried(t *testing.T) {
 	free := int64(900 * mib)
 	d := &disk{still: image.SpaceNeed{Left: 1 << 40}}
 	w, accounts := watched(&free, d)
-	w.check()
+	w.Check()
 	tries := 0
 	err := accounts[0].Await(t.Context(), func() error {
 		if tries++; tries < 3 {
@@ -114,10 +114,10 @@ func TestWriteWithoutSpaceIsReportedAtOnceAndRetried(t *testing.T) {
 		t.Errorf("%v; full: %v, people read %v", err, accounts[0].Full(InImage), d.lines)
 	}
 	reported := len(d.reported)
-	if w.check(); len(d.reported) != reported+1 || d.reported[reported].Free == 1 {
+	if w.Check(); len(d.reported) != reported+1 || d.reported[reported].Free == 1 {
 		t.Error("the next look reports nothing, though it found space")
 	}
-	if w.check(); len(d.reported) != reported+1 {
+	if w.Check(); len(d.reported) != reported+1 {
 		t.Error("an unchanged state is reported again")
 	}
 }
@@ -128,7 +128,7 @@ func TestDiskThatRefusesWritesIsFull(t *testing.T) {
 	d := &disk{still: image.SpaceNeed{Left: 1 << 40}}
 	w, accounts := watched(&free, d)
 	full := func() bool {
-		w.check()
+		w.Check()
 		return d.reported[len(d.reported)-1].Disk.Short()
 	}
 	for range 2 * retryChecks {
@@ -142,7 +142,7 @@ func TestDiskThatRefusesWritesIsFull(t *testing.T) {
 	}
 	accounts[0].Missing(InImage, image.ErrNoSpace)
 	for range retryChecks {
-		w.check()
+		w.Check()
 	}
 	if full() {
 		t.Error("the disk is still full although the write was given up")
@@ -179,7 +179,7 @@ func TestSmallChangeOfAmpleSpaceWakesOnlyWriters(t *testing.T) {
 	}{{900 * mib, 1, 1}, {890 * mib, 1, 2}, {700 * mib, 2, 3}, {40 * mib, 3, 4}, {38 * mib, 4, 5}} {
 		free = step.free
 		busy.applied++
-		if w.check(); len(idle.reported) != step.idle || len(busy.reported) != step.busy {
+		if w.Check(); len(idle.reported) != step.idle || len(busy.reported) != step.busy {
 			t.Errorf("%d MiB free: the idle one was reported %d times and the busy one %d times, want %d and %d", free/mib, len(idle.reported), len(busy.reported), step.idle, step.busy)
 		}
 	}

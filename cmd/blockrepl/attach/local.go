@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/internal/backoff"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 )

@@ -19,6 +19,7 @@ func tree() []*cli.Command {
 
 		statusCommand(),
 		eventsCommand(),
+		jobsCommand(),
 
 		noun("volume", "create, change, repair and remove volumes", volumeHelp,
 			volumeCreateCommand(),

@@ -177,11 +177,11 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	}
 	d.notify(systemd.SdNotifyReady)
 	reloading, endReloads := context.WithCancel(ctx)
-	d.reloads.keeper = newKeeper(d.cfg, d.server, d.api, d.log)
-	d.wg.Go(func() { d.reloads.keeper.Run(reloading) })
-	d.wg.Go(func() { d.reloads.keys.watch(reloading, d.server.Emit) })
+	d.reloads.setBalance = d.api.SetBalance
+	d.api.SetBalance(d.cfg.Balance == config.BalanceAuto)
+	d.reloads.keys.watch(d.server.Host().Jobs, d.server.Emit)
 	if outside != nil {
-		d.wg.Go(func() { outside.Run(reloading) })
+		outside.Start(d.server.Host().Jobs)
 	}
 	d.reloads.start(reloading, d.hups)
 	handover := false

@@ -6,7 +6,7 @@
 //	reload*.go            applying a new configuration on SIGHUP
 //	remote.go             authorizing commands from other hosts
 //	invitations*.go       the server side of invite and join
-//	balance.go, heap.go   automatic balancing; the Go memory limit and huge pages
+//	heap.go               the Go memory limit and huge pages
 //
 // Run starts one goroutine per listener, and one each for reloads, balancing and the memory limit. All
 // exit before it returns, except a reload that is blocked reading a file.

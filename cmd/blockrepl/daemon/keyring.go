@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
@@ -52,7 +53,7 @@ type keyring struct {
 	log               *slog.Logger
 	links             *cert.Rotating // nil: peers speak plain TCP
 	active            atomic.Pointer[keys]
-	changed           chan struct{} // wakes watch; capacity 1
+	watcher           atomic.Pointer[jobs.Job] // nil before watch
 	connected         tlsClients
 
 	mu         sync.Mutex // one change at a time, until it is on disk and in use; no reader takes it
@@ -64,7 +65,7 @@ type keyring struct {
 }
 
 func newKeyring(cfg *config.Config, k keys, log *slog.Logger) *keyring {
-	r := &keyring{cluster: cfg.Cluster, id: cfg.ID, data: cfg.Data, log: log, configured: k, changed: make(chan struct{}, 1)}
+	r := &keyring{cluster: cfg.Cluster, id: cfg.ID, data: cfg.Data, log: log, configured: k}
 	if k.peers != nil {
 		r.links = cert.NewRotating(k.peers, cfg.Cluster)
 	}
@@ -133,9 +134,8 @@ func (r *keyring) useLocked() {
 		r.guard.Use(k.peers.Chain[0], k.peers.Renewed)
 	}
 	r.active.Store(k)
-	select {
-	case r.changed <- struct{}{}:
-	default: // watch is due already
+	if j := r.watcher.Load(); j != nil {
+		j.Wake()
 	}
 }
 
@@ -182,10 +182,10 @@ func (r *keyring) opened(ctx context.Context, c *nbd.Client) {
 	r.connected.track(ctx, c, r.now().clients)
 }
 
-// watch emits an event when a certificate nears its end or passes it, and daily from then on. It returns when ctx ends.
-func (r *keyring) watch(ctx context.Context, emit func(client.StateChange)) {
+// watch adds the job that emits an event when a certificate nears its end or passes it, and daily from then on.
+func (r *keyring) watch(runner *jobs.Runner, emit func(client.StateChange)) {
 	var told map[string]time.Time // when each present note was last emitted
-	for {
+	r.watcher.Store(runner.Add(jobs.Kind{Name: "watch certificates", Routine: true}, func(context.Context) error {
 		list, now, before := r.certificates(), time.Now(), told
 		told = map[string]time.Time{}
 		for _, n := range client.CertificateNotes([]client.ServerStatus{{Server: r.id, Certificates: list}}) {
@@ -201,13 +201,10 @@ func (r *keyring) watch(ctx context.Context, emit func(client.StateChange)) {
 				wait = min(wait, c.Ends.Sub(now)+time.Millisecond)
 			}
 		}
-		select {
-		case <-time.After(wait):
-		case <-r.changed:
-		case <-ctx.Done():
-			return
-		}
-	}
+		r.watcher.Load().Pause(wait)
+		return nil
+	}))
+	r.watcher.Load().Wake()
 }
 
 func endEvent(n *client.CertificateNote) client.StateChange {

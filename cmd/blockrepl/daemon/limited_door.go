@@ -43,7 +43,7 @@ func (d *process) becomeLimited(o *server.Options) *limited.Cluster {
 }
 
 // ownPaths lists the requests that concern only the door itself.
-var ownPaths = []string{"/v1/status", "/v1/events", "/v1/events/log", "/v1/moves", "/metrics", configPath, restartPath, client.ReconnectPath, requestPath, installPath}
+var ownPaths = []string{"/v1/status", "/v1/events", "/v1/events/log", "/v1/moves", "/v1/jobs", "/metrics", configPath, restartPath, client.ReconnectPath, requestPath, installPath}
 
 // limitedCommands answers with the status of the door's volumes, and explains why it gives no commands.
 func (d *process) limitedCommands(next http.Handler) http.Handler {

@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
@@ -39,12 +38,12 @@ type reloader struct {
 	limited   bool // this is a limited door, which must not add the configured servers as peers
 	keys      *keyring
 	// Set before start.
-	server *server.Server
-	api    *admin.API
-	hook   *hook.Runner
-	keeper *balance.Keeper
-	open   *listeners
-	serve  func(listener) // starts accepting on a new listener
+	server     *server.Server
+	api        *admin.API
+	hook       *hook.Runner
+	setBalance func(on bool)
+	open       *listeners
+	serve      func(listener) // starts accepting on a new listener
 
 	invited invitations
 	cfg     atomic.Pointer[config.Config] // settings that need a restart keep their initial values; only the goroutine writes it
@@ -201,7 +200,7 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		now.Overcommit = next.Overcommit
 	}
 	if next.Balance != now.Balance {
-		r.keeper.Set(next.Balance == config.BalanceAuto)
+		r.setBalance(next.Balance == config.BalanceAuto)
 		changed = append(changed, "balance")
 		now.Balance = next.Balance
 	}

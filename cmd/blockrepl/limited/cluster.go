@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
@@ -59,6 +59,8 @@ type Options struct {
 type Cluster struct {
 	o       Options
 	started time.Time
+	greeter *jobs.Job
+	saved   []byte // the content of serversFile; owned by greeter
 
 	mu      sync.Mutex // never held while blocking
 	learned Addresses
@@ -90,33 +92,26 @@ func (c *Cluster) servers() Addresses {
 	return all
 }
 
-// Run greets all servers until ctx ends. They list this door meanwhile, and it learns of new ones.
-func (c *Cluster) Run(ctx context.Context) {
-	var saved []byte
-	for reached := true; ; {
-		named, err := c.greet(ctx)
-		if err != nil && reached && ctx.Err() == nil {
-			c.o.Logger.Warn("no server answers this door", "err", err)
-		}
-		reached = err == nil
-		c.mu.Lock()
-		c.current = reached
-		if reached {
-			c.learned = maps.Clone(named)
-		}
-		c.mu.Unlock()
-		if reached {
-			if text, _ := json.Marshal(named); !slices.Equal(text, saved) { // ids and strings only
-				saved = text
-				if atomicfile.Write(atomicfile.Host{}, filepath.Join(c.o.Data, serversFile), text) != nil {
-					saved = nil // try again after the next greeting
-				}
-			}
-		}
-		if !clock.Sleep(ctx, greetingInterval(len(c.servers()))) {
-			return
-		}
+// Start adds the job that greets all servers. They list this door meanwhile, and it learns of new ones.
+func (c *Cluster) Start(runner *jobs.Runner) {
+	c.greeter = runner.Add(jobs.Kind{Name: "greet servers", Routine: true, Warn: "no server answers this door"}, c.learn)
+	c.greeter.Wake()
+}
+
+func (c *Cluster) learn(ctx context.Context) error {
+	named, err := c.greet(ctx)
+	c.mu.Lock()
+	c.current = err == nil
+	if c.current {
+		c.learned = maps.Clone(named)
 	}
+	c.mu.Unlock()
+	c.greeter.Pause(greetingInterval(len(c.servers())))
+	text, _ := json.Marshal(named) // ids and strings only
+	if err == nil && !slices.Equal(text, c.saved) && atomicfile.Write(atomicfile.Host{}, filepath.Join(c.o.Data, serversFile), text) == nil {
+		c.saved = text // otherwise the next greeting tries again
+	}
+	return err
 }
 
 // greet returns the servers that any server names.

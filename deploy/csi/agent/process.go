@@ -11,8 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/internal/backoff"
 )
 
 const (

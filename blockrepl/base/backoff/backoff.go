@@ -1,5 +1,5 @@
-// Package backoff spaces out the attempts at something that keeps failing. It is pure, and lies outside the floors so
-// that the client library can use it too.
+// Package backoff spaces out the attempts at something that keeps failing. It is pure and imports nothing of ours,
+// so that the client library can use it too.
 package backoff
 
 import "time"

@@ -1,33 +1,32 @@
-package daemon
+package admin
 
 import (
 	"context"
-	"log/slog"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
-	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
+
+// Comes from: package balance. Does: shows it the cluster, and carries out its handovers.
 
 // balanceCalm is how long the cluster must be healthy before masters move, in multiples of peer_timeout: 30
 // seconds by default.
 const balanceCalm = 15
 
-// newKeeper returns the automatic balancer.
-func newKeeper(cfg *config.Config, server *server.Server, api *admin.API, log *slog.Logger) *balance.Keeper {
-	k := balance.New(cfg.ID, balanceCluster{server, api}, balanceCalm*time.Duration(cfg.PeerTimeout), log)
-	k.Set(cfg.Balance == config.BalanceAuto)
-	return k
+// SetBalance turns the automatic balancing of masters on or off. It is off at first.
+func (d *API) SetBalance(on bool) { d.balancer.Set(on) }
+
+func (d *API) newBalancer() *balance.Keeper {
+	h := d.server.Host()
+	return balance.New(h.ID.String(), balanceCluster{d.server, d}, balanceCalm*h.PeerTimeout, h.Jobs, h.Logger)
 }
 
 // balanceCluster adapts a server to balance.Cluster.
 type balanceCluster struct {
 	*server.Server
-	api *admin.API
+	api *API
 }
 
 // Survey implements balance.Cluster.

@@ -1,0 +1,52 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the operator, and Stop. Does: lists the jobs of this server and of its peers.
+
+// jobsTimeout is how long Stop waits for a job after it has given up the disks that hang.
+const jobsTimeout = 2 * time.Second
+
+// jobsRoute returns a server's jobs. The request asks for the routines too.
+var jobsRoute = relay.Route[bool, []client.Job]{Path: "/peer/jobs"}
+
+// Jobs returns the jobs of this server and, unless here is set, those of its peers. all is as in client.Client.Jobs.
+func (s *Server) Jobs(ctx context.Context, all, here bool) (list client.JobList) {
+	ids := []record.ServerID{s.opt.ID}
+	if !here {
+		ids = slices.SortedFunc(slices.Values(append(ids, s.host.Links.Others()...)), record.ServerID.Compare)
+	}
+	for _, r := range jobsRoute.Within(s.opt.PeerTimeout).All(ctx, s.Relay, ids, all) {
+		if _, old := errors.AsType[*relay.UnsupportedError](r.Err); old {
+			r.Err = client.ErrNoJobs
+		}
+		list.Add(r.From.String(), r.Answer, r.Err)
+	}
+	return list
+}
+
+// awaitClosing returns the result of closeAll. When late fires it gives up, provided that a job is in the way.
+func (s *Server) awaitClosing(closed <-chan error, late <-chan time.Time) error {
+	select {
+	case err := <-closed:
+		return err
+	case <-late:
+	}
+	for _, j := range s.host.Jobs.List(true) {
+		if j.RunningSeconds >= jobsTimeout.Seconds() {
+			return fmt.Errorf("the job %q does not end, probably because a disk hangs; the next start recovers as after a crash", strings.TrimSpace(j.Kind+" "+j.Volume))
+		}
+	}
+	return <-closed
+}
