@@ -17,7 +17,7 @@ type PromoteRequest struct {
 	Automatic bool `json:"-"`
 }
 
-// AutomaticParameter is the query parameter for PromoteRequest.Automatic. Servers of 0.2.0 would reject a field.
+// AutomaticParameter is the query parameter for PromoteRequest.Automatic.
 const AutomaticParameter = "automatic"
 
 // Route returns the request's path below /v1/volumes/{name}/, with its query.
@@ -306,8 +306,7 @@ type VerifyReport struct {
 	Left   *VerifyFinding `json:"left,omitempty"`
 	Reason string         `json:"reason,omitempty"`
 	Next   string         `json:"next,omitempty"`
-	// Copies holds the result of each copy. It is nil in the report of a server of 0.2.0, which compares only its own
-	// image with the master's. Others then holds the reports of further such servers, and the outer report is the worst.
+	// Copies holds the result of each copy.
 	Copies []VerifiedCopy `json:"copies,omitempty"`
 	Others []VerifyReport `json:"others,omitempty"`
 	// AcceptedBytes counts the changed bytes that Accept has written to the volume.

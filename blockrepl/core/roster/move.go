@@ -144,12 +144,3 @@ func (r *Roster) Lasting() int {
 	return r.Count(Copy, Witness)
 }
 
-// Evicts reports whether r, a roster in force, allows server id to discard its copy. own is the roster which
-// that server has accepted. After a fork that r lacks, the copy may hold writes that exist nowhere else.
-func (r *Roster) Evicts(id record.ServerID, own *Roster) bool {
-	forked := len(own.Forks) > 0 && !slices.Contains(r.Forks, own.Forks[len(own.Forks)-1])
-	if n := len(r.Forks); n > 0 && !slices.Contains(own.Forks, r.Forks[n-1]) {
-		forked = forked || own.HasInSync(id) // likewise if the others were forced past it
-	}
-	return slices.Contains(r.Evicted, id) && r.Compare(own) >= 0 && !forked
-}

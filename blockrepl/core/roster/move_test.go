@@ -53,7 +53,7 @@ func playMove(t *testing.T, first Roster, from, to Server, up []Server) {
 		}
 		r, ok = r.Advance(to, up)
 	}
-	if want := !slices.Contains(up, from) || within(first.Voters(), up); ok != want || ok && !r.Evicts(from.ID, &first) {
+	if want := !slices.Contains(up, from) || within(first.Voters(), up); ok != want || ok && !slices.Contains(r.Evicted, from.ID) {
 		t.Fatalf("completed: %v, want %v: %+v, up are %v", ok, want, r, IDs(up))
 	}
 }
@@ -70,28 +70,8 @@ func TestOnlyACopyOutOfSyncSwapsWithTheWitness(t *testing.T) {
 	}
 }
 
-func TestOnlyAnUnforkedReplacedCopyIsEvicted(t *testing.T) {
-	c := nth(2)
-	own := Roster{Number: 1}.Admit(nth(0)).Admit(nth(1)).Admit(c)
-	moved, newer := own.evict(c.ID), own
-	moved.Number, newer.Number = 2, 3
-	forked := func(r Roster) Roster { r.Forks = []Fork{{ID: 7}}; return r }
-	for name, k := range map[string]struct {
-		inForce, own Roster
-		want         bool
-	}{
-		"replaced":                {moved, own, true},
-		"after a common fork":     {forked(moved), forked(own), true},
-		"removed by the operator": {own.Appoint(c.ID, 0), own, false},
-		"added again":             {moved.Appoint(c.ID, Copy), own, false},
-		"by a stale master":       {moved, newer, false},
-		"it continued alone":      {moved, forked(own), false},
-		"the others were forced":  {forked(moved), own, false},
-	} {
-		if got := k.inForce.Evicts(c.ID, &k.own); got != k.want {
-			t.Errorf("%s: got %v", name, got)
-		}
-	}
+func TestListOfEvictedServersIsBounded(t *testing.T) {
+	var moved Roster
 	for i := range 2 * EvictedMax {
 		moved = moved.evict(record.MustServerID(fmt.Sprint("s", i)))
 	}

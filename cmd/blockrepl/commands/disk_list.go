@@ -79,7 +79,7 @@ func diskList(c *cli.Context) error {
 		return err
 	}
 	out := diskListing{Disks: []diskLine{}, Capacity: st.Capacity, Offer: capacity.OfferOf(st.Servers, capacity.Wish{Copies: q.Copies, Tags: q.Tags, Apart: q.Apart})}
-	if out.Capacity == nil { // from a server of 0.2.0, or a limited door
+	if out.Capacity == nil { // from a limited door
 		out.Capacity = capacity.Of(&st)
 	}
 	for i := range st.Servers {

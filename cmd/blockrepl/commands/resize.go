@@ -56,7 +56,7 @@ func resize(c *cli.Context) error {
 	grow := func(ctx context.Context, volume string, q client.ResizeRequest) (client.ResizeReport, error) {
 		r, err := a.Resize(ctx, volume, q)
 		if err == nil && !q.DryRun {
-			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume}) // a server before 0.2.0 refuses, and has no such clients
+			_, _ = a.Reconnect(ctx, client.ReconnectRequest{Volume: volume}) // the volume has grown either way
 		}
 		return r, err
 	}

@@ -208,7 +208,6 @@ func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkR
 		fmt.Fprintf(w, "taken; to look at it, on a client: %s --at %s --writable\n", attachHere(c, volume), q.Name)
 	}
 	if q.Hold {
-		printIgnoredHold(w, *r)
 	}
 }
 
@@ -233,7 +232,6 @@ func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.Bo
 		}
 		fmt.Fprintf(w, "%s %s of %s %s\n", snapshotWord(c), q.Name, strings.Join(changed, " "), outcome)
 		if q.Hold {
-			printIgnoredHold(w, r.Bookmarks...)
 		}
 	})
 }
@@ -263,16 +261,4 @@ func refuseHeld(ctx context.Context, a *client.Client, volumes []string, name st
 	}
 	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("snapshot %s of %s is held", name, strings.Join(held, " ")),
 		Next: "if nobody needs it, release it first: " + strings.Join(steps, "; ")}
-}
-
-// printIgnoredHold names the servers that may drop held snapshots.
-func printIgnoredHold(w io.Writer, reports ...client.BookmarkReport) {
-	var old []string
-	for _, r := range reports {
-		old = append(old, r.Bookmark.HoldIgnoredBy...)
-	}
-	slices.Sort(old)
-	if len(old) > 0 {
-		fmt.Fprintf(w, "servers of 0.2.0 ignore the hold, and may drop the snapshot to free space; upgrade %s\n", strings.Join(slices.Compact(old), " "))
-	}
 }

@@ -139,9 +139,6 @@ func lifetimeText(b *client.Bookmark) string {
 	if b.Held {
 		text += ", held"
 	}
-	if len(b.HoldIgnoredBy) > 0 {
-		text += " except on " + strings.Join(b.HoldIgnoredBy, " ")
-	}
 	return text
 }
 

@@ -24,15 +24,3 @@ history on d: back to any moment since 2026-01-31 13:00:00, to automatic snapsho
 		t.Errorf("printed:\n%s\nwant:\n%s", out.String(), want)
 	}
 }
-
-func TestServersThatIgnoreAHoldAreNamedOnce(t *testing.T) {
-	var out strings.Builder
-	on := func(servers ...string) client.BookmarkReport {
-		return client.BookmarkReport{Bookmark: client.Bookmark{HoldIgnoredBy: servers}}
-	}
-	printIgnoredHold(&out, on())
-	printIgnoredHold(&out, on("c"), on("b", "c"))
-	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, "upgrade b c\n") {
-		t.Errorf("printed %q", got)
-	}
-}

@@ -153,7 +153,7 @@ func runState(v *client.ServerStatus) string {
 		return "door for " + strings.Join(v.OnlyVolumes, ",") + ", up " + term.Uptime(v.UpSeconds)
 	case v.Door:
 		return "door, up " + term.Uptime(v.UpSeconds)
-	case v.UpSeconds == 0: // servers before 0.2.0 do not report it
+	case v.UpSeconds == 0: // it has just started
 		return "up"
 	}
 	return "up " + term.Uptime(v.UpSeconds)
@@ -371,7 +371,7 @@ func (s *statusResponse) detail(p *page) []string {
 	d := &st.Volumes[0]
 	d.State, d.Reason, d.Next = v.State, v.Reason, v.Next // these also reflect the other servers' reports
 	d.Resync, d.Quarantines, d.Limits = nil, nil, nil
-	if d.Scrub != nil { // a server of 0.2.0 has no settings
+	if d.Scrub != nil { // a witness shows no settings
 		d.Settings = cmp.Or(d.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
 	}
 	lines := serverLines(&st, p)

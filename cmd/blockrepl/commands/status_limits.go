@@ -1,8 +1,6 @@
 package commands
 
 import (
-	"strings"
-
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -14,9 +12,6 @@ func limitNotes(l *client.LimitStatus) (notes []string) {
 	}
 	if l.Limited {
 		notes = append(notes, "limited: requests wait for "+units.Limits(l.Reached()))
-	}
-	if len(l.Unenforced) > 0 {
-		notes = append(notes, "the limits do not apply to clients at "+strings.Join(l.Unenforced, " and ")+" before an upgrade there")
 	}
 	return notes
 }

@@ -12,8 +12,8 @@ func TestStatusNamesTheLimitThatIsReached(t *testing.T) {
 	if got := extras(&v); len(got) > 0 {
 		t.Errorf("an idle volume has the notes %q", got)
 	}
-	v.Limits.Limited, v.Limits.AtBandwidth, v.Limits.Unenforced = true, true, []string{"c"}
-	want := []string{"vol0: limited: requests wait for bandwidth 100MiB/s", "vol0: the limits do not apply to clients at c before an upgrade there"}
+	v.Limits.Limited, v.Limits.AtBandwidth = true, true
+	want := []string{"vol0: limited: requests wait for bandwidth 100MiB/s"}
 	if got := extras(&v); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
