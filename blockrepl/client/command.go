@@ -130,8 +130,7 @@ type SetRequest struct {
 	// HistorySeconds is how long every past moment stays available. 0 disables history; nil leaves it
 	// unchanged.
 	HistorySeconds *int64 `json:"history_seconds,omitempty"`
-	// Label and Origin are as in VolumeStatus. nil leaves one unchanged; a pointer to "" removes it. A master of
-	// 0.2.0 rejects the request.
+	// Label and Origin are as in VolumeStatus. nil leaves one unchanged; a pointer to "" removes it.
 	Label  *string `json:"label,omitempty"`
 	Origin *string `json:"origin,omitempty"`
 	// The options of Placement. nil leaves one unchanged; a pointer to 0, an empty list or "" turns it off.

@@ -143,4 +143,3 @@ func (r *Roster) Lasting() int {
 	}
 	return r.Count(Copy, Witness)
 }
-

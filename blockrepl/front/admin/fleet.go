@@ -37,20 +37,29 @@ func (d *API) fleetCommands() {
 }
 
 func fleetCommand[Request, Report any](d *API, what string, do func(*heal.Healer, context.Context, Request) (Report, error)) {
-	d.mux.HandleFunc("POST /v1/"+what, func(w http.ResponseWriter, r *http.Request) {
+	d.mux.HandleFunc("POST /v1/"+what, commandHere(d, what, func(ctx context.Context, q Request) (Report, error) {
+		report, err := do(d.server.Healer(), ctx, q)
+		if err == nil {
+			d.opt.Logger.Info("command done", "command", what, "request", fmt.Sprintf("%+v", q))
+		}
+		return report, err
+	}))
+}
+
+// commandHere returns the handler of a command that any server runs by itself. It logs a refusal.
+func commandHere[Request, Report any](d *API, what string, do func(context.Context, Request) (Report, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
 		var q Request
 		var report Report
 		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
 		if err == nil {
-			report, err = do(d.server.Healer(), r.Context(), q)
+			report, err = do(r.Context(), q)
 		}
 		if err != nil {
 			d.opt.Logger.Warn("command refused", "command", what, "err", err)
-		} else {
-			d.opt.Logger.Info("command done", "command", what, "request", fmt.Sprintf("%+v", q))
 		}
 		answerOrRefuse(w, report, err)
-	})
+	}
 }
 
 func answerOrRefuse(w http.ResponseWriter, report any, err error) {

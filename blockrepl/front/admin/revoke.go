@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -17,26 +18,17 @@ const holderNameMax = 253
 
 func (d *API) revokeCommands() {
 	d.mux.HandleFunc("GET "+client.RevocationsPath, func(w http.ResponseWriter, _ *http.Request) { answer(w, d.server.Trust().List()) })
-	d.mux.HandleFunc("POST "+client.RevocationsPath, func(w http.ResponseWriter, r *http.Request) {
-		var q client.RevokeRequest
-		var report client.RevokeReport
-		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
-		if err == nil {
-			err = checkRevoke(&q)
-		}
-		if id, _ := record.ParseServerID(q.Name); err == nil && q.OnlyServer && !d.server.Trust().Knows(id) { // zero is no server's
-			err = fmt.Errorf("%w: no server %q in the cluster", server.ErrNotFound, q.Name)
-		}
-		if err == nil {
-			report, err = d.server.Trust().Revoke(r.Context(), &q)
-		}
-		if err != nil {
-			d.opt.Logger.Warn("command refused", "command", "cert revoke", "name", q.Name, "err", err)
-			refuse(w, err)
-			return
-		}
-		answer(w, report)
-	})
+	d.mux.HandleFunc("POST "+client.RevocationsPath, commandHere(d, "cert revoke", d.revoke))
+}
+
+func (d *API) revoke(ctx context.Context, q client.RevokeRequest) (none client.RevokeReport, err error) {
+	if err := checkRevoke(&q); err != nil {
+		return none, err
+	}
+	if id, _ := record.ParseServerID(q.Name); q.OnlyServer && !d.server.Trust().Knows(id) { // zero is no server's
+		return none, fmt.Errorf("%w: no server %q in the cluster", server.ErrNotFound, q.Name)
+	}
+	return d.server.Trust().Revoke(ctx, &q)
 }
 
 func checkRevoke(q *client.RevokeRequest) error {

@@ -21,20 +21,10 @@ import (
 // serverCommands registers the cluster membership endpoints.
 func (d *API) serverCommands() {
 	d.mux.HandleFunc("GET /v1/membership", func(w http.ResponseWriter, _ *http.Request) { answer(w, d.membership()) })
-	d.mux.HandleFunc("POST /v1/retire", func(w http.ResponseWriter, r *http.Request) {
-		var q client.RetireRequest
-		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
-		report := client.RetireReport{Server: q.Server}
-		if err == nil {
-			report.Warning, err = d.retire(r.Context(), &q)
-		}
-		if err != nil {
-			d.opt.Logger.Warn("command refused", "command", "retire", "peer", q.Server, "err", err)
-			refuse(w, err)
-			return
-		}
-		answer(w, report)
-	})
+	d.mux.HandleFunc("POST /v1/retire", commandHere(d, "retire", func(ctx context.Context, q client.RetireRequest) (client.RetireReport, error) {
+		warning, err := d.retire(ctx, &q)
+		return client.RetireReport{Server: q.Server, Warning: warning}, err
+	}))
 }
 
 func (d *API) membership() client.Membership {

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"net/http"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -15,24 +14,13 @@ import (
 // groupCommands registers the handlers.
 func (d *API) groupCommands() {
 	groups := group.New(d.server, d.opt.Logger)
-	d.mux.HandleFunc("POST /v1/bookmarks", func(w http.ResponseWriter, r *http.Request) {
-		var q client.GroupBookmarkRequest
-		var report client.GroupBookmarkReport
-		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
-		if err == nil {
-			report, err = groupSnapshot(r.Context(), groups, &q)
+	d.mux.HandleFunc("POST /v1/bookmarks", commandHere(d, "bookmark", func(ctx context.Context, q client.GroupBookmarkRequest) (client.GroupBookmarkReport, error) {
+		report, err := groupSnapshot(ctx, groups, &q)
+		if err == nil && !q.DryRun {
+			d.opt.Logger.Info("command done", "command", "bookmark", "volumes", strings.Join(q.Volumes, " "), "held_seconds", report.HeldSeconds)
 		}
-		log := d.opt.Logger.With("command", "bookmark", "volumes", strings.Join(q.Volumes, " "))
-		if err != nil {
-			log.Warn("command refused", "err", err)
-			refuse(w, err)
-			return
-		}
-		if !q.DryRun {
-			log.Info("command done", "held_seconds", report.HeldSeconds)
-		}
-		answer(w, report)
-	})
+		return report, err
+	}))
 	groups.Serve(func(a group.Attempt) error {
 		return checkSnapshot(client.BookmarkRequest{Name: a.Name, KeepSeconds: a.KeepSeconds})
 	})

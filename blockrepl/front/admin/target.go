@@ -43,7 +43,7 @@ type identified struct{}
 
 var (
 	// unnamed lists the requests whose name is not that of a living volume, or that look it up themselves.
-	unnamed = []string{"create", "part", "remove", "restore", "plan-restore", "presence"}
+	unnamed = []string{"create", "remove", "restore", "plan-restore", "presence"}
 	// masterless lists the commands that take the name from this server's directory, since they are for a volume
 	// that has no master.
 	masterless = []string{"promote", "resolve", "forget", "drop"}
