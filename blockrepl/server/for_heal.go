@@ -19,7 +19,7 @@ func (s *Server) Healer() *heal.Healer { return s.healer }
 func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
-		ID: o.ID, Door: o.Door, Host: healHost{s}, Relay: s.Relay, Storage: s.storage, Lifecycle: s.lifecycle, Book: s.host.Book, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		ID: o.ID, Door: o.Door, Host: healHost{s}, Relay: s.Relay, Storage: s.storage, Lifecycle: s.lifecycle, Book: s.host.Book, Pacer: s.host.Pacer, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Disks: []string{s.host.JournalHome(), s.host.ImageDir()},
 		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 	}, o.Fleet)

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -128,8 +129,11 @@ func TestBackgroundWorkDoesNotMakeAVolumeItsOwnNeighbour(t *testing.T) {
 		cl.awaitHealthy(0, 1, 2)
 		cl.connect(0, "client").write(0, []byte("quiet"))
 		synctest.Wait()
-		if !cl.vol(1).Share.Background.Serve() {
+		if !cl.vol(1).Share.NewGate(pacer.Heal).Crowded() {
 			t.Error("background work does not yield to the volume's own client")
+		}
+		if err := cl.vol(1).Share.NewGate(pacer.Heal).Serve(t.Context(), 1, func() error { return nil }); err != nil {
+			t.Fatal(err)
 		}
 		if time.Sleep(50 * time.Millisecond); cl.vol(0).Share.Clients.Crowded() {
 			t.Error("a burst of the only client would have to take turns")

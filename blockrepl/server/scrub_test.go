@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -315,9 +316,26 @@ func TestScrubRunsByItselfUnlessItIsOff(t *testing.T) {
 	})
 }
 
+// slowReads is an image's file in which a read of a MiB takes 30 ms.
+type slowReads struct{ image.File }
+
+func (f slowReads) ReadAt(p []byte, off int64) (int, error) {
+	time.Sleep(time.Duration(len(p)>>20) * 30 * time.Millisecond)
+	return f.File.ReadAt(p, off)
+}
+
 func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 1, nil)
+		c := newMemCluster(t, 1, func(o *Options) {
+			files := o.Files.(datadirtest.Files)
+			o.OpenImage = func(i image.Options) (*image.Image, error) {
+				i.OpenFile = func() (image.File, error) {
+					f, err := files.Image(i.Path)
+					return slowReads{f}, err
+				}
+				return image.Open(i)
+			}
+		})
 		c.volume.Size = 64 << 20
 		c.start(0)
 		cl := c.connect(0, "client")
@@ -326,7 +344,9 @@ func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
 		}
 		var began time.Time
 		for done := int64(0); done < 32<<20; time.Sleep(200 * time.Millisecond) {
-			cl.write(0, []byte("busy"))
+			for range 50 {
+				cl.read(0, 512)
+			}
 			if done = c.status(0).Scrub.DoneBytes; done == 0 {
 				began = time.Now()
 			}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -236,11 +237,12 @@ func TestInternalRecordsDoNotCountAsClientWrites(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		c.start(0)
 		c.awaitHealthy(0)
-		if st := c.status(0); st.Last == 0 || c.vol(0).Busy() {
-			t.Errorf("busy is %t after %d records of the server's own", c.vol(0).Busy(), st.Last)
+		busy := func() bool { return c.vol(0).Share.NewGate(pacer.Heal).Portion(1<<30) < 1<<30 }
+		if st := c.status(0); st.Last == 0 || busy() {
+			t.Errorf("busy is %t after %d records of the server's own", busy(), st.Last)
 		}
 		c.connect(0, "client").write(0, make([]byte, 512))
-		if !c.vol(0).Busy() {
+		if !busy() {
 			t.Error("a client's write does not make the volume busy")
 		}
 	})

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -115,7 +115,7 @@ type op struct {
 	at         replica.Time
 	kind       OpKind
 	cost       int64 // opCost plus the payload size
-	pass       fair.Pass
+	pass       pacer.Pass
 	prev, next *op
 	finished   bool // guarded by conn.mu
 }

@@ -46,7 +46,7 @@ func (c *Conn) ReadNow(p []byte, off int64) (bool, error) {
 	if err = c.v.readError(err); err != nil || !done || !c.wasCurrent(imageGen, now) {
 		return false, err
 	}
-	c.reads.Add(1)
+	c.countRead()
 	c.v.times.Answered(timing.Read, int64(len(p)), now.Sub(began))
 	return true, nil
 }
@@ -57,7 +57,7 @@ func (c *Conn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	if err := c.checkRead(off, int64(len(p))); err != nil {
 		return err
 	}
-	c.reads.Add(1)
+	c.countRead()
 	began := c.v.host.Clock()
 	err := c.whenCurrentIn(ctx, record.Extent{Lo: off, Hi: off + int64(len(p))}, func() error {
 		return c.v.Image.ReadAt(p, off)

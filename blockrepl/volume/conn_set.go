@@ -107,9 +107,9 @@ func (cs *clients) errno(err error) (_ error, ok bool) {
 	return fmt.Errorf("write to volume %q: %w: %w", cs.v.Name(), err, no), true
 }
 
-// acquire waits until o may be in flight: for its turn beside quiet volumes, and for memory.
+// acquire waits until o may be in flight: for the pacer, and for memory.
 func (cs *clients) acquire(ctx context.Context, o *op) (err error) {
-	if o.pass, err = cs.v.Share.Clients.Enter(ctx, o.cost-opCost); err != nil {
+	if o.pass, err = o.conn.Gate().Enter(ctx, o.cost-opCost); err != nil {
 		return err
 	}
 	if err = cs.budget.Acquire(ctx, o.cost); err != nil {

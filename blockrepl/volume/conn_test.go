@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
@@ -24,7 +25,7 @@ import (
 func TestReadWaitingForASlotTimesOutAndDisconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := Config{IOTimeout: time.Minute, Clock: clock.New().Now}
-		v := &Volume{host: &Host{Config: o}, in: newInbox()}
+		v := &Volume{host: &Host{Config: o, Pacer: new(pacer.Server)}, in: newInbox()}
 		v.clients.init(v)
 		v.published.size.Store(512)
 		if !v.clients.gate.TryAcquire(readsMax) {
@@ -49,7 +50,7 @@ func TestReadOfAHungImageDisconnectsTheClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, master := range []bool{true, false} {
 			o := Config{IOTimeout: time.Minute, Clock: clock.New().Now}
-			v := &Volume{host: &Host{Config: o}, in: newInbox()}
+			v := &Volume{host: &Host{Config: o, Pacer: new(pacer.Server)}, in: newInbox()}
 			v.clients.init(v)
 			v.Applier, _ = apply.New(nil, apply.Options{})
 			if master {

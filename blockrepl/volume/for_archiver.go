@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
@@ -40,7 +41,7 @@ func (v *Volume) newArchiver() *archiver.Archiver {
 	}
 	return archiver.New(archiverAdapter{v}, archiver.Host{
 		Cluster: o.Cluster, Self: o.ID, Slots: v.host.archiveSlots, Disk: v.host.Journal, Image: v.Image, Applier: v.Applier,
-		KeepBytes: v.opt.Keep, Wall: o.Wall, Logger: v.logr,
+		KeepBytes: v.opt.Keep, Wall: o.Wall, Logger: v.logr, Gate: v.host.Pacer.NewGate(pacer.Drain),
 	}, *o.Archive)
 }
 

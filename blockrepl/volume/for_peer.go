@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/journal"
@@ -72,7 +71,7 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 		v.throttle.Receive(from.Peer(), m)
 		return
 	case *wire.Quiet:
-		v.Share.Hear(from.Peer(), fair.Neighbours{Writes: m.Writes, Busy: m.Busy})
+		v.Share.Hear(from.Peer(), pacer.Neighbours{Writes: m.Writes, Busy: m.Busy})
 		return
 	case *wire.SizeQuery:
 		v.examine(from, m)
@@ -80,6 +79,8 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	case *wire.SizeAnswer:
 		v.sizing.answers.Deliver(m.ID, m)
 		return
+	case *wire.Ack:
+		v.activity.catchUp.Acknowledged(from.Peer(), m.Durable.Seq)
 	case *wire.Append:
 		size = recordBytes(m.Records)
 	case *wire.Forward:
@@ -93,40 +94,12 @@ func (l peerAdapter) Receive(from *peer.Link, msg wire.Message) {
 	v.in.receive(ev, size)
 }
 
-// reportQuiet tells the other members that this volume disturbs quiet ones here.
-func (v *Volume) reportQuiet(n fair.Neighbours) {
-	r := v.published.roster.Load()
-	for _, id := range r.MemberIDs() {
-		if _, logs := r.Synced(id); logs && n.Own {
-			continue
-		}
-		if l := v.host.Links.To(id); l != nil {
-			l.Send(v.tag, &wire.Quiet{Writes: n.Writes, Busy: n.Busy})
-		}
-	}
-}
-
 func recordBytes(recs []*record.Record) int {
 	n := 0
 	for _, r := range recs {
 		n += len(r.Raw)
 	}
 	return n
-}
-
-// CatchUpDelay throttles catch-up. It never delays records in the ring, which are current, or uncommitted
-// ones, for which clients are waiting.
-func (l peerAdapter) CatchUpDelay(next record.Seq) time.Duration {
-	v := l.v
-	if v.ring.Has(next) || next > v.published.committed() || !v.Busy() && !v.transfers.gate.Crowded() {
-		return 0
-	}
-	return v.activity.catchUp.Delay(time.Now())
-}
-
-// Busy reports whether clients of any server have written lately.
-func (v *Volume) Busy() bool {
-	return v.activity.busy(v.host.Clock())
 }
 
 // Frame returns the next records of a stream: from the ring, or from the journal if the slave is far behind.

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -26,21 +26,22 @@ type transfers struct {
 	answerer *resync.Answerer // serves the resyncs of peers
 	mender   *resync.Mender
 	extents  resync.Answers // replies to the copier
-	gate     *fair.Gate
+	serving  *pacer.Gate    // of the answerer
+	v        *Volume
 }
 
 func (t *transfers) init(v *Volume) {
-	t.gate = &v.Share.Background
+	t.v, t.serving = v, v.Share.NewGate(pacer.Heal)
 	t.copier = resync.NewCopier(resyncAdapter{v}, v.Image, &t.extents, v.host.resyncSlots, v.host.Clock)
 	t.mender = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
-	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.Image, v.tag, v.logr)
+	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.Image, v.tag, t.serving, v.logr)
 }
 
 // receive handles a peer's message, or returns false if it is of another kind.
 func (t *transfers) receive(from *peer.Link, msg wire.Message) bool {
 	switch m := msg.(type) {
 	case *wire.HashQuery:
-		t.gate.Serve()
+		t.serving.SetRank(rankOf(t.v.published.roster.Load(), from.Peer()))
 		t.answerer.Ask(from, m)
 	case *wire.ExtentData:
 		t.extents.Deliver(m.ID, m)
@@ -109,7 +110,6 @@ func (r resyncAdapter) AwaitCommitted(ctx context.Context) error {
 }
 
 func (r resyncAdapter) Applying() record.Seq { return r.v.Applier.Applying() }
-func (r resyncAdapter) Busy() bool           { return r.v.Busy() }
 
 // The receiving side of a resync.
 
@@ -136,7 +136,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 	resets := v.in.journalResets()
 	v.transfers.copier.Order(resync.Order{
 		ResyncOrder: *o,
-		Gate:        v.transfers.gate,
+		Gate:        v.Share.NewGate(rankOf(v.rep.Roster(), v.host.ID)),
 		Ask:         func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
 		Failed: func(err error) {

@@ -3,10 +3,9 @@ package volume
 import (
 	"context"
 	"errors"
-	"slices"
-	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
@@ -22,7 +21,7 @@ import (
 
 func (v *Volume) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Options{Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.Image, Turns: v.host.scrubTurns,
-		Gate: &v.Share.Background, Saved: v.loadScrub(), Logger: v.logr})
+		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Logger: v.logr})
 }
 
 // startScrubber passes on what the opening of the image has shown. A new clone has its source's sums, or lacks them too.
@@ -69,10 +68,7 @@ func (v *Volume) onDamage(damage *image.DamageError, waiting bool) {
 }
 
 // scrubAdapter implements scrub.Volume.
-type scrubAdapter struct {
-	v    *Volume
-	read atomic.Uint64 // the bytes that clients of this server had read at the last call of Busy
-}
+type scrubAdapter struct{ v *Volume }
 
 func (a *scrubAdapter) Position() scrub.Position {
 	v := a.v
@@ -115,7 +111,7 @@ func (a *scrubAdapter) PastAt(ctx context.Context, seq record.Seq, p []byte, off
 	return a.v.timeline.PastAt(ctx, seq, p, off)
 }
 
-func (a *scrubAdapter) CheckPast(from record.Seq) (record.Seq, int64, error) {
+func (a *scrubAdapter) CheckPast(from record.Seq) (record.Seq, error) {
 	return a.v.Past.Check(from)
 }
 
@@ -137,13 +133,4 @@ func (a *scrubAdapter) Save(st *scrub.State) error {
 		return err
 	}
 	return p.Wait()
-}
-
-func (a *scrubAdapter) Busy() bool {
-	volumes, total := a.v.host.All(), uint64(0)
-	for _, v := range volumes {
-		read, _, _ := v.Traffic()
-		total += read
-	}
-	return a.read.Swap(total) != total || slices.ContainsFunc(volumes, (*Volume).Busy)
 }

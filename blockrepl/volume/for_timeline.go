@@ -88,7 +88,7 @@ func (v *Volume) Keeper() *travel.Keeper { return v.travels.Keeper }
 func (v *Volume) newTravels() travels {
 	return travels{borrower: travel.NewBorrower(travelAdapter{v}), Keeper: travel.New(travelAdapter{v}, travel.Options{
 		Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Turns: &v.host.travelTurns, Book: v.host.Book,
-		Gate:  &v.Share.Background,
+		Pacer: v.Share,
 		Limit: v.host.FetchLimit,
 		Reserve: func() int64 {
 			_, reserve := v.host.Journal.Space()
@@ -111,7 +111,6 @@ func (v *Volume) borrowPosition(seq record.Seq) {
 type travelAdapter struct{ *Volume }
 
 func (v travelAdapter) Consistent() bool          { return v.published.consistent.Load() }
-func (v travelAdapter) Busy() bool                { return v.host.BusyBeside(nil) }
 func (v travelAdapter) Others() []record.ServerID { return v.host.Links.Others() }
 func (v travelAdapter) Restream()                 { v.host.Links.Restream(peerAdapter{v.Volume}) }
 

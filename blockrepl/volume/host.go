@@ -11,10 +11,10 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/logmerge"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
@@ -68,6 +68,7 @@ type Host struct {
 	Disks   *disks.Set
 	Book    *book.Book
 	Keeper  *disks.Keeper
+	Pacer   *pacer.Server
 	Relay   *relay.Relay
 	Links   *peer.Links
 	Catalog Catalog
@@ -91,7 +92,6 @@ type Host struct {
 	warnings logmerge.Merger
 
 	// The volumes take turns at these.
-	fair         *fair.Server
 	resyncSlots  resync.Turns
 	travelTurns  travel.Turns
 	scrubTurns   *scrub.Turns
@@ -118,7 +118,7 @@ func NewHost(c Config, r *relay.Relay) *Host {
 	h := &Host{Config: c, Relay: r, files: newFileWatch(), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns(), archiveSlots: archiver.NewSlots()}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
-	h.fair = fair.NewServer(h.Monotonic)
+	h.Pacer = pacer.NewServer(h.Monotonic)
 	h.serveRoutes()
 	return h
 }

@@ -262,8 +262,8 @@ func (v *Volume) store(s *saved.Store) {
 	if v.writer.Dead() {
 		return
 	}
-	v.activity.wrote(s.Records, v.roundAt)
-	v.Share.Logged(s.Records, v.rep.Commit())
+	v.activity.wrote(s.Records)
+	v.Share.Logged(s.Records, v.rep.Commit(), v.refills(s.Records))
 	v.times.Numbered(v.host.ID, v.rep.Epoch(), s, v.roundAt)
 	if err := v.openLog(s); err != nil {
 		v.fail("journal", v.writer.Fail(s, err))

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -242,7 +243,7 @@ func (v *Volume) copyImage(ctx context.Context, path string) (aside string, err 
 		case <-ctx.Done():
 		}
 	}()
-	err = relocate.Save(ctx, v.Image, twin, margin, v.host.PeerTimeout)
+	err = relocate.Save(ctx, v.Image, twin, v.host.Pacer.NewGate(pacer.LastCopy), margin, v.host.PeerTimeout)
 	return twin.Aside, err
 }
 

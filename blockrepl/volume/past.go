@@ -31,7 +31,7 @@ func (v *Volume) openPast(start *saved.Start) error {
 		Space:   v.host.Reclaim, FileSystem: on.ID,
 		Trim:    func() { v.in.call(func() { v.Trim(v.Past.Spared()) }) },
 		Mixed:   func() record.Seq { return record.Seq(v.published.mixedSeq.Load()) },
-		Scratch: v.scratch, Busy: func() bool { return v.host.BusyBeside(nil) },
+		Scratch: v.scratch, Pacer: v.host.Pacer,
 		Gone: func(b *past.Snapshot, why string) {
 			v.PostNote(&replica.Note{Text: replica.NoteSnapshotGone, Args: []any{"bookmark", b.Name, "seq", uint64(b.Seq), "reason", why}, Warn: true})
 		},

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -73,13 +71,6 @@ func (h *Host) ImageOf(path string) string {
 		}
 	}
 	return ""
-}
-
-// BusyBeside reports whether clients are writing to a volume other than v. Unfinished clones do not count.
-func (h *Host) BusyBeside(v *Volume) bool {
-	return slices.ContainsFunc(h.All(), func(o *Volume) bool {
-		return o != v && o.Busy() && !strings.HasSuffix(o.Name(), client.PartialSuffix)
-	})
 }
 
 // Open opens each volume's log and image. One failure does not affect the other volumes, and images are retried. If

@@ -3,13 +3,12 @@ package volume
 import (
 	"slices"
 	"sync/atomic"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -151,15 +150,14 @@ func (p *published) updateCircle(rep *replica.Replica) bool {
 	return true
 }
 
-// activity measures the writes of clients, through any server. Background work yields to them.
+// activity counts the writes to a volume, through any server.
 type activity struct {
-	lastWriteAt  atomic.Int64      // replica.Time of the last batch with a client's record
-	writtenBytes atomic.Int64      // since the volume was opened
-	catchUp      peer.CatchUpLimit // on kept records that are sent while clients write
+	writtenBytes atomic.Int64 // since the volume was opened
+	catchUp      *pacer.CatchUp
 }
 
 // wrote counts a batch of the journal.
-func (a *activity) wrote(recs []*record.Record, now replica.Time) {
+func (a *activity) wrote(recs []*record.Record) {
 	var n int64
 	for _, r := range recs {
 		if r.Kind.ChangesImage() {
@@ -167,14 +165,7 @@ func (a *activity) wrote(recs []*record.Record, now replica.Time) {
 		}
 	}
 	if n > 0 {
-		a.lastWriteAt.Store(int64(now))
 		a.catchUp.Wrote(n)
 		a.writtenBytes.Add(n)
 	}
-}
-
-// busy reports whether clients have written within the last second.
-func (a *activity) busy(now replica.Time) bool {
-	at := replica.Time(a.lastWriteAt.Load())
-	return at != 0 && now.Sub(at) < time.Second
 }

@@ -11,14 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
-	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
@@ -109,7 +108,7 @@ type Volume struct {
 	travels        travels
 	archiver       *archiver.Archiver // nil: there is no archive
 	activity       activity
-	Share          *fair.Volume // restrains the volume while quiet ones write
+	Share          *pacer.Volume // paces its clients and its copiers
 
 	// For the status, the metrics and the log.
 	reporter      reporter
@@ -160,7 +159,8 @@ func bareVolume(h *Host, opt Options) *Volume {
 	}
 	v.works.Clock = h.Clock
 	v.times, v.throttle = timing.New(), v.newThrottle()
-	v.Share = h.fair.NewVolume(v.reportQuiet)
+	v.Share = h.Pacer.NewVolume(v.reportQuiet)
+	v.activity.catchUp = v.Share.NewCatchUp()
 	v.names.Store(namesOf(&opt))
 	v.logr = h.warnings.Logger(h.Logger.Handler(), v.Name)
 	v.reporter.init(v)
@@ -201,7 +201,6 @@ func (v *Volume) assemble(saved saved.Start) {
 	v.clients.init(v)
 	v.rep = replica.New(cfg, saved, h.Clock())
 	v.reporter.story = events.NewStory(h.ID, &saved.Hard.State)
-	v.activity.catchUp = peer.NewCatchUpLimit()
 	v.Scrubber = v.newScrubber()
 	v.transfers.init(v)
 	v.publish()

@@ -38,7 +38,7 @@ var layers = map[string][]string{
 	"blockrepl/core/wire":        {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/base/clock":       {"blockrepl/core/replica"},
 	"blockrepl/base/pending":     {},
-	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair", "blockrepl/link/fair"},
+	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
 	"blockrepl/front/admin":      {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/front/admin/web":  {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity"},
 	"blockrepl/base/serial":      {},
@@ -64,7 +64,7 @@ var layers = map[string][]string{
 	"blockrepl/front/refill":     {"journal/record", "blockrepl/"},
 	"blockrepl/front/group":      {"journal/record", "blockrepl/"},
 	"blockrepl/link/relay":       {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
-	"blockrepl/link/fair":        {"journal/record"},
+	"blockrepl/base/pacer":       {"journal/record"},
 	"blockrepl/link/peer/":       {},
 	"blockrepl/sim/":             {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/sim":              {"journal", "journal/record", "blockrepl/"},
@@ -85,7 +85,7 @@ var layers = map[string][]string{
 	"blockrepl/cluster/directory":         {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/core/directory", "blockrepl/store/datadir"},
 	"blockrepl/cluster/membership":        {"journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/cluster/directory", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/repair":               {"journal/record"},
-	"blockrepl/link/scrub":                {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image", "blockrepl/link/fair"},
+	"blockrepl/link/scrub":                {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image"},
 	"blockrepl/core/placement":            {"blockrepl/core/sizes"},
 	"blockrepl/core/sizes":                {},
 	"blockrepl/base/atomicfile":           {},
@@ -108,7 +108,7 @@ var layers = map[string][]string{
 	"blockrepl/store/sums/sumstest":       {"blockrepl/store/sums"},
 	"blockrepl/store/archive/archivetest": {"blockrepl/base/clock", "blockrepl/store/archive"},
 	"blockrepl/store/datadir/datadirtest": {"blockrepl/store/datadir", "blockrepl/store/image"},
-	"blockrepl/volume/travel":             {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/link/fair", "blockrepl/store/book"},
+	"blockrepl/volume/travel":             {"journal/record", "blockrepl/client", "blockrepl/base/", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/past", "blockrepl/store/book"},
 	"blockrepl/volume/timeline":           {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/client", "blockrepl/core/", "blockrepl/link/relay", "blockrepl/store/apply", "blockrepl/store/image", "blockrepl/store/past"},
 	"blockrepl/store/archive":             {"journal/record", "blockrepl/client", "blockrepl/core/stamps", "blockrepl/base/atomicfile"}, // knows no server: a program can read archives with it
 	"blockrepl/report/overview":           {"journal/record", "blockrepl/client", "blockrepl/report/explain"},                           // merges the servers' reports
@@ -131,7 +131,7 @@ var layers = map[string][]string{
 
 // common lists the packages that any other may import, as far as the floors allow. Package backoff
 // imports nothing, so the client may use it too.
-var common = []string{"blockrepl/base/jobs", "blockrepl/base/backoff"}
+var common = []string{"blockrepl/base/jobs", "blockrepl/base/pacer", "blockrepl/base/backoff"}
 
 // floors are the folders of blockrepl, from the top. A package imports from its own floor and from those
 // further down this list.

@@ -99,7 +99,7 @@ func New(o Options, s Settings) *Healer {
 		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
-	h.wakeMover, h.mover = make(chan struct{}, 1), relocate.New(relocate.Options{Host: moverHost{h}, Book: o.Book, Patience: o.PeerTimeout, Clock: o.Clock})
+	h.wakeMover, h.mover = make(chan struct{}, 1), relocate.New(relocate.Options{Host: moverHost{h}, Book: o.Book, Pacer: o.Pacer, Patience: o.PeerTimeout, Clock: o.Clock})
 	h.diskTags = o.Storage.Tags()
 	if len(o.Storage.Draining()) == 0 {
 		h.leaving = []record.VolumeID{}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -27,6 +28,7 @@ type Options struct {
 	Storage     Storage
 	Lifecycle   *lifecycle.Volumes
 	Book        *book.Book
+	Pacer       *pacer.Server
 	Data        string   // the data directory
 	Disks       []string // a directory on each file system that a new member writes to
 	Files       datadir.Files

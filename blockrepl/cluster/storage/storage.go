@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -59,7 +60,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	h.Book = book.New(bookServer{s}, h.Monotonic)
 	h.Keeper = disks.NewKeeper(h.Disks, h.Book, h.Jobs, s.copies)
 	s.Leftovers = leftover.NewKeeper(leftoverHost{s}, h.PeerTimeout, h.Logger)
-	s.drafts = draft.New(draftServer{s}, h.ImageDir(), h.Data.Sums)
+	s.drafts = draft.New(draftServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))
 	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Book: h.Book, Timeout: 2 * h.PeerTimeout}
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})
 	offerRoute.Serve(h.Relay, s.takeOffer)

@@ -404,7 +404,7 @@ type Allowance struct {
 	LacksRequests, LacksBytes bool
 }
 
-// Quiet tells the members of a busy volume that it shares the sender with quiet volumes. It is advice for package fair.
+// Quiet tells the members of a busy volume that it shares the sender with quiet volumes. It is advice for package pacer.
 type Quiet struct {
 	Writes uint32 // of the quiet volumes, per second
 	Busy   uint32 // the number of other busy volumes

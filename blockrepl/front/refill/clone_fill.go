@@ -72,7 +72,7 @@ func (s *Service) Fill(ctx context.Context, v *volume.Volume, q client.FillReque
 	if err != nil {
 		return r, err
 	}
-	r.Next, err = s.fillPart(ctx, v, conn, old, q.Offset)
+	r.Next, err = fillPart(ctx, conn, old, q.Offset)
 	if err = cmp.Or(err, conn.Close()); err != nil {
 		return r, err
 	}
@@ -114,19 +114,12 @@ func (s *Service) openSource(ctx context.Context, j *Job, q *client.FillRequest)
 }
 
 // fillPart copies from off on for partTime, and returns the offset that it has reached.
-func (s *Service) fillPart(ctx context.Context, v *volume.Volume, conn *volume.Conn, old *timeline.LookBack, off int64) (next int64, err error) {
-	w, slow, size := &writer{conn: conn}, s.throttle(v), conn.Size()
+func fillPart(ctx context.Context, conn *volume.Conn, old *timeline.LookBack, off int64) (next int64, err error) {
+	w, size := &writer{conn: conn}, conn.Size()
 	for start := time.Now(); err == nil && off < size && time.Since(start) < partTime; {
 		var c copied
-		began := time.Now()
-		if c, err = w.copyOld(ctx, old, off, size); err == nil && !c.hole {
-			err = slow.wait(ctx, c.bytes)
-		}
+		c, err = w.copyOld(ctx, old, off, size)
 		off += c.bytes
-		if err == nil && slow.busy() {
-			err = w.flush()
-			slow.rest(ctx, began)
-		}
 	}
 	return off, cmp.Or(err, w.flush())
 }

@@ -161,7 +161,7 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 		return err
 	}
 	defer conn.Close()
-	size, slow := d.report.SizeBytes, d.throttle(scratch)
+	size := d.report.SizeBytes
 	work := scratch.BeginWork("compare", size)
 	defer work.End()
 	got, want := make([]byte, chunkBytes), make([]byte, chunkBytes)
@@ -173,7 +173,10 @@ func (d *drill) compare(ctx context.Context, scratch *volume.Volume, snapshot cl
 			continue
 		}
 		n = min(chunkBytes, size-off)
-		if err := errors.Join(ctx.Err(), slow.wait(ctx, n), old.ReadAt(ctx, want[:n], off), conn.ReadAt(ctx, got[:n], off)); err != nil {
+		err := conn.Gate().Do(ctx, n, func() error {
+			return errors.Join(ctx.Err(), old.ReadAt(ctx, want[:n], off), conn.ReadAt(ctx, got[:n], off))
+		})
+		if err != nil {
 			return fmt.Errorf("compare at byte %d: %w", off, err)
 		}
 		if !bytes.Equal(got[:n], want[:n]) {

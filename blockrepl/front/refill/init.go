@@ -108,7 +108,9 @@ func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
 	if err := img.ZeroAll(ctx, nil); err != nil {
 		return err
 	}
-	return l.incomplete(c.copy(ctx, func(change image.Change) error { return img.Apply([]image.Change{change}) }))
+	return l.incomplete(c.copy(ctx, func(change image.Change) error {
+		return l.v.Share.Refill.Do(ctx, int64(len(change.Data)), func() error { return img.Apply([]image.Change{change}) })
+	}))
 }
 
 // incomplete wraps an error that struck after the first write, unless it is nil.

@@ -44,7 +44,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
 	}
-	began, slow := time.Now(), s.throttle(v)
+	began := time.Now()
 	table, err := v.Writers(ctx)
 	if err != nil {
 		return r, err
@@ -74,13 +74,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	from := &content{from: at, copy: func(ctx context.Context, put func(image.Change) error) error {
 		work := v.BeginWork("restore", r.ReadBytes)
 		defer work.End()
-		to := &restored{put: func(c image.Change) error {
-			if err := slow.wait(ctx, int64(len(c.Data))); err != nil {
-				return err
-			}
-			defer slow.rest(ctx, time.Now()) // times only the write: a slow archive does not load the local disks
-			return put(c)
-		}, size: r.VolumeBytes, front: make([]byte, min(frontBytes, r.SizeBytes))}
+		to := &restored{put: put, size: r.VolumeBytes, front: make([]byte, min(frontBytes, r.SizeBytes))}
 		plan.Waits = func(err error) {
 			work.Wait(err)
 			if err != nil {

@@ -100,6 +100,7 @@ func gone(c *servertest.Cluster) (old, now []byte) {
 	c.Snapshot(0, "old")
 	now = spoilVolume(c, r, old)
 	c.Hide(0, travel.PageRoute.Path)
+	c.Hide(2, travel.PageRoute.Path)
 	renew(c, 1, 0)
 	renew(c, 2, 0)
 	end := beginRollback(c, 0, "old", 1, 2)

@@ -42,9 +42,23 @@ type inflight struct {
 	done   chan error
 }
 
-// submit starts a change, with a copy of data as the payload of an OpWrite. It returns the
-// error of an earlier change, if one has failed.
+// submit starts a change, with a copy of data as the payload of an OpWrite. Beside clients it writes in pieces. It
+// returns the error of an earlier change, if one has failed.
 func (w *writer) submit(ctx context.Context, kind volume.OpKind, off, n int64, data []byte) error {
+	for kind == volume.OpWrite {
+		piece := w.conn.Gate().Piece(n)
+		if piece == n {
+			break
+		}
+		if err := w.start(ctx, kind, off, piece, data); err != nil {
+			return err
+		}
+		off, n, data = off+piece, n-piece, data[piece:]
+	}
+	return w.start(ctx, kind, off, n, data)
+}
+
+func (w *writer) start(ctx context.Context, kind volume.OpKind, off, n int64, data []byte) error {
 	next := inflight{extent: record.Extent{Lo: off, Hi: off + n}, done: make(chan error, 1)}
 	if kind == volume.OpWrite {
 		next.bytes = n
@@ -99,10 +113,16 @@ func (w *writer) copyOld(ctx context.Context, old *timeline.LookBack, off, end i
 	}
 	n = min(chunkBytes, end-off)
 	want, have := make([]byte, n), make([]byte, n)
+	endStep, err := w.conn.Gate().Step(ctx, n) // equal content costs only these reads
+	if err != nil {
+		return c, err
+	}
+	defer endStep()
 	if err := readOld(ctx, old, want, off, w.acceptLoss); err != nil {
 		return c, err
 	}
 	err = w.conn.ReadAt(ctx, have, off)
+	endStep()
 	if _, lost := errors.AsType[*image.DamageError](err); lost && !errors.Is(err, volume.ErrAborted) { // the write heals it
 		return copied{bytes: n, differed: true}, w.submit(ctx, volume.OpWrite, off, n, want)
 	} else if err != nil {

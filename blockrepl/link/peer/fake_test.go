@@ -116,10 +116,10 @@ type fakeVolume struct {
 	warnings int
 }
 
-func (v *fakeVolume) Tag() uint64                           { return v.tag }
-func (v *fakeVolume) Concerns(record.ServerID) bool         { return !v.aloof.Load() }
-func (v *fakeVolume) Leaving() *wire.Leaving                { return &wire.Leaving{Reason: "bye", Restart: true} }
-func (v *fakeVolume) CatchUpDelay(record.Seq) time.Duration { return 0 }
+func (v *fakeVolume) Tag() uint64                                            { return v.tag }
+func (v *fakeVolume) Concerns(record.ServerID) bool                          { return !v.aloof.Load() }
+func (v *fakeVolume) Leaving() *wire.Leaving                                 { return &wire.Leaving{Reason: "bye", Restart: true} }
+func (v *fakeVolume) CatchUpDelay(record.ServerID, record.Seq) time.Duration { return 0 }
 
 func (v *fakeVolume) Warn(string, ...any) {
 	v.mu.Lock()

@@ -74,11 +74,6 @@ const (
 	// greets that peer.
 	greetedMax = 4096
 
-	// catchUpBusy is a volume's base catch-up rate while clients write, in bytes per second. Twice the
-	// clients' rate is added; catchUpMore bounds the burst of that addition.
-	catchUpBusy = 64 << 20
-	catchUpMore = 8 << 20
-
 	// leaveTimeout bounds how long a stopping server waits for its Leaving messages to be sent.
 	leaveTimeout = 500 * time.Millisecond
 	// aloneEvery is how often a stopping server checks whether any link is left.

@@ -45,8 +45,7 @@ type cursor struct {
 	next  record.Seq // the first one not sent
 	end   record.Seq
 	ready bool        // Invariant: true iff it is in outbox.ready
-	turn  *time.Timer // ends the wait for the catch-up limit; nil if not waiting
-	paid  bool        // the next frame has already waited for the catch-up limit
+	turn  *time.Timer // ends a delay of the catch-up; nil if not waiting
 }
 
 func (o *outbox) init(overflow func(string)) {
@@ -112,7 +111,7 @@ func (o *outbox) stream(v Volume, st *replica.Stream) {
 			c = &cursor{v: v}
 			o.cursors[v] = c
 		}
-		c.next, c.turn, c.paid = st.From, nil, false
+		c.next, c.turn = st.From, nil
 	}
 	if c == nil || o.closed {
 		return
@@ -141,7 +140,7 @@ func (o *outbox) unstream(v Volume) {
 	}
 }
 
-// later pauses a cursor for d to honour the catch-up limit, even if new records arrive. A cursor that has
+// later pauses a cursor for d to pace its catch-up, even if new records arrive. A cursor that has
 // moved since the snapshot at is not paused.
 func (o *outbox) later(c *cursor, at cursor, d time.Duration) {
 	o.mu.Lock()
@@ -155,7 +154,7 @@ func (o *outbox) later(c *cursor, at cursor, d time.Duration) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if c.turn == turn {
-			c.turn, c.paid = nil, true
+			c.turn = nil
 			o.queueLocked(c)
 		}
 	})
@@ -213,7 +212,6 @@ func (o *outbox) take(dst []outgoing) (queue []outgoing, c *cursor, at cursor, o
 func (o *outbox) sent(c *cursor, at cursor, next record.Seq) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c.paid = false
 	if c.next == at.next && c.epoch == at.epoch {
 		c.next = next
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"golang.org/x/time/rate"
 )
 
 // Bug: each batch of client writes released a peer that was waiting for the catch-up limit, and the resulting
@@ -40,16 +39,16 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if c, at = take(); c == nil || !at.paid {
-			t.Fatalf("after its wait it continues: %t, and has paid: %t", c != nil, at.paid)
+		if c, at = take(); c == nil {
+			t.Fatal("it does not continue after its wait")
 		}
 
 		o.sent(c, at, 20)
 		c, at = take()
 		o.later(c, at, time.Second)
 		o.stream(v, &replica.Stream{From: 50, End: 110})
-		if c, at = take(); c == nil || at.paid {
-			t.Fatalf("moved, it continues: %t, and has paid: %t", c != nil, at.paid)
+		if c, at = take(); c == nil {
+			t.Fatal("it still waits after it was moved")
 		}
 		o.later(c, cursor{next: 20}, time.Second) // the writer looked before it was moved
 		if c, _ = take(); c == nil {
@@ -59,27 +58,10 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		synctest.Wait()
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if o.cursors[v].paid || len(o.ready) > 0 {
+		if len(o.ready) > 0 {
 			t.Error("the wait before the move counts after it")
 		}
 	})
-}
-
-// The limit alone would never let a server catch up with clients that write more.
-func TestCatchUpOutpacesClientWrites(t *testing.T) {
-	l := CatchUpLimit{steady: rate.NewLimiter(1, FrameBytes)}
-	now := time.Now()
-	l.Delay(now)
-	for range 8 {
-		l.Wrote(FrameBytes / 4)
-	}
-	sent := 0
-	for l.Delay(now) == 0 {
-		sent++
-	}
-	if sent != 4 {
-		t.Errorf("clients wrote 2 frames; %d went out without a wait, want twice as many", sent)
-	}
 }
 
 // A link with TLS kept the scratch of the largest record that it ever sent.

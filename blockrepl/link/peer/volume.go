@@ -26,8 +26,8 @@ type Volume interface {
 	// Warn writes a rate-limited line to the volume's log.
 	Warn(text string, args ...any)
 
-	// CatchUpDelay is how long the records from next on must wait, so that clients' work goes first.
-	CatchUpDelay(next record.Seq) time.Duration
+	// CatchUpDelay returns 0 if a frame that begins at next may go to a peer now, or else the time after which to ask again.
+	CatchUpDelay(to record.ServerID, next record.Seq) time.Duration
 	// Frame appends an epoch's records from..to to dst: at least one, and otherwise at most FrameRecords and
 	// FrameBytes. It returns nil if they are unavailable; Restream or Stream then resumes. If own is true,
 	// the caller owns the records and frees them after sending. ErrEpoch stops the stream; any other error

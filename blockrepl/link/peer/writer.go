@@ -66,11 +66,9 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 	if at.next > at.end || at.turn != nil {
 		return dst, false, nil
 	}
-	if !at.paid {
-		if d := at.v.CatchUpDelay(at.next); d > 0 {
-			l.out.later(c, at, d)
-			return dst, false, nil
-		}
+	if d := at.v.CatchUpDelay(l.server.id, at.next); d > 0 {
+		l.out.later(c, at, d)
+		return dst, false, nil
 	}
 	m, own, err := at.v.Frame(dst, at.epoch, at.next, at.end)
 	switch {

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"golang.org/x/time/rate"
 )
 
 // Source is an Answerer's view of its volume.
@@ -23,8 +23,6 @@ type Source interface {
 	// Applying returns an upper bound on the number of any data in the image. It is raised before the image
 	// changes.
 	Applying() record.Seq
-	// Busy reports whether clients write.
-	Busy() bool
 	// Gone reports whether no copy in sync has the blocks, so that waiting for their repair is pointless.
 	Gone(repair.Set) bool
 	// Doubts returns the bytes of an extent on which the copies disagree.
@@ -49,7 +47,7 @@ type Answerer struct {
 	wg     sync.WaitGroup
 	ctx    context.Context
 	cancel context.CancelFunc
-	limit  *rate.Limiter
+	gate   *pacer.Gate
 
 	sent    atomic.Uint64 // bytes that differed
 	dropped atomic.Uint64 // queries beyond answersMax
@@ -70,10 +68,9 @@ type queuedQuery struct {
 	msg  *wire.HashQuery
 }
 
-// NewAnswerer returns the Answerer for the volume with that tag.
-func NewAnswerer(v Source, img *image.Image, tag uint64, log *slog.Logger) *Answerer {
-	a := &Answerer{v: v, img: img, tag: tag, log: log,
-		queue: make(chan queuedQuery, answersMax), limit: rate.NewLimiter(BusyBytes, queryMax)}
+// NewAnswerer returns the Answerer for the volume with that tag. gate may be nil.
+func NewAnswerer(v Source, img *image.Image, tag uint64, gate *pacer.Gate, log *slog.Logger) *Answerer {
+	a := &Answerer{v: v, img: img, tag: tag, gate: gate, log: log, queue: make(chan queuedQuery, answersMax)}
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	return a
 }
@@ -132,12 +129,12 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 		a.listHoles(m, out)
 		a.remark(out, nil, extentsOf(out.Chunks)...)
 		out.Applied = a.v.Applying()
-		a.send(l, out, 0)
+		a.send(l, out)
 		return nil
 	}
 	c := comparing{Answerer: a}
-	read, err := c.compare(m, out)
-	if errors.Is(err, image.ErrNoSpace) {
+	err := a.gate.Serve(a.ctx, m.Length, func() error { return c.compare(m, out) })
+	if errors.Is(err, image.ErrNoSpace) || a.ctx.Err() != nil {
 		return nil // the peer retries, and succeeds once the image is whole
 	}
 	if err != nil {
@@ -147,16 +144,14 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 	a.unstick(l.Peer(), m.Offset)
 	a.remark(out, c.lost, record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length})
 	out.Applied = a.v.Applying()
-	a.send(l, out, read)
+	a.send(l, out)
 	return nil
 }
 
-// send sends an answer for which read bytes were read.
-func (a *Answerer) send(l Transport, out *wire.ExtentData, read int64) {
-	if !a.v.Leads(out.Epoch) {
-		return // the loop publishes this before touching the image, so the data may be from another history
-	}
-	if a.pause(read) == nil {
+// send sends an answer, unless its epoch is over. The loop publishes that before it touches the image, so the data
+// may then be from another history.
+func (a *Answerer) send(l Transport, out *wire.ExtentData) {
+	if a.v.Leads(out.Epoch) {
 		l.Send(a.tag, out)
 	}
 }
@@ -204,39 +199,29 @@ func (a *Answerer) narrow(err error) error {
 	return err // the extent has become readable
 }
 
-// pause rate-limits responses while clients write.
-func (a *Answerer) pause(n int64) error {
-	if !a.v.Busy() {
-		return nil
-	}
-	return a.limit.WaitN(a.ctx, int(n))
-}
-
 // comparing is the answer to one query in the making.
 type comparing struct {
 	*Answerer
 	lost repair.Set // so far
 }
 
-// compare adds the differing blocks to out and returns the number of bytes read. If the volume has shrunk,
-// the range past its end is sent as zeroes; the peer will receive the resize record later.
-func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) (read int64, err error) {
+// compare adds the differing blocks to out. If the volume has shrunk, the range past its end is sent as
+// zeroes; the peer will receive the resize record later.
+func (a *comparing) compare(m *wire.HashQuery, out *wire.ExtentData) error {
 	end := m.Offset + min(m.Length, max(0, a.img.Size()-m.Offset))
 	for off := m.Offset; off < end; off += chunkBytes {
-		n, err := a.piece(m, out, off, min(chunkBytes, end-off))
-		if err != nil {
-			return read, err
+		if err := a.piece(m, out, off, min(chunkBytes, end-off)); err != nil {
+			return err
 		}
-		read += n
 	}
 	if end < m.Offset+m.Length {
 		out.Chunks = append(out.Chunks, wire.Chunk{Offset: end, Length: m.Offset + m.Length - end, Zero: true})
 	}
-	return read, nil
+	return nil
 }
 
 // piece compares n bytes at off. It reads them once, so it sends exactly the data that it hashed.
-func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) (read int64, err error) {
+func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64) error {
 	data, taken := record.Alloc(int(n)), false
 	defer func() {
 		if !taken {
@@ -248,7 +233,7 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 		a.lost, err = a.lost.With(damage.Extents()...), nil
 	}
 	if err != nil {
-		return 0, err
+		return err
 	}
 	first := len(out.Chunks)
 	for at := int64(0); at < n; at += m.Block {
@@ -263,7 +248,7 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 		}
 	}
 	if hole {
-		return 0, nil
+		return nil
 	}
 	for i := first; i < len(out.Chunks); i++ {
 		k := &out.Chunks[i]
@@ -273,7 +258,7 @@ func (a *comparing) piece(m *wire.HashQuery, out *wire.ExtentData, off, n int64)
 		k.Codec, k.Data = record.Pack(data[k.Offset-off:][:k.Length])
 		taken = taken || k.Codec == record.CodecNone
 	}
-	return n, nil
+	return nil
 }
 
 // join extends the last chunk if it is adjacent, of the same kind, and at index first or later. Otherwise it

@@ -3,6 +3,8 @@ package resync
 import (
 	"bytes"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -10,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -28,7 +31,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 		}
 		a := newAnswerer(t, &source{}, ours)
 		out := &wire.ExtentData{Length: size}
-		if _, err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), out); err != nil {
+		if err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), out); err != nil {
 			t.Fatal(err)
 		}
 		for i := range out.Chunks {
@@ -46,7 +49,7 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 			t.Fatalf("%d bytes differ after the answer", size)
 		}
 		again := &wire.ExtentData{Length: size}
-		if _, err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), again); err != nil {
+		if err := (&comparing{Answerer: a}).compare(queryOf(t, theirs, size), again); err != nil {
 			t.Fatal(err)
 		}
 		for _, k := range again.Chunks {
@@ -57,14 +60,14 @@ func TestAnswerMakesTheImagesEqual(t *testing.T) {
 	}
 }
 
-// While clients wrote, the holes of a sparse image cost a resync as much of its budget
-// as data: a terabyte of them four and a half hours.
+// The holes of a sparse image cost a resync as much as data.
 func TestResyncTransfersNoHoles(t *testing.T) {
 	im := openImage(t, windowBytes)
 	apply(t, im, image.Change{Kind: record.KindWrite, Off: chunkBytes, Len: 512, Data: make([]byte, 512)})
-	read, err := (&comparing{Answerer: newAnswerer(t, &source{}, im)}).compare(queryOf(t, im, windowBytes), &wire.ExtentData{})
-	if err != nil || read != chunkBytes {
-		t.Errorf("%d bytes were read, %v; want %d", read, err, chunkBytes)
+	out := &wire.ExtentData{}
+	err := (&comparing{Answerer: newAnswerer(t, &source{}, im)}).compare(queryOf(t, im, windowBytes), out)
+	if err != nil || len(out.Chunks) != 0 {
+		t.Errorf("the answer has %d chunks, %v", len(out.Chunks), err)
 	}
 }
 
@@ -76,9 +79,18 @@ func TestClientIOTakesPriorityOverResync(t *testing.T) {
 	apply(t, im, image.Change{Kind: record.KindWrite, Len: windowBytes, Data: bytes.Repeat([]byte("x"), windowBytes)})
 	q := queryOf(t, im, windowBytes)
 	q.Epoch = masters
-	for busy, want := range map[bool]time.Duration{true: (answers*windowBytes - queryMax) * time.Second / BusyBytes, false: 0} {
+	const took = 10 * time.Millisecond
+	for busy, want := range map[bool]time.Duration{true: (2*answers - 1) * took, false: answers * took} {
 		synctest.Test(t, func(t *testing.T) {
-			a := newAnswerer(t, &source{busy: func() bool { return busy }}, im)
+			start := time.Now()
+			server := pacer.NewServer(func() time.Duration { return time.Since(start) })
+			slow := slowImage(t, content(t, im), func() {
+				for i := 0; busy && i < 1000; i++ {
+					server.Read()
+				}
+				time.Sleep(took * chunkBytes / windowBytes)
+			})
+			a := newAnswerer(t, &source{gate: server.NewGate(pacer.Heal)}, slow)
 			got := 0
 			l := newLink("b", func(wire.Message) { got++ })
 			began := time.Now()
@@ -88,10 +100,39 @@ func TestClientIOTakesPriorityOverResync(t *testing.T) {
 				}
 			}
 			if took := time.Since(began).Round(time.Millisecond); took != want || got != answers {
-				t.Errorf("clients write %v: %d answers in %v, want %d in %v", busy, got, took, answers, want)
+				t.Errorf("clients read %v: %d answers in %v, want %d in %v", busy, got, took, answers, want)
 			}
 		})
 	}
+}
+
+// slowFile calls wait before each read of a whole chunk.
+type slowFile struct {
+	*os.File
+	wait func()
+}
+
+func (f slowFile) ReadAt(p []byte, off int64) (int, error) {
+	if len(p) == chunkBytes {
+		f.wait()
+	}
+	return f.File.ReadAt(p, off)
+}
+
+func slowImage(t *testing.T, content []byte, wait func()) *image.Image {
+	f, err := os.Create(filepath.Join(t.TempDir(), "image"))
+	if err == nil {
+		_, err = f.Write(content)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	im, err := image.Open(image.Options{Size: int64(len(content)), OpenFile: func() (image.File, error) { return slowFile{f, wait}, nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = im.Close() })
+	return im
 }
 
 // A master that was replaced while it answered gave bytes of another past, or of an

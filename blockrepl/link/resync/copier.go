@@ -4,11 +4,11 @@ import (
 	"context"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -38,7 +38,7 @@ type Target interface {
 // Order is a resync order with its callbacks, which must not block.
 type Order struct {
 	replica.ResyncOrder
-	Gate   *fair.Gate            // paces the copy beside quiet volumes; may be nil
+	Gate   *pacer.Gate           // may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
 	// Failed is called if the copy fails, but not if it is cancelled. An *image.Error concerns the local

@@ -206,12 +206,12 @@ func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error
 	return nil
 }
 
-// portions yields the windows of p. Beside quiet volumes it splits them, since their records queue behind an answer.
+// portions yields the windows of p. Beside clients it splits them, since their records queue behind an answer.
 func (c *copying) portions(p plan) iter.Seq[record.Extent] {
 	return func(yield func(record.Extent) bool) {
 		for x := range p.windows() {
 			for x.Len() > 0 {
-				end := x.Lo + c.order.Gate.Portion(x.Len())
+				end := x.Lo + c.order.Gate.Piece(x.Len())
 				if !yield(record.Extent{Lo: x.Lo, Hi: end}) {
 					return
 				}

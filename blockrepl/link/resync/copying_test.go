@@ -10,10 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -230,12 +230,12 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		const size, took = 2 * windowBytes, 4 * time.Millisecond
 		var answers Answers
 		began := time.Now()
-		share := fair.NewServer(func() time.Duration { return time.Since(began) }).NewVolume(nil)
-		share.Hear(masters.Server, fair.Neighbours{Writes: 1000})
+		share := pacer.NewServer(func() time.Duration { return time.Since(began) }).NewVolume(nil)
+		share.Hear(masters.Server, pacer.Neighbours{Writes: 1000})
 		v := newTarget(openImage(t, size))
 		var next int64
 		o := v.order(size, func(q *wire.HashQuery) {
-			if at := time.Since(began); q.Offset != next || q.Length != 1<<20 || at != (took+took/2)*time.Duration(next>>20) {
+			if at := time.Since(began); q.Offset != next || q.Length != 256<<10 || at != 2*took*time.Duration(next>>20) {
 				t.Errorf("asked for %d bytes at %d after %v", q.Length, q.Offset, at)
 			}
 			next += q.Length
@@ -244,7 +244,7 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 			})
 		})
 		o.Ask = withoutHoles(&answers, o.Ask)
-		o.Gate = &share.Background
+		o.Gate = share.NewGate(pacer.Heal)
 		newCopier(t, v, &answers, NewTurns()).Order(o)
 		if <-v.over; v.failed != nil || next != size {
 			t.Errorf("copied %d bytes: %v", next, v.failed)

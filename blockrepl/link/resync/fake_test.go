@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -128,7 +129,7 @@ func queryOf(t *testing.T, im *image.Image, size int64) *wire.HashQuery {
 // source is the master of epoch 5 until over, whose image holds all that is committed.
 type source struct {
 	over      atomic.Bool
-	busy      func() bool
+	gate      *pacer.Gate
 	committed func() // called when that is waited for; may be nil
 }
 
@@ -138,7 +139,6 @@ func (s *source) Leads(e record.Epoch) bool       { return e == masters && !s.ov
 func (s *source) Gone(repair.Set) bool            { return false }
 func (s *source) Doubts(record.Extent) repair.Set { return nil }
 func (s *source) Applying() record.Seq            { return 42 }
-func (s *source) Busy() bool                      { return s.busy != nil && s.busy() }
 
 func (s *source) AwaitCommitted(context.Context) error {
 	if s.committed != nil {
@@ -148,7 +148,7 @@ func (s *source) AwaitCommitted(context.Context) error {
 }
 
 func newAnswerer(t *testing.T, s *source, im *image.Image) *Answerer {
-	a := NewAnswerer(s, im, 1, slog.New(slog.DiscardHandler))
+	a := NewAnswerer(s, im, 1, s.gate, slog.New(slog.DiscardHandler))
 	t.Cleanup(a.Stop)
 	return a
 }

@@ -40,8 +40,6 @@ const (
 	// answersMax bounds the HashQueries queued at the master. Further ones are dropped, and the peer resends
 	// them.
 	answersMax = 16
-	// BusyBytes limits the Answerer's image reads while clients write, in bytes per second.
-	BusyBytes = 64 << 20
 
 	// blankStep is the number of bytes that LookBlank reads at a time.
 	blankStep = 4 << 20

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -223,34 +223,30 @@ func (s *Scrubber) read(ctx context.Context, q *request) (*reply, error) {
 	return r, s.advance(q, before)
 }
 
-// readInTurn reads the window from the disk, and then pauses to keep to the rate.
-func (s *Scrubber) readInTurn(ctx context.Context, q *request) (*reply, error) {
-	if !q.Hurry {
+// readInTurn reads the window from the disk. It rests afterwards, so that all copies read the next one at the same time.
+func (s *Scrubber) readInTurn(ctx context.Context, q *request) (b *reply, err error) {
+	err = s.inTurn(ctx, q.Hurry, q.Range.Len(), func() (err error) {
+		b, err = s.ballot(q.Range, true)
+		return err
+	})
+	return b, err
+}
+
+// inTurn runs read as one step of the pacer, and then rests. Scheduled scrubs read one at a time, and below a verify.
+func (s *Scrubber) inTurn(ctx context.Context, hurry bool, bytes int64, read func() error) error {
+	rank := pacer.Drain
+	if !hurry {
 		select {
 		case s.turns.reading <- struct{}{}:
 			defer func() { <-s.turns.reading }()
 		case <-ctx.Done():
-			return nil, fmt.Errorf("wait for other scrubs: %w", ctx.Err())
+			return fmt.Errorf("wait for other scrubs: %w", ctx.Err())
 		}
+		rank = pacer.Scrub
 	}
-	b, err := s.ballot(q.Range, true)
-	if takesTurns := q.Hurry && s.gate.Serve(); !takesTurns {
-		clock.Sleep(ctx, pauseAfter(q.Range.Len(), q.Hurry, s.v.Busy()))
-	}
-	return b, err
-}
-
-func pauseAfter(bytes int64, hurry, busy bool) time.Duration {
-	rate := int64(idleRate)
-	switch {
-	case hurry && !busy:
-		return 0
-	case hurry:
-		rate = hurryRate
-	case busy:
-		rate = busyRate
-	}
-	return time.Duration(bytes * int64(time.Second) / rate)
+	s.gate.SetRank(rank)
+	defer s.gate.Rest(ctx)
+	return s.gate.Do(ctx, bytes, read)
 }
 
 // advance moves this copy's position past a window. before is the count of repairs from before the window. The position

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -189,18 +188,16 @@ func (s *Scrubber) retry() {
 	}
 }
 
-// checkPast reads the snapshots' old contents, at the rate of a scheduled scrub.
+// checkPast reads the snapshots' old contents, at the rank of a scheduled scrub.
 func (s *Scrubber) checkPast() {
 	for next, storedAt := s.now().PastNext, time.Now(); next != 0; {
-		select {
-		case s.turns.reading <- struct{}{}:
-		case <-s.ctx.Done():
+		err := s.inTurn(s.ctx, false, pieceBytes, func() (err error) {
+			next, err = s.v.CheckPast(next)
+			return err
+		})
+		if s.ctx.Err() != nil {
 			return
 		}
-		after, bytes, err := s.v.CheckPast(next)
-		clock.Sleep(s.ctx, pauseAfter(bytes, false, s.v.Busy()))
-		<-s.turns.reading
-		next = after
 		if err != nil {
 			s.log.Warn("the old contents of snapshots cannot be checked; the next scrub tries again", "err", err)
 			next = 0

@@ -46,8 +46,8 @@ type Volume interface {
 	// Snapshot returns the number of the newest local snapshot, or 0. PastAt reads the content at a snapshot.
 	Snapshot() record.Seq
 	PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error
-	// CheckPast reads some of the snapshots' old contents, and has damaged ones replaced. next is 0 at the end.
-	CheckPast(from record.Seq) (next record.Seq, bytes int64, err error)
+	// CheckPast reads about pieceBytes of the snapshots' old contents, and has damaged ones replaced. next is 0 at the end.
+	CheckPast(from record.Seq) (next record.Seq, err error)
 
 	// Changed reports bytes that were written outside the log. altered means that readers may have seen others.
 	Changed(bytes int64, altered bool)
@@ -56,8 +56,6 @@ type Volume interface {
 	Save(*State) error
 	Stand(replica.Compared) // tells the state machine how fit this copy is to lead
 	Note(*replica.Note)
-	// Busy reports whether clients use this server's disks.
-	Busy() bool
 	Wall() time.Time
 }
 

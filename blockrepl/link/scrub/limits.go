@@ -7,11 +7,6 @@ const (
 	// pieceBytes is how much is read, fetched or overwritten at a time. windowBytes bounds one step of a scrub.
 	pieceBytes  = 1 << 20
 	windowBytes = 8 << 20
-	// idleRate and busyRate limit a server's scheduled scrubs without and with clients, and hurryRate a verify with
-	// clients, in bytes per second.
-	idleRate  = 64 << 20
-	busyRate  = 16 << 20
-	hurryRate = 64 << 20
 
 	// fetchWait bounds a peer's answer to a fetch; then the repair continues without it.
 	fetchWait = 2 * time.Second

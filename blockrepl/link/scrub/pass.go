@@ -105,7 +105,7 @@ func nextWindow(off, size int64, next []record.Extent) record.Extent {
 // window scrubs x, and returns the next data of each copy.
 func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next []record.Extent, err error) {
 	agreed := !slices.ContainsFunc(p.copies, func(c *voter) bool { return c.out != nil })
-	replies, err := p.askInTurn(ctx, &request{Do: doRead, Range: x, Skipped: skipped, Agreed: agreed, Partial: p.partial, Hurry: p.hurry})
+	replies, err := p.askAll(ctx, &request{Do: doRead, Range: x, Skipped: skipped, Agreed: agreed, Partial: p.partial, Hurry: p.hurry})
 	if err != nil {
 		return nil, err
 	}
@@ -124,18 +124,6 @@ func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next
 		return next, nil
 	}
 	return next, p.vote(ctx, x, replies)
-}
-
-// askInTurn is askAll for a window. A verify takes turns with quiet volumes; a scheduled scrub is slow enough.
-func (p *pass) askInTurn(ctx context.Context, q *request) ([]*reply, error) {
-	if q.Hurry {
-		end, err := p.gate.Step(ctx, q.Range.Len())
-		if err != nil {
-			return nil, fmt.Errorf("at offset %d: %w", q.Range.Lo, err)
-		}
-		defer end()
-	}
-	return p.askAll(ctx, q)
 }
 
 // askAll sends q to every copy that still takes part. One that keeps failing drops out, and has no reply. It returns an

@@ -46,7 +46,6 @@ func (unlinked) Changed(int64, bool)                     {}
 func (unlinked) Sync() error                             { return nil }
 func (unlinked) Save(*State) error                       { return nil }
 func (unlinked) Stand(replica.Compared)                  {}
-func (unlinked) Busy() bool                              { return false }
 func (unlinked) Wall() time.Time                         { return time.Now() }
 
 func must(t *testing.T, err error) {

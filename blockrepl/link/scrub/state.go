@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -92,7 +92,7 @@ type Options struct {
 	Volume Volume
 	Image  *image.Image // nil on a server without a copy
 	Turns  *Turns
-	Gate   *fair.Gate // paces scrubs beside quiet volumes; may be nil
+	Gate   *pacer.Gate // may be nil
 	Saved  State
 	Logger *slog.Logger
 }
@@ -105,7 +105,7 @@ type Scrubber struct {
 	v     Volume
 	img   *image.Image
 	turns *Turns
-	gate  *fair.Gate
+	gate  *pacer.Gate
 	log   *slog.Logger
 
 	ctx    context.Context

@@ -25,7 +25,7 @@ var shell = area{"blockrepl", []mutation{
 		{"v.report(n)", "_ = n"},
 	}},
 	{"wait for a hung request in every turn", test("TestHungRequestDelaysOthersOnlyOnce"), edits{
-		{"*t = turns{background: t.background, stalls: t.stalls + 1, stalled: true}", "t.stalled = true"},
+		{"*t = turns{stalls: t.stalls + 1, stalled: true}", "t.stalled = true"},
 	}},
 
 	// Durability.

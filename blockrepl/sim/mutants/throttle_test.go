@@ -22,3 +22,16 @@ var throttling = area{"blockrepl/link/throttle", []mutation{
 		{"o.IOTimeout * 3 / 4", "0"},
 	}},
 }}
+
+// pacing holds the rules of copiers.
+var pacing = area{"blockrepl/base/pacer", []mutation{
+	{"copy without a rest beside clients", test("TestCopiersYieldToAQuietNeighbour"), edits{
+		{"return min(use*(2*rivals+1), 2*outrankedParts*equals-1)", "return 0"},
+	}},
+	{"rest as long for a light client as for a steady one", test("TestCopierTakesWhatClientsLeave"), edits{
+		{"took.Seconds()/requestsPerStep)", "1e9)"},
+	}},
+	{"ignore a copier of a higher rank", test("TestLowerRankGetsOnlyItsShare"), edits{
+		{"n.outranked = true", ""},
+	}},
+}}

@@ -58,14 +58,16 @@ func (b *Base) find(index int64) (chunk, bool) {
 
 func (a *Archive) chunkName(s Sum) string { return join(a.dir(chunksDir), s.String()) }
 
-// putChunk stores a chunk. If again is set, it replaces a damaged object of the same name.
-func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool) error {
+// putChunk stores a chunk. If again is set, it replaces a damaged object of the same name. It calls sealed before
+// the upload, which is not paced: it has a connection of its own, and mostly waits.
+func (a *Archive) putChunk(ctx context.Context, sum Sum, p []byte, again bool, sealed func()) error {
 	name := a.chunkName(sum)
 	codec, stored := record.Pack(p)
 	object := a.Key.seal(kindChunk, name, codec, stored, len(p))
 	if codec != record.CodecNone {
 		record.Free(stored)
 	}
+	sealed()
 	err := a.Store.Put(ctx, name, object, !again)
 	if errors.Is(err, ErrExists) {
 		return nil

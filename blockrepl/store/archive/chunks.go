@@ -18,8 +18,7 @@ import (
 // Source is the volume from which a base is copied.
 type Source interface {
 	Size() int64
-	// Read reads len(p) bytes at off. If zero is set, the range is all zeroes and p is undefined. Read may
-	// block to leave bandwidth for clients.
+	// Read reads len(p) bytes at off. If zero is set, the range is all zeroes and p is undefined.
 	Read(ctx context.Context, p []byte, off int64) (zero bool, err error)
 }
 
@@ -185,23 +184,29 @@ func (k *chunker) copy(ctx context.Context, index int64) error {
 	}
 	off := index * ChunkBytes
 	p = p[:min(ChunkBytes, k.b.Size-off)]
+	end, err := k.a.Gate.Step(ctx, ChunkBytes)
+	if err != nil {
+		return nil // put.Wait returns the cause
+	}
 	zero, err := k.src.Read(ctx, p, off)
 	if err != nil {
 		return err
 	}
 	if zero || record.IsZero(p) {
+		end()
 		k.buffers <- p[:ChunkBytes]
 		return nil
 	}
 	sum := k.a.Key.sum(p)
 	k.b.chunks = append(k.b.chunks, chunk{index, sum})
 	if k.c.present.has(sum) {
+		end()
 		k.buffers <- p[:ChunkBytes]
 		return nil
 	}
 	k.put.Go(func() error {
 		defer func() { k.buffers <- p[:ChunkBytes] }()
-		return k.a.putChunk(ctx, sum, p, k.c.present.isBad(sum))
+		return k.a.putChunk(ctx, sum, p, k.c.present.isBad(sum), end)
 	})
 	return nil
 }
@@ -247,15 +252,20 @@ func (a *Archive) complete(ctx context.Context, src Source, b *Base) error {
 			continue
 		}
 		p := p[:min(ChunkBytes, b.Size-c.index*ChunkBytes)]
+		end, err := a.Gate.Step(ctx, ChunkBytes)
+		if err != nil {
+			return err
+		}
 		zero, err := src.Read(ctx, p, c.index*ChunkBytes)
 		if err != nil {
+			end()
 			return err
 		}
 		if zero {
 			clear(p)
 		}
 		b.chunks[i].sum = a.Key.sum(p) // the chunk may have changed, which the replayed records account for
-		if err := a.putChunk(ctx, b.chunks[i].sum, p, present.isBad(b.chunks[i].sum)); err != nil {
+		if err := a.putChunk(ctx, b.chunks[i].sum, p, present.isBad(b.chunks[i].sum), end); err != nil {
 			return err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -123,6 +124,7 @@ type Archive struct {
 	Store  Store
 	Key    Key
 	Volume record.VolumeID
+	Gate   *pacer.Gate // paces the copying of bases; may be nil
 }
 
 const (

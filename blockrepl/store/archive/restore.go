@@ -55,7 +55,7 @@ func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 }
 
 func (a *Archive) patient() *Archive {
-	return &Archive{Store: WithRetries(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume}
+	return &Archive{Store: WithRetries(a.Store, workPatience, nil), Key: a.Key, Volume: a.Volume, Gate: a.Gate}
 }
 
 func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Plan, err error) {

@@ -97,7 +97,11 @@ func (c *copying) next(ctx context.Context, end int64) (to int64, err error) {
 	if err := c.server.CheckSpace(c.img); err != nil {
 		return 0, err
 	}
-	to, err = c.copier.Next(c.done, end)
+	c.copier.Step = c.gate.Portion(image.CopyStep)
+	err = c.gate.Do(ctx, c.copier.Step, func() (err error) {
+		to, err = c.copier.Next(c.done, end)
+		return err
+	})
 	// A client's request may need the source's lock several times, and must not lose it to a reflink each time.
 	clock.Sleep(ctx, c.copier.Locked())
 	return to, err
@@ -131,49 +135,57 @@ func (c *copying) restore(ctx context.Context, list []record.Extent) error {
 		return err
 	}
 	lo, hi := list[0].Lo, list[len(list)-1].Hi
-	if len(list) > 1 && c.from.View.ReadAt(c.buf[:hi-lo], lo) == nil { // an error may concern a block in between
-		var changes []image.Change
-		for _, x := range list {
-			changes = append(changes, image.Writes(c.buf[x.Lo-lo:x.Hi-lo], x.Lo, true)...)
-		}
-		if err := c.img.Apply(changes); err != nil {
+	if len(list) > 1 {
+		end, err := c.gate.Step(ctx, hi-lo)
+		if err != nil {
 			return err
 		}
-		return c.reach(hi)
+		defer end()
+		if c.from.View.ReadAt(c.buf[:hi-lo], lo) == nil { // an error may concern a block in between
+			var changes []image.Change
+			for _, x := range list {
+				changes = append(changes, image.Writes(c.buf[x.Lo-lo:x.Hi-lo], x.Lo, true)...)
+			}
+			return c.apply(changes, hi)
+		}
+		end()
 	}
 	for _, x := range list {
-		if err := c.restoreOne(ctx, x); err != nil {
-			return err
+		for x.Lo < x.Hi {
+			err := c.gate.Do(ctx, windowBytes, func() (err error) {
+				x.Lo, err = c.restoreFront(ctx, x)
+				return err
+			})
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-// restoreOne writes the old contents of x. It reads no long run of zeroes.
-func (c *copying) restoreOne(ctx context.Context, x record.Extent) error {
-	for off := x.Lo; off < x.Hi; {
-		to, zero, err := c.from.View.Segment(off, x.Hi)
-		if err = errors.Join(err, ctx.Err()); err != nil {
-			return err
-		}
-		var changes []image.Change
-		to &^= image.BlockBytes - 1
-		if zero && to > off {
-			changes = []image.Change{{Kind: record.KindTrim, Off: off, Len: to - off}}
-		} else {
-			to = min(x.Hi, off+windowBytes)
-			if err := errors.Join(c.from.View.ReadAt(c.buf[:to-off], off), c.server.CheckSpace(c.img)); err != nil {
-				return err
-			}
-			changes = image.Writes(c.buf[:to-off], off, true)
-		}
-		if err := c.img.Apply(changes); err != nil {
-			return err
-		}
-		if err := c.reach(to); err != nil {
-			return err
-		}
-		off = to
+// restoreFront writes the old contents at the start of x, and returns their end. It reads no long run of zeroes.
+func (c *copying) restoreFront(ctx context.Context, x record.Extent) (to int64, err error) {
+	to, zero, err := c.from.View.Segment(x.Lo, x.Hi)
+	if err := errors.Join(err, ctx.Err()); err != nil {
+		return 0, err
 	}
-	return nil
+	to &^= image.BlockBytes - 1
+	if zero && to > x.Lo {
+		return to, c.apply([]image.Change{{Kind: record.KindTrim, Off: x.Lo, Len: to - x.Lo}}, to)
+	}
+	p := c.buf[:min(x.Len(), windowBytes)]
+	if err := errors.Join(c.from.View.ReadAt(p, x.Lo), c.server.CheckSpace(c.img)); err != nil {
+		return 0, err
+	}
+	to = x.Lo + int64(len(p))
+	return to, c.apply(image.Writes(p, x.Lo, true), to)
+}
+
+// apply writes changes after which all bytes below end are final.
+func (c *copying) apply(changes []image.Change, end int64) error {
+	if err := c.img.Apply(changes); err != nil {
+		return err
+	}
+	return c.reach(end)
 }

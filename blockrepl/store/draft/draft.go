@@ -35,6 +35,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
@@ -81,6 +82,7 @@ type Drafts struct {
 	sums   *sums.Store
 	// turn is held for one range, so that a client of a source waits for one reflink however many clones run.
 	turn chan struct{}
+	gate *pacer.Gate
 
 	mu   sync.Mutex                 // guards list and the marked fields of its drafts; no I/O under it
 	list map[record.VolumeID]*draft // by Order.Key; nil after Close
@@ -103,9 +105,9 @@ type draft struct {
 	usedAt  time.Time
 }
 
-// New returns the Drafts of a server whose images are in dir.
-func New(server Server, dir string, sums *sums.Store) *Drafts {
-	return &Drafts{server: server, dir: dir, sums: sums, turn: make(chan struct{}, 1), list: map[record.VolumeID]*draft{}}
+// New returns the Drafts of a server whose images are in dir. gate may be nil.
+func New(server Server, dir string, sums *sums.Store, gate *pacer.Gate) *Drafts {
+	return &Drafts{server: server, dir: dir, sums: sums, gate: gate, turn: make(chan struct{}, 1), list: map[record.VolumeID]*draft{}}
 }
 
 // Tidy deletes the drafts of earlier runs.

@@ -27,9 +27,9 @@ const (
 	extentsLeast = 16
 	extentsMost  = 1024
 	shareTime    = 10 * time.Millisecond
-	// copyStep is the range of one plain copy, in bytes. At most two are in flight, which bounds the delay for the
+	// CopyStep is the largest range of one plain copy, in bytes. At most two are in flight, which bounds the delay for the
 	// fsyncs of journals on the same disk.
-	copyStep = 4 << 20
+	CopyStep = 4 << 20
 	// readStep is how much of the source is locked for one read, in bytes.
 	readStep = 1 << 20
 )
@@ -37,6 +37,9 @@ const (
 // Copier copies an image that is in use. A block that changes meanwhile is undefined in the copy, and so is its
 // sum, until the caller writes it. A Copier is not safe for concurrent use.
 type Copier struct {
+	// Step is the range of one plain copy, a multiple of BlockBytes. It may change between two calls of Next.
+	Step int64
+
 	to, from *Image
 	// source is a second descriptor of a plain file, or nil. The kernel reports a lost write to each descriptor
 	// once, and the source's own fsync must still see it.
@@ -52,7 +55,7 @@ type Copier struct {
 
 // NewCopier returns a Copier. With thin, to is an LVM snapshot of from, and lacks only the sums.
 func NewCopier(to, from *Image, thin bool) *Copier {
-	c := &Copier{to: to, from: from, thin: thin, extents: extentsMost / 4}
+	c := &Copier{Step: CopyStep, to: to, from: from, thin: thin, extents: extentsMost / 4}
 	_ = from.looking("open", 0, 0, func() error { // without the descriptor, the image's own methods are used
 		if d, ok := from.bare().(*file); ok && !d.device && d.holes == nil {
 			c.source, _ = from.reopen(d, os.O_RDONLY)
@@ -123,7 +126,7 @@ func (c *Copier) data(off, end int64) (to int64, err error) {
 		}
 		c.shares = false
 	}
-	to = min(end, off+copyStep)
+	to = min(end, off+c.Step)
 	return to, c.copy(off, to)
 }
 

@@ -16,19 +16,15 @@ const checkBytes = 1 << 20
 
 // Check reads some old contents, beginning with the first at or above number from, and notes those that are damaged.
 // It returns the number to continue with, or 0 at the end.
-func (p *Past) Check(from record.Seq) (next record.Seq, bytes int64, err error) {
+func (p *Past) Check(from record.Seq) (next record.Seq, err error) {
 	log, from := p.nextToCheck(from)
 	if log == nil {
-		return 0, 0, nil
+		return 0, nil
 	}
 	next, err = log.Read(from, log.Last().Seq, checkBytes, func(rec *record.Record) error {
 		defer rec.Free()
 		if rec.Kind == record.KindTrim {
 			return ErrLost
-		}
-		bytes += record.HeaderSize
-		if rec.Kind == record.KindWrite {
-			bytes += rec.Length
 		}
 		return nil
 	})
@@ -38,13 +34,13 @@ func (p *Past) Check(from record.Seq) (next record.Seq, bytes int64, err error) 
 		p.turn <- struct{}{} // at once, since the list of suspects is short
 		defer p.leave()
 		p.markDamaged()
-		return next + 1, bytes, nil
+		return next + 1, nil
 	case errors.Is(err, journal.ErrTrimmed), errors.Is(err, journal.ErrNotYet): // their snapshot was removed meanwhile
-		return max(next, from+1), bytes, nil
+		return max(next, from+1), nil
 	case err != nil:
-		return next, bytes, fmt.Errorf("read old content %d: %w", next, err)
+		return next, fmt.Errorf("read old content %d: %w", next, err)
 	}
-	return next, bytes, nil
+	return next, nil
 }
 
 // nextToCheck returns the first stored record at or above from, and its log, or nil.

@@ -1,6 +1,7 @@
 package past
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -17,12 +19,8 @@ import (
 //
 // Without it, one old snapshot would retain the contents of every hourly or automatic snapshot taken since.
 
-const (
-	// compactStep is the content of one step, in bytes.
-	compactStep = 2 << 20
-	// compactYield is how many times longer a compaction pauses than it works, while clients write.
-	compactYield = 3
-)
+// compactStep is the content of one step, in bytes.
+const compactStep = 2 << 20
 
 // present stands for the image in a result of compactable.
 var present = Snapshot{Seq: math.MaxUint64}
@@ -115,27 +113,22 @@ func (p *Past) storeAgain(ctx context.Context, b Snapshot) error {
 		return err
 	}
 	defer delta.Close()
-	for done := false; !done; done = a.Next >= b.Size {
-		began := time.Now()
-		var recs []*record.Record
-		var next int64
-		if recs, next, err = delta.Read(a.Next, compactStep); err != nil {
-			return err
+	step := func() error {
+		recs, next, err := delta.Read(a.Next, compactStep)
+		if err == nil {
+			a, err = p.Put(a, recs, next, delta.compared)
 		}
-		if a, err = p.Put(a, recs, next, delta.compared); err != nil {
-			return err
-		}
-		pause := time.Duration(0)
-		if p.o.Busy() && p.spareSpace() >= 0 {
-			pause = compactYield * time.Since(began)
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return ctx.Err()
+		return cmp.Or(err, ctx.Err())
+	}
+	gate := p.o.Pacer.NewGate(pacer.Scrub)
+	for done := false; !done && err == nil; done = a.Next >= b.Size {
+		if p.spareSpace() < 0 { // clients need the space more than the time
+			err = step()
+		} else {
+			err = gate.Do(ctx, compactStep, step)
 		}
 	}
-	return nil
+	return err
 }
 
 // beginLocal starts an arrival of b from this server. there is false if b has been removed.

@@ -229,7 +229,7 @@ func (m *machine) boot(cut int) {
 	m.past = New(Options{Image: m.img, Self: record.MustServerID("a"), Log: log, Wall: time.Now, Logger: slog.New(slog.NewTextHandler(m.t.Output(), nil)),
 		Fetched: func() (*journal.Log, error) { return m.j.Log(record.VolumeID{7}) },
 		Records: func() *journal.Log { return m.recs }, Trim: func() { m.trim(m.past.Spared()) },
-		Space: spaceOf(func() int64 { return 1 << 40 }), Mixed: func() record.Seq { return m.mixed }, Gone: func(*Snapshot, string) {}, Scratch: scratch, Busy: func() bool { return false }})
+		Space: spaceOf(func() int64 { return 1 << 40 }), Mixed: func() record.Seq { return m.mixed }, Gone: func(*Snapshot, string) {}, Scratch: scratch})
 	m.past.listMax, m.past.spillPieces = 1+m.rng.IntN(30), 1+m.rng.IntN(60)
 	m.past.layLeast, m.past.laySlow, m.past.layStep = 1+m.rng.Int64N(60), 0, 1+m.rng.IntN(64<<10)
 	l, err := log()

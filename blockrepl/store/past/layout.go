@@ -41,8 +41,6 @@ const (
 	// that, or a large request would take minutes on a disk that seeks.
 	layYield    = 8
 	layYieldMax = time.Millisecond
-	// layRestMax bounds the builder's pause between steps while clients write.
-	layRestMax = time.Second
 )
 
 var errNoLayout = errors.New("it is no longer used, or its space is needed")

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -31,7 +31,6 @@ type layoutBuilder struct {
 	// Owned by the writer.
 	index pages
 	batch []placed
-	since time.Time // when the last stretch was finished
 	buf   []byte
 }
 
@@ -56,9 +55,18 @@ func (f *layoutBuilder) build() error {
 	if f.own {
 		log = f.v.p.o.Records()
 	}
+	wanted, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() { // ends the writer's rest
+		select {
+		case <-f.v.dropped:
+			cancel()
+		case <-wanted.Done():
+		}
+	}()
 	var both *errgroup.Group
 	both, f.ctx = errgroup.WithContext(context.Background())
-	f.full, f.since = make(chan stretch), time.Now()
+	f.full = make(chan stretch)
 	both.Go(func() error {
 		defer close(f.full)
 		return f.readLog(log)
@@ -66,12 +74,21 @@ func (f *layoutBuilder) build() error {
 	both.Go(func() error {
 		f.index = f.l.index.pages()
 		defer f.index.free()
-		for s := range f.full {
-			if err := f.write(s); err != nil {
+		gate := f.v.p.o.Pacer.NewGate(pacer.Restore)
+		for {
+			end, err := gate.Step(wanted, layStep) // it includes the wait for the reader
+			if err != nil {
+				return errNoLayout
+			}
+			s, more := <-f.full
+			if more {
+				err = f.write(s)
+			}
+			end()
+			if !more || err != nil {
 				return err
 			}
 		}
-		return nil
 	})
 	return both.Wait()
 }
@@ -215,13 +232,6 @@ func (f *layoutBuilder) write(s stretch) error {
 		s.recs[i].rec.Free()
 	}
 	f.l.through.Store(uint64(s.through))
-	if p.o.Busy() {
-		select {
-		case <-f.v.dropped:
-		case <-time.After(min(time.Since(f.since), layRestMax)):
-		}
-	}
-	f.since = time.Now()
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
 	"github.com/blockrepl/blockrepl/journal"
@@ -41,8 +42,8 @@ type Options struct {
 	Mixed func() record.Seq
 	// Scratch creates a temporary file for views on the journal's disk. If it is nil, views use none.
 	Scratch func() (Scratch, error)
-	// Busy reports whether clients are writing, in which case building a layout is throttled.
-	Busy   func() bool
+	// Pacer paces compactions and the building of layouts. It may be nil.
+	Pacer  *pacer.Server
 	Logger *slog.Logger
 	// Gone is called with the reason when a snapshot is dropped without a command. It must not block.
 	Gone func(b *Snapshot, why string)

@@ -66,7 +66,7 @@ func newRigOn(t *testing.T, o image.Options, fs vfs.FS, scratch func() (Scratch,
 			if err := records.Trim(r.Past.Trim(r.Spared())); err != nil {
 				t.Error(err)
 			}
-		}, Space: spaceOf(r.free.Load), Mixed: func() record.Seq { return r.copy }, Gone: func(*Snapshot, string) {}, Scratch: scratch, Busy: func() bool { return false }, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+		}, Space: spaceOf(r.free.Load), Mixed: func() record.Seq { return r.copy }, Gone: func(*Snapshot, string) {}, Scratch: scratch, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	t.Cleanup(func() {
 		r.Close()
 		if err := errors.Join(j.Close(), img.Close()); err != nil {

@@ -1,12 +1,14 @@
 package relocate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
@@ -15,7 +17,7 @@ import (
 const (
 	// switchBytes is how much may be left to copy when changes begin to wait for the switch.
 	switchBytes = 4 << 20
-	// syncBytes is how much is written between two fsyncs of the target, so that the fsyncs of other volumes on that
+	// syncBytes is the most that is written between two fsyncs of the target, so that the fsyncs of other volumes on that
 	// disk never queue behind more. Its free space is checked as often.
 	syncBytes = 16 << 20
 	// passesMax bounds the passes of one attempt. Each halves the rest, starts the throttle, or tries to switch.
@@ -46,15 +48,16 @@ type move struct {
 	Target
 	*progress
 	mirror   *image.Mirror
+	gate     *pacer.Gate
 	patience time.Duration
 	limit    int64 // the argument of image.Mirror.Throttle
 	unsynced int64 // bytes
 }
 
 // run returns nil once the copy uses the target. Changes wait for patience at most.
-func run(ctx context.Context, t Target, patience time.Duration, p *progress) (err error) {
+func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration, p *progress) (err error) {
 	from, to := t.Images()
-	m := &move{Target: t, progress: p, patience: patience / 4, limit: image.NoLimit}
+	m := &move{Target: t, progress: p, gate: gate, patience: patience / 4, limit: image.NoLimit}
 	if m.mirror, err = from.Mirror(to); err != nil {
 		return err
 	}
@@ -90,25 +93,44 @@ func (m *move) throttle(limit int64) {
 	m.mirror.Throttle(limit, m.patience)
 }
 
-// pass copies to the end of a pass. Under the throttle, each byte that it copies allows half a byte of changes.
-func (m *move) pass(ctx context.Context) error {
-	for ctx.Err() == nil {
+// pass copies to the end of a pass. It is not paced under the throttle, since clients then wait for it.
+func (m *move) pass(ctx context.Context) (err error) {
+	for more := true; more && err == nil; {
+		gate := m.gate
+		if m.limit != image.NoLimit {
+			gate = nil
+		}
+		portion := gate.Portion(syncBytes)
+		err = gate.Do(ctx, portion, func() (err error) {
+			more, err = m.copy(ctx, portion)
+			return err
+		})
+	}
+	return cmp.Or(context.Cause(ctx), err)
+}
+
+// copy copies about portion bytes, and reports whether the pass has more. Under the throttle, each byte that it
+// copies allows half a byte of changes.
+func (m *move) copy(ctx context.Context, portion int64) (more bool, err error) {
+	for left := portion; left > 0 && ctx.Err() == nil; {
 		step, err := m.mirror.Next()
 		if err != nil || step.Bytes == 0 {
-			return err
+			return false, err
 		}
+		left -= step.Bytes
 		if m.limit != image.NoLimit && m.limit > switchBytes {
 			m.throttle(max(switchBytes, m.limit-step.Bytes/2))
 		}
 		m.written.Add(step.Written)
 		m.unsynced += step.Written
-		if m.unsynced >= syncBytes {
-			if m.unsynced, err = 0, errors.Join(m.mirror.Sync(), m.CheckSpace()); err != nil {
-				return err
+		if m.unsynced >= portion {
+			m.unsynced = 0
+			if err := errors.Join(m.mirror.Sync(), m.CheckSpace()); err != nil {
+				return false, err
 			}
 		}
 	}
-	return context.Cause(ctx)
+	return true, ctx.Err()
 }
 
 // trySwitch returns false if a change slips through, because the disks take longer than its patience.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -44,8 +45,9 @@ type Host interface {
 
 // Options configures a Mover.
 type Options struct {
-	Host Host
-	Book *book.Book
+	Host  Host
+	Book  *book.Book
+	Pacer *pacer.Server // may be nil
 	// Patience bounds each wait of a change to the image, and is the first pause after a failure.
 	Patience time.Duration
 	Clock    func() time.Duration // monotonic
@@ -286,7 +288,7 @@ func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, p *progress)
 		return err
 	}
 	defer t.Close()
-	if err := run(ctx, t, m.Patience, p); err != nil {
+	if err := run(ctx, t, m.Pacer.NewGate(pacer.Drain), m.Patience, p); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	return nil

@@ -126,7 +126,7 @@ func TestMoveEndsAlthoughClientsWriteFasterThanTheNewDisk(t *testing.T) {
 		done, began := make(chan struct{}), time.Now()
 		go func() {
 			defer close(done)
-			if err := run(t.Context(), g, patience, new(progress)); err != nil {
+			if err := run(t.Context(), g, nil, patience, new(progress)); err != nil {
 				t.Error(err)
 			}
 		}()
@@ -151,7 +151,7 @@ func TestTargetThatHangsAtTheSwitchDelaysWritesOnlyBriefly(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
 		defer cancel()
 		var moving sync.WaitGroup
-		moving.Go(func() { _ = run(ctx, g, patience, new(progress)) })
+		moving.Go(func() { _ = run(ctx, g, nil, patience, new(progress)) })
 		if _, longest := writeUntil(t, g.from, 4*time.Millisecond, ctx.Done()); longest == 0 || longest > patience {
 			t.Errorf("a write waited for %v", longest)
 		}

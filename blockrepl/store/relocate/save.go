@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
@@ -11,10 +12,10 @@ import (
 // waiting for a turn. Goes to: move.go.
 
 // Save returns nil once img uses the twin. It discards the twin in any case. It gives up if fewer than marginBytes stay free.
-func Save(ctx context.Context, img *image.Image, twin *image.Twin, marginBytes int64, patience time.Duration) error {
+func Save(ctx context.Context, img *image.Image, twin *image.Twin, gate *pacer.Gate, marginBytes int64, patience time.Duration) error {
 	t := saving{img, twin, marginBytes}
 	defer t.Close()
-	return run(ctx, t, patience, new(progress))
+	return run(ctx, t, gate, patience, new(progress))
 }
 
 // saving implements Target.

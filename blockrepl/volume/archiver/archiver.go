@@ -204,7 +204,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 		a.setSending(false)
 		return nil
 	}
-	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: status.Config.UUID}
+	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: status.Config.UUID, Gate: a.host.Gate}
 	commit := records{a}.Committed()
 	end, seen := a.up.End()
 	if seen && end.Seq == commit && a.up.HasName(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {

@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"golang.org/x/time/rate"
 )
 
 // Comes from: the volume's journal and image. Does: presents them as the sources of an upload, and holds back
@@ -99,8 +98,6 @@ func (a records) Common(theirs []archive.Epoch, last record.Seq) (common record.
 }
 
 const (
-	// busyRate limits a base's reads while clients write, in bytes per second.
-	busyRate = 32 << 20
 	// pieceBytes bounds one read, which blocks client I/O to the same range.
 	pieceBytes = 512 << 10
 	// spacePoll is the interval at which a read is repeated while the image has no free space.
@@ -111,21 +108,15 @@ const (
 type baseSource struct {
 	*Archiver
 	imageGen uint64 // State.ImageGen at the start
-	limit    *rate.Limiter
 }
 
 func newBaseSource(a *Archiver) *baseSource {
-	return &baseSource{a, a.v.State().ImageGen, rate.NewLimiter(busyRate, archive.ChunkBytes)}
+	return &baseSource{a, a.v.State().ImageGen}
 }
 
 func (c *baseSource) Size() int64 { return c.host.Image.Size() }
 
 func (c *baseSource) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
-	if c.v.Busy() {
-		if err := c.limit.WaitN(ctx, len(p)); err != nil {
-			return false, err
-		}
-	}
 	for {
 		if zero, err = c.read(p, off); !errors.Is(err, image.ErrNoSpace) {
 			return zero, err

@@ -19,6 +19,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
@@ -36,8 +37,6 @@ type Volume interface {
 	StatusSoon(context.Context) (replica.Status, error)
 	// Writers returns the identities that have attached to the volume, each with its newest generation.
 	Writers(context.Context) (map[string]record.Seq, error)
-	// Busy reports whether clients have written lately.
-	Busy() bool
 	// Suspect reports whether verify found that the local image may be damaged.
 	Suspect() bool
 	// IsScratch reports whether this is the scratch volume of a drill, which must not be archived.
@@ -78,7 +77,8 @@ type Host struct {
 	Disk      *journal.Journal
 	Image     *image.Image
 	Applier   *apply.Applier
-	KeepBytes int64 // limits the retained records until the first round reads the roster
+	Gate      *pacer.Gate // paces bases; may be nil
+	KeepBytes int64       // limits the retained records until the first round reads the roster
 	Wall      func() time.Time
 	Logger    *slog.Logger
 }

@@ -268,7 +268,7 @@ func (x *transfer) awaitCheckpoint(ctx context.Context) error {
 func (x *transfer) step(ctx context.Context, from record.ServerID, q Query) (done bool, err error) {
 	w := x.want
 	q.Name, q.Seq, q.Time, q.Off = w.Name, w.Seq, w.Time, x.a.Next
-	end, err := x.o.Gate.Step(ctx, pageBytes)
+	end, err := x.fetchGate.Step(ctx, pageBytes)
 	if err != nil {
 		return false, err
 	}

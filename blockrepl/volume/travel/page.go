@@ -94,13 +94,3 @@ func decodePage(b []byte) (p page, err error) {
 	}
 	return p, nil
 }
-
-// plainBytes returns the size of the page's data before compression.
-func (p *page) plainBytes() (n int64) {
-	for _, rec := range p.recs {
-		if rec.Kind == record.KindWrite {
-			n += rec.Length
-		}
-	}
-	return n
-}

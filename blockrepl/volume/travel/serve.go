@@ -9,9 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -46,22 +44,18 @@ func (k *Keeper) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	if q.End != 0 {
 		read = k.compared
 	}
-	p, err := read(b, &q)
+	var p page
+	err := k.serveGate.Serve(ctx, pageBytes, func() (err error) {
+		p, err = read(b, &q)
+		return err
+	})
 	if errors.Is(err, past.ErrUnlisted) {
 		p, err = page{unlisted: true}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	k.yield(ctx, max(p.plainBytes(), int64(len(q.Hashes))/8*blockBytes))
 	return p.encode(k.v.UUID()), nil
-}
-
-// yield limits the rate while clients write. Beside quiet volumes the asker takes turns instead.
-func (k *Keeper) yield(ctx context.Context, bytes int64) {
-	if bytes > 0 && !k.o.Gate.Serve() && k.v.Busy() {
-		clock.Sleep(ctx, time.Duration(bytes)*time.Second/resync.BusyBytes)
-	}
 }
 
 // knowsChanges reports whether this server has seen every write through the asker's state.

@@ -24,9 +24,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/link/fair"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
@@ -87,8 +87,6 @@ type Volume interface {
 	Consistent() bool
 	// Checkpoint fsyncs the image. The status shows the new checkpoint soon afterwards.
 	Checkpoint() error
-	// Busy reports whether clients are writing to any volume of this server.
-	Busy() bool
 	// Others returns all other servers of the cluster.
 	Others() []record.ServerID
 	// Link reports whether a server has a link, and whether that lacks TLS and so carries no snapshots.
@@ -104,8 +102,8 @@ type Options struct {
 	Store   *past.Past // nil on a witness, or if the volume could not be opened
 	Applier *apply.Applier
 	Book    *book.Book
-	Turns   *Turns     // shared by the server's volumes
-	Gate    *fair.Gate // paces fetches beside quiet volumes; may be nil
+	Turns   *Turns        // shared by the server's volumes
+	Pacer   *pacer.Volume // may be nil
 	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.
 	Limit func() int
 	// Reserve returns the journal's reserve, in bytes.
@@ -122,6 +120,9 @@ type Keeper struct {
 	resets  atomic.Uint64
 	roster  roster.Roster // owned by NoteRoster
 	open    openSources
+
+	fetchGate, serveGate *pacer.Gate
+
 	// received counts the bytes of the pages that were stored.
 	received atomic.Uint64
 
@@ -144,7 +145,8 @@ type Keeper struct {
 
 // New returns the keeper of v. The caller must call Run.
 func New(v Volume, o Options) *Keeper {
-	return &Keeper{v: v, o: o, wake: make(chan struct{}, 1), heard: map[record.ServerID]bool{}}
+	return &Keeper{v: v, o: o, wake: make(chan struct{}, 1), heard: map[record.ServerID]bool{},
+		fetchGate: o.Pacer.NewGate(pacer.Restore), serveGate: o.Pacer.NewGate(pacer.Restore)}
 }
 
 // Start tells the state machine what must hold until the first survey. It precedes the volume's first message.

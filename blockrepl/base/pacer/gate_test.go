@@ -1,4 +1,4 @@
-package fair
+package pacer
 
 import (
 	"context"
@@ -20,7 +20,7 @@ func newServer() *Server {
 func logged(v *Volume, n int64, depth record.Seq) {
 	r := new(record.Record)
 	r.Kind, r.Length, r.Seq = record.KindWrite, n, 1000+depth
-	v.Logged([]*record.Record{r}, 1000)
+	v.Logged([]*record.Record{r}, 1000, false)
 }
 
 func TestMembersLearnOfQuietVolumesOnOtherServers(t *testing.T) {
@@ -32,7 +32,7 @@ func TestMembersLearnOfQuietVolumesOnOtherServers(t *testing.T) {
 		for range 10 {
 			logged(busy, 4096, 128)
 		}
-		if got := master.Background.Portion(4 << 20); reports != 1 || !master.Clients.Crowded() || got != windowMin {
+		if got := master.NewGate(Heal).Portion(4 << 20); reports != 1 || !master.Clients.Crowded() || got != windowMin {
 			t.Errorf("after %d reports, a step takes %d bytes", reports, got)
 		}
 		if time.Sleep(reportedFor); master.Clients.Crowded() {
@@ -47,14 +47,15 @@ func TestEveryRequestPassesOrIsCancelled(t *testing.T) {
 	t.Log("seed", seed)
 	synctest.Test(t, func(t *testing.T) {
 		v := newServer().NewVolume(func(Neighbours) {})
+		gates := []*Gate{&v.Clients, v.NewGate(Heal), v.NewGate(Scrub)}
 		var all sync.WaitGroup
-		for i := range uint64(12) {
+		for i := range uint64(24) {
 			r := rand.New(rand.NewPCG(seed, i))
 			all.Go(func() {
 				for range 50 {
 					v.Hear(record.ServerID{'b'}, Neighbours{Writes: uint32(r.IntN(20) * 100), Busy: r.Uint32N(3)})
 					ctx, cancel := context.WithTimeout(t.Context(), ms<<r.IntN(14))
-					if end, err := v.Background.Step(ctx, 512<<r.IntN(17)); err == nil {
+					if end, err := gates[i%3].Step(ctx, 512<<r.IntN(17)); err == nil {
 						if time.Sleep(ms << r.IntN(13) / 2); r.IntN(4) > 0 {
 							end()
 						}
@@ -65,8 +66,10 @@ func TestEveryRequestPassesOrIsCancelled(t *testing.T) {
 		}
 		all.Wait()
 		synctest.Wait()
-		if g := &v.Background; g.turns.inFlight != 0 || g.turns.spent != 0 || g.turns.stalled || len(g.waiting) != 0 {
-			t.Errorf("%d wait at an idle gate: %+v", len(g.waiting), g.turns)
+		for _, g := range gates {
+			if g.turns.inFlight != 0 || g.turns.spent != 0 || g.turns.stalled || len(g.waiting) != 0 || g.duty != nil && g.duty.inFlight != 0 {
+				t.Errorf("%d wait at an idle gate: %+v, %+v", len(g.waiting), g.turns, g.duty)
+			}
 		}
 	})
 }

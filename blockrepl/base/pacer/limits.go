@@ -1,4 +1,4 @@
-package fair
+package pacer
 
 import "time"
 
@@ -29,6 +29,26 @@ const (
 	// stalledAfter is how long a turn may go without a completion. Then all requests pass, because one of them may
 	// be the cure, such as a trim on a full disk.
 	stalledAfter = time.Second
+
+	// requestsPerStep is how many requests clients must make in the time of one step to get half of the time. Up
+	// to 4, a client that sends one request after the other keeps half of its rate.
+	requestsPerStep = 3
+	// outrankedParts: beside a higher rank, a rank gets one of that many parts of the time that clients leave.
+	outrankedParts = 8
+	// restMin is a copier's shortest rest; it works on until it owes that much. owedMax is its longest.
+	restMin = turnGoal
+	owedMax = time.Second
+	// wideWindows is how many windows a copier has in flight if no neighbour is quiet. Busy ones have several too.
+	wideWindows = 4
+	// pieces is the number of steps that share a window, so that the stages of a copier overlap.
+	pieces = 4
+
+	// creditMax bounds the bytes of a catch-up that pass unpaced at once.
+	creditMax = 8 << 20
+	// framesMax bounds the frames of a catch-up that are tracked. Beyond it the oldest counts as acknowledged.
+	framesMax = 256
+	// ackPoll is the interval at which a catch-up with a full window asks again.
+	ackPoll = time.Millisecond
 
 	// A server reports its quiet volumes every reportEvery, and its peers believe that for reportedFor.
 	reportEvery = 100 * time.Millisecond

@@ -1,13 +1,11 @@
-package fair
+package pacer
 
 import "time"
 
-// turns decides when the requests of one load may start.
+// turns decides when the requests of one volume's clients may start.
 type turns struct {
 	inFlight int64
 	window   window
-	// background halves the rests. The stages of such work stop overlapping in turns, which costs it much of its rate.
-	background bool
 
 	// A stall writes off the requests in flight, and all further ones until any request is done. Otherwise a single
 	// one that hangs would keep every later turn from ending.
@@ -29,6 +27,10 @@ type turns struct {
 type ticket struct {
 	cost   int64 // 0 if it was written off from the start
 	stalls uint64
+
+	// For a copier's step.
+	began  time.Duration
+	filled int64 // the part of the window that was in flight with it; 0 if there was no limit
 }
 
 // start counts a request as in flight.
@@ -37,7 +39,7 @@ func (t *turns) start(cost int64) ticket {
 		cost = 0
 	}
 	t.inFlight += cost
-	return ticket{cost, t.stalls}
+	return ticket{cost: cost, stalls: t.stalls}
 }
 
 // unhindered reports whether a request passes whatever the time and the neighbours.
@@ -71,7 +73,7 @@ func (t *turns) admit(now time.Duration, cost int64, n Neighbours) (again time.D
 	case now < t.moved+stalledAfter:
 		return t.moved + stalledAfter
 	default:
-		*t = turns{background: t.background, stalls: t.stalls + 1, stalled: true}
+		*t = turns{stalls: t.stalls + 1, stalled: true}
 	}
 	return 0
 }
@@ -86,14 +88,10 @@ func (t *turns) done(now time.Duration, k ticket, n Neighbours) {
 	if t.inFlight > 0 || t.spent == 0 {
 		return
 	}
-	// A rest would only prolong the pause of a failover or a freeze.
 	t.took = now - t.began
-	if t.took < stalledAfter {
+	if t.took < stalledAfter { // otherwise a rest would only prolong the pause of a failover or a freeze
 		t.window.learn(t.spent, t.took)
 		d := rest(t.took, n)
-		if t.background {
-			d /= 2
-		}
 		t.restUntil, t.latest = now+d, now+d+min(max(d, t.took), restMax)
 	}
 	t.spent = 0

@@ -1,0 +1,115 @@
+package pacer
+
+import "time"
+
+// Rank orders the copiers of a server. The zero Rank is that of clients.
+type Rank uint8
+
+// The ranks, from the lowest.
+const (
+	Scrub    Rank = iota + 1 // and compaction
+	Drain                    // and other work that endangers no data by waiting: a verify, a base, an asynchronous copy
+	Restore                  // and other work that somebody waits for: a clone, a rollback, the fetch of a snapshot
+	Heal                     // a volume lacks a copy
+	LastCopy                 // a volume has only one
+)
+
+// duty decides when the steps of one copier may start. Time with a step in flight earns a rest, and all other time
+// counts as rest. Steps overlap until enough rest is owed, so a copier that owes little keeps its pipeline full.
+type duty struct {
+	inFlight int64
+	owed     time.Duration
+	at       time.Duration // the time up to which owed is counted
+	window   window
+	// settled is set once the window has shrunk. It then stays small until it is learned anew.
+	settled bool
+}
+
+// limit returns the cost that may be in flight beside n, or 0 for any.
+func (d *duty) limit(n Neighbours) int64 {
+	switch {
+	case n.Writes > 0 || n.reads > 0:
+		return d.window.size()
+	case n.batches > 0 || n.outranked:
+		return d.window.size() * wideWindows
+	}
+	return 0
+}
+
+// admit returns 0 if a step may start, which it then must. Otherwise it returns the time at which to ask again. The
+// end of a step is a reason to ask earlier.
+func (d *duty) admit(now time.Duration, cost int64, n Neighbours) (again time.Duration) {
+	if d.inFlight == 0 {
+		d.owed, d.at = max(0, d.owed-(now-d.at)), now
+	}
+	limit := d.limit(n)
+	switch {
+	case limit == 0:
+		d.owed, d.window, d.settled = 0, window{}, false
+	case d.inFlight == 0 && d.owed >= restMin:
+		return now + d.owed
+	case d.inFlight == 0, now >= d.at+stalledAfter:
+	case d.owed >= restMin, d.inFlight+cost > limit:
+		return d.at + stalledAfter
+	}
+	return 0
+}
+
+// start counts a step as in flight.
+func (d *duty) start(now time.Duration, cost int64, n Neighbours) ticket {
+	d.inFlight += cost
+	k := ticket{cost: cost, began: now}
+	if limit := d.limit(n); limit > 0 {
+		k.filled = d.inFlight / (limit / d.window.size())
+	}
+	return k
+}
+
+// done ends a step.
+func (d *duty) done(now time.Duration, k ticket, n Neighbours) {
+	worked, took := now-d.at, now-k.began
+	d.inFlight, d.at = d.inFlight-k.cost, now
+	limit := d.limit(n)
+	if limit == 0 || worked >= stalledAfter { // a rest would only prolong the pause of a failover
+		return
+	}
+	d.learn(k.filled, took)
+	if k.cost > limit { // it had many reads and writes, and a client waited for only some of them
+		took = time.Duration(float64(took) * float64(limit) / float64(k.cost))
+	}
+	d.owed = min(d.owed+time.Duration(float64(worked)*restRatio(took, n)), owedMax)
+}
+
+// learn adapts the window to a step.
+func (d *duty) learn(filled int64, took time.Duration) {
+	was := d.window.doublings
+	d.window.learn(filled, took)
+	switch {
+	case d.window.turns == 0:
+		d.settled = false
+	case d.window.doublings < was:
+		d.settled = true
+	case d.settled:
+		d.window.doublings = was
+	}
+}
+
+// restRatio returns how long a copier rests for each unit of work, if its steps take that long.
+//
+// A client's request waits in the same queues as a step. So a client that sends one request after the other makes
+// at least one per step, and more in each rest. Its rests therefore grow until it has half of its own rate, on any
+// hardware. A client that makes far fewer has time to spare, and needs almost no rest.
+func restRatio(took time.Duration, n Neighbours) float64 {
+	requests := max(n.Writes, n.batches+n.reads)
+	use := min(1, float64(requests)*took.Seconds()/requestsPerStep)
+	equals := float64(1 + n.equals)
+	if n.outranked {
+		return outrankedParts*equals*(1+use) - 1
+	}
+	rivals := float64(n.equals)
+	if n.Writes > 0 { // otherwise the busy volumes are the clients
+		rivals = max(rivals, float64(n.Busy))
+	}
+	rivals += float64(n.ranksBelow) / outrankedParts
+	return min(use*(2*rivals+1), 2*outrankedParts*equals-1)
+}

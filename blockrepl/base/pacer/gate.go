@@ -1,0 +1,204 @@
+package pacer
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Gate admits the requests of one volume's clients, or the steps of one copier, in the order of their arrival. A
+// nil Gate admits everything at once.
+type Gate struct {
+	v    *Volume
+	load load
+
+	mu      sync.Mutex
+	turns   turns           // decides for clients
+	duty    *duty           // decides for a copier; nil for clients
+	waiting []chan struct{} // one for each blocked request; only the first asks for admission
+}
+
+// Pass is a request in flight.
+type Pass struct {
+	g *Gate
+	ticket
+}
+
+// SetRank changes the rank of a copier.
+func (g *Gate) SetRank(rank Rank) {
+	if g == nil {
+		return
+	}
+	g.v.s.mu.Lock()
+	defer g.v.s.mu.Unlock()
+	g.load.rank = rank
+}
+
+// Enter waits until a request with a payload of n bytes may start. The only error is ctx's.
+func (g *Gate) Enter(ctx context.Context, n int64) (Pass, error) { return g.enter(ctx, n+requestCost) }
+
+func (g *Gate) enter(ctx context.Context, cost int64) (Pass, error) {
+	if g == nil {
+		return Pass{}, nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.waiting) == 0 {
+		if p, wait := g.tryLocked(cost); wait == 0 {
+			return p, nil
+		}
+	}
+	wake := make(chan struct{}, 1)
+	g.waiting = append(g.waiting, wake)
+	defer func() {
+		g.waiting = slices.DeleteFunc(g.waiting, func(c chan struct{}) bool { return c == wake })
+		g.wakeLocked()
+	}()
+	for ctx.Err() == nil {
+		var late <-chan time.Time
+		if g.waiting[0] == wake {
+			p, wait := g.tryLocked(cost)
+			if wait == 0 {
+				return p, nil
+			}
+			late = time.After(wait)
+		}
+		g.mu.Unlock()
+		select {
+		case <-wake:
+		case <-late:
+		case <-ctx.Done():
+		}
+		g.mu.Lock()
+	}
+	return Pass{}, ctx.Err()
+}
+
+// tryLocked starts a request, or returns how long it must wait.
+func (g *Gate) tryLocked(cost int64) (p Pass, wait time.Duration) {
+	t := &g.turns
+	if g.duty == nil && t.unhindered(cost) {
+		return Pass{g, t.start(cost)}, 0
+	}
+	now, n := g.v.neighbours(&g.load)
+	if g.duty != nil {
+		if again := g.duty.admit(now, cost, n); again != 0 {
+			return Pass{}, again - now
+		}
+		g.v.works(&g.load, 0)
+		return Pass{g, g.duty.start(now, cost, n)}, 0
+	}
+	between := t.spent == 0
+	if again := t.admit(now, cost, n); again != 0 {
+		return Pass{}, again - now
+	}
+	if between && t.spent != 0 { // other gates need to know now, before the journal shows it
+		g.v.s.mu.Lock()
+		g.v.s.crowd.saw(g.v.s.clock(), &g.load, windowMin)
+		g.v.s.mu.Unlock()
+	}
+	return Pass{g, t.start(cost)}, 0
+}
+
+// Leave ends the request. It must be called once, and never blocks. It ignores the zero Pass.
+func (p Pass) Leave() {
+	g := p.g
+	if g == nil {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.duty == nil && g.turns.spent == 0 {
+		g.turns.done(0, p.ticket, Neighbours{})
+		return
+	}
+	now, n := g.v.neighbours(&g.load)
+	if g.duty == nil {
+		g.turns.done(now, p.ticket, n)
+	} else {
+		g.duty.done(now, p.ticket, n)
+		g.v.works(&g.load, g.duty.owed)
+	}
+	if g.turns.spent == 0 {
+		g.wakeLocked()
+	}
+}
+
+func (g *Gate) wakeLocked() {
+	if len(g.waiting) > 0 {
+		select {
+		case g.waiting[0] <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Step waits until a copier may work on n bytes. The step lasts until end is called, or ctx ends. It should cover the
+// work that clients would feel, and no wait for anything else. end may be called more than once.
+func (g *Gate) Step(ctx context.Context, n int64) (end func(), err error) {
+	p, err := g.enter(ctx, max(1, n))
+	if err != nil {
+		return nil, err
+	}
+	stop := context.AfterFunc(ctx, p.Leave)
+	return func() {
+		if stop() {
+			p.Leave()
+		}
+	}, nil
+}
+
+// Do runs work as one Step.
+func (g *Gate) Do(ctx context.Context, n int64, work func() error) error {
+	p, err := g.enter(ctx, max(1, n))
+	if err != nil {
+		return err
+	}
+	defer p.Leave()
+	return work()
+}
+
+// Serve is Do for this server's part of a step that a peer drives. Beside quiet volumes it does not wait: they are
+// reported to the peer, which rests for them.
+func (g *Gate) Serve(ctx context.Context, n int64, work func() error) error {
+	if !g.Crowded() {
+		return g.Do(ctx, n, work)
+	}
+	g.v.works(&g.load, 0)
+	return work()
+}
+
+// Rest waits until the next step could start, or ctx ends.
+func (g *Gate) Rest(ctx context.Context) {
+	p, _ := g.enter(ctx, 1) // the caller's next step sees the error
+	p.Leave()
+}
+
+// Portion returns how many of n bytes the next step should take: all of them, or a whole number of MiB.
+func (g *Gate) Portion(n int64) int64 { return g.part(n, 1) }
+
+// Piece is Portion for a copier that has several steps in flight. It returns n, or a multiple of 256 KiB.
+func (g *Gate) Piece(n int64) int64 { return g.part(n, pieces) }
+
+func (g *Gate) part(n, parts int64) int64 {
+	if g == nil {
+		return n
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	_, beside := g.v.neighbours(&g.load)
+	if limit := g.duty.limit(beside); limit > 0 {
+		return min(n, limit/parts)
+	}
+	return n
+}
+
+// Crowded reports whether the gate has quiet neighbours.
+func (g *Gate) Crowded() bool {
+	if g == nil {
+		return false
+	}
+	_, n := g.v.neighbours(&g.load)
+	return n.Writes > 0
+}

@@ -1,0 +1,153 @@
+package pacer
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Server is the pacer of one server. It is safe for concurrent use.
+type Server struct {
+	clock func() time.Duration
+	reads atomic.Int64 // not yet in crowd
+
+	mu    sync.Mutex // also guards the gates' loads and the volumes' reports; it is taken after a Gate's
+	crowd crowd
+}
+
+// NewServer returns a Server. The clock must be monotonic.
+func NewServer(clock func() time.Duration) *Server {
+	start := clock()
+	return &Server{clock: func() time.Duration { return clock() - start }}
+}
+
+// Read counts a client's read.
+func (s *Server) Read() { s.reads.Add(1) }
+
+// NewGate returns the gate of a copier whose work stays on this server. A nil Server returns a nil Gate.
+func (s *Server) NewGate(rank Rank) *Gate {
+	if s == nil {
+		return nil
+	}
+	return (&Volume{s: s}).NewGate(rank)
+}
+
+// Volume is one volume's share of a server. It is safe for concurrent use.
+type Volume struct {
+	// Clients admits the writes that enter the volume at this server.
+	Clients Gate
+	// Refill admits those that the server makes itself, for a restore, a clone or a rollback.
+	Refill Gate
+
+	s        *Server
+	report   func(Neighbours)
+	reportAt time.Duration // no report is due before
+	heard    map[record.ServerID]heard
+}
+
+// heard is a peer's report.
+type heard struct {
+	Neighbours
+	until time.Duration
+}
+
+// NewVolume returns a volume's share. report must pass its argument to Hear on the other members, without blocking.
+// It may be nil.
+func (s *Server) NewVolume(report func(Neighbours)) *Volume {
+	v := &Volume{s: s, report: report, heard: map[record.ServerID]heard{}}
+	v.Clients.v, v.Refill.v = v, v
+	v.Refill.duty, v.Refill.load.rank = new(duty), Restore
+	return v
+}
+
+// NewGate returns the gate of a copier whose work involves other members. It yields to the quiet volumes of all of
+// them. A nil Volume returns a nil Gate.
+func (v *Volume) NewGate(rank Rank) *Gate {
+	if v == nil {
+		return nil
+	}
+	return &Gate{v: v, load: load{rank: rank}, duty: new(duty)}
+}
+
+// Logged notes a batch for the journal, on a master or a slave. committed is the volume's commit number. refill is
+// set if the batch has passed a Refill gate, on any server.
+func (v *Volume) Logged(recs []*record.Record, committed record.Seq, refill bool) {
+	var cost, n int64
+	for _, r := range recs {
+		if r.Kind == record.KindWrite {
+			cost += r.Length
+		}
+		if r.Kind.ChangesImage() {
+			cost, n = cost+requestCost, n+1
+		}
+	}
+	switch {
+	case n == 0:
+	case refill:
+		v.works(&v.Refill.load, 0)
+	default:
+		// The earlier records that are in flight probably resemble these.
+		if last := recs[len(recs)-1].Seq; last > committed {
+			cost = max(cost, cost/n*int64(min(last-committed, quietMax)))
+		}
+		v.note(&v.Clients.load, func(now time.Duration) bool { return v.s.crowd.logged(now, &v.Clients.load, cost) })
+	}
+}
+
+// works notes that a copier is at work, and will continue after that rest.
+func (v *Volume) works(l *load, rest time.Duration) {
+	v.note(l, func(now time.Duration) bool {
+		v.s.crowd.works(now, l, rest)
+		return true
+	})
+}
+
+// note updates the crowd. If l is then busy and disturbs quiet volumes, it reports them to the members, since any of
+// those may be the source of the work.
+func (v *Volume) note(l *load, update func(now time.Duration) (busy bool)) {
+	s := v.s
+	var n Neighbours
+	s.mu.Lock()
+	now := s.clock()
+	busy := update(now)
+	if busy && v.report != nil && now >= v.reportAt {
+		n = s.crowd.beside(now, l)
+	}
+	if n.Writes > 0 {
+		v.reportAt = now + reportEvery
+		n.Own = s.crowd.beside(now, &v.Clients.load).Writes == 0
+	}
+	s.mu.Unlock()
+	if n.Writes > 0 {
+		v.report(n)
+	}
+}
+
+// Hear notes a peer's report.
+func (v *Volume) Hear(from record.ServerID, n Neighbours) {
+	v.s.mu.Lock()
+	defer v.s.mu.Unlock()
+	v.heard[from] = heard{n, v.s.clock() + reportedFor}
+}
+
+// neighbours returns the time, and the neighbours of l on all members.
+func (v *Volume) neighbours(l *load) (now time.Duration, n Neighbours) {
+	s := v.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now = s.clock()
+	if l.rank != 0 {
+		s.crowd.read(now, s.reads.Swap(0))
+	}
+	n = s.crowd.beside(now, l)
+	for id, h := range v.heard {
+		if now < h.until {
+			n.Writes, n.Busy = max(n.Writes, h.Writes), max(n.Busy, h.Busy)
+		} else {
+			delete(v.heard, id)
+		}
+	}
+	return now, n
+}
