@@ -154,6 +154,11 @@ func (t *trial) calm() {
 		t.scrub(v)
 	}
 	t.insist(t.audit)
+	t.with(func() {
+		for _, v := range t.ledgers {
+			v.cutOff, v.rewrites = false, false
+		}
+	})
 	t.awaitUsers()
 	t.insist(t.auditContents)
 	t.begin()

@@ -39,6 +39,7 @@ type edge struct {
 	bytes      [BlockBytes]byte
 	right      bool     // all of bytes
 	stored     sums.Sum // the block's stored sum, until right is set
+	unread     sums.Sum // the stored sum of an unreadable block, before it was marked as bad
 	covered    uint8    // a bit for each sector that has been overwritten, and so is valid
 	damaged    bool     // this group found the damage
 	unreadable error
@@ -142,7 +143,7 @@ func (im *Image) loadEdge(block int64, earlier []Change) *edge {
 	switch {
 	case e.unreadable != nil:
 		clear(p)
-		e.stored, e.damaged = sums.Bad, true
+		e.unread, e.stored, e.damaged = e.stored, sums.Bad, true
 	case e.stored == sums.None:
 	case e.stored == sums.Of(block, e.bytes[:]):
 		e.right = true
@@ -208,6 +209,10 @@ func (im *Image) finishEdges() (err error) {
 		if e.unreadable != nil && err == nil {
 			err = im.writing(x, func() error { return im.disk.writev([][]byte{zeroes[:x.Len()]}, x.Lo) })
 			im.changed(x.Lo, x.Len())
+		}
+		if e.unreadable != nil && err != nil { // the whole disk may have failed, and return with the block intact
+			im.sums.Set(sums.Update{Lo: b, Hi: b + 1, Fill: e.unread})
+			im.sums.Sync()
 		}
 		if e.damaged && !e.right {
 			s.note(x, e.unreadable)
