@@ -37,7 +37,7 @@ export PATH := $(CURDIR)/bin/s3:$(PATH):/usr/sbin:/sbin
 PREFIX      ?= /usr/local
 DESTDIR     ?=
 
-.PHONY: all install packages build run test test-all ci campaign deps fmt vet lint api cross race e2e kernel vm bench fuzz mutants schedules units alerts s3 uml clean
+.PHONY: all install packages build run test test-all ci campaign deps fmt vet lint api cross race e2e kernel vm bench fuzz mutants mutants-fleet schedules units alerts s3 uml clean
 
 all: build
 
@@ -100,7 +100,8 @@ ci: deps fmt vet lint api cross build alerts s3 uml
 	$(MAKE) test-all
 
 ## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability
-## or the wire. It resumes after an interruption; PARTS='names rot' runs only some. Longer: SIMTIME=20m BUBBLETIME=20m
+## or the wire. It ends within two hours, and resumes after an interruption; PARTS='names rot' runs only some.
+## Longer: SIMTIME=20m BUBBLETIME=10m CAMPAIGN_MINUTES=300
 campaign: PACKAGES += btrfs-progs
 campaign: deps
 	SIMTIME=$(SIMTIME) BUBBLETIME=$(BUBBLETIME) CHAOSTIME=$(CHAOSTIME) FLEET=$(FLEET) TESTTIME=$(TESTTIME) .ci/campaign $(PARTS)
@@ -117,10 +118,14 @@ campaign-kube: chart
 mutants:
 	go test -count=1 -v -timeout $(TESTTIME) ./blockrepl/sim/mutants -run "TestMutants/$(RULE)" -play
 
+## mutants-fleet: the faults that 0.3.0 had between its features, which the fleet must find within ten minutes each
+mutants-fleet:
+	go test -count=1 -v -timeout 0 ./blockrepl/sim/mutants -run "TestFleetFindsFormerFaults/$(RULE)" -fleet 10m
+
 ## schedules: fresh random schedules against the state machines alone (SIMTIME) and against whole servers (BUBBLETIME)
 schedules:
 	GOGC=400 go test -count=1 -timeout 0 ./blockrepl/sim -run '^TestSchedules$$' -fresh -length $(SIMTIME)
-	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestSchedules$$' -fresh -length $(BUBBLETIME)
+	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestSchedules$$|^TestFleet$$/^all$$' -fresh -length $(BUBBLETIME)
 
 ## e2e: only the tests with real processes and real clients
 e2e: deps

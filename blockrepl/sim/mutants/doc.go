@@ -4,6 +4,7 @@
 //	go test ./blockrepl/sim/mutants          every mutation still fits the code
 //	make mutants                             every broken rule is found
 //	make mutants RULE='ack before sync'      one of them
+//	make mutants-fleet                       the fleet finds the faults of 0.3.0 from random seeds
 //
 // To look at one with the flags of its test, write the broken files down:
 //

@@ -97,7 +97,7 @@ var (
 	// before is logged before anything can fail.
 	before = regexp.MustCompile(`^((first )?seed \d+$|time=)`)
 	// failedSeed is the part of a test that played one schedule.
-	failedSeed = regexp.MustCompile(`--- FAIL: TestSchedules/(\d+)`)
+	failedSeed = regexp.MustCompile(`--- FAIL: (?:TestSchedules|TestFleet/\w+)/(\d+)`)
 )
 
 // run runs a test with a rule broken and returns its failure message, or "" if it passed. A test that does

@@ -3,6 +3,8 @@
 //
 //	go run ./blockrepl/sim/replay -run TestSchedules -seed 7 -whole
 //
+// An -overlay, such as that of the mutants, must come first.
+//
 // It edits copies of some files of the installed Go, and passes them to the compiler as an overlay. The installation
 // and the product stay as they are. The first run compiles all dependencies again, which takes two minutes.
 //
@@ -52,6 +54,12 @@ func run(args []string) error {
 	files, err := edited(at)
 	if err != nil {
 		return err
+	}
+	if len(args) > 1 && args[0] == "-overlay" { // go takes only one
+		if err := include(files, args[1]); err != nil {
+			return err
+		}
+		args = args[2:]
 	}
 	dir, err := os.MkdirTemp("", "replay")
 	if err != nil {

@@ -47,6 +47,26 @@ func (e edit) apply(text string) (string, error) {
 	return strings.ReplaceAll(text, e.old, e.new), nil
 }
 
+// include adds the files of another overlay.
+func include(files map[string]string, name string) error {
+	b, err := os.ReadFile(name)
+	if err != nil {
+		return err
+	}
+	var overlay struct{ Replace map[string]string }
+	if err := json.Unmarshal(b, &overlay); err != nil {
+		return fmt.Errorf("overlay %s: %w", name, err)
+	}
+	for path, from := range overlay.Replace {
+		text, err := os.ReadFile(from)
+		if err != nil {
+			return err
+		}
+		files[path] = string(text)
+	}
+	return nil
+}
+
 // writeOverlay writes the files to dir, and returns the argument of go's -overlay.
 func writeOverlay(dir string, files map[string]string) (string, error) {
 	var overlay struct{ Replace map[string]string }

@@ -1,0 +1,93 @@
+package mutants
+
+import (
+	"flag"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+)
+
+var fleetFlag = flag.Duration("fleet", 0, "how long the fleet may search for each fault of 0.3.0; 0: it does not")
+
+// outcomes holds whole fixes, each of which consists of several rules.
+var outcomes = area{"blockrepl", []mutation{
+	{"send a failed command to the next master", test("TestCommandIsNeverSentAgain"), edits{
+		{"op.link != r.slave.link && !op.command {", "op.link != r.slave.link {"},
+		{"if len(r.commands) == 0 {", "if true {"},
+		{`if why := r.outdated(op.Rec); why.Why != "" {`, "if why := r.outdated(op.Rec); false {"},
+	}},
+	{"call a change refused that may still spread", test("TestRefusedChangeOfTheDirectoryChangesNothing"), edits{
+		{"if err == nil || errors.Is(err, directory.ErrOvertaken) || short && few.Stored {", "if true || short && few.Stored {"},
+		{"return ok && few.Stored\n", "return ok && few.Stored && false\n"},
+	}},
+}}
+
+// formerFaults are faults that 0.3.0 had between its features, as mutants. The fleet must find each from random seeds,
+// with the given profile, or the entry says why it cannot.
+var formerFaults = []struct{ rule, profile, cannot string }{
+	{"send a failed command to the next master", "commands", ""},
+	{"call a change refused that may still spread", "commands", ""},
+	{"give a volume to a server that is being retired", "names", ""},
+	{"count an emptied server into the majority that refills it", "names", ""},
+	{"give a removal no number", "names", ""},
+	{"keep a blank copy that was replaced", "heal", ""},
+	{"delete an old image although blocks are lost", "disks", ""},
+	{"keep an old image's blocks from the copies", "disks", ""},
+	{"expire a former copy that is needed", "rot", ""},
+	{"overlook a deleted image", "files", ""},
+	{"expire a held snapshot", "space", ""},
+	{"hold a write for a server that does not count as full", "space", ""},
+	{"use this host's clock against the majority", "clocks", ""},
+	{"count a snapshot whatever its time", "", "the shortest schedule is hourly, and a plan lasts minutes"},
+	{"rebuild without booking the space", "", "a bubble cannot measure images, so its disks must be far larger than the volumes"},
+	{"drain onto a disk that is smaller than the volume", "", "likewise"},
+	{"save all of a trim before any of it is freed", "", "files in memory have no holes, so a trim frees nothing"},
+	{"delete a former copy for its clone's blocks", "", "files in memory share no blocks"},
+	{"keep the removed snapshots after the newest", "", "its snapshots are smaller than the least gain of a compaction"},
+}
+
+func TestFormerFaultsAreMutants(t *testing.T) {
+	for _, f := range formerFaults {
+		has := func(a area) bool {
+			return slices.ContainsFunc(a.rules, func(m mutation) bool { return m.rule == f.rule })
+		}
+		if !slices.ContainsFunc(areas, has) {
+			t.Errorf("there is no mutation %q", f.rule)
+		}
+	}
+}
+
+// TestFleetFindsFormerFaults plays on the exact runtime, so the same commit always finds the same seeds.
+func TestFleetFindsFormerFaults(t *testing.T) {
+	if *fleetFlag == 0 {
+		t.Skip("make mutants-fleet plays them")
+	}
+	dir, pkg := t.TempDir(), bubble(0).in
+	overlay, err := mutateAll(t).overlay(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	program := filepath.Join(dir, "fleet")
+	build := exec.Command("go", "run", "./blockrepl/sim/replay", "-overlay", overlay, "-c", "-o", program)
+	build.Dir = repository
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	ps := &programs{built: map[string]func() (string, error){pkg: func() (string, error) { return program, nil }}}
+	for _, f := range formerFaults {
+		t.Run(f.rule, func(t *testing.T) {
+			if f.cannot != "" {
+				t.Skip(f.cannot)
+			}
+			t.Parallel()
+			began := time.Now()
+			said, err := ps.run(t.Context(), pkg, f.rule, *fleetFlag+testTime, "-test.run", exactly("TestFleet/"+f.profile), "-shorten=false", "-length", fleetFlag.String())
+			if said == "" {
+				t.Fatalf("profile %s does not find it in %v: %v", f.profile, *fleetFlag, err)
+			}
+			t.Logf("found after %v by %s: %s", time.Since(began).Round(time.Second), f.profile, said)
+		})
+	}
+}
