@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -69,14 +70,14 @@ type crasher struct {
 }
 
 func TestNothingAcknowledgedIsLostAtACrash(t *testing.T) {
-	seeds := []uint64{*crashSeed}
+	list := []uint64{*crashSeed}
 	if *crashSeed == 0 {
-		seeds = nil
+		list = nil
 		for range *crashSeeds {
-			seeds = append(seeds, rand.Uint64())
+			list = append(list, seeds.Next(t))
 		}
 	}
-	for _, seed := range seeds {
+	for _, seed := range list {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Logf("repeat with -crash.seed %d", seed)
 			c := &crasher{t: t, rng: rand.New(rand.NewPCG(seed, 1)), fs: vfs.NewCrashableMem()}

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 // fullFile accepts only part of some writes, like a disk that is temporarily full.
@@ -33,7 +35,7 @@ func (f *fullFile) Sync() error { return nil }
 
 // Pebble's small table writes reach the disk in large pieces, and each byte only once despite retries.
 func TestTableIsWrittenInLargePieces(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	disk := &fullFile{rng: rand.New(rand.NewPCG(seed, 0))}
 	f := &tableFile{File: disk}

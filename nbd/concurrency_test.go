@@ -7,8 +7,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
@@ -140,7 +140,7 @@ func TestBytesInFlightAreBounded(t *testing.T) {
 
 // A model check: many requests in flight on several connections, each with a stretch of its own, in random order.
 func TestPipelinedRequestsAgreeWithAModel(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	for _, socket := range []bool{false, true} {
 		for _, instant := range []bool{false, true} {

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )
@@ -94,7 +95,7 @@ func randomFile(t *testing.T, n int) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seed := uint64(time.Now().UnixNano())
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	data := make([]byte, n)
 	var key [32]byte

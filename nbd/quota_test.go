@@ -7,10 +7,12 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 func TestQuotaAndBudgetAreRestoredAfterAnyUse(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	l, err := Limits{MaxRequests: 4, MaxConnBytes: MaxPayloadDefault, MaxBytes: MaxPayloadDefault}.withDefaults()
 	if err != nil {

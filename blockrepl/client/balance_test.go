@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 // cluster makes a status of words: a server's id, "c!" for one that does not answer; and volumes as
@@ -85,7 +87,7 @@ func best(s *ClusterStatus, leads map[string]int, volumes []ClusterVolume) int {
 }
 
 func TestMovesSpreadMastersOptimally(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range 500 {

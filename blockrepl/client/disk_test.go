@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 	"go.uber.org/goleak"
@@ -245,7 +246,7 @@ func TestDiskReadsBackItsWrites(t *testing.T) {
 
 // Connections break in the middle of requests, replies and negotiations, and callers see no error.
 func TestBrokenConnectionsLoseNothing(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	var mu sync.Mutex
 	rng := rand.New(rand.NewPCG(seed, 0))

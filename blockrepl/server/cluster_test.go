@@ -18,6 +18,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"go.uber.org/goleak"
@@ -320,7 +321,7 @@ func text(r *rand.Rand, n int) []byte {
 
 // seeded gives a generator whose seed the test's log names.
 func seeded(t *testing.T) *rand.Rand {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, seed))
 }

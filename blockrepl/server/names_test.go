@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,7 +27,7 @@ var namesSeed = flag.Uint64("names.seed", 0, "the first seed of the histories of
 func TestReusedNamesLoseNoVolume(t *testing.T) {
 	seed := *namesSeed
 	if seed == 0 {
-		seed = rand.Uint64()
+		seed = seeds.Next(t)
 	}
 	histories := uint64(12)
 	if testing.Short() {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math/rand/v2"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 // gaps is random data with zeroes in ranges of up to n/4 bytes, from any byte on.
@@ -20,7 +22,7 @@ func gaps(rng *rand.Rand, n int) []byte {
 }
 
 func TestSparsePayloadIsPackedWithoutItsZeroes(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	packed := 0
 	check := func(data []byte) {

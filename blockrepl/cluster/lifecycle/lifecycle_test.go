@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -208,7 +209,7 @@ func TestRenameNeedsAMajorityAndTheAbsentMemberCatchesUp(t *testing.T) {
 // A server may crash at any operation. The volumes must then be complete and equal everywhere, and removable
 // without a trace.
 func TestInterruptedCommandsAreFinishedOrUndone(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	for n := range map[bool]uint64{true: 30, false: 150}[testing.Short()] {
 		inWorld(t, seed+n, 3, func(t *testing.T, w *world) {
 			w.deadly = 20 + w.r.IntN(200)

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 func TestIdleAccountReturnsItsTokens(t *testing.T) {
@@ -21,7 +23,7 @@ func TestIdleAccountReturnsItsTokens(t *testing.T) {
 }
 
 func TestAnyRequestsStayWithinBothLimitsAndAllStart(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	rate := Amount{Requests: float64(10 + r.IntN(1000)), Bytes: float64(1<<20 + r.IntN(20<<20))}

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 // parse reads servers such as "a zone=n ssd used=50; b busy". Every disk has 100 bytes.
@@ -87,7 +89,7 @@ func TestChoose(t *testing.T) {
 }
 
 func seeded(t *testing.T) *rand.Rand {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, 0))
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -101,7 +102,7 @@ func TestOneCopyDoesNotOverruleOurSum(t *testing.T) {
 }
 
 func TestSetAgreesWithABitmap(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
 	var s Set

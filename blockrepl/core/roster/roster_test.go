@@ -5,12 +5,13 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // TestNothingCommittedIsLostInAnyOrderOfSteps plays random schedules of small clusters.
 func TestNothingCommittedIsLostInAnyOrderOfSteps(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	for _, b := range plays {
 		t.Run(b.name, func(t *testing.T) {

@@ -1,11 +1,11 @@
 package archive
 
 import (
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -66,7 +66,7 @@ func (w *world) spans() (list [][2]record.Seq) {
 // were trimmed. Nothing is lost, whether or not a server survives.
 func TestOldHeadLosesNothing(t *testing.T) {
 	for range short(8, 2) {
-		seed := rand.Uint64()
+		seed := seeds.Next(t)
 		t.Logf("seed %d", seed)
 		m := newMemoryStore()
 		m.unconditional, m.versioned = true, seed%2 == 0

@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -393,15 +394,15 @@ func (w *world) play(steps int) {
 // A restore matches the volume byte for byte despite faults of the store, journals and masters, and never
 // includes a lost master's abandoned records.
 func TestRestoreMatchesTheVolumeAtEveryNumber(t *testing.T) {
-	seeds := []uint64{*seedFlag}
+	list := []uint64{*seedFlag}
 	if *seedFlag == 0 {
-		seeds = nil
+		list = nil
 		for range 3 {
-			seeds = append(seeds, rand.Uint64()>>1+1)
+			list = append(list, seeds.Next(t))
 		}
 	}
 	points, restored, refused := 0, 0, 0
-	for _, seed := range seeds {
+	for _, seed := range list {
 		if testing.Short() && points > 0 {
 			break
 		}
@@ -424,7 +425,7 @@ func TestRestoreMatchesTheVolumeAtEveryNumber(t *testing.T) {
 			}
 		})
 	}
-	if *seedFlag == 0 && points < len(seeds) {
+	if *seedFlag == 0 && points < len(list) {
 		t.Errorf("%d numbers were restored, want more", points)
 	}
 	t.Logf("with one object less %d numbers were restored, and %d refused", restored, refused)
@@ -432,7 +433,7 @@ func TestRestoreMatchesTheVolumeAtEveryNumber(t *testing.T) {
 
 // Records lost right after the first base, at the start of a line, are detected like any others.
 func TestLostRecordsAfterTheFirstBaseAreNotSkipped(t *testing.T) {
-	w := newWorld(t, rand.Uint64(), nil, newMemoryStore())
+	w := newWorld(t, seeds.Next(t), nil, newMemoryStore())
 	w.busy = 0
 	grow := func() {
 		w.write()

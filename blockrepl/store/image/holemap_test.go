@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -52,7 +53,7 @@ func TestOpenImageOnZFSNeverSeeks(t *testing.T) {
 func TestHoleMapFollowsChangesAndReopening(t *testing.T) {
 	const chunks = 150 // more than two words
 	const size = chunks*holeChunk - 4096
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Log("seed", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	path := filepath.Join(t.TempDir(), "image")

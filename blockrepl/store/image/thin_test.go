@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -110,7 +111,7 @@ func (p *filePool) reopen(t *testing.T, im *Image) {
 // Random changes never allocate more than the pool has. One that does not fit succeeds once the pool has grown.
 func TestThinImageNeverOverfillsItsPool(t *testing.T) {
 	const size = 64 * testChunk
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Log("seed", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	im, p := openThin(t, size, 8*testChunk)
@@ -161,7 +162,7 @@ func TestThinImageWaitsIfItCannotGrow(t *testing.T) {
 // Bug: Linux split a discard inside a chunk, the pool ignored both halves, and the old data stayed.
 func TestThinImageReadsZeroesWhateverADiscardDoes(t *testing.T) {
 	const size = 32 * testChunk
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Log("seed", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	im, p := openThin(t, size, 4*size)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -50,7 +51,7 @@ func TestFetchedSnapshotsKeepContentAndChangesThroughPowerCuts(t *testing.T) {
 	for range *histories / 4 {
 		seed := *oneSeed
 		if seed == 0 {
-			seed = rand.Uint64()
+			seed = seeds.Next(t)
 		}
 		first := &machine{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 2)), mem: vfs.NewCrashableMem()}
 		first.draw(60 + first.rng.IntN(90))

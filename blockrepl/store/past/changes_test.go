@@ -4,16 +4,16 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // The changes between two snapshots are exactly the writes between them, rounded to whole blocks, for any
 // page size.
 func TestChangesBetweenSnapshotsMatchTheWrites(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	const blocks = 2048

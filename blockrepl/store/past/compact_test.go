@@ -13,6 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/reclaim"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -102,7 +103,7 @@ func TestCompactionOutlivesPowerCuts(t *testing.T) {
 	for range max(1, *histories/2) {
 		seed := *oneSeed
 		if seed == 0 {
-			seed = rand.Uint64()
+			seed = seeds.Next(t)
 		}
 		m := &machine{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 1)), mem: vfs.NewCrashableMem()}
 		m.draw(60 + m.rng.IntN(100))

@@ -5,7 +5,8 @@ import (
 	"errors"
 	"math/rand/v2"
 	"testing"
-	"time"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 // Random reads must not fill the cache, and sequential reads must not decompress a record repeatedly.
@@ -49,7 +50,7 @@ func TestRecordIsKeptForAnActiveReader(t *testing.T) {
 // Sequentially overwritten data is read in runs, which may start and end anywhere and meet other records.
 func TestReadsOfAnySizeReturnBlocksReplacedInAnyOrder(t *testing.T) {
 	const size = 1 << 20
-	seed := uint64(time.Now().UnixNano())
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	r := fileRig(t, size)

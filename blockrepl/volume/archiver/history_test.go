@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -25,6 +26,7 @@ import (
 var (
 	archiveHistories = flag.Int("archive-histories", 4, "number of histories in TestArchiveHistories")
 	archiveSeed      = flag.Uint64("archive-seed", 0, "seed of its first history; 0 picks one")
+	archiveLength    = flag.Duration("archive-length", 0, "play histories for so long, however many")
 )
 
 // TestArchiveHistories runs three servers against a faulty store, and kills and replaces them. It checks that
@@ -38,12 +40,13 @@ var (
 func TestArchiveHistories(t *testing.T) {
 	first := *archiveSeed
 	if first == 0 {
-		first = rand.Uint64N(1e12) + 1
+		first = seeds.Next(t)%1e12 + 1
 	}
 	if testing.Short() {
 		*archiveHistories = min(*archiveHistories, 1)
 	}
-	for n := range uint64(*archiveHistories) {
+	began := time.Now()
+	for n := uint64(0); n < uint64(*archiveHistories) || time.Since(began) < *archiveLength; n++ {
 		t.Run(fmt.Sprint(first+n), func(t *testing.T) {
 			t.Logf("to repeat: -archive-histories 1 -archive-seed %d", first+n)
 			synctest.Test(t, func(t *testing.T) { newArchiveHistory(t, first+n).play() })

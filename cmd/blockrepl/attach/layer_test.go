@@ -8,15 +8,15 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 
 // Random writes are visible, other blocks read through, and the lower disk is never modified.
 func TestLayerOverlaysWritesOnTheDiskBelow(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	const size = 1<<20 + sectorBytes // the last block is not whole

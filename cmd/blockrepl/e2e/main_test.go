@@ -12,7 +12,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
+
+	"github.com/blockrepl/blockrepl/internal/seeds"
 )
 
 // program is the path of the blockrepl that is tested.
@@ -99,7 +100,7 @@ func exists(paths ...string) bool {
 // newRand returns a random generator and logs its seed.
 func newRand(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
+	seed := seeds.Next(t)
 	if s := os.Getenv("BLOCKREPL_SEED"); s != "" {
 		n, err := strconv.ParseUint(s, 10, 64)
 		if err != nil {

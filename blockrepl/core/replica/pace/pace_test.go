@@ -6,11 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestWaitsCoverTheLastMinute(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Log("seed", seed)
 	dice := rand.New(rand.NewPCG(seed, 0))
 	var k Meter
