@@ -138,6 +138,9 @@ func (c *creation) createEmpty(ctx context.Context, s *clusterState, name string
 		q = c.onMembers(q, on)
 	}
 	r, err := c.admin.Create(ctx, name, q)
+	if r.Shortfall != "" {
+		c.log.Warn("the volume has fewer members than usual", "volume", name, "warning", r.Shortfall)
+	}
 	refused := codes.Unavailable
 	if _, largest := capacity(s.Servers, &c.parameters); largest < size && (largest > 0 || len(s.absent()) == 0) {
 		refused = codes.ResourceExhausted

@@ -19,8 +19,8 @@ import (
 // package membership.
 
 var (
-	descCordoned    = metric("server_cordoned", "1 for each server that is cordoned or in maintenance, even if it is down.", "server")
-	descMaintenance = metric("server_maintenance_end_timestamp_seconds", "When the maintenance ends, for each server that is in one.", "server")
+	descCordoned    = metric("server_cordoned", "1 for each server that is cordoned or in maintenance, even if it is down; 0 for this one otherwise.", "server")
+	descMaintenance = metric("server_maintenance_end_timestamp_seconds", "When the maintenance of such a server ends; 0: it is in none.", "server")
 )
 
 func (d *API) serveCordon(w http.ResponseWriter, r *http.Request) {
@@ -95,11 +95,9 @@ func (d *API) exportCordons(gauge gaugeFunc) {
 	now := d.server.Wall()
 	for _, e := range d.server.Directory().Table().Servers() {
 		c := membership.CordonAt(e, now)
-		if c.Closed() {
-			gauge(descCordoned, 1, e.ID.String())
-		}
-		if c.InMaintenance() {
-			gauge(descMaintenance, float64(c.MaintenanceUntil.Unix()), e.ID.String())
+		if c.Closed() || e.ID == d.server.ID() {
+			gauge(descCordoned, truth(c.Closed()), e.ID.String())
+			gauge(descMaintenance, float64(max(0, c.MaintenanceUntil.Unix())), e.ID.String())
 		}
 	}
 }

@@ -53,6 +53,10 @@ func TestCordonedServerGetsOnlyTheCopiesThatNameIt(t *testing.T) {
 		if err != nil || len(plan.Moves) == 0 || slices.ContainsFunc(plan.Moves, func(m client.CopyMove) bool { return m.To == "d" }) {
 			t.Errorf("the drain of c: got %+v, %v", plan, err)
 		}
+		c.Must(a.Cordon(ctx, client.CordonRequest{Servers: []string{"c"}}))
+		if r, err := a.Create(ctx, "two", client.CreateRequest{SizeBytes: 1 << 20}); err != nil || !strings.Contains(r.Shortfall, "member add two c --witness") {
+			t.Errorf("with two open servers: got %+v, %v", r, err)
+		}
 		c.Must(a.Set(ctx, "v1", client.SetRequest{HealAfterSeconds: new(int64(10))}))
 		c.Kill(2)
 		time.Sleep(time.Minute)

@@ -91,6 +91,7 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
 		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: option.PlacementOf(o.Placement),
 		Warning: o.Warning, Degraded: client.DegradedBy(names(roster.IDs(o.Absent))),
+		Shortfall: d.shortfall(name, &q, len(o.Servers)+len(o.Witnesses)),
 	}, nil
 }
 

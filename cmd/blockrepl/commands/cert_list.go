@@ -20,11 +20,11 @@ func certListCommand() *cli.Command {
 		Usage:     "list the certificates, when they end, and which are revoked",
 		UsageText: "blockrepl cert list [--dir DIR] [--revoked] [--json]",
 		Description: `Lists the certificates in the CA's directory, those that the running servers use, and those that
-the cluster refuses. Servers do not know the certificates of clients and admins, so type it on the
-host that has the CA. Without a server it lists the files, and says what it could not find out.
+the cluster refuses. Servers do not know the certificates of clients and admins, so type it on
+the host that has the CA. Without a server it lists only the files, and says so.
 
-STATE is valid; ending (within 30 days); due (also in the last third of its life); ended; revoked;
-or, for a server, retired or replaced. "blockrepl cert renew" renews the certificates of servers.
+STATE is valid; ending (within 30 days); due (also in the last third of its life); ended;
+revoked; or, for a server, retired or replaced. "blockrepl cert renew" renews those of servers.
 
 EXAMPLES:
    blockrepl cert list

@@ -3,6 +3,7 @@ package commands
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -40,8 +41,9 @@ EXAMPLES:
    blockrepl server cordon --all --maintenance 1d
 
 EXIT STATUS:
-   0 done   1 an error, or a master has not left in time   2 wrong usage   3 refused, as without a majority
-   4 stored, but a server's version ignores it   6 the server does not answer`,
+   0 done   1 an error, or a master has not left in time   2 wrong usage
+   3 refused, as without a majority   4 stored, but a server's version ignores it
+   6 the server does not answer`,
 		Flags: adminFlags(
 			&cli.StringFlag{Name: "maintenance", Usage: "for `TIME`, such as 4h or 2d: masters leave, and nothing is healed away"},
 			&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"},
@@ -66,7 +68,8 @@ EXAMPLES:
    blockrepl server uncordon --all
 
 EXIT STATUS:
-   0 done   1 an error   2 wrong usage   3 refused, as without a majority   6 the server does not answer`,
+   0 done   1 an error   2 wrong usage   3 refused, as without a majority
+   6 the server does not answer`,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"}, noMajorityFlag(), dryRunFlag()),
 		Action: func(c *cli.Context) error { return cordonServers(c, true) },
 	}
@@ -107,7 +110,11 @@ func cordonServers(c *cli.Context, undo bool) error {
 		return err
 	}
 	var out cordonOutcome
-	if out.CordonReport, err = askOnce(c, a.Cordon, q); err != nil {
+	out.CordonReport, err = askOnce(c, a.Cordon, q)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == "" { // an unknown route has no code
+		return &client.CommandError{Text: "the server runs an older version, which knows no cordons", Next: "upgrade it, or ask another", Code: client.CodeRefused}
+	}
+	if err != nil {
 		return err
 	}
 	ctx, stop := interruptible(c)
@@ -196,7 +203,7 @@ func (o *cordonOutcome) print(c *cli.Context, w io.Writer, st *client.ClusterSta
 		fmt.Fprintf(w, "%s %s %s\n", s.Server, is, text)
 	}
 	for _, id := range o.Undrained {
-		fmt.Fprintf(w, "the drain of %s %s ended\n", id, is)
+		fmt.Fprintf(w, "the drain of %s %s\n", id, would(c, "has ended", "would end"))
 	}
 	if undo {
 		return
@@ -231,4 +238,11 @@ func ignoredCordonsText(servers []client.ServerStatus) string {
 		return ""
 	}
 	return fmt.Sprintf(ignoredCordons, someOf(older))
+}
+
+// warnShortfall prints client.CreateReport.Shortfall.
+func warnShortfall(w io.Writer, text string) {
+	if text != "" {
+		fmt.Fprintln(w, "warning: "+text)
+	}
 }

@@ -29,6 +29,7 @@ func tree() []*cli.Command {
 			resizeCommand(),
 			volumeRenameCommand(),
 			volumeCloneCommand(),
+			volumeImportCommand(),
 			initCommand(),
 			volumeRemoveCommand(),
 			volumeUndeleteCommand(),

@@ -72,6 +72,7 @@ func volumeCreate(c *cli.Context) error {
 			on += " and a witness on " + strings.Join(r.Witnesses, " ")
 		}
 		defer warnOverpromised(w, r.Warning)
+		defer warnShortfall(w, r.Shortfall)
 		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
 		if q.DryRun {
 			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, units.Bytes(q.SizeBytes), on)

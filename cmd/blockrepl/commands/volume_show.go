@@ -23,8 +23,8 @@ func volumeShowCommand() *cli.Command {
 		Name:      "show",
 		Usage:     "show everything about one volume",
 		UsageText: "blockrepl volume show VOLUME [--all] [--json]",
-		Description: `Prints the state, size, clients and backup of VOLUME; its members with their disks and scrubs; all
-its options, as "blockrepl volume set" takes them; and its snapshots. Any server can be asked.
+		Description: `Prints the state, size, clients and backup of VOLUME; its members with their disks and scrubs;
+all its options, as "blockrepl volume set" takes them; and its snapshots.
 
 For a script that waits until a volume is healthy, use "blockrepl status VOLUME".
 
@@ -33,7 +33,8 @@ EXAMPLES:
    blockrepl volume show vol0 --json | jq -r .options.iops
 
 EXIT STATUS:
-   0 shown, whatever its state   1 an error, or no such volume   2 wrong usage   6 the server does not answer`,
+   0 shown, whatever its state   1 an error, or no such volume   2 wrong usage
+   6 the server does not answer`,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "all", Usage: "also list the automatic snapshots of the history"}),
 		Action: volumeShow,
 	}

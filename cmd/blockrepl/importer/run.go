@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
@@ -26,10 +27,7 @@ type Import struct {
 	// Create has the options of the new volume. Its SizeBytes may exceed the source's; 0 selects that.
 	Create client.CreateRequest
 	// Late has the options that are set once the volume is filled.
-	Late client.SetRequest
-	// Grow and Rename are the patterns for those requests.
-	Grow     client.ResizeRequest
-	Rename   client.RenameRequest
+	Late     client.SetRequest
 	Timeout  time.Duration           // of each request but the copy
 	Progress func(client.WorkStatus) // its TotalBytes is 0 if unknown
 }
@@ -51,6 +49,7 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 	began, partial := time.Now(), im.Volume+client.PartialSuffix
 	r = Report{Source: s.Name, Format: s.Format, Piped: s.SizeBytes == 0, SourceBytes: s.SizeBytes}
 	create := im.Create
+	create.Label = unfinished
 	if create.SizeBytes != 0 && create.SizeBytes < s.SizeBytes {
 		return r, term.Usagef("--size %s: %s has %d bytes", units.Exact(create.SizeBytes), s.Name, s.SizeBytes)
 	}
@@ -65,6 +64,7 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 		r.CreateReport, err = within(ctx, im, im.Admin.Create, im.Volume, create)
 		return r, err
 	}
+	create.Image = cmp.Or(create.Image, im.Volume+".img") // the rename does not move the file
 	if r.CreateReport, err = within(ctx, im, im.Admin.Create, partial, create); err != nil {
 		return r, err
 	}
@@ -75,6 +75,7 @@ func (im *Import) Run(ctx context.Context, s *Source) (r Report, err error) {
 		return r, incomplete(ctx, err, "all data is in "+partial+", but it may lack its options and its name",
 			fmt.Sprintf("check them with `blockrepl volume show %s`, then: blockrepl volume rename %[1]s %s", partial, im.Volume))
 	}
+	r.Shortfall = strings.ReplaceAll(r.Shortfall, partial, im.Volume)
 	r.Volume, r.Seconds = im.Volume, time.Since(began).Seconds()
 	return r, nil
 }
@@ -129,7 +130,8 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 	// The request goes by name: by its uuid it could reach an import that has just finished.
 	_, err = im.Admin.Remove(ctx, partial, client.RemoveRequest{})
 	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused {
-		return false, refused("wait for the other import, or choose another name", "another import may be filling %s: %s", partial, e.Text)
+		return false, refused("wait for that import, or choose another name; if none runs: blockrepl volume remove "+partial,
+			"%s cannot be removed now, so another import may be filling it", partial)
 	}
 	if err != nil {
 		return true, err
@@ -147,14 +149,10 @@ func (im *Import) prepare(ctx context.Context, partial string) (remains bool, er
 // fill copies s into the partial volume of r.
 func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 	partial := im.Admin.ByID(r.UUID)
-	partial.Passed = nil
-	if _, err := within(ctx, im, partial.Set, r.Volume, client.SetRequest{Label: new(unfinished)}); err != nil {
-		return err
-	}
 	to := destination{reserve: func(end int64) (err error) {
-		if grow := im.Grow; end > r.SizeBytes {
-			grow.SizeBytes = volumeSize(end)
-			r.SizeBytes = grow.SizeBytes
+		if end > r.SizeBytes {
+			r.SizeBytes = volumeSize(end)
+			grow := client.ResizeRequest{SizeBytes: r.SizeBytes, IgnoreSpace: im.Create.IgnoreSpace, NoMajority: im.Create.NoMajority}
 			_, err = within(ctx, im, partial.Resize, r.Volume, grow)
 		}
 		return err
@@ -178,11 +176,11 @@ func (im *Import) fill(ctx context.Context, s *Source, r *Report) error {
 
 // finish sets the remaining options of the filled volume of r, and renames it.
 func (im *Import) finish(ctx context.Context, r *Report) error {
-	partial, late, rename := im.Admin.ByID(r.UUID), im.Late, im.Rename
-	partial.Passed, late.Label, rename.To = nil, cmp.Or(late.Label, new("")), im.Volume
+	partial, late := im.Admin.ByID(r.UUID), im.Late
+	late.Label = cmp.Or(late.Label, new(""))
 	if _, err := within(ctx, im, partial.Set, r.Volume, late); err != nil {
 		return err
 	}
-	_, err := within(ctx, im, partial.Rename, r.Volume, rename)
+	_, err := within(ctx, im, partial.Rename, r.Volume, client.RenameRequest{To: im.Volume, Force: im.Create.NoMajority})
 	return err
 }

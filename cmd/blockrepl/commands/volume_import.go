@@ -1,0 +1,153 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/importer"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func volumeImportCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "import",
+		Usage:     "create a volume from a file, a device, an image or an NBD export",
+		UsageText: "blockrepl volume import SOURCE NAME [options]",
+		Description: `Creates the volume NAME with the content of SOURCE, which is read on this host, also with --host.
+Zeroes take no space. The size is that of SOURCE, rounded up to 512 bytes and to at least 1 MiB.
+Nothing may write to SOURCE meanwhile. It is one of:
+
+   a raw file or a block device
+   an image: qcow2, vmdk, vhd, vhdx, vdi or whatever else QEMU reads (needs qemu-img, qemu-nbd)
+   - for a raw disk on standard input; add --size if you know it, so that a short one is noticed
+   nbd://HOST[:PORT]/EXPORT or nbd+unix:///EXPORT?socket=PATH
+   nbds://HOST[:PORT]/EXPORT?tls-certificates=DIR
+
+A guest can make its raw disk look like an image. So only a file's format is recognized, and an
+image with a backing file or separate extents needs --external-files.
+
+The volume is called NAME.partial until it is complete. If the import is interrupted, the same
+command starts it afresh; to give it up, type "blockrepl volume remove NAME.partial".
+
+EXAMPLES:
+   blockrepl volume import debian.qcow2 vm1
+   blockrepl volume import /dev/vg0/db db --copies 2 --host host-a
+   xz -dc disk.raw.xz | blockrepl volume import - vm2 --size 20GiB
+   blockrepl volume import nbd://old-host/disk vm3
+` + volumeExits,
+		Flags: adminFlags(slices.Concat([]cli.Flag{
+			&cli.StringFlag{Name: "format", Usage: "SOURCE has this `FORMAT`: raw, or one that qemu-img knows (default: by its content)"},
+			&cli.BoolFlag{Name: "external-files", Usage: "also read the files of this host that the image names, such as its backing file"},
+			&cli.StringFlag{Name: "size", Usage: "the volume's `SIZE`; a pipe must deliver exactly that much (default: that of SOURCE)"},
+		}, optionFlags(option.Any, nil), []cli.Flag{dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag()})...),
+		Action: volumeImport,
+	}
+}
+
+func volumeImport(c *cli.Context) error {
+	im, err := importOrder(c)
+	if err != nil {
+		return err
+	}
+	ctx, stop := interruptible(c)
+	defer stop()
+	source, err := importer.Open(ctx, importer.From{Name: c.Args().First(), Format: c.String("format"), ExternalFiles: c.Bool("external-files"), Stdin: c.App.Reader})
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	var erase func()
+	im.Progress, erase = importProgress(c)
+	r, err := im.Run(ctx, source)
+	erase()
+	switch {
+	case err != nil:
+		return err
+	case c.Bool("json"):
+		return term.PrintJSON(c.App.Writer, r)
+	}
+	showImport(c, c.App.Writer, &r)
+	return nil
+}
+
+// importOrder reads the command line, apart from the source.
+func importOrder(c *cli.Context) (*importer.Import, error) {
+	if err := term.CheckArgs(c, 2, 2, "SOURCE and NAME"); err != nil {
+		return nil, err
+	}
+	im := &importer.Import{Volume: c.Args().Get(1), Timeout: c.Duration("timeout")}
+	if !client.ValidName(im.Volume+client.PartialSuffix) || !client.ValidName(im.Volume) || strings.HasSuffix(im.Volume, client.PartialSuffix) {
+		return nil, term.Usagef("volume import: name %q: want 1 to %d letters, digits, dots, dashes and underscores that do not end in %s; SOURCE comes first, then NAME",
+			im.Volume, 64-len(client.PartialSuffix), client.PartialSuffix)
+	}
+	values, err := readOptions(c, option.Any)
+	if err != nil {
+		return nil, err
+	}
+	if c.IsSet("size") {
+		im.Create.SizeBytes, err = units.ParseSize(c.String("size"))
+	}
+	if err != nil {
+		return nil, term.Usagef("volume import: %w", err)
+	}
+	late, early := values.Split(func(o *option.Option) bool { return o.Late || o.Name == option.Label })
+	option.Fill(&im.Create, early)
+	im.Late, im.Create.DryRun = late.Set(), c.Bool("dry-run")
+	im.Create.IgnoreSpace, im.Create.NoMajority = c.Bool("ignore-space"), c.Bool("no-majority")
+	if im.Admin, err = newAdmin(c); err == nil {
+		im.Admin.Passed = nil
+	}
+	return im, err
+}
+
+// importProgress returns the function that shows the progress on stderr: on one line of a terminal, and otherwise as a
+// line now and then. erase must be called at the end.
+func importProgress(c *cli.Context) (show func(client.WorkStatus), erase func()) {
+	const logEvery = 10 * time.Second
+	w, shown := c.App.ErrWriter, time.Now()
+	every, before, after := logEvery, "", "\n"
+	if term.IsTerminal(w) {
+		every, before, after = progressEvery, eraseLine, ""
+	} else if c.Bool("json") {
+		w = io.Discard
+	}
+	show = func(s client.WorkStatus) {
+		if time.Since(shown) < every {
+			return
+		}
+		text := workText(&s)
+		if s.TotalBytes == 0 {
+			text = "import: " + units.Bytes(s.DoneBytes) + " so far"
+		}
+		fmt.Fprint(w, before+text+after)
+		shown = time.Now()
+	}
+	return show, func() { fmt.Fprint(w, before) }
+}
+
+func showImport(c *cli.Context, w io.Writer, r *importer.Report) {
+	on, size := strings.Join(slices.Concat(r.Servers, r.Async), " "), units.Bytes(r.SizeBytes)
+	if r.Restarted {
+		fmt.Fprintf(w, "the unfinished import %s%s %s deleted\n", r.Volume, client.PartialSuffix, would(c, "is", "would be"))
+	}
+	if !c.Bool("dry-run") {
+		fmt.Fprintf(w, "%s holds %s (%s, %s, with %s of data) on %s; %s\n", r.Volume, r.Source, r.Format, size, units.Bytes(r.WrittenBytes), on, toUse(c, r.Volume, r.Servers...))
+	} else if r.Piped && !c.IsSet("size") {
+		fmt.Fprintf(w, "%s would hold %s (%s) on %s\n", r.Volume, r.Source, r.Format, on)
+	} else {
+		fmt.Fprintf(w, "%s would hold %s (%s, %s) on %s\n", r.Volume, r.Source, r.Format, size, on)
+	}
+	if r.Piped && !c.IsSet("size") && !c.Bool("dry-run") {
+		fmt.Fprintf(w, "the pipe delivered %d bytes; check that number, or add --size next time, since a pipe that breaks just ends\n", r.SourceBytes)
+	}
+	warnShortfall(w, r.Shortfall)
+	warnDegraded(w, r.Volume, r.Degraded, c.Bool("dry-run"))
+	warnOverpromised(w, r.Warning)
+}
