@@ -80,6 +80,12 @@ type LinkStatus struct {
 // Healthy reports whether the link is up and stable.
 func (l LinkStatus) Healthy() bool { return l.Up && l.Reason == "" }
 
+// ServerArchive is a server's ArchiveStatus.
+type ServerArchive struct {
+	Server string `json:"server"`
+	ArchiveStatus
+}
+
 // ClusterVolume is the combined view of a volume from all its servers.
 type ClusterVolume struct {
 	Name      string      `json:"name"`
@@ -107,6 +113,9 @@ type ClusterVolume struct {
 	Label string `json:"label,omitempty"`
 	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.
 	ArchiveLate bool `json:"archive_late,omitempty"`
+	// Archive is the report of the server that sends the volume to the archive. It is nil if there is none, or that
+	// server is silent or runs 0.3.0.
+	Archive *ServerArchive `json:"archive,omitempty"`
 	// Limits is nil if the volume has none. It covers the clients of all servers that answer.
 	Limits *LimitStatus `json:"limits,omitempty"`
 	// MasterStays says why balancing leaves the master alone although the volume may be healthy, or is "".

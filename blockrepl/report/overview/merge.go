@@ -115,6 +115,9 @@ func merge(all []statement) client.ClusterVolume {
 			v.Label = cmp.Or(v.Label, w.Label)
 		}
 		v.ArchiveLate = v.ArchiveLate || w.ArchiveLate
+		if w.Archive != nil && v.Archive == nil {
+			v.Archive = &client.ServerArchive{Server: w.by, ArchiveStatus: *w.Archive}
+		}
 		addWaits(v.Limits, w.Limits)
 		if w.Resync != nil {
 			v.Resyncs = append(v.Resyncs, client.ServerResync{Server: w.by, ResyncStatus: *w.Resync})

@@ -47,6 +47,7 @@ type Word struct {
 	Resync      *client.ResyncStatus      `json:"resync,omitempty"`
 	Scrub       *client.ScrubStatus       `json:"scrub,omitempty"`
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
+	Archive     *client.ArchiveStatus     `json:"archive,omitempty"` // only from the sender
 	ArchiveLate bool                      `json:"archive_late,omitempty"`
 	Limits      *client.LimitStatus       `json:"limits,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
@@ -86,7 +87,15 @@ func word(v *client.VolumeStatus, server string) Word {
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits, Disk: v.Disk, Placement: v.Placement,
+		Archive: ofSender(v.Archive),
 	}
+}
+
+func ofSender(a *client.ArchiveStatus) *client.ArchiveStatus {
+	if a == nil || !a.Sends {
+		return nil
+	}
+	return a
 }
 
 // lags returns the servers that lack records, as the master sees them.

@@ -64,7 +64,7 @@ func TestWebPagesRunTheCluster(t *testing.T) {
 	b.press(".filter button")
 	b.await("#volumes tr:only-child", volumeName)
 	b.press("#volumes tbody a")
-	b.await("#bookmark-monday", "UTC")
+	b.await("#snapshot-monday", "UTC")
 	if n := b.eval(`$$("[name=do], [href*='do=']").length`); n != "0" {
 		t.Errorf("%s buttons at the metrics address", n)
 	}
@@ -146,8 +146,8 @@ func pressVolumeButtons(b *browser, page, holder *server) {
 	b.await(".figures", `Size\s+12 MiB`)
 
 	qemu("db", "write -P 1 0 64k")
-	b.press(`[href^="?do=bookmark"]`)
-	b.preview("name", "good", "keep", "7d")
+	b.press(`[href^="?do=snapshot"]`)
+	b.preview("name", "good", "expire", "7d")
 	b.confirm("kept for 7d")
 	qemu("db", "write -P 2 0 64k")
 
@@ -163,6 +163,24 @@ func pressVolumeButtons(b *browser, page, holder *server) {
 	qemu("db", "read -P 2 0 64k")
 	b.enter("confirm", "db")
 	b.confirm("64 KiB in 1 range")
+	qemu("db", "read -P 1 0 64k")
+
+	b.press(`[aria-label="Hold good"]`)
+	b.confirm("would be held")
+	b.press(`[aria-label="Release good"]`)
+	b.confirm("would be released")
+	b.press(`[href^="?do=limit"]`)
+	b.preview("iops", "2k")
+	b.confirm("iops 2000")
+
+	b.press(`[href^="?do=remove"]`)
+	b.preview()
+	b.enter("confirm", "db")
+	b.confirm("could be undeleted")
+	b.inspect("removed")
+	b.press("[value=undelete]")
+	b.confirm("db would come back")
+	b.await("h1", "healthy")
 	qemu("db", "read -P 1 0 64k")
 }
 
@@ -201,5 +219,9 @@ func pressClusterButtons(b *browser, page, drained *server) {
 	b.paste("") // its dry run would fail, because vol0 has nowhere to go
 	b.press("#continue")
 	b.await("h1", "draining")
-	wantExit(t, page.command("server", "undrain", drained.id), 0)
+	b.open(page.admin, "?jobs")
+	b.inspect("jobs")
+	b.open(page.admin, "?server="+drained.id)
+	b.press("[value=undrain]")
+	b.confirm("accept copies again")
 }

@@ -70,7 +70,7 @@ func showCluster(r *http.Request, now *sample) *frame {
 		if v.Runs() {
 			up++
 		}
-		if !v.Answers || v.Reason != "" || v.Draining || v.Server == l.Table.Query.Get("on") {
+		if !v.Answers || v.Reason != "" || v.Draining || v.Closed() || v.Server == l.Table.Query.Get("on") {
 			p.Servers = append(p.Servers, v)
 		}
 	}
@@ -107,6 +107,7 @@ type serverPage struct {
 	Links       int
 	LinksUp     int
 	BadLinks    []client.LinkStatus
+	Jobs        list[client.Job]
 	Removed     []client.KeptVolume
 	Quarantines []quarantine
 	Missing     []string
@@ -156,6 +157,7 @@ func (p *pages) showServer(r *http.Request, now *sample, id string) *frame {
 	if s.Answers {
 		d := p.removed(r.Context(), now, id)
 		page.Removed, page.Missing = d.removed, d.missing
+		page.Jobs = p.jobsWhere(r, now, func(j client.Job) bool { return j.Server == id })
 	}
 	return newFrame(r, now, "server", "Server "+id, page)
 }

@@ -2,6 +2,7 @@ package web
 
 import (
 	"context"
+	"maps"
 	"net/url"
 	"slices"
 	"sync"
@@ -20,6 +21,8 @@ const (
 	detailsMax = 2 * watchersMax
 	// removedEvery is how often the removed copies are listed, which involves every server.
 	removedEvery = 30 * time.Second
+	// jobsEvery is how often the jobs are listed, which does too.
+	jobsEvery = 3 * time.Second
 )
 
 // detail holds the servers' responses. It is shared, and never changed.
@@ -30,6 +33,7 @@ type detail struct {
 	snapshots client.BookmarkList
 	events    []client.StateChange
 	removed   []client.KeptVolume
+	jobs      []client.Job
 	missing   []string // explains each failed request
 }
 
@@ -76,6 +80,27 @@ func (d *details) get(ctx context.Context, key string, since time.Time, fetch fu
 		c.last = next
 	}
 	return c.last
+}
+
+// forget empties the cache, so that the next page shows the effect of a command.
+func (d *details) forget() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.list = nil
+}
+
+// jobs lists the jobs of all servers.
+func (p *pages) jobs(ctx context.Context, now *sample) detail {
+	return p.details.get(ctx, "jobs", now.at.Add(-jobsEvery), func(ctx context.Context, d, _ *detail) {
+		list, err := p.api.at("").Jobs(ctx, false)
+		if err != nil {
+			d.missing = []string{"The jobs are missing: " + err.Error()}
+		}
+		for _, server := range slices.SortedFunc(maps.Keys(list.Unlisted), client.ByNumber) {
+			d.missing = append(d.missing, "The jobs of server "+server+" are missing: "+list.Unlisted[server])
+		}
+		d.jobs = list.Jobs
+	})
 }
 
 // removed lists the removed volumes and copies of one server, or of all if server is "".

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -17,13 +16,12 @@ import (
 type action struct {
 	Verb      string // on its button
 	About     string
-	Subjects  []string // the parameters that name its volume or server
+	Subjects  []string // the parameters that name what it acts on; the last one has a page
 	Fields    []field
 	More      []field // folded away, since few volumes need them
 	Overrides []field // check boxes that disable a safeguard
-	// plan runs the dry run and completes p.
-	plan    func(ctx context.Context, in *input, p *plan) error
-	timeout time.Duration // of the confirmed command
+	plan      planner
+	timeout   time.Duration // of the confirmed command
 }
 
 // field is an input of a form. Its name is that of the option or flag, if there is one.
@@ -59,7 +57,9 @@ const commandWait = 30 * time.Second
 
 var (
 	momentField = field{"at", "Snapshot or moment", "A snapshot, a time such as 2026-01-31T15:04, or -15m.", true}
-	forceSpace  = field{Name: "force", Label: "Proceed even if a disk lacks space for the full size"}
+	ignoreSpace = field{Name: "ignore-space", Label: "Proceed even if a disk lacks space"}
+	noMajority  = field{Name: "no-majority", Label: "Proceed even if servers do not answer"}
+	disconnect  = field{Name: "disconnect", Label: "Cut off attached clients for good"}
 )
 
 // actions holds the commands by the value of the parameter "do".
@@ -71,19 +71,44 @@ var actions = map[string]*action{
 			{"size", "Size", "Such as 10GiB or 1.5T.", true},
 		}, optionFields(isCommon, true)...),
 		More:      optionFields(option.Except(commonOptions...), true),
-		Overrides: []field{forceSpace}, plan: planCreate, timeout: commandWait,
+		Overrides: []field{ignoreSpace, noMajority}, plan: planCreate, timeout: commandWait,
 	},
 	"grow": {
 		Verb: "Grow", About: "The volume stays in use. It can never shrink again.", Subjects: []string{"volume"},
 		Fields:    []field{{"size", "New size", "The whole size, such as 20GiB.", true}},
-		Overrides: []field{{Name: "force", Label: "Proceed even if a member lacks space or does not answer; it fails if it cannot grow"}},
+		Overrides: []field{ignoreSpace, noMajority},
 		plan:      planGrow, timeout: commandWait,
 	},
-	"bookmark": {
-		Verb: "Bookmark", About: "Names the volume's current state. Clients keep writing.", Subjects: []string{"volume"},
+	"remove": {
+		Verb: "Remove", About: "The volume stops at once. It can be undeleted until the servers delete it.", Subjects: []string{"volume"},
+		Overrides: []field{disconnect, noMajority}, plan: planRemove, timeout: commandWait,
+	},
+	"undelete": {
+		Verb: "Undelete", About: "Brings a removed volume back, with its snapshots and options.", Subjects: []string{"removed"},
+		Overrides: []field{noMajority}, plan: planUndelete, timeout: commandWait,
+	},
+	"hold": {
+		Verb: "Hold", About: "Nothing removes a held snapshot: neither its age nor a full disk.", Subjects: []string{"snapshot", "volume"},
+		plan: planOnSnapshot("hold", client.BookmarkRequest{Existing: true, Hold: true}), timeout: commandWait,
+	},
+	"release": {
+		Verb: "Release", About: "The snapshot can expire or be removed again.", Subjects: []string{"snapshot", "volume"},
+		plan: planOnSnapshot("release", client.BookmarkRequest{Existing: true}), timeout: commandWait,
+	},
+	"remove-snapshot": {
+		Verb: "Remove", About: "Removes the snapshot from all servers.", Subjects: []string{"snapshot", "volume"},
+		plan: planOnSnapshot("remove", client.BookmarkRequest{Remove: true, UnlessHeld: true}), timeout: commandWait,
+	},
+	"limit": {
+		Verb: "Limit", About: "Requests beyond a limit wait. An empty field keeps its value, and off removes the limit.", Subjects: []string{"volume"},
+		Fields: optionFields(func(o *option.Option) bool { return o.Name == option.IOPS || o.Name == option.Bandwidth }, false),
+		plan:   planSet, timeout: commandWait,
+	},
+	"snapshot": {
+		Verb: "Snapshot", About: "Names the volume's current state. Clients keep writing.", Subjects: []string{"volume"},
 		Fields: []field{
 			{"name", "Name", "Begins with a letter, such as before-upgrade.", true},
-			{"keep", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false},
+			{"expire", "Keep for", "Such as 12h or 7d. By default it stays until it is removed.", false},
 		},
 		plan: planSnapshot, timeout: commandWait,
 	},
@@ -105,12 +130,12 @@ var actions = map[string]*action{
 			{option.Servers, "Servers", "Such as a,b,c. By default those of the source.", false},
 		},
 		More:      optionFields(option.Except(option.Servers, option.Image), false),
-		Overrides: []field{forceSpace}, plan: planClone, timeout: 7 * 24 * time.Hour,
+		Overrides: []field{ignoreSpace}, plan: planClone, timeout: 7 * 24 * time.Hour,
 	},
 	"rollback": {
 		Verb: "Roll back", About: "Replaces the volume's content with a past state. Unmount and detach it first.", Subjects: []string{"volume"},
 		Fields:    []field{momentField},
-		Overrides: []field{{Name: "force", Label: "Cut off attached clients for good, and wait for space if a disk lacks it"}},
+		Overrides: []field{disconnect, ignoreSpace},
 		plan:      planRollback, timeout: 24 * time.Hour,
 	},
 	"promote": {
@@ -123,7 +148,28 @@ var actions = map[string]*action{
 	},
 	"drain": {
 		Verb: "Drain", About: "Moves all volumes off the server while they stay in use.", Subjects: []string{"server"},
-		plan: planDrain, timeout: commandWait,
+		plan: planDrain("drain"), timeout: commandWait,
+	},
+	"undrain": {
+		Verb: "Undrain", About: "The server accepts volumes again.", Subjects: []string{"server"},
+		plan: planDrain("undrain"), timeout: commandWait,
+	},
+	"drain-disk": {
+		Verb: "Drain", About: "Moves all copies off the disk while their volumes stay in use.", Subjects: []string{"disk", "server"},
+		plan: planDrain("drain"), timeout: commandWait,
+	},
+	"undrain-disk": {
+		Verb: "Undrain", About: "The disk accepts copies again.", Subjects: []string{"disk", "server"},
+		plan: planDrain("undrain"), timeout: commandWait,
+	},
+	"cordon": {
+		Verb: "Cordon", About: "The server gets no new copies but those that are asked for by name.", Subjects: []string{"server"},
+		Fields: []field{{"maintenance", "Maintenance", "Such as 4h. Its masters leave, and nothing is healed away until then.", false}},
+		plan:   planCordon("cordon"), timeout: commandWait,
+	},
+	"uncordon": {
+		Verb: "Uncordon", About: "Ends the server's cordon and maintenance.", Subjects: []string{"server"},
+		plan: planCordon("uncordon"), timeout: commandWait,
 	},
 }
 
@@ -138,6 +184,10 @@ type form struct {
 
 // newForm returns an error page if the action or its subject does not exist.
 func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
+	if values.Get("do") == "bookmark" { // a link of 0.3.0
+		values.Set("do", "snapshot")
+		values.Set("expire", values.Get("keep"))
+	}
 	a := actions[values.Get("do")]
 	if a == nil {
 		return nil, failure(r, now, http.StatusNotFound, fmt.Sprintf("There is no command %q.", values.Get("do")))
@@ -145,19 +195,22 @@ func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
 	f := &form{Action: a, Values: values, Title: a.Verb + " a volume", Back: "./"}
 	for i, kind := range a.Subjects {
 		name := values.Get(kind)
-		if kind == "volume" {
+		switch kind { // the dry run checks the other kinds
+		case "volume":
 			f.Volume = now.status.ClusterVolume(name)
 			if f.Volume == nil {
 				return nil, noVolume(r, now, name)
 			}
-		} else if now.servers[name] == nil {
-			return nil, noServer(r, now, name)
+		case "server":
+			if now.servers[name] == nil {
+				return nil, noServer(r, now, name)
+			}
 		}
 		f.Back = link(kind, name)
 		if i == 0 {
 			f.Title = a.Verb + " " + name
 		} else {
-			f.Title += " for " + name
+			f.Title += map[bool]string{true: " for ", false: " of "}[a.Subjects[0] == "server"] + name
 		}
 	}
 	return f, nil

@@ -22,6 +22,7 @@ type volumePage struct {
 	Archive     *client.ArchiveStatus
 	Archiver    string
 	Moves       []client.CopyMove
+	Jobs        list[client.Job]
 	Removed     []client.KeptVolume
 	Quarantines []quarantine
 	Events      []client.StateChange
@@ -56,6 +57,7 @@ func (p *pages) showVolume(r *http.Request, now *sample, name string) *frame {
 	d, removed := p.volumeDetail(r.Context(), now, v), p.removed(r.Context(), now, "")
 	page := &volumePage{Volume: newRow(now, v), Status: d.members[v.Server], Timeline: newTimeline(&d.snapshots, d.at),
 		Events: d.events, Missing: slices.Concat(d.missing, removed.missing)}
+	page.Jobs = p.jobsWhere(r, now, func(j client.Job) bool { return j.Volume == name })
 	for _, b := range page.Volume.Badges() {
 		page.addMember(b, &d)
 	}

@@ -9,9 +9,11 @@
 //	trouble.go   problems, one entry per cause
 //	table.go     the table of volumes: filtered, sorted, folded, paged
 //	volume.go    the page of a volume, with its timeline
+//	lists.go     the pages of jobs, backups and removed volumes
 //	form.go      the forms
 //	plan.go      from a form to a dry run, a command line and a request
-//	job.go       previewed commands: confirmation, progress, result
+//	plan_*.go    the same for each command
+//	task.go      previewed commands: confirmation, progress, result
 //	format.go    template functions
 //	assets/      templates, style and script; uPlot draws the charts
 //
@@ -100,7 +102,7 @@ type pages struct {
 	api      api
 	watch    *watch
 	details  details
-	jobs     jobs
+	tasks    tasks
 	watchers chan struct{}
 }
 
@@ -158,9 +160,15 @@ func (p *pages) show(r *http.Request, now *sample) (f *frame) {
 	case (q.Has("do") || q.Has("job")) && !authorized(r):
 		return failure(r, now, http.StatusForbidden, readOnly)
 	case q.Has("job"):
-		return p.showJob(r, now, "")
+		return p.showTask(r, now, "")
 	case q.Has("do"):
 		return showForm(r, now, q, nil)
+	case q.Has("jobs"):
+		f = p.showJobs(r, now)
+	case q.Has("backups"):
+		f = showBackups(r, now)
+	case q.Has("removed"):
+		f = p.showRemoved(r, now)
 	case q.Has("volume"):
 		f = p.showVolume(r, now, q.Get("volume"))
 	case q.Has("server"):

@@ -68,7 +68,7 @@ func (o *operator) send(method, query, body string, edits ...func(*http.Request)
 	return w
 }
 
-// preview returns the address of the new job.
+// preview returns the address of the new task.
 func (o *operator) preview(form string) string {
 	o.t.Helper()
 	w := o.send("POST", "", form)
@@ -87,7 +87,7 @@ const snapshotForm = "do=bookmark&volume=fine&name=monday"
 
 func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
-		job := o.preview(snapshotForm)
+		task := o.preview(snapshotForm)
 		header := func(name, value string) func(*http.Request) {
 			return func(r *http.Request) { r.Header.Set(name, value) }
 		}
@@ -100,18 +100,18 @@ func TestOnlyTheOperatorsOwnFormRunsACommand(t *testing.T) {
 			header("Origin", ""), header("Origin", "null"), header("Origin", "http://other.example"), header("Origin", "http://localhost:10812"),
 		} {
 			wantPage(t, o.send("POST", "", snapshotForm, edit), 403)
-			wantPage(t, o.send("POST", job, "", edit), 403)
+			wantPage(t, o.send("POST", task, "", edit), 403)
 		}
-		wantPage(t, o.send("GET", job, "", metrics), 403)
+		wantPage(t, o.send("GET", task, "", metrics), 403)
 		wantPage(t, o.send("POST", "?job=guess", ""), 404)
-		wantPage(t, o.send("PUT", job, ""), 405)
+		wantPage(t, o.send("PUT", task, ""), 405)
 		wantPage(t, o.send("GET", "?do=promote&volume=fine&server=a&accept-loss=on", ""), 200, "! checked>")
-		if csp := o.send("GET", job, "").Header().Get("Content-Security-Policy"); !strings.Contains(csp, "form-action 'self'; frame-ancestors 'none'") {
+		if csp := o.send("GET", task, "").Header().Get("Content-Security-Policy"); !strings.Contains(csp, "form-action 'self'; frame-ancestors 'none'") {
 			t.Errorf("policy %q", csp)
 		}
 		o.wantRan()
 		for range 2 {
-			wantPage(t, o.send("POST", job, "name=other", host("[::1]:10811")), 303)
+			wantPage(t, o.send("POST", task, "name=other", host("[::1]:10811")), 303)
 		}
 		o.wantRan(`{"name":"monday"}`)
 	})
@@ -122,21 +122,21 @@ func TestRollbackNeedsTheNameAndKeepsThePreviewedMoment(t *testing.T) {
 		o.report = client.RollbackReport{To: client.Bookmark{Name: "41", Seq: 41}, Attached: []string{evil}, Short: map[string]int64{"a": 1024}}
 		const form = "do=rollback&volume=fine&at=-15m"
 		wantPage(t, o.send("POST", o.preview(form), "confirm=fine"), 422, "Clients are attached", "only 1 KiB", "!<img", `!id="run"`)
-		job := o.preview(form + "&force=on")
-		wantPage(t, o.send("POST", job, "confirm=other"), 422, "blockrepl rollback fine --force --to 41 --admin &#39;unix:/run/a b.sock&#39;")
+		task := o.preview(form + "&disconnect=on")
+		wantPage(t, o.send("POST", task, "confirm=other"), 422, "blockrepl snapshot rollback fine@41 --disconnect --admin &#39;unix:/run/a b.sock&#39;")
 		o.wantRan()
-		o.send("POST", job, "confirm=fine")
-		o.wantRan(`{"to":"41","dry_run":false,"force":true}`)
+		o.send("POST", task, "confirm=fine")
+		o.wantRan(`{"to":"41","dry_run":false,"force":false,"disconnect":true}`)
 	})
 }
 
 func TestRiskyPromotionNeedsTheNameAndReportsALateRefusal(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
 		o.report, o.result = client.PromoteReport{Allowed: true, MissingFirst: 4, MissingLast: 9, MissingBytes: 1}, client.PromoteReport{Reason: "a is back"}
-		job := o.preview("do=promote&volume=fine&server=c&accept-loss=on")
-		wantPage(t, o.send("POST", job, ""), 422, "Records 4 to 9", "promote fine --accept-loss --server c")
-		o.send("POST", job, "confirm=fine")
-		wantPage(t, o.send("GET", job, ""), 200, "a is back", "!>done<")
+		task := o.preview("do=promote&volume=fine&server=c&accept-loss=on")
+		wantPage(t, o.send("POST", task, ""), 422, "Records 4 to 9", "promote fine --accept-loss --server c")
+		o.send("POST", task, "confirm=fine")
+		wantPage(t, o.send("GET", task, ""), 200, "a is back", "!>done<")
 	})
 }
 
@@ -152,11 +152,11 @@ func TestScheduleNamesTheSnapshotsThatItRemoves(t *testing.T) {
 		}
 		o.result = client.SetReport{Volume: "fine", Settings: &client.Settings{Bookmarks: "daily:1"}}
 		wantPage(t, o.send("POST", "", "do=schedule&volume=fine&bookmarks=yearly:1"), 422, "is not a period")
-		job := o.preview("do=schedule&volume=fine&bookmarks=daily:1")
-		wantPage(t, o.send("POST", job, ""), 422, "daily.20260101-000000", "blockrepl volume set fine ", "snapshots=daily:1")
-		o.send("POST", job, "confirm=fine")
+		task := o.preview("do=schedule&volume=fine&bookmarks=daily:1")
+		wantPage(t, o.send("POST", task, ""), 422, "daily.20260101-000000", "blockrepl volume set fine ", "snapshots=daily:1")
+		o.send("POST", task, "confirm=fine")
 		o.wantRan(`{"on_degraded":"","keep_bytes":0,"bookmarks":"daily:1"}`)
-		wantPage(t, o.send("GET", job, ""), 200, "has <code>snapshots daily:1</code> now")
+		wantPage(t, o.send("GET", task, ""), 200, "has <code>snapshots daily:1</code> now")
 	})
 }
 
@@ -168,9 +168,9 @@ func TestFormsOfferEveryOptionAndWarnOfSlips(t *testing.T) {
 			}
 		}
 		o.report, o.result = client.CreateReport{}, client.CreateReport{}
-		job := o.preview("do=create&name=new&size=1G&iops=2k&scrub_every=1m&history=1w&shared=yes&label=")
-		wantPage(t, o.send("GET", job, ""), 200, "scrub_every=1m is read as 1 minute", "--history 7d --scrub-every 1m --iops 2000 --shared ")
-		o.send("POST", job, "")
+		task := o.preview("do=create&name=new&size=1G&iops=2k&scrub_every=1m&history=1w&shared=yes&label=")
+		wantPage(t, o.send("GET", task, ""), 200, "scrub_every=1m is read as 1 minute", "--history 7d --scrub-every 1m --iops 2000 --shared ")
+		o.send("POST", task, "")
 		o.wantRan(`{"size_bytes":1073741824,"history_seconds":604800,"shared":true,"iops":2000,"scrub_every_seconds":60}`)
 		wantPage(t, o.send("POST", "", "do=set&volume=fine&iops="), 422, "at least one option")
 	})
@@ -178,13 +178,13 @@ func TestFormsOfferEveryOptionAndWarnOfSlips(t *testing.T) {
 
 func TestOutdatedPreviewIsRejected(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
-		job := o.preview(snapshotForm)
+		task := o.preview(snapshotForm)
 		time.Sleep(previewLife + time.Second)
-		wantPage(t, o.send("POST", job, ""), 422, "out of date")
-		job = o.preview(snapshotForm)
+		wantPage(t, o.send("POST", task, ""), 422, "out of date")
+		task = o.preview(snapshotForm)
 		o.status.ClusterVolumes[0].UUID = "a new volume of that name"
 		time.Sleep(pollEvery)
-		wantPage(t, o.send("POST", job, ""), 422, "out of date")
+		wantPage(t, o.send("POST", task, ""), 422, "out of date")
 		o.wantRan()
 	})
 }
@@ -201,7 +201,7 @@ func TestLongCommandsOutliveTheBrowserAndAreBounded(t *testing.T) {
 			long = o.preview(form)
 			wantPage(t, o.send("POST", long, ""), 303)
 		}
-		for range jobsMax {
+		for range tasksMax {
 			wantPage(t, o.send("POST", o.preview(form), ""), 422, "running already")
 		}
 		wantPage(t, o.send("GET", short, ""), 404)
@@ -241,5 +241,40 @@ func TestDisplayedCommandIsQuotedForTheShell(t *testing.T) {
 	out, err := exec.Command("sh", "-c", `blockrepl() { printf '%s|' "$@"; }; `+line).Output()
 	if want := "server|drain|--admin|[::1]:10811|--|" + strings.Join(args, "|") + "|"; err != nil || string(out) != want {
 		t.Errorf("%s: got %s, %v, want %s", line, out, err, want)
+	}
+}
+
+func TestEachButtonShowsItsCommandAndSendsItsRequest(t *testing.T) {
+	held := client.BookmarkReport{Bookmark: client.Bookmark{Name: "monday"}}
+	cordoned := client.CordonReport{Servers: []client.ServerCordon{{Server: "c"}}, Ignoring: []string{"a"}}
+	for _, c := range []struct {
+		form, command, body string
+		report              any
+		dangerous           bool
+	}{
+		{"do=remove&volume=fine&disconnect=on", "volume remove fine --disconnect", `{"disconnect":true}`, client.RemoveReport{KeptSeconds: 60}, true},
+		{"do=undelete&removed=old.1234", "volume undelete old.1234", `{}`, client.RestoreReport{Volume: "old"}, false},
+		{"do=hold&volume=fine&snapshot=monday", "snapshot hold fine@monday", `{"name":"monday","hold":true,"existing":true}`, held, false},
+		{"do=release&volume=fine&snapshot=monday", "snapshot release fine@monday", `{"name":"monday","existing":true}`, held, false},
+		{"do=remove-snapshot&volume=fine&snapshot=monday", "snapshot remove fine@monday", `{"name":"monday","remove":true,"unless_held":true}`, held, true},
+		{"do=limit&volume=fine&iops=2k", "volume set fine iops=2000", `{"on_degraded":"","keep_bytes":0,"iops":2000}`, client.SetReport{}, false},
+		{"do=drain-disk&server=c&disk=ssd", "disk drain c/ssd --no-wait", `{"server":"c","disk":"ssd"}`, client.MoveReport{}, false},
+		{"do=undrain-disk&server=c&disk=ssd", "disk undrain c/ssd", `{"server":"c","disk":"ssd","undo":true}`, client.MoveReport{}, false},
+		{"do=undrain&server=c", "server undrain c", `{"server":"c","undo":true}`, client.MoveReport{}, false},
+		{"do=cordon&server=c&maintenance=4h", "server cordon c --maintenance 4h", `{"servers":["c"],"maintenance_seconds":14400}`, cordoned, false},
+		{"do=uncordon&server=c", "server uncordon c", `{"servers":["c"],"undo":true}`, cordoned, false},
+	} {
+		asOperator(t, func(t *testing.T, o *operator) {
+			o.report, o.result = c.report, c.report
+			task := o.preview(c.form)
+			wantPage(t, o.send("GET", task, ""), 200, "blockrepl "+c.command+" --admin", " would ")
+			if c.dangerous {
+				wantPage(t, o.send("POST", task, ""), 422, "Type fine to confirm")
+			}
+			o.wantRan()
+			o.send("POST", task, "confirm=fine")
+			o.wantRan(c.body)
+			wantPage(t, o.send("GET", task, ""), 200, ">done<")
+		})
 	}
 }

@@ -15,12 +15,12 @@ import (
 )
 
 // Comes from: plan.go. Does: stores a plan under a random id, and runs it at most once when the operator
-// confirms. Goes to: the job's page. A job outlives its browser tab, but not the server's process.
+// confirms. Goes to: the task's page. A task outlives its browser tab, but not the server's process.
 
 const (
-	// jobsMax bounds the stored jobs. The oldest that is not running is dropped.
-	jobsMax = 64
-	// runningMax bounds the running jobs. Further confirmations are rejected.
+	// tasksMax bounds the stored tasks. The oldest that is not running is dropped.
+	tasksMax = 64
+	// runningMax bounds the running tasks. Further confirmations are rejected.
 	runningMax = 16
 	// previewLife is how long a preview can be confirmed.
 	previewLife = 10 * time.Minute
@@ -28,93 +28,94 @@ const (
 	resultWait = 2 * time.Second
 )
 
-// job is a previewed command.
-type job struct {
+// task is a previewed command.
+type task struct {
 	ID   string
 	Form *form
 	Plan *plan
 	made time.Time
 	done chan struct{} // closed when it has ended
 
-	// jobs.mu guards the rest.
+	// tasks.mu guards the rest.
 	Started, Running bool
 	Work             *client.WorkStatus
 	Report           any
 	Error            string
 }
 
-// jobs stores the jobs. The zero value is ready to use.
-type jobs struct {
+// tasks stores the tasks. The zero value is ready to use.
+type tasks struct {
 	mu      sync.Mutex
-	list    []*job // oldest first
+	list    []*task // oldest first
 	running int
 }
 
-func (s *jobs) add(f *form, p *plan) (id string) {
+func (s *tasks) add(f *form, p *plan) (id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.list) == jobsMax {
-		i := slices.IndexFunc(s.list, func(j *job) bool { return !j.Running }) // runningMax < jobsMax
+	if len(s.list) == tasksMax {
+		i := slices.IndexFunc(s.list, func(t *task) bool { return !t.Running }) // runningMax < tasksMax
 		s.list = slices.Delete(s.list, i, i+1)
 	}
-	j := &job{ID: rand.Text(), Form: f, Plan: p, made: time.Now(), done: make(chan struct{})}
-	s.list = append(s.list, j)
-	return j.ID
+	t := &task{ID: rand.Text(), Form: f, Plan: p, made: time.Now(), done: make(chan struct{})}
+	s.list = append(s.list, t)
+	return t.ID
 }
 
-// find returns a job, or nil, and a copy that can be read without the lock.
-func (s *jobs) find(id string) (*job, job) {
+// find returns a task, or nil, and a copy that can be read without the lock.
+func (s *tasks) find(id string) (*task, task) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, j := range s.list {
-		if j.ID == id {
-			return j, *j
+	for _, t := range s.list {
+		if t.ID == id {
+			return t, *t
 		}
 	}
-	return nil, job{}
+	return nil, task{}
 }
 
-// start marks j as running, or returns the reason not to. Both results are zero for a repeated confirmation.
-func (s *jobs) start(j *job, now *sample, typed string) (started bool, refusal string) {
+// start marks t as running, or returns the reason not to. Both results are zero for a repeated confirmation.
+func (s *tasks) start(t *task, now *sample, typed string) (started bool, refusal string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	replaced := func(v *client.ClusterVolume) bool {
 		current := now.status.ClusterVolume(v.Name)
 		return current == nil || current.UUID != v.UUID
 	}
-	switch v := j.Form.Volume; {
-	case j.Started:
+	switch v := t.Form.Volume; {
+	case t.Started:
 		return false, ""
-	case j.Plan.Refusal != "":
+	case t.Plan.Refusal != "":
 		return false, "The dry run ruled this command out."
-	case time.Since(j.made) > previewLife, v != nil && replaced(v):
+	case time.Since(t.made) > previewLife, v != nil && replaced(v):
 		return false, "This preview is out of date. Choose Edit to repeat it."
-	case j.Plan.Danger != "" && typed != v.Name:
+	case t.Plan.Danger != "" && typed != v.Name:
 		return false, fmt.Sprintf("%q is not %q.", typed, v.Name)
 	case s.running == runningMax:
 		return false, fmt.Sprintf("%d commands are running already. Try again when one has ended.", runningMax)
 	}
-	j.Started, j.Running = true, true
+	t.Started, t.Running = true, true
 	s.running++
 	return true, ""
 }
 
-// runJob ends with the command, at the latest after the action's timeout.
-func (p *pages) runJob(j *job) {
-	ctx, cancel := context.WithTimeout(context.Background(), j.Form.Action.timeout)
+// runTask ends with the command, at the latest after the action's timeout.
+func (p *pages) runTask(t *task) {
+	ctx, cancel := context.WithTimeout(context.Background(), t.Form.Action.timeout)
 	defer cancel()
-	s := &p.jobs
-	report, err := j.Plan.run(ctx, func(w client.WorkStatus) {
+	s := &p.tasks
+	report, err := t.Plan.run(ctx, func(w client.WorkStatus) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		j.Work = &w
+		t.Work = &w
 	})
 	p.watch.outdated.Store(true)
+	p.details.forget()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	j.Running, j.Report, j.Error = false, report, failureText(err)
+	t.Running, t.Report, t.Error = false, report, failureText(err)
 	s.running--
-	close(j.done)
+	close(t.done)
 }
 
 // failureText adds advice to the errors that leave a command half done or in doubt.
@@ -131,14 +132,14 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// preview runs the dry run of a form. It returns the new job's id, or an error page.
+// preview runs the dry run of a form. It returns the new task's id, or an error page.
 func (p *pages) preview(r *http.Request, now *sample) (string, *frame) {
 	f, missing := newForm(r, now, r.PostForm)
 	if missing != nil {
 		return "", missing
 	}
 	if f.Volume != nil {
-		f.Volume = new(*f.Volume) // the job must not keep the whole survey in memory
+		f.Volume = new(*f.Volume) // the task must not keep the whole survey in memory
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), commandWait)
 	defer cancel()
@@ -146,46 +147,46 @@ func (p *pages) preview(r *http.Request, now *sample) (string, *frame) {
 	if err := f.Action.plan(ctx, &input{form: f, api: p.api, self: now.status.Server, admin: adminAddr(r)}, planned); err != nil {
 		return "", showForm(r, now, r.PostForm, err)
 	}
-	return p.jobs.add(f, planned), nil
+	return p.tasks.add(f, planned), nil
 }
 
-// confirm starts a job. It returns the job's id, or an error page.
+// confirm starts a task. It returns the task's id, or an error page.
 func (p *pages) confirm(r *http.Request, now *sample) (string, *frame) {
-	j, _ := p.jobs.find(r.URL.Query().Get("job"))
-	if j == nil {
-		return "", p.showJob(r, now, "")
+	t, _ := p.tasks.find(r.URL.Query().Get("job"))
+	if t == nil {
+		return "", p.showTask(r, now, "")
 	}
-	started, refusal := p.jobs.start(j, now, strings.TrimSpace(r.PostForm.Get("confirm")))
+	started, refusal := p.tasks.start(t, now, strings.TrimSpace(r.PostForm.Get("confirm")))
 	if refusal != "" {
-		return "", p.showJob(r, now, refusal)
+		return "", p.showTask(r, now, refusal)
 	}
 	if started {
-		go p.runJob(j)
+		go p.runTask(t)
 	}
 	select {
-	case <-j.done:
+	case <-t.done:
 	case <-time.After(resultWait):
 	}
-	return j.ID, nil
+	return t.ID, nil
 }
 
-// showJob returns a job's preview, progress or result. refusal explains a rejected confirmation.
-func (p *pages) showJob(r *http.Request, now *sample, refusal string) *frame {
-	found, j := p.jobs.find(r.URL.Query().Get("job"))
+// showTask returns a task's preview, progress or result. refusal explains a rejected confirmation.
+func (p *pages) showTask(r *http.Request, now *sample, refusal string) *frame {
+	found, t := p.tasks.find(r.URL.Query().Get("job"))
 	if found == nil {
 		return failure(r, now, http.StatusNotFound, "This command is too old, or the server has restarted. If you had confirmed it, check the volume and its events.")
 	}
-	if j.Running && j.Work == nil && j.Form.Volume != nil { // a rollback reports its progress in the master's status
-		if v := now.status.ClusterVolume(j.Form.Volume.Name); v != nil {
+	if t.Running && t.Work == nil && t.Form.Volume != nil { // a rollback reports its progress in the master's status
+		if v := now.status.ClusterVolume(t.Form.Volume.Name); v != nil {
 			if st := p.volumeDetail(r.Context(), now, v).members[v.Server]; st != nil {
-				j.Work = st.Work
+				t.Work = st.Work
 			}
 		}
 	}
-	f := newFrame(r, now, "job", j.Form.Title, &j)
-	f.Live = j.Running
+	f := newFrame(r, now, "task", t.Form.Title, &t)
+	f.Live = t.Running
 	if refusal != "" {
-		j.Error, f.status = refusal+" Nothing was changed.", http.StatusUnprocessableEntity
+		t.Error, f.status = refusal+" Nothing was changed.", http.StatusUnprocessableEntity
 	}
 	return f
 }

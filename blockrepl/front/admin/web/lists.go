@@ -1,0 +1,107 @@
+package web
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: the links Jobs, Backups and Removed. Does: lists one aspect of the whole cluster. Goes to: lists.html.
+
+// listMax bounds the rows of such a list. The command line has all.
+const listMax = 500
+
+// list is a table, with the number of rows that it omits and the reasons for gaps.
+type list[Row any] struct {
+	Rows    []Row
+	More    int
+	Missing []string
+}
+
+func newList[Row any](rows []Row, missing []string) list[Row] {
+	return list[Row]{rows[:min(len(rows), listMax)], max(0, len(rows)-listMax), missing}
+}
+
+// jobsWhere returns the jobs that a page is about. Those with an obstacle come first.
+func (p *pages) jobsWhere(r *http.Request, now *sample, wanted func(client.Job) bool) list[client.Job] {
+	d := p.jobs(r.Context(), now)
+	var stuck, others []client.Job
+	for _, j := range d.jobs {
+		switch {
+		case !wanted(j):
+		case j.Obstacle != "":
+			stuck = append(stuck, j)
+		default:
+			others = append(others, j)
+		}
+	}
+	return newList(append(stuck, others...), d.missing)
+}
+
+func (p *pages) showJobs(r *http.Request, now *sample) *frame {
+	return newFrame(r, now, "jobsPage", "Jobs", p.jobsWhere(r, now, func(client.Job) bool { return true }))
+}
+
+func (p *pages) showRemoved(r *http.Request, now *sample) *frame {
+	d := p.removed(r.Context(), now, "")
+	return newFrame(r, now, "removedPage", "Removed volumes", newList(d.removed, d.missing))
+}
+
+// backupRow is a volume's line in the list of backups.
+type backupRow struct {
+	Volume                string
+	State                 backupState
+	*client.ServerArchive // nil unless a sender has reported
+}
+
+// backupState sums up a volume's backups. The worst has the lowest value.
+type backupState int
+
+const (
+	backupLate backupState = iota
+	backupFailing
+	backupUnreported
+	backupNotYet
+	backupCurrent
+)
+
+func (s backupState) String() string {
+	return [...]string{"late", "failing", "no report", "not yet", "current"}[s]
+}
+
+// Class returns the state's CSS class.
+func (s backupState) Class() string {
+	return [...]string{"failed", "degraded", "degraded", "planned", "healthy"}[s]
+}
+
+func backupStateOf(v *client.ClusterVolume) backupState {
+	switch a := v.Archive; {
+	case v.ArchiveLate:
+		return backupLate
+	case a == nil:
+		return backupUnreported
+	case a.Failure != "" || a.BehindGap:
+		return backupFailing
+	case !a.Unused && (a.Unseen || a.Oldest.IsZero()):
+		return backupNotYet
+	}
+	return backupCurrent
+}
+
+// showBackups lists all volumes, the worst first, unless none has an archive.
+func showBackups(r *http.Request, now *sample) *frame {
+	var rows []backupRow
+	for i := range now.status.ClusterVolumes {
+		v := &now.status.ClusterVolumes[i]
+		rows = append(rows, backupRow{v.Name, backupStateOf(v), v.Archive})
+	}
+	if !slices.ContainsFunc(rows, func(b backupRow) bool { return b.State != backupUnreported }) {
+		rows = nil
+	}
+	slices.SortFunc(rows, func(a, b backupRow) int {
+		return cmp.Or(cmp.Compare(a.State, b.State), client.ByNumber(a.Volume, b.Volume))
+	})
+	return newFrame(r, now, "backupsPage", "Backups", newList(rows, nil))
+}

@@ -1,0 +1,163 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/schedule"
+)
+
+// This file has the planners of the commands for a volume or a snapshot.
+
+func planCreate(ctx context.Context, in *input, p *plan) (err error) {
+	name := in.newName()
+	q := client.CreateRequest{SizeBytes: in.size()}
+	option.Fill(&q, in.newOptions(option.Any, p))
+	q.IgnoreSpace, q.NoMajority = in.checked(ignoreSpace.Name), in.checked(noMajority.Name)
+	p.Command, p.Result = in.command("volume create", name, in.text("size")), link("volume", name)
+	_, err = dryRun(ctx, in, p, in.at("").Create, name, &q, &q.DryRun)
+	return err
+}
+
+func planGrow(ctx context.Context, in *input, p *plan) error {
+	q, server := client.ResizeRequest{SizeBytes: in.size(), IgnoreSpace: in.checked(ignoreSpace.Name), NoMajority: in.checked(noMajority.Name)}, ""
+	if in.Volume.State != client.StateHealthy {
+		server = in.Volume.Master // only the master accepts it while a member is away
+	}
+	_, err := dryRun(ctx, in, p, in.at(server).Resize, in.Volume.Name, &q, &q.DryRun)
+	p.Command = in.command("volume resize", in.Volume.Name, in.text("size"))
+	return err
+}
+
+func planSnapshot(ctx context.Context, in *input, p *plan) error {
+	q := client.BookmarkRequest{Name: in.newName(), KeepSeconds: in.seconds("expire")}
+	p.Command = in.command("snapshot create", in.Volume.Name+"@"+q.Name)
+	_, err := dryRun(ctx, in, p, in.bound().Bookmark, in.Volume.Name, &q, &q.DryRun)
+	return err
+}
+
+// planOnSnapshot returns the plan for `snapshot VERB`, which sends q for an existing snapshot.
+func planOnSnapshot(verb string, q client.BookmarkRequest) planner {
+	return func(ctx context.Context, in *input, p *plan) error {
+		q := q // each form has its own
+		q.Name = in.text("snapshot")
+		p.Command = in.command("snapshot "+verb, in.Volume.Name+"@"+q.Name)
+		if q.Remove {
+			p.Danger = "This cannot be undone: the volume can no longer go back to " + q.Name + "."
+		}
+		_, err := dryRun(ctx, in, p, in.bound().Bookmark, in.Volume.Name, &q, &q.DryRun)
+		return err
+	}
+}
+
+func planRemove(ctx context.Context, in *input, p *plan) error {
+	q := client.RemoveRequest{Disconnect: in.checked(disconnect.Name), NoMajority: in.checked(noMajority.Name)}
+	p.Command, p.Result = in.command("volume remove", in.Volume.Name), "?removed"
+	p.Danger = "This removes the volume and its snapshots from all servers."
+	_, err := dryRun(ctx, in, p, in.bound().Remove, in.Volume.Name, &q, &q.DryRun)
+	return err
+}
+
+func planUndelete(ctx context.Context, in *input, p *plan) error {
+	q, name := client.RestoreRequest{Force: in.checked(noMajority.Name)}, in.text("removed")
+	p.Command = in.command("volume undelete", name)
+	r, err := dryRun(ctx, in, p, in.at("").Restore, name, &q, &q.DryRun)
+	p.Result = link("volume", r.Volume)
+	return err
+}
+
+// planSet needs no dry run: the list of snapshots shows what the change would remove.
+func planSet(ctx context.Context, in *input, p *plan) error {
+	values := in.options(option.Settable, p)
+	if len(values) == 0 {
+		in.fail(errors.New("fill in at least one option"))
+	}
+	if in.err != nil {
+		return in.err
+	}
+	q := values.Set()
+	p.Report, p.Command = values, in.command("volume set", append([]string{in.Volume.Name}, values.Words()...)...)
+	p.run = func(ctx context.Context, _ progressFunc) (any, error) {
+		_, err := in.bound().Set(ctx, in.Volume.Name, q)
+		return values, err
+	}
+	if q.Bookmarks == nil && q.HistorySeconds == nil {
+		return nil
+	}
+	list, err := in.bound().Bookmarks(ctx, in.Volume.Name)
+	p.Danger = lossBy(&q, &list)
+	return err
+}
+
+// lossBy describes the snapshots and the history that a change of options removes, or returns "".
+func lossBy(q *client.SetRequest, list *client.BookmarkList) (loss string) {
+	var have []schedule.Snapshot
+	for _, b := range list.Bookmarks {
+		have = append(have, schedule.Snapshot{Name: b.Name, Seq: b.Seq, Time: b.Time, Held: b.Held})
+	}
+	wanted, _ := schedule.Parse(*cmp.Or(q.Bookmarks, new(string))) // the option has been checked
+	if _, remove := new(schedule.Schedule).Due(wanted, have, schedule.Now{Wall: time.Now()}); len(remove) > 0 {
+		loss = fmt.Sprintf("This removes %d scheduled snapshots, beginning with %s. ", len(remove), remove[0])
+	}
+	for _, h := range list.History {
+		if q.HistorySeconds != nil && *q.HistorySeconds < h.WantedSeconds {
+			return loss + "This shortens the history, and discards its older part."
+		}
+	}
+	return strings.TrimSpace(loss)
+}
+
+func planClone(ctx context.Context, in *input, p *plan) error {
+	q := client.CloneRequest{At: in.moment(), To: in.newName(), DryRun: true}
+	q.Options = option.Fill(&q, in.newOptions(option.Except(option.Image), p))
+	q.Force = in.checked(ignoreSpace.Name)
+	if in.err != nil {
+		return in.err
+	}
+	r, err := in.bound().Clone(ctx, in.Volume.Name, q, nil)
+	q.At, q.DryRun = r.Bookmark.Name, false // the previewed state, however late the operator confirms
+	p.Report, p.Command, p.Result = r, in.command("volume clone", in.Volume.Name+"@"+q.At, q.To), link("volume", q.To)
+	p.run = func(ctx context.Context, progress progressFunc) (any, error) {
+		return in.bound().Clone(ctx, in.Volume.Name, q, progress)
+	}
+	return err
+}
+
+func planRollback(ctx context.Context, in *input, p *plan) error {
+	q := client.RollbackRequest{To: in.moment(), Disconnect: in.checked(disconnect.Name), IgnoreSpace: in.checked(ignoreSpace.Name)}
+	r, err := dryRun(ctx, in, p, in.bound().Rollback, in.Volume.Name, &q, &q.DryRun)
+	q.To = r.To.Name                                                     // as for a clone
+	p.Command = in.command("snapshot rollback", in.Volume.Name+"@"+q.To) // without --yes, so that it asks for the name too
+	p.Danger = "This discards everything written since then. The current state is kept as a snapshot while the disks have space."
+	if len(r.Attached) > 0 && !q.Disconnect {
+		p.Refusal = "Clients are attached. Unmount and detach them first."
+	}
+	return err
+}
+
+func planPromote(ctx context.Context, in *input, p *plan) error {
+	q := client.PromoteRequest{OldMasterDead: in.checked("old-master-dead"), AcceptLoss: in.checked("accept-loss")}
+	c := in.at(in.Values.Get("server"))
+	promote := func(ctx context.Context, volume string, q client.PromoteRequest) (client.PromoteReport, error) {
+		r, err := c.Promote(ctx, volume, q)
+		if err == nil && !r.Allowed && !q.DryRun {
+			err = &client.CommandError{Text: r.Reason, Code: client.CodeRefused}
+		}
+		return r, err
+	}
+	r, err := dryRun(ctx, in, p, promote, in.Volume.Name, &q, &q.DryRun)
+	p.Command = in.command("volume promote", in.Volume.Name)
+	if !r.Allowed {
+		p.Refusal = "Refused: " + r.Reason
+	}
+	if q.OldMasterDead || q.AcceptLoss {
+		p.Danger = "Completed writes may be lost. If another master still runs, this causes a split brain."
+	}
+	return err
+}
