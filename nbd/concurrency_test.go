@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 )

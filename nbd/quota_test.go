@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 func TestQuotaAndBudgetAreRestoredAfterAnyUse(t *testing.T) {

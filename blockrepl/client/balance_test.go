@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 // cluster makes a status of words: a server's id, "c!" for one that does not answer; and volumes as

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 	"github.com/blockrepl/blockrepl/nbd/nbdtest"
 	"go.uber.org/goleak"

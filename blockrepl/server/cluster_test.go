@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"go.uber.org/goleak"

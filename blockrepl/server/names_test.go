@@ -15,8 +15,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

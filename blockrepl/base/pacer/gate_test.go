@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -43,7 +44,7 @@ func TestMembersLearnOfQuietVolumesOnOtherServers(t *testing.T) {
 
 // The bubble fails the test if any request waits for ever.
 func TestEveryRequestPassesOrIsCancelled(t *testing.T) {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Log("seed", seed)
 	synctest.Test(t, func(t *testing.T) {
 		v := newServer().NewVolume(func(Neighbours) {})

@@ -16,8 +16,8 @@ import (
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 func TestIdleAccountReturnsItsTokens(t *testing.T) {

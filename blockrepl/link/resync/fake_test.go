@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"go.uber.org/goleak"
@@ -51,7 +52,7 @@ func (l *fakeTransport) Close(reason string) {
 }
 
 func seeded(t *testing.T) *rand.Rand {
-	seed := rand.Uint64()
+	seed := seeds.Next(t)
 	t.Logf("seed %d", seed)
 	return rand.New(rand.NewPCG(seed, seed))
 }

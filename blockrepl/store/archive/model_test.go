@@ -13,7 +13,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

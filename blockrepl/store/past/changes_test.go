@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
-	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

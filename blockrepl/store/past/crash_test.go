@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -88,15 +89,15 @@ type machine struct {
 }
 
 func TestSnapshotsOutlivePowerCuts(t *testing.T) {
-	seeds := []uint64{*oneSeed}
+	list := []uint64{*oneSeed}
 	if *oneSeed == 0 { // a view of the volume after it grew once showed data that was written there later
-		seeds[0] = 16426225624645414815
+		list[0] = 16426225624645414815
 	}
-	for *oneSeed == 0 && len(seeds) <= *histories {
-		seeds = append(seeds, rand.Uint64())
+	for *oneSeed == 0 && len(list) <= *histories {
+		list = append(list, seeds.Next(t))
 	}
 	looks, laid := 0, 0
-	for _, seed := range seeds {
+	for _, seed := range list {
 		if seed == 0 {
 			continue
 		}

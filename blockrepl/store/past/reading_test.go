@@ -6,7 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 // Random reads must not fill the cache, and sequential reads must not decompress a record repeatedly.

@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums/sumstest"
-	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 

@@ -14,11 +14,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/probation"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
-	"github.com/blockrepl/blockrepl/internal/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )

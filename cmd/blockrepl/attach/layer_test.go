@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/nbd"
 )
 

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 // program is the path of the blockrepl that is tested.

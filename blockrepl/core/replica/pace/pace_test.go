@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/blockrepl/blockrepl/internal/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
