@@ -54,10 +54,12 @@ func (p *pages) showVolume(r *http.Request, now *sample, name string) *frame {
 	if v == nil {
 		return noVolume(r, now, name)
 	}
+	jobs := make(chan list[client.Job], 1) // beside the details, so that a server that hangs delays the page only once
+	go func() { jobs <- p.jobsWhere(r, now, func(j client.Job) bool { return j.Volume == name }) }()
 	d, removed := p.volumeDetail(r.Context(), now, v), p.removed(r.Context(), now, "")
 	page := &volumePage{Volume: newRow(now, v), Status: d.members[v.Server], Timeline: newTimeline(&d.snapshots, d.at),
 		Events: d.events, Missing: slices.Concat(d.missing, removed.missing)}
-	page.Jobs = p.jobsWhere(r, now, func(j client.Job) bool { return j.Volume == name })
+	page.Jobs = <-jobs
 	for _, b := range page.Volume.Badges() {
 		page.addMember(b, &d)
 	}
