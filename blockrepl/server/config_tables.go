@@ -10,7 +10,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -259,7 +258,7 @@ func (s *Server) addTable(o volume.Options) error {
 	if err := o.Check(s.host.Known()); err != nil {
 		return err
 	}
-	if err := s.hasPlace(&o); err != nil {
+	if err := s.storage.HasPlace(&o); err != nil {
 		return err
 	}
 	if other := s.host.ByTag(o.Tag()); other != nil {
@@ -280,15 +279,4 @@ func (s *Server) addTable(o volume.Options) error {
 	s.membership.Reconsider() // the directory may have changed since the volume was made
 	s.host.Retry(v)
 	return err
-}
-
-// hasPlace rejects a volume that exceeds the server's limit or uses another volume's image.
-func (s *Server) hasPlace(o *volume.Options) error {
-	if n := len(s.host.All()); n >= datadir.VolumesMax {
-		return lifecycle.Errorf("server %s has %d volumes, and can have no more", s.opt.ID, n)
-	}
-	if other := s.host.ImageOf(o.Image); other != "" {
-		return fmt.Errorf("image %s belongs to volume %s", o.Image, other)
-	}
-	return nil
 }

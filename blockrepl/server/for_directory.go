@@ -6,6 +6,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -13,8 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: package directory, and package trust, which judges certificates by it. Does: gives them the links.
-// Goes to: the same packages on the peers.
+// Comes from: package directory, and packages trust and membership, which keep their entries in it. Does: gives them
+// the links. Goes to: the same packages on the peers.
 
 // Directory returns this server's copy of the cluster's directory. The server must have been started.
 func (s *Server) Directory() *directory.Directory { return s.directory }
@@ -113,4 +114,16 @@ func (s *Server) trustPeers() (list []trust.Peer) {
 		list = append(list, trust.Peer{ID: id, Linked: s.host.Links.To(id) != nil})
 	}
 	return list
+}
+
+// Membership returns this server's view of the cluster's servers. The server must have been started.
+func (s *Server) Membership() *membership.Servers { return s.membership }
+
+func (s *Server) newMembership() *membership.Servers {
+	return membership.New(membership.Options{
+		Host: s.host, Incarnation: s.host.Data.Identity.Incarnation, Tables: s.opt.Servers, Doors: s.opt.Doors, Directory: s.directory,
+		Profile:        func() core.Profile { return s.healer.Profile(s.opt.ID).Announcement() },
+		ServersChanged: func() { s.healer.ProfilesChanged() },
+		GiveWay:        s.storage.GiveWay,
+	})
 }

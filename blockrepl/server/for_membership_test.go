@@ -36,7 +36,7 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 		c.start(0, 1)
 		time.Sleep(time.Second)
 		for _, id := range []record.ServerID{d, e} {
-			if err := c.servers[0].Join(ctx, id, id.String()+":1", false); err != nil {
+			if err := c.servers[0].Membership().Join(ctx, id, id.String()+":1", false); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -50,7 +50,7 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 		c.start(2)
 		want("[b c d e]", "[a c d e]", "[a b d e]")
 		c.kill(0)
-		if err := c.servers[1].Retire(ctx, e, false); err != nil {
+		if err := c.servers[1].Membership().Retire(ctx, e, false); err != nil {
 			t.Error(err)
 		}
 		c.start(0)
@@ -60,7 +60,7 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 		}
 		c.start(0, 1, 2)
 		want("[b c d]", "[a c d]", "[a b d]")
-		if err := c.servers[2].Join(ctx, e, "e:2", false); err != nil {
+		if err := c.servers[2].Membership().Join(ctx, e, "e:2", false); err != nil {
 			t.Error(err)
 		}
 		want("[b c d e]", "[a c d e]", "[a b d e]")
@@ -72,21 +72,21 @@ func TestInvitationRefusesAnAddressInUse(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
 		c.start(0, 1)
 		s, d, e := c.servers[0], mustID("d"), mustID("e")
-		if err := s.Join(t.Context(), d, "d:1", false); err != nil {
+		if err := s.Membership().Join(t.Context(), d, "d:1", false); err != nil {
 			t.Fatal(err)
 		}
 		for addr, of := range map[string]string{"a": "a", "b": "b", "d:1": "d"} {
-			if err := s.CheckJoin(e, addr, false); err == nil || !strings.Contains(err.Error(), "server "+of+" has the address "+addr) {
+			if err := s.Membership().CheckJoin(e, addr, false); err == nil || !strings.Contains(err.Error(), "server "+of+" has the address "+addr) {
 				t.Errorf("e may have the address %s of server %s: %v", addr, of, err)
 			}
 		}
-		if err := s.CheckJoin(d, "d:1", false); err != nil {
+		if err := s.Membership().CheckJoin(d, "d:1", false); err != nil {
 			t.Errorf("d cannot join again: %v", err)
 		}
-		if err := s.Retire(t.Context(), d, false); err != nil {
+		if err := s.Membership().Retire(t.Context(), d, false); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.CheckJoin(e, "d:1", false); err != nil {
+		if err := s.Membership().CheckJoin(e, "d:1", false); err != nil {
 			t.Errorf("e cannot have the address of a server that has left: %v", err)
 		}
 	})
@@ -97,7 +97,7 @@ func TestNoTableBringsARetiredServerBack(t *testing.T) {
 		c.start(0, 1, 2, 3)
 		time.Sleep(5 * time.Second)
 		c.kill(1) // it learns later
-		if err := c.servers[0].Retire(t.Context(), mustID("d"), false); err != nil {
+		if err := c.servers[0].Membership().Retire(t.Context(), mustID("d"), false); err != nil {
 			t.Fatal(err)
 		}
 		for _, i := range []int{0, 2, 3} {
@@ -105,7 +105,7 @@ func TestNoTableBringsARetiredServerBack(t *testing.T) {
 		}
 		c.start(0, 1, 2, 3)
 		time.Sleep(5 * time.Second)
-		if err := c.servers[0].AddServers(t.Context(), c.addrs); err != nil {
+		if err := c.servers[0].Membership().AddTables(t.Context(), c.addrs); err != nil {
 			t.Fatal(err)
 		}
 		for i, want := range []string{"[b c]", "[a c]", "[a b]"} {
@@ -124,7 +124,7 @@ func TestJoinAndRetireNeedAMajority(t *testing.T) {
 		c.kill(2)
 		time.Sleep(5 * time.Second)
 		s, ctx, d := c.servers[0], t.Context(), mustID("d")
-		for i, err := range []error{s.CheckJoin(d, "d:1", false), s.Join(ctx, d, "d:1", false), s.Retire(ctx, mustID("c"), false)} {
+		for i, err := range []error{s.Membership().CheckJoin(d, "d:1", false), s.Membership().Join(ctx, d, "d:1", false), s.Membership().Retire(ctx, mustID("c"), false)} {
 			if _, ok := errors.AsType[*directory.NoMajorityError](err); !ok {
 				t.Errorf("command %d: got %v, want a missing majority", i, err)
 			}
@@ -132,7 +132,7 @@ func TestJoinAndRetireNeedAMajority(t *testing.T) {
 		if got := c.others(0); got != "[b c]" {
 			t.Errorf("after the refusals a knows %s", got)
 		}
-		if err := errors.Join(s.Join(ctx, d, "d:1", true), s.Retire(ctx, mustID("c"), true), s.Retire(ctx, mustID("b"), true)); err != nil {
+		if err := errors.Join(s.Membership().Join(ctx, d, "d:1", true), s.Membership().Retire(ctx, mustID("c"), true), s.Membership().Retire(ctx, mustID("b"), true)); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Directory().CheckMajority(); err != nil {
@@ -148,10 +148,10 @@ func TestOneOfTwoServersIsReplacedWithoutForce(t *testing.T) {
 		c.kill(1)
 		time.Sleep(5 * time.Second)
 		s, b := c.servers[0], mustID("b")
-		if s.CheckJoin(mustID("d"), "d:1", false) == nil {
+		if s.Membership().CheckJoin(mustID("d"), "d:1", false) == nil {
 			t.Error("a third server may join without a majority")
 		}
-		if err := errors.Join(s.CheckJoin(b, "b:2", false), s.Join(t.Context(), b, "b:2", false)); err != nil {
+		if err := errors.Join(s.Membership().CheckJoin(b, "b:2", false), s.Membership().Join(t.Context(), b, "b:2", false)); err != nil {
 			t.Error(err)
 		}
 	})

@@ -392,7 +392,7 @@ func TestServerReportsAVolumeMissingFromItsConfig(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		for _, s := range c.servers {
-			if list := s.Unserved(); len(list) > 0 || len(s.lifecycle.Removed()) != 1 {
+			if list := s.Storage().Unserved(); len(list) > 0 || len(s.lifecycle.Removed()) != 1 {
 				t.Errorf("server %s has %v, and removed ones %v", s.opt.ID, list, s.lifecycle.Removed())
 			}
 		}

@@ -28,10 +28,6 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// MaxServers bounds the servers of a cluster, which are all linked with each other. More are refused. A volume is on
-// at most replica.MembersMax of them.
-const MaxServers = 256
-
 // Defaults of Options.
 const (
 	DefaultPeerTimeout = 2 * time.Second

@@ -186,17 +186,17 @@ func TestReplacedServerMayHaveAnotherAddress(t *testing.T) {
 		})
 		c.start(0, 1, 2)
 		c.whole("vol0", 0, 1, 2)
-		if err := c.servers[0].CheckJoin(mustID("c"), "c:2", false); err == nil {
+		if err := c.servers[0].Membership().CheckJoin(mustID("c"), "c:2", false); err == nil {
 			t.Error("c may be replaced while it runs")
 		}
 		c.kill(2)
 		if err := c.forget(0, "c", true); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.servers[0].CheckJoin(mustID("c"), "c:2", false); err != nil {
+		if err := c.servers[0].Membership().CheckJoin(mustID("c"), "c:2", false); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.servers[0].Join(t.Context(), mustID("c"), "c:2", false); err != nil {
+		if err := c.servers[0].Membership().Join(t.Context(), mustID("c"), "c:2", false); err != nil {
 			t.Fatal(err)
 		}
 		moved = true

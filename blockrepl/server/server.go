@@ -62,8 +62,6 @@ type Server struct {
 	healer     *heal.Healer
 	follower   *follow.Follower
 	tables     atomic.Pointer[tables]
-	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
-	givingWay chan struct{}
 
 	mu       sync.Mutex
 	started  bool
@@ -79,7 +77,7 @@ func NewServer(o Options) (*Server, error) {
 	if err := o.Check(); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
-	s := &Server{opt: o, stopped: make(chan struct{}), givingWay: make(chan struct{}, 1)}
+	s := &Server{opt: o, stopped: make(chan struct{})}
 	s.Relay = relay.New(relay.Config{Self: o.ID, Links: func() *peer.Links { return s.host.Links }, Clock: o.Clock, Wall: o.Wall, Admit: s.admitPeer})
 	s.serveRoutes()
 	runner := jobs.New(o.Logger)
@@ -130,6 +128,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 		return err
 	}
 	s.storage.Directory = s.directory
+	s.storage.Unlisted = func() []volume.Options { return s.tables.Load().unlisted }
 	s.membership = s.newMembership()
 	s.membership.Follow(s.host.Jobs)
 	if err := s.openVolumes(); err != nil {
@@ -326,7 +325,7 @@ func (s *Server) newLinks() *peer.Links {
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.host.Data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
 		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
-		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.rejoin,
+		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.greeted,
 		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck() },
 		Volumes: s.host.Peers, Volume: s.host.Peer, Named: func(name string) bool { return s.Volume(name) != nil },
 	})

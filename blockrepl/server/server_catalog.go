@@ -1,22 +1,19 @@
 package server
 
 import (
-	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the data directory's catalog and the journal. Does: merges volumes created or removed by command
-// with the configured ones, and lists those that are on disk but not served. Goes to: Server.Start, the status
-// and the commands that remove a volume.
+// with the configured ones. Goes to: Server.Start.
 
 // openCatalog merges the catalog with the configuration's tables. Every live catalog volume is served; a
 // table controls only the volume that it created. Damaged entries are logged and left untouched.
@@ -26,7 +23,7 @@ func (s *Server) openCatalog() error {
 		return err
 	}
 	s.lifecycle = lifecycle.New(lifecycle.Options{
-		ID: s.opt.ID, Server: lifecycleServer{s}, Relay: s.Relay, Jobs: s.host.Jobs, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
+		ID: s.opt.ID, Server: lifecycleServer{s.host, s.storage}, Relay: s.Relay, Jobs: s.host.Jobs, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
 		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.storage.AdmitNew, MayDiscard: s.storage.MayDiscard,
 	}, list)
 	s.host.Catalog, s.storage.Lifecycle = s.lifecycle, s.lifecycle
@@ -124,65 +121,6 @@ func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Opti
 	s.lifecycle.Lose(id, name, why)
 	s.opt.Volumes, s.opt.Unlisted = without(s.opt.Volumes, name), without(s.opt.Unlisted, name)
 	s.opt.Logger.Error("a volume takes no part: copy its file from another of its servers, and restart this one", "volume", name, "err", why)
-}
-
-// Unserved is a volume on this server's disks that it does not serve.
-type Unserved struct {
-	Name  string
-	State wire.State // from the journal; zero if that is damaged too
-	Why   error      // the catalog file's error; nil if the volume's table was removed
-}
-
-// Unserved returns these volumes, sorted by name. One whose table was removed may have been retired on
-// purpose, so it is listed only if the server has no other volume.
-func (s *Server) Unserved() (list []Unserved) {
-	for id, why := range s.lifecycle.Lost() {
-		u := Unserved{Name: why.Name, Why: why.Err}
-		if log, err := s.host.Journal.Log(id); err == nil {
-			if hard, ok, err := datadir.LoadHard(log); ok && err == nil {
-				u.State = hard.State
-			}
-		}
-		list = append(list, u)
-	}
-	if len(s.host.All()) == 0 {
-		list = append(list, s.untabled()...)
-	}
-	slices.SortFunc(list, func(a, b Unserved) int { return cmp.Compare(a.Name, b.Name) })
-	return list
-}
-
-// untabled returns the volumes whose [[volume]] table was removed while this server was still a member.
-func (s *Server) untabled() (list []Unserved) {
-	logs := s.host.Logs.Load()
-	if logs == nil {
-		return nil
-	}
-	for name, log := range logs.Whole {
-		if s.host.ByID(log.Volume()) != nil || s.lifecycle.Has(log.Volume()) {
-			continue
-		}
-		hard, ok, err := datadir.LoadHard(log)
-		if _, member := hard.State.Member(s.opt.ID); ok && err == nil && member {
-			list = append(list, Unserved{Name: name, State: hard.State})
-		}
-	}
-	return list
-}
-
-// Untabled returns catalog entries for those volumes.
-func (h lifecycleServer) Untabled() (list []datadir.Entry) {
-	for _, u := range h.s.untabled() {
-		st := &u.State
-		o := volume.Options{Name: u.Name, UUID: st.UUID, Size: st.Size, OnDegraded: st.OnDegraded, Keep: st.Keep, Shared: st.Shared,
-			Image: datadir.ImageFile(h.s.opt.DataDir, u.Name), Table: true}
-		for _, m := range st.Members {
-			to := map[roster.Role]*[]record.ServerID{roster.Copy: &o.Servers, roster.Witness: &o.Witnesses, roster.Async: &o.Async}[m.Role]
-			*to = append(*to, m.ID)
-		}
-		list = append(list, h.s.host.EntryOf(&o))
-	}
-	return list
 }
 
 // separateWitnesses gives a witness another image path if it shares one in the data directory, which 0.2.0

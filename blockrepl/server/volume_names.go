@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -37,11 +36,4 @@ func (s *Server) Rename(ctx context.Context, name string, id record.VolumeID, q 
 		old = v.Options().Also
 	}
 	return old, err
-}
-
-func (h lifecycleServer) Volumes() (list []lifecycle.Volume) {
-	for _, v := range h.s.host.All() {
-		list = append(list, v)
-	}
-	return list
 }

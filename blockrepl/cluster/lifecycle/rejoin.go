@@ -9,7 +9,9 @@ import (
 
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -36,6 +38,22 @@ type Membership struct {
 	Unproven bool
 	// Newcomer is set if this server never had a copy, so that no file here can be the volume's image.
 	Newcomer bool
+}
+
+// MembershipOf interprets a peer's greeting about a volume that does not run on h. One without commits needs further
+// proof, since its creation may be being undone, unless a table defines it: such a greeting comes from a witness.
+func MembershipOf(h *volume.Host, tag uint64, g *wire.Greeting) Membership {
+	self, _ := g.State.Member(h.ID)
+	m := Membership{Name: g.State.Name, ID: g.UUID, Members: g.State.MemberIDs(), Role: self.Role, Roster: g.State.Roster, Table: wire.Tag(g.Name) == tag, Joined: true}
+	if was := h.LastRoster(g.UUID); was != nil {
+		_, member := was.Member(h.ID)
+		older := was.Compare(&g.State.Roster) < 0
+		m.Joined, m.Missed = older && !member, older && member
+	} else if !m.Table {
+		m.Newcomer = self.Incarnation == h.Data.Identity.Incarnation || self.Incarnation.IsZero() && !self.Votes
+	}
+	m.Unproven = g.Committed == 0 && !m.Table
+	return m
 }
 
 // Rejoin adds the volume of m in the background. It returns whether the volume is expected to appear, and why

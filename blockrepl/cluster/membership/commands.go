@@ -6,11 +6,18 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: join and retire. Does: changes a server's entry on a majority (rule N2). Goes to: the links.
+
+// MaxServers bounds the servers of a cluster, which are all linked with each other. More are refused. A volume is on
+// at most replica.MembersMax of them.
+const MaxServers = 256
 
 // ErrNoServer means that the cluster has no such server, or no longer.
 var ErrNoServer = errors.New("no such server")
@@ -18,11 +25,32 @@ var ErrNoServer = errors.New("no such server")
 // Join gives an id to a new machine, which may replace a server. force goes past a missing majority.
 func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, force bool) error {
 	force = force || replacesOnlyPeer(s.opt.Directory.CheckMajority(), id)
-	return s.change(ctx, id, force, func(e core.Server) (core.Server, error) { return joined(e, id, addr), nil })
+	if err := s.change(ctx, id, force, func(e core.Server) (core.Server, error) { return joined(e, id, addr), nil }); err != nil {
+		return fmt.Errorf("take server %s into the cluster: %w", id, err)
+	}
+	return nil
 }
 
-// CheckJoin returns a *core.NoMajorityError if too few servers are linked for Join.
-func (s *Servers) CheckJoin(id record.ServerID) error {
+// CheckJoin returns an error if the server cannot join the cluster. force goes past a missing majority, for which
+// the error is a *core.NoMajorityError.
+func (s *Servers) CheckJoin(id record.ServerID, addr string, force bool) error {
+	own, servers := s.OwnAddr(), s.Addresses()
+	known := len(s.opt.Links.Others()) + 1
+	taken := slices.IndexFunc(servers, func(a peer.ServerAddr) bool { return a.Addr == addr && a.ID != id })
+	switch {
+	case !s.opt.Links.Listens():
+		return fmt.Errorf("server %s does not listen for others: restart it, and see its log", s.opt.ID)
+	case client.Addr(own).Local() && !client.Addr(addr).Local():
+		return fmt.Errorf("others cannot reach server %s at %s: give it an address of their network, in a [[server]] table of its own configuration, and reload it", s.opt.ID, own)
+	case id == s.opt.ID || s.opt.Links.To(id) != nil:
+		return fmt.Errorf("there is a server %s, and it runs: choose another id, or stop it if the new one is to take its place", id)
+	case taken >= 0:
+		return fmt.Errorf("server %s has the address %s: give server %s one of its own", servers[taken].ID, addr, id)
+	case !s.opt.Links.Knows(id) && known >= MaxServers:
+		return fmt.Errorf("the cluster has %d servers, and no more than %d are allowed", known, MaxServers)
+	case force:
+		return nil
+	}
 	if err := s.opt.Directory.CheckMajority(); !replacesOnlyPeer(err, id) {
 		return err
 	}
@@ -40,7 +68,7 @@ func replacesOnlyPeer(err error, id record.ServerID) bool {
 func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) error {
 	return s.change(ctx, id, force, func(e core.Server) (core.Server, error) {
 		if e.ID.IsZero() || e.State == core.Retired {
-			return e, fmt.Errorf("server %s: %w", id, ErrNoServer)
+			return e, fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 		}
 		return retired(e), nil
 	})

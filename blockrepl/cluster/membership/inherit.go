@@ -40,7 +40,7 @@ func withRow(e core.Server, j datadir.Joined) (core.Server, bool) {
 
 // inheritList merges DATA/servers, and leaves the file as it is.
 func (s *Servers) inheritList() {
-	list, err := datadir.LoadJoined(s.opt.Data, s.opt.Files)
+	list, err := datadir.LoadJoined(s.opt.DataDir, s.opt.Files)
 	if err != nil && !s.opt.Directory.Merged() {
 		s.opt.Logger.Error("the list of servers that joined by command cannot be read; waiting for a peer to send it", "err", err)
 	}

@@ -2,45 +2,36 @@ package membership
 
 import (
 	"context"
-	"log/slog"
+	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Options configures Servers.
 type Options struct {
-	ID          record.ServerID
+	*volume.Host
 	Incarnation record.Incarnation
 	Tables      []peer.ServerAddr // of the configuration, this server included
 	Doors       []record.ServerID // those whose tables call them doors
 	Directory   *directory.Directory
-	Host        Host
-	Data        string // the data directory
-	Files       datadir.Files
-	PeerTimeout time.Duration
-	Logger      *slog.Logger
-}
-
-// Host is the server that Servers runs on.
-type Host interface {
 	// Profile returns this server's place, tags, and whether it is a door or draining.
-	Profile() core.Profile
-	// Use gives the links the cluster's servers. With seek, peers may know only an earlier address of this one.
-	Use(list []peer.ServerAddr, seek bool) error
-	// ServersChanged is called after a server's entry has changed, and DirectoryChanged after any change.
-	ServersChanged()
-	DirectoryChanged()
-	// CameBackEmpty is called once if this server finds that its former data directory had these volumes.
-	CameBackEmpty(volumes []string)
+	Profile func() core.Profile
+	// ServersChanged is called after a server's entry has changed.
+	ServersChanged func()
+	// GiveWay stops a volume that a table has only begun to create.
+	GiveWay func(name string)
 }
 
 // Servers is one server's view of the cluster's servers. It is safe for concurrent use.
@@ -116,7 +107,7 @@ func (s *Servers) JudgeTable(name string) Table {
 	return judgeTable(d.Table(), name, s.opt.ID, s.opt.Incarnation, unheard)
 }
 
-// Reconsider must be called when Host.Profile has changed, or a table's volume was added. It does not block.
+// Reconsider must be called when Options.Profile has changed, or a table's volume was added. It does not block.
 func (s *Servers) Reconsider() { s.job.Wake() }
 
 // Follow adds the job that acts on the changes of the directory and of this server's profile. It precedes Reconsider.
@@ -135,7 +126,7 @@ func (s *Servers) follow(ctx context.Context) error {
 	if !settled {
 		s.job.Pause(s.opt.PeerTimeout)
 	}
-	s.opt.Host.DirectoryChanged()
+	s.judgeTables()
 	return err
 }
 
@@ -158,7 +149,7 @@ func (s *Servers) followLocked() (settled bool, err error) {
 	list, seek := addresses(entries, tables), s.Entry(s.opt.ID).Term > 0
 	same := reflect.DeepEqual(entries, s.seen)
 	if !slices.Equal(list, s.used) || !same && seek {
-		if err := s.opt.Host.Use(list, seek); err != nil {
+		if err := s.use(list, seek); err != nil {
 			return settled, err
 		}
 		s.used = list
@@ -166,7 +157,7 @@ func (s *Servers) followLocked() (settled bool, err error) {
 	if !same {
 		s.logChangesLocked(entries, tables)
 		s.seen = entries
-		s.opt.Host.ServersChanged()
+		s.opt.ServersChanged()
 	}
 	return settled, nil
 }
@@ -174,7 +165,7 @@ func (s *Servers) followLocked() (settled bool, err error) {
 // announceLocked corrects this server's entry. It returns false if that must wait: two machines with one id would
 // otherwise correct each other without a pause.
 func (s *Servers) announceLocked() bool {
-	own := s.opt.Host.Profile()
+	own := s.opt.Profile()
 	own.Incarnation, own.Addr = s.opt.Incarnation, s.OwnAddr()
 	if len(own.Place) == 0 { // as a peer decodes them
 		own.Place = nil
@@ -211,7 +202,7 @@ func (s *Servers) noticeLossLocked() {
 	}
 	if len(held) > 0 {
 		s.fresh = false
-		s.opt.Host.CameBackEmpty(held)
+		s.reportLoss(held)
 	}
 }
 
@@ -247,7 +238,7 @@ func (s *Servers) AddTables(ctx context.Context, list []peer.ServerAddr) error {
 	defer s.unlock()
 	before := s.OwnAddr()
 	tables := append(slices.DeleteFunc(slices.Clone(*s.tables.Load()), func(t peer.ServerAddr) bool { return addrIn(list, t.ID) != "" }), list...)
-	if err := s.opt.Host.Use(s.used, false); err != nil { // it may have to open the listener
+	if err := s.use(s.used, false); err != nil { // it may have to open the listener
 		return err
 	}
 	s.tables.Store(&tables)
@@ -263,4 +254,41 @@ func (s *Servers) AddTables(ctx context.Context, list []peer.ServerAddr) error {
 	}
 	s.opt.Directory.StoreAt(ctx, all, s.Entry(s.opt.ID).Entry()) // at once, or after a crash they would dial the old address
 	return nil
+}
+
+// use gives the links the cluster's servers. With seek, peers may know only an earlier address of this one.
+func (s *Servers) use(list []peer.ServerAddr, seek bool) error {
+	err := s.opt.Links.Use(s.opt.Running, list)
+	if err == nil && seek {
+		s.opt.Links.Seek()
+	}
+	s.opt.Directory.LinkUp() // a majority may be smaller
+	return err
+}
+
+// judgeTables holds back or releases the volumes that tables have yet to create (rule N8).
+func (s *Servers) judgeTables() {
+	for _, v := range s.opt.All() {
+		if !v.ID().IsZero() {
+			continue
+		}
+		t := s.JudgeTable(v.Name())
+		v.Post(replica.Await{Servers: t.Await})
+		if t.Spent {
+			s.opt.Logger.Warn("the volume was removed or renamed by command, so its table in the configuration makes none: take the table out", "volume", v.Name())
+			s.opt.GiveWay(v.Name())
+		}
+	}
+}
+
+// reportLoss reports the volumes that the former data directory of this server had.
+func (s *Servers) reportLoss(volumes []string) {
+	const listed = 8
+	held := strings.Join(volumes[:min(len(volumes), listed)], ", ")
+	if len(volumes) > listed {
+		held += fmt.Sprintf(" and %d more", len(volumes)-listed)
+	}
+	s.opt.Logger.Warn("this server came back with an empty data directory; check that its disk is mounted", "data", s.opt.DataDir, "held", held)
+	s.opt.Emit(client.StateChange{Kind: client.EventCameBackEmpty, Warn: true, Text: "the server came back empty, without the data directory that held " + held,
+		Args: map[string]string{"held": held}})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -91,7 +92,7 @@ func upgraded(t *testing.T) *Servers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return New(Options{ID: a, Incarnation: record.Incarnation{1}, Directory: table, Data: dir, Files: datadir.OSFiles{}, Logger: log,
+	return New(Options{Host: &volume.Host{Config: volume.Config{ID: a, DataDir: dir, Files: datadir.OSFiles{}, Logger: log}}, Incarnation: record.Incarnation{1}, Directory: table,
 		Tables: []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: e, Addr: "e:1"}}})
 }
 

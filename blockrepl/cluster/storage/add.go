@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -8,17 +9,107 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: package lifecycle, before it adds a volume here or makes a witness a copy. Does: checks that the image
 // has a place and the space. Goes to: the answer to the server that asks.
 
-// CheckDisk returns an error if no disk or thin pool can take the image of a new member at path.
-func (s *Storage) CheckDisk(e *datadir.Entry, path string) (err error) {
+// MayAdd implements lifecycle.Server.
+func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
+	s.givingWay <- struct{}{} // or the new volume could open an image that is about to be deleted
+	<-s.givingWay
+	if s.host.Door {
+		return lifecycle.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.host.ID)
+	}
+	for _, t := range s.Unlisted() {
+		of := s.Lifecycle.TableOf(t.Name)
+		if e.Table && t.Name == e.Name && t.Image != datadir.ImageFile(s.host.DataDir, t.Name) && (of == nil || of.UUID == e.UUID) {
+			e.Image = t.Image
+		}
+	}
+	o, err := s.host.OptionsOf(e)
+	if err == nil {
+		known := s.host.Known()
+		for _, o := range s.Directory.Table().Servers() { // a roster may still name a retired server
+			known[o.ID] = true
+		}
+		err = o.Check(known)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: volume %q: %w", lifecycle.ErrBadRequest, e.Name, err)
+	}
+	if !slices.Contains(o.All(), s.host.ID) {
+		return lifecycle.Errorf("volume %q: server %s is not one of its servers", o.Name, s.host.ID)
+	}
+	if err := s.HasPlace(&o); err != nil {
+		return err
+	}
+	if err := s.checkDisk(e, o.Image); err != nil {
+		return err
+	}
+	for _, u := range s.untabled() {
+		if u.Name == e.Name && u.State.UUID != e.UUID {
+			return s.Lifecycle.ErrUntabled(e.Name)
+		}
+	}
+	if again || filepath.IsAbs(e.Image) || !s.Lifecycle.IsThere(o.Image) || s.host.Had(e.UUID) {
+		return nil
+	}
+	if !s.holdsNothing(o.Image) {
+		return fmt.Errorf("the image of %s cannot be made, since there is a file %s; move it away, or name another place with --image", o.Name, o.Image)
+	}
+	e.Image = filepath.Base(e.Aside(o.Image))
+	return nil
+}
+
+// HasPlace rejects a volume that exceeds the server's limit or uses another volume's image.
+func (s *Storage) HasPlace(o *volume.Options) error {
+	if n := len(s.host.All()); n >= datadir.VolumesMax {
+		return lifecycle.Errorf("server %s has %d volumes, and can have no more", s.host.ID, n)
+	}
+	if other := s.host.ImageOf(o.Image); other != "" {
+		return fmt.Errorf("image %s belongs to volume %s", o.Image, other)
+	}
+	return nil
+}
+
+// Add starts the volume of an entry, with its draft as the image if there is one.
+func (s *Storage) Add(e *datadir.Entry) error {
+	o, err := s.host.OptionsOf(e)
+	if err != nil {
+		return err
+	}
+	notTaken := s.takeDraft(&o) // the volume then starts without it, so that it can be undone
+	v, err := s.host.Add(o)
+	if v == nil {
+		return err
+	}
+	return cmp.Or(notTaken, err)
+}
+
+// GiveWay stops a volume that has not been created yet, and so has only a name.
+func (s *Storage) GiveWay(name string) {
+	s.givingWay <- struct{}{}
+	defer func() { <-s.givingWay }()
+	v := s.host.ByName(name)
+	if v == nil || !v.ID().IsZero() {
+		return
+	}
+	s.host.End(func() *volume.Volume { return v }, func(life volume.Life) {
+		if e := v.Entry(); life.Blank && e.OwnImage {
+			_ = s.Lifecycle.RemoveImage(v.Path()) // on failure an empty image is left behind
+		}
+	})
+}
+
+// checkDisk returns an error if no disk or thin pool can take the image of a new member at path.
+func (s *Storage) checkDisk(e *datadir.Entry, path string) (err error) {
 	switch {
 	case slices.Contains(e.Witnesses, s.host.ID):
 	case s.host.NeedsDisk(path):
@@ -90,9 +181,9 @@ func (s *Storage) poolSpace(size, booked int64) (free int64, err error) {
 	return free, err
 }
 
-// HoldsNothing reports whether a file has a size but no data. A table that is removed before its volume is
+// holdsNothing reports whether a file has a size but no data. A table that is removed before its volume is
 // created leaves such a file.
-func (s *Storage) HoldsNothing(path string) bool {
+func (s *Storage) holdsNothing(path string) bool {
 	img, _, err := s.host.OpenImage(image.Options{Path: path})
 	if err != nil {
 		return false

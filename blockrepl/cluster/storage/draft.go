@@ -108,8 +108,8 @@ func (s *Storage) discardPartials(ctx context.Context) {
 	}
 }
 
-// TakeDraft moves the draft of a new clone to its image's path, if this server has a whole one.
-func (s *Storage) TakeDraft(o *volume.Options) (err error) {
+// takeDraft moves the draft of a new clone to its image's path, if this server has a whole one.
+func (s *Storage) takeDraft(o *volume.Options) (err error) {
 	if wire.Prefilled(o.UUID) && !s.Lifecycle.IsThere(o.Image) {
 		o.Drafted, err = s.drafts.Take(context.Background(), o.UUID, o.Image) // a call of Advance is short
 	}

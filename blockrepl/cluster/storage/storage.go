@@ -36,6 +36,8 @@ type Storage struct {
 	Directory *directory.Directory
 	Lifecycle *lifecycle.Volumes
 	Healer    *heal.Healer
+	// Unlisted returns the [[volume]] tables that do not list this server.
+	Unlisted func() []volume.Options
 
 	Leftovers *leftover.Keeper // of the unused images
 
@@ -45,11 +47,13 @@ type Storage struct {
 	meter     *usage.Meter
 	guard     *overcommit.Guard
 	onPartial atomic.Pointer[PartialFunc] // nil until OnPartial
+	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
+	givingWay chan struct{}
 }
 
 // Open opens the disks, and sets the fields Disks, Book and Keeper of h.
 func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Settings) (s *Storage, err error) {
-	s = &Storage{host: h, fleet: fleet}
+	s = &Storage{host: h, givingWay: make(chan struct{}, 1), fleet: fleet}
 	h.Disks, err = disks.Open(disks.Options{
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, PeerTimeout: h.PeerTimeout,
 		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted,

@@ -90,7 +90,7 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if e, listed := d.server.Directory().Table().Server(id); q.DryRun && (!listed || e.State == directory.Retired) {
 		return "", fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 	} else if !q.DryRun {
-		err = d.server.Retire(ctx, id, noMajority)
+		err = d.server.Membership().Retire(ctx, id, noMajority)
 	}
 	return strings.Join(warnings, "; "), err
 }

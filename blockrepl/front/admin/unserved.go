@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 )
 
 // Comes from: volumes that are on this server's disks but not served. Does: reports each as failed here. Goes
@@ -14,7 +14,7 @@ import (
 
 // unserved adds these volumes to st, and returns their explanations worded for other servers.
 func (d *API) unserved(st *client.Status) (words []overview.Words) {
-	for _, u := range d.server.Unserved() {
+	for _, u := range d.server.Storage().Unserved() {
 		say := explain.Speaker{Volume: u.Name, Self: d.server.ID(), Passes: d.server.Passes}
 		away := say
 		away.Away = true
@@ -30,7 +30,7 @@ func (d *API) unserved(st *client.Status) (words []overview.Words) {
 	return words
 }
 
-func whyUnserved(u *server.Unserved, say explain.Speaker) (why, next string) {
+func whyUnserved(u *storage.Unserved, say explain.Speaker) (why, next string) {
 	if u.Why != nil {
 		return say.Text("{at}it takes no part: %s", u.Why.Error()), say.Text("{on}copy this file from another server of the volume, and restart this one")
 	}

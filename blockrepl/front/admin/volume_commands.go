@@ -186,7 +186,7 @@ func (d *API) volumeList(ctx context.Context) client.VolumeList {
 		all.Go(func() { list.Volumes[i] = volumeLine(ctx, v) })
 	}
 	all.Wait()
-	for _, u := range d.server.Unserved() {
+	for _, u := range d.server.Storage().Unserved() {
 		list.Volumes = append(list.Volumes, client.VolumeLine{Name: u.Name, UUID: u.State.UUID.String(), State: client.StateFailed, SizeBytes: u.State.Size,
 			InSync: []string{}, Members: names(u.State.MemberIDs())})
 	}

@@ -280,7 +280,7 @@ func TestVolumeHealsAfterItsLostServerWasRetired(t *testing.T) {
 		a, c := f.host("a").process().srv, f.host("c")
 		f.create("v", on("a b c"))
 		c.crash(100)
-		if err := a.Retire(f.ctx, c.id, false); err != nil {
+		if err := a.Membership().Retire(f.ctx, c.id, false); err != nil {
 			f.fatalf("retire: %v", err)
 		}
 		f.settle(c)

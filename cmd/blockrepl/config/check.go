@@ -15,9 +15,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -107,8 +107,8 @@ func (c *Config) checkAddresses(p *problems) {
 }
 
 func (c *Config) checkServers(p *problems) {
-	if len(c.Servers) > server.MaxServers {
-		p.addf("%d servers: at most %d are allowed", len(c.Servers), server.MaxServers)
+	if len(c.Servers) > membership.MaxServers {
+		p.addf("%d servers: at most %d are allowed", len(c.Servers), membership.MaxServers)
 	}
 	ids, addrs := map[string]bool{}, map[client.Addr]string{}
 	for _, s := range c.Servers {

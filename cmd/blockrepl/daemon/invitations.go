@@ -157,7 +157,7 @@ func (r *reloader) checkInvite(q *client.InviteRequest) error {
 	if isLimited(q) {
 		return r.server.Trust().CheckDoor(id)
 	}
-	return r.server.CheckJoin(id, q.Addr, q.Force)
+	return r.server.Membership().CheckJoin(id, q.Addr, q.Force)
 }
 
 // invitedCertificates returns the CA's certificate in an invitation, and the new server's chain.
@@ -216,13 +216,13 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		id, err := record.ParseServerID(i.Server)
 		replaces := r.server.Trust().Knows(id)
 		if err == nil {
-			err = r.server.CheckJoin(id, i.Addr, i.Force)
+			err = r.server.Membership().CheckJoin(id, i.Addr, i.Force)
 		}
 		if err == nil { // again, since the invitation may have been revoked
 			err = withCertificate(req.Context(), i, r.server.Trust().Invite)
 		}
 		if err == nil {
-			err = r.server.Join(req.Context(), id, i.Addr, i.Force)
+			err = r.server.Membership().Join(req.Context(), id, i.Addr, i.Force)
 		}
 		if err == nil && replaces {
 			err = withCertificate(req.Context(), i, r.server.Trust().Replace)

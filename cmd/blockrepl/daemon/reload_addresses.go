@@ -88,15 +88,15 @@ func (r *reloader) move(ctx context.Context, now, next *config.Config) (changed 
 // movePeers is move for the peer addresses.
 func (r *reloader) movePeers(ctx context.Context, now, next *config.Config) (changed []string, err error) {
 	if next.Peers != now.Peers {
-		if err := r.server.Listen(ctx, string(next.Peers)); err != nil {
+		if err := r.server.Host().Links.Listen(ctx, string(next.Peers)); err != nil {
 			return nil, err
 		}
 		changed = append(changed, "peers")
 	}
 	if list := newServers(now, next); len(list) > 0 && !r.limited {
-		if err := r.server.AddServers(ctx, config.ServerAddrs(list)); err != nil {
+		if err := r.server.Membership().AddTables(ctx, config.ServerAddrs(list)); err != nil {
 			if next.Peers != now.Peers {
-				err = errors.Join(err, r.server.Listen(ctx, string(now.Peers)))
+				err = errors.Join(err, r.server.Host().Links.Listen(ctx, string(now.Peers)))
 			}
 			return nil, err
 		}
