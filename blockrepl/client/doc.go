@@ -38,5 +38,5 @@
 //
 //  1. Here, in command.go: the request, the report, and a method of Client beside them.
 //  2. In package admin, in commands.go: the function that carries it out.
-//  3. In cmd/blockrepl: a file of its own, with the help text.
+//  3. In cmd/blockrepl/commands: a file of its own, with the help text.
 package client

@@ -123,6 +123,6 @@ func alike(v *ClusterVolume) string {
 
 // general returns v.Next with the volume's name in commands replaced by VOLUME.
 func general(v *ClusterVolume) string {
-	command := regexp.MustCompile(`(blockrepl [a-z]+(?: [a-z]+)?) ` + regexp.QuoteMeta(v.Name) + `\b`)
+	command := regexp.MustCompile(`(blockrepl [a-z]+(?: [a-z]+){0,2}) ` + regexp.QuoteMeta(v.Name) + `\b`)
 	return command.ReplaceAllString(v.Next, "$1 VOLUME")
 }

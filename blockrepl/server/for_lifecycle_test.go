@@ -330,7 +330,7 @@ func TestServerJoinsAndLeavesByLocalCommands(t *testing.T) {
 	for range 2 {
 		ask("member", `{"server":"c","role":"copy"}`, "")
 		c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
-		ask("remove", `{"copy":true}`, "blockrepl member remove vol1 c")
+		ask("remove", `{"copy":true}`, "blockrepl volume member remove vol1 c")
 		ask("member", `{"server":"c"}`, "")
 		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return s.Next == "blockrepl volume remove vol1 --copy c" })
 		ask("remove", `{"copy":true}`, "")
@@ -382,7 +382,7 @@ func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 			if len(list.Volumes) != 2 || list.Volumes[1].State != StateHealthy || len(copies) != 1 {
 				t.Fatalf("server %d lists %+v", i, list)
 			}
-			if text := ask(i, http.MethodPost, "/v1/volumes/"+copies[0].Name+"/restore", "{}"); !strings.Contains(text, "blockrepl member add vol1 c") {
+			if text := ask(i, http.MethodPost, "/v1/volumes/"+copies[0].Name+"/restore", "{}"); !strings.Contains(text, "blockrepl volume member add vol1 c") {
 				t.Errorf("server %d restores the copy: %s", i, text)
 			}
 		}

@@ -307,7 +307,7 @@ func describeMissing(state, sums []string) *Missing {
 			"keep the server running, and move them back if they still exist. Otherwise back up each volume that no unharmed server has in sync, " +
 				"or copy its image away if it has failed; only then start this server with an empty data directory"}
 	case len(sums) > 0:
-		return &Missing{"checksums were deleted or moved: " + list(sums), "run `blockrepl verify VOLUME` while the server still has them open; then restart it, and a scrub makes them anew"}
+		return &Missing{"checksums were deleted or moved: " + list(sums), "run `blockrepl volume scrub VOLUME` while the server still has them open; then restart it, and a scrub makes them anew"}
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func (k *Keeper) spread(ctx context.Context, moves []client.Move) {
 		err := m.Carry(bounded, k.cluster.Promote)
 		cancel()
 		if err != nil {
-			k.log.Warn("the masters stay as they are; `blockrepl balance` would spread them", "err", err)
+			k.log.Warn("the masters stay as they are; `blockrepl server balance` would spread them", "err", err)
 			return
 		}
 		k.log.Info("master moved, to spread them over the servers", "volume", m.Volume, "from", m.From, "to", m.To)

@@ -112,7 +112,7 @@ func (m *memory) decide(f *facts) step {
 	var s step
 	switch {
 	case p.master == f.status.Self && w.gen != 0 && w.host() != p.master:
-		s.why = fmt.Sprintf("the operator promoted %s; to follow the writer again: blockrepl set %s follow=%s", p.master, f.name, r.Settings.Follow())
+		s.why = fmt.Sprintf("the operator promoted %s; to follow the writer again: blockrepl volume set %s follow=%s", p.master, f.name, r.Settings.Follow())
 		m.candidate = record.ServerID{}
 	case !p.master.IsZero():
 		s = m.lead(f, p.master, MasterAfter, "the operator promoted it")
@@ -267,7 +267,7 @@ func (m *memory) copy(f *facts, p promotion) step {
 	var obstacle string
 	switch {
 	case m.ordered != host && slices.Contains(r.Evicted, host) && slices.ContainsFunc(fetchedIn(r.Settings, f.wall), entryOf(host)):
-		obstacle = "a copy has moved there and away again within a day; to allow another: blockrepl set " + f.name + " follow=copy"
+		obstacle = "a copy has moved there and away again within a day; to allow another: blockrepl volume set " + f.name + " follow=copy"
 	case f.status.State != health.Healthy:
 		obstacle = "the volume is " + string(f.status.State)
 	case f.status.Changing || r.Move.Cause != 0:

@@ -167,7 +167,7 @@ func TestPromotionLastsUntilTheWriterMoves(t *testing.T) {
 	s.want(t, time.Hour, "rest: ")
 	for range 2 { // neither the first writer nor its return is a move
 		s.attach(b, record.ServerID{})
-		s.want(t, time.Hour, "rest: the operator promoted a; to follow the writer again: blockrepl set vol0 follow=master")
+		s.want(t, time.Hour, "rest: the operator promoted a; to follow the writer again: blockrepl volume set vol0 follow=master")
 		s.attach(c, record.ServerID{})
 		s.run(20 * time.Second)
 	}

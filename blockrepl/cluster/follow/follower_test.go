@@ -110,7 +110,7 @@ func TestVolumeThatDoesNotFollowGetsAHint(t *testing.T) {
 		if v := l.after(20*time.Second, "a"); v.Hint != "" {
 			t.Errorf("got the hint %q too early", v.Hint)
 		}
-		if v := l.after(time.Minute, "a"); !strings.HasSuffix(v.Hint, "blockrepl set vol0 follow=master") || v.MasterStays+v.Reason+v.Next != "" {
+		if v := l.after(time.Minute, "a"); !strings.HasSuffix(v.Hint, "blockrepl volume set vol0 follow=master") || v.MasterStays+v.Reason+v.Next != "" {
 			t.Errorf("got %+v, want a hint only", v)
 		}
 		l.set("master")

@@ -122,12 +122,12 @@ func (e *RefusedError) Next() string {
 		return "to let it back in, invite it again with --volumes"
 	}
 	if e.former {
-		return fmt.Sprintf("that machine has left the cluster: stop it; to use it again, type `blockrepl invite` with a new id in place of %s", e.Name)
+		return fmt.Sprintf("that machine has left the cluster: stop it; to use it again, type `blockrepl server invite` with a new id in place of %s", e.Name)
 	}
 	if e.Role == client.HolderServer {
-		return fmt.Sprintf("to let it back in, make a new certificate with `blockrepl cert --server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
+		return fmt.Sprintf("to let it back in, make a new certificate with `blockrepl cert create --for-server %s=HOST`, install it and reload; or invite a new machine as %[1]s", e.Name)
 	}
-	return fmt.Sprintf("make a new one with `blockrepl cert --%s %s`", e.Role, e.Name)
+	return fmt.Sprintf("make a new one with `blockrepl cert create --for-%s %s`", e.Role, e.Name)
 }
 
 // describe returns the facts of a certificate. One that names no holder is a client's, under the name that NBD uses.

@@ -22,7 +22,7 @@
 //     An error that wraps server.ErrBadRequest or replica.ErrRefused selects the error
 //     code; its text should name the next step.
 //  3. In New: its line in the list of commands.
-//  4. In cmd/blockrepl: a file of its own, with the help text.
+//  4. In cmd/blockrepl/commands: a file of its own, with the help text.
 //
 // Commands for a volume that does not exist yet, such as create, belong in volume_commands.go.
 //

@@ -119,7 +119,7 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 	if left := r.undo(detached, undoFor); len(left) > 0 { // without end, so the masters keep trying
 		return none, &client.CommandError{Code: client.CodeTimeout,
 			Text: fmt.Sprintf("the group is incomplete: %s; snapshot %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
-			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl bookmark remove %s %s", strings.Join(r.Volumes, " "), r.Name)}
+			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl snapshot remove %s@%s", strings.Join(r.Volumes, " "), r.Name)}
 	}
 	r.end(detached)
 	return none, f

@@ -50,7 +50,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, err
 	}
 	if err := writerTable(table).checkUnused(v.Name()); err != nil {
-		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl restore NEW --volume %s; or roll it back: blockrepl rollback %s --to NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
+		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
 	plan, at, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	r = planned(plan, at, &q)
 	r.Volume, r.VolumeBytes = v.Name(), size
 	if need := max(plan.Head.Size, r.SizeBytes); r.VolumeBytes < need { // it may have grown after the base
-		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl resize %s %d", replica.ErrRefused, v.Name(), r.VolumeBytes, need, v.Name(), need)
+		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), r.VolumeBytes, need, v.Name(), need)
 	}
 	job, endJob := s.startJob(ctx, kindRestore, plan.Head.Volume, r.Number, q.To)
 	defer endJob()

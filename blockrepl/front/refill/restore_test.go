@@ -38,7 +38,7 @@ func TestRestoreIntoASmallVolumeNamesTheSizeAtOnce(t *testing.T) {
 		c.AwaitHealthy(0)
 		for _, dry := range []bool{true, false} {
 			_, err := refill.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{ArchivePlace: client.ArchivePlace{URL: store.String()}, DryRun: dry})
-			if err == nil || !strings.Contains(err.Error(), "blockrepl resize vol0 8388608") {
+			if err == nil || !strings.Contains(err.Error(), "blockrepl volume resize vol0 8388608") {
 				t.Errorf("restore, dry %v: %v; want the size that it needs", dry, err)
 			}
 		}
@@ -50,7 +50,7 @@ func TestRefusalOfAVolumeInUseAdvisesAWholeRollbackCommand(t *testing.T) {
 		c.Start(0)
 		c.Connect(0, "db1").Write(0, []byte("1"))
 		_, err := refill.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{})
-		if err == nil || !strings.Contains(err.Error(), "blockrepl rollback vol0 --to ") {
+		if err == nil || !strings.Contains(err.Error(), "blockrepl snapshot rollback vol0 --to ") {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -52,17 +52,17 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 			b slave 4.c healthy b,c`,
 			"healthy by b, master c | |"},
 		{"nobody leads: a server in sync counts, the asked one first", "c", `
-			b slave 3.a suspended a,b,c | no link to a | start a; or, to take over on b: blockrepl promote vol0
-			c slave 3.a suspended a,b,c | no link to a | start a; or, to take over on c: blockrepl promote vol0`,
-			"suspended by c, master  | no link to a | start a; or, to take over on c: blockrepl promote vol0"},
+			b slave 3.a suspended a,b,c | no link to a | start a; or, to take over on b: blockrepl volume promote vol0
+			c slave 3.a suspended a,b,c | no link to a | start a; or, to take over on c: blockrepl volume promote vol0`,
+			"suspended by c, master  | no link to a | start a; or, to take over on c: blockrepl volume promote vol0"},
 		{"nobody leads: one out of sync does not count", "c", `
 			b slave 3.a suspended a,b | no link to a | start a
 			c slave 3.a suspended a,b | server c is not in sync | start a`,
 			"suspended by b, master  | no link to a | start a"},
 		{"a slave's damaged image", "a", `
 			a master 3.a healthy a,b
-			b slave 3.a degraded a,b | own: b: verify found 1 differing extents | then on b: blockrepl verify vol0 --repair`,
-			"degraded by a, master a | b: verify found 1 differing extents | then on b: blockrepl verify vol0 --repair"},
+			b slave 3.a degraded a,b | own: b: verify found 1 differing extents | then on b: blockrepl volume scrub vol0 --repair`,
+			"degraded by a, master a | b: verify found 1 differing extents | then on b: blockrepl volume scrub vol0 --repair"},
 		{"the master's own disk", "b", `
 			a master 3.a suspended a,b | own: a: no space for the journal | on a: free some space on the file system of /data
 			b slave 3.a healthy a,b`,
@@ -86,8 +86,8 @@ func TestAuthoritativeReportForAVolume(t *testing.T) {
 			"healthy by c, master c | |"},
 		{"a split brain that a server knows of", "b", `
 			b master 5.b healthy b
-			a slave 4.a split-brain a | a and b each continued without the other | blockrepl resolve vol0 --keep SERVER`,
-			"split-brain by a, master  | a and b each continued without the other | blockrepl resolve vol0 --keep SERVER"},
+			a slave 4.a split-brain a | a and b each continued without the other | blockrepl volume resolve vol0 --winner SERVER`,
+			"split-brain by a, master  | a and b each continued without the other | blockrepl volume resolve vol0 --winner SERVER"},
 		{"a volume that is not there yet", "b", `
 			a slave 0 suspended a,b,c | missing: c | start c
 			b slave 0 suspended a,b,c | missing: c | start c`,

@@ -295,7 +295,7 @@ func TestGroupSnapshotIsRefusedAsAWhole(t *testing.T) {
 		c.wantGroup("x", 0)
 
 		c.must("/v1/volumes/v2/bookmark", client.BookmarkRequest{Name: "x"})
-		c.wantRefusal(try("x"), client.CodeRefused, "blockrepl bookmark remove v2 x")
+		c.wantRefusal(try("x"), client.CodeRefused, "blockrepl snapshot remove v2@x")
 		c.wantGroup("x", 1)
 		remove := client.GroupBookmarkRequest{Name: "x", Remove: true}
 		if r, err := c.command("d", remove); err != nil || len(r.Bookmarks) != 1 || r.Bookmarks[0].Volume != "v2" {

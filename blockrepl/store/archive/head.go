@@ -223,7 +223,7 @@ func Find(ctx context.Context, s Store, k Key, volume string, except record.Volu
 		case found == nil:
 			found = h
 		default:
-			return nil, fmt.Errorf("%w: %s, written until %s, and %s, until %s; use the ID of the one you mean (`blockrepl restore` takes it as --volume ID)", ErrSeveral,
+			return nil, fmt.Errorf("%w: %s, written until %s, and %s, until %s; use the ID of the one you mean (`blockrepl backup restore` takes it as --source ID)", ErrSeveral,
 				found.Volume.String()[:8], moment(found.Written.UnixNano()), h.Volume.String()[:8], moment(h.Written.UnixNano()))
 		}
 	}

@@ -165,7 +165,7 @@ func (a *Archive) belowHole(ctx context.Context, inv *Inventory, i int, chains c
 
 // lostRecords returns the error for the lost records (after, through].
 func lostRecords(h *Head, after, through record.Seq) error {
-	return fmt.Errorf("records %d to %d of volume %s: %w; add --to %d for what it held before them", after+1, through, h.Name, ErrMissing, after)
+	return fmt.Errorf("records %d to %d of volume %s: %w; add --at %d for what it held before them", after+1, through, h.Name, ErrMissing, after)
 }
 
 // inGap returns an ErrGap that names the restorable moments around the gap after line i.
@@ -181,7 +181,7 @@ func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i in
 			if ok, err := a.onChain(ctx, chain, line, b); err != nil && !damaged(err) {
 				return err
 			} else if ok {
-				after = fmt.Sprintf("or --to %d for the first moment after it, %s", b.At.Seq, moment(b.Time))
+				after = fmt.Sprintf("or --at %d for the first moment after it, %s", b.At.Seq, moment(b.Time))
 				return gapError(head, before, after)
 			}
 		}
@@ -190,7 +190,7 @@ func (a *Archive) inGap(ctx context.Context, inv *Inventory, chains chains, i in
 }
 
 func gapError(h *Head, before TimedPos, after string) error {
-	return fmt.Errorf("%w: it lacks what was written to volume %s after number %d; add --to %d for what it held before, at %s; %s",
+	return fmt.Errorf("%w: it lacks what was written to volume %s after number %d; add --at %d for what it held before, at %s; %s",
 		ErrGap, h.Name, before.Seq, before.Seq, moment(before.Time), after)
 }
 
@@ -312,7 +312,7 @@ var errEnough = errors.New("enough")
 func (p *Plan) records(ctx context.Context, part Part) ([]*record.Record, error) {
 	recs, err := p.a.records(ctx, part)
 	if damaged(err) && slices.ContainsFunc(p.bases, func(b BaseName) bool { return b.At.Seq <= part.From.Seq }) {
-		err = fmt.Errorf("%w; add --to %d for what volume %s held before these records", err, part.From.Seq, p.Head.Name)
+		err = fmt.Errorf("%w; add --at %d for what volume %s held before these records", err, part.From.Seq, p.Head.Name)
 	}
 	return recs, err
 }

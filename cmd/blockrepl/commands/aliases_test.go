@@ -3,7 +3,11 @@ package commands
 import (
 	"encoding/json"
 	"io"
+	"io/fs"
+	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -61,5 +65,45 @@ func TestErrorsAreJSONTooExceptInOldSpellings(t *testing.T) {
 	}
 	if code, _, errs := runHere(t, strings.Fields("resize db big"+nobody)...); code != term.ExitUsage || !strings.HasPrefix(errs, "blockrepl: ") {
 		t.Errorf("resize: exit %d, stderr %q, want text", code, errs)
+	}
+}
+
+var (
+	// hint matches a command in a text, up to the end of its clause.
+	hint = regexp.MustCompile("blockrepl ([a-z]+(?: [^ `\";,&|()\\\\]+)*)")
+	// mayMeetOlder matches the files that keep the old spellings: they may call an older program, or describe one.
+	mayMeetOlder = regexp.MustCompile(`_test\.go$|testdata/|commands/aliases|^deploy/(proxmox|ansible)/|^\.|^bin/`)
+	// oldFlag matches advice to add a flag that is no longer shown.
+	oldFlag = regexp.MustCompile(`(add|with|or) --(force|to)\b`)
+)
+
+func TestTidyMessagesUseTodaysSpelling(t *testing.T) {
+	commands, found := newApp(io.Discard, io.Discard).Commands, 0
+	err := fs.WalkDir(os.DirFS(repository), ".", func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || mayMeetOlder.MatchString(path) || !slices.Contains(strings.Fields(".go .html .js .yaml .json .toml .txt .service .tpl"), filepath.Ext(path)) {
+			return err
+		}
+		for i, text := range strings.Split(readDoc(t, path), "\n") {
+			code, _, _ := strings.Cut(text, "// ")
+			if oldFlag.MatchString(code) && !strings.Contains(code, "to override them all") {
+				t.Errorf("%s:%d: an old flag: %s", path, i+1, text)
+			}
+			for _, m := range hint.FindAllStringSubmatch(text, -1) {
+				typed, _, _ := strings.Cut(m[1], " blockrepl ")
+				l := translate(commands, strings.Fields(typed))
+				noCommand := l.command == nil || len(l.command.Subcommands) > 0 && len(l.arguments) > 0 // prose, such as "blockrepl archive object"
+				if noCommand || strings.Contains(code, "InitIdentity") {                                // that one is stored in records
+					continue
+				}
+				found++
+				if l.released || strings.Join(l.words, " ") != typed || slices.Contains(l.options, "force") {
+					t.Errorf("%s:%d: an old spelling: blockrepl %s", path, i+1, typed)
+				}
+			}
+		}
+		return nil
+	})
+	if err != nil || found < 300 {
+		t.Errorf("found %d commands, %v", found, err)
 	}
 }

@@ -47,7 +47,7 @@ func TestAttachListsItsOptions(t *testing.T) {
 		{"/dev/nbd0 --silence 500ms", "from 1s to 2m"},
 		{"/dev/nbd0 --give-up 500ms", "--give-up 500ms: want whole seconds, at least 1s"},
 		{"/dev/nbd0 --give-up 0s", "at least 1s"},
-		{"/dev/nbd0 --timeout 50ms", "--timeout 50ms: want whole milliseconds, from 100ms to 24h"},
+		{"/dev/nbd0 --timeout 50ms", "--request-timeout 50ms: want whole milliseconds, from 100ms to 24h"},
 		{"/dev/nbd0 --timeout 0s", "at least 100ms"},
 		{"/dev/nbd0 --connections 0", "--connections 0: want 1 to 16"},
 		{"/dev/nbd0 --connections 17", "--connections 17: want 1 to 16"},

@@ -103,7 +103,7 @@ func TestRevokedServerStaysOutUntilItHasANewCertificate(t *testing.T) {
 	c.do("a", "cert revoke a", term.ExitRefused, "cannot revoke its own")
 	c.do("a", "cert revoke b", term.ExitOK, "server b")
 	c.await("a", "")
-	c.do("a", "status", term.ExitOK, "the certificate of server b is revoked", "blockrepl cert --server b=HOST")
+	c.do("a", "status", term.ExitOK, "the certificate of server b is revoked", "blockrepl cert create --for-server b=HOST")
 	b.end()
 	b.start()
 	runUntil(t, "may be revoked", "status", "--admin", b.admin, "--on", "b")

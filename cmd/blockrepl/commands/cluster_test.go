@@ -72,7 +72,10 @@ func TestSnapshotsAreWrittenVolumeAtName(t *testing.T) {
 		o.do("snapshot release vol0@one", 0, "is released")
 		o.do("snapshot remove release@one", term.ExitRefused, "blockrepl snapshot release release@one")
 		o.do("snapshot rollback vol0@one --yes", 0, "to undo it: blockrepl snapshot rollback vol0@before-rollback")
+		o.do("snapshot remove vol0", term.ExitUsage, "want VOLUME@NAME") // a slip removes nothing else
+		o.do("volume remove vol0@one --yes", term.ExitError, "blockrepl snapshot remove vol0@one")
 		o.do("snapshot remove vol0@one", 0, "is removed")
+		o.do("snapshot remove vol0@one --dry-run", term.ExitRefused, "")
 		o.do("snapshot rollback "+completionFlag, 0, "vol0@two\n")
 		o.do("volume member remove vol0 "+completionFlag, 0, "a\nb\nc\n")
 	})
@@ -99,7 +102,8 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 			{"volume remove two", 0, "two would be removed"},
 			{"volume remove vol0", term.ExitRefused, "add --disconnect"},
 			{"volume remove vol0 --disconnect", 0, "would be removed"},
-			{"volume remove none", term.ExitError, "no volume"},
+			{"volume remove none", term.ExitError, `a volume "none"`},
+			{"volume set vol0 iops=2k", 0, "would have"},
 			{"volume remove vol0 --copy b", term.ExitRefused, "one of the servers"},
 			{"volume undelete old", 0, "would be back"},
 			{"volume undelete none", term.ExitError, "no removed volume"},

@@ -45,6 +45,9 @@ func volumeRemove(c *cli.Context) error {
 		return err
 	}
 	name := c.Args().First()
+	if strings.Contains(name, "@") {
+		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("volume remove: %s is no volume", name), Next: "to remove the snapshot: blockrepl snapshot remove " + name}
+	}
 	a, err := newAdmin(c)
 	if err != nil {
 		return err
