@@ -56,7 +56,7 @@ var layers = map[string][]string{
 	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
 	"blockrepl/store/past":       {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
 	"blockrepl/base/loglimit":    {"blockrepl/core/replica"},
-	"blockrepl/cluster/balance":  {"blockrepl/client", "blockrepl/base/clock"},
+	"blockrepl/cluster/balance":  {"journal/record", "blockrepl/core/directory", "blockrepl/client", "blockrepl/base/clock"},
 	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
 	"blockrepl/report/events":    {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
 	"blockrepl/link/peer":        {"journal/record", "blockrepl/base/clock", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},

@@ -15,12 +15,13 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Cluster is a Keeper's view of the cluster.
 type Cluster interface {
-	// Links are this server's links to all others.
-	Links() []client.LinkStatus
+	View() directory.View
 	Survey(ctx context.Context) client.ClusterStatus
 	Promote(ctx context.Context, server, volume string, q client.PromoteRequest) (client.PromoteReport, error)
 }
@@ -28,22 +29,22 @@ type Cluster interface {
 // moveWait bounds one move.
 const moveWait = 30 * time.Second
 
-// Keeper rebalances masters. Every server runs one, but only the server with the lowest id acts.
+// Keeper rebalances masters. Every server runs one, but only the acting server (directory.View) moves any.
+// Doors hold no volumes, so it does not matter whether they run.
 type Keeper struct {
-	self    string
 	cluster Cluster
 	log     *slog.Logger
 	calm    time.Duration
 	on      atomic.Bool
 
 	// Owned by look.
-	plan     *schedule // nil while the Keeper is disabled
-	lookedAt time.Time
+	plan     *schedule                  // nil while the Keeper is disabled
+	sessions map[record.ServerID]uint64 // of the links at the last look
 }
 
 // New returns a disabled Keeper. calm is how long the cluster must be healthy before it moves anything.
-func New(self string, c Cluster, calm time.Duration, runner *jobs.Runner, log *slog.Logger) *Keeper {
-	k := &Keeper{self: self, cluster: c, log: log, calm: calm, lookedAt: time.Now()}
+func New(c Cluster, calm time.Duration, runner *jobs.Runner, log *slog.Logger) *Keeper {
+	k := &Keeper{cluster: c, log: log, calm: calm, sessions: map[record.ServerID]uint64{}}
 	runner.Add(jobs.Kind{Name: "balance masters", Routine: true, Every: calm / 8}, k.look)
 	return k
 }
@@ -62,17 +63,14 @@ func (k *Keeper) look(ctx context.Context) error {
 		k.plan = &schedule{calm: k.calm}
 		k.plan.upset(now)
 	}
-	links := k.cluster.Links()
-	if slices.ContainsFunc(links, func(l client.LinkStatus) bool { return l.Server < k.self }) {
-		return nil
+	view := k.cluster.View()
+	for _, s := range view {
+		if !s.Door && (!s.Linked() || s.Session != k.sessions[s.ID]) {
+			k.plan.upset(now)
+		}
+		k.sessions[s.ID] = s.Session
 	}
-	if slices.ContainsFunc(links, func(l client.LinkStatus) bool {
-		return !l.Up || time.Duration(l.UpSeconds)*time.Second < now.Sub(k.lookedAt)
-	}) {
-		k.plan.upset(now)
-	}
-	k.lookedAt = now
-	if !k.plan.due {
+	if !k.plan.due || !view.Acting().Self {
 		return nil
 	}
 	if st := k.cluster.Survey(ctx); k.plan.now(now, allHealthy(&st)) {
@@ -81,9 +79,9 @@ func (k *Keeper) look(ctx context.Context) error {
 	return nil
 }
 
-// allHealthy reports whether all servers respond, none is in maintenance, and all volumes are healthy.
+// allHealthy reports whether all servers but doors respond, none is in maintenance, and all volumes are healthy.
 func allHealthy(st *client.ClusterStatus) bool {
-	return !slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Answers || s.InMaintenance() }) &&
+	return !slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return !s.Door && (!s.Answers || s.InMaintenance()) }) &&
 		!slices.ContainsFunc(st.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State != client.StateHealthy })
 }
 

@@ -13,6 +13,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // fake is a cluster of a, b and c with four volumes.
@@ -21,13 +23,15 @@ type fake struct {
 	up      map[string]time.Time // since when; zero: it is away
 	state   client.VolumeState
 	masters []string
+	self    string
+	door    bool // the cluster also has a door, which is off and has the lowest id
 	moved   int
 	err     error
 }
 
 func newFake() *fake {
 	now := time.Now()
-	return &fake{up: map[string]time.Time{"b": now, "c": now}, state: client.StateHealthy, masters: []string{"a", "a", "a", "a"}}
+	return &fake{up: map[string]time.Time{"a": now, "b": now, "c": now}, state: client.StateHealthy, masters: []string{"a", "a", "a", "a"}}
 }
 
 // pass lets the Keeper work for a while of virtual time.
@@ -38,21 +42,20 @@ func (f *fake) pass(d time.Duration) {
 	synctest.Wait()
 }
 
-func (f *fake) Links() []client.LinkStatus {
+func (f *fake) View() (view directory.View) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.linksLocked()
-}
-
-func (f *fake) linksLocked() (links []client.LinkStatus) {
-	for _, id := range []string{"b", "c"} {
-		if at := f.up[id]; at.IsZero() {
-			links = append(links, client.LinkStatus{Server: id})
-		} else {
-			links = append(links, client.LinkStatus{Server: id, Up: true, UpSeconds: int64(time.Since(at).Seconds())})
-		}
+	if f.door {
+		view = append(view, directory.Seen{ID: record.MustServerID("0"), Door: true})
 	}
-	return links
+	for _, id := range []string{"a", "b", "c"} {
+		s := directory.Seen{ID: record.MustServerID(id), Self: id == f.self}
+		if at := f.up[id]; !at.IsZero() && !s.Self {
+			s.Session = uint64(at.UnixNano())
+		}
+		view = append(view, s)
+	}
+	return view
 }
 
 func name(i int) string { return string(rune('0' + i)) }
@@ -60,9 +63,8 @@ func name(i int) string { return string(rune('0' + i)) }
 func (f *fake) Survey(context.Context) (st client.ClusterStatus) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	st.Servers = []client.ServerStatus{{Server: "a", Answers: true}}
-	for _, l := range f.linksLocked() {
-		st.Servers = append(st.Servers, client.ServerStatus{Server: l.Server, Answers: l.Up})
+	for _, id := range []string{"a", "b", "c"} {
+		st.Servers = append(st.Servers, client.ServerStatus{Server: id, Answers: !f.up[id].IsZero()})
 	}
 	for i, m := range f.masters {
 		v := client.ClusterVolume{Name: name(i), Master: m, State: f.state}
@@ -70,6 +72,9 @@ func (f *fake) Survey(context.Context) (st client.ClusterStatus) {
 			v.Roster = append(v.Roster, client.MemberStatus{Server: s.Server, Role: client.RoleCopy, InSync: s.Answers})
 		}
 		st.ClusterVolumes = append(st.ClusterVolumes, v)
+	}
+	if f.door {
+		st.Servers = append(st.Servers, client.ServerStatus{Server: "0", Door: true})
 	}
 	return st
 }
@@ -103,7 +108,8 @@ func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Keeper, lo
 	synctest.Test(t, func(t *testing.T) {
 		runner := jobs.New(slog.New(slog.DiscardHandler))
 		c, log := newFake(), new(bytes.Buffer)
-		k := New(self, c, calm, runner, slog.New(slog.NewTextHandler(log, nil)))
+		c.self = self
+		k := New(c, calm, runner, slog.New(slog.NewTextHandler(log, nil)))
 		k.Set(true)
 		defer runner.Stop()
 		c.mu.Lock()
@@ -186,6 +192,17 @@ func TestUnexpectedStateEndsTheMoves(t *testing.T) {
 		c.pass(time.Hour)
 		if c.moved != 0 || strings.Count(log.String(), "\n") != 1 {
 			t.Errorf("moved %d, log: %s", c.moved, log)
+		}
+	})
+}
+
+// Bug: a door that was off stopped the balancing, and one with the lowest id was expected to do it.
+func TestDoorThatIsOffDoesNotStopTheBalancing(t *testing.T) {
+	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) {
+		c.door = true
+		c.pass(2 * calm)
+		if c.leads("a") != 2 {
+			t.Errorf("the masters are %v", c.masters)
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -20,7 +21,7 @@ func (d *API) SetBalance(on bool) { d.balancer.Set(on) }
 
 func (d *API) newBalancer() *balance.Keeper {
 	h := d.server.Host()
-	return balance.New(h.ID.String(), balanceCluster{d.server, d}, balanceCalm*h.PeerTimeout, h.Jobs, h.Logger)
+	return balance.New(balanceCluster{d.server, d}, balanceCalm*h.PeerTimeout, h.Jobs, h.Logger)
 }
 
 // balanceCluster adapts a server to balance.Cluster.
@@ -28,6 +29,9 @@ type balanceCluster struct {
 	*server.Server
 	api *API
 }
+
+// View implements balance.Cluster.
+func (b balanceCluster) View() directory.View { return b.Directory().View() }
 
 // Survey implements balance.Cluster.
 func (b balanceCluster) Survey(ctx context.Context) client.ClusterStatus {
