@@ -16,7 +16,7 @@ import (
 // Gate returns the gate that admits the connection's changes. A server's own connection is a copier, so its owner
 // passes its other work through the same gate.
 func (c *Conn) Gate() *pacer.Gate {
-	if c.info.Addr == ownAddr {
+	if c.info.Addr == ownAddr || c.info.Identity == ImportIdentity {
 		return &c.v.Share.Refill
 	}
 	return &c.v.Share.Clients
@@ -75,3 +75,6 @@ func (v *Volume) reportQuiet(n pacer.Neighbours) {
 		}
 	}
 }
+
+// ImportIdentity is the client that `volume import` is. It comes through a door, but is paced like a restore.
+const ImportIdentity = "blockrepl import"

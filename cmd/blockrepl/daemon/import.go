@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/nbd"
 	"golang.org/x/sync/semaphore"
 )
@@ -20,7 +21,6 @@ import (
 // client of this server's door would. Goes to: package door.
 
 const (
-	importIdentity = "blockrepl import"
 	// importBytesMax bounds the pieces in flight. Each counts as importPieceMin at least.
 	importBytesMax = 16 << 20
 	importPieceMin = 64 << 10
@@ -64,7 +64,7 @@ func (e *exports) openPartial(c importer, want client.ExportName) (disk *door.Di
 	if !strings.HasSuffix(want.Volume, client.PartialSuffix) || want.ID == "" {
 		return nil, fmt.Errorf("an import needs a uuid, and a name that ends in %s", client.PartialSuffix)
 	}
-	t := &target{Request: door.Request{Export: want, Addr: "import", Identity: importIdentity, Import: true}}
+	t := &target{Request: door.Request{Export: want, Addr: "import", Identity: volume.ImportIdentity, Import: true}}
 	if t.ID, err = e.identify(c.ctx, &t.Export, false); err == nil {
 		err = e.place(c.ctx, t)
 	}
