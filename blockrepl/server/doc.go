@@ -6,9 +6,13 @@
 //	server.go, options.go   startup and shutdown
 //	server_catalog.go       the volumes of the catalog, at startup
 //	config_tables.go        volumes defined by [[volume]] tables
-//	status.go, events.go    reports to the operator
+//	finish.go               options that a new volume gets once it runs
+//	volume_names.go         renaming a volume
+//	calls.go                the commands that a server sends by itself
+//	status.go, events.go    reports to the operator; also jobs.go
 //	exports.go              the volumes that clients can open
-//	for_X.go                the server as package X sees it; for_directory.go also serves trust
+//	for_X.go                the server as package X sees it, without decisions; for_directory.go also
+//	                        serves trust and membership
 //
 // The comment of Server lists its goroutines, and that of volume.Volume those of each volume.
 package server
