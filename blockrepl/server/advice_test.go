@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"net/http"
@@ -10,15 +10,17 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // refusal sends a command to server i, and returns the body of its refusal.
 func (l *lab) refusal(i int, path, body string) string {
-	l.t.Helper()
+	l.T.Helper()
 	rec := httptest.NewRecorder()
-	apiOf(l.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.t.Context(), "POST", path, strings.NewReader(body)))
+	servertest.APIOf(l.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.T.Context(), "POST", path, strings.NewReader(body)))
 	if rec.Code == http.StatusOK {
-		l.t.Errorf("%s %s succeeded: %s", path, body, rec.Body)
+		l.T.Errorf("%s %s succeeded: %s", path, body, rec.Body)
 	}
 	return rec.Body.String()
 }
@@ -28,7 +30,7 @@ func TestLastCopyOfARemovedVolumeKeepsItsServer(t *testing.T) {
 	withLab(t, 3, 2, true, func(t *testing.T, l *lab) {
 		call[client.RemoveReport](l, 0, "POST", "/v1/volumes/vol0/remove", `{"force":true}`)
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`)
-		l.stop(1, true)
+		l.Stop(1, true)
 		time.Sleep(5 * time.Second)
 		list := call[client.VolumeList](l, 2, "GET", "/v1/volumes", "")
 		if len(list.RemovedOn("a")) != 1 || len(list.RemovedOn("c")) != 0 {
@@ -38,10 +40,10 @@ func TestLastCopyOfARemovedVolumeKeepsItsServer(t *testing.T) {
 		if a, b := st.Servers[0], st.Servers[1]; a.Removed != 1 || !strings.HasSuffix(b.Next, "blockrepl server retire b") {
 			t.Errorf("a keeps %d removed volumes; the advice for b is %q", a.Removed, b.Next)
 		}
-		l.start(1)
+		l.Start(1)
 		time.Sleep(5 * time.Second)
-		uuid := l.servers[1].lifecycle.Removed()[0].UUID
-		l.servers[1].lifecycle.Expire(t.Context(), 8*24*time.Hour)
+		uuid := l.Servers[1].Lifecycle().Removed()[0].UUID
+		l.Servers[1].Lifecycle().Expire(t.Context(), 8*24*time.Hour)
 		if said := l.refusal(2, "/v1/retire", `{"server":"a"}`); !strings.Contains(said, "last reachable copy of the removed volume vol0~"+uuid.String()[:8]) {
 			t.Errorf("retire: %s", said)
 		}
@@ -54,7 +56,7 @@ func TestFormerCopyIsNotRestored(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`)
 		time.Sleep(time.Minute)
-		l.kill(1)
+		l.Kill(1)
 		time.Sleep(5 * time.Second)
 		if list := call[client.VolumeList](l, 0, "GET", "/v1/volumes", ""); len(list.Removed) != 1 || !list.Removed[0].Copy {
 			t.Errorf("the list has %+v, want a former copy", list.Removed)
@@ -68,8 +70,8 @@ func TestFormerCopyIsNotRestored(t *testing.T) {
 func TestRestoreSaysWhenClientsMustWait(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		call[client.RemoveReport](l, 0, "POST", "/v1/volumes/vol0/remove", `{"force":true}`)
-		l.kill(0)
-		l.kill(1)
+		l.Kill(0)
+		l.Kill(1)
 		time.Sleep(5 * time.Second)
 		if rep := call[client.RestoreReport](l, 2, "POST", "/v1/volumes/vol0/restore", `{"force":true}`); rep.Waits == "" {
 			t.Errorf("one of three servers restores: %+v", rep)
@@ -84,15 +86,17 @@ func TestServerThatIsBusyWithCommandsStillAnswersItsPeers(t *testing.T) {
 		release := make(chan struct{})
 		defer asked.Wait()
 		defer close(release)
-		l.servers[1].SetHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))
+		l.Servers[1].SetHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))
 		for range 100 {
-			asked.Go(func() { _, _, _ = l.servers[0].Forward(t.Context(), mustID("b"), "GET", "/v1/status", nil) })
+			asked.Go(func() {
+				_, _, _ = l.Servers[0].Forward(t.Context(), record.MustServerID("b"), "GET", "/v1/status", nil)
+			})
 		}
 		synctest.Wait()
-		if _, body, _ := l.servers[0].Forward(t.Context(), mustID("b"), "GET", "/v1/status", nil); !strings.Contains(string(body), "commands of other servers") {
+		if _, body, _ := l.Servers[0].Forward(t.Context(), record.MustServerID("b"), "GET", "/v1/status", nil); !strings.Contains(string(body), "commands of other servers") {
 			t.Errorf("one more command: %s", body)
 		}
-		if said := l.servers[0].EventLog(t.Context(), &client.EventQuery{}, false).Servers[1].Error; said != "" {
+		if said := l.Servers[0].EventLog(t.Context(), &client.EventQuery{}, false).Servers[1].Error; said != "" {
 			t.Errorf("events: %q", said)
 		}
 		if b := call[client.ClusterStatus](l, 0, "GET", "/v1/status?cluster", "").Servers[1]; !b.Answers {

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -8,7 +8,10 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // BenchmarkWrite is the way of a 4 KiB write through the whole server, without the
@@ -22,14 +25,14 @@ func BenchmarkWrite(b *testing.B) {
 }
 
 func benchCluster(b *testing.B, servers int) *volume.Conn {
-	c := &cluster{b: b, dir: b.TempDir(), servers: make([]*Server, servers)}
-	c.volume = volume.Options{Name: "vol0", Size: 1 << 30}
+	c := &servertest.Cluster{Dir: b.TempDir(), Servers: make([]*Server, servers)}
+	c.Volume = volume.Options{Name: "vol0", Size: 1 << 30}
 	for i := range servers {
-		c.addrs = append(c.addrs, ServerAddr{ID: mustID(string(rune('a' + i))), Addr: freeAddr(b)})
-		c.volume.Servers = append(c.volume.Servers, c.addrs[i].ID)
+		c.Addrs = append(c.Addrs, ServerAddr{ID: record.MustServerID(string(rune('a' + i))), Addr: servertest.FreeAddr(b)})
+		c.Volume.Servers = append(c.Volume.Servers, c.Addrs[i].ID)
 	}
 	for i := range servers {
-		o := c.options(i)
+		o := c.Options(i)
 		o.Logger, o.OpenJournal = slog.New(slog.NewTextHandler(io.Discard, nil)), nil
 		s, err := NewServer(o)
 		if err != nil {
@@ -39,9 +42,9 @@ func benchCluster(b *testing.B, servers int) *volume.Conn {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { s.Close() })
-		c.servers[i] = s
+		c.Servers[i] = s
 	}
-	conn, err := c.vol(0).Connect(b.Context(), volume.ClientInfo{Identity: "bench"})
+	conn, err := c.Vol(0).Connect(b.Context(), volume.ClientInfo{Identity: "bench"})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -59,7 +62,7 @@ func benchWrite(b *testing.B, servers, depth int) {
 
 // writeBlocks makes n writes of a size, depth at once, and waits for all.
 func writeBlocks(b *testing.B, conn *volume.Conn, depth, size, n int, at func(i int) int64) {
-	payload := noise(rand.New(rand.NewPCG(1, 1)), size)
+	payload := servertest.Noise(rand.New(rand.NewPCG(1, 1)), size)
 	slots := make(chan *volume.Write, depth)
 	for range depth {
 		w := &volume.Write{Kind: volume.OpWrite, Len: int64(size)}

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // second calls f on the second call of Deadline: after a command's outcome, and before the status query for
@@ -33,20 +34,20 @@ func (s *second) Deadline() (time.Time, bool) {
 func TestForgetReportsItsWarningDespiteASlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.connect(0, "client").write(0, []byte("1"))
-		c.awaitHealthy(0, 1)
-		c.kill(1)
-		v := c.vol(0)
+		c.Start(0, 1)
+		c.Connect(0, "client").Write(0, []byte("1"))
+		c.AwaitHealthy(0, 1)
+		c.Kill(1)
+		v := c.Vol(0)
 		resume := make(chan struct{})
 		ctx := &second{Context: t.Context(), f: func() {
 			hung := make(chan struct{})
 			v.OnLoop(func() { close(hung); <-resume })
 			<-hung
 		}}
-		got, err := command[client.ForgetReport](ctx, v, "forget", `{"server":"b","force":true}`)
+		got, err := servertest.Command[client.ForgetReport](ctx, v, "forget", `{"server":"b","force":true}`)
 		close(resume)
-		st := c.status(0)
+		st := c.Status(0)
 		if err != nil || got.Warning == "" {
 			t.Errorf("in sync are %v, so it was done; the result was %+v, %v", st.InSync, got, err)
 		}
@@ -57,25 +58,25 @@ func TestForgetReportsItsWarningDespiteASlowLoop(t *testing.T) {
 func TestForgetWithoutAMajorityNamesItsRequirements(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		c.kill(1)
-		c.kill(2)
-		c.await(0, "without the others", func(s VolumeStatus) bool {
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.Kill(1)
+		c.Kill(2)
+		c.Await(0, "without the others", func(s VolumeStatus) bool {
 			return s.State == StateSuspended && !slices.ContainsFunc(s.Peers, func(p client.PeerStatus) bool { return p.State != "down" })
 		})
-		_, err := command[client.ForgetReport](t.Context(), c.vol(0), "forget", `{"server":"b"}`)
+		_, err := servertest.Command[client.ForgetReport](t.Context(), c.Vol(0), "forget", `{"server":"b"}`)
 		if err == nil || !strings.Contains(err.Error(), "1 of 3 votes answer, 2 are needed; add --no-majority") {
 			t.Errorf("by a master: %v", err)
 		}
-		c.kill(0)
-		c.start(0)
-		c.await(0, "a candidate", func(s VolumeStatus) bool { return s.Role == "candidate" && s.Next != "" })
-		_, err = command[client.ForgetReport](t.Context(), c.vol(0), "forget", `{"server":"b"}`)
+		c.Kill(0)
+		c.Start(0)
+		c.Await(0, "a candidate", func(s VolumeStatus) bool { return s.Role == "candidate" && s.Next != "" })
+		_, err = servertest.Command[client.ForgetReport](t.Context(), c.Vol(0), "forget", `{"server":"b"}`)
 		if err == nil || !strings.Contains(err.Error(), "1 of 3 votes answer, 2 are needed; add --no-majority") {
 			t.Errorf("by a candidate: %v", err)
 		}
-		got, err := command[client.ForgetReport](t.Context(), c.vol(0), "forget", `{"server":"b","force":true}`)
+		got, err := servertest.Command[client.ForgetReport](t.Context(), c.Vol(0), "forget", `{"server":"b","force":true}`)
 		if err != nil || !strings.HasPrefix(got.Warning, "b and c must not be promoted") || got.Waits != "" {
 			t.Errorf("by force: %+v, %v", got, err)
 		}
@@ -86,19 +87,19 @@ func TestForgetWithoutAMajorityNamesItsRequirements(t *testing.T) {
 func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		c.start(0)
-		c.awaitHealthy(0)
-		v := c.vol(0)
+		c.Start(0)
+		c.AwaitHealthy(0)
+		v := c.Vol(0)
 		resume := make(chan struct{})
 		ctx := &second{Context: t.Context(), f: func() {
 			hung := make(chan struct{})
 			v.OnLoop(func() { close(hung); <-resume })
 			<-hung
 		}}
-		got, err := command[client.SetReport](ctx, v, "set", `{"on_degraded":"continue"}`)
+		got, err := servertest.Command[client.SetReport](ctx, v, "set", `{"on_degraded":"continue"}`)
 		close(resume)
 		if err != nil || got.OnDegraded != "continue" {
-			t.Errorf("the result was %+v, %v; status says %s", got, err, c.status(0).OnDegraded)
+			t.Errorf("the result was %+v, %v; status says %s", got, err, c.Status(0).OnDegraded)
 		}
 	})
 }
@@ -107,12 +108,12 @@ func TestSetReportsEffectiveOptionsDespiteASlowLoop(t *testing.T) {
 func TestCommandWaitsForThePreviousChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
 		answers := make(chan error)
 		for _, keep := range []int64{1 << 30, 2 << 30, 3 << 30} { // all before the loop takes one
 			go func() {
-				_, err := c.vol(0).Command(t.Context(), func(id uint64) replica.Event { return replica.SetOptions{ID: id, Keep: keep} })
+				_, err := c.Vol(0).Command(t.Context(), func(id uint64) replica.Event { return replica.SetOptions{ID: id, Keep: keep} })
 				answers <- err
 			}()
 		}

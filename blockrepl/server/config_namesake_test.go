@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"os"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -16,40 +17,40 @@ func TestStaleConfigDoesNotServeVolumeUnderReusedName(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newDiskCluster(t, 3, nil)
-			c.volume.OnDegraded = roster.Majority
-			c.start(0, 1, 2)
-			c.awaitHealthy(0, 1, 2)
-			conn := c.connect(0, "x")
-			conn.write(0, []byte("first"))
+			c.Volume.OnDegraded = roster.Majority
+			c.Start(0, 1, 2)
+			c.AwaitHealthy(0, 1, 2)
+			conn := c.Connect(0, "x")
+			conn.Write(0, []byte("first"))
 			conn.Close()
-			if _, err := c.servers[0].RenameVolume(t.Context(), "vol0", "db"); err != nil {
+			if _, err := c.Servers[0].RenameVolume(t.Context(), "vol0", "db"); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(15 * time.Minute)
 			if again {
-				if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: testSize}); err != nil {
+				if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: servertest.VolumeSize}); err != nil {
 					t.Fatal(err)
 				}
-				c.connect(0, "x").write(0, []byte("later"))
+				c.Connect(0, "x").Write(0, []byte("later"))
 			}
-			c.kill(2)
-			if err := os.RemoveAll(c.options(2).DataDir); err != nil {
+			c.Kill(2)
+			if err := os.RemoveAll(c.Options(2).DataDir); err != nil {
 				t.Fatal(err)
 			}
-			c.start(2)
+			c.Start(2)
 			for i := range 600 {
 				time.Sleep(100 * time.Millisecond)
-				v := c.servers[2].Volume("vol0")
+				v := c.Servers[2].Volume("vol0")
 				if v == nil || v.Name() != "vol0" {
 					continue
 				}
-				if st := statusOf(v); st.State == StateHealthy && st.UUID != statusOf(c.has(0, "vol0")).UUID || st.State == StateHealthy && !again {
+				if st := servertest.StatusOf(v); st.State == StateHealthy && st.UUID != servertest.StatusOf(c.has(0, "vol0")).UUID || st.State == StateHealthy && !again {
 					t.Fatalf("again %v: after %d ms c has vol0 %s, which is another volume", again, 100*i, st.UUID)
 				}
 			}
-			c.connectTo(2, "db").wantRead(0, []byte("first"))
+			c.ConnectTo(2, "db").WantRead(0, []byte("first"))
 			if again {
-				c.connectTo(2, "vol0").wantRead(0, []byte("later"))
+				c.ConnectTo(2, "vol0").WantRead(0, []byte("later"))
 			}
 		})
 	}
@@ -59,33 +60,33 @@ func TestStaleConfigDoesNotServeVolumeUnderReusedName(t *testing.T) {
 func TestReusedNameInConfigDoesNotReviveRemovedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.volume.OnDegraded = roster.Majority
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		c.connect(0, "x").write(0, []byte("first"))
-		first := c.status(0).UUID
-		c.kill(2)
-		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol0", true); err != nil {
+		c.Volume.OnDegraded = roster.Majority
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.Connect(0, "x").Write(0, []byte("first"))
+		first := c.Status(0).UUID
+		c.Kill(2)
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", true); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 2 {
-			c.servers[i].UseTables(t.Context(), nil, nil)
-			if added, problems := c.servers[i].UseTables(t.Context(), []volume.Options{c.volume}, nil); len(added) != 1 {
+			c.Servers[i].UseTables(t.Context(), nil, nil)
+			if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{c.Volume}, nil); len(added) != 1 {
 				t.Fatal(added, problems)
 			}
 		}
-		c.start(2)
+		c.Start(2)
 		for i := range 600 {
 			time.Sleep(100 * time.Millisecond)
 			for j := range 2 {
-				if st := c.status(j); st.UUID == first {
+				if st := c.Status(j); st.UUID == first {
 					t.Fatalf("after %d ms server %d has the removed volume again", 100*i, j)
 				}
 			}
 		}
 		for i := range 3 {
-			if v := c.servers[i].Volume("vol0"); v != nil {
-				st := statusOf(v)
+			if v := c.Servers[i].Volume("vol0"); v != nil {
+				st := servertest.StatusOf(v)
 				t.Logf("%d: %s %s: %s; next %s", i, st.UUID, st.State, st.Reason, st.Next)
 			}
 		}

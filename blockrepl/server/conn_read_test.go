@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -16,20 +16,20 @@ func TestReadOnTheMasterWaitsOnlyForChangesOfItsBytes(t *testing.T) {
 	for _, kind := range []volume.OpKind{volume.OpWrite, volume.OpZero, volume.OpTrim} {
 		synctest.Test(t, func(t *testing.T) {
 			c, cl := lingering(t)
-			cl.write(0, old)
-			cl.wantRead(0, old)
-			v, changed := c.vol(0), make([]byte, block)
+			cl.Write(0, old)
+			cl.WantRead(0, old)
+			v, changed := c.Vol(0), make([]byte, block)
 			v.Applier.Hold()
 			release := sync.OnceFunc(v.Applier.Release)
 			defer release()
 			if kind == volume.OpWrite {
 				changed = bytes.Repeat([]byte{2}, block)
 			}
-			if err := cl.change(kind, block, changed, block); err != nil {
+			if err := cl.Change(kind, block, changed, block); err != nil {
 				t.Fatal(err)
 			}
-			cl.wantRead(0, old[:block])
-			cl.wantRead(2*block, old[:block])
+			cl.WantRead(0, old[:block])
+			cl.WantRead(2*block, old[:block])
 
 			var waiting sync.WaitGroup
 			for off, want := range map[int64][]byte{block - 1: {1, changed[0]}, 2*block - 1: {changed[0], 1}} {

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -16,11 +17,11 @@ import (
 func TestAbortedWriteReturnsItsPayload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		conn, rng := c.connect(0, "vm"), seeded(t)
-		conn.write(0, noise(rng, 512))
-		c.kill(1) // writes are numbered, and then wait
-		for i, data := range [][]byte{noise(rng, 4096), text(rng, 1<<20), make([]byte, 4096)} {
+		c.Start(0, 1)
+		conn, rng := c.Connect(0, "vm"), servertest.Seeded(t)
+		conn.Write(0, servertest.Noise(rng, 512))
+		c.Kill(1) // writes are numbered, and then wait
+		for i, data := range [][]byte{servertest.Noise(rng, 4096), text(rng, 1<<20), make([]byte, 4096)} {
 			w := &volume.Write{Kind: volume.OpWrite, Len: int64(len(data)), Data: append(conn.Alloc(len(data))[:0], data...)}
 			var got []byte
 			w.Done = func(error) { got = slices.Clone(w.Payload()) }
@@ -40,9 +41,9 @@ func TestAbortedWriteReturnsItsPayload(t *testing.T) {
 // disconnected a client on another host.
 func TestDoorRecognizesItsUnansweredAttach(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-		c.start(0, 1, 2)
+		c.Start(0, 1, 2)
 		attach := func(at int, route uint64, trail volume.Trail) (record.Seq, error) {
-			return c.connectAs(at, volume.ClientInfo{Identity: "vm", Route: route}).Attach(t.Context(), trail)
+			return c.ConnectAs(at, volume.ClientInfo{Identity: "vm", Route: route}).Attach(t.Context(), trail)
 		}
 		gen, err := attach(1, 11, volume.Trail{})
 		if err != nil {
@@ -54,7 +55,7 @@ func TestDoorRecognizesItsUnansweredAttach(t *testing.T) {
 		if _, err := attach(2, 15, volume.Trail{Gen: gen, Lost: []uint64{13}}); err != nil { // so is this one
 			t.Fatalf("an attach request after its own unanswered one: %v", err)
 		}
-		c.connect(2, "vm").write(0, []byte("the client has left the door"))
+		c.Connect(2, "vm").Write(0, []byte("the client has left the door"))
 		if _, err := attach(1, 17, volume.Trail{Gen: gen, Lost: []uint64{13, 15}}); !errors.Is(err, volume.ErrSuperseded) {
 			t.Errorf("an attach request after the client attached elsewhere: got %v, want ErrSuperseded", err)
 		}
@@ -65,16 +66,16 @@ func TestDoorRecognizesItsUnansweredAttach(t *testing.T) {
 func TestDelayedAttachFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		frozen, next := c.connect(1, "vm"), c.connect(0, "vm")
-		trail := volume.Trail{AsOf: c.vol(1).Position().Seq, Unsure: []record.ServerID{mustID("a")}} // an earlier attach request was lost there
+		c.Start(0, 1)
+		frozen, next := c.Connect(1, "vm"), c.Connect(0, "vm")
+		trail := volume.Trail{AsOf: c.Vol(1).Position().Seq, Unsure: []record.ServerID{record.MustServerID("a")}} // an earlier attach request was lost there
 		if _, err := next.Attach(t.Context(), trail); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := frozen.Attach(t.Context(), trail); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("got %v, want ErrAborted", err)
 		}
-		next.write(0, []byte("still attached"))
+		next.Write(0, []byte("still attached"))
 	})
 }
 
@@ -82,9 +83,9 @@ func TestDelayedAttachFails(t *testing.T) {
 func TestLaggingServerAdmitsNoClientDuringARollback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		master, slave, thaw := c.vol(0), c.vol(1), make(chan struct{})
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		master, slave, thaw := c.Vol(0), c.Vol(1), make(chan struct{})
 		slave.OnLoop(func() { <-thaw })
 		synctest.Wait()
 		master.Post(replica.Snapshot{Snapshot: writers.Snapshot{Name: "undo", RollbackTo: 1}})

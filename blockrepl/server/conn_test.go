@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -17,49 +19,49 @@ import (
 func TestWriteOutOfRangeIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		c.start(0)
-		cl := c.connect(0, "client")
+		c.Start(0)
+		cl := c.Connect(0, "client")
 		for _, w := range []struct {
 			off, n int64
 			want   error
 		}{
-			{testSize - 511, 512, syscall.ENOSPC},
-			{testSize, 512, syscall.ENOSPC},
+			{servertest.VolumeSize - 511, 512, syscall.ENOSPC},
+			{servertest.VolumeSize, 512, syscall.ENOSPC},
 			{1 << 62, 1 << 62, syscall.ENOSPC},
 			{-1, 512, syscall.EINVAL},
 			{0, 0, syscall.EINVAL},
 		} {
-			if err := cl.change(volume.OpZero, w.off, nil, w.n); !errors.Is(err, w.want) {
+			if err := cl.Change(volume.OpZero, w.off, nil, w.n); !errors.Is(err, w.want) {
 				t.Errorf("zero %d bytes at %d: got %v, want %v", w.n, w.off, err, w.want)
 			}
 		}
-		if err := cl.ReadAt(t.Context(), make([]byte, 512), testSize-511); !errors.Is(err, syscall.EINVAL) {
+		if err := cl.ReadAt(t.Context(), make([]byte, 512), servertest.VolumeSize-511); !errors.Is(err, syscall.EINVAL) {
 			t.Errorf("read beyond the end: got %v, want EINVAL", err)
 		}
-		cl.write(testSize-512, bytes.Repeat([]byte("e"), 512))
+		cl.Write(servertest.VolumeSize-512, bytes.Repeat([]byte("e"), 512))
 	})
 }
 
 func TestZeroesAreRecordsWithoutPayload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		c.start(0)
-		cl := c.connect(0, "client")
-		cl.write(0, bytes.Repeat([]byte("x"), 1<<20))
-		before := c.status(0).JournalBytes
-		cl.write(0, make([]byte, 1<<20))
-		if err := cl.change(volume.OpZero, 0, nil, testSize); err != nil {
+		c.Start(0)
+		cl := c.Connect(0, "client")
+		cl.Write(0, bytes.Repeat([]byte("x"), 1<<20))
+		before := c.Status(0).JournalBytes
+		cl.Write(0, make([]byte, 1<<20))
+		if err := cl.Change(volume.OpZero, 0, nil, servertest.VolumeSize); err != nil {
 			t.Fatal(err)
 		}
-		if err := cl.change(volume.OpTrim, 0, nil, testSize); err != nil {
+		if err := cl.Change(volume.OpTrim, 0, nil, servertest.VolumeSize); err != nil {
 			t.Fatal(err)
 		}
-		if grown := c.status(0).JournalBytes - before; grown > 3*128 {
+		if grown := c.Status(0).JournalBytes - before; grown > 3*128 {
 			t.Errorf("three zeroings took %d bytes of journal", grown)
 		}
-		cl.wantRead(0, make([]byte, 1<<20))
-		segs, err := cl.Extents(t.Context(), 0, testSize, 16)
-		if err != nil || len(segs) != 1 || !segs[0].Hole || segs[0].Len() != testSize {
+		cl.WantRead(0, make([]byte, 1<<20))
+		segs, err := cl.Extents(t.Context(), 0, servertest.VolumeSize, 16)
+		if err != nil || len(segs) != 1 || !segs[0].Hole || segs[0].Len() != servertest.VolumeSize {
 			t.Errorf("extents of a trimmed volume: %+v, %v", segs, err)
 		}
 	})
@@ -68,26 +70,26 @@ func TestZeroesAreRecordsWithoutPayload(t *testing.T) {
 func TestAnotherIdentityIsOfferedReadOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		first := c.connect(0, "db1")
-		first.write(0, bytes.Repeat([]byte("1"), 512))
-		c.awaitHealthy(0, 1)
-		c.await(1, "the holder known", func(s VolumeStatus) bool { return s.Holder == "db1" })
+		c.Start(0, 1)
+		first := c.Connect(0, "db1")
+		first.Write(0, bytes.Repeat([]byte("1"), 512))
+		c.AwaitHealthy(0, 1)
+		c.Await(1, "the holder known", func(s VolumeStatus) bool { return s.Holder == "db1" })
 		for i := range 2 {
-			second := c.connect(i, "db2")
+			second := c.Connect(i, "db2")
 			if !second.ReadOnly() {
 				t.Errorf("server %d: a held volume was offered writable", i)
 			}
-			if err := second.change(volume.OpWrite, 0, []byte("x"), 0); !errors.Is(err, syscall.EPERM) {
+			if err := second.Change(volume.OpWrite, 0, []byte("x"), 0); !errors.Is(err, syscall.EPERM) {
 				t.Errorf("server %d: write of another identity: got %v, want EPERM", i, err)
 			}
 		}
-		if same := c.connect(1, "db1"); same.ReadOnly() {
+		if same := c.Connect(1, "db1"); same.ReadOnly() {
 			t.Error("the holder's own second connection is read-only")
 		}
 		first.Close()
-		c.await(1, "the volume free", func(s VolumeStatus) bool { return s.Holder == "" })
-		if third := c.connect(1, "db2"); third.ReadOnly() {
+		c.Await(1, "the volume free", func(s VolumeStatus) bool { return s.Holder == "" })
+		if third := c.Connect(1, "db2"); third.ReadOnly() {
 			t.Error("a free volume was offered read-only")
 		}
 	})
@@ -96,15 +98,15 @@ func TestAnotherIdentityIsOfferedReadOnly(t *testing.T) {
 func TestTakeoverDisconnectsTheHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		first := c.connect(0, "db1")
-		first.write(0, bytes.Repeat([]byte("1"), 512))
-		second := c.connectAs(1, volume.ClientInfo{Identity: "db2", Takeover: true})
-		second.write(512, bytes.Repeat([]byte("2"), 512))
-		if err := first.change(volume.OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, volume.ErrAborted) {
+		c.Start(0, 1)
+		first := c.Connect(0, "db1")
+		first.Write(0, bytes.Repeat([]byte("1"), 512))
+		second := c.ConnectAs(1, volume.ClientInfo{Identity: "db2", Takeover: true})
+		second.Write(512, bytes.Repeat([]byte("2"), 512))
+		if err := first.Change(volume.OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write of who was taken over: got %v, want ErrAborted", err)
 		}
-		second.wantRead(0, bytes.Repeat([]byte("1"), 512))
+		second.WantRead(0, bytes.Repeat([]byte("1"), 512))
 		if e := c.awaitEvent(0, "takeover", ""); e.Args["client"] != "db2" || e.Args["holder"] != "db1" {
 			t.Errorf("got the event %+v, want that db2 took the volume from db1", e)
 		}
@@ -114,35 +116,35 @@ func TestTakeoverDisconnectsTheHolder(t *testing.T) {
 func TestNewerTokenDiscardsTheOlderConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		old := c.connectAs(0, volume.ClientInfo{Identity: "db", Token: 1})
-		old.write(0, bytes.Repeat([]byte("1"), 512))
-		renewed := c.connectAs(1, volume.ClientInfo{Identity: "db", Token: 2})
-		renewed.write(0, bytes.Repeat([]byte("2"), 512))
-		if err := old.change(volume.OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, volume.ErrAborted) {
+		c.Start(0, 1)
+		old := c.ConnectAs(0, volume.ClientInfo{Identity: "db", Token: 1})
+		old.Write(0, bytes.Repeat([]byte("1"), 512))
+		renewed := c.ConnectAs(1, volume.ClientInfo{Identity: "db", Token: 2})
+		renewed.Write(0, bytes.Repeat([]byte("2"), 512))
+		if err := old.Change(volume.OpWrite, 0, bytes.Repeat([]byte("3"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write with an older token: got %v, want ErrAborted", err)
 		}
-		renewed.wantRead(0, bytes.Repeat([]byte("2"), 512))
+		renewed.WantRead(0, bytes.Repeat([]byte("2"), 512))
 	})
 }
 
 // It was let in, and its writes never got an answer.
 func TestConnectionWithAnOlderTokenIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 2, patient)
-		c.start(0, 1)
-		c.connectAs(1, volume.ClientInfo{Identity: "db", Token: 9}).write(0, make([]byte, 512))
+		c := newMemCluster(t, 2, servertest.Patient)
+		c.Start(0, 1)
+		c.ConnectAs(1, volume.ClientInfo{Identity: "db", Token: 9}).Write(0, make([]byte, 512))
 		for i := range 2 {
 			for _, info := range []volume.ClientInfo{{Identity: "db", Token: 8}, {Identity: "db", Token: 8, Takeover: true}} {
-				conn, err := c.vol(i).Connect(t.Context(), info)
+				conn, err := c.Vol(i).Connect(t.Context(), info)
 				var old *volume.OldTokenError
-				if !errors.As(err, &old) || *old != (volume.OldTokenError{"db", 8, 9}) {
+				if !errors.As(err, &old) || *old != (volume.OldTokenError{Identity: "db", Token: 8, Newest: 9}) {
 					t.Errorf("server %d: connection %+v: %v, %v, want token 8 refused for 9", i, info, conn, err)
 				}
 			}
 			for _, info := range []volume.ClientInfo{{Identity: "db", Token: 9}, {Identity: "db", Token: 10}, {Identity: "db"},
 				{Identity: "db", Token: 8, ReadOnly: true}, {Identity: "other", Token: 8, Takeover: true}} {
-				conn, err := c.vol(i).Connect(t.Context(), info)
+				conn, err := c.Vol(i).Connect(t.Context(), info)
 				if err != nil {
 					t.Errorf("server %d: connection %+v: %v", i, info, err)
 					continue
@@ -157,38 +159,36 @@ func TestConnectionWithAnOlderTokenIsRefused(t *testing.T) {
 func TestWritesOfADisconnectedClientAreDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		c.start(0)
-		cl := c.connect(0, "client")
-		cl.write(0, bytes.Repeat([]byte("1"), 512))
+		c.Start(0)
+		cl := c.Connect(0, "client")
+		cl.Write(0, bytes.Repeat([]byte("1"), 512))
 		var gone atomic.Bool
-		stalled := c.connectAs(0, volume.ClientInfo{Identity: "client", Gone: gone.Load})
+		stalled := c.ConnectAs(0, volume.ClientInfo{Identity: "client", Gone: gone.Load})
 		gone.Store(true)
-		if err := stalled.change(volume.OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, volume.ErrAborted) {
+		if err := stalled.Change(volume.OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write of a gone client: got %v, want ErrAborted", err)
 		}
-		cl.wantRead(0, bytes.Repeat([]byte("1"), 512))
+		cl.WantRead(0, bytes.Repeat([]byte("1"), 512))
 	})
 }
 
 func TestWaitForAMasterTimesOutAndDisconnects(t *testing.T) {
 	short := func(o *Options) { o.IOTimeout = 1500 * time.Millisecond }
 	inBubble(t, 3, short, func(t *testing.T, c *cluster) {
-		c.start(0, 1, 2)
-		cl := c.connect(1, "client")
-		cl.write(0, bytes.Repeat([]byte("1"), 512))
-		reader := c.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true})
-		c.kill(0)
+		c.Start(0, 1, 2)
+		cl := c.Connect(1, "client")
+		cl.Write(0, bytes.Repeat([]byte("1"), 512))
+		reader := c.ConnectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true})
+		c.Kill(0)
 		done := make(chan error, 1)
 		go func() { done <- reader.ReadAt(t.Context(), make([]byte, 512), 0) }()
-		if err := cl.change(volume.OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, volume.ErrAborted) {
+		if err := cl.Change(volume.OpWrite, 0, bytes.Repeat([]byte("2"), 512), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write without a master: got %v, want ErrAborted", err)
 		}
 		if err := <-done; !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("read without a master: got %v, want ErrAborted", err)
 		}
-		cl.mu.Lock()
-		defer cl.mu.Unlock()
-		if cl.aborted == nil {
+		if !cl.Aborted.Load() {
 			t.Error("the connection was not closed")
 		}
 	})
@@ -197,15 +197,15 @@ func TestWaitForAMasterTimesOutAndDisconnects(t *testing.T) {
 func TestManyWritersOnASharedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.volume.Shared = true
-		c.start(0, 1, 2)
+		c.Volume.Shared = true
+		c.Start(0, 1, 2)
 		ends := make(chan error, 6)
 		for w := range 6 {
-			cl := c.connect(w%3, "writer"+string(rune('0'+w)))
+			cl := c.Connect(w%3, "writer"+string(rune('0'+w)))
 			go func() {
 				p := bytes.Repeat([]byte{byte('0' + w)}, 4096)
 				for n := range 50 {
-					if err := cl.change(volume.OpWrite, int64(n*4096), p, 0); err != nil {
+					if err := cl.Change(volume.OpWrite, int64(n*4096), p, 0); err != nil {
 						ends <- err
 						return
 					}
@@ -227,31 +227,31 @@ func TestManyWritersOnASharedVolume(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		c.equalImages(0, 1, 2)
+		c.EqualImages(0, 1, 2)
 	})
 }
 
 func TestResizeReachesEveryServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 3, patient)
-		c.start(0, 1, 2)
-		cl := c.connect(1, "client")
-		cl.write(0, bytes.Repeat([]byte("1"), 512))
-		c.awaitLinks(2)
-		if _, err := command[client.ResizeReport](t.Context(), c.vol(2), "resize", `{"size_bytes":33554432}`); err != nil {
+		c := newMemCluster(t, 3, servertest.Patient)
+		c.Start(0, 1, 2)
+		cl := c.Connect(1, "client")
+		cl.Write(0, bytes.Repeat([]byte("1"), 512))
+		c.AwaitLinks(2)
+		if _, err := servertest.Command[client.ResizeReport](t.Context(), c.Vol(2), "resize", `{"size_bytes":33554432}`); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 3 {
-			c.await(i, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*testSize })
+			c.Await(i, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*servertest.VolumeSize })
 		}
-		cl.write(2*testSize-512, bytes.Repeat([]byte("2"), 512))
+		cl.Write(2*servertest.VolumeSize-512, bytes.Repeat([]byte("2"), 512))
 		for i := range 3 {
-			c.kill(i)
+			c.Kill(i)
 		}
-		c.start(0, 1, 2)
-		cl = c.connect(2, "client")
-		cl.wantRead(2*testSize-512, bytes.Repeat([]byte("2"), 512))
-		c.equalImages(0, 1, 2)
+		c.Start(0, 1, 2)
+		cl = c.Connect(2, "client")
+		cl.WantRead(2*servertest.VolumeSize-512, bytes.Repeat([]byte("2"), 512))
+		c.EqualImages(0, 1, 2)
 	})
 }
 
@@ -259,13 +259,13 @@ func TestResizeReachesEveryServer(t *testing.T) {
 func TestResizeBeyondTheFileSystemIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		c.start(0)
-		c.awaitHealthy(0)
+		c.Start(0)
+		c.AwaitHealthy(0)
 		_, err := c.resize(0, record.MaxSize, false)
 		c.wantRefused(err)
-		cl := c.connect(0, "client")
-		cl.write(0, bytes.Repeat([]byte("1"), 512))
-		c.await(0, "as it was", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == testSize })
+		cl := c.Connect(0, "client")
+		cl.Write(0, bytes.Repeat([]byte("1"), 512))
+		c.Await(0, "as it was", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == servertest.VolumeSize })
 	})
 }
 
@@ -274,14 +274,14 @@ func TestResizeBeyondTheFileSystemIsRefused(t *testing.T) {
 func TestReconnectingClientDoesNotWaitForAMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		c.connect(1, "client").write(0, bytes.Repeat([]byte("1"), 512))
-		c.kill(0)
-		c.await(1, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		for token, wait := range []time.Duration{c.options(1).PeerTimeout, 0} {
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Connect(1, "client").Write(0, bytes.Repeat([]byte("1"), 512))
+		c.Kill(0)
+		c.Await(1, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		for token, wait := range []time.Duration{c.Options(1).PeerTimeout, 0} {
 			began := time.Now()
-			c.connectAs(1, volume.ClientInfo{Identity: "client", Token: uint64(token)})
+			c.ConnectAs(1, volume.ClientInfo{Identity: "client", Token: uint64(token)})
 			if took := time.Since(began); took < wait || took > wait+wait/8 {
 				t.Errorf("with token %d it was let in after %v, want %v", token, took, wait)
 			}

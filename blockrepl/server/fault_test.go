@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -19,10 +19,13 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
@@ -49,8 +52,8 @@ func TestFailedJournalExcludesServerAndDisconnectsClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fault := &failing{}
 		c := newMemCluster(t, 3, nil)
-		c.change = func(o *Options) {
-			if o.ID != mustID("a") {
+		c.Change = func(o *Options) {
+			if o.ID != record.MustServerID("a") {
 				return
 			}
 			o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
@@ -59,32 +62,32 @@ func TestFailedJournalExcludesServerAndDisconnectsClients(t *testing.T) {
 				return journal.Open(j)
 			}
 		}
-		c.start(0, 1, 2)
-		cl := c.connect(0, "client")
+		c.Start(0, 1, 2)
+		cl := c.Connect(0, "client")
 		one := bytes.Repeat([]byte("1"), 4096)
-		cl.write(0, one)
+		cl.Write(0, one)
 		fault.on.Store(true)
-		if err := cl.change(volume.OpWrite, 4096, one, 0); !errors.Is(err, volume.ErrAborted) {
+		if err := cl.Change(volume.OpWrite, 4096, one, 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write to a failed journal: got %v, want ErrAborted", err)
 		}
-		st := c.await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
+		st := c.Await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 		if !strings.Contains(st.Reason, "journal") {
 			t.Errorf("reason is %q", st.Reason)
 		}
 		fault.on.Store(false)
-		if _, err := c.promote(1, replica.Promote{OldMasterDead: true}); err != nil {
+		if _, err := c.Promote(1, replica.Promote{OldMasterDead: true}); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.forget(1, "a", false); err != nil {
+		if err := c.Forget(1, "a", false); err != nil {
 			t.Logf("forget: %v", err)
 		}
-		cl = c.connect(1, "client")
-		cl.wantRead(0, one)
-		cl.write(8192, one)
-		c.kill(0)
-		c.start(0)
-		c.awaitHealthy(0, 1, 2)
-		c.equalImages(0, 1, 2)
+		cl = c.Connect(1, "client")
+		cl.WantRead(0, one)
+		cl.Write(8192, one)
+		c.Kill(0)
+		c.Start(0)
+		c.AwaitHealthy(0, 1, 2)
+		c.EqualImages(0, 1, 2)
 	})
 }
 
@@ -94,31 +97,31 @@ func TestFailedServerDropsReadersAndAdmitsNoClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fault := &failing{}
 		c := newMemCluster(t, 1, nil)
-		c.change = func(o *Options) {
+		c.Change = func(o *Options) {
 			o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
 				j.MemTableBytes, j.ReserveBytes = 4<<20, -1
 				j.FS = errorfs.Wrap(vfs.Default, fault)
 				return journal.Open(j)
 			}
 		}
-		c.start(0)
-		cl := c.connect(0, "client")
-		cl.write(0, []byte("1"))
-		readers := []*testConn{c.connect(0, "other"), c.connectAs(0, volume.ClientInfo{Identity: "reader", ReadOnly: true}), c.connectAs(0, volume.ClientInfo{Identity: "stale", StaleOK: true})}
+		c.Start(0)
+		cl := c.Connect(0, "client")
+		cl.Write(0, []byte("1"))
+		readers := []*servertest.Conn{c.Connect(0, "other"), c.ConnectAs(0, volume.ClientInfo{Identity: "reader", ReadOnly: true}), c.ConnectAs(0, volume.ClientInfo{Identity: "stale", StaleOK: true})}
 		fault.on.Store(true)
-		if err := cl.change(volume.OpWrite, 0, []byte("2"), 0); !errors.Is(err, volume.ErrAborted) {
+		if err := cl.Change(volume.OpWrite, 0, []byte("2"), 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("write to a failed journal: got %v, want ErrAborted", err)
 		}
-		c.await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
+		c.Await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 		for _, r := range readers {
 			select {
 			case <-r.Done():
-			case <-time.After(testTimeout):
+			case <-time.After(servertest.Timeout):
 				t.Errorf("%s is not sent away", r.Info().Identity)
 			}
 		}
 		for _, info := range []volume.ClientInfo{{Identity: "client"}, {Identity: "reader", ReadOnly: true}, {Identity: "stale", StaleOK: true}} {
-			if conn, err := c.vol(0).Connect(t.Context(), info); !errors.Is(err, volume.ErrAborted) || !strings.Contains(err.Error(), "journal") {
+			if conn, err := c.Vol(0).Connect(t.Context(), info); !errors.Is(err, volume.ErrAborted) || !strings.Contains(err.Error(), "journal") {
 				t.Errorf("%s connects to a failed server: %v", info.Identity, err)
 				if err == nil {
 					conn.Close()
@@ -135,19 +138,19 @@ func TestPendingCommandIsAnsweredWhenTheVolumeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fault := &failing{}
 		c := newMemCluster(t, 1, nil)
-		c.change = func(o *Options) {
+		c.Change = func(o *Options) {
 			o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
 				j.MemTableBytes, j.ReserveBytes = 4<<20, -1
 				j.FS = errorfs.Wrap(vfs.Default, fault)
 				return journal.Open(j)
 			}
 		}
-		c.start(0)
-		c.awaitHealthy(0)
+		c.Start(0)
+		c.AwaitHealthy(0)
 		fault.on.Store(true)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute/4)
 		defer cancel()
-		_, err := c.vol(0).Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: 2 * c.volume.Size} })
+		_, err := c.Vol(0).Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: 2 * c.Volume.Size} })
 		if !errors.Is(err, replica.ErrFailed) || !strings.Contains(err.Error(), "journal") {
 			t.Errorf("got %v, want that the journal failed", err)
 		}
@@ -186,9 +189,9 @@ func TestServerWithAFailedImageLeavesTheSet(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var on atomic.Bool
 				c := newDiskCluster(t, 3, nil)
-				c.change = func(o *Options) {
-					patient(o)
-					if o.ID != mustID("b") {
+				c.Change = func(o *Options) {
+					servertest.Patient(o)
+					if o.ID != record.MustServerID("b") {
 						return
 					}
 					o.OpenImage = func(i image.Options) (*image.Image, error) {
@@ -199,32 +202,32 @@ func TestServerWithAFailedImageLeavesTheSet(t *testing.T) {
 						return image.Open(i)
 					}
 				}
-				c.start(0, 1, 2)
-				cl := c.connect(0, "client")
+				c.Start(0, 1, 2)
+				cl := c.Connect(0, "client")
 				one := bytes.Repeat([]byte("1"), 4096)
-				cl.write(0, one)
-				c.awaitHealthy(0, 1, 2)
+				cl.Write(0, one)
+				c.AwaitHealthy(0, 1, 2)
 				on.Store(true)
 				written := make(chan error, 1)
-				go func() { written <- cl.change(volume.OpWrite, 4096, one, 0) }()
-				c.vol(1).Checkpointer.Ask(1)
-				st := c.await(1, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
+				go func() { written <- cl.Change(volume.OpWrite, 4096, one, 0) }()
+				c.Vol(1).Checkpointer.Ask(1)
+				st := c.Await(1, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 				if !strings.Contains(st.Reason, "image") {
 					t.Errorf("reason is %q", st.Reason)
 				}
-				c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
-				if err := c.forget(0, "b", false); err != nil {
+				c.Await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
+				if err := c.Forget(0, "b", false); err != nil {
 					t.Fatal(err)
 				}
 				if err := <-written; err != nil {
 					t.Fatal(err)
 				}
-				cl.write(8192, one)
+				cl.Write(8192, one)
 				on.Store(false)
-				c.kill(1)
-				c.start(1)
-				c.awaitHealthy(0, 1, 2)
-				c.equalImages(0, 1, 2)
+				c.Kill(1)
+				c.Start(1)
+				c.AwaitHealthy(0, 1, 2)
+				c.EqualImages(0, 1, 2)
 			})
 		})
 	}
@@ -237,44 +240,44 @@ func TestWritesWaitForSpaceOnEveryInSyncServer(t *testing.T) {
 				var free atomic.Int64
 				free.Store(1 << 40)
 				c := newDiskCluster(t, 3, nil)
-				c.change = func(o *Options) {
+				c.Change = func(o *Options) {
 					o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
 						j.MemTableBytes, j.ReserveBytes = 4<<20, 16<<20
-						if o.ID == c.addrs[i].ID {
+						if o.ID == c.Addrs[i].ID {
 							j.FreeBytes = func() (int64, error) { return free.Load(), nil }
 						}
 						return journal.Open(j)
 					}
 				}
-				c.start(0, 1, 2)
-				cl := c.connect(0, "client")
+				c.Start(0, 1, 2)
+				cl := c.Connect(0, "client")
 				one := bytes.Repeat([]byte("1"), 4096)
-				cl.write(0, one)
+				cl.Write(0, one)
 				for mib := range 2 { // free space is reported below the reserve too
 					free.Store(int64(12-mib) << 20)
 					for at := range 2 { // both the master's status and its own name it
-						c.await([]int{0, i}[at], "suspended", func(s VolumeStatus) bool {
-							return s.State == StateSuspended && strings.Contains(s.Reason, fmt.Sprintf("%d MiB are free", 12-mib)) && strings.Contains(s.Next, c.options(i).DataDir)
+						c.Await([]int{0, i}[at], "suspended", func(s VolumeStatus) bool {
+							return s.State == StateSuspended && strings.Contains(s.Reason, fmt.Sprintf("%d MiB are free", 12-mib)) && strings.Contains(s.Next, c.Options(i).DataDir)
 						})
 					}
 				}
-				last := c.status(0).Last
-				waits := cl.begin(volume.OpWrite, 4096, one, 0)
+				last := c.Status(0).Last
+				waits := cl.Begin(volume.OpWrite, 4096, one, 0)
 				// Reads and changes that free space do not wait behind it.
-				if err := cl.change(volume.OpTrim, 8192, nil, 4096); err != nil {
+				if err := cl.Change(volume.OpTrim, 8192, nil, 4096); err != nil {
 					t.Errorf("trim: %v", err)
 				}
-				cl.wantRead(0, one)
-				if st := c.status(0); st.Last != last+1 {
+				cl.WantRead(0, one)
+				if st := c.Status(0); st.Last != last+1 {
 					t.Errorf("without space %d changes got a number, want that of the trim", st.Last-last)
 				}
 				free.Store(1 << 40)
 				if err := <-waits; err != nil {
 					t.Errorf("write that waited for space: %v", err)
 				}
-				cl.wantRead(4096, one)
-				c.awaitHealthy(0, 1, 2)
-				c.equalImages(0, 1, 2)
+				cl.WantRead(4096, one)
+				c.AwaitHealthy(0, 1, 2)
+				c.EqualImages(0, 1, 2)
 			})
 		})
 	}
@@ -287,18 +290,18 @@ func TestWriteWaitingForSpaceTimesOutWithoutAReply(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)
 		c := newDiskCluster(t, 1, nil)
-		c.change = func(o *Options) { o.Files, o.IOTimeout = scarce{free: &free}, 500*time.Millisecond }
-		c.start(0)
+		c.Change = func(o *Options) { o.Files, o.IOTimeout = scarce{free: &free}, 500*time.Millisecond }
+		c.Start(0)
 		one := bytes.Repeat([]byte("1"), 4096)
-		c.connect(0, "client").write(0, one)
+		c.Connect(0, "client").Write(0, one)
 		free.Store(1 << 20)
-		c.await(0, "out of space", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		if err := c.connect(0, "client").change(volume.OpWrite, 4096, one, 0); !errors.Is(err, volume.ErrAborted) {
+		c.Await(0, "out of space", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		if err := c.Connect(0, "client").Change(volume.OpWrite, 4096, one, 0); !errors.Is(err, volume.ErrAborted) {
 			t.Errorf("reported %v, want ErrAborted", err)
 		}
 		full := c.awaitEvent(0, client.EventDiskFull, "")
 		free.Store(1 << 40)
-		c.await(0, "asked again", func(VolumeStatus) bool { return c.connect(0, "client").change(volume.OpWrite, 4096, one, 0) == nil })
+		c.Await(0, "asked again", func(VolumeStatus) bool { return c.Connect(0, "client").Change(volume.OpWrite, 4096, one, 0) == nil })
 		if freed := c.awaitEvent(0, client.EventDiskRoom, ""); freed.Args["path"] != full.Args["path"] || freed.ID < full.ID {
 			t.Errorf("reported %+v, then %+v", full, freed)
 		}
@@ -313,12 +316,12 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 				var free atomic.Int64
 				free.Store(1 << 40)
 				c := newDiskCluster(t, 3, nil)
-				c.change = func(o *Options) {
+				c.Change = func(o *Options) {
 					o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
 						j.MemTableBytes, j.ReserveBytes = 4<<20, 16<<20
 						j.FreeBytes = func() (int64, error) {
 							// The watch, which would have the master refuse in time, sees nothing.
-							if o.ID != c.addrs[i].ID || strings.Contains(string(debug.Stack()), "space.(*Watch)") {
+							if o.ID != c.Addrs[i].ID || strings.Contains(string(debug.Stack()), "space.(*Watch)") {
 								return 1 << 40, nil
 							}
 							return free.Load(), nil
@@ -326,11 +329,11 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 						return journal.Open(j)
 					}
 				}
-				c.start(0, 1, 2)
-				cl := c.connect(0, "client")
+				c.Start(0, 1, 2)
+				cl := c.Connect(0, "client")
 				one := bytes.Repeat([]byte("1"), 1<<20)
-				cl.write(0, one)
-				c.awaitHealthy(0, 1, 2)
+				cl.Write(0, one)
+				c.AwaitHealthy(0, 1, 2)
 				free.Store(1 << 20)
 				write := func(off int64, data []byte) error { // as long as there is no space, and the io timeout lets it
 					answer := make(chan error, 1)
@@ -341,7 +344,7 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 				}
 				done := make(chan error, 8)
 				for n := range int64(8) {
-					data := noise(rand.New(rand.NewPCG(1, uint64(n))), 1<<20)
+					data := servertest.Noise(rand.New(rand.NewPCG(1, uint64(n))), 1<<20)
 					go func() {
 						var err error
 						for range 4 { // one batch may still be judged by an older look at the free space
@@ -350,21 +353,21 @@ func TestSuddenlyFullJournalWaitsForSpace(t *testing.T) {
 						done <- err
 					}()
 				}
-				st := c.await(i, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended && strings.Contains(s.Reason, "space") })
+				st := c.Await(i, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended && strings.Contains(s.Reason, "space") })
 				if st.Next == "" {
 					t.Error("status does not say what to do")
 				}
-				c.kill(2) // a new link must not find a hole where batches wait
-				c.start(2)
+				c.Kill(2) // a new link must not find a hole where batches wait
+				c.Start(2)
 				free.Store(1 << 40)
 				for range 8 {
 					if err := <-done; err != nil {
 						t.Errorf("write that waited for space: %v", err)
 					}
 				}
-				cl.write(8<<20, one)
-				c.awaitHealthy(0, 1, 2)
-				c.equalImages(0, 1, 2)
+				cl.Write(8<<20, one)
+				c.AwaitHealthy(0, 1, 2)
+				c.EqualImages(0, 1, 2)
 			})
 		})
 	}
@@ -389,8 +392,8 @@ func TestFailedImageReadGetsNoReply(t *testing.T) {
 		t.Run(fmt.Sprintf("%d servers", servers), func(t *testing.T) {
 			var on atomic.Bool
 			c := newCluster(t, servers, nil)
-			c.change = func(o *Options) {
-				if o.ID != mustID("a") {
+			c.Change = func(o *Options) {
+				if o.ID != record.MustServerID("a") {
 					return
 				}
 				o.OpenImage = func(i image.Options) (*image.Image, error) {
@@ -402,11 +405,11 @@ func TestFailedImageReadGetsNoReply(t *testing.T) {
 				}
 			}
 			for i := range servers {
-				c.start(i)
+				c.Start(i)
 			}
-			cl := c.connect(0, "client")
-			cl.write(0, bytes.Repeat([]byte("1"), 4096))
-			c.awaitHealthy(0)
+			cl := c.Connect(0, "client")
+			cl.Write(0, bytes.Repeat([]byte("1"), 4096))
+			c.AwaitHealthy(0)
 			on.Store(true)
 			err := cl.ReadAt(t.Context(), make([]byte, 4096), 0)
 			if servers == 1 {
@@ -418,7 +421,7 @@ func TestFailedImageReadGetsNoReply(t *testing.T) {
 			if !errors.Is(err, volume.ErrAborted) {
 				t.Errorf("read: %v, want ErrAborted", err)
 			}
-			st := c.await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
+			st := c.Await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 			if !strings.Contains(st.Reason, "image") {
 				t.Errorf("reason is %q", st.Reason)
 			}
@@ -428,28 +431,28 @@ func TestFailedImageReadGetsNoReply(t *testing.T) {
 
 // The saved state of a resync says which extents the image has. They are gone with it.
 func TestImageLostDuringAResyncIsCopiedInFull(t *testing.T) {
-	for name, found := range map[string]int{"empty": 0, "another one": testSize} {
+	for name, found := range map[string]int{"empty": 0, "another one": servertest.VolumeSize} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { loseCopied(t, noise(seeded(t), found)) })
+			synctest.Test(t, func(t *testing.T) { loseCopied(t, servertest.Noise(servertest.Seeded(t), found)) })
 		})
 	}
 }
 
 // loseCopied lets a server find another image than the one it was copying to.
 func loseCopied(t *testing.T, found []byte) {
-	c := newDiskCluster(t, 3, patient)
-	r := seeded(t)
-	c.start(0, 1, 2)
-	cl := c.connect(0, "client")
-	cl.write(0, noise(r, 64<<10))
-	cl.write(testSize/2, noise(r, 64<<10))
-	c.awaitHealthy(0, 1, 2)
-	c.stop(2, false)
-	if err := c.forget(0, "c", false); err != nil {
+	c := newDiskCluster(t, 3, servertest.Patient)
+	r := servertest.Seeded(t)
+	c.Start(0, 1, 2)
+	cl := c.Connect(0, "client")
+	cl.Write(0, servertest.Noise(r, 64<<10))
+	cl.Write(servertest.VolumeSize/2, servertest.Noise(r, 64<<10))
+	c.AwaitHealthy(0, 1, 2)
+	c.Stop(2, false)
+	if err := c.Forget(0, "c", false); err != nil {
 		t.Fatal(err)
 	}
 	// As if the server had died when it had copied all but the last extent.
-	o := c.options(2)
+	o := c.Options(2)
 	j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(o.DataDir), Logger: o.Logger})
 	if err != nil {
 		t.Fatal(err)
@@ -462,7 +465,7 @@ func loseCopied(t *testing.T, found []byte) {
 	if err != nil || h.Checkpoint == 0 {
 		t.Fatalf("saved state %+v, %v", h, err)
 	}
-	h.Resync = &saved.Resync{Base: h.Checkpoint, High: h.Checkpoint, Offset: testSize - 64<<10}
+	h.Resync = &saved.Resync{Base: h.Checkpoint, High: h.Checkpoint, Offset: servertest.VolumeSize - 64<<10}
 	p, err := logs["vol0"].Write(journal.Batch{Meta: datadir.MetaOps(&saved.Store{Hard: &h})})
 	if err == nil {
 		err = p.Wait()
@@ -470,9 +473,9 @@ func loseCopied(t *testing.T, found []byte) {
 	if err = errors.Join(err, j.Close(), os.WriteFile(filepath.Join(o.DataDir, "images", "vol0.img"), found, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	c.start(2)
-	c.awaitHealthy(0, 1, 2)
-	c.equalImages(0, 1, 2)
+	c.Start(2)
+	c.AwaitHealthy(0, 1, 2)
+	c.EqualImages(0, 1, 2)
 }
 
 // The last in-sync server of a volume failed for one sector, and with it everything
@@ -480,8 +483,8 @@ func loseCopied(t *testing.T, found []byte) {
 func TestLastInSyncServerSurvivesAnUnreadableSector(t *testing.T) {
 	var on atomic.Bool
 	c := newCluster(t, 2, nil)
-	c.change = func(o *Options) {
-		if o.ID != mustID("a") {
+	c.Change = func(o *Options) {
+		if o.ID != record.MustServerID("a") {
 			return
 		}
 		o.OpenImage = func(i image.Options) (*image.Image, error) {
@@ -492,28 +495,28 @@ func TestLastInSyncServerSurvivesAnUnreadableSector(t *testing.T) {
 			return image.Open(i)
 		}
 	}
-	c.start(0, 1)
-	cl := c.connect(0, "client")
+	c.Start(0, 1)
+	cl := c.Connect(0, "client")
 	one := bytes.Repeat([]byte("1"), 4096)
-	cl.write(0, one)
-	c.awaitHealthy(0, 1)
-	c.stop(1, false)
-	if err := c.forget(0, "b", true); err != nil {
+	cl.Write(0, one)
+	c.AwaitHealthy(0, 1)
+	c.Stop(1, false)
+	if err := c.Forget(0, "b", true); err != nil {
 		t.Fatal(err)
 	}
-	c.await(0, "degraded", func(s VolumeStatus) bool { return s.State == StateDegraded })
+	c.Await(0, "degraded", func(s VolumeStatus) bool { return s.State == StateDegraded })
 	on.Store(true)
 	if err := cl.ReadAt(t.Context(), make([]byte, 4096), 0); errors.Is(err, volume.ErrAborted) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("read: %v, want EIO", err)
 	}
-	cl.write(4096, one)
-	st := c.status(0)
+	cl.Write(4096, one)
+	st := c.Status(0)
 	if st.State != StateDegraded || st.Counters["image_reads_failed"] != 1 || !strings.Contains(st.Reason, "reads of 4096 bytes at 0 fail") {
 		t.Errorf("status is %s (%s), counters %v", st.State, st.Reason, st.Counters)
 	}
 	on.Store(false)
-	cl.wantRead(0, one)
-	if s := c.status(0).Scrub; s.LostBytes > 0 || s.RepairedBlocks > 0 {
+	cl.WantRead(0, one)
+	if s := c.Status(0).Scrub; s.LostBytes > 0 || s.RepairedBlocks > 0 {
 		t.Errorf("after the failure has passed: %+v", s)
 	}
 }

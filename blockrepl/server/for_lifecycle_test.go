@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -24,6 +24,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -33,25 +35,25 @@ import (
 func (c *cluster) add(i int, name string, which ...int) error {
 	o := volume.Options{Name: name, Size: 1 << 20, OnDegraded: roster.Suspend, UUID: volume.NewID(rand.Uint64)}
 	for _, i := range which {
-		o.Servers = append(o.Servers, c.addrs[i].ID)
+		o.Servers = append(o.Servers, c.Addrs[i].ID)
 	}
 	peer := relay.New(relay.Config{Carry: func(ctx context.Context, _ record.ServerID, deliver func(context.Context, *relay.Relay)) error {
-		deliver(ctx, c.servers[i].Relay)
+		deliver(ctx, c.Servers[i].Relay)
 		return nil
 	}})
 	add := relay.Route[datadir.Entry, relay.None]{Path: "/v1/volumes/{name}/part", Envelope: relay.Envelope[datadir.Entry]{Verb: "add", In: "entry"}}
-	_, err := add.On(name, record.VolumeID{}).Call(c.t.Context(), peer, c.addrs[i].ID, c.servers[i].host.EntryOf(&o))
+	_, err := add.On(name, record.VolumeID{}).Call(c.T.Context(), peer, c.Addrs[i].ID, c.Servers[i].Host().EntryOf(&o))
 	return err
 }
 
 // traces are the files of volumes below a server's data directory, and the volumes of its journal.
 func (c *cluster) traces(i int) (files []string, ids []record.VolumeID) {
-	c.t.Helper()
-	data := c.options(i).DataDir
+	c.T.Helper()
+	data := c.Options(i).DataDir
 	for _, dir := range []string{"images", "volumes"} {
 		list, err := os.ReadDir(filepath.Join(data, dir))
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 		for _, f := range list {
 			if !strings.HasSuffix(f.Name(), ".new") { // a file that is being rewritten
@@ -59,17 +61,17 @@ func (c *cluster) traces(i int) (files []string, ids []record.VolumeID) {
 			}
 		}
 	}
-	ids, err := c.servers[i].host.Journal.Volumes()
+	ids, err := c.Servers[i].Host().Journal.Volumes()
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return files, ids
 }
 
 func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	c := newCluster(t, 1, func(o *Options) { o.Volumes = nil })
-	c.start(0)
-	s := c.servers[0]
+	c.Start(0)
+	s := c.Servers[0]
 	if err := c.add(0, "vol1", 0); err != nil {
 		t.Fatal(err)
 	}
@@ -77,17 +79,17 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	if err := c.add(0, "vol1", 0); err == nil || !strings.Contains(err.Error(), ErrExists.Error()) {
 		t.Errorf("a second one of the name: %v", err)
 	}
-	c.volume.Name = "vol1"
-	conn := c.connect(0, "db")
-	conn.write(0, []byte("kept"))
-	if _, err := s.lifecycle.Remove(t.Context(), "vol1", false); err == nil {
+	c.Volume.Name = "vol1"
+	conn := c.Connect(0, "db")
+	conn.Write(0, []byte("kept"))
+	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", false); err == nil {
 		t.Error("removed under a client")
 	}
-	c.kill(0)
-	c.start(0)
-	s = c.servers[0]
-	c.connect(0, "db").wantRead(0, []byte("kept"))
-	if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+	c.Kill(0)
+	c.Start(0)
+	s = c.Servers[0]
+	c.Connect(0, "db").WantRead(0, []byte("kept"))
+	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
 		t.Fatal(err)
 	}
 	if s.Volume("vol1") != nil {
@@ -97,43 +99,43 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 		t.Fatalf("a new one of a removed one's name: %v", err)
 	}
 	c.awaitOf(s.Volume("vol1"), "healthy and listed", func(st VolumeStatus) bool { // unlike create, add claims no name
-		return st.State == StateHealthy && len(s.directory.Table().Holders("vol1")) == 1
+		return st.State == StateHealthy && len(s.Directory().Table().Holders("vol1")) == 1
 	})
-	c.connect(0, "db").write(0, []byte("last"))
-	if _, err := s.lifecycle.Restore(t.Context(), "vol1", false); !errors.Is(err, ErrExists) {
+	c.Connect(0, "db").Write(0, []byte("last"))
+	if _, err := s.Lifecycle().Restore(t.Context(), "vol1", false); !errors.Is(err, ErrExists) {
 		t.Errorf("restored over another: %v", err)
 	}
-	c.kill(0)
-	c.start(0)
-	s = c.servers[0]
-	if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+	c.Kill(0)
+	c.Start(0)
+	s = c.Servers[0]
+	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
 		t.Fatal(err)
 	}
 	found := map[string]bool{}
-	removed := s.lifecycle.Removed()
+	removed := s.Lifecycle().Removed()
 	if len(removed) != 2 {
 		t.Fatalf("removed are %+v", removed)
 	}
 	for _, which := range []struct{ name, has string }{{"vol1", "last"}, {removed[0].Aside("vol1"), ""}, {removed[1].Aside("vol1"), ""}} {
-		c.kill(0)
-		c.start(0)
-		s = c.servers[0]
-		if _, err := s.lifecycle.Restore(t.Context(), which.name, false); err != nil {
+		c.Kill(0)
+		c.Start(0)
+		s = c.Servers[0]
+		if _, err := s.Lifecycle().Restore(t.Context(), which.name, false); err != nil {
 			t.Fatal(err)
 		}
-		has := string(c.connect(0, "db").read(0, 4))
+		has := string(c.Connect(0, "db").Read(0, 4))
 		if which.has != "" && has != which.has {
 			t.Errorf("%s came back with %q, want %q", which.name, has, which.has)
 		}
 		found[has] = true
-		if _, err := s.lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := s.Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if !found["last"] || !found["kept"] {
 		t.Errorf("there came back %v", found)
 	}
-	s.lifecycle.Expire(context.Background(), lifecycle.RemovedKept)
+	s.Lifecycle().Expire(context.Background(), lifecycle.RemovedKept)
 	if files, ids := c.traces(0); len(files)+len(ids) > 0 {
 		t.Errorf("when their time has passed there are left %v and %v", files, ids)
 	}
@@ -144,9 +146,9 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 func TestUnfinishedCreationIsCleanedUp(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
-			c.start(0, 1)
-			c.awaitHealthy(0, 1)
-			before, err := c.servers[0].host.Journal.Volumes()
+			c.Start(0, 1)
+			c.AwaitHealthy(0, 1)
+			before, err := c.Servers[0].Host().Journal.Volumes()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -154,17 +156,17 @@ func TestUnfinishedCreationIsCleanedUp(t *testing.T) {
 				t.Fatal(err)
 			}
 			if crash {
-				c.kill(0)
-				c.start(0)
+				c.Kill(0)
+				c.Start(0)
 			}
-			if c.servers[0].Volume("vol1") == nil {
+			if c.Servers[0].Volume("vol1") == nil {
 				t.Fatal("it is gone at once")
 			}
 			time.Sleep(2 * lifecycle.BirthTimeout)
-			s := c.servers[0]
-			ids, err := s.host.Journal.Volumes()
-			entries, _, loadErr := s.host.Data.Catalog.Load()
-			if s.Volume("vol1") != nil || len(ids) != len(before) || len(entries) > 0 || s.lifecycle.IsThere("/data/images/vol1.img") || err != nil || loadErr != nil {
+			s := c.Servers[0]
+			ids, err := s.Host().Journal.Volumes()
+			entries, _, loadErr := s.Host().Data.Catalog.Load()
+			if s.Volume("vol1") != nil || len(ids) != len(before) || len(entries) > 0 || s.Lifecycle().IsThere("/data/images/vol1.img") || err != nil || loadErr != nil {
 				t.Errorf("crash %v: there are left volumes %v of the journal and entries %v; %v, %v", crash, ids, entries, err, loadErr)
 			}
 		})
@@ -175,10 +177,10 @@ func TestUnfinishedCreationIsCleanedUp(t *testing.T) {
 func (c *cluster) create(i int, name string, q client.CreateRequest) error {
 	body, err := json.Marshal(q)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	rec := httptest.NewRecorder()
-	apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.t.Context(), http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/create", bytes.NewReader(body)))
+	servertest.APIOf(c.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(c.T.Context(), http.MethodPost, "/v1/volumes/"+url.PathEscape(name)+"/create", bytes.NewReader(body)))
 	if rec.Code == http.StatusOK {
 		return nil
 	}
@@ -188,21 +190,21 @@ func (c *cluster) create(i int, name string, q client.CreateRequest) error {
 
 func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
 	began := time.Now()
 	if err := c.create(1, "vol1", client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("created in %v", time.Since(began))
 	for i := range 3 {
-		v := c.servers[i].Volume("vol1")
+		v := c.Servers[i].Volume("vol1")
 		if v == nil || v.Options().OnDegraded != roster.Majority || len(v.Options().Servers) != 3 {
 			t.Fatalf("server %d has %+v", i, v)
 		}
 	}
-	c.connectTo(1, "vol1").write(0, []byte("1"))
-	taken := filepath.Join(c.options(2).DataDir, "images", "vol2.img")
+	c.ConnectTo(1, "vol1").Write(0, []byte("1"))
+	taken := filepath.Join(c.Options(2).DataDir, "images", "vol2.img")
 	if err := os.WriteFile(taken, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -229,13 +231,13 @@ func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
 		}
 		t.Log(err)
 	}
-	c.kill(2)
+	c.Kill(2)
 	err := c.create(0, "vol3", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "c"}})
 	if err == nil || !strings.Contains(err.Error(), "link") { // there is none, or it broke at this moment
 		t.Errorf("with one of two servers away: %v", err)
 	}
 	t.Log(err)
-	c.start(2)
+	c.Start(2)
 	for i := range 3 {
 		if files, ids := c.traces(i); fmt.Sprint(files, ids) != before[i] {
 			t.Errorf("server %d had %s, and has %v", i, before[i], fmt.Sprint(files, ids))
@@ -247,62 +249,62 @@ func TestVolumeIsCreatedOnAllItsServersOrNowhere(t *testing.T) {
 // while it is restored keep it from coming back.
 func TestReturningServerAdoptsChangesToAVolume(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) { o.PeerTimeout = 300 * time.Millisecond })
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
 	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
 		t.Fatal(err)
 	}
-	conn := c.connectTo(0, "vol1")
-	conn.write(0, []byte("kept"))
+	conn := c.ConnectTo(0, "vol1")
+	conn.Write(0, []byte("kept"))
 	there := func(i int, want bool) {
 		t.Helper()
 		tick := time.NewTicker(10 * time.Millisecond)
 		defer tick.Stop()
-		for deadline := time.Now().Add(testTimeout); (c.servers[i].Volume("vol1") != nil) != want; <-tick.C {
+		for deadline := time.Now().Add(servertest.Timeout); (c.Servers[i].Volume("vol1") != nil) != want; <-tick.C {
 			if time.Now().After(deadline) {
 				t.Fatalf("server %d has vol1: %v, want %v", i, !want, want)
 			}
 		}
 	}
-	if _, err := c.servers[1].lifecycle.Remove(t.Context(), "vol1", false); err == nil || !strings.Contains(err.Error(), "clients are attached") {
+	if _, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol1", false); err == nil || !strings.Contains(err.Error(), "clients are attached") {
 		t.Errorf("removed under a client of another server: %v", err)
 	}
 	conn.Close()
-	c.kill(2)
-	if kept, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil || !kept {
+	c.Kill(2)
+	if kept, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", true); err != nil || !kept {
 		t.Fatal(kept, err)
 	}
 	there(1, false)
-	c.kill(0) // the server that ran the command
-	c.start(2)
+	c.Kill(0) // the server that ran the command
+	c.Start(2)
 	there(2, false)
-	if _, err := c.servers[1].lifecycle.Restore(t.Context(), "vol1", false); err != nil {
+	if _, err := c.Servers[1].Lifecycle().Restore(t.Context(), "vol1", false); err != nil {
 		t.Fatal(err)
 	}
 	there(2, true)
-	c.start(0)
+	c.Start(0)
 	there(0, true)
 	for i := range 3 {
 		c.awaitOf(c.has(i, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 	}
-	c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+	c.ConnectTo(2, "vol1").WantRead(0, []byte("kept"))
 }
 
 // A volume that no table names gets another server without one.
 func TestServerJoinsAVolumeCreatedByCommand(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
 	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}}); err != nil {
 		t.Fatal(err)
 	}
-	c.connectTo(0, "vol1").write(0, []byte("1"))
-	v := c.servers[0].Volume("vol1")
-	if err := serverOf(v).lifecycle.Invite(t.Context(), v, c.addrs[2].ID, roster.Copy, true); err != nil {
+	c.ConnectTo(0, "vol1").Write(0, []byte("1"))
+	v := c.Servers[0].Volume("vol1")
+	if err := servertest.ServerOf(v).Lifecycle().Invite(t.Context(), v, c.Addrs[2].ID, roster.Copy, true); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
-		return replica.SetMember{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
+		return replica.SetMember{ID: id, Server: c.Addrs[2].ID, Role: roster.Copy}
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -313,16 +315,16 @@ func TestServerJoinsAVolumeCreatedByCommand(t *testing.T) {
 // it was taken out. Its copy was not found again once that had been removed.
 func TestServerJoinsAndLeavesByLocalCommands(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
 	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}}); err != nil {
 		t.Fatal(err)
 	}
-	c.connectTo(0, "vol1").write(0, []byte("1"))
+	c.ConnectTo(0, "vol1").Write(0, []byte("1"))
 	ask := func(what, body, refusal string) {
 		t.Helper()
 		rec := httptest.NewRecorder()
-		apiOf(c.servers[2]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol1/"+what, strings.NewReader(body)))
+		servertest.APIOf(c.Servers[2]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/volumes/vol1/"+what, strings.NewReader(body)))
 		if (rec.Code == http.StatusOK) != (refusal == "") || !strings.Contains(rec.Body.String(), refusal) {
 			t.Fatalf("%s %s: %d %s, want %q", what, body, rec.Code, rec.Body, refusal)
 		}
@@ -334,7 +336,7 @@ func TestServerJoinsAndLeavesByLocalCommands(t *testing.T) {
 		ask("member", `{"server":"c"}`, "")
 		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return s.Next == "blockrepl volume remove vol1 --copy c" })
 		ask("remove", `{"copy":true}`, "")
-		if c.servers[2].Volume("vol1") != nil || c.servers[0].Volume("vol1") == nil {
+		if c.Servers[2].Volume("vol1") != nil || c.Servers[0].Volume("vol1") == nil {
 			t.Fatal("another copy than that of c is removed")
 		}
 		ask("bookmark", `{"name":"monday"}`, "")
@@ -347,30 +349,30 @@ func TestServerJoinsAndLeavesByLocalCommands(t *testing.T) {
 func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		q := client.CreateRequest{SizeBytes: testSize, OnDegraded: "suspend"}
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		q := client.CreateRequest{SizeBytes: servertest.VolumeSize, OnDegraded: "suspend"}
 		if err := c.create(0, "vol1", q); err != nil {
 			t.Fatal(err)
 		}
-		c.connectTo(0, "vol1").write(0, []byte("0"))
-		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+		c.ConnectTo(0, "vol1").Write(0, []byte("0"))
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.create(0, "vol1", q); err != nil {
 			t.Fatal(err)
 		}
-		c.connectTo(0, "vol1").write(0, []byte("1"))
-		if _, err := command[client.MemberReport](t.Context(), c.servers[0].Volume("vol1"), "member", `{"server":"c"}`); err != nil {
+		c.ConnectTo(0, "vol1").Write(0, []byte("1"))
+		if _, err := servertest.Command[client.MemberReport](t.Context(), c.Servers[0].Volume("vol1"), "member", `{"server":"c"}`); err != nil {
 			t.Fatal(err)
 		}
 		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
-		if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol1", true); err != nil {
+		if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
 		ask := func(i int, method, path, body string) string {
 			rec := httptest.NewRecorder()
-			apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
+			servertest.APIOf(c.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), method, path, strings.NewReader(body)))
 			return rec.Body.String()
 		}
 		for i := range 3 {
@@ -386,20 +388,20 @@ func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 				t.Errorf("server %d restores the copy: %s", i, text)
 			}
 		}
-		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); !strings.Contains(text, "has vol1") || c.servers[2].Volume("vol1") != nil {
+		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); !strings.Contains(text, "has vol1") || c.Servers[2].Volume("vol1") != nil {
 			t.Errorf("c restores the vol1 before, beside that of the others: %s", text)
 		}
 		q.Servers = []string{"c"}
 		if err := c.create(2, "vol1", q); err == nil || !strings.Contains(err.Error(), "has vol1") {
 			t.Errorf("c has made another vol1: %v", err)
 		}
-		if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
 			t.Fatal(err)
 		}
-		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); strings.Contains(text, "error") || c.servers[2].Volume("vol1") != nil {
+		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); strings.Contains(text, "error") || c.Servers[2].Volume("vol1") != nil {
 			t.Errorf("restored by way of c: %s", text)
 		}
-		c.connectTo(1, "vol1").wantRead(0, []byte("1"))
+		c.ConnectTo(1, "vol1").WantRead(0, []byte("1"))
 	})
 }
 
@@ -408,25 +410,25 @@ func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 func TestServerRejoinsAVolumeMissingFromItsConfig(t *testing.T) {
 	taken := false
 	c := newCluster(t, 3, func(o *Options) {
-		if taken && o.ID == mustID("c") {
+		if taken && o.ID == record.MustServerID("c") {
 			o.Volumes = nil
 		}
 	})
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
-	c.connect(0, "db").write(0, []byte("1"))
-	v := c.servers[0].Volume("vol0")
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
+	c.Connect(0, "db").Write(0, []byte("1"))
+	v := c.Servers[0].Volume("vol0")
 	member := func(role string) {
 		t.Helper()
-		if _, err := command[client.MemberReport](t.Context(), v, "member", `{"server":"c","role":"`+role+`"}`); err != nil {
+		if _, err := servertest.Command[client.MemberReport](t.Context(), v, "member", `{"server":"c","role":"`+role+`"}`); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, gone := range []bool{false, true} {
 		member("")
 		c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
-		c.kill(2)
-		o := c.options(2)
+		c.Kill(2)
+		o := c.Options(2)
 		if err := os.RemoveAll(filepath.Join(o.DataDir, "volumes")); err != nil { // as where only the table made it
 			t.Fatal(err)
 		}
@@ -436,8 +438,8 @@ func TestServerRejoinsAVolumeMissingFromItsConfig(t *testing.T) {
 			}
 		}
 		taken = true
-		c.start(2)
-		c.awaitOf(v, "linked", func(VolumeStatus) bool { return c.servers[0].host.Links.To(c.addrs[2].ID) != nil })
+		c.Start(2)
+		c.awaitOf(v, "linked", func(VolumeStatus) bool { return c.Servers[0].Host().Links.To(c.Addrs[2].ID) != nil })
 		member("copy")
 		c.awaitOf(c.has(2, "vol0"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
 	}
@@ -446,41 +448,41 @@ func TestServerRejoinsAVolumeMissingFromItsConfig(t *testing.T) {
 // A replacement machine receives such a volume although it has no table for it.
 func TestServerWithAnEmptyDataDirectoryGetsCreatedVolumesBack(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
 	if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: 1 << 20, OnDegraded: "majority"}); err != nil {
 		t.Fatal(err)
 	}
-	c.connectTo(0, "vol1").write(0, []byte("1"))
-	c.kill(2)
-	if err := os.RemoveAll(c.options(2).DataDir); err != nil {
+	c.ConnectTo(0, "vol1").Write(0, []byte("1"))
+	c.Kill(2)
+	if err := os.RemoveAll(c.Options(2).DataDir); err != nil {
 		t.Fatal(err)
 	}
-	c.start(2)
+	c.Start(2)
 	c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
 }
 
 // A table that is new in the files of all servers makes its volume without a restart.
 func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
 	for _, name := range []string{"vol1", "vol2"} {
 		if err := c.create(0, name, client.CreateRequest{SizeBytes: 1 << 20}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if _, err := c.servers[0].RenameVolume(t.Context(), "vol1", "db"); err != nil {
+	if _, err := c.Servers[0].RenameVolume(t.Context(), "vol1", "db"); err != nil {
 		t.Fatal(err)
 	}
-	list := []volume.Options{c.volume}
+	list := []volume.Options{c.Volume}
 	for _, name := range []string{"vol1", "vol3"} {
-		o := c.volume
+		o := c.Volume
 		o.Name, o.Image = name, ""
 		list = append(list, o)
 	}
 	for i := range 3 {
-		added, problems := c.servers[i].UseTables(t.Context(), list, nil)
+		added, problems := c.Servers[i].UseTables(t.Context(), list, nil)
 		if !slices.Equal(added, []string{"vol3"}) || len(problems) != 1 || !strings.Contains(problems[0].Error(), `call it "db" in`) {
 			t.Errorf("server %d added %v; %v", i, added, problems)
 		}
@@ -488,15 +490,15 @@ func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	for i := range 3 {
 		c.awaitOf(c.has(i, "vol3"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 	}
-	if _, err := c.servers[0].lifecycle.Remove(t.Context(), "vol3", false); err != nil {
+	if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol3", false); err != nil {
 		t.Fatal(err)
 	}
-	if added, problems := c.servers[0].UseTables(t.Context(), list, nil); len(added) > 0 || len(problems) != 2 {
+	if added, problems := c.Servers[0].UseTables(t.Context(), list, nil); len(added) > 0 || len(problems) != 2 {
 		t.Errorf("an empty one comes in the place of a removed volume: %v; %v", added, problems)
 	}
 	for i := range 3 {
-		c.servers[i].UseTables(t.Context(), list[:1], nil)
-		if added, problems := c.servers[i].UseTables(t.Context(), []volume.Options{list[0], list[2]}, nil); len(added) != 1 {
+		c.Servers[i].UseTables(t.Context(), list[:1], nil)
+		if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{list[0], list[2]}, nil); len(added) != 1 {
 			t.Errorf("a table that was away makes no new volume: %v; %v", added, problems)
 		}
 	}
@@ -507,28 +509,28 @@ func TestServerUnlistedInItsConfigBecomesAMember(t *testing.T) {
 	own := filepath.Join(t.TempDir(), "own.img")
 	c := newCluster(t, 3, func(o *Options) {
 		o.Volumes[0].Servers = o.Volumes[0].Servers[:2]
-		if o.ID == mustID("c") {
+		if o.ID == record.MustServerID("c") {
 			o.Unlisted, o.Volumes = o.Volumes, nil
 			o.Unlisted[0].Image = own
 		}
 	})
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1)
-	c.connect(0, "db").write(0, []byte("1"))
-	v := c.servers[0].Volume("vol0")
-	if err := serverOf(v).lifecycle.Invite(t.Context(), v, c.addrs[2].ID, roster.Copy, true); err != nil {
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1)
+	c.Connect(0, "db").Write(0, []byte("1"))
+	v := c.Servers[0].Volume("vol0")
+	if err := servertest.ServerOf(v).Lifecycle().Invite(t.Context(), v, c.Addrs[2].ID, roster.Copy, true); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := v.Command(t.Context(), func(id uint64) replica.Event {
-		return replica.SetMember{ID: id, Server: c.addrs[2].ID, Role: roster.Copy}
+		return replica.SetMember{ID: id, Server: c.Addrs[2].ID, Role: roster.Copy}
 	}); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
 		c.awaitOf(c.has(2, "vol0"), "in sync", func(s VolumeStatus) bool { return s.State == StateHealthy && len(s.InSync) == 3 })
-		c.connect(2, "db").wantRead(0, []byte("1"))
-		c.kill(2)
-		c.start(2)
+		c.Connect(2, "db").WantRead(0, []byte("1"))
+		c.Kill(2)
+		c.Start(2)
 	}
 	if _, err := os.Stat(own); err != nil {
 		t.Errorf("the image is not where its table has it: %v", err)
@@ -538,20 +540,20 @@ func TestServerUnlistedInItsConfigBecomesAMember(t *testing.T) {
 // Bug: the rename listed the volume as living, and it stayed unreachable after its creation was undone.
 func TestRenameDoesNotFinishACreationThatHasNotCommitted(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
 		if err := c.add(0, "new", 0, 1); err != nil { // b never gets it
 			t.Fatal(err)
 		}
-		s := c.servers[0]
+		s := c.Servers[0]
 		entry := core.Volume{ID: s.Volume("new").Options().UUID, Naming: core.Naming{Name: "new", State: core.New}}
-		if err := s.directory.Put(entry.Entry()); err != nil {
+		if err := s.Directory().Put(entry.Entry()); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.lifecycle.RenameByID(t.Context(), entry.ID, "other", false); err == nil {
+		if err := s.Lifecycle().RenameByID(t.Context(), entry.ID, "other", false); err == nil {
 			t.Error("it is renamed")
 		}
-		if now, _ := s.directory.Table().Volume(entry.ID); now.State != core.New {
+		if now, _ := s.Directory().Table().Volume(entry.ID); now.State != core.New {
 			t.Errorf("the directory has %+v", now)
 		}
 	})

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"errors"
@@ -15,7 +15,7 @@ import (
 
 // others gives the servers that server i has links with, or looks for.
 func (c *cluster) others(i int) string {
-	ids := c.servers[i].Others()
+	ids := c.Servers[i].Others()
 	slices.SortFunc(ids, func(a, b record.ServerID) int { return a.Compare(b) })
 	return fmt.Sprint(ids)
 }
@@ -23,7 +23,7 @@ func (c *cluster) others(i int) string {
 // A server that was away or restarted learns of all joins and departures.
 func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-		ctx, d, e := t.Context(), mustID("d"), mustID("e")
+		ctx, d, e := t.Context(), record.MustServerID("d"), record.MustServerID("e")
 		want := func(list ...string) {
 			t.Helper()
 			time.Sleep(5 * time.Second)
@@ -33,34 +33,34 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 				}
 			}
 		}
-		c.start(0, 1)
+		c.Start(0, 1)
 		time.Sleep(time.Second)
 		for _, id := range []record.ServerID{d, e} {
-			if err := c.servers[0].Membership().Join(ctx, id, id.String()+":1", false); err != nil {
+			if err := c.Servers[0].Membership().Join(ctx, id, id.String()+":1", false); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, ok := c.servers[1].Directory().Table().Server(e); !ok {
+		if _, ok := c.Servers[1].Directory().Table().Server(e); !ok {
 			t.Error("at the end of the command b has no entry of e")
 		}
 		synctest.Wait() // b's links follow its directory in a goroutine of their own
 		if got := c.others(1); got != "[a c d e]" {
 			t.Errorf("at the end of the command b knows %s", got)
 		}
-		c.start(2)
+		c.Start(2)
 		want("[b c d e]", "[a c d e]", "[a b d e]")
-		c.kill(0)
-		if err := c.servers[1].Membership().Retire(ctx, e, false); err != nil {
+		c.Kill(0)
+		if err := c.Servers[1].Membership().Retire(ctx, e, false); err != nil {
 			t.Error(err)
 		}
-		c.start(0)
+		c.Start(0)
 		want("[b c d]", "[a c d]", "[a b d]")
 		for i := range 3 {
-			c.kill(i)
+			c.Kill(i)
 		}
-		c.start(0, 1, 2)
+		c.Start(0, 1, 2)
 		want("[b c d]", "[a c d]", "[a b d]")
-		if err := c.servers[2].Membership().Join(ctx, e, "e:2", false); err != nil {
+		if err := c.Servers[2].Membership().Join(ctx, e, "e:2", false); err != nil {
 			t.Error(err)
 		}
 		want("[b c d e]", "[a c d e]", "[a b d e]")
@@ -70,8 +70,8 @@ func TestAllServersLearnOfJoinsAndDepartures(t *testing.T) {
 // The one that was invited could not start with the address of another, and stayed in the cluster's status.
 func TestInvitationRefusesAnAddressInUse(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
-		c.start(0, 1)
-		s, d, e := c.servers[0], mustID("d"), mustID("e")
+		c.Start(0, 1)
+		s, d, e := c.Servers[0], record.MustServerID("d"), record.MustServerID("e")
 		if err := s.Membership().Join(t.Context(), d, "d:1", false); err != nil {
 			t.Fatal(err)
 		}
@@ -94,18 +94,18 @@ func TestInvitationRefusesAnAddressInUse(t *testing.T) {
 
 func TestNoTableBringsARetiredServerBack(t *testing.T) {
 	inBubble(t, 4, nil, func(t *testing.T, c *cluster) {
-		c.start(0, 1, 2, 3)
+		c.Start(0, 1, 2, 3)
 		time.Sleep(5 * time.Second)
-		c.kill(1) // it learns later
-		if err := c.servers[0].Membership().Retire(t.Context(), mustID("d"), false); err != nil {
+		c.Kill(1) // it learns later
+		if err := c.Servers[0].Membership().Retire(t.Context(), record.MustServerID("d"), false); err != nil {
 			t.Fatal(err)
 		}
 		for _, i := range []int{0, 2, 3} {
-			c.kill(i)
+			c.Kill(i)
 		}
-		c.start(0, 1, 2, 3)
+		c.Start(0, 1, 2, 3)
 		time.Sleep(5 * time.Second)
-		if err := c.servers[0].Membership().AddTables(t.Context(), c.addrs); err != nil {
+		if err := c.Servers[0].Membership().AddTables(t.Context(), c.Addrs); err != nil {
 			t.Fatal(err)
 		}
 		for i, want := range []string{"[b c]", "[a c]", "[a b]"} {
@@ -118,13 +118,13 @@ func TestNoTableBringsARetiredServerBack(t *testing.T) {
 
 func TestJoinAndRetireNeedAMajority(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-		c.start(0, 1, 2)
+		c.Start(0, 1, 2)
 		time.Sleep(5 * time.Second)
-		c.kill(1)
-		c.kill(2)
+		c.Kill(1)
+		c.Kill(2)
 		time.Sleep(5 * time.Second)
-		s, ctx, d := c.servers[0], t.Context(), mustID("d")
-		for i, err := range []error{s.Membership().CheckJoin(d, "d:1", false), s.Membership().Join(ctx, d, "d:1", false), s.Membership().Retire(ctx, mustID("c"), false)} {
+		s, ctx, d := c.Servers[0], t.Context(), record.MustServerID("d")
+		for i, err := range []error{s.Membership().CheckJoin(d, "d:1", false), s.Membership().Join(ctx, d, "d:1", false), s.Membership().Retire(ctx, record.MustServerID("c"), false)} {
 			if _, ok := errors.AsType[*directory.NoMajorityError](err); !ok {
 				t.Errorf("command %d: got %v, want a missing majority", i, err)
 			}
@@ -132,7 +132,7 @@ func TestJoinAndRetireNeedAMajority(t *testing.T) {
 		if got := c.others(0); got != "[b c]" {
 			t.Errorf("after the refusals a knows %s", got)
 		}
-		if err := errors.Join(s.Membership().Join(ctx, d, "d:1", true), s.Membership().Retire(ctx, mustID("c"), true), s.Membership().Retire(ctx, mustID("b"), true)); err != nil {
+		if err := errors.Join(s.Membership().Join(ctx, d, "d:1", true), s.Membership().Retire(ctx, record.MustServerID("c"), true), s.Membership().Retire(ctx, record.MustServerID("b"), true)); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Directory().CheckMajority(); err != nil {
@@ -143,12 +143,12 @@ func TestJoinAndRetireNeedAMajority(t *testing.T) {
 
 func TestOneOfTwoServersIsReplacedWithoutForce(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
-		c.start(0, 1)
+		c.Start(0, 1)
 		time.Sleep(5 * time.Second)
-		c.kill(1)
+		c.Kill(1)
 		time.Sleep(5 * time.Second)
-		s, b := c.servers[0], mustID("b")
-		if s.Membership().CheckJoin(mustID("d"), "d:1", false) == nil {
+		s, b := c.Servers[0], record.MustServerID("b")
+		if s.Membership().CheckJoin(record.MustServerID("d"), "d:1", false) == nil {
 			t.Error("a third server may join without a majority")
 		}
 		if err := errors.Join(s.Membership().CheckJoin(b, "b:2", false), s.Membership().Join(t.Context(), b, "b:2", false)); err != nil {

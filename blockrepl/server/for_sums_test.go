@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
@@ -17,36 +18,36 @@ import (
 
 // wantSums checks that a server's image has no damage, and how many of its bytes are without a sum.
 func (c *cluster) wantSums(i int, without int64) {
-	c.t.Helper()
-	img := c.vol(i).Image
+	c.T.Helper()
+	img := c.Vol(i).Image
 	found, err := img.Check(0, img.Size())
 	got := int64(0)
 	for _, x := range found.Unsummed {
 		got += x.Len()
 	}
 	if err != nil || found.Damage != nil || got != without {
-		c.t.Fatalf("check: %v, damage %v, %d bytes without a sum, want %d", err, found.Damage, got, without)
+		c.T.Fatalf("check: %v, damage %v, %d bytes without a sum, want %d", err, found.Damage, got, without)
 	}
 }
 
 func TestPowerCutsOfAServerLeaveEveryBlockChecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, disks := memCluster(t, 1, nil)
-		defer c.kill(0)
-		r, want := seeded(t), make([]byte, 32<<10)
+		defer c.Kill(0)
+		r, want := servertest.Seeded(t), make([]byte, 32<<10)
 		for range 8 {
-			c.start(0)
-			cl := c.connect(0, "client")
-			cl.wantRead(0, want)
+			c.Start(0)
+			cl := c.Connect(0, "client")
+			cl.WantRead(0, want)
 			c.wantSums(0, 0)
 			for range 12 {
-				off, p := 512*r.Int64N(48), noise(r, 512<<r.IntN(5))
-				cl.write(off, p)
+				off, p := 512*r.Int64N(48), servertest.Noise(r, 512<<r.IntN(5))
+				cl.Write(off, p)
 				copy(want[off:], p)
-				cl.wantRead(0, want)
+				cl.WantRead(0, want)
 			}
 			after := disks[0].CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: r.IntN(101), RNG: r})
-			c.kill(0)
+			c.Kill(0)
 			disks[0] = after
 		}
 	})
@@ -54,13 +55,13 @@ func TestPowerCutsOfAServerLeaveEveryBlockChecked(t *testing.T) {
 
 // writtenAndStopped returns a stopped server whose volume has data in the blocks 1 to 4.
 func writtenAndStopped(t *testing.T) (*cluster, []byte) {
-	c, data := newDiskCluster(t, 1, nil), noise(seeded(t), 4*4096)
-	c.start(0)
-	cl := c.connect(0, "client")
-	cl.write(4096, data)
-	cl.wantRead(4096, data)
+	c, data := newDiskCluster(t, 1, nil), servertest.Noise(servertest.Seeded(t), 4*4096)
+	c.Start(0)
+	cl := c.Connect(0, "client")
+	cl.Write(4096, data)
+	cl.WantRead(4096, data)
 	c.wantSums(0, 0)
-	c.stop(0, false)
+	c.Stop(0, false)
 	return c, data
 }
 
@@ -80,7 +81,7 @@ func TestImageLosesItsSumsIfTheyCannotBeTrusted(t *testing.T) {
 		"the files are lost":   func(_ *cluster, log string) error { return os.RemoveAll(filepath.Dir(log)) },
 		"the log is cut short": func(_ *cluster, log string) error { return os.Truncate(log, 30) },
 		"an older version ran": func(c *cluster, _ string) error {
-			j, err := c.options(0).OpenJournal(journal.Options{Dir: datadir.JournalDir(c.options(0).DataDir)})
+			j, err := c.Options(0).OpenJournal(journal.Options{Dir: datadir.JournalDir(c.Options(0).DataDir)})
 			if err != nil {
 				return err
 			}
@@ -94,19 +95,19 @@ func TestImageLosesItsSumsIfTheyCannotBeTrusted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, data := writtenAndStopped(t)
-				logs, _ := filepath.Glob(datadir.SumsDir(c.options(0).DataDir) + "/*.changes")
+				logs, _ := filepath.Glob(datadir.SumsDir(c.Options(0).DataDir) + "/*.changes")
 				if len(logs) != 1 {
 					t.Fatalf("the logs of sums are %v", logs)
 				}
 				if err := spoil(c, logs[0]); err != nil {
 					t.Fatal(err)
 				}
-				c.start(0)
-				cl := c.connect(0, "client")
-				cl.write(0, data[:4096])
-				cl.wantRead(0, data[:4096]) // waits until it is applied
-				cl.wantRead(4096, data)
-				c.wantSums(0, testSize-4096)
+				c.Start(0)
+				cl := c.Connect(0, "client")
+				cl.Write(0, data[:4096])
+				cl.WantRead(0, data[:4096]) // waits until it is applied
+				cl.WantRead(4096, data)
+				c.wantSums(0, servertest.VolumeSize-4096)
 			})
 		})
 	}
@@ -117,9 +118,9 @@ func TestRotWhileAServerIsDownCostsOnlyItsBlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, data := writtenAndStopped(t)
 		overwrite(t, c.imagePath(0), 4096+100, []byte("rotten"))
-		c.start(0)
-		c.connect(0, "client").wantRead(2*4096, data[4096:])
-		if _, damaged := errors.AsType[*image.DamageError](c.vol(0).Image.ReadAt(data, 4096)); !damaged {
+		c.Start(0)
+		c.Connect(0, "client").WantRead(2*4096, data[4096:])
+		if _, damaged := errors.AsType[*image.DamageError](c.Vol(0).Image.ReadAt(data, 4096)); !damaged {
 			t.Fatal("the rotten block passes")
 		}
 	})
@@ -128,13 +129,13 @@ func TestRotWhileAServerIsDownCostsOnlyItsBlock(t *testing.T) {
 func TestAcceptedImageLosesItsSums(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := writtenAndStopped(t)
-		other := noise(seeded(t), testSize)
+		other := servertest.Noise(servertest.Seeded(t), servertest.VolumeSize)
 		overwrite(t, c.imagePath(0), 0, other)
-		c.start(0)
-		c.await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		if _, err := c.promote(0, replica.Promote{AcceptLoss: true}); err != nil {
+		c.Start(0)
+		c.Await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		if _, err := c.Promote(0, replica.Promote{AcceptLoss: true}); err != nil {
 			t.Fatal(err)
 		}
-		c.connect(0, "client").wantRead(0, other[:1<<20])
+		c.Connect(0, "client").WantRead(0, other[:1<<20])
 	})
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
@@ -25,7 +26,7 @@ func fill(b *testing.B, conn *volume.Conn) {
 	done := make(chan error, 1)
 	for off := int64(0); off < pastBytes; off += 1 << 20 {
 		p := conn.Alloc(1 << 20)
-		copy(p, noise(r, 1<<20))
+		copy(p, servertest.Noise(r, 1<<20))
 		conn.Submit(b.Context(), &volume.Write{Kind: volume.OpWrite, Off: off, Len: 1 << 20, Data: p, Done: func(err error) { done <- err }})
 		if err := <-done; err != nil {
 			b.Fatal(err)

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 )
@@ -26,9 +26,9 @@ const snapshotsWait = 1500 * time.Millisecond
 func TestSnapshotListWaitsForTheCallersPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		conn, v := c.connect(0, "client"), c.vol(1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		conn, v := c.Connect(0, "client"), c.Vol(1)
 		for _, q := range []struct {
 			ahead uint64 // of the applied records
 			write time.Duration
@@ -37,10 +37,10 @@ func TestSnapshotListWaitsForTheCallersPosition(t *testing.T) {
 			synctest.Wait()
 			query := timeline.ListQuery{After: uint64(v.Applier.Applied()) + q.ahead}
 			if q.ahead > 0 {
-				time.AfterFunc(q.write, func() { conn.begin(volume.OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
+				time.AfterFunc(q.write, func() { conn.Begin(volume.OpWrite, 0, bytes.Repeat([]byte("1"), 512), 0) })
 			}
 			began := time.Now()
-			_, err := timeline.ListRoute.On(v.Name(), v.UUID()).Call(t.Context(), c.servers[0].Relay, c.servers[1].ID(), query)
+			_, err := timeline.ListRoute.On(v.Name(), v.UUID()).Call(t.Context(), c.Servers[0].Relay, c.Servers[1].ID(), query)
 			if took := time.Since(began); err != nil || took < q.want || took > q.want+10*time.Millisecond {
 				t.Errorf("%+v: error %v after %v", q, err, took)
 			}
@@ -53,51 +53,41 @@ func TestSnapshotListWaitsForTheCallersPosition(t *testing.T) {
 func TestSnapshotListBringsPeersToTheLastAnsweredWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		conn := c.connect(0, "client")
-		conn.write(0, noise(seeded(t), 4096))
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		conn := c.Connect(0, "client")
+		conn.Write(0, servertest.Noise(servertest.Seeded(t), 4096))
 		time.Sleep(time.Minute) // in the bubble: writes gather again
-		conn.write(0, noise(seeded(t), 4096))
-		answered := c.vol(0).State().Committed
-		if got := c.vol(0).Applier.Applied(); got >= answered {
+		conn.Write(0, servertest.Noise(servertest.Seeded(t), 4096))
+		answered := c.Vol(0).State().Committed
+		if got := c.Vol(0).Applier.Applied(); got >= answered {
 			t.Fatalf("the master has applied %d already, so the test shows nothing", got)
 		}
-		if list := c.vol(0).Timeline().AllSnapshots(t.Context()); len(list.Silent) > 0 {
+		if list := c.Vol(0).Timeline().AllSnapshots(t.Context()); len(list.Silent) > 0 {
 			t.Fatal(list.Silent)
 		}
-		if got := c.vol(1).Applier.Applied(); got < answered {
+		if got := c.Vol(1).Applier.Applied(); got < answered {
 			t.Errorf("b answered at %d, before write %d", got, answered)
 		}
 	})
 }
 
-// snapshot has the cluster take one by way of server i.
-func (c *cluster) snapshot(i int, name string) {
-	c.t.Helper()
-	if _, err := c.vol(i).Command(c.t.Context(), func(id uint64) replica.Event {
-		return replica.Snapshot{ID: id, Snapshot: writers.Snapshot{Name: name}}
-	}); err != nil {
-		c.t.Fatalf("snapshot %s by way of %s: %v", name, c.addrs[i].ID, err)
-	}
-}
-
 // Every server reports the same changes, even one that must query a peer.
 func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 	inBubble(t, 3, nil, func(t *testing.T, c *cluster) {
-		r := seeded(t)
-		c.start(0, 1, 2)
-		cl := c.connect(1, "client")
-		cl.write(0, noise(r, 64<<10))
-		c.snapshot(0, "a")
-		cl.write(8<<10, noise(r, 4<<10))
-		cl.write(32<<10, noise(r, 512))
-		c.snapshot(0, "b")
-		cl.write(8<<10, noise(r, 8<<10))
-		c.vol(2).Past.Drop("a test wants it")
+		r := servertest.Seeded(t)
+		c.Start(0, 1, 2)
+		cl := c.Connect(1, "client")
+		cl.Write(0, servertest.Noise(r, 64<<10))
+		c.Snapshot(0, "a")
+		cl.Write(8<<10, servertest.Noise(r, 4<<10))
+		cl.Write(32<<10, servertest.Noise(r, 512))
+		c.Snapshot(0, "b")
+		cl.Write(8<<10, servertest.Noise(r, 8<<10))
+		c.Vol(2).Past.Drop("a test wants it")
 		first, second := client.DifferentExtent{Offset: 8 << 10, Length: 4 << 10}, client.DifferentExtent{Offset: 32 << 10, Length: 4 << 10}
 		both := client.DifferentExtent{Offset: 8 << 10, Length: 8 << 10}
-		between := strconv.FormatUint(uint64(c.vol(0).Timeline().Snapshots()[0].Seq)+1, 10)
+		between := strconv.FormatUint(uint64(c.Vol(0).Timeline().Snapshots()[0].Seq)+1, 10)
 		for i := range 3 {
 			for _, d := range []struct {
 				from, to string
@@ -111,13 +101,13 @@ func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 				{"b", "", []client.DifferentExtent{both}},
 				{"a", "", []client.DifferentExtent{both, second}},
 			} {
-				got, err := c.vol(i).Timeline().Diff(t.Context(), d.from, d.to, 0)
+				got, err := c.Vol(i).Timeline().Diff(t.Context(), d.from, d.to, 0)
 				if err != nil || !slices.Equal(got.Extents, d.want) || got.To.Name == "" != (d.to == "") {
-					t.Errorf("server %s, %q to %q: %+v, %v; want %v", c.addrs[i].ID, d.from, d.to, got, err, d.want)
+					t.Errorf("server %s, %q to %q: %+v, %v; want %v", c.Addrs[i].ID, d.from, d.to, got, err, d.want)
 				}
 			}
-			if _, err := c.vol(i).Timeline().Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no snapshot "c"`) {
-				t.Errorf("server %s, a snapshot that is not there: %v", c.addrs[i].ID, err)
+			if _, err := c.Vol(i).Timeline().Diff(t.Context(), "a", "c", 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `no snapshot "c"`) {
+				t.Errorf("server %s, a snapshot that is not there: %v", c.Addrs[i].ID, err)
 			}
 		}
 	})
@@ -126,16 +116,16 @@ func TestAnyServerReportsChangesBetweenSnapshots(t *testing.T) {
 // A door repeats a query of dirty blocks elsewhere only if the error says that the peer was lost.
 func TestChangesFromALostPeerFailAsALostLink(t *testing.T) {
 	inBubble(t, 2, nil, func(t *testing.T, c *cluster) {
-		c.start(0, 1)
-		c.connect(0, "db1").write(0, []byte("1"))
-		c.snapshot(0, "a")
-		c.await(1, "the snapshot", func(VolumeStatus) bool { return len(c.vol(1).Timeline().Snapshots()) > 0 })
-		c.vol(0).Past.Drop("a test wants it")
-		changes, err := c.vol(0).Timeline().Changes(t.Context(), "a", "")
+		c.Start(0, 1)
+		c.Connect(0, "db1").Write(0, []byte("1"))
+		c.Snapshot(0, "a")
+		c.Await(1, "the snapshot", func(VolumeStatus) bool { return len(c.Vol(1).Timeline().Snapshots()) > 0 })
+		c.Vol(0).Past.Drop("a test wants it")
+		changes, err := c.Vol(0).Timeline().Changes(t.Context(), "a", "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.kill(1)
+		c.Kill(1)
 		_, _, err = changes.Extents(t.Context(), 0, 1)
 		_, unreachable := errors.AsType[*relay.UnreachableError](err)
 		if _, silent := errors.AsType[*relay.NoReplyError](err); !unreachable && !silent {

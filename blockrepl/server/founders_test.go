@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"os"
@@ -12,6 +12,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -21,9 +23,9 @@ import (
 func withOneDown(t *testing.T, f func(t *testing.T, c *cluster)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, func(o *Options) { o.Volumes = nil })
-		c.start(0, 1, 2)
+		c.Start(0, 1, 2)
 		time.Sleep(time.Second)
-		c.kill(2)
+		c.Kill(2)
 		time.Sleep(time.Second)
 		f(t, c)
 	})
@@ -31,14 +33,14 @@ func withOneDown(t *testing.T, f func(t *testing.T, c *cluster)) {
 
 // found creates vol1 at server a, and writes to it.
 func (c *cluster) found(o volume.Options) volume.Options {
-	c.t.Helper()
+	c.T.Helper()
 	o.Name, o.Size = "vol1", 1<<20
-	o, err := c.servers[0].CreateVolume(c.t.Context(), o, false)
+	o, err := c.Servers[0].CreateVolume(c.T.Context(), o, false)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	conn := c.connectTo(0, "vol1")
-	conn.write(0, []byte("kept"))
+	conn := c.ConnectTo(0, "vol1")
+	conn.Write(0, []byte("kept"))
 	conn.Close()
 	return o
 }
@@ -65,10 +67,10 @@ func TestAbsentMemberCatchesUpWithANewVolume(t *testing.T) {
 					t.Errorf("absent are %q, want c", got)
 				}
 				c.awaitOf(c.has(0, "vol1"), "degraded", func(s VolumeStatus) bool { return s.State == StateDegraded })
-				c.start(2)
+				c.Start(2)
 				c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
-				if slices.Contains(o.Servers, mustID("c")) {
-					c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+				if slices.Contains(o.Servers, record.MustServerID("c")) {
+					c.ConnectTo(2, "vol1").WantRead(0, []byte("kept"))
 				}
 			})
 		})
@@ -80,11 +82,11 @@ func TestAbsentMemberStandsInForADeadCreator(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
 		o := c.found(volume.Options{})
 		survivor := int(o.Servers[1].String()[0] - 'a')
-		c.kill(0)
-		c.kill(1)
-		c.start(survivor, 2)
+		c.Kill(0)
+		c.Kill(1)
+		c.Start(survivor, 2)
 		c.awaitOf(c.has(2, "vol1"), "in sync", func(s VolumeStatus) bool { return slices.Contains(s.InSync, "c") })
-		c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+		c.ConnectTo(2, "vol1").WantRead(0, []byte("kept"))
 	})
 }
 
@@ -92,10 +94,10 @@ func TestAbsentMemberStandsInForADeadCreator(t *testing.T) {
 func TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator(t *testing.T) {
 	for _, policy := range []roster.OnDegraded{roster.Majority, roster.Suspend} {
 		withOneDown(t, func(t *testing.T, c *cluster) {
-			c.start(2)
+			c.Start(2)
 			time.Sleep(3 * time.Second)
-			c.found(volume.Options{OnDegraded: policy, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}, Absent: []roster.Server{{ID: mustID("c")}}})
-			c.kill(0)
+			c.found(volume.Options{OnDegraded: policy, Servers: []record.ServerID{record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("c")}, Absent: []roster.Server{{ID: record.MustServerID("c")}}})
+			c.Kill(0)
 			c.has(2, "vol1")
 			c.awaitOf(c.has(1, "vol1"), "two votes", func(s VolumeStatus) bool { return s.Votes.Answer == 2 })
 			if policy == roster.Suspend {
@@ -103,7 +105,7 @@ func TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator(t *testing.T)
 					t.Fatal(err)
 				}
 			}
-			c.connectTo(2, "vol1").wantRead(0, []byte("kept"))
+			c.ConnectTo(2, "vol1").WantRead(0, []byte("kept"))
 		})
 	}
 }
@@ -111,25 +113,25 @@ func TestMemberThatReturnsDuringTheCreationStandsInForADeadCreator(t *testing.T)
 // Under suspend nobody takes over, so the member stays blank until the operator acts.
 func TestAbsentMemberKeepsItsVoteWhileNobodyLeads(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
-		c.found(volume.Options{OnDegraded: roster.Suspend, Servers: []record.ServerID{mustID("a"), mustID("b"), mustID("c")}})
-		c.kill(0)
-		c.start(2)
+		c.found(volume.Options{OnDegraded: roster.Suspend, Servers: []record.ServerID{record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("c")}})
+		c.Kill(0)
+		c.Start(2)
 		time.Sleep(2 * lifecycle.BirthTimeout)
 		if _, err := c.has(1, "vol1").Command(t.Context(), func(id uint64) replica.Event { return replica.Promote{ID: id} }); err != nil {
 			t.Fatal(err)
 		}
-		c.connectTo(1, "vol1").wantRead(0, []byte("kept"))
+		c.ConnectTo(1, "vol1").WantRead(0, []byte("kept"))
 	})
 }
 
 func TestAbsentMemberKeepsAFileAtTheImagesPath(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
-		path, theirs := datadir.ImageFile(c.options(2).DataDir, "vol1"), strings.Repeat("mine", 1<<18)
+		path, theirs := datadir.ImageFile(c.Options(2).DataDir, "vol1"), strings.Repeat("mine", 1<<18)
 		if err := os.WriteFile(path, []byte(theirs), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		c.found(volume.Options{})
-		c.start(2)
+		c.Start(2)
 		c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 		if got, err := os.ReadFile(path); err != nil || string(got) != theirs {
 			t.Errorf("the file was changed: %v", err)
@@ -141,18 +143,18 @@ func TestAbsentMemberKeepsAFileAtTheImagesPath(t *testing.T) {
 func TestFoundersWithoutTheirDisksCreateNothing(t *testing.T) {
 	withOneDown(t, func(t *testing.T, c *cluster) {
 		c.found(volume.Options{})
-		c.start(2)
+		c.Start(2)
 		c.awaitOf(c.has(0, "vol1"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 		for i := range 2 {
-			c.kill(i)
-			if err := os.RemoveAll(c.options(i).DataDir); err != nil {
+			c.Kill(i)
+			if err := os.RemoveAll(c.Options(i).DataDir); err != nil {
 				t.Fatal(err)
 			}
 		}
-		c.start(0, 1)
+		c.Start(0, 1)
 		c.has(0, "vol1")
 		c.has(1, "vol1")
-		c.kill(2)
+		c.Kill(2)
 		time.Sleep(lifecycle.BirthTimeout / 2)
 		for i := range 2 {
 			if status, err := c.has(i, "vol1").Status(t.Context()); err != nil || !status.Blank {
@@ -183,16 +185,16 @@ func TestVolumeGrowsRightAfterAServerDies(t *testing.T) {
 	for dead := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newMemCluster(t, 3, nil)
-			c.volume.OnDegraded = roster.Majority
-			c.start(0, 1, 2)
-			c.awaitHealthy(0, 1, 2)
-			c.kill(dead)
+			c.Volume.OnDegraded = roster.Majority
+			c.Start(0, 1, 2)
+			c.AwaitHealthy(0, 1, 2)
+			c.Kill(dead)
 			synctest.Wait()
-			if r, err := c.resize((dead+2)%3, 2*testSize, false); err != nil || r.State != client.StateDegraded {
+			if r, err := c.resize((dead+2)%3, 2*servertest.VolumeSize, false); err != nil || r.State != client.StateDegraded {
 				t.Fatalf("without server %d: %+v, %v", dead, r, err)
 			}
-			c.start(dead)
-			c.await(dead, "followed", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == 2*testSize })
+			c.Start(dead)
+			c.Await(dead, "followed", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == 2*servertest.VolumeSize })
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"math/rand/v2"
@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
@@ -20,13 +22,13 @@ func TestFullJournalFreesUnneededRecords(t *testing.T) {
 		const records = 300
 		var kept atomic.Pointer[journal.Log] // b's, which fills its disk
 		c := newDiskCluster(t, 3, nil)
-		c.volume.OnDegraded = roster.Continue
-		c.change = func(o *Options) {
+		c.Volume.OnDegraded = roster.Continue
+		c.Change = func(o *Options) {
 			o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
 				j.MemTableBytes, j.ReserveBytes = 4<<20, 16<<20
 				j.FreeBytes = func() (int64, error) {
 					l := kept.Load()
-					if o.ID != c.addrs[1].ID || l == nil || l.First() > records/2 {
+					if o.ID != c.Addrs[1].ID || l == nil || l.First() > records/2 {
 						return 1 << 40, nil
 					}
 					return 1 << 20, nil
@@ -34,36 +36,36 @@ func TestFullJournalFreesUnneededRecords(t *testing.T) {
 				return journal.Open(j)
 			}
 		}
-		c.start(0, 1, 2)
-		cl := c.connect(0, "client")
+		c.Start(0, 1, 2)
+		cl := c.Connect(0, "client")
 		r := rand.New(rand.NewPCG(1, 1))
-		cl.write(0, noise(r, 4096))
-		c.awaitHealthy(0, 1, 2)
-		c.kill(2)
+		cl.Write(0, servertest.Noise(r, 4096))
+		c.AwaitHealthy(0, 1, 2)
+		c.Kill(2)
 		for n := range int64(records) {
-			cl.write(n*4096, noise(r, 4096))
+			cl.Write(n*4096, servertest.Noise(r, 4096))
 		}
-		c.await(1, "a checkpoint", func(s VolumeStatus) bool { return s.Checkpoint > records })
-		kept.Store(c.vol(1).Journal())
+		c.Await(1, "a checkpoint", func(s VolumeStatus) bool { return s.Checkpoint > records })
+		kept.Store(c.Vol(1).Journal())
 		done := make(chan error, 1)
 		var full atomic.Bool
 		go func() {
 			var err error
 			for err == nil && !full.Load() { // until the journal has looked at its disk again
-				err = cl.change(volume.OpWrite, 0, make([]byte, 4096), 0)
+				err = cl.Change(volume.OpWrite, 0, make([]byte, 4096), 0)
 				time.Sleep(10 * time.Millisecond)
 			}
 			done <- err
 		}()
-		c.await(1, "full, or free again already", func(VolumeStatus) bool {
-			return c.vol(1).FreeSpace.Full(space.InJournal) || kept.Load().First() > records/2
+		c.Await(1, "full, or free again already", func(VolumeStatus) bool {
+			return c.Vol(1).FreeSpace.Full(space.InJournal) || kept.Load().First() > records/2
 		})
 		full.Store(true)
-		c.start(2)
-		c.awaitHealthy(0, 1, 2)
+		c.Start(2)
+		c.AwaitHealthy(0, 1, 2)
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		c.equalImages(0, 1, 2)
+		c.EqualImages(0, 1, 2)
 	})
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -14,6 +14,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
@@ -23,38 +26,38 @@ import (
 // A journal directory that was restored from an older copy.
 func TestServerWithAnOlderJournalIsDistrusted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newDiskCluster(t, 3, patient)
-		r := seeded(t)
-		c.start(0, 1, 2)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 4096))
-		c.awaitHealthy(0, 1, 2)
-		c.kill(2)
-		data := c.options(2).DataDir
+		c := newDiskCluster(t, 3, servertest.Patient)
+		r := servertest.Seeded(t)
+		c.Start(0, 1, 2)
+		cl := c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 4096))
+		c.AwaitHealthy(0, 1, 2)
+		c.Kill(2)
+		data := c.Options(2).DataDir
 		old := t.TempDir()
 		if err := os.CopyFS(filepath.Join(old, "journal"), os.DirFS(datadir.JournalDir(data))); err != nil {
 			t.Fatal(err)
 		}
-		c.start(2)
+		c.Start(2)
 		for range 20 {
-			cl.write(int64(512*r.IntN(100)), noise(r, 4096))
+			cl.Write(int64(512*r.IntN(100)), servertest.Noise(r, 4096))
 		}
-		c.awaitHealthy(0, 1, 2)
-		c.kill(2)
+		c.AwaitHealthy(0, 1, 2)
+		c.Kill(2)
 		if err := os.RemoveAll(datadir.JournalDir(data)); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.CopyFS(datadir.JournalDir(data), os.DirFS(filepath.Join(old, "journal"))); err != nil {
 			t.Fatal(err)
 		}
-		c.start(2)
-		c.await(2, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		if err := c.forget(0, "c", false); err != nil {
+		c.Start(2)
+		c.Await(2, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		if err := c.Forget(0, "c", false); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0, 1, 2)
-		c.equalImages(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.EqualImages(0, 1, 2)
 	})
 }
 
@@ -62,28 +65,28 @@ func TestServerWithAnOlderJournalIsDistrusted(t *testing.T) {
 func TestSoleServerDetectsALostJournalEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		r := seeded(t)
-		c.start(0)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 4096))
-		c.kill(0)
-		data := c.options(0).DataDir
+		r := servertest.Seeded(t)
+		c.Start(0)
+		cl := c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 4096))
+		c.Kill(0)
+		data := c.Options(0).DataDir
 		old := t.TempDir()
 		if err := os.CopyFS(filepath.Join(old, "journal"), os.DirFS(datadir.JournalDir(data))); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		cl = c.connect(0, "client")
-		cl.write(0, noise(r, 4096))
-		c.kill(0)
+		c.Start(0)
+		cl = c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 4096))
+		c.Kill(0)
 		if err := os.RemoveAll(datadir.JournalDir(data)); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.CopyFS(datadir.JournalDir(data), os.DirFS(filepath.Join(old, "journal"))); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		c.await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
+		c.Start(0)
+		c.Await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
 	})
 }
 
@@ -92,17 +95,17 @@ func TestSoleServerDetectsALostJournalEnd(t *testing.T) {
 func TestWritesAfterAnAcceptedLossReachAnImageAheadOfItsJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		r := seeded(t)
-		c.start(0)
+		r := servertest.Seeded(t)
+		c.Start(0)
 		c.keepRecords(0)
-		cl := c.connect(0, "client")
+		cl := c.Connect(0, "client")
 		for i := range int64(8) {
-			p := noise(r, 4096)
-			cl.write(i*4096, p)
-			cl.wantRead(i*4096, p) // the image holds it
+			p := servertest.Noise(r, 4096)
+			cl.Write(i*4096, p)
+			cl.WantRead(i*4096, p) // the image holds it
 		}
-		c.kill(0) // a checkpoint could trim the records that are cut here
-		o := c.options(0)
+		c.Kill(0) // a checkpoint could trim the records that are cut here
+		o := c.Options(0)
 		j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(o.DataDir), Logger: o.Logger})
 		if err != nil {
 			t.Fatal(err)
@@ -129,19 +132,19 @@ func TestWritesAfterAnAcceptedLossReachAnImageAheadOfItsJournal(t *testing.T) {
 		if err = errors.Join(err, j.Close()); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		c.await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		if _, err := c.promote(0, replica.Promote{AcceptLoss: true}); err != nil {
+		c.Start(0)
+		c.Await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		if _, err := c.Promote(0, replica.Promote{AcceptLoss: true}); err != nil {
 			t.Fatal(err)
 		}
-		cl = c.connect(0, "client")
-		want := noise(r, 4096)
-		cl.write(0, want)
-		cl.wantRead(0, want)
-		c.kill(0)
-		c.start(0)
-		c.awaitHealthy(0)
-		c.connect(0, "client").wantRead(0, want)
+		cl = c.Connect(0, "client")
+		want := servertest.Noise(r, 4096)
+		cl.Write(0, want)
+		cl.WantRead(0, want)
+		c.Kill(0)
+		c.Start(0)
+		c.AwaitHealthy(0)
+		c.Connect(0, "client").WantRead(0, want)
 	})
 }
 
@@ -150,54 +153,54 @@ func TestWritesAfterAnAcceptedLossReachAnImageAheadOfItsJournal(t *testing.T) {
 func TestMissingImageIsWaitedForAndAnEmptyOneIsFilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
-		r := seeded(t)
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 1<<20))
-		c.awaitHealthy(0, 1)
-		c.stop(1, false) // with a checkpoint: the records are not redone
+		r := servertest.Seeded(t)
+		c.Start(0, 1)
+		cl := c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 1<<20))
+		c.AwaitHealthy(0, 1)
+		c.Stop(1, false) // with a checkpoint: the records are not redone
 		image := c.imagePath(1)
 		if err := os.Rename(image, image+".away"); err != nil {
 			t.Fatal(err)
 		}
-		c.start(1)
+		c.Start(1)
 		missing := func(s VolumeStatus) bool { return s.State == StateFailed && strings.Contains(s.Reason, "touch "+image) }
-		c.await(1, "its image missing", missing)
+		c.Await(1, "its image missing", missing)
 		if err := os.Rename(image+".away", image); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(1, 0)
-		c.stop(1, false)
+		c.AwaitHealthy(1, 0)
+		c.Stop(1, false)
 		if err := os.Remove(image); err != nil {
 			t.Fatal(err)
 		}
-		c.start(1)
-		c.await(1, "its image missing", missing)
+		c.Start(1)
+		c.Await(1, "its image missing", missing)
 		if err := os.WriteFile(image, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.await(1, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		if err := c.forget(0, "b", true); err != nil {
+		c.Await(1, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		if err := c.Forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.EqualImages(0, 1)
 	})
 }
 
 func TestServerWithANonEmptyImageIsNotBlank(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		dir := filepath.Join(c.options(0).DataDir, "images")
+		dir := filepath.Join(c.Options(0).DataDir, "images")
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(dir, "vol0.img"), append([]byte("precious"), make([]byte, testSize)...), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "vol0.img"), append([]byte("precious"), make([]byte, servertest.VolumeSize)...), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		c.await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		if st := c.status(0); st.Role == "master" {
+		c.Start(0)
+		c.Await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		if st := c.Status(0); st.Role == "master" {
 			t.Error("a volume was created over foreign content")
 		}
 	})
@@ -208,18 +211,18 @@ func TestServerWithANonEmptyImageIsNotBlank(t *testing.T) {
 func TestRecreatedImageStaysDistrustedAfterAFailedStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		r := seeded(t)
-		c.start(0)
-		cl := c.connect(0, "client")
-		cl.write(testSize/2, noise(r, 4096))
+		r := servertest.Seeded(t)
+		c.Start(0)
+		cl := c.Connect(0, "client")
+		cl.Write(servertest.VolumeSize/2, servertest.Noise(r, 4096))
 		for i := range int64(2 * datadir.SamplesMax) {
-			cl.write(i*4096, make([]byte, 4096))
+			cl.Write(i*4096, make([]byte, 4096))
 		}
-		c.stop(0, false)
+		c.Stop(0, false)
 		if err := os.WriteFile(c.imagePath(0), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.change = func(o *Options) {
+		c.Change = func(o *Options) {
 			o.OpenImage = func(i image.Options) (*image.Image, error) {
 				img, err := image.Open(i)
 				if err != nil {
@@ -228,12 +231,12 @@ func TestRecreatedImageStaysDistrustedAfterAFailedStart(t *testing.T) {
 				return nil, errors.Join(img.Close(), syscall.EIO)
 			}
 		}
-		c.start(0)
-		c.await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
-		c.stop(0, false)
-		c.change = nil
-		c.start(0)
-		st := c.await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Start(0)
+		c.Await(0, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
+		c.Stop(0, false)
+		c.Change = nil
+		c.Start(0)
+		st := c.Await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
 		if !strings.Contains(st.Reason, "was empty") {
 			t.Errorf("reason is %q", st.Reason)
 		}
@@ -257,7 +260,7 @@ func TestKeptImageIsDurableBeforeTheVolumeExists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var syncs atomic.Int32
 		c := newMemCluster(t, 1, nil)
-		c.change = func(o *Options) {
+		c.Change = func(o *Options) {
 			o.OpenImage = func(i image.Options) (*image.Image, error) {
 				i.OpenFile = func() (image.File, error) {
 					f, err := os.OpenFile(i.Path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -273,8 +276,8 @@ func TestKeptImageIsDurableBeforeTheVolumeExists(t *testing.T) {
 		if err := os.WriteFile(c.imagePath(0), []byte("precious"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+		c.Start(0)
+		if _, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
 		if syncs.Load() == 0 {
@@ -290,14 +293,14 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		precious := append([]byte("precious"), make([]byte, testSize-8)...)
+		precious := append([]byte("precious"), make([]byte, servertest.VolumeSize-8)...)
 		link := filepath.Join(t.TempDir(), "link")
 		if err := errors.Join(os.WriteFile(c.imagePath(0), precious, 0o600), os.Symlink(c.imagePath(0), link)); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
+		c.Start(0)
 		for _, from := range []string{c.imagePath(0), link} {
-			_, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}
@@ -313,11 +316,11 @@ func TestInitFromTheImageItselfIsRefused(t *testing.T) {
 func TestVolumeHasOneHighWaterMark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		c.start(0)
-		c.connect(0, "client").write(0, make([]byte, 4096))
-		uuid := new(c.vol(0).UUID())
-		c.kill(0)
-		o := c.options(0)
+		c.Start(0)
+		c.Connect(0, "client").Write(0, make([]byte, 4096))
+		uuid := new(c.Vol(0).UUID())
+		c.Kill(0)
+		o := c.Options(0)
 		named := datadir.NameID("vol0")
 		for range 2 {
 			d, err := datadir.Open(&datadir.Options{Dir: o.DataDir, Cluster: o.Cluster, Server: o.ID, Files: datadir.OSFiles{}, Logger: o.Logger})
@@ -334,8 +337,8 @@ func TestVolumeHasOneHighWaterMark(t *testing.T) {
 			if err := errors.Join(d.HighWater.Write(), d.Close()); err != nil {
 				t.Fatal(err)
 			}
-			c.start(0)
-			c.kill(0)
+			c.Start(0)
+			c.Kill(0)
 		}
 	})
 }
@@ -348,14 +351,14 @@ func TestInitFromANonDiskIsRefused(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		precious := append([]byte("precious"), make([]byte, testSize-8)...)
+		precious := append([]byte("precious"), make([]byte, servertest.VolumeSize-8)...)
 		pipe := filepath.Join(t.TempDir(), "pipe")
 		if err := errors.Join(os.WriteFile(c.imagePath(0), precious, 0o600), syscall.Mkfifo(pipe, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
+		c.Start(0)
 		for _, from := range []string{"/dev/zero", t.TempDir(), pipe} {
-			_, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+			_, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 			if !errors.Is(err, replica.ErrRefused) {
 				t.Errorf("from %s: %v, want it refused", from, err)
 			}

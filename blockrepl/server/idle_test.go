@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"encoding/binary"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -19,34 +20,34 @@ const slotBytes = 64 << 10
 // Uploading an empty disk image was a record, and an fsync everywhere, for each 32 MiB of it.
 func TestZeroingZeroesNeedsNoRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newDiskCluster(t, 3, patient)
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		for i := range c.servers {
-			cl := c.connectAs(i, volume.ClientInfo{Identity: "db1", Takeover: true})
-			cl.write(0, []byte("x"))
-			before := c.await(i, "all is applied", func(s VolumeStatus) bool { return s.Applied == c.status(0).Last })
-			for off := int64(slotBytes); off < testSize; off += slotBytes {
-				if err := cl.change(volume.OpHole, off, nil, slotBytes); err != nil {
+		c := newDiskCluster(t, 3, servertest.Patient)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		for i := range c.Servers {
+			cl := c.ConnectAs(i, volume.ClientInfo{Identity: "db1", Takeover: true})
+			cl.Write(0, []byte("x"))
+			before := c.Await(i, "all is applied", func(s VolumeStatus) bool { return s.Applied == c.Status(0).Last })
+			for off := int64(slotBytes); off < servertest.VolumeSize; off += slotBytes {
+				if err := cl.Change(volume.OpHole, off, nil, slotBytes); err != nil {
 					t.Fatal(err)
 				}
 			}
 			// A heartbeat may come late, so that the master has no lease for a moment.
-			if more := c.status(i).Last - before.Last; more > testSize/slotBytes/4 {
-				t.Errorf("server %d: %d records for %d times zeroes over a hole", i, more, testSize/slotBytes)
+			if more := c.Status(i).Last - before.Last; more > servertest.VolumeSize/slotBytes/4 {
+				t.Errorf("server %d: %d records for %d times zeroes over a hole", i, more, servertest.VolumeSize/slotBytes)
 			}
 			// A range that is no hole is zeroed; a trim frees space, and is done everywhere.
-			last := c.status(i).Last
+			last := c.Status(i).Last
 			for _, kind := range []volume.OpKind{volume.OpHole, volume.OpTrim, volume.OpZero} {
-				if err := cl.change(kind, 0, nil, slotBytes); err != nil {
+				if err := cl.Change(kind, 0, nil, slotBytes); err != nil {
 					t.Fatal(err)
 				}
-				if now := c.status(i).Last; now != last+1 {
+				if now := c.Status(i).Last; now != last+1 {
 					t.Errorf("server %d: kind %d over what was written or is to be freed: numbers %d to %d, want one record", i, kind, last, now)
 				}
 				last++
 			}
-			cl.wantRead(0, make([]byte, slotBytes))
+			cl.WantRead(0, make([]byte, slotBytes))
 			cl.Close()
 		}
 	})
@@ -73,19 +74,19 @@ var slotModel = porcupine.Model{
 // record must have their place in the order like those that get one.
 func TestNoOpZeroesAreOrderedWithWrites(t *testing.T) {
 	const slots, workers, rounds = 6, 3, 400
-	c := newCluster(t, 3, patient)
-	c.volume.Shared = true
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
-	rng := seeded(t)
+	c := newCluster(t, 3, servertest.Patient)
+	c.Volume.Shared = true
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
+	rng := servertest.Seeded(t)
 	began := time.Now()
 	var mu sync.Mutex
 	histories := make([][]porcupine.Operation, slots)
 	var changes uint64
 	var wg sync.WaitGroup
 	for w := range workers {
-		cl := c.connect(w%3, fmt.Sprint("w", w))
-		cl.write(slots*slotBytes, []byte("attached"))
+		cl := c.Connect(w%3, fmt.Sprint("w", w))
+		cl.Write(slots*slotBytes, []byte("attached"))
 		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
 		wg.Go(func() {
 			for round := range rounds {
@@ -101,10 +102,10 @@ func TestNoOpZeroesAreOrderedWithWrites(t *testing.T) {
 						return err
 					}
 					if rng.IntN(10) > 0 {
-						return cl.change(volume.OpHole, off, nil, slotBytes)
+						return cl.Change(volume.OpHole, off, nil, slotBytes)
 					}
 					op.value = uint64(w*rounds + round + 1)
-					return cl.change(volume.OpWrite, off, binary.LittleEndian.AppendUint64(nil, op.value), 0)
+					return cl.Change(volume.OpWrite, off, binary.LittleEndian.AppendUint64(nil, op.value), 0)
 				}()
 				back := time.Since(began)
 				if err != nil {
@@ -122,14 +123,14 @@ func TestNoOpZeroesAreOrderedWithWrites(t *testing.T) {
 	}
 	wg.Wait()
 	for slot, history := range histories {
-		if got := porcupine.CheckOperationsTimeout(slotModel, history, testTimeout); got != porcupine.Ok {
+		if got := porcupine.CheckOperationsTimeout(slotModel, history, servertest.Timeout); got != porcupine.Ok {
 			t.Errorf("slot %d: %d operations are %v", slot, len(history), got)
 		}
 	}
-	if last := uint64(c.status(0).Last); last >= changes {
+	if last := uint64(c.Status(0).Last); last >= changes {
 		t.Errorf("%d changes got %d numbers: none was done without", changes, last)
 	} else {
 		t.Logf("%d changes got %d numbers", changes, last)
 	}
-	c.equalImages(0, 1, 2)
+	c.EqualImages(0, 1, 2)
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -17,23 +18,23 @@ func TestChangesAreRetriedAfterImageRunsOutOfSpace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			full := &fullFileSystem{}
 			c := newCluster(t, 2, nil)
-			c.change = func(o *Options) {
-				if o.ID == c.addrs[i].ID {
+			c.Change = func(o *Options) {
+				if o.ID == c.Addrs[i].ID {
 					o.OpenImage = full.open
 				}
 			}
-			c.start(0, 1)
-			cl := c.connect(i, "client")
+			c.Start(0, 1)
+			cl := c.Connect(i, "client")
 			one, two := bytes.Repeat([]byte("1"), 4096), bytes.Repeat([]byte("2"), 4096)
-			cl.write(2<<20, one)
-			cl.wantRead(2<<20, one)
+			cl.Write(2<<20, one)
+			cl.WantRead(2<<20, one)
 			full.on.Store(true)
-			write := cl.begin(volume.OpWrite, 2<<20, two, 0)
-			c.await(i, "out of space", func(s VolumeStatus) bool {
+			write := cl.Begin(volume.OpWrite, 2<<20, two, 0)
+			c.Await(i, "out of space", func(s VolumeStatus) bool {
 				return s.State == StateSuspended && strings.Contains(s.Reason, "space") && strings.Contains(s.Next, "free some space")
 			})
 			read := make(chan []byte, 1)
-			go func() { read <- cl.read(2<<20, 4096) }()
+			go func() { read <- cl.Read(2<<20, 4096) }()
 			full.on.Store(false)
 			if err := <-write; err != nil {
 				t.Errorf("write: %v", err)
@@ -41,9 +42,9 @@ func TestChangesAreRetriedAfterImageRunsOutOfSpace(t *testing.T) {
 			if got := <-read; !bytes.Equal(got, one) && !bytes.Equal(got, two) {
 				t.Error("a read shows half a write")
 			}
-			cl.wantRead(2<<20, two)
-			c.awaitHealthy(0, 1)
-			c.equalImages(0, 1)
+			cl.WantRead(2<<20, two)
+			c.AwaitHealthy(0, 1)
+			c.EqualImages(0, 1)
 		})
 	}
 }
@@ -53,28 +54,28 @@ func TestResyncWaitsForSpaceInTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		full := &fullFileSystem{}
 		c := newDiskCluster(t, 2, nil)
-		c.change = func(o *Options) {
-			if o.ID == c.addrs[1].ID {
+		c.Change = func(o *Options) {
+			if o.ID == c.Addrs[1].ID {
 				o.OpenImage = full.open
 			}
 		}
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(2<<20, bytes.Repeat([]byte("1"), 4096))
-		c.awaitHealthy(0, 1)
-		c.kill(1)
-		if err := os.RemoveAll(c.options(1).DataDir); err != nil {
+		c.Start(0, 1)
+		cl := c.Connect(0, "client")
+		cl.Write(2<<20, bytes.Repeat([]byte("1"), 4096))
+		c.AwaitHealthy(0, 1)
+		c.Kill(1)
+		if err := os.RemoveAll(c.Options(1).DataDir); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.forget(0, "b", true); err != nil {
+		if err := c.Forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}
-		cl.write(2<<20, bytes.Repeat([]byte("2"), 4096))
+		cl.Write(2<<20, bytes.Repeat([]byte("2"), 4096))
 		full.on.Store(true)
-		c.start(1)
-		c.await(1, "out of space", func(s VolumeStatus) bool { return strings.Contains(s.Next, "free some space") })
+		c.Start(1)
+		c.Await(1, "out of space", func(s VolumeStatus) bool { return strings.Contains(s.Next, "free some space") })
 		full.on.Store(false)
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.EqualImages(0, 1)
 	})
 }

@@ -1,22 +1,18 @@
-package server
+package server_test
+
+import (
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+)
 
 // two adds a second volume to the cluster.
 func (c *cluster) two() {
-	change := c.change
-	c.change = func(o *Options) {
-		second := c.volume
+	change := c.Change
+	c.Change = func(o *Options) {
+		second := c.Volume
 		second.Name = "vol1"
 		o.Volumes = append(o.Volumes, second)
 		if change != nil {
 			change(o)
 		}
 	}
-}
-
-func (c *cluster) connectTo(i int, volume string) *testConn {
-	c.t.Helper()
-	first := c.volume.Name
-	c.volume.Name = volume
-	defer func() { c.volume.Name = first }()
-	return c.connect(i, "client")
 }

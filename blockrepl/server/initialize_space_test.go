@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
@@ -17,21 +19,21 @@ import (
 func TestInitCanBeRetriedAfterRunningOutOfSpace(t *testing.T) {
 	c := newCluster(t, 2, nil) // the other one is not there: nobody creates the volume
 	full := &fullFileSystem{}
-	c.change = func(o *Options) { o.OpenImage = full.open }
-	c.start(0)
+	c.Change = func(o *Options) { o.OpenImage = full.open }
+	c.Start(0)
 	src := filepath.Join(t.TempDir(), "disk")
 	if err := os.WriteFile(src, bytes.Repeat([]byte("old!"), 2<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	full.on.Store(true)
 	q := client.InitRequest{Content: client.InitCopy, From: src}
-	if _, err := Init(t.Context(), c.vol(0), q); err == nil {
+	if _, err := refill.Init(t.Context(), c.Vol(0), q); err == nil {
 		t.Fatal("init on a full disk succeeds")
 	} else {
 		t.Logf("init on a full disk: %v", err)
 	}
 	full.on.Store(false)
-	if _, err := Init(t.Context(), c.vol(0), q); err != nil {
+	if _, err := refill.Init(t.Context(), c.Vol(0), q); err != nil {
 		t.Errorf("init after space was made: %v", err)
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -12,6 +12,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 )
 
@@ -35,7 +38,7 @@ func (f gated) WriteAt(p []byte, off int64) (int, error) {
 // when that is not nil.
 func twoWithContent(t *testing.T, openB func(path string) (image.File, error)) (c *cluster, from string) {
 	c = newCluster(t, 2, nil)
-	c.change = func(o *Options) {
+	c.Change = func(o *Options) {
 		if openB == nil || o.ID.String() != "b" {
 			return
 		}
@@ -44,18 +47,18 @@ func twoWithContent(t *testing.T, openB func(path string) (image.File, error)) (
 			return image.Open(i)
 		}
 	}
-	r := seeded(t)
+	r := servertest.Seeded(t)
 	from = filepath.Join(t.TempDir(), "disk.img")
 	for _, path := range []string{c.imagePath(0), c.imagePath(1), from} {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, noise(r, testSize), 0o600); err != nil {
+		if err := os.WriteFile(path, servertest.Noise(r, servertest.VolumeSize), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	c.start(0, 1)
-	c.awaitLinks(0, 1)
+	c.Start(0, 1)
+	c.AwaitLinks(0, 1)
 	return c, from
 }
 
@@ -74,38 +77,38 @@ func TestInitOnEveryServerLeavesOneVolume(t *testing.T) {
 	defer open()
 	late := make(chan error, 1)
 	go func() {
-		_, err := Init(t.Context(), c.vol(1), client.InitRequest{Content: client.InitCopy, From: from})
+		_, err := refill.Init(t.Context(), c.Vol(1), client.InitRequest{Content: client.InitCopy, From: from})
 		late <- err
 	}()
 	<-gate.began
-	if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
-	c.await(0, "refused by b", func(s VolumeStatus) bool {
+	c.Await(0, "refused by b", func(s VolumeStatus) bool {
 		return strings.Contains(s.Reason, "an init is preparing its image")
 	})
-	if st := c.status(1); st.Resync != nil {
+	if st := c.Status(1); st.Resync != nil {
 		t.Errorf("b is being resynced while its image is filled: %+v", st.Resync)
 	}
 	open()
 	if err := <-late; !errors.Is(err, replica.ErrRefused) || !strings.Contains(err.Error(), "exists on a") {
 		t.Errorf("init b: %v; want it refused, with the server that has the volume", err)
 	}
-	c.awaitHealthy(0, 1)
-	c.equalImages(0, 1)
+	c.AwaitHealthy(0, 1)
+	c.EqualImages(0, 1)
 }
 
 // A server joins the volume after an init of its own that failed in the middle.
 func TestServerJoinsAfterItsInitFailed(t *testing.T) {
 	c, from := twoWithContent(t, nil)
-	if _, err := Init(t.Context(), c.vol(1), client.InitRequest{Content: client.InitCopy, From: from + "x"}); !errors.Is(err, os.ErrNotExist) {
+	if _, err := refill.Init(t.Context(), c.Vol(1), client.InitRequest{Content: client.InitCopy, From: from + "x"}); !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("init b from a missing file: %v", err)
 	}
-	if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
-	c.awaitHealthy(0, 1)
-	c.equalImages(0, 1)
+	c.AwaitHealthy(0, 1)
+	c.EqualImages(0, 1)
 }
 
 // Before the first checkpoint nobody missed the image: one of zeroes was made in its place,
@@ -116,28 +119,28 @@ func TestMissingImageAfterInitIsWaitedFor(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		precious := bytes.Repeat([]byte("precious"), testSize/8)
+		precious := bytes.Repeat([]byte("precious"), servertest.VolumeSize/8)
 		if err := os.WriteFile(c.imagePath(0), precious, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+		c.Start(0)
+		if _, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0)
-		c.kill(0)
+		c.AwaitHealthy(0)
+		c.Kill(0)
 		if err := os.Rename(c.imagePath(0), c.imagePath(0)+".away"); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		if st := c.status(0); st.State != StateFailed || !strings.Contains(st.Reason, "mount its disk") {
+		c.Start(0)
+		if st := c.Status(0); st.State != StateFailed || !strings.Contains(st.Reason, "mount its disk") {
 			t.Fatalf("without the image it is %s: %s", st.State, st.Reason)
 		}
 		if err := os.Rename(c.imagePath(0)+".away", c.imagePath(0)); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0)
-		c.connect(0, "client").wantRead(0, precious[:4096])
+		c.AwaitHealthy(0)
+		c.Connect(0, "client").WantRead(0, precious[:4096])
 	})
 }
 
@@ -149,54 +152,54 @@ func TestImageSwappedAfterInitIsDetected(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(c.imagePath(0), bytes.Repeat([]byte("precious"), testSize/8), 0o600); err != nil {
+		if err := os.WriteFile(c.imagePath(0), bytes.Repeat([]byte("precious"), servertest.VolumeSize/8), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+		c.Start(0)
+		if _, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 			t.Fatal(err)
 		}
-		c.await(0, "a checkpoint", func(s VolumeStatus) bool { return s.Checkpoint > 0 })
-		c.kill(0)
-		if err := os.WriteFile(c.imagePath(0), bytes.Repeat([]byte("another."), testSize/8), 0o600); err != nil {
+		c.Await(0, "a checkpoint", func(s VolumeStatus) bool { return s.Checkpoint > 0 })
+		c.Kill(0)
+		if err := os.WriteFile(c.imagePath(0), bytes.Repeat([]byte("another."), servertest.VolumeSize/8), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		c.await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Start(0)
+		c.Await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
 	})
 }
 
 // A single server creates its volume at the first start, so init --from was always refused.
 func TestInitFillsAnUnwrittenVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 2, patient)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		r := seeded(t)
+		c := newMemCluster(t, 2, servertest.Patient)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		r := servertest.Seeded(t)
 		dir := t.TempDir()
 		fill := func(i int, name string, content []byte) error {
 			path := filepath.Join(dir, name)
 			if err := os.WriteFile(path, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			_, err := Init(t.Context(), c.vol(i), client.InitRequest{Content: client.InitCopy, From: path})
+			_, err := refill.Init(t.Context(), c.Vol(i), client.InitRequest{Content: client.InitCopy, From: path})
 			return err
 		}
-		wrong, right := noise(r, testSize), append(make([]byte, 4<<20), noise(r, 4<<20+1234)...)
+		wrong, right := servertest.Noise(r, servertest.VolumeSize), append(make([]byte, 4<<20), servertest.Noise(r, 4<<20+1234)...)
 		if err := errors.Join(fill(1, "wrong", wrong), fill(0, "right", right)); err != nil {
 			t.Fatal(err)
 		}
-		c.await(1, "free", func(s VolumeStatus) bool { return s.Holder == "" })
-		cl := c.connect(1, "db1")
-		cl.wantRead(0, append(right, make([]byte, testSize-len(right))...))
-		c.equalImages(0, 1)
+		c.Await(1, "free", func(s VolumeStatus) bool { return s.Holder == "" })
+		cl := c.Connect(1, "db1")
+		cl.WantRead(0, append(right, make([]byte, servertest.VolumeSize-len(right))...))
+		c.EqualImages(0, 1)
 
-		cl.write(0, []byte("x"))
+		cl.Write(0, []byte("x"))
 		cl.Close()
 		if err := fill(0, "late", wrong); !errors.Is(err, replica.ErrRefused) || !strings.Contains(err.Error(), `"db1" has written`) {
 			t.Errorf("init after a client has written: %v", err)
 		}
-		if got := c.connect(0, "db1").read(0, 1); string(got) != "x" {
+		if got := c.Connect(0, "db1").Read(0, 1); string(got) != "x" {
 			t.Errorf("what the client has written is %q", got)
 		}
 	})
@@ -204,11 +207,11 @@ func TestInitFillsAnUnwrittenVolume(t *testing.T) {
 
 func TestInitDoesNotFillAVolumeCreatedWithContent(t *testing.T) {
 	c, from := twoWithContent(t, nil)
-	if _, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
+	if _, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitKeep}); err != nil {
 		t.Fatal(err)
 	}
-	c.awaitHealthy(0, 1)
-	_, err := Init(t.Context(), c.vol(0), client.InitRequest{Content: client.InitCopy, From: from})
+	c.AwaitHealthy(0, 1)
+	_, err := refill.Init(t.Context(), c.Vol(0), client.InitRequest{Content: client.InitCopy, From: from})
 	if !errors.Is(err, replica.ErrRefused) || !strings.Contains(err.Error(), "created with content") {
 		t.Errorf("got %v, want it refused", err)
 	}

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bufio"
@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -36,22 +37,22 @@ func (s *stuck) Write(p []byte) (int, error) {
 func TestStopWhileAClientReadsTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		c.start(0)
-		w := c.connect(0, "db1")
-		r := seeded(t)
+		c.Start(0)
+		w := c.Connect(0, "db1")
+		r := servertest.Seeded(t)
 		for i := range int64(64) {
-			w.write(i*65536, noise(r, 65536))
+			w.Write(i*65536, servertest.Noise(r, 65536))
 		}
 		asker := &stuck{ResponseRecorder: httptest.NewRecorder(), reached: make(chan struct{}), resume: make(chan struct{})}
 		ended := make(chan any, 1)
-		h := apiOf(c.servers[0])
+		h := servertest.APIOf(c.Servers[0])
 		go func() {
 			defer func() { ended <- recover() }()
 			h.ServeHTTP(asker, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?data=1", nil))
 		}()
 		<-asker.reached
-		s := c.servers[0]
-		c.servers[0] = nil
+		s := c.Servers[0]
+		c.Servers[0] = nil
 		func() {
 			defer func() {
 				if p := recover(); p != nil {
@@ -76,11 +77,11 @@ func TestStopWhileAClientReadsTheJournal(t *testing.T) {
 func TestQuarantineListingHonorsItsRange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		c.start(0)
+		c.Start(0)
 		c.keepRecords(0)
-		c.connect(0, "db1").writeEight()
-		v := c.vol(0)
-		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
+		writeEight(c.Connect(0, "db1"))
+		v := c.Vol(0)
+		c.Await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
 		after, err := v.Journal().Position(4)
 		if err != nil {
 			t.Fatal(err)
@@ -88,9 +89,9 @@ func TestQuarantineListingHonorsItsRange(t *testing.T) {
 		if _, err := v.Journal().Write(journal.Batch{Cut: &journal.Cut{After: after, Quarantine: "q"}}); err != nil {
 			t.Fatal(err)
 		}
-		for query, want := range map[string]int{"": int(c.status(0).Last) - 4, "&from=6&to=7": 2, "&to=5": 1, "&from=8": int(c.status(0).Last) - 7} {
+		for query, want := range map[string]int{"": int(c.Status(0).Last) - 4, "&from=6&to=7": 2, "&to=5": 1, "&from=8": int(c.Status(0).Last) - 7} {
 			w := httptest.NewRecorder()
-			apiOf(c.servers[0]).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?quarantine=q"+query, nil))
+			servertest.APIOf(c.Servers[0]).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/volumes/vol0/journal?quarantine=q"+query, nil))
 			if got := bytes.Count(w.Body.Bytes(), []byte("\n")); got != want || w.Code != http.StatusOK {
 				t.Errorf("%q: status %d, %d records, want %d", query, w.Code, got, want)
 			}
@@ -100,14 +101,14 @@ func TestQuarantineListingHonorsItsRange(t *testing.T) {
 
 func TestJournalEndpointListsRecords(t *testing.T) {
 	c := newCluster(t, 1, nil)
-	c.start(0)
+	c.Start(0)
 	c.keepRecords(0)
-	cl := c.connect(0, "client")
+	cl := c.Connect(0, "client")
 	p := bytes.Repeat([]byte("abc"), 1000)
-	cl.write(512, p)
-	cl.write(0, make([]byte, 4096))
+	cl.Write(512, p)
+	cl.Write(0, make([]byte, 4096))
 	rec := httptest.NewRecorder()
-	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?data=1", nil))
+	servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?data=1", nil))
 	var kinds []string
 	for lines := bufio.NewScanner(rec.Body); lines.Scan(); {
 		var j client.JournalRecord
@@ -125,16 +126,16 @@ func TestJournalEndpointListsRecords(t *testing.T) {
 	if got := strings.Join(kinds, " "); got != "epoch mark write zero" {
 		t.Errorf("kinds: %s", got)
 	}
-	info, _ := ask[client.JournalInfo](t, c.servers[0], "GET", "/v1/volumes/vol0/journal/info", "")
+	info, _ := servertest.Ask[client.JournalInfo](t, c.Servers[0], "GET", "/v1/volumes/vol0/journal/info", "")
 	if info.First != 1 || info.Last != 4 {
 		t.Errorf("info: %+v", info)
 	}
-	rep, _ := ask[client.JournalVerify](t, c.servers[0], "GET", "/v1/volumes/vol0/journal/verify", "")
+	rep, _ := servertest.Ask[client.JournalVerify](t, c.Servers[0], "GET", "/v1/volumes/vol0/journal/verify", "")
 	if rep.Records != 4 || rep.Damaged != 0 {
 		t.Errorf("verify: %+v", rep)
 	}
 	rec = httptest.NewRecorder()
-	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?raw=1&from=3&to=4", nil))
+	servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/v1/volumes/vol0/journal?raw=1&from=3&to=4", nil))
 	var seqs []record.Seq
 	for rest := rec.Body.Bytes(); len(rest) > 0; {
 		var r *record.Record
@@ -154,7 +155,7 @@ func TestJournalEndpointListsRecords(t *testing.T) {
 		"/v1/volumes/vol0/journal?quarantine=q1": http.StatusNotFound,
 	} {
 		rec := httptest.NewRecorder()
-		apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
+		servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", path, nil))
 		if rec.Code != want {
 			t.Errorf("GET %s: got %d %s, want %d", path, rec.Code, rec.Body, want)
 		}

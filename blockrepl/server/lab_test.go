@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -12,6 +12,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // lab is a cluster whose volume has known content and is led by a.
@@ -24,35 +26,35 @@ type lab struct {
 // witness if witness is set, and otherwise no member.
 func withLab(t *testing.T, n, copies int, witness bool, f func(t *testing.T, l *lab)) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &lab{newDiskCluster(t, n, nil), noise(seeded(t), 1<<20)}
-		l.volume.Size, l.volume.OnDegraded = 1<<20, roster.Majority
+		l := &lab{newDiskCluster(t, n, nil), servertest.Noise(servertest.Seeded(t), 1<<20)}
+		l.Volume.Size, l.Volume.OnDegraded = 1<<20, roster.Majority
 		if witness {
-			l.volume.Witnesses = l.volume.Servers[copies:]
+			l.Volume.Witnesses = l.Volume.Servers[copies:]
 		}
-		l.volume.Servers = l.volume.Servers[:copies]
-		l.change = func(o *Options) {
+		l.Volume.Servers = l.Volume.Servers[:copies]
+		l.Change = func(o *Options) {
 			if !witness && int(o.ID[0]-'a') >= copies {
 				o.Volumes = nil
 			}
 		}
 		all := []int{0, 1, 2, 3}
-		l.start(all[:n]...)
-		conn := l.connect(0, "client")
-		conn.write(0, l.data)
+		l.Start(all[:n]...)
+		conn := l.Connect(0, "client")
+		conn.Write(0, l.data)
 		conn.Close()
-		l.awaitHealthy(all[:copies]...)
-		l.equalImages(all[:copies]...)
+		l.AwaitHealthy(all[:copies]...)
+		l.EqualImages(all[:copies]...)
 		f(t, l)
 	})
 }
 
 // call sends an admin request to server i, which need not have the volume.
 func call[Report any](l *lab, i int, method, path, body string) (r Report) {
-	l.t.Helper()
+	l.T.Helper()
 	rec := httptest.NewRecorder()
-	apiOf(l.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.t.Context(), method, path, strings.NewReader(body)))
+	servertest.APIOf(l.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.T.Context(), method, path, strings.NewReader(body)))
 	if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &r) != nil {
-		l.t.Fatalf("%s %s: %d %s", method, path, rec.Code, rec.Body)
+		l.T.Fatalf("%s %s: %d %s", method, path, rec.Code, rec.Body)
 	}
 	return r
 }
@@ -65,61 +67,61 @@ func (l *lab) survey(i int) *client.ClusterVolume {
 // intact reports whether the image of server i holds the data. It repairs nothing.
 func (l *lab) intact(i int) bool {
 	got := make([]byte, len(l.data))
-	return l.vol(i).Image.ReadUnchecked(got, 0) == nil && bytes.Equal(got, l.data)
+	return l.Vol(i).Image.ReadUnchecked(got, 0) == nil && bytes.Equal(got, l.data)
 }
 
 // lose kills server i and waits until the others have excluded it.
 func (l *lab) lose(i int) {
-	l.kill(i)
+	l.Kill(i)
 	time.Sleep(5 * time.Second)
 }
 
 // replaceC heals the volume from the dead c onto d.
 func (l *lab) replaceC() {
-	l.t.Helper()
+	l.T.Helper()
 	call[client.HealReport](l, 0, "POST", "/v1/heal", `{"servers":["c"],"all_volumes":true}`)
 	time.Sleep(time.Minute)
 	if v := l.survey(1); strings.Join(v.InSync, "") != "abd" {
-		l.t.Fatalf("d has not replaced c: %+v", v)
+		l.T.Fatalf("d has not replaced c: %+v", v)
 	}
 }
 
 // wantIntact expects the data in the images of the servers.
 func (l *lab) wantIntact(which ...int) {
-	l.t.Helper()
+	l.T.Helper()
 	for _, i := range which {
 		if !l.intact(i) {
-			l.t.Errorf("the image of %s is damaged", l.addrs[i].ID)
+			l.T.Errorf("the image of %s is damaged", l.Addrs[i].ID)
 		}
 	}
 }
 
 // awaitIntact is wantIntact for images that are repaired in the background.
 func (l *lab) awaitIntact(which ...int) {
-	l.t.Helper()
+	l.T.Helper()
 	for _, i := range which {
-		l.await(i, "an intact image", func(VolumeStatus) bool { return l.intact(i) })
+		l.Await(i, "an intact image", func(VolumeStatus) bool { return l.intact(i) })
 	}
 }
 
 // withoutSums leaves the images of the servers without checksums, as after an upgrade.
 func (l *lab) withoutSums(which ...int) {
-	l.t.Helper()
+	l.T.Helper()
 	for _, i := range which {
-		if err := l.vol(i).Image.Forget(0, l.vol(i).Image.Size()); err != nil {
-			l.t.Fatal(err)
+		if err := l.Vol(i).Image.Forget(0, l.Vol(i).Image.Size()); err != nil {
+			l.T.Fatal(err)
 		}
 	}
 }
 
 // verifyAt sends a verify to any server.
 func (l *lab) verifyAt(i int, body string) client.VerifyReport {
-	l.t.Helper()
+	l.T.Helper()
 	return call[client.VerifyReport](l, i, "POST", "/v1/volumes/vol0/verify", body)
 }
 
 func (l *lab) metrics(i int) string {
 	rec := httptest.NewRecorder()
-	apiOf(l.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.t.Context(), "GET", "/metrics", nil))
+	servertest.APIOf(l.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(l.T.Context(), "GET", "/metrics", nil))
 	return rec.Body.String()
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -7,6 +7,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -30,12 +32,12 @@ func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 		tell   func(v *volume.Volume) wire.Message
 	}{
 		{"a number that was never given is acknowledged", slave, "it acknowledges number 1000; the last is", func(v *volume.Volume) wire.Message {
-			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: serverOf(v).host.Data.Identity.Incarnation, Durable: record.Pos{Seq: 1000}}
+			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: servertest.ServerOf(v).Host().Data.Identity.Incarnation, Durable: record.Pos{Seq: 1000}}
 		}},
 		{"another record is acknowledged", slave, "differs from ours", func(v *volume.Volume) wire.Message {
 			pos := v.Journal().Last()
 			pos.Sum++
-			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: serverOf(v).host.Data.Identity.Incarnation, Durable: pos}
+			return &wire.Ack{Epoch: v.State().Epoch, Incarnation: servertest.ServerOf(v).Host().Data.Identity.Incarnation, Durable: pos}
 		}},
 		{"more is committed than there is", master, "it calls number 1000 committed; by its own word its last is 3", func(v *volume.Volume) wire.Message {
 			return &wire.Heartbeat{Epoch: v.State().Epoch, Last: 3, Commit: 1000}
@@ -70,32 +72,32 @@ func TestLyingServerIsDisconnectedWithTheReason(t *testing.T) {
 		t.Run(lie.name, func(t *testing.T) {
 			var reported atomic.Int64
 			c := newCluster(t, 2, nil)
-			c.change = func(o *Options) { countLines(o, string(rune('a'+1-lie.by)), lie.reason, &reported) }
-			c.start(0, 1)
-			cl := c.connect(master, "client")
-			cl.write(0, []byte("true"))
-			c.equalImages(0, 1)
+			c.Change = func(o *Options) { countLines(o, string(rune('a'+1-lie.by)), lie.reason, &reported) }
+			c.Start(0, 1)
+			cl := c.Connect(master, "client")
+			cl.Write(0, []byte("true"))
+			c.EqualImages(0, 1)
 			if reported.Load() != 0 {
 				t.Fatal("the reason was reported before the lie")
 			}
-			v := c.vol(lie.by)
+			v := c.Vol(lie.by)
 			var l *peer.Link
-			c.await(1-lie.by, "reported: "+lie.reason, func(s VolumeStatus) bool {
+			c.Await(1-lie.by, "reported: "+lie.reason, func(s VolumeStatus) bool {
 				if reported.Load() > 0 {
 					return true
 				}
 				// Again where a newer link has just taken the place of the one that it went over.
-				if now := serverOf(v).host.Links.To(c.addrs[1-lie.by].ID); now != nil && s.State == StateHealthy {
+				if now := servertest.ServerOf(v).Host().Links.To(c.Addrs[1-lie.by].ID); now != nil && s.State == StateHealthy {
 					l = now
 					l.Send(v.Options().Tag(), lie.tell(v))
 				}
 				return false
 			})
 			<-l.Done()
-			c.awaitHealthy(0, 1) // over a new link
-			cl.write(4096, []byte("true"))
-			cl.wantRead(0, []byte("true"))
-			c.equalImages(0, 1)
+			c.AwaitHealthy(0, 1) // over a new link
+			cl.Write(4096, []byte("true"))
+			cl.WantRead(0, []byte("true"))
+			c.EqualImages(0, 1)
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -7,19 +7,21 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // lingering returns two servers and a client whose writes gather before they are applied.
-func lingering(t *testing.T) (*cluster, *testConn) {
+func lingering(t *testing.T) (*cluster, *servertest.Conn) {
 	c := newMemCluster(t, 2, nil)
-	c.start(0, 1)
-	c.awaitHealthy(0, 1)
-	cl := c.connect(0, "client")
-	cl.write(0, []byte("first"))
+	c.Start(0, 1)
+	c.AwaitHealthy(0, 1)
+	cl := c.Connect(0, "client")
+	cl.Write(0, []byte("first"))
 	time.Sleep(time.Minute)
-	cl.write(0, []byte("second"))
+	cl.Write(0, []byte("second"))
 	synctest.Wait()
-	if v := c.vol(0); v.Applier.Applied() == v.State().Committed {
+	if v := c.Vol(0); v.Applier.Applied() == v.State().Committed {
 		t.Fatal("the master applied a write at once, although nobody reads")
 	}
 	return c, cl
@@ -33,14 +35,14 @@ func TestVerifyComparesABlockThatChangesOften(t *testing.T) {
 		var writer sync.WaitGroup
 		writer.Go(func() {
 			for n := byte(1); ctx.Err() == nil; n++ {
-				cl.write(0, bytes.Repeat([]byte{n, 1}, 2048))
+				cl.Write(0, bytes.Repeat([]byte{n, 1}, 2048))
 				time.Sleep(5 * time.Millisecond)
 			}
 		})
 		defer writer.Wait()
 		defer stop()
 		time.Sleep(time.Second)
-		if rep := c.verify(1, false); rep.DifferentBytes != 0 || rep.ComparedBytes != testSize {
+		if rep := c.verify(1, false); rep.DifferentBytes != 0 || rep.ComparedBytes != servertest.VolumeSize {
 			t.Errorf("equal images: %+v", rep)
 		}
 	})
@@ -50,8 +52,8 @@ func TestVerifyComparesABlockThatChangesOften(t *testing.T) {
 func TestStoppedSlaveHasAppliedEveryAnsweredWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := lingering(t)
-		slave, want := c.vol(1), c.vol(0).State().Committed
-		c.stop(1, true)
+		slave, want := c.Vol(1), c.Vol(0).State().Committed
+		c.Stop(1, true)
 		if got := slave.Applier.Applied(); got < want {
 			t.Errorf("the image holds number %d, want %d", got, want)
 		}

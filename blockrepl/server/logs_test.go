@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -22,27 +24,27 @@ import (
 // spoilState damages the state of a volume's log in the journal of a stopped server;
 // with all, its records are gone too, as trimmed ones are.
 func (c *cluster) spoilState(i int, id record.VolumeID, all bool) {
-	c.t.Helper()
-	db, err := pebble.Open(filepath.Join(c.dir, c.addrs[i].ID.String(), "journal"), &pebble.Options{FormatMajorVersion: pebble.FormatNewest})
+	c.T.Helper()
+	db, err := pebble.Open(filepath.Join(c.Dir, c.Addrs[i].ID.String(), "journal"), &pebble.Options{FormatMajorVersion: pebble.FormatNewest})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	defer db.Close()
 	key := append([]byte{'l'}, id[:]...)
 	v, closer, err := db.Get(key)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	v = bytes.Clone(v)
 	closer.Close()
 	v[20] ^= 1
 	if err := db.Set(key, v, pebble.Sync); err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	if all {
 		key[0] = 'r'
 		if err := db.DeleteRange(key, append(bytes.Clone(key), bytes.Repeat([]byte{0xff}, 13)...), pebble.Sync); err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 	}
 }
@@ -54,36 +56,36 @@ func TestDamagedJournalStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 2, nil)
 			c.two()
-			c.start(0, 1)
-			c.awaitHealthy(0, 1)
+			c.Start(0, 1)
+			c.AwaitHealthy(0, 1)
 			one := bytes.Repeat([]byte("1"), 4096)
-			first, second := c.connectTo(0, "vol0"), c.connectTo(0, "vol1")
+			first, second := c.ConnectTo(0, "vol0"), c.ConnectTo(0, "vol1")
 			for i := range int64(4) {
-				first.write(i*4096, one)
-				second.write(i*4096, one)
+				first.Write(i*4096, one)
+				second.Write(i*4096, one)
 			}
-			uuid := c.vol(0).UUID()
-			c.kill(1)
+			uuid := c.Vol(0).UUID()
+			c.Kill(1)
 			c.spoilState(1, uuid, all)
 			for range 2 { // the second run uses the findings of the first
-				c.start(1)
-				st := c.await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
+				c.Start(1)
+				st := c.Await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
 				if !strings.Contains(st.Next, "blockrepl volume member exclude vol0 b") {
 					t.Errorf("status says %q, and then: %q", st.Reason, st.Next)
 				}
-				second.write(1<<20, one)
-				if _, err := c.promote(1, replica.Promote{OldMasterDead: true}); err == nil {
+				second.Write(1<<20, one)
+				if _, err := c.Promote(1, replica.Promote{OldMasterDead: true}); err == nil {
 					t.Error("a server that is not believed was promoted")
 				}
-				c.kill(1)
+				c.Kill(1)
 			}
-			c.start(1)
-			if err := c.forget(0, "b", true); err != nil {
+			c.Start(1)
+			if err := c.Forget(0, "b", true); err != nil {
 				t.Fatal(err)
 			}
-			c.awaitHealthy(0, 1)
-			first.write(1<<20, one)
-			c.equalImages(0, 1)
+			c.AwaitHealthy(0, 1)
+			first.Write(1<<20, one)
+			c.EqualImages(0, 1)
 		})
 	}
 }
@@ -92,8 +94,8 @@ func TestDamagedJournalStateOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 // journal keeps beside the records, and the name of its format; the present ones are in
 // a newer table.
 func (c *cluster) spoilOldKeys(i int) {
-	c.t.Helper()
-	dir := filepath.Join(c.dir, c.addrs[i].ID.String(), "journal")
+	c.T.Helper()
+	dir := filepath.Join(c.Dir, c.Addrs[i].ID.String(), "journal")
 	o := &pebble.Options{FormatMajorVersion: pebble.FormatNewest, DisableAutomaticCompactions: true}
 	for i := range o.Levels {
 		o.Levels[i].BlockSize = 256 // such as these have when they are many
@@ -101,41 +103,41 @@ func (c *cluster) spoilOldKeys(i int) {
 	o.ApplyCompressionSettings(func() pebble.DBCompressionSettings { return pebble.DBCompressionNone })
 	db, err := pebble.Open(dir, o)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
-	if err := db.Compact(c.t.Context(), []byte{'a'}, []byte{'z'}, false); err != nil {
-		c.t.Fatal(err)
+	if err := db.Compact(c.T.Context(), []byte{'a'}, []byte{'z'}, false); err != nil {
+		c.T.Fatal(err)
 	}
 	it, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{'l'}, UpperBound: []byte{'r'}})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	for ok := it.First(); ok; ok = it.Next() {
 		if err := db.Set(bytes.Clone(it.Key()), bytes.Clone(it.Value()), pebble.Sync); err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 	}
 	if err := errors.Join(it.Close(), db.Flush(), db.Close()); err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	tables, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	for _, name := range tables {
 		b, err := os.ReadFile(name)
 		if err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 		if at := bytes.Index(b, []byte("blockrepl journal 1")); at >= 0 {
 			b[at] ^= 1
 			if err := os.WriteFile(name, b, 0o600); err != nil {
-				c.t.Fatal(err)
+				c.T.Fatal(err)
 			}
 			return
 		}
 	}
-	c.t.Fatal("no table has the format's name")
+	c.T.Fatal("no table has the format's name")
 }
 
 // A flipped bit among old values, of which the present ones were whole in a newer table,
@@ -144,19 +146,19 @@ func TestDamagedOldKeysOfAJournalHarmNoVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.two()
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		one := bytes.Repeat([]byte("1"), 4096)
-		first, second := c.connectTo(0, "vol0"), c.connectTo(0, "vol1")
-		first.write(0, one)
-		second.write(0, one)
-		c.stop(1, false)
+		first, second := c.ConnectTo(0, "vol0"), c.ConnectTo(0, "vol1")
+		first.Write(0, one)
+		second.Write(0, one)
+		c.Stop(1, false)
 		c.spoilOldKeys(1)
-		c.start(1)
-		c.awaitHealthy(0, 1)
-		first.write(4096, one)
-		second.write(4096, one)
-		for _, v := range c.servers[1].Volumes() {
+		c.Start(1)
+		c.AwaitHealthy(0, 1)
+		first.Write(4096, one)
+		second.Write(4096, one)
+		for _, v := range c.Servers[1].Volumes() {
 			c.awaitOf(v, "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 		}
 	})
@@ -167,31 +169,31 @@ func TestDamagedOldKeysOfAJournalHarmNoVolume(t *testing.T) {
 func TestSoleServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		c.start(0)
+		c.Start(0)
 		c.keepRecords(0)
-		w := c.connect(0, "db1")
+		w := c.Connect(0, "db1")
 		for i := range int64(8) {
-			w.write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
+			w.Write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
 		}
-		uuid, log := c.vol(0).UUID(), c.vol(0).Journal()
-		c.kill(0) // without a checkpoint: the image may lack all of it
+		uuid, log := c.Vol(0).UUID(), c.Vol(0).Journal()
+		c.Kill(0) // without a checkpoint: the image may lack all of it
 		last := log.Last()
 		c.spoilState(0, uuid, false)
-		c.start(0)
-		st := c.await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Start(0)
+		st := c.Await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
 		if !strings.Contains(st.Reason, "state is damaged") || !strings.Contains(st.Next, "blockrepl volume promote vol0") {
 			t.Errorf("status says %q, and then: %q", st.Reason, st.Next)
 		}
-		if got := c.vol(0).Journal().Last(); got != last {
+		if got := c.Vol(0).Journal().Last(); got != last {
 			t.Errorf("the log ends at %s, want %s", got, last)
 		}
-		if _, err := c.promote(0, replica.Promote{AcceptLoss: true}); err != nil {
+		if _, err := c.Promote(0, replica.Promote{AcceptLoss: true}); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0)
-		w = c.connect(0, "db1")
+		c.AwaitHealthy(0)
+		w = c.Connect(0, "db1")
 		for i := range int64(8) {
-			w.wantRead(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
+			w.WantRead(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
 		}
 	})
 }
@@ -200,24 +202,24 @@ func TestSoleServerFindsItsRecordsWithoutTheLogsState(t *testing.T) {
 func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		c.start(0)
-		w := c.connect(0, "db1")
+		c.Start(0)
+		w := c.Connect(0, "db1")
 		for i := range int64(8) {
-			w.write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
+			w.Write(i*4096, bytes.Repeat([]byte{byte(i + 1)}, 4096))
 		}
-		uuid := c.vol(0).UUID()
-		c.stop(0, false)
+		uuid := c.Vol(0).UUID()
+		c.Stop(0, false)
 		c.spoilState(0, uuid, true)
-		c.start(0)
-		c.await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		if _, err := c.promote(0, replica.Promote{AcceptLoss: true}); err != nil {
+		c.Start(0)
+		c.Await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		if _, err := c.Promote(0, replica.Promote{AcceptLoss: true}); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0)
-		w = c.connect(0, "db1")
-		w.wantRead(7*4096, bytes.Repeat([]byte{8}, 4096))
-		w.write(0, bytes.Repeat([]byte{9}, 4096))
-		w.wantRead(0, bytes.Repeat([]byte{9}, 4096))
+		c.AwaitHealthy(0)
+		w = c.Connect(0, "db1")
+		w.WantRead(7*4096, bytes.Repeat([]byte{8}, 4096))
+		w.Write(0, bytes.Repeat([]byte{9}, 4096))
+		w.WantRead(0, bytes.Repeat([]byte{9}, 4096))
 	})
 }
 
@@ -227,44 +229,44 @@ func TestSoleServerSurvivesLosingTheLogsStateAndRecords(t *testing.T) {
 func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
-		c.start(0, 1, 2)
-		c.connect(0, "client").write(0, bytes.Repeat([]byte("1"), 4096))
-		c.awaitHealthy(0, 1, 2)
-		old := c.vol(0).UUID()
-		c.stop(0, false)
-		if err := os.RemoveAll(c.options(0).DataDir); err != nil {
+		c.Start(0, 1, 2)
+		c.Connect(0, "client").Write(0, bytes.Repeat([]byte("1"), 4096))
+		c.AwaitHealthy(0, 1, 2)
+		old := c.Vol(0).UUID()
+		c.Stop(0, false)
+		if err := os.RemoveAll(c.Options(0).DataDir); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0) // it promises an epoch before it has the volume
-		if _, err := c.promote(1, replica.Promote{OldMasterDead: true}); err != nil {
+		c.Start(0) // it promises an epoch before it has the volume
+		if _, err := c.Promote(1, replica.Promote{OldMasterDead: true}); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
 		for i := range 3 {
-			c.stop(i, false)
+			c.Stop(i, false)
 		}
 		for i := range 3 {
-			j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(c.options(i).DataDir)})
+			j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(c.Options(i).DataDir)})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := errors.Join(datadir.RemoveVolume(j, c.volume.Name, old), j.Close(), os.Remove(c.imagePath(i))); err != nil {
+			if err := errors.Join(datadir.RemoveVolume(j, c.Volume.Name, old), j.Close(), os.Remove(c.imagePath(i))); err != nil {
 				t.Fatal(err)
 			}
 		}
-		c.start(0, 1, 2)
-		if time.Sleep(10 * time.Second); !c.vol(0).UUID().IsZero() {
+		c.Start(0, 1, 2)
+		if time.Sleep(10 * time.Second); !c.Vol(0).UUID().IsZero() {
 			t.Fatal("the table has made an empty volume in the place of one that the directory lists")
 		}
-		if _, err := c.servers[0].lifecycle.Remove(t.Context(), c.volume.Name, true); err != nil {
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), c.Volume.Name, true); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0, 1, 2)
-		if now := c.vol(0).UUID(); now == old {
+		c.AwaitHealthy(0, 1, 2)
+		if now := c.Vol(0).UUID(); now == old {
 			t.Errorf("it is still %v", now)
 		}
-		c.connect(1, "client").wantRead(0, make([]byte, 4096))
-		c.equalImages(0, 1, 2)
+		c.Connect(1, "client").WantRead(0, make([]byte, 4096))
+		c.EqualImages(0, 1, 2)
 	})
 }
 
@@ -273,22 +275,22 @@ func TestUnconfiguredVolumeIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
 		var reported atomic.Int32
-		c.change = func(o *Options) {
+		c.Change = func(o *Options) {
 			o.Logger = slog.New(slog.NewTextHandler(lineWriter(func(line []byte) {
 				if bytes.Contains(line, []byte("not in the configuration")) && bytes.Contains(line, []byte("volume=vol0")) {
 					reported.Add(1)
 				}
 			}), nil))
 		}
-		c.start(0)
-		c.awaitHealthy(0)
-		c.stop(0, false)
+		c.Start(0)
+		c.AwaitHealthy(0)
+		c.Stop(0, false)
 		if reported.Load() != 0 {
 			t.Error("logged a volume that is configured")
 		}
-		c.volume.Name, c.volume.Size = "other", 2*testSize // of the same size it would be taken for a new name (datadir.Renamed)
-		c.start(0)
-		c.awaitHealthy(0)
+		c.Volume.Name, c.Volume.Size = "other", 2*servertest.VolumeSize // of the same size it would be taken for a new name (datadir.Renamed)
+		c.Start(0)
+		c.AwaitHealthy(0)
 		if reported.Load() != 1 {
 			t.Errorf("logged the volume that is gone %d times, want once", reported.Load())
 		}

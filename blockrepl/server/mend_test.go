@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -11,6 +11,8 @@ import (
 	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -22,33 +24,33 @@ import (
 // a test means to look at, or to damage. It is to be called before that write.
 func (c *cluster) keepRecords(which ...int) {
 	for _, i := range which {
-		c.vol(i).Checkpointer.Dirtied(math.MinInt64 / 2)
+		c.Vol(i).Checkpointer.Dirtied(math.MinInt64 / 2)
 	}
 }
 
 // damage flips a bit in the payload of one record of a stopped server's journal.
 func (c *cluster) damage(i int, seq record.Seq) {
-	c.t.Helper()
+	c.T.Helper()
 	c.spoil(i, seq, func(v []byte) { v[len(v)-1] ^= 1 })
 }
 
 // spoil damages one record in a stopped server's journal.
 func (c *cluster) spoil(i int, seq record.Seq, change func(v []byte)) {
-	c.t.Helper()
+	c.T.Helper()
 	c.spoilOf(i, record.VolumeID{}, seq, change)
 }
 
 // spoilOf is spoil of one volume; zero for the only one.
 func (c *cluster) spoilOf(i int, id record.VolumeID, seq record.Seq, change func(v []byte)) {
-	c.t.Helper()
-	db, err := pebble.Open(filepath.Join(c.dir, c.addrs[i].ID.String(), "journal"), &pebble.Options{FormatMajorVersion: pebble.FormatNewest})
+	c.T.Helper()
+	db, err := pebble.Open(filepath.Join(c.Dir, c.Addrs[i].ID.String(), "journal"), &pebble.Options{FormatMajorVersion: pebble.FormatNewest})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	defer db.Close()
 	it, err := db.NewIter(nil)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	defer it.Close()
 	for ok := it.First(); ok; ok = it.Next() {
@@ -63,29 +65,29 @@ func (c *cluster) spoilOf(i int, id record.VolumeID, seq record.Seq, change func
 		v := bytes.Clone(it.Value())
 		change(v)
 		if err := db.Set(bytes.Clone(it.Key()), v, pebble.Sync); err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 		return
 	}
-	c.t.Fatalf("record %d is not in the journal of server %d", seq, i)
+	c.T.Fatalf("record %d is not in the journal of server %d", seq, i)
 }
 
 func TestDamagedJournalRecordIsFetchedFromAPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		c.keepRecords(1)
-		w := c.connect(0, "db1")
-		w.writeEight()
-		c.kill(1)
+		w := c.Connect(0, "db1")
+		writeEight(w)
+		c.Kill(1)
 		c.damage(1, 6)
-		c.start(1)
-		c.awaitHealthy(0, 1)
-		c.await(1, "the damaged record was fetched and applied", func(st VolumeStatus) bool {
+		c.Start(1)
+		c.AwaitHealthy(0, 1)
+		c.Await(1, "the damaged record was fetched and applied", func(st VolumeStatus) bool {
 			return st.Applied == st.Last && st.Counters["records_mended"] == 1
 		})
-		c.equalImages(0, 1)
+		c.EqualImages(0, 1)
 	})
 }
 
@@ -95,38 +97,38 @@ func TestImageStaysUnlockedWhileARecordIsRepaired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		asking := make(chan struct{}, 100)
 		c := newDiskCluster(t, 2, nil)
-		c.change = func(o *Options) {
+		c.Change = func(o *Options) {
 			o.Logger = slog.New(slog.NewTextHandler(lineWriter(func(line []byte) {
 				if bytes.Contains(line, []byte("asking the other servers for it")) {
 					asking <- struct{}{}
 				}
 			}), nil))
 		}
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		c.keepRecords(1)
-		w := c.connect(0, "db1")
-		w.writeEight()
-		c.kill(1)
-		c.kill(0)
+		w := c.Connect(0, "db1")
+		writeEight(w)
+		c.Kill(1)
+		c.Kill(0)
 		c.damage(1, 6)
-		c.start(1) // nobody there to ask
-		v := c.vol(1)
+		c.Start(1) // nobody there to ask
+		v := c.Vol(1)
 		v.Applier.To(8)
 		<-asking
 		v.Applier.Hold()
 		defer v.Applier.Release()
 		if !v.State().Serves {
-			t.Errorf("the image was not let go of before the server gave up: %s", statusOf(v).Reason)
+			t.Errorf("the image was not let go of before the server gave up: %s", servertest.StatusOf(v).Reason)
 		}
 	})
 }
 
 // writeEight makes eight records, each for a block of its own.
-func (tc *testConn) writeEight() {
-	tc.c.t.Helper()
+func writeEight(tc *servertest.Conn) {
+	tc.Cluster.T.Helper()
 	for i := range 8 {
-		tc.write(int64(i)*4096, bytes.Repeat([]byte{byte(i + 1), 3, 5, 7}, 1024))
+		tc.Write(int64(i)*4096, bytes.Repeat([]byte{byte(i + 1), 3, 5, 7}, 1024))
 	}
 }
 
@@ -141,8 +143,8 @@ func (f lineWriter) Write(p []byte) (int, error) {
 // awaitWithB waits until a has continued without c, and b has all that there is: for a moment
 // a may have continued without b, too.
 func (c *cluster) awaitWithB() {
-	c.t.Helper()
-	c.await(0, "without c, and b has everything", func(s VolumeStatus) bool {
+	c.T.Helper()
+	c.Await(0, "without c, and b has everything", func(s VolumeStatus) bool {
 		return strings.Join(s.InSync, "") == "ab" && s.Peers[0].Durable == s.Last
 	})
 }
@@ -151,24 +153,24 @@ func (c *cluster) awaitWithB() {
 func TestTrimWithinDamagedRecordsFailsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
-		c.volume.OnDegraded = roster.Continue
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		c.stop(2, false) // records are kept for it
-		w := c.connect(0, "db1")
+		c.Volume.OnDegraded = roster.Continue
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.Stop(2, false) // records are kept for it
+		w := c.Connect(0, "db1")
 		for i := range 30 {
-			w.write(int64(i)*4096, bytes.Repeat([]byte{byte(i + 1), 3, 5, 7}, 1024))
+			w.Write(int64(i)*4096, bytes.Repeat([]byte{byte(i + 1), 3, 5, 7}, 1024))
 		}
 		c.awaitWithB()
-		c.stop(1, false)
-		last := c.vol(0).Journal().Last().Seq
+		c.Stop(1, false)
+		last := c.Vol(0).Journal().Last().Seq
 		for seq := last - 9; seq <= last-5; seq++ {
 			c.spoil(1, seq, func(v []byte) { clear(v) })
 		}
-		c.start(1)
+		c.Start(1)
 		// More, if the master continued without it: that is a record, and its return another one.
-		c.await(1, "applied", func(st VolumeStatus) bool { return st.Applied >= uint64(last) })
-		v := c.vol(1)
+		c.Await(1, "applied", func(st VolumeStatus) bool { return st.Applied >= uint64(last) })
+		v := c.Vol(1)
 		trimmed := make(chan record.Seq)
 		for _, upto := range []record.Seq{last - 8, last - 4} {
 			v.OnLoop(func() {
@@ -177,7 +179,7 @@ func TestTrimWithinDamagedRecordsFailsNothing(t *testing.T) {
 			})
 			at := <-trimmed
 			if !v.State().Serves {
-				t.Fatalf("trim through %d of %d: %s", upto, last, statusOf(v).Reason)
+				t.Fatalf("trim through %d of %d: %s", upto, last, servertest.StatusOf(v).Reason)
 			}
 			if upto == last-4 && at != upto {
 				t.Errorf("trimmed through %d, want %d", at, upto)
@@ -192,41 +194,41 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.two()
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		c.keepRecords(1)
 		one := bytes.Repeat([]byte("1"), 4096)
-		first, second := c.connectTo(0, "vol0"), c.connectTo(0, "vol1")
+		first, second := c.ConnectTo(0, "vol0"), c.ConnectTo(0, "vol1")
 		for i := range int64(4) {
-			first.write(i*4096, one)
-			second.write(i*4096, one)
+			first.Write(i*4096, one)
+			second.Write(i*4096, one)
 		}
-		c.kill(1)
-		last := c.vol(0).Journal().Last().Seq
-		uuid := c.vol(0).UUID()
+		c.Kill(1)
+		last := c.Vol(0).Journal().Last().Seq
+		uuid := c.Vol(0).UUID()
 		for _, seq := range []record.Seq{last - 1, last} {
 			c.spoilOf(1, uuid, seq, func(v []byte) { clear(v) })
 		}
 		for range 2 { // the second run uses the findings of the first
-			c.start(1)
-			c.await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
-			second.write(1<<20, one)
-			qs, err := c.vol(1).Journal().Quarantines()
+			c.Start(1)
+			c.Await(1, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged && s.Reason != "" })
+			second.Write(1<<20, one)
+			qs, err := c.Vol(1).Journal().Quarantines()
 			if err != nil || len(qs) != 1 || qs[0].After.Seq != last-2 || qs[0].Last.Seq != last {
 				t.Errorf("set aside is %+v, %v, want %d..%d", qs, err, last-1, last)
 			}
-			if st := c.status(1); len(st.Quarantines) != 1 || st.Quarantines[0].Last != uint64(last) { // though its first record is damaged
+			if st := c.Status(1); len(st.Quarantines) != 1 || st.Quarantines[0].Last != uint64(last) { // though its first record is damaged
 				t.Errorf("status lists %+v as set aside", st.Quarantines)
 			}
-			c.kill(1)
+			c.Kill(1)
 		}
-		c.start(1)
-		if err := c.forget(0, "b", true); err != nil {
+		c.Start(1)
+		if err := c.Forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0, 1)
-		first.write(1<<20, one)
-		c.equalImages(0, 1)
+		c.AwaitHealthy(0, 1)
+		first.Write(1<<20, one)
+		c.EqualImages(0, 1)
 	})
 }
 
@@ -234,25 +236,25 @@ func TestDamagedJournalEndOfAVolumeLeavesTheOthersAlone(t *testing.T) {
 func TestDamagedJournalEndIsNoticedWithoutHighWaterMarks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		c.start(0)
+		c.Start(0)
 		c.keepRecords(0)
-		w := c.connect(0, "db1")
+		w := c.Connect(0, "db1")
 		for i := range int64(4) {
-			w.write(i*4096, bytes.Repeat([]byte("1"), 4096))
+			w.Write(i*4096, bytes.Repeat([]byte("1"), 4096))
 		}
-		log := c.vol(0).Journal()
-		c.kill(0)
+		log := c.Vol(0).Journal()
+		c.Kill(0)
 		c.spoil(0, log.Last().Seq, func(v []byte) { clear(v) })
 		for range 2 {
-			if err := os.Remove(filepath.Join(c.options(0).DataDir, "marks")); err != nil {
+			if err := os.Remove(filepath.Join(c.Options(0).DataDir, "marks")); err != nil {
 				t.Fatal(err)
 			}
-			c.start(0)
-			st := c.await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
+			c.Start(0)
+			st := c.Await(0, "not believed", func(s VolumeStatus) bool { return s.State == StateDiverged })
 			if !strings.Contains(st.Reason, "end is damaged") {
 				t.Errorf("reason is %q", st.Reason)
 			}
-			c.kill(0)
+			c.Kill(0)
 		}
 	})
 }
@@ -262,48 +264,48 @@ func TestDamagedJournalEndIsNoticedWithoutHighWaterMarks(t *testing.T) {
 func TestDamagedMatchPointIsFetchedFromAPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
-		c.volume.OnDegraded = roster.Continue
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		w := c.connect(0, "db1")
-		w.writeEight()
-		c.stop(2, false)
-		w.writeEight()
+		c.Volume.OnDegraded = roster.Continue
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		w := c.Connect(0, "db1")
+		writeEight(w)
+		c.Stop(2, false)
+		writeEight(w)
 		c.awaitWithB()
-		last := c.vol(0).Journal().Last().Seq
-		c.stop(0, false) // its image has everything
+		last := c.Vol(0).Journal().Last().Seq
+		c.Stop(0, false) // its image has everything
 		at := c.lastOf(2)
 		for _, seq := range []record.Seq{at, at + 1} {
 			c.spoil(0, seq, func(v []byte) { clear(v) })
 		}
-		c.start(0)
-		c.await(0, "master again", func(st VolumeStatus) bool { return st.Role == "master" })
-		if n := c.status(0).Counters["records_mended"]; n != 0 {
+		c.Start(0)
+		c.Await(0, "master again", func(st VolumeStatus) bool { return st.Role == "master" })
+		if n := c.Status(0).Counters["records_mended"]; n != 0 {
 			t.Fatalf("%d records were mended before anybody needed them", n)
 		}
-		c.start(2)
-		c.awaitHealthy(0, 1, 2)
-		if st := c.status(0); st.Counters["records_mended"] != 2 || st.Counters["resync_bytes"] != 0 {
+		c.Start(2)
+		c.AwaitHealthy(0, 1, 2)
+		if st := c.Status(0); st.Counters["records_mended"] != 2 || st.Counters["resync_bytes"] != 0 {
 			t.Errorf("%d records were mended, want 2; %d bytes resynced, want none", st.Counters["records_mended"], st.Counters["resync_bytes"])
 		}
-		if first := c.vol(2).Journal().First(); first > at || at >= last {
+		if first := c.Vol(2).Journal().First(); first > at || at >= last {
 			t.Errorf("the slave's journal begins at %d, want at most %d", first, at)
 		}
-		c.equalImages(0, 1, 2)
+		c.EqualImages(0, 1, 2)
 	})
 }
 
 // lastOf is the last number of a stopped server's journal.
 func (c *cluster) lastOf(i int) record.Seq {
-	c.t.Helper()
-	j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(c.options(i).DataDir), ReserveBytes: -1})
+	c.T.Helper()
+	j, err := journal.Open(journal.Options{Dir: datadir.JournalDir(c.Options(i).DataDir), ReserveBytes: -1})
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	defer j.Close()
 	logs, err := logsByName(j)
 	if err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 	return logs["vol0"].Last().Seq
 }

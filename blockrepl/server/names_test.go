@@ -1,7 +1,6 @@
-package server
+package server_test
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -15,7 +14,9 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -38,7 +39,7 @@ func TestReusedNamesLoseNoVolume(t *testing.T) {
 			t.Logf("seed %d", seed+n)
 			h := &history{t: t, r: rand.New(rand.NewPCG(seed+n, 0)), living: map[string]*being{}}
 			h.c = newMemCluster(t, 1+int(n%3), h.files)
-			for i := range h.c.servers {
+			for i := range h.c.Servers {
 				h.tables = append(h.tables, nil)
 				h.put(i, "vol0")
 			}
@@ -79,7 +80,7 @@ type being struct {
 var someNames = []string{"vol0", "vol1", "db"}
 
 func (h *history) all() (list []int) {
-	for i := range h.c.servers {
+	for i := range h.c.Servers {
 		list = append(list, i)
 	}
 	return list
@@ -94,7 +95,7 @@ func (h *history) files(o *Options) {
 
 func (h *history) read(i int, data string) (list []volume.Options) {
 	for _, name := range h.tables[i] {
-		v := h.c.volume
+		v := h.c.Volume
 		v.Name = name
 		if name == "vol1" {
 			v.Image = filepath.Join(data, "images", "disk1")
@@ -118,21 +119,21 @@ func (h *history) put(i int, name string) {
 
 func (h *history) restart(which ...int) {
 	for _, i := range which {
-		if h.r.IntN(2) == 0 && h.c.servers[i] != nil {
-			h.c.stop(i, true)
+		if h.r.IntN(2) == 0 && h.c.Servers[i] != nil {
+			h.c.Stop(i, true)
 		} else {
-			h.c.kill(i)
+			h.c.Kill(i)
 		}
 	}
-	h.c.start(which...)
+	h.c.Start(which...)
 	h.settle()
 }
 
 // settle gives new volumes of tables the time to come into being, and writes to them.
 func (h *history) settle() {
 	time.Sleep(time.Minute)
-	for _, v := range h.c.servers[0].host.All() {
-		if h.living[v.Name()] == nil && statusOf(v).State == StateHealthy {
+	for _, v := range h.c.Servers[0].Host().All() {
+		if h.living[v.Name()] == nil && servertest.StatusOf(v).State == StateHealthy {
 			h.t.Logf("a table has made %s", v.Name())
 			h.write(v.Name())
 			h.living[v.Name()].table = true
@@ -143,23 +144,23 @@ func (h *history) settle() {
 // write begins to know a volume.
 func (h *history) write(name string) {
 	h.drawn++
-	b := &being{id: statusOf(h.c.has(0, name)).UUID, has: fmt.Sprintf("content %4d", h.drawn), name: name}
+	b := &being{id: servertest.StatusOf(h.c.has(0, name)).UUID, has: fmt.Sprintf("content %4d", h.drawn), name: name}
 	h.living[name] = b
-	conn := h.c.connectTo(h.r.IntN(len(h.c.servers)), name)
-	conn.write(0, []byte(b.has))
+	conn := h.c.ConnectTo(h.r.IntN(len(h.c.Servers)), name)
+	conn.Write(0, []byte(b.has))
 	conn.Close()
 }
 
 func (h *history) step() {
-	ctx, i := h.t.Context(), h.r.IntN(len(h.c.servers))
-	s := h.c.servers[i]
+	ctx, i := h.t.Context(), h.r.IntN(len(h.c.Servers))
+	s := h.c.Servers[i]
 	name, to := someNames[h.r.IntN(len(someNames))], someNames[h.r.IntN(len(someNames))]
 	var what string
 	var err error
 	switch b := h.living[name]; h.r.IntN(8) {
 	case 0, 1:
 		what = "create " + name
-		if err = h.c.create(i, name, client.CreateRequest{SizeBytes: testSize}); err == nil {
+		if err = h.c.create(i, name, client.CreateRequest{SizeBytes: servertest.VolumeSize}); err == nil {
 			if b != nil {
 				h.t.Errorf("%s was created over %s", name, b.has)
 			}
@@ -167,7 +168,7 @@ func (h *history) step() {
 		}
 	case 2, 3:
 		what = "remove " + name
-		if _, err = s.lifecycle.Remove(ctx, name, true); err == nil && b != nil {
+		if _, err = s.Lifecycle().Remove(ctx, name, true); err == nil && b != nil {
 			delete(h.living, name)
 			b.table = false
 			h.gone = append(h.gone, b)
@@ -179,7 +180,7 @@ func (h *history) step() {
 		at := h.r.IntN(len(h.gone))
 		b := h.gone[at]
 		what = "restore " + b.name + "~" + b.id[:8]
-		if _, err = s.lifecycle.Restore(ctx, b.name+"~"+b.id[:8], false); err == nil {
+		if _, err = s.Lifecycle().Restore(ctx, b.name+"~"+b.id[:8], false); err == nil {
 			h.gone = slices.Delete(h.gone, at, at+1)
 			h.living[b.name] = b
 		}
@@ -193,11 +194,11 @@ func (h *history) step() {
 	case 6:
 		what = "edit " + name + " and reload"
 		listed := slices.Contains(h.tables[0], name)
-		for i, s := range h.c.servers {
+		for i, s := range h.c.Servers {
 			if slices.Contains(h.tables[i], name) == listed {
 				h.put(i, name)
 			}
-			_, problems := s.UseTables(ctx, s.opt.withDefaults(h.read(i, s.opt.DataDir)), nil)
+			_, problems := s.UseTables(ctx, s.Options().WithDefaults(h.read(i, s.Options().DataDir)), nil)
 			what += fmt.Sprint(" ", problems)
 		}
 		h.settle()
@@ -216,7 +217,7 @@ func (h *history) step() {
 	if err != nil && strings.Contains(err.Error(), "move it away") {
 		h.t.Errorf("%s: %v", what, err)
 	}
-	h.t.Logf("%s: %s: %v; tables %q", s.opt.ID, what, err, h.tables)
+	h.t.Logf("%s: %s: %v; tables %q", s.ID(), what, err, h.tables)
 	h.wantAll()
 }
 
@@ -224,14 +225,14 @@ func (h *history) step() {
 func (h *history) wantAll() {
 	h.t.Helper()
 	for name, b := range h.living {
-		for i, s := range h.c.servers {
+		for i, s := range h.c.Servers {
 			v := s.Volume(name)
 			if v == nil || v.Name() != name {
-				h.t.Fatalf("server %s has no %s, which holds %q", s.opt.ID, name, b.has)
+				h.t.Fatalf("server %s has no %s, which holds %q", s.ID(), name, b.has)
 			}
-			conn := h.c.connectTo(i, name)
-			if got := string(conn.read(0, len(b.has))); got != b.has {
-				h.t.Fatalf("%s at %s holds %q, want %q", name, s.opt.ID, got, b.has)
+			conn := h.c.ConnectTo(i, name)
+			if got := string(conn.Read(0, len(b.has))); got != b.has {
+				h.t.Fatalf("%s at %s holds %q, want %q", name, s.ID(), got, b.has)
 			}
 			conn.Close()
 		}
@@ -241,16 +242,16 @@ func (h *history) wantAll() {
 // wantRemoved brings each removed volume back, in the place of the one that has its name.
 func (h *history) wantRemoved() {
 	h.t.Helper()
-	s := h.c.servers[0]
+	s := h.c.Servers[0]
 	for _, b := range h.gone {
-		for _, s := range h.c.servers { // including volumes that only one server's table has begun to create
-			for _, v := range s.host.All() {
-				if _, err := s.lifecycle.Remove(h.t.Context(), v.Name(), true); err != nil {
+		for _, s := range h.c.Servers { // including volumes that only one server's table has begun to create
+			for _, v := range s.Host().All() {
+				if _, err := s.Lifecycle().Remove(h.t.Context(), v.Name(), true); err != nil {
 					h.t.Fatal(err)
 				}
 			}
 		}
-		if _, err := s.lifecycle.Restore(h.t.Context(), b.name+"~"+b.id[:8], false); err != nil {
+		if _, err := s.Lifecycle().Restore(h.t.Context(), b.name+"~"+b.id[:8], false); err != nil {
 			h.t.Fatal(err)
 		}
 		h.living = map[string]*being{b.name: b}
@@ -266,21 +267,21 @@ func TestConfigChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 		c := newDiskCluster(t, 1, func(o *Options) {
 			o.Volumes = nil
 			if image != "" {
-				o.Volumes = []volume.Options{{Name: "vol1", Size: testSize, Servers: []record.ServerID{o.ID}, Image: image}}
+				o.Volumes = []volume.Options{{Name: "vol1", Size: servertest.VolumeSize, Servers: []record.ServerID{o.ID}, Image: image}}
 			}
 		})
-		c.start(0)
-		if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: testSize}); err != nil {
+		c.Start(0)
+		if err := c.create(0, "vol1", client.CreateRequest{SizeBytes: servertest.VolumeSize}); err != nil {
 			t.Fatal(err)
 		}
-		c.connectTo(0, "vol1").write(0, []byte("kept"))
-		at := c.servers[0].Volume("vol1").Path()
+		c.ConnectTo(0, "vol1").Write(0, []byte("kept"))
+		at := c.Servers[0].Volume("vol1").Path()
 		for _, name := range []string{"missing", "other", "moved", "other"} {
-			c.stop(0, true)
+			c.Stop(0, true)
 			image = filepath.Join(dir, name)
 			switch name {
 			case "other":
-				if err := os.WriteFile(image, make([]byte, testSize), 0o600); err != nil {
+				if err := os.WriteFile(image, make([]byte, servertest.VolumeSize), 0o600); err != nil {
 					t.Fatal(err)
 				}
 			case "moved":
@@ -293,11 +294,11 @@ func TestConfigChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 				}
 				at = image
 			}
-			c.start(0)
-			if got := c.servers[0].Volume("vol1").Path(); got != at {
+			c.Start(0)
+			if got := c.Servers[0].Volume("vol1").Path(); got != at {
 				t.Errorf("with the table's image %s it is at %s, want %s", name, got, at)
 			}
-			c.connectTo(0, "vol1").wantRead(0, []byte("kept"))
+			c.ConnectTo(0, "vol1").WantRead(0, []byte("kept"))
 		}
 	})
 }
@@ -306,42 +307,42 @@ func TestConfigChangesOnlyTheLocationOfAMovedVolume(t *testing.T) {
 func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, func(o *Options) { o.Volumes = nil })
-		c.start(0)
+		c.Start(0)
 		for _, name := range []string{"vol1", "vol2"} {
-			if err := c.create(0, name, client.CreateRequest{SizeBytes: testSize}); err != nil {
+			if err := c.create(0, name, client.CreateRequest{SizeBytes: servertest.VolumeSize}); err != nil {
 				t.Fatal(err)
 			}
-			c.connectTo(0, name).write(0, []byte(name))
+			c.ConnectTo(0, name).Write(0, []byte(name))
 		}
-		e, ok := c.servers[0].lifecycle.Entry(c.servers[0].Volume("vol2").Options().UUID)
+		e, ok := c.Servers[0].Lifecycle().Entry(c.Servers[0].Volume("vol2").Options().UUID)
 		if e.Image, e.Name = "vol2.img", "vol1"; !ok {
 			t.Fatal("vol2 has no entry")
 		}
-		if err := c.servers[0].lifecycle.Keep(e); err != nil {
+		if err := c.Servers[0].Lifecycle().Keep(e); err != nil {
 			t.Fatal(err)
 		}
-		o := c.servers[0].opt
+		o := c.Servers[0].Options()
 		for i := range 2 {
-			if c.kill(0); i == 0 {
+			if c.Kill(0); i == 0 {
 				if err := o.Files.Remove(directory.Path(o.DataDir)); err != nil { // that version had none
 					t.Fatal(err)
 				}
 			}
-			c.start(0)
+			c.Start(0)
 			var has []string
-			for _, v := range c.servers[0].Volumes() {
-				has = append(has, string(c.connectTo(0, v.Name()).read(0, 4)))
+			for _, v := range c.Servers[0].Volumes() {
+				has = append(has, string(c.ConnectTo(0, v.Name()).Read(0, 4)))
 			}
 			slices.Sort(has)
-			if !slices.Equal(has, []string{"vol1", "vol2"}) || c.servers[0].Volume("vol1") == nil {
+			if !slices.Equal(has, []string{"vol1", "vol2"}) || c.Servers[0].Volume("vol1") == nil {
 				t.Fatalf("there are %q", has)
 			}
 		}
-		for _, v := range c.servers[0].Volumes() {
+		for _, v := range c.Servers[0].Volumes() {
 			if v.Name() == "vol1" {
 				continue
 			}
-			if _, err := c.servers[0].RenameVolume(t.Context(), v.Name(), "found"); err != nil {
+			if _, err := c.Servers[0].RenameVolume(t.Context(), v.Name(), "found"); err != nil {
 				t.Error(err)
 			}
 		}
@@ -359,47 +360,45 @@ func TestServerReportsAVolumeMissingFromItsConfig(t *testing.T) {
 				o.Volumes = nil
 			}
 		})
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		c.connect(0, "db").write(0, []byte("kept"))
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Connect(0, "db").Write(0, []byte("kept"))
 		restart := func(without bool) {
 			out = without
 			for i := range 2 {
-				c.kill(i)
+				c.Kill(i)
 			}
-			c.start(0, 1)
+			c.Start(0, 1)
 		}
 		restart(true)
 		time.Sleep(10 * time.Second)
-		st, _ := apiOf(c.servers[0]).(interface {
-			Status(context.Context) client.Status
-		})
+		st := servertest.APIOf(c.Servers[0])
 		if list := st.Status(t.Context()).Volumes; len(list) != 1 || list[0].State != StateFailed || !strings.Contains(list[0].Next, "put its table back") {
 			t.Errorf("status has %+v", list)
 		}
-		if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: testSize}); err == nil || !strings.Contains(err.Error(), "put the table back") {
+		if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: servertest.VolumeSize}); err == nil || !strings.Contains(err.Error(), "put the table back") {
 			t.Errorf("an empty volume comes in its place: %v", err)
 		}
-		if _, problems := c.servers[0].UseTables(t.Context(), []volume.Options{c.volume}, nil); len(problems) > 0 {
+		if _, problems := c.Servers[0].UseTables(t.Context(), []volume.Options{c.Volume}, nil); len(problems) > 0 {
 			t.Error(problems)
 		}
 		restart(false)
-		c.connect(1, "db").wantRead(0, []byte("kept"))
+		c.Connect(1, "db").WantRead(0, []byte("kept"))
 		restart(true)
 		time.Sleep(10 * time.Second)
-		if kept, err := c.servers[1].lifecycle.Remove(t.Context(), "vol0", false); err != nil || !kept {
+		if kept, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol0", false); err != nil || !kept {
 			t.Fatal(kept, err)
 		}
 		time.Sleep(10 * time.Second)
-		for _, s := range c.servers {
-			if list := s.Storage().Unserved(); len(list) > 0 || len(s.lifecycle.Removed()) != 1 {
-				t.Errorf("server %s has %v, and removed ones %v", s.opt.ID, list, s.lifecycle.Removed())
+		for _, s := range c.Servers {
+			if list := s.Storage().Unserved(); len(list) > 0 || len(s.Lifecycle().Removed()) != 1 {
+				t.Errorf("server %s has %v, and removed ones %v", s.ID(), list, s.Lifecycle().Removed())
 			}
 		}
-		if _, err := c.servers[0].lifecycle.Restore(t.Context(), "vol0", false); err != nil {
+		if _, err := c.Servers[0].Lifecycle().Restore(t.Context(), "vol0", false); err != nil {
 			t.Fatal(err)
 		}
-		c.connect(1, "db").wantRead(0, []byte("kept"))
+		c.Connect(1, "db").WantRead(0, []byte("kept"))
 	})
 }
 
@@ -411,40 +410,40 @@ func TestHalfCreatedConfiguredVolumeReleasesItsName(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var tables []volume.Options
 				c := newDiskCluster(t, 2, func(o *Options) {
-					if o.Volumes = nil; o.ID == mustID("a") {
+					if o.Volumes = nil; o.ID == record.MustServerID("a") {
 						o.Volumes = tables
 					}
 				})
-				tables = []volume.Options{c.volume}
-				c.start(0, 1)
+				tables = []volume.Options{c.Volume}
+				c.Start(0, 1)
 				time.Sleep(time.Minute)
-				if c.servers[0].Volume("vol0") == nil {
+				if c.Servers[0].Volume("vol0") == nil {
 					t.Fatal("the table has begun no volume")
 				}
 				tables = nil
 				switch how {
 				case "reload":
-					c.servers[0].UseTables(t.Context(), nil, nil)
+					c.Servers[0].UseTables(t.Context(), nil, nil)
 				case "remove":
-					if kept, err := c.servers[0].lifecycle.Remove(t.Context(), "vol0", false); err != nil || kept {
+					if kept, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", false); err != nil || kept {
 						t.Fatal(kept, err)
 					}
 				case "restart":
-					c.stop(0, true)
-					c.start(0)
+					c.Stop(0, true)
+					c.Start(0)
 					time.Sleep(time.Minute)
 				}
-				if v := c.servers[0].Volume("vol0"); v != nil {
+				if v := c.Servers[0].Volume("vol0"); v != nil {
 					t.Fatalf("%s is still there", v.Name())
 				}
-				if err := c.create(1, "vol0", client.CreateRequest{SizeBytes: 2 * testSize}); err != nil {
+				if err := c.create(1, "vol0", client.CreateRequest{SizeBytes: 2 * servertest.VolumeSize}); err != nil {
 					t.Fatal(err)
 				}
-				c.connectTo(0, "vol0").write(0, []byte("new"))
+				c.ConnectTo(0, "vol0").Write(0, []byte("new"))
 				for range 2 {
-					c.kill(0)
-					c.start(0)
-					c.connectTo(0, "vol0").wantRead(0, []byte("new"))
+					c.Kill(0)
+					c.Start(0)
+					c.ConnectTo(0, "vol0").WantRead(0, []byte("new"))
 				}
 			})
 		})

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -12,6 +12,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -55,15 +57,15 @@ func (c narrowConn) Write(p []byte) (int, error) {
 }
 
 // keepWriting writes from depth goroutines until stop is called, and counts the writes.
-func (tc *testConn) keepWriting(data []byte, depth int) (count *atomic.Int64, stop func()) {
+func keepWriting(tc *servertest.Conn, data []byte, depth int) (count *atomic.Int64, stop func()) {
 	var all sync.WaitGroup
 	var over atomic.Bool
 	count = new(atomic.Int64)
 	for range depth {
 		all.Go(func() {
 			for !over.Load() {
-				if err := <-tc.begin(volume.OpWrite, 0, data, 0); err != nil {
-					tc.c.t.Error(err)
+				if err := <-tc.Begin(volume.OpWrite, 0, data, 0); err != nil {
+					tc.Cluster.T.Error(err)
 					return
 				}
 				count.Add(1)
@@ -96,18 +98,18 @@ func TestBusyVolumeDoesNotStarveAQuietOne(t *testing.T) {
 						o.Volumes = append(o.Volumes, quiet)
 					}
 				})
-				cl.start(0, 1, 2)
-				cl.awaitHealthy(0, 1, 2)
-				r, busy, quiet := seeded(t), cl.connect(c.busyAt, "client"), cl.connectTo(c.quietAt, "quiet")
+				cl.Start(0, 1, 2)
+				cl.AwaitHealthy(0, 1, 2)
+				r, busy, quiet := servertest.Seeded(t), cl.Connect(c.busyAt, "client"), cl.ConnectTo(c.quietAt, "quiet")
 				rate := func(count *atomic.Int64) int64 {
 					before := count.Load()
 					time.Sleep(150 * time.Millisecond)
 					return count.Load() - before
 				}
-				quiet.write(0, []byte("attached"))
-				small, stop := quiet.keepWriting(noise(r, 4096), 1)
+				quiet.Write(0, []byte("attached"))
+				small, stop := keepWriting(quiet, servertest.Noise(r, 4096), 1)
 				quietAlone := rate(small)
-				large, stopBusy := busy.keepWriting(noise(r, 1<<20), 4)
+				large, stopBusy := keepWriting(busy, servertest.Noise(r, 1<<20), 4)
 				defer stopBusy()
 				rate(small)
 				before := large.Load()
@@ -125,17 +127,17 @@ func TestBusyVolumeDoesNotStarveAQuietOne(t *testing.T) {
 func TestBackgroundWorkDoesNotMakeAVolumeItsOwnNeighbour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := newMemCluster(t, 3, nil)
-		cl.start(0, 1, 2)
-		cl.awaitHealthy(0, 1, 2)
-		cl.connect(0, "client").write(0, []byte("quiet"))
+		cl.Start(0, 1, 2)
+		cl.AwaitHealthy(0, 1, 2)
+		cl.Connect(0, "client").Write(0, []byte("quiet"))
 		synctest.Wait()
-		if !cl.vol(1).Share.NewGate(pacer.Heal).Crowded() {
+		if !cl.Vol(1).Share.NewGate(pacer.Heal).Crowded() {
 			t.Error("background work does not yield to the volume's own client")
 		}
-		if err := cl.vol(1).Share.NewGate(pacer.Heal).Serve(t.Context(), 1, func() error { return nil }); err != nil {
+		if err := cl.Vol(1).Share.NewGate(pacer.Heal).Serve(t.Context(), 1, func() error { return nil }); err != nil {
 			t.Fatal(err)
 		}
-		if time.Sleep(50 * time.Millisecond); cl.vol(0).Share.Clients.Crowded() {
+		if time.Sleep(50 * time.Millisecond); cl.Vol(0).Share.Clients.Crowded() {
 			t.Error("a burst of the only client would have to take turns")
 		}
 	})

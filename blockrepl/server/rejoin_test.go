@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -14,6 +14,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -22,9 +24,9 @@ import (
 // guest is a cluster in which tables make vol0 on a and b. No table names c, nor has c's file any.
 func guest(t *testing.T) *cluster {
 	c := newDiskCluster(t, 3, nil)
-	c.change = func(o *Options) {
+	c.Change = func(o *Options) {
 		o.Volumes[0].Servers = o.Volumes[0].Servers[:2]
-		if o.ID == mustID("c") {
+		if o.ID == record.MustServerID("c") {
 			o.Volumes = nil
 		}
 	}
@@ -33,34 +35,34 @@ func guest(t *testing.T) *cluster {
 
 // member makes c one of vol0's servers in that role; "": none of them.
 func (c *cluster) member(role string) {
-	c.t.Helper()
-	if _, err := command[client.MemberReport](c.t.Context(), c.servers[0].Volume("vol0"), "member", `{"server":"c","role":"`+role+`"}`); err != nil {
-		c.t.Fatal(err)
+	c.T.Helper()
+	if _, err := servertest.Command[client.MemberReport](c.T.Context(), c.Servers[0].Volume("vol0"), "member", `{"server":"c","role":"`+role+`"}`); err != nil {
+		c.T.Fatal(err)
 	}
 }
 
 // exchange puts an empty machine in the place of c.
 func (c *cluster) exchange() {
-	c.t.Helper()
-	c.kill(2)
-	if slices.Contains(c.status(0).InSync, "c") {
-		if err := c.forget(0, "c", true); err != nil {
-			c.t.Fatal(err)
+	c.T.Helper()
+	c.Kill(2)
+	if slices.Contains(c.Status(0).InSync, "c") {
+		if err := c.Forget(0, "c", true); err != nil {
+			c.T.Fatal(err)
 		}
 	}
-	if err := os.RemoveAll(c.options(2).DataDir); err != nil {
-		c.t.Fatal(err)
+	if err := os.RemoveAll(c.Options(2).DataDir); err != nil {
+		c.T.Fatal(err)
 	}
-	c.start(2)
+	c.Start(2)
 }
 
 // takesPart waits until c does, and the volume is healthy.
 func (c *cluster) takesPart(role string) {
-	c.t.Helper()
+	c.T.Helper()
 	c.awaitOf(c.has(2, "vol0"), "healthy", func(s VolumeStatus) bool {
 		return s.State == StateHealthy && slices.Contains(s.InSync, "c") == (role == "copy")
 	})
-	c.awaitHealthy(0)
+	c.AwaitHealthy(0)
 }
 
 // The volume of a table came to a member only by its own file, or by "member add" while the server ran. A machine
@@ -71,34 +73,34 @@ func TestLateMemberReceivesAConfiguredVolume(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var reported atomic.Int64
 				c := guest(t)
-				table := c.change
-				c.change = func(o *Options) {
+				table := c.Change
+				c.Change = func(o *Options) {
 					table(o)
 					countLines(o, "c", "counts on this one", &reported)
 				}
-				c.start(0, 1)
-				c.awaitHealthy(0, 1)
-				c.connect(0, "db").write(0, []byte("1"))
+				c.Start(0, 1)
+				c.AwaitHealthy(0, 1)
+				c.Connect(0, "db").Write(0, []byte("1"))
 				c.member(role) // c has never run
-				c.start(2)
+				c.Start(2)
 				c.takesPart(role)
 				c.exchange()
 				c.takesPart(role)
-				before := c.change
-				c.change = func(o *Options) { // the others' tables are corrected
-					if before(o); o.ID != mustID("c") {
-						o.Volumes[0].Servers = c.volume.Servers
+				before := c.Change
+				c.Change = func(o *Options) { // the others' tables are corrected
+					if before(o); o.ID != record.MustServerID("c") {
+						o.Volumes[0].Servers = c.Volume.Servers
 					}
 				}
 				for i := range 2 {
-					c.stop(i, false)
-					c.start(i)
+					c.Stop(i, false)
+					c.Start(i)
 					c.takesPart(role)
 				}
 				c.exchange()
 				c.takesPart(role)
-				c.kill(2)
-				c.start(2)
+				c.Kill(2)
+				c.Start(2)
 				c.takesPart(role)
 				if n := reported.Load(); n > 0 {
 					t.Errorf("the log advises %d times to add the volume to the file of c", n)
@@ -112,16 +114,16 @@ func TestLateMemberReceivesAConfiguredVolume(t *testing.T) {
 func TestMemberWithItsOwnConfiguredVolumesRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
-		table := c.change
-		c.change = func(o *Options) {
-			if table(o); o.ID == mustID("c") {
+		table := c.Change
+		c.Change = func(o *Options) {
+			if table(o); o.ID == record.MustServerID("c") {
 				o.Volumes = []volume.Options{{Name: "vol1", Size: 1 << 20, Servers: []record.ServerID{o.ID}, OnDegraded: roster.Suspend}}
 			}
 		}
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		c.member("copy")
-		c.start(2)
+		c.Start(2)
 		c.takesPart("copy")
 		c.exchange()
 		c.takesPart("copy")
@@ -132,24 +134,24 @@ func TestMemberWithItsOwnConfiguredVolumesRejoins(t *testing.T) {
 func TestFailedRejoinIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		c.member("copy")
 		for i := range 2 {
-			c.servers[i].Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
+			c.Servers[i].Intercept(func(_ context.Context, c relay.Call, serve func() error) error {
 				if c.Verb == "has" {
 					return errors.New("busy")
 				}
 				return serve()
 			})
 		}
-		c.start(2)
+		c.Start(2)
 		time.Sleep(10 * time.Second)
-		if c.servers[2].Volume("vol0") != nil {
+		if c.Servers[2].Volume("vol0") != nil {
 			t.Fatal("c has a volume that nobody has described")
 		}
 		for i := range 2 {
-			c.servers[i].Intercept(nil)
+			c.Servers[i].Intercept(nil)
 		}
 		c.takesPart("copy")
 	})
@@ -159,19 +161,19 @@ func TestFailedRejoinIsRetried(t *testing.T) {
 func TestRemovedMemberDoesNotRejoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1)
 		c.member("copy")
 		c.takesPart("copy")
 		c.member("")
-		c.awaitHealthy(0)
+		c.AwaitHealthy(0)
 		c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol0", true); err != nil {
+		if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol0", true); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
 			time.Sleep(time.Minute)
-			if c.servers[2].Volume("vol0") != nil {
+			if c.Servers[2].Volume("vol0") != nil {
 				t.Fatal("c has the volume again")
 			}
 			c.exchange()
@@ -183,19 +185,19 @@ func TestRemovedMemberDoesNotRejoin(t *testing.T) {
 func TestMemberUsesItsOwnImagePath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := guest(t)
-		table, disk := c.change, filepath.Join(t.TempDir(), "disk")
-		c.change = func(o *Options) {
-			if table(o); o.ID == mustID("a") {
+		table, disk := c.Change, filepath.Join(t.TempDir(), "disk")
+		c.Change = func(o *Options) {
+			if table(o); o.ID == record.MustServerID("a") {
 				o.Volumes[0].Image = disk
 			}
 		}
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1)
 		c.member("copy")
 		c.takesPart("copy")
 		c.exchange()
 		c.takesPart("copy")
-		if got, want := c.servers[2].Volume("vol0").Path(), datadir.ImageFile(c.options(2).DataDir, "vol0"); got != want {
+		if got, want := c.Servers[2].Volume("vol0").Path(), datadir.ImageFile(c.Options(2).DataDir, "vol0"); got != want {
 			t.Errorf("the image of c is %s, want %s", got, want)
 		}
 	})

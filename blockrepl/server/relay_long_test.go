@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -6,6 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // longDoor is a server's door of commands that last.
@@ -27,24 +30,24 @@ func (d *longDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // link or a time.
 func TestServerRelaysHoursLongCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 2, patient)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		a, b := c.servers[0], c.servers[1]
+		c := newMemCluster(t, 2, servertest.Patient)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		a, b := c.Servers[0], c.Servers[1]
 		door := &longDoor{lasts: 3 * time.Hour, canceled: make(chan struct{})}
 		b.SetHandler(door)
 		go func() { // ends with the bubble's clock
 			time.Sleep(time.Hour)
-			a.host.Links.To(mustID("b")).Close("the network broke")
+			a.Host().Links.To(record.MustServerID("b")).Close("the network broke")
 		}()
 		began := time.Now()
-		status, body, err := a.Forward(t.Context(), mustID("b"), http.MethodPost, "/v1/x?passed=a", nil)
+		status, body, err := a.Forward(t.Context(), record.MustServerID("b"), http.MethodPost, "/v1/x?passed=a", nil)
 		if took := time.Since(began); err != nil || status != http.StatusOK || string(body) != "POST /v1/x?passed=a" || took < door.lasts {
 			t.Errorf("after %v: %d %q, %v", took, status, body, err)
 		}
 		for _, patience := range []time.Duration{time.Second, time.Hour} {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
-			if _, _, err := a.Forward(ctx, mustID("b"), http.MethodGet, "/v1/x", nil); err == nil {
+			if _, _, err := a.Forward(ctx, record.MustServerID("b"), http.MethodGet, "/v1/x", nil); err == nil {
 				t.Errorf("an answer came within %v", patience)
 			}
 			cancel()
@@ -56,9 +59,9 @@ func TestServerRelaysHoursLongCalls(t *testing.T) {
 			door.canceled = make(chan struct{})
 		}
 		// The asking server is gone, and dismisses nothing.
-		go func() { _, _, _ = a.Forward(t.Context(), mustID("b"), http.MethodGet, "/v1/x", nil) }()
+		go func() { _, _, _ = a.Forward(t.Context(), record.MustServerID("b"), http.MethodGet, "/v1/x", nil) }()
 		time.Sleep(time.Hour)
-		c.kill(0)
+		c.Kill(0)
 		began = time.Now()
 		<-door.canceled
 		if took := time.Since(began); took > 2*time.Minute {

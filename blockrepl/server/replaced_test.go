@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"os"
@@ -11,6 +11,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -18,30 +20,30 @@ import (
 
 // appoint has server i do something for vol0, by a command at server at.
 func (c *cluster) appoint(at int, id, role string) {
-	c.t.Helper()
-	if _, err := command[client.MemberReport](c.t.Context(), c.servers[at].Volume("vol0"), "member", `{"server":"`+id+`","role":"`+role+`","yes":true}`); err != nil {
-		c.t.Fatal(err)
+	c.T.Helper()
+	if _, err := servertest.Command[client.MemberReport](c.T.Context(), c.Servers[at].Volume("vol0"), "member", `{"server":"`+id+`","role":"`+role+`","yes":true}`); err != nil {
+		c.T.Fatal(err)
 	}
 }
 
 // whole waits until the volume is healthy at these servers, all of which are in sync.
 func (c *cluster) whole(name string, which ...int) {
-	c.t.Helper()
+	c.T.Helper()
 	for _, i := range which {
 		c.awaitOf(c.has(i, name), "healthy with all in sync", func(s VolumeStatus) bool {
-			return s.State == StateHealthy && !slices.ContainsFunc(which, func(i int) bool { return !slices.Contains(s.InSync, c.addrs[i].ID.String()) })
+			return s.State == StateHealthy && !slices.ContainsFunc(which, func(i int) bool { return !slices.Contains(s.InSync, c.Addrs[i].ID.String()) })
 		})
 	}
 }
 
 // replace puts an empty machine with the same configuration in the place of a server.
 func (c *cluster) replace(i int) {
-	c.t.Helper()
-	c.kill(i)
-	if err := os.RemoveAll(c.options(i).DataDir); err != nil {
-		c.t.Fatal(err)
+	c.T.Helper()
+	c.Kill(i)
+	if err := os.RemoveAll(c.Options(i).DataDir); err != nil {
+		c.T.Fatal(err)
 	}
-	c.start(i)
+	c.Start(i)
 }
 
 // Its table names one server, which made the volume. An empty machine in the place of that one made another
@@ -49,24 +51,24 @@ func (c *cluster) replace(i int) {
 func TestSoleConfiguredServerIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, func(o *Options) {
-			o.Volumes[0].Servers = []record.ServerID{mustID("a")}
-			if o.ID != mustID("a") {
+			o.Volumes[0].Servers = []record.ServerID{record.MustServerID("a")}
+			if o.ID != record.MustServerID("a") {
 				o.Volumes, o.Unlisted = nil, o.Volumes
 			}
 		})
-		c.start(0, 1, 2)
-		c.awaitHealthy(0)
-		c.connect(0, "db").write(0, []byte("1"))
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0)
+		c.Connect(0, "db").Write(0, []byte("1"))
 		c.appoint(0, "b", "copy")
 		c.whole("vol0", 0, 1)
 		c.appoint(0, "c", "copy")
 		c.whole("vol0", 0, 1, 2)
-		if _, err := command[client.SetReport](t.Context(), c.servers[0].Volume("vol0"), "set", `{"on_degraded":"`+roster.Majority.String()+`"}`); err != nil {
+		if _, err := servertest.Command[client.SetReport](t.Context(), c.Servers[0].Volume("vol0"), "set", `{"on_degraded":"`+roster.Majority.String()+`"}`); err != nil {
 			t.Fatal(err)
 		}
 		c.replace(0)
 		c.whole("vol0", 0, 1, 2)
-		c.connect(0, "db").wantRead(0, []byte("1"))
+		c.Connect(0, "db").WantRead(0, []byte("1"))
 	})
 }
 
@@ -77,11 +79,11 @@ func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				taken := false
 				c := newDiskCluster(t, 3, func(o *Options) {
-					if made == "by a command" || taken && o.ID == mustID("c") {
+					if made == "by a command" || taken && o.ID == record.MustServerID("c") {
 						o.Volumes = nil
 					}
 				})
-				c.start(0, 1, 2)
+				c.Start(0, 1, 2)
 				time.Sleep(time.Second) // until they are linked
 				if made == "by a command" {
 					if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}, OnDegraded: "suspend"}); err != nil {
@@ -89,29 +91,29 @@ func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 					}
 				}
 				c.whole("vol0", 0, 1, 2)
-				c.connect(0, "db").write(0, []byte("1"))
+				c.Connect(0, "db").Write(0, []byte("1"))
 				taken = made == "by a table that was taken out"
 				for _, discard := range []bool{false, true} {
 					c.appoint(0, "c", "")
 					c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
-					if _, err := c.servers[2].lifecycle.RemoveCopy(t.Context(), "vol0", true); err != nil {
+					if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol0", true); err != nil {
 						t.Fatal(err)
 					}
 					if discard {
-						c.servers[2].lifecycle.Expire(t.Context(), lifecycle.RemovedKept)
+						c.Servers[2].Lifecycle().Expire(t.Context(), lifecycle.RemovedKept)
 					}
 					time.Sleep(time.Minute)
-					if c.servers[2].Volume("vol0") != nil {
+					if c.Servers[2].Volume("vol0") != nil {
 						t.Fatal("the removed copy is back")
 					}
-					c.kill(2)
+					c.Kill(2)
 					synctest.Wait() // until a has noticed that the link is gone
 					c.appoint(0, "c", "copy")
-					c.start(2)
+					c.Start(2)
 					c.whole("vol0", 0, 1, 2)
 					time.Sleep(time.Second) // for a late deletion
-					c.kill(2)
-					c.start(2)
+					c.Kill(2)
+					c.Start(2)
 					c.whole("vol0", 0, 1, 2)
 				}
 			})
@@ -124,7 +126,7 @@ func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 	table := func(o *Options, servers ...string) {
 		o.Volumes = []volume.Options{{Name: "vol0", Size: 1 << 20, OnDegraded: roster.Suspend}}
 		for _, id := range servers {
-			o.Volumes[0].Servers = append(o.Volumes[0].Servers, mustID(id))
+			o.Volumes[0].Servers = append(o.Volumes[0].Servers, record.MustServerID(id))
 		}
 		if !slices.Contains(servers, o.ID.String()) {
 			o.Volumes, o.Unlisted = nil, o.Volumes
@@ -145,31 +147,31 @@ func TestReplacedServerGetsTheVolumeBackWithAnyConfiguration(t *testing.T) {
 		t.Run(file.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newDiskCluster(t, 3, file.before)
-				c.start(0, 1, 2)
+				c.Start(0, 1, 2)
 				time.Sleep(time.Second) // until they are linked
-				if c.servers[0].Volume("vol0") == nil {
+				if c.Servers[0].Volume("vol0") == nil {
 					if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b", "c"}, OnDegraded: "suspend"}); err != nil {
 						t.Fatal(err)
 					}
 				}
 				c.whole("vol0", 0, 1, 2)
-				c.connect(0, "db").write(0, []byte("1"))
-				c.change = func(o *Options) {
+				c.Connect(0, "db").Write(0, []byte("1"))
+				c.Change = func(o *Options) {
 					file.after(o)
 					o.Files = slowToDelete{datadir.OSFiles{}}
 				}
 				for range 2 {
-					c.kill(2)
-					if err := c.forget(0, "c", true); err != nil {
+					c.Kill(2)
+					if err := c.Forget(0, "c", true); err != nil {
 						t.Fatal(err)
 					}
 					c.replace(2)
 					c.whole("vol0", 0, 1, 2)
-					c.kill(2)
-					c.start(2)
+					c.Kill(2)
+					c.Start(2)
 					c.whole("vol0", 0, 1, 2)
 				}
-				c.connect(2, "db").wantRead(0, []byte("1"))
+				c.Connect(2, "db").WantRead(0, []byte("1"))
 			})
 		})
 	}
@@ -180,30 +182,30 @@ func TestReplacedServerMayHaveAnotherAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		moved := false
 		c := newDiskCluster(t, 3, func(o *Options) {
-			if moved && o.ID == mustID("c") {
+			if moved && o.ID == record.MustServerID("c") {
 				o.Peers, o.Servers = "c:2", append(slices.Clone(o.Servers[:2]), ServerAddr{ID: o.ID, Addr: "c:2"})
 			}
 		})
-		c.start(0, 1, 2)
+		c.Start(0, 1, 2)
 		c.whole("vol0", 0, 1, 2)
-		if err := c.servers[0].Membership().CheckJoin(mustID("c"), "c:2", false); err == nil {
+		if err := c.Servers[0].Membership().CheckJoin(record.MustServerID("c"), "c:2", false); err == nil {
 			t.Error("c may be replaced while it runs")
 		}
-		c.kill(2)
-		if err := c.forget(0, "c", true); err != nil {
+		c.Kill(2)
+		if err := c.Forget(0, "c", true); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.servers[0].Membership().CheckJoin(mustID("c"), "c:2", false); err != nil {
+		if err := c.Servers[0].Membership().CheckJoin(record.MustServerID("c"), "c:2", false); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.servers[0].Membership().Join(t.Context(), mustID("c"), "c:2", false); err != nil {
+		if err := c.Servers[0].Membership().Join(t.Context(), record.MustServerID("c"), "c:2", false); err != nil {
 			t.Fatal(err)
 		}
 		moved = true
 		c.replace(2)
 		c.whole("vol0", 0, 1, 2)
-		c.kill(0)
-		c.start(0)
+		c.Kill(0)
+		c.Start(0)
 		c.whole("vol0", 0, 1, 2)
 	})
 }
@@ -212,24 +214,24 @@ func TestReplacedServerMayHaveAnotherAddress(t *testing.T) {
 func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, func(o *Options) { o.Volumes = nil })
-		c.start(0, 1, 2)
+		c.Start(0, 1, 2)
 		time.Sleep(time.Second) // until they are linked
-		c.kill(2)
+		c.Kill(2)
 		if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, OnDegraded: "suspend"}); err != nil {
 			t.Fatal(err)
 		}
-		c.kill(0)
-		c.kill(1)
-		c.start(2)
+		c.Kill(0)
+		c.Kill(1)
+		c.Start(2)
 		if err := c.create(2, "vol0", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"c"}, Force: true}); err != nil {
 			t.Fatal(err)
 		}
-		c.kill(2)
-		c.start(0, 1)
+		c.Kill(2)
+		c.Start(0, 1)
 		c.whole("vol0", 0, 1)
 		c.appoint(0, "c", "copy")
-		c.start(2)
-		st := c.await(0, "giving the reason", func(s VolumeStatus) bool { return strings.Contains(s.Reason, "server c has vol0") })
+		c.Start(2)
+		st := c.Await(0, "giving the reason", func(s VolumeStatus) bool { return strings.Contains(s.Reason, "server c has vol0") })
 		t.Logf("%s; next: %s", st.Reason, st.Next)
 		if strings.Contains(st.Next, "start c") {
 			t.Errorf("people are to start c, which runs: %s", st.Next)
@@ -241,20 +243,20 @@ func TestServerThatCannotHoldAVolumeNamesTheCause(t *testing.T) {
 func TestReplacedServerKeepsTheVolumesHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
-		c.start(0, 1, 2)
+		c.Start(0, 1, 2)
 		c.whole("vol0", 0, 1, 2)
-		c.connect(0, "db").write(0, []byte("1"))
-		if err := c.vol(0).Timeline().SetHistory(t.Context(), 24*time.Hour); err != nil {
+		c.Connect(0, "db").Write(0, []byte("1"))
+		if err := c.Vol(0).Timeline().SetHistory(t.Context(), 24*time.Hour); err != nil {
 			t.Fatal(err)
 		}
-		c.kill(2)
-		if err := c.forget(0, "c", true); err != nil {
+		c.Kill(2)
+		if err := c.Forget(0, "c", true); err != nil {
 			t.Fatal(err)
 		}
 		c.replace(2)
 		c.whole("vol0", 0, 1, 2)
-		c.awaitOf(c.vol(2), "history", func(VolumeStatus) bool {
-			h := c.vol(2).Timeline().History()
+		c.awaitOf(c.Vol(2), "history", func(VolumeStatus) bool {
+			h := c.Vol(2).Timeline().History()
 			return h != nil && h.WantedSeconds == 24*60*60 && !h.ExactSince.IsZero()
 		})
 	})

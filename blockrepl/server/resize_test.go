@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -13,6 +13,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -20,8 +22,8 @@ import (
 // useGrowableImages gives servers images that can have any size: what an image is that the
 // program itself opens. Its writes wait for hold.
 func (c *cluster) useGrowableImages(ids string, hold func()) {
-	change := c.change
-	c.change = func(o *Options) {
+	change := c.Change
+	c.Change = func(o *Options) {
 		if change != nil {
 			change(o)
 		}
@@ -49,31 +51,19 @@ func (s *slow) WriteAt(p []byte, off int64) (int, error) {
 	return s.File.WriteAt(p, off)
 }
 
-// awaitLinks waits until each server has a link to each other one: also slaves, which
-// need none to be healthy.
-func (c *cluster) awaitLinks(which ...int) {
-	c.t.Helper()
-	for _, i := range which {
-		c.await(i, "linked", func(VolumeStatus) bool {
-			ls := c.servers[i].host.Links
-			return len(ls.Up()) == len(ls.Others())
-		})
-	}
-}
-
 func (c *cluster) resize(i int, size int64, force bool) (client.ResizeReport, error) {
-	return command[client.ResizeReport](c.t.Context(), c.vol(i), "resize", fmt.Sprintf(`{"size_bytes":%d,"force":%t}`, size, force))
+	return servertest.Command[client.ResizeReport](c.T.Context(), c.Vol(i), "resize", fmt.Sprintf(`{"size_bytes":%d,"force":%t}`, size, force))
 }
 
 func (c *cluster) wantRefused(err error, words ...string) {
-	c.t.Helper()
+	c.T.Helper()
 	var refusal *client.CommandError
 	if !errors.As(err, &refusal) || refusal.Code != client.CodeRefused {
-		c.t.Fatalf("resize: %v, want a refusal", err)
+		c.T.Fatalf("resize: %v, want a refusal", err)
 	}
 	for _, word := range words {
 		if !strings.Contains(err.Error(), word) {
-			c.t.Errorf("the refusal lacks %q: %v", word, err)
+			c.T.Errorf("the refusal lacks %q: %v", word, err)
 		}
 	}
 }
@@ -82,11 +72,11 @@ func (c *cluster) wantRefused(err error, words ...string) {
 // have was numbered, and that server failed for good.
 func TestResizeIsRefusedIfAPeerCannotGrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newDiskCluster(t, 3, patient)
+		c := newDiskCluster(t, 3, servertest.Patient)
 		c.useGrowableImages("ac", func() {})
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		c.awaitLinks(0, 1, 2)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.AwaitLinks(0, 1, 2)
 		for asked := range 3 { // b itself, the master, another slave
 			for _, force := range []bool{false, true} {
 				rep, err := c.resize(asked, record.MaxSize, force)
@@ -96,21 +86,21 @@ func TestResizeIsRefusedIfAPeerCannotGrow(t *testing.T) {
 				c.wantRefused(err, "server b: resize image")
 			}
 		}
-		cl := c.connect(1, "client")
-		cl.write(0, bytes.Repeat([]byte("1"), 512))
+		cl := c.Connect(1, "client")
+		cl.Write(0, bytes.Repeat([]byte("1"), 512))
 		for i := range 3 {
-			c.await(i, "as it was", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == testSize })
+			c.Await(i, "as it was", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == servertest.VolumeSize })
 		}
 	})
 }
 
 func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newDiskCluster(t, 2, patient)
+		c := newDiskCluster(t, 2, servertest.Patient)
 		c.useGrowableImages("a", func() {})
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		u, err := c.vol(1).Image.Usage()
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		u, err := c.Vol(1).Image.Usage()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +112,7 @@ func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 			t.Fatalf("with force: %+v, %v, want a warning that names b", rep, err)
 		}
 		for i := range 2 {
-			c.await(i, "resized", func(s VolumeStatus) bool { return s.SizeBytes == size })
+			c.Await(i, "resized", func(s VolumeStatus) bool { return s.SizeBytes == size })
 		}
 	})
 }
@@ -132,18 +122,18 @@ func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.volume.OnDegraded = roster.Continue
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		c.kill(1)
-		c.await(0, "alone", func(s VolumeStatus) bool { return len(s.InSync) == 1 })
-		_, err := c.resize(0, 2*testSize, false)
+		c.Volume.OnDegraded = roster.Continue
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Kill(1)
+		c.Await(0, "alone", func(s VolumeStatus) bool { return len(s.InSync) == 1 })
+		_, err := c.resize(0, 2*servertest.VolumeSize, false)
 		c.wantRefused(err, "server b: there is no link to it", "--force")
-		if rep, err := c.resize(0, 2*testSize, true); err != nil || !strings.Contains(rep.Warning, "server b") {
+		if rep, err := c.resize(0, 2*servertest.VolumeSize, true); err != nil || !strings.Contains(rep.Warning, "server b") {
 			t.Fatalf("with force: %+v, %v, want a warning that names b", rep, err)
 		}
-		c.start(1)
-		c.await(1, "followed", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == 2*testSize })
+		c.Start(1)
+		c.Await(1, "followed", func(s VolumeStatus) bool { return s.State == StateHealthy && s.SizeBytes == 2*servertest.VolumeSize })
 	})
 }
 
@@ -151,13 +141,13 @@ func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 func TestResizeAtAnUnlinkedSlaveDefersToTheMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
-		c.kill(1)
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.Kill(1)
 		synctest.Wait() // b stays in sync, since the policy is suspend
-		_, err := c.resize(2, 2*testSize, true)
+		_, err := c.resize(2, 2*servertest.VolumeSize, true)
 		c.wantRefused(err, "server b: there is no link to it from here, ask the master a")
-		_, err = c.resize(0, 2*testSize, false)
+		_, err = c.resize(0, 2*servertest.VolumeSize, false)
 		c.wantRefused(err, "server b: there is no link to it", "--force")
 	})
 }
@@ -174,20 +164,20 @@ func TestResizeDoesNotWaitForASilentServer(t *testing.T) {
 			<-let
 		}
 	})
-	c.start(0, 1)
-	c.awaitHealthy(0, 1)
-	cl := c.connect(0, "client")
-	c.equalImages(0, 1)
+	c.Start(0, 1)
+	c.AwaitHealthy(0, 1)
+	cl := c.Connect(0, "client")
+	c.EqualImages(0, 1)
 	on.Store(true)
-	cl.write(0, bytes.Repeat([]byte("1"), 512))
+	cl.Write(0, bytes.Repeat([]byte("1"), 512))
 	<-held // b's image is busy with it
 	on.Store(false)
 	const silent = "server b: it did not answer within 1s"
-	_, err := c.resize(0, 2*testSize, false)
+	_, err := c.resize(0, 2*servertest.VolumeSize, false)
 	c.wantRefused(err, silent)
 	answered := func() (err error) { // on a machine that stalls b looks silent when it is not
 		for range 10 {
-			if _, err = c.resize(0, 2*testSize, false); err == nil || !strings.Contains(err.Error(), silent) {
+			if _, err = c.resize(0, 2*servertest.VolumeSize, false); err == nil || !strings.Contains(err.Error(), silent) {
 				break
 			}
 		}
@@ -195,8 +185,8 @@ func TestResizeDoesNotWaitForASilentServer(t *testing.T) {
 	}
 	c.wantRefused(answered(), "server b: its image is examined for another resize") // for the first question
 	free()
-	c.await(1, "applied, and the first question answered", func(s VolumeStatus) bool {
-		answers, _ := c.vol(0).AskSize(t.Context(), 2*testSize)
+	c.Await(1, "applied, and the first question answered", func(s VolumeStatus) bool {
+		answers, _ := c.Vol(0).AskSize(t.Context(), 2*servertest.VolumeSize)
 		return s.Applied == s.Last && len(answers) == 2 && answers[1].OK
 	})
 	if err := answered(); err != nil {
@@ -208,14 +198,14 @@ func TestResizeDoesNotWaitForASilentServer(t *testing.T) {
 func TestClientIsAdmittedWithoutAMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		c.await(1, "created there, too", func(s VolumeStatus) bool { return s.Applied > 0 })
-		c.kill(0)
-		c.await(1, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		cl := c.connect(1, "client")
-		if got := cl.Size(); got != testSize {
-			t.Errorf("b offers %d bytes, want %d", got, testSize)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.Await(1, "created there, too", func(s VolumeStatus) bool { return s.Applied > 0 })
+		c.Kill(0)
+		c.Await(1, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		cl := c.Connect(1, "client")
+		if got := cl.Size(); got != servertest.VolumeSize {
+			t.Errorf("b offers %d bytes, want %d", got, servertest.VolumeSize)
 		}
 	})
 }

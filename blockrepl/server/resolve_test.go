@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
@@ -18,56 +19,56 @@ import (
 func TestClientsStayOnTheirSideOfASplitBrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
-		db := c.connect(0, "db")
-		db.write(0, make([]byte, 512))
-		c.kill(1)
-		if err := c.forget(0, "b", true); err != nil {
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		db := c.Connect(0, "db")
+		db.Write(0, make([]byte, 512))
+		c.Kill(1)
+		if err := c.Forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}
-		db.write(512, make([]byte, 512))
-		c.kill(0)
-		c.start(1)
-		if _, err := c.promote(1, replica.Promote{OldMasterDead: true}); err != nil {
+		db.Write(512, make([]byte, 512))
+		c.Kill(0)
+		c.Start(1)
+		if _, err := c.Promote(1, replica.Promote{OldMasterDead: true}); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		c.await(1, "name the split brain", func(s VolumeStatus) bool { return s.State == client.StateSplitBrain })
-		c.await(0, "name it, too", func(s VolumeStatus) bool { return s.State == client.StateSplitBrain })
+		c.Start(0)
+		c.Await(1, "name the split brain", func(s VolumeStatus) bool { return s.State == client.StateSplitBrain })
+		c.Await(0, "name it, too", func(s VolumeStatus) bool { return s.State == client.StateSplitBrain })
 
-		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), servertest.Timeout)
 		defer cancel()
-		if conn, err := c.vol(1).Connect(ctx, volume.ClientInfo{Identity: "db", Addr: "test"}); !errors.Is(err, volume.ErrAborted) || !strings.Contains(err.Error(), "side of server a") {
+		if conn, err := c.Vol(1).Connect(ctx, volume.ClientInfo{Identity: "db", Addr: "test"}); !errors.Is(err, volume.ErrAborted) || !strings.Contains(err.Error(), "side of server a") {
 			t.Errorf("db is let in on the side that lacks its last write: %v, %v", conn, err)
 		}
-		if s := c.status(1); !strings.Contains(s.Reason, "db must wait on this server") {
+		if s := c.Status(1); !strings.Contains(s.Reason, "db must wait on this server") {
 			t.Errorf("status says %q, want it to name db", s.Reason)
 		}
 
-		looks := c.connectAs(1, volume.ClientInfo{Identity: "looks", StaleOK: true})
-		_, err := command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`)
+		looks := c.ConnectAs(1, volume.ClientInfo{Identity: "looks", StaleOK: true})
+		_, err := servertest.Command[client.PromoteReport](ctx, c.Vol(0), "resolve", `{"keep":"a"}`)
 		if err == nil || !strings.Contains(err.Error(), "looks at b") {
 			t.Errorf("resolve in favour of a, with a client at b: %v", err)
 		}
 		if err := looks.Close(); err != nil {
 			t.Fatal(err)
 		}
-		c.servers[1].Intercept(func(ctx context.Context, c relay.Call, serve func() error) error {
+		c.Servers[1].Intercept(func(ctx context.Context, c relay.Call, serve func() error) error {
 			if strings.HasPrefix(c.Path, "GET ") {
 				<-ctx.Done()
 			}
 			return serve()
 		})
-		_, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`)
+		_, err = servertest.Command[client.PromoteReport](ctx, c.Vol(0), "resolve", `{"keep":"a"}`)
 		if err == nil || !strings.Contains(err.Error(), "did not say which clients") {
 			t.Errorf("resolve in favour of a, while b does not say who is attached there: %v", err)
 		}
-		c.servers[1].Intercept(nil)
-		if _, err = command[client.PromoteReport](ctx, c.vol(0), "resolve", `{"keep":"a"}`); err != nil {
+		c.Servers[1].Intercept(nil)
+		if _, err = servertest.Command[client.PromoteReport](ctx, c.Vol(0), "resolve", `{"keep":"a"}`); err != nil {
 			t.Errorf("resolve in favour of a without clients at b: %v", err)
 		}
-		c.awaitHealthy(0, 1)
-		c.connect(1, "db").write(512, make([]byte, 512))
+		c.AwaitHealthy(0, 1)
+		c.Connect(1, "db").Write(512, make([]byte, 512))
 	})
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"os"
@@ -8,10 +8,11 @@ import (
 	"testing/synctest"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 func (c *cluster) imagePath(i int) string {
-	return filepath.Join(c.options(i).DataDir, "images", "vol0.img")
+	return filepath.Join(c.Options(i).DataDir, "images", "vol0.img")
 }
 
 func copyFile(t *testing.T, from, to string) {
@@ -30,56 +31,56 @@ func copyFile(t *testing.T, from, to string) {
 func TestImageRestoredFromACopyIsDistrusted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
-		r := seeded(t)
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 1<<20))
-		c.awaitHealthy(0, 1)
-		c.stop(1, false)
+		r := servertest.Seeded(t)
+		c.Start(0, 1)
+		cl := c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 1<<20))
+		c.AwaitHealthy(0, 1)
+		c.Stop(1, false)
 		backup := filepath.Join(t.TempDir(), "backup.img")
 		copyFile(t, c.imagePath(1), backup)
-		c.start(1)
-		c.awaitHealthy(0, 1)
-		cl.write(2<<20, noise(r, 64<<10))
-		cl.write(3<<20, noise(r, 4096))
-		c.stop(1, false)
+		c.Start(1)
+		c.AwaitHealthy(0, 1)
+		cl.Write(2<<20, servertest.Noise(r, 64<<10))
+		cl.Write(3<<20, servertest.Noise(r, 4096))
+		c.Stop(1, false)
 		copyFile(t, backup, c.imagePath(1))
-		c.start(1)
-		st := c.await(1, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Start(1)
+		st := c.Await(1, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
 		if !strings.Contains(st.Reason, "is not what it was") {
 			t.Errorf("reason is %q", st.Reason)
 		}
-		if err := c.forget(0, "b", true); err != nil {
+		if err := c.Forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.EqualImages(0, 1)
 	})
 }
 
 func TestOtherDiskIsNotMistakenForTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		r := seeded(t)
-		c.start(0)
-		cl := c.connect(0, "client")
-		cl.write(testSize/2, noise(r, 4096))
-		c.stop(0, false)
-		if err := os.WriteFile(c.imagePath(0), noise(r, testSize), 0o600); err != nil {
+		r := servertest.Seeded(t)
+		c.Start(0)
+		cl := c.Connect(0, "client")
+		cl.Write(servertest.VolumeSize/2, servertest.Noise(r, 4096))
+		c.Stop(0, false)
+		if err := os.WriteFile(c.imagePath(0), servertest.Noise(r, servertest.VolumeSize), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		st := c.await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Start(0)
+		st := c.Await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
 		if !strings.Contains(st.Next, "blockrepl volume promote vol0") {
 			t.Errorf("next is %q", st.Next)
 		}
-		if _, err := c.promote(0, replica.Promote{AcceptLoss: true}); err != nil {
+		if _, err := c.Promote(0, replica.Promote{AcceptLoss: true}); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0)
-		c.stop(0, false)
-		c.start(0) // the image that the operator accepted is trusted from now on
-		c.awaitHealthy(0)
+		c.AwaitHealthy(0)
+		c.Stop(0, false)
+		c.Start(0) // the image that the operator accepted is trusted from now on
+		c.AwaitHealthy(0)
 	})
 }
 
@@ -93,30 +94,30 @@ func TestRestoredCorrectImageIsTrustedAgain(t *testing.T) {
 // putBackImage takes the right image from the last of the servers for a while.
 func putBackImage(t *testing.T, servers []int) {
 	c := newCluster(t, len(servers), nil)
-	r := seeded(t)
-	c.start(servers...)
-	cl := c.connect(0, "client")
-	cl.write(testSize/2, noise(r, 4096))
-	c.awaitHealthy(servers...)
+	r := servertest.Seeded(t)
+	c.Start(servers...)
+	cl := c.Connect(0, "client")
+	cl.Write(servertest.VolumeSize/2, servertest.Noise(r, 4096))
+	c.AwaitHealthy(servers...)
 	last := servers[len(servers)-1]
-	c.stop(last, false)
+	c.Stop(last, false)
 	right := filepath.Join(t.TempDir(), "right.img")
 	copyFile(t, c.imagePath(last), right)
-	if err := os.WriteFile(c.imagePath(last), noise(r, testSize), 0o600); err != nil {
+	if err := os.WriteFile(c.imagePath(last), servertest.Noise(r, servertest.VolumeSize), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // a graceful stop notes nothing of the wrong one
-		c.start(last)
-		st := c.await(last, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Start(last)
+		st := c.Await(last, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
 		if !strings.Contains(st.Reason, "is not what it was") {
 			t.Errorf("reason is %q", st.Reason)
 		}
-		c.stop(last, false)
+		c.Stop(last, false)
 	}
 	copyFile(t, right, c.imagePath(last))
-	c.start(last)
-	c.awaitHealthy(servers...)
-	c.equalImages(servers...)
+	c.Start(last)
+	c.AwaitHealthy(servers...)
+	c.EqualImages(servers...)
 }
 
 // An image with content was refused for good, though another one was asked for.
@@ -126,17 +127,17 @@ func TestEmptyImageMayReplaceANonEmptyOne(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(0)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(c.imagePath(0), noise(seeded(t), testSize), 0o600); err != nil {
+		if err := os.WriteFile(c.imagePath(0), servertest.Noise(servertest.Seeded(t), servertest.VolumeSize), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		c.await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
-		c.stop(0, false)
+		c.Start(0)
+		c.Await(0, "diverged", func(s VolumeStatus) bool { return s.State == StateDiverged })
+		c.Stop(0, false)
 		if err := os.Remove(c.imagePath(0)); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0)
-		c.awaitHealthy(0)
+		c.Start(0)
+		c.AwaitHealthy(0)
 	})
 }
 
@@ -144,23 +145,23 @@ func TestEmptyImageMayReplaceANonEmptyOne(t *testing.T) {
 func TestImageIsRecognizedAfterACrashThatChangedSampledBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		r := seeded(t)
-		c.start(0)
-		cl := c.connect(0, "client")
+		r := servertest.Seeded(t)
+		c.Start(0)
+		cl := c.Connect(0, "client")
 		for i := range int64(20) {
-			cl.write(i*4096, noise(r, 4096))
+			cl.Write(i*4096, servertest.Noise(r, 4096))
 		}
-		c.stop(0, false)
+		c.Stop(0, false)
 		for range 5 {
-			c.start(0)
-			c.awaitHealthy(0)
-			cl = c.connect(0, "client")
+			c.Start(0)
+			c.AwaitHealthy(0)
+			cl = c.Connect(0, "client")
 			for range 10 {
-				cl.write(r.Int64N(20)*4096, noise(r, 1024))
+				cl.Write(r.Int64N(20)*4096, servertest.Noise(r, 1024))
 			}
-			c.kill(0)
+			c.Kill(0)
 		}
-		c.start(0)
-		c.awaitHealthy(0)
+		c.Start(0)
+		c.AwaitHealthy(0)
 	})
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -20,16 +22,16 @@ import (
 
 // wantPast expects content at the oldest snapshot of server i.
 func (l *lab) wantPast(i int, want []byte) {
-	l.t.Helper()
-	got, t := make([]byte, len(want)), l.vol(i).Timeline()
-	if err := t.PastAt(l.t.Context(), t.Snapshots()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
-		l.t.Errorf("the snapshot of server %d has other content: %v", i, err)
+	l.T.Helper()
+	got, t := make([]byte, len(want)), l.Vol(i).Timeline()
+	if err := t.PastAt(l.T.Context(), t.Snapshots()[0].Seq, got, 0); err != nil || !bytes.Equal(got, want) {
+		l.T.Errorf("the snapshot of server %d has other content: %v", i, err)
 	}
 }
 
 // put writes to the volume, and to the expected data.
-func (l *lab) put(c *testConn, off int64, p []byte) {
-	c.write(off, p)
+func (l *lab) put(c *servertest.Conn, off int64, p []byte) {
+	c.Write(off, p)
 	copy(l.data[off:], p)
 }
 
@@ -41,15 +43,15 @@ func TestReadsRepairRotInDifferentBlocksOfAllCopies(t *testing.T) {
 			l.flip(i, 500000+int64(i)*4096)
 		}
 		for i := range 3 {
-			c := l.connectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true})
-			readers.Go(func() { c.wantRead(0, l.data) })
+			c := l.ConnectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true})
+			readers.Go(func() { c.WantRead(0, l.data) })
 		}
 		readers.Wait()
 		l.wantIntact(0, 1, 2)
-		l.awaitHealthy(0, 1, 2)
+		l.AwaitHealthy(0, 1, 2)
 		l.awaitEvent(1, client.EventRepaired, "")
-		l.stop(1, true)
-		l.start(1)
+		l.Stop(1, true)
+		l.Start(1)
 		if want := `blockrepl_volume_repaired_blocks_total{cluster="lab",volume="vol0"} 2`; !strings.Contains(l.metrics(1), want) {
 			t.Errorf("metrics lack %s", want)
 		}
@@ -62,7 +64,7 @@ func TestBlockThatIsWrittenAllTheTimeIsRepaired(t *testing.T) {
 		withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 			l.flip(damaged, 8192+3000)
 			ctx, stop := context.WithCancel(t.Context())
-			w := l.connect(0, "writer")
+			w := l.Connect(0, "writer")
 			var writer sync.WaitGroup
 			writer.Go(func() {
 				for n := 0; ctx.Err() == nil; n++ {
@@ -72,10 +74,10 @@ func TestBlockThatIsWrittenAllTheTimeIsRepaired(t *testing.T) {
 			})
 			want := bytes.Clone(l.data[8192+512:][:3584])
 			time.Sleep(100 * time.Millisecond)
-			l.connectAs(damaged, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(8192+512, want)
+			l.ConnectAs(damaged, volume.ClientInfo{Identity: "reader", ReadOnly: true}).WantRead(8192+512, want)
 			stop()
 			writer.Wait()
-			l.equalImages(0, 1)
+			l.EqualImages(0, 1)
 			l.wantIntact(0, 1)
 		})
 	}
@@ -84,45 +86,45 @@ func TestBlockThatIsWrittenAllTheTimeIsRepaired(t *testing.T) {
 func TestRepairRedoesTheWritesThatAPeerLacks(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 		l.flip(0, 8192+3000)
-		l.vol(1).Applier.Hold()
-		c := l.connect(0, "client")
+		l.Vol(1).Applier.Hold()
+		c := l.Connect(0, "client")
 		l.put(c, 8192, []byte("new"))
-		c.wantRead(0, l.data)
-		l.vol(1).Applier.Release()
+		c.WantRead(0, l.data)
+		l.Vol(1).Applier.Release()
 	})
 }
 
 func TestRepairWaitsForTheWritesThatAPeerHasApplied(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		if err := l.vol(1).Image.MarkBad(8192, 4096); err != nil {
+		if err := l.Vol(1).Image.MarkBad(8192, 4096); err != nil {
 			t.Fatal(err)
 		}
 		before := bytes.Clone(l.data)
-		l.vol(1).Applier.Hold()
-		c := l.connect(0, "client")
+		l.Vol(1).Applier.Hold()
+		c := l.Connect(0, "client")
 		l.put(c, 8192, []byte("new"))
-		c.wantRead(0, l.data)
-		if l.vol(1).Image.ReadAt(make([]byte, 4096), 8192) == nil {
+		c.WantRead(0, l.data)
+		if l.Vol(1).Image.ReadAt(make([]byte, 4096), 8192) == nil {
 			t.Errorf("b took a block from its future; the old one was %q", before[8192:][:3])
 		}
-		l.vol(1).Applier.Release()
-		l.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
+		l.Vol(1).Applier.Release()
+		l.ConnectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true}).WantRead(0, l.data)
 	})
 }
 
 func TestSnapshotStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		l.snapshot(0, "monday")
-		l.equalImages(0, 1)
+		l.Snapshot(0, "monday")
+		l.EqualImages(0, 1)
 		before := bytes.Clone(l.data)
 		l.flip(0, 70000)
 		l.flip(1, 80000)
 		l.flip(1, 900000)
-		l.vol(1).Applier.Hold() // so a has overwritten the block that b needs
-		c := l.connect(0, "client")
+		l.Vol(1).Applier.Hold() // so a has overwritten the block that b needs
+		c := l.Connect(0, "client")
 		l.put(c, 65536, make([]byte, 65536))
-		c.wantRead(0, l.data)
-		l.vol(1).Applier.Release()
+		c.WantRead(0, l.data)
+		l.Vol(1).Applier.Release()
 		l.equalUpTo(1, 0)
 		l.wantPast(0, before)
 		l.wantPast(1, before)
@@ -131,8 +133,8 @@ func TestSnapshotStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
 
 // equalUpTo waits until server i has applied all that another has.
 func (l *lab) equalUpTo(i, other int) {
-	l.t.Helper()
-	l.await(i, "applied", func(s VolumeStatus) bool { return s.Applied >= l.status(other).Applied })
+	l.T.Helper()
+	l.Await(i, "applied", func(s VolumeStatus) bool { return s.Applied >= l.Status(other).Applied })
 }
 
 func TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite(t *testing.T) {
@@ -142,15 +144,15 @@ func TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite(t *testing.T) {
 		}
 		wantLost := func(i int) {
 			t.Helper()
-			c := l.connectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true})
+			c := l.ConnectAs(i, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 			defer c.Close()
 			err := c.ReadAt(t.Context(), make([]byte, 512), 69632)
 			if _, ok := errors.AsType[*image.DamageError](err); !ok || errors.Is(err, volume.ErrAborted) {
 				t.Errorf("read at server %d: %v", i, err)
 			}
-			c.wantRead(0, l.data[:69632])
-			c.wantRead(73728, l.data[73728:])
-			if st := l.status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632") {
+			c.WantRead(0, l.data[:69632])
+			c.WantRead(73728, l.data[73728:])
+			if st := l.Status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632") {
 				t.Errorf("server %d is %s: %s", i, st.State, st.Reason)
 			}
 		}
@@ -161,25 +163,25 @@ func TestLostBlockFailsAloneTravelsAsLostAndHealsByAWrite(t *testing.T) {
 		call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"c"}`)
 		time.Sleep(time.Minute)
 		wantLost(3)
-		l.put(l.connect(0, "client"), 69632, bytes.Repeat([]byte("x"), 4096))
-		l.awaitHealthy(0, 1, 3)
+		l.put(l.Connect(0, "client"), 69632, bytes.Repeat([]byte("x"), 4096))
+		l.AwaitHealthy(0, 1, 3)
 		l.awaitIntact(0, 1, 3)
 	})
 }
 
 func TestRollbackOverwritesALostBlock(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		l.snapshot(0, "monday")
-		c := l.connect(0, "client")
-		c.write(69632, make([]byte, 4096))
+		l.Snapshot(0, "monday")
+		c := l.Connect(0, "client")
+		c.Write(69632, make([]byte, 4096))
 		c.Close()
-		l.equalImages(0, 1)
+		l.EqualImages(0, 1)
 		l.flip(0, 70000)
 		l.flip(1, 70000)
 		if _, err := l.rollback(0, `{"to":"monday","force":true}`); err != nil {
 			t.Fatal(err)
 		}
-		l.connect(0, "client").wantRead(0, l.data)
+		l.Connect(0, "client").WantRead(0, l.data)
 	})
 }
 
@@ -188,12 +190,12 @@ func TestReadWaitsForTheOnlyCopyThatHasTheBlock(t *testing.T) {
 		l.flip(0, 70000)
 		l.flip(1, 70000)
 		l.lose(2)
-		c := l.connect(0, "client")
+		c := l.Connect(0, "client")
 		if err := c.ReadAt(t.Context(), make([]byte, 512), 69632); err == nil {
 			t.Fatal("a block was read that only the dead c has")
 		}
-		l.start(2)
-		l.awaitHealthy(0, 1, 2)
+		l.Start(2)
+		l.AwaitHealthy(0, 1, 2)
 		l.awaitIntact(0, 1, 2)
 	})
 }
@@ -209,15 +211,15 @@ func TestNewCopyGetsTheBlocksThatRottedOnTheMaster(t *testing.T) {
 
 func TestRotInASampledBlockKeepsTheImageTrusted(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
-		c := l.connect(0, "client")
+		c := l.Connect(0, "client")
 		for i := range int64(4) {
 			l.put(c, i<<16, []byte("sampled"))
-			l.equalImages(0, 1)
+			l.EqualImages(0, 1)
 		}
 		l.rotWhileDown(1, 0)
-		l.awaitHealthy(0, 1)
-		l.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true}).wantRead(0, l.data)
-		if s := l.status(1).Scrub; s.RepairedBlocks != 1 {
+		l.AwaitHealthy(0, 1)
+		l.ConnectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true}).WantRead(0, l.data)
+		if s := l.Status(1).Scrub; s.RepairedBlocks != 1 {
 			t.Errorf("b was resynced instead of repaired: %+v", s)
 		}
 	})
@@ -225,8 +227,8 @@ func TestRotInASampledBlockKeepsTheImageTrusted(t *testing.T) {
 
 func TestRepairedCopyLeadsOnlyIfNoOtherDoes(t *testing.T) {
 	for how, leave := range map[string]func(*lab){
-		"stop":  func(l *lab) { l.stop(0, true) },
-		"kill":  func(l *lab) { l.kill(0) },
+		"stop":  func(l *lab) { l.Stop(0, true) },
+		"kill":  func(l *lab) { l.Kill(0) },
 		"drain": func(l *lab) { call[client.MoveReport](l, 0, "POST", "/v1/drain", `{"server":"a"}`) },
 	} {
 		withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
@@ -234,7 +236,7 @@ func TestRepairedCopyLeadsOnlyIfNoOtherDoes(t *testing.T) {
 			l.verify(1, false)
 			leave(l)
 			time.Sleep(10 * time.Second)
-			if master := l.status(1).Master; master != "c" {
+			if master := l.Status(1).Master; master != "c" {
 				t.Errorf("%s: the master is %s, want c", how, master)
 			}
 		})
@@ -243,8 +245,8 @@ func TestRepairedCopyLeadsOnlyIfNoOtherDoes(t *testing.T) {
 		call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"continue"}`)
 		l.flip(1, 70000)
 		l.verify(1, false)
-		l.stop(0, true)
-		if st := l.status(1); st.Role != "master" {
+		l.Stop(0, true)
+		if st := l.Status(1); st.Role != "master" {
 			t.Errorf("the only successor did not take over: %s", st.Reason)
 		}
 	})
@@ -256,16 +258,16 @@ func TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks(t *testing.T) {
 			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"heal_after_seconds":600}`)
 			l.flip(1-rotting, 900000) // only the rotting disk has this block
 			l.flip(2, 900000)
-			c := l.connectAs(rotting, volume.ClientInfo{Identity: "reader", ReadOnly: true})
+			c := l.ConnectAs(rotting, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 			for range 10 {
 				l.flip(rotting, 70000)
-				c.wantRead(65536, l.data[65536:][:8192])
+				c.WantRead(65536, l.data[65536:][:8192])
 			}
-			if st := l.status(rotting); st.State != StateDegraded || !st.Scrub.Rotting {
+			if st := l.Status(rotting); st.State != StateDegraded || !st.Scrub.Rotting {
 				t.Errorf("%s, %+v", st.State, st.Scrub)
 			}
 			time.Sleep(time.Minute)
-			if v := l.survey(2); len(v.InSync) != 3 || strings.Contains(strings.Join(v.InSync, ""), l.addrs[rotting].ID.String()) {
+			if v := l.survey(2); len(v.InSync) != 3 || strings.Contains(strings.Join(v.InSync, ""), l.Addrs[rotting].ID.String()) {
 				t.Fatalf("in sync: %v; move %+v", v.InSync, v.Move)
 			}
 			l.wantIntact(3)
@@ -283,15 +285,15 @@ func TestOnlyNewDamageCondemnsADisk(t *testing.T) {
 			for b := int64(0); atOnce && b < blocks; b++ {
 				l.flip(1, b*apart)
 			}
-			c := l.connectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true})
+			c := l.ConnectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true})
 			for b := range int64(blocks) {
 				if !atOnce {
 					l.flip(1, b*apart)
 				}
-				c.wantRead(b*apart, l.data[b*apart:][:4096])
+				c.WantRead(b*apart, l.data[b*apart:][:4096])
 				time.Sleep(11 * time.Second)
 			}
-			if s := l.status(1).Scrub; s.RepairedBlocks != blocks || s.Rotting == atOnce {
+			if s := l.Status(1).Scrub; s.RepairedBlocks != blocks || s.Rotting == atOnce {
 				t.Errorf("damaged at once: %v; %+v", atOnce, s)
 			}
 		})
@@ -336,18 +338,18 @@ func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
 				return image.Open(i)
 			}
 		})
-		c.volume.Size = 64 << 20
-		c.start(0)
-		cl := c.connect(0, "client")
-		if _, err := command[client.SetReport](t.Context(), c.vol(0), "set", `{"scrub_every_seconds":20}`); err != nil {
+		c.Volume.Size = 64 << 20
+		c.Start(0)
+		cl := c.Connect(0, "client")
+		if _, err := servertest.Command[client.SetReport](t.Context(), c.Vol(0), "set", `{"scrub_every_seconds":20}`); err != nil {
 			t.Fatal(err)
 		}
 		var began time.Time
 		for done := int64(0); done < 32<<20; time.Sleep(200 * time.Millisecond) {
 			for range 50 {
-				cl.read(0, 512)
+				cl.Read(0, 512)
 			}
-			if done = c.status(0).Scrub.DoneBytes; done == 0 {
+			if done = c.Status(0).Scrub.DoneBytes; done == 0 {
 				began = time.Now()
 			}
 		}
@@ -355,9 +357,9 @@ func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
 			t.Errorf("32 MiB took %v beside a client", took)
 		}
 		cl.Close()
-		c.stop(0, false)
-		c.start(0)
-		for st := c.status(0).Scrub; st.Checked.IsZero(); st = c.status(0).Scrub {
+		c.Stop(0, false)
+		c.Start(0)
+		for st := c.Status(0).Scrub; st.Checked.IsZero(); st = c.Status(0).Scrub {
 			if st.DoneBytes < 32<<20 {
 				t.Fatalf("the scrub began anew: %+v", st)
 			}
@@ -368,18 +370,18 @@ func TestScrubYieldsToClientsAndResumesAfterARestart(t *testing.T) {
 
 // rotWhileDown stops server i gracefully, changes its image at the offsets, and starts it again.
 func (l *lab) rotWhileDown(i int, offs ...int64) {
-	l.t.Helper()
+	l.T.Helper()
 	path := l.imagePath(i)
-	l.stop(i, true)
-	defer l.start(i)
+	l.Stop(i, true)
+	defer l.Start(i)
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
-		l.t.Fatal(err)
+		l.T.Fatal(err)
 	}
 	defer f.Close()
 	for _, off := range offs {
 		if _, err := f.WriteAt([]byte("rotten"), off); err != nil {
-			l.t.Fatal(err)
+			l.T.Fatal(err)
 		}
 	}
 }
@@ -387,16 +389,16 @@ func (l *lab) rotWhileDown(i int, offs ...int64) {
 func TestReadersOfOneDamagedBlockCountAsOneRepair(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 		const blocks = 16
-		c := l.connect(0, "client")
+		c := l.Connect(0, "client")
 		for b := range int64(blocks) {
 			l.flip(0, b*4096)
 			var readers sync.WaitGroup
 			for range 4 {
-				readers.Go(func() { c.wantRead(b*4096, l.data[b*4096:][:4096]) })
+				readers.Go(func() { c.WantRead(b*4096, l.data[b*4096:][:4096]) })
 			}
 			readers.Wait()
 		}
-		if s := l.status(0).Scrub; s.RepairedBlocks != blocks || s.Rotting {
+		if s := l.Status(0).Scrub; s.RepairedBlocks != blocks || s.Rotting {
 			t.Errorf("after %d damaged blocks: %+v", blocks, s)
 		}
 	})
@@ -412,9 +414,9 @@ func TestImageThatChangedWhileTheServerWasDownIsScrubbed(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		l.wantIntact(1)
-		checked := l.status(1).Scrub.Checked
+		checked := l.Status(1).Scrub.Checked
 		time.Sleep(11 * time.Minute)
-		if s := l.status(1).Scrub; !s.Checked.Equal(checked) {
+		if s := l.Status(1).Scrub; !s.Checked.Equal(checked) {
 			t.Errorf("it was scrubbed again: %+v", s)
 		}
 	})
@@ -423,7 +425,7 @@ func TestImageThatChangedWhileTheServerWasDownIsScrubbed(t *testing.T) {
 func TestScrubUndoesNothingThatIsBeingAccepted(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 		l.flip(1, 70000)
-		_, err := l.vol(1).Scrubber.Accept(t.Context(), func([]byte, int64) error {
+		_, err := l.Vol(1).Scrubber.Accept(t.Context(), func([]byte, int64) error {
 			l.verify(0, false)
 			return nil
 		})
@@ -436,10 +438,10 @@ func TestScrubUndoesNothingThatIsBeingAccepted(t *testing.T) {
 func TestCloneOfUncheckedBlocksGetsSums(t *testing.T) {
 	withLab(t, 1, 1, false, func(t *testing.T, l *lab) {
 		l.withoutSums(0)
-		l.snapshot(0, "gold")
+		l.Snapshot(0, "gold")
 		rec := httptest.NewRecorder()
-		apiOf(l.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "POST", "/v1/volumes/vol0/clone?wait", strings.NewReader(`{"at":"gold","to":"test"}`)))
-		clone := l.servers[0].Volume("test")
+		servertest.APIOf(l.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "POST", "/v1/volumes/vol0/clone?wait", strings.NewReader(`{"at":"gold","to":"test"}`)))
+		clone := l.Servers[0].Volume("test")
 		if clone == nil {
 			t.Fatal(rec.Body)
 		}

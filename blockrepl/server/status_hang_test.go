@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -11,9 +11,12 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // The master of which the image's disk hung called itself healthy, while all reads waited.
@@ -22,41 +25,41 @@ func TestMasterWithAHungImageReportsItAndCanBeReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var written atomic.Pointer[func()]
 		c := newDiskCluster(t, 2, func(o *Options) {
-			patient(o)
-			if o.ID == mustID("a") {
+			servertest.Patient(o)
+			if o.ID == record.MustServerID("a") {
 				o.OpenImage = openHooked(&written)
 				o.IOTimeout = time.Second // beyond it the image hangs
 			}
 		})
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, []byte("1"))
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		cl := c.Connect(0, "client")
+		cl.Write(0, []byte("1"))
+		c.AwaitHealthy(0, 1)
 		resume := make(chan struct{})
 		release := sync.OnceFunc(func() { close(resume) })
 		t.Cleanup(release)
 		hang := func() { <-resume }
 		written.Store(&hang)
-		cl.write(0, []byte("2"))
+		cl.Write(0, []byte("2"))
 		hangs := func(s VolumeStatus) bool {
 			return s.State == StateSuspended && strings.Contains(s.Reason, "image has not answered")
 		}
-		if st := c.await(0, "not healthy, and why", hangs); !strings.Contains(st.Next, "(b): blockrepl volume promote vol0") {
+		if st := c.Await(0, "not healthy, and why", hangs); !strings.Contains(st.Next, "(b): blockrepl volume promote vol0") {
 			t.Errorf("next %q", st.Next)
 		}
-		if rep, err := c.promote(1, replica.Promote{}); err != nil {
+		if rep, err := c.Promote(1, replica.Promote{}); err != nil {
 			t.Fatalf("promote: %v (%+v)", err, rep)
 		}
-		next := c.connect(1, "client")
-		next.wantRead(0, []byte("2"))
-		next.write(0, []byte("3"))
-		st := c.await(0, "a slave", func(s VolumeStatus) bool { return s.Master == "b" && hangs(s) })
+		next := c.Connect(1, "client")
+		next.WantRead(0, []byte("2"))
+		next.Write(0, []byte("3"))
+		st := c.Await(0, "a slave", func(s VolumeStatus) bool { return s.Master == "b" && hangs(s) })
 		if st.Next != "repair the disk, then restart this server" {
 			t.Errorf("next %q", st.Next)
 		}
 		release()
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.EqualImages(0, 1)
 	})
 }
 
@@ -68,17 +71,17 @@ func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)
 		c := newMemCluster(t, 2, func(o *Options) {
-			if o.ID != mustID("b") {
+			if o.ID != record.MustServerID("b") {
 				return
 			}
 			o.Files = scarce{free: &free}
 			o.OpenImage = openHooked(&written)
 		})
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, []byte("1"))
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
+		c.Start(0, 1)
+		cl := c.Connect(0, "client")
+		cl.Write(0, []byte("1"))
+		c.AwaitHealthy(0, 1)
+		c.EqualImages(0, 1)
 		resume := make(chan struct{})
 		release := sync.OnceFunc(func() { close(resume) })
 		t.Cleanup(release)
@@ -86,7 +89,7 @@ func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 		written.Store(&hang)
 		free.Store(replica.SpaceReserve + space.ImageReserve(0) + 2<<20)
 		one, done, sent := bytes.Repeat([]byte("1"), 64<<10), make(chan error, 64), 0
-		st := c.await(0, "not healthy, and why", func(s VolumeStatus) bool {
+		st := c.Await(0, "not healthy, and why", func(s VolumeStatus) bool {
 			if sent < cap(done) { // the master must first learn of the free space
 				w := &volume.Write{Kind: volume.OpWrite, Off: int64(sent) << 16, Len: int64(len(one)), Data: cl.Alloc(len(one)), Done: func(err error) { done <- err }}
 				copy(w.Data, one)
@@ -98,7 +101,7 @@ func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 		if !strings.Contains(st.Next, "repair the disk of b") || strings.Contains(st.Next, "forget") { // which is the only other copy
 			t.Errorf("next %q", st.Next)
 		}
-		if err := c.forget(0, "b", true); err != nil {
+		if err := c.Forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}
 		for range sent {
@@ -107,7 +110,7 @@ func TestMasterNamesTheServerWithTheHungImage(t *testing.T) {
 			}
 		}
 		release()
-		c.awaitHealthy(0, 1)
+		c.AwaitHealthy(0, 1)
 	})
 }
 

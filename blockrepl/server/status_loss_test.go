@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"testing"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -14,26 +15,26 @@ import (
 func TestPromotionOfAnAsynchronousCopyReportsTheLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.volume.Servers, c.volume.Async = c.volume.Servers[:1], []record.ServerID{mustID("b")}
-		r := seeded(t)
-		c.start(0, 1)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 4096))
-		c.awaitHealthy(0, 1)
+		c.Volume.Servers, c.Volume.Async = c.Volume.Servers[:1], []record.ServerID{record.MustServerID("b")}
+		r := servertest.Seeded(t)
+		c.Start(0, 1)
+		cl := c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 4096))
+		c.AwaitHealthy(0, 1)
 		for range 20 {
-			cl.write(0, noise(r, 4096))
+			cl.Write(0, servertest.Noise(r, 4096))
 		}
-		c.await(1, "has everything", func(s VolumeStatus) bool { return s.Applied == c.status(0).Committed })
-		c.kill(0)
-		c.await(1, "misses its master", func(s VolumeStatus) bool { return s.State == StateSuspended })
+		c.Await(1, "has everything", func(s VolumeStatus) bool { return s.Applied == c.Status(0).Committed })
+		c.Kill(0)
+		c.Await(1, "misses its master", func(s VolumeStatus) bool { return s.State == StateSuspended })
 		time.Sleep(time.Second) // in which it may have written
-		rep, err := c.promote(1, replica.Promote{})
-		if err == nil || rep.Needs != "--accept-loss" || rep.MissingSeconds < 1 || rep.MissingSeconds > testTimeout.Seconds() {
+		rep, err := c.Promote(1, replica.Promote{})
+		if err == nil || rep.Needs != "--accept-loss" || rep.MissingSeconds < 1 || rep.MissingSeconds > servertest.Timeout.Seconds() {
 			t.Errorf("%v, %+v, want a loss of some seconds", err, rep)
 		}
 		// The master had announced ten more records.
-		last := record.Seq(c.status(1).Last)
-		since, bytes := c.vol(1).Loss(&promotion.Report{MissingFirst: last + 1, MissingLast: last + 10, SilentFor: 1})
+		last := record.Seq(c.Status(1).Last)
+		since, bytes := c.Vol(1).Loss(&promotion.Report{MissingFirst: last + 1, MissingLast: last + 10, SilentFor: 1})
 		if since < time.Millisecond || bytes < 10*1000 || bytes > 10*8192 {
 			t.Errorf("%v and %d bytes, want the time since the last record, and ten times the mean size of a record", since, bytes)
 		}

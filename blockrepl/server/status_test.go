@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"context"
@@ -8,19 +8,20 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/journal"
 )
 
 // Bug: promoting the current master was refused, which broke scripts.
 func TestPromotingTheMasterReturnsAReport(t *testing.T) {
-	c := newCluster(t, 3, patient)
-	c.start(0, 1, 2)
-	c.connect(0, "client").write(0, []byte("x"))
-	c.awaitHealthy(0, 1, 2)
+	c := newCluster(t, 3, servertest.Patient)
+	c.Start(0, 1, 2)
+	c.Connect(0, "client").Write(0, []byte("x"))
+	c.AwaitHealthy(0, 1, 2)
 	promote := func(body string) client.PromoteReport {
 		t.Helper()
-		rep, code := ask[client.PromoteReport](t, c.servers[0], "POST", "/v1/volumes/vol0/promote", body)
+		rep, code := servertest.Ask[client.PromoteReport](t, c.Servers[0], "POST", "/v1/volumes/vol0/promote", body)
 		if code != http.StatusOK || rep.Candidate != "a" || len(rep.Servers) != 3 {
 			t.Errorf("promote %s: %d %+v", body, code, rep)
 		}
@@ -31,17 +32,17 @@ func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 			t.Errorf("promote %s: %+v", body, rep)
 		}
 	}
-	c.vol(0).FreeSpace.Missing(space.InJournal, journal.ErrNoSpace)
-	c.await(0, "promote says that the disk is full", func(VolumeStatus) bool {
+	c.Vol(0).FreeSpace.Missing(space.InJournal, journal.ErrNoSpace)
+	c.Await(0, "promote says that the disk is full", func(VolumeStatus) bool {
 		rep := promote(`{}`)
 		if rep.Already || rep.Allowed {
 			t.Errorf("promote with a full disk: %+v", rep)
 		}
 		return strings.Contains(rep.Reason, "refuses writes") // once the next look has found space
 	})
-	c.vol(0).FreeSpace.Found(space.InJournal)
-	c.kill(2)
-	c.await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
+	c.Vol(0).FreeSpace.Found(space.InJournal)
+	c.Kill(2)
+	c.Await(0, "suspended", func(s VolumeStatus) bool { return s.State == StateSuspended })
 	if rep := promote(`{}`); rep.Already || rep.Allowed || !strings.Contains(rep.Reason, "writes are blocked, waiting for c") || !strings.Contains(rep.Reason, "blockrepl volume member exclude vol0 c") {
 		t.Errorf("promote while writes wait: %+v", rep)
 	}
@@ -51,10 +52,10 @@ func TestPromotingTheMasterReturnsAReport(t *testing.T) {
 // any answer: even the timeout of one waited for the state to name the way out.
 func TestHungVolumeStillAnswersCommands(t *testing.T) {
 	inBubble(t, 1, nil, func(t *testing.T, c *cluster) {
-		c.start(0)
-		c.awaitHealthy(0)
+		c.Start(0)
+		c.AwaitHealthy(0)
 		hung, resume := make(chan struct{}), make(chan struct{})
-		c.vol(0).OnLoop(func() { close(hung); <-resume })
+		c.Vol(0).OnLoop(func() { close(hung); <-resume })
 		<-hung
 		defer close(resume)
 		for what, body := range map[string]string{
@@ -63,7 +64,7 @@ func TestHungVolumeStillAnswersCommands(t *testing.T) {
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
-			if _, err := command[any](ctx, c.vol(0), what, body); err == nil || ctx.Err() != nil {
+			if _, err := servertest.Command[any](ctx, c.Vol(0), what, body); err == nil || ctx.Err() != nil {
 				t.Errorf("%s: %v; the asker has gone: %v", what, err, ctx.Err())
 			}
 		}

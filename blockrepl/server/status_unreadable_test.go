@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -9,8 +9,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -47,7 +49,7 @@ func TestResyncPassesABadSector(t *testing.T) {
 // set.
 func onBadSector(t *testing.T, servers int, lo int64, bad *atomic.Bool) (*cluster, []*vfs.MemFS) {
 	return memCluster(t, servers, func(o *Options) {
-		if o.ID != mustID("a") {
+		if o.ID != record.MustServerID("a") {
 			return
 		}
 		files := o.Files.(datadirtest.Files)
@@ -66,42 +68,42 @@ func passBadSector(t *testing.T, servers int) {
 	var bad atomic.Bool
 	c, disks := onBadSector(t, servers, lo, &bad)
 	for i := range servers {
-		c.start(i)
+		c.Start(i)
 	}
 	defer func() {
-		for i := range c.servers {
-			c.kill(i)
+		for i := range c.Servers {
+			c.Kill(i)
 		}
 	}()
-	cl := c.connect(0, "client")
+	cl := c.Connect(0, "client")
 	defer cl.Close()
-	cl.write(0, bytes.Repeat([]byte("1"), 1<<20))
-	c.awaitHealthy(0, servers-1)
-	cl.wantRead(lo, bytes.Repeat([]byte("1"), 4096)) // it is in the image, not on the way there
+	cl.Write(0, bytes.Repeat([]byte("1"), 1<<20))
+	c.AwaitHealthy(0, servers-1)
+	cl.WantRead(lo, bytes.Repeat([]byte("1"), 4096)) // it is in the image, not on the way there
 
 	last := servers - 1
-	c.stop(last, false)
+	c.Stop(last, false)
 	bad.Store(true)
-	if err := c.forget(0, c.addrs[last].ID.String(), servers == 2); err != nil {
+	if err := c.Forget(0, c.Addrs[last].ID.String(), servers == 2); err != nil {
 		t.Fatal(err)
 	}
 	disks[last] = vfs.NewCrashableMem()
-	c.start(last)
-	c.await(last, "in sync", func(s VolumeStatus) bool { return len(s.InSync) == servers })
+	c.Start(last)
+	c.Await(last, "in sync", func(s VolumeStatus) bool { return len(s.InSync) == servers })
 	if servers == 3 {
-		c.awaitHealthy(0, 1, 2)
-		c.equalImages(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
+		c.EqualImages(0, 1, 2)
 		return
 	}
 	for i := range servers {
-		if st := c.status(i); !strings.Contains(st.Reason, "4096 bytes at 40960") {
+		if st := c.Status(i); !strings.Contains(st.Reason, "4096 bytes at 40960") {
 			t.Errorf("server %d does not name the lost block: %s", i, st.Reason)
 		}
 	}
 	if err := cl.ReadAt(t.Context(), make([]byte, 4096), lo); !errors.Is(err, syscall.EIO) {
 		t.Errorf("read of the bad sector: %v", err)
 	}
-	cl.write(lo, bytes.Repeat([]byte("2"), 4096))
-	c.awaitHealthy(0, 1)
-	c.equalImages(0, 1)
+	cl.Write(lo, bytes.Repeat([]byte("2"), 4096))
+	c.AwaitHealthy(0, 1)
+	c.EqualImages(0, 1)
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"fmt"
@@ -15,10 +15,10 @@ import (
 func TestTableOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 1, nil)
-		c.start(0)
+		c.Start(0)
 		for i := range 1500 {
-			cl := c.connectAs(0, volume.ClientInfo{Identity: fmt.Sprintf("%04d", i) + strings.Repeat("<", 124), Takeover: true})
-			if err := cl.change(volume.OpWrite, 0, make([]byte, 512), 0); err != nil {
+			cl := c.ConnectAs(0, volume.ClientInfo{Identity: fmt.Sprintf("%04d", i) + strings.Repeat("<", 124), Takeover: true})
+			if err := cl.Change(volume.OpWrite, 0, make([]byte, 512), 0); err != nil {
 				t.Logf("identity %d: %v", i, err)
 				break
 			}
@@ -27,19 +27,19 @@ func TestTableOfManyLongIdentitiesFitsTheJournal(t *testing.T) {
 			}
 		}
 		checkpoint := func() VolumeStatus {
-			c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last || s.State == StateFailed })
-			if err := c.vol(0).Checkpointer.Sync(); err != nil {
+			c.Await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last || s.State == StateFailed })
+			if err := c.Vol(0).Checkpointer.Sync(); err != nil {
 				t.Fatal(err)
 			}
-			c.await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == s.Last || s.State == StateFailed })
-			return c.status(0) // the round that stores it has ended
+			c.Await(0, "checkpoint", func(s VolumeStatus) bool { return s.Checkpoint == s.Last || s.State == StateFailed })
+			return c.Status(0) // the round that stores it has ended
 		}
 		if st := checkpoint(); st.State != StateHealthy {
 			t.Errorf("the volume is %s: %s", st.State, st.Reason)
 		}
-		c.kill(0)
-		c.start(0)
-		c.await(0, "an end of the start", func(s VolumeStatus) bool { return s.State == StateHealthy || s.State == StateFailed })
+		c.Kill(0)
+		c.Start(0)
+		c.Await(0, "an end of the start", func(s VolumeStatus) bool { return s.State == StateHealthy || s.State == StateFailed })
 		if st := checkpoint(); st.State != StateHealthy {
 			t.Errorf("after a restart the volume is %s: %s", st.State, st.Reason)
 		}

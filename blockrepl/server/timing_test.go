@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"net/http/httptest"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/prometheus/client_golang/prometheus"
@@ -45,16 +46,16 @@ func timedWrites(t *testing.T, v *volume.Volume) (uint64, float64) {
 func TestWritesCarryTheirOwnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		for i := range 2 { // the slave forwards its writes
-			conn := c.connect(i, "client")
+			conn := c.Connect(i, "client")
 			for range 3 {
 				time.Sleep(7 * time.Millisecond) // in the bubble; less than a tick
 				sent := time.Now()
-				conn.write(0, noise(seeded(t), 4096))
-				last := c.vol(0).State().Committed
-				recs, err := c.vol(0).Records(last, last, 1, 0)
+				conn.Write(0, servertest.Noise(servertest.Seeded(t), 4096))
+				last := c.Vol(0).State().Committed
+				recs, err := c.Vol(0).Records(last, last, 1, 0)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -62,7 +63,7 @@ func TestWritesCarryTheirOwnTime(t *testing.T) {
 					t.Errorf("server %d: a write sent at %v has the time %v", i, sent, at)
 				}
 			}
-			if n, sum := timedWrites(t, c.vol(i)); n != 3 || sum >= 0.007 {
+			if n, sum := timedWrites(t, c.Vol(i)); n != 3 || sum >= 0.007 {
 				t.Errorf("server %d: %d writes took %v s, which includes the pauses between them", i, n, sum)
 			}
 		}
@@ -70,17 +71,17 @@ func TestWritesCarryTheirOwnTime(t *testing.T) {
 }
 
 func TestMetricsTimeEachStage(t *testing.T) {
-	c := newCluster(t, 3, patient)
-	c.start(0, 1, 2)
-	cl := c.connect(0, "db1")
+	c := newCluster(t, 3, servertest.Patient)
+	c.Start(0, 1, 2)
+	cl := c.Connect(0, "db1")
 	for n := range 10 {
-		cl.write(int64(n*4096), make([]byte, 4096))
-		cl.write(int64(n*4096), []byte(strings.Repeat("x", 4096)))
+		cl.Write(int64(n*4096), make([]byte, 4096))
+		cl.Write(int64(n*4096), []byte(strings.Repeat("x", 4096)))
 	}
-	cl.read(0, 4096)
-	c.awaitHealthy(0, 1, 2)
+	cl.Read(0, 4096)
+	c.AwaitHealthy(0, 1, 2)
 	rec := httptest.NewRecorder()
-	apiOf(c.servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+	servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 	value := func(name string) float64 {
 		m := regexp.MustCompile(`(?m)^blockrepl_` + regexp.QuoteMeta(name) + ` (\S+)$`).FindStringSubmatch(rec.Body.String())
 		if m == nil {
@@ -125,17 +126,17 @@ func TestMetricsTimeEachStage(t *testing.T) {
 // A witness holds no records and a slave knows nothing of the others: an alarm on what they
 // lack would never end.
 func TestOnlyTheMasterReportsTheLagOfCopies(t *testing.T) {
-	c := newCluster(t, 3, patient)
-	c.volume.Servers, c.volume.Witnesses = c.volume.Servers[:2], []record.ServerID{mustID("c")}
-	c.start(0, 1, 2)
-	cl := c.connect(0, "db1")
+	c := newCluster(t, 3, servertest.Patient)
+	c.Volume.Servers, c.Volume.Witnesses = c.Volume.Servers[:2], []record.ServerID{record.MustServerID("c")}
+	c.Start(0, 1, 2)
+	cl := c.Connect(0, "db1")
 	for n := range 5 {
-		cl.write(int64(n*4096), make([]byte, 4096))
+		cl.Write(int64(n*4096), make([]byte, 4096))
 	}
-	c.awaitHealthy(0, 1)
+	c.AwaitHealthy(0, 1)
 	for i, want := range []string{"b", "", ""} {
 		rec := httptest.NewRecorder()
-		apiOf(c.servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
+		servertest.APIOf(c.Servers[i]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 		for _, name := range []string{"records", "bytes", "seconds"} {
 			var peers string
 			for _, m := range regexp.MustCompile(`blockrepl_peer_lag_`+name+`\{.*peer="(.)"`).FindAllStringSubmatch(rec.Body.String(), -1) {
@@ -146,7 +147,7 @@ func TestOnlyTheMasterReportsTheLagOfCopies(t *testing.T) {
 			}
 		}
 	}
-	if p := c.status(0).Peers[1]; p.Role != client.RoleWitness || p.LagRecords != 0 || p.LagSeconds != 0 {
+	if p := c.Status(0).Peers[1]; p.Role != client.RoleWitness || p.LagRecords != 0 || p.LagSeconds != 0 {
 		t.Errorf("the witness lacks %+v", p)
 	}
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"net/http/httptest"
@@ -11,6 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -18,11 +20,11 @@ import (
 func soleCopy(t *testing.T) *cluster {
 	c := newDiskCluster(t, 3, func(o *Options) {
 		o.Fleet.Tags = []string{"of-" + o.ID.String()}
-		if o.Volumes[0].Servers = []record.ServerID{mustID("a")}; o.ID != mustID("a") {
+		if o.Volumes[0].Servers = []record.ServerID{record.MustServerID("a")}; o.ID != record.MustServerID("a") {
 			o.Volumes, o.Unlisted = nil, o.Volumes
 		}
 	})
-	c.start(0, 1, 2)
+	c.Start(0, 1, 2)
 	c.whole("vol0", 0)
 	time.Sleep(5 * time.Second)
 	return c
@@ -30,19 +32,19 @@ func soleCopy(t *testing.T) *cluster {
 
 // wantUnreachable checks the status, the list and the metrics of server i, and returns the status.
 func (c *cluster) wantUnreachable(i int, reason string) client.ClusterStatus {
-	c.t.Helper()
+	c.T.Helper()
 	time.Sleep(time.Minute)
 	st, _ := c.survey(i)
 	if v := st.ClusterVolumes; len(v) != 1 || v[0].State != client.StateUnreachable || !strings.Contains(v[0].Reason, reason) {
-		c.t.Errorf("server %d has the status %+v, want vol0 as unreachable: %s", i, v, reason)
+		c.T.Errorf("server %d has the status %+v, want vol0 as unreachable: %s", i, v, reason)
 	}
-	if list, _ := ask[client.VolumeList](c.t, c.servers[i], "GET", "/v1/volumes", ""); len(list.Volumes) != 1 || list.Volumes[0].State != client.StateUnreachable {
-		c.t.Errorf("server %d lists %+v", i, list.Volumes)
+	if list, _ := servertest.Ask[client.VolumeList](c.T, c.Servers[i], "GET", "/v1/volumes", ""); len(list.Volumes) != 1 || list.Volumes[0].State != client.StateUnreachable {
+		c.T.Errorf("server %d lists %+v", i, list.Volumes)
 	}
 	metrics := httptest.NewRecorder()
-	apiOf(c.servers[i]).ServeHTTP(metrics, httptest.NewRequestWithContext(c.t.Context(), "GET", "/metrics", nil))
+	servertest.APIOf(c.Servers[i]).ServeHTTP(metrics, httptest.NewRequestWithContext(c.T.Context(), "GET", "/metrics", nil))
 	if !strings.Contains(metrics.Body.String(), `state="unreachable",volume="vol0"} 1`) {
-		c.t.Errorf("the metrics of server %d do not call vol0 unreachable", i)
+		c.T.Errorf("the metrics of server %d do not call vol0 unreachable", i)
 	}
 	return st
 }
@@ -50,13 +52,13 @@ func (c *cluster) wantUnreachable(i int, reason string) client.ClusterStatus {
 func TestVolumeOfADeadServerIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := soleCopy(t)
-		c.kill(0)
-		c.kill(1)
-		c.start(1)
+		c.Kill(0)
+		c.Kill(1)
+		c.Start(1)
 		if a := c.wantUnreachable(1, "no answer from a").Servers[0]; !slices.Equal(a.Tags, []string{"of-a"}) {
 			t.Errorf("the dead server has lost its tags: %+v", a)
 		}
-		if no, _ := ask[client.CommandError](t, c.servers[1], "POST", "/v1/retire", `{"server":"a"}`); !strings.Contains(no.Text, "unreachable") {
+		if no, _ := servertest.Ask[client.CommandError](t, c.Servers[1], "POST", "/v1/retire", `{"server":"a"}`); !strings.Contains(no.Text, "unreachable") {
 			t.Errorf("retire answers %+v", no)
 		}
 	})
@@ -65,7 +67,7 @@ func TestVolumeOfADeadServerIsUnreachable(t *testing.T) {
 func TestStatusDoesNotAdviseStartingAServerThatIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, func(o *Options) { o.Cluster = "of-" + o.ID.String() })
-		c.start(0, 1)
+		c.Start(0, 1)
 		time.Sleep(time.Minute)
 		if st, _ := c.survey(0); !strings.Contains(st.Servers[1].Next, "correct the cause") {
 			t.Errorf("got %+v", st.Servers[1])
@@ -80,15 +82,15 @@ func TestForcedRemovalOffersARestoreOnlyIfDataMayBeLeft(t *testing.T) {
 			if name == "empty" {
 				c.replace(0)
 			} else {
-				c.kill(0)
+				c.Kill(0)
 			}
 			time.Sleep(time.Minute)
 			if name == "retired" {
-				if no, status := ask[client.CommandError](t, c.servers[1], "POST", "/v1/retire", `{"server":"a","force":true}`); status != 200 {
+				if no, status := servertest.Ask[client.CommandError](t, c.Servers[1], "POST", "/v1/retire", `{"server":"a","force":true}`); status != 200 {
 					t.Fatal(no.Error())
 				}
 			}
-			if r, status := ask[client.RemoveReport](t, c.servers[1], "POST", "/v1/volumes/vol0/remove", `{"force":true}`); status != 200 || (r.KeptSeconds == 0) != lost {
+			if r, status := servertest.Ask[client.RemoveReport](t, c.Servers[1], "POST", "/v1/volumes/vol0/remove", `{"force":true}`); status != 200 || (r.KeptSeconds == 0) != lost {
 				t.Errorf("its server is %s: status %d, %+v", name, status, r)
 			}
 		})
@@ -98,21 +100,21 @@ func TestForcedRemovalOffersARestoreOnlyIfDataMayBeLeft(t *testing.T) {
 func TestServerWithoutItsDiskCreatesNoEmptyVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := soleCopy(t)
-		c.connect(0, "db").write(0, []byte("1"))
-		data := c.options(0).DataDir
+		c.Connect(0, "db").Write(0, []byte("1"))
+		data := c.Options(0).DataDir
 		swap := func(out, in string) {
-			c.kill(0)
+			c.Kill(0)
 			if err := os.Rename(data, data+out); err != nil {
 				t.Fatal(err)
 			}
 			_ = os.Rename(data+in, data) // the mount point is empty at first
-			c.start(0)
+			c.Start(0)
 		}
-		c.kill(1)
-		c.kill(2)
+		c.Kill(1)
+		c.Kill(2)
 		swap(".disk", ".empty")
 		time.Sleep(time.Minute) // nobody can tell it of the volume
-		c.start(1, 2)
+		c.Start(1, 2)
 		for _, i := range []int{0, 1} {
 			if a := c.wantUnreachable(i, "missing from the data directory of a").Servers[0]; !slices.Equal(a.Lost, []string{"vol0"}) {
 				t.Errorf("server %d says of a: %+v", i, a)
@@ -124,7 +126,7 @@ func TestServerWithoutItsDiskCreatesNoEmptyVolume(t *testing.T) {
 		if st, _ := c.survey(1); st.Servers[0].Reason != "" || st.ClusterVolumes[0].State != client.StateHealthy {
 			t.Errorf("with the disk back: %+v, %+v", st.Servers[0], st.ClusterVolumes)
 		}
-		c.connect(0, "db").wantRead(0, []byte("1"))
+		c.Connect(0, "db").WantRead(0, []byte("1"))
 	})
 }
 
@@ -137,7 +139,7 @@ func TestTableDoesNotBringBackAVolumeThatWasGivenUpOrRenamed(t *testing.T) {
 					c.replace(0)
 					time.Sleep(time.Minute)
 				}
-				if no, status := ask[client.CommandError](t, c.servers[1], "POST", "/v1/volumes/vol0/"+command[0], command[1]); status != 200 {
+				if no, status := servertest.Ask[client.CommandError](t, c.Servers[1], "POST", "/v1/volumes/vol0/"+command[0], command[1]); status != 200 {
 					t.Fatal(no.Error())
 				}
 				time.Sleep(5 * time.Minute) // until the old name is free
@@ -164,7 +166,7 @@ func TestRefilledServerNoLongerCountsAsEmpty(t *testing.T) {
 						v.Servers, v.Async = v.Servers[:2], v.Servers[2:]
 					}
 				})
-				c.start(0, 1, 2)
+				c.Start(0, 1, 2)
 				c.whole("vol0", 0, 1)
 				time.Sleep(5 * time.Second)
 				c.replace(2)

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -11,6 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -41,10 +43,10 @@ func TestSlaveRejoinsDespiteAnUnreadableJournalSector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bad := &sector{}
 		c := newMemCluster(t, 2, nil)
-		c.volume.OnDegraded = roster.Continue
-		c.change = func(o *Options) {
+		c.Volume.OnDegraded = roster.Continue
+		c.Change = func(o *Options) {
 			o.RingBytes = 1 << 20
-			if o.ID != mustID("a") {
+			if o.ID != record.MustServerID("a") {
 				return
 			}
 			o.OpenJournal = func(j journal.Options) (*journal.Journal, error) {
@@ -53,24 +55,24 @@ func TestSlaveRejoinsDespiteAnUnreadableJournalSector(t *testing.T) {
 				return journal.Open(j)
 			}
 		}
-		c.start(0, 1)
-		r := seeded(t)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 4096))
-		c.awaitHealthy(0, 1)
-		c.kill(1)
+		c.Start(0, 1)
+		r := servertest.Seeded(t)
+		cl := c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 4096))
+		c.AwaitHealthy(0, 1)
+		c.Kill(1)
 		for i := range int64(480) {
-			cl.write(i%240*65536, noise(r, 65536)) // 30 MiB: most of it in tables
+			cl.Write(i%240*65536, servertest.Noise(r, 65536)) // 30 MiB: most of it in tables
 		}
-		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last }) // or the applier meets the sector
+		c.Await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last }) // or the applier meets the sector
 		bad.on.Store(true)
-		c.start(1)
-		c.awaitHealthy(1)
+		c.Start(1)
+		c.AwaitHealthy(1)
 		if bad.hits.Load() == 0 {
 			t.Error("the sector was never read")
 		}
 		bad.on.Store(false)
-		c.equalImages(0, 1)
+		c.EqualImages(0, 1)
 	})
 }
 
@@ -78,29 +80,29 @@ func TestSlaveRejoinsDespiteAnUnreadableJournalSector(t *testing.T) {
 func TestSlaveRejoinsDespiteAnIrreplaceableDamagedRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
-		c.volume.OnDegraded = roster.Continue
-		c.change = func(o *Options) { o.RingBytes = 1 << 20 }
-		c.start(0, 1)
-		r := seeded(t)
-		cl := c.connect(0, "client")
-		cl.write(0, noise(r, 4096))
-		c.awaitHealthy(0, 1)
-		c.kill(1)
+		c.Volume.OnDegraded = roster.Continue
+		c.Change = func(o *Options) { o.RingBytes = 1 << 20 }
+		c.Start(0, 1)
+		r := servertest.Seeded(t)
+		cl := c.Connect(0, "client")
+		cl.Write(0, servertest.Noise(r, 4096))
+		c.AwaitHealthy(0, 1)
+		c.Kill(1)
 		for i := range int64(200) {
-			cl.write(i*65536, noise(r, 65536))
+			cl.Write(i*65536, servertest.Noise(r, 65536))
 		}
-		c.await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
-		seq := c.vol(0).Journal().Last().Seq - 100
-		c.stop(0, false) // its image has everything
+		c.Await(0, "applied", func(s VolumeStatus) bool { return s.Applied == s.Last })
+		seq := c.Vol(0).Journal().Last().Seq - 100
+		c.Stop(0, false) // its image has everything
 		c.spoil(0, seq, func(v []byte) { v[len(v)/2] ^= 1 })
-		c.start(0, 1)
-		c.await(0, "the slave is resynced, and why", func(VolumeStatus) bool { // it may be over before anybody looks
-			return slices.ContainsFunc(c.servers[0].Events(), func(e client.StateChange) bool {
+		c.Start(0, 1)
+		c.Await(0, "the slave is resynced, and why", func(VolumeStatus) bool { // it may be over before anybody looks
+			return slices.ContainsFunc(c.Servers[0].Events(), func(e client.StateChange) bool {
 				return e.Text == "peer is resync" && strings.Contains(e.Args["reason"], "cannot be read")
 			})
 		})
-		c.awaitHealthy(1)
-		c.equalImages(0, 1)
+		c.AwaitHealthy(1)
+		c.EqualImages(0, 1)
 	})
 }
 
@@ -109,27 +111,27 @@ func TestSlaveRejoinsDespiteAnIrreplaceableDamagedRecord(t *testing.T) {
 func TestDamagedUnappliedRecordResyncsASlave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		c.keepRecords(0, 1)
-		w := c.connect(0, "db1")
-		w.writeEight()
-		c.kill(1)
+		w := c.Connect(0, "db1")
+		writeEight(w)
+		c.Kill(1)
 		w.Submit(t.Context(), &volume.Write{Kind: volume.OpWrite, Len: 1, Data: w.Alloc(1), Done: func(error) {}})
-		c.await(0, "a record that b lacks, so that all are kept", func(s VolumeStatus) bool { return s.Last > s.Committed })
-		c.stop(0, false) // its image has everything that is committed
+		c.Await(0, "a record that b lacks, so that all are kept", func(s VolumeStatus) bool { return s.Last > s.Committed })
+		c.Stop(0, false) // its image has everything that is committed
 		for i := range 2 {
 			c.damage(i, 6)
 		}
-		c.start(0, 1)
-		c.await(1, "not believed", func(s VolumeStatus) bool {
+		c.Start(0, 1)
+		c.Await(1, "not believed", func(s VolumeStatus) bool {
 			return s.State == StateDiverged && strings.Contains(s.Reason, "record 6")
 		})
-		if err := c.forget(0, "b", true); err != nil {
+		if err := c.Forget(0, "b", true); err != nil {
 			t.Fatal(err)
 		}
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
+		c.AwaitHealthy(0, 1)
+		c.EqualImages(0, 1)
 	})
 }
 
@@ -137,17 +139,17 @@ func TestDamagedUnappliedRecordResyncsASlave(t *testing.T) {
 func TestDamagedUnappliedRecordFailsASoleServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 1, nil)
-		c.start(0)
+		c.Start(0)
 		c.keepRecords(0)
-		w := c.connect(0, "db1")
-		w.writeEight()
-		c.kill(0)
+		w := c.Connect(0, "db1")
+		writeEight(w)
+		c.Kill(0)
 		c.damage(0, 6)
-		c.start(0)
-		c.await(0, "failed", func(s VolumeStatus) bool {
+		c.Start(0)
+		c.Await(0, "failed", func(s VolumeStatus) bool {
 			return s.State == StateFailed && strings.Contains(s.Reason, "record 6")
 		})
-		c.stop(0, false) // which waits for no record that is never applied
+		c.Stop(0, false) // which waits for no record that is never applied
 	})
 }
 
@@ -157,29 +159,29 @@ func TestDamagedResizeIsNoticedWhenItIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 2, nil)
 		c.useGrowableImages("ab", func() {})
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 		c.keepRecords(1)
-		c.awaitLinks(0, 1)
-		if _, err := c.resize(0, 2*testSize, true); err != nil {
+		c.AwaitLinks(0, 1)
+		if _, err := c.resize(0, 2*servertest.VolumeSize, true); err != nil {
 			t.Fatal(err)
 		}
-		c.await(1, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*testSize })
-		w := c.connect(0, "db1")
-		w.write(testSize, bytes.Repeat([]byte("1"), 4096))
-		log := c.vol(1).Journal()
+		c.Await(1, "resized", func(s VolumeStatus) bool { return s.SizeBytes == 2*servertest.VolumeSize })
+		w := c.Connect(0, "db1")
+		w.Write(servertest.VolumeSize, bytes.Repeat([]byte("1"), 4096))
+		log := c.Vol(1).Journal()
 		seq := log.First()
 		for ; seq <= log.Last().Seq; seq++ {
 			if rec, err := log.Get(seq); err == nil && rec.Kind == record.KindResize {
 				break
 			}
 		}
-		c.kill(1)
+		c.Kill(1)
 		c.damage(1, seq)
-		c.start(1)
-		c.awaitHealthy(0, 1)
-		c.await(1, "resized again", func(s VolumeStatus) bool {
-			return s.Applied == s.Last && s.SizeBytes == 2*testSize && s.Counters["records_mended"] == 1
+		c.Start(1)
+		c.AwaitHealthy(0, 1)
+		c.Await(1, "resized again", func(s VolumeStatus) bool {
+			return s.Applied == s.Last && s.SizeBytes == 2*servertest.VolumeSize && s.Counters["records_mended"] == 1
 		})
 	})
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"bytes"
@@ -12,11 +12,14 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 func TestVerifyNamesAndRepairsTheWrongCopyAtAnyServer(t *testing.T) {
@@ -41,7 +44,7 @@ func TestVerifyNamesAndRepairsTheWrongCopyAtAnyServer(t *testing.T) {
 // The block and its sum are both outdated, so only the other copies can tell.
 func TestVerifyFindsALostWrite(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
-		if err := l.vol(0).Image.Repair(8192, make([]byte, 4096)); err != nil {
+		if err := l.Vol(0).Image.Repair(8192, make([]byte, 4096)); err != nil {
 			t.Fatal(err)
 		}
 		if rep := l.verify(1, false); !rep.Repaired || rep.Copies[0].WrongBytes != 4096 {
@@ -54,11 +57,11 @@ func TestVerifyFindsALostWrite(t *testing.T) {
 func TestVerifySkipsOnlyTheHolesOfAllCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newDiskCluster(t, 3, nil)
-		c.volume.Size = 1 << 40
-		c.start(0, 1, 2)
-		cl := c.connect(0, "client")
-		cl.write(5<<30, []byte("data"))
-		c.awaitHealthy(0, 1, 2)
+		c.Volume.Size = 1 << 40
+		c.Start(0, 1, 2)
+		cl := c.Connect(0, "client")
+		cl.Write(5<<30, []byte("data"))
+		c.AwaitHealthy(0, 1, 2)
 		c.verify(0, false)
 		c.flip(2, 700<<30)
 		if rep := c.verify(0, false); !rep.Repaired || !slices.Equal(rep.Different, []client.DifferentExtent{{Offset: 700 << 30, Length: 4096}}) {
@@ -72,8 +75,8 @@ func TestVerifyReportsOnlyDurableRepairs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var on atomic.Bool
 		c := newDiskCluster(t, 2, nil)
-		c.change = func(o *Options) {
-			if o.ID != mustID("b") {
+		c.Change = func(o *Options) {
+			if o.ID != record.MustServerID("b") {
 				return
 			}
 			o.OpenImage = func(i image.Options) (*image.Image, error) {
@@ -84,17 +87,17 @@ func TestVerifyReportsOnlyDurableRepairs(t *testing.T) {
 				return image.Open(i)
 			}
 		}
-		c.start(0, 1)
-		c.connect(0, "client").write(0, bytes.Repeat([]byte("1"), 1<<20))
-		c.awaitHealthy(0, 1)
-		c.equalImages(0, 1)
+		c.Start(0, 1)
+		c.Connect(0, "client").Write(0, bytes.Repeat([]byte("1"), 1<<20))
+		c.AwaitHealthy(0, 1)
+		c.EqualImages(0, 1)
 		c.flip(1, 4096)
 		on.Store(true)
-		rep, err := c.vol(1).Verify(t.Context(), client.VerifyRequest{Repair: true})
+		rep, err := c.Vol(1).Verify(t.Context(), client.VerifyRequest{Repair: true})
 		if err == nil || rep.Repaired {
 			t.Errorf("verify with a failing fsync: %+v, %v", rep, err)
 		}
-		c.await(1, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
+		c.Await(1, "failed", func(s VolumeStatus) bool { return s.State == StateFailed })
 	})
 }
 
@@ -108,7 +111,7 @@ func TestBlocksWithoutSumsGetThemByVote(t *testing.T) {
 		}
 		l.wantIntact(0, 1, 2)
 		l.flip(0, 900000)
-		l.connect(0, "client").wantRead(0, l.data)
+		l.Connect(0, "client").WantRead(0, l.data)
 		for _, s := range l.survey(0).Scrubs {
 			if s.Unchecked {
 				t.Errorf("%+v", s)
@@ -119,11 +122,11 @@ func TestBlocksWithoutSumsGetThemByVote(t *testing.T) {
 
 // tie leaves two copies that differ in a block without a sum, and a finding on both.
 func (l *lab) tie(damaged int) {
-	l.t.Helper()
+	l.T.Helper()
 	l.withoutSums(0, 1)
 	l.flip(damaged, 70000)
 	if rep := l.verifyAt(0, ""); rep.Repaired || rep.Left == nil || rep.Left.UndecidedBytes != 4096 || l.intact(damaged) || !l.intact(1-damaged) {
-		l.t.Fatalf("a tie must overwrite nothing: %+v", rep)
+		l.T.Fatalf("a tie must overwrite nothing: %+v", rep)
 	}
 }
 
@@ -131,11 +134,11 @@ func TestTieStandsUntilAPersonChooses(t *testing.T) {
 	for damaged, body := range []string{`{"repair":true,"from":"b"}`, `{"repair":true}`} {
 		withLab(t, 3, 2, true, func(t *testing.T, l *lab) {
 			l.tie(damaged)
-			l.kill(1)
-			l.start(1)
+			l.Kill(1)
+			l.Start(1)
 			time.Sleep(5 * time.Minute)
 			for i := range 2 {
-				if st := l.status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632 differ") || !strings.Contains(st.Next, "--repair --from") {
+				if st := l.Status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632 differ") || !strings.Contains(st.Next, "--repair --from") {
 					t.Errorf("server %d is %s: %s; next: %s", i, st.State, st.Reason, st.Next)
 				}
 			}
@@ -149,7 +152,7 @@ func TestTieStandsUntilAPersonChooses(t *testing.T) {
 				t.Errorf("%s: %+v", body, rep)
 			}
 			l.wantIntact(0, 1)
-			l.awaitHealthy(0, 1)
+			l.AwaitHealthy(0, 1)
 		})
 	}
 }
@@ -157,14 +160,14 @@ func TestTieStandsUntilAPersonChooses(t *testing.T) {
 func TestLateVoteEndsATieByItself(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		l.withoutSums(2)
-		l.stop(2, true)
+		l.Stop(2, true)
 		l.tie(0)
 		if next := l.survey(0).Next; !strings.Contains(next, "start c") {
 			t.Errorf("next: %s", next)
 		}
-		l.start(2)
+		l.Start(2)
 		time.Sleep(3 * time.Minute)
-		l.awaitHealthy(0, 1, 2)
+		l.AwaitHealthy(0, 1, 2)
 		l.wantIntact(0, 1, 2)
 	})
 }
@@ -181,7 +184,7 @@ func TestCopyOfUncheckedBlocksAddsNoVote(t *testing.T) {
 		}
 		l.verifyAt(0, `{"repair":true,"from":"b"}`)
 		l.wantIntact(0, 1, 3)
-		l.awaitHealthy(0, 1, 3)
+		l.AwaitHealthy(0, 1, 3)
 	})
 }
 
@@ -208,11 +211,11 @@ func TestTieHoldsUpADrainAndARemoval(t *testing.T) {
 		if v := l.survey(1); v.Master != "a" || len(v.Roster) != 2 {
 			t.Fatalf("%+v, move %+v", v, v.Move)
 		}
-		if _, err := command[client.MemberReport](t.Context(), l.vol(0), "member", `{"server":"b","yes":true}`); err == nil || !strings.Contains(err.Error(), "--accept-damage") {
+		if _, err := servertest.Command[client.MemberReport](t.Context(), l.Vol(0), "member", `{"server":"b","yes":true}`); err == nil || !strings.Contains(err.Error(), "--accept-damage") {
 			t.Fatalf("removal of b: %v", err)
 		}
 		call[client.MemberReport](l, 0, "POST", "/v1/volumes/vol0/member", `{"server":"b","yes":true,"accept_damage":true}`)
-		l.await(0, "without a finding", func(s VolumeStatus) bool { return s.Verify == nil }) // no verify could end it
+		l.Await(0, "without a finding", func(s VolumeStatus) bool { return s.Verify == nil }) // no verify could end it
 	})
 }
 
@@ -221,9 +224,9 @@ func TestStopAfterATieLeavesTheVolumeAvailable(t *testing.T) {
 		withLab(t, servers, 2, true, func(t *testing.T, l *lab) {
 			call[client.SetReport](l, 0, "POST", "/v1/volumes/vol0/set", `{"on_degraded":"`+policy+`"}`)
 			l.tie(1)
-			l.stop(0, true)
-			l.await(1, "master", func(s VolumeStatus) bool { return s.Role == "master" })
-			l.connect(1, "client").write(0, []byte("x"))
+			l.Stop(0, true)
+			l.Await(1, "master", func(s VolumeStatus) bool { return s.Role == "master" })
+			l.Connect(1, "client").Write(0, []byte("x"))
 		})
 	}
 }
@@ -231,21 +234,21 @@ func TestStopAfterATieLeavesTheVolumeAvailable(t *testing.T) {
 func TestResyncEndsAFinding(t *testing.T) {
 	withLab(t, 3, 2, true, func(t *testing.T, l *lab) {
 		l.tie(1)
-		l.stop(1, true)
+		l.Stop(1, true)
 		if err := os.Truncate(l.imagePath(1), 0); err != nil {
 			t.Fatal(err)
 		}
-		l.start(1)
+		l.Start(1)
 		time.Sleep(3 * time.Minute)
-		l.awaitHealthy(0, 1)
+		l.AwaitHealthy(0, 1)
 		l.wantIntact(0, 1)
 	})
 }
 
 func TestAcceptWritesAChangedImageToAllCopies(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
-		l.snapshot(0, "before")
-		l.equalImages(0, 1, 2)
+		l.Snapshot(0, "before")
+		l.EqualImages(0, 1, 2)
 		before := bytes.Clone(l.data)
 		l.flip(1, 70000)
 		l.data[70000] ^= 4
@@ -254,7 +257,7 @@ func TestAcceptWritesAChangedImageToAllCopies(t *testing.T) {
 		}
 		l.wantIntact(0, 1, 2)
 		l.wantPast(1, before)
-		if s := l.status(1).Scrub; s.RepairedBlocks != 0 {
+		if s := l.Status(1).Scrub; s.RepairedBlocks != 0 {
 			t.Errorf("the change counts as rot: %+v", s)
 		}
 	})
@@ -262,22 +265,22 @@ func TestAcceptWritesAChangedImageToAllCopies(t *testing.T) {
 
 // inheritFinding restarts a server with the finding of a verify of 0.2.0, too large to be examined again soon.
 func (c *cluster) inheritFinding(i int) {
-	c.t.Helper()
+	c.T.Helper()
 	call := func(err error) {
 		if err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 	}
 	op := datadir.ScrubOps(&client.VerifyFinding{Source: "a", DifferentBytes: 1 << 30, Different: []client.DifferentExtent{{Length: 1 << 30}}})
 	op[1].Value, op[0].Value = op[0].Value, nil
 	time.Sleep(3 * time.Second) // the first state is stored
-	p, err := c.vol(i).Journal().Write(journal.Batch{Meta: op, Urgent: true})
+	p, err := c.Vol(i).Journal().Write(journal.Batch{Meta: op, Urgent: true})
 	call(err)
 	call(p.Wait())
-	c.kill(i)
-	c.start(i)
-	c.await(i, "in sync with a finding", func(s VolumeStatus) bool {
-		return s.State == StateDegraded && s.Verify.Suspect() && slices.Contains(s.InSync, c.addrs[i].ID.String())
+	c.Kill(i)
+	c.Start(i)
+	c.Await(i, "in sync with a finding", func(s VolumeStatus) bool {
+		return s.State == StateDegraded && s.Verify.Suspect() && slices.Contains(s.InSync, c.Addrs[i].ID.String())
 	})
 }
 
@@ -286,9 +289,9 @@ func TestVerifyDecidesTheFindingOfARelease(t *testing.T) {
 		l.inheritFinding(1)
 		l.verify(0, false)
 		for range 2 {
-			l.awaitHealthy(0, 1, 2)
-			l.kill(1)
-			l.start(1)
+			l.AwaitHealthy(0, 1, 2)
+			l.Kill(1)
+			l.Start(1)
 		}
 	})
 }
@@ -296,13 +299,13 @@ func TestVerifyDecidesTheFindingOfARelease(t *testing.T) {
 func TestDamagedStateOfScrubbingIsHarmless(t *testing.T) {
 	withLab(t, 3, 3, false, func(t *testing.T, l *lab) {
 		l.verify(0, false)
-		uuid := l.vol(1).UUID()
-		l.stop(1, true)
+		uuid := l.Vol(1).UUID()
+		l.Stop(1, true)
 		l.spoilMeta(1, append(append([]byte{'m'}, uuid[:]...), "scrub"...))
-		l.start(1)
-		l.awaitHealthy(1)
+		l.Start(1)
+		l.AwaitHealthy(1)
 		time.Sleep(20 * time.Minute)
-		if s := l.status(1).Scrub; s.Checked.IsZero() || s.Unchecked {
+		if s := l.Status(1).Scrub; s.Checked.IsZero() || s.Unchecked {
 			t.Errorf("no scrub has followed: %+v", s)
 		}
 	})
@@ -312,21 +315,21 @@ func TestDamagedStateOfScrubbingIsHarmless(t *testing.T) {
 func TestIntactImageIsPreferredToADifferingOne(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
 	inBubble(t, 3, func(o *Options) { o.Archive = &archiver.Options{Store: store} }, func(t *testing.T, c *cluster) {
-		c.volume.OnDegraded = roster.Majority
-		c.start(0, 1, 2)
-		c.awaitHealthy(0, 1, 2)
+		c.Volume.OnDegraded = roster.Majority
+		c.Start(0, 1, 2)
+		c.AwaitHealthy(0, 1, 2)
 		c.inheritFinding(1)
-		c.connect(0, "db1").write(0, []byte("1"))
-		c.snapshot(0, "monday")
+		c.Connect(0, "db1").Write(0, []byte("1"))
+		c.Snapshot(0, "monday")
 		for i := range 3 {
-			list := c.vol(i).Timeline().AllSnapshots(t.Context())
+			list := c.Vol(i).Timeline().AllSnapshots(t.Context())
 			if b, err := list.Find("monday", time.Now()); err != nil || !slices.Equal(b.Servers, []string{"a", "c"}) {
 				t.Errorf("server %d: %+v, %v", i, b, err)
 			}
 		}
 		time.Sleep(20 * time.Second) // c is the first standby
-		c.await(2, "the sender to the archive", func(VolumeStatus) bool { return c.vol(2).Archived().Sends })
-		c.kill(0)
-		c.await(2, "master", func(st VolumeStatus) bool { return st.Role == "master" })
+		c.Await(2, "the sender to the archive", func(VolumeStatus) bool { return c.Vol(2).Archived().Sends })
+		c.Kill(0)
+		c.Await(2, "master", func(st VolumeStatus) bool { return st.Role == "master" })
 	})
 }

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"os"
@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 )
 
 // Bug: every new device was reported as diverged and required an init. Only reading it shows that it is
@@ -13,7 +15,7 @@ import (
 func TestAllZeroImageIsBlank(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 2, nil)
-		zeroes := make([]byte, testSize) // allocated, like a device
+		zeroes := make([]byte, servertest.VolumeSize) // allocated, like a device
 		for i := range 2 {
 			if err := os.MkdirAll(filepath.Dir(c.imagePath(i)), 0o755); err != nil {
 				t.Fatal(err)
@@ -22,8 +24,8 @@ func TestAllZeroImageIsBlank(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		c.start(0, 1)
-		c.awaitHealthy(0, 1)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
 	})
 }
 
@@ -34,19 +36,19 @@ func TestImageWithAByteAtItsEndIsNotBlank(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(c.imagePath(1)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		held := make([]byte, testSize)
-		held[testSize-1] = 1
+		held := make([]byte, servertest.VolumeSize)
+		held[servertest.VolumeSize-1] = 1
 		if err := os.WriteFile(c.imagePath(1), held, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.start(0, 1)
-		st := c.await(1, "diverged", func(s VolumeStatus) bool {
+		c.Start(0, 1)
+		st := c.Await(1, "diverged", func(s VolumeStatus) bool {
 			return s.State == StateDiverged && strings.Contains(s.Reason, "has content") && strings.Contains(s.Next, "init")
 		})
 		if !strings.Contains(st.Next, "--as-is") || !strings.Contains(st.Next, "--zero") {
 			t.Errorf("next: %s", st.Next)
 		}
-		if st := c.status(0); st.State != StateSuspended || !strings.Contains(st.Reason, "image of b") {
+		if st := c.Status(0); st.State != StateSuspended || !strings.Contains(st.Reason, "image of b") {
 			t.Errorf("a is %s: %s", st.State, st.Reason)
 		}
 	})

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"errors"
@@ -11,15 +11,18 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	. "github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // withWitness returns a cluster in which db has copies on a and b, and the witness c.
 func withWitness(t *testing.T, change func(*Options)) *cluster {
 	c := newCluster(t, 3, change)
-	c.start(0, 1, 2)
-	c.awaitHealthy(0, 1, 2)
+	c.Start(0, 1, 2)
+	c.AwaitHealthy(0, 1, 2)
 	if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "b"}, Witnesses: []string{"c"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +31,7 @@ func withWitness(t *testing.T, change func(*Options)) *cluster {
 
 func TestNewVolumeDoesNotShareTheImageOfARenamedWitness(t *testing.T) {
 	c := withWitness(t, nil)
-	if _, err := c.servers[0].RenameVolume(t.Context(), "db", "old"); err != nil {
+	if _, err := c.Servers[0].RenameVolume(t.Context(), "db", "old"); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.create(0, "db", client.CreateRequest{SizeBytes: 1 << 20, Servers: []string{"a", "c"}}); err != nil {
@@ -40,13 +43,13 @@ func TestNewVolumeDoesNotShareTheImageOfARenamedWitness(t *testing.T) {
 	}
 
 	// The catalog of an earlier release may have them share it.
-	e, _ := c.servers[2].lifecycle.Entry(c.has(2, "old").ID())
+	e, _ := c.Servers[2].Lifecycle().Entry(c.has(2, "old").ID())
 	e.Image = filepath.Base(path)
-	if err := c.servers[2].lifecycle.Keep(e); err != nil {
+	if err := c.Servers[2].Lifecycle().Keep(e); err != nil {
 		t.Fatal(err)
 	}
-	c.stop(2, false)
-	c.start(2)
+	c.Stop(2, false)
+	c.Start(2)
 	if db, old := c.has(2, "db").Path(), c.has(2, "old").Path(); db != path || old == path {
 		t.Errorf("after a restart db has the image %s, and old has %s; want %s for db alone", db, old, path)
 	}
@@ -62,12 +65,12 @@ func TestWitnessBecomesACopyOnlyIfItCanHaveAnImage(t *testing.T) {
 			return image.Open(o)
 		}
 	})
-	db, path := c.has(0, "db"), datadir.ImageFile(c.options(2).DataDir, "db")
+	db, path := c.has(0, "db"), datadir.ImageFile(c.Options(2).DataDir, "db")
 	want := func(when, fromHeal, fromOperator string) {
 		t.Helper()
 		before, _ := filepath.Glob(filepath.Join(filepath.Dir(path), "*"))
 		invite := func(byOperator bool) error {
-			return serverOf(db).lifecycle.Invite(t.Context(), db, mustID("c"), roster.Copy, byOperator)
+			return servertest.ServerOf(db).Lifecycle().Invite(t.Context(), db, record.MustServerID("c"), roster.Copy, byOperator)
 		}
 		for i, err := range []error{invite(false), invite(true)} {
 			if text := []string{fromHeal, fromOperator}[i]; (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {

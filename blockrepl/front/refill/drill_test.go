@@ -97,7 +97,7 @@ func TestDrillReportsABadArchive(t *testing.T) {
 		},
 		"not restorable": func(_ *servertest.Cluster, b *archivetest.Bucket) { b.SetFaults(archivetest.Faults{Refuse: 100}, 0, 1) },
 		"at byte 700000": func(c *servertest.Cluster, _ *archivetest.Bucket) {
-			if err := c.Image(0).Apply([]image.Change{{Kind: record.KindWrite, Off: 700000, Len: 1, Data: []byte{1}}}); err != nil {
+			if err := c.Vol(0).Image.Apply([]image.Change{{Kind: record.KindWrite, Off: 700000, Len: 1, Data: []byte{1}}}); err != nil {
 				c.T.Fatal(err)
 			}
 		},

@@ -53,12 +53,12 @@ func Ask[T any](t *testing.T, s *server.Server, method, path, body string) (T, i
 	return out, rec.Code
 }
 
-// ServerOf returns the running server that has v.
+// ServerOf returns the running server that has v, or nil.
 func ServerOf(v *volume.Volume) *server.Server {
 	for key := range apis.Range {
 		if s := key.(*server.Server); slices.Contains(s.Volumes(), v) {
 			return s
 		}
 	}
-	panic("servertest: no running server has volume " + v.Name())
+	return nil
 }

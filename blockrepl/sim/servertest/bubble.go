@@ -72,7 +72,7 @@ func NewMemCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 // calls of the disk take no time in a bubble.
 func NewDiskCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	c := NewMemCluster(t, n, change)
-	c.dir = t.TempDir()
+	c.Dir = t.TempDir()
 	mem := new(peertest.Net)
 	c.memory = func(o *server.Options) { o.Clock, o.Net = virtualClock, mem }
 	return c

@@ -4,7 +4,6 @@ package servertest
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -14,7 +13,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -23,8 +21,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -35,13 +31,14 @@ import (
 // images in temporary directories.
 type Cluster struct {
 	T       *testing.T
-	dir     string
+	Dir     string
 	Addrs   []server.ServerAddr
 	Volume  volume.Options        // configured on every server
 	Servers []*server.Server      // nil: not running
 	Change  func(*server.Options) // adjusts the options at each start; may be nil
 	memory  func(*server.Options) // before Change, in a bubble (bubble.go)
-	images  sync.Map              // *image.Image by server index
+	// Hasty makes Start return at once in a bubble, while the links are still coming up.
+	Hasty bool
 }
 
 const (
@@ -56,10 +53,10 @@ const (
 func NewCluster(t *testing.T, n int, change func(*server.Options)) *Cluster {
 	t.Helper()
 	t.Cleanup(func() { noneLeft(t) })
-	c := &Cluster{T: t, dir: t.TempDir(), Servers: make([]*server.Server, n), Change: change}
+	c := &Cluster{T: t, Dir: t.TempDir(), Servers: make([]*server.Server, n), Change: change}
 	for i := range n {
 		id := record.MustServerID(string(rune('a' + i)))
-		c.Addrs = append(c.Addrs, server.ServerAddr{ID: id, Addr: freeAddr(t)})
+		c.Addrs = append(c.Addrs, server.ServerAddr{ID: id, Addr: FreeAddr(t)})
 	}
 	c.Volume = volume.Options{Name: "vol0", Size: VolumeSize, OnDegraded: roster.Suspend}
 	for _, a := range c.Addrs {
@@ -91,9 +88,9 @@ func noneLeft(t *testing.T) {
 // Patient raises the peer timeout, so that a stalled machine does not make a server look silent.
 func Patient(o *server.Options) { o.PeerTimeout = 12 * time.Second }
 
-// freeAddr returns an unused loopback address. A restarted server must find it still unused, so each process
+// FreeAddr returns an unused loopback address. A restarted server must find it still unused, so each process
 // has a host address of its own, and the ports are below those of outgoing connections.
-func freeAddr(t *testing.T) string {
+func FreeAddr(t testing.TB) string {
 	t.Helper()
 	const first, ports = 11000, 1000
 	pid := os.Getpid()
@@ -121,7 +118,7 @@ func (l testLog) Write(p []byte) (int, error) {
 // Options returns the options of server i.
 func (c *Cluster) Options(i int) server.Options {
 	o := server.Options{
-		Cluster: "lab", ID: c.Addrs[i].ID, DataDir: filepath.Join(c.dir, c.Addrs[i].ID.String()),
+		Cluster: "lab", ID: c.Addrs[i].ID, DataDir: filepath.Join(c.Dir, c.Addrs[i].ID.String()),
 		Peers: c.Addrs[i].Addr, Servers: c.Addrs, Volumes: []volume.Options{c.Volume},
 		PeerTimeout: time.Second, Version: "test",
 		Logger: slog.New(slog.NewTextHandler(testLog{c.T}, nil)).With("at", c.Addrs[i].ID.String()),
@@ -143,9 +140,7 @@ func (c *Cluster) Options(i int) server.Options {
 func (c *Cluster) Start(which ...int) {
 	c.T.Helper()
 	for _, i := range which {
-		o := c.Options(i)
-		c.watchImage(i, &o)
-		s, err := server.NewServer(o)
+		s, err := server.NewServer(c.Options(i))
 		if err != nil {
 			c.T.Fatalf("NewServer %d: %v", i, err)
 		}
@@ -154,35 +149,10 @@ func (c *Cluster) Start(which ...int) {
 		}
 		APIOf(s)
 		c.Servers[i] = s
-		if c.memory != nil {
+		if c.memory != nil && !c.Hasty {
 			synctest.Wait() // otherwise a command could find a link missing, or replaced by the peer's own dial
 		}
 	}
-}
-
-// watchImage makes server i record the image of the cluster's volume when it opens it.
-func (c *Cluster) watchImage(i int, o *server.Options) {
-	open, path := o.OpenImage, cmp.Or(c.Volume.Image, datadir.ImageFile(o.DataDir, c.Volume.Name))
-	if open == nil {
-		open = image.Open
-	}
-	o.OpenImage = func(opt image.Options) (*image.Image, error) {
-		img, err := open(opt)
-		if err == nil && opt.Path == path {
-			c.images.Store(i, img)
-		}
-		return img, err
-	}
-}
-
-// Image returns the open image of the volume on server i.
-func (c *Cluster) Image(i int) *image.Image {
-	c.T.Helper()
-	img, ok := c.images.Load(i)
-	if !ok {
-		c.T.Fatalf("server %s has opened no image", c.Addrs[i].ID)
-	}
-	return img.(*image.Image)
 }
 
 // Kill ends a server without handover, drain or checkpoint.
@@ -215,14 +185,23 @@ func (c *Cluster) Stop(i int, handover bool) {
 // Vol returns the volume on server i.
 func (c *Cluster) Vol(i int) *volume.Volume { return c.Servers[i].Volume(c.Volume.Name) }
 
-// Status returns the volume's status on server i. It asks again if the loop does not answer in time, as on a
-// stalled machine.
-func (c *Cluster) Status(i int) client.VolumeStatus {
+// Status returns the volume's status on server i.
+func (c *Cluster) Status(i int) client.VolumeStatus { return statusAt(c.Servers[i], c.Vol(i)) }
+
+// StatusOf returns the status of any volume. It is empty if the volume has been replaced or removed.
+func StatusOf(v *volume.Volume) client.VolumeStatus {
+	if s := ServerOf(v); s != nil {
+		return statusAt(s, v)
+	}
+	return client.VolumeStatus{}
+}
+
+// statusAt asks again if the loop does not answer in time, as on a stalled machine.
+func statusAt(s *server.Server, v *volume.Volume) client.VolumeStatus {
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
-	api, v := APIOf(c.Servers[i]), c.Vol(i)
 	for {
-		st, _ := api.Volume(ctx, v.Name())
+		st, _ := APIOf(s).Volume(ctx, v.Name())
 		if st.UUID != "" || ctx.Err() != nil {
 			return st
 		}
@@ -261,7 +240,8 @@ func (c *Cluster) AwaitHealthy(which ...int) {
 // Conn is a client of a test: its calls wait for the outcome.
 type Conn struct {
 	*volume.Conn
-	c *Cluster
+	Cluster *Cluster
+	Aborted atomic.Bool // the server has closed the connection
 }
 
 // Connect attaches a client to server i.
@@ -272,8 +252,11 @@ func (c *Cluster) Connect(i int, identity string) *Conn {
 // ConnectAs is like Connect, with all of a client's options.
 func (c *Cluster) ConnectAs(i int, info volume.ClientInfo) *Conn {
 	c.T.Helper()
-	tc := &Conn{c: c}
+	tc := &Conn{Cluster: c}
 	info.Addr = "test"
+	if info.Abort == nil {
+		info.Abort = func(error) { tc.Aborted.Store(true) }
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c.T.Cleanup(cancel)
 	late := time.AfterFunc(Timeout, cancel)
@@ -285,8 +268,8 @@ func (c *Cluster) ConnectAs(i int, info volume.ClientInfo) *Conn {
 	return tc
 }
 
-// begin submits one change; its end comes over the channel.
-func (tc *Conn) begin(kind volume.OpKind, off int64, data []byte, n int64) <-chan error {
+// Begin submits one change; its end comes over the channel.
+func (tc *Conn) Begin(kind volume.OpKind, off int64, data []byte, n int64) <-chan error {
 	done := make(chan error, 1)
 	w := &volume.Write{Kind: kind, Off: off, Len: n, Done: func(err error) { done <- err }}
 	if kind == volume.OpWrite {
@@ -300,7 +283,7 @@ func (tc *Conn) begin(kind volume.OpKind, off int64, data []byte, n int64) <-cha
 // Change submits one change and waits for its end.
 func (tc *Conn) Change(kind volume.OpKind, off int64, data []byte, n int64) error {
 	select {
-	case err := <-tc.begin(kind, off, data, n):
+	case err := <-tc.Begin(kind, off, data, n):
 		return err
 	case <-time.After(Timeout):
 		return fmt.Errorf("no answer in %v", Timeout)
@@ -309,22 +292,30 @@ func (tc *Conn) Change(kind volume.OpKind, off int64, data []byte, n int64) erro
 
 // Write fails the test unless the write succeeds.
 func (tc *Conn) Write(off int64, data []byte) {
-	tc.c.T.Helper()
+	tc.Cluster.T.Helper()
 	if err := tc.Change(volume.OpWrite, off, data, 0); err != nil {
-		tc.c.T.Fatalf("write %d bytes at %d: %v", len(data), off, err)
+		tc.Cluster.T.Fatalf("write %d bytes at %d: %v", len(data), off, err)
 	}
 }
 
 // Read fails the test unless the read succeeds.
 func (tc *Conn) Read(off int64, n int) []byte {
-	tc.c.T.Helper()
+	tc.Cluster.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	p := make([]byte, n)
 	if err := tc.ReadAt(ctx, p, off); err != nil {
-		tc.c.T.Fatalf("read %d bytes at %d: %v", n, off, err)
+		tc.Cluster.T.Fatalf("read %d bytes at %d: %v", n, off, err)
 	}
 	return p
+}
+
+// WantRead fails the test unless the volume holds want at off.
+func (tc *Conn) WantRead(off int64, want []byte) {
+	tc.Cluster.T.Helper()
+	if got := tc.Read(off, len(want)); !bytes.Equal(got, want) {
+		tc.Cluster.T.Fatalf("read at %d: got %x…, want %x…", off, got[:min(16, len(got))], want[:min(16, len(want))])
+	}
 }
 
 // Noise returns n bytes that do not compress.
@@ -352,7 +343,7 @@ func (c *Cluster) EqualImages(which ...int) {
 	}
 	var first []uint64
 	for _, i := range which {
-		img := c.Image(i)
+		img := c.Vol(i).Image
 		got, err := img.HashBlocks(nil, 0, img.Size(), 64<<10)
 		if err != nil {
 			c.T.Fatal(err)
