@@ -40,13 +40,12 @@ func (v *Volume) newArchiver() *archiver.Archiver {
 		return nil
 	}
 	return archiver.New(archiverAdapter{v}, archiver.Host{
-		Cluster: o.Cluster, Self: o.ID, Slots: v.host.archiveSlots, Disk: v.host.Journal, Image: v.Image, Applier: v.Applier,
+		Cluster: o.Cluster, Self: o.ID, Slots: v.host.archiveSlots, Jobs: v.jobs, Disk: v.host.Journal, Image: v.Image, Applier: v.Applier,
 		KeepBytes: v.opt.Keep, Wall: o.Wall, Logger: v.logr, Gate: v.host.Pacer.NewGate(pacer.Drain),
 	}, *o.Archive)
 }
 
-// sweepArchiver retries a deferred trim and updates the lag. The archiver's own goroutine may be blocked on
-// the store.
+// sweepArchiver retries a deferred trim and updates the lag. The archiver's job may be blocked on the store.
 func (v *Volume) sweepArchiver() {
 	if v.archiver == nil {
 		return
@@ -58,7 +57,7 @@ func (v *Volume) sweepArchiver() {
 			}
 		})
 	}
-	v.archiver.UpdateLag()
+	v.archiver.Tick()
 }
 
 // archiverAdapter implements archiver.Volume.

@@ -32,7 +32,7 @@ type transfers struct {
 
 func (t *transfers) init(v *Volume) {
 	t.v, t.serving = v, v.Share.NewGate(pacer.Heal)
-	t.copier = resync.NewCopier(resyncAdapter{v}, v.Image, &t.extents, v.host.resyncSlots, v.host.Clock)
+	t.copier = resync.NewCopier(resyncAdapter{v}, v.Image, &t.extents, v.newJobs(), v.host.Clock)
 	t.mender = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
 	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.Image, v.tag, t.serving, v.logr)
 }
@@ -157,13 +157,4 @@ func (v *Volume) Resyncing() *client.ResyncStatus {
 		return nil
 	}
 	return &client.ResyncStatus{Source: p.Source.String(), DoneBytes: p.Done, TotalBytes: p.Total, SentBytes: p.Sent, LeftSeconds: p.Left.Seconds()}
-}
-
-// working returns the progress of any other operation over the whole image, or nil.
-func (v *Volume) working() *client.WorkStatus {
-	p, ok := v.works.Progress()
-	if !ok {
-		return nil
-	}
-	return &client.WorkStatus{What: p.What, DoneBytes: p.Done, TotalBytes: p.Total, LeftSeconds: p.Left.Seconds(), Waits: p.Waits}
 }

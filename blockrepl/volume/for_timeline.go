@@ -87,7 +87,7 @@ func (v *Volume) Keeper() *travel.Keeper { return v.travels.Keeper }
 // newTravels needs the applier.
 func (v *Volume) newTravels() travels {
 	return travels{borrower: travel.NewBorrower(travelAdapter{v}), Keeper: travel.New(travelAdapter{v}, travel.Options{
-		Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Turns: &v.host.travelTurns, Book: v.host.Book,
+		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Turns: &v.host.travelTurns, Book: v.host.Book,
 		Pacer: v.Share,
 		Limit: v.host.FetchLimit,
 		Reserve: func() int64 {
@@ -131,13 +131,4 @@ func (v travelAdapter) Borrow(ctx context.Context, peer record.ServerID, from, t
 	return v.transfers.mender.Borrow(ctx, l, from, to, bytesMax)
 }
 
-// Go starts f from the loop, which ends before the volume waits for its goroutines. A link may call it at any time.
-func (v travelAdapter) Go(f func(context.Context)) {
-	v.in.call(func() {
-		v.wg.Go(func() {
-			ctx, cancel := v.untilStop()
-			defer cancel()
-			f(ctx)
-		})
-	})
-}
+func (v travelAdapter) Go(f func(context.Context)) { v.jobs.Go(f) }

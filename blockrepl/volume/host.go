@@ -17,7 +17,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
@@ -92,7 +91,6 @@ type Host struct {
 	warnings logmerge.Merger
 
 	// The volumes take turns at these.
-	resyncSlots  resync.Turns
 	travelTurns  travel.Turns
 	scrubTurns   *scrub.Turns
 	archiveSlots *archiver.Slots
@@ -115,7 +113,7 @@ type Catalog interface {
 
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
-	h := &Host{Config: c, Relay: r, files: newFileWatch(), resyncSlots: resync.NewTurns(), scrubTurns: scrub.NewTurns(), archiveSlots: archiver.NewSlots()}
+	h := &Host{Config: c, Relay: r, files: newFileWatch(), scrubTurns: scrub.NewTurns(), archiveSlots: archiver.NewSlots()}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)

@@ -263,9 +263,9 @@ func unseen(path string) string {
 // first non-zero byte, or when init or a peer creates the volume.
 func (v *Volume) scanBlank() {
 	defer v.scanning.Store(false)
-	w := v.works.Begin("look", v.Image.Size())
+	w := v.BeginWork("look", v.Image.Size())
 	defer w.End()
-	found, off, err := resync.LookBlank(v.Image, w, func() bool {
+	found, off, err := resync.LookBlank(v.Image, w.Reach, func() bool {
 		select {
 		case <-v.stopping:
 		case <-v.created:

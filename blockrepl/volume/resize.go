@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -171,10 +172,10 @@ func (v *Volume) resizeImage(size int64) error {
 
 // growing returns callbacks that show zeroing in the status once it starts.
 func (v *Volume) growing() (progress func(done, total int64), end func()) {
-	var w *resync.Work
+	var w *jobs.Job
 	progress = func(done, total int64) {
 		if w == nil {
-			w = v.works.Begin("resize", total)
+			w = v.BeginWork("resize", total)
 		}
 		w.Reach(done)
 	}

@@ -68,10 +68,8 @@ func (v *Volume) driveRollback() {
 		v.rollbackStall.Store(nil)
 		return
 	}
-	ctx, cancel := v.untilStop()
-	defer cancel()
 	was := v.rollbackStall.Load()
-	stall, err := (*run)(ctx, v, b)
+	stall, err := (*run)(v.jobs.Context(), v, b)
 	if stall != nil {
 		stall.Repeated = was != nil && was.Name == stall.Name
 	}

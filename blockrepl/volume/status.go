@@ -1,16 +1,17 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/promotion"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
@@ -264,5 +265,28 @@ func (v *Volume) Requests() (reads, writes uint64) {
 	return v.times.Requests()
 }
 
-// BeginWork shows the progress of an operation over total bytes in the volume's status.
-func (v *Volume) BeginWork(what string, total int64) *resync.Work { return v.works.Begin(what, total) }
+// work is an operation over the whole image. what is its name in the status.
+type work struct {
+	*jobs.Job
+	what string
+}
+
+// workKinds has the kinds of job whose names differ from those that the status has had since its release.
+var workKinds = map[string]string{"verify": "scrub", "archive": "backup base", "look": "check image", "compare": "drill"}
+
+// BeginWork shows an operation over total bytes among the jobs, and in the volume's status until a newer one begins.
+func (v *Volume) BeginWork(what string, total int64) *jobs.Job {
+	j := v.jobs.Begin(cmp.Or(workKinds[what], what), total)
+	v.work.Store(&work{j, what})
+	return j
+}
+
+// working returns the progress of that operation, or nil.
+func (v *Volume) working() *client.WorkStatus {
+	if w := v.work.Load(); w != nil {
+		if j := w.Report(); j.State == client.JobRunning {
+			return &client.WorkStatus{What: w.what, DoneBytes: j.DoneBytes, TotalBytes: j.TotalBytes, LeftSeconds: j.LeftSeconds, Waits: j.Obstacle}
+		}
+	}
+	return nil
+}

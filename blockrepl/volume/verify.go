@@ -49,7 +49,7 @@ func (v *Volume) Verify(ctx context.Context, q client.VerifyRequest) (report cli
 			return report, fmt.Errorf("accept the image of volume %q: %w", v.Name(), err)
 		}
 	}
-	work := v.works.Begin("verify", v.Image.Size())
+	work := v.BeginWork("verify", v.Image.Size())
 	defer work.End()
 	if report, err = v.Scrubber.Verify(ctx, scrub.Order{Choice: choice, Reach: work.Reach}); err != nil {
 		return report, fmt.Errorf("verify volume %q: %w", v.Name(), err)
@@ -179,7 +179,7 @@ func (v *Volume) Rotting() []record.ServerID { return v.Scrubber.Rotting() }
 // Vetted reports whether a planned move may copy this image. If not, it starts the scrub that allows it.
 func (v *Volume) Vetted() bool { return v.Scrubber.Vetted() }
 
-// conditions reads the results of scrubs from the status of the reachable servers, which every release serves.
+// conditions asks the reachable servers for the results of their scrubs.
 func (v *Volume) conditions(ctx context.Context, ids []record.ServerID) (map[record.ServerID]*client.VolumeStatus, error) {
 	found := map[record.ServerID]*client.VolumeStatus{}
 	if slices.Contains(ids, v.host.ID) {
@@ -187,10 +187,8 @@ func (v *Volume) conditions(ctx context.Context, ids []record.ServerID) (map[rec
 	}
 	peers := slices.DeleteFunc(slices.Clone(ids), func(id record.ServerID) bool { return id == v.host.ID || !v.host.Relay.Passes(id) })
 	var failure error
-	for _, r := range StatusRoute.Within(findingsWait).All(ctx, v.host.Relay, peers, StatusQuery{Volume: v.Name()}) {
-		if st := r.Answer.Volume(v.Name()); st != nil {
-			found[r.From] = st
-		}
+	for _, r := range v.host.Conditions(ctx, peers, StatusQuery{Volume: v.Name()}, findingsWait) {
+		found[r.From] = &r.Answer
 		if r.Err != nil && failure == nil {
 			failure = fmt.Errorf("ask server %s for its verify result: %w", r.From, r.Err)
 		}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -18,7 +19,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/link/scrub"
 	"github.com/blockrepl/blockrepl/blockrepl/link/throttle"
 	"github.com/blockrepl/blockrepl/blockrepl/report/events"
@@ -113,12 +113,13 @@ type Volume struct {
 	// For the status, the metrics and the log.
 	reporter      reporter
 	times         *timing.Times
-	works         resync.Works
+	work          atomic.Pointer[work] // the newest of BeginWork
 	ages          ages
 	readErrors    unreadable
 	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 
 	wg       sync.WaitGroup // all goroutines but the loop
+	jobs     *jobs.Runner   // stops with them
 	created  chan struct{}  // closed by the loop once the volume exists and its size is known
 	stopping chan struct{}  // closed by stop
 	loopDone chan struct{}
@@ -157,12 +158,12 @@ func bareVolume(h *Host, opt Options) *Volume {
 		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), stopping: make(chan struct{}), created: make(chan struct{}),
 		fault: fault{happened: make(chan struct{})}, file: newFileWatch(),
 	}
-	v.works.Clock = h.Clock
 	v.times, v.throttle = timing.New(), v.newThrottle()
 	v.Share = h.Pacer.NewVolume(v.reportQuiet)
 	v.activity.catchUp = v.Share.NewCatchUp()
 	v.names.Store(namesOf(&opt))
 	v.logr = h.warnings.Logger(h.Logger.Handler(), v.Name)
+	v.jobs = v.newJobs()
 	v.reporter.init(v)
 	return v
 }
@@ -209,6 +210,7 @@ func (v *Volume) assemble(saved saved.Start) {
 
 // start starts the goroutines.
 func (v *Volume) start() {
+	v.jobs.Start()
 	v.startScrubber()
 	for _, run := range []func(){v.writer.Run, v.Applier.Run, v.Checkpointer.Run, v.runSweep} {
 		v.wg.Go(run)
@@ -219,33 +221,15 @@ func (v *Volume) start() {
 	if v.scanning.Load() {
 		v.wg.Go(v.scanBlank)
 	}
-	if v.archiver != nil {
-		v.wg.Go(func() {
-			ctx, cancel := v.untilStop()
-			defer cancel()
-			v.archiver.Run(ctx)
-		})
-	}
 	v.travels.Start()
-	travelAdapter{v}.Go(v.travels.Run)
 	go func() {
 		defer close(v.loopDone)
 		v.runLoop()
 	}()
 }
 
-// untilStop returns a context that ends when the volume stops. The caller must be a goroutine of v.wg.
-func (v *Volume) untilStop() (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(context.Background())
-	v.wg.Go(func() {
-		select {
-		case <-v.stopping:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	return ctx, cancel
-}
+// newJobs returns a Runner for a part of the volume that stops by itself.
+func (v *Volume) newJobs() *jobs.Runner { return v.host.Jobs.Part(v.Name, v.logr) }
 
 // fault is a volume's failure on this server, which lasts until the volume is reopened.
 type fault struct {
@@ -392,7 +376,12 @@ func (v *Volume) stop(running bool) {
 		v.Applier.Close()
 		v.Checkpointer.Close()
 		close(v.stopping)
+		v.jobs.Stop()
 		v.wg.Wait()
+		v.travels.Close()
+		if v.archiver != nil {
+			v.archiver.Close()
+		}
 	}
 	v.throttle.Close()
 	v.reporter.close()

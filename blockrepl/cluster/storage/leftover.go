@@ -62,10 +62,10 @@ func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.Volu
 	if kind == leftover.FailedCopy { // a rebuild needs the size of the data
 		q.Space, members = true, slices.DeleteFunc(members, func(m record.ServerID) bool { return m == s.host.ID })
 	}
-	for _, r := range volume.StatusRoute.Within(2*s.host.PeerTimeout).All(ctx, s.host.Relay, members, q) { // any failure counts as silence
+	for _, r := range s.host.Conditions(ctx, members, q, 2*s.host.PeerTimeout) { // any failure counts as silence
 		report := leftover.Report{Server: r.From.String()}
-		if w := r.Answer.Volume(name); w != nil && w.UUID == id.String() {
-			report.VolumeStatus = *w
+		if r.Answer.UUID == id.String() {
+			report.VolumeStatus = r.Answer
 		}
 		c.Reports = append(c.Reports, report)
 	}

@@ -46,3 +46,14 @@ func (s Schedule) Due() bool {
 	}
 	return s.Every > 0 && s.Quiet >= pause && (s.Begun || s.Unchecked && !s.Tried || s.Age.Abs() >= every)
 }
+
+// Urgency orders the scrubs that are due on one server; the highest goes first.
+func (s Schedule) Urgency() int {
+	switch {
+	case s.Inquiring || s.Doubted:
+		return 2
+	case s.Begun || s.Unchecked:
+		return 1
+	}
+	return 0
+}

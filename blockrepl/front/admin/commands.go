@@ -245,7 +245,7 @@ func parseServer(name string) (record.ServerID, error) {
 
 // parseRole parses a role. "" yields 0, which removes a server.
 func parseRole(name string) (roster.Role, error) {
-	for role, known := range roleNames {
+	for role, known := range volume.RoleNames {
 		if name == known {
 			return role, nil
 		}

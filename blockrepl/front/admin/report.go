@@ -214,7 +214,7 @@ func copyStatus(st *client.VolumeStatus, status *replica.Status) {
 		st.InSync = append(st.InSync, m.ID.String())
 	}
 	st.Members = append(st.Members, names(c.MemberIDs())...)
-	st.Roster = Members(c)
+	st.Roster = volume.Members(&c.Roster)
 	st.Votes = client.VoteStatus{Answer: status.Votes, Of: len(c.Voters()), Needed: status.Needed}
 	st.Master = c.Master().String()
 	st.OnDegraded, st.KeepBytes = c.OnDegraded.String(), c.Keep
@@ -228,7 +228,7 @@ func copyStatus(st *client.VolumeStatus, status *replica.Status) {
 	for _, p := range status.Peers {
 		st.Peers = append(st.Peers, client.PeerStatus{
 			Server: p.Server.String(), State: p.State.String(), Reason: explain.Detail(p.Reason), Facts: explain.Facts(p.Reason),
-			SinceMilli: p.For.Milliseconds(), InSync: p.InSync, Role: roleNames[p.Role],
+			SinceMilli: p.For.Milliseconds(), InSync: p.InSync, Role: volume.RoleNames[p.Role],
 			Durable: uint64(p.Durable), Applied: uint64(p.Applied),
 			LagRecords: p.LagRecords, LagBytes: p.LagBytes,
 			Waits: waitStatus(p.Waits),
@@ -264,21 +264,6 @@ func roleName(r wire.Role) string {
 		return "failed"
 	}
 	return "slave"
-}
-
-// roleNames maps member roles to their names in the API.
-var roleNames = map[roster.Role]string{roster.Copy: client.RoleCopy, roster.Witness: client.RoleWitness, roster.Async: client.RoleAsync}
-
-// Members returns a volume's members and their roles.
-func Members(st *wire.State) []client.MemberStatus {
-	list := []client.MemberStatus{}
-	for _, m := range st.Members {
-		list = append(list, client.MemberStatus{
-			Server: m.ID.String(), Role: roleNames[m.Role], Votes: m.Votes,
-			InSync: slices.ContainsFunc(st.InSync, func(s roster.Server) bool { return s.ID == m.ID }),
-		})
-	}
-	return list
 }
 
 // promoteReport converts the state machine's result into a report for the operator.

@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -23,7 +24,7 @@ func (d *API) living(before *directory.Table) (list []overview.Known) {
 		}
 		k := overview.Known{Name: v.Name, UUID: v.ID.String(), SizeBytes: v.Size, Members: []client.MemberStatus{}}
 		for _, m := range v.Members {
-			k.Members = append(k.Members, client.MemberStatus{Server: m.ID.String(), Role: roleNames[m.Role]})
+			k.Members = append(k.Members, client.MemberStatus{Server: m.ID.String(), Role: volume.RoleNames[m.Role]})
 			if d.refused(m.ID) {
 				k.Refused = append(k.Refused, m.ID.String())
 			}

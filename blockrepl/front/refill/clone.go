@@ -131,8 +131,14 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 	if err != nil {
 		return c.CloneReport, err
 	}
-	progress(c.CloneReport, client.WorkStatus{What: "clone", TotalBytes: c.Bookmark.SizeBytes})
-	report := func(w client.WorkStatus) { progress(c.CloneReport, w) }
+	work := c.s.server.Host().Jobs.Begin("clone", c.Bookmark.SizeBytes)
+	defer work.End()
+	work.About(c.Volume, "of "+c.Source)
+	report := func(done int64) {
+		work.Reach(done)
+		progress(c.CloneReport, client.WorkStatus{What: "clone", DoneBytes: done, TotalBytes: c.Bookmark.SizeBytes, LeftSeconds: work.Report().LeftSeconds})
+	}
+	report(0)
 	// Only a server with a draft can be the first master, and the operator may have chosen that one.
 	if !copied && q.Local && c.roster != nil && slices.Contains(c.Bookmark.Servers, c.Servers[0]) {
 		var made bool

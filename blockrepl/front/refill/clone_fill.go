@@ -19,8 +19,8 @@ import (
 
 // fill requests one part after another. When a server fails, the next one continues; the copy fails when all
 // have failed in a row.
-func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) error {
-	began, total := time.Now(), c.Bookmark.SizeBytes
+func (c *clone) fill(ctx context.Context, progress func(done int64)) error {
+	total := c.Bookmark.SizeBytes
 	q := client.FillRequest{Source: c.Source, Seq: c.Bookmark.Seq, Servers: c.Bookmark.Servers, Job: c.job}
 	for i, failures := 0, 0; q.Offset < total; {
 		part, err := call(ctx, c, fillStep, c.Servers[i], q)
@@ -39,8 +39,7 @@ func (c *clone) fill(ctx context.Context, progress func(client.WorkStatus)) erro
 			continue
 		}
 		failures, q.Offset = 0, part.Next
-		left := time.Since(began).Seconds() / float64(q.Offset) * float64(total-q.Offset)
-		progress(client.WorkStatus{What: "clone", DoneBytes: q.Offset, TotalBytes: total, LeftSeconds: left})
+		progress(q.Offset)
 	}
 	return nil
 }

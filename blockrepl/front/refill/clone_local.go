@@ -74,7 +74,7 @@ func cloneID(partial record.VolumeID, job string) record.VolumeID {
 // fromDrafts makes the clone from local copies. It returns false and no error if too few members can, and the
 // partial volume must be filled instead. If they lack space, that takes force: it would fill their disks, and so stop
 // their other volumes.
-func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(client.WorkStatus)) (made bool, err error) {
+func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done int64)) (made bool, err error) {
 	founders, err := c.draftAll(ctx, progress)
 	if ctx.Err() != nil {
 		return false, ctx.Err()
@@ -137,7 +137,7 @@ type drafted struct {
 }
 
 // draftAll has every member with a copy make a draft, and returns the founders.
-func (c *clone) draftAll(ctx context.Context, progress func(client.WorkStatus)) ([]record.ServerID, error) {
+func (c *clone) draftAll(ctx context.Context, progress func(done int64)) ([]record.ServerID, error) {
 	var all sync.WaitGroup
 	defer all.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -167,8 +167,7 @@ func (c *clone) draftAll(ctx context.Context, progress func(client.WorkStatus)) 
 		if done := t.progress(); done == t.size && late == nil {
 			late = time.After(max(stragglerWait, time.Since(began)))
 		} else if done > 0 && done < t.size {
-			left := time.Since(began).Seconds() / float64(done) * float64(t.size-done)
-			progress(client.WorkStatus{What: "clone", DoneBytes: done, TotalBytes: t.size, LeftSeconds: left})
+			progress(done)
 		}
 	}
 	if !t.possible() {

@@ -14,7 +14,7 @@ const (
 
 // LookBlank scans an image for non-zero bytes, the only way to know that a new device is blank. It stops at
 // the first content, near off, or when over returns true; it polls over at each step.
-func LookBlank(img *image.Image, w *Work, over func() bool) (found Blankness, off int64, err error) {
+func LookBlank(img *image.Image, reach func(off int64), over func() bool) (found Blankness, off int64, err error) {
 	size := img.Size()
 	for off = 0; off < size; off += blankStep {
 		if over() {
@@ -27,7 +27,7 @@ func LookBlank(img *image.Image, w *Work, over func() bool) (found Blankness, of
 		if !zero {
 			return HasContent, off, nil
 		}
-		w.Reach(off + blankStep)
+		reach(off + blankStep)
 	}
 	return Blank, size, nil
 }

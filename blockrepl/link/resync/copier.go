@@ -4,8 +4,10 @@ import (
 	"context"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -15,12 +17,6 @@ import (
 
 // Answers matches the master's responses to HashQueries. Each volume has one.
 type Answers = pending.Answers[*wire.ExtentData]
-
-// Turns bounds how many volumes of a server are copied at once.
-type Turns chan struct{}
-
-// NewTurns returns the Turns for one server.
-func NewTurns() Turns { return make(Turns, copiesMax) }
 
 // Target is a Copier's view of its volume.
 type Target interface {
@@ -51,11 +47,11 @@ type Order struct {
 // Comes from: the state machine's resync orders. Does: starts and stops copies. Goes to: copying.go.
 type Copier struct {
 	destination
-	ctx    context.Context
-	cancel context.CancelFunc
+	jobs *jobs.Runner
+	job  *jobs.Job
 
 	mu  sync.Mutex
-	cur *copying // nil when none was ordered yet
+	cur *copying // the last that was ordered, or nil
 }
 
 // destination is the image to overwrite and the other dependencies of a copy.
@@ -63,14 +59,14 @@ type destination struct {
 	v       Target
 	img     *image.Image
 	answers *Answers
-	turns   Turns
 	now     func() replica.Time
 }
 
-// NewCopier returns the Copier for a volume.
-func NewCopier(v Target, img *image.Image, answers *Answers, turns Turns, now func() replica.Time) *Copier {
-	s := &Copier{destination: destination{v, img, answers, turns, now}}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
+// NewCopier returns the Copier for a volume. It starts and stops runner.
+func NewCopier(v Target, img *image.Image, answers *Answers, runner *jobs.Runner, now func() replica.Time) *Copier {
+	s := &Copier{destination: destination{v, img, answers, now}, jobs: runner}
+	s.job = runner.Add(jobs.Kind{Name: "resync", Limit: jobs.AtMost(copiesMax), Describe: s.describe}, s.step)
+	runner.Start()
 	return s
 }
 
@@ -79,47 +75,61 @@ func NewCopier(v Target, img *image.Image, answers *Answers, turns Turns, now fu
 func (s *Copier) Order(o Order) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	old := s.cur
-	if old != nil {
-		old.cancel()
+	if s.cur != nil {
+		s.cur.cancel()
 	}
-	if o.Stop || s.ctx.Err() != nil {
+	if o.Stop {
 		return
 	}
-	c := &copying{destination: s.destination, order: o, began: s.now(), responses: make(chan *wire.ExtentData, inFlight), done: make(chan struct{}), high: o.High}
-	c.ctx, c.cancel = context.WithCancel(s.ctx)
+	c := &copying{destination: s.destination, order: o, began: s.now(), responses: make(chan *wire.ExtentData, inFlight), high: o.High}
+	c.ctx, c.cancel = context.WithCancel(s.jobs.Context())
 	c.copied.Store(o.From)
 	s.cur = c
-	go func() {
-		defer close(c.done)
-		defer c.cancel()
-		if old != nil {
-			<-old.done
-		}
-		if err := c.run(); err != nil && c.ctx.Err() == nil {
-			o.Failed(err)
-		}
-	}()
+	s.job.Wake()
+}
+
+// step carries out the last order, unless that is over.
+func (s *Copier) step(context.Context) error {
+	c := s.current()
+	if c == nil {
+		return nil
+	}
+	defer c.cancel()
+	err := c.run()
+	if err == nil || c.ctx.Err() != nil {
+		return nil
+	}
+	c.order.Failed(err)
+	return err
+}
+
+// current returns the copy that is running or waits for its turn, or nil.
+func (s *Copier) current() *copying {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cur == nil || s.cur.ctx.Err() != nil {
+		return nil
+	}
+	return s.cur
 }
 
 // Stop cancels the current copy, waits for it, and prevents new ones.
-func (s *Copier) Stop() {
-	s.cancel()
-	s.mu.Lock()
-	cur := s.cur
-	s.mu.Unlock()
-	if cur != nil {
-		<-cur.done
-	}
-}
+func (s *Copier) Stop() { s.jobs.Stop() }
 
 // Progress returns the progress of the current copy, or false if there is none.
 func (s *Copier) Progress() (Progress, bool) {
-	s.mu.Lock()
-	c := s.cur
-	s.mu.Unlock()
-	if c == nil || c.ctx.Err() != nil {
+	c := s.current()
+	if c == nil {
 		return Progress{}, false
 	}
 	return Progress{Source: c.order.To, Done: c.copied.Load(), Total: c.order.Size, Sent: c.sent.Load(), Left: c.effort.left(s.now().Sub(c.began))}, true
+}
+
+// describe implements jobs.Kind.Describe.
+func (s *Copier) describe(j *client.Job) {
+	if p, ok := s.Progress(); ok {
+		j.Detail, j.DoneBytes, j.TotalBytes, j.LeftSeconds = "from "+p.Source.String(), p.Done, p.Total, p.Left.Seconds()
+	} else if j.State == client.JobQueued { // the order was withdrawn
+		j.State = ""
+	}
 }

@@ -34,7 +34,6 @@ type copying struct {
 	ctx       context.Context
 	cancel    context.CancelFunc
 	responses chan *wire.ExtentData // has capacity for one response per window
-	done      chan struct{}         // closed when its goroutines have ended
 
 	copied atomic.Int64 // everything below is copied
 	sent   atomic.Int64 // bytes that differed
@@ -67,14 +66,8 @@ type synced struct {
 	done   bool
 }
 
-// run copies from order.From to the end, when it is this volume's turn.
+// run copies from order.From to the end.
 func (c *copying) run() error {
-	select {
-	case c.turns <- struct{}{}:
-		defer func() { <-c.turns }()
-	case <-c.ctx.Done():
-		return c.ctx.Err()
-	}
 	c.img.ForgetTorn() // left by the previous copy; the extent is compared again
 	if c.img.Size() != c.order.Size {
 		if err := c.v.Resize(c.order.Size); err != nil {

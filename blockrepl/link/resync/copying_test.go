@@ -3,6 +3,7 @@ package resync
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
@@ -68,8 +70,10 @@ func (v *target) order(size int64, ask func(*wire.HashQuery)) Order {
 		Ask: ask, Report: v.report, Failed: v.fail}
 }
 
-func newCopier(t *testing.T, v *target, answers *Answers, turns Turns) *Copier {
-	c := NewCopier(v, v.img, answers, turns, now)
+func newJobs() *jobs.Runner { return jobs.New(slog.New(slog.DiscardHandler)) }
+
+func newCopier(t *testing.T, v *target, answers *Answers, server *jobs.Runner) *Copier {
+	c := NewCopier(v, v.img, answers, server.Part(nil, nil), now)
 	t.Cleanup(c.Stop)
 	return c
 }
@@ -88,7 +92,7 @@ func TestCopySurvivesLostQueries(t *testing.T) {
 		v, a := newTarget(theirs), newAnswerer(t, &source{}, ours)
 		l := newLink("b", func(msg wire.Message) { m := msg.(*wire.ExtentData); answers.Deliver(m.ID, m) })
 		asked := 0
-		c := newCopier(t, v, &answers, NewTurns())
+		c := newCopier(t, v, &answers, newJobs())
 		c.Order(v.order(size, func(q *wire.HashQuery) {
 			if asked++; !lost[asked%len(lost)] {
 				a.Ask(l, q)
@@ -124,7 +128,7 @@ func TestCopyingResumesAtTheOrderedOffset(t *testing.T) {
 			}
 			go answers.Deliver(q.ID, &wire.ExtentData{ID: q.ID, Epoch: q.Epoch, Offset: q.Offset, Length: q.Length})
 		}
-		newCopier(t, v, &answers, NewTurns()).Order(o)
+		newCopier(t, v, &answers, newJobs()).Order(o)
 		<-v.over
 	})
 }
@@ -143,7 +147,7 @@ func TestCopyingRefusesUnrequestedData(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var answers Answers
 				v := newTarget(openImage(t, 2*windowBytes))
-				newCopier(t, v, &answers, NewTurns()).Order(v.order(2*windowBytes, func(q *wire.HashQuery) {
+				newCopier(t, v, &answers, newJobs()).Order(v.order(2*windowBytes, func(q *wire.HashQuery) {
 					if q.Offset != 0 {
 						return
 					}
@@ -169,7 +173,7 @@ func TestCopyingRefusesUnrequestedData(t *testing.T) {
 func TestConcurrentCopiesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
-		turns := NewTurns()
+		turns := newJobs()
 		var asks [copiesMax + 3]atomic.Bool // it copies: no query is answered, and no copying ends by itself
 		var copiers []*Copier
 		for i := range asks {
@@ -211,7 +215,7 @@ func TestHungCopyDoesNotBlockTheLink(t *testing.T) {
 		v, hangs := newTarget(openImage(t, 100*windowBytes)), make(chan struct{})
 		v.wrote = func() { <-hangs }
 		asked := make(chan *wire.HashQuery, 1000)
-		newCopier(t, v, &answers, NewTurns()).Order(v.order(v.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) { asked <- q })))
+		newCopier(t, v, &answers, newJobs()).Order(v.order(v.img.Size(), withoutHoles(&answers, func(q *wire.HashQuery) { asked <- q })))
 		time.Sleep(3 * askAgain)
 		if len(asked) <= inFlight {
 			t.Fatalf("%d queries were sent, want %d and again", len(asked), inFlight)
@@ -245,7 +249,7 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		})
 		o.Ask = withoutHoles(&answers, o.Ask)
 		o.Gate = share.NewGate(pacer.Heal)
-		newCopier(t, v, &answers, NewTurns()).Order(o)
+		newCopier(t, v, &answers, newJobs()).Order(o)
 		if <-v.over; v.failed != nil || next != size {
 			t.Errorf("copied %d bytes: %v", next, v.failed)
 		}

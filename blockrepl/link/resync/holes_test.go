@@ -45,7 +45,7 @@ func textAt(t *testing.T, im *image.Image, off int64) string {
 // copyByHoles copies from an offset on, and returns the queries. see may change or delay each answer.
 func copyByHoles(t *testing.T, v *target, master *image.Image, from int64, see func(*Copier, *wire.ExtentData)) (asked []*wire.HashQuery) {
 	var answers Answers
-	a, c := newAnswerer(t, &source{}, master), newCopier(t, v, &answers, NewTurns())
+	a, c := newAnswerer(t, &source{}, master), newCopier(t, v, &answers, newJobs())
 	l := newLink("b", func(msg wire.Message) {
 		m := msg.(*wire.ExtentData)
 		if see != nil {

@@ -49,7 +49,7 @@ func (s *Scrubber) Receive(from Transport, m *wire.Scrub) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.goLocked(func() {
+	s.jobs.Go(func(context.Context) {
 		defer func() { <-slots }()
 		ctx, cancel := context.WithTimeout(s.ctx, stepWait)
 		defer cancel()

@@ -1,11 +1,14 @@
 package scrub
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -16,9 +19,8 @@ import (
 
 // chores is the state of the background work.
 type chores struct {
-	scrubbing, vetting, retrying, saving, probing, checkingPast bool  // a goroutine is at it
-	losses                                                      int64 // Image.SumsLosses at the last look
-	verified                                                    int64 // the position of a verify that this copy leads
+	losses   int64 // Image.SumsLosses at the last look
+	verified int64 // the position of a verify that this copy leads
 
 	retryAt, soonAt, revisitAt, toldAt time.Time
 	seen                               landscape // at the last retry
@@ -57,6 +59,30 @@ func (n *news) due() []any {
 	return args
 }
 
+// addJobs adds the jobs, which Tick offers when they are due.
+func (s *Scrubber) addJobs() {
+	add := func(k jobs.Kind, step jobs.Step) *jobs.Job {
+		k.Offered = true
+		return s.jobs.Add(k, step)
+	}
+	s.scrubbing = add(jobs.Kind{Name: "scrub", Limit: jobs.AtMost(1), Describe: s.describe}, s.scrub)
+	s.vetting = add(jobs.Kind{Name: "scrub before move"}, s.vet)
+	s.checkingPast = add(jobs.Kind{Name: "scrub snapshots"}, s.checkPast)
+	s.retrying = add(jobs.Kind{Name: "repair"}, s.retry)
+	s.saver = add(jobs.Kind{Name: "save scrub", Routine: true, Retry: jobs.Steady(time.Second / 2)}, func(context.Context) error { return s.save() })
+	s.probing = add(jobs.Kind{Name: "probe checksums", Routine: true}, func(context.Context) error {
+		s.probeAll()
+		return nil
+	})
+}
+
+// describe implements jobs.Kind.Describe. An interrupted scrub waits until it is due again.
+func (s *Scrubber) describe(j *client.Job) {
+	if next := s.now().Next; j.State == "" && j.Obstacle != "" && next > 0 {
+		j.State, j.DoneBytes, j.TotalBytes = client.JobWaiting, next, s.img.Size()
+	}
+}
+
 // Tick starts the work that is due. It does not block.
 func (s *Scrubber) Tick() {
 	s.saveAgain()
@@ -77,20 +103,19 @@ func (s *Scrubber) Tick() {
 	s.standLocked(p)
 	s.reportLocked(p, now)
 	if s.dirty {
-		s.startLocked(&c.saving, s.save)
+		s.saver.Offer(0, nil)
 	}
-	if n := s.img.SumsLosses(); n != c.losses && !st.Unchecked && !c.probing {
+	if n := s.img.SumsLosses(); n != c.losses && !st.Unchecked && s.probing.Offer(0, nil) {
 		c.losses = n
-		s.startLocked(&c.probing, s.probeAll)
 	}
 	if s.retryDueLocked(p) {
-		s.startLocked(&c.retrying, s.retry)
+		s.retrying.Offer(0, nil)
 	}
 	if st.PastNext != 0 {
-		s.startLocked(&c.checkingPast, s.checkPast)
+		s.checkingPast.Offer(0, nil)
 	}
-	if s.scheduleLocked(p, now).Due() {
-		s.startLocked(&c.scrubbing, s.scrub)
+	if schedule := s.scheduleLocked(p, now); schedule.Due() {
+		s.scrubbing.Offer(schedule.Urgency(), nil)
 	}
 }
 
@@ -100,22 +125,8 @@ func (s *Scrubber) saveAgain() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.unsaved {
-		s.startLocked(&s.chores.saving, s.save)
+		s.saver.Offer(0, nil)
 	}
-}
-
-// startLocked runs f in the background unless it is running already.
-func (s *Scrubber) startLocked(running *bool, f func()) {
-	if *running {
-		return
-	}
-	*running = true
-	s.goLocked(func() {
-		f()
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		*running = false
-	})
 }
 
 // reportLocked emits the events that are due, and keeps the master informed of a rotting disk.
@@ -138,7 +149,7 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 	c.rotting = rotting
 	if rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
 		c.toldAt, c.told = time.Now(), p.Epoch
-		s.goLocked(func() { _, _ = s.ask(s.ctx, p.Epoch.Server, &request{Do: doRotting}, fetchWait) }) // it is repeated
+		s.jobs.Go(func(ctx context.Context) { _, _ = s.ask(ctx, p.Epoch.Server, &request{Do: doRotting}, fetchWait) }) // it is repeated
 	}
 }
 
@@ -153,7 +164,7 @@ func (s *Scrubber) Rotting() []record.ServerID {
 func (s *Scrubber) retryDueLocked(p Position) bool {
 	st, c := &s.state, &s.chores
 	damaged := len(st.Lost)+len(st.Waiting) > 0
-	if c.retrying || !damaged && len(st.Dispute.extents()) == 0 {
+	if !damaged && len(st.Dispute.extents()) == 0 || s.retrying.State().Busy {
 		return false
 	}
 	now, seen := time.Now(), landscape{applied: p.Applied}
@@ -171,9 +182,9 @@ func (s *Scrubber) retryDueLocked(p Position) bool {
 
 // retry examines the damaged and the disputed blocks again. Reading a bad sector can take seconds, so it rests
 // ten times as long as it worked.
-func (s *Scrubber) retry() {
+func (s *Scrubber) retry(ctx context.Context) error {
 	st, began := s.now(), time.Now()
-	s.mend(s.ctx, st.Lost.With(st.Waiting...), forChores)
+	s.mend(ctx, st.Lost.With(st.Waiting...), forChores)
 	s.mu.Lock()
 	c := &s.chores
 	c.soonAt = time.Now().Add(max(retrySoon, 10*time.Since(began)))
@@ -184,19 +195,20 @@ func (s *Scrubber) retry() {
 	}
 	s.mu.Unlock()
 	if revisits {
-		_ = s.newPass().revisit(s.ctx, disputed) // the next retry tries again
+		return s.newPass().revisit(ctx, disputed)
 	}
+	return nil
 }
 
 // checkPast reads the snapshots' old contents, at the rank of a scheduled scrub.
-func (s *Scrubber) checkPast() {
+func (s *Scrubber) checkPast(ctx context.Context) error {
 	for next, storedAt := s.now().PastNext, time.Now(); next != 0; {
-		err := s.inTurn(s.ctx, false, pieceBytes, func() (err error) {
+		err := s.inTurn(ctx, false, pieceBytes, func() (err error) {
 			next, err = s.v.CheckPast(next)
 			return err
 		})
-		if s.ctx.Err() != nil {
-			return
+		if ctx.Err() != nil {
+			return nil
 		}
 		if err != nil {
 			s.log.Warn("the old contents of snapshots cannot be checked; the next scrub tries again", "err", err)
@@ -207,6 +219,7 @@ func (s *Scrubber) checkPast() {
 			storedAt = time.Now()
 		}
 	}
+	return nil
 }
 
 func (s *Scrubber) scheduleLocked(p Position, now time.Time) repair.Schedule {
@@ -221,30 +234,30 @@ func (s *Scrubber) scheduleLocked(p Position, now time.Time) repair.Schedule {
 
 var errOff = errors.New("scrubbing was turned off")
 
-// scrub leads a scheduled scrub, when it is this volume's turn.
-func (s *Scrubber) scrub() {
-	select {
-	case s.turns.leading <- struct{}{}:
-		defer func() { <-s.turns.leading }()
-	case <-s.ctx.Done():
-		return
-	}
+// scrub leads a scheduled scrub.
+func (s *Scrubber) scrub(ctx context.Context) error {
 	at := s.v.Position()
 	s.mu.Lock()
 	due, from := s.scheduleLocked(at, s.v.Wall()).Due(), s.state.Next/pieceBytes*pieceBytes
 	s.mu.Unlock()
 	if !due { // another copy has led one meanwhile
-		return
+		return nil
 	}
 	p := s.newPass()
-	p.progress = func(int64) error {
+	p.progress = func(off int64) error {
+		s.scrubbing.Measure(off, s.img.Size())
 		if s.v.Position().Roster.Settings.ScrubEvery() == 0 && !s.now().Wear.Inquiring(s.v.Wall()) {
 			return errOff
 		}
 		return nil
 	}
-	if err := p.run(s.ctx, min(from, s.img.Size())); err != nil && s.ctx.Err() == nil {
+	err := p.run(ctx, min(from, s.img.Size()))
+	if err != nil && ctx.Err() == nil {
 		s.log.Info("scrub interrupted; it resumes later", "err", err)
 	}
 	s.update(func(*State) { s.heard = time.Now() })
+	if errors.Is(err, errOff) {
+		return nil
+	}
+	return err
 }

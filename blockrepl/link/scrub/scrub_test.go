@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -67,7 +68,7 @@ func open(t *testing.T, path string, disk *sumstest.Disk, blank bool) *image.Ima
 }
 
 func started(t *testing.T, img *image.Image, saved State) *Scrubber {
-	s := New(Options{Self: slave, Volume: unlinked{}, Image: img, Turns: NewTurns(), Saved: saved, Logger: slog.New(slog.DiscardHandler)})
+	s := New(Options{Jobs: jobs.New(slog.New(slog.DiscardHandler)), Self: slave, Volume: unlinked{}, Image: img, Turns: NewTurns(), Saved: saved, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(s.Stop)
 	s.Start(true)
 	return s
@@ -92,7 +93,7 @@ func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 
 func TestOnlyDamageBehindTheRunningScrubCountsDuringAnInquiry(t *testing.T) {
 	for at, strikes := range map[int64]int{1 << 30: 0, 3 << 30: 1, 5 << 30: 0} { // read before the start, since, and not yet
-		s := New(Options{Self: slave, Volume: unlinked{}, Saved: State{Next: 2 << 30, Wear: repair.Wear{Unproven: 3}}})
+		s := New(Options{Jobs: jobs.New(slog.New(slog.DiscardHandler)), Self: slave, Volume: unlinked{}, Saved: State{Next: 2 << 30, Wear: repair.Wear{Unproven: 3}}})
 		s.state.Next = 4 << 30
 		s.repaired(repair.Set{{Lo: at, Hi: at + repair.Block}}, true, false)
 		if w := s.now().Wear; len(w.Strikes) != strikes {
@@ -120,7 +121,7 @@ func (v *resyncing) Save(st *State) error {
 func TestFailedSaveIsRepeated(t *testing.T) {
 	for how, repeat := range map[string]func(*Scrubber){"tick": (*Scrubber).Tick, "stop": (*Scrubber).Stop} {
 		v := &resyncing{failure: syscall.ENOSPC}
-		s := New(Options{Self: slave, Volume: v, Logger: slog.New(slog.DiscardHandler)})
+		s := New(Options{Jobs: jobs.New(slog.New(slog.DiscardHandler)), Self: slave, Volume: v, Logger: slog.New(slog.DiscardHandler)})
 		s.Copying(master)
 		v.failure = nil
 		repeat(s)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -78,12 +79,11 @@ func listOf(s repair.Set) []client.DifferentExtent {
 
 // Turns makes the scheduled scrubs of a server's volumes take turns.
 type Turns struct {
-	leading chan struct{} // held through a scrub that this server leads
 	reading chan struct{} // held through one window of any scrub, and the pause after it
 }
 
 // NewTurns returns the Turns for one server.
-func NewTurns() *Turns { return &Turns{make(chan struct{}, 1), make(chan struct{}, 1)} }
+func NewTurns() *Turns { return &Turns{make(chan struct{}, 1)} }
 
 // Options configures a Scrubber.
 type Options struct {
@@ -92,7 +92,8 @@ type Options struct {
 	Volume Volume
 	Image  *image.Image // nil on a server without a copy
 	Turns  *Turns
-	Gate   *pacer.Gate // may be nil
+	Jobs   *jobs.Runner // started and stopped by the Scrubber
+	Gate   *pacer.Gate  // may be nil
 	Saved  State
 	Logger *slog.Logger
 }
@@ -108,9 +109,9 @@ type Scrubber struct {
 	gate  *pacer.Gate
 	log   *slog.Logger
 
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	jobs                                                       *jobs.Runner
+	ctx                                                        context.Context // of jobs
+	scrubbing, vetting, retrying, saver, probing, checkingPast *jobs.Job
 
 	replies               pending.Answers[[]byte]
 	mends, fetches, steps chan struct{} // semaphores
@@ -136,12 +137,14 @@ func New(o Options) *Scrubber {
 	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, turns: o.Turns, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.jobs, s.ctx = o.Jobs, o.Jobs.Context()
+	s.addJobs()
 	return s
 }
 
 // Start looks for missing sums if the volume exists, and tells the state machine what the saved state implies.
 func (s *Scrubber) Start(exists bool) {
+	s.jobs.Start()
 	if exists && s.img != nil {
 		s.probe()
 	}
@@ -153,21 +156,11 @@ func (s *Scrubber) Start(exists bool) {
 
 // Stop cancels all work, waits for it, and stores the state.
 func (s *Scrubber) Stop() {
-	s.mu.Lock()
-	s.cancel() // under mu: goLocked starts nothing while Wait is under way
-	s.mu.Unlock()
-	s.wg.Wait()
+	s.jobs.Stop()
 	s.mu.Lock()
 	s.dirty = s.dirty || s.state.Next > 0 // a graceful stop has synced the image
 	s.mu.Unlock()
-	s.save()
-}
-
-// goLocked runs f in a goroutine, unless the Scrubber has stopped.
-func (s *Scrubber) goLocked(f func()) {
-	if s.ctx.Err() == nil {
-		s.wg.Go(f)
-	}
+	_ = s.save() // it is logged
 }
 
 // within returns a context that also ends when the Scrubber stops.
@@ -217,7 +210,7 @@ func (s *Scrubber) standLocked(p Position) {
 }
 
 // save stores the state if it has changed. If that fails, the next Tick tries again.
-func (s *Scrubber) save() {
+func (s *Scrubber) save() error {
 	s.saving <- struct{}{}
 	defer func() { <-s.saving }()
 	s.mu.Lock()
@@ -225,7 +218,7 @@ func (s *Scrubber) save() {
 	s.dirty, s.savedAt = false, time.Now()
 	s.mu.Unlock()
 	if !dirty {
-		return
+		return nil
 	}
 	err := s.v.Save(&st)
 	if err != nil && !failedBefore {
@@ -234,6 +227,7 @@ func (s *Scrubber) save() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.unsaved = err != nil
+	return err
 }
 
 // Finding returns the differences that scrubs have left unrepaired, or nil.
@@ -264,7 +258,7 @@ func (s *Scrubber) Doubts(x record.Extent) repair.Set { return s.now().Dispute.U
 func (s *Scrubber) Copying(source record.ServerID) {
 	if st := s.now(); st.Origin != source || st.Tried || !st.Unchecked {
 		s.update(func(st *State) { st.Origin, st.Unchecked, st.Tried = source, true, false })
-		s.save()
+		_ = s.save() // it is logged
 	}
 }
 
@@ -275,7 +269,7 @@ func (s *Scrubber) Carried(x record.Extent) { s.update(func(st *State) { st.Lost
 func (s *Scrubber) Copied() {
 	lacks := s.lacksSums()
 	s.update(func(st *State) { st.Dispute, st.Next, st.Unchecked, st.Tried = Dispute{}, 0, lacks, false })
-	s.save()
+	_ = s.save() // it is logged
 }
 
 // Forgot records that the image was accepted as it is, and has no sums. It does not block.

@@ -72,15 +72,12 @@ func (s *Scrubber) Vetted() bool {
 	if !s.vettedAt.IsZero() && time.Since(s.vettedAt) < vettedFor {
 		return true
 	}
-	if !s.chores.vetting {
-		s.chores.vetting = true
-		s.goLocked(s.runVetting)
-	}
+	s.vetting.Offer(0, nil)
 	return false
 }
 
-func (s *Scrubber) runVetting() {
-	r, err := s.Verify(s.ctx, Order{Reach: func(int64) {}})
+func (s *Scrubber) vet(ctx context.Context) error {
+	r, err := s.Verify(ctx, Order{Reach: func(off int64) { s.vetting.Measure(off, s.img.Size()) }})
 	if err != nil && s.ctx.Err() == nil {
 		s.log.Warn("the scrub before a move failed", "err", err)
 	}
@@ -92,7 +89,7 @@ func (s *Scrubber) runVetting() {
 	}) {
 		s.vettedAt = time.Time{}
 	}
-	s.chores.vetting = false
+	return err
 }
 
 func (s *Scrubber) isAccepting() bool {

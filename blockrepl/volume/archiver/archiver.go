@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -32,7 +34,7 @@ const (
 )
 
 const (
-	// tickEvery is how often the archiver checks whether a round is due.
+	// tickEvery is how often the volume calls Tick, and the shortest interval between rounds.
 	tickEvery = time.Second
 	// roundRetry bounds the backoff after a failed round.
 	roundRetry = time.Minute
@@ -68,7 +70,7 @@ func (s *Slots) acquire(ctx context.Context) (release func(), err error) {
 	}
 }
 
-// Archiver archives one volume. Its goroutine owns all fields that are neither atomic nor guarded by mu.
+// Archiver archives one volume. Its job owns all fields that are neither atomic nor guarded by mu.
 type Archiver struct {
 	v    Volume
 	host Host
@@ -80,12 +82,10 @@ type Archiver struct {
 	wanted atomic.Uint64 // trim point that the loop deferred; 0 if none
 	used   atomic.Bool   // the volume has been written to
 
-	next     time.Time // of the next round
-	recorded int64     // State.WrittenBytes at the last round
-	failures int       // consecutive failed rounds
+	job      *jobs.Job    // runs the rounds
+	recorded atomic.Int64 // State.WrittenBytes at the last round; negative before the first
 	audited  auditState
 	base     baseWork
-	copier   sync.WaitGroup // the goroutine that copies a base
 
 	mu       sync.Mutex // guards the fields below
 	status   client.ArchiveStatus
@@ -103,6 +103,9 @@ func New(v Volume, host Host, o Options) *Archiver {
 	a.up = archive.Uploader{Journal: records{a}, About: a.about}
 	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(host.KeepBytes)
+	a.recorded.Store(-archive.PartBytes)
+	a.job = host.Jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
+		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
 	return a
 }
 
@@ -111,46 +114,35 @@ func (a *Archiver) about() archive.Head {
 	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
 }
 
-// Run archives the volume until ctx ends.
-func (a *Archiver) Run(ctx context.Context) {
-	defer a.copier.Wait()
-	ticker := time.NewTicker(tickEvery)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			a.dropBase(ctx)
-			return
-		case now := <-ticker.C:
-			a.tick(ctx, now)
-		}
+// Close abandons the base in progress. The jobs must have stopped.
+func (a *Archiver) Close() { a.dropBase(a.host.Jobs.Context()) }
+
+// Tick starts the lag timers even if no status is requested, and a round if many records wait.
+func (a *Archiver) Tick() {
+	if a.keeps.Load() {
+		a.lag(time.Now())
+	}
+	if state := a.v.State(); state.Committed > 0 && state.WrittenBytes-a.recorded.Load() >= archive.PartBytes && a.job.State().Failures == 0 {
+		a.job.Wake()
 	}
 }
 
-// tick runs a round if one is due.
-func (a *Archiver) tick(ctx context.Context, now time.Time) {
+// step runs a round, once the volume has a record.
+func (a *Archiver) step(ctx context.Context) error {
 	state := a.v.State()
 	if !state.Created || state.Committed == 0 {
-		return
+		return nil
 	}
-	waits := state.WrittenBytes - a.recorded
-	if now.Before(a.next) && (a.failures > 0 || waits < archive.PartBytes) {
-		return
-	}
-	a.recorded += waits
-	err := a.round(ctx, now)
+	a.recorded.Store(state.WrittenBytes)
+	err := a.round(ctx, time.Now())
 	if ctx.Err() != nil {
-		return
+		return nil
 	}
-	a.next = now.Add(a.o.Every)
-	if err == nil {
-		a.failures = 0
-	} else {
-		a.failures++
-		a.next = now.Add(min(roundRetry, a.o.Every<<min(a.failures, 6)))
+	if err != nil {
 		a.v.Warn("the archive lacks records; they wait in the journal", "archive", a.o.Store.String(), "err", err)
 	}
 	a.publish(err)
+	return err
 }
 
 // senderRank returns this server's place in the order of senders, or false if it must not send. A slave

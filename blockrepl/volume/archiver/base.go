@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 )
 
@@ -108,10 +109,13 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	if !c.Resumes() {
 		b.began = src.imageGen
 	}
-	a.copier.Go(func() { // ends with run
+	copyAll := func(context.Context) { // ends with run
 		defer func() { <-a.host.Slots.bases }()
 		done <- a.copyImage(run, c, src, steady)
-	})
+	}
+	if !a.host.Jobs.Go(copyAll) {
+		copyAll(run) // the volume stops, so it fails at once
+	}
 	return nil
 }
 
@@ -140,7 +144,7 @@ func (a *Archiver) endBase(now time.Time, err error) error {
 // retryBase schedules a retry with backoff. It starts short, because nothing is restorable without a base.
 func (a *Archiver) retryBase(now time.Time) {
 	a.base.tries++
-	a.base.notBefore = now.Add(min(baseRetry, a.o.Every<<min(a.base.tries, 6)))
+	a.base.notBefore = now.Add(backoff.Between(2*a.o.Every, baseRetry).After(a.base.tries))
 }
 
 // copying marks a base as in progress.

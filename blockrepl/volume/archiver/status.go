@@ -51,10 +51,15 @@ func (a *Archiver) Status() *client.ArchiveStatus {
 	return &st
 }
 
-// UpdateLag starts the lag timers even if no status is requested.
-func (a *Archiver) UpdateLag() {
-	if a.keeps.Load() {
-		a.lag(time.Now())
+// describe implements jobs.Kind.Describe. The rounds are no routine while this server has records to send.
+func (a *Archiver) describe(j *client.Job) {
+	line, _ := a.up.Line()
+	committed := records{a}.Committed()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	j.Obstacle = cmp.Or(j.Obstacle, a.status.Failure, a.waits)
+	if a.status.Sends && committed > line.To.Seq {
+		j.Routine, j.Detail = false, fmt.Sprintf("(records %d to %d)", line.To.Seq+1, committed)
 	}
 }
 

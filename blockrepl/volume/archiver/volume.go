@@ -19,10 +19,10 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
@@ -55,7 +55,7 @@ type Volume interface {
 	// PostNote queues a note for the log and the events.
 	PostNote(*replica.Note)
 	// BeginWork shows the progress of an operation in the volume's status.
-	BeginWork(what string, total int64) *resync.Work
+	BeginWork(what string, total int64) *jobs.Job
 }
 
 // State is a volume's position on this server.
@@ -74,6 +74,7 @@ type Host struct {
 	Cluster   string
 	Self      record.ServerID
 	Slots     *Slots
+	Jobs      *jobs.Runner
 	Disk      *journal.Journal
 	Image     *image.Image
 	Applier   *apply.Applier

@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -45,16 +45,15 @@ func (e *spaceError) Error() string {
 var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
 
 // startFetch starts to fetch the wanted snapshots that have a source, unless that is under way or has just failed.
-func (k *Keeper) startFetch(ctx context.Context, fetches *sync.WaitGroup, wants []want) {
+func (k *Keeper) startFetch(wants []want) {
 	a, arriving := k.o.Store.Arrival()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.fetching || time.Now().Before(k.retryAt) {
+	if st := k.fetching.State(); st.Busy || st.Pausing() {
 		return
 	}
 	if arriving && slices.ContainsFunc(wants, func(w want) bool { return w.Seq == a.Seq && w.lost }) {
-		k.fetching = true
-		fetches.Go(func() { k.endFetch(0, k.o.Store.Abandon()) })
+		k.fetching.Offer(0, func(context.Context) error { return k.endFetch(0, k.o.Store.Abandon()) })
 		return
 	}
 	wants = slices.DeleteFunc(slices.Clone(wants), func(w want) bool { return len(w.sources) == 0 })
@@ -65,35 +64,31 @@ func (k *Keeper) startFetch(ctx context.Context, fetches *sync.WaitGroup, wants 
 	if i := slices.IndexFunc(wants, func(w want) bool { return arriving && w.Seq == a.Seq }); i > 0 {
 		wants = slices.Concat(wants[i:i+1], wants[:i], wants[i+1:])
 	}
-	k.fetching = true
-	fetches.Go(func() { k.endFetch(k.fetchAll(ctx, wants)) })
+	k.fetching.Offer(0, func(ctx context.Context) error { return k.endFetch(k.fetchAll(ctx, wants)) })
 }
 
-// endFetch notes the outcome of an attempt. An error without failures is a lack of space.
-func (k *Keeper) endFetch(failures int, err error) {
+// endFetch notes the outcome of an attempt, and returns err. An error without failures is a lack of space.
+func (k *Keeper) endFetch(failures int, err error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.fetching, k.progress = false, progress{at: k.progress.at}
-	if err == nil {
-		k.poke()
-		return
-	}
-	k.retryAt = time.Now().Add(min(retryMin<<min(failures, 16), retryMax))
-	if failures == 0 {
-		k.retryAt = time.Now().Add(spaceRetry)
+	k.progress = progress{at: k.progress.at}
+	switch {
+	case err == nil:
+		k.pause.Store(0)
+	case failures == 0:
+		k.fetching.Pause(spaceRetry)
+	default:
+		k.fetching.Pause(backoff.Between(retryMin, retryMax).After(failures + 1))
 	}
 	if failures == 0 || failures >= skipAfter {
 		k.progress.obstacle = err
 	}
+	return err
 }
 
 // fetchAll fetches snapshots in order, so that each can rest on the one before. It stops at a failure, unless that
 // keeps happening.
 func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
-	if err := k.o.Turns.fetches.take(ctx, k.o.Limit); err != nil {
-		return 1, err
-	}
-	defer k.o.Turns.fetches.release()
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.fetcher.forgetUnknown(own.Inventory)
 	for _, w := range wants {
@@ -149,7 +144,7 @@ func (f *fetcher) forgetUnknown(own past.Inventory) {
 
 // rests reports whether the snapshot has come and gone too recently. Once may be chance.
 func (t *tries) rests(now time.Time) bool {
-	return t.fetched > 1 && now.Sub(t.at) < min(againMin<<min(t.fetched-2, 16), againMax)
+	return t.fetched > 1 && now.Sub(t.at) < backoff.Between(againMin, againMax).After(t.fetched-1)
 }
 
 // fetch fetches one snapshot, from the first source that can send it.

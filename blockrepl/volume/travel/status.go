@@ -25,6 +25,7 @@ type progress struct {
 }
 
 func (k *Keeper) noteProgress(p progress) {
+	k.fetching.Measure(p.done, p.total)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.progress = p
@@ -60,6 +61,17 @@ func (k *Keeper) MoveWaits() (why, next string) {
 
 // Received returns the bytes of snapshots that this server has fetched since its start.
 func (k *Keeper) Received() uint64 { return k.received.Load() }
+
+// describe implements jobs.Kind.Describe. It also lists a fetch that cannot begin.
+func (k *Keeper) describe(j *client.Job) {
+	switch st, found := k.Status(); {
+	case st == nil:
+	case st.Fetching != "":
+		j.Detail = fmt.Sprintf("(%s from %s)", st.Fetching, st.Source)
+	case j.State == "" && len(st.Lost) < st.Missing:
+		j.State, j.Obstacle = client.JobWaiting, found[len(found)-1].Why
+	}
+}
 
 // Finding is a line of the status. Next is set unless the snapshots are on their way.
 type Finding struct {

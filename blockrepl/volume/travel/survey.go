@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -81,7 +80,7 @@ func copiesOf(r *roster.Roster) (list []record.ServerID) {
 }
 
 // round surveys the other copies if anything is open, acts on the result, and reports whether to repeat that.
-func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool) {
+func (k *Keeper) round(ctx context.Context) (open bool) {
 	if resets := k.resets.Load(); resets != k.heardAt {
 		k.heard, k.heardAt = map[record.ServerID]bool{}, resets
 	}
@@ -118,7 +117,7 @@ func (k *Keeper) round(ctx context.Context, fetches *sync.WaitGroup) (open bool)
 	k.spare(s)
 	k.note(k.confirmLosses(wants, status.Serving), wait)
 	if k.v.Consistent() {
-		k.startFetch(ctx, fetches, wants)
+		k.startFetch(wants)
 	}
 	unheard := slices.ContainsFunc(own.Copies, func(id record.ServerID) bool { return id != k.o.Self && !k.heard[id] })
 	return len(wants) > 0 || moves || unheard || status.Changing // a master sees only the roster in force

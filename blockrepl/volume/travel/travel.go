@@ -24,6 +24,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -99,12 +101,14 @@ type Volume interface {
 type Options struct {
 	Self    record.ServerID
 	Relay   *relay.Relay
+	Jobs    *jobs.Runner
 	Store   *past.Past // nil on a witness, or if the volume could not be opened
 	Applier *apply.Applier
 	Book    *book.Book
 	Turns   *Turns        // shared by the server's volumes
 	Pacer   *pacer.Volume // may be nil
 	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.
+	// It takes no lock.
 	Limit func() int
 	// Reserve returns the journal's reserve, in bytes.
 	Reserve func() int64
@@ -113,40 +117,42 @@ type Options struct {
 
 // Keeper looks after the named snapshots of one volume on this server. It is safe for concurrent use.
 type Keeper struct {
-	v       Volume
-	o       Options
-	wake    chan struct{}
-	resting atomic.Bool // Run waits for wake alone
-	resets  atomic.Uint64
-	roster  roster.Roster // owned by NoteRoster
-	open    openSources
+	v                   Volume
+	o                   Options
+	surveying, fetching *jobs.Job
+	pause               atomic.Int64 // before the last survey; 0 after news
+	resting             atomic.Bool  // no survey is planned
+	begun               atomic.Bool  // Start was called on a copy
+	resets              atomic.Uint64
+	roster              roster.Roster // owned by NoteRoster
+	open                openSources
 
 	fetchGate, serveGate *pacer.Gate
 
 	// received counts the bytes of the pages that were stored.
 	received atomic.Uint64
 
-	// Owned by Run.
+	// Owned by surveying.
 	heard      map[record.ServerID]bool // the copies whose lists were adopted since the start or the last resync
 	heardAt    uint64                   // resets at that time
 	unheld     map[record.Seq]time.Time // since when no copy has had a snapshot
 	spareSince time.Time                // since when a server with a wanted snapshot has awaited its resync
 
-	fetcher fetcher // owned by the goroutine that fetches
+	fetcher fetcher // owned by fetching
 
-	mu          sync.Mutex // guards the fields below; no I/O under it
-	fetching    bool       // a goroutine fetches, or waits for its turn
-	retryAt     time.Time
+	mu          sync.Mutex          // guards the fields below; no I/O under it
 	fates       map[record.Seq]fate // of the last survey
 	progress    progress
 	move        moveWait
 	silentSince time.Time // when a former copy first found no member
 }
 
-// New returns the keeper of v. The caller must call Run.
+// New returns the keeper of v, and adds its jobs.
 func New(v Volume, o Options) *Keeper {
-	return &Keeper{v: v, o: o, wake: make(chan struct{}, 1), heard: map[record.ServerID]bool{},
-		fetchGate: o.Pacer.NewGate(pacer.Restore), serveGate: o.Pacer.NewGate(pacer.Restore)}
+	k := &Keeper{v: v, o: o, heard: map[record.ServerID]bool{}}
+	k.surveying = o.Jobs.Add(jobs.Kind{Name: "survey snapshots", Routine: true}, k.survey)
+	k.fetching = o.Jobs.Add(jobs.Kind{Name: "fetch snapshots", Offered: true, Limit: o.Limit, Then: k.surveying, Describe: k.describe}, nil)
+	return k
 }
 
 // Start tells the state machine what must hold until the first survey. It precedes the volume's first message.
@@ -154,30 +160,23 @@ func (k *Keeper) Start() {
 	if k.o.Store != nil && len(k.o.Store.Inventory().Missing) > 0 {
 		k.v.Post(replica.Spare{All: true})
 	}
+	k.begun.Store(k.o.Store != nil)
+	k.poke()
 }
 
-// Run works until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
-	if k.o.Store == nil {
-		return
+// Close closes the snapshots that are open for other servers. The jobs must have stopped.
+func (k *Keeper) Close() { k.open.closeIdle(0) }
+
+// survey runs a round, and plans the next while something is open.
+func (k *Keeper) survey(ctx context.Context) error {
+	open := k.round(ctx)
+	k.resting.Store(!open)
+	if open {
+		pause := backoff.Between(pauseMin, pauseMax).Next(time.Duration(k.pause.Load()))
+		k.pause.Store(int64(pause))
+		k.surveying.Pause(pause)
 	}
-	var fetches sync.WaitGroup
-	defer k.open.closeIdle(0)
-	defer fetches.Wait()
-	for pause := pauseMin; ctx.Err() == nil; {
-		var again <-chan time.Time
-		if k.round(ctx, &fetches) {
-			again = time.After(pause)
-		}
-		k.resting.Store(again == nil)
-		select {
-		case <-again:
-			pause = min(2*pause, pauseMax)
-		case <-k.wake:
-			pause = pauseMin
-		case <-ctx.Done():
-		}
-	}
+	return nil
 }
 
 // Sweep notices a snapshot that was dropped, and closes idle ones. The volume calls it about once a second.
@@ -203,8 +202,8 @@ func (k *Keeper) NoteReset() {
 }
 
 func (k *Keeper) poke() {
-	select {
-	case k.wake <- struct{}{}:
-	default:
+	if k.begun.Load() {
+		k.pause.Store(0)
+		k.surveying.Wake()
 	}
 }

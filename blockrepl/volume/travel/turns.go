@@ -7,9 +7,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Turns rations a server's questions, fetches and answers among its volumes. The zero value is ready for use.
+// Turns rations a server's questions and answers among its volumes. The zero value is ready for use.
 type Turns struct {
-	fetches, answers turns
+	answers turns
 
 	mu   sync.Mutex
 	asks map[record.ServerID]chan struct{} // a token for each open question to that server

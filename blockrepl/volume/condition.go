@@ -1,0 +1,90 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a server that is about to delete an image, rebuild a copy or hand a volume over. Does: reports the facts
+// of this copy that such a decision rests on. They are apart from the operator's status, whose wording may change.
+
+var conditionRoute = relay.Route[StatusQuery, client.VolumeStatus]{Path: "/peer/condition"}
+
+// RoleNames has the names of the members' roles in a status.
+var RoleNames = map[roster.Role]string{roster.Copy: client.RoleCopy, roster.Witness: client.RoleWitness, roster.Async: client.RoleAsync}
+
+// Members returns a volume's members and their roles.
+func Members(r *roster.Roster) []client.MemberStatus {
+	list := []client.MemberStatus{}
+	for _, m := range r.Members {
+		list = append(list, client.MemberStatus{Server: m.ID.String(), Role: RoleNames[m.Role], Votes: m.Votes, InSync: r.HasInSync(m.ID)})
+	}
+	return list
+}
+
+// Conditions asks servers for the condition of their copies. The answer of one that lacks the volume is zero.
+func (h *Host) Conditions(ctx context.Context, servers []record.ServerID, q StatusQuery, wait time.Duration) relay.Replies[client.VolumeStatus] {
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	return relay.AskAll(ctx, servers, func(ctx context.Context, to record.ServerID) (client.VolumeStatus, error) {
+		c, err := conditionRoute.Call(ctx, h.Relay, to, q)
+		if _, old := errors.AsType[*relay.UnsupportedError](err); !old {
+			return c, err
+		}
+		st, err := StatusRoute.Call(ctx, h.Relay, to, q) // a server of 0.3.0 has nothing else
+		return *cmp.Or(st.Volume(q.Volume), &c), err
+	})
+}
+
+func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.VolumeStatus, _ error) {
+	v := h.ByName(q.Volume)
+	if v == nil {
+		return c, nil
+	}
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return client.VolumeStatus{State: client.StateFailed}, nil
+	}
+	here, r := v.Local(), &status.Config.Roster
+	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.worsen(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
+		Roster: Members(r), Verify: here.Verify, Scrub: here.Scrub, Bookmarks: here.Snapshots, Resync: v.Resyncing(),
+		Placement: &client.Placement{Tags: placement.Split(r.Tags), HealAfterSeconds: int64(r.HealAfter.Seconds())}}
+	for _, m := range c.Roster {
+		c.Members = append(c.Members, m.Server)
+	}
+	for _, s := range r.InSync {
+		c.InSync = append(c.InSync, s.ID.String())
+	}
+	if status.Role == wire.RoleMaster {
+		c.Role = "master"
+	}
+	if r.Move.Cause != 0 {
+		c.Move = &client.CopyMove{From: r.Move.From.String(), To: r.Move.To.String()}
+	}
+	if bool(q.Space) && c.State != client.StateFailed { // otherwise its disk may hang
+		c.Space = v.Space()
+	}
+	return c, nil
+}
+
+// worsen applies the local troubles to a state in which the state machine serves.
+func (l *Local) worsen(state client.VolumeState, leads bool) client.VolumeState {
+	switch {
+	case state != client.StateHealthy && state != client.StateDegraded:
+		return state
+	case l.JournalFull || l.ImageFull || l.Hangs > 0 || leads && l.GoesBack && l.RollbackStall != nil:
+		return client.StateSuspended
+	case len(l.Missing) > 0:
+		return client.StateDegraded
+	}
+	return state
+}
