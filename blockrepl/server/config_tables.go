@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -239,18 +239,25 @@ func (s *Server) createPlaced() {
 		if len(o.Servers) > 0 {
 			continue
 		}
-		s.Go(func(ctx context.Context) {
-			retry := backoff.Between(s.opt.PeerTimeout/4, 16*s.opt.PeerTimeout)
-			for failures := 1; s.tables.Load() == current; failures++ {
-				err := s.CreateOnce(ctx, o)
-				if err == nil || !clock.Sleep(ctx, retry.After(failures)+time.Duration(s.opt.Rand()%uint64(retry.Min))) { // servers that try together refuse each other
-					return
-				}
-				if failures == 3 {
-					s.opt.Logger.Warn("a volume of the configuration cannot be created yet; retrying", "volume", o.Name, "err", err)
-				}
+		var job *jobs.Job
+		retry := backoff.Between(s.opt.PeerTimeout/4, 16*s.opt.PeerTimeout)
+		job = s.host.Jobs.Add(jobs.Kind{Name: "create"}, func(ctx context.Context) (err error) {
+			if s.tables.Load() == current {
+				err = s.CreateOnce(ctx, o)
 			}
+			if err == nil {
+				job.End()
+				return nil
+			}
+			failures := job.State().Failures + 1
+			job.Pause(retry.After(failures) + time.Duration(s.opt.Rand()%uint64(retry.Min))) // servers that try together refuse each other
+			if failures == 3 {
+				s.opt.Logger.Warn("a volume of the configuration cannot be created yet; retrying", "volume", o.Name, "err", err)
+			}
+			return err
 		})
+		job.About(o.Name, "")
+		job.Wake()
 	}
 }
 

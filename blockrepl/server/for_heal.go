@@ -19,7 +19,8 @@ func (s *Server) Healer() *heal.Healer { return s.healer }
 func (s *Server) newHealer() *heal.Healer {
 	o := &s.opt
 	return heal.New(heal.Options{
-		ID: o.ID, Door: o.Door, Host: healHost{s}, Relay: s.Relay, Storage: s.storage, Lifecycle: s.lifecycle, Book: s.host.Book, Pacer: s.host.Pacer, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
+		Jobs: s.host.Jobs,
+		ID:   o.ID, Door: o.Door, Host: healHost{s}, Relay: s.Relay, Storage: s.storage, Lifecycle: s.lifecycle, Book: s.host.Book, Pacer: s.host.Pacer, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Disks: []string{s.host.JournalHome(), s.host.ImageDir()},
 		Clock: func() time.Duration { return time.Duration(o.Clock()) },
 	}, o.Fleet)
@@ -49,7 +50,5 @@ func (h healHost) Volumes() (list []heal.Volume) {
 	}
 	return list
 }
-
-func (h healHost) Go(f func(context.Context)) { h.s.Go(f) }
 
 func (h healHost) Load(id record.VolumeID) (placement.Load, string) { return h.s.storage.Load(id) }

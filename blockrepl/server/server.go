@@ -147,7 +147,6 @@ func (s *Server) start(ctx context.Context) (err error) {
 	s.storage.Start()
 	s.createPlaced()
 	s.host.Jobs.Start()
-	s.Go(s.healer.Run)
 	return nil
 }
 

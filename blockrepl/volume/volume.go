@@ -43,13 +43,12 @@ import (
 //	applier       brings committed records to the image (apply.Applier)
 //	checkpointer  fsyncs the image (apply.Checkpointer)
 //	sweep         disconnects clients whose requests wait too long, and starts the housekeeping (sweep.go)
-//	travel        fetches the snapshots that this copy lacks (package travel)
-//	archiver      sends records to the archive, if there is one (package archiver)
 //
-// These start on demand:
+// Resyncs, scrubs, fetches of snapshots and backups are jobs (package jobs), which have a goroutine only during a step.
+// These start on demand too:
 //
-//	resync        copies a whole image, answers a peer's resync, or mends a record (package resync)
-//	scrub         checks and repairs the image (package scrub)
+//	resync        answers a peer's resync, or mends a record (package resync)
+//	scrub         answers a peer's scrub (package scrub)
 //	timeline      takes and expires snapshots, and runs a rollback (package timeline, rollback.go)
 //	scanBlank     finds out whether a new image is empty (open.go)
 //	examine       answers a peer's query before a resize (resize.go)

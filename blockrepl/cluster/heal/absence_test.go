@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -81,10 +80,12 @@ func (s *stage) run(d, step time.Duration) Decision {
 		s.h.acting = parallelMax
 		s.h.watchAbsencesLocked(s.now, volumes)
 		s.h.watchOutagesLocked(s.now)
-		s.h.decideLocked(s.t.Context(), s.now, volumes)
-		s.h.pollResyncsLocked(s.t.Context(), s.now)
+		s.h.decideLocked(s.now, volumes)
 		s.h.mu.Unlock()
-		if s.h.tasks.Wait(); s.now >= end {
+		for _, poll := range s.h.duePolls() {
+			_ = poll.Step(s.t.Context(), nil) // Ask never fails
+		}
+		if s.now >= end {
 			break
 		}
 	}
@@ -96,11 +97,9 @@ func (s *stage) run(d, step time.Duration) Decision {
 
 // save runs the saver for one turn.
 func (s *stage) save() {
-	synctest.Test(s.t, func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*s.h.PeerTimeout/2)
-		defer cancel()
-		s.h.runSaver(ctx)
-	})
+	if err := s.h.keepFile(s.t.Context()); err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 func (s *stage) want(d Decision, action Action, left time.Duration) {
@@ -205,7 +204,6 @@ func TestServerThatStalledAMoveComesLast(t *testing.T) {
 	s.want(s.run(patienceMax, time.Minute), Cancel, 0)
 	s.h.acting = 0
 	s.h.round(t.Context())
-	s.h.tasks.Wait()
 	v := placement.Volume{Copies: []string{"a", "b", "c"}}
 	for seed := range uint64(20) {
 		if step, err := v.Replace(s.h.serversLocked(), placement.Leaver{ID: "c"}, rand.New(rand.NewPCG(seed, 0))); err != nil || step.To != "e" {

@@ -59,27 +59,25 @@ type DiskReport struct {
 	Strays   []string            `json:"strays,omitempty"`
 }
 
-// runMover drives the moves between this server's disks until ctx ends.
-func (h *Healer) runMover(ctx context.Context) {
-	for pause := h.PeerTimeout; sleep(ctx, pause, h.wakeMover); {
-		pause = h.PeerTimeout
-		if h.mover.Round(ctx, h.MovesPerServer()) {
-			pause /= activeParts
-		}
-		leaving := []record.VolumeID{}
-		for _, m := range h.mover.Moves() {
-			if m.Obstacle != "" && !m.Ordered {
-				leaving = append(leaving, m.ID)
-			}
-		}
-		tags := h.Storage.Tags()
-		h.mu.Lock()
-		if h.leaving == nil || !slices.Equal(h.leaving, leaving) || !slices.Equal(h.diskTags, tags) {
-			h.leaving, h.diskTags = leaving, tags
-			h.reannounceLocked()
-		}
-		h.mu.Unlock()
+// moveLocally drives the moves between this server's disks, and announces the copies that fit on none.
+func (h *Healer) moveLocally(ctx context.Context) error {
+	if h.mover.Round(ctx, h.MovesPerServer()) {
+		h.leveler.Pause(h.PeerTimeout / activeParts)
 	}
+	leaving := []record.VolumeID{}
+	for _, m := range h.mover.Moves() {
+		if m.Obstacle != "" && !m.Ordered {
+			leaving = append(leaving, m.ID)
+		}
+	}
+	tags := h.Storage.Tags()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.leaving == nil || !slices.Equal(h.leaving, leaving) || !slices.Equal(h.diskTags, tags) {
+		h.leaving, h.diskTags = leaving, tags
+		h.reannounceLocked()
+	}
+	return nil
 }
 
 // leavingLocked fills in whether a member's copy must leave its server. list is nil until the server has said so.
@@ -142,7 +140,7 @@ func (h *Healer) serveDrainDisk(_ context.Context, q DiskRequest) (DiskReport, e
 	if err != nil {
 		return r, err
 	}
-	defer signal(h.wakeMover)
+	defer h.leveler.Wake()
 	return r, h.drainDisk(q.Name, q.On, r.Draining)
 }
 
@@ -152,7 +150,7 @@ func (h *Healer) relocateTo(ctx context.Context, q DiskRequest) (DiskReport, err
 	if err != nil {
 		return r, err
 	}
-	defer signal(h.wakeMover)
+	defer h.leveler.Wake()
 	for _, c := range h.copies(ctx, func(im Image) bool { return im.ID == q.Volume && im.Disk != q.Name }) {
 		h.mover.Order(c, q.Name)
 	}
@@ -191,8 +189,7 @@ func (h *Healer) drainDisk(name string, on, was bool) error {
 // moverHost implements relocate.Host.
 type moverHost struct{ *Healer }
 
-func (h moverHost) Draining() []string         { return h.Storage.Draining() }
-func (h moverHost) Go(f func(context.Context)) { h.Host.Go(f) }
+func (h moverHost) Draining() []string { return h.Storage.Draining() }
 
 func (h moverHost) Copies(ctx context.Context, disks []string) []relocate.Copy {
 	return h.copies(ctx, func(im Image) bool { return slices.Contains(disks, im.Disk) })
@@ -204,7 +201,6 @@ func (h moverHost) Prepare(ctx context.Context, c relocate.Copy, disk string) (r
 }
 
 func (h moverHost) Ended(st relocate.Status, err error) {
-	defer signal(h.wakeMover)
 	e := client.StateChange{Volume: st.Volume, Kind: client.EventRelocated, Text: fmt.Sprintf("the copy has moved from disk %s to %s", st.From, st.To),
 		Args: map[string]string{"from": st.From, "to": st.To}}
 	if err != nil {

@@ -7,8 +7,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -22,12 +25,17 @@ import (
 // Healer is one server's part in healing. It is safe for concurrent use.
 type Healer struct {
 	Options
-	wake, wakeAnnouncer, wakeMover chan struct{}
-	mover                          *relocate.Mover
-	saving                         chan struct{}  // held while DATA/fleet is written
-	tasks                          sync.WaitGroup // started by Run
-	started                        time.Duration
-	requested                      bool // the arbiter holds a SlotRequest of this server; owned by Run
+	looker, announcer, poller, booker, leveler *jobs.Job
+	mover                                      *relocate.Mover
+	saving                                     chan struct{} // held while DATA/fleet is written
+	started                                    time.Duration
+	movesMax                                   atomic.Int64  // Settings.MovesPerServer
+	saveAt                                     time.Duration // when running absences are next saved; owned by keepFile
+
+	// Owned by look.
+	requested bool          // the arbiter holds a SlotRequest of this server
+	roundAt   time.Duration // when the next round is due
+	leads     int           // volumes at the last round
 
 	mu        sync.Mutex // guards the fields below and all they point to; never held while blocking
 	settings  Settings
@@ -46,7 +54,6 @@ type Healer struct {
 	balancing map[record.VolumeID]roster.Move // ordered by the operator, and not started yet
 	acting    int                             // tasks at work on volumes
 	turns     map[record.VolumeID]*turn
-	booking   bool                              // the masters are being asked for the data of resyncs
 	evicted   map[record.VolumeID]time.Duration // since when; see orphaned
 	slots     slots
 
@@ -72,34 +79,26 @@ type ledVolume struct {
 	// orderedFor is the reason for its entry in Healer.balancing, or "" if the operator ordered that.
 	orderedFor string
 
-	// A task is at work from acting until done. The flag is cleared only before statuses are taken, so that no
-	// decision rests on a status that predates the task's change.
-	acting, done bool
-	retry        backoff
-	failure      error // of the last task
-	failures     int   // in a row, not counting busy servers
-}
-
-// backoff spaces out repeated attempts.
-type backoff struct{ at, delay time.Duration }
-
-func (b *backoff) extend(now, least, most time.Duration) {
-	b.delay = min(max(2*b.delay, least), most)
-	b.at = now + b.delay
+	// job runs its tasks. tasks is the job's state, which is read only before statuses are taken, so that no decision
+	// rests on a status that predates a task's change.
+	job       *jobs.Job
+	tasks     jobs.State
+	failure   error         // of the last task; a busy server is one too, but does not count in tasks
+	busyPause time.Duration // the last pause after a task that was not blocked
 }
 
 // New returns a Healer with the state that the data directory holds.
 func New(o Options, s Settings) *Healer {
 	now := o.Clock()
 	h := &Healer{
-		Options: o, wake: make(chan struct{}, 1), wakeAnnouncer: make(chan struct{}, 1), saving: make(chan struct{}, 1),
+		Options: o, saving: make(chan struct{}, 1),
 		stored: stored{Orders: map[record.ServerID]Order{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
 		turns:  map[record.VolumeID]*turn{},
 		absent: map[record.VolumeID]map[record.ServerID]absence{}, avoid: map[record.ServerID]time.Duration{}, started: now,
 		slots: slots{lease: leaseTimeouts * o.PeerTimeout, warmUp: warmTimeouts * o.PeerTimeout, started: now, first: true},
 	}
-	h.wakeMover, h.mover = make(chan struct{}, 1), relocate.New(relocate.Options{Host: moverHost{h}, Book: o.Book, Pacer: o.Pacer, Patience: o.PeerTimeout, Clock: o.Clock})
+	h.addJobs()
 	h.diskTags = o.Storage.Tags()
 	if len(o.Storage.Draining()) == 0 {
 		h.leaving = []record.VolumeID{}
@@ -119,22 +118,29 @@ func New(o Options, s Settings) *Healer {
 	return h
 }
 
-// Run works until ctx ends.
-func (h *Healer) Run(ctx context.Context) {
-	defer h.tasks.Wait()
-	h.tasks.Go(func() { h.runAnnouncer(ctx) })
-	h.tasks.Go(func() { h.runSaver(ctx) })
-	h.tasks.Go(func() { h.runMover(ctx) })
-	var due time.Duration
-	for pause, led := h.PeerTimeout, 0; sleep(ctx, min(pause, h.PeerTimeout), h.wake); {
-		h.watchLinks()
-		leads := len(h.leading())
-		if h.beginRound() || leads != led || h.Clock() >= due {
-			pause, led = h.round(ctx), leads
-			due = h.Clock() + pause
-			sleep(ctx, h.PeerTimeout/activeParts/4, nil) // a burst of changes costs one round
-		}
+// addJobs adds the standing jobs. They are apart, so that a frozen peer or a disk that hangs delays only one of them.
+func (h *Healer) addJobs() {
+	timeout := h.PeerTimeout
+	h.looker = h.Jobs.Add(jobs.Kind{Name: "watch members", Routine: true, Every: timeout, Gap: timeout / activeParts / 4}, h.look)
+	h.announcer = h.Jobs.Queue(jobs.Kind{Name: "watch links", Routine: true, Every: timeout},
+		jobs.Kind{Name: "announce", Routine: true, Retry: backoff.Between(timeout, retryTimeouts*timeout)}, h.dueAnnouncements)
+	h.poller = h.Jobs.Queue(jobs.Kind{Name: "watch resyncs", Routine: true}, jobs.Kind{Name: "poll resyncs", Routine: true, Gap: timeout / 2}, h.duePolls)
+	h.booker = h.Jobs.Add(jobs.Kind{Name: "book resyncs", Routine: true, Offered: true}, nil)
+	h.leveler = h.Jobs.Add(jobs.Kind{Name: "watch disks", Routine: true, Every: timeout}, h.moveLocally)
+	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Book: h.Book, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Clock})
+	h.Jobs.Add(jobs.Kind{Name: "save absences", Routine: true, Every: timeout, Warn: "cannot save the places and absences of the servers; retrying"}, h.keepFile)
+}
+
+// look runs a round if one is due, or if anything has changed.
+func (h *Healer) look(ctx context.Context) error {
+	h.watchLinks()
+	leads := len(h.leading())
+	if h.beginRound() || leads != h.leads || h.Clock() >= h.roundAt {
+		pause := h.round(ctx)
+		h.roundAt, h.leads = h.Clock()+pause, leads
 	}
+	h.looker.WakeIn(h.roundAt - h.Clock())
+	return nil
 }
 
 // Overcommit returns the present Settings.Overcommit.
@@ -145,11 +151,8 @@ func (h *Healer) Overcommit() float64 {
 }
 
 // MovesPerServer returns the present limit on the copies that this server sends, and on those that it receives.
-func (h *Healer) MovesPerServer() int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.settings.MovesPerServer
-}
+// It takes no lock.
+func (h *Healer) MovesPerServer() int { return int(h.movesMax.Load()) }
 
 func (h *Healer) leading() []Volume {
 	return slices.DeleteFunc(h.Host.Volumes(), func(v Volume) bool { return !v.State().Leads })
@@ -160,12 +163,20 @@ func (h *Healer) beginRound() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	news := h.changed || len(h.turns) > 0
-	for _, l := range h.led {
-		if l.done {
-			l.acting, l.done, news = false, false, true
-		}
+	h.acting = 0
+	for id, l := range h.led {
 		if h.changed {
-			l.retry.at = min(l.retry.at, h.Clock()+h.PeerTimeout)
+			l.job.WakeIn(h.PeerTimeout)
+		}
+		was := l.tasks
+		l.tasks = l.job.State()
+		if l.tasks.Busy {
+			h.acting++
+		} else if was.Busy {
+			news = true
+			if l.tasks.Failures >= balanceTries {
+				delete(h.balancing, id)
+			}
 		}
 	}
 	h.changed = false
@@ -180,11 +191,11 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	h.watchAbsencesLocked(now, volumes)
 	h.watchOutagesLocked(now)
 	h.watchTurnsLocked(now, volumes)
-	h.bookResyncsLocked(ctx, volumes)
+	h.bookResyncsLocked(volumes)
 	h.watchEvictionsLocked(now, volumes)
-	events := append(h.watchMaintenanceLocked(now), h.decideLocked(ctx, now, volumes)...)
-	h.pollResyncsLocked(ctx, now)
-	request, pause := h.slotRequestLocked(now), h.pauseLocked(volumes)
+	events := append(h.watchMaintenanceLocked(now), h.decideLocked(now, volumes)...)
+	h.poller.Wake()
+	request, pause := h.slotRequestLocked(), h.pauseLocked(volumes)
 	h.mu.Unlock()
 	for _, e := range events {
 		h.Host.Event(e)
@@ -227,7 +238,7 @@ func (h *Healer) pauseLocked(volumes []observed) time.Duration {
 }
 
 // decideLocked updates the decisions, and acts on those that need no slot. It returns the events to log.
-func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []observed) (events []client.StateChange) {
+func (h *Healer) decideLocked(now time.Duration, volumes []observed) (events []client.StateChange) {
 	leading := map[record.VolumeID]bool{}
 	for _, v := range h.leading() {
 		leading[v.ID()] = true
@@ -237,7 +248,7 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 	for _, o := range volumes {
 		l := h.led[o.ID()]
 		leading[o.ID()] = o.status.Serving
-		if !o.status.Serving || l != nil && l.acting {
+		if !o.status.Serving || l != nil && l.tasks.Busy {
 			continue
 		}
 		if l == nil {
@@ -254,8 +265,8 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 		if facts.Members[l.filling].Stalled >= facts.MinGrace || !slices.Contains(facts.Roster.OutOfSync(), l.filling) {
 			l.filling = record.ServerID{}
 		}
-		if d.Action != l.decision.Action || d.Move != l.decision.Move {
-			l.retry, l.failure, l.failures = backoff{}, nil, 0
+		if l.job == nil || d.Action != l.decision.Action || d.Move != l.decision.Move {
+			h.renewJobLocked(l)
 		}
 		if d.Action != Start || d.Move.Cause != roster.Balance {
 			delete(h.balancing, o.ID()) // it has started, or the plan is out of date
@@ -263,23 +274,28 @@ func (h *Healer) decideLocked(ctx context.Context, now time.Duration, volumes []
 		}
 		l.decision = d
 		events = append(events, l.obstacleEvents(facts)...)
-		h.actLocked(ctx, now, l, facts)
+		h.actLocked(now, l, facts)
 	}
-	maps.DeleteFunc(h.led, func(id record.VolumeID, _ *ledVolume) bool { return !leading[id] })
+	for id, l := range h.led {
+		if !leading[id] {
+			l.job.End()
+			delete(h.led, id)
+		}
+	}
 	maps.DeleteFunc(h.balancing, func(id record.VolumeID, _ roster.Move) bool { return !leading[id] })
 	return events
 }
 
-func (h *Healer) actLocked(ctx context.Context, now time.Duration, l *ledVolume, f *Facts) {
+func (h *Healer) actLocked(now time.Duration, l *ledVolume, f *Facts) {
 	switch d := &l.decision; {
-	case now < l.retry.at || l.status.Changing || h.acting >= parallelMax:
+	case l.tasks.Pausing() || l.status.Changing || h.acting >= parallelMax:
 	case d.Action == HandOver:
-		h.goLocked(ctx, l, h.handOver)
+		h.goLocked(l, h.handOver)
 	case d.Action == Cancel:
 		if f.Members[d.Move.To].Trouble != "" {
 			h.avoid[d.Move.To] = now + avoidTime
 		}
-		h.goLocked(ctx, l, h.cancel)
+		h.goLocked(l, h.cancel)
 	}
 }
 
@@ -336,22 +352,3 @@ func (o *observed) describe() *placement.Volume {
 }
 
 func (h *Healer) rng() *rand.Rand { return rand.New(rand.NewPCG(h.Rand(), 0)) }
-
-// sleep waits for d or a signal. It returns false once ctx has ended.
-func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-wake:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

@@ -8,8 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -39,8 +41,6 @@ func (emptyHost) Remembered(record.ServerID, Profile) {}
 
 func (emptyHost) Evict(context.Context, Volume) error { return os.ErrClosed }
 
-func (emptyHost) Go(f func(context.Context)) { go f(context.Background()) }
-
 // serve declares the answers of the peers.
 func (emptyHost) serve(*relay.Relay) {}
 
@@ -69,8 +69,17 @@ func healerWith(disks book.Server, host Host, dir string, now *time.Duration) *H
 		deliver(ctx, peer)
 		return nil
 	}})
-	return New(Options{ID: id("a"), Host: host, Relay: own, Storage: noStorage{}, Book: book.New(disks, clock), Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
+	return New(Options{ID: id("a"), Host: host, Relay: own, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Storage: noStorage{}, Book: book.New(disks, clock), Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
 		Clock: clock, Logger: slog.New(slog.DiscardHandler)}, Settings{})
+}
+
+// runTasks runs the steps that have been offered, but no further round. It needs a bubble, and stops the jobs.
+func (h *Healer) runTasks() {
+	h.looker.End()
+	h.announcer.End()
+	h.Jobs.Start()
+	synctest.Wait()
+	h.Jobs.Cancel()
 }
 
 // emptyDisks implements book.Server.
@@ -158,15 +167,17 @@ func (resyncDisks) Copies() []book.Copy {
 	return []book.Copy{{Volume: record.VolumeID{'v'}, Disk: "data"}}
 }
 
-func TestResyncBooksItsDataAgainAfterARestart(t *testing.T) {
+func TestResyncBooksItsDataAgainAfterARestart(t *testing.T) { synctest.Test(t, resyncBooksItsData) }
+
+func resyncBooksItsData(t *testing.T) {
 	h := healerWith(resyncDisks{emptyDisks{{Name: "data", FreeBytes: 100}}}, resyncHost{}, t.TempDir(), new(time.Duration))
 	h.Storage = resyncHost{}
 	v := observed{Volume: namedVolume{name: "v"}}
 	v.status.Config.Epoch.Server, v.status.Resync = id("b"), new(saved.Resync)
 	h.mu.Lock()
-	h.bookResyncsLocked(t.Context(), []observed{v})
+	h.bookResyncsLocked([]observed{v})
 	h.mu.Unlock()
-	h.tasks.Wait()
+	h.runTasks()
 	if r := h.reserve(t.Context(), &Reservation{Volume: record.VolumeID{1}, Bytes: 31}); r.Unfit != "too little space" {
 		t.Errorf("got %+v, want too little space", r)
 	}
@@ -221,12 +232,12 @@ func (v namedVolume) ID() record.VolumeID { return record.VolumeID{v.name[0]} }
 func TestFailingHealDoesNotBlockADrain(t *testing.T) {
 	for failures, want := range map[int]int{0: 0, 1: 0, 2: 1} {
 		h, s := healerIn(t.TempDir(), new(time.Duration)), slots{lease: time.Minute}
-		heal := &ledVolume{observed: observed{Volume: namedVolume{name: "h"}}, decision: Decision{Action: Start, Rank: RankDegraded}, failures: failures}
+		heal := &ledVolume{observed: observed{Volume: namedVolume{name: "h"}}, decision: Decision{Action: Start, Rank: RankDegraded}, tasks: jobs.State{Failures: failures}}
 		if h.led[heal.ID()] = heal; failures > 0 {
 			heal.failure = os.ErrPermission
 		}
 		s.request(0, id("b"), SlotRequest{Rank: RankPlanned}, 9)
-		if got := s.request(0, id("a"), h.slotRequestLocked(0), 9); !slices.Equal(got, []record.VolumeID{heal.ID()}) {
+		if got := s.request(0, id("a"), h.slotRequestLocked(), 9); !slices.Equal(got, []record.VolumeID{heal.ID()}) {
 			t.Errorf("after %d failures the heal gets %v, want its retry", failures, got)
 		}
 		if got := s.request(0, id("b"), SlotRequest{Wanted: []record.VolumeID{{'d'}}, Rank: RankPlanned}, 9); len(got) != want {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -24,6 +25,7 @@ type Options struct {
 	ID          record.ServerID
 	Door        bool // the server holds no volumes
 	Host        Host
+	Jobs        *jobs.Runner
 	Relay       *relay.Relay
 	Storage     Storage
 	Lifecycle   *lifecycle.Volumes
@@ -80,8 +82,6 @@ type Host interface {
 	// Load returns the server's load by its book and, if it can take no further volume, the reason. If volume is not
 	// zero, the space of its former copy counts as free, and Load.Kept is set.
 	Load(volume record.VolumeID) (load placement.Load, unfit string)
-	// Go runs f in a goroutine that the server waits for, unless the server is stopping.
-	Go(f func(context.Context))
 	Event(client.StateChange)
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
@@ -60,17 +61,15 @@ type peer struct {
 	lasted    time.Duration     // how long its previous link was up; 0: there was none
 	returned  bool              // this link ended a noticeable absence
 	announced uint64            // the session on which it received this server's current profile
-	retry     backoff           // of that announcement
 	outage    string            // the mass outage that it is part of, or ""
 	inOutage  time.Duration     // when it last was part of one; 0: not during this absence
 	diskTags  []string          // as it last announced them
 	leaving   []record.VolumeID // likewise, the copies that must leave it; nil until it has
 
-	// Its answers to pollResyncsLocked.
-	resyncs         Resyncs
-	polled, polling bool
-	pollAt          time.Duration
-	worked          time.Duration // when Resyncs.Work last changed
+	// Its answers to poll.
+	resyncs Resyncs
+	polled  bool
+	worked  time.Duration // when Resyncs.Work last changed
 }
 
 func (p *peer) reachable() bool { return p.Session != 0 && !p.Plain }
@@ -97,6 +96,8 @@ func (h *Healer) Configure(s Settings) {
 	defer h.mu.Unlock()
 	if !reflect.DeepEqual(h.settings, s) {
 		h.settings = s
+		h.movesMax.Store(int64(s.MovesPerServer))
+		h.Jobs.Readmit() // it limits the fetches of snapshots too
 		h.reannounceLocked()
 	}
 }
@@ -104,17 +105,17 @@ func (h *Healer) Configure(s Settings) {
 func (h *Healer) reannounceLocked() {
 	h.revision++
 	for _, p := range h.peers {
-		p.announced, p.retry = 0, backoff{}
+		p.announced = 0
 	}
 	h.changedLocked()
 	h.Host.ProfileChanged()
-	signal(h.wakeAnnouncer)
+	h.announcer.Wake()
 }
 
-// changedLocked makes the loop look at all volumes again, and retry blocked moves.
+// changedLocked makes the next round look at all volumes again, and retry blocked moves.
 func (h *Healer) changedLocked() {
 	h.changed = true
-	signal(h.wake)
+	h.looker.Wake()
 }
 
 // ProfilesChanged must be called when a server's entry in the directory has changed.
@@ -166,59 +167,49 @@ func (h *Healer) watchLinks() {
 	}
 }
 
-// runAnnouncer sends the absences over new links.
-// It is separate from the main loop, which must not
-// wait for a frozen peer.
-func (h *Healer) runAnnouncer(ctx context.Context) {
-	for sleep(ctx, h.PeerTimeout, h.wakeAnnouncer) {
-		h.announce(ctx)
-	}
-}
-
-// runSaver keeps DATA/fleet up to date. Nothing else waits for the disk, which may hang.
-func (h *Healer) runSaver(ctx context.Context) {
-	var saveAt time.Duration
-	for failing := false; sleep(ctx, h.PeerTimeout, nil); {
-		h.mu.Lock()
-		var absences Absences
-		now := h.Clock()
-		if h.heals || h.justStarted(now) && !h.stored.Absences.sameAs(Absences{}) {
-			absences = h.absencesLocked(now)
-		}
-		if !absences.sameAs(h.stored.Absences) || now >= saveAt && !absences.sameAs(Absences{}) {
-			h.stored.Absences, h.unsaved, saveAt = absences, true, now+min((now-h.started)/8, saveEveryMax)
-		}
-		h.mu.Unlock()
-		err := h.save()
-		if err != nil && !failing {
-			h.Logger.Warn("cannot save the places and absences of the servers; retrying", "err", err)
-		}
-		failing = err != nil
-	}
-}
-
-func (h *Healer) announce(ctx context.Context) {
+// keepFile brings DATA/fleet up to date.
+func (h *Healer) keepFile(context.Context) error {
 	h.mu.Lock()
-	revision, sessions := h.revision, map[record.ServerID]uint64{}
-	for id, p := range h.peers {
-		if p.reachable() && p.announced != p.Session && h.Clock() >= p.retry.at {
-			p.retry.extend(h.Clock(), h.PeerTimeout, retryTimeouts*h.PeerTimeout)
-			sessions[id] = p.Session
+	var absences Absences
+	now := h.Clock()
+	if h.heals || h.justStarted(now) && !h.stored.Absences.sameAs(Absences{}) {
+		absences = h.absencesLocked(now)
+	}
+	if !absences.sameAs(h.stored.Absences) || now >= h.saveAt && !absences.sameAs(Absences{}) {
+		h.stored.Absences, h.unsaved, h.saveAt = absences, true, now+min((now-h.started)/8, saveEveryMax)
+	}
+	h.mu.Unlock()
+	return h.save()
+}
+
+// dueAnnouncements returns the peers that have not received this server's profile and absences on their present link.
+func (h *Healer) dueAnnouncements() (due []jobs.Due) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, id := range slices.SortedFunc(maps.Keys(h.peers), record.ServerID.Compare) {
+		if p := h.peers[id]; p.reachable() && p.announced != p.Session {
+			due = append(due, jobs.Due{Key: id.String(), Detail: "to " + id.String(), Cause: [2]uint64{p.Session, h.revision},
+				Step: func(ctx context.Context, _ *jobs.Job) error { return h.announce(ctx, id, p) }})
 		}
 	}
+	return due
+}
+
+func (h *Healer) announce(ctx context.Context, id record.ServerID, p *peer) error {
+	h.mu.Lock()
+	session, revision := p.Session, h.revision
 	q := announcement{DiskTags: h.diskTags, Leaving: h.leaving}
-	if len(sessions) > 0 && h.heals {
+	if h.heals {
 		q.Absences = h.absencesLocked(h.Clock())
 	}
 	h.mu.Unlock()
-	replies := askAll(ctx, h, announceRoute, slices.Collect(maps.Keys(sessions)), q).Answers()
+	_, err := ask(ctx, h, announceRoute, id, q)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for id := range replies {
-		if p := h.peers[id]; p != nil && revision == h.revision {
-			p.announced = sessions[id]
-		}
+	if err == nil && revision == h.revision {
+		p.announced = session
 	}
+	return err
 }
 
 // save writes DATA/fleet if it is out of date.
@@ -248,7 +239,7 @@ func (h *Healer) setDraining(on bool) {
 	h.stored.Draining, h.unsaved = on, true
 	h.reannounceLocked()
 	h.mu.Unlock()
-	_ = h.save() // runSaver retries and logs
+	_ = h.save() // keepFile retries and logs
 	switch {
 	case on && !was:
 		h.Host.Event(client.StateChange{Kind: client.EventDraining, Text: "the server is being drained"})

@@ -2,9 +2,11 @@ package heal
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -23,7 +25,8 @@ type progress struct {
 
 // Resyncs is a server's report on the copies that it receives.
 type Resyncs struct {
-	Offsets map[record.VolumeID]int64 `json:"offsets,omitempty"`
+	Offsets map[record.VolumeID]int64   `json:"offsets,omitempty"`
+	Left    map[record.VolumeID]float64 `json:"left,omitempty"` // seconds
 	// Work changes whenever one of them advances. The others may be waiting for their turn.
 	Work int64 `json:"work"`
 }
@@ -87,35 +90,39 @@ func (o *observed) moveAwaitsVoter() bool {
 	})
 }
 
-// pollResyncsLocked asks the members that this server resyncs how far they are, once per peer_timeout. The master
-// cannot tell by itself: a member that clears its image or waits for its turn sends nothing.
-func (h *Healer) pollResyncsLocked(ctx context.Context, now time.Duration) {
+// duePolls returns the members that this server resyncs, to ask how far they are. The master cannot tell by itself: a
+// member that clears its image or waits for its turn sends nothing.
+func (h *Healer) duePolls() (due []jobs.Due) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	resynced := map[record.ServerID]bool{}
 	for _, l := range h.led {
-		if l.status.Config.HealAfter == 0 && l.status.Config.Move.Cause == 0 {
-			continue
-		}
 		for i := range l.status.Peers {
-			id := l.status.Peers[i].Server
-			if p := h.peers[id]; l.status.Peers[i].State == health.Resync && p != nil && p.reachable() && !p.polling && now >= p.pollAt {
-				p.polling, p.pollAt = true, now+h.PeerTimeout/2
-				h.tasks.Go(func() { h.poll(ctx, id, p) })
+			if p := &l.status.Peers[i]; p.State == health.Resync && (l.status.Config.HealAfter != 0 || l.status.Config.Move.Cause != 0) {
+				resynced[p.Server] = true
 			}
 		}
 	}
+	for _, id := range slices.SortedFunc(maps.Keys(resynced), record.ServerID.Compare) {
+		if p := h.peers[id]; p != nil && p.reachable() {
+			due = append(due, jobs.Due{Key: id.String(), Detail: "of " + id.String(), Step: func(ctx context.Context, _ *jobs.Job) error { return h.poll(ctx, id, p) }})
+		}
+	}
+	return due
 }
 
-func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) {
+func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) error {
 	reply, err := ask(ctx, h, loadRoute, id, loadQuery{Resyncs: true})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	p.polling = false
 	if err != nil || reply.Resyncs == nil {
-		return
+		return err
 	}
 	if p.polled && reply.Resyncs.Work != p.resyncs.Work {
 		p.worked = h.Clock()
 	}
 	p.resyncs, p.polled = *reply.Resyncs, true
+	return nil
 }
 
 // resyncs answers a poll.
@@ -124,6 +131,7 @@ func (h *Healer) resyncs() *Resyncs {
 	for _, v := range h.Host.Volumes() {
 		if st := v.Resyncing(); st != nil {
 			put(&r.Offsets, v.ID(), st.DoneBytes)
+			put(&r.Left, v.ID(), st.LeftSeconds)
 			r.Work += st.DoneBytes + st.SentBytes
 		}
 	}

@@ -101,6 +101,32 @@ func (l *ledVolume) report() *client.CopyMove {
 	return m
 }
 
+// describeJob implements jobs.Kind.Describe. A move outlasts its tasks, since the state machine carries it out.
+func (h *Healer) describeJob(l *ledVolume, j *client.Job) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	m := l.report()
+	if m == nil {
+		j.Volume = l.Name()
+		return
+	}
+	j.Volume, j.Detail, j.Obstacle = m.Volume, fmt.Sprintf("from %s to %s (%s)", m.From, cmp.Or(m.To, "?"), m.Cause), cmp.Or(m.Reason, j.Obstacle)
+	switch {
+	case m.State == client.MoveRunning:
+		j.State, j.Obstacle, j.NextTrySeconds = client.JobRunning, "", 0
+		if to := h.peers[l.decision.Move.To]; to != nil {
+			if done, copying := to.resyncs.Offsets[l.ID()]; copying {
+				j.DoneBytes, j.TotalBytes, j.LeftSeconds = done, l.status.Size, to.resyncs.Left[l.ID()]
+			}
+		}
+	case j.State == client.JobRunning:
+	case j.Obstacle != "":
+		j.State, j.NextTrySeconds = client.JobWaiting, max(j.NextTrySeconds, float64(m.LeftSeconds))
+	default:
+		j.State = client.JobQueued
+	}
+}
+
 func (h *Healer) report(ctx context.Context, q Query) Report {
 	r := Report{Held: map[string]bool{}, Copying: map[string]int64{}}
 	for _, o := range observe(ctx, h.leading()) {

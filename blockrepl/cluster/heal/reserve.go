@@ -121,7 +121,7 @@ func (h *Healer) beginTurn(r *offer, want *Reservation, refusal error) *turn {
 	}
 	if r.Unfit == "" && !r.Load.Busy {
 		h.turns[want.Volume] = &turn{*want, h.Clock() + reservationTime}
-		signal(h.wake)
+		h.looker.Wake()
 	}
 	return h.turns[want.Volume]
 }
@@ -174,12 +174,12 @@ func (h *Healer) watchTurnsLocked(now time.Duration, volumes []observed) {
 
 // bookResyncsLocked books the data of the resyncs for which nobody has: those that began before this server's start,
 // and those of members that were absent. Only their masters know how much it is.
-func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
+func (h *Healer) bookResyncsLocked(volumes []observed) {
 	var masters []record.ServerID
 	unbooked, booked := map[record.VolumeID]bool{}, sync.OnceValue(h.Book.Bookings)
 	for _, o := range volumes {
 		master := o.status.Config.Master()
-		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || !p.reachable() || h.booking {
+		if p := h.peers[master]; o.status.Resync == nil || o.pinned != "" || p == nil || !p.reachable() {
 			continue
 		}
 		if !booked()[o.ID()].Data {
@@ -189,9 +189,8 @@ func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
 	if len(masters) == 0 {
 		return
 	}
-	h.booking = true
 	slices.SortFunc(masters, record.ServerID.Compare)
-	h.tasks.Go(func() {
+	h.booker.Offer(0, func(ctx context.Context) error {
 		replies := askAll(ctx, h, reportRoute, slices.Compact(masters), Query{Member: h.ID}).Answers() // the next round asks again
 		disks := h.diskOfEach()
 		for _, r := range replies {
@@ -201,9 +200,7 @@ func (h *Healer) bookResyncsLocked(ctx context.Context, volumes []observed) {
 				}
 			}
 		}
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.booking = false
+		return nil
 	})
 }
 
@@ -222,11 +219,12 @@ func (h *Healer) checkDisks(ctx context.Context) error {
 	h.mu.Lock()
 	c := h.checkDisksLocked()
 	h.mu.Unlock()
-	sleep(ctx, askTimeouts*h.PeerTimeout*3/4, c.done)
+	ctx, cancel := context.WithTimeout(ctx, askTimeouts*h.PeerTimeout*3/4)
+	defer cancel()
 	select {
 	case <-c.done:
 		return c.err
-	default:
+	case <-ctx.Done():
 		return errDiskHangs
 	}
 }
@@ -240,7 +238,7 @@ func (h *Healer) checkDisksLocked() *diskCheck {
 	}
 	c := &diskCheck{began: now, done: make(chan struct{})}
 	h.diskCheck = c
-	h.Host.Go(func(context.Context) {
+	h.Jobs.Go(func(context.Context) {
 		var err error
 		for _, dir := range h.Disks {
 			if e := h.writeProbe(filepath.Join(dir, probeFile)); e != nil {

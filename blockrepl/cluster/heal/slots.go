@@ -75,27 +75,27 @@ func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, 
 
 // slotRequestLocked returns this server's demand for slots. A move that keeps failing is retried at its rank, but holds
 // back no other.
-func (h *Healer) slotRequestLocked(now time.Duration) (c SlotRequest) {
+func (h *Healer) slotRequestLocked() (c SlotRequest) {
 	var ready []*ledVolume
 	for id, l := range h.led {
 		d := &l.decision
 		// A stalled move copies nothing, and must not keep other volumes from healing.
 		stalled := d.Action == Continue && d.Next != "" && l.caughtUp(d.Move.To)
-		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.acting || !l.filling.IsZero() {
+		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.tasks.Busy || !l.filling.IsZero() {
 			c.Running = append(c.Running, id)
 		}
-		if d.Action != Start || l.status.Changing || l.blocked() && now < l.retry.at {
+		if d.Action != Start || l.status.Changing || l.blocked() && l.tasks.Pausing() {
 			continue
 		}
 		if !l.failing() {
 			c.Rank = max(c.Rank, d.Rank)
 		}
-		if !l.acting && now >= l.retry.at {
+		if !l.tasks.Busy && !l.tasks.Pausing() {
 			ready = append(ready, l)
 		}
 	}
 	slices.SortFunc(ready, func(a, b *ledVolume) int {
-		return cmp.Or(cmp.Compare(a.retry.at, b.retry.at), cmp.Compare(a.Name(), b.Name()))
+		return cmp.Or(a.tasks.Next.Compare(b.tasks.Next), cmp.Compare(a.Name(), b.Name()))
 	})
 	for _, l := range ready {
 		if rank := l.decision.Rank; rank >= c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
@@ -121,7 +121,7 @@ func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
 	defer h.mu.Unlock()
 	for _, id := range c.Wanted {
 		if slices.Contains(granted, id) {
-			h.goLocked(ctx, h.led[id], h.start)
+			h.goLocked(h.led[id], h.start)
 		}
 	}
 }

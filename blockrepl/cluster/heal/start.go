@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -22,31 +24,34 @@ func (l *ledVolume) blocked() bool {
 }
 
 // failing reports whether the move keeps failing.
-func (l *ledVolume) failing() bool { return l.blocked() && l.failures > raceTries }
+func (l *ledVolume) failing() bool { return l.blocked() && l.tasks.Failures > raceTries }
+
+// renewJobLocked forgets the attempts that belong to an earlier decision.
+func (h *Healer) renewJobLocked(l *ledVolume) {
+	if l.job != nil {
+		l.job.End()
+	}
+	l.job = h.Jobs.Add(jobs.Kind{Name: "move", Offered: true, Then: h.looker, Retry: backoff.Between(h.PeerTimeout/2, retryTimeouts*h.PeerTimeout),
+		Describe: func(j *client.Job) { h.describeJob(l, j) }}, nil)
+	l.tasks, l.failure, l.busyPause = jobs.State{}, nil, 0
+}
 
 // goLocked runs a task for l. The task may read l's status and decision, which stay unchanged meanwhile.
-func (h *Healer) goLocked(ctx context.Context, l *ledVolume, task func(context.Context, *ledVolume) error) {
-	l.acting = true
+func (h *Healer) goLocked(l *ledVolume, task func(context.Context, *ledVolume) error) {
 	h.acting++
-	h.tasks.Go(func() {
+	l.tasks.Busy = l.job.Offer(0, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, startTimeout)
 		defer cancel()
 		err := task(ctx, l)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.acting--
-		l.done, l.failure = true, err
+		l.failure = err
 		if l.blocked() {
-			l.failures++
-			l.retry.extend(h.Clock(), h.PeerTimeout/2, retryTimeouts*h.PeerTimeout)
-		} else {
-			l.failures = 0
-			l.retry.extend(h.Clock(), h.PeerTimeout/2, busyTimeouts*h.PeerTimeout)
+			return err
 		}
-		if l.failures >= balanceTries {
-			delete(h.balancing, l.ID())
-		}
-		signal(h.wake)
+		l.busyPause = backoff.Between(h.PeerTimeout/2, busyTimeouts*h.PeerTimeout).Next(l.busyPause)
+		l.job.Pause(l.busyPause)
+		return nil
 	})
 }
 

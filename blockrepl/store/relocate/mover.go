@@ -9,7 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -37,8 +40,6 @@ type Host interface {
 	Copies(ctx context.Context, disks []string) []Copy
 	// Prepare creates a blank image for a copy on another disk.
 	Prepare(ctx context.Context, c Copy, disk string) (Target, error)
-	// Go runs f in a goroutine that the server waits for, unless the server is stopping.
-	Go(f func(context.Context))
 	// Ended reports an attempt. err is nil if the copy has moved.
 	Ended(st Status, err error)
 }
@@ -47,6 +48,8 @@ type Host interface {
 type Options struct {
 	Host  Host
 	Book  *book.Book
+	Jobs  *jobs.Runner
+	Then  *jobs.Job     // calls Round; may be nil
 	Pacer *pacer.Server // may be nil
 	// Patience bounds each wait of a change to the image, and is the first pause after a failure.
 	Patience time.Duration
@@ -56,47 +59,62 @@ type Options struct {
 // Mover moves the copies of one server. It is safe for concurrent use, and has no goroutine at rest.
 type Mover struct {
 	Options
-	mu   sync.Mutex // guards jobs and their fields; never held while blocking
-	jobs map[record.VolumeID]*job
+	mu    sync.Mutex // guards moves and their fields; never held while blocking
+	moves map[record.VolumeID]*transfer
 }
 
-// job is a copy that should move.
-type job struct {
+// transfer is a copy that should move.
+type transfer struct {
 	Copy
 	ordered string // the disk that the operator's plan names, or "" in a drain
 	to      string
 	noDisk  error
-	// readableAt is when the image was last known to work, or when the job began.
+	// readableAt is when the image was last known to work, or when the transfer was planned.
 	readableAt time.Duration
 
-	attempt  *attempt // nil unless one is running
-	failure  error
-	failures int
+	job      *jobs.Job     // runs the attempts
+	attempt  *attempt      // nil unless one is running
+	failure  error         // why it is blocked: it has failed too often, or its plan is out of date
+	failedAt time.Duration // when that was set
 	failedOn []string
-	retryAt  time.Duration
 }
 
 type attempt struct {
 	progress
-	began    time.Duration
-	cancel   context.CancelCauseFunc
-	canceled bool // it may be stuck on a disk that hangs, and takes no turn
-	ended    bool // the next round removes it, so that no round sees the new disk together with the old figures
-	err      error
+	began  time.Duration
+	cancel context.CancelCauseFunc
+	why    error // nil unless it is canceled; it may then be stuck on a disk that hangs, and takes no turn
 }
 
 // ErrCanceled is the reason of a move that is no longer wanted.
 var ErrCanceled = errors.New("the move is no longer wanted")
 
 // New returns a Mover.
-func New(o Options) *Mover { return &Mover{Options: o, jobs: map[record.VolumeID]*job{}} }
+func New(o Options) *Mover { return &Mover{Options: o, moves: map[record.VolumeID]*transfer{}} }
 
 // Order queues the move of a copy to a disk. It does nothing if the copy is moving already.
 func (m *Mover) Order(c Copy, disk string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if j := m.jobs[c.ID]; j == nil || j.ordered != "" && j.attempt == nil {
-		m.jobs[c.ID] = &job{Copy: c, ordered: disk, to: disk, readableAt: m.Clock()}
+	if j := m.moves[c.ID]; j == nil || j.ordered != "" && j.attempt == nil {
+		m.planLocked(c, disk)
+	}
+}
+
+// planLocked adds the move of a copy, in the place of any earlier one. disk is "" in a drain.
+func (m *Mover) planLocked(c Copy, disk string) *transfer {
+	m.dropLocked(c.ID)
+	j := &transfer{Copy: c, ordered: disk, to: disk, readableAt: m.Clock()}
+	j.job = m.Jobs.Add(jobs.Kind{Name: "move", Offered: true, Retry: backoff.Between(m.Patience, retryMax), Then: m.Then,
+		Describe: func(l *client.Job) { m.describe(j, l) }}, nil)
+	m.moves[c.ID] = j
+	return j
+}
+
+func (m *Mover) dropLocked(id record.VolumeID) {
+	if j := m.moves[id]; j != nil {
+		j.job.End()
+		delete(m.moves, id)
 	}
 }
 
@@ -118,16 +136,15 @@ func (m *Mover) Round(ctx context.Context, limit int) (active bool) {
 	waiting := m.updateLocked(copies, draining, known)
 	limit -= m.superviseLocked(sheet.Disks())
 	for _, j := range waiting {
-		if m.assignLocked(j, sheet) && limit > 0 && m.Clock() >= j.retryAt {
-			m.startLocked(j, j.claimOf(j.to, sheet))
+		if m.assignLocked(j, sheet) && limit > 0 && m.startLocked(j, j.claimOf(j.to, sheet)) {
 			limit--
 		}
 	}
-	return len(m.jobs) > 0
+	return len(m.moves) > 0
 }
 
 // claimOf is the job's claim to one of the sheet's disks, or to any if disk is "".
-func (j *job) claimOf(disk string, sheet *book.Sheet) book.Claim {
+func (j *transfer) claimOf(disk string, sheet *book.Sheet) book.Claim {
 	c := j.claim(j.failedOn)
 	for _, d := range sheet.Disks() {
 		if disk != "" && d.Name != disk {
@@ -138,7 +155,7 @@ func (j *job) claimOf(disk string, sheet *book.Sheet) book.Claim {
 }
 
 // assignLocked plans the disk of a waiting job. It reports whether the move could start.
-func (m *Mover) assignLocked(j *job, sheet *book.Sheet) bool {
+func (m *Mover) assignLocked(j *transfer, sheet *book.Sheet) bool {
 	if j.Unreadable == "" {
 		j.readableAt = m.Clock()
 	}
@@ -149,25 +166,23 @@ func (m *Mover) assignLocked(j *job, sheet *book.Sheet) bool {
 		j.to, j.noDisk = to.Name, err
 	}
 	if j.noDisk != nil && j.ordered != "" { // the plan is out of date
-		j.failure, j.failures, j.retryAt = j.noDisk, triesMax, m.Clock()+blockedKept
+		j.failure, j.failedAt = j.noDisk, m.Clock()
 	}
 	return j.noDisk == nil && j.Unreadable == ""
 }
 
-// beginRound collects the attempts that have ended. It returns the disks to look at, and the jobs so far.
-func (m *Mover) beginRound(draining []string) (sources []string, known []*job) {
+// beginRound collects the attempts that have ended; only here, so that no round sees the new disk together with the old
+// figures. It returns the disks to look at, and the moves so far.
+func (m *Mover) beginRound(draining []string) (sources []string, known []*transfer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	sources = slices.Clone(draining)
-	for id, j := range m.jobs {
-		if a := j.attempt; a != nil && a.ended {
-			j.attempt = nil
-			if a.err != nil && !errors.Is(a.err, ErrCanceled) {
-				m.failLocked(j, a.err)
-			}
+	for id, j := range m.moves {
+		if st := j.job.State(); j.attempt != nil && !st.Busy {
+			m.collectLocked(j, st)
 		}
-		if j.givenUp() && m.Clock() >= j.retryAt {
-			delete(m.jobs, id)
+		if j.givenUp() && m.Clock() >= j.failedAt+blockedKept {
+			m.dropLocked(id)
 			continue
 		}
 		sources, known = append(sources, j.Disk), append(known, j)
@@ -176,27 +191,25 @@ func (m *Mover) beginRound(draining []string) (sources []string, known []*job) {
 	return slices.Compact(sources), known
 }
 
-func (m *Mover) failLocked(j *job, err error) {
-	j.failure, j.failures = fmt.Errorf("the move to disk %s failed: %w", j.to, err), j.failures+1
-	j.retryAt = m.Clock() + min(m.Patience<<min(j.failures-1, 20), retryMax)
-	if j.givenUp() {
-		j.retryAt = m.Clock() + blockedKept
-	}
-	if !slices.Contains(j.failedOn, j.to) {
+func (m *Mover) collectLocked(j *transfer, st jobs.State) {
+	j.attempt = nil
+	if st.Err != nil && !slices.Contains(j.failedOn, j.to) {
 		j.failedOn = append(j.failedOn, j.to)
+	}
+	if st.Failures >= triesMax {
+		j.failure, j.failedAt = st.Err, m.Clock()
 	}
 }
 
-func (j *job) givenUp() bool { return j.ordered != "" && j.failures >= triesMax }
+func (j *transfer) givenUp() bool { return j.ordered != "" && j.failure != nil }
 
-// updateLocked adds and removes jobs, and returns those that wait.
-func (m *Mover) updateLocked(copies []Copy, draining []string, known []*job) (waiting []*job) {
-	wanted := map[*job]bool{}
+// updateLocked adds and removes moves, and returns those that wait.
+func (m *Mover) updateLocked(copies []Copy, draining []string, known []*transfer) (waiting []*transfer) {
+	wanted := map[*transfer]bool{}
 	for _, c := range copies {
-		j, drained := m.jobs[c.ID], slices.Contains(draining, c.Disk)
+		j, drained := m.moves[c.ID], slices.Contains(draining, c.Disk)
 		if drained && (j == nil || j.attempt == nil && (j.Disk != c.Disk || j.ordered != "")) {
-			j = &job{Copy: c, readableAt: m.Clock()}
-			m.jobs[c.ID] = j
+			j = m.planLocked(c, "")
 		}
 		if j == nil || j.Disk != c.Disk || !drained && j.ordered == "" {
 			continue
@@ -213,16 +226,16 @@ func (m *Mover) updateLocked(copies []Copy, draining []string, known []*job) (wa
 	for _, j := range known {
 		if !wanted[j] && j.attempt != nil {
 			j.attempt.stop(ErrCanceled)
-		} else if !wanted[j] && m.jobs[j.ID] == j {
-			delete(m.jobs, j.ID)
+		} else if !wanted[j] && m.moves[j.ID] == j {
+			m.dropLocked(j.ID)
 		}
 	}
 	// A copy that is leaving the server must not take the place of one that was to stay.
-	slices.SortStableFunc(waiting, func(a, b *job) int { return cmp.Compare(a.leaves(), b.leaves()) })
+	slices.SortStableFunc(waiting, func(a, b *transfer) int { return cmp.Compare(a.leaves(), b.leaves()) })
 	return waiting
 }
 
-func (j *job) leaves() int {
+func (j *transfer) leaves() int {
 	if j.noDisk != nil {
 		return 1
 	}
@@ -231,7 +244,7 @@ func (j *job) leaves() int {
 
 // superviseLocked cancels the attempts whose target has become unfit, and counts the others.
 func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {
-	for _, j := range m.jobs {
+	for _, j := range m.moves {
 		a := j.attempt
 		if a == nil {
 			continue
@@ -242,7 +255,7 @@ func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {
 		case d.Unfit != "":
 			a.stop(errors.New(d.Unfit))
 		}
-		if !a.canceled {
+		if a.why == nil {
 			running++
 		}
 	}
@@ -251,25 +264,27 @@ func (m *Mover) superviseLocked(disks []placement.Disk) (running int) {
 
 func (a *attempt) stop(why error) {
 	a.cancel(why)
-	if !a.canceled && !a.ended {
-		a.canceled, a.err = true, why
-	}
+	a.why = cmp.Or(a.why, why)
 }
 
-func (m *Mover) startLocked(j *job, claim book.Claim) {
+// startLocked starts an attempt, unless the move pauses after a failure.
+func (m *Mover) startLocked(j *transfer, claim book.Claim) bool {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	a := &attempt{began: m.Clock(), cancel: cancel}
-	j.attempt = a
-	c, st := j.Copy, m.statusLocked(j)
-	m.Host.Go(func(running context.Context) {
+	a, c, st := &attempt{began: m.Clock(), cancel: cancel}, j.Copy, m.statusLocked(j)
+	started := j.job.Offer(0, func(running context.Context) error {
 		defer context.AfterFunc(running, func() { cancel(errors.New("the server stops")) })()
 		defer cancel(nil)
 		err := m.move(ctx, c, claim, &a.progress)
-		defer m.Host.Ended(st, err)
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		a.ended, a.err = true, err
+		m.Host.Ended(st, err)
+		if err == nil || errors.Is(err, ErrCanceled) {
+			return nil
+		}
+		return fmt.Errorf("the move to disk %s failed: %w", st.To, err)
 	})
+	if started {
+		j.attempt = a
+	}
+	return started
 }
 
 // move books the space that the round has planned, and moves the copy. A canceled move returns its space at once, even
@@ -298,24 +313,24 @@ func (m *Mover) move(ctx context.Context, c Copy, claim book.Claim, p *progress)
 func (m *Mover) Moves() (list []Status) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, j := range m.jobs {
+	for _, j := range m.moves {
 		list = append(list, m.statusLocked(j))
 	}
 	slices.SortFunc(list, func(a, b Status) int { return cmp.Compare(a.Volume, b.Volume) })
 	return list
 }
 
-func (m *Mover) statusLocked(j *job) Status {
+func (m *Mover) statusLocked(j *transfer) Status {
 	obstacle, a := j.noDisk, j.attempt
 	switch {
-	case a != nil && a.canceled && !a.ended && !errors.Is(a.err, ErrCanceled):
-		obstacle = fmt.Errorf("the move to disk %s is stuck: %w", j.to, a.err)
-	case j.failures >= triesMax:
+	case a != nil && a.why != nil && j.job.State().Busy && !errors.Is(a.why, ErrCanceled):
+		obstacle = fmt.Errorf("the move to disk %s is stuck: %w", j.to, a.why)
+	case j.failure != nil:
 		obstacle = cmp.Or(obstacle, j.failure)
 	}
 	st := j.status(j.to, obstacle)
 	st.Ordered = j.ordered != ""
-	if a == nil || a.canceled {
+	if a == nil || a.why != nil {
 		return st
 	}
 	st.Running = true
@@ -323,4 +338,21 @@ func (m *Mover) statusLocked(j *job) Status {
 		st.LeftSeconds = 1 + int64((m.Clock()-a.began).Seconds()*float64(max(0, j.DataBytes-written))/float64(written))
 	}
 	return st
+}
+
+// describe implements jobs.Kind.Describe.
+func (m *Mover) describe(j *transfer, l *client.Job) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	st := m.statusLocked(j)
+	l.Volume, l.Detail, l.Obstacle = st.Volume, "from disk "+st.From, cmp.Or(st.Obstacle, l.Obstacle)
+	switch {
+	case st.Running:
+		l.Detail += " to " + st.To
+		l.DoneBytes, l.TotalBytes, l.LeftSeconds = min(j.attempt.written.Load(), j.DataBytes), j.DataBytes, float64(st.LeftSeconds)
+	case l.State == "" && l.Obstacle != "":
+		l.State = client.JobWaiting
+	case l.State == "":
+		l.State = client.JobQueued
+	}
 }

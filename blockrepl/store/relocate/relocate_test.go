@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -169,7 +171,6 @@ func TestTargetThatHangsAtTheSwitchDelaysWritesOnlyBriefly(t *testing.T) {
 type host struct {
 	t *testing.T
 	*Mover
-	moving sync.WaitGroup
 
 	mu           sync.Mutex
 	disks        []placement.Disk
@@ -190,9 +191,10 @@ func inHost(t *testing.T, names string, sizes []int64, body func(h *host)) {
 			h.copies = append(h.copies, Copy{ID: record.VolumeID{byte(i + 1)}, Name: fmt.Sprint("v", i), Disk: h.disks[0].Name, SizeBytes: size, DataBytes: size})
 		}
 		clock := func() time.Duration { return time.Since(began) }
-		h.Mover = New(Options{Host: h, Book: book.New(hostDisks{h}, clock), Patience: patience, Clock: clock})
+		h.Mover = New(Options{Host: h, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Book: book.New(hostDisks{h}, clock), Patience: patience, Clock: clock})
+		h.Jobs.Start()
+		defer h.Jobs.Stop()
 		body(h)
-		h.moving.Wait()
 	})
 }
 
@@ -201,8 +203,6 @@ func (h *host) with(f func()) {
 	defer h.mu.Unlock()
 	f()
 }
-
-func (h *host) Go(f func(context.Context)) { h.moving.Go(func() { f(context.Background()) }) }
 
 func (h *host) Draining() (names []string) {
 	for _, d := range h.disks {
@@ -269,6 +269,14 @@ func (h *host) rounds(n int) {
 	}
 }
 
+// listed returns the volume, state and size of each job.
+func (h *host) listed() (list []any) {
+	for _, j := range h.Jobs.List(false) {
+		list = append(list, j.Volume, j.State, j.TotalBytes)
+	}
+	return list
+}
+
 // want checks the disk of each copy, and the obstacle of each move that is left.
 func (h *host) want(want string) {
 	h.t.Helper()
@@ -290,6 +298,9 @@ func TestDrainMovesAFewAtATimeAndNamesTheCopyThatFitsNowhere(t *testing.T) {
 	inHost(t, "old a b", []int64{70, 60, 50, 30, 20}, func(h *host) {
 		h.rounds(1)
 		h.want("old old old old old [] [] [no disk fits: too little space (a lacks 0.1 KiB, b lacks 0.1 KiB)] [] []")
+		if got := fmt.Sprint(h.listed()); got != "[v0 running 70 v1 running 60 v2 waiting 0 v3 queued 0 v4 queued 0]" {
+			t.Errorf("the list of jobs has %s", got)
+		}
 		h.rounds(20)
 		h.want("a b old b a [no disk fits: too little space (a lacks 0.1 KiB, b lacks 0.1 KiB)]")
 		if h.top != 2 {
