@@ -28,6 +28,7 @@ type stage struct {
 	h      *Healer
 	dir    string
 	now    time.Duration
+	pollAt time.Duration
 	links  map[record.ServerID]directory.Link
 	status replica.Status
 	reply  offer // of every server to every request
@@ -83,7 +84,10 @@ func (s *stage) run(d, step time.Duration) Decision {
 		s.h.decideLocked(s.now, volumes)
 		s.h.mu.Unlock()
 		for _, poll := range s.h.duePolls() {
-			_ = poll.Step(s.t.Context(), nil) // Ask never fails
+			if s.now >= s.pollAt { // as the job's Gap would have it
+				s.pollAt = s.now + s.h.PeerTimeout/2
+				_ = poll.Step(s.t.Context(), nil) // the stage always answers
+			}
 		}
 		if s.now >= end {
 			break

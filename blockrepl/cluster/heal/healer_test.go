@@ -73,15 +73,6 @@ func healerWith(disks book.Server, host Host, dir string, now *time.Duration) *H
 		Clock: clock, Logger: slog.New(slog.DiscardHandler)}, Settings{})
 }
 
-// runTasks runs the steps that have been offered, but no further round. It needs a bubble, and stops the jobs.
-func (h *Healer) runTasks() {
-	h.looker.End()
-	h.announcer.End()
-	h.Jobs.Start()
-	synctest.Wait()
-	h.Jobs.Cancel()
-}
-
 // emptyDisks implements book.Server.
 type emptyDisks []placement.Disk
 
@@ -177,7 +168,10 @@ func resyncBooksItsData(t *testing.T) {
 	h.mu.Lock()
 	h.bookResyncsLocked([]observed{v})
 	h.mu.Unlock()
-	h.runTasks()
+	h.looker.End() // a round would find no such volume
+	h.Jobs.Start()
+	defer h.Jobs.Stop()
+	synctest.Wait()
 	if r := h.reserve(t.Context(), &Reservation{Volume: record.VolumeID{1}, Bytes: 31}); r.Unfit != "too little space" {
 		t.Errorf("got %+v, want too little space", r)
 	}

@@ -173,12 +173,12 @@ func TestCopyingRefusesUnrequestedData(t *testing.T) {
 func TestConcurrentCopiesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var answers Answers
-		turns := newJobs()
+		server := newJobs()
 		var asks [copiesMax + 3]atomic.Bool // it copies: no query is answered, and no copying ends by itself
 		var copiers []*Copier
 		for i := range asks {
 			v := newTarget(openImage(t, 512))
-			c := newCopier(t, v, &answers, turns)
+			c := newCopier(t, v, &answers, server)
 			c.Order(v.order(512, func(*wire.HashQuery) { asks[i].Store(true) }))
 			copiers = append(copiers, c)
 			synctest.Wait() // so that they queue in order
@@ -192,7 +192,7 @@ func TestConcurrentCopiesAreBounded(t *testing.T) {
 			}
 			return which
 		}
-		if got := copied(); len(got) != copiesMax || len(turns) != copiesMax {
+		if got := copied(); len(got) != copiesMax || len(server.List(false)) != len(asks) {
 			t.Fatalf("volumes %v are copied, want %d", got, copiesMax)
 		}
 		stop := Order{ResyncOrder: replica.ResyncOrder{Stop: true}}

@@ -85,7 +85,7 @@ func TestSumsThatTurnOutLostMakeAScrubDue(t *testing.T) {
 	s := started(t, img, State{Since: time.Now(), Checked: time.Now(), Probed: true})
 	must(t, img.ReadAt(make([]byte, dataBytes), dataAt))
 	s.Tick()
-	s.wg.Wait()
+	s.jobs.Stop() // waits for the step
 	if st := s.now(); !st.Unchecked || st.Tried {
 		t.Errorf("%+v", st)
 	}
@@ -122,10 +122,11 @@ func TestFailedSaveIsRepeated(t *testing.T) {
 	for how, repeat := range map[string]func(*Scrubber){"tick": (*Scrubber).Tick, "stop": (*Scrubber).Stop} {
 		v := &resyncing{failure: syscall.ENOSPC}
 		s := New(Options{Jobs: jobs.New(slog.New(slog.DiscardHandler)), Self: slave, Volume: v, Logger: slog.New(slog.DiscardHandler)})
+		s.jobs.Start()
 		s.Copying(master)
 		v.failure = nil
 		repeat(s)
-		s.wg.Wait()
+		s.jobs.Stop() // waits for the step
 		if v.stored.Origin != master {
 			t.Errorf("after a %s the stored state is %+v", how, v.stored)
 		}

@@ -74,7 +74,7 @@ var repairs = area{"blockrepl", []mutation{
 		{"return s.accepting > 0", "return false"},
 	}},
 	{"scrub only on request", test("TestScrubRunsByItselfUnlessItIsOff"), edits{
-		{"s.startLocked(&c.scrubbing, s.scrub)", ""},
+		{"s.scrubbing.Offer(schedule.Urgency(), nil)", ""},
 	}},
 	{"begin an interrupted scrub anew", test("TestScrubYieldsToClientsAndResumesAfterARestart"), edits{
 		{"s.dirty = s.dirty || s.state.Next > 0", "s.state.Next, s.dirty = 0, true"},

@@ -4,7 +4,7 @@ package mutants
 var travel = area{"blockrepl", []mutation{
 	// B1: every copy gets the snapshots.
 	{"fetch no snapshot", test("TestSnapshotsOutliveAllServersOfTheirVolume"), edits{
-		{"k.startFetch(ctx, fetches, wants)", "_ = fetches"},
+		{"k.startFetch(wants)", ""},
 	}},
 	{"end a drain before the snapshots have arrived", test("TestDrainEndsOnlyWhenTheNewMemberHasTheSnapshots"), edits{
 		{" || r.awaitsSnapshots() {", " {"},
