@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
@@ -17,28 +16,21 @@ import (
 func (s *Server) Healer() *heal.Healer { return s.healer }
 
 func (s *Server) newHealer() *heal.Healer {
-	o := &s.opt
+	h := s.host
 	return heal.New(heal.Options{
-		Jobs: s.host.Jobs,
-		ID:   o.ID, Door: o.Door, Host: healHost{s}, Relay: s.Relay, Storage: s.storage, Lifecycle: s.lifecycle, Book: s.host.Book, Pacer: s.host.Pacer, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
-		Disks: []string{s.host.JournalHome(), s.host.ImageDir()},
-		Clock: func() time.Duration { return time.Duration(o.Clock()) },
-	}, o.Fleet)
+		ID: h.ID, Door: h.Door, Host: healHost{s}, Storage: s.storage, Lifecycle: s.lifecycle,
+		Jobs: h.Jobs, Relay: h.Relay, Book: h.Book, Pacer: h.Pacer,
+		Data: h.DataDir, Disks: []string{h.JournalHome(), h.ImageDir()}, Files: h.Files,
+		PeerTimeout: h.PeerTimeout, Clock: h.Monotonic, Rand: h.Rand, Logger: h.Logger,
+	}, s.opt.Fleet)
 }
 
 // healHost implements heal.Host.
 type healHost struct{ s *Server }
 
 func (h healHost) Event(e client.StateChange) { h.s.host.Events.Add(e) }
-
-func (h healHost) Unserved() (names []string) {
-	for _, u := range append(h.s.Unserved(), h.s.untabled()...) {
-		names = append(names, u.Name)
-	}
-	return names
-}
-
-func (h healHost) View() directory.View { return h.s.directory.View() }
+func (h healHost) Unserved() []string         { return h.s.storage.UnservedNames() }
+func (h healHost) View() directory.View       { return h.s.directory.View() }
 
 func (h healHost) Promote(ctx context.Context, to record.ServerID, name string, id record.VolumeID) (client.PromoteReport, error) {
 	return PromoteRoute.On(name, id).Command(ctx, h.s.Relay, to, client.PromoteRequest{})
@@ -52,3 +44,13 @@ func (h healHost) Volumes() (list []heal.Volume) {
 }
 
 func (h healHost) Load(id record.VolumeID) (placement.Load, string) { return h.s.storage.Load(id) }
+
+func (h healHost) Profile(id record.ServerID) heal.Profile {
+	return heal.ProfileOf(h.s.membership.Entry(id), h.s.Wall())
+}
+
+func (h healHost) ProfileChanged() { h.s.membership.Reconsider() }
+
+func (h healHost) Remembered(id record.ServerID, p heal.Profile) {
+	h.s.membership.Remembered(id, p.Announcement())
+}

@@ -45,8 +45,14 @@ import (
 //
 // A Server is started once. Stop may be called repeatedly, at any time and from any goroutine.
 //
-// Its goroutines are those of each volume.Volume and of peer.Links, the writer of the event log, two for each disk, and
-// the steps of its jobs (package jobs), which Jobs lists.
+// It has these goroutines, and Stop ends them all:
+//
+//	volumes    see volume.Volume
+//	links      one accepts, and one for each peer dials; each link has a reader, a writer and a watch (package peer)
+//	calls      one for each call of a peer that is being served (package relay)
+//	event log  writes the events to disk (package events)
+//	disks      two for each [[disk]] (package disks)
+//	jobs       one for each step that is running (package jobs); all other background work is a job, and Jobs lists it
 type Server struct {
 	*relay.Relay      // calls and forwarded requests, to and from peers
 	*creation.Creator // nil before Start

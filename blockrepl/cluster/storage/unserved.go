@@ -72,3 +72,11 @@ func (s *Storage) Untabled() (list []datadir.Entry) {
 	}
 	return list
 }
+
+// UnservedNames is like Unserved, but always includes the volumes whose table was removed.
+func (s *Storage) UnservedNames() (names []string) {
+	for _, u := range append(s.Unserved(), s.untabled()...) {
+		names = append(names, u.Name)
+	}
+	return names
+}

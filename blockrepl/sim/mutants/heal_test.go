@@ -56,6 +56,6 @@ var healing = area{"blockrepl", []mutation{
 
 	// The last copy of something.
 	{"call a server with a stopped volume drained", test("TestDrainWaitsForAVolumeWhoseTableIsGone"), edits{
-		{"append(h.s.Unserved(), h.s.untabled()...)", "h.s.Unserved()[:0]"},
+		{"append(s.Unserved(), s.untabled()...)", "s.Unserved()[:0]"},
 	}},
 }}
