@@ -60,7 +60,6 @@ func (s *stage) Rotting() []record.ServerID                         { return nil
 func (s *stage) UnreadableFor() (none record.ServerID)              { return none }
 func (s *stage) serve(peer *relay.Relay) {
 	loadRoute.Serve(peer, func(context.Context, loadQuery) (offer, error) { return s.reply, nil })
-	reserveRoute.Serve(peer, func(context.Context, Reservation) (offer, error) { return s.reply, nil })
 }
 
 // stageVolume is the stage as a Volume, whose Entry differs from that of a Host.

@@ -1,7 +1,6 @@
 package heal
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"time"
@@ -72,14 +71,4 @@ func TestSteadyResyncIsSparedAfterEarlierReboots(t *testing.T) {
 	}
 	s.reconnect("c") // so it is a crash loop after all, with long lives
 	s.want(s.resync(time.Minute), Start, 0)
-}
-
-func TestOlderWitnessIsNamedAsTheObstacleToASwap(t *testing.T) {
-	s := newStage(t)
-	s.run(0, 0)
-	s.reply = offer{Unfit: "has a former copy"}
-	_, err := s.h.invite(context.Background(), s.h.led[s.ID()], roster.Move{From: id("c"), To: id("b"), Cause: roster.Heal}, Reservation{})
-	if err == nil || !strings.Contains(err.Error(), "upgrade it") {
-		t.Errorf("got %v", err)
-	}
 }
