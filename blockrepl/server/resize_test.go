@@ -106,7 +106,7 @@ func TestResizeBeyondAPeersSpaceNeedsForce(t *testing.T) {
 		}
 		size := (u.Allocated+u.Free)>>30<<30 + 16<<30
 		_, err = c.resize(0, size, false)
-		c.wantRefused(err, "server b: the file system of image", "MiB", "--force")
+		c.wantRefused(err, "server b: the file system of image", "MiB", "add --ignore-space if")
 		rep, err := c.resize(0, size, true)
 		if err != nil || !strings.Contains(rep.Warning, "server b") {
 			t.Fatalf("with force: %+v, %v, want a warning that names b", rep, err)
@@ -128,7 +128,7 @@ func TestResizeWithoutAnAbsentServerNeedsForce(t *testing.T) {
 		c.Kill(1)
 		c.Await(0, "alone", func(s VolumeStatus) bool { return len(s.InSync) == 1 })
 		_, err := c.resize(0, 2*servertest.VolumeSize, false)
-		c.wantRefused(err, "server b: there is no link to it", "--force")
+		c.wantRefused(err, "server b: there is no link to it", "add --no-majority if")
 		if rep, err := c.resize(0, 2*servertest.VolumeSize, true); err != nil || !strings.Contains(rep.Warning, "server b") {
 			t.Fatalf("with force: %+v, %v, want a warning that names b", rep, err)
 		}
@@ -148,7 +148,7 @@ func TestResizeAtAnUnlinkedSlaveDefersToTheMaster(t *testing.T) {
 		_, err := c.resize(2, 2*servertest.VolumeSize, true)
 		c.wantRefused(err, "server b: there is no link to it from here, ask the master a")
 		_, err = c.resize(0, 2*servertest.VolumeSize, false)
-		c.wantRefused(err, "server b: there is no link to it", "--force")
+		c.wantRefused(err, "server b: there is no link to it", "add --no-majority if")
 	})
 }
 

@@ -138,7 +138,7 @@ func TestTieStandsUntilAPersonChooses(t *testing.T) {
 			l.Start(1)
 			time.Sleep(5 * time.Minute)
 			for i := range 2 {
-				if st := l.Status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632 differ") || !strings.Contains(st.Next, "--repair --from") {
+				if st := l.Status(i); st.State != StateDegraded || !strings.Contains(st.Reason, "4096 bytes at 69632 differ") || !strings.Contains(st.Next, "--repair --winner") {
 					t.Errorf("server %d is %s: %s; next: %s", i, st.State, st.Reason, st.Next)
 				}
 			}

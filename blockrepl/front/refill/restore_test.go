@@ -50,7 +50,7 @@ func TestRefusalOfAVolumeInUseAdvisesAWholeRollbackCommand(t *testing.T) {
 		c.Start(0)
 		c.Connect(0, "db1").Write(0, []byte("1"))
 		_, err := refill.New(servertest.ServerOf(c.Vol(0))).FromArchive(t.Context(), c.Vol(0), client.FromArchiveRequest{})
-		if err == nil || !strings.Contains(err.Error(), "blockrepl snapshot rollback vol0 --to ") {
+		if err == nil || !strings.Contains(err.Error(), "blockrepl snapshot rollback vol0@") {
 			t.Errorf("got %v", err)
 		}
 	})

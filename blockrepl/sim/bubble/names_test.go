@@ -207,7 +207,7 @@ func TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict(t *testing.T) {
 		if _, err := f.createOn("a", "v", "abc", true); err == nil {
 			f.errorf("the name of an unreachable volume was given away")
 		}
-		if err := f.typed("a", "v", record.VolumeID{}, "remove", client.RemoveRequest{}, new(any)); err == nil || !strings.Contains(err.Error(), "--force") {
+		if err := f.typed("a", "v", record.VolumeID{}, "remove", client.RemoveRequest{}, new(any)); err == nil || !strings.Contains(err.Error(), "--no-majority") {
 			f.errorf("removed without force: %v", err)
 		}
 		f.mustType("d", "v", "rename", client.RenameRequest{To: "other", Force: true})

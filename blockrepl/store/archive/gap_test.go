@@ -54,7 +54,7 @@ func TestMomentInAGapIsRefused(t *testing.T) {
 				}
 				continue
 			}
-			if !errors.Is(err, ErrGap) || !strings.Contains(err.Error(), fmt.Sprintf("--to %d ", before)) || !strings.Contains(err.Error(), fmt.Sprintf("--to %d ", after)) {
+			if !errors.Is(err, ErrGap) || !strings.Contains(err.Error(), fmt.Sprintf("--at %d ", before)) || !strings.Contains(err.Error(), fmt.Sprintf("--at %d ", after)) {
 				t.Errorf("%s of %d, in the gap: %v; want a refusal that names %d and %d", how, n, err, before, after)
 			}
 		}
@@ -80,7 +80,7 @@ func TestDamagedRecordsNameTheMomentBefore(t *testing.T) {
 		}
 		return p.Restore(t.Context(), new(memory), func(int) {})
 	}
-	if _, err := restore(math.MaxUint64); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("--to %d ", last.From.Seq)) {
+	if _, err := restore(math.MaxUint64); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("--at %d ", last.From.Seq)) {
 		t.Errorf("the newest records are damaged: %v; want that it names %d", err, last.From.Seq)
 	}
 	if at, err := restore(last.From.Seq); err != nil || at.Seq != last.From.Seq {

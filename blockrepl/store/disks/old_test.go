@@ -176,7 +176,7 @@ func TestFormerCopyNeitherExpiresNorMakesSpaceWhileBlocksAreLost(t *testing.T) {
 		l.drives[disk].Fill(0)
 		l.Servers[0].Lifecycle().Expire(t.Context(), lifecycle.RemovedKept)
 		l.names("is kept, since it may have blocks that are damaged on b")
-		if _, err := l.Operator(0).Remove(t.Context(), "v~"+l.status(1, "v").UUID[:8], client.RemoveRequest{}); err == nil || !strings.Contains(err.Error(), "--force") {
+		if _, err := l.Operator(0).Remove(t.Context(), "v~"+l.status(1, "v").UUID[:8], client.RemoveRequest{}); err == nil || !strings.Contains(err.Error(), "--accept-loss") {
 			t.Errorf("volume remove: %v", err)
 		}
 		time.Sleep(5 * time.Second)

@@ -65,7 +65,7 @@ EXIT STATUS:
 			&cli.StringSliceFlag{Name: "for-server", Usage: "a server as `ID=HOST,HOST`: names and addresses that clients use (repeat)"},
 			&cli.StringSliceFlag{Name: "for-client", Usage: "a client's `NAME` (repeat)"},
 			&cli.StringSliceFlag{Name: "for-admin", Usage: "`NAME` of an admin, who gives commands from another host (repeat)"},
-			&cli.StringSliceFlag{Name: "for-viewer", Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
+			&cli.StringSliceFlag{Name: "for-viewer", Aliases: []string{"for-view"}, Usage: "`NAME` of a viewer, who sees the status and changes nothing (repeat)"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: 5 * 365 * 24 * time.Hour, Usage: "certificates are valid for `TIME`, five years by default; the CA twice as long"}},
 			jsonFlag(),
 			dryRunFlag(),

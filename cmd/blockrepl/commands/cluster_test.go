@@ -75,7 +75,7 @@ func TestSnapshotsAreWrittenVolumeAtName(t *testing.T) {
 		o.do("snapshot remove vol0", term.ExitUsage, "want VOLUME@NAME") // a slip removes nothing else
 		o.do("volume remove vol0@one --yes", term.ExitError, "blockrepl snapshot remove vol0@one")
 		o.do("snapshot remove vol0@one", 0, "is removed")
-		o.do("snapshot remove vol0@one --dry-run", term.ExitRefused, "")
+		o.do("snapshot remove vol0@one --dry-run", term.ExitError, "has no snapshot")
 		o.do("snapshot rollback "+completionFlag, 0, "vol0@two\n")
 		o.do("volume member remove vol0 "+completionFlag, 0, "a\nb\nc\n")
 	})
@@ -85,7 +85,7 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 	atCluster(t, func(o operator) {
 		o.do("volume create old 1MiB", 0, "")
 		o.do("volume remove old --yes", 0, "")
-		o.do("volume create two 1MiB --servers a,b", 0, "")
+		o.do("volume create two 1MiB --servers a,c", 0, "")
 		o.Connect(0, "db").Write(0, []byte("data"))
 		o.settle()
 		state := func() string {
@@ -108,10 +108,8 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 			{"volume undelete old", 0, "would be back"},
 			{"volume undelete none", term.ExitError, "no removed volume"},
 			{"volume scrub vol0 --repair --winner b", 0, "b: would win"},
-			{"volume scrub two --repair --winner c", term.ExitUsage, "has no copy"},
+			{"volume scrub two --repair --winner b", term.ExitUsage, "has no copy"},
 			{"volume member exclude vol0 c", 0, "would continue without c; in sync: a b\n"},
-			{"volume member exclude two b", term.ExitRefused, "add --no-majority"},
-			{"volume member exclude two b --no-majority", 0, "would continue"},
 			{"volume resolve vol0 --winner a", term.ExitRefused, "no split brain"},
 			{"volume init vol0 --zero", term.ExitRefused, "the volume exists"},
 			{"backup drill vol0", 0, "would be restored into a scratch volume"},
@@ -131,6 +129,9 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 		}
 		o.Kill(2)
 		o.settle()
+		o.do("volume member exclude two c --dry-run", term.ExitRefused, "add --no-majority")
+		o.do("volume member exclude two c --dry-run --no-majority", 0, "would continue")
+		o.do("status two", term.ExitUnhealthy, "suspended")
 		o.do("server heal c --dry-run", 0, "nothing to move")
 		o.do("server heal c --all-volumes --dry-run", term.ExitRefused, "vol0: still on c")
 	})

@@ -110,12 +110,15 @@ func TestServerJoinsASingleServer(t *testing.T) {
 	do(term.ExitRefused, "there is a server a", "invite", "a", addrs[1], "--admin", admin, "--dir", pki)
 	do(term.ExitRefused, "others cannot reach server a", "invite", "b", "192.0.2.1", "--admin", admin, "--dir", pki)
 	do(term.ExitRefused, "1m to 168h", "invite", "b", addrs[1], "--valid", "1s", "--admin", admin, "--dir", pki)
+	do(term.ExitRefused, "there is a server a", "server", "invite", "a", addrs[1], "--admin", admin, "--dir", pki, "--dry-run")
+	do(term.ExitOK, "would be invited", "server", "invite", "b", addrs[1], "--admin", admin, "--dir", pki, "--dry-run")
 	line := strings.Fields(do(term.ExitOK, "blockrepl join "+addrs[0], "invite", "b", addrs[1], "--admin", admin, "--dir", pki))
 	token := line[len(line)-1]
 	do(term.ExitUsage, "not a whole token", "join", addrs[0], token[:50], "--dir", etc)
 	do(term.ExitUsage, "not a whole token", "join", addrs[0], "b"+token[1:], "--dir", etc)
 	do(term.ExitUnreachable, "not of the cluster", "join", addrs[0], client.NewJoinToken(authorityOf(t, other)).Text(), "--dir", etc)
 	do(term.ExitRefused, "no invitation with that token", "join", addrs[0], client.NewJoinToken(authorityOf(t, pki)).Text(), "--dir", etc)
+	do(term.ExitOK, "the token is still unused", "join", addrs[0], token, "--dir", etc, "--dry-run")
 	do(term.ExitOK, "server b of cluster lab", "join", addrs[0], token, "--dir", etc)
 	do(term.ExitUsage, "nothing is overwritten", "join", addrs[0], token, "--dir", etc)
 	do(term.ExitRefused, "works once", "join", addrs[0], token, "--dir", etc+"2")
@@ -130,6 +133,7 @@ func TestServerJoinsASingleServer(t *testing.T) {
 	}
 	runUntil(t, "1 of 2 servers answer", "status", "--admin", admin)
 	do(term.ExitRefused, "cannot retire itself", "retire", "a", "--admin", admin)
+	do(term.ExitOK, "would be retired", "server", "retire", "b", "--admin", admin, "--dry-run")
 	do(term.ExitOK, "out of the cluster", "retire", "b", "--admin", admin)
 	runUntil(t, "1 server,", "status", "--admin", admin)
 	do(term.ExitError, "no server b", "retire", "b", "--admin", admin)

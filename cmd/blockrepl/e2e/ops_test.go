@@ -141,6 +141,7 @@ func TestInitKeepsAnImage(t *testing.T) {
 	c.awaitVolume(a, soon, "does not take an image that holds something", func(v *client.VolumeStatus) bool {
 		return v.State != client.StateHealthy && strings.Contains(v.Reason+v.Next, "init")
 	})
+	c.awaitExit(a, "volume init "+volumeName+" --zero --dry-run", 0, "would be created")
 	c.awaitExit(a, "init "+volumeName+" --keep", 0)
 	c.awaitHealthy()
 	for _, s := range c.servers {

@@ -260,7 +260,8 @@ func TestSplitBrainIsNamedAndResolved(t *testing.T) {
 		wantExit(t, s.command("status"), 5, "split-brain", "resolve "+volumeName)
 		wantExit(t, s.command("promote", volumeName), 5, "resolve "+volumeName)
 	}
-	wantExit(t, next.command("resolve", volumeName), 2, "--keep")
+	wantExit(t, next.command("resolve", volumeName), 2, "--winner")
+	wantExit(t, next.command("volume", "resolve", volumeName, "--winner", next.id, "--dry-run"), 0, "would keep the side of "+next.id)
 	wantExit(t, next.command("resolve", volumeName, "--keep", next.id), 0, "keeps the side of "+next.id, "in sync: "+next.id+"\n", "warning: ")
 	c.awaitHealthy()
 	for _, s := range c.servers {

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// scriptsCommit is release 0.3.0, the last one with the old spellings.
+// scriptsCommit is release 0.3.0, the last one with the old spellings. Unlike previousCommit, it never moves.
 const scriptsCommit = "af01a069"
 
 // releasedScript holds lines of the manual of 0.3.0, in an order in which they make sense. Each begins with its exit

@@ -2,7 +2,7 @@
 blockrepl_package: ""
 blockrepl_cluster: main
 blockrepl_volume: vol0
-# Of the first volume, such as 100GiB. Later: blockrepl resize.
+# Of the first volume, such as 100GiB. Later: blockrepl volume resize.
 blockrepl_size: ""
 # blockrepl_address, for a server in the inventory: where the others and clients reach it, if not
 # where Ansible does.
