@@ -148,7 +148,7 @@ func (x *chaos) replace() {
 		if o.code == 0 {
 			return true, ""
 		}
-		if !early && o.code == 3 && strings.Contains(o.stderr, "add --") {
+		if !early && o.code == 3 && strings.Contains(o.stderr, "add --no-majority") {
 			// Of two servers none but it could note that it is out, and it will not be
 			// promoted: it has nothing. Once it is back, blank, no force is needed.
 			forget = append(forget, "--force")
