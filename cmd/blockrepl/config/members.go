@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: a volume's current members. Does: compares them with the file, which applies only at creation
@@ -27,11 +27,11 @@ func (s *checker) savedMembers() (lines []string) {
 	logs, _ := s.saved() // findSaved reports the error
 	s.MarkHeld(func(volume string) bool {
 		state := server.SavedState(logs, volume)
-		return state != nil && slices.ContainsFunc(admin.Members(state), func(m client.MemberStatus) bool { return m.Server == s.ID })
+		return state != nil && slices.ContainsFunc(volume.Members(state), func(m client.MemberStatus) bool { return m.Server == s.ID })
 	})
 	for _, v := range s.LocalVolumes() {
 		if state := server.SavedState(logs, v.Name); state != nil {
-			if text := v.MembersWarning(s.ID, s.Config, admin.Members(state)); text != "" {
+			if text := v.MembersWarning(s.ID, s.Config, volume.Members(state)); text != "" {
 				lines = append(lines, text)
 			}
 		}
