@@ -44,6 +44,7 @@ type looked struct {
 // New returns a Follower, and adds its job.
 func New(host *volume.Host, healer *heal.Healer) *Follower {
 	f := &Follower{host: host, healer: healer, volumes: map[record.VolumeID]*followed{}}
+	route.Serve(host.Relay, f.serve)
 	host.Jobs.Add(jobs.Kind{Name: "follow writers", Routine: true, Every: lookEvery}, f.round)
 	return f
 }
