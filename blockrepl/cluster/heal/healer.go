@@ -127,7 +127,7 @@ func (h *Healer) addJobs() {
 	h.poller = h.Jobs.Queue(jobs.Kind{Name: "watch resyncs", Routine: true}, jobs.Kind{Name: "poll resyncs", Routine: true, Gap: timeout / 2}, h.duePolls)
 	h.booker = h.Jobs.Add(jobs.Kind{Name: "book resyncs", Routine: true, Offered: true}, nil)
 	h.leveler = h.Jobs.Add(jobs.Kind{Name: "watch disks", Routine: true, Every: timeout}, h.moveLocally)
-	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Book: h.Book, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Clock})
+	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Book: h.Book, Pacer: h.Pacer, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Clock})
 	h.Jobs.Add(jobs.Kind{Name: "save absences", Routine: true, Every: timeout, Warn: "cannot save the places and absences of the servers; retrying"}, h.keepFile)
 }
 

@@ -149,7 +149,8 @@ type Keeper struct {
 
 // New returns the keeper of v, and adds its jobs.
 func New(v Volume, o Options) *Keeper {
-	k := &Keeper{v: v, o: o, heard: map[record.ServerID]bool{}}
+	k := &Keeper{v: v, o: o, heard: map[record.ServerID]bool{},
+		fetchGate: o.Pacer.NewGate(pacer.Restore), serveGate: o.Pacer.NewGate(pacer.Restore)}
 	k.surveying = o.Jobs.Add(jobs.Kind{Name: "survey snapshots", Routine: true}, k.survey)
 	k.fetching = o.Jobs.Add(jobs.Kind{Name: "fetch snapshots", Offered: true, Limit: o.Limit, Then: k.surveying, Describe: k.describe}, nil)
 	return k
