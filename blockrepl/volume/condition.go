@@ -52,7 +52,8 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	}
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
-		return client.VolumeStatus{State: client.StateFailed}, nil
+		// A finding must stop a move even while the loop hangs.
+		return client.VolumeStatus{State: client.StateFailed, Verify: v.Scrubber.Finding(), Scrub: v.Scrubber.Status()}, nil
 	}
 	here, r := v.Local(), &status.Config.Roster
 	c = client.VolumeStatus{UUID: status.Config.UUID.String(), State: here.worsen(client.VolumeState(status.State), status.Role == wire.RoleMaster), SizeBytes: status.Size,
