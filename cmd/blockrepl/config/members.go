@@ -25,13 +25,13 @@ func (c *Config) MarkHeld(takesPart func(volume string) bool) {
 // members differ.
 func (s *checker) savedMembers() (lines []string) {
 	logs, _ := s.saved() // findSaved reports the error
-	s.MarkHeld(func(volume string) bool {
-		state := server.SavedState(logs, volume)
-		return state != nil && slices.ContainsFunc(volume.Members(state), func(m client.MemberStatus) bool { return m.Server == s.ID })
+	s.MarkHeld(func(name string) bool {
+		state := server.SavedState(logs, name)
+		return state != nil && slices.ContainsFunc(volume.Members(&state.Roster), func(m client.MemberStatus) bool { return m.Server == s.ID })
 	})
 	for _, v := range s.LocalVolumes() {
 		if state := server.SavedState(logs, v.Name); state != nil {
-			if text := v.MembersWarning(s.ID, s.Config, volume.Members(state)); text != "" {
+			if text := v.MembersWarning(s.ID, s.Config, volume.Members(&state.Roster)); text != "" {
 				lines = append(lines, text)
 			}
 		}
