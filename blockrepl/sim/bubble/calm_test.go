@@ -458,6 +458,10 @@ func (t *trial) finish() {
 		t.expire(nil)
 		return strings.Join(t.leftovers(), "; ")
 	})
+	t.insist(func(*client.ClusterStatus) string {
+		list, err := t.desk().admin().Jobs(t.ctx, false)
+		return map[bool]string{true: fmt.Sprintf("jobs are left over: %+v, %v", list.Jobs, err)}[err != nil || len(list.Jobs) > 0 && !t.rots]
+	})
 	if t.drives > 0 {
 		t.wantNoLeftovers()
 	}

@@ -48,8 +48,10 @@ func (pr *profile) goesOn(played int, began time.Time) bool {
 		return time.Since(began) < *length && (*fleets == 0 || played < *fleets)
 	case *fleets > 0:
 		return played < *fleets
-	case *oneSeed != 0 || testing.Short():
+	case *oneSeed != 0:
 		return played < 1
+	case testing.Short():
+		return played < min(1, pr.quick)
 	}
 	return played < pr.quick
 }
@@ -126,7 +128,7 @@ func smallest(p *plan, fails func(*plan) bool) *plan {
 			}
 		}
 	}
-	for _, simplify := range []func(*setup){func(s *setup) { s.archive = false }, func(s *setup) { s.doors = 0 }, func(s *setup) { s.drives = 0 }} {
+	for _, simplify := range []func(*setup){func(s *setup) { s.archive = false }, func(s *setup) { s.balance = false }, func(s *setup) { s.doors = 0 }, func(s *setup) { s.drives = 0 }} {
 		less := *p
 		simplify(&less.setup)
 		if less.setup != p.setup && fails(&less) {

@@ -204,7 +204,8 @@ func namesakes(d *dealer) {
 	d.add(action{do: "remove", after: 3 * time.Second})
 	d.add(action{do: "create", with: "1"})
 	d.add(action{do: "remove", after: time.Second})
-	d.add(action{do: "undelete", after: 8 * time.Second, at: "victim"})
+	d.add(action{do: "calm", after: 5 * time.Second})
+	d.add(action{do: "undelete", at: "victim"})
 }
 
 // wrongTime notes a moment before, during or after a wrong clock.

@@ -21,7 +21,7 @@ type order struct {
 	finally    func() // after the last attempt; may be nil
 	mustWork   bool   // in a cluster at rest
 	once       bool   // a second attempt may mean another volume
-	mayBeWrong bool   // it may name a server that is retired
+	mayBeWrong bool   // status 2 is possible, as for a retired server or a second attempt
 	hurried    bool   // clients write fast meanwhile
 }
 
@@ -59,7 +59,7 @@ func (t *trial) typeOrder(k kind, s *scene) {
 		t.tracef("skipped")
 		return
 	}
-	t.typist, o.mayBeWrong = s.m, t.retiring != nil
+	t.typist, o.mayBeWrong = s.m, o.mayBeWrong || t.retiring != nil
 	o.mustWork = o.mustWork && t.quiet && s.how != beside && s.how != interrupted && s.m.process() != nil
 	patience := patienceMax
 	if s.how == interrupted {
@@ -70,7 +70,7 @@ func (t *trial) typeOrder(k kind, s *scene) {
 	typing.Go(func() {
 		t.attempt(s, o, patience)
 		if s.how == repeated && !o.once {
-			o.mustWork = false
+			o.mustWork, o.mayBeWrong = false, true
 			t.attempt(s, o, patience)
 		}
 		if o.finally != nil {

@@ -232,7 +232,7 @@ func (t *trial) undeleteVolume(s *scene) *order {
 	if !slices.ContainsFunc(t.ledgers, rival) && len(t.typing) == 0 && s.how == "" {
 		what = name
 	}
-	return &order{line: "volume undelete " + what, begin: func() func(outcome, answer) {
+	return &order{line: "volume undelete " + what, mustWork: !t.renamed && len(t.claimants(name)) == 0 && t.lost == nil, begin: func() func(outcome, answer) {
 		end, claimed := v.state.change(present), t.claims(name, v)
 		return func(o outcome, _ answer) {
 			claimed(o)
@@ -247,6 +247,7 @@ func (t *trial) renameVolume(s *scene, name string) *order {
 		return nil
 	}
 	t.release(name)
+	t.renamed = true
 	return &order{line: "volume rename " + name + " " + to, once: len(t.typing) > 0, begin: func() func(outcome, answer) {
 		end, claimed := s.v.name.change(to), t.claims(to, s.v)
 		return func(o outcome, _ answer) {
@@ -320,7 +321,8 @@ func (t *trial) addMember(s *scene, name string) *order {
 		return nil
 	}
 	t.release(name)
-	return &order{line: "volume member add " + name + " " + m.name + map[string]string{"witness": " --witness", "async": " --async"}[s.with], begin: counts(&s.v.most, 1)}
+	return &order{line: "volume member add " + name + " " + m.name + map[string]string{"witness": " --witness", "async": " --async"}[s.with],
+		begin: counts(&s.v.most, 1), mayBeWrong: s.with == "witness"}
 }
 
 func (t *trial) removeMember(s *scene, name string) *order {

@@ -33,6 +33,7 @@ type setup struct {
 	limit   int           // of the moves in the cluster
 	delay   time.Duration // of the network, at most
 	archive bool
+	balance bool // the masters are spread automatically
 	files   bool // the servers use real files
 	large   bool // volumes take several chunks of a copy
 	lone    bool // there is one volume and no snapshot, so a journal can hang; see fleet.mayHang
@@ -81,6 +82,7 @@ func (s *setup) fields() *flag.FlagSet {
 	f.IntVar(&s.limit, "limit", 0, "")
 	f.DurationVar(&s.delay, "delay", 0, "")
 	f.BoolVar(&s.archive, "archive", false, "")
+	f.BoolVar(&s.balance, "balance", false, "")
 	f.BoolVar(&s.files, "files", false, "")
 	f.BoolVar(&s.large, "large", false, "")
 	f.BoolVar(&s.lone, "lone", false, "")

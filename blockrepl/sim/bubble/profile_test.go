@@ -14,14 +14,15 @@ type profile struct {
 	quick            int               // plans that run without -fleets
 	cluster          func(d *dealer)   // changes the setup, and creates the first volumes
 	commands, faults string            // those that it may use; "": all
-	motifs           []func(d *dealer) // each round consists of a few
+	motifs           []func(d *dealer) // each round consists of a few; nil: cluster deals the whole plan
 }
 
 var profiles = []profile{
 	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair}},
+	{name: "pairs", cluster: everyPair},
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
 		faults: "isolate freeze crash", motifs: []func(*dealer){cutOffMidway, cutOffMidway, hitMidway, twoAtOnce}},
-	{name: "space", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("3") }, commands: "snapshot hold", faults: "shrink fill", motifs: []func(*dealer){soleFault, underFault}},
+	{name: "space", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("3") }, commands: "snapshot hold", faults: "shrink fill", motifs: []func(*dealer){soleFault, soleFault, underFault}},
 	{name: "clocks", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("history") }, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, underFault}},
 	{name: "files", quick: 1, cluster: func(d *dealer) { d.files = true; d.size(3, 0, 0).create("3") }, motifs: []func(*dealer){unlinked, underFault}},
 	{name: "heal", quick: 1, cluster: healingCluster, commands: "drain snapshot snapshot-remove", faults: "crash stop crash-loop fill hang", motifs: []func(*dealer){lostMember}},
@@ -52,6 +53,9 @@ func (pr *profile) draw(seed uint64) *plan {
 	d := &dealer{Rand: generator(seed, pr.name)}
 	d.seed, d.limit, d.delay = seed, 1+d.IntN(3), []time.Duration{time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond}[d.IntN(3)]
 	pr.cluster(d)
+	if pr.motifs == nil {
+		return &d.plan
+	}
 	d.commands, d.faults = d.swarm(pr.commands, func(k kind) bool { return k.command != nil }), d.swarm(pr.faults, func(k kind) bool { return k.fault != nil })
 	d.add(action{do: "calm"})
 	for range 3 {
@@ -147,7 +151,7 @@ func (d *dealer) prepare() {
 
 func anyCluster(d *dealer) {
 	d.size(3+d.IntN(4), d.IntN(5)/3*(1+d.IntN(2)), d.IntN(2)*(2+d.IntN(2)))
-	d.archive, d.lone = d.IntN(3) == 0, d.IntN(10) == 0
+	d.archive, d.lone, d.balance = d.IntN(3) == 0, d.IntN(10) == 0, d.IntN(3) == 0
 	d.create("3")
 	for range 2 {
 		if !d.lone && d.IntN(3) > 0 {
@@ -165,6 +169,34 @@ func healingCluster(d *dealer) {
 			d.create(d.oneOf("2", "3", "ssd2", "ssd2", "ssd3", "ssd3"))
 		} else {
 			d.create(d.oneOf("2", "3"))
+		}
+	}
+}
+
+// everyPair types all commands during one fault. Consecutive seeds take one fault after another, so they close the gaps
+// that random plans leave in the table of meetings.
+func everyPair(d *dealer) {
+	names := slices.Sorted(maps.Keys(kinds))
+	faults := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return kinds[name].fault == nil })
+	fault := faults[d.seed%uint64(len(faults))]
+	d.size(5, 0, 2).create("3", "3")
+	d.archive, d.files = fault != "doom", fault == "unlink"
+	if d.files || !d.suits(fault) {
+		d.drives = 0
+	}
+	commands := slices.DeleteFunc(names, func(name string) bool { return kinds[name].command == nil })
+	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
+	for d.commands = range slices.Chunk(commands, 6) {
+		d.add(action{do: "calm"})
+		d.prepare()
+		d.add(action{do: "calm"})
+		d.add(action{do: fault, at: d.oneOf("master", "slave")})
+		if slices.Contains(d.commands, "undrain") { // a calm ends all drains
+			d.add(action{do: "drain"})
+		}
+		for _, name := range d.commands {
+			d.volume = d.IntN(2)
+			d.add(action{do: name, after: d.about(peerTimeout / 2), how: d.oneOf(manners...)})
 		}
 	}
 }

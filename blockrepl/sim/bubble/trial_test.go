@@ -19,7 +19,7 @@ import (
 type trial struct {
 	*fleet
 	servers, doors, drives int
-	large                  bool
+	large, balances        bool
 	bucket                 *archivetest.Bucket // nil: there is no archive
 	root                   string              // the directory of the servers on the host; "": they are in memory
 	met                    *meetings
@@ -38,6 +38,7 @@ type trial struct {
 	wiped    bool                 // a server has lost data since then
 	rots     bool                 // the last calm has left a rotting disk that no server can replace
 	advice   map[string]time.Time // since when each has stood
+	renamed  bool                 // an old name may be kept for clients
 	calms    int
 	since    int // faults and commands since the last calm
 	grown    int // resizes so far
@@ -108,7 +109,7 @@ func (t *trial) holders() []*machine { return t.machines[:t.servers] }
 
 // play runs a plan, and fails the test if an oracle objects.
 func play(test *testing.T, p *plan, met *meetings) {
-	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
+	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
 		cordons: map[string]*fact{}, squeezed: map[*machine]bool{}, watching: map[*[]string]bool{}}
 	if p.files {
 		t.root = test.TempDir()
@@ -144,7 +145,10 @@ func (t *trial) equip(m *machine) {
 	if t.drives > 0 && m.i < t.servers {
 		withDrives(t.drives)(m)
 	}
-	m.w.started = (*process).serveNBD
+	m.w.started = func(p *process) {
+		p.serveNBD()
+		p.door.SetBalance(t.balances)
+	}
 	m.w.amend = func(p *process, o *server.Options) {
 		p.acceptTunnels(o)
 		o.Door = p.m.i >= t.servers

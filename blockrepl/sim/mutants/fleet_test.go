@@ -22,6 +22,11 @@ var outcomes = area{"blockrepl", []mutation{
 		{"if err == nil || errors.Is(err, directory.ErrOvertaken) || short && few.Stored {", "if true || short && few.Stored {"},
 		{"return ok && few.Stored\n", "return ok && few.Stored && false\n"},
 	}},
+	{"open a time by a wrong clock", test("TestTimeFindsItsPlaceOrIsRefused"), edits{
+		{"last.confirmed && !agree(own, now)", "false"},
+		{"after.Time.Sub(s.Time) > Slack", "false"},
+		{"latest.Time.Sub(before.Time) > Slack", "false"},
+	}},
 }}
 
 // formerFaults are faults that 0.3.0 had between its features, as mutants. The fleet must find each from random seeds,
@@ -39,7 +44,7 @@ var formerFaults = []struct{ rule, profile, cannot string }{
 	{"overlook a deleted image", "files", ""},
 	{"expire a held snapshot", "space", ""},
 	{"hold a write for a server that does not count as full", "space", ""},
-	{"use this host's clock against the majority", "clocks", ""},
+	{"open a time by a wrong clock", "clocks", ""},
 	{"count a snapshot whatever its time", "", "the shortest schedule is hourly, and a plan lasts minutes"},
 	{"rebuild without booking the space", "", "a bubble cannot measure images, so its disks must be far larger than the volumes"},
 	{"drain onto a disk that is smaller than the volume", "", "likewise"},
