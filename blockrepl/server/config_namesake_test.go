@@ -56,38 +56,28 @@ func TestStaleConfigDoesNotServeVolumeUnderReusedName(t *testing.T) {
 	}
 }
 
-// c was away while the volume was removed, and the others' tables made another one of its name.
-func TestReusedNameInConfigDoesNotReviveRemovedVolume(t *testing.T) {
+// c was away while the volume was removed, and the others have had their tables taken out and put back.
+func TestTableThatWasAwayDoesNotReviveARemovedVolume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newMemCluster(t, 3, nil)
 		c.Volume.OnDegraded = roster.Majority
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
-		c.Connect(0, "x").Write(0, []byte("first"))
-		first := c.Status(0).UUID
 		c.Kill(2)
 		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", true); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 2 {
 			c.Servers[i].UseTables(t.Context(), nil, nil)
-			if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{c.Volume}, nil); len(added) != 1 {
+			if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{c.Volume}, nil); len(added) > 0 || len(problems) != 1 {
 				t.Fatal(added, problems)
 			}
 		}
 		c.Start(2)
-		for i := range 600 {
-			time.Sleep(100 * time.Millisecond)
-			for j := range 2 {
-				if st := c.Status(j); st.UUID == first {
-					t.Fatalf("after %d ms server %d has the removed volume again", 100*i, j)
-				}
-			}
-		}
-		for i := range 3 {
-			if v := c.Servers[i].Volume("vol0"); v != nil {
-				st := servertest.StatusOf(v)
-				t.Logf("%d: %s %s: %s; next %s", i, st.UUID, st.State, st.Reason, st.Next)
+		time.Sleep(time.Minute)
+		for _, s := range c.Servers {
+			if s.Volume("vol0") != nil {
+				t.Errorf("server %s has a vol0", s.ID())
 			}
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -15,74 +16,104 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the configuration's [[volume]] tables, at startup and at a reload, and the catalog's live volumes.
-// Does: decides which tables define a volume of their own, and where each image is. Goes to: the server's volume
-// set; a volume is created once all its servers have it.
+// Comes from: the configuration's [[volume]] tables, at startup and at a reload. Does: starts the volumes that they
+// have yet to create, and finds those that they have created. Goes to: the server's volume set; a volume is created
+// once all its servers have it.
+//
+// After that a table only says where this server's image is.
 
-// joinTables merges the catalog's live volumes with those defined only by a table, in table order. A table
-// that refers to a catalog volume creates nothing. If lost is set, a catalog entry is damaged, and any table
-// without a volume might refer to it.
+// joinTables sets the volumes to open: those of the catalog, those that the journal has by name, and those that tables
+// may create. If lost is set, a catalog entry is damaged, and any table without a volume might refer to it.
 func (s *Server) joinTables(list []datadir.Entry, living []volume.Options, lost bool) error {
 	made := s.madeByTables()
-	all, joined := make([]volume.Options, 0, len(s.opt.Volumes)+len(living)), map[record.VolumeID]bool{}
+	var all []volume.Options
 	for _, t := range s.opt.Volumes {
 		i := slices.IndexFunc(living, func(o volume.Options) bool { return o.Name == t.Name })
-		e := datadir.TableOf(list, t.Name)
+		_, exists := made[t.Name]
+		delete(made, t.Name)
 		other := usesImage(living, t.Image)
-		switch {
+		switch spent := s.lifecycle.CheckTable(t.Name); {
 		case i >= 0:
-			o := living[i]
-			if made[t.Name] {
-				s.opt.Logger.Error("another volume of this name takes no part, which the [[volume]] table made: rename this one, and restart the server", "volume", o.Name, "uuid", o.UUID.String())
-			} else if e.UUID == o.UUID {
-				if err := s.placeImage(list, &o, t.Image); err != nil {
-					return err
-				}
+			if exists {
+				s.opt.Logger.Error("another volume of this name takes no part, which the [[volume]] table made: rename this one, and restart the server", "volume", t.Name, "uuid", living[i].UUID.String())
+			} else if err := s.useTable(list, &living[i], &t); err != nil {
+				return err
 			}
-			all, joined[o.UUID] = append(all, o), true
-		case made[t.Name]:
+			all = append(all, living[i])
+		case exists:
 			all = append(all, t)
-			continue
-		case e != nil:
+		case spent != nil:
+			s.opt.Logger.Warn("a [[volume]] table creates nothing", "table", t.Name, "reason", spent)
 		case lost:
-			s.opt.Logger.Error("a [[volume]] table makes none: its volume may be the one whose file is damaged", "table", t.Name)
+			s.opt.Logger.Error("a [[volume]] table creates nothing: its volume may be the one whose file is damaged", "table", t.Name)
 		case other != nil:
-			s.opt.Logger.Error("a [[volume]] table makes none: it names the image of another volume", "table", t.Name, "image", t.Image, "volume", other.Name)
+			s.opt.Logger.Error("a [[volume]] table creates nothing: it names the image of another volume", "table", t.Name, "image", t.Image, "volume", other.Name)
 		default:
 			all = append(all, t)
 		}
-		s.outdated(e, t.Name)
 	}
-	for _, o := range living {
-		if !joined[o.UUID] {
+	for _, o := range slices.Concat(living, s.withoutTables(made)) {
+		if !slices.ContainsFunc(all, func(other volume.Options) bool { return other.Name == o.Name }) {
 			all = append(all, o)
 		}
 	}
 	s.opt.Volumes = all
-	s.opt.Unlisted = slices.DeleteFunc(slices.Clone(s.opt.Unlisted), func(t volume.Options) bool {
-		e := datadir.TableOf(list, t.Name)
-		s.outdated(e, t.Name)
-		return e != nil && !made[t.Name]
-	})
 	return nil
 }
 
-// madeByTables returns the names of the volumes that are in the journal but not in the catalog.
-func (s *Server) madeByTables() map[string]bool {
-	made := map[string]bool{}
+// madeByTables returns the states of the volumes that are in the journal but not in the catalog, by name. That of a
+// damaged one is nil.
+func (s *Server) madeByTables() map[string]*wire.State {
 	logs, _ := datadir.NamedLogs(s.host.Journal) // FindLogs reports the error
+	logs = slices.DeleteFunc(logs, func(n datadir.NamedLog) bool { return s.lifecycle.Has(n.Log.Volume()) })
+	made := map[string]*wire.State{}
 	for _, n := range logs {
-		made[n.Name] = made[n.Name] || !s.lifecycle.Has(n.Log.Volume())
+		made[n.Name] = SavedState(logs, n.Name)
 	}
 	return made
 }
 
-// placeImage adopts the image path of a table if the image was moved there or the old one is gone. The
-// configuration's reader checks the table's other fields.
+// withoutTables returns the options of those volumes of which this server is a member. No table lists it as one,
+// but an outdated file must not take a copy out of service.
+func (s *Server) withoutTables(made map[string]*wire.State) (list []volume.Options) {
+	for _, name := range slices.Sorted(maps.Keys(made)) {
+		st := made[name]
+		if st == nil || !slices.Contains(st.MemberIDs(), s.opt.ID) {
+			continue
+		}
+		o := volume.Options{Name: name, Size: st.Size, OnDegraded: st.OnDegraded, Keep: st.Keep, Shared: st.Shared, Image: s.imageInTable(name)}
+		o.TakeMembers(&st.Roster)
+		list = append(list, o.WithDefaults(s.opt.DataDir))
+	}
+	return list
+}
+
+// imageInTable returns the image that a table of one of these names gives, or "".
+func (s *Server) imageInTable(names ...string) string {
+	for _, t := range s.tables.Load().all() {
+		if slices.Contains(names, t.Name) && t.Image != datadir.ImageFile(s.opt.DataDir, t.Name) {
+			return t.Image
+		}
+	}
+	return ""
+}
+
+// useTable applies a table to the volume of its name in the catalog, unless it may be meant for an earlier one.
+func (s *Server) useTable(list []datadir.Entry, o, table *volume.Options) error {
+	if _, earlier := s.directory.Table().Former(o.Name); earlier && !o.Table {
+		return nil
+	}
+	if o.Table {
+		o.History = table.History // the first start may have ended before it began
+	}
+	return s.placeImage(list, o, table.Image)
+}
+
+// placeImage adopts the image path of a table if the image was moved there or the old one is gone. A volume that only
+// its table has described so far takes any path, as that of a new disk.
 func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string) error {
 	i := slices.IndexFunc(list, func(e datadir.Entry) bool { return e.UUID == o.UUID })
 	usual := path == datadir.ImageFile(s.opt.DataDir, o.Name) // the table names no image
@@ -90,7 +121,7 @@ func (s *Server) placeImage(list []datadir.Entry, o *volume.Options, path string
 	switch {
 	case path == o.Image || usual && !gone:
 		return nil
-	case !s.hasImage(list, o.UUID, path) && (gone && !usual || s.lifecycle.IsThere(path) && s.isIn(o, path)):
+	case !s.hasImage(list, o.UUID, path) && (!usual && (gone || o.Table && list[i].Change == 0) || s.lifecycle.IsThere(path) && s.isIn(o, path)):
 		o.Image, list[i].Image = path, path
 		return s.lifecycle.Keep(list[i])
 	case !usual:
@@ -134,41 +165,6 @@ func (s *Server) hasImage(list []datadir.Entry, id record.VolumeID, path string)
 	})
 }
 
-// outdated warns about a table whose volume was removed or renamed by command.
-func (s *Server) outdated(e *datadir.Entry, table string) {
-	switch {
-	case e == nil:
-	case e.IsRemoved():
-		s.opt.Logger.Warn("the volume was removed by command, so its table in the configuration makes none: take the table out", "volume", table, "uuid", e.UUID.String())
-	case e.Name != table:
-		s.opt.Logger.Warn("the volume was renamed by command, and its [[volume]] table still has the old name: change it there", "volume", e.Name, "table", table)
-	}
-}
-
-func without(list []volume.Options, name string) []volume.Options {
-	return slices.DeleteFunc(slices.Clone(list), func(v volume.Options) bool { return v.Name == name })
-}
-
-// joinUnlisted adds the volumes whose tables do not list this server, if the journal shows that it is a member.
-// `member add` does not edit the configuration, and an outdated file must not take a copy out of service.
-func (s *Server) joinUnlisted() {
-	if len(s.opt.Unlisted) == 0 {
-		return
-	}
-	logs, err := datadir.NamedLogs(s.host.Journal)
-	if err != nil && !errors.Is(err, journal.ErrIncomplete) {
-		return // FindLogs reports the error
-	}
-	logs = slices.DeleteFunc(logs, func(n datadir.NamedLog) bool { return s.lifecycle.Has(n.Log.Volume()) })
-	for _, v := range s.opt.Unlisted {
-		if state := SavedState(logs, v.Name); state != nil {
-			if _, ok := state.Member(s.opt.ID); ok {
-				s.opt.Volumes = append(s.opt.Volumes, v)
-			}
-		}
-	}
-}
-
 // outside returns the cluster's servers that the volume's table does not list.
 func (s *Server) outside(o *volume.Options) (ids []record.ServerID) {
 	for _, a := range s.membership.Addresses() {
@@ -193,29 +189,28 @@ func SavedState(logs []datadir.NamedLog, name string) *wire.State {
 
 // tables holds the [[volume]] tables of the current configuration.
 type tables struct {
-	named    []datadir.Volume
-	unlisted []volume.Options // tables that do not list this server
+	own      []volume.Options
+	unlisted []volume.Options // those that do not list this server
 }
 
-func (t *tables) set(volumes, unlisted []volume.Options) *tables {
-	for i := range volumes {
-		t.named = append(t.named, volumes[i].Named())
-	}
-	t.unlisted = unlisted
-	return t
-}
+func (t *tables) all() []volume.Options { return slices.Concat(t.own, t.unlisted) }
 
 // UseTables applies the [[volume]] tables of a reloaded configuration; unlisted are those that do not list
 // this server. It returns the names of the volumes it added, and an error for each that it could not add.
 func (s *Server) UseTables(ctx context.Context, volumes, unlisted []volume.Options) (added []string, problems []error) {
 	volumes, unlisted = s.opt.withDefaults(volumes), s.opt.withDefaults(unlisted)
-	s.tables.Store(new(tables).set(volumes, unlisted))
-	var names []string
-	for _, o := range slices.Concat(volumes, unlisted) {
-		names = append(names, o.Name)
-	}
-	if err := s.lifecycle.ListOnly(ctx, names); err != nil {
-		problems = append(problems, err)
+	now := &tables{volumes, unlisted}
+	for _, was := range s.tables.Swap(now).own {
+		if slices.ContainsFunc(now.all(), func(o volume.Options) bool { return o.Name == was.Name }) {
+			continue
+		}
+		err := s.lifecycle.Locked(ctx, was.Name, func() error {
+			s.storage.GiveWay(was.Name) // only if the table has not created it yet
+			return nil
+		})
+		if err != nil {
+			problems = append(problems, err)
+		}
 	}
 	s.createPlaced()
 	for _, o := range volumes {
@@ -231,8 +226,8 @@ func (s *Server) UseTables(ctx context.Context, volumes, unlisted []volume.Optio
 	return added, problems
 }
 
-// createPlaced creates the volumes of the tables that name no servers, in the background. It retries until that
-// succeeds or the configuration is reloaded.
+// createPlaced creates the volumes of the tables that name no servers. Each job retries until it succeeds or the
+// configuration is reloaded.
 func (s *Server) createPlaced() {
 	current := s.tables.Load()
 	for _, o := range current.unlisted {

@@ -498,8 +498,8 @@ func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	}
 	for i := range 3 {
 		c.Servers[i].UseTables(t.Context(), list[:1], nil)
-		if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{list[0], list[2]}, nil); len(added) != 1 {
-			t.Errorf("a table that was away makes no new volume: %v; %v", added, problems)
+		if added, problems := c.Servers[i].UseTables(t.Context(), []volume.Options{list[0], list[2]}, nil); len(added) > 0 || len(problems) != 1 {
+			t.Errorf("a table that was away makes the volume again: %v; %v", added, problems)
 		}
 	}
 }

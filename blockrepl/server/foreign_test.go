@@ -54,25 +54,9 @@ func TestServerReportsAMissingVolume(t *testing.T) {
 		c.Stop(1, false)
 		c.Start(1)
 		c.awaitOf(v, "created", func(s VolumeStatus) bool { return s.State == StateHealthy })
-		// The same of a volume that exists, after a configuration that has lost it.
-		lacks = true
-		c.Stop(1, false)
-		reported.Store(0)
-		c.Start(1)
-		c.awaitOf(v, "writes wait, and why", func(s VolumeStatus) bool {
-			return s.State == StateSuspended && named(s) && strings.Contains(s.Next, "forget vol1 b")
-		})
-		c.Stop(0, false) // a new link is no news
-		c.Start(0)
-		v = c.Servers[0].Volume("vol1")
-		c.awaitOf(v, "why, after a restart", named)
 		if n := reported.Load(); n != 1 {
 			t.Errorf("b logged it %d times, want once", n)
 		}
-		lacks = false
-		c.Stop(1, false)
-		c.Start(1)
-		c.awaitOf(v, "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 	})
 }
 

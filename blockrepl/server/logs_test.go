@@ -3,18 +3,16 @@ package server_test
 import (
 	"bytes"
 	"errors"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
-	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -261,38 +259,18 @@ func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
 		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), c.Volume.Name, true); err != nil {
 			t.Fatal(err)
 		}
+		time.Sleep(10 * time.Second)
+		if c.Vol(0) != nil {
+			t.Fatal("the table has made a volume in the place of a removed one")
+		}
+		if err := c.create(0, c.Volume.Name, client.CreateRequest{SizeBytes: c.Volume.Size}); err != nil {
+			t.Fatal(err)
+		}
 		c.AwaitHealthy(0, 1, 2)
 		if now := c.Vol(0).UUID(); now == old {
 			t.Errorf("it is still %v", now)
 		}
 		c.Connect(1, "client").WantRead(0, make([]byte, 4096))
 		c.EqualImages(0, 1, 2)
-	})
-}
-
-// A volume that was taken out of a configuration by mistake was missing without a word.
-func TestUnconfiguredVolumeIsReported(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newMemCluster(t, 1, nil)
-		var reported atomic.Int32
-		c.Change = func(o *Options) {
-			o.Logger = slog.New(slog.NewTextHandler(lineWriter(func(line []byte) {
-				if bytes.Contains(line, []byte("not in the configuration")) && bytes.Contains(line, []byte("volume=vol0")) {
-					reported.Add(1)
-				}
-			}), nil))
-		}
-		c.Start(0)
-		c.AwaitHealthy(0)
-		c.Stop(0, false)
-		if reported.Load() != 0 {
-			t.Error("logged a volume that is configured")
-		}
-		c.Volume.Name, c.Volume.Size = "other", 2*servertest.VolumeSize // of the same size it would be taken for a new name (datadir.Renamed)
-		c.Start(0)
-		c.AwaitHealthy(0)
-		if reported.Load() != 1 {
-			t.Errorf("logged the volume that is gone %d times, want once", reported.Load())
-		}
 	})
 }

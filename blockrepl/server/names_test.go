@@ -73,8 +73,6 @@ type being struct {
 	id   string
 	has  string
 	name string
-	// table: only a table speaks of it. Where that is taken out, the volume takes no part after the next start.
-	table bool
 }
 
 var someNames = []string{"vol0", "vol1", "db"}
@@ -107,9 +105,6 @@ func (h *history) read(i int, data string) (list []volume.Options) {
 
 // put adds a table to a server's file, or takes it out.
 func (h *history) put(i int, name string) {
-	if b := h.living[name]; b != nil && b.table {
-		return
-	}
 	if at := slices.Index(h.tables[i], name); at >= 0 {
 		h.tables[i] = slices.Delete(h.tables[i], at, at+1)
 		return
@@ -136,7 +131,6 @@ func (h *history) settle() {
 		if h.living[v.Name()] == nil && servertest.StatusOf(v).State == StateHealthy {
 			h.t.Logf("a table has made %s", v.Name())
 			h.write(v.Name())
-			h.living[v.Name()].table = true
 		}
 	}
 }
@@ -170,7 +164,6 @@ func (h *history) step() {
 		what = "remove " + name
 		if _, err = s.Lifecycle().Remove(ctx, name, true); err == nil && b != nil {
 			delete(h.living, name)
-			b.table = false
 			h.gone = append(h.gone, b)
 		}
 	case 4:
@@ -188,7 +181,7 @@ func (h *history) step() {
 		what = "rename " + name + " to " + to
 		if _, err = s.RenameVolume(ctx, name, to); err == nil {
 			delete(h.living, name)
-			b.name, b.table, h.living[to] = to, false, b
+			b.name, h.living[to] = to, b
 			time.Sleep(11 * time.Minute) // the old name is free
 		}
 	case 6:
@@ -349,13 +342,14 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 	})
 }
 
-// Bug: once no table named a server's only volume, status looked healthy and advised creating one. Such a
-// volume can also be removed for good, including the peer's copy.
-func TestServerReportsAVolumeMissingFromItsConfig(t *testing.T) {
+// A table only creates its volume. That stays in service without it, also if the table has named its image.
+func TestVolumeOutlivesItsTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := false
-		c := newMemCluster(t, 2, func(o *Options) {
-			o.Rand = rand.Uint64 // a server that starts again must not draw the same ids
+		c := newDiskCluster(t, 2, func(o *Options) {
+			if o.ID == record.MustServerID("b") {
+				o.Volumes[0].Image = filepath.Join(o.DataDir, "device")
+			}
 			if out {
 				o.Volumes = nil
 			}
@@ -363,42 +357,26 @@ func TestServerReportsAVolumeMissingFromItsConfig(t *testing.T) {
 		c.Start(0, 1)
 		c.AwaitHealthy(0, 1)
 		c.Connect(0, "db").Write(0, []byte("kept"))
-		restart := func(without bool) {
-			out = without
-			for i := range 2 {
-				c.Kill(i)
-			}
-			c.Start(0, 1)
+		time.Sleep(time.Second)
+		out = true
+		for i := range 2 {
+			c.Kill(i)
 		}
-		restart(true)
-		time.Sleep(10 * time.Second)
-		st := servertest.APIOf(c.Servers[0])
-		if list := st.Status(t.Context()).Volumes; len(list) != 1 || list[0].State != StateFailed || !strings.Contains(list[0].Next, "put its table back") {
-			t.Errorf("status has %+v", list)
+		c.Start(0, 1)
+		c.AwaitHealthy(0, 1)
+		conn := c.Connect(1, "db")
+		conn.WantRead(0, []byte("kept"))
+		conn.Close()
+		if path := c.Vol(1).Path(); filepath.Base(path) != "device" {
+			t.Errorf("b has its image at %s", path)
 		}
-		if err := c.create(0, "vol0", client.CreateRequest{SizeBytes: servertest.VolumeSize}); err == nil || !strings.Contains(err.Error(), "put the table back") {
-			t.Errorf("an empty volume comes in its place: %v", err)
-		}
-		if _, problems := c.Servers[0].UseTables(t.Context(), []volume.Options{c.Volume}, nil); len(problems) > 0 {
-			t.Error(problems)
-		}
-		restart(false)
-		c.Connect(1, "db").WantRead(0, []byte("kept"))
-		restart(true)
-		time.Sleep(10 * time.Second)
-		if kept, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol0", false); err != nil || !kept {
+		if kept, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol0", true); err != nil || !kept {
 			t.Fatal(kept, err)
-		}
-		time.Sleep(10 * time.Second)
-		for _, s := range c.Servers {
-			if list := s.Storage().Unserved(); len(list) > 0 || len(s.Lifecycle().Removed()) != 1 {
-				t.Errorf("server %s has %v, and removed ones %v", s.ID(), list, s.Lifecycle().Removed())
-			}
 		}
 		if _, err := c.Servers[0].Lifecycle().Restore(t.Context(), "vol0", false); err != nil {
 			t.Fatal(err)
 		}
-		c.Connect(1, "db").WantRead(0, []byte("kept"))
+		c.Connect(0, "db").WantRead(0, []byte("kept"))
 	})
 }
 

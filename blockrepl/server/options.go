@@ -58,8 +58,8 @@ type Options struct {
 	// Untabled lists further servers that Volumes may name: they joined by command, or were retired.
 	Untabled []record.ServerID
 	Volumes  []volume.Options
-	// Unlisted are configured volumes that do not list this server. It serves those whose saved roster
-	// includes it.
+	// Unlisted are the tables that do not list this server. One may name its image. One that names no servers is placed
+	// by the cluster.
 	Unlisted []volume.Options
 
 	PeerTimeout time.Duration // silence after which a peer is down; 0: DefaultPeerTimeout
@@ -236,10 +236,11 @@ func (o *Options) checkPlain() error {
 }
 
 // Named returns the configured volumes, for comparison with the data directory.
-func (o *Options) Named() []datadir.Volume {
-	var list []datadir.Volume
-	for i := range o.Volumes {
-		list = append(list, o.Volumes[i].Named())
+func (o *Options) Named() []datadir.Volume { return named(o.Volumes) }
+
+func named(volumes []volume.Options) (list []datadir.Volume) {
+	for i := range volumes {
+		list = append(list, volumes[i].Named())
 	}
 	return list
 }

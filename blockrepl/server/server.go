@@ -94,7 +94,7 @@ func NewServer(o Options) (*Server, error) {
 		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep,
 	}, s.Relay)
 	s.host.Ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
-	s.host.Tables = func() []datadir.Volume { return s.tables.Load().named }
+	s.host.Tables = func() []datadir.Volume { return named(s.tables.Load().all()) }
 	s.host.JudgeTable = func(o *volume.Options) (outside, await []record.ServerID) {
 		return s.outside(o), s.membership.JudgeTable(o.Name).Await
 	}
@@ -134,7 +134,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 		return err
 	}
 	s.storage.Directory = s.directory
-	s.storage.Unlisted = func() []volume.Options { return s.tables.Load().unlisted }
+	s.storage.ImageInTable = s.imageInTable
 	s.membership = s.newMembership()
 	s.membership.Follow(s.host.Jobs)
 	if err := s.openVolumes(); err != nil {
@@ -181,11 +181,10 @@ func (s *Server) openVolumes() error {
 		return err
 	}
 	s.sweepSums()
+	s.tables.Store(&tables{s.opt.Volumes, s.opt.Unlisted})
 	if err := s.openCatalog(); err != nil {
 		return err
 	}
-	s.joinUnlisted()
-	s.tables.Store(new(tables).set(s.opt.Volumes, s.opt.Unlisted))
 	return s.host.Open(s.opt.Volumes)
 }
 

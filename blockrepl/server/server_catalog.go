@@ -15,8 +15,7 @@ import (
 // Comes from: the data directory's catalog and the journal. Does: merges volumes created or removed by command
 // with the configured ones. Goes to: Server.Start.
 
-// openCatalog merges the catalog with the configuration's tables. Every live catalog volume is served; a
-// table controls only the volume that it created. Damaged entries are logged and left untouched.
+// openCatalog merges the catalog with the configuration's tables. Damaged entries are logged and left untouched.
 func (s *Server) openCatalog() error {
 	list, damaged, err := s.host.Data.Catalog.Load()
 	if err != nil {
@@ -27,9 +26,6 @@ func (s *Server) openCatalog() error {
 		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.storage.AdmitNew, MayDiscard: s.storage.MayDiscard,
 	}, list)
 	s.host.Catalog, s.storage.Lifecycle = s.lifecycle, s.lifecycle
-	for _, t := range slices.Concat(s.opt.Volumes, s.opt.Unlisted) {
-		s.lifecycle.List(t.Name)
-	}
 	if err := s.renameDuplicates(list); err != nil {
 		return err
 	}
@@ -92,11 +88,8 @@ func (s *Server) finishInterrupted(e *datadir.Entry) error {
 		}
 		return nil
 	}
-	if e.Shadows && !slices.ContainsFunc(e.Names(), s.lifecycle.Listed) { // its table is gone; a later one makes a new volume
-		e.Shadows = false
-		if err := s.lifecycle.Keep(*e); err != nil {
-			return err
-		}
+	if e.State == datadir.EntryGone && !e.Shadows && len(e.Unacked) == 0 {
+		return s.lifecycle.Bury(e)
 	}
 	if e.State == datadir.EntryRemoved && usesImage(s.opt.Volumes, path) == nil && !s.lifecycle.IsThere(aside) {
 		return s.lifecycle.MoveImage(path, aside)
@@ -119,7 +112,7 @@ func (s *Server) markDamaged(id record.VolumeID, why error, living []volume.Opti
 		}
 	}
 	s.lifecycle.Lose(id, name, why)
-	s.opt.Volumes, s.opt.Unlisted = without(s.opt.Volumes, name), without(s.opt.Unlisted, name)
+	s.opt.Volumes = slices.DeleteFunc(slices.Clone(s.opt.Volumes), func(o volume.Options) bool { return o.Name == name })
 	s.opt.Logger.Error("a volume takes no part: copy its file from another of its servers, and restart this one", "volume", name, "err", why)
 }
 

@@ -152,8 +152,7 @@ func (h *Host) FindLogs(log *slog.Logger) (*datadir.FoundLogs, error) {
 	return datadir.FindLogs(h.Journal, h.Tables(), h.Catalog.Has, log)
 }
 
-// Had reports whether the journal has the volume, as it does after its table was removed from the
-// configuration. A file at the image's path is then that volume's image.
+// Had reports whether the journal has the volume, running or not. A file at the image's path is then that volume's image.
 func (h *Host) Had(id record.VolumeID) bool {
 	ids, err := h.Journal.Volumes()
 	return err == nil && slices.Contains(ids, id)

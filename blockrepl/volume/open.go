@@ -57,7 +57,7 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	named := v.opt.Named()
 	renamed := ""
 	if v.opt.UUID.IsZero() {
-		renamed = datadir.Renamed(v.host.DataDir, &named, v.host.Tables(), logs.Whole)
+		renamed = datadir.Renamed(&named, v.host.Tables(), logs.Whole)
 	}
 	if err := v.openImage(&start, &expect, renamed); err != nil {
 		return start, &failure{"image", err}

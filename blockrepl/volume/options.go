@@ -89,6 +89,23 @@ func (v *Options) SetServers(servers, witnesses, async []string) error {
 	return nil
 }
 
+// TakeMembers adds the members of r, the master first. A move adds a member only for a while.
+func (v *Options) TakeMembers(r *roster.Roster) {
+	for _, m := range r.Members {
+		switch {
+		case m.ID == r.Move.To:
+		case m.Role == roster.Witness:
+			v.Witnesses = append(v.Witnesses, m.ID)
+		case m.Role == roster.Async:
+			v.Async = append(v.Async, m.ID)
+		case m.ID == r.Master():
+			v.Servers = slices.Insert(v.Servers, 0, m.ID)
+		default:
+			v.Servers = append(v.Servers, m.ID)
+		}
+	}
+}
+
 // CheckSize validates a volume size in bytes.
 func CheckSize(size int64) error {
 	if size <= 0 || size%512 != 0 || size > record.MaxSize {

@@ -68,7 +68,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 // the writes it missed.
 func (l *Volumes) reuseCopy(kept, e *datadir.Entry) error {
 	kept.Rename(e.Name) // the image keeps its path
-	kept.Also, kept.Former, kept.Change, kept.Unacked = e.Also, e.Former, e.Change, nil
+	kept.Also, kept.Former, kept.Change = e.Also, e.Former, e.Change
 	return l.restoreHere(kept)
 }
 

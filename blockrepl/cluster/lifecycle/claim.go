@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
 	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
@@ -27,9 +26,6 @@ func (l *Volumes) Available(ctx context.Context, name string) error {
 		l.catchUp(ctx, name)
 	}
 	if holders := l.Directory.Table().Holders(name); len(holders) > 0 {
-		if slices.ContainsFunc(l.Server.Untabled(), func(e datadir.Entry) bool { return e.UUID == holders[0].ID }) {
-			return l.ErrUntabled(name)
-		}
 		return explainTaken(&core.TakenError{Name: name, Holder: &holders[0]})
 	}
 	return l.Free(name, record.VolumeID{})
@@ -188,10 +184,6 @@ func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
 	}
 	if v := l.Server.ByID(id); v != nil {
 		return v.Entry(), true
-	}
-	list := l.Server.Untabled()
-	if i := slices.IndexFunc(list, func(o datadir.Entry) bool { return o.UUID == id }); i >= 0 {
-		return list[i], true
 	}
 	return e, false
 }

@@ -22,7 +22,7 @@
 //	place.go    choosing servers if the operator names none; evicting a replaced copy
 //	add.go      a new volume on one server, until its creation commits or is undone
 //	rename.go   Rename, and how long the old name stays valid
-//	table.go    volumes that a table of the configuration makes
+//	table.go    whether a table of the configuration may create its volume
 //	remove.go   Remove; the files that are kept, and for how long
 //	restore.go  Restore
 //	namesakes.go which of several removed volumes had a name last

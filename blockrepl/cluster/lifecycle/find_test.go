@@ -14,7 +14,7 @@ import (
 // createAt creates vol0 on three servers, beginning with server first.
 func (w *world) createAt(first int) (datadir.Entry, error) {
 	e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{1, byte(first)}, Size: 512, Servers: w.ids()[first : first+3], OnDegraded: "majority"}
-	return e, w.at(first).manager().Create(w.t.Context(), e, false)
+	return e, w.at(first).manager().Create(w.t.Context(), e, false, false)
 }
 
 func TestLocateSkipsHungServersThenAsksOnlyMembers(t *testing.T) {

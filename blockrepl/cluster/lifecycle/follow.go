@@ -41,7 +41,6 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	} else if !d.Has(l.ID) {
 		return l.becomeFormer(ctx, own)
 	}
-	e.Unacked = slices.DeleteFunc(slices.Clone(e.Members), func(id record.ServerID) bool { return l.answers(id) && !l.Directory.Sees(id).Mute })
 	if !e.IsRemoved() {
 		l.Server.GiveWay(e.Name)
 	}
@@ -52,23 +51,16 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	return err
 }
 
-// becomeFormer records that a volume which does not run here has continued without this server.
+// becomeFormer records that a volume which is removed here has continued without this server.
 func (l *Volumes) becomeFormer(ctx context.Context, own datadir.Entry) error {
-	done, err := l.lockNames(ctx, own.Name)
-	if err != nil {
-		return err
-	}
-	defer done()
-	now, known := l.Entry(own.UUID)
-	switch {
-	case !known && l.Server.ByID(own.UUID) == nil && l.Server.Had(own.UUID): // its table is missing
-		own.Members, own.Unacked = nil, nil
-		return l.putAside(&own)
-	case now.State == datadir.EntryRemoved:
-		now.Members, now.Unacked = nil, nil
+	return l.Locked(ctx, own.Name, func() error {
+		now, _ := l.Entry(own.UUID)
+		if now.State != datadir.EntryRemoved {
+			return nil
+		}
+		now.Members = nil
 		return l.Keep(now)
-	}
-	return nil
+	})
 }
 
 // setFormerAside evicts this server's copy if the directory calls it former (rule N6).
@@ -111,7 +103,7 @@ func (l *Volumes) dismissBlank(ctx context.Context, id record.VolumeID) error {
 	if err != nil || !life.Blank || e.State != datadir.EntryLiving || e.Name != name || l.isInvited(id) {
 		return err
 	}
-	e.Members, e.Unacked = nil, nil
+	e.Members = nil
 	return l.removeHere(v, &e)
 }
 
@@ -182,7 +174,7 @@ type outcome struct {
 // resulting entry.
 func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool, due func(own *datadir.Entry) bool) (a outcome, err error) {
 	own, here := l.own(e.UUID)
-	if _, known := l.Entry(e.UUID); !here || !known && !e.IsRemoved() && l.Server.ByID(e.UUID) == nil {
+	if !here {
 		return outcome{Entry: e}, nil // nothing to change here
 	}
 	done, err := l.lockNames(ctx, own.Name, e.Name)
@@ -205,13 +197,11 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool,
 	}
 	next := own
 	next.Rename(e.Name)
-	next.Also, next.Change, next.Members, next.Unacked = e.Also, e.Change, e.Members, without(e.Unacked, l.ID)
+	next.Also, next.Change, next.Members = e.Also, e.Change, e.Members
 	v := l.Server.ByID(e.UUID)
 	switch {
 	case e.IsRemoved() && own.IsRemoved():
 		err = l.Keep(next)
-	case e.IsRemoved() && v == nil && !known:
-		err = l.putAside(&next)
 	case e.IsRemoved() && v == nil:
 		err = Errorf("server %s cannot remove volume %s now", l.ID, e.Name)
 	case e.IsRemoved():

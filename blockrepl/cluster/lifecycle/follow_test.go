@@ -12,7 +12,7 @@ import (
 // createOnFirst creates a volume on the first n servers.
 func (w *world) createOnFirst(n int, name string) datadir.Entry {
 	e := datadir.Entry{Name: name, UUID: record.VolumeID{7}, Size: 512, Servers: w.ids()[:n], OnDegraded: "majority"}
-	if err := w.at(0).manager().Create(w.t.Context(), e, false); err != nil {
+	if err := w.at(0).manager().Create(w.t.Context(), e, false, false); err != nil {
 		w.t.Fatal(err)
 	}
 	time.Sleep(time.Second)

@@ -91,6 +91,7 @@ const (
 	choreSettle                   // finish a command that has died
 	choreFree                     // free old names
 	choreDismiss                  // drop a blank copy that the volume has gone on without
+	choreImage                    // store where a table has put the image
 )
 
 // choreCause identifies a chore.
@@ -121,6 +122,8 @@ func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *volu
 		return choreSettle
 	case v != nil && len(d.Also) > 0 && st.Serving:
 		return choreFree
+	case v != nil && own.UUID.IsZero() && v.Entry().Image != "":
+		return choreImage
 	}
 	return 0
 }
@@ -148,7 +151,7 @@ func lags(own *datadir.Entry, d *core.Volume, v Volume) bool {
 	return d.Change > own.Change || own.IsRemoved() && d.Change > 0 || !own.IsRemoved() && (name != d.Name || !slices.Equal(own.Also, d.Also))
 }
 
-// dueChores looks at each volume once, and now and then also at those whose table is missing.
+// dueChores looks at each volume once.
 func (l *Volumes) dueChores() (due []jobs.Due) {
 	l.endInvitations()
 	known := l.users
@@ -184,16 +187,11 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 			d.Naming = namingOf(&own) // a crash has cost the directory the removal, or a server of 0.2.0 made it
 			l.put(d)
 		}
+		if _, known := l.Directory.Table().Volume(own.UUID); !known && len(own.Unacked) > 0 {
+			l.put(l.latest(own.UUID)) // 0.2.0 has removed it, and a member does not know that yet
+		}
 		if own.State == datadir.EntryRemoved {
 			look(own.UUID, own, nil, volume.State{})
-		}
-	}
-	if !time.Now().Before(l.slowAt) {
-		l.slowAt = time.Now().Add(untabledTimeouts * l.PeerTimeout)
-		for _, own := range l.Server.Untabled() {
-			if d, listed := l.listing(own.UUID); listed && d.State != core.Living {
-				look(own.UUID, own, nil, volume.State{})
-			}
 		}
 	}
 	return due
@@ -219,6 +217,8 @@ func (l *Volumes) doChore(ctx context.Context, c choreCause, users *oldNameUsers
 		return l.follow(ctx, id, true)
 	case choreDiscard:
 		return l.setFormerAside(ctx, id)
+	case choreImage:
+		return l.noteImage(ctx, id)
 	case choreDismiss:
 		return l.dismissBlank(ctx, id)
 	}

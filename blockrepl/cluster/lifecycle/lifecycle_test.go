@@ -45,7 +45,7 @@ func (w *world) create(ctx context.Context, i int, name string) error {
 	if err := l.Available(ctx, name); err != nil {
 		return err
 	}
-	return l.Create(ctx, datadir.Entry{Name: name, UUID: id, Size: 512, Servers: w.ids(), OnDegraded: "majority"}, false)
+	return l.Create(ctx, datadir.Entry{Name: name, UUID: id, Size: 512, Servers: w.ids(), OnDegraded: "majority"}, false, false)
 }
 
 // settle restarts the dead servers and waits until all notifications are delivered.

@@ -21,14 +21,12 @@ const (
 	masterHeadStart = 50 * time.Millisecond
 	// keeperPause is the shortest time between two looks at all volumes.
 	keeperPause = 10 * time.Millisecond
-	// pendingTimeouts is how long a member leaves a pending entry to its command, and untabledTimeouts how often
-	// it looks at the volumes whose table is missing. Both are in peer timeouts.
-	pendingTimeouts  = 2
-	untabledTimeouts = 8
+	// pendingTimeouts is how long a member leaves a pending entry to its command, in peer timeouts.
+	pendingTimeouts = 2
 	// alsoMax bounds the old names of a volume that still work. Beyond it renames are refused.
 	alsoMax = 8
 	// expiryEvery is how often the remaining retention of removed volumes is updated.
 	expiryEvery = 10 * time.Minute
-	// notifyTimeout bounds one round of notifying peers of a change to a volume.
-	notifyTimeout = 5 * time.Second
+	// restoreWait is how long a restore waits until clients can use the volume.
+	restoreWait = 5 * time.Second
 )

@@ -153,6 +153,6 @@ func (l *Volumes) Evict(ctx context.Context, v Volume) error {
 	if !ok {
 		e = v.Entry()
 	}
-	e.Members, e.Unacked = nil, nil
+	e.Members = nil
 	return l.removeHere(v, &e)
 }

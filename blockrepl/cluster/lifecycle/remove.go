@@ -67,11 +67,6 @@ func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id rec
 	if holders := l.Directory.Table().Holders(name); len(holders) == 1 && (force || l.Directory.CheckMajority() == nil) { // a command has left it pending
 		return holders[0].ID, nil
 	}
-	for _, e := range l.Server.Untabled() {
-		if e.Name == name && !l.isListed(e.UUID) {
-			return e.UUID, nil
-		}
-	}
 	if few := l.Directory.CheckMajority(); few != nil && errors.Is(err, ErrUnconfirmed) {
 		return id, few
 	}
@@ -225,7 +220,7 @@ func (l *Volumes) removeUncreated(ctx context.Context, v Volume, force bool) (ke
 	return l.removeOwn(ctx, v, life.Members)
 }
 
-// removeOwn removes this server's copy, and notifies members.
+// removeOwn removes this server's copy, and has the linked ones among members remove theirs.
 func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.ServerID) (kept bool, err error) {
 	name := v.Name()
 	done, err := l.lockNames(ctx, name)
@@ -244,29 +239,18 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 		e = v.Entry()
 	}
 	was := e
-	e.Change, e.Members, e.Unacked = e.Change+1, members, without(members, l.ID)
+	e.Change, e.Members = e.Change+1, members
+	d := l.latest(e.UUID)
 	if err = l.removeHere(v, &e); err == nil {
 		l.Changed(&was, &e, false)
 	}
 	done()
-	if err == nil && len(e.Unacked) > 0 {
-		l.notify(ctx, e)
+	if err == nil && len(members) > 0 && !d.ID.IsZero() {
+		d.Naming = namingOf(&e)
+		l.put(d)
+		_, _ = l.spread(ctx, e.UUID) // the others follow the directory when they return
 	}
 	return e.State == datadir.EntryRemoved, err
-}
-
-// putAside is removeHere for a volume that is on disk but not running.
-func (l *Volumes) putAside(e *datadir.Entry) error {
-	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryRemoved, l.Wall().UTC(), RemovedKept, l.hasTable(e)
-	if err := l.Keep(*e); err != nil {
-		return err
-	}
-	l.Logger.Info("volume removed", "volume", e.Name, "uuid", e.UUID.String(), "kept", e.Left)
-	path := e.Path(l.Data)
-	if l.holder(path) != "" {
-		return nil // the image belongs to another volume
-	}
-	return l.MoveImage(path, e.Aside(path))
 }
 
 // removeHere removes a volume on this server. The caller has locked the name. If the creation never
@@ -278,7 +262,7 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 	life, err := v.Life(context.Background())
 	blank := err == nil && life.Blank
 	e.State, e.Removed, e.Left, e.Also = datadir.EntryRemoved, l.Wall().UTC(), RemovedKept, nil
-	e.Shadows = l.hasTable(e)
+	e.Shadows = e.Table && len(e.Members) > 0 // a former member may be added again
 	switch {
 	case blank && !e.OwnImage:
 		e.State, e.Left = datadir.EntryGone, 0
@@ -298,7 +282,9 @@ func (l *Volumes) removeHere(v Volume, e *datadir.Entry) error {
 			}
 		}
 		if e.State == datadir.EntryGone {
-			err = l.Server.DropRecords(e.UUID)
+			if err = l.Server.DropRecords(e.UUID); err == nil {
+				err = l.Bury(e)
+			}
 			return
 		}
 		path := e.Path(l.Data)
@@ -316,7 +302,7 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	if l.Server.Volume(e.Name) == v {
 		return fmt.Errorf("volume %s has just changed; try again", e.Name)
 	}
-	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryGone, l.Wall().UTC(), 0, l.hasTable(e)
+	e.State, e.Removed, e.Left, e.Shadows = datadir.EntryGone, l.Wall().UTC(), 0, true
 	if err := l.Keep(*e); err != nil {
 		return err
 	}
@@ -463,9 +449,14 @@ func (l *Volumes) discard(e *datadir.Entry) error {
 		d.State = core.Gone
 		l.put(d)
 	}
-	if len(e.Unacked) > 0 || e.Shadows {
-		e.State = datadir.EntryGone
-		return l.Keep(*e)
+	return l.Bury(e)
+}
+
+// Bury drops the entry of a deleted volume, unless it must keep a table from creating another.
+func (l *Volumes) Bury(e *datadir.Entry) error {
+	if !e.Shadows {
+		return l.forget(e)
 	}
-	return l.forget(e)
+	e.State = datadir.EntryGone
+	return l.Keep(*e)
 }

@@ -30,7 +30,7 @@ func (l *Volumes) Restore(ctx context.Context, name string, force bool) (plain s
 	if err := l.restore(ctx, &e, force); err != nil {
 		return plain, adviseRename(err, e.Name)
 	}
-	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, restoreWait)
 	defer cancel()
 	_ = l.awaitUse(ctx, plain) // the restore has succeeded either way; status shows any delay
 	return plain, nil

@@ -1,115 +1,84 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a reloaded configuration. Does: finds the tables that must not create a volume because a
-// command removed or renamed theirs. Goes to: the server, which creates the rest.
+// Comes from: the [[volume]] tables of the configuration. Does: decides whether a table may create its volume, which
+// is all that it does (rule N8). Goes to: the server, which starts that volume.
+//
+// Such a volume needs no entry in the catalog until this server has a fact of its own to store: the journal has it
+// by name.
 
-// List records that the configuration has a table of that name, so that the table does not create an empty
-// volume after its own is removed.
-func (l *Volumes) List(name string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.listed[name] = true
+var errTableOfRemoved = errors.New("it was removed by command: take its [[volume]] table out; `blockrepl volume create` makes another of that name")
+
+func errTableOfRenamed(now string) error {
+	return fmt.Errorf("it was renamed by command: call it %q in its [[volume]] table", now)
 }
 
-// Listed reports whether the configuration has a table of that name.
-func (l *Volumes) Listed(name string) bool {
+// CheckTable returns an error if a table of that name must not start a volume on this server. If the volume exists,
+// one that the table starts waits for the members to send it.
+func (l *Volumes) CheckTable(name string) error {
+	t := l.Directory.Table()
+	for _, d := range t.Holders(name) {
+		switch {
+		case !d.Opens(name) || d.Name != name:
+		case d.Has(l.ID) && !l.Has(d.ID):
+			return nil
+		case slices.Contains(d.Evicted, l.ID):
+			return fmt.Errorf("server %s is no longer one of its servers: take its [[volume]] table out", l.ID)
+		}
+	}
+	if d, had := t.Former(name); had && d.State == core.Living {
+		return errTableOfRenamed(d.Name)
+	} else if had {
+		return errTableOfRemoved
+	}
+	// The directory lacks a volume that was removed before its creation or under 0.2.0, and all names but the first.
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.listed[name]
-}
-
-// ListOnly replaces the set of configured names. Once the table of a removed volume is gone, a later table of
-// that name creates a new volume. A volume that a deleted table had only begun to create is dropped.
-func (l *Volumes) ListOnly(ctx context.Context, names []string) error {
-	l.mu.Lock()
-	was := slices.Collect(maps.Keys(l.listed))
-	clear(l.listed)
-	for _, name := range names {
-		l.listed[name] = true
-	}
-	l.mu.Unlock()
-	for _, name := range was {
-		if v := l.Server.Volume(name); l.Listed(name) || v == nil || !v.ID().IsZero() {
-			continue
-		}
-		done, err := l.lockNames(ctx, name)
-		if err != nil {
-			return err
-		}
-		l.Server.GiveWay(name)
-		done()
-	}
-	for _, e := range append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...) {
-		if !e.Shadows || slices.ContainsFunc(e.Names(), l.Listed) {
-			continue
-		}
-		done, err := l.lockNames(ctx, e.Name)
-		if err != nil {
-			return err
-		}
-		if now, ok := l.Entry(e.UUID); ok && now.IsRemoved() {
-			now.Shadows = false
-			err = l.Keep(now)
-		}
-		done()
-		if err != nil {
-			return err
+	for _, e := range l.entries {
+		switch {
+		case !slices.Contains(e.Names(), name):
+		case e.IsRemoved():
+			return errTableOfRemoved
+		case e.Name != name:
+			return errTableOfRenamed(e.Name)
 		}
 	}
 	return nil
 }
 
-// AddTable calls add to create a table's volume, unless a command has removed or renamed that volume.
+// AddTable calls add to create a table's volume, if CheckTable allows that and the name is free.
 func (l *Volumes) AddTable(ctx context.Context, name string, add func() error) error {
-	done, err := l.lockNames(ctx, name)
-	if err != nil {
-		return err
-	}
-	defer done()
-	switch e := l.TableOf(name); {
-	case e == nil:
-	case e.IsRemoved():
-		err = errors.New("it was removed by command: take its [[volume]] table out")
-	case e.Name != name:
-		err = fmt.Errorf("it was renamed by command: call it %q in its [[volume]] table", e.Name)
-	}
-	if err == nil {
-		err = l.Free(name, record.VolumeID{})
-	}
-	if err != nil {
-		return err
-	}
-	return add()
+	return l.Locked(ctx, name, func() error {
+		if err := cmp.Or(l.CheckTable(name), l.Free(name, record.VolumeID{})); err != nil {
+			return err
+		}
+		return add()
+	})
 }
 
-// TableOf returns the entry that a table of that name refers to. It returns nil if there is no such volume or
-// no command has changed it.
-func (l *Volumes) TableOf(name string) *datadir.Entry {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return datadir.TableOf(slices.Collect(maps.Values(l.entries)), name)
-}
-
-// ErrUntabled refuses a name whose volume is on this server's disks, but has lost its table.
-func (l *Volumes) ErrUntabled(name string) error {
-	return Errorf("%w: server %s has a volume %s on its disks that no [[volume]] table names any more: put the table back, or type `blockrepl volume remove %[3]s` first", ErrExists, l.ID, name)
-}
-
-// hasTable reports whether a table in the configuration refers to the volume by any of its names.
-func (l *Volumes) hasTable(e *datadir.Entry) bool {
-	return slices.ContainsFunc(e.Names(), func(name string) bool {
-		of := l.TableOf(name)
-		return l.Listed(name) && (of == nil || of.UUID == e.UUID)
+// noteImage stores the path that a table has given a volume's image, so that the table can be taken out.
+func (l *Volumes) noteImage(ctx context.Context, id record.VolumeID) error {
+	v := l.Server.ByID(id)
+	if v == nil {
+		return nil
+	}
+	return l.Locked(ctx, v.Name(), func() error {
+		if l.Has(id) || l.Server.ByID(id) == nil { // a command came first
+			return nil
+		}
+		e := v.Entry()
+		e.State = datadir.EntryLiving
+		return l.Keep(e)
 	})
 }

@@ -5,14 +5,13 @@ import (
 	"context"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a question or a command about a volume that the directory does not list, because it is not created
-// yet, or has had no master since its servers ran 0.2.0. Does: asks every server, and notifies the members of a
-// change to the catalog. Goes to: the same file on those servers.
+// yet, or has had no master since its servers ran 0.2.0. Does: asks every server.
+// Goes to: the same file on those servers.
 
 // search improves on best by asking all servers, if the directory knows neither the volume nor its name.
 func (l *Volumes) search(ctx context.Context, name string, id record.VolumeID, best Location) Location {
@@ -33,8 +32,7 @@ func (l *Volumes) fateOf(id record.VolumeID) (stopped, deleted bool) {
 	if e, ok := l.Entry(id); ok {
 		return !e.IsRemoved(), e.IsRemoved() && slices.Contains(e.Members, l.ID)
 	}
-	_, untabled := l.own(id)
-	return untabled || l.Has(id), false
+	return l.Has(id), false
 }
 
 // presenceOfUnlisted asks every server. The volume is gone if none has it, and either a member has recorded its
@@ -75,79 +73,11 @@ func newer(a, b *datadir.Entry) bool {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), slices.Compare(a.Also, b.Also)) > 0
 }
 
-// hear applies the entry of a peer's catalog if it is newer, unless the directory knows that the peer was stale.
+// hear applies the entry of a peer's catalog if it is newer, unless the directory knows that the peer was stale. Only
+// servers of 0.3.0 send one, for a volume that the directory does not list.
 func (l *Volumes) hear(ctx context.Context, e *datadir.Entry) (outcome, error) {
 	return l.applyChange(ctx, e, true, func(own *datadir.Entry) bool {
 		d, _ := l.listing(e.UUID)
 		return newer(e, own) && e.Change >= d.Change
 	})
-}
-
-// runNotifier retries notifications to peers that were unreachable.
-func (l *Volumes) runNotifier(ctx context.Context) {
-	for clock.Sleep(ctx, l.PeerTimeout) {
-		for _, e := range l.unacked() {
-			l.notify(ctx, e)
-		}
-	}
-}
-
-// unacked returns the entries that some peer has not acknowledged, and those that only remain to be dropped.
-func (l *Volumes) unacked() (list []datadir.Entry) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, e := range l.entries {
-		if len(e.Unacked) > 0 || e.State == datadir.EntryGone && !e.Shadows {
-			list = append(list, e)
-		}
-	}
-	return list
-}
-
-// notify sends e to the linked peers in e.Unacked that cannot learn it from the directory, and records who has it.
-func (l *Volumes) notify(ctx context.Context, e datadir.Entry) {
-	d, listed := l.listing(e.UUID)
-	var acked, ask []record.ServerID
-	for _, id := range e.Unacked {
-		if listed && d.Change >= e.Change && l.answers(id) && !l.Directory.Sees(id).Mute {
-			acked = append(acked, id)
-		} else {
-			ask = append(ask, id)
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
-	defer cancel()
-	for from, a := range poll(ctx, l, hearPart, ask, subject{e}) {
-		var err error
-		if a.Entry != nil && newer(a.Entry, &e) {
-			_, err = l.hear(ctx, a.Entry)
-		}
-		if err == nil && !a.Taken {
-			acked = append(acked, from)
-		}
-	}
-	if len(acked) > 0 || len(e.Unacked) == 0 {
-		l.recordAcks(ctx, &e, acked)
-	}
-}
-
-func (l *Volumes) recordAcks(ctx context.Context, e *datadir.Entry, acked []record.ServerID) {
-	done, err := l.lockNames(ctx, e.Name)
-	if err != nil {
-		return
-	}
-	defer done()
-	now, ok := l.Entry(e.UUID)
-	if !ok || now.Change != e.Change || now.Name != e.Name {
-		return
-	}
-	now.Unacked = withoutAll(now.Unacked, acked)
-	if now.State == datadir.EntryGone && len(now.Unacked) == 0 && !now.Shadows {
-		err = l.forget(&now)
-	} else {
-		err = l.Keep(now)
-	}
-	if err != nil {
-		l.Logger.Warn("cannot save which servers have acknowledged a volume's change", "volume", e.Name, "err", err)
-	}
 }

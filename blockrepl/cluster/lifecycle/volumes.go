@@ -69,8 +69,6 @@ type Server interface {
 	Call(e *datadir.Entry)
 	// Had reports whether the journal has records of a volume, running or not.
 	Had(id record.VolumeID) bool
-	// Untabled returns the volumes on disk that were created by a table which no longer exists.
-	Untabled() []datadir.Entry
 	// DropRecords deletes a stopped volume's data from the journal.
 	DropRecords(id record.VolumeID) error
 }
@@ -135,7 +133,6 @@ type Images interface {
 type Volumes struct {
 	Options
 	keeper *jobs.Job                    // finds the chores
-	slowAt time.Time                    // when it next looks at the volumes whose table is missing
 	users  map[choreCause]*oldNameUsers // of its chores
 
 	mu      sync.Mutex // guards the fields below; never held while blocking
@@ -143,7 +140,6 @@ type Volumes struct {
 	damaged map[string]error           // by the name found in the journal
 	lost    map[record.VolumeID]Lost   // volumes with a damaged entry
 	busy    map[string]chan struct{}   // names locked by a command; closed on release
-	listed  map[string]bool            // names in the configuration
 	young   map[record.VolumeID]bool   // new volumes that may not have reached the peers yet
 	refused map[record.VolumeID]string // why this member could not add the volume
 
@@ -162,7 +158,7 @@ func (l *Volumes) setYoung(id record.VolumeID, young bool) {
 // New returns the Volumes for a server's catalog entries.
 func New(o Options, entries []datadir.Entry) *Volumes {
 	l := &Volumes{Options: o, entries: map[record.VolumeID]datadir.Entry{}, damaged: map[string]error{}, lost: map[record.VolumeID]Lost{},
-		busy: map[string]chan struct{}{}, listed: map[string]bool{}, young: map[record.VolumeID]bool{},
+		busy: map[string]chan struct{}{}, young: map[record.VolumeID]bool{},
 		refused: map[record.VolumeID]string{}, invited: map[record.VolumeID]time.Time{}}
 	for _, e := range entries {
 		l.entries[e.UUID] = e
@@ -173,7 +169,7 @@ func New(o Options, entries []datadir.Entry) *Volumes {
 	return l
 }
 
-// Start resumes unfinished creations and notifications, and starts expiring removed volumes.
+// Start resumes unfinished creations, and starts expiring removed volumes.
 func (l *Volumes) Start() {
 	l.Directory.Watch(l.Wake)
 	l.Wake()
@@ -183,7 +179,6 @@ func (l *Volumes) Start() {
 		passed = expiryEvery
 		return nil
 	}).Wake()
-	l.Jobs.Go(l.runNotifier)
 	for _, e := range l.in(datadir.EntryNew) {
 		l.Jobs.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 0) })
 	}

@@ -343,7 +343,6 @@ func (r *run) MayAdd(e *datadir.Entry, _ bool) error {
 }
 
 func (r *run) FreeSpace(*datadir.Entry) (int64, error) { return 0, nil }
-func (r *run) Untabled() []datadir.Entry               { return nil }
 func (r *run) ImageOf(string) string                   { return "" } // all have entries
 func (r *run) TryImage(*datadir.Entry, bool) error     { return nil }
 

@@ -98,7 +98,7 @@ func Lost(t *core.Table) map[record.ServerID][]string {
 type Table struct {
 	// Await lists the servers that may have the volume, or know of it. Until there are none, it is not created.
 	Await []record.ServerID
-	// Spent is set if the volume was removed or renamed, and this server has lost the data directory that recorded that.
+	// Spent is set if the volume was removed or renamed.
 	Spent bool
 }
 
@@ -107,20 +107,12 @@ func judgeTable(t *core.Table, name string, self record.ServerID, own record.Inc
 	if holders := t.Holders(name); len(holders) > 0 {
 		return Table{Await: holders[0].MemberIDs()}
 	}
-	spent := false
-	for e := range t.All() {
-		if v := e.Volume; v != nil && (v.Name == name || v.Table == name) && v.State != core.New {
-			if i := slices.IndexFunc(v.Members, func(m core.Seat) bool { return m.ID == self }); i < 0 {
-				continue
-			} else if !Lacks(v.Members[i], own) {
-				return Table{Await: unheard} // its own catalog knows whether the table is newer than the command
-			} else if v.State == core.Living && len(v.Members) > 1 {
-				return Table{Await: v.MemberIDs()} // it was renamed; they send it, to the table's image
-			}
-			spent = true
-		}
-	}
-	if spent {
+	v, had := t.Former(name)
+	lost := func(m core.Seat) bool { return m.ID == self && Lacks(m, own) }
+	switch {
+	case had && v.State == core.Living && len(v.Members) > 1 && slices.ContainsFunc(v.Members, lost):
+		return Table{Await: v.MemberIDs()} // it was renamed; they send it, to the table's image
+	case had:
 		return Table{Await: []record.ServerID{self}, Spent: true}
 	}
 	return Table{Await: unheard}

@@ -62,9 +62,9 @@ func TestTableCreatesNoVolumeThatTheDirectoryKnows(t *testing.T) {
 		{"another name", core.Living, was, []record.ServerID{b}, Table{Await: []record.ServerID{b}}},
 		{"v", core.Living, was, nil, Table{Await: []record.ServerID{a}}},
 		{"v", core.Gone, was, nil, Table{Await: []record.ServerID{a}, Spent: true}},
-		{"v", core.Removed, now, nil, Table{}},
+		{"v", core.Removed, now, nil, Table{Await: []record.ServerID{a}, Spent: true}},
 	} {
-		v := core.Volume{ID: record.VolumeID{1}, Naming: core.Naming{Name: c.name, State: c.state},
+		v := core.Volume{ID: record.VolumeID{1}, Naming: core.Naming{Change: 1, Name: c.name, State: c.state},
 			Seats: core.Seats{Members: []core.Seat{{ID: a, Incarnation: c.held, Role: roster.Copy}}}}
 		table, _ := new(core.Table).Merge(v.Entry())
 		if got := judgeTable(table, "v", a, now, c.unheard); !reflect.DeepEqual(got, c.want) {

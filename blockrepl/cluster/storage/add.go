@@ -27,11 +27,10 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	if s.host.Door {
 		return lifecycle.Errorf("%w: server %s is a door, and holds no volumes: choose another, or remove `door = true` from its configuration", replica.ErrRefused, s.host.ID)
 	}
-	for _, t := range s.Unlisted() {
-		of := s.Lifecycle.TableOf(t.Name)
-		if e.Table && t.Name == e.Name && t.Image != datadir.ImageFile(s.host.DataDir, t.Name) && (of == nil || of.UUID == e.UUID) {
-			e.Image = t.Image
-		}
+	path := s.ImageInTable(e.Names()...)
+	keepsAnother := func(o datadir.Entry) bool { return o.UUID != e.UUID && o.Image == path }
+	if e.Table && path != "" && !slices.ContainsFunc(s.Lifecycle.Removed(), keepsAnother) {
+		e.Image = path
 	}
 	o, err := s.host.OptionsOf(e)
 	if err == nil {
@@ -52,11 +51,6 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	}
 	if err := s.checkDisk(e, o.Image); err != nil {
 		return err
-	}
-	for _, u := range s.untabled() {
-		if u.Name == e.Name && u.State.UUID != e.UUID {
-			return s.Lifecycle.ErrUntabled(e.Name)
-		}
 	}
 	if again || filepath.IsAbs(e.Image) || !s.Lifecycle.IsThere(o.Image) || s.host.Had(e.UUID) {
 		return nil

@@ -36,8 +36,8 @@ type Storage struct {
 	Directory *directory.Directory
 	Lifecycle *lifecycle.Volumes
 	Healer    *heal.Healer
-	// Unlisted returns the [[volume]] tables that do not list this server.
-	Unlisted func() []volume.Options
+	// ImageInTable returns the image that a [[volume]] table of one of these names gives, or "".
+	ImageInTable func(names ...string) string
 
 	Leftovers *leftover.Keeper // of the unused images
 

@@ -1,8 +1,6 @@
 package admin
 
 import (
-	"fmt"
-
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/report/explain"
@@ -31,9 +29,5 @@ func (d *API) unserved(st *client.Status) (words []overview.Words) {
 }
 
 func whyUnserved(u *storage.Unserved, say explain.Speaker) (why, next string) {
-	if u.Why != nil {
-		return say.Text("{at}it takes no part: %s", u.Why.Error()), say.Text("{on}copy this file from another server of the volume, and restart this one")
-	}
-	return say.Text("{at}it is on the disks, but no [[volume]] table of the configuration names it, so nobody serves it"),
-		say.Text("{on}put its table back into the configuration, then: systemctl reload blockrepl") + fmt.Sprintf("; or, if it is retired: blockrepl volume remove %s", u.Name)
+	return say.Text("{at}it takes no part: %s", u.Why.Error()), say.Text("{on}copy this file from another server of the volume, and restart this one")
 }

@@ -309,7 +309,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
 	o.History = time.Duration(q.HistorySeconds) * time.Second
 	o.Template.Settings = o.Template.Settings.Apply(roster.Settings("").With(roster.KeyLabel, st.Settings.Get(roster.KeyLabel)))
-	takeMembers(&o, &st.Roster)
+	o.TakeMembers(&st.Roster)
 	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
 		if !slices.Contains(q.Founders, id) {
 			o.Absent = append(o.Absent, roster.Server{ID: id})

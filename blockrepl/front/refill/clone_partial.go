@@ -190,7 +190,7 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 	if len(o.Servers) == 0 {
 		o.Near = !placesAnew(q)
 		if o.Near {
-			takeMembers(&o, source)
+			o.TakeMembers(source)
 			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), closed)
 		}
 		var plan volume.Options
@@ -209,23 +209,6 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 		return o, cmp.Or(err, fmt.Errorf("%w: server %s is being drained; first type `blockrepl server undrain %[2]s`", replica.ErrRefused, all[i]))
 	}
 	return o, nil
-}
-
-// takeMembers gives o the members of r, the master first. A move adds a member only for a while.
-func takeMembers(o *volume.Options, r *roster.Roster) {
-	for _, m := range r.Members {
-		switch {
-		case m.ID == r.Move.To:
-		case m.Role == roster.Witness:
-			o.Witnesses = append(o.Witnesses, m.ID)
-		case m.Role == roster.Async:
-			o.Async = append(o.Async, m.ID)
-		case m.ID == r.Master():
-			o.Servers = slices.Insert(o.Servers, 0, m.ID)
-		default:
-			o.Servers = append(o.Servers, m.ID)
-		}
-	}
 }
 
 // canDraft reports whether enough servers of o have the snapshot to make the clone from their own copies.

@@ -55,7 +55,7 @@ var healing = area{"blockrepl", []mutation{
 	}},
 
 	// The last copy of something.
-	{"call a server with a stopped volume drained", test("TestDrainWaitsForAVolumeWhoseTableIsGone"), edits{
-		{"append(s.Unserved(), s.untabled()...)", "s.Unserved()[:0]"},
+	{"drop a volume whose table is gone", test("TestVolumeOutlivesItsTable"), edits{
+		{"s.withoutTables(made)", "s.withoutTables(nil)"},
 	}},
 }}

@@ -15,7 +15,7 @@ var absences = area{"blockrepl", []mutation{
 		{"if len(r.awaited) > 0 {", "if false {"},
 	}},
 	{"bring a removed volume back by its table", test("TestTableDoesNotBringBackAVolumeThatWasGivenUpOrRenamed/remove"), edits{
-		{"spent = true", "spent = false"},
+		{"v, had := t.Former(name)", `v, had := t.Former(name + "?")`},
 	}},
 	{"bring a retired server back by its table", test("TestNoTableBringsARetiredServerBack"), edits{
 		{"if e.State == core.Retired {\n\t\t\tcontinue", "if e.State == core.Retired && addrIn(tables, e.ID) == \"\" {\n\t\t\tcontinue"},

@@ -50,8 +50,8 @@ type Entry struct {
 	// Table is set if a table in the configuration created the volume. Servers identify such volumes by name,
 	// and others by uuid.
 	Table bool `json:"table,omitempty"`
-	// Shadows is set if the volume still had a table when it was removed. That table must not create an empty
-	// volume in its place.
+	// Shadows is set if a table created the volume, and it was removed. The entry then stays, because 0.3.0 relies on
+	// it to keep that table from creating another.
 	Shadows bool       `json:"shadows,omitempty"`
 	State   EntryState `json:"state"`
 	// Removed is the time of removal, for display and for finding the latest.
@@ -68,7 +68,7 @@ type Entry struct {
 	Also []string `json:"also,omitempty"`
 	// Members lists the volume's servers at the last change.
 	Members []record.ServerID `json:"members,omitempty"`
-	// Unacked lists the members that have not acknowledged that change.
+	// Unacked lists the members that had not acknowledged that change. Only releases up to 0.3.0 write it.
 	Unacked []record.ServerID `json:"tell,omitempty"`
 	Sum     string            `json:"sum"` // XXH3-64 of the JSON with an empty sum
 }
@@ -87,7 +87,7 @@ const (
 	EntryNew     EntryState = "new"     // being created; removed again unless the creation commits
 	EntryLiving  EntryState = "living"  // the creation has committed
 	EntryRemoved EntryState = "removed" // image and records are kept aside
-	EntryGone    EntryState = "gone"    // a tombstone, for servers that have missed the removal
+	EntryGone    EntryState = "gone"    // deleted; see Entry.Shadows
 )
 
 const (

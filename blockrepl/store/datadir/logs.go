@@ -119,7 +119,7 @@ func DropRecords(j *journal.Journal, uuid record.VolumeID) error {
 	return j.DropVolume(uuid)
 }
 
-// FoundLogs indexes a journal's logs by name, for the configured volumes.
+// FoundLogs indexes a journal's logs by name, for the volumes that tables have created.
 type FoundLogs struct {
 	Whole    map[string]*journal.Log
 	Damaged  map[string]error
@@ -138,9 +138,8 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 		return nil, err
 	}
 	promises := map[record.VolumeID]bool{} // logs that the volumes look up themselves, by NameID
-	configured := map[string]bool{}
 	for _, v := range volumes {
-		promises[NameID(v.Name)], configured[v.Name] = true, true
+		promises[NameID(v.Name)] = true
 	}
 	for _, n := range list {
 		id := n.Log.Volume()
@@ -152,10 +151,6 @@ func FindLogs(j *journal.Journal, volumes []Volume, inCatalog func(record.Volume
 			return nil, fmt.Errorf("the journal has two volumes called %q: %s and %s", n.Name, other.Volume(), id)
 		case n.Err == nil:
 			f.Whole[n.Name] = n.Log
-			if !configured[n.Name] {
-				logr.Warn("the journal keeps a volume that is not in the configuration: this server takes no part in it; if it is retired, remove it with `blockrepl journal remove`",
-					"volume", n.Name, "uuid", id.String())
-			}
 		case n.Name != id.String():
 			f.Damaged[n.Name] = n.Err
 		case !promises[id]:

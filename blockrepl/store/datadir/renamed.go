@@ -23,8 +23,8 @@ type Volume struct {
 }
 
 // Renamed returns a warning if v looks like a renamed volume, or "". That is the case if v has no log, while
-// a log with the same size and servers is no longer configured. data is the data directory, for the message.
-func Renamed(data string, v *Volume, configured []Volume, logs map[string]*journal.Log) string {
+// a log with the same size and servers is no longer configured.
+func Renamed(v *Volume, configured []Volume, logs map[string]*journal.Log) string {
 	if logs[v.Name] != nil {
 		return ""
 	}
@@ -35,8 +35,8 @@ func Renamed(data string, v *Volume, configured []Volume, logs map[string]*journ
 		if named(name) || !looksLike(v, logs[name]) {
 			continue
 		}
-		return fmt.Sprintf("the data directory has volume %q, which the configuration no longer names, and %q has its size and servers: a table does not rename a volume, so name it %q again, and use `blockrepl volume rename`; or, if that one is retired, remove it: blockrepl journal remove %s %s",
-			name, v.Name, name, data, name)
+		return fmt.Sprintf("the data directory has volume %q, which the configuration no longer names, and %q has its size and servers: a table does not rename a volume, so name it %q again, and use `blockrepl volume rename`",
+			name, v.Name, name)
 	}
 	return ""
 }

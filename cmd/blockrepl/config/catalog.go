@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -53,33 +54,25 @@ func renamedTo(list []datadir.Entry, old string) string {
 	return ""
 }
 
-// removedTables returns a note for each table that is ignored because a command removed or renamed its
-// volume.
-func (c *Config) removedTables() (lines []string) {
-	list, _ := c.Catalog()
+// IgnoredTables explains, by name, why the server ignores [[volume]] tables.
+func (c *Config) IgnoredTables() map[string]string {
+	why, d := map[string]string{}, c.directory()
 	for _, v := range c.Volumes {
-		if text := IgnoredTable(list, v.Name); text != "" {
-			lines = append(lines, text)
+		former, had := d.Former(v.Name)
+		reused := slices.ContainsFunc(d.Holders(v.Name), func(h core.Volume) bool { return h.Name == v.Name && h.State == core.Living })
+		switch {
+		case !had || reused:
+		case former.State == core.Living:
+			why[v.Name] = fmt.Sprintf("volume %q was renamed by command: call it %q in this file", v.Name, former.Name)
+		default:
+			why[v.Name] = fmt.Sprintf("volume %q was removed by command: take its [[volume]] table out of this file", v.Name)
 		}
 	}
-	return lines
-}
-
-// IgnoredTable explains why the server ignores a [[volume]] table, or returns "" if the table applies.
-func IgnoredTable(list []datadir.Entry, table string) string {
-	switch e := datadir.TableOf(list, table); {
-	case e == nil || !e.IsRemoved() && e.Name == table:
-		return ""
-	case !e.IsRemoved():
-		return fmt.Sprintf("volume %q was renamed by command: call it %q in this file", table, e.Name)
-	case slices.ContainsFunc(list, func(o datadir.Entry) bool { return !o.IsRemoved() && o.Name == table }):
-		return fmt.Sprintf("volume %q was removed by command, and another one has its name: take the [[volume]] table out of this file; the volume needs none", table)
-	}
-	return fmt.Sprintf("volume %q was removed by command: take its [[volume]] table out of this file", table)
+	return why
 }
 
 // declaredVolumes returns the local volumes whose tables are not ignored.
 func (c *Config) declaredVolumes() []Volume {
-	list, _ := c.Catalog()
-	return slices.DeleteFunc(c.LocalVolumes(), func(v Volume) bool { return IgnoredTable(list, v.Name) != "" })
+	ignored := c.IgnoredTables()
+	return slices.DeleteFunc(c.LocalVolumes(), func(v Volume) bool { return ignored[v.Name] != "" })
 }

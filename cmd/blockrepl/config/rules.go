@@ -4,6 +4,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
+	"maps"
 	"slices"
 )
 
@@ -129,7 +130,7 @@ func (c *Config) Check() []error {
 func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
-	outdated = append(s.savedMembers(), c.removedTables()...) // first, because it sets Held
+	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredTables()))...) // first, because it sets Held
 	wrong = s.find(hostRules, func(*rule) bool { return true })
 	return wrong, slices.Concat(outdated, s.notes, c.slips)
 }

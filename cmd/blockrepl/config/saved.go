@@ -71,7 +71,7 @@ func findRenamed(s *checker, p *problems) {
 	o := s.ServerOptions(nil, nil)
 	volumes := o.Named()
 	for i := range volumes {
-		if why := datadir.Renamed(s.Data, &volumes[i], volumes, logs); why != "" {
+		if why := datadir.Renamed(&volumes[i], volumes, logs); why != "" {
 			p.addf("volume %q: %s", volumes[i].Name, why)
 		}
 	}

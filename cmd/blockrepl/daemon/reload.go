@@ -225,6 +225,7 @@ func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 	for _, err := range problems {
 		r.log.Warn("a volume of the configuration cannot be added", "err", err)
 	}
+	warnOfSlips(r.log, next)
 	now.Volumes, now.Held = slices.Clone(now.Volumes), next.Held
 	for _, v := range next.Volumes {
 		if indexOf(now.Volumes, v.Name) < 0 {
@@ -250,4 +251,10 @@ func (r *reloader) changeClients(next *candidate) (changed []string) {
 		v.client.Abort(errRevoked)
 	}
 	return []string{"nbd_tls.client"}
+}
+
+func warnOfSlips(log *slog.Logger, cfg *config.Config) {
+	for _, slip := range cfg.Slips() {
+		log.Warn("an option may be mistyped", "warning", slip)
+	}
 }

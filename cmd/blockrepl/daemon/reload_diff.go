@@ -80,9 +80,9 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 		l.restart = append(l.restart, "peer_tls")
 	}
 	was, will := running.LocalVolumes(), next.LocalVolumes()
-	catalog, _ := next.Catalog()
+	ignored := next.IgnoredTables()
 	for _, v := range will {
-		if text := config.IgnoredTable(catalog, v.Name); text != "" {
+		if text := ignored[v.Name]; text != "" {
 			if has(ctx, v.Name) != nil {
 				l.members = append(l.members, text)
 			} else {
@@ -95,11 +95,6 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 		} else if st := created(has(ctx, v.Name)); st != nil { // created by command
 			l.volume(running.ID, running.Data, v, v, st)
 		} // otherwise the reload creates it
-	}
-	for _, v := range was {
-		if indexOf(will, v.Name) < 0 && has(ctx, v.Name) != nil {
-			l.restart = append(l.restart, "volume."+v.Name)
-		}
 	}
 	return l
 }
