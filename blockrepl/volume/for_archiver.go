@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,6 +76,10 @@ func (v archiverAdapter) State() archiver.State {
 
 func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from, to record.Seq, bytesMax int64) ([]*record.Record, error) {
 	return travelAdapter(v).Borrow(ctx, peer, from, to, bytesMax)
+}
+
+func (v archiverAdapter) History() int64 {
+	return cmp.Or(v.timeline.History(), &client.HistoryStatus{}).WantedSeconds
 }
 
 func (v archiverAdapter) IsScratch() bool {

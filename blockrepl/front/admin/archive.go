@@ -83,7 +83,7 @@ func surveyed(ctx context.Context, a *archive.Archive) (v client.ArchiveVolume, 
 		return v, err
 	}
 	h := s.Head
-	v = client.ArchiveVolume{Volume: h.Name, UUID: h.Volume.String(), Cluster: h.Cluster, SizeBytes: h.Size, Written: h.Written, Spans: []client.ArchiveSpan{}, Missing: s.Missing}
+	v = client.ArchiveVolume{Volume: h.Name, UUID: h.Volume.String(), Cluster: h.Cluster, SizeBytes: h.Size, Written: h.Written, Options: h.Options, Spans: []client.ArchiveSpan{}, Missing: s.Missing}
 	for _, x := range s.Spans {
 		v.Spans = append(v.Spans, client.ArchiveSpan{FirstNumber: uint64(x.First.Seq), LastNumber: uint64(x.Last.Seq),
 			First: time.Unix(0, x.First.Time).UTC(), Last: time.Unix(0, x.Last.Time).UTC(), Bases: len(x.Bases)})

@@ -12,7 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 )
 
 // chosen has a value other than the default for each option that can change, except those that need tagged servers.
@@ -114,6 +116,24 @@ func TestTablesGiveTheirOptionsAndCreateOnlyOnce(t *testing.T) {
 		list, err := c.Operator(0).Volumes(t.Context())
 		if err != nil || len(list.Volumes) != 2 || len(list.Volumes[0].InSync) != 2 || len(list.Volumes[0].Members) != 3 {
 			t.Errorf("got %+v, %v; want db with two copies and a witness, and vol0", list.Volumes, err)
+		}
+	})
+}
+
+func TestArchiveFollowsTheOptionsOfAnIdleVolume(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	archived := func(o *server.Options) { o.Archive = &archiver.Options{Store: store, Every: 2 * time.Second} }
+	servertest.InBubble(t, 1, archived, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		c.Connect(0, "db").Write(0, []byte("1"))
+		c.AwaitArchive(0)
+		for _, values := range []option.Values{chosen, {option.IOPS: "50"}} {
+			c.Must(c.Operator(0).Set(t.Context(), "vol0", values.Set()))
+			time.Sleep(time.Minute)
+			want := chosen.With(values).Only(option.Except(option.OnDegraded, option.Follow, option.HealAfter))
+			if plan, err := c.Operator(0).PlanRestore(t.Context(), "vol0", client.FromArchiveRequest{}); err != nil || !maps.Equal(option.Values(plan.Options), want) {
+				t.Errorf("the archive has %v, %v; want %v", plan.Options, err, want)
+			}
 		}
 	})
 }

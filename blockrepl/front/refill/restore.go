@@ -33,7 +33,7 @@ func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.From
 }
 
 func planned(plan *archive.Plan, at string, q *client.FromArchiveRequest) client.FromArchiveReport {
-	return client.FromArchiveReport{From: at, SourceUUID: plan.Head.Volume.String(), Number: uint64(plan.End.Seq), Time: time.Unix(0, plan.End.Time).UTC(),
+	return client.FromArchiveReport{From: at, Options: plan.Head.Options, SourceUUID: plan.Head.Volume.String(), Number: uint64(plan.End.Seq), Time: time.Unix(0, plan.End.Time).UTC(),
 		SizeBytes: plan.Base.Size, ReadBytes: int64(plan.Steps()) * archive.ChunkBytes, Lost: q.To == "" && plan.Line < len(plan.Head.Lines)-1}
 }
 

@@ -9,7 +9,7 @@
 //
 // # Objects
 //
-//	heads/UUID                          the volume's name, lines and epochs     head.go, inventory.go
+//	heads/UUID                          the name, options, lines and epochs     head.go, inventory.go
 //	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the list of the volume's chunks base.go
 //	volumes/UUID/chunks/SUM             4 MiB of content, unless all zeroes     chunks.go

@@ -10,9 +10,11 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -82,6 +84,8 @@ type Archiver struct {
 	wanted atomic.Uint64 // trim point that the loop deferred; 0 if none
 	used   atomic.Bool   // the volume has been written to
 
+	options atomic.Pointer[option.Values] // for the head, as of the last round
+
 	job      *jobs.Job    // runs the rounds
 	recorded atomic.Int64 // State.WrittenBytes at the last round; negative before the first
 	audited  auditState
@@ -103,15 +107,24 @@ func New(v Volume, host Host, o Options) *Archiver {
 	a.up = archive.Uploader{Journal: records{a}, About: a.about}
 	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(host.KeepBytes)
+	a.options.Store(new(option.Values))
 	a.recorded.Store(-archive.PartBytes)
 	a.job = host.Jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
 		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
 	return a
 }
 
+// archivedOptions returns the options that a restore gives back, unless they have their defaults.
+func archivedOptions(st *wire.State, historySeconds int64) option.Values {
+	r := option.Report(&st.Roster)
+	r.HistorySeconds = &historySeconds
+	all := option.OfReport(&r).With(option.Of(&client.CreateRequest{Shared: st.Shared}))
+	return all.Changed().Only(func(o *option.Option) bool { return o.Archived })
+}
+
 func (a *Archiver) about() archive.Head {
 	o := &a.host
-	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
+	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Options: *a.options.Load(), Server: o.Self.String(), Written: o.Wall().UTC()}
 }
 
 // Close abandons the base in progress. The jobs must have stopped.
@@ -186,6 +199,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	ok = ok && !a.v.IsScratch()
 	a.keeps.Store(ok)
 	a.keep.Store(status.Config.Keep)
+	a.options.Store(new(archivedOptions(&status.Config, a.v.History())))
 	if !ok || !a.v.State().Consistent {
 		a.resetLag()
 		a.dropBase(ctx)
@@ -199,7 +213,7 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: status.Config.UUID, Gate: a.host.Gate}
 	commit := records{a}.Committed()
 	end, seen := a.up.End()
-	if seen && end.Seq == commit && a.up.HasName(a.v.Name()) && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {
+	if seen && end.Seq == commit && a.up.IsCurrent() && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {
 		return nil
 	}
 	if err := a.up.Refresh(ctx); err != nil {

@@ -39,6 +39,8 @@ type Volume interface {
 	Writers(context.Context) (map[string]record.Seq, error)
 	// Suspect reports whether verify found that the local image may be damaged.
 	Suspect() bool
+	// History returns the length of the volume's history, in seconds.
+	History() int64
 	// IsScratch reports whether this is the scratch volume of a drill, which must not be archived.
 	IsScratch() bool
 
