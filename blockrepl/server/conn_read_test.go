@@ -19,8 +19,8 @@ func TestReadOnTheMasterWaitsOnlyForChangesOfItsBytes(t *testing.T) {
 			cl.Write(0, old)
 			cl.WantRead(0, old)
 			v, changed := c.Vol(0), make([]byte, block)
-			v.Applier.Hold()
-			release := sync.OnceFunc(v.Applier.Release)
+			v.Applier.Pause()
+			release := sync.OnceFunc(v.Applier.Resume)
 			defer release()
 			if kind == volume.OpWrite {
 				changed = bytes.Repeat([]byte{2}, block)

@@ -116,8 +116,8 @@ func TestImageStaysUnlockedWhileARecordIsRepaired(t *testing.T) {
 		v := c.Vol(1)
 		v.Applier.To(8)
 		<-asking
-		v.Applier.Hold()
-		defer v.Applier.Release()
+		v.Applier.Pause()
+		defer v.Applier.Resume()
 		if !v.State().Serves {
 			t.Errorf("the image was not let go of before the server gave up: %s", servertest.StatusOf(v).Reason)
 		}

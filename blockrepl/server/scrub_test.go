@@ -86,11 +86,11 @@ func TestBlockThatIsWrittenAllTheTimeIsRepaired(t *testing.T) {
 func TestRepairRedoesTheWritesThatAPeerLacks(t *testing.T) {
 	withLab(t, 2, 2, false, func(t *testing.T, l *lab) {
 		l.flip(0, 8192+3000)
-		l.Vol(1).Applier.Hold()
+		l.Vol(1).Applier.Pause()
 		c := l.Connect(0, "client")
 		l.put(c, 8192, []byte("new"))
 		c.WantRead(0, l.data)
-		l.Vol(1).Applier.Release()
+		l.Vol(1).Applier.Resume()
 	})
 }
 
@@ -100,14 +100,14 @@ func TestRepairWaitsForTheWritesThatAPeerHasApplied(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := bytes.Clone(l.data)
-		l.Vol(1).Applier.Hold()
+		l.Vol(1).Applier.Pause()
 		c := l.Connect(0, "client")
 		l.put(c, 8192, []byte("new"))
 		c.WantRead(0, l.data)
 		if l.Vol(1).Image.ReadAt(make([]byte, 4096), 8192) == nil {
 			t.Errorf("b took a block from its future; the old one was %q", before[8192:][:3])
 		}
-		l.Vol(1).Applier.Release()
+		l.Vol(1).Applier.Resume()
 		l.ConnectAs(1, volume.ClientInfo{Identity: "reader", ReadOnly: true}).WantRead(0, l.data)
 	})
 }
@@ -120,11 +120,11 @@ func TestSnapshotStaysRightWhenTheImageRotsUnderIt(t *testing.T) {
 		l.flip(0, 70000)
 		l.flip(1, 80000)
 		l.flip(1, 900000)
-		l.Vol(1).Applier.Hold() // so a has overwritten the block that b needs
+		l.Vol(1).Applier.Pause() // so a has overwritten the block that b needs
 		c := l.Connect(0, "client")
 		l.put(c, 65536, make([]byte, 65536))
 		c.WantRead(0, l.data)
-		l.Vol(1).Applier.Release()
+		l.Vol(1).Applier.Resume()
 		l.equalUpTo(1, 0)
 		l.wantPast(0, before)
 		l.wantPast(1, before)

@@ -84,8 +84,8 @@ func (a *scrubAdapter) Link(id record.ServerID) scrub.Transport {
 	return nil
 }
 
-func (a *scrubAdapter) Hold()                    { a.v.Applier.Hold() }
-func (a *scrubAdapter) Release()                 { a.v.Applier.Release() }
+func (a *scrubAdapter) Pause()                   { a.v.Applier.Pause() }
+func (a *scrubAdapter) Resume()                  { a.v.Applier.Resume() }
 func (a *scrubAdapter) Stand(c replica.Compared) { a.v.in.post(c) }
 func (a *scrubAdapter) Note(n *replica.Note)     { a.v.PostNote(n) }
 func (a *scrubAdapter) Wall() time.Time          { return a.v.host.Wall() }

@@ -37,7 +37,7 @@ func (h *Host) NeedsDisk(path string) bool {
 // its source, if that shares blocks.
 func (h *Host) ClaimOf(volume record.VolumeID, size int64, tags string, source record.VolumeID) book.Claim {
 	c := book.Claim{Volume: volume, Request: placement.Request{SizeBytes: size, Tags: placement.Split(tags)}, Insist: true}
-	c.HeldDisk = h.Book.Bookings()[volume].Disk
+	c.BookedDisk = h.Book.Bookings()[volume].Disk
 	if v := h.ByID(source); !source.IsZero() && v != nil && v.Image != nil && h.Disks.Shares(v.opt.Image) {
 		c.NearDisk = h.Disks.Of(v.opt.Image)
 	}

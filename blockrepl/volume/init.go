@@ -176,8 +176,8 @@ func (v *Volume) PlanInit(ctx context.Context, mode string) (out client.InitRepo
 // neither creates the volume nor joins one created elsewhere. Holding the applier is a second guard, which
 // also blocks a resync because that starts by resetting the applier.
 func (v *Volume) prepareImage(ctx context.Context, mode string, from Loader) error {
-	v.Applier.Hold()
-	defer v.Applier.Release()
+	v.Applier.Pause()
+	defer v.Applier.Resume()
 	switch mode {
 	case client.InitZero:
 		return v.Image.ZeroAll(ctx, nil)

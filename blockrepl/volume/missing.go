@@ -119,7 +119,7 @@ func (v *Volume) keepImage(ctx context.Context) {
 	path, linked, standing := v.findImage()
 	var err error
 	if !linked || standing != image.InPlace {
-		v.Image.HoldFile(func() { // a move to another disk may have been switching the files
+		v.Image.WithFile(func() { // a move to another disk may have been switching the files
 			err = v.putBack()
 			path, _, standing = v.findImage()
 		})
@@ -139,7 +139,7 @@ func (v *Volume) astray() (why string) {
 	if _, real := v.host.Files.(datadir.OSFiles); !real || v.Image == nil {
 		return ""
 	}
-	v.Image.HoldFile(func() { // a move to another disk may be switching the files
+	v.Image.WithFile(func() { // a move to another disk may be switching the files
 		if path, linked, standing := v.findImage(); !linked {
 			why = fmt.Sprintf("the link %s to its image was deleted or replaced", v.opt.Image)
 		} else if standing != image.InPlace {

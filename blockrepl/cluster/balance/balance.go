@@ -19,7 +19,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Cluster is a Keeper's view of the cluster.
+// Cluster is a Balancer's view of the cluster.
 type Cluster interface {
 	View() directory.View
 	Survey(ctx context.Context) client.ClusterStatus
@@ -29,31 +29,31 @@ type Cluster interface {
 // moveWait bounds one move.
 const moveWait = 30 * time.Second
 
-// Keeper rebalances masters. Every server runs one, but only the acting server (directory.View) moves any.
+// Balancer rebalances masters. Every server runs one, but only the acting server (directory.View) moves any.
 // Doors hold no volumes, so it does not matter whether they run.
-type Keeper struct {
+type Balancer struct {
 	cluster Cluster
 	log     *slog.Logger
 	calm    time.Duration
 	on      atomic.Bool
 
 	// Owned by look.
-	plan     *schedule                  // nil while the Keeper is disabled
+	plan     *schedule                  // nil while the Balancer is disabled
 	sessions map[record.ServerID]uint64 // of the links at the last look
 }
 
-// New returns a disabled Keeper. calm is how long the cluster must be healthy before it moves anything.
-func New(c Cluster, calm time.Duration, runner *jobs.Runner, log *slog.Logger) *Keeper {
-	k := &Keeper{cluster: c, log: log, calm: calm, sessions: map[record.ServerID]uint64{}}
+// New returns a disabled Balancer. calm is how long the cluster must be healthy before it moves anything.
+func New(c Cluster, calm time.Duration, runner *jobs.Runner, log *slog.Logger) *Balancer {
+	k := &Balancer{cluster: c, log: log, calm: calm, sessions: map[record.ServerID]uint64{}}
 	runner.Add(jobs.Kind{Name: "balance masters", Routine: true, Every: calm / 8}, k.look)
 	return k
 }
 
-// Set enables or disables the Keeper. Enabling it schedules one rebalance.
-func (k *Keeper) Set(on bool) { k.on.Store(on) }
+// Set enables or disables the Balancer. Enabling it schedules one rebalance.
+func (k *Balancer) Set(on bool) { k.on.Store(on) }
 
 // look moves the masters if that is due.
-func (k *Keeper) look(ctx context.Context) error {
+func (k *Balancer) look(ctx context.Context) error {
 	now := time.Now()
 	if !k.on.Load() {
 		k.plan = nil
@@ -86,7 +86,7 @@ func allHealthy(st *client.ClusterStatus) bool {
 }
 
 // spread performs the moves in order and stops at the first error.
-func (k *Keeper) spread(ctx context.Context, moves []client.Move) {
+func (k *Balancer) spread(ctx context.Context, moves []client.Move) {
 	for _, m := range moves {
 		bounded, cancel := context.WithTimeout(ctx, moveWait)
 		err := m.Carry(bounded, k.cluster.Promote)

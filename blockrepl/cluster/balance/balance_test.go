@@ -104,7 +104,7 @@ func (f *fake) leads(server string) (n int) {
 const calm = 30 * time.Second
 
 // keep runs a Keeper of a server while f runs.
-func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Keeper, log *bytes.Buffer)) {
+func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Balancer, log *bytes.Buffer)) {
 	synctest.Test(t, func(t *testing.T) {
 		runner := jobs.New(slog.New(slog.DiscardHandler))
 		c, log := newFake(), new(bytes.Buffer)
@@ -120,7 +120,7 @@ func keep(t *testing.T, self string, f func(t *testing.T, c *fake, k *Keeper, lo
 }
 
 func TestReturnedServerGetsMastersAfterAHealthyPeriod(t *testing.T) {
-	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) {
+	keep(t, "a", func(t *testing.T, c *fake, _ *Balancer, _ *bytes.Buffer) {
 		c.pass(2 * calm)
 		if c.moved != 2 || c.leads("a") != 2 {
 			t.Fatalf("after the start: %v", c.masters)
@@ -152,7 +152,7 @@ func TestReturnedServerGetsMastersAfterAHealthyPeriod(t *testing.T) {
 }
 
 func TestFlappingServerRarelyGetsMasters(t *testing.T) {
-	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) {
+	keep(t, "a", func(t *testing.T, c *fake, _ *Balancer, _ *bytes.Buffer) {
 		for range 100 { // it is away for a moment every five minutes, between two looks
 			c.up["b"] = time.Now()
 			for i, m := range c.masters {
@@ -169,13 +169,13 @@ func TestFlappingServerRarelyGetsMasters(t *testing.T) {
 }
 
 func TestOnlyTheLowestServerActsAndOnlyWhenEnabled(t *testing.T) {
-	keep(t, "c", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) { // there is b
+	keep(t, "c", func(t *testing.T, c *fake, _ *Balancer, _ *bytes.Buffer) { // there is b
 		c.pass(time.Hour)
 		if c.moved != 0 {
 			t.Errorf("moved %v", c.masters)
 		}
 	})
-	keep(t, "a", func(t *testing.T, c *fake, k *Keeper, _ *bytes.Buffer) {
+	keep(t, "a", func(t *testing.T, c *fake, k *Balancer, _ *bytes.Buffer) {
 		k.Set(false)
 		c.pass(time.Hour)
 		if c.moved != 0 {
@@ -185,7 +185,7 @@ func TestOnlyTheLowestServerActsAndOnlyWhenEnabled(t *testing.T) {
 }
 
 func TestUnexpectedStateEndsTheMoves(t *testing.T) {
-	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, log *bytes.Buffer) {
+	keep(t, "a", func(t *testing.T, c *fake, _ *Balancer, log *bytes.Buffer) {
 		c.err = errors.New("no link")
 		c.pass(time.Hour)
 		c.err = nil
@@ -198,7 +198,7 @@ func TestUnexpectedStateEndsTheMoves(t *testing.T) {
 
 // Bug: a door that was off stopped the balancing, and one with the lowest id was expected to do it.
 func TestDoorThatIsOffDoesNotStopTheBalancing(t *testing.T) {
-	keep(t, "a", func(t *testing.T, c *fake, _ *Keeper, _ *bytes.Buffer) {
+	keep(t, "a", func(t *testing.T, c *fake, _ *Balancer, _ *bytes.Buffer) {
 		c.door = true
 		c.pass(2 * calm)
 		if c.leads("a") != 2 {

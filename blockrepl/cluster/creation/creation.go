@@ -90,7 +90,7 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 		return o, err
 	}
 	o.Servers, o.Absent = e.Servers, e.Absent
-	hold, err := c.Storage.HoldForNew(ctx, &e, dryRun)
+	hold, err := c.Storage.BookForNew(ctx, &e, dryRun)
 	o.Warning = hold.Warning
 	if err != nil {
 		return o, lostRace{err}

@@ -128,11 +128,11 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 		if m.Trouble != "" && server.Session == 0 {
 			m.Outage, m.Order = server.outage, h.stored.Orders[p.Server]
 			if server.inOutage != 0 {
-				m.Hold = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
+				m.GraceLeft = min(outageWindow, f.Roster.HealAfter) - (now - server.inOutage)
 			}
 		}
 		if profile.RanOut { // perhaps while all servers were off, or by a clock that is still wrong after a boot
-			m.Hold = max(m.Hold, min(outageWindow, f.Roster.HealAfter)-(now-l.since))
+			m.GraceLeft = max(m.GraceLeft, min(outageWindow, f.Roster.HealAfter)-(now-l.since))
 		}
 		f.Members[p.Server] = m
 	}

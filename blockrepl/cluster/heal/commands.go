@@ -35,7 +35,7 @@ func (h *Healer) server(name string) (id record.ServerID, link directory.Seen, e
 func (h *Healer) collect(ctx context.Context, q Query) (all Report, masters map[record.VolumeID]record.ServerID, silent []string) {
 	asked := askAll(ctx, h, reportRoute, h.reachable(), q)
 	replies, silent := asked.Answers(), asked.Failed()
-	all.Held, all.Orphans = replies[q.Member].Held, replies[q.Member].Orphans
+	all.Volumes, all.Orphans = replies[q.Member].Volumes, replies[q.Member].Orphans
 	all.Copying, masters = map[string]int64{}, map[record.VolumeID]record.ServerID{}
 	for id, r := range replies {
 		maps.Copy(all.Copying, r.Copying)
@@ -101,9 +101,9 @@ func (r *Report) ledMoves(member record.ServerID, draining bool) (list []client.
 // unled returns an entry for each volume that the server holds but no master has reported.
 func (r *Report) unled(server string) []client.CopyMove {
 	list := []client.CopyMove{}
-	for _, name := range slices.Sorted(maps.Keys(r.Held)) {
+	for _, name := range slices.Sorted(maps.Keys(r.Volumes)) {
 		m := client.CopyMove{Volume: name, From: server, Cause: roster.Drain.String(), State: client.MoveWaiting, Reason: "the old copy is being set aside"}
-		if !r.Held[name] {
+		if !r.Volumes[name] {
 			m.State, m.Reason, m.Next = client.MoveBlocked, "its master does not answer", "blockrepl status "+name
 		}
 		if slices.Contains(r.Orphans, name) {

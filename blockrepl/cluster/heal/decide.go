@@ -57,7 +57,7 @@ type MemberCondition struct {
 	// set if the server has not said so yet.
 	Leaving, MayBeLeaving bool
 	Outage                string        // the mass outage that it is part of, or ""
-	Hold                  time.Duration // the rest of its grace period after such an outage, or after a maintenance
+	GraceLeft             time.Duration // the rest of its grace period after such an outage, or after a maintenance
 	Order                 Order
 }
 
@@ -219,7 +219,7 @@ func (f *Facts) lost(m roster.Member) Decision {
 	if m.Role == roster.Copy && len(f.Roster.InSync) == 1 {
 		d.Rank = RankLastCopy
 	}
-	switch left := max(max(after, f.MinGrace)-c.For, f.patience(c)-c.Stalled, c.Hold, c.Maintenance); {
+	switch left := max(max(after, f.MinGrace)-c.For, f.patience(c)-c.Stalled, c.GraceLeft, c.Maintenance); {
 	case c.Order != 0:
 		d.Why = fmt.Sprintf("%s is away, and the operator ordered its replacement", m.ID)
 	case c.Outage != "" && c.Maintenance == 0:

@@ -57,7 +57,7 @@ func factsOf(t *testing.T, text string) *Facts {
 		case "outage":
 			m.Outage = "outage"
 		case "held":
-			m.Hold = d
+			m.GraceLeft = d
 		case "ordered":
 			m.Order++
 		case "leveled":

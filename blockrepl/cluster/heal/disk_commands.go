@@ -99,7 +99,7 @@ func (r *DiskReport) moves(server record.ServerID, all *Report, elsewhere []clie
 		m := localMove(server, c)
 		switch i := slices.IndexFunc(elsewhere, func(o client.CopyMove) bool { return o.Volume == c.Volume }); {
 		case c.Obstacle == "":
-		case i < 0 && all.Held != nil:
+		case i < 0 && all.Volumes != nil:
 			m.Reason, m.Next = "it is a former copy; "+m.Reason, fmt.Sprintf("blockrepl volume remove %s --copy %s", c.Volume, server)
 		case i >= 0:
 			m = elsewhere[i]

@@ -28,8 +28,8 @@ type Query struct {
 // Report is one server's answer to a Query.
 type Report struct {
 	Led []Led `json:"led,omitempty"`
-	// Held lists the server's volumes if it is the query's member. The value is true if it has been evicted.
-	Held map[string]bool `json:"held,omitempty"`
+	// Volumes lists the server's volumes if it is the query's member. The value is true if it has been evicted.
+	Volumes map[string]bool `json:"held,omitempty"`
 	// Orphans lists the evicted ones among them for which no master confirms that.
 	Orphans []string `json:"orphans,omitempty"`
 	// Copying holds the seconds left for each copy that is arriving.
@@ -128,7 +128,7 @@ func (h *Healer) describeJob(l *ledVolume, j *client.Job) {
 }
 
 func (h *Healer) report(ctx context.Context, q Query) Report {
-	r := Report{Held: map[string]bool{}, Copying: map[string]int64{}}
+	r := Report{Volumes: map[string]bool{}, Copying: map[string]int64{}}
 	for _, o := range observe(ctx, h.leading()) {
 		_, member := o.status.Config.Member(q.Member)
 		move := h.Status(&o.status)
@@ -160,21 +160,21 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 	}
 	volumes := h.Host.Volumes()
 	for _, v := range volumes { // including those that do not answer below
-		r.Held[v.Name()] = false
+		r.Volumes[v.Name()] = false
 	}
 	for _, o := range observe(ctx, volumes) {
 		evicted := slices.Contains(o.status.Config.Evicted, h.ID)
 		if _, member := o.status.Config.Member(h.ID); member || evicted {
-			r.Held[o.Name()] = evicted
+			r.Volumes[o.Name()] = evicted
 			if evicted && h.orphaned(o.ID()) {
 				r.Orphans = append(r.Orphans, o.Name())
 			}
 		} else {
-			delete(r.Held, o.Name()) // the operator removed it, and decides about the data
+			delete(r.Volumes, o.Name()) // the operator removed it, and decides about the data
 		}
 	}
 	for _, name := range h.Host.Unserved() {
-		r.Held[name] = false
+		r.Volumes[name] = false
 	}
 	return r
 }

@@ -22,7 +22,7 @@ import (
 type slots struct {
 	lease, warmUp time.Duration
 
-	requests     map[record.ServerID]heldRequest
+	requests     map[record.ServerID]standingRequest
 	opens, lasts time.Duration // grants begin at opens; after lasts without a request, the warm-up starts over
 
 	// first is set until a server with a lower id connects. Such an arbiter has heard every request since it
@@ -42,7 +42,7 @@ type SlotRequest struct {
 	Lowest Rank `json:"least,omitempty"`
 }
 
-type heldRequest struct {
+type standingRequest struct {
 	SlotRequest
 	until time.Duration
 }
@@ -50,14 +50,14 @@ type heldRequest struct {
 // request records c and returns the volumes of c.Wanted that may start.
 func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, limit int) (granted []record.VolumeID) {
 	if s.requests == nil || now > s.lasts {
-		s.requests, s.opens = map[record.ServerID]heldRequest{}, now+s.warmUp
+		s.requests, s.opens = map[record.ServerID]standingRequest{}, now+s.warmUp
 		if s.first && now < s.started+s.lease {
 			s.opens = s.started + s.warmUp
 		}
 	}
 	s.lasts = now + s.lease
-	maps.DeleteFunc(s.requests, func(_ record.ServerID, h heldRequest) bool { return now > h.until })
-	s.requests[from] = heldRequest{c, s.lasts}
+	maps.DeleteFunc(s.requests, func(_ record.ServerID, h standingRequest) bool { return now > h.until })
+	s.requests[from] = standingRequest{c, s.lasts}
 	running := map[record.VolumeID]bool{} // a master and its successor may both report a move
 	for _, h := range s.requests {
 		if h.Rank > max(c.Rank, c.Lowest) || now < s.opens {
@@ -69,7 +69,7 @@ func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, 
 	}
 	granted = c.Wanted[:max(0, min(len(c.Wanted), limit-len(running)))]
 	c.Running = slices.Concat(c.Running, granted)
-	s.requests[from] = heldRequest{c, s.lasts}
+	s.requests[from] = standingRequest{c, s.lasts}
 	return granted
 }
 

@@ -1,6 +1,6 @@
 // Package overcommit keeps commands from promising more on a disk than its limit allows.
 //
-// A command that adds or enlarges a copy first has each server hold the promise (hold.go). The server checks it and
+// A command that adds or enlarges a copy first has each server book the promise (booking.go). The server checks it and
 // enters it in its book in one step (guard.go), so commands that run at once cannot pass the limit together.
 package overcommit
 
@@ -21,8 +21,8 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// holdTime is how long a hold lasts if its command dies.
-const holdTime = 2 * time.Minute
+// bookingTime is how long a booking lasts if its command dies.
+const bookingTime = 2 * time.Minute
 
 // Server is the server that a Guard runs on.
 type Server interface {
@@ -49,15 +49,15 @@ type request struct {
 
 // verdict is a server's answer to a promise.
 type verdict struct {
-	Held    bool   `json:"held,omitempty"`
+	Booked  bool   `json:"held,omitempty"`
 	Refusal string `json:"refusal,omitempty"`
 	Warning string `json:"warning,omitempty"`
 }
 
 // The steps.
 var (
-	tryRoute  = route[verdict]("try")     // answer as for holdRoute, but hold nothing
-	holdRoute = route[verdict]("hold")    // check the promise, and count it
+	tryRoute  = route[verdict]("try")     // answer as for bookRoute, but book nothing
+	bookRoute = route[verdict]("hold")    // check the promise, and count it
 	keepRoute = route[relay.None]("keep") // the command has succeeded
 	dropRoute = route[relay.None]("drop") // it has failed
 )
@@ -83,7 +83,7 @@ func (g *Guard) Serve() {
 		return book.Key("command of "+relay.CallOf(ctx).From.String(), q.Ticket)
 	}
 	tryRoute.Serve(g.Relay, func(_ context.Context, q request) (verdict, error) { return g.try(&q.Promise), nil })
-	holdRoute.Serve(g.Relay, func(ctx context.Context, q request) (verdict, error) { return g.hold(key(ctx, q), &q.Promise), nil })
+	bookRoute.Serve(g.Relay, func(ctx context.Context, q request) (verdict, error) { return g.take(key(ctx, q), &q.Promise), nil })
 	keepRoute.Serve(g.Relay, func(ctx context.Context, q request) (relay.None, error) {
 		g.Book.Keep(key(ctx, q)) // this copy may learn of its new size later
 		return relay.None{}, nil
@@ -98,14 +98,14 @@ func (g *Guard) try(p *Promise) verdict {
 	return g.answer(p, func(c book.Claim) (book.Grant, error) { return g.Book.Sheet(c.Volume).Take(c) })
 }
 
-func (g *Guard) hold(key string, p *Promise) verdict {
-	var held bool
+func (g *Guard) take(key string, p *Promise) verdict {
+	var booked bool
 	v := g.answer(p, func(c book.Claim) (book.Grant, error) {
 		grant, err := g.Book.Take(key, c)
-		held = err == nil
+		booked = err == nil
 		return grant, err
 	})
-	v.Held = held
+	v.Booked = booked
 	return v
 }
 
@@ -124,7 +124,7 @@ func (g *Guard) answer(p *Promise, take func(book.Claim) (book.Grant, error)) ve
 	if !needsDisk {
 		return verdict{}
 	}
-	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, holdTime
+	c.Volume, c.SizeBytes, c.Bytes, c.Insist, c.Lease = p.Volume, p.SizeBytes, p.DataBytes, true, bookingTime
 	c.Accept = func(d book.Grant) error { return judge(g.ID, p, d) }
 	d, err := take(c)
 	if _, none := errors.AsType[*placement.NoDiskError](err); none {

@@ -42,18 +42,18 @@ func (h *host) guard() *Guard {
 }
 
 // holder returns a function that holds a size for a volume on h and on an absent server.
-func (h *host) holder(t *testing.T) func(volume byte, sizeMiB int64) (Hold, error) {
+func (h *host) holder(t *testing.T) func(volume byte, sizeMiB int64) (Booking, error) {
 	g := h.guard()
-	return func(volume byte, sizeMiB int64) (Hold, error) {
-		return g.Hold(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib}, []record.ServerID{record.MustServerID("b"), g.ID}, false)
+	return func(volume byte, sizeMiB int64) (Booking, error) {
+		return g.Promise(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib}, []record.ServerID{record.MustServerID("b"), g.ID}, false)
 	}
 }
 
 func TestHoldCountsUntilItsCommandFailsOrDies(t *testing.T) {
-	for name, end := range map[string]func(*host, Hold){
-		"fails":                     func(_ *host, h Hold) { h.End(t.Context(), errors.New("refused")) },
-		"dies":                      func(h *host, _ Hold) { h.now += holdTime + 1 },
-		"succeeds, and is reverted": func(_ *host, h Hold) { h.End(t.Context(), nil) },
+	for name, end := range map[string]func(*host, Booking){
+		"fails":                     func(_ *host, h Booking) { h.End(t.Context(), errors.New("refused")) },
+		"dies":                      func(h *host, _ Booking) { h.now += bookingTime + 1 },
+		"succeeds, and is reverted": func(_ *host, h Booking) { h.End(t.Context(), nil) },
 	} {
 		h := &host{limit: 1}
 		hold := h.holder(t)
@@ -112,8 +112,8 @@ func TestDiskWithoutALimitWarnsAboveTwiceItsSize(t *testing.T) {
 
 func TestNewMemberNeedsSpaceForItsData(t *testing.T) {
 	g := new(host).guard()
-	add := func(volume byte, sizeMiB, dataMiB int64) (Hold, error) {
-		return g.Hold(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib, DataBytes: dataMiB * mib}, []record.ServerID{g.ID}, false)
+	add := func(volume byte, sizeMiB, dataMiB int64) (Booking, error) {
+		return g.Promise(t.Context(), Promise{Volume: record.VolumeID{volume}, SizeBytes: sizeMiB * mib, DataBytes: dataMiB * mib}, []record.ServerID{g.ID}, false)
 	}
 	if h, err := add(1, 101, 60); err != nil || !strings.Contains(h.Warning, "has space for only 100 MiB") {
 		t.Errorf("a volume larger than the disk: got %q, %v, want a warning", h.Warning, err)

@@ -236,7 +236,7 @@ func (s *Storage) placeDraft(path string, size int64, source *volume.Volume) err
 	case hasTags(sharing, s.ownTags(), c.Tags) && (sharing.Name == near || sharing.Excess(size) == 0):
 		return s.host.Disks.Place(path, sharing.Name)
 	case slices.ContainsFunc(list, func(d placement.Disk) bool { return d.Overcommit > 0 }):
-		c.HeldDisk = near // the clone takes over the promise to its partial volume
+		c.BookedDisk = near // the clone takes over the promise to its partial volume
 	}
 	c.NearDisk, c.Bytes, c.Arrived = near, source.DataBytes(), func() int64 { return s.allocatedAt(path, size) }
 	c.Accept = func(g book.Grant) error {

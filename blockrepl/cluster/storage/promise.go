@@ -51,18 +51,18 @@ func (s *Storage) AdmitNew(ctx context.Context, e *datadir.Entry) error {
 	return nil
 }
 
-// HoldForNew holds the space of a new volume on its founders.
-func (s *Storage) HoldForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (overcommit.Hold, error) {
+// BookForNew books the space of a new volume on its founders.
+func (s *Storage) BookForNew(ctx context.Context, e *datadir.Entry, dryRun bool) (overcommit.Booking, error) {
 	p, needed := promiseOf(e)
 	if !needed {
-		return overcommit.Hold{}, nil
+		return overcommit.Booking{}, nil
 	}
 	absent := func(id record.ServerID) bool { return slices.Contains(roster.IDs(e.Absent), id) }
-	return s.guard.Hold(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun)
+	return s.guard.Promise(ctx, p, slices.DeleteFunc(slices.Concat(e.Servers, e.Async), absent), dryRun)
 }
 
-// HoldForRestore holds the space of the removed volume of that name, if there is one.
-func (s *Storage) HoldForRestore(ctx context.Context, name string, dryRun bool) (overcommit.Hold, error) {
+// BookForRestore books the space of the removed volume of that name, if there is one.
+func (s *Storage) BookForRestore(ctx context.Context, name string, dryRun bool) (overcommit.Booking, error) {
 	d, _ := s.Lifecycle.Restorable(name)
 	var copies []record.ServerID
 	if e, _ := s.Lifecycle.Entry(d.ID); !filepath.IsAbs(e.Image) {
@@ -72,26 +72,26 @@ func (s *Storage) HoldForRestore(ctx context.Context, name string, dryRun bool) 
 			}
 		}
 	}
-	return s.guard.Hold(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, dryRun)
+	return s.guard.Promise(ctx, overcommit.Promise{Volume: d.ID, SizeBytes: d.Size}, copies, dryRun)
 }
 
-// HoldForSize holds the space for the volume to grow on the given servers.
-func (s *Storage) HoldForSize(ctx context.Context, v *volume.Volume, size int64, at []record.ServerID, dryRun bool) (overcommit.Hold, error) {
+// BookForSize books the space for the volume to grow on the given servers.
+func (s *Storage) BookForSize(ctx context.Context, v *volume.Volume, size int64, at []record.ServerID, dryRun bool) (overcommit.Booking, error) {
 	r := v.State().Roster
 	at = slices.DeleteFunc(at, func(id record.ServerID) bool { m, _ := r.Member(id); return m.Role == roster.Witness })
-	return s.guard.Hold(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
+	return s.guard.Promise(ctx, overcommit.Promise{Volume: v.UUID(), SizeBytes: size}, at, dryRun)
 }
 
-// HoldForMember holds the space for a server to take a role in the volume.
-func (s *Storage) HoldForMember(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, dryRun bool) (overcommit.Hold, error) {
+// BookForMember books the space for a server to take a role in the volume.
+func (s *Storage) BookForMember(ctx context.Context, v *volume.Volume, id record.ServerID, role roster.Role, dryRun bool) (overcommit.Booking, error) {
 	r := v.State().Roster
 	if m, member := r.Member(id); role == roster.Witness || member && m.Role != roster.Witness || !v.InDataDir() && !v.Entry().Table {
-		return overcommit.Hold{}, nil
+		return overcommit.Booking{}, nil
 	}
 	d, _ := s.Directory.Table().Volume(v.UUID()) // a witness does not know the size
 	p := overcommit.Promise{Volume: v.UUID(), SizeBytes: max(v.State().Size, v.Options().Size, d.Size), Tags: placement.Split(r.Placement.Tags), DataBytes: 1}
 	if v.Image != nil && v.State().Consistent { // otherwise the new member asks the master later
 		p.DataBytes = max(1, v.DataBytes())
 	}
-	return s.guard.Hold(ctx, p, []record.ServerID{id}, dryRun)
+	return s.guard.Promise(ctx, p, []record.ServerID{id}, dryRun)
 }

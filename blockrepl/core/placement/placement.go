@@ -94,8 +94,8 @@ type Request struct {
 	Heal bool
 	// NearDisk is the disk that ChooseDisk takes first, if it fits.
 	NearDisk string
-	// HeldDisk is a disk that has been promised the copy already. ChooseDisk takes it unless it has become unfit.
-	HeldDisk string
+	// BookedDisk is a disk that has been promised the copy already. ChooseDisk takes it unless it has become unfit.
+	BookedDisk string
 	// Members are the volume's servers. Leaving is the one being replaced, whose place does not count.
 	Members []string
 	Leaving string

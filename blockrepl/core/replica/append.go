@@ -51,7 +51,7 @@ func (r *Replica) receiveRecord(p *peer, rec *record.Record) bool {
 		return true
 	case rec.Seq > r.last.Seq+1:
 		r.count("records_early", 1)
-		r.slave.window.Hold(rec)
+		r.slave.window.Keep(rec)
 		return true
 	}
 	if !r.appendNext(p, rec) {

@@ -149,7 +149,7 @@ func (r *Replica) beginEpoch(st wire.State, line wire.EpochStart) {
 		p.ackEpoch, p.durable = record.Epoch{}, 0
 		p.progressAt, p.stalledSince = r.now, 0
 		if contains(r.hard.KeptOut, p.id) && !p.probation.KeptOut {
-			p.probation.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
+			p.probation.KeepOut(time.Duration(r.now), r.cfg.PeerTimeout)
 		}
 	}
 	r.flush()

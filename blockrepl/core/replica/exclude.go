@@ -254,7 +254,7 @@ func (r *Replica) forget(ev Forget) {
 		return
 	}
 	if slow {
-		p.probation.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
+		p.probation.KeepOut(time.Duration(r.now), r.cfg.PeerTimeout)
 	} else {
 		p.probation.Left(time.Duration(r.now), r.cfg.PeerTimeout)
 	}

@@ -37,8 +37,8 @@ func (r *Replica) catchesUp(p *peer) bool {
 }
 
 // backlogOf returns the position and backlog of a server that holds records through seq.
-func (r *Replica) backlogOf(seq record.Seq) *pace.Held {
-	return &pace.Held{Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Durable: seq, Last: r.last.Seq, Lag: r.keptBytes.Above(seq)}
+func (r *Replica) backlogOf(seq record.Seq) *pace.Backlog {
+	return &pace.Backlog{Now: time.Duration(r.now), Timeout: r.cfg.PeerTimeout, Durable: seq, Last: r.last.Seq, Lag: r.keptBytes.Above(seq)}
 }
 
 // adjustThrottle limits clients to the rate that the slowest catching-up peer allows.
@@ -68,7 +68,7 @@ func (r *Replica) forgetThrottling(ev Forget) {
 		return
 	}
 	p := r.peer(ev.Server)
-	p.probation.Hold(time.Duration(r.now), r.cfg.PeerTimeout)
+	p.probation.KeepOut(time.Duration(r.now), r.cfg.PeerTimeout)
 	r.adjustThrottle()
 	r.saveKeptOut()
 	r.numberState() // informs the next master

@@ -67,7 +67,7 @@ func (r *Replica) route(op *Op) {
 	case r.role() == wire.RoleSlave && r.slave.joined:
 		r.forward(op)
 	default:
-		r.hold(op)
+		r.awaitMaster(op)
 	}
 }
 
@@ -102,7 +102,7 @@ func (r *Replica) order(op *Op) {
 			return
 		}
 	}
-	r.hold(op)
+	r.awaitMaster(op)
 }
 
 // inService reports whether this master accepts client changes.
@@ -210,8 +210,8 @@ func (r *Replica) away(id record.ServerID) bool {
 	return p != nil && r.now.Sub(cmp.Or(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
 }
 
-// hold queues a change until there is a master that can number it.
-func (r *Replica) hold(op *Op) {
+// awaitMaster queues a change until there is a master that can number it.
+func (r *Replica) awaitMaster(op *Op) {
 	op.ZeroAt = 0 // another master may have changed the extent by then
 	r.pending = append(r.pending, op)
 }

@@ -41,7 +41,7 @@ type Options struct {
 type API struct {
 	server   *server.Server
 	refill   *refill.Service
-	balancer *balance.Keeper
+	balancer *balance.Balancer
 	opt      Options
 	mux      *http.ServeMux
 	// epochs caches the epoch of each quarantine's first record. Quarantines never change, and each read of a

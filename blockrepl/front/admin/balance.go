@@ -19,7 +19,7 @@ const balanceCalm = 15
 // SetBalance turns the automatic balancing of masters on or off. It is off at first.
 func (d *API) SetBalance(on bool) { d.balancer.Set(on) }
 
-func (d *API) newBalancer() *balance.Keeper {
+func (d *API) newBalancer() *balance.Balancer {
 	h := d.server.Host()
 	return balance.New(balanceCluster{d.server, d}, balanceCalm*h.PeerTimeout, h.Jobs, h.Logger)
 }

@@ -109,8 +109,8 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 	if err != nil {
 		return out, err
 	}
-	var hold overcommit.Hold
-	defer func() { hold.End(ctx, err) }()
+	var booking overcommit.Booking
+	defer func() { booking.End(ctx, err) }()
 	if role != 0 {
 		if err := d.server.CheckReach(id); err != nil {
 			return out, fmt.Errorf("%w: %w", replica.ErrRefused, err)
@@ -118,7 +118,7 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 		if err := d.checkNewMember(ctx, v, id); err != nil {
 			return out, err
 		}
-		if hold, err = d.server.Storage().HoldForMember(ctx, v, id, role, q.DryRun); err != nil {
+		if booking, err = d.server.Storage().BookForMember(ctx, v, id, role, q.DryRun); err != nil {
 			return out, err
 		}
 		if !q.DryRun {
@@ -139,7 +139,7 @@ func (d *API) member(ctx context.Context, v *volume.Volume, q client.MemberReque
 		return out, err
 	}
 	out = client.MemberReport{Volume: v.Name(), Done: !q.DryRun, Note: explain.Speaker{Volume: v.Name()}.Reasons(res.Why), Roster: d.volume(ctx, v).Roster}
-	for _, warning := range []string{warning, loss, hold.Warning} {
+	for _, warning := range []string{warning, loss, booking.Warning} {
 		if warning != "" {
 			out.Note += "; warning: " + warning
 		}
@@ -156,26 +156,26 @@ func (d *API) resize(ctx context.Context, v *volume.Volume, q client.ResizeReque
 	if q.DryRun {
 		return d.planResize(ctx, v, q)
 	}
-	out, hold, err := d.mayResize(ctx, v, q)
+	out, booking, err := d.mayResize(ctx, v, q)
 	if err != nil {
 		return out, err
 	}
 	_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.Resize{ID: id, Size: q.SizeBytes} })
-	hold.End(ctx, err)
+	booking.End(ctx, err)
 	return out, err
 }
 
 // mayResize asks all servers and fails if one cannot grow to size. If that is only in doubt, a flag turns the
-// error into a warning. An absent member is only a warning. The caller ends the hold.
-func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, hold overcommit.Hold, err error) {
+// error into a warning. An absent member is only a warning. The caller ends the booking.
+func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRequest) (out client.ResizeReport, booking overcommit.Booking, err error) {
 	size := q.SizeBytes
 	out = client.ResizeReport{Volume: v.Name(), SizeBytes: size}
 	if size <= v.State().Size {
-		return out, hold, nil // the state machine answers requests that do not grow the volume
+		return out, booking, nil // the state machine answers requests that do not grow the volume
 	}
 	answers, err := v.AskSize(ctx, size)
 	if err != nil {
-		return out, hold, err
+		return out, booking, err
 	}
 	var never, perhaps, absent []string
 	var flags []string // that q lacks to override the doubts
@@ -203,15 +203,15 @@ func (d *API) mayResize(ctx context.Context, v *volume.Volume, q client.ResizeRe
 	doubts := strings.Join(perhaps, "; ")
 	switch {
 	case len(never) > 0:
-		return out, hold, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
+		return out, booking, fmt.Errorf("%w: not every server can have %d bytes, or be asked: %s", replica.ErrRefused, size, strings.Join(append(never, perhaps...), "; "))
 	case len(flags) > 0 && !q.Force:
-		return out, hold, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add %s if all of them will have space for %d bytes",
+		return out, booking, fmt.Errorf("%w: %s; a server that cannot follow fails, and no volume gets smaller again; add %s if all of them will have space for %d bytes",
 			replica.ErrRefused, doubts, strings.Join(slices.Compact(slices.Sorted(slices.Values(flags))), " "), size)
 	}
 	out.Warning = strings.Join(append(perhaps, absent...), "; ")
-	hold, err = d.server.Storage().HoldForSize(ctx, v, size, present, q.DryRun)
-	out.Overpromised = hold.Warning
-	return out, hold, err
+	booking, err = d.server.Storage().BookForSize(ctx, v, size, present, q.DryRun)
+	out.Overpromised = booking.Warning
+	return out, booking, err
 }
 
 func (d *API) init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.InitReport, error) {

@@ -145,21 +145,21 @@ func (d *API) lastRemoved(next http.HandlerFunc) http.HandlerFunc {
 }
 
 func (d *API) restore(ctx context.Context, t target, q client.RestoreRequest) (out client.RestoreReport, err error) {
-	hold, err := d.server.Storage().HoldForRestore(ctx, t.name, q.DryRun)
+	booking, err := d.server.Storage().BookForRestore(ctx, t.name, q.DryRun)
 	if err != nil {
 		return out, err
 	}
 	if q.DryRun {
 		out.Volume, err = d.server.Lifecycle().PlanRestore(ctx, t.name, q.Force)
-		out.Warning = hold.Warning
+		out.Warning = booking.Warning
 		return out, err
 	}
 	out.Volume, err = d.server.Lifecycle().Restore(ctx, t.name, q.Force)
-	hold.End(ctx, err)
+	booking.End(ctx, err)
 	if err != nil {
 		return out, err
 	}
-	out.Warning = hold.Warning
+	out.Warning = booking.Warning
 	if st, ok := d.Volume(ctx, out.Volume); ok && !slices.Contains([]client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp}, st.State) {
 		out.Waits = cmp.Or(st.Reason, string(st.State))
 	}

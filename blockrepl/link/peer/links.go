@@ -106,7 +106,7 @@ type Links struct {
 	handshakes handshakes
 	expired    loglimit.Lines // limits warnings about expired and revoked certificates, which anyone can present
 	// turns and stalledTurns pace the dials of a large cluster; see pace.go.
-	turns, stalledTurns turns
+	turns, stalledTurns handshakeSlots
 	// notifyMu keeps a link from starting while a volume is exchanged. It is never held while waiting for a link.
 	notifyMu sync.Mutex
 	ctx      context.Context // ends with Stop
@@ -122,7 +122,7 @@ func New(cfg Config) *Links {
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	ls.at = cfg.Listen
-	ls.turns, ls.stalledTurns = newTurns(), newTurns()
+	ls.turns, ls.stalledTurns = newHandshakeSlots(), newHandshakeSlots()
 	servers := map[record.ServerID]*server{}
 	for id, at := range byServer(cfg.Servers) {
 		if id != cfg.Self {

@@ -13,13 +13,13 @@ import (
 // time out together and be repeated, and no link would come up. So a server of a large cluster takes turns: it
 // starts a handshake when an earlier one has ended, at whatever rate the processors allow.
 
-// turns limits the concurrent handshakes that this server starts.
-type turns chan struct{}
+// handshakeSlots limits the concurrent handshakes that this server starts.
+type handshakeSlots chan struct{}
 
-func newTurns() turns { return make(turns, turnsMax) }
+func newHandshakeSlots() handshakeSlots { return make(handshakeSlots, turnsMax) }
 
 // try takes a turn if one is free.
-func (t turns) try() bool {
+func (t handshakeSlots) try() bool {
 	select {
 	case t <- struct{}{}:
 		return true
@@ -29,7 +29,7 @@ func (t turns) try() bool {
 }
 
 // wait takes a turn, unless ctx ends first.
-func (t turns) wait(ctx context.Context) bool {
+func (t handshakeSlots) wait(ctx context.Context) bool {
 	select {
 	case t <- struct{}{}:
 		return true
@@ -38,8 +38,8 @@ func (t turns) wait(ctx context.Context) bool {
 	}
 }
 
-// hold keeps a turn until end is called, or for turnLife.
-func (t turns) hold() (end func()) {
+// occupy keeps a turn until end is called, or for turnLife.
+func (t handshakeSlots) occupy() (end func()) {
 	free := sync.OnceFunc(func() { <-t })
 	timer := time.AfterFunc(turnLife, free)
 	return func() {
@@ -63,13 +63,13 @@ func (ls *Links) connectInTurn(p *server, addr string) (_ net.Conn, end func(), 
 		t = ls.stalledTurns
 	}
 	if t.try() {
-		return conn, t.hold(), nil
+		return conn, t.occupy(), nil
 	}
 	conn.Close() // the peer would give up on it
 	if !t.wait(ls.ctx) {
 		return nil, nil, errNeedless
 	}
-	end, err = t.hold(), errNeedless
+	end, err = t.occupy(), errNeedless
 	if p.link.Load() == nil && p.gone.Err() == nil {
 		conn, err = ls.connect(addr)
 	}

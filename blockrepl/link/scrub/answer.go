@@ -293,10 +293,10 @@ func (s *Scrubber) advance(q *request, before uint64) error {
 	return nil
 }
 
-// holding runs f while the applier is paused.
-func (s *Scrubber) holding(f func() error) error {
-	s.v.Hold()
-	defer s.v.Release()
+// paused runs f while the applier is paused.
+func (s *Scrubber) paused(f func() error) error {
+	s.v.Pause()
+	defer s.v.Resume()
 	if !s.v.Position().Whole {
 		return errNotWhole
 	}
@@ -325,7 +325,7 @@ func (s *Scrubber) settle(ctx context.Context, q *request) (*reply, error) {
 	}
 	for _, x := range q.Adopt {
 		for _, piece := range pieces(x) {
-			if err := s.holding(func() error { return s.adopt(q, piece) }); err != nil {
+			if err := s.paused(func() error { return s.adopt(q, piece) }); err != nil {
 				return nil, err
 			}
 		}

@@ -38,8 +38,8 @@ type Volume interface {
 	Position() Position
 	Link(record.ServerID) Transport // nil if it is down
 
-	Hold() // keeps the image as it is until Release, which must come soon
-	Release()
+	Pause() // keeps the image as it is until Resume, which must come soon
+	Resume()
 	Reach(context.Context, record.Seq) error // waits until the image holds all through a number
 	// Records returns a non-empty prefix of the records from..to, or an error if they are not kept.
 	Records(from, to record.Seq) ([]*record.Record, error)

@@ -272,8 +272,8 @@ func (m *mending) write(ctx context.Context, all bool) error {
 				m.catchUp(ctx, src.High)
 			}
 		}
-		m.v.Hold()
-		defer m.v.Release()
+		m.v.Pause()
+		defer m.v.Resume()
 	}
 	now := m.v.Position()
 	if !m.before.continues(now) {
@@ -450,7 +450,7 @@ func (s *Scrubber) takeOnce(ctx context.Context, from record.ServerID, x record.
 		return errors.New("its blocks are damaged")
 	}
 	s.catchUp(ctx, r.High)
-	return s.holding(func() error {
+	return s.paused(func() error {
 		now := s.v.Position()
 		if !before.continues(now) || now.Applied < r.High {
 			return errNotWhole

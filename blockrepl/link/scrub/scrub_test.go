@@ -41,8 +41,8 @@ func (unlinked) Position() Position {
 
 func (unlinked) Link(record.ServerID) Transport          { return nil }
 func (unlinked) Reach(context.Context, record.Seq) error { return nil }
-func (unlinked) Hold()                                   {}
-func (unlinked) Release()                                {}
+func (unlinked) Pause()                                  {}
+func (unlinked) Resume()                                 {}
 func (unlinked) Changed(int64, bool)                     {}
 func (unlinked) Sync() error                             { return nil }
 func (unlinked) Save(*State) error                       { return nil }

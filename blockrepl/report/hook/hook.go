@@ -60,7 +60,7 @@ type Runner struct {
 
 	mu      sync.Mutex // never held while blocking
 	options Options
-	held    held
+	delayed delayed
 	queue   []client.StateChange     // due
 	out     map[client.EventKind]int // events dropped since the last warning
 	ended   bool
@@ -70,7 +70,7 @@ type Runner struct {
 func New(log *slog.Logger) *Runner {
 	ctx, kill := context.WithCancel(context.Background())
 	r := &Runner{log: log, clock: clock.New(), wake: make(chan struct{}, 1), ends: make(chan struct{}), done: make(chan struct{}), kill: kill,
-		out: map[client.EventKind]int{}, held: held{events: client.Gathering{Gap: holdMost}}}
+		out: map[client.EventKind]int{}, delayed: delayed{events: client.Gathering{Gap: delayMost}}}
 	go func() {
 		defer close(r.done)
 		r.run(ctx)
@@ -94,11 +94,11 @@ func (r *Runner) Enqueue(e client.StateChange) {
 	if len(o.Command) == 0 || e.Heard || r.ended || o.Events != nil && !slices.Contains(o.Events, e.Kind) {
 		return
 	}
-	if r.held.events.Len()+len(r.queue) >= queueMax && !r.held.events.Joins(&e) {
+	if r.delayed.events.Len()+len(r.queue) >= queueMax && !r.delayed.events.Joins(&e) {
 		r.out[e.Kind]++
 		return
 	}
-	r.held.add(time.Now(), &e)
+	r.delayed.add(time.Now(), &e)
 	select {
 	case r.wake <- struct{}{}:
 	default:
@@ -122,7 +122,7 @@ func (r *Runner) Close(ctx context.Context) {
 
 func (r *Runner) run(ctx context.Context) {
 	for {
-		ended := r.hasEnded() // before next, which releases the held events only after the end
+		ended := r.hasEnded() // before next, which releases the delayed events only after the end
 		e, o, ok, due := r.next()
 		if ok && ctx.Err() == nil {
 			r.once(ctx, &o, &e)
@@ -146,18 +146,18 @@ func (r *Runner) hasEnded() bool {
 }
 
 // next dequeues an event, and logs the dropped ones once the queue has space again. If the queue is empty, due
-// fires when held events are ready, or is nil if there are none.
+// fires when delayed events are ready, or is nil if there are none.
 func (r *Runner) next() (e client.StateChange, o Options, ok bool, due <-chan time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	if r.ended {
-		now = r.held.due
+		now = r.delayed.due
 	}
-	r.queue = append(r.queue, r.held.take(now)...)
+	r.queue = append(r.queue, r.delayed.take(now)...)
 	if len(r.queue) == 0 {
-		if r.held.events.Len() > 0 {
-			due = time.After(r.held.due.Sub(now))
+		if r.delayed.events.Len() > 0 {
+			due = time.After(r.delayed.due.Sub(now))
 		}
 		return e, o, false, due
 	}

@@ -202,7 +202,7 @@ func TestProgramRunsOnceForAnEventOfManyVolumes(t *testing.T) {
 }
 
 func TestRepeatsBackOff(t *testing.T) {
-	h := held{events: client.Gathering{Gap: holdMost}}
+	h := delayed{events: client.Gathering{Gap: delayMost}}
 	now, reported := time.Now(), []int{}
 	second := func() {
 		if list := h.take(now); len(list) > 0 {

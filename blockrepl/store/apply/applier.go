@@ -43,7 +43,7 @@ type Applier struct {
 	wake   sync.Cond // target, closed or busy changed
 	target record.Seq
 	busy   bool // between taking records and Applied
-	held   int  // number of active Holds
+	pauses int  // number of active Holds
 	resets int  // incremented at the start and at the end of each Reset
 	stuck  bool // at a damaged record, until reset
 	closed bool
@@ -129,7 +129,7 @@ func (a *Applier) Reset(seq record.Seq) {
 	defer a.mu.Unlock()
 	a.target = a.Applied() // start no further batch
 	a.resets++             // holders that see this do not hold again
-	for a.busy || a.held > 0 {
+	for a.busy || a.pauses > 0 {
 		a.wake.Wait()
 	}
 	a.resets++
@@ -169,7 +169,7 @@ func (a *Applier) next() (from, to record.Seq, ok bool) {
 		a.busy = false
 		a.wake.Broadcast()
 	}
-	for !a.closed && (a.held > 0 || a.stuck || a.target <= a.Applied()) {
+	for !a.closed && (a.pauses > 0 || a.stuck || a.target <= a.Applied()) {
 		a.wake.Wait()
 	}
 	if a.closed {
@@ -424,22 +424,22 @@ func (a *Applier) ImageVersion() ImageVersion {
 
 func (a *Applier) versionLocked() ImageVersion { return ImageVersion{a.Applied(), a.resets} }
 
-// Hold pauses the applier until Release and returns the image's version. The caller must not wait for the
+// Pause stops the applier until Resume and returns the image's version. The caller must not wait for the
 // volume's loop in between.
-func (a *Applier) Hold() ImageVersion {
+func (a *Applier) Pause() ImageVersion {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.held++
+	a.pauses++
 	for a.busy {
 		a.wake.Wait()
 	}
 	return a.versionLocked()
 }
 
-// Release ends one Hold.
-func (a *Applier) Release() {
+// Resume ends one Pause.
+func (a *Applier) Resume() {
 	a.mu.Lock()
-	a.held--
+	a.pauses--
 	a.wake.Broadcast()
 	a.mu.Unlock()
 }
@@ -472,7 +472,7 @@ func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
 	return nil
 }
 
-// backOff waits before a retry, without blocking Hold or Reset.
+// backOff waits before a retry, without blocking Pause or Reset.
 func (a *Applier) backOff() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

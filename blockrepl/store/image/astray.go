@@ -81,8 +81,8 @@ func (im *Image) Standing(path string) (Standing, error) {
 	})
 }
 
-// HoldFile runs f while no Mirror can switch the image's file. f must not sync or close the image.
-func (im *Image) HoldFile(f func()) {
+// WithFile runs f while no Mirror can switch the image's file. f must not sync or close the image.
+func (im *Image) WithFile(f func()) {
 	im.syncing.Lock()
 	defer im.syncing.Unlock()
 	f()

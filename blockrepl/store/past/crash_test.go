@@ -346,7 +346,7 @@ func (m *machine) layOut(v *View) {
 		err := (&layoutBuilder{v: v, l: l, own: own}).build()
 		m.must(err)
 		m.laid += l.index.count
-		m.past.layouts.Go(func() { v.hold(l, err) })
+		m.past.layouts.Go(func() { v.keepLayout(l, err) })
 	}
 }
 

@@ -225,11 +225,11 @@ func (v *View) layOut(own bool) {
 	err := (&layoutBuilder{v: v, l: l, own: own}).build()
 	l.building.Store(false)
 	<-v.p.laying
-	v.hold(l, err)
+	v.keepLayout(l, err)
 }
 
-// hold closes a layout's files once it is dropped, or at once if the build failed.
-func (v *View) hold(l *layout, err error) {
+// keepLayout closes a layout's files once it is dropped, or at once if the build failed.
+func (v *View) keepLayout(l *layout, err error) {
 	if err == nil {
 		<-v.dropped
 	} else if !errors.Is(err, errNoLayout) {

@@ -135,7 +135,7 @@ func (t *Timeline) changesHere(ctx context.Context, q *ChangesQuery, view *past.
 	}
 	if view == nil {
 		var err error
-		if view, err = t.heldView(ctx, record.Seq(q.Since)); err != nil {
+		if view, err = t.cachedView(ctx, record.Seq(q.Since)); err != nil {
 			return nil, 0, err
 		}
 	}

@@ -116,7 +116,7 @@ func (l *LookBack) localView(ctx context.Context) (*past.View, error) {
 	if l.view != nil {
 		return l.view, nil
 	}
-	return l.t.heldView(ctx, record.Seq(l.Seq))
+	return l.t.cachedView(ctx, record.Seq(l.Seq))
 }
 
 // Server returns the server that reads the old content.
@@ -247,13 +247,13 @@ func (l *LookBack) Extents(off, n int64, limit int) ([]image.Segment, error) {
 	return list, err
 }
 
-// heldViews caches the views that peers and clones read, because opening one may read long lists.
-type heldViews struct {
+// viewCache caches the views that peers and clones read, because opening one may read long lists.
+type viewCache struct {
 	mu   sync.Mutex // no I/O under it
-	list map[record.Seq]*heldView
+	list map[record.Seq]*cachedView
 }
 
-type heldView struct {
+type cachedView struct {
 	*past.View
 	used replica.Time
 }
@@ -266,7 +266,7 @@ const (
 
 // PastAt serves a peer's read of the state after record seq.
 func (t *Timeline) PastAt(ctx context.Context, seq record.Seq, p []byte, off int64) error {
-	view, err := t.heldView(ctx, seq)
+	view, err := t.cachedView(ctx, seq)
 	if err != nil {
 		return err
 	}
@@ -275,7 +275,7 @@ func (t *Timeline) PastAt(ctx context.Context, seq record.Seq, p []byte, off int
 
 // ZeroesAt serves a peer's LookBack.Zeroes for the state after record seq.
 func (t *Timeline) ZeroesAt(ctx context.Context, seq record.Seq, off, end int64) (int64, error) {
-	view, err := t.heldView(ctx, seq)
+	view, err := t.cachedView(ctx, seq)
 	if err != nil {
 		return 0, err
 	}
@@ -290,7 +290,7 @@ func zeroesIn(view *past.View, off, end int64) (int64, error) {
 	return to - off, err
 }
 
-func (t *Timeline) heldView(ctx context.Context, seq record.Seq) (*past.View, error) {
+func (t *Timeline) cachedView(ctx context.Context, seq record.Seq) (*past.View, error) {
 	h := &t.held
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -311,18 +311,18 @@ func (t *Timeline) heldView(ctx context.Context, seq record.Seq) (*past.View, er
 		return nil, err
 	}
 	if h.list == nil {
-		h.list = map[record.Seq]*heldView{}
+		h.list = map[record.Seq]*cachedView{}
 	}
 	if there := h.list[seq]; there != nil {
 		view.Close()
 		return there.View, nil
 	}
-	h.list[seq] = &heldView{view, t.o.Clock()}
+	h.list[seq] = &cachedView{view, t.o.Clock()}
 	return view, nil
 }
 
 // release closes idle views.
-func (h *heldViews) release(now replica.Time) {
+func (h *viewCache) release(now replica.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for seq, view := range h.list {

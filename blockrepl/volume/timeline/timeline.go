@@ -88,7 +88,7 @@ type Options struct {
 type Timeline struct {
 	v    Volume
 	o    Options
-	held heldViews
+	held viewCache
 
 	scheduler    scheduler
 	tidying      job

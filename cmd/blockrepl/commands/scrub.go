@@ -150,7 +150,7 @@ func verifyFailure(r *client.VerifyReport, q client.VerifyRequest) error {
 		}
 		f.Err, f.Next = fmt.Errorf("volume scrub %s: the images differed, and are repaired", r.Volume), "check the disk of "+strings.Join(wrong, " and ")
 	default:
-		f.Err, f.Next = fmt.Errorf("verify %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ")), cmp.Or(r.Next, "blockrepl status "+r.Volume)
+		f.Err, f.Next = fmt.Errorf("volume scrub %s: %s", r.Volume, cmp.Or(r.Reason, "the images differ")), cmp.Or(r.Next, "blockrepl status "+r.Volume)
 	}
 	return f
 }

@@ -207,8 +207,6 @@ func printChange(c *cli.Context, w io.Writer, volume string, q *client.BookmarkR
 	default:
 		fmt.Fprintf(w, "taken; to look at it, on a client: %s --at %s --writable\n", attachHere(c, volume), q.Name)
 	}
-	if q.Hold {
-	}
 }
 
 func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
@@ -231,8 +229,6 @@ func changeGroup(c *cli.Context, a *client.Client, volumes []string, q client.Bo
 			outcome = would(c, "is removed", "would be removed")
 		}
 		fmt.Fprintf(w, "%s %s of %s %s\n", snapshotWord(c), q.Name, strings.Join(changed, " "), outcome)
-		if q.Hold {
-		}
 	})
 }
 

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keeper is a goroutine that attaches or adopts a device, and reconnects it. It ends when the device is detached or
+// attacher is a goroutine that attaches or adopts a device, and reconnects it. It ends when the device is detached or
 // lost, or with the plugin.
-type keeper struct {
+type attacher struct {
 	device string
 	cancel context.CancelFunc
 	ready  chan struct{} // closed when the device works
@@ -26,9 +26,9 @@ type keeper struct {
 	err    error
 }
 
-func (p *plugin) keep(device, name string, rec *record) *keeper {
+func (p *plugin) keep(device, name string, rec *record) *attacher {
 	ctx, cancel := context.WithCancel(p.ctx)
-	k := &keeper{device: device, cancel: cancel, ready: make(chan struct{}), done: make(chan struct{})}
+	k := &attacher{device: device, cancel: cancel, ready: make(chan struct{}), done: make(chan struct{})}
 	o := attach.Options{
 		Device: device, Volume: Prefix + name, ID: rec.UUID, Servers: []client.Addr{p.NBD}, Client: rec.Client,
 		Silence: 4 * time.Second, GiveUp: 24 * time.Hour, // as `blockrepl attach`
@@ -44,7 +44,7 @@ func (p *plugin) keep(device, name string, rec *record) *keeper {
 	return k
 }
 
-func (k *keeper) ended() bool {
+func (k *attacher) ended() bool {
 	select {
 	case <-k.done:
 		return true
@@ -53,16 +53,16 @@ func (k *keeper) ended() bool {
 	}
 }
 
-// lost reports whether the servers have barred the ended keeper's client.
-func (k *keeper) lost() bool { return k.err != nil && term.AsFailure(k.err).Code == term.ExitRefused }
+// lost reports whether the servers have barred the ended attacher's client.
+func (k *attacher) lost() bool { return k.err != nil && term.AsFailure(k.err).Code == term.ExitRefused }
 
-// stopKeeper ends the keeper, if any, and waits for it.
-func (s *slot) stopKeeper() {
-	if s.keeper != nil {
-		s.keeper.cancel()
-		<-s.keeper.done
+// stopAttacher ends the attacher, if any, and waits for it.
+func (s *slot) stopAttacher() {
+	if s.attacher != nil {
+		s.attacher.cancel()
+		<-s.attacher.done
 	}
-	s.keeper, s.fittedBytes = nil, 0
+	s.attacher, s.fittedBytes = nil, 0
 }
 
 // attachFree attaches the volume to a free device.
@@ -74,15 +74,15 @@ func (p *plugin) attachFree(ctx context.Context, s *slot, name string, rec *reco
 		if device == "" {
 			return false, errors.New("all NBD devices are in use")
 		}
-		s.keeper = p.keep(device, name, rec)
+		s.attacher = p.keep(device, name, rec)
 		select {
-		case <-s.keeper.ready:
+		case <-s.attacher.ready:
 			return false, nil
-		case <-s.keeper.done:
-			err = s.keeper.err
+		case <-s.attacher.done:
+			err = s.attacher.err
 		case <-ctx.Done():
 		}
-		s.stopKeeper()
+		s.stopAttacher()
 		if err == nil {
 			return false, fmt.Errorf("attach %s: %w", device, context.Cause(ctx))
 		}

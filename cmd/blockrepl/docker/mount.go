@@ -85,7 +85,7 @@ func (p *plugin) own(ctx context.Context, s *slot, name string, rec *record) (*r
 	if isMounted(p.state.mountPoint(name)) {
 		return rec, fmt.Errorf("its device was detached while in use; stop its containers, and type: umount %s", p.state.mountPoint(name))
 	}
-	s.stopKeeper()
+	s.stopAttacher()
 	v, err := p.reach(ctx, name)
 	if err != nil {
 		return rec, err
@@ -112,7 +112,7 @@ func (p *plugin) mount(ctx context.Context, s *slot, name string, rec *record) e
 		if err := p.attachFree(ctx, s, name, rec); err != nil {
 			return err
 		}
-		device = s.keeper.device
+		device = s.attacher.device
 	}
 	if dir := p.state.mountPoint(name); !isMounted(dir) {
 		if err := mountExt4(device, dir); err != nil {
@@ -171,7 +171,7 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 			return err
 		}
 	}
-	s.stopKeeper()
+	s.stopAttacher()
 	err := target{p.NBD, name, rec.UUID}.free(ctx, p.host)
 	if isAway(err) { // the record must outlast an outage, or the volume would keep its owner for good
 		if list, listErr := p.learn(ctx); listErr == nil && errors.Is(p.whyMissing(ctx, list, name, rec.UUID), errNoVolume) {
@@ -231,7 +231,7 @@ func (p *plugin) sweep(s *slot, name string) error {
 	device := attach.DeviceOf(Prefix+name, rec.Client)
 	ctx, cancel := context.WithTimeout(p.ctx, changeWait)
 	defer cancel()
-	if device != "" && !rec.Lost && (s.keeper == nil || s.keeper.ended()) {
+	if device != "" && !rec.Lost && (s.attacher == nil || s.attacher.ended()) {
 		if err := p.adopt(ctx, s, name, device, rec); err != nil {
 			return err
 		}
@@ -245,16 +245,16 @@ func (p *plugin) sweep(s *slot, name string) error {
 	return s.growFileSystem(p.ctx, device)
 }
 
-// adopt starts a keeper for a device that has none, unless its mount has lost the volume.
+// adopt starts an attacher for a device that has none, unless its mount has lost the volume.
 func (p *plugin) adopt(ctx context.Context, s *slot, name, device string, rec *record) error {
-	if s.keeper == nil || !s.keeper.lost() {
+	if s.attacher == nil || !s.attacher.lost() {
 		by, err := target{p.NBD, name, rec.UUID}.owner(ctx)
 		if err != nil {
 			return err
 		}
 		if by == rec.Client {
-			s.stopKeeper()
-			s.keeper = p.keep(device, name, rec)
+			s.stopAttacher()
+			s.attacher = p.keep(device, name, rec)
 			return nil
 		}
 	}

@@ -68,12 +68,12 @@ type plugin struct {
 	slots map[string]*slot
 }
 
-// slot serializes the changes to one volume. It exists while it has users or a keeper.
+// slot serializes the changes to one volume. It exists while it has users or an attacher.
 type slot struct {
 	turn  chan struct{} // full while a change runs, which then owns the fields below users
 	users int           // holders of the turn and waiters; guarded by plugin.mu
 
-	keeper      *keeper
+	attacher    *attacher
 	fittedBytes int64  // the device size to which the file system was last grown
 	trouble     string // the sweep's last error, which is logged once
 }
@@ -171,7 +171,7 @@ func (p *plugin) inTurn(ctx context.Context, name string, change func(*slot) err
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		s.users--
-		if s.users == 0 && s.keeper == nil && s.trouble == "" {
+		if s.users == 0 && s.attacher == nil && s.trouble == "" {
 			delete(p.slots, name)
 		}
 	}()

@@ -39,8 +39,8 @@ const (
 	turnWait = 4 * time.Second
 )
 
-// Held is a server's position and backlog at one moment.
-type Held struct {
+// Backlog is a server's position and backlog at one moment.
+type Backlog struct {
 	Now, Timeout  time.Duration
 	Durable, Last record.Seq
 	Lag           int64 // bytes
@@ -48,7 +48,7 @@ type Held struct {
 
 // Look returns the write rate, in bytes per second, at which the server can catch up, or 0 for no limit.
 // catches is false if clients must not be throttled for it.
-func (o *CatchUp) Look(h *Held, catches bool) int64 {
+func (o *CatchUp) Look(h *Backlog, catches bool) int64 {
 	if !catches || h.Now-o.since >= catchUpMost*h.Timeout {
 		*o = CatchUp{}
 	}
@@ -59,7 +59,7 @@ func (o *CatchUp) Look(h *Held, catches bool) int64 {
 }
 
 // Takes notes that the server holds n more bytes of records.
-func (o *CatchUp) Takes(h *Held, n int64) {
+func (o *CatchUp) Takes(h *Backlog, n int64) {
 	if o.since == 0 {
 		return
 	}
@@ -71,7 +71,7 @@ func (o *CatchUp) Takes(h *Held, n int64) {
 }
 
 // next begins another span.
-func (o *CatchUp) next(h *Held) CatchUp {
+func (o *CatchUp) next(h *Backlog) CatchUp {
 	n := CatchUp{since: h.Now, from: h.Durable, lag: h.Lag, least: h.Last - h.Durable}
 	if o.since != 0 {
 		took := int64(float64(o.took) / (h.Now - o.since).Seconds())

@@ -24,7 +24,7 @@ func TestClientsAreThrottledOnlyForAServerThatFallsBehind(t *testing.T) {
 		{"had a bad time", CatchUp{lag: 1e9, took: 8e3, least: 1e6, best: 1e6}, 1e9, 250e3},
 	} {
 		c.o.since = 1
-		if got := c.o.next(&Held{Now: 1 + s, Durable: 8000, Last: 8000 + c.o.least, Lag: c.lag}).rate; got != c.want {
+		if got := c.o.next(&Backlog{Now: 1 + s, Durable: 8000, Last: 8000 + c.o.least, Lag: c.lag}).rate; got != c.want {
 			t.Errorf("a server that %s: %s a second may be numbered, want %d", c.what, fmt.Sprint(got), c.want)
 		}
 	}

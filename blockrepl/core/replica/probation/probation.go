@@ -92,8 +92,8 @@ func (a *Account) Left(now, timeout time.Duration) {
 	}
 }
 
-// Hold records that the operator excluded a responsive server, because it is slow or its disk hangs.
-func (a *Account) Hold(now, timeout time.Duration) {
+// KeepOut records that the operator excluded a responsive server, because it is slow or its disk hangs.
+func (a *Account) KeepOut(now, timeout time.Duration) {
 	a.Left(now, timeout)
 	a.KeptOut, a.term = true, max(a.term, forgotten*timeout)
 }

@@ -47,7 +47,7 @@ func TestProbationGrowsForAFlappingServer(t *testing.T) {
 
 func TestForgottenServerHasALongProbation(t *testing.T) {
 	var a Account
-	a.Hold(time.Hour, timeout)
+	a.KeepOut(time.Hour, timeout)
 	if d := keepUp(t, &a, time.Hour); d < forgotten*timeout {
 		t.Errorf("it passes after %v, want %v", d, forgotten*timeout)
 	}

@@ -30,8 +30,8 @@ func (w *Window) Empty() bool { return len(w.early) == 0 }
 // Clear drops all records.
 func (w *Window) Clear() { w.early, w.bytes = nil, 0 }
 
-// Hold keeps an early record.
-func (w *Window) Hold(rec *record.Record) {
+// Keep keeps an early record.
+func (w *Window) Keep(rec *record.Record) {
 	i, found := slices.BinarySearchFunc(w.early, rec.Seq, func(a *record.Record, s record.Seq) int { return cmp.Compare(a.Seq, s) })
 	if found {
 		return

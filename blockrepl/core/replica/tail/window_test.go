@@ -15,8 +15,8 @@ func TestWindowIsBoundedAndReturnsRecordsInOrder(t *testing.T) {
 			raw := make([]byte, c.size)
 			const last = recordsMax + 100
 			for seq := record.Seq(last); seq > 2; seq-- { // the lowest come last, and are needed first
-				w.Hold(&record.Record{Header: record.Header{Seq: seq}, Raw: raw})
-				w.Hold(&record.Record{Header: record.Header{Seq: seq}, Raw: raw}) // twice
+				w.Keep(&record.Record{Header: record.Header{Seq: seq}, Raw: raw})
+				w.Keep(&record.Record{Header: record.Header{Seq: seq}, Raw: raw}) // twice
 				if w.Len() > c.want {
 					t.Fatalf("%d records are held, want at most %d", w.Len(), c.want)
 				}
