@@ -168,7 +168,7 @@ var actions = map[string]*action{
 		plan:   planCordon("cordon"), timeout: commandWait,
 	},
 	"uncordon": {
-		Verb: "Uncordon", About: "Ends the server's cordon and maintenance.", Subjects: []string{"server"},
+		Verb: "Uncordon", About: "Ends the server's cordon, maintenance and drain.", Subjects: []string{"server"},
 		plan: planCordon("uncordon"), timeout: commandWait,
 	},
 }
@@ -180,6 +180,7 @@ type form struct {
 	Volume      *client.ClusterVolume // nil if the action has none
 	Title, Back string
 	Error       string
+	draining    bool // its server is being drained
 }
 
 // newForm returns an error page if the action or its subject does not exist.
@@ -205,6 +206,7 @@ func newForm(r *http.Request, now *sample, values url.Values) (*form, *frame) {
 			if now.servers[name] == nil {
 				return nil, noServer(r, now, name)
 			}
+			f.draining = now.servers[name].Draining
 		}
 		f.Back = link(kind, name)
 		if i == 0 {

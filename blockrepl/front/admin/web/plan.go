@@ -65,6 +65,13 @@ func (in *input) checked(name string) bool {
 	return on
 }
 
+// overrides reads two check boxes that stand for all checks of a request's Force. Both together are sent as that,
+// since servers of 0.3.0 know only Force.
+func (in *input) overrides(a, b field) (onlyA, onlyB, force bool) {
+	onlyA, onlyB = in.checked(a.Name), in.checked(b.Name)
+	return onlyA && !onlyB, onlyB && !onlyA, onlyA && onlyB
+}
+
 // options reads the selected options of a volume. Links may use their aliases.
 func (in *input) options(selected option.Filter, p *plan) option.Values {
 	var typed option.Input

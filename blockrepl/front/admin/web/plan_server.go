@@ -41,7 +41,14 @@ func planCordon(verb string) planner {
 			q.MaintenanceSeconds = in.seconds("maintenance")
 		}
 		p.Command = in.command("server "+verb, q.Servers...)
-		_, err := dryRun(ctx, in, p, forCluster(in.at("").Cordon), "", &q, &q.DryRun)
+		cordon := func(ctx context.Context, _ string, q client.CordonRequest) (client.CordonReport, error) {
+			r, err := in.at("").Cordon(ctx, q)
+			if err == nil && q.Undo && !q.DryRun && in.draining { // as the command does
+				_, err = in.at("").Drain(ctx, client.DrainRequest{Server: q.Servers[0], Undo: true})
+			}
+			return r, err
+		}
+		_, err := dryRun(ctx, in, p, cordon, "", &q, &q.DryRun)
 		return err
 	}
 }

@@ -19,14 +19,15 @@ func planCreate(ctx context.Context, in *input, p *plan) (err error) {
 	name := in.newName()
 	q := client.CreateRequest{SizeBytes: in.size()}
 	option.Fill(&q, in.newOptions(option.Any, p))
-	q.IgnoreSpace, q.NoMajority = in.checked(ignoreSpace.Name), in.checked(noMajority.Name)
+	q.IgnoreSpace, q.NoMajority, q.Force = in.overrides(ignoreSpace, noMajority)
 	p.Command, p.Result = in.command("volume create", name, in.text("size")), link("volume", name)
 	_, err = dryRun(ctx, in, p, in.at("").Create, name, &q, &q.DryRun)
 	return err
 }
 
 func planGrow(ctx context.Context, in *input, p *plan) error {
-	q, server := client.ResizeRequest{SizeBytes: in.size(), IgnoreSpace: in.checked(ignoreSpace.Name), NoMajority: in.checked(noMajority.Name)}, ""
+	q, server := client.ResizeRequest{SizeBytes: in.size()}, ""
+	q.IgnoreSpace, q.NoMajority, q.Force = in.overrides(ignoreSpace, noMajority)
 	if in.Volume.State != client.StateHealthy {
 		server = in.Volume.Master // only the master accepts it while a member is away
 	}
@@ -130,12 +131,13 @@ func planClone(ctx context.Context, in *input, p *plan) error {
 }
 
 func planRollback(ctx context.Context, in *input, p *plan) error {
-	q := client.RollbackRequest{To: in.moment(), Disconnect: in.checked(disconnect.Name), IgnoreSpace: in.checked(ignoreSpace.Name)}
+	q := client.RollbackRequest{To: in.moment()}
+	q.Disconnect, q.IgnoreSpace, q.Force = in.overrides(disconnect, ignoreSpace)
 	r, err := dryRun(ctx, in, p, in.bound().Rollback, in.Volume.Name, &q, &q.DryRun)
 	q.To = r.To.Name                                                     // as for a clone
 	p.Command = in.command("snapshot rollback", in.Volume.Name+"@"+q.To) // without --yes, so that it asks for the name too
 	p.Danger = "This discards everything written since then. The current state is kept as a snapshot while the disks have space."
-	if len(r.Attached) > 0 && !q.Disconnect {
+	if len(r.Attached) > 0 && !q.Disconnect && !q.Force {
 		p.Refusal = "Clients are attached. Unmount and detach them first."
 	}
 	return err

@@ -253,6 +253,7 @@ func TestEachButtonShowsItsCommandAndSendsItsRequest(t *testing.T) {
 		dangerous           bool
 	}{
 		{"do=remove&volume=fine&disconnect=on", "volume remove fine --disconnect", `{"disconnect":true}`, client.RemoveReport{KeptSeconds: 60}, true},
+		{"do=grow&volume=fine&size=1G&ignore-space=on&no-majority=on", "volume resize fine 1G --ignore-space --no-majority", `{"size_bytes":1073741824,"force":true}`, client.ResizeReport{}, false},
 		{"do=undelete&removed=old.1234", "volume undelete old.1234", `{}`, client.RestoreReport{Volume: "old"}, false},
 		{"do=hold&volume=fine&snapshot=monday", "snapshot hold fine@monday", `{"name":"monday","hold":true,"existing":true}`, held, false},
 		{"do=release&volume=fine&snapshot=monday", "snapshot release fine@monday", `{"name":"monday","existing":true}`, held, false},
@@ -277,4 +278,12 @@ func TestEachButtonShowsItsCommandAndSendsItsRequest(t *testing.T) {
 			wantPage(t, o.send("GET", task, ""), 200, ">done<")
 		})
 	}
+}
+
+func TestUncordonEndsADrainToo(t *testing.T) {
+	asOperator(t, func(t *testing.T, o *operator) {
+		o.status.Servers[1].Draining, o.report, o.result = true, client.CordonReport{}, client.CordonReport{}
+		o.send("POST", o.preview("do=uncordon&server=c"), "")
+		o.wantRan(`{"servers":["c"],"undo":true}`, `{"server":"c","undo":true}`)
+	})
 }
