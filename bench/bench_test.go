@@ -95,6 +95,7 @@ func TestPublishingKeepsOnlyOtherPartsOfTheSameMachine(t *testing.T) {
 	check(os.Mkdir(root+"/docs", 0o755))
 	(&result{Version: resultVersion}).write(root + "/" + publishedFile)
 	check(os.WriteFile(root+"/README.md", []byte("makes <!-- bench:headline -->0<!-- /bench --> writes"), 0o644))
+	check(os.WriteFile(root+"/bench/README.md", nil, 0o644))
 	check(os.WriteFile(root+"/docs/performance.md", []byte("<!-- bench:aims --><!-- /bench --> and <!-- bench:postgres --><!-- /bench -->"), 0o644))
 	paths := []sample{
 		{"paths", writeDeep.name, atMaster, figures{iops: 25349}},

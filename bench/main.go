@@ -1,5 +1,5 @@
 // Command bench measures blockrepl as `setup` configures it. Only the figures of one run are comparable, since
-// absolute figures depend on the machine. docs/performance.md describes the method.
+// absolute figures depend on the machine. README.md describes the method.
 //
 //	go run ./bench                          all parts that the manual shows
 //	go run ./bench -publish                 the same, and write them into the manual (`make bench`)
@@ -38,7 +38,7 @@ var (
 	onlyParts           string
 	onlyJobs, onlyPeers regexp.Regexp
 
-	publish      = flag.Bool("publish", false, "write the figures into "+publishedFile+", docs/performance.md and README.md")
+	publish      = flag.Bool("publish", false, "write the figures into "+publishedFile+" and the pages that show them")
 	warmMiB      = flag.Int64("warm", 384, "MiB after which a journal reuses its files and memory, as that of a long-running server does")
 	withCeph     = flag.Bool("ceph", false, "the part others also measures Ceph RBD, whose Debian packages are unpacked into bin/ceph")
 	rounds       = flag.Int("rounds", 3, "how often each job runs")

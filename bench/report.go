@@ -22,7 +22,7 @@ func (r *result) report(dir string) {
 	}
 	summary += r.aimTable() + r.jobTable("durable when acknowledged", "", true) + r.jobTable("each job as it is", "", false) +
 		r.scenarioTable() + r.targetTable()
-	text := "# Results\n\nSee docs/performance.md. A cell of a job has the median, ± half the range, × the ratio to nbdkit.\n\n" + summary
+	text := "# Results\n\nSee bench/README.md. A cell of a job has the median, ± half the range, × the ratio to nbdkit.\n\n" + summary
 	for _, unit := range []string{p50, p99, p999, cpuPerRequest, cpuPerMiB, clientBusy, resident, diskPerByte, slavePerByte} {
 		text += r.jobTable(unit, unit, false)
 	}

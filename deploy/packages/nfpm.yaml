@@ -10,7 +10,7 @@ homepage: https://github.com/blockrepl/blockrepl
 license: Apache-2.0
 description: |-
   a disk that outlives any one machine
-  Two to seven servers each hold a full copy of a volume; a client attaches it
+  Several servers each hold a full copy of a volume; a client attaches it
   over NBD. Every completed write is on disk on every in-sync server.
   .
   This package has the server, the commands, and the client that stays attached.

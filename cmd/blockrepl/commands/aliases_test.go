@@ -72,7 +72,7 @@ var (
 	// hint matches a command in a text, up to the end of its clause.
 	hint = regexp.MustCompile("blockrepl ([a-z]+(?: [^ `\";,&|()\\\\]+)*)")
 	// mayMeetOlder matches the files that keep the old spellings: they may call an older program, or describe one.
-	mayMeetOlder = regexp.MustCompile(`_test\.go$|testdata/|commands/aliases|^deploy/(proxmox|ansible)/|^\.|^bin/`)
+	mayMeetOlder = regexp.MustCompile(`_test\.go$|testdata/|commands/aliases|^deploy/(proxmox|ansible)/|^\.|^bin/|^CHANGES`)
 	// oldFlag matches advice to add a flag that is no longer shown.
 	oldFlag = regexp.MustCompile(`(add|with|or) --(force|to)\b`)
 )
@@ -80,7 +80,7 @@ var (
 func TestTidyMessagesUseTodaysSpelling(t *testing.T) {
 	commands, found := newApp(io.Discard, io.Discard).Commands, 0
 	err := fs.WalkDir(os.DirFS(repository), ".", func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || mayMeetOlder.MatchString(path) || !slices.Contains(strings.Fields(".go .html .js .yaml .json .toml .txt .service .tpl"), filepath.Ext(path)) {
+		if err != nil || d.IsDir() || mayMeetOlder.MatchString(path) || !slices.Contains(strings.Fields(".go .html .js .yaml .json .toml .txt .service .tpl .md"), filepath.Ext(path)) {
 			return err
 		}
 		for i, text := range strings.Split(readDoc(t, path), "\n") {

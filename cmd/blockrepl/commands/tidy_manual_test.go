@@ -28,6 +28,31 @@ func manual(t *testing.T) []string {
 	return pages
 }
 
+// The manual can be read in an evening. Reasons and races belong beside the code.
+func TestTidyManualIsShort(t *testing.T) {
+	const most = 25000
+	words := 0
+	for _, doc := range manual(t) {
+		words += len(strings.Fields(readDoc(t, doc)))
+	}
+	if words > most {
+		t.Errorf("the manual has %d words, at most %d", words, most)
+	}
+}
+
+// developersPages returns the README.md files below the repository's root.
+func developersPages(t *testing.T) (pages []string) {
+	t.Helper()
+	for _, pattern := range []string{"bench", "deploy", "deploy/*", "blockrepl/*", "blockrepl/*/*"} {
+		found, err := fs.Glob(os.DirFS(repository), pattern+"/README.md")
+		if err != nil || len(found) == 0 {
+			t.Fatalf("no README.md in %s: %v", pattern, err)
+		}
+		pages = append(pages, found...)
+	}
+	return pages
+}
+
 var (
 	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading = regexp.MustCompile(`(?m)^#+ (.+)$`)
@@ -45,7 +70,7 @@ func anchors(text string) []string {
 
 func TestTidyPageLinksResolve(t *testing.T) {
 	found := 0
-	for _, doc := range append(manual(t), "ARCHITECTURE.md", "CHANGES.md", "blockrepl/sim/README.md") {
+	for _, doc := range slices.Concat(manual(t), developersPages(t), []string{"ARCHITECTURE.md", "CHANGES.md"}) {
 		for _, m := range link.FindAllStringSubmatch(readDoc(t, doc), -1) {
 			if strings.Contains(m[1], "://") {
 				continue

@@ -28,7 +28,7 @@ A majority of the members must run, and all of them with --image. The volume is 
 an absent member has returned and caught up, or is replaced.
 
 Without --servers, the copies go to the emptiest servers, in different zones and racks where
-possible, and a member that stays away for an hour is replaced. See docs/fleet.md.
+possible, and a member that stays away for an hour is replaced. See docs/volumes.md.
 
 The volume keeps its options; "blockrepl volume set", "resize" and "member" change them.
 

@@ -6,7 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -31,6 +31,9 @@ var bareTools = map[string]string{
 	"ssh": `exec nsenter --target "$(cat "$HOSTS/${1#root@}/process")" --mount --net -- sh -c "$2"`,
 	"systemctl": `case "$*" in
 "enable --now blockrepl" | "start blockrepl") ;;
+"stop blockrepl")
+	pid=$(cat /run/server) && kill "$pid" && rm /run/server || exit
+	while grep -qs '^State:.[^Z]' "/proc/$pid/status"; do sleep 0.05; done; exit ;;
 "enable "*) touch "/run/enabled-$2"; exit ;;
 "is-enabled "*) test -e "/run/enabled-$2"; exit ;;
 "show blockrepl") echo LoadState=loaded; test -e /run/server && echo ActiveState=active || echo ActiveState=inactive; exit ;;
@@ -63,7 +66,7 @@ func newBareHosts(t *testing.T, n *network, ids ...string) []*bareHost {
 	for _, id := range ids {
 		h := &bareHost{id: id, dir: filepath.Join(all, n.host(id))}
 		tool(t, "install", "-d", h.dir, h.dir+"/etc", h.dir+"/lib", h.dir+"/run/systemd/system")
-		tool(t, "cp", "/etc/passwd", "/etc/group", h.dir+"/etc")
+		tool(t, "cp", "-a", "/etc/passwd", "/etc/group", "/etc/alternatives", h.dir+"/etc")
 		ctx, cancel := context.WithCancel(context.Background())
 		hold := exec.CommandContext(ctx, "ip", append(n.prefix(id)[1:], "unshare", "--mount", "sh", "-c",
 			`mount --bind "$1/etc" /etc && mount --bind "$1/lib" /var/lib && mount --bind "$1/run" /run && echo $$ >"$1/process" && exec sleep 600`, "sh", h.dir)...)
@@ -113,12 +116,17 @@ func (h *bareHost) kill() {
 	}
 }
 
+// shell returns a command that runs a line in the host's shell, in its directory.
+func (h *bareHost) shell(t *testing.T, line string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), "nsenter", "--target", fmt.Sprint(h.process), "--mount", "--net", "--", "sh", "-c", "cd "+h.dir+" || exit\n"+line)
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(h.dir)+"/tools:"+os.Getenv("PATH"), "HOSTS="+filepath.Dir(h.dir))
+	return cmd
+}
+
 // types runs a line in the host's shell.
 func (h *bareHost) types(t *testing.T, line string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "nsenter", "--target", fmt.Sprint(h.process), "--mount", "--net", "--", "sh", "-c", line)
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Dir(h.dir)+"/tools:"+os.Getenv("PATH"), "HOSTS="+filepath.Dir(h.dir))
-	out, err := cmd.CombinedOutput()
+	out, err := h.shell(t, line).CombinedOutput()
 	t.Logf("%s# %s\n%s", h.id, line, out)
 	if err != nil {
 		t.Fatalf("%s on %s: %v", line, h.id, err)
@@ -137,37 +145,12 @@ func (h *bareHost) status(t *testing.T, c *cluster) *client.VolumeStatus {
 	return v
 }
 
-// section returns the indented lines below a heading of a page.
-func section(t *testing.T, page, heading string) []string {
+// setUpThreeHosts runs the commands of the page, as local rewrites them, and those that they print.
+func setUpThreeHosts(t *testing.T, hosts []*bareHost, local *strings.Replacer) {
 	t.Helper()
-	text, err := os.ReadFile(page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, below, found := strings.Cut(string(text), "\n"+heading+"\n")
-	below, _, _ = strings.Cut(below, "\n## ")
-	var lines []string
-	for _, m := range regexp.MustCompile(`(?m)^    (\S.*)$`).FindAllStringSubmatch(below, -1) {
-		lines = append(lines, m[1])
-	}
-	if !found || len(lines) == 0 {
-		t.Fatalf("%s has no commands below %q", page, heading)
-	}
-	return lines
-}
-
-// TestManualSetsUpThreeBareHosts runs the commands of the page, and those that they print, on three empty
-// hosts and a door. It mounts the volume at the door, kills the master, and keeps using the mount.
-func TestManualSetsUpThreeBareHosts(t *testing.T) {
-	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0 && exists("/dev/fuse", "/dev/loop-control"), "root, /dev/fuse and /dev/loop-control")
-	need(t, "nbdfuse", "losetup", "mount", "fusermount3", "mkfs.ext4")
-	n := newNetwork(t, "a", "b", "c", "d")
-	hosts := newBareHosts(t, n, "a", "b", "c", "d")
-	began := time.Now()
-	first := hosts[0]
-	c := &cluster{t: t}
-	for _, line := range section(t, "../../../docs/setup.md", "## Three hosts") {
-		line = strings.ReplaceAll(line, "10.0.0.", n.subnet)
+	first, c := hosts[0], &cluster{t: t}
+	for _, line := range slices.Concat(examples(t, section(t, "docs/setup.md", "Three hosts"))...) {
+		line = local.Replace(line)
 		switch words := strings.Fields(line); words[0] + " " + words[1] {
 		case "apt install":
 			for _, h := range hosts {
@@ -190,6 +173,19 @@ func TestManualSetsUpThreeBareHosts(t *testing.T) {
 			t.Fatalf("the page has a command that this test does not know: %s", line)
 		}
 	}
+}
+
+// TestManualSetsUpThreeBareHosts runs the commands of the page, and those that they print, on three empty
+// hosts and a door. It mounts the volume at the door, kills the master, and keeps using the mount.
+func TestManualSetsUpThreeBareHosts(t *testing.T) {
+	leftOut(t, "BLOCKREPL_NO_FUSE", os.Getuid() == 0 && exists("/dev/fuse", "/dev/loop-control"), "root, /dev/fuse and /dev/loop-control")
+	need(t, "nbdfuse", "losetup", "mount", "fusermount3", "mkfs.ext4")
+	n := newNetwork(t, "a", "b", "c", "d")
+	hosts := newBareHosts(t, n, "a", "b", "c", "d")
+	began := time.Now()
+	first := hosts[0]
+	c := &cluster{t: t}
+	setUpThreeHosts(t, hosts, strings.NewReplacer("10.0.0.", n.subnet))
 
 	if conn, err := (&server{nbd: n.host("a") + ":10809"}).connect(); err == nil {
 		conn.Close()
