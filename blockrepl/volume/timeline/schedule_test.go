@@ -90,7 +90,7 @@ func TestOnlyACommandThatNamesItRemovesAHeldSnapshot(t *testing.T) {
 		}
 		c.Must(nil, errors.Join(do(client.BookmarkRequest{Name: "monday", KeepSeconds: 5}), do(client.BookmarkRequest{Name: "monday", Existing: true, Hold: true})))
 		time.Sleep(15 * time.Second)
-		if err := do(client.BookmarkRequest{Name: "monday", Remove: true, UnlessHeld: true}); err == nil || !strings.Contains(err.Error(), "snapshot release vol0 monday") {
+		if err := do(client.BookmarkRequest{Name: "monday", Remove: true, UnlessHeld: true}); err == nil || !strings.Contains(err.Error(), "snapshot release vol0@monday") {
 			t.Errorf("the removal of a held snapshot: %v", err)
 		}
 		wantSnapshots(t, c, "monday")
