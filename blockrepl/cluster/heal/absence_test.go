@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -118,6 +119,25 @@ func TestAbsenceOutlastsARestart(t *testing.T) {
 	s.save()
 	s.restart()
 	s.want(s.run(time.Minute, time.Minute), Wait, 9*time.Minute)
+}
+
+func TestMoveIsListedWithItsCountdownAndThenItsProgress(t *testing.T) {
+	s := newStage(t)
+	listed := func() (j client.Job) {
+		s.h.describeJob(s.h.led[s.ID()], &j)
+		return j
+	}
+	s.run(50*time.Minute, time.Minute)
+	if j := listed(); j.State != client.JobWaiting || j.NextTrySeconds != 600 || j.Obstacle == "" || j.Detail != "from c (heal)" {
+		t.Errorf("got %+v, want a wait of ten minutes", j)
+	}
+	s.status.Size, s.status.Config.Roster = 100, factsOf(t, "c behind, c heal d").Roster
+	s.status.Peers = append(s.status.Peers, replica.PeerStatus{Server: id("d"), Role: roster.Copy, State: health.Resync})
+	s.reply.Resyncs = &Resyncs{Offsets: map[record.VolumeID]int64{s.ID(): 40}, Left: map[record.VolumeID]float64{s.ID(): 7}}
+	s.run(time.Second, time.Second)
+	if j := listed(); j.State != client.JobRunning || j.Progress() != "40 %" || j.LeftSeconds != 7 || j.Detail != "from c to d (heal)" {
+		t.Errorf("got %+v, want 40 %% of the move to d", j)
+	}
 }
 
 func TestAbsenceOutlastsAFailover(t *testing.T) {

@@ -110,20 +110,23 @@ func (h *Healer) describeJob(l *ledVolume, j *client.Job) {
 		j.Volume = l.Name()
 		return
 	}
-	j.Volume, j.Detail, j.Obstacle = m.Volume, fmt.Sprintf("from %s to %s (%s)", m.From, cmp.Or(m.To, "?"), m.Cause), cmp.Or(m.Reason, j.Obstacle)
-	switch {
+	j.Volume, j.Detail, j.Obstacle = m.Volume, fmt.Sprintf("from %s (%s)", m.From, m.Cause), cmp.Or(m.Reason, j.Obstacle)
+	if m.To != "" {
+		j.Detail = fmt.Sprintf("from %s to %s (%s)", m.From, m.To, m.Cause)
+	}
+	switch to := h.peers[l.decision.Move.To]; {
 	case m.State == client.MoveRunning:
-		j.State, j.Obstacle, j.NextTrySeconds = client.JobRunning, "", 0
-		if to := h.peers[l.decision.Move.To]; to != nil {
-			if done, copying := to.resyncs.Offsets[l.ID()]; copying {
-				j.DoneBytes, j.TotalBytes, j.LeftSeconds = done, l.status.Size, to.resyncs.Left[l.ID()]
-			}
+		j.State, j.Obstacle, j.NextTrySeconds, j.TotalBytes = client.JobRunning, m.Reason, 0, l.status.Size
+		if l.caughtUp(l.decision.Move.To) {
+			j.DoneBytes = l.status.Size
+		} else if to != nil {
+			j.DoneBytes, j.LeftSeconds = min(to.resyncs.Offsets[l.ID()], l.status.Size), to.resyncs.Left[l.ID()]
 		}
 	case j.State == client.JobRunning:
 	case j.Obstacle != "":
 		j.State, j.NextTrySeconds = client.JobWaiting, max(j.NextTrySeconds, float64(m.LeftSeconds))
 	default:
-		j.State = client.JobQueued
+		j.State, j.NextTrySeconds = client.JobQueued, 0
 	}
 }
 
