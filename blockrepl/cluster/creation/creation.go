@@ -81,15 +81,16 @@ func (c *Creator) createVolume(ctx context.Context, o volume.Options, force, dry
 		o.OnDegraded = policyFor(&o)
 	}
 	o = o.WithDefaults(c.Host.DataDir)
-	if o.History > 0 { // so that the master starts it even if this server dies first
-		o.Template.Settings = o.Template.Settings.With(roster.KeyHistory, o.History.String())
-	}
 	e := c.Host.EntryOf(&o)
 	e.Placement, e.Absent, e.Template = o.Placement, o.Absent, o.Template
 	if err := c.Lifecycle.Muster(ctx, &e); err != nil {
 		return o, err
 	}
 	o.Servers, o.Absent = e.Servers, e.Absent
+	// The master starts the history even if this server dies first. One of 0.3.0 would only hand the key on to clones.
+	if link := c.Host.Links.To(e.Servers[0]); o.History > 0 && (link == nil || link.Version() > wire.OldestVersion) {
+		e.Template.Settings = e.Template.Settings.With(roster.KeyHistory, o.History.String())
+	}
 	hold, err := c.Storage.BookForNew(ctx, &e, dryRun)
 	o.Warning = hold.Warning
 	if err != nil {
