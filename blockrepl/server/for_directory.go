@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/membership"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/trust"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -18,26 +18,26 @@ import (
 // the links. Goes to: the same packages on the peers.
 
 // Directory returns this server's copy of the cluster's directory. The server must have been started.
-func (s *Server) Directory() *directory.Directory { return s.directory }
+func (s *Server) Directory() *dirsync.Directory { return s.directory }
 
 // openDirectory reads the directory. It needs neither volumes nor links before it is started.
 func (s *Server) openDirectory() (err error) {
 	o := &s.opt
-	s.directory, err = directory.Open(directory.Options{
+	s.directory, err = dirsync.Open(dirsync.Options{
 		Jobs: s.host.Jobs,
 		ID:   o.ID, Door: o.Door, Host: directoryHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
 		Clock:    func() time.Duration { return time.Duration(o.Clock()) },
-		Unlisted: func(c core.Claim) bool { return s.lifecycle.HasUnlisted(c) },
+		Unlisted: func(c directory.Claim) bool { return s.lifecycle.HasUnlisted(c) },
 	})
 	if err == nil {
-		directory.Route.Serve(s.Relay, func(ctx context.Context, q *directory.Request) (directory.Reply, error) {
+		dirsync.Route.Serve(s.Relay, func(ctx context.Context, q *dirsync.Request) (dirsync.Reply, error) {
 			return s.directory.Serve(ctx, relay.CallOf(ctx).From, q)
 		})
 	}
 	return err
 }
 
-// directoryHost implements directory.Host.
+// directoryHost implements dirsync.Host.
 type directoryHost struct{ s *Server }
 
 func (h directoryHost) Others() []record.ServerID {
@@ -50,25 +50,25 @@ func (h directoryHost) Others() []record.ServerID {
 // steadyTimeouts is how long a link must last, in peer timeouts, for its server not to be in a crash loop.
 const steadyTimeouts = 5
 
-func (h directoryHost) Link(id record.ServerID) core.Link {
+func (h directoryHost) Link(id record.ServerID) directory.Link {
 	if h.s.host.Links == nil {
-		return core.Link{}
+		return directory.Link{}
 	}
 	l := h.s.host.Links.To(id)
 	if l == nil {
-		return core.Link{}
+		return directory.Link{}
 	}
-	return core.Link{Session: l.Session(), Plain: !l.Private(), Mute: relay.IsMute(l), Shaky: l.IsShaky(steadyTimeouts * h.s.opt.PeerTimeout)}
+	return directory.Link{Session: l.Session(), Plain: !l.Private(), Mute: relay.IsMute(l), Shaky: l.IsShaky(steadyTimeouts * h.s.opt.PeerTimeout)}
 }
 
-func (h directoryHost) Ask(ctx context.Context, to record.ServerID, q *directory.Request) (directory.Reply, error) {
-	return directory.Route.Call(ctx, h.s.Relay, to, q)
+func (h directoryHost) Ask(ctx context.Context, to record.ServerID, q *dirsync.Request) (dirsync.Reply, error) {
+	return dirsync.Route.Call(ctx, h.s.Relay, to, q)
 }
 
 // The calls by which a server learns a peer's time, and whether it refuses a certificate.
 var (
 	clockRoute   = relay.Route[relay.None, time.Time]{Path: "/peer/clock"}
-	refusesRoute = relay.Route[core.Certificate, bool]{Path: "/peer/refuses"}
+	refusesRoute = relay.Route[directory.Certificate, bool]{Path: "/peer/refuses"}
 )
 
 // Trust returns the guard that decides which certificates this server accepts. The server must have been started.
@@ -92,8 +92,8 @@ func (s *Server) followClusterTime(runner *jobs.Runner) {
 
 func (s *Server) newTrust() *trust.Guard {
 	o := &s.opt
-	refusesRoute.Serve(s.Relay, func(_ context.Context, c core.Certificate) (bool, error) { return s.trust.Refuses(c), nil })
-	refusedBy := func(ctx context.Context, id record.ServerID, c core.Certificate) (bool, error) {
+	refusesRoute.Serve(s.Relay, func(_ context.Context, c directory.Certificate) (bool, error) { return s.trust.Refuses(c), nil })
+	refusedBy := func(ctx context.Context, id record.ServerID, c directory.Certificate) (bool, error) {
 		return refusesRoute.Call(ctx, s.Relay, id, c)
 	}
 	return trust.New(trust.Options{ID: o.ID, Jobs: s.host.Jobs, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.host.Emit,
@@ -122,7 +122,7 @@ func (s *Server) Membership() *membership.Servers { return s.membership }
 func (s *Server) newMembership() *membership.Servers {
 	return membership.New(membership.Options{
 		Host: s.host, Incarnation: s.host.Data.Identity.Incarnation, Tables: s.opt.Servers, Doors: s.opt.Doors, Directory: s.directory,
-		Profile:        func() core.Profile { return s.healer.Profile(s.opt.ID).Announcement() },
+		Profile:        func() directory.Profile { return s.healer.Profile(s.opt.ID).Announcement() },
 		ServersChanged: func() { s.healer.ProfilesChanged() },
 		GiveWay:        s.storage.GiveWay,
 	})

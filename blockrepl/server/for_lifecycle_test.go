@@ -20,7 +20,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -546,14 +546,14 @@ func TestRenameDoesNotFinishACreationThatHasNotCommitted(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := c.Servers[0]
-		entry := core.Volume{ID: s.Volume("new").Options().UUID, Naming: core.Naming{Name: "new", State: core.New}}
+		entry := directory.Volume{ID: s.Volume("new").Options().UUID, Naming: directory.Naming{Name: "new", State: directory.New}}
 		if err := s.Directory().Put(entry.Entry()); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Lifecycle().RenameByID(t.Context(), entry.ID, "other", false); err == nil {
 			t.Error("it is renamed")
 		}
-		if now, _ := s.Directory().Table().Volume(entry.ID); now.State != core.New {
+		if now, _ := s.Directory().Table().Volume(entry.ID); now.State != directory.New {
 			t.Errorf("the directory has %+v", now)
 		}
 	})

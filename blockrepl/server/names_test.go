@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -317,7 +317,7 @@ func TestTwoVolumesOfOneNameAreBothServed(t *testing.T) {
 		o := c.Servers[0].Options()
 		for i := range 2 {
 			if c.Kill(0); i == 0 {
-				if err := o.Files.Remove(directory.Path(o.DataDir)); err != nil { // that version had none
+				if err := o.Files.Remove(dirsync.Path(o.DataDir)); err != nil { // that version had none
 					t.Fatal(err)
 				}
 			}

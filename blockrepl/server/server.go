@@ -13,7 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/creation"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/follow"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
@@ -60,7 +60,7 @@ type Server struct {
 	opt        Options
 	host       *volume.Host
 	storage    *storage.Storage
-	directory  *directory.Directory
+	directory  *dirsync.Directory
 	membership *membership.Servers
 	lifecycle  *lifecycle.Volumes
 	clocks     *trust.Clocks

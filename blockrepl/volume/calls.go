@@ -55,6 +55,6 @@ func (h *Host) serveRoutes() {
 	Serve(h, timeline.PastRoute, (*Volume).Timeline, (*timeline.Timeline).ServePast)
 	Serve(h, timeline.ZeroesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeZeroes)
 	Serve(h, timeline.ChangesRoute, (*Volume).Timeline, (*timeline.Timeline).ServeChanges)
-	Serve(h, travel.ReportRoute, (*Volume).Keeper, (*travel.Keeper).ServeReport)
-	Serve(h, travel.PageRoute, (*Volume).Keeper, (*travel.Keeper).ServePage)
+	Serve(h, travel.ReportRoute, (*Volume).Courier, (*travel.Courier).ServeReport)
+	Serve(h, travel.PageRoute, (*Volume).Courier, (*travel.Courier).ServePage)
 }

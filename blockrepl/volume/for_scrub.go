@@ -20,7 +20,7 @@ import (
 // to: the Scrubber.
 
 func (v *Volume) newScrubber() *scrub.Scrubber {
-	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.Image, Turns: v.host.scrubTurns,
+	return scrub.New(scrub.Options{Jobs: v.newJobs(), Self: v.host.ID, Tag: v.tag, Volume: &scrubAdapter{v: v}, Image: v.Image, Slots: v.host.scrubSlots,
 		Gate: v.Share.NewGate(pacer.Scrub), Saved: v.loadScrub(), Logger: v.logr})
 }
 

@@ -77,17 +77,17 @@ func (v timelineAdapter) Present(ctx context.Context) (client.Bookmark, error) {
 
 // travels keeps the volume's snapshots on this server.
 type travels struct {
-	*travel.Keeper
+	*travel.Courier
 	borrower *travel.Borrower
 }
 
-// Keeper returns the part of the volume that fetches missing snapshots, and serves those of other servers.
-func (v *Volume) Keeper() *travel.Keeper { return v.travels.Keeper }
+// Courier returns the part of the volume that fetches missing snapshots, and serves those of other servers.
+func (v *Volume) Courier() *travel.Courier { return v.travels.Courier }
 
 // newTravels needs the applier.
 func (v *Volume) newTravels() travels {
-	return travels{borrower: travel.NewBorrower(travelAdapter{v}), Keeper: travel.New(travelAdapter{v}, travel.Options{
-		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Turns: &v.host.travelTurns, Book: v.host.Book,
+	return travels{borrower: travel.NewBorrower(travelAdapter{v}), Courier: travel.New(travelAdapter{v}, travel.Options{
+		Jobs: v.jobs, Self: v.host.ID, Relay: v.host.Relay, Store: v.Past, Applier: v.Applier, Logger: v.logr, Transfers: &v.host.snapshotTransfers, Book: v.host.Book,
 		Pacer: v.Share,
 		Limit: v.host.FetchLimit,
 		Reserve: func() int64 {

@@ -66,7 +66,7 @@ type Host struct {
 	LVM     *lvm.Store
 	Disks   *disks.Set
 	Book    *book.Book
-	Keeper  *disks.Keeper
+	Rescuer *disks.Rescuer
 	Pacer   *pacer.Server
 	Relay   *relay.Relay
 	Links   *peer.Links
@@ -91,9 +91,9 @@ type Host struct {
 	warnings logmerge.Merger
 
 	// The volumes take turns at these.
-	travelTurns  travel.Turns
-	scrubTurns   *scrub.Turns
-	archiveSlots *archiver.Slots
+	snapshotTransfers travel.Transfers
+	scrubSlots        *scrub.Slots
+	archiveSlots      *archiver.Slots
 
 	lasting *jobs.Runner // for the jobs that outlast the volumes; nil before Start
 }
@@ -113,7 +113,7 @@ type Catalog interface {
 
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
-	h := &Host{Config: c, Relay: r, files: newFileWatch(), scrubTurns: scrub.NewTurns(), archiveSlots: archiver.NewSlots()}
+	h := &Host{Config: c, Relay: r, files: newFileWatch(), scrubSlots: scrub.NewSlots(), archiveSlots: archiver.NewSlots()}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)

@@ -232,7 +232,7 @@ func (v *Volume) Copy() usage.Copy {
 // explainClosed completes the reason why an image is not open with the present state of its disk. next is "" if
 // that disk works.
 func (v *Volume) explainClosed(reason string) (why, next string) {
-	at, obstacle := v.host.Disks.Locate(v.opt.Image), v.host.Keeper.Obstacle(v.opt.Image)
+	at, obstacle := v.host.Disks.Locate(v.opt.Image), v.host.Rescuer.Obstacle(v.opt.Image)
 	e, ok := errors.AsType[*disks.Error](at.Err)
 	if ok {
 		reason, next = e.Error(), e.Next

@@ -50,7 +50,7 @@ type Options struct {
 	// Absent lists the members that the volume is created without. CreateVolume adds those that do not answer.
 	Absent   []roster.Server
 	Template datadir.Template
-	Warning  string // set by CreateVolume; see overcommit.Hold
+	Warning  string // set by CreateVolume; see overcommit.Booking
 	// Follow overrides that of Template.Settings. If it is "", a volume that the cluster places follows its writer.
 	Follow  roster.Follow
 	Drafted bool // this run has made the image from a draft

@@ -20,7 +20,7 @@ import (
 // witness and the operator has made it a copy. Does: opens the volume again, and replaces the old one. Goes
 // to: the server's volume set and its open links.
 //
-// A volume that fails later is retried only by disks.Keeper, which first has it closed: it needs a redo.
+// A volume that fails later is retried only by disks.Rescuer, which first has it closed: it needs a redo.
 
 // Retry keeps trying to open the image of a new volume, if that has failed.
 func (h *Host) Retry(v *Volume) {
@@ -33,7 +33,7 @@ func (h *Host) Retry(v *Volume) {
 func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 	var job *jobs.Job
 	job = h.Jobs.Add(jobs.Kind{Name: "open image", Retry: backoff.Between(reopenMin, reopenMax)}, func(ctx context.Context) (err error) {
-		if slices.Contains(h.All(), v) && !h.Disks.Linked(v.opt.Image) { // otherwise it is gone, or disks.Keeper takes over
+		if slices.Contains(h.All(), v) && !h.Disks.Linked(v.opt.Image) { // otherwise it is gone, or disks.Rescuer takes over
 			err = h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.Logs.Load())
 		}
 		if err == nil || errors.Is(err, ErrStopped) {

@@ -277,7 +277,7 @@ func (v *Volume) fail(what string, err error) {
 		if !late { // otherwise the state machine's note suffices
 			v.logr.Error("volume failed", "what", what, "err", err)
 		}
-		late = late || what == "image" && v.Image != nil && v.Image.Guarded() // disks.Keeper opens it again
+		late = late || what == "image" && v.Image != nil && v.Image.Guarded() // disks.Rescuer opens it again
 		v.in.post(replica.Failed{What: what, Err: err, Late: late})
 		v.results.DeliverAll(replica.Result{Err: replica.ErrFailed, Why: []health.Reason{{Why: health.WhyFailed, Text: why}}}) // later commands are queued after Failed
 		v.clients.abortAll("the volume failed on this server")

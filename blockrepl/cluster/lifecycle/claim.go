@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -26,7 +26,7 @@ func (l *Volumes) Available(ctx context.Context, name string) error {
 		l.catchUp(ctx, name)
 	}
 	if holders := l.Directory.Table().Holders(name); len(holders) > 0 {
-		return explainTaken(&core.TakenError{Name: name, Holder: &holders[0]})
+		return explainTaken(&directory.TakenError{Name: name, Holder: &holders[0]})
 	}
 	return l.Free(name, record.VolumeID{})
 }
@@ -40,9 +40,9 @@ func (l *Volumes) catchUp(ctx context.Context, name string) {
 }
 
 // claim holds a name across the cluster until release is called, or the volume's entry is stored.
-func (l *Volumes) claim(ctx context.Context, c core.Claim, force bool) (release func(), err error) {
+func (l *Volumes) claim(ctx context.Context, c directory.Claim, force bool) (release func(), err error) {
 	release, err = l.Directory.Claim(ctx, force, c)
-	if taken, ok := errors.AsType[*core.TakenError](err); ok && taken.Holder != nil {
+	if taken, ok := errors.AsType[*directory.TakenError](err); ok && taken.Holder != nil {
 		l.catchUp(ctx, c.Name)
 		if len(l.Directory.Table().Holders(c.Name)) == 0 {
 			release, err = l.Directory.Claim(ctx, force, c)
@@ -53,12 +53,12 @@ func (l *Volumes) claim(ctx context.Context, c core.Claim, force bool) (release 
 
 func (l *Volumes) isRetired(id record.ServerID) bool {
 	s, _ := l.Directory.Table().Server(id)
-	return s.State == core.Retired
+	return s.State == directory.Retired
 }
 
 // HasUnlisted reports whether a volume here has the name although the directory does not list it: it has had no
 // master since the upgrade, or a table has only begun to create it.
-func (l *Volumes) HasUnlisted(c core.Claim) bool {
+func (l *Volumes) HasUnlisted(c directory.Claim) bool {
 	v := l.Server.Volume(c.Name)
 	if v == nil || v.ID() == c.Volume || l.isListed(v.ID()) {
 		return false
@@ -67,9 +67,9 @@ func (l *Volumes) HasUnlisted(c core.Claim) bool {
 	return e.State != datadir.EntryNew && !(c.Restore && v.ID().IsZero()) // a table's unfinished volume yields to a restored one
 }
 
-// explainTaken words a *core.TakenError for the operator.
+// explainTaken words a *directory.TakenError for the operator.
 func explainTaken(err error) error {
-	taken, ok := errors.AsType[*core.TakenError](err)
+	taken, ok := errors.AsType[*directory.TakenError](err)
 	if !ok {
 		return err
 	}
@@ -78,7 +78,7 @@ func explainTaken(err error) error {
 		return fmt.Errorf("%w: server %s has %s", ErrExists, taken.By, taken.Name)
 	case d == nil:
 		return fmt.Errorf("%w: %w", ErrInUse, err)
-	case d.State != core.Living:
+	case d.State != directory.Living:
 		return fmt.Errorf("%w: %s is being removed, and its name is free once more of its servers know that (%s)", ErrExists, taken.Name, inWords(d.MemberIDs()))
 	case d.Name != taken.Name:
 		return fmt.Errorf("%w: %s is the old name of %s, which clients may still use; it is free once they have detached", ErrExists, taken.Name, d.Name)
@@ -92,11 +92,11 @@ func explainTaken(err error) error {
 
 // agree has a majority store d, which gives a living volume a name, and then lets that name open it. If the name
 // is taken, it reverts the change.
-func (l *Volumes) agree(ctx context.Context, d core.Volume, force bool) error {
+func (l *Volumes) agree(ctx context.Context, d directory.Volume, force bool) error {
 	d.Pending = true
-	err := l.Directory.CommitNames(ctx, force, []core.Claim{{Name: d.Name, Volume: d.ID}}, d.Entry())
+	err := l.Directory.CommitNames(ctx, force, []directory.Claim{{Name: d.Name, Volume: d.ID}}, d.Entry())
 	d.Pending = false
-	if _, taken := errors.AsType[*core.TakenError](err); taken {
+	if _, taken := errors.AsType[*directory.TakenError](err); taken {
 		if now, _ := l.listing(d.ID); now.Naming.Compare(d.Naming) == 0 {
 			return nil // a member has finished the command, and the other volume took the name by force
 		}
@@ -108,12 +108,12 @@ func (l *Volumes) agree(ctx context.Context, d core.Volume, force bool) error {
 }
 
 // reverted returns the naming that undoes a rename, a restore or a creation. Only a rename leaves an old name.
-func reverted(n core.Naming) core.Naming {
+func reverted(n directory.Naming) directory.Naming {
 	n.Change++
 	if last := len(n.Also) - 1; last >= 0 {
 		n.Name, n.Also = n.Also[last], n.Also[:last]
 	} else {
-		n.State = core.Removed
+		n.State = directory.Removed
 	}
 	return n
 }
@@ -135,8 +135,8 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 // unfinished returns the error of a step that follows the decision of a change, or nil. That is no refusal, because the
 // change stands.
 func unfinished(change string, err error) error {
-	few, short := errors.AsType[*core.NoMajorityError](err)
-	if err == nil || errors.Is(err, directory.ErrOvertaken) || short && few.Stored { // these say so themselves
+	few, short := errors.AsType[*directory.NoMajorityError](err)
+	if err == nil || errors.Is(err, dirsync.ErrOvertaken) || short && few.Stored { // these say so themselves
 		return err
 	}
 	return fmt.Errorf("%w: the %s has begun, and the servers will finish it: %w", ErrIncomplete, change, err)
@@ -149,7 +149,7 @@ func (l *Volumes) command(ctx context.Context, id record.VolumeID) (done func(),
 
 // latest returns a volume's entry as the base of a change. For a volume that the directory does not list yet, it
 // makes one from what this server has.
-func (l *Volumes) latest(id record.VolumeID) core.Volume {
+func (l *Volumes) latest(id record.VolumeID) directory.Volume {
 	d, listed := l.listing(id)
 	own, known := l.own(id)
 	if known && (!listed || own.Change > d.Change && !own.IsFormerCopy()) {
@@ -157,23 +157,23 @@ func (l *Volumes) latest(id record.VolumeID) core.Volume {
 	}
 	if v := l.Server.ByID(id); v != nil {
 		if r := v.State().Roster; d.CompareRoster(r.Epoch, r.Number) < 0 && (!listed || d.Epoch.IsZero()) {
-			d.Seats = core.SeatsOf(&r)
+			d.Seats = directory.SeatsOf(&r)
 		}
 	}
 	if len(d.Members) == 0 {
 		if len(own.Members) == 0 {
 			own.Members = serversOf(&own)
 		}
-		d.Seats = core.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, own.Members...)})
+		d.Seats = directory.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, own.Members...)})
 	}
 	return d
 }
 
-func namingOf(e *datadir.Entry) core.Naming {
+func namingOf(e *datadir.Entry) directory.Naming {
 	if e.IsRemoved() {
-		return core.Naming{Change: e.Change, Name: e.Name, State: core.Removed}
+		return directory.Naming{Change: e.Change, Name: e.Name, State: directory.Removed}
 	}
-	return core.Naming{Change: e.Change, Name: e.Name, Also: e.Also, State: core.Living}
+	return directory.Naming{Change: e.Change, Name: e.Name, Also: e.Also, State: directory.Living}
 }
 
 // own returns this server's entry of a volume, also of one that a table made.

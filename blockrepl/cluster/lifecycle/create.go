@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -20,16 +20,16 @@ import (
 // Create reserves the name at a majority of the cluster, creates the volume, and lists it in the directory.
 // noMajority proceeds without that majority, and ignoreSpace without space for the full size.
 func (l *Volumes) Create(ctx context.Context, e datadir.Entry, ignoreSpace, noMajority bool) error {
-	d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
-	d.Seats = core.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
+	d := directory.Volume{ID: e.UUID, Naming: directory.Naming{Name: e.Name, State: directory.New}, Size: e.Size}
+	d.Seats = directory.SeatsOf(&roster.Roster{Members: slices.Concat(roster.Members(roster.Copy, e.Servers...),
 		roster.Members(roster.Witness, e.Witnesses...), roster.Members(roster.Async, e.Async...))})
-	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, noMajority)
+	release, err := l.claim(ctx, directory.Claim{Name: e.Name, Volume: e.UUID, Members: serversOf(&e)}, noMajority)
 	if err != nil {
 		return err
 	}
 	l.Directory.Tell(ctx, founders(&e), d.Entry()) // or the master would list it by itself, like a volume from before the directory
 	if err = l.createOnFounders(ctx, e, ignoreSpace); err == nil {
-		d.State = core.Living
+		d.State = directory.Living
 		ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
 		if err = l.agree(ctx, d, noMajority); err == nil {
 			l.Directory.Tell(ctx, founders(&e), d.Entry()) // so that it opens even if this server and the cluster's majority die now

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -80,7 +80,7 @@ func (l *Volumes) Locate(ctx context.Context, name string, id record.VolumeID) (
 	if at.rank() > fromNobody {
 		return at, nil
 	}
-	if d.State == core.Living {
+	if d.State == directory.Living {
 		return at, cmp.Or(ctx.Err(), errUnreachable(&d))
 	}
 	return at, cmp.Or(ctx.Err(), errNoVolume(name))
@@ -96,7 +96,7 @@ func (l *Volumes) WhyMissing(ctx context.Context, name string, id record.VolumeI
 	switch {
 	case !listed:
 		return l.doubt(ctx, "there is a volume "+name)
-	case d.State == core.Living && !slices.ContainsFunc(d.MemberIDs(), l.answers):
+	case d.State == directory.Living && !slices.ContainsFunc(d.MemberIDs(), l.answers):
 		return errUnreachable(&d)
 	}
 	return nil
@@ -110,7 +110,7 @@ func (l *Volumes) doubt(ctx context.Context, what string) error {
 	return nil
 }
 
-func errUnreachable(d *core.Volume) error {
+func errUnreachable(d *directory.Volume) error {
 	return fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrNotFound, d.Name, inWords(d.MemberIDs()))
 }
 
@@ -176,7 +176,7 @@ func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Locatio
 type finding struct {
 	Has      bool              `json:"has,omitempty"` // a running volume has the name
 	Location Location          `json:"location,omitzero"`
-	Entries  []core.Entry      `json:"entries,omitempty"` // of the directory
+	Entries  []directory.Entry `json:"entries,omitempty"` // of the directory
 	Removed  bool              `json:"removed,omitempty"` // a removed volume or a former copy has the name
 	Entry    *datadir.Entry    `json:"entry,omitempty"`   // the one that can be restored
 	Kept     []record.VolumeID `json:"kept,omitempty"`    // see keptUnder

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -33,7 +33,7 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 		return l.setFormerAside(ctx, id)
 	}
 	e := datadir.Entry{Name: d.Name, UUID: id, Change: d.Change, Also: d.Also, State: datadir.EntryLiving, Members: d.MemberIDs()}
-	if d.State != core.Living {
+	if d.State != directory.Living {
 		e.State, e.Also = datadir.EntryRemoved, nil
 	}
 	if !d.Has(l.ID) && v != nil { // it has joined since the entry was written
@@ -68,10 +68,10 @@ func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error 
 	invited := l.isInvited(id)
 	v := l.Server.ByID(id)
 	d, _ := l.listing(id)
-	if v == nil || !l.isFormer(&d, new(v.State())) || invited && d.State == core.Living {
+	if v == nil || !l.isFormer(&d, new(v.State())) || invited && d.State == directory.Living {
 		return nil
 	}
-	if d.State == core.Living {
+	if d.State == directory.Living {
 		if err := v.MayLeave(ctx); err != nil {
 			return err
 		}
@@ -155,8 +155,8 @@ func (l *Volumes) endInvitations() {
 func (l *Volumes) settlePending(ctx context.Context, id record.VolumeID) error {
 	l.refresh(ctx, "", id)
 	switch d, _ := l.listing(id); {
-	case d.State == core.New || d.Pending && d.State == core.Living:
-		d.State = core.Living
+	case d.State == directory.New || d.Pending && d.State == directory.Living:
+		d.State = directory.Living
 		return l.agree(ctx, d, false)
 	case d.Pending:
 		return l.finishRemoval(ctx, id, false)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -118,7 +118,7 @@ func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 	holders := l.Directory.Table().Holders(name)
 	plain, _, _ := strings.Cut(name, "~")
 	if len(holders) == 0 && isAside(name) {
-		holders = slices.DeleteFunc(l.Directory.Table().Holders(plain), func(d core.Volume) bool { return aside(plain, d.ID) != name })
+		holders = slices.DeleteFunc(l.Directory.Table().Holders(plain), func(d directory.Volume) bool { return aside(plain, d.ID) != name })
 		name = plain
 	}
 	var ids []record.VolumeID
@@ -132,7 +132,7 @@ func (l *Volumes) Guess(name string) (record.VolumeID, error) {
 		return record.VolumeID{}, &ConflictError{name, ids}
 	case len(ids) == 1:
 		return ids[0], nil
-	case slices.ContainsFunc(holders, func(d core.Volume) bool { return d.State == core.Living }) || v != nil && l.isNew(v.ID()):
+	case slices.ContainsFunc(holders, func(d directory.Volume) bool { return d.State == directory.Living }) || v != nil && l.isNew(v.ID()):
 		return record.VolumeID{}, fmt.Errorf("server %s %w %s: a command is still giving it to a volume; try again", l.ID, ErrUnconfirmed, name)
 	case v != nil && !l.isListed(v.ID()):
 		return v.ID(), nil
@@ -187,11 +187,11 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 		for _, d := range l.Directory.Table().Holders(name) {
 			ids = append(ids, d.ID)
 		}
-		var keys []core.Key
+		var keys []directory.Key
 		first := len(asked) == 0
 		for _, id := range append(ids, record.VolumeID{}) {
 			if !asked[id] {
-				asked[id], keys = true, append(keys, core.VolumeKey(id))
+				asked[id], keys = true, append(keys, directory.VolumeKey(id))
 			}
 		}
 		if !first && len(keys) == 0 {
@@ -204,9 +204,9 @@ func (l *Volumes) refresh(ctx context.Context, name string, ids ...record.Volume
 }
 
 // listing returns a volume's entry in the directory, and whether it is more than the trace of a creation.
-func (l *Volumes) listing(id record.VolumeID) (d core.Volume, listed bool) {
+func (l *Volumes) listing(id record.VolumeID) (d directory.Volume, listed bool) {
 	d, listed = l.Directory.Table().Volume(id)
-	return d, listed && d.State != core.New
+	return d, listed && d.State != directory.New
 }
 
 func (l *Volumes) isListed(id record.VolumeID) bool {
@@ -216,7 +216,7 @@ func (l *Volumes) isListed(id record.VolumeID) bool {
 
 func (l *Volumes) isNew(id record.VolumeID) bool {
 	d, _ := l.listing(id)
-	return d.State == core.New
+	return d.State == directory.New
 }
 
 // HasName reports whether a volume answers to a name, as far as this server knows, even beside another volume.
@@ -246,7 +246,7 @@ func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID)
 	if !listed {
 		return l.presenceOfUnlisted(ctx, name, id, fresh)
 	}
-	if d.State != core.Living {
+	if d.State != directory.Living {
 		return Presence{Gone: true}
 	}
 	return Presence{Silent: slices.DeleteFunc(d.MemberIDs(), l.answers)}

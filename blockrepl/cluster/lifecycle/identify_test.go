@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -26,7 +26,7 @@ func TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt(t *testing.T) {
 		}
 		unknown, bystander := record.VolumeID{9}, w.at(4)
 		w.locked(func() { w.at(5).hung = true })
-		w.at(0).manager().Directory.Put((&core.Server{ID: w.at(5).id, Profile: core.Profile{Addr: "f:1", Door: true}}).Entry())
+		w.at(0).manager().Directory.Put((&directory.Server{ID: w.at(5).id, Profile: directory.Profile{Addr: "f:1", Door: true}}).Entry())
 		w.settle()
 		want("it runs", "vol0", e.UUID, false)
 		want("it runs, by name", "vol0", record.VolumeID{}, false)

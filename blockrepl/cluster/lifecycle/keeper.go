@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -39,11 +39,11 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 	if !known && st.Serving || known && own.Change > d.Change && d.Has(l.ID) {
 		d.ID, d.Naming = id, namingOf(&own)
 	}
-	if st.Serving && d.State != core.New {
-		if n, ok := core.NamingIn(&st.Roster); ok && n.Change > d.Change {
+	if st.Serving && d.State != directory.New {
+		if n, ok := directory.NamingIn(&st.Roster); ok && n.Change > d.Change {
 			d.Naming = n
 		}
-		if seats := core.SeatsOf(&st.Roster); d.CompareRoster(seats.Epoch, seats.Number) < 0 && !seats.SameAs(d.Seats) {
+		if seats := directory.SeatsOf(&st.Roster); d.CompareRoster(seats.Epoch, seats.Number) < 0 && !seats.SameAs(d.Seats) {
 			d.Seats = seats
 		}
 		d.Size, d.Table = max(d.Size, st.Size), cmp.Or(d.Table, st.Table)
@@ -53,33 +53,33 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 	}
 }
 
-func (l *Volumes) put(d core.Volume) {
+func (l *Volumes) put(d directory.Volume) {
 	if err := l.Directory.Put(d.Entry()); err != nil {
 		l.Logger.Warn("cannot list a volume in the directory", "volume", d.Name, "err", err)
 	}
 }
 
 // isOutside reports whether the directory knows that this server is no member.
-func (l *Volumes) isOutside(d *core.Volume, st *volume.State) bool {
+func (l *Volumes) isOutside(d *directory.Volume, st *volume.State) bool {
 	_, member := st.Roster.Member(l.ID)
 	return !st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID) && (!member || d.CompareRoster(st.Roster.Epoch, st.Roster.Number) > 0)
 }
 
 // isBlankOutside is isOutside for a copy that has never received a roster. The directory may only lag behind the
 // roster that adds this server. A new entry is left to awaitCreation.
-func (l *Volumes) isBlankOutside(d *core.Volume, own *datadir.Entry, st *volume.State) bool {
+func (l *Volumes) isBlankOutside(d *directory.Volume, own *datadir.Entry, st *volume.State) bool {
 	return own.State == datadir.EntryLiving && st.Roster.IsZero() && !d.Epoch.IsZero() && !d.Has(l.ID)
 }
 
 // isFormer is isOutside for a copy that holds nothing of its own (rule N6).
-func (l *Volumes) isFormer(d *core.Volume, st *volume.State) bool {
+func (l *Volumes) isFormer(d *directory.Volume, st *volume.State) bool {
 	return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)
 }
 
 // IsStale reports whether the directory calls this server's copy of a volume former or removed. It must not be served.
 func (l *Volumes) IsStale(v Volume) bool {
 	d, listed := l.listing(v.ID())
-	return listed && (l.isFormer(&d, new(v.State())) || d.State != core.Living && !l.isOutside(&d, new(v.State())))
+	return listed && (l.isFormer(&d, new(v.State())) || d.State != directory.Living && !l.isOutside(&d, new(v.State())))
 }
 
 // chore is what the keeper has to do for a volume.
@@ -102,11 +102,11 @@ type choreCause struct {
 }
 
 // choreOf returns a volume's chore, or 0. v is nil unless it runs; own is zero for a volume of a table.
-func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *volume.State) chore {
+func (l *Volumes) choreOf(d *directory.Volume, own *datadir.Entry, v Volume, st *volume.State) chore {
 	switch {
-	case d.State == core.New && st.Serving:
+	case d.State == directory.New && st.Serving:
 		return choreSettle
-	case d.State == core.New || own.IsFormerCopy():
+	case d.State == directory.New || own.IsFormerCopy():
 		return 0
 	case l.isFormer(d, st) && !l.mustYield(d, own, st):
 		return choreDiscard
@@ -130,18 +130,18 @@ func (l *Volumes) choreOf(d *core.Volume, own *datadir.Entry, v Volume, st *volu
 
 // mustYield reports whether a former copy is set aside at once. A server that has witnessed its own removal by the
 // operator keeps the copy for formerKept, in case that was a mistake or the copy is wanted for something else.
-func (l *Volumes) mustYield(d *core.Volume, own *datadir.Entry, st *volume.State) bool {
+func (l *Volumes) mustYield(d *directory.Volume, own *datadir.Entry, st *volume.State) bool {
 	_, member := st.Roster.Member(l.ID)
-	return member || slices.Contains(d.Evicted, l.ID) || d.State != core.Living || d.Change > own.Change
+	return member || slices.Contains(d.Evicted, l.ID) || d.State != directory.Living || d.Change > own.Change
 }
 
 // lags reports whether the catalog lacks a change that the directory has.
-func lags(own *datadir.Entry, d *core.Volume, v Volume) bool {
+func lags(own *datadir.Entry, d *directory.Volume, v Volume) bool {
 	name := own.Name
 	if v != nil {
 		name = v.Name()
 	}
-	removed := d.State != core.Living
+	removed := d.State != directory.Living
 	switch {
 	case d.Pending && !removed || d.Change < own.Change:
 		return false
@@ -170,7 +170,7 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 		wait := map[chore]time.Duration{choreDiscard: formerKept, choreSettle: pendingTimeouts * l.PeerTimeout}[c.chore]
 		due = append(due, jobs.Due{Key: id.String(), Volume: d.Name, Cause: c, After: wait, Step: func(ctx context.Context, j *jobs.Job) error {
 			err := l.doChore(ctx, c, users)
-			if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !few && j.State().Failures == 0 && ctx.Err() == nil {
+			if _, few := errors.AsType[*directory.NoMajorityError](err); err != nil && !few && j.State().Failures == 0 && ctx.Err() == nil {
 				l.Logger.Warn("cannot bring a volume in line with the directory; retrying", "uuid", id.String(), "err", err)
 			}
 			return err
@@ -199,7 +199,7 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 
 // removedAsMember reports whether a removal in this server's catalog concerns the volume's present members. With
 // 0.2.0 a former member could remove its copy by a stale roster, and the volume may have come back to it since.
-func (l *Volumes) removedAsMember(own *datadir.Entry, d *core.Volume) bool {
+func (l *Volumes) removedAsMember(own *datadir.Entry, d *directory.Volume) bool {
 	others := without(own.Members, l.ID)
 	return d.Has(l.ID) && slices.Contains(own.Members, l.ID) && (len(d.Members) == 1 || slices.ContainsFunc(others, d.Has))
 }

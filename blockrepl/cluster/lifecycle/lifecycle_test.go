@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
@@ -272,8 +272,8 @@ func TestRemovalOfANewVolumeOutlastsALostDirectoryEntry(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		a := w.at(0).manager()
 		e := datadir.Entry{Name: "vol0", UUID: record.VolumeID{1}, Size: 512, Servers: w.ids(), OnDegraded: "majority"}
-		d := core.Volume{ID: e.UUID, Naming: core.Naming{Name: e.Name, State: core.New}, Size: e.Size}
-		d.Seats = core.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, e.Servers...)})
+		d := directory.Volume{ID: e.UUID, Naming: directory.Naming{Name: e.Name, State: directory.New}, Size: e.Size}
+		d.Seats = directory.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, e.Servers...)})
 		a.Directory.Tell(t.Context(), w.ids(), d.Entry())
 		if err := a.createOnFounders(t.Context(), e, false); err != nil {
 			t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -19,7 +19,7 @@ import (
 // number in the directory, and no two servers' times are compared.
 
 // numberRemoval puts d's removal after those of its namesakes. After an error it may have missed some.
-func (l *Volumes) numberRemoval(ctx context.Context, d *core.Volume) error {
+func (l *Volumes) numberRemoval(ctx context.Context, d *directory.Volume) error {
 	err := l.Directory.RefreshRemoved(ctx, d.Name)
 	if earlier := l.Directory.Table().Removals(d.Name); len(earlier) > 0 {
 		d.Removal = max(d.Removal, earlier[0].Removal)
@@ -65,7 +65,7 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 // lastOf returns the removed volumes of a name after which no other is known to have been removed. kept has the
 // restorable ones of each server that answered, in the order in which it removed them. That order decides only
 // between removals that lack numbers, or have the same.
-func lastOf(t *core.Table, name string, kept map[record.ServerID][]record.VolumeID) []record.VolumeID {
+func lastOf(t *directory.Table, name string, kept map[record.ServerID][]record.VolumeID) []record.VolumeID {
 	numbers := map[record.VolumeID]uint64{}
 	for _, list := range kept {
 		for _, id := range list {
@@ -76,10 +76,10 @@ func lastOf(t *core.Table, name string, kept map[record.ServerID][]record.Volume
 	mayReturn := func(id record.ServerID) bool {
 		_, answered := kept[id]
 		s, _ := t.Server(id)
-		return !answered && s.State != core.Retired
+		return !answered && s.State != directory.Retired
 	}
 	for _, d := range t.Removals(name) {
-		if d.State == core.Removed && slices.ContainsFunc(d.MemberIDs(), mayReturn) {
+		if d.State == directory.Removed && slices.ContainsFunc(d.MemberIDs(), mayReturn) {
 			numbers[d.ID] = d.Removal
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -24,11 +24,11 @@ func TestLastRemovalIsFoundWithoutComparingClocks(t *testing.T) {
 		{"only one has a number", 1, 0, "a:x b:y", "xy"},
 		{"the servers disagree", 0, 0, "a:xy b:yx", "xy"},
 	} {
-		removed := func(id byte, at string, number uint64) core.Entry {
-			return core.Volume{ID: record.VolumeID{id}, Naming: core.Naming{Name: "v", State: core.Removed}, Removal: number,
-				Seats: core.Seats{Members: []core.Seat{{ID: record.MustServerID(at)}}}}.Entry()
+		removed := func(id byte, at string, number uint64) directory.Entry {
+			return directory.Volume{ID: record.VolumeID{id}, Naming: directory.Naming{Name: "v", State: directory.Removed}, Removal: number,
+				Seats: directory.Seats{Members: []directory.Seat{{ID: record.MustServerID(at)}}}}.Entry()
 		}
-		table, _ := new(core.Table).Merge(removed('x', "a", c.x), removed('y', "b", c.y))
+		table, _ := new(directory.Table).Merge(removed('x', "a", c.x), removed('y', "b", c.y))
 		kept := map[record.ServerID][]record.VolumeID{}
 		for field := range strings.FieldsSeq(c.kept) {
 			var list []record.VolumeID

@@ -8,7 +8,7 @@ import (
 	"iter"
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -81,7 +81,7 @@ type order struct {
 // listedEntry carries the volume's entry in the directory.
 type listedEntry struct {
 	subject
-	Listing *core.Volume `json:"listing,omitempty"`
+	Listing *directory.Volume `json:"listing,omitempty"`
 }
 
 // having answers hasPart.
@@ -92,8 +92,8 @@ type having struct {
 
 // decision is the master's answer to a rename or a removal.
 type decision struct {
-	Kept    bool         `json:"removed,omitempty"` // the removed volume can be restored
-	Entries []core.Entry `json:"entries,omitempty"` // of the directory
+	Kept    bool              `json:"removed,omitempty"` // the removed volume can be restored
+	Entries []directory.Entry `json:"entries,omitempty"` // of the directory
 }
 
 func (l *Volumes) serveParts() {
@@ -192,7 +192,7 @@ func (l *Volumes) checkUnused(_ context.Context, q subject) error {
 }
 
 func (l *Volumes) followListing(ctx context.Context, q listedEntry) error {
-	if err := l.Directory.Merge(l.ID, []core.Entry{{Volume: q.Listing}}); err != nil {
+	if err := l.Directory.Merge(l.ID, []directory.Entry{{Volume: q.Listing}}); err != nil {
 		return err
 	}
 	return l.follow(ctx, q.Entry.UUID, true)
@@ -217,7 +217,7 @@ func (l *Volumes) decided(q order, kept bool, err error) (decision, error) {
 		return decision{}, serverError{err}
 	}
 	d, _ := l.listing(q.Entry.UUID)
-	return decision{kept, []core.Entry{d.Entry()}}, nil
+	return decision{kept, []directory.Entry{d.Entry()}}, nil
 }
 
 // poll asks the linked peers among servers, and yields their answers as they arrive. It skips peers that fail or take
@@ -232,7 +232,7 @@ func (l *Volumes) answers(id record.ServerID) bool { return l.Directory.Sees(id)
 
 // others returns the other servers of the cluster.
 func (l *Volumes) others() []record.ServerID {
-	return l.Directory.View().Where(func(s core.Seen) bool { return !s.Self })
+	return l.Directory.View().Where(func(s directory.Seen) bool { return !s.Self })
 }
 
 // without returns a copy of list without id.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -54,7 +54,7 @@ func (l *Volumes) PlanRemove(ctx context.Context, name string, id record.VolumeI
 		return false, nil
 	}
 	at, d := l.locateForCommand(ctx, id.String(), id), l.latest(id)
-	if d.ID.IsZero() || d.State != core.Living && !d.Pending {
+	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
 		return false, l.errNoLonger(id)
 	}
 	return true, cmp.Or(l.unused(ctx, &d, &at, skip), l.checkMajority(skip.Majority))

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -67,7 +67,7 @@ func (l *Volumes) Rejoin(m Membership) (comes bool, why string) {
 	d, listed := l.listing(m.ID)
 	m.Joined = m.Joined || e.IsFormerCopy() && d.Has(l.ID) && m.Missed
 	switch {
-	case listed && (d.State != core.Living || !d.Has(l.ID) && d.CompareRoster(m.Roster.Epoch, m.Roster.Number) > 0):
+	case listed && (d.State != directory.Living || !d.Has(l.ID) && d.CompareRoster(m.Roster.Epoch, m.Roster.Number) > 0):
 		return false, "" // the peer is stale
 	case known && !e.IsRemoved():
 		return true, "" // it is just being added

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -101,7 +101,7 @@ func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 	}
 	defer done()
 	d := l.latest(id)
-	if d.ID.IsZero() || d.State != core.Living && !d.Pending {
+	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
 		return false, l.errNoLonger(id)
 	}
 	if !q.Force {
@@ -112,9 +112,9 @@ func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 	if err := l.numberRemoval(ctx, &d); err != nil && !q.Force {
 		return false, err
 	}
-	d.Change, d.State, d.Pending = d.Change+1, core.Removed, true
+	d.Change, d.State, d.Pending = d.Change+1, directory.Removed, true
 	if q.Force && !at.Leased {
-		d.Change += core.GiveUpStep
+		d.Change += directory.GiveUpStep
 	}
 	l.put(d)
 	err = unfinished("removal", l.finishRemoval(context.WithoutCancel(ctx), id, q.Force))
@@ -126,10 +126,10 @@ func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 }
 
 // mayBeKept reports whether a member has the data of a removed volume, or may return with it.
-func (l *Volumes) mayBeKept(ctx context.Context, d *core.Volume) bool {
+func (l *Volumes) mayBeKept(ctx context.Context, d *directory.Volume) bool {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	return slices.ContainsFunc(d.Members, func(m core.Seat) bool {
+	return slices.ContainsFunc(d.Members, func(m directory.Seat) bool {
 		if m.Role == roster.Witness || l.isRetired(m.ID) {
 			return false
 		}
@@ -145,8 +145,8 @@ func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force b
 	switch {
 	case err != nil:
 		return err
-	case d.State == core.Living:
-		return directory.ErrOvertaken
+	case d.State == directory.Living:
+		return dirsync.ErrOvertaken
 	case !force && !d.Blocks(func(id record.ServerID) bool { return slices.Contains(stopped, id) }):
 		return fmt.Errorf("volume %s is removed on %s, but keeps its name until more of its servers know that: start %s", d.Name, inWords(stopped), inWords(withoutAll(d.MemberIDs(), stopped)))
 	}
@@ -311,7 +311,7 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 }
 
 // unused returns an error if clients are attached to any server, or may be attached to one that does not answer.
-func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location, skip Override) error {
+func (l *Volumes) unused(ctx context.Context, d *directory.Volume, at *Location, skip Override) error {
 	master, members := at.Master, at.Members
 	if at.rank() < fromMember {
 		master, members = d.Master(), d.MemberIDs()
@@ -326,7 +326,7 @@ func (l *Volumes) unused(ctx context.Context, d *core.Volume, at *Location, skip
 }
 
 // checkAnswering returns an error if the volume may be served by members that do not answer.
-func (l *Volumes) checkAnswering(d *core.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
+func (l *Volumes) checkAnswering(d *directory.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
 	const next = "or, if it is gone for good, add --no-majority"
 	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
 		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); bring it back; %s", ErrInUse, d.Name, inWords(members), next)
@@ -398,9 +398,9 @@ func (l *Volumes) discardNamed(ctx context.Context, e *datadir.Entry, force bool
 // former copies.
 func (l *Volumes) checkDiscard(ctx context.Context, e *datadir.Entry, force bool) error {
 	if !force {
-		if hold, ok := errors.AsType[*leftover.Hold](l.mayDiscard(ctx, e, false)); ok && hold.Needed {
+		if objection, ok := errors.AsType[*leftover.Objection](l.mayDiscard(ctx, e, false)); ok && objection.Needed {
 			return fmt.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `blockrepl status %s` advises; or, to destroy the data that only this copy has, add --accept-loss",
-				ErrInUse, e.Aside(e.Name), hold, e.Name)
+				ErrInUse, e.Aside(e.Name), objection, e.Name)
 		}
 	}
 	return nil
@@ -445,8 +445,8 @@ func (l *Volumes) discard(e *datadir.Entry) error {
 		return err
 	}
 	l.Logger.Info("a removed volume is deleted for good", "volume", e.Name, "uuid", e.UUID.String())
-	if d, _ := l.listing(e.UUID); d.State == core.Removed && !d.Pending && d.Has(l.ID) {
-		d.State = core.Gone
+	if d, _ := l.listing(e.UUID); d.State == directory.Removed && !d.Pending && d.Has(l.ID) {
+		d.State = directory.Gone
 		l.put(d)
 	}
 	return l.Bury(e)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -58,7 +58,7 @@ func (l *Volumes) rename(ctx context.Context, q order) error {
 	if l.mayBeUndone(ctx, id) {
 		return fmt.Errorf("%w: the volume is still being created; try again", ErrInUse)
 	}
-	if d, _ := l.listing(id); d.Pending || d.State == core.New {
+	if d, _ := l.listing(id); d.Pending || d.State == directory.New {
 		if err := l.settlePending(ctx, id); err != nil && !q.Force {
 			return err
 		}
@@ -67,7 +67,7 @@ func (l *Volumes) rename(ctx context.Context, q order) error {
 	if err := l.mayRename(ctx, &d, &at, &q); err != nil {
 		return err
 	}
-	release, err := l.claim(ctx, core.Claim{Name: q.To, Volume: id}, q.Force)
+	release, err := l.claim(ctx, directory.Claim{Name: q.To, Volume: id}, q.Force)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (l *Volumes) rename(ctx context.Context, q order) error {
 // living, and it would stay so after its members have withdrawn it.
 func (l *Volumes) mayBeUndone(ctx context.Context, id record.VolumeID) bool {
 	own, _ := l.Entry(id)
-	if d, listed := l.listing(id); listed && d.State != core.New || !listed && own.State != datadir.EntryNew {
+	if d, listed := l.listing(id); listed && d.State != directory.New || !listed && own.State != datadir.EntryNew {
 		return false
 	}
 	v := l.Server.ByID(id)
@@ -113,9 +113,9 @@ func (l *Volumes) adopt(ctx context.Context, at *Location, a *decision, err erro
 	return unfinished("change", l.follow(ctx, at.ID, true))
 }
 
-func (l *Volumes) mayRename(ctx context.Context, d *core.Volume, at *Location, q *order) error {
+func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Location, q *order) error {
 	switch {
-	case d.State != core.Living || at.rank() < fromMember:
+	case d.State != directory.Living || at.rank() < fromMember:
 		return l.errNoLonger(q.Entry.UUID)
 	case at.Epoch.IsZero() && !at.Usable:
 		return l.errBlank(d.Name)
@@ -169,7 +169,7 @@ type oldNameUsers map[record.ServerID]time.Time
 func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldNameUsers) error {
 	d, _ := l.listing(id)
 	v := l.Server.ByID(id)
-	if v == nil || d.State != core.Living || d.Pending || len(d.Also) == 0 {
+	if v == nil || d.State != directory.Living || d.Pending || len(d.Also) == 0 {
 		return nil
 	}
 	st := v.State()

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -71,7 +71,7 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 	switch {
 	case !d.Has(l.ID):
 		return l.errFormerCopy(e)
-	case d.State == core.Living && !d.Pending: // another server has just restored it
+	case d.State == directory.Living && !d.Pending: // another server has just restored it
 		return l.follow(ctx, e.UUID, true)
 	}
 	if v := l.Server.Volume(e.Name); v == nil || !v.ID().IsZero() { // a table's unfinished volume yields its image too
@@ -80,11 +80,11 @@ func (l *Volumes) restore(ctx context.Context, e *datadir.Entry, force bool) err
 		}
 	}
 	members := slices.DeleteFunc(d.MemberIDs(), l.isRetired) // healing replaces those
-	release, err := l.claim(ctx, core.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, force)
+	release, err := l.claim(ctx, directory.Claim{Name: e.Name, Volume: e.UUID, Restore: true, Members: members}, force)
 	if err != nil {
 		return err
 	}
-	d.Naming = core.Naming{Change: d.Change + 1, Name: e.Name, State: core.Living}
+	d.Naming = directory.Naming{Change: d.Change + 1, Name: e.Name, State: directory.Living}
 	ctx = context.WithoutCancel(ctx) // each of the remaining steps has a bound
 	if err := l.agree(ctx, d, force); err != nil {
 		release()
@@ -179,10 +179,10 @@ func (l *Volumes) Removed() []datadir.Entry {
 }
 
 // Restorable returns the directory's entry of the volume that Restore would bring back, or false if there is none.
-func (l *Volumes) Restorable(name string) (core.Volume, bool) {
+func (l *Volumes) Restorable(name string) (directory.Volume, bool) {
 	e, ok := l.whole(name)
 	if !ok {
-		return core.Volume{}, false
+		return directory.Volume{}, false
 	}
 	return l.latest(e.UUID), true
 }

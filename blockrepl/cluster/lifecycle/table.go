@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -37,7 +37,7 @@ func (l *Volumes) CheckTable(name string) error {
 			return fmt.Errorf("server %s is no longer one of its servers: take its [[volume]] table out", l.ID)
 		}
 	}
-	if d, had := t.Former(name); had && d.State == core.Living {
+	if d, had := t.Former(name); had && d.State == directory.Living {
 		return errTableOfRenamed(d.Name)
 	} else if had {
 		return errTableOfRemoved

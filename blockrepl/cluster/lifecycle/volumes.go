@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -103,7 +103,7 @@ type Options struct {
 	Jobs        *jobs.Runner
 	Data        string // the data directory
 	Catalog     *datadir.Catalog
-	Directory   *directory.Directory
+	Directory   *dirsync.Directory
 	Files       datadir.Files
 	Images      Images
 	PeerTimeout time.Duration

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
@@ -68,7 +68,7 @@ type node struct {
 type run struct {
 	n       *node
 	manager *Volumes
-	dir     *directory.Directory
+	dir     *dirsync.Directory
 	relay   *relay.Relay
 	session uint64
 	set     map[record.VolumeID]*fakeVolume
@@ -126,8 +126,8 @@ func (n *node) start() {
 	if err != nil || len(damaged) > 0 {
 		n.w.t.Errorf("server %v: %v, %v", n.id, err, damaged)
 	}
-	r.dir, _ = directory.Open(directory.Options{ID: n.id, Host: directoryHost{r}, Jobs: r.jobs, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
-		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c core.Claim) bool { return r.manager.HasUnlisted(c) }})
+	r.dir, _ = dirsync.Open(dirsync.Options{ID: n.id, Host: directoryHost{r}, Jobs: r.jobs, Data: "/data", Files: r, PeerTimeout: time.Second, Rand: rand.Uint64,
+		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c directory.Claim) bool { return r.manager.HasUnlisted(c) }})
 	r.relay = relay.New(relay.Config{Self: n.id, Carry: r.carry})
 	r.relay.Intercept(r.count)
 	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Jobs: r.jobs, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
@@ -261,7 +261,7 @@ func call[A any](ctx context.Context, r *run, id record.ServerID, serve func(con
 
 type directoryHost struct{ *run }
 
-func (h directoryHost) Link(id record.ServerID) (l core.Link) {
+func (h directoryHost) Link(id record.ServerID) (l directory.Link) {
 	h.n.w.mu.Lock()
 	defer h.n.w.mu.Unlock()
 	if to := h.n.w.nodes[id]; id != h.n.id && h.n.run == h.run && to != nil && to.run != nil && to.run.manager != nil {
@@ -270,8 +270,8 @@ func (h directoryHost) Link(id record.ServerID) (l core.Link) {
 	return l
 }
 
-func (h directoryHost) Ask(ctx context.Context, id record.ServerID, q *directory.Request) (directory.Reply, error) {
-	return call(ctx, h.run, id, func(ctx context.Context, to *run) (directory.Reply, error) { return to.dir.Serve(ctx, h.n.id, q) })
+func (h directoryHost) Ask(ctx context.Context, id record.ServerID, q *dirsync.Request) (dirsync.Reply, error) {
+	return call(ctx, h.run, id, func(ctx context.Context, to *run) (dirsync.Reply, error) { return to.dir.Serve(ctx, h.n.id, q) })
 }
 
 func (r *run) Volumes() (list []Volume) {

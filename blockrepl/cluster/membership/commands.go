@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -25,14 +25,14 @@ var ErrNoServer = errors.New("no such server")
 // Join gives an id to a new machine, which may replace a server. force goes past a missing majority.
 func (s *Servers) Join(ctx context.Context, id record.ServerID, addr string, force bool) error {
 	force = force || replacesOnlyPeer(s.opt.Directory.CheckMajority(), id)
-	if err := s.change(ctx, id, force, func(e core.Server) (core.Server, error) { return joined(e, id, addr), nil }); err != nil {
+	if err := s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) { return joined(e, id, addr), nil }); err != nil {
 		return fmt.Errorf("take server %s into the cluster: %w", id, err)
 	}
 	return nil
 }
 
 // CheckJoin returns an error if the server cannot join the cluster. force goes past a missing majority, for which
-// the error is a *core.NoMajorityError.
+// the error is a *directory.NoMajorityError.
 func (s *Servers) CheckJoin(id record.ServerID, addr string, force bool) error {
 	own, servers := s.OwnAddr(), s.Addresses()
 	known := len(s.opt.Links.Others()) + 1
@@ -60,14 +60,14 @@ func (s *Servers) CheckJoin(id record.ServerID, addr string, force bool) error {
 // replacesOnlyPeer reports whether the majority that err lacks is the other server of two, which id replaces. That
 // one must be off, and the remaining server is part of every majority.
 func replacesOnlyPeer(err error, id record.ServerID) bool {
-	few, ok := errors.AsType[*core.NoMajorityError](err)
+	few, ok := errors.AsType[*directory.NoMajorityError](err)
 	return ok && few.Voters == 2 && slices.Equal(few.Missing, []record.ServerID{id})
 }
 
 // Retire takes a server out of the cluster. The caller must check that no volume needs it.
 func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) error {
-	return s.change(ctx, id, force, func(e core.Server) (core.Server, error) {
-		if e.ID.IsZero() || e.State == core.Retired {
+	return s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) {
+		if e.ID.IsZero() || e.State == directory.Retired {
 			return e, fmt.Errorf("%w: no server %s in the cluster", relay.ErrNotFound, id)
 		}
 		return retired(e), nil
@@ -75,13 +75,13 @@ func (s *Servers) Retire(ctx context.Context, id record.ServerID, force bool) er
 }
 
 // change edits the entry that a majority has, stores it there, and sends it to the other linked servers.
-func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, edit func(core.Server) (core.Server, error)) error {
+func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, edit func(directory.Server) (directory.Server, error)) error {
 	if err := s.lock(ctx); err != nil {
 		return err
 	}
 	defer s.unlock()
 	d := s.opt.Directory
-	if err := s.refresh(ctx, []core.Key{core.ServerKey(id)}, force); err != nil {
+	if err := s.refresh(ctx, []directory.Key{directory.ServerKey(id)}, force); err != nil {
 		return err
 	}
 	e, err := edit(s.Entry(id))
@@ -102,12 +102,12 @@ func (s *Servers) change(ctx context.Context, id record.ServerID, force bool, ed
 
 // commit stores an entry on a majority. A server that is being retired goes first: once this server has the
 // entry, that one's certificate is refused, and its answer would be missing from the majority.
-func (s *Servers) commit(ctx context.Context, e core.Server, force bool) error {
+func (s *Servers) commit(ctx context.Context, e directory.Server, force bool) error {
 	d := s.opt.Directory
-	agreed := e.State == core.Retired && len(d.StoreAt(ctx, []record.ServerID{e.ID}, e.Entry())) > 0
+	agreed := e.State == directory.Retired && len(d.StoreAt(ctx, []record.ServerID{e.ID}, e.Entry())) > 0
 	err := d.Commit(ctx, force, e.Entry())
-	few, ok := errors.AsType[*core.NoMajorityError](err)
-	if !ok || e.State != core.Retired {
+	few, ok := errors.AsType[*directory.NoMajorityError](err)
+	if !ok || e.State != directory.Retired {
 		return err
 	}
 	if agreed && few.Stored && few.Lacking() == 1 && slices.Contains(few.Missing, e.ID) {

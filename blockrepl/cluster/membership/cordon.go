@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -16,7 +16,7 @@ import (
 // whoever places copies or moves masters, through CordonAt.
 
 // CordonAt returns a server's cordon at a time of the cluster's clock. A maintenance ends without any change of its entry.
-func CordonAt(e core.Server, now time.Time) client.Cordon {
+func CordonAt(e directory.Server, now time.Time) client.Cordon {
 	c := client.Cordon{Cordoned: e.Cordon.Lasting}
 	if now.Before(e.Cordon.Until) {
 		c.MaintenanceUntil = e.Cordon.Until
@@ -25,7 +25,7 @@ func CordonAt(e core.Server, now time.Time) client.Cordon {
 }
 
 // cordoned returns the cordon that a request makes of c.
-func cordoned(c core.Cordon, q *client.CordonRequest, now time.Time) core.Cordon {
+func cordoned(c directory.Cordon, q *client.CordonRequest, now time.Time) directory.Cordon {
 	c.Version++
 	switch {
 	case q.Undo:
@@ -47,9 +47,9 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	defer s.unlock()
 	d := s.opt.Directory
 	var all []record.ServerID
-	var keys []core.Key
+	var keys []directory.Key
 	for _, e := range d.Table().Servers() {
-		all, keys = append(all, e.ID), append(keys, core.ServerKey(e.ID))
+		all, keys = append(all, e.ID), append(keys, directory.ServerKey(e.ID))
 	}
 	if err := s.refresh(ctx, keys, q.NoMajority); err != nil {
 		return r, err
@@ -58,10 +58,10 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 	if err != nil {
 		return r, err
 	}
-	var entries []core.Entry
+	var entries []directory.Entry
 	for _, e := range selected {
 		e.Cordon = cordoned(e.Cordon, &q, now)
-		entries = append(entries, core.Server{ID: e.ID, Cordon: e.Cordon}.Entry())
+		entries = append(entries, directory.Server{ID: e.ID, Cordon: e.Cordon}.Entry())
 		r.Servers = append(r.Servers, client.ServerCordon{Server: e.ID.String(), Cordon: CordonAt(e, now)})
 	}
 	r.Ignoring = d.IgnoringCordons(ctx, all)
@@ -76,14 +76,14 @@ func (s *Servers) Cordon(ctx context.Context, q client.CordonRequest, now time.T
 }
 
 // selectServers returns the entries that a request names.
-func selectServers(entries []core.Server, q *client.CordonRequest) (selected []core.Server, err error) {
+func selectServers(entries []directory.Server, q *client.CordonRequest) (selected []directory.Server, err error) {
 	for _, e := range entries {
-		if e.State != core.Retired && (q.All && !e.Door || slices.Contains(q.Servers, e.ID.String())) {
+		if e.State != directory.Retired && (q.All && !e.Door || slices.Contains(q.Servers, e.ID.String())) {
 			selected = append(selected, e)
 		}
 	}
 	for _, name := range q.Servers {
-		if !slices.ContainsFunc(selected, func(e core.Server) bool { return e.ID.String() == name }) {
+		if !slices.ContainsFunc(selected, func(e directory.Server) bool { return e.ID.String() == name }) {
 			return nil, fmt.Errorf("%w: %.20q", ErrNoServer, name)
 		}
 	}
@@ -91,12 +91,12 @@ func selectServers(entries []core.Server, q *client.CordonRequest) (selected []c
 }
 
 // refresh fetches what a majority knows of the keys, before a command changes them.
-func (s *Servers) refresh(ctx context.Context, keys []core.Key, force bool) error {
-	if s.Entry(s.opt.ID).State == core.Retired {
+func (s *Servers) refresh(ctx context.Context, keys []directory.Key, force bool) error {
+	if s.Entry(s.opt.ID).State == directory.Retired {
 		return fmt.Errorf("server %s is retired: type this on another server", s.opt.ID)
 	}
 	err := s.opt.Directory.Refresh(ctx, keys)
-	if _, few := errors.AsType[*core.NoMajorityError](err); few && force {
+	if _, few := errors.AsType[*directory.NoMajorityError](err); few && force {
 		return nil
 	}
 	return err

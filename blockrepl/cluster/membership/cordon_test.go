@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -27,7 +27,7 @@ func TestCordonAndMaintenanceEndSeparately(t *testing.T) {
 		"uncordon ends both":         {[]client.CordonRequest{hour, cordon, undo}, 0, client.Cordon{}},
 		"uncordon --all spares some": {[]client.CordonRequest{cordon, hour, undoAll}, 0, client.Cordon{Cordoned: true}},
 	} {
-		var e core.Server
+		var e directory.Server
 		for _, q := range c.requests {
 			e.Cordon = cordoned(e.Cordon, &q, now)
 		}
@@ -39,26 +39,26 @@ func TestCordonAndMaintenanceEndSeparately(t *testing.T) {
 
 func TestStoredCordonSurvivesOtherWritersOfTheEntry(t *testing.T) {
 	const stored = `{"server":{"id":"c","cordon":{"version":2,"lasting":true,"until":"2026-01-31T16:00:00Z"}}}`
-	var cordon core.Entry
+	var cordon directory.Entry
 	if err := json.Unmarshal([]byte(stored), &cordon); err != nil {
 		t.Fatal(err)
 	}
-	want := core.Cordon{Version: 2, Lasting: true, Until: time.Date(2026, 1, 31, 16, 0, 0, 0, time.UTC)}
-	announced := core.Server{ID: cordon.Server.ID, Profile: core.Profile{Version: 7, Addr: "h:1"}} // as 0.3.0 would send it
-	for _, e := range []core.Entry{cordon.Merge(announced.Entry()), announced.Entry().Merge(cordon)} {
+	want := directory.Cordon{Version: 2, Lasting: true, Until: time.Date(2026, 1, 31, 16, 0, 0, 0, time.UTC)}
+	announced := directory.Server{ID: cordon.Server.ID, Profile: directory.Profile{Version: 7, Addr: "h:1"}} // as 0.3.0 would send it
+	for _, e := range []directory.Entry{cordon.Merge(announced.Entry()), announced.Entry().Merge(cordon)} {
 		if e.Server.Cordon != want || e.Server.Addr != "h:1" {
 			t.Errorf("got %+v", e.Server)
 		}
 	}
 	gone := retired(*cordon.Server).Entry().Merge(cordon)
-	if gone.Server.State != core.Retired || gone.Server.Cordon.Lasting || !gone.Overtakes(cordon) {
+	if gone.Server.State != directory.Retired || gone.Server.Cordon.Lasting || !gone.Overtakes(cordon) {
 		t.Errorf("after the retirement: got %+v", gone.Server)
 	}
 }
 
 func TestAllSelectsNeitherDoorsNorRetiredServers(t *testing.T) {
-	entries := []core.Server{{ID: record.MustServerID("a")}, {ID: record.MustServerID("d"), Profile: core.Profile{Door: true}},
-		retired(core.Server{ID: record.MustServerID("r")})}
+	entries := []directory.Server{{ID: record.MustServerID("a")}, {ID: record.MustServerID("d"), Profile: directory.Profile{Door: true}},
+		retired(directory.Server{ID: record.MustServerID("r")})}
 	if got, err := selectServers(entries, &client.CordonRequest{All: true}); err != nil || len(got) != 1 || got[0].ID != entries[0].ID {
 		t.Errorf("got %v, %v", got, err)
 	}

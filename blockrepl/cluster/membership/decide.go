@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -12,9 +12,9 @@ import (
 
 // addresses returns where the cluster's servers are dialled. One that has moved appears with its table's address
 // too, since either may be outdated.
-func addresses(entries []core.Server, tables []peer.ServerAddr) (list []peer.ServerAddr) {
+func addresses(entries []directory.Server, tables []peer.ServerAddr) (list []peer.ServerAddr) {
 	for _, e := range entries {
-		if e.State == core.Retired {
+		if e.State == directory.Retired {
 			continue
 		}
 		table := addrIn(tables, e.ID)
@@ -38,8 +38,8 @@ func addrIn(list []peer.ServerAddr, id record.ServerID) string {
 
 // announcement returns the profile with which a server corrects its entry, and whether one is due. moved says that
 // its address has just changed. A new server waits until it has merged, because its announcement gives it a vote.
-func announcement(e core.Server, own core.Profile, moved, merged bool) (core.Profile, bool) {
-	if e.State == core.Retired || e.Awaited() && !merged {
+func announcement(e directory.Server, own directory.Profile, moved, merged bool) (directory.Profile, bool) {
+	if e.State == directory.Retired || e.Awaited() && !merged {
 		return own, false
 	}
 	own.Term, own.Version = e.Term, e.Version
@@ -55,36 +55,36 @@ func announcement(e core.Server, own core.Profile, moved, merged bool) (core.Pro
 
 // joined returns the entry that gives an id to a new machine. One that replaces a server keeps that server's vote
 // and place until it announces its own.
-func joined(e core.Server, id record.ServerID, addr string) core.Server {
-	if e.ID.IsZero() || e.State == core.Retired {
-		e.State, e.Profile = core.Invited, core.Profile{Term: e.Term}
+func joined(e directory.Server, id record.ServerID, addr string) directory.Server {
+	if e.ID.IsZero() || e.State == directory.Retired {
+		e.State, e.Profile = directory.Invited, directory.Profile{Term: e.Term}
 	} else if !e.Awaited() {
-		e.State = core.Active
+		e.State = directory.Active
 	}
 	e.ID, e.Change = id, e.Change+1
 	e.Term, e.Version, e.Addr, e.Incarnation, e.Draining = e.Term+1, 0, addr, record.Incarnation{}, false
 	return e
 }
 
-func retired(e core.Server) core.Server {
-	e.Change, e.Term, e.State = e.Change+1, e.Term+1, core.Retired
+func retired(e directory.Server) directory.Server {
+	e.Change, e.Term, e.State = e.Change+1, e.Term+1, directory.Retired
 	if e.Cordon.Version > 0 { // the id may go to another machine
-		e.Cordon = core.Cordon{Version: e.Cordon.Version + 1}
+		e.Cordon = directory.Cordon{Version: e.Cordon.Version + 1}
 	}
 	return e
 }
 
 // Lacks reports whether a member has come back with another data directory than the one that had the volume
 // (rule N5). The roster names the new one when that has caught up, except for an asynchronous copy.
-func Lacks(m core.Seat, now record.Incarnation) bool {
+func Lacks(m directory.Seat, now record.Incarnation) bool {
 	const fixed = 8 // the other bytes change when a server loses records; see saved.Hard.Incarnation
 	return m.Role != roster.Async && !m.Incarnation.IsZero() && !now.IsZero() && [fixed]byte(m.Incarnation[:]) != [fixed]byte(now[:])
 }
 
 // Lost returns, for each server that came back empty, the names of the living volumes that it still lacks.
-func Lost(t *core.Table) map[record.ServerID][]string {
+func Lost(t *directory.Table) map[record.ServerID][]string {
 	lost := map[record.ServerID][]string{}
-	for _, v := range t.Volumes(core.Living) {
+	for _, v := range t.Volumes(directory.Living) {
 		for _, m := range v.Members {
 			if e, _ := t.Server(m.ID); Lacks(m, e.Incarnation) {
 				lost[m.ID] = append(lost[m.ID], v.Name)
@@ -103,14 +103,14 @@ type Table struct {
 }
 
 // judgeTable decides on the table of a name. unheard lists the servers whose directories this one needs first.
-func judgeTable(t *core.Table, name string, self record.ServerID, own record.Incarnation, unheard []record.ServerID) Table {
+func judgeTable(t *directory.Table, name string, self record.ServerID, own record.Incarnation, unheard []record.ServerID) Table {
 	if holders := t.Holders(name); len(holders) > 0 {
 		return Table{Await: holders[0].MemberIDs()}
 	}
 	v, had := t.Former(name)
-	lost := func(m core.Seat) bool { return m.ID == self && Lacks(m, own) }
+	lost := func(m directory.Seat) bool { return m.ID == self && Lacks(m, own) }
 	switch {
-	case had && v.State == core.Living && len(v.Members) > 1 && slices.ContainsFunc(v.Members, lost):
+	case had && v.State == directory.Living && len(v.Members) > 1 && slices.ContainsFunc(v.Members, lost):
 		return Table{Await: v.MemberIDs()} // it was renamed; they send it, to the table's image
 	case had:
 		return Table{Await: []record.ServerID{self}, Spent: true}

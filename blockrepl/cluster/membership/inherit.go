@@ -2,7 +2,7 @@ package membership
 
 import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -12,23 +12,23 @@ import (
 // Goes to: the servers' entries.
 
 // rowOf returns an entry's row, which is zero if a server of 0.2.0 would have none.
-func rowOf(e core.Server) datadir.Joined {
+func rowOf(e directory.Server) datadir.Joined {
 	if e.Term == 0 {
 		return datadir.Joined{}
 	}
-	return datadir.Joined{ID: e.ID, Addr: e.Addr, Change: e.Term, Left: e.State == core.Retired}
+	return datadir.Joined{ID: e.ID, Addr: e.Addr, Change: e.Term, Left: e.State == directory.Retired}
 }
 
 // withRow returns the entry that results from a row, and whether the row supersedes e by the rules of 0.2.0.
-func withRow(e core.Server, j datadir.Joined) (core.Server, bool) {
+func withRow(e directory.Server, j datadir.Joined) (directory.Server, bool) {
 	own := rowOf(e)
 	if j.Change < own.Change || j.Change == own.Change && (own.Left && !j.Left || own.Left == j.Left && j.Addr <= own.Addr) {
 		return e, false
 	}
 	if j.Left != own.Left {
-		e.Change, e.State = e.Change+1, core.Active
+		e.Change, e.State = e.Change+1, directory.Active
 		if j.Left {
-			e.State = core.Retired
+			e.State = directory.Retired
 		}
 	}
 	if j.Change == e.Term {
@@ -53,10 +53,10 @@ func (s *Servers) inheritList() {
 }
 
 // Remembered enters a peer's profile from DATA/fleet, unless the directory has a better one.
-func (s *Servers) Remembered(id record.ServerID, p core.Profile) {
+func (s *Servers) Remembered(id record.ServerID, p directory.Profile) {
 	if e := s.Entry(id); !e.ID.IsZero() && e.Version == 0 {
 		p.Term, p.Addr = e.Term, e.Addr
-		s.put(core.Server{ID: id, Profile: p})
+		s.put(directory.Server{ID: id, Profile: p})
 	}
 }
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -25,9 +25,9 @@ type Options struct {
 	Incarnation record.Incarnation
 	Tables      []peer.ServerAddr // of the configuration, this server included
 	Doors       []record.ServerID // those whose tables call them doors
-	Directory   *directory.Directory
+	Directory   *dirsync.Directory
 	// Profile returns this server's place, tags, and whether it is a door or draining.
-	Profile func() core.Profile
+	Profile func() directory.Profile
 	// ServersChanged is called after a server's entry has changed.
 	ServersChanged func()
 	// GiveWay stops a volume that a table has only begun to create.
@@ -43,10 +43,10 @@ type Servers struct {
 	// changing is held while the links are changed, and by a command until a majority has answered: the server
 	// that it retires may be part of that. It guards the fields below.
 	changing chan struct{}
-	seen     []core.Server // the entries that the links follow
+	seen     []directory.Server // the entries that the links follow
 	used     []peer.ServerAddr
-	moved    bool         // this server's address has changed, and is not announced yet
-	said     core.Profile // the last announcement, without its version
+	moved    bool              // this server's address has changed, and is not announced yet
+	said     directory.Profile // the last announcement, without its version
 	saidAt   time.Time
 	fresh    bool // the data directory is new, and CameBackEmpty may be due
 }
@@ -67,19 +67,19 @@ func New(o Options) *Servers {
 func (s *Servers) seed(tables []peer.ServerAddr) {
 	for _, a := range tables {
 		if s.Entry(a.ID).ID.IsZero() {
-			s.put(core.Server{ID: a.ID, Profile: core.Profile{Addr: a.Addr, Door: slices.Contains(s.opt.Doors, a.ID)}})
+			s.put(directory.Server{ID: a.ID, Profile: directory.Profile{Addr: a.Addr, Door: slices.Contains(s.opt.Doors, a.ID)}})
 		}
 	}
 }
 
-func (s *Servers) put(e core.Server) {
+func (s *Servers) put(e directory.Server) {
 	if err := s.opt.Directory.Put(e.Entry()); err != nil {
 		s.opt.Logger.Warn("cannot enter a server in the directory", "peer", e.ID.String(), "err", err)
 	}
 }
 
 // Entry returns a server's entry, or the zero value.
-func (s *Servers) Entry(id record.ServerID) core.Server {
+func (s *Servers) Entry(id record.ServerID) directory.Server {
 	e, _ := s.opt.Directory.Table().Server(id)
 	return e
 }
@@ -184,7 +184,7 @@ func (s *Servers) announceLocked() bool {
 		}
 		s.said, s.saidAt = own, time.Now()
 	}
-	s.put(core.Server{ID: s.opt.ID, Profile: next})
+	s.put(directory.Server{ID: s.opt.ID, Profile: next})
 	s.moved = false
 	return true
 }
@@ -195,8 +195,8 @@ func (s *Servers) noticeLossLocked() {
 	}
 	s.fresh = !s.opt.Directory.Merged()
 	var held []string
-	for _, v := range s.opt.Directory.Table().Volumes(core.Living) {
-		if slices.ContainsFunc(v.Members, func(m core.Seat) bool { return m.ID == s.opt.ID && Lacks(m, s.opt.Incarnation) }) {
+	for _, v := range s.opt.Directory.Table().Volumes(directory.Living) {
+		if slices.ContainsFunc(v.Members, func(m directory.Seat) bool { return m.ID == s.opt.ID && Lacks(m, s.opt.Incarnation) }) {
 			held = append(held, v.Name)
 		}
 	}
@@ -207,21 +207,21 @@ func (s *Servers) noticeLossLocked() {
 }
 
 // logChangesLocked logs joins, moves and retirements, and at the start the tables that they have outdated.
-func (s *Servers) logChangesLocked(entries []core.Server, tables []peer.ServerAddr) {
+func (s *Servers) logChangesLocked(entries []directory.Server, tables []peer.ServerAddr) {
 	for _, e := range entries {
-		i := slices.IndexFunc(s.seen, func(o core.Server) bool { return o.ID == e.ID })
+		i := slices.IndexFunc(s.seen, func(o directory.Server) bool { return o.ID == e.ID })
 		log, table := s.opt.Logger.With("peer", e.ID.String()), addrIn(tables, e.ID)
 		switch {
 		case e.Term == 0 || i >= 0 && s.seen[i].Term == e.Term:
-		case e.State == core.Retired && e.ID == s.opt.ID:
+		case e.State == directory.Retired && e.ID == s.opt.ID:
 			log.Warn("this server is retired: stop it, or invite it again")
-		case e.State == core.Retired && table != "":
+		case e.State == directory.Retired && table != "":
 			log.Info("server has left the cluster; its [[server]] table is ignored")
 		case e.ID != s.opt.ID && table != "" && table != e.Addr:
 			log.Warn("a server has moved, and its [[server]] table here has the old address: correct the table when you can; both are tried until then",
 				"table", table, "now", e.Addr)
 		case s.seen == nil:
-		case e.State == core.Retired:
+		case e.State == directory.Retired:
 			log.Info("server left the cluster")
 		default:
 			log.Info("server joined the cluster, or moved", "addr", e.Addr)

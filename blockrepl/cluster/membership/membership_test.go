@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -20,11 +20,11 @@ import (
 var a, b, d, e = record.MustServerID("a"), record.MustServerID("b"), record.MustServerID("d"), record.MustServerID("e")
 
 func TestTableAloneCountsUntilItsServerMoves(t *testing.T) {
-	entries := []core.Server{
-		{ID: a, Profile: core.Profile{Version: 3, Addr: "a:2"}},
-		{ID: b, Profile: core.Profile{Version: 3, Addr: "b:2"}},
-		{ID: d, Profile: core.Profile{Term: 1, Addr: "d:2"}},
-		retired(core.Server{ID: e, Profile: core.Profile{Addr: "e:1"}}),
+	entries := []directory.Server{
+		{ID: a, Profile: directory.Profile{Version: 3, Addr: "a:2"}},
+		{ID: b, Profile: directory.Profile{Version: 3, Addr: "b:2"}},
+		{ID: d, Profile: directory.Profile{Term: 1, Addr: "d:2"}},
+		retired(directory.Server{ID: e, Profile: directory.Profile{Addr: "e:1"}}),
 	}
 	tables := []peer.ServerAddr{{ID: a, Addr: "a:1"}, {ID: d, Addr: "d:1"}, {ID: e, Addr: "e:1"}}
 	if got := fmt.Sprint(addresses(entries, tables)); got != "[{a a:1} {b b:2} {d d:2} {d d:1}]" {
@@ -33,7 +33,7 @@ func TestTableAloneCountsUntilItsServerMoves(t *testing.T) {
 }
 
 func TestNewServerVotesOnlyAfterItHasMerged(t *testing.T) {
-	own, entry := core.Profile{Addr: "d:1", Incarnation: record.Incarnation{1}}, joined(core.Server{}, d, "d:1")
+	own, entry := directory.Profile{Addr: "d:1", Incarnation: record.Incarnation{1}}, joined(directory.Server{}, d, "d:1")
 	if _, due := announcement(entry, own, false, false); due || entry.Votes() {
 		t.Errorf("before it has merged: an announcement is due: %v; it votes: %v", due, entry.Votes())
 	}
@@ -44,7 +44,7 @@ func TestNewServerVotesOnlyAfterItHasMerged(t *testing.T) {
 	if !joined(entry, d, "d:2").Votes() {
 		t.Error("a replacement shrinks the majority")
 	}
-	if _, due := announcement(retired(entry), core.Profile{Addr: "d:3"}, true, true); due {
+	if _, due := announcement(retired(entry), directory.Profile{Addr: "d:3"}, true, true); due {
 		t.Error("a retired server announces itself")
 	}
 }
@@ -53,20 +53,20 @@ func TestTableCreatesNoVolumeThatTheDirectoryKnows(t *testing.T) {
 	was, now := record.Incarnation{1}, record.Incarnation{2}
 	for _, c := range []struct {
 		name    string
-		state   core.VolumeState
+		state   directory.VolumeState
 		held    record.Incarnation
 		unheard []record.ServerID
 		want    Table
 	}{
-		{"another name", core.Living, was, nil, Table{}},
-		{"another name", core.Living, was, []record.ServerID{b}, Table{Await: []record.ServerID{b}}},
-		{"v", core.Living, was, nil, Table{Await: []record.ServerID{a}}},
-		{"v", core.Gone, was, nil, Table{Await: []record.ServerID{a}, Spent: true}},
-		{"v", core.Removed, now, nil, Table{Await: []record.ServerID{a}, Spent: true}},
+		{"another name", directory.Living, was, nil, Table{}},
+		{"another name", directory.Living, was, []record.ServerID{b}, Table{Await: []record.ServerID{b}}},
+		{"v", directory.Living, was, nil, Table{Await: []record.ServerID{a}}},
+		{"v", directory.Gone, was, nil, Table{Await: []record.ServerID{a}, Spent: true}},
+		{"v", directory.Removed, now, nil, Table{Await: []record.ServerID{a}, Spent: true}},
 	} {
-		v := core.Volume{ID: record.VolumeID{1}, Naming: core.Naming{Change: 1, Name: c.name, State: c.state},
-			Seats: core.Seats{Members: []core.Seat{{ID: a, Incarnation: c.held, Role: roster.Copy}}}}
-		table, _ := new(core.Table).Merge(v.Entry())
+		v := directory.Volume{ID: record.VolumeID{1}, Naming: directory.Naming{Change: 1, Name: c.name, State: c.state},
+			Seats: directory.Seats{Members: []directory.Seat{{ID: a, Incarnation: c.held, Role: roster.Copy}}}}
+		table, _ := new(directory.Table).Merge(v.Entry())
 		if got := judgeTable(table, "v", a, now, c.unheard); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
@@ -74,7 +74,7 @@ func TestTableCreatesNoVolumeThatTheDirectoryKnows(t *testing.T) {
 }
 
 // alone is the host of a directory without peers.
-type alone struct{ directory.Host }
+type alone struct{ dirsync.Host }
 
 func (alone) Others() []record.ServerID { return nil }
 
@@ -88,7 +88,7 @@ func upgraded(t *testing.T) *Servers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	table, err := directory.Open(directory.Options{ID: a, Host: alone{}, Jobs: jobs.New(log), Data: dir, Files: datadir.OSFiles{}, Logger: log})
+	table, err := dirsync.Open(dirsync.Options{ID: a, Host: alone{}, Jobs: jobs.New(log), Data: dir, Files: datadir.OSFiles{}, Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +98,7 @@ func upgraded(t *testing.T) *Servers {
 
 func TestFilesOfTheReleaseBecomeEntries(t *testing.T) {
 	s := upgraded(t)
-	s.Remembered(d, core.Profile{Tags: []string{"ssd"}})
+	s.Remembered(d, directory.Profile{Tags: []string{"ssd"}})
 	if got := fmt.Sprint(s.Addresses(), s.Entry(d).Tags, []datadir.Joined{rowOf(s.Entry(d)), rowOf(s.Entry(e))}); got != "[{a a:1} {d 10.0.0.4:10810}] [ssd] [{d 10.0.0.4:10810 1 false} {e host-e:1 3 true}]" {
 		t.Errorf("got %s", got)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
-// Comes from: the disks, when one fails or returns. Does: reports that, and shows disks.Keeper the copies. It also keeps
+// Comes from: the disks, when one fails or returns. Does: reports that, and shows disks.Rescuer the copies. It also keeps
 // the thin pool active. Goes to: the events; the volumes, which are closed and reopened.
 
 func (s *Storage) emitDiskChange(d disks.Disk) {
@@ -24,7 +24,7 @@ func (s *Storage) emitDiskChange(d disks.Disk) {
 	s.host.Emit(e)
 }
 
-// copies returns the volumes that disks.Keeper looks after.
+// copies returns the volumes that disks.Rescuer looks after.
 func (s *Storage) copies() (list []disks.Copy) {
 	for _, v := range s.host.All() {
 		if !v.State().Witness {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
@@ -100,7 +100,7 @@ func (s *Storage) discardPartials(ctx context.Context) {
 		if !strings.HasSuffix(e.Name, client.PartialSuffix) {
 			continue
 		}
-		if d, _ := s.Directory.Table().Volume(e.UUID); d.State == core.Gone {
+		if d, _ := s.Directory.Table().Volume(e.UUID); d.State == directory.Gone {
 			ctx, cancel := context.WithTimeout(ctx, s.host.PeerTimeout)
 			_, _ = s.Lifecycle.Remove(ctx, e.Aside(e.Name), false) // the next sweep tries again
 			cancel()

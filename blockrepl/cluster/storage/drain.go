@@ -145,7 +145,7 @@ func (s *Storage) diskStays(ctx context.Context, disk string) (why, next string)
 	ctx, cancel := context.WithTimeout(ctx, 2*s.host.PeerTimeout)
 	defer cancel()
 	for _, name := range append([]string{disk}, s.Beside(disk)...) {
-		if held, ok := s.Leftovers.HeldOn(ctx, name); ok {
+		if held, ok := s.Leftovers.RetainedOn(ctx, name); ok {
 			return fmt.Sprintf("%s is kept, since %s", held.Title, held.Why), "repeat the drain once `blockrepl status` shows the volume as healthy"
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -36,8 +36,8 @@ func (s *Storage) takeOffer(_ context.Context, o leftover.Offer) (leftover.Wante
 func (s *Storage) MayDiscard(ctx context.Context, id record.VolumeID, early bool) error {
 	c := s.caseOf(ctx, leftover.FormerCopy, id)
 	c.Early = early
-	if hold := leftover.MayGo(c); hold != nil {
-		return hold
+	if objection := leftover.MayGo(c); objection != nil {
+		return objection
 	}
 	return nil
 }
@@ -73,16 +73,16 @@ func (s *Storage) caseOf(ctx context.Context, kind leftover.Kind, id record.Volu
 }
 
 // fateOf describes a volume that does not run here. listed is zero if the directory lacks it.
-func (s *Storage) fateOf(id record.VolumeID, listed *core.Volume) leftover.Fate {
+func (s *Storage) fateOf(id record.VolumeID, listed *directory.Volume) leftover.Fate {
 	own, known := s.Lifecycle.Entry(id)
-	mayKeep := func(m core.Seat) bool {
+	mayKeep := func(m directory.Seat) bool {
 		server, _ := s.Directory.Table().Server(m.ID)
-		return m.Role != roster.Witness && server.State != core.Retired
+		return m.Role != roster.Witness && server.State != directory.Retired
 	}
 	switch {
-	case listed.State == core.Living || listed.State == core.New:
+	case listed.State == directory.Living || listed.State == directory.New:
 		return leftover.Living
-	case known && own.State == datadir.EntryRemoved && !own.IsFormerCopy(), listed.State == core.Removed && slices.ContainsFunc(listed.Members, mayKeep):
+	case known && own.State == datadir.EntryRemoved && !own.IsFormerCopy(), listed.State == directory.Removed && slices.ContainsFunc(listed.Members, mayKeep):
 		return leftover.Restorable
 	case known && !own.IsRemoved(): // it is being started
 		return leftover.Living

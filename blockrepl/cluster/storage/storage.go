@@ -11,7 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/overcommit"
@@ -33,13 +33,13 @@ const (
 // Storage manages the disks of one server. It is safe for concurrent use.
 type Storage struct {
 	// The server sets these as it starts. It opens its volumes after Lifecycle, but before Healer.
-	Directory *directory.Directory
+	Directory *dirsync.Directory
 	Lifecycle *lifecycle.Volumes
 	Healer    *heal.Healer
 	// ImageInTable returns the image that a [[volume]] table of one of these names gives, or "".
 	ImageInTable func(names ...string) string
 
-	Leftovers *leftover.Keeper // of the unused images
+	Leftovers *leftover.Custodian // of the unused images
 
 	host      *volume.Host
 	fleet     heal.Settings // as configured; they apply until Healer is set
@@ -51,7 +51,7 @@ type Storage struct {
 	givingWay chan struct{}
 }
 
-// Open opens the disks, and sets the fields Disks, Book and Keeper of h.
+// Open opens the disks, and sets the fields Disks, Book and Rescuer of h.
 func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Settings) (s *Storage, err error) {
 	s = &Storage{host: h, givingWay: make(chan struct{}, 1), fleet: fleet}
 	h.Disks, err = disks.Open(disks.Options{
@@ -62,8 +62,8 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 		return nil, err
 	}
 	h.Book = book.New(bookServer{s}, h.Monotonic)
-	h.Keeper = disks.NewKeeper(h.Disks, h.Book, h.Jobs, s.copies)
-	s.Leftovers = leftover.NewKeeper(leftoverHost{s}, h.PeerTimeout, h.Logger)
+	h.Rescuer = disks.NewRescuer(h.Disks, h.Book, h.Jobs, s.copies)
+	s.Leftovers = leftover.NewCustodian(leftoverHost{s}, h.PeerTimeout, h.Logger)
 	s.drafts = draft.New(draftServer{s}, h.ImageDir(), h.Data.Sums, h.Pacer.NewGate(pacer.Restore))
 	s.guard = &overcommit.Guard{ID: h.ID, Server: guardServer{s}, Relay: h.Relay, Book: h.Book, Timeout: 2 * h.PeerTimeout}
 	s.meter = usage.New(usage.Options{Server: usageServer{s}, Jobs: h.Jobs, Data: h.DataDir, JournalDir: h.JournalHome(), Files: h.Files, Logger: h.Logger, Clock: h.Monotonic})

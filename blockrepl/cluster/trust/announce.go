@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -52,7 +52,7 @@ func (g *Guard) announce() {
 	g.own = nil
 	g.mu.Unlock()
 	t := g.opt.Directory.Table()
-	var entries []core.Entry
+	var entries []directory.Entry
 	if o != nil && describe(o.cert).Name == g.opt.ID.String() {
 		c := g.credential(g.opt.ID, g.opt.Incarnation, o.cert)
 		c.Begins, c.Ends = o.cert.NotBefore, o.cert.NotAfter
@@ -64,9 +64,9 @@ func (g *Guard) announce() {
 }
 
 // credential takes its version from the clock, which outranks entries that this server's table has lost.
-func (g *Guard) credential(id record.ServerID, inc record.Incarnation, cert *x509.Certificate) core.Credential {
+func (g *Guard) credential(id record.ServerID, inc record.Incarnation, cert *x509.Certificate) directory.Credential {
 	c := describe(cert)
-	return core.Credential{Server: id, Version: uint64(g.opt.Wall().UnixMilli()), Incarnation: inc, Serial: c.Serial, Issued: c.Issued}
+	return directory.Credential{Server: id, Version: uint64(g.opt.Wall().UnixMilli()), Incarnation: inc, Serial: c.Serial, Issued: c.Issued}
 }
 
 // ShutsOut reports whether a command has revoked the certificate that a server used last.

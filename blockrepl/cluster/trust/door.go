@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -59,7 +59,7 @@ func (g *Guard) MoveDoor(id record.ServerID, addr string) (moved bool) {
 	return true
 }
 
-func (g *Guard) doorCredential(id record.ServerID, cert *x509.Certificate, addr string) core.Entry {
+func (g *Guard) doorCredential(id record.ServerID, cert *x509.Certificate, addr string) directory.Entry {
 	was, _ := g.opt.Directory.Table().Credential(id)
 	c := g.credential(id, record.Incarnation{}, cert)
 	c.Version, c.Begins, c.Ends, c.Addr = max(c.Version, was.Version+1), cert.NotBefore, cert.NotAfter, addr
@@ -96,11 +96,11 @@ func DoorAdvice(id string) string {
 
 // RevokedForDoors returns the revocations that a limited door must keep. It has no entries of servers, so it gets one
 // for the last certificate of each retired server.
-func (g *Guard) RevokedForDoors() []core.Revocation {
+func (g *Guard) RevokedForDoors() []directory.Revocation {
 	t := g.opt.Directory.Table()
 	list := t.Revocations()
 	for _, s := range t.Servers() {
-		if c, ok := t.Credential(s.ID); ok && s.State == core.Retired {
+		if c, ok := t.Credential(s.ID); ok && s.State == directory.Retired {
 			list = append(list, revocationOf(c))
 		}
 	}

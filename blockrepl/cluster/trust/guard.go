@@ -28,7 +28,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -41,13 +41,13 @@ const (
 
 // Directory is the part of the cluster's directory that a Guard uses.
 type Directory interface {
-	Table() *core.Table
+	Table() *directory.Table
 	Watch(wake func())
 	Merged() bool
 	Voters() []record.ServerID
-	Put(...core.Entry) error
-	Commit(ctx context.Context, force bool, entries ...core.Entry) error
-	Refresh(ctx context.Context, keys []core.Key, names ...string) error
+	Put(...directory.Entry) error
+	Commit(ctx context.Context, force bool, entries ...directory.Entry) error
+	Refresh(ctx context.Context, keys []directory.Key, names ...string) error
 }
 
 // Peer describes another server of the cluster.
@@ -70,7 +70,7 @@ type Options struct {
 	Logger      *slog.Logger
 	PeerTimeout time.Duration
 	// RefusedBy calls Refuses on a peer.
-	RefusedBy func(context.Context, record.ServerID, core.Certificate) (bool, error)
+	RefusedBy func(context.Context, record.ServerID, directory.Certificate) (bool, error)
 }
 
 // Guard decides which certificates a server accepts. It is safe for concurrent use.
@@ -91,7 +91,7 @@ type Guard struct {
 }
 
 type connection struct {
-	core.Certificate
+	directory.Certificate
 	abort func(error)
 }
 
@@ -131,21 +131,21 @@ func (e *RefusedError) Next() string {
 }
 
 // describe returns the facts of a certificate. One that names no holder is a client's, under the name that NBD uses.
-func describe(c *x509.Certificate) core.Certificate {
+func describe(c *x509.Certificate) directory.Certificate {
 	h := client.HolderOf(c)
 	if h.Role == doorRole {
-		h.Role = core.ServerRole
+		h.Role = directory.ServerRole
 	} else if h.Role == "" {
 		h.Role, h.Name = client.HolderClient, c.Subject.CommonName
 		if h.Name == "" && len(c.DNSNames) > 0 {
 			h.Name = c.DNSNames[0]
 		}
 	}
-	return core.Certificate{Role: h.Role, Name: h.Name, Serial: c.SerialNumber.Text(16), Issued: serial.Issued(c).UTC()}
+	return directory.Certificate{Role: h.Role, Name: h.Name, Serial: c.SerialNumber.Text(16), Issued: serial.Issued(c).UTC()}
 }
 
 // refusal returns why t refuses c, or nil.
-func refusal(t *core.Table, c core.Certificate) error {
+func refusal(t *directory.Table, c directory.Certificate) error {
 	why, former := "is revoked", true
 	switch r := t.Revokes(c); {
 	case t.Retires(c):

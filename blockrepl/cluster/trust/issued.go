@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 )
 
 // A revocation covers the certificates issued up to some time, and is never taken back. A clock that is far ahead would
@@ -20,7 +20,7 @@ func (g *Guard) now(ctx context.Context) (time.Time, bool) {
 }
 
 // checkIssued refuses a new machine's certificate from the future, whose replacement would lock the id out until then.
-func (g *Guard) checkIssued(ctx context.Context, c core.Certificate) error {
+func (g *Guard) checkIssued(ctx context.Context, c directory.Certificate) error {
 	if now, _ := g.now(ctx); c.Issued.Sub(now) >= skewMax {
 		return fmt.Errorf("the new certificate is dated %s, but most servers say that it is %s: correct the clock of the CA's host",
 			c.Issued.Format(time.RFC3339), now.UTC().Format(time.RFC3339))

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -26,7 +26,7 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	if err != nil {
 		return report, err
 	}
-	if r.Role == core.ServerRole && r.Name == g.opt.ID.String() {
+	if r.Role == directory.ServerRole && r.Name == g.opt.ID.String() {
 		return report, fmt.Errorf("server %s cannot revoke its own certificate: type this on the host of another server, or name one with --host", r.Name)
 	}
 	report.Unseen = r.Serial == "" && !g.hasSeen(r) // before the revocation closes the connections
@@ -39,7 +39,7 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	g.opt.Emit(client.StateChange{Kind: client.EventCertificateRevoked, Text: "revoked " + report.Revocation.Text(), Args: map[string]string{"role": r.Role, "name": r.Name}})
 	for _, p := range g.opt.Peers() {
 		switch {
-		case r.Role == core.ServerRole && r.Name == p.ID.String():
+		case r.Role == directory.ServerRole && r.Name == p.ID.String():
 		case !p.Linked:
 			report.Away = append(report.Away, p.ID.String())
 		}
@@ -50,7 +50,7 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 }
 
 // plan returns the revocation that q asks for.
-func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revocation, err error) {
+func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r directory.Revocation, err error) {
 	if q.Certificate != nil {
 		cert, err := x509.ParseCertificate(q.Certificate)
 		if err != nil {
@@ -60,16 +60,16 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 			return r, errors.New("a CA cannot be revoked; docs/tls.md says how to replace it")
 		}
 		c := describe(cert)
-		return core.Revocation{Serial: c.Serial, Role: c.Role, Name: c.Name, Ends: cert.NotAfter}, nil
+		return directory.Revocation{Serial: c.Serial, Role: c.Role, Name: c.Name, Ends: cert.NotAfter}, nil
 	}
 	id, _ := record.ParseServerID(q.Name) // zero is no server's
-	r = (core.Revocation{Role: q.Role, Name: q.Name})
+	r = (directory.Revocation{Role: q.Role, Name: q.Name})
 	if r.Role == "" && g.Knows(id) {
-		r.Role = core.ServerRole
+		r.Role = directory.ServerRole
 	}
-	var used core.Credential
-	if r.Role == core.ServerRole && !id.IsZero() {
-		_ = g.opt.Directory.Refresh(ctx, []core.Key{core.CredentialKey(id)}) // commit reports a missing majority
+	var used directory.Credential
+	if r.Role == directory.ServerRole && !id.IsZero() {
+		_ = g.opt.Directory.Refresh(ctx, []directory.Key{directory.CredentialKey(id)}) // commit reports a missing majority
 		used, _ = g.opt.Directory.Table().Credential(id)
 	}
 	if q.Older {
@@ -96,11 +96,11 @@ func (g *Guard) plan(ctx context.Context, q *client.RevokeRequest) (r core.Revoc
 }
 
 // connected returns when the certificates were issued with which the holder of r is connected to this server.
-func (g *Guard) connected(r core.Revocation) (issued []time.Time) {
+func (g *Guard) connected(r directory.Revocation) (issued []time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for conn := range g.open {
-		if conn.Name == r.Name && (conn.Role == r.Role || r.Role == "" && conn.Role != core.ServerRole) {
+		if conn.Name == r.Name && (conn.Role == r.Role || r.Role == "" && conn.Role != directory.ServerRole) {
 			issued = append(issued, conn.Issued)
 		}
 	}
@@ -108,10 +108,10 @@ func (g *Guard) connected(r core.Revocation) (issued []time.Time) {
 }
 
 // hasSeen reports whether this server knows that the holder of r has a certificate.
-func (g *Guard) hasSeen(r core.Revocation) bool {
+func (g *Guard) hasSeen(r directory.Revocation) bool {
 	id, _ := record.ParseServerID(r.Name) // zero is no server's
 	_, announced := g.opt.Directory.Table().Credential(id)
-	return announced && r.Role == core.ServerRole || len(g.connected(r)) > 0
+	return announced && r.Role == directory.ServerRole || len(g.connected(r)) > 0
 }
 
 // Knows reports whether the cluster has or had a server with that id.
@@ -128,21 +128,21 @@ func (g *Guard) isPeer(id record.ServerID) bool {
 
 // commit stores r at a majority. A server that r locks out cannot answer, so a majority of the others is enough: it
 // has a member in every majority of all.
-func (g *Guard) commit(ctx context.Context, r core.Revocation, force, dryRun bool) error {
-	voters := slices.DeleteFunc(g.opt.Directory.Voters(), func(id record.ServerID) bool { return r.Role == core.ServerRole && id.String() == r.Name })
+func (g *Guard) commit(ctx context.Context, r directory.Revocation, force, dryRun bool) error {
+	voters := slices.DeleteFunc(g.opt.Directory.Voters(), func(id record.ServerID) bool { return r.Role == directory.ServerRole && id.String() == r.Name })
 	peers := g.opt.Peers()
 	linked := func(id record.ServerID) bool {
 		return id == g.opt.ID || slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id && p.Linked })
 	}
-	if few := core.Majority(voters, linked); few != nil && !force {
+	if few := directory.Majority(voters, linked); few != nil && !force {
 		return few
 	}
 	if dryRun {
 		return nil
 	}
 	err := g.opt.Directory.Commit(ctx, force, r.Entry())
-	if all, ok := errors.AsType[*core.NoMajorityError](err); ok {
-		if few := core.Majority(voters, func(id record.ServerID) bool { return !slices.Contains(all.Missing, id) }); few != nil {
+	if all, ok := errors.AsType[*directory.NoMajorityError](err); ok {
+		if few := directory.Majority(voters, func(id record.ServerID) bool { return !slices.Contains(all.Missing, id) }); few != nil {
 			few.Stored = all.Stored
 			return few
 		}
@@ -163,7 +163,7 @@ func (g *Guard) Invite(ctx context.Context, c *x509.Certificate) error {
 		return err
 	}
 	id, _ := record.ParseServerID(next.Name) // the caller has checked it
-	if s, _ := g.opt.Directory.Table().Server(id); s.State != core.Retired && g.isPeer(id) || g.IsDoor(id) {
+	if s, _ := g.opt.Directory.Table().Server(id); s.State != directory.Retired && g.isPeer(id) || g.IsDoor(id) {
 		return nil // the invitation may never be used
 	}
 	return g.Replace(ctx, c)
@@ -182,8 +182,8 @@ func (g *Guard) Replace(ctx context.Context, c *x509.Certificate) error {
 
 // replacements returns the revocations for the machine that had an id before the holder of next. That machine's
 // certificate is the newer one if it was renewed while the invitation was open.
-func replacements(t *core.Table, id record.ServerID, next core.Certificate) []core.Entry {
-	entries := []core.Entry{core.Replacement(next.Name, next.Issued).Entry()}
+func replacements(t *directory.Table, id record.ServerID, next directory.Certificate) []directory.Entry {
+	entries := []directory.Entry{directory.Replacement(next.Name, next.Issued).Entry()}
 	if was, ok := t.Credential(id); ok && was.Serial != next.Serial && !was.Issued.Before(next.Issued) {
 		r := revocationOf(was)
 		r.Replaced = true
@@ -192,8 +192,8 @@ func replacements(t *core.Table, id record.ServerID, next core.Certificate) []co
 	return entries
 }
 
-func revocationOf(c core.Credential) core.Revocation {
-	return core.Revocation{Serial: c.Serial, Role: core.ServerRole, Name: c.Server.String(), Ends: c.Ends}
+func revocationOf(c directory.Credential) directory.Revocation {
+	return directory.Revocation{Serial: c.Serial, Role: directory.ServerRole, Name: c.Server.String(), Ends: c.Ends}
 }
 
 // List returns what this server refuses, by name.
@@ -203,15 +203,15 @@ func (g *Guard) List() []client.Revocation {
 		list = append(list, listed(r))
 	}
 	for _, s := range t.Servers() {
-		if s.State == core.Retired {
-			list = append(list, client.Revocation{Role: core.ServerRole, Name: s.ID.String(), Cause: client.CauseRetired})
+		if s.State == directory.Retired {
+			list = append(list, client.Revocation{Role: directory.ServerRole, Name: s.ID.String(), Cause: client.CauseRetired})
 		}
 	}
 	slices.SortStableFunc(list, func(a, b client.Revocation) int { return client.ByNumber(a.Name+" "+a.Role, b.Name+" "+b.Role) })
 	return list
 }
 
-func listed(r core.Revocation) client.Revocation {
+func listed(r directory.Revocation) client.Revocation {
 	out := client.Revocation{Role: r.Role, Name: r.Name, Serial: r.Serial, Until: r.Until, Cause: client.CauseRevoked}
 	if r.Replaced {
 		out.Cause = client.CauseReplaced

@@ -15,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -23,29 +23,29 @@ var a, b = record.MustServerID("a"), record.MustServerID("b")
 
 // table is the directory of server a, whose peers have the entries in missed.
 type table struct {
-	now     atomic.Pointer[core.Table]
+	now     atomic.Pointer[directory.Table]
 	changed func()
-	missed  []core.Entry
+	missed  []directory.Entry
 	linked  time.Time // from when on a majority answers
 }
 
-func (d *table) Table() *core.Table        { return d.now.Load() }
+func (d *table) Table() *directory.Table   { return d.now.Load() }
 func (d *table) Watch(wake func())         { d.changed = wake }
 func (d *table) Merged() bool              { return true }
 func (d *table) Voters() []record.ServerID { return []record.ServerID{a} }
 
-func (d *table) Put(entries ...core.Entry) error {
+func (d *table) Put(entries ...directory.Entry) error {
 	next, _ := d.Table().Merge(entries...)
 	d.now.Store(next)
 	d.changed()
 	return nil
 }
 
-func (d *table) Commit(_ context.Context, _ bool, entries ...core.Entry) error {
+func (d *table) Commit(_ context.Context, _ bool, entries ...directory.Entry) error {
 	return d.Put(entries...)
 }
 
-func (d *table) Refresh(context.Context, []core.Key, ...string) error {
+func (d *table) Refresh(context.Context, []directory.Key, ...string) error {
 	if time.Now().Before(d.linked) {
 		return errors.New("no majority")
 	}
@@ -66,7 +66,7 @@ func newGuard(t *testing.T, skews ...time.Duration) (*Guard, *table) {
 	d, began := new(table), time.Now()
 	runner := idleJobs()
 	t.Cleanup(runner.Stop)
-	d.now.Store(new(core.Table))
+	d.now.Store(new(directory.Table))
 	uptime := func() time.Duration { return time.Since(began) }
 	clocks := NewClocks(ClockOptions{ID: a, Jobs: runner, Peers: func() []Peer { return peers }, Wall: time.Now, WallOf: wallOf, Clock: uptime})
 	g := New(Options{ID: a, Directory: d, Jobs: runner, Peers: func() []Peer { return peers }, Emit: func(client.StateChange) {}, Wall: time.Now, Clocks: clocks,
@@ -87,7 +87,7 @@ func TestRevocationClosesOnlyItsHoldersConnections(t *testing.T) {
 		g.Track(db, func(error) { open.Add(1) })
 		g.Track(db, func(error) { ended.Add(1) })()
 		g.Track(issued("client", "web", -time.Hour), func(error) { other.Add(1) })
-		_ = d.Put(core.Revocation{Name: "db", Until: time.Now()}.Entry())
+		_ = d.Put(directory.Revocation{Name: "db", Until: time.Now()}.Entry())
 		synctest.Wait()
 		g.Track(db, func(error) { late.Add(1) })
 		if got := [...]int32{open.Load(), late.Load(), ended.Load(), other.Load()}; got != [...]int32{1, 1, 0, 0} {
@@ -100,7 +100,7 @@ func TestStartedServerAsksBeforeItAdmits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, d := newGuard(t)
 		began := time.Now()
-		d.linked, d.missed = began.Add(time.Second), []core.Entry{core.Revocation{Name: "db", Until: began}.Entry()}
+		d.linked, d.missed = began.Add(time.Second), []directory.Entry{directory.Revocation{Name: "db", Until: began}.Entry()}
 		if g.Admit(t.Context(), issued("client", "db", -time.Hour)) == nil {
 			t.Error("a certificate that was revoked while the server was down is admitted")
 		}
@@ -115,14 +115,14 @@ func TestRetiredServerStaysOutWhenItsIDIsUsedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, d := newGuard(t)
 		old, next := issued("server", "b", -time.Millisecond), issued("server", "b", 0)
-		_ = d.Put(core.Server{ID: b, Standing: core.Standing{Change: 1, State: core.Retired}}.Entry())
+		_ = d.Put(directory.Server{ID: b, Standing: directory.Standing{Change: 1, State: directory.Retired}}.Entry())
 		if g.Check(old) == nil {
 			t.Error("a retired server is accepted")
 		}
 		if err := g.Invite(t.Context(), next); err != nil {
 			t.Fatal(err)
 		}
-		_ = d.Put(core.Server{ID: b, Standing: core.Standing{Change: 2}}.Entry())
+		_ = d.Put(directory.Server{ID: b, Standing: directory.Standing{Change: 2}}.Entry())
 		if g.Check(old) == nil || g.Check(next) != nil {
 			t.Errorf("the old machine: %v; the new one: %v", g.Check(old), g.Check(next))
 		}
@@ -248,7 +248,7 @@ func TestLimitedDoorRefusesARetiredServer(t *testing.T) {
 		g, d := newGuard(t)
 		door, atDoor := newGuard(t)
 		old := issued("server", "b", -time.Hour)
-		_ = d.Put(g.credential(b, record.Incarnation{1}, old).Entry(), core.Server{ID: b, Standing: core.Standing{Change: 1, State: core.Retired}}.Entry())
+		_ = d.Put(g.credential(b, record.Incarnation{1}, old).Entry(), directory.Server{ID: b, Standing: directory.Standing{Change: 1, State: directory.Retired}}.Entry())
 		for _, r := range g.RevokedForDoors() {
 			_ = atDoor.Put(r.Entry())
 		}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -32,7 +32,9 @@ type verdict struct {
 }
 
 // Refuses answers the question of a peer's Vouch.
-func (g *Guard) Refuses(c core.Certificate) bool { return refusal(g.opt.Directory.Table(), c) != nil }
+func (g *Guard) Refuses(c directory.Certificate) bool {
+	return refusal(g.opt.Directory.Table(), c) != nil
+}
 
 // Vouch returns an error if at least half of the other peers that answer refuse the certificate of peer id. If none
 // answers, the certificate passes, so that two servers can work alone. A nil certificate passes too.
@@ -65,7 +67,7 @@ func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certif
 }
 
 // hear asks about a certificate. Just after the start it waits for a link to somebody who can answer.
-func (g *Guard) hear(ctx context.Context, id record.ServerID, c core.Certificate) (answers, refusals int) {
+func (g *Guard) hear(ctx context.Context, id record.ServerID, c directory.Certificate) (answers, refusals int) {
 	wait := min(vouchWait, g.opt.PeerTimeout/2)
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -38,7 +38,7 @@ func TestStartedServerAsksOtherPeersAboutAPeer(t *testing.T) {
 				}
 				return slices.Insert(list, len(list)/2, Peer{ID: b, Linked: true})
 			}
-			g.opt.RefusedBy = func(_ context.Context, id record.ServerID, _ core.Certificate) (bool, error) {
+			g.opt.RefusedBy = func(_ context.Context, id record.ServerID, _ directory.Certificate) (bool, error) {
 				return strings.Contains(c.refusing, id.String()), nil
 			}
 			for range 2 {

@@ -1,5 +1,5 @@
 // Package directory is the table of a cluster's volumes, servers and revoked certificates, and the rules by
-// which servers agree on it. It is pure; package cluster/directory stores and exchanges it.
+// which servers agree on it. It is pure; package cluster/dirsync stores and exchanges it.
 //
 // # Rules
 //

@@ -237,8 +237,8 @@ func (s *Scrubber) inTurn(ctx context.Context, hurry bool, bytes int64, read fun
 	rank := pacer.Drain
 	if !hurry {
 		select {
-		case s.turns.reading <- struct{}{}:
-			defer func() { <-s.turns.reading }()
+		case s.slots.reading <- struct{}{}:
+			defer func() { <-s.slots.reading }()
 		case <-ctx.Done():
 			return fmt.Errorf("wait for other scrubs: %w", ctx.Err())
 		}

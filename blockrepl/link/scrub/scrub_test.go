@@ -68,7 +68,7 @@ func open(t *testing.T, path string, disk *sumstest.Disk, blank bool) *image.Ima
 }
 
 func started(t *testing.T, img *image.Image, saved State) *Scrubber {
-	s := New(Options{Jobs: jobs.New(slog.New(slog.DiscardHandler)), Self: slave, Volume: unlinked{}, Image: img, Turns: NewTurns(), Saved: saved, Logger: slog.New(slog.DiscardHandler)})
+	s := New(Options{Jobs: jobs.New(slog.New(slog.DiscardHandler)), Self: slave, Volume: unlinked{}, Image: img, Slots: NewSlots(), Saved: saved, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(s.Stop)
 	s.Start(true)
 	return s

@@ -77,13 +77,13 @@ func listOf(s repair.Set) []client.DifferentExtent {
 	return list
 }
 
-// Turns makes the scheduled scrubs of a server's volumes take turns.
-type Turns struct {
+// Slots makes the scheduled scrubs of a server's volumes read one at a time.
+type Slots struct {
 	reading chan struct{} // held through one window of any scrub, and the pause after it
 }
 
-// NewTurns returns the Turns for one server.
-func NewTurns() *Turns { return &Turns{make(chan struct{}, 1)} }
+// NewSlots returns the Slots for one server.
+func NewSlots() *Slots { return &Slots{make(chan struct{}, 1)} }
 
 // Options configures a Scrubber.
 type Options struct {
@@ -91,7 +91,7 @@ type Options struct {
 	Tag    uint64
 	Volume Volume
 	Image  *image.Image // nil on a server without a copy
-	Turns  *Turns
+	Slots  *Slots
 	Jobs   *jobs.Runner // started and stopped by the Scrubber
 	Gate   *pacer.Gate  // may be nil
 	Saved  State
@@ -105,7 +105,7 @@ type Scrubber struct {
 	tag   uint64
 	v     Volume
 	img   *image.Image
-	turns *Turns
+	slots *Slots
 	gate  *pacer.Gate
 	log   *slog.Logger
 
@@ -134,7 +134,7 @@ type Scrubber struct {
 
 // New returns the Scrubber of a copy.
 func New(o Options) *Scrubber {
-	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, turns: o.Turns, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
+	s := &Scrubber{self: o.Self, tag: o.Tag, v: o.Volume, img: o.Image, slots: o.Slots, gate: o.Gate, log: o.Logger, state: o.Saved, resumed: o.Saved.Next, heard: time.Now(),
 		mends: make(chan struct{}, mendsMax), fetches: make(chan struct{}, fetchesMax), steps: make(chan struct{}, stepsMax), saving: make(chan struct{}, 1),
 		rotting: map[record.ServerID]time.Time{}}
 	s.jobs, s.ctx = o.Jobs, o.Jobs.Context()

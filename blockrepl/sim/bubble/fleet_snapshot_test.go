@@ -128,7 +128,7 @@ func (m *fleetSnapshots) compare(ctx context.Context, f *fleet, v *volume.Volume
 	}
 	for name, taken := range sure {
 		if taken {
-			st, found := v.Keeper().Status()
+			st, found := v.Courier().Status()
 			return fmt.Sprintf("snapshot %s is missing: %+v %+v", name, st, found)
 		}
 	}

@@ -18,10 +18,10 @@ var absences = area{"blockrepl", []mutation{
 		{"v, had := t.Former(name)", `v, had := t.Former(name + "?")`},
 	}},
 	{"bring a retired server back by its table", test("TestNoTableBringsARetiredServerBack"), edits{
-		{"if e.State == core.Retired {\n\t\t\tcontinue", "if e.State == core.Retired && addrIn(tables, e.ID) == \"\" {\n\t\t\tcontinue"},
+		{"if e.State == directory.Retired {\n\t\t\tcontinue", "if e.State == directory.Retired && addrIn(tables, e.ID) == \"\" {\n\t\t\tcontinue"},
 	}},
 	{"retire a server without a majority", test("TestJoinAndRetireNeedAMajority"), edits{
-		{"return s.change(ctx, id, force, func(e core.Server) (core.Server, error) {\n", "return s.change(ctx, id, true, func(e core.Server) (core.Server, error) {\n"},
+		{"return s.change(ctx, id, force, func(e directory.Server) (directory.Server, error) {\n", "return s.change(ctx, id, true, func(e directory.Server) (directory.Server, error) {\n"},
 	}},
 	{"count an emptied server into the majority that refills it", test("TestEmptiedServerVotesNoNameAway"), edits{
 		{" && (n[Silent] == 0 || n[Silent]+n[Forgetful] <= half)", ""},

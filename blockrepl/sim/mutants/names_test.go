@@ -33,7 +33,7 @@ var names = area{"blockrepl", []mutation{
 		{"	case len(ids) > 1:\n		return record.VolumeID{}, &ConflictError{name, ids}", "	case len(ids) > 1:\n		return ids[0], nil"},
 	}},
 	{"let a given-up volume return", test("TestGivenUpVolumeStaysRemovedAndAForcedNameIsAConflict"), edits{
-		{"d.Change += core.GiveUpStep", "_ = core.GiveUpStep"},
+		{"d.Change += directory.GiveUpStep", "_ = directory.GiveUpStep"},
 	}},
 	{"keep a former member's copy", test("TestReturningServerNeverOpensTheOldVolumeByAReusedName"), edits{
 		{"return l.isOutside(d, st) && !d.ForkedFrom(&st.Roster, l.ID)", "return false"},

@@ -9,7 +9,7 @@
 //	DATA/journal.place where the journal is instead, if it has a directory of its own (place.go)
 //	DATA/events        the newest events; older ones are in events.old (events.go)
 //	DATA/volumes/      one file for each volume that was created or removed by command (catalog.go)
-//	DATA/directory     the cluster's volumes, servers and revoked certificates (package cluster/directory)
+//	DATA/directory     the cluster's volumes, servers and revoked certificates (package cluster/dirsync)
 //	DATA/servers       the servers that joined or left by command under 0.2.0; only read (servers.go)
 //	DATA/fleet         whether the server is draining, and how long its peers have been away (fleet.go)
 //	DATA/invitations   of servers to come, with their keys (the program's own)

@@ -25,7 +25,7 @@
 //
 //	Set ── disk … one goroutine probes it, and one deletes its images
 //	        └─ gate   all other calls to the disk, until it is given up; a disk that returns gets a new one
-//	Keeper            takes the copies of such a disk out of service, and brings them back or rebuilds them
+//	Rescuer            takes the copies of such a disk out of service, and brings them back or rebuilds them
 //
 //	config.go    Config: a [[disk]] table
 //	disk.go      Disk: one disk and its state
@@ -39,7 +39,7 @@
 //	wiped.go     restores links and directories that were deleted under the server
 //	drives.go    finds the disks that share a drive
 //	sweep.go     deletes images
-//	keeper.go    Keeper
+//	rescuer.go   Rescuer
 //	check.go     finds problems without changing anything
 //	host.go      the file system; package diskstest has one that fails on demand
 package disks

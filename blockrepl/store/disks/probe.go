@@ -17,7 +17,7 @@ import (
 )
 
 // Comes from: a timer. Does: checks a disk's label, and writes one block to it. Goes to: the disk's gate, which
-// releases the images' callers, and the Keeper. A disk has one probe at a time, however long that hangs.
+// releases the images' callers, and the Rescuer. A disk has one probe at a time, however long that hangs.
 
 // Times in multiples of peer_timeout.
 const (
@@ -113,7 +113,7 @@ func (s *Set) note(ctx context.Context, d *disk, f finding) {
 		s.o.Changed(now)
 	}
 	if was.State != f.State {
-		s.wakeKeeper()
+		s.wakeRescuer()
 		s.requestSweep(d)
 	}
 }

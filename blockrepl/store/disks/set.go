@@ -45,7 +45,7 @@ type Set struct {
 	o        Options
 	dir      string // of the handles
 	watchers sync.WaitGroup
-	keeper   atomic.Pointer[jobs.Job] // of the Keeper; nil before there is one
+	rescuer  atomic.Pointer[jobs.Job] // of the Rescuer; nil before there is one
 
 	// changing is held while links or DATA/disks change, and never across a call to a disk.
 	changing sync.Mutex
@@ -103,8 +103,8 @@ func newSet(o Options) *Set {
 	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, ""))}
 }
 
-func (s *Set) wakeKeeper() {
-	if look := s.keeper.Load(); look != nil {
+func (s *Set) wakeRescuer() {
+	if look := s.rescuer.Load(); look != nil {
 		look.Wake()
 	}
 }
@@ -309,7 +309,7 @@ func (s *Set) SetDraining(name string, on bool) error {
 	if err != nil {
 		set(was)
 	}
-	s.wakeKeeper()
+	s.wakeRescuer()
 	return err
 }
 

@@ -7,8 +7,8 @@
 // copies that have lost blocks, and the status names it. The image is outdated, so a copy accepts only bytes that
 // match its own checksum.
 //
-//	judge.go   MayGo: the one decision, also for a failed copy that is about to be rebuilt; pure
-//	keeper.go  Keeper: asks the volumes' servers, offers blocks, and deletes the old images
+//	judge.go      MayGo: the one decision, also for a failed copy that is about to be rebuilt; pure
+//	custodian.go  Custodian: asks the volumes' servers, offers blocks, and deletes the old images
 //
 // Package lifecycle deletes former copies. A move between two disks needs no verdict: the new image gets every byte of
 // the old one, which the move reads back, and keeps its checksums and snapshots.

@@ -61,8 +61,8 @@ func (c *Case) Master() *Report {
 	return nil
 }
 
-// Hold is the reason why an image must stay.
-type Hold struct {
+// Objection is the reason why an image must stay.
+type Objection struct {
 	Why string
 	// Needed is set if the volume is known to lack something that the image may have.
 	Needed bool
@@ -70,40 +70,40 @@ type Hold struct {
 	Snapshots bool
 }
 
-func (h *Hold) Error() string { return h.Why }
+func (h *Objection) Error() string { return h.Why }
 
-// ErrUnserved is the Hold of an image whose volume has no master.
-var ErrUnserved = &Hold{Why: "no other server serves the volume, so it may be the last good one"}
+// ErrUnserved is the Objection of an image whose volume has no master.
+var ErrUnserved = &Objection{Why: "no other server serves the volume, so it may be the last good one"}
 
 // MayGo returns nil if every block and named snapshot that the image may have is intact elsewhere, or if its volume
 // is gone. Silence proves nothing, so it keeps the image.
-func MayGo(c Case) *Hold {
+func MayGo(c Case) *Objection {
 	master := c.Master()
 	switch {
 	case c.Fate == Gone && !c.Early:
 		return nil
 	case c.Fate == Restorable:
-		return &Hold{Why: "the volume is removed, but can still be restored"}
+		return &Objection{Why: "the volume is removed, but can still be restored"}
 	case master == nil:
 		return ErrUnserved
 	}
 	copies := slices.DeleteFunc(slices.Clone(c.Reports), func(r Report) bool { return !r.serves() || !slices.Contains(master.InSync, r.Server) })
 	for _, r := range copies {
 		if r.Verify != nil || r.Scrub != nil && r.Scrub.LostBytes > 0 {
-			return &Hold{Why: fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), Needed: true}
+			return &Objection{Why: fmt.Sprintf("it may have blocks that are damaged on %s", r.Server), Needed: true}
 		}
 	}
 	// A copy that was just resynced may not know yet which snapshots it lacks, so the holder does not vouch for them.
 	if !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
-		return &Hold{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
+		return &Objection{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
 	switch {
 	case c.Kind == OldImage && c.rebuilding(master):
-		return &Hold{Why: "the rebuild is not complete"}
+		return &Objection{Why: "the rebuild is not complete"}
 	case c.Kind != FailedCopy && !slices.ContainsFunc(copies, func(r Report) bool { return r.Scrub == nil || !r.Scrub.Unchecked }):
-		return &Hold{Why: "some blocks of the volume have no checksum until its next scrub"}
+		return &Objection{Why: "some blocks of the volume have no checksum until its next scrub"}
 	case c.Early && slices.ContainsFunc(c.Reports, func(r Report) bool { return r.State != client.StateHealthy }):
-		return &Hold{Why: "the volume is not healthy"}
+		return &Objection{Why: "the volume is not healthy"}
 	}
 	return nil
 }

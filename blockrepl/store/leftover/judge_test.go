@@ -72,7 +72,7 @@ func TestFormerCopyWithASnapshotIsAdvisedToRejoin(t *testing.T) {
 	master := Report{Server: "a", VolumeStatus: client.VolumeStatus{Role: "master", State: client.StateDegraded, InSync: []string{"a"}}}
 	master.Bookmarks = &client.BookmarkStatus{Missing: 1}
 	im := Image{Kind: FormerCopy, Title: "the former copy", Rejoin: "blockrepl volume member add db b"}
-	k := Keeper{looks: map[string]look{"": {Image: im, hold: MayGo(Case{Kind: FormerCopy, Holder: "b", Reports: []Report{master}})}}}
+	k := Custodian{looks: map[string]look{"": {Image: im, objection: MayGo(Case{Kind: FormerCopy, Holder: "b", Reports: []Report{master}})}}}
 	if _, next := k.Troubles(); !strings.Contains(next, im.Rejoin) {
 		t.Errorf("the advice is %q", next)
 	}

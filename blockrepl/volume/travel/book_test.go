@@ -23,8 +23,8 @@ func TestFetchLeavesTheSpaceThatOthersHaveBooked(t *testing.T) {
 		b := l.Servers[2].Healer().Book
 		l.Must(b.Take("heal", book.Claim{On: book.Journal, Request: placement.Request{Bytes: 1 << 50}}))
 		l.Await(2, "short of space", func(s client.VolumeStatus) bool { return strings.Contains(s.Next, "free space") })
-		if time.Sleep(time.Minute); l.Vol(2).Keeper().Received() > 0 {
-			t.Errorf("c has fetched %d bytes", l.Vol(2).Keeper().Received())
+		if time.Sleep(time.Minute); l.Vol(2).Courier().Received() > 0 {
+			t.Errorf("c has fetched %d bytes", l.Vol(2).Courier().Received())
 		}
 		b.Return("heal")
 		l.wantAll(2)

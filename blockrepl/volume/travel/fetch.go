@@ -45,7 +45,7 @@ func (e *spaceError) Error() string {
 var errDroppedAgain = errors.New("the snapshot was fetched and then dropped again, so the next attempt waits")
 
 // startFetch starts to fetch the wanted snapshots that have a source, unless that is under way or has just failed.
-func (k *Keeper) startFetch(wants []want) {
+func (k *Courier) startFetch(wants []want) {
 	a, arriving := k.o.Store.Arrival()
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -68,7 +68,7 @@ func (k *Keeper) startFetch(wants []want) {
 }
 
 // endFetch notes the outcome of an attempt, and returns err. An error without failures is a lack of space.
-func (k *Keeper) endFetch(failures int, err error) error {
+func (k *Courier) endFetch(failures int, err error) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.progress = progress{at: k.progress.at}
@@ -88,7 +88,7 @@ func (k *Keeper) endFetch(failures int, err error) error {
 
 // fetchAll fetches snapshots in order, so that each can rest on the one before. It stops at a failure, unless that
 // keeps happening.
-func (k *Keeper) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
+func (k *Courier) fetchAll(ctx context.Context, wants []want) (failures int, first error) {
 	own := &Report{Inventory: k.o.Store.Inventory()}
 	k.fetcher.forgetUnknown(own.Inventory)
 	for _, w := range wants {
@@ -148,14 +148,14 @@ func (t *tries) rests(now time.Time) bool {
 }
 
 // fetch fetches one snapshot, from the first source that can send it.
-func (k *Keeper) fetch(ctx context.Context, w *want, t *tries) (err error) {
+func (k *Courier) fetch(ctx context.Context, w *want, t *tries) (err error) {
 	if needs := max(t.needs, blockBytes); !k.o.Store.Fits(needs) {
 		return &spaceError{needs}
 	}
 	if t.rests(time.Now()) {
 		return errDroppedAgain
 	}
-	x := &transfer{Keeper: k, want: w}
+	x := &transfer{Courier: k, want: w}
 	defer k.o.Book.Return(x.key())
 	ok := false
 	x.a, ok = k.o.Store.Arrival()
@@ -192,7 +192,7 @@ func settles(err error) bool {
 
 // transfer is one attempt at a snapshot.
 type transfer struct {
-	*Keeper
+	*Courier
 	want   *want
 	a      past.Arrival
 	stored atomic.Int64 // bytes in this attempt
@@ -307,4 +307,4 @@ func (x *transfer) takeSpace(bytes int64) bool {
 
 // withMargin returns the free space that a snapshot of that size requires. Dropping it frees less than that, so it
 // does not come back until other space is freed.
-func (k *Keeper) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }
+func (k *Courier) withMargin(bytes int64) int64 { return bytes + min(bytes, k.o.Reserve()) }

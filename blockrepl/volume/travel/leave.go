@@ -15,7 +15,7 @@ import (
 
 // LostWithout names the snapshots that no other copy is known to have, and the held ones among them; either may be "".
 // sure is false if server id does not answer, and so may lack them too.
-func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (snapshots, held string, sure bool) {
+func (k *Courier) LostWithout(ctx context.Context, id record.ServerID) (snapshots, held string, sure bool) {
 	own, status, err := k.ownReport(ctx)
 	if err != nil {
 		return "", "", false
@@ -36,7 +36,7 @@ func (k *Keeper) LostWithout(ctx context.Context, id record.ServerID) (snapshots
 
 // MayLeave returns an error while the members of the volume need a snapshot of this former copy. They ask the
 // evicted servers for whatever they all lack.
-func (k *Keeper) MayLeave(ctx context.Context) error {
+func (k *Courier) MayLeave(ctx context.Context) error {
 	if k.o.Store == nil || len(k.o.Store.Inventory().Have) == 0 {
 		return nil
 	}

@@ -18,7 +18,7 @@ import (
 // state, or that differ from its hashes. Goes to: that server, as a page.
 
 // ServePage answers a query. It waits for one of the server's turns, and yields to clients as a resync does.
-func (k *Keeper) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
+func (k *Courier) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	if k.o.Store == nil {
 		return nil, fmt.Errorf("%w: %s", past.ErrGone, q.Name)
 	}
@@ -36,10 +36,10 @@ func (k *Keeper) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 	case q.End != 0 && k.o.Applier.Applied() < b.Seq:
 		return nil, fmt.Errorf("server %s has not applied number %d again since its restart", k.o.Self, b.Seq)
 	}
-	if err := k.o.Turns.answers.take(ctx, k.o.Limit); err != nil {
+	if err := k.o.Transfers.answers.take(ctx, k.o.Limit); err != nil {
 		return nil, err
 	}
-	defer k.o.Turns.answers.release()
+	defer k.o.Transfers.answers.release()
 	read := k.listed
 	if q.End != 0 {
 		read = k.compared
@@ -59,7 +59,7 @@ func (k *Keeper) ServePage(ctx context.Context, q Query) (relay.Bytes, error) {
 }
 
 // knowsChanges reports whether this server has seen every write through the asker's state.
-func (k *Keeper) knowsChanges(ctx context.Context, q *Query, own []past.Snapshot) bool {
+func (k *Courier) knowsChanges(ctx context.Context, q *Query, own []past.Snapshot) bool {
 	if slices.ContainsFunc(own, func(b past.Snapshot) bool { return b.Seq == q.Through && b.Time == q.BaseTime }) {
 		return true
 	}
@@ -73,7 +73,7 @@ func (k *Keeper) knowsChanges(ctx context.Context, q *Query, own []past.Snapshot
 
 // listed reads the blocks that were written. It reads again if a snapshot is taken meanwhile, since the writes after
 // that one must not count as changes before it.
-func (k *Keeper) listed(b past.Snapshot, q *Query) (p page, err error) {
+func (k *Courier) listed(b past.Snapshot, q *Query) (p page, err error) {
 	end := func() record.Seq { return k.o.Store.DeltaEnd(max(q.Through, b.Seq+1)) }
 	for range 2 {
 		d, ok := k.open.take(sourceKey{b.Seq, end(), false}).(*past.Delta)
@@ -93,7 +93,7 @@ func (k *Keeper) listed(b past.Snapshot, q *Query) (p page, err error) {
 }
 
 // compared reads the blocks that differ from the asker's.
-func (k *Keeper) compared(b past.Snapshot, q *Query) (p page, err error) {
+func (k *Courier) compared(b past.Snapshot, q *Query) (p page, err error) {
 	key := sourceKey{b.Seq, 0, true}
 	v, ok := k.open.take(key).(*past.View)
 	if !ok {

@@ -17,7 +17,7 @@ import (
 // Comes from: a start, a new roster, a resync, or a snapshot that is missing here. Does: collects the other
 // servers' reports and adopts their lists. Goes to: judge.go, and with its verdicts to the state machine and fetch.go.
 
-// ReportRoute leads to Keeper.ServeReport.
+// ReportRoute leads to Courier.ServeReport.
 var ReportRoute = relay.Route[ReportQuery, *Report]{Path: "GET /v1/volumes/{name}/inventory"}
 
 // ReportQuery delays the answer until the number Reach is applied, but only briefly.
@@ -26,7 +26,7 @@ type ReportQuery struct {
 }
 
 // ServeReport is Report for a peer.
-func (k *Keeper) ServeReport(ctx context.Context, q ReportQuery) (*Report, error) {
+func (k *Courier) ServeReport(ctx context.Context, q ReportQuery) (*Report, error) {
 	return k.Report(ctx, record.Seq(q.Reach))
 }
 
@@ -43,7 +43,7 @@ type Report struct {
 }
 
 // Report answers another server. Every snapshot in it is durable here.
-func (k *Keeper) Report(ctx context.Context, reach record.Seq) (*Report, error) {
+func (k *Courier) Report(ctx context.Context, reach record.Seq) (*Report, error) {
 	wait, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
 	if k.o.Store != nil && k.v.Consistent() {
@@ -59,7 +59,7 @@ func (k *Keeper) Report(ctx context.Context, reach record.Seq) (*Report, error) 
 }
 
 // ownReport reads the number first and the lists last, so that the lists are at least as new as the number.
-func (k *Keeper) ownReport(ctx context.Context) (*Report, replica.Status, error) {
+func (k *Courier) ownReport(ctx context.Context) (*Report, replica.Status, error) {
 	if k.o.Store == nil {
 		return &Report{}, replica.Status{}, fmt.Errorf("server %s has no image of %s", k.o.Self, k.v.Name())
 	}
@@ -80,7 +80,7 @@ func copiesOf(r *roster.Roster) (list []record.ServerID) {
 }
 
 // round surveys the other copies if anything is open, acts on the result, and reports whether to repeat that.
-func (k *Keeper) round(ctx context.Context) (open bool) {
+func (k *Courier) round(ctx context.Context) (open bool) {
 	if resets := k.resets.Load(); resets != k.heardAt {
 		k.heard, k.heardAt = map[record.ServerID]bool{}, resets
 	}
@@ -123,12 +123,12 @@ func (k *Keeper) round(ctx context.Context) (open bool) {
 	return len(wants) > 0 || moves || unheard || status.Changing // a master sees only the roster in force
 }
 
-func (k *Keeper) newSurvey(own *Report, status *replica.Status) *survey {
+func (k *Courier) newSurvey(own *Report, status *replica.Status) *survey {
 	return &survey{self: k.o.Self, roster: &status.Config.Roster, floor: k.o.Applier.Applying(), reports: map[record.ServerID]*Report{k.o.Self: own}}
 }
 
 // ask adds the reports of those servers that the survey lacks, in parallel.
-func (k *Keeper) ask(ctx context.Context, s *survey, servers []record.ServerID) {
+func (k *Courier) ask(ctx context.Context, s *survey, servers []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, queueWait)
 	defer cancel()
 	servers = slices.DeleteFunc(slices.Clone(servers), func(id record.ServerID) bool { return s.reports[id] != nil })
@@ -142,8 +142,8 @@ func (k *Keeper) ask(ctx context.Context, s *survey, servers []record.ServerID) 
 	}
 }
 
-func (k *Keeper) reportOf(ctx context.Context, id record.ServerID, reach record.Seq) (*Report, error) {
-	release, err := k.o.Turns.ask(ctx, id)
+func (k *Courier) reportOf(ctx context.Context, id record.ServerID, reach record.Seq) (*Report, error) {
+	release, err := k.o.Transfers.ask(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func (k *Keeper) reportOf(ctx context.Context, id record.ServerID, reach record.
 
 // adopt merges the lists of the servers that have applied all that this one has. Any other may still list a
 // removed snapshot.
-func (k *Keeper) adopt(s *survey) {
+func (k *Courier) adopt(s *survey) {
 	own := s.own()
 	for id, r := range s.reports {
 		if id == s.self || !s.current(r) {
@@ -170,7 +170,7 @@ func (k *Keeper) adopt(s *survey) {
 }
 
 // spare keeps the master from resyncing a server that has the last content of a snapshot.
-func (k *Keeper) spare(s *survey) {
+func (k *Courier) spare(s *survey) {
 	ev, holds := s.spare()
 	switch {
 	case !holds:
@@ -184,7 +184,7 @@ func (k *Keeper) spare(s *survey) {
 }
 
 // confirmLosses returns the fate of each wanted snapshot. The master reports a loss, once.
-func (k *Keeper) confirmLosses(wants []want, master bool) map[record.Seq]fate {
+func (k *Courier) confirmLosses(wants []want, master bool) map[record.Seq]fate {
 	fates, unheld := map[record.Seq]fate{}, map[record.Seq]time.Time{}
 	for _, w := range wants {
 		if w.lost {

@@ -4,15 +4,15 @@
 // content that it lacks once its image is complete: newest first, from any server that has it, and only the blocks
 // that were written before the next newer snapshot. Package past stores them.
 //
-//	survey.go  asks the other servers what they have, and adopts their lists
-//	judge.go   decides what to fetch from where, what is lost, and when a move may end; pure
-//	fetch.go   fetches snapshots
-//	serve.go   answers a server that fetches
-//	page.go    the messages of those two
-//	leave.go   tells a copy that leaves whether the others still need it
-//	turns.go   the limits that a server's volumes share
-//	status.go  progress and obstacles
-//	records.go borrows records that the master lacks, which spares a returning server its resync
+//	survey.go     asks the other servers what they have, and adopts their lists
+//	judge.go      decides what to fetch from where, what is lost, and when a move may end; pure
+//	fetch.go      fetches snapshots
+//	serve.go      answers a server that fetches
+//	page.go       the messages of those two
+//	leave.go      tells a copy that leaves whether the others still need it
+//	transfers.go  the limits that a server's volumes share
+//	status.go     progress and obstacles
+//	records.go    borrows records that the master lacks, which spares a returning server its resync
 //
 // The package sees the running volume through Volume. At rest it sends nothing.
 package travel
@@ -97,16 +97,16 @@ type Volume interface {
 	Lost(past.Snapshot)
 }
 
-// Options configures a Keeper.
+// Options configures a Courier.
 type Options struct {
-	Self    record.ServerID
-	Relay   *relay.Relay
-	Jobs    *jobs.Runner
-	Store   *past.Past // nil on a witness, or if the volume could not be opened
-	Applier *apply.Applier
-	Book    *book.Book
-	Turns   *Turns        // shared by the server's volumes
-	Pacer   *pacer.Volume // may be nil
+	Self      record.ServerID
+	Relay     *relay.Relay
+	Jobs      *jobs.Runner
+	Store     *past.Past // nil on a witness, or if the volume could not be opened
+	Applier   *apply.Applier
+	Book      *book.Book
+	Transfers *Transfers    // shared by the server's volumes
+	Pacer     *pacer.Volume // may be nil
 	// Limit returns how many volumes the server may fetch for at a time, and how many queries it may answer.
 	// It takes no lock.
 	Limit func() int
@@ -115,8 +115,8 @@ type Options struct {
 	Logger  *slog.Logger
 }
 
-// Keeper looks after the named snapshots of one volume on this server. It is safe for concurrent use.
-type Keeper struct {
+// Courier looks after the named snapshots of one volume on this server. It is safe for concurrent use.
+type Courier struct {
 	v                   Volume
 	o                   Options
 	surveying, fetching *jobs.Job
@@ -147,9 +147,9 @@ type Keeper struct {
 	silentSince time.Time // when a former copy first found no member
 }
 
-// New returns the keeper of v, and adds its jobs.
-func New(v Volume, o Options) *Keeper {
-	k := &Keeper{v: v, o: o, heard: map[record.ServerID]bool{},
+// New returns the Courier of v, and adds its jobs.
+func New(v Volume, o Options) *Courier {
+	k := &Courier{v: v, o: o, heard: map[record.ServerID]bool{},
 		fetchGate: o.Pacer.NewGate(pacer.Restore), serveGate: o.Pacer.NewGate(pacer.Restore)}
 	k.surveying = o.Jobs.Add(jobs.Kind{Name: "survey snapshots", Routine: true}, k.survey)
 	k.fetching = o.Jobs.Add(jobs.Kind{Name: "fetch snapshots", Offered: true, Limit: o.Limit, Then: k.surveying, Describe: k.describe}, nil)
@@ -157,7 +157,7 @@ func New(v Volume, o Options) *Keeper {
 }
 
 // Start tells the state machine what must hold until the first survey. It precedes the volume's first message.
-func (k *Keeper) Start() {
+func (k *Courier) Start() {
 	if k.o.Store != nil && len(k.o.Store.Inventory().Missing) > 0 {
 		k.v.Post(replica.Spare{All: true})
 	}
@@ -166,10 +166,10 @@ func (k *Keeper) Start() {
 }
 
 // Close closes the snapshots that are open for other servers. The jobs must have stopped.
-func (k *Keeper) Close() { k.open.closeIdle(0) }
+func (k *Courier) Close() { k.open.closeIdle(0) }
 
 // survey runs a round, and plans the next while something is open.
-func (k *Keeper) survey(ctx context.Context) error {
+func (k *Courier) survey(ctx context.Context) error {
 	open := k.round(ctx)
 	k.resting.Store(!open)
 	if open {
@@ -181,7 +181,7 @@ func (k *Keeper) survey(ctx context.Context) error {
 }
 
 // Sweep notices a snapshot that was dropped, and closes idle ones. The volume calls it about once a second.
-func (k *Keeper) Sweep() {
+func (k *Courier) Sweep() {
 	k.open.closeIdle(openFor)
 	if k.o.Store != nil && k.resting.Load() && k.o.Store.Lacks() {
 		k.poke()
@@ -189,20 +189,20 @@ func (k *Keeper) Sweep() {
 }
 
 // NoteRoster starts a survey if r is new. The volume's loop calls it.
-func (k *Keeper) NoteRoster(r *roster.Roster) {
+func (k *Courier) NoteRoster(r *roster.Roster) {
 	if r.Epoch != k.roster.Epoch || r.Number != k.roster.Number {
 		k.roster.Epoch, k.roster.Number = r.Epoch, r.Number
 		k.poke()
 	}
 }
 
-// NoteReset makes the keeper ask for the list again, which a resync has discarded.
-func (k *Keeper) NoteReset() {
+// NoteReset makes the Courier ask for the list again, which a resync has discarded.
+func (k *Courier) NoteReset() {
 	k.resets.Add(1)
 	k.poke()
 }
 
-func (k *Keeper) poke() {
+func (k *Courier) poke() {
 	if k.begun.Load() {
 		k.pause.Store(0)
 		k.surveying.Wake()

@@ -134,7 +134,7 @@ func TestNewCopyGetsSnapshotsWithTheirChangesAndHolds(t *testing.T) {
 		l.renew(1)
 		l.write(7<<20, 8192)
 		l.wantAll(1)
-		if got, most := l.Vol(1).Keeper().Received(), uint64(count*10<<10+16<<10); got > most {
+		if got, most := l.Vol(1).Courier().Received(), uint64(count*10<<10+16<<10); got > most {
 			l.T.Errorf("%d bytes were fetched, want at most %d", got, most)
 		}
 		if !slices.EqualFunc(l.Vol(0).Timeline().Snapshots(), l.Vol(1).Timeline().Snapshots(), func(a, b past.Snapshot) bool { return a.Same(b) && a.Hold == b.Hold }) {
@@ -347,13 +347,13 @@ func TestScrubFindsADamagedSnapshotThatNobodyReads(t *testing.T) {
 	inLab(t, nil, func(l *lab) {
 		l.damageSnapshotOnB()
 		time.Sleep(time.Minute)
-		if n := l.Vol(1).Keeper().Received(); n > 0 {
+		if n := l.Vol(1).Courier().Received(); n > 0 {
 			l.T.Fatalf("b fetched %d bytes before the scrub", n)
 		}
 		if _, err := l.Vol(0).Verify(l.T.Context(), client.VerifyRequest{}); err != nil {
 			l.T.Fatal(err)
 		}
-		l.Await(1, "repaired", func(client.VolumeStatus) bool { return l.Vol(1).Keeper().Received() > 0 })
+		l.Await(1, "repaired", func(client.VolumeStatus) bool { return l.Vol(1).Courier().Received() > 0 })
 		l.wantAll(1)
 	})
 }
@@ -370,7 +370,7 @@ func TestDamagedSnapshotIsReadElsewhereAndFetchedAgain(t *testing.T) {
 		if err := old.ReadAt(l.T.Context(), got, 0); err != nil || !bytes.Equal(got, l.held["old"][:len(got)]) {
 			l.T.Errorf("the reader got other content: %v", err)
 		}
-		l.Await(1, "repaired", func(client.VolumeStatus) bool { return l.Vol(1).Keeper().Received() > 0 })
+		l.Await(1, "repaired", func(client.VolumeStatus) bool { return l.Vol(1).Courier().Received() > 0 })
 		l.wantAll(1)
 	})
 }
@@ -419,8 +419,8 @@ func TestSnapshotDroppedForSpaceReturnsOnlyWhenThereIsSpace(t *testing.T) {
 		l.Await(2, "short of space", func(s client.VolumeStatus) bool {
 			return s.State == client.StateDegraded && strings.Contains(s.Next, "free space") && len(l.Vol(2).Timeline().Snapshots()) == 0
 		})
-		if time.Sleep(time.Minute); len(l.eventsOf(2, client.EventBookmarkGone)) != 1 || l.Vol(2).Keeper().Received() > 0 {
-			l.T.Errorf("c fetched %d bytes, and dropped %+v", l.Vol(2).Keeper().Received(), l.eventsOf(2, client.EventBookmarkGone))
+		if time.Sleep(time.Minute); len(l.eventsOf(2, client.EventBookmarkGone)) != 1 || l.Vol(2).Courier().Received() > 0 {
+			l.T.Errorf("c fetched %d bytes, and dropped %+v", l.Vol(2).Courier().Received(), l.eventsOf(2, client.EventBookmarkGone))
 		}
 		free.Store(1 << 40)
 		l.wantAll(2)
@@ -445,7 +445,7 @@ func TestEachOfAThousandSnapshotsCostsOneSmallPage(t *testing.T) {
 		l.Start(1)
 		l.Await(1, "with all snapshots", func(client.VolumeStatus) bool { return len(l.Vol(1).Timeline().Snapshots()) == count })
 		time.Sleep(time.Minute)
-		if bytes := l.Vol(1).Keeper().Received(); l.pages.Load() != count || bytes > count*4500 {
+		if bytes := l.Vol(1).Courier().Received(); l.pages.Load() != count || bytes > count*4500 {
 			l.T.Errorf("%d pages had %d bytes", l.pages.Load(), bytes)
 		}
 	})

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 )
 
@@ -59,10 +59,10 @@ func (c *Config) IgnoredTables() map[string]string {
 	why, d := map[string]string{}, c.directory()
 	for _, v := range c.Volumes {
 		former, had := d.Former(v.Name)
-		reused := slices.ContainsFunc(d.Holders(v.Name), func(h core.Volume) bool { return h.Name == v.Name && h.State == core.Living })
+		reused := slices.ContainsFunc(d.Holders(v.Name), func(h directory.Volume) bool { return h.Name == v.Name && h.State == directory.Living })
 		switch {
 		case !had || reused:
-		case former.State == core.Living:
+		case former.State == directory.Living:
 			why[v.Name] = fmt.Sprintf("volume %q was renamed by command: call it %q in this file", v.Name, former.Name)
 		default:
 			why[v.Name] = fmt.Sprintf("volume %q was removed by command: take its [[volume]] table out of this file", v.Name)

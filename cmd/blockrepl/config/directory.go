@@ -1,8 +1,8 @@
 package config
 
 import (
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -11,10 +11,10 @@ import (
 // which the tables only seed. Goes to: check.go, which accepts what commands have outdated.
 
 // directory returns the directory in the data directory. It is empty if unreadable, which the server reports.
-func (c *Config) directory() *core.Table {
-	t, err := directory.Read(c.Data, datadir.OSFiles{})
+func (c *Config) directory() *directory.Table {
+	t, err := dirsync.Read(c.Data, datadir.OSFiles{})
 	if err != nil {
-		return new(core.Table)
+		return new(directory.Table)
 	}
 	return t
 }

@@ -5,12 +5,12 @@ import (
 	"os"
 	"testing"
 
-	"github.com/blockrepl/blockrepl/blockrepl/cluster/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 )
 
 // The format's fixture has the retired server b and the volume v.
 func TestRetiredServersTableMayBeDeleted(t *testing.T) {
-	stored, err := os.ReadFile("../../../blockrepl/cluster/directory/testdata/format1")
+	stored, err := os.ReadFile("../../../blockrepl/cluster/dirsync/testdata/format1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ on_degraded = "majority"
 		if len(cfg.Check()) == 0 {
 			t.Errorf("with %q: a new server accepts the file", members)
 		}
-		if err := os.WriteFile(directory.Path(data), stored, 0o600); err != nil {
+		if err := os.WriteFile(dirsync.Path(data), stored, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if p := cfg.Check(); len(p) > 0 {

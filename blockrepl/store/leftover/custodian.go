@@ -60,7 +60,7 @@ type Wanted struct {
 	Length int64 `json:"length"`
 }
 
-// Host is the server of a Keeper.
+// Host is the server of a Custodian.
 type Host interface {
 	Images() []Image
 	// Case asks the servers of the image's volume.
@@ -72,8 +72,8 @@ type Host interface {
 	Discard(*Image)
 }
 
-// Keeper looks after the unused images of one server. It is safe for concurrent use, and has no goroutine.
-type Keeper struct {
+// Custodian looks after the unused images of one server. It is safe for concurrent use, and has no goroutine.
+type Custodian struct {
 	host    Host
 	timeout time.Duration
 	log     *slog.Logger
@@ -86,29 +86,29 @@ type Keeper struct {
 type look struct {
 	Image
 	since, at time.Time // of the first examination, and of the last
-	hold      *Hold
+	objection *Objection
 	// offered describes the damage for which the image was last read, at offeredAt.
 	offered   string
 	offeredAt time.Time
 }
 
-// NewKeeper returns a Keeper.
-func NewKeeper(host Host, peerTimeout time.Duration, log *slog.Logger) *Keeper {
-	return &Keeper{host: host, timeout: peerTimeout, log: log}
+// NewCustodian returns a Custodian.
+func NewCustodian(host Host, peerTimeout time.Duration, log *slog.Logger) *Custodian {
+	return &Custodian{host: host, timeout: peerTimeout, log: log}
 }
 
 // Round examines the images that are due. Calls must not overlap.
-func (k *Keeper) Round(ctx context.Context) {
+func (k *Custodian) Round(ctx context.Context) {
 	for _, l := range k.due(k.host.Images()) {
 		c := k.host.Case(ctx, &l.Image)
 		if ctx.Err() != nil {
 			return
 		}
-		l.at, l.hold = time.Now(), MayGo(c)
+		l.at, l.objection = time.Now(), MayGo(c)
 		k.note(&l)
 		damaged, damage := damageOf(c.Reports)
 		switch {
-		case l.hold == nil && l.Kind == OldImage:
+		case l.objection == nil && l.Kind == OldImage:
 			k.host.Discard(&l.Image)
 		case l.Away || l.Absent || damage == "":
 			l.offered = ""
@@ -121,7 +121,7 @@ func (k *Keeper) Round(ctx context.Context) {
 }
 
 // due forgets the images that are gone, and returns those to examine.
-func (k *Keeper) due(images []Image) (list []look) {
+func (k *Custodian) due(images []Image) (list []look) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	known := k.looks
@@ -134,7 +134,7 @@ func (k *Keeper) due(images []Image) (list []look) {
 		l.Image = im
 		l.Due = l.Due || im.Kind == OldImage && time.Since(l.since) > quietFor
 		k.looks[im.Handle] = l
-		if im.Kind == OldImage || l.hold != nil && l.hold.Needed || time.Since(l.at) >= restTimeouts*k.timeout {
+		if im.Kind == OldImage || l.objection != nil && l.objection.Needed || time.Since(l.at) >= restTimeouts*k.timeout {
 			list = append(list, l)
 		}
 	}
@@ -142,7 +142,7 @@ func (k *Keeper) due(images []Image) (list []look) {
 	return list[:min(len(list), imagesMax)]
 }
 
-func (k *Keeper) note(l *look) {
+func (k *Custodian) note(l *look) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.looks[l.Handle] = *l
@@ -158,7 +158,7 @@ func damageOf(reports []Report) (servers []string, damage string) {
 	return servers, damage
 }
 
-func (k *Keeper) offerAll(ctx context.Context, im *Image, servers []string) {
+func (k *Custodian) offerAll(ctx context.Context, im *Image, servers []string) {
 	for _, server := range servers {
 		if err := k.offer(ctx, im, server); err != nil && ctx.Err() == nil {
 			k.log.Warn("an unused image could not supply lost blocks; the server tries again", "image", im.Handle, "peer", server, "err", err)
@@ -167,7 +167,7 @@ func (k *Keeper) offerAll(ctx context.Context, im *Image, servers []string) {
 }
 
 // offer sends a server the image's version of each block that it has lost.
-func (k *Keeper) offer(ctx context.Context, im *Image, server string) error {
+func (k *Custodian) offer(ctx context.Context, im *Image, server string) error {
 	o := Offer{Volume: im.Volume}
 	for {
 		w, err := k.host.Offer(ctx, server, &o)
@@ -182,7 +182,7 @@ func (k *Keeper) offer(ctx context.Context, im *Image, server string) error {
 }
 
 // read returns zeroes for the blocks that cannot be read, since one bad sector must not hide its neighbours.
-func (k *Keeper) read(im *Image, off, n int64) []byte {
+func (k *Custodian) read(im *Image, off, n int64) []byte {
 	p, err := k.host.Read(im, off, n)
 	if err == nil {
 		return p
@@ -196,60 +196,60 @@ func (k *Keeper) read(im *Image, off, n int64) []byte {
 	return p
 }
 
-// Held is an image that must stay.
-type Held struct {
+// Retained is an image that must stay.
+type Retained struct {
 	Image
-	Hold
+	Objection
 }
 
-// Held returns the images that had to stay when they were last examined, in a stable order. It does not block.
-func (k *Keeper) Held() (list []Held) {
+// Retained returns the images that had to stay when they were last examined, in a stable order. It does not block.
+func (k *Custodian) Retained() (list []Retained) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, handle := range slices.Sorted(maps.Keys(k.looks)) {
-		if l := k.looks[handle]; l.hold != nil && !l.Absent && !l.Open {
-			list = append(list, Held{l.Image, *l.hold})
+		if l := k.looks[handle]; l.objection != nil && !l.Absent && !l.Open {
+			list = append(list, Retained{l.Image, *l.objection})
 		}
 	}
 	return list
 }
 
-// HeldOn returns an image on a disk that must stay, or false. It asks again about those that were not free to go at
+// RetainedOn returns an image on a disk that must stay, or false. It asks again about those that were not free to go at
 // the last examination, since a drain has just changed their volumes.
-func (k *Keeper) HeldOn(ctx context.Context, disk string) (Held, bool) {
+func (k *Custodian) RetainedOn(ctx context.Context, disk string) (Retained, bool) {
 	images := slices.DeleteFunc(k.host.Images(), func(im Image) bool { return im.Disk != disk || im.Absent || im.Open })
 	k.mu.Lock()
-	images = slices.DeleteFunc(images, func(im Image) bool { return k.looks[im.Handle].hold == nil && !k.looks[im.Handle].at.IsZero() })
+	images = slices.DeleteFunc(images, func(im Image) bool { return k.looks[im.Handle].objection == nil && !k.looks[im.Handle].at.IsZero() })
 	k.mu.Unlock()
 	for _, im := range images {
-		if hold := MayGo(k.host.Case(ctx, &im)); hold != nil {
-			return Held{im, *hold}, true
+		if objection := MayGo(k.host.Case(ctx, &im)); objection != nil {
+			return Retained{im, *objection}, true
 		}
 	}
-	return Held{}, false
+	return Retained{}, false
 }
 
 // namesMax bounds the images that Troubles names.
 const namesMax = 3
 
 // Troubles describes the images that their volumes need, or that stay beyond their time. It returns "" if there is none.
-func (k *Keeper) Troubles() (why, next string) {
-	held := slices.DeleteFunc(k.Held(), func(h Held) bool { return !h.Needed && !h.Due })
-	if len(held) == 0 {
+func (k *Custodian) Troubles() (why, next string) {
+	retained := slices.DeleteFunc(k.Retained(), func(h Retained) bool { return !h.Needed && !h.Due })
+	if len(retained) == 0 {
 		return "", ""
 	}
 	var parts []string
-	for _, h := range held[:min(len(held), namesMax)] {
+	for _, h := range retained[:min(len(retained), namesMax)] {
 		parts = append(parts, fmt.Sprintf("%s is kept, since %s", h.Title, h.Why))
 	}
-	if more := len(held) - namesMax; more > 0 {
+	if more := len(retained) - namesMax; more > 0 {
 		parts = append(parts, fmt.Sprintf("%d more images are kept", more))
 	}
-	if held[0].Away {
-		return strings.Join(parts, "; "), fmt.Sprintf("bring disk %s back, so that its image can supply what it has", held[0].Disk)
+	if retained[0].Away {
+		return strings.Join(parts, "; "), fmt.Sprintf("bring disk %s back, so that its image can supply what it has", retained[0].Disk)
 	}
-	if h := held[0]; h.Snapshots && h.Rejoin != "" {
+	if h := retained[0]; h.Snapshots && h.Rejoin != "" {
 		return strings.Join(parts, "; "), fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
 	}
-	return strings.Join(parts, "; "), fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", held[0].Delete)
+	return strings.Join(parts, "; "), fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", retained[0].Delete)
 }

@@ -34,7 +34,7 @@ const (
 	wellTimeouts  = 30 // a copy must work before its failures are forgotten
 )
 
-// Copy is a volume on this server, as the Keeper sees it. Its methods may be called after the volume was removed.
+// Copy is a volume on this server, as the Rescuer sees it. Its methods may be called after the volume was removed.
 type Copy interface {
 	ID() record.VolumeID
 	Name() string
@@ -58,8 +58,8 @@ type Survey struct {
 	Need      placement.Request
 }
 
-// Keeper brings back the copies of disks that have failed.
-type Keeper struct {
+// Rescuer brings back the copies of disks that have failed.
+type Rescuer struct {
 	set      *Set
 	copies   func() []Copy // of the server
 	book     *book.Book
@@ -77,12 +77,12 @@ type trouble struct {
 	obstacle   error         // to a rebuild
 }
 
-// NewKeeper returns a Keeper, and adds its jobs.
-func NewKeeper(set *Set, b *book.Book, runner *jobs.Runner, copies func() []Copy) *Keeper {
-	k := &Keeper{set: set, copies: copies, book: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
+// NewRescuer returns a Rescuer, and adds its jobs.
+func NewRescuer(set *Set, b *book.Book, runner *jobs.Runner, copies func() []Copy) *Rescuer {
+	k := &Rescuer{set: set, copies: copies, book: b, troubles: map[string]*trouble{}, lookedAt: time.Now()}
 	every := set.o.PeerTimeout / 4
 	k.look = runner.Queue(jobs.Kind{Name: "watch copies", Routine: true, Every: every}, jobs.Kind{Name: "recover copy", Gap: every}, k.due)
-	set.keeper.Store(k.look)
+	set.rescuer.Store(k.look)
 	runner.Add(jobs.Kind{Name: "delete images", Routine: true, Every: sweepTimeouts * set.o.PeerTimeout}, func(context.Context) error {
 		set.Sweep()
 		return nil
@@ -91,7 +91,7 @@ func NewKeeper(set *Set, b *book.Book, runner *jobs.Runner, copies func() []Copy
 }
 
 // due returns the failed copies. A change in the state of a copy's disk cuts the pause before its next attempt short.
-func (k *Keeper) due() (due []jobs.Due) {
+func (k *Rescuer) due() (due []jobs.Due) {
 	passed := min(time.Since(k.lookedAt), k.set.o.PeerTimeout/4)
 	k.lookedAt = time.Now()
 	present := map[string]bool{}
@@ -114,7 +114,7 @@ func (k *Keeper) due() (due []jobs.Due) {
 }
 
 // count adds the time that has passed to a copy's history, and reports whether the copy needs an attempt.
-func (k *Keeper) count(c Copy, passed time.Duration) bool {
+func (k *Rescuer) count(c Copy, passed time.Duration) bool {
 	failed := c.Health().Failed
 	linked := failed && k.set.Linked(c.Handle())
 	k.mu.Lock()
@@ -142,7 +142,7 @@ func stateOf(at Location) State {
 	return OK
 }
 
-func (k *Keeper) update(handle string, change func(*trouble)) (now trouble) {
+func (k *Rescuer) update(handle string, change func(*trouble)) (now trouble) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if t := k.troubles[handle]; t != nil {
@@ -153,7 +153,7 @@ func (k *Keeper) update(handle string, change func(*trouble)) (now trouble) {
 }
 
 // attempt takes the next step for a failed copy.
-func (k *Keeper) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
+func (k *Rescuer) attempt(ctx context.Context, j *jobs.Job, c Copy) error {
 	handle, retry := c.Handle(), backoff.Between(k.set.o.PeerTimeout/4, retryTimeouts*k.set.o.PeerTimeout)
 	t, at := k.update(handle, func(*trouble) {}), k.set.Locate(handle)
 	if c.Health().Open {
@@ -190,7 +190,7 @@ func wait(down, healAfter time.Duration, givenUp bool) (left time.Duration, ends
 }
 
 // rebuild gives the copy a new image if that is due and safe. Otherwise it returns the obstacle, and when to try again.
-func (k *Keeper) rebuild(ctx context.Context, c Copy, at Location, down time.Duration) (pause time.Duration, err error) {
+func (k *Rescuer) rebuild(ctx context.Context, c Copy, at Location, down time.Duration) (pause time.Duration, err error) {
 	timeout := k.set.o.PeerTimeout
 	survey, err := Judge(c.Case(ctx), at.Lost)
 	if err != nil {
@@ -231,7 +231,7 @@ func claimOf(volume record.VolumeID, q placement.Request, from Location) book.Cl
 }
 
 // Obstacle returns why the copy with that handle has not been rebuilt, or nil.
-func (k *Keeper) Obstacle(handle string) error { return k.update(handle, func(*trouble) {}).obstacle }
+func (k *Rescuer) Obstacle(handle string) error { return k.update(handle, func(*trouble) {}).obstacle }
 
 // Judge returns an error unless a failed copy may be rebuilt: a master serves without it, and leftover.MayGo agrees.
 // If its disk is lost, the copy has nothing left that the volume could lack.

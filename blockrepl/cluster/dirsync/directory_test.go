@@ -1,4 +1,4 @@
-package directory
+package dirsync
 
 import (
 	"bytes"
@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir/datadirtest"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -102,10 +102,10 @@ func (n *node) Others() (ids []record.ServerID) {
 	return ids
 }
 
-func (n *node) Link(id record.ServerID) core.Link {
+func (n *node) Link(id record.ServerID) directory.Link {
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
-	return core.Link{Session: n.w.links[[2]record.ServerID{n.id, id}]}
+	return directory.Link{Session: n.w.links[[2]record.ServerID{n.id, id}]}
 }
 
 func (n *node) Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error) {
@@ -121,11 +121,13 @@ func (n *node) Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, 
 	return n.w.nodes[slices.IndexFunc(n.w.nodes, func(o *node) bool { return o.id == to })].Serve(ctx, n.id, &sent)
 }
 
-func volume(id int, name string) core.Entry {
-	return core.Volume{ID: record.VolumeID{1, byte(id), byte(id >> 8)}, Naming: core.Naming{Name: name, State: core.Living}}.Entry()
+func volume(id int, name string) directory.Entry {
+	return directory.Volume{ID: record.VolumeID{1, byte(id), byte(id >> 8)}, Naming: directory.Naming{Name: name, State: directory.Living}}.Entry()
 }
 
-func claimOf(e core.Entry) core.Claim { return core.Claim{Name: e.Volume.Name, Volume: e.Volume.ID} }
+func claimOf(e directory.Entry) directory.Claim {
+	return directory.Claim{Name: e.Volume.Name, Volume: e.Volume.ID}
+}
 
 func is[E error](err error) bool {
 	_, ok := errors.AsType[E](err)
@@ -136,7 +138,7 @@ func TestCommitNeedsAMajorityOrForce(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
 		a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 		a.connect(false, b, c)
-		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !is[*core.NoMajorityError](err) || a.Table().Len() > 0 {
+		if err := a.Commit(w.t.Context(), false, volume(1, "v")); !is[*directory.NoMajorityError](err) || a.Table().Len() > 0 {
 			t.Fatalf("got %v and %d entries", err, a.Table().Len())
 		}
 		if err := errors.Join(a.Commit(w.t.Context(), true, volume(1, "v")), b.Commit(w.t.Context(), false, volume(2, "w"))); err != nil {
@@ -183,15 +185,15 @@ func TestTwoCommandsCannotGetOneName(t *testing.T) {
 		if _, err := a.Claim(w.t.Context(), false, claimOf(first)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.Claim(w.t.Context(), false, claimOf(second)); !is[*core.TakenError](err) {
+		if _, err := c.Claim(w.t.Context(), false, claimOf(second)); !is[*directory.TakenError](err) {
 			t.Fatalf("a second claim: %v", err)
 		}
 		a.connect(false, b) // as in a crash, which frees the claim
-		if err := c.CommitNames(w.t.Context(), false, []core.Claim{claimOf(second)}, second); err != nil {
+		if err := c.CommitNames(w.t.Context(), false, []directory.Claim{claimOf(second)}, second); err != nil {
 			t.Fatal(err)
 		}
 		a.connect(true, b)
-		if err := a.CommitNames(w.t.Context(), false, []core.Claim{claimOf(first)}, first); !is[*core.TakenError](err) {
+		if err := a.CommitNames(w.t.Context(), false, []directory.Claim{claimOf(first)}, first); !is[*directory.TakenError](err) {
 			t.Fatalf("the first command: %v", err)
 		}
 	})
@@ -200,7 +202,7 @@ func TestTwoCommandsCannotGetOneName(t *testing.T) {
 func TestDamagedFileIsRefilledBeforeItsServerCounts(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
 		a := w.nodes[0]
-		var many []core.Entry
+		var many []directory.Entry
 		for i := range 2 * batchMax {
 			many = append(many, volume(i, fmt.Sprint("v", i)))
 		}
@@ -257,11 +259,11 @@ func TestFormat1IsReadAndALaterOneIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, _ := d.Table().Server(record.MustServerID("b"))
-	if v := d.Table().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != core.Retired || !s.Draining ||
-		s.Place["zone"] != "z" || d.Table().Revokes(core.Certificate{Serial: "1f", Name: "c"}) == nil {
+	if v := d.Table().Holders("old"); !d.Merged() || len(v) != 1 || v[0].Name != "v" || len(v[0].Members) != 1 || s.State != directory.Retired || !s.Draining ||
+		s.Place["zone"] != "z" || d.Table().Revokes(directory.Certificate{Serial: "1f", Name: "c"}) == nil {
 		t.Errorf("read %+v and %+v", v, s)
 	}
-	if c, _ := d.Table().Credential(s.ID); c.Ends.Year() != 2031 || d.Table().Revokes(core.Certificate{Role: "client", Name: "db", Issued: c.Issued}) == nil {
+	if c, _ := d.Table().Credential(s.ID); c.Ends.Year() != 2031 || d.Table().Revokes(directory.Certificate{Role: "client", Name: "db", Issued: c.Issued}) == nil {
 		t.Errorf("read %+v and %+v", c, d.Table().Revocations())
 	}
 	if err := os.WriteFile(filepath.Join(dir, "directory"), appendLine(nil, line{Format: format + 1}), 0o600); err != nil {
@@ -279,7 +281,7 @@ func TestMasterThatAdmitsAServerVetoesItsRetirement(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.ClaimRetirement(w.t.Context(), true, e.id); !is[*core.TakenError](err) {
+		if _, err := a.ClaimRetirement(w.t.Context(), true, e.id); !is[*directory.TakenError](err) {
 			t.Errorf("while the master admits it: %v", err)
 		}
 		release()
@@ -292,7 +294,7 @@ func TestMasterThatAdmitsAServerVetoesItsRetirement(t *testing.T) {
 func TestFormerDoorCountsLikeANewServer(t *testing.T) {
 	inWorld(t, 3, func(w *world) {
 		a := w.nodes[0]
-		if err := a.Commit(w.t.Context(), false, core.Server{ID: a.id, Profile: core.Profile{Version: 1, Door: true}}.Entry()); err != nil {
+		if err := a.Commit(w.t.Context(), false, directory.Server{ID: a.id, Profile: directory.Profile{Version: 1, Door: true}}.Entry()); err != nil {
 			t.Fatal(err)
 		}
 		a.stop()

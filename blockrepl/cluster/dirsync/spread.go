@@ -1,4 +1,4 @@
-package directory
+package dirsync
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -16,7 +16,7 @@ import (
 // peer is the state of the exchange on one link.
 type peer struct {
 	session uint64
-	unsent  map[core.Key]bool
+	unsent  map[directory.Key]bool
 	fetch   bool      // digests are to be compared, and the peer's differing buckets fetched
 	offer   bool      // with fetch: the peer is then asked to fetch in turn
 	fetched bool      // that has succeeded on this link
@@ -25,7 +25,7 @@ type peer struct {
 }
 
 // pushLocked queues entries for the linked peers, except those in skip.
-func (d *Directory) pushLocked(entries []core.Entry, skip map[record.ServerID]bool) {
+func (d *Directory) pushLocked(entries []directory.Entry, skip map[record.ServerID]bool) {
 	if len(entries) == 0 {
 		return
 	}
@@ -57,7 +57,7 @@ func (d *Directory) watchLinksLocked() {
 		if l := d.opt.Host.Link(id); l.Session != 0 && !l.Mute && d.peers[id] == nil {
 			job := d.opt.Jobs.Add(jobs.Kind{Name: "exchange directory", Routine: true, Offered: true, Retry: jobs.Steady(d.opt.PeerTimeout / 2), Then: d.spreader}, nil)
 			job.About("", "with "+id.String())
-			d.peers[id] = &peer{session: l.Session, unsent: map[core.Key]bool{}, fetch: true, job: job}
+			d.peers[id] = &peer{session: l.Session, unsent: map[directory.Key]bool{}, fetch: true, job: job}
 		}
 	}
 }
@@ -97,13 +97,13 @@ func (d *Directory) spread(context.Context) error {
 func (d *Directory) noteMergedLocked() bool {
 	voters := d.Voters() // under the lock, so that they include those that the fetches have brought
 	if d.Merged() {
-		return core.Majority(voters, func(id record.ServerID) bool { return d.sourceLocked(id) >= core.Forgetful }) == nil
+		return directory.Majority(voters, func(id record.ServerID) bool { return d.sourceLocked(id) >= directory.Forgetful }) == nil
 	}
-	var sources []core.Source
+	var sources []directory.Source
 	for _, id := range voters {
 		sources = append(sources, d.sourceLocked(id))
 	}
-	if !core.MayCount(sources) {
+	if !directory.MayCount(sources) {
 		return false
 	}
 	d.merged.Store(true)
@@ -112,17 +112,17 @@ func (d *Directory) noteMergedLocked() bool {
 	return true
 }
 
-func (d *Directory) sourceLocked(id record.ServerID) core.Source {
+func (d *Directory) sourceLocked(id record.ServerID) directory.Source {
 	p := d.peers[id]
 	switch s, _ := d.Table().Server(id); {
 	case p != nil && p.intact || d.opt.Host.Link(id).Mute:
-		return core.Intact
+		return directory.Intact
 	case p != nil && p.fetched || id == d.opt.ID:
-		return core.Forgetful
+		return directory.Forgetful
 	case s.Version > 0:
-		return core.Silent
+		return directory.Silent
 	}
-	return core.Unseen
+	return directory.Unseen
 }
 
 // startExchangeLocked starts an exchange with a peer, if one is due and none is under way.
@@ -134,7 +134,7 @@ func (d *Directory) startExchangeLocked(id record.ServerID, p *peer) {
 	if !p.job.Offer(0, func(ctx context.Context) error { return d.exchange(ctx, id, p, keys, fetch, offer) }) {
 		return
 	}
-	p.unsent = map[core.Key]bool{}
+	p.unsent = map[directory.Key]bool{}
 	if fetch {
 		p.fetch, p.offer = false, false
 		d.comparing++
@@ -142,8 +142,8 @@ func (d *Directory) startExchangeLocked(id record.ServerID, p *peer) {
 }
 
 // exchange sends changes to a peer and, with fetch, compares digests.
-func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, keys map[core.Key]bool, fetch, offer bool) error {
-	var entries []core.Entry
+func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, keys map[directory.Key]bool, fetch, offer bool) error {
+	var entries []directory.Entry
 	for key := range keys {
 		e, _ := d.Table().Get(key)
 		entries = append(entries, e)
@@ -166,7 +166,7 @@ func (d *Directory) exchange(ctx context.Context, to record.ServerID, p *peer, k
 	return err
 }
 
-func (d *Directory) send(ctx context.Context, to record.ServerID, entries []core.Entry) error {
+func (d *Directory) send(ctx context.Context, to record.ServerID, entries []directory.Entry) error {
 	for batch := range slices.Chunk(entries, batchMax) {
 		if _, err := d.ask(ctx, to, &Request{Entries: batch}); err != nil {
 			return err
@@ -183,7 +183,7 @@ func (d *Directory) compare(ctx context.Context, to record.ServerID, offer bool)
 	if err != nil || r.Digest == d.Table().Digest() {
 		return intact, err
 	}
-	for from := 0; from < core.Buckets; from = max(r.Next, from+1) {
+	for from := 0; from < directory.Buckets; from = max(r.Next, from+1) {
 		if r, err = d.ask(ctx, to, &Request{Sums: new(d.Table().Sums()), From: from}); err != nil {
 			return false, err
 		}

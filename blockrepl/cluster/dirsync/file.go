@@ -1,4 +1,4 @@
-package directory
+package dirsync
 
 import (
 	"bufio"
@@ -15,7 +15,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/zeebo/xxh3"
 )
@@ -35,7 +35,7 @@ func Path(data string) string { return filepath.Join(data, "directory") }
 type line struct {
 	Format int  `json:"format,omitempty"`
 	Merged bool `json:"merged,omitempty"`
-	core.Entry
+	directory.Entry
 }
 
 // file describes what is on disk.
@@ -48,13 +48,13 @@ type file struct {
 }
 
 // Read returns the table in a data directory, for a program whose server does not run. Damaged lines are skipped.
-func Read(data string, files datadir.Files) (*core.Table, error) {
+func Read(data string, files datadir.Files) (*directory.Table, error) {
 	return (&file{files: files, path: Path(data)}).load(slog.New(slog.DiscardHandler))
 }
 
 // load returns what is readable of the file.
-func (f *file) load(log *slog.Logger) (*core.Table, error) {
-	var entries []core.Entry
+func (f *file) load(log *slog.Logger) (*directory.Table, error) {
+	var entries []directory.Entry
 	later := 0
 	err := f.scan(func(l line) {
 		if l.Format > format {
@@ -62,7 +62,7 @@ func (f *file) load(log *slog.Logger) (*core.Table, error) {
 			return
 		}
 		f.merged = f.merged || l.Merged
-		if l.Entry != (core.Entry{}) {
+		if l.Entry != (directory.Entry{}) {
 			entries = append(entries, l.Entry)
 		}
 	})
@@ -75,7 +75,7 @@ func (f *file) load(log *slog.Logger) (*core.Table, error) {
 			log.Warn("the directory's file is damaged; the other servers will refill it", "path", f.path, "err", err)
 		}
 	}
-	table, _ := new(core.Table).Merge(entries...)
+	table, _ := new(directory.Table).Merge(entries...)
 	return table, nil
 }
 
@@ -86,7 +86,7 @@ func (f *file) scan(each func(line)) (damage error) {
 		return err
 	}
 	defer in.Close() // nothing was written
-	r := bufio.NewReaderSize(io.NewSectionReader(in, 0, math.MaxInt64), 4*core.EntryBytesMax)
+	r := bufio.NewReaderSize(io.NewSectionReader(in, 0, math.MaxInt64), 4*directory.EntryBytesMax)
 	for {
 		b, err := r.ReadSlice('\n')
 		switch {
@@ -108,7 +108,7 @@ func parseLine(b []byte) (l line, ok bool) {
 	b, whole := bytes.CutSuffix(b, []byte("\n"))
 	sum, text, _ := bytes.Cut(b, []byte(" "))
 	ok = whole && string(sum) == fmt.Sprintf("%0*x", sumDigits, xxh3.Hash(text)) && json.Unmarshal(text, &l) == nil
-	return l, ok && (l.Entry == core.Entry{} || l.Check() == nil)
+	return l, ok && (l.Entry == directory.Entry{} || l.Check() == nil)
 }
 
 func appendLine(b []byte, l line) []byte {
@@ -120,12 +120,12 @@ func appendLine(b []byte, l line) []byte {
 }
 
 // write makes t durable. Only the entries with the given keys have changed since the last call.
-func (f *file) write(t *core.Table, keys map[core.Key]bool, merged bool) (err error) {
+func (f *file) write(t *directory.Table, keys map[directory.Key]bool, merged bool) (err error) {
 	if t.Len() == 0 {
 		return nil
 	}
 	var b []byte
-	var entries []core.Entry
+	var entries []directory.Entry
 	whole := f.size == 0 || f.lines > 2*t.Len()+outdatedMin
 	if whole {
 		f.size, f.lines, f.merged = 0, 0, false
@@ -172,7 +172,7 @@ func (f *file) append(b []byte) error {
 func (d *Directory) save(context.Context) error {
 	d.mu.Lock()
 	table, merged, keys, flushed := d.Table(), d.Merged(), d.unwritten, d.flushed
-	d.unwritten, d.flushed = map[core.Key]bool{}, nil
+	d.unwritten, d.flushed = map[directory.Key]bool{}, nil
 	d.mu.Unlock()
 	err := d.file.write(table, keys, merged)
 	for _, done := range flushed {

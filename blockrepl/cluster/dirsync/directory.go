@@ -1,4 +1,4 @@
-package directory
+package dirsync
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -27,7 +27,7 @@ type Options struct {
 	Rand        func() uint64
 	Logger      *slog.Logger
 	// Unlisted, if not nil, reports whether a volume on this server has a claimed name without being in the table.
-	Unlisted func(core.Claim) bool
+	Unlisted func(directory.Claim) bool
 }
 
 // Host is the server that a Directory runs on. Only Ask may block. Others and Link are called under the
@@ -35,7 +35,7 @@ type Options struct {
 type Host interface {
 	// Others returns the other servers of the cluster.
 	Others() []record.ServerID
-	Link(record.ServerID) core.Link
+	Link(record.ServerID) directory.Link
 	// Ask calls Route on a peer.
 	Ask(ctx context.Context, to record.ServerID, q *Request) (Reply, error)
 }
@@ -43,7 +43,7 @@ type Host interface {
 // Directory is one server's copy of the cluster's directory. It is safe for concurrent use.
 type Directory struct {
 	opt             Options
-	table           atomic.Pointer[core.Table] // replaced under mu
+	table           atomic.Pointer[directory.Table] // replaced under mu
 	merged          atomic.Bool
 	spreader, saver *jobs.Job
 	file            file          // owned by saver
@@ -51,7 +51,7 @@ type Directory struct {
 	endStart        func()        // closes heard, once
 
 	mu        sync.Mutex // guards the fields below; never held while blocking
-	grants    core.Grants
+	grants    directory.Grants
 	watchers  []func()
 	peers     map[record.ServerID]*peer
 	comparing int
@@ -59,15 +59,15 @@ type Directory struct {
 	compareAt time.Duration
 	turn      uint64        // selects the peer of the next comparison
 	startEnds time.Duration // when AwaitPeers gives up; 0 before the first step of spreader
-	unwritten map[core.Key]bool
+	unwritten map[directory.Key]bool
 	flushed   []chan error // callers that wait for the next write
 }
 
 // Open reads the directory of a data directory. It fails only for the file of a later release.
 func Open(o Options) (*Directory, error) {
 	d := &Directory{opt: o, file: file{files: o.Files, path: Path(o.Data)},
-		peers: map[record.ServerID]*peer{}, unwritten: map[core.Key]bool{}, heard: make(chan struct{})}
-	d.grants.Alive = func(c core.Claimant) bool { return c.Server == o.ID || o.Host.Link(c.Server).Session == c.Session }
+		peers: map[record.ServerID]*peer{}, unwritten: map[directory.Key]bool{}, heard: make(chan struct{})}
+	d.grants.Alive = func(c directory.Claimant) bool { return c.Server == o.ID || o.Host.Link(c.Server).Session == c.Session }
 	table, err := d.file.load(o.Logger)
 	if err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func (d *Directory) Close() {
 }
 
 // Table returns the present table.
-func (d *Directory) Table() *core.Table { return d.table.Load() }
+func (d *Directory) Table() *directory.Table { return d.table.Load() }
 
 // Watch has wake called after each change of Table or Merged. It runs under the Directory's lock, and must not block.
 func (d *Directory) Watch(wake func()) {
@@ -101,7 +101,7 @@ func (d *Directory) Watch(wake func()) {
 	d.watchers = append(d.watchers, wake)
 }
 
-// Merged reports whether this server has merged with a majority of the others (core.MayCount) since its data
+// Merged reports whether this server has merged with a majority of the others (directory.MayCount) since its data
 // directory was made or its file was damaged. Until then the table may lack anything, and the server counts
 // toward no majority.
 func (d *Directory) Merged() bool { return d.merged.Load() }
@@ -123,7 +123,7 @@ func (d *Directory) LinkUp() { d.spreader.Wake() }
 
 // Put merges entries and sends them to the peers, without waiting for them or for the disk. It fails only for an
 // invalid entry.
-func (d *Directory) Put(entries ...core.Entry) error {
+func (d *Directory) Put(entries ...directory.Entry) error {
 	if err := check(entries); err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (d *Directory) Flush(ctx context.Context) error {
 }
 
 // Merge merges the entries that a peer has sent in reply to a request. They are not pushed.
-func (d *Directory) Merge(from record.ServerID, entries []core.Entry) error {
+func (d *Directory) Merge(from record.ServerID, entries []directory.Entry) error {
 	if err := check(entries); err != nil {
 		return fmt.Errorf("directory of server %s: %w", from, err)
 	}
@@ -165,7 +165,7 @@ func (d *Directory) Merge(from record.ServerID, entries []core.Entry) error {
 }
 
 // mergeLocked merges entries into the table, and returns the rows that changed.
-func (d *Directory) mergeLocked(entries []core.Entry) []core.Entry {
+func (d *Directory) mergeLocked(entries []directory.Entry) []directory.Entry {
 	next, changed := d.Table().Merge(entries...)
 	if len(changed) == 0 {
 		return nil
@@ -193,7 +193,7 @@ func (d *Directory) announceLocked() {
 	d.saver.WakeIn(d.opt.PeerTimeout / 2)
 }
 
-func check(entries []core.Entry) error {
+func check(entries []directory.Entry) error {
 	for _, e := range entries {
 		if err := e.Check(); err != nil {
 			return err

@@ -1,9 +1,9 @@
-package directory
+package dirsync
 
 import (
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -11,15 +11,15 @@ import (
 // code that must know who answers, who votes, who is a door, or which server acts.
 
 // View returns the cluster's servers as this one sees them now. It does not block.
-func (d *Directory) View() core.View {
+func (d *Directory) View() directory.View {
 	t, ids := d.Table(), append(slices.Clone(d.opt.Host.Others()), d.opt.ID)
 	for _, s := range t.Servers() { // the links may not know the newest yet
-		if s.State != core.Retired {
+		if s.State != directory.Retired {
 			ids = append(ids, s.ID)
 		}
 	}
 	slices.SortFunc(ids, record.ServerID.Compare)
-	var view core.View
+	var view directory.View
 	for _, id := range slices.Compact(ids) {
 		view = append(view, d.see(t, id))
 	}
@@ -27,17 +27,17 @@ func (d *Directory) View() core.View {
 }
 
 // Sees returns one server of the View.
-func (d *Directory) Sees(id record.ServerID) core.Seen { return d.see(d.Table(), id) }
+func (d *Directory) Sees(id record.ServerID) directory.Seen { return d.see(d.Table(), id) }
 
-func (d *Directory) see(t *core.Table, id record.ServerID) core.Seen {
+func (d *Directory) see(t *directory.Table, id record.ServerID) directory.Seen {
 	if id == d.opt.ID {
-		return core.Seen{ID: id, Self: true, Votes: !d.opt.Door, Door: d.opt.Door}
+		return directory.Seen{ID: id, Self: true, Votes: !d.opt.Door, Door: d.opt.Door}
 	}
 	s, known := t.Server(id)
-	return core.Seen{ID: id, Link: d.opt.Host.Link(id), Votes: !known || s.Votes(), Door: s.Door}
+	return directory.Seen{ID: id, Link: d.opt.Host.Link(id), Votes: !known || s.Votes(), Door: s.Door}
 }
 
 // Voters returns the servers that count toward a majority, this one included unless it is a door.
 func (d *Directory) Voters() []record.ServerID {
-	return d.View().Where(func(s core.Seen) bool { return s.Votes })
+	return d.View().Where(func(s directory.Seen) bool { return s.Votes })
 }

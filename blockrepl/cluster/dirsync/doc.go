@@ -1,4 +1,4 @@
-// Package directory keeps the cluster's directory on every server, doors included: it stores the table of package
+// Package dirsync keeps the cluster's directory on every server, doors included: it stores the table of package
 // core/directory, whose comment has the rules, and exchanges it with the peers.
 //
 // # Reading
@@ -41,4 +41,4 @@
 //	serve.go      requests between servers
 //	spread.go     pushing changes and comparing digests
 //	commit.go     asking a majority
-package directory
+package dirsync

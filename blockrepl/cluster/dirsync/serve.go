@@ -1,11 +1,11 @@
-package directory
+package dirsync
 
 import (
 	"context"
 	"errors"
 	"slices"
 
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -17,34 +17,34 @@ var Route = relay.Route[*Request, Reply]{Path: "/peer/directory", Plain: true}
 
 // Request is a message to another Directory. Its parts are optional, and are carried out in this order.
 type Request struct {
-	Release []core.Claim `json:"release,omitempty"`
+	Release []directory.Claim `json:"release,omitempty"`
 	// Claims must all be granted, or the rest is refused. With Hold they last until they are released.
-	Claims  []core.Claim `json:"claims,omitempty"`
-	Hold    bool         `json:"hold,omitempty"`
-	Entries []core.Entry `json:"entries,omitempty"` // to merge
-	Durable bool         `json:"durable,omitempty"` // answer when they are on disk, with any that supersede them
-	Urgent  bool         `json:"urgent,omitempty"`  // answer at once, but begin to write them
+	Claims  []directory.Claim `json:"claims,omitempty"`
+	Hold    bool              `json:"hold,omitempty"`
+	Entries []directory.Entry `json:"entries,omitempty"` // to merge
+	Durable bool              `json:"durable,omitempty"` // answer when they are on disk, with any that supersede them
+	Urgent  bool              `json:"urgent,omitempty"`  // answer at once, but begin to write them
 
-	Keys  []core.Key `json:"keys,omitempty"`  // send these entries
-	Names []string   `json:"names,omitempty"` // send the volumes that hold these names
+	Keys  []directory.Key `json:"keys,omitempty"`  // send these entries
+	Names []string        `json:"names,omitempty"` // send the volumes that hold these names
 	// Removed asks for the volumes that were removed under this name.
 	Removed string `json:"removed,omitempty"`
 	// Sums asks for the buckets that differ, beginning with bucket From.
-	Sums *core.Sums `json:"sums,omitempty"`
-	From int        `json:"from,omitempty"`
+	Sums *directory.Sums `json:"sums,omitempty"`
+	From int             `json:"from,omitempty"`
 	// Fetch says that the sender has entries which the receiver lacks.
 	Fetch bool `json:"fetch,omitempty"`
 }
 
 // Reply answers a Request.
 type Reply struct {
-	Digest  uint64           `json:"digest"`
-	Counts  bool             `json:"counts,omitempty"` // the server has merged with a majority
-	Door    bool             `json:"door,omitempty"`
-	Cordons bool             `json:"cordons,omitempty"` // the server keeps core.Cordon, as one of 0.3.0 does not
-	Taken   *core.TakenError `json:"taken,omitempty"`   // why a claim was refused
-	Entries []core.Entry     `json:"entries,omitempty"`
-	Next    int              `json:"next,omitempty"` // the From of the next request; core.Buckets at the end
+	Digest  uint64                `json:"digest"`
+	Counts  bool                  `json:"counts,omitempty"` // the server has merged with a majority
+	Door    bool                  `json:"door,omitempty"`
+	Cordons bool                  `json:"cordons,omitempty"` // the server keeps directory.Cordon, as one of 0.3.0 does not
+	Taken   *directory.TakenError `json:"taken,omitempty"`   // why a claim was refused
+	Entries []directory.Entry     `json:"entries,omitempty"`
+	Next    int                   `json:"next,omitempty"` // the From of the next request; directory.Buckets at the end
 }
 
 // Serve answers a server's request.
@@ -93,23 +93,23 @@ func (d *Directory) Serve(ctx context.Context, from record.ServerID, q *Request)
 
 // wanted returns the volumes that a request needs to see and cannot name, up to batchMax: the latest removals of a
 // name, or the volumes of a server that is to be retired.
-func wanted(t *core.Table, q *Request) (list []core.Volume) {
+func wanted(t *directory.Table, q *Request) (list []directory.Volume) {
 	if q.Removed != "" {
 		list = t.Removals(q.Removed)
 	}
 	for _, c := range q.Claims {
 		if !c.Retire.IsZero() {
-			list = append(list, slices.DeleteFunc(t.Volumes(core.Living), func(v core.Volume) bool { return !v.Has(c.Retire) })...)
+			list = append(list, slices.DeleteFunc(t.Volumes(directory.Living), func(v directory.Volume) bool { return !v.Has(c.Retire) })...)
 		}
 	}
 	return list[:min(len(list), batchMax)]
 }
 
 // apply grants the claims and merges the entries of q in one step, so that no other request comes between.
-func (d *Directory) apply(from record.ServerID, q *Request) *core.TakenError {
+func (d *Directory) apply(from record.ServerID, q *Request) *directory.TakenError {
 	for _, c := range q.Claims {
 		if q.Hold && d.opt.Unlisted != nil && d.opt.Unlisted(c) {
-			return &core.TakenError{Name: c.Name, By: d.opt.ID, Unlisted: true}
+			return &directory.TakenError{Name: c.Name, By: d.opt.ID, Unlisted: true}
 		}
 	}
 	d.mu.Lock()
@@ -124,7 +124,7 @@ func (d *Directory) apply(from record.ServerID, q *Request) *core.TakenError {
 	for _, c := range q.Claims {
 		taken := d.grants.Check(d.Table(), c, d.opt.Clock())
 		if q.Hold {
-			taken = d.grants.Grant(d.Table(), c, core.Claimant{Server: from, Session: d.opt.Host.Link(from).Session}, d.opt.Clock())
+			taken = d.grants.Grant(d.Table(), c, directory.Claimant{Server: from, Session: d.opt.Host.Link(from).Session}, d.opt.Clock())
 		}
 		if taken != nil {
 			return taken
@@ -132,8 +132,8 @@ func (d *Directory) apply(from record.ServerID, q *Request) *core.TakenError {
 	}
 	d.mergeLocked(q.Entries)
 	for _, e := range q.Entries {
-		if v := e.Volume; v != nil && v.State != core.New { // the entry takes the claim's place
-			d.grants.Release(core.Claim{Name: v.Name, Volume: v.ID})
+		if v := e.Volume; v != nil && v.State != directory.New { // the entry takes the claim's place
+			d.grants.Release(directory.Claim{Name: v.Name, Volume: v.ID})
 		}
 	}
 	return nil

@@ -7,9 +7,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Turns rations a server's questions and answers among its volumes. The zero value is ready for use.
-type Turns struct {
-	answers turns
+// Transfers rations a server's questions and answers among its volumes. The zero value is ready for use.
+type Transfers struct {
+	answers semaphore
 
 	mu   sync.Mutex
 	asks map[record.ServerID]chan struct{} // a token for each open question to that server
@@ -17,7 +17,7 @@ type Turns struct {
 
 // ask waits until this server has fewer than asksMax open questions to another. A thousand volumes that start at once
 // would otherwise crowd out the commands that the other accepts.
-func (t *Turns) ask(ctx context.Context, id record.ServerID) (release func(), err error) {
+func (t *Transfers) ask(ctx context.Context, id record.ServerID) (release func(), err error) {
 	t.mu.Lock()
 	if t.asks == nil {
 		t.asks = map[record.ServerID]chan struct{}{}
@@ -35,15 +35,15 @@ func (t *Turns) ask(ctx context.Context, id record.ServerID) (release func(), er
 	}
 }
 
-// turns is a semaphore whose limit may change.
-type turns struct {
+// semaphore is a semaphore whose limit may change.
+type semaphore struct {
 	mu    sync.Mutex
 	taken int
 	freed chan struct{} // closed at the next release
 }
 
 // take waits for one of limit turns. The caller must call release unless it gets an error.
-func (t *turns) take(ctx context.Context, limit func() int) error {
+func (t *semaphore) take(ctx context.Context, limit func() int) error {
 	for {
 		most := limit()
 		t.mu.Lock()
@@ -65,7 +65,7 @@ func (t *turns) take(ctx context.Context, limit func() int) error {
 	}
 }
 
-func (t *turns) release() {
+func (t *semaphore) release() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.taken--

@@ -1,4 +1,4 @@
-package directory_test
+package dirsync_test
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package directory
+package dirsync
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
-	core "github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -22,24 +22,24 @@ import (
 // ErrOvertaken means that another command changed the same entry at the same time, and won.
 var ErrOvertaken = errors.New("another command has just changed it; look at the result, then try again")
 
-// CheckMajority returns a *core.NoMajorityError unless a majority is linked.
+// CheckMajority returns a *directory.NoMajorityError unless a majority is linked.
 func (d *Directory) CheckMajority() error {
-	if e := core.Majority(d.Voters(), func(id record.ServerID) bool { return d.Sees(id).Linked() }); e != nil {
+	if e := directory.Majority(d.Voters(), func(id record.ServerID) bool { return d.Sees(id).Linked() }); e != nil {
 		return e
 	}
 	return nil
 }
 
 // Commit stores entries on the disks of a majority; the other servers get them soon. It returns a
-// *core.NoMajorityError if too few answer, unless force is set, and ErrOvertaken if a later change has won. If no
+// *directory.NoMajorityError if too few answer, unless force is set, and ErrOvertaken if a later change has won. If no
 // majority is linked, nothing is stored.
-func (d *Directory) Commit(ctx context.Context, force bool, entries ...core.Entry) error {
+func (d *Directory) Commit(ctx context.Context, force bool, entries ...directory.Entry) error {
 	return d.CommitNames(ctx, force, nil, entries...)
 }
 
 // CommitNames is like Commit for entries that take names. A server stores them only if it grants the claims;
-// otherwise the error is a *core.TakenError. Other servers may have the entries then.
-func (d *Directory) CommitNames(ctx context.Context, force bool, claims []core.Claim, entries ...core.Entry) error {
+// otherwise the error is a *directory.TakenError. Other servers may have the entries then.
+func (d *Directory) CommitNames(ctx context.Context, force bool, claims []directory.Claim, entries ...directory.Entry) error {
 	if err := check(entries); err != nil {
 		return err
 	}
@@ -59,22 +59,22 @@ func (d *Directory) CommitNames(ctx context.Context, force bool, claims []core.C
 	}
 	d.pushLocked(entries, asked)
 	d.mu.Unlock()
-	if few, ok := errors.AsType[*core.NoMajorityError](err); ok {
+	if few, ok := errors.AsType[*directory.NoMajorityError](err); ok {
 		few.Stored = true
 		if force {
 			err = d.Flush(ctx)
 		}
 	}
-	if err == nil && slices.ContainsFunc(entries, func(e core.Entry) bool { now, ok := d.Table().Get(e.Key()); return ok && now.Overtakes(e) }) {
+	if err == nil && slices.ContainsFunc(entries, func(e directory.Entry) bool { now, ok := d.Table().Get(e.Key()); return ok && now.Overtakes(e) }) {
 		return ErrOvertaken
 	}
 	return err
 }
 
 // Refresh merges what half of the voters know of the keys, and of the holders of the names. That includes every
-// change which a majority has stored. It returns a *core.NoMajorityError if fewer have answered; their entries are
+// change which a majority has stored. It returns a *directory.NoMajorityError if fewer have answered; their entries are
 // merged even so.
-func (d *Directory) Refresh(ctx context.Context, keys []core.Key, names ...string) error {
+func (d *Directory) Refresh(ctx context.Context, keys []directory.Key, names ...string) error {
 	return d.askMajority(ctx, d.Voters(), &Request{Keys: keys, Names: names})
 }
 
@@ -85,13 +85,13 @@ func (d *Directory) RefreshRemoved(ctx context.Context, name string) error {
 
 // Doubt returns nil if half of the voters answer and count. Otherwise the table may lack any change that a majority
 // has stored. It asks each server once, and waits for at most half of the peer timeout.
-func (d *Directory) Doubt(ctx context.Context) *core.NoMajorityError {
+func (d *Directory) Doubt(ctx context.Context) *directory.NoMajorityError {
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout/2)
 	defer cancel()
 	voters, counts := d.Voters(), map[record.ServerID]bool{}
 	var unmerged []record.ServerID
-	doubt := func() *core.NoMajorityError {
-		few := core.Majority(voters, func(id record.ServerID) bool { return counts[id] || d.Sees(id).Mute })
+	doubt := func() *directory.NoMajorityError {
+		few := directory.Majority(voters, func(id record.ServerID) bool { return counts[id] || d.Sees(id).Mute })
 		if few == nil || 2*len(few.Missing) <= few.Voters {
 			return nil
 		}
@@ -110,13 +110,13 @@ func (d *Directory) Doubt(ctx context.Context) *core.NoMajorityError {
 	return doubt()
 }
 
-// Claim holds a name at a majority while a command prepares the volume's entry, for at most core.ClaimKept. The
+// Claim holds a name at a majority while a command prepares the volume's entry, for at most directory.ClaimKept. The
 // claim ends with release, with the entry, or when this server's links break. Errors are those of CommitNames.
-func (d *Directory) Claim(ctx context.Context, force bool, c core.Claim) (release func(), err error) {
+func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (release func(), err error) {
 	if err := d.CheckMajority(); err != nil && !force {
 		return nil, err
 	}
-	q, voters := &Request{Claims: []core.Claim{c}, Hold: true}, d.Voters()
+	q, voters := &Request{Claims: []directory.Claim{c}, Hold: true}, d.Voters()
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return nil, taken
 	}
@@ -129,7 +129,7 @@ func (d *Directory) Claim(ctx context.Context, force bool, c core.Claim) (releas
 		}
 	}
 	err = d.askMajority(ctx, voters, q)
-	if _, few := errors.AsType[*core.NoMajorityError](err); err != nil && !(few && force) {
+	if _, few := errors.AsType[*directory.NoMajorityError](err); err != nil && !(few && force) {
 		release()
 		return nil, err
 	}
@@ -141,23 +141,23 @@ func (d *Directory) Claim(ctx context.Context, force bool, c core.Claim) (releas
 func (d *Directory) ClaimRetirement(ctx context.Context, force bool, id record.ServerID) (release func(), err error) {
 	var token record.VolumeID
 	binary.LittleEndian.PutUint64(token[:], d.opt.Rand())
-	return d.Claim(ctx, force, core.Retirement(id, token))
+	return d.Claim(ctx, force, directory.Retirement(id, token))
 }
 
 // Admit keeps a server from being retired while this one, a volume's master, makes it a member. It asks no other
 // server, since a volume heals without the cluster's majority; instead a retirement asks all. The error is a
-// *core.TakenError.
+// *directory.TakenError.
 func (d *Directory) Admit(volume record.VolumeID, id record.ServerID) (release func(), err error) {
-	claims := []core.Claim{core.Admission(volume, id)}
+	claims := []directory.Claim{directory.Admission(volume, id)}
 	if taken := d.apply(d.opt.ID, &Request{Claims: claims, Hold: true}); taken != nil {
 		return nil, taken
 	}
 	return func() { d.apply(d.opt.ID, &Request{Release: claims}) }, nil
 }
 
-// CheckStays returns a *core.TakenError if this server knows that id is retired, or is being retired.
+// CheckStays returns a *directory.TakenError if this server knows that id is retired, or is being retired.
 func (d *Directory) CheckStays(id record.ServerID) error {
-	if taken := d.apply(d.opt.ID, &Request{Claims: []core.Claim{core.Admission(record.VolumeID{}, id)}}); taken != nil {
+	if taken := d.apply(d.opt.ID, &Request{Claims: []directory.Claim{directory.Admission(record.VolumeID{}, id)}}); taken != nil {
 		return taken
 	}
 	return nil
@@ -165,7 +165,7 @@ func (d *Directory) CheckStays(id record.ServerID) error {
 
 // StoreAt stores entries on the disks of those servers that are linked, and returns the ones that have them.
 // It waits for at most the peer timeout.
-func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entries ...core.Entry) (stored []record.ServerID) {
+func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) (stored []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
 	defer cancel()
 	for a := range d.poll(ctx, servers, &Request{Entries: entries, Durable: true}) {
@@ -190,7 +190,7 @@ func (d *Directory) IgnoringCordons(ctx context.Context, servers []record.Server
 }
 
 // Tell is like StoreAt, but does not wait for the disks.
-func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries ...core.Entry) {
+func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) {
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
 	defer cancel()
 	for range d.poll(ctx, servers, &Request{Entries: entries, Urgent: true}) {
@@ -206,7 +206,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 	agreed, unmerged := map[record.ServerID]bool{}, map[record.ServerID]bool{}
 	agrees := func(id record.ServerID) bool { return agreed[id] || d.Sees(id).Mute }
 	lacking := func() int {
-		few := core.Majority(voters, agrees)
+		few := directory.Majority(voters, agrees)
 		switch {
 		case few == nil:
 			return 0
@@ -242,7 +242,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 				defer grace.Stop()
 			}
 		}
-		few := core.Majority(voters, agrees)
+		few := directory.Majority(voters, agrees)
 		ask = again
 		switch {
 		case lacking() == 0:
