@@ -121,7 +121,7 @@ func TestNamesakeVolumeIsReportedAndLeftAlone(t *testing.T) {
 			})
 		}
 		c.Await(0, "writes wait", func(s VolumeStatus) bool {
-			return s.State == StateSuspended && strings.Contains(s.Reason, "another volume of this name") && strings.Contains(s.Next, "forget vol0 b")
+			return s.State == StateSuspended && strings.Contains(s.Reason, "another volume of this name") && strings.Contains(s.Next, "volume member exclude vol0 b")
 		})
 		// Forgetting b does not touch its data.
 		if err := c.Forget(0, "b", true); err != nil {

@@ -89,7 +89,7 @@ func TestWrittenHighWaterMarksOutliveAPowerCut(t *testing.T) {
 	vol := record.VolumeID{1}
 	for seq := record.Seq(1); seq < 4; seq++ {
 		m.Set(vol, HighWaterMark{Durable: record.Pos{Seq: seq, Sum: 7}}, false)
-		if err := m.write(); err != nil {
+		if err := m.Write(); err != nil {
 			t.Fatal(err)
 		}
 		left := o

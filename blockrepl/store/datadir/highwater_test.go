@@ -114,14 +114,14 @@ func TestFailedWriteOfHighWaterMarksLeavesTheOtherSlot(t *testing.T) {
 	vol := record.VolumeID{1}
 	k := HighWaterMark{Durable: record.Pos{Seq: 7, Sum: 8}}
 	m.Set(vol, k, false)
-	if err := m.write(); err != nil {
+	if err := m.Write(); err != nil {
 		t.Fatal(err)
 	}
 	torn := &tornFile{File: m.file, fail: true}
 	m.file = torn
 	m.Set(vol, HighWaterMark{Durable: record.Pos{Seq: 9, Sum: 9}}, false)
 	for range 3 {
-		if err := m.write(); !errors.Is(err, syscall.EIO) {
+		if err := m.Write(); !errors.Is(err, syscall.EIO) {
 			t.Fatalf("write: %v, want EIO", err)
 		}
 		again, err := openHighWater(o)
@@ -136,7 +136,7 @@ func TestFailedWriteOfHighWaterMarksLeavesTheOtherSlot(t *testing.T) {
 		}
 	}
 	torn.fail = false
-	if err := m.write(); err != nil {
+	if err := m.Write(); err != nil {
 		t.Fatal(err)
 	}
 	if again, err := openHighWater(o); err != nil || again.Get(vol).Durable.Seq != 9 {
@@ -160,7 +160,7 @@ func TestHighWaterMarksOfRemovedVolumesAreEvicted(t *testing.T) {
 	}
 	again := func() {
 		t.Helper()
-		if err := errors.Join(m.write(), m.close()); err != nil {
+		if err := errors.Join(m.Write(), m.close()); err != nil {
 			t.Fatal(err)
 		}
 		if m, err = openHighWater(&o); err != nil {
