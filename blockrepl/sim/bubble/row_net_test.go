@@ -29,7 +29,7 @@ func TestHungSlaveSuspendsWritesUntilForgottenAndComesBack(t *testing.T) {
 		o := cl.begin(0, 4)
 		w.await("a says that writes wait for c", answerMax, func() bool {
 			st, _ := a.status()
-			return st.State == client.StateSuspended && strings.Contains(st.Next, "forget vol0 c")
+			return st.State == client.StateSuspended && strings.Contains(st.Next, "volume member exclude vol0 c")
 		})
 		if err, ok := o.wait(5 * time.Second); ok {
 			w.errorf("a write was answered (%v) without an in-sync server", err)

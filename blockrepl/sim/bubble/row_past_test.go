@@ -103,7 +103,7 @@ func TestServerThatLostItsDataIsResynced(t *testing.T) {
 					own, ok := b.status()
 					w.tracef("b is %s: %s; a says: %s", own.State, own.Reason, st.Reason)
 					return ok && own.State == lost.itself && st.State == client.StateSuspended &&
-						strings.Contains(st.Reason, lost.why) && strings.Contains(st.Next, "forget vol0 b")
+						strings.Contains(st.Reason, lost.why) && strings.Contains(st.Next, "volume member exclude vol0 b")
 				})
 				var rep client.PromoteReport
 				if err := b.command("promote", client.PromoteRequest{OldMasterDead: true}, &rep); err == nil && rep.Allowed {
