@@ -59,7 +59,11 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 			return out, err
 		}
 	}
-	if history != nil && !q.DryRun {
+	if history != nil && q.DryRun {
+		if err := v.CheckNoRollback(); err != nil {
+			return out, err
+		}
+	} else if history != nil {
 		err := setHistory(ctx, v, *history)
 		if err != nil && changesRoster {
 			return out, fmt.Errorf("%w: the other options are set; as for the history: %w", replica.ErrIncomplete, err)

@@ -21,7 +21,7 @@ func serverCordonCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "cordon",
 		Usage:     "keep new copies off a server, or begin its maintenance",
-		UsageText: "blockrepl server cordon SERVER [SERVER …] [--maintenance TIME]\nblockrepl server cordon --all --maintenance TIME",
+		UsageText: "blockrepl server cordon SERVER [SERVER …] [--maintenance TIME]\n   blockrepl server cordon --all --maintenance TIME",
 		Description: `SERVER keeps what it holds, but gets no new copy or witness unless you name it in --servers,
 --async, --witnesses or "volume member add". Use that for a far server with asynchronous copies.
 The cordon lasts until "blockrepl server uncordon", and survives restarts. SERVER need not run.
@@ -57,7 +57,7 @@ func serverUncordonCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "uncordon",
 		Usage:     "end the cordon, maintenance or drain of a server",
-		UsageText: "blockrepl server uncordon SERVER [SERVER …]\nblockrepl server uncordon --all",
+		UsageText: "blockrepl server uncordon SERVER [SERVER …]\n   blockrepl server uncordon --all",
 		Description: `SERVER gets new copies again. If it is away, it is replaced as soon as its absence exceeds a
 volume's heal_after. "blockrepl server balance" gives it masters back at once.
 

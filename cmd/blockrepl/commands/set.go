@@ -73,13 +73,30 @@ func set(c *cli.Context) error {
 	request.DryRun = c.Bool("dry-run")
 	var r client.SetReport
 	err = command(c, a.Set, c.Args().First(), request, &r, func(w io.Writer) {
-		text := strings.Replace(notable(&r, option.Keep).With(in.Values).String(), ", snapshots ", ", "+snapshotWord(c)+"s ", 1)
+		text := notable(&r, option.Keep).With(in.Values).String()
+		if invocationOf(c).released {
+			text = releasedSetText(&r, in.Values)
+		}
 		fmt.Fprintf(w, "%s%s %s\n", r.Volume, would(c, ":", " would have:"), text)
 	})
 	if err == nil && (request.Tags != nil || request.Apart != nil || request.HealAfterSeconds != nil) {
 		warnUnhealable(c, a, &r)
 	}
 	return err
+}
+
+// releasedSetText formats a report as 0.3.0 did: related options together, and the label only if it was given.
+func releasedSetText(r *client.SetReport, given option.Values) string {
+	always := []string{option.Keep}
+	if r.Settings != nil || given[option.Snapshots]+given[option.ScrubEvery]+given[option.Follow] != "" {
+		always = append(always, option.Snapshots, option.ScrubEvery, option.Follow)
+	}
+	if r.Placement != nil {
+		always = append(always, option.HealAfter)
+	}
+	shown := notable(r, always...)
+	delete(shown, option.Label)
+	return strings.Replace(shown.With(given).String(), ", snapshots ", ", bookmarks ", 1)
 }
 
 // warnUnhealable warns if a volume's new options leave no server to heal it. They are not refused, because the

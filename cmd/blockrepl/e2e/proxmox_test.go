@@ -71,7 +71,7 @@ func pveDisks(d, e *pveNode) {
 		t.Errorf("got %v, want two copies and a witness", err)
 	}
 
-	wantExit(t, d.server.command("set", "br."+disk, "keep=1GiB"), 0, "snapshots weekly:2", "follow copy", "iops 50000")
+	wantExit(t, d.server.command("volume", "set", "br."+disk, "keep=1GiB"), 0, "snapshots weekly:2", "follow copy", "iops 50000")
 
 	d.io(disk, nil, "write -P 1 0 4k")
 	e.call("volume_resize", e.scfg, storageID, disk, 4<<20, 0)

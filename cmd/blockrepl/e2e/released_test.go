@@ -42,6 +42,8 @@ const releasedScript = `0 bookmark list vol0
 0 set vol0 bookmarks=hourly:24,daily:7,weekly:4 --json
 0 set vol0 iops=2000 bandwidth=100MiB
 0 set vol0 keep=32GiB
+0 set vol0 heal_after=30m history=24h label=web follow=off iops=off bandwidth=off
+0 set vol0 history=off heal_after=off
 2 set vol0 bookmarks=
 0 verify vol0 --repair --from b
 0 verify vol0 --json
