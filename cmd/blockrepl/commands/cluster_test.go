@@ -86,6 +86,7 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 		o.do("volume create old 1MiB", 0, "")
 		o.do("volume remove old --yes", 0, "")
 		o.do("volume create two 1MiB --servers a,c", 0, "")
+		o.do("backup drill two --dry-run", term.ExitError, "has no volume") // its first backup is still to come
 		o.Connect(0, "db").Write(0, []byte("data"))
 		o.settle()
 		state := func() string {
@@ -113,7 +114,6 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 			{"volume resolve vol0 --winner a", term.ExitRefused, "no split brain"},
 			{"volume init vol0 --zero", term.ExitRefused, "the volume exists"},
 			{"backup drill vol0", 0, "would be restored into a scratch volume"},
-			{"backup drill two", term.ExitRefused, "has no backup"},
 			{"server retire c", term.ExitRefused, "has a part in volume vol0"},
 			{"server retire x", term.ExitError, "no server x"},
 			{"server undrain c", 0, "would accept"},

@@ -16,9 +16,9 @@ func TestJobsShowProgressObstacleAndMissingServers(t *testing.T) {
 	list.Add("c", nil, client.ErrNoJobs)
 	var got strings.Builder
 	printJobs(&got, list)
-	const want = `SERVER  KIND            VOLUME  STATE    PROGRESS         LEFT  NEXT TRY  OBSTACLE
-a       resync from b   vol0    running  37 % of 2.0 GiB  1m2s  -         -
-a       save directory  -       waiting  -                -     2s        write: no space; close: no space
+	const want = `SERVER  KIND            VOLUME  STATE    PROGRESS       LEFT  NEXT TRY  OBSTACLE
+a       resync from b   vol0    running  37 % of 2 GiB  1m2s  -         -
+a       save directory  -       waiting  -              -     2s        write: no space; close: no space
 the jobs of server c are missing: it runs an older version, which cannot list them; upgrade it
 `
 	if got.String() != want {
