@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -68,10 +69,7 @@ func newInbox() *inbox {
 }
 
 func (in *inbox) notify() {
-	select {
-	case in.wake <- struct{}{}:
-	default:
-	}
+	clock.Signal(in.wake)
 }
 
 // take returns everything queued. The result is valid until the next call.

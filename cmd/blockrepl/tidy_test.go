@@ -28,17 +28,17 @@ var layers = map[string][]string{
 	"nbd/":                       {"nbd", "nbd/"},
 	"journal/record":             {},
 	"journal":                    {"journal/record"},
-	"blockrepl/core/replica":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                 // wire: the messages, which are plain structs
-	"blockrepl/report/explain":   {"journal/record", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
+	"blockrepl/core/replica":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                                         // wire: the messages, which are plain structs
+	"blockrepl/report/explain":   {"journal/record", "blockrepl/base/units", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
 	"blockrepl/core/roster":      {"journal/record"},
 	"blockrepl/store/image":      {"journal/record", "blockrepl/core/repair", "blockrepl/store/sums"},
-	"blockrepl/store/relocate":   {"journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/book"},
-	"blockrepl/store/draft":      {"journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
+	"blockrepl/store/relocate":   {"journal/record", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/book"},
+	"blockrepl/store/draft":      {"journal/record", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
 	"blockrepl/store/sums":       {"journal/record", "blockrepl/base/atomicfile"},
 	"blockrepl/core/wire":        {"journal/record", "blockrepl/core/roster"},
 	"blockrepl/base/clock":       {"blockrepl/core/replica"},
 	"blockrepl/base/pending":     {},
-	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
+	"blockrepl/link/resync":      {"journal", "journal/record", "blockrepl/client", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/store/image", "blockrepl/base/pending", "blockrepl/core/wire", "blockrepl/core/repair"},
 	"blockrepl/front/admin":      {"journal", "journal/record", "blockrepl/"},
 	"blockrepl/front/admin/web":  {"blockrepl/client", "blockrepl/core/schedule", "blockrepl/base/option", "blockrepl/base/units", "blockrepl/report/capacity"},
 	"blockrepl/base/serial":      {},
@@ -52,18 +52,18 @@ var layers = map[string][]string{
 	"blockrepl/cluster/storage":  {"journal/record", "blockrepl/"},
 	"blockrepl/cluster/creation": {"journal/record", "blockrepl/"},
 	"blockrepl/store/datadir":    {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/past", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/core/roster", "blockrepl/core/wire", "blockrepl/base/atomicfile"},
-	"blockrepl/store/space":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/base/clock", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/store/space":      {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/core/replica", "blockrepl/core/wire"},
 	"blockrepl/store/apply":      {"journal", "journal/record", "blockrepl/store/sums", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/replica/writers", "blockrepl/store/space"},
 	"blockrepl/store/past":       {"blockrepl/store/reclaim", "journal", "journal/record", "blockrepl/store/image"},
 	"blockrepl/base/loglimit":    {"blockrepl/core/replica"},
-	"blockrepl/cluster/balance":  {"journal/record", "blockrepl/core/directory", "blockrepl/client", "blockrepl/base/clock"},
-	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/clock", "blockrepl/base/loglimit"},
+	"blockrepl/cluster/balance":  {"journal/record", "blockrepl/core/directory", "blockrepl/client"},
+	"blockrepl/report/hook":      {"blockrepl/client", "blockrepl/base/loglimit"},
 	"blockrepl/report/events":    {"blockrepl/report/explain", "blockrepl/core/replica/health", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/core/replica", "blockrepl/core/replica/saved", "blockrepl/core/roster", "blockrepl/base/loglimit", "blockrepl/core/wire", "blockrepl/base/units"},
-	"blockrepl/link/peer":        {"journal/record", "blockrepl/base/clock", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
-	"blockrepl/front/door":       {"nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/replica/epochs"},
+	"blockrepl/link/peer":        {"journal/record", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
+	"blockrepl/front/door":       {"nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs"},
 	"blockrepl/front/refill":     {"journal/record", "blockrepl/"},
 	"blockrepl/front/group":      {"journal/record", "blockrepl/"},
-	"blockrepl/link/relay":       {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
+	"blockrepl/link/relay":       {"journal/record", "blockrepl/client", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
 	"blockrepl/base/pacer":       {"journal/record"},
 	"blockrepl/link/peer/":       {},
 	"blockrepl/sim/":             {"journal", "journal/record", "blockrepl/"},
@@ -82,10 +82,10 @@ var layers = map[string][]string{
 	"blockrepl/core/stamps":               {},
 	"blockrepl/core/schedule":             {},
 	"blockrepl/core/directory":            {"journal/record", "blockrepl/core/roster"},
-	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/core/directory", "blockrepl/store/datadir"},
-	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/base/clock", "blockrepl/client", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
+	"blockrepl/cluster/dirsync":           {"blockrepl/link/relay", "journal/record", "blockrepl/base/atomicfile", "blockrepl/core/directory", "blockrepl/store/datadir"},
+	"blockrepl/cluster/membership":        {"blockrepl/volume", "blockrepl/core/replica", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/cluster/dirsync", "blockrepl/core/directory", "blockrepl/core/roster", "blockrepl/link/peer", "blockrepl/store/datadir"},
 	"blockrepl/core/repair":               {"journal/record"},
-	"blockrepl/link/scrub":                {"journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image"},
+	"blockrepl/link/scrub":                {"journal/record", "blockrepl/client", "blockrepl/base/pending", "blockrepl/core/", "blockrepl/store/image"},
 	"blockrepl/core/placement":            {"blockrepl/core/sizes"},
 	"blockrepl/core/sizes":                {},
 	"blockrepl/base/atomicfile":           {},
@@ -93,13 +93,13 @@ var layers = map[string][]string{
 	"blockrepl/store/disks":               {"journal/record", "blockrepl/store/leftover", "blockrepl/base/atomicfile", "blockrepl/base/pod", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/image", "blockrepl/store/lvm", "blockrepl/store/book"},
 	"blockrepl/store/disks/diskstest":     {"blockrepl/store/"},
 	"blockrepl/store/lvm":                 {"blockrepl/store/image"},
-	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/base/clock", "blockrepl/core/"},
+	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},
 	"blockrepl/cluster/heal":              {"blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/book"},
-	"blockrepl/cluster/lifecycle":         {"blockrepl/core/wire", "blockrepl/core/replica", "blockrepl/link/relay", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/base/clock", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
-	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/base/clock", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
-	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/clock", "blockrepl/base/serial", "blockrepl/core/directory"},
+	"blockrepl/cluster/lifecycle":         {"blockrepl/core/wire", "blockrepl/core/replica", "blockrepl/link/relay", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
+	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
+	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
-	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/base/clock", "blockrepl/report/capacity", "blockrepl/store/datadir"},
+	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},
 	"blockrepl/cluster/overcommit":        {"blockrepl/link/relay", "journal/record", "blockrepl/base/pod", "blockrepl/base/units", "blockrepl/core/placement", "blockrepl/report/capacity", "blockrepl/store/book"},
 	"blockrepl/store/book":                {"journal/record", "blockrepl/core/placement"},
 	"blockrepl/base/container":            {},
@@ -131,7 +131,7 @@ var layers = map[string][]string{
 
 // common lists the packages that any other may import, as far as the floors allow. Package backoff
 // imports nothing, so the client may use it too.
-var common = []string{"blockrepl/base/jobs", "blockrepl/base/pacer", "blockrepl/base/backoff"}
+var common = []string{"blockrepl/base/clock", "blockrepl/base/jobs", "blockrepl/base/pacer", "blockrepl/base/backoff"}
 
 // floors are the folders of blockrepl, from the top. A package imports from its own floor and from those
 // further down this list.

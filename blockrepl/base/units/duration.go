@@ -66,6 +66,11 @@ func Period(d time.Duration) string {
 	case d%Day == 0 && d > Day:
 		return strconv.Itoa(int(d/Day)) + "d"
 	}
+	return Short(d)
+}
+
+// Short formats a time without trailing zero units: "10m", not "10m0s".
+func Short(d time.Duration) string {
 	text := d.String()
 	if strings.HasSuffix(text, "m0s") {
 		text = strings.TrimSuffix(text, "0s")

@@ -116,13 +116,6 @@ func (t *Table) Get(key Key) (Entry, bool) {
 	return r.Entry, ok
 }
 
-// Covers reports whether merging e would change nothing.
-func (t *Table) Covers(e Entry) bool {
-	key := e.Key()
-	r, ok := t.buckets[bucketOf(key)][key]
-	return ok && xxh3.Hash(encode(r.Merge(e))) == r.sum
-}
-
 // All yields the entries in no particular order.
 func (t *Table) All() iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {

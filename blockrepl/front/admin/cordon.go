@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -22,19 +21,6 @@ var (
 	descCordoned    = metric("server_cordoned", "1 for each server that is cordoned or in maintenance, even if it is down; 0 for this one otherwise.", "server")
 	descMaintenance = metric("server_maintenance_end_timestamp_seconds", "When the maintenance of such a server ends; 0: it is in none.", "server")
 )
-
-func (d *API) serveCordon(w http.ResponseWriter, r *http.Request) {
-	var q client.CordonRequest
-	var report client.CordonReport
-	err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
-	if err == nil {
-		report, err = d.cordon(r.Context(), q)
-	}
-	if err != nil {
-		d.opt.Logger.Warn("command refused", "command", "cordon", "err", err)
-	}
-	answerOrRefuse(w, report, err)
-}
 
 func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.CordonReport, err error) {
 	switch seconds := q.MaintenanceSeconds; {

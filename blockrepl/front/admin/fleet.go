@@ -21,7 +21,7 @@ func (d *API) fleetCommands() {
 		report, err := d.moves(r.Context(), r.URL.Query().Get("from"))
 		answerOrRefuse(w, report, err)
 	})
-	d.mux.HandleFunc("POST /v1/cordon", d.serveCordon)
+	d.mux.HandleFunc("POST /v1/cordon", commandHere(d, "cordon", d.cordon))
 	fleetCommand(d, "drain", (*heal.Healer).Drain)
 	fleetCommand(d, "drain-disk", (*heal.Healer).DrainDisk)
 	fleetCommand(d, "heal", (*heal.Healer).Heal)

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -258,7 +259,7 @@ func (d *Disk) park(w *write) {
 	if ended {
 		w.finish(d.closed())
 	}
-	signal(d.wake)
+	clock.Signal(d.wake)
 }
 
 func (d *Disk) hasParked() bool {

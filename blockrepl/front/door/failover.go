@@ -238,7 +238,7 @@ func (d *Disk) run() {
 // keepHolding attaches on a new upstream if the client has written, even though it is idle now.
 func (d *Disk) keepHolding() {
 	if trail, _ := d.group.current(); trail.Gen != 0 && !d.request.Export.ReadOnly {
-		signal(d.wake)
+		clock.Signal(d.wake)
 	}
 }
 
@@ -266,7 +266,7 @@ func (d *Disk) serve(l *upstream) error {
 			l.cancel(nbd.ErrPeerClosed)
 		}
 		if !d.resend(l) {
-			signal(d.wake) // for the next upstream
+			clock.Signal(d.wake) // for the next upstream
 			return context.Cause(l.ctx)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -204,14 +205,7 @@ func (s *stream) push(f frame) {
 // send queues a frame for the sender. It never blocks.
 func (s *stream) send(f frame) {
 	s.push(f)
-	signal(s.wake)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	clock.Signal(s.wake)
 }
 
 // runSender writes the queued frames until the stream ends. After it returns, no payload is in use.
@@ -236,7 +230,7 @@ func (s *stream) runSender() {
 // change of thread.
 func (s *stream) flushNow() {
 	if !s.writing.TryLock() {
-		signal(s.wake)
+		clock.Signal(s.wake)
 		return
 	}
 	defer s.writing.Unlock()

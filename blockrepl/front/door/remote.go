@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -149,7 +150,7 @@ func (r *remote) start(f *frame, c call) {
 	case lone:
 		r.flushNow()
 	default:
-		signal(r.wake)
+		clock.Signal(r.wake)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
 	"golang.org/x/sync/semaphore"
@@ -121,7 +122,7 @@ func (t *inbound) read(upstream Upstream, id uint64, cost int64, p []byte, off i
 			if t.in.Buffered() == 0 && len(p) <= loneBytes {
 				t.flushNow()
 			} else {
-				signal(t.wake)
+				clock.Signal(t.wake)
 			}
 			return
 		}

@@ -143,10 +143,7 @@ func (r *Relay) acceptPoll(back caller, q *wire.Ask) {
 		back.answer(*refuse(http.StatusNotFound, client.CommandError{Code: client.CodeTimeout, Next: "look at its log and at `blockrepl status` before you type the command again",
 			Text: fmt.Sprintf("the outcome is unknown: server %s does not carry out this command any more", r.cfg.Self)}))
 	case q.Method == http.MethodDelete:
-		select {
-		case e.gone <- struct{}{}:
-		default:
-		}
+		clock.Signal(e.gone)
 	default:
 		select {
 		case e.asks <- back:

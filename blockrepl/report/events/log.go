@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/loglimit"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -170,10 +171,7 @@ func (l *Log) add(e client.StateChange) {
 	if l.o.OnEvent != nil {
 		l.o.OnEvent(e)
 	}
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	clock.Signal(l.wake)
 }
 
 // short cuts a text to argMax bytes.

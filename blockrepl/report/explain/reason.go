@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -248,14 +249,7 @@ func long(d time.Duration) string {
 	if d >= time.Hour {
 		step = time.Minute
 	}
-	text := d.Round(step).String()
-	if strings.HasSuffix(text, "m0s") {
-		text = strings.TrimSuffix(text, "0s")
-	}
-	if strings.HasSuffix(text, "h0m") {
-		text = strings.TrimSuffix(text, "0m")
-	}
-	return text
+	return units.Short(d.Round(step))
 }
 
 // fine formats a write latency.

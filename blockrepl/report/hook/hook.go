@@ -99,10 +99,7 @@ func (r *Runner) Enqueue(e client.StateChange) {
 		return
 	}
 	r.delayed.add(time.Now(), &e)
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	clock.Signal(r.wake)
 }
 
 // Close runs the queued events until ctx ends, then kills the program.

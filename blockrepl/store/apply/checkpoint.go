@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -42,10 +43,7 @@ type Checkpointer struct {
 }
 
 func (c *Checkpointer) notify() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	clock.Signal(c.wake)
 }
 
 // Dirtied counts bytes that went to the image.

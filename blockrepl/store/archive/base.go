@@ -121,14 +121,8 @@ func encodeChunks(what any, chunks []chunk) ([]byte, error) {
 }
 
 // Bases lists the stored bases in ascending order.
-func (a *Archive) Bases(ctx context.Context) (list []BaseName, err error) {
-	err = a.Store.List(ctx, a.dir(basesDir), func(o Object) error {
-		if b, ok := parseBase(o.Name); ok {
-			list = append(list, b)
-		}
-		return nil
-	})
-	return list, err
+func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
+	return listParsed(ctx, a, basesDir, parseBase)
 }
 
 // Base reads a base.
@@ -183,4 +177,15 @@ func decodeChunks(b []byte, into any, size func() int64) ([]chunk, error) {
 		chunks = append(chunks, c)
 	}
 	return chunks, nil
+}
+
+// listParsed lists the objects of a directory, in ascending order of their names. It skips those that parse rejects.
+func listParsed[T any](ctx context.Context, a *Archive, dir string, parse func(name string) (T, bool)) (list []T, err error) {
+	err = a.Store.List(ctx, a.dir(dir), func(o Object) error {
+		if v, ok := parse(o.Name); ok {
+			list = append(list, v)
+		}
+		return nil
+	})
+	return list, err
 }

@@ -49,7 +49,6 @@ const chunkMin = frameHeader + 32
 // stored lists the chunks. Those that Verify marked as damaged count as missing.
 func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	s := new(stored)
-	less := func(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 	err := a.Store.List(ctx, a.dir(damagedDir), func(o Object) error {
 		if sum, ok := parseSum(o.Name); ok {
 			s.bad = append(s.bad, sum)
@@ -59,14 +58,14 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(s.bad, less)
+	slices.SortFunc(s.bad, compareSums)
 	noted := s.bad
 	err = a.Store.List(ctx, a.dir(chunksDir), func(o Object) error {
 		sum, ok := parseSum(o.Name)
 		if !ok {
 			return nil
 		}
-		if _, bad := slices.BinarySearchFunc(noted, sum, less); bad {
+		if contains(noted, sum) {
 			return nil
 		}
 		if o.Bytes < chunkMin {
@@ -76,26 +75,20 @@ func (a *Archive) stored(ctx context.Context) (*stored, error) {
 		s.sums = append(s.sums, sum)
 		return nil
 	})
-	slices.SortFunc(s.sums, less)
-	slices.SortFunc(s.bad, less)
+	slices.SortFunc(s.sums, compareSums)
+	slices.SortFunc(s.bad, compareSums)
 	return s, err
 }
 
-func (s *stored) has(sum Sum) bool {
-	if s == nil {
-		return false
-	}
-	_, ok := slices.BinarySearchFunc(s.sums, sum, func(a, b Sum) int { return bytes.Compare(a[:], b[:]) })
+func (s *stored) has(sum Sum) bool   { return s != nil && contains(s.sums, sum) }
+func (s *stored) isBad(sum Sum) bool { return s != nil && contains(s.bad, sum) }
+
+func contains(ascending []Sum, sum Sum) bool {
+	_, ok := slices.BinarySearchFunc(ascending, sum, compareSums)
 	return ok
 }
 
-func (s *stored) isBad(sum Sum) bool {
-	if s == nil {
-		return false
-	}
-	_, ok := slices.BinarySearchFunc(s.bad, sum, func(a, b Sum) int { return bytes.Compare(a[:], b[:]) })
-	return ok
-}
+func compareSums(a, b Sum) int { return bytes.Compare(a[:], b[:]) }
 
 // missing returns an error for the first chunk of b that is not in s.
 func (s *stored) missing(b *Base) error {

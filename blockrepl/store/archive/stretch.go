@@ -69,14 +69,8 @@ func (a *Archive) readStretch(ctx context.Context, s *stretch) error {
 }
 
 // stretches lists the stored stretches, ordered by the start of their base and then by chunk.
-func (a *Archive) stretches(ctx context.Context) (list []*stretch, err error) {
-	err = a.Store.List(ctx, a.dir(stretchesDir), func(o Object) error {
-		if s, ok := parseStretch(o.Name); ok {
-			list = append(list, s)
-		}
-		return nil
-	})
-	return list, err
+func (a *Archive) stretches(ctx context.Context) ([]*stretch, error) {
+	return listParsed(ctx, a, stretchesDir, parseStretch)
 }
 
 // partial is an unfinished base, assembled from its leading contiguous stretches.

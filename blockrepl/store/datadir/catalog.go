@@ -15,7 +15,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/zeebo/xxh3"
 )
 
 // Comes from: the commands that create and remove volumes on a running server. Does: stores the volumes that
@@ -160,11 +159,7 @@ func (e *Entry) First() string {
 func (e *Entry) sum() string {
 	plain := *e
 	plain.Sum = ""
-	b, err := json.Marshal(&plain)
-	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode volume %s: %v", e.Name, err))
-	}
-	return fmt.Sprintf("%016x", xxh3.Hash(b))
+	return sumOfJSON(&plain)
 }
 
 func (c *Catalog) path(id record.VolumeID) string {

@@ -105,9 +105,14 @@ func newIdentity(o *Options) (Identity, error) {
 func (id Identity) sum() string {
 	id.Sum = ""
 	id.Created = id.Created.UTC()
-	b, err := json.Marshal(id)
+	return sumOfJSON(id)
+}
+
+// sumOfJSON returns the checksum that the small files of a data directory carry.
+func sumOfJSON(v any) string {
+	b, err := json.Marshal(v)
 	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode identity: %v", err))
+		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", v, err))
 	}
 	return fmt.Sprintf("%016x", xxh3.Hash(b))
 }

@@ -109,12 +109,15 @@ func sealOf(hard []byte) []byte { return binary.LittleEndian.AppendUint64(nil, x
 
 // Sealed reports whether the volume's state was last stored by a version that supports snapshots. Release 0.1 writes no
 // seal, and changes the image without saving its old contents.
-func Sealed(l *journal.Log) (bool, error) {
+func Sealed(l *journal.Log) (bool, error) { return sealedUnder(l, keySeal) }
+
+// sealedUnder reports whether the seal under key matches the stored state.
+func sealedUnder(l *journal.Log, key string) (bool, error) {
 	hard, _, err := l.Meta(keyHard)
 	if err != nil {
 		return false, err
 	}
-	seal, _, err := l.Meta(keySeal)
+	seal, _, err := l.Meta(key)
 	return bytes.Equal(seal, sealOf(hard)), err
 }
 

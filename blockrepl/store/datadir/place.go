@@ -10,7 +10,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/zeebo/xxh3"
 )
 
 // Comes from: the configuration's key journal. Does: pairs a data directory with a journal in a directory of
@@ -256,9 +255,5 @@ func (p *placeFile) write(files Files, path string) error {
 func (p *placeFile) sum() string {
 	bare := *p
 	bare.Sum = ""
-	b, err := json.Marshal(bare)
-	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode the journal's place: %v", err))
-	}
-	return fmt.Sprintf("%016x", xxh3.Hash(b))
+	return sumOfJSON(bare)
 }

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/zeebo/xxh3"
 )
 
 // Comes from: a server of 0.2.0, which kept the joins and retirements in one small file. Does: reads it. Goes to:
@@ -40,11 +39,7 @@ func JoinedFile(data string) string { return filepath.Join(data, "servers") }
 
 func (f joinedFile) sum() string {
 	f.Sum = ""
-	b, err := json.Marshal(f)
-	if err != nil {
-		panic(fmt.Sprintf("blockrepl: bug: encode list of servers: %v", err))
-	}
-	return fmt.Sprintf("%016x", xxh3.Hash(b))
+	return sumOfJSON(f)
 }
 
 // LoadJoined reads the list. A missing file yields an empty list.

@@ -1,7 +1,6 @@
 package datadir
 
 import (
-	"bytes"
 	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/blockrepl/store/sums"
@@ -25,11 +24,4 @@ func (f sumsFiles) Open(path string) (sums.File, error) { return f.Files.Open(pa
 
 // Summed reports whether the volume's state was last stored by a version that keeps checksums. Any other has
 // changed the image without them.
-func Summed(l *journal.Log) (bool, error) {
-	hard, _, err := l.Meta(keyHard)
-	if err != nil {
-		return false, err
-	}
-	seal, _, err := l.Meta(keySummed)
-	return bytes.Equal(seal, sealOf(hard)), err
-}
+func Summed(l *journal.Log) (bool, error) { return sealedUnder(l, keySummed) }

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -283,7 +284,7 @@ func (s *Set) exchange(list []Config) (added, dropped []*disk, err error) {
 	for i, c := range list {
 		next[i].Path, next[i].Tags, next[i].Closed = c.Path, c.Tags, ""
 		next[i].Overcommit = c.Overcommit
-		signal(next[i].wake)
+		clock.Signal(next[i].wake)
 	}
 	return added, dropped, nil
 }
@@ -472,11 +473,4 @@ func (s *Set) Close() {
 		s.end(d, errors.New("the server stops"))
 	}
 	s.watchers.Wait()
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

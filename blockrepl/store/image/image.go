@@ -183,18 +183,6 @@ func (im *Image) flush() error {
 	return nil
 }
 
-// DropCache evicts clean pages so that later reads come from the disk. A cached page would hide a bad sector.
-func (im *Image) DropCache() {
-	im.syncing.Lock()
-	defer im.syncing.Unlock()
-	if h := im.halt.Load(); h != nil && h.final {
-		return
-	}
-	if d := im.osFile(); d != nil {
-		_ = im.await(func() error { dropCache(d.fd); return nil }) // the next read reports it
-	}
-}
-
 // Resize changes the volume's size. New bytes read as zeroes. It returns ErrSize if a device is too small.
 // The change is durable with the next Sync. A device's new range is zeroed durably before the size changes,
 // while reads continue. progress, which may be nil, receives the bytes zeroed, and is not called if there are

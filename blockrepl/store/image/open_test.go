@@ -452,12 +452,6 @@ func TestOpenedImageIsReadFromItsDisk(t *testing.T) {
 	if !cached(im.disk.(*file)) {
 		t.Fatal("what was read is not in the page cache")
 	}
-	for tries := 0; tries == 0 || cached(im.disk.(*file)); tries++ {
-		if tries > triesMax {
-			t.Fatal("DropCache left it in the page cache")
-		}
-		im.DropCache()
-	}
 }
 
 // After a crash a file may be longer than its volume was at the checkpoint: it holds the writes after a resize,

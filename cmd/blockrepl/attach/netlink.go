@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/mdlayher/genetlink"
 	"github.com/mdlayher/netlink"
@@ -276,10 +277,7 @@ func (k *nbdKernel) deadLinks(ctx context.Context, index int) (<-chan struct{}, 
 			if err == nil && !announcesDeath(messages, index) {
 				continue
 			}
-			select {
-			case dead <- struct{}{}:
-			default:
-			}
+			clock.Signal(dead)
 		}
 	}()
 	return dead, nil

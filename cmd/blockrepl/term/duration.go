@@ -5,10 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 )
 
 // Duration is a time.Duration, written "2s" in the configuration.
@@ -37,14 +38,7 @@ func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil
 
 // String omits trailing zero units: "10m" instead of "10m0s".
 func (d Duration) String() string {
-	text := time.Duration(d).String()
-	if strings.HasSuffix(text, "m0s") {
-		text = strings.TrimSuffix(text, "0s")
-	}
-	if strings.HasSuffix(text, "h0m") {
-		text = strings.TrimSuffix(text, "0m")
-	}
-	return text
+	return units.Short(time.Duration(d))
 }
 
 // DurationFlag is a cli.DurationFlag whose errors describe the accepted format instead of "parse error".
