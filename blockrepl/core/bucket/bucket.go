@@ -41,7 +41,7 @@ type Short [kinds]bool
 
 // Bucket holds the tokens of one volume on one server. The zero value limits nothing.
 type Bucket struct {
-	// Borrows stops the flow of tokens with time. They arrive by Deposit instead.
+	// Borrows is set if another bucket lends the tokens, through Deposit. This one then does not fill with time.
 	Borrows bool
 	// Patience, unless 0, bounds how long an account goes without starting a request. The request then starts unpaid.
 	Patience time.Duration
@@ -63,7 +63,7 @@ type Account struct {
 	seen   time.Duration // when it was last active
 	listed bool          // in Bucket.accounts
 
-	asked   Amount // by the other bucket
+	asked   Amount // the tokens for which the other bucket last asked
 	clients int    // of the other bucket; 0 for a connection
 
 	weight  float64 // in clients, as of the last weigh
@@ -204,7 +204,7 @@ func (b *Bucket) Lend(now time.Duration, a *Account, want Amount, clients int) (
 // RequestParts is the number of parts in which the token of one request travels between buckets.
 const RequestParts = 1024
 
-// whole rounds tokens down to what can travel.
+// whole rounds tokens down to the units that a message between buckets can carry.
 func whole(kind int, n float64) float64 {
 	if kind == Requests {
 		return float64(int64(n*RequestParts)) / RequestParts
@@ -297,7 +297,7 @@ func (b *Bucket) weigh(selected func(*Account) bool) (sum float64) {
 }
 
 // wants returns how many more tokens an account accepts. A connection holds some ahead of its requests: a writer
-// shows only one at a time, and would otherwise start one a tick beside a reader that shows all.
+// queues only one at a time, so beside a reader that queues all of its own it would start only one in each Tick.
 func (b *Bucket) wants(a *Account, kind int) float64 {
 	ahead := b.rate[kind] * (2 * Tick).Seconds()
 	switch {

@@ -53,7 +53,7 @@ func Choose(ours []byte, hasSum bool, offers []Offer) (index int, checked bool) 
 	switch {
 	case n > 0 && !hasSum:
 		return good, true
-	case n > 1, n == 1 && bytes.Equal(ours, offers[good].Data): // two witnesses against our sum
+	case n > 1, n == 1 && bytes.Equal(ours, offers[good].Data): // two copies agree on the bytes, so our sum is the damaged part
 		return good, true
 	case n == 0 && !hasSum:
 		i, _ := unanimous(offers, Unchecked)

@@ -17,8 +17,8 @@ type Ballot struct {
 
 // Choice is the operator's part in a vote. The zero value is none.
 type Choice struct {
-	Server record.ServerID // wins where the copies cannot decide
-	Always bool            // and also where they can
+	Server record.ServerID // its content wins a vote that is undecided
+	Always bool            // it wins even against a majority
 }
 
 // Outcome is the result of a vote.
@@ -62,7 +62,7 @@ func Vote(ballots []Ballot, choice Choice) (outcome Outcome, winner int) {
 		return Decided, most
 	case chosen >= 0:
 		return Decided, chosen
-	case differ: // also a majority without sums against a sum
+	case differ: // this includes a majority that has no sums, and differs from a copy that has one
 		return Undecided, -1
 	}
 	return Open, -1

@@ -30,8 +30,8 @@ type Wear struct {
 	Cleared uint64      `json:"cleared,omitempty"` // Blocks at the start of the last complete scrub
 	Strikes []time.Time `json:"strikes,omitempty"` // the newest, ascending
 	Recent  Set         `json:"recent,omitempty"`  // repaired since a block last needed a second repair
-	// Unproven counts the strikes since the last scrub that may all stem from one accident. Excused means that the
-	// inquiry has spared the disk a strike.
+	// Unproven counts the strikes since the last scrub that may all stem from one accident. Excused is set if a repair
+	// during the inquiry was not counted as a strike.
 	Unproven int  `json:"unproven,omitempty"`
 	Excused  bool `json:"excused,omitempty"`
 }

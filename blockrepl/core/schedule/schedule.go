@@ -121,7 +121,7 @@ func counted(p Period, list []Snapshot, now time.Time) []bool {
 	return counts
 }
 
-// surplus names the snapshots that keep newer ones have displaced, oldest first. Held ones stay. One that does not
+// surplus names the snapshots beyond the newest keep that count, oldest first. Held ones stay. One that does not
 // count expires in its turn, and so do all if the clock stays wrong for long.
 func surplus(list []Snapshot, counts []bool, keep int) (names []string) {
 	newer, readable, displacing := 0, 0, 0

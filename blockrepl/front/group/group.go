@@ -116,7 +116,7 @@ func (s *Service) try(ctx context.Context, r *round, dryRun bool) (none client.G
 		r.end(detached)
 		return r.report(taken), nil
 	}
-	if left := r.undo(detached, undoFor); len(left) > 0 { // without end, so the masters keep trying
+	if left := r.undo(detached, undoFor); len(left) > 0 { // the step end is not sent, so the masters keep trying
 		return none, &client.CommandError{Code: client.CodeTimeout,
 			Text: fmt.Sprintf("the group is incomplete: %s; snapshot %s may remain on %s", f.Text, r.Name, strings.Join(left, " ")),
 			Next: fmt.Sprintf("the servers remove it when they can; if it stays: blockrepl snapshot remove %s@%s", strings.Join(r.Volumes, " "), r.Name)}

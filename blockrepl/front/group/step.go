@@ -22,13 +22,13 @@ import (
 // Comes from: round.go, on this server or a peer. Does: carries out one step for the volumes that this server
 // leads. Goes to: replica/freeze.go.
 
-// StepPath is that of all steps.
+// StepPath is the path of the route that carries all steps.
 const StepPath = "/v1/bookmarks/step"
 
 // The steps; see the package's documentation.
 var stepCheck, stepFreeze, stepTake, stepUndo, stepEnd = route("check"), route("freeze"), route("take"), route("undo"), route("end")
 
-// step is the call of one of them. It returns an outcome for each of Step.Here.
+// step is the route of one step. It returns an outcome for each of Step.Here.
 type step = *relay.Route[Step, []Outcome]
 
 func route(verb string) step {

@@ -105,7 +105,7 @@ func (q *request) check() error {
 	return nil
 }
 
-// catchUp gives the image a moment to reach a number. The reply's numbers show whether it did.
+// catchUp waits briefly for the image to reach a number. The reply's numbers show whether it did.
 func (s *Scrubber) catchUp(ctx context.Context, seq record.Seq) {
 	ctx, cancel := context.WithTimeout(ctx, reachWait)
 	defer cancel()
@@ -232,7 +232,7 @@ func (s *Scrubber) readInTurn(ctx context.Context, q *request) (b *reply, err er
 	return b, err
 }
 
-// inTurn runs read as one step of the pacer, and then rests. Scheduled scrubs read one at a time, and below a verify.
+// inTurn runs read as one step of the pacer, and then rests. Scheduled scrubs read one at a time, at a lower rank than a verify.
 func (s *Scrubber) inTurn(ctx context.Context, hurry bool, bytes int64, read func() error) error {
 	rank := pacer.Drain
 	if !hurry {
@@ -361,7 +361,7 @@ func (s *Scrubber) adopt(q *request, x record.Extent) error {
 	return nil
 }
 
-// dispute ends the decided part of the dispute, and adds a new one. It returns once a change is durable.
+// dispute removes the decided blocks from the stored dispute, and adds the undecided ones. It returns once a change is durable.
 func (s *Scrubber) dispute(decided repair.Set, next Dispute) {
 	st, found := s.now(), next.extents()
 	known := st.Dispute.extents()

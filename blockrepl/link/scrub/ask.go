@@ -37,16 +37,16 @@ type request struct {
 	// Snapshot asks a fetch for the content at that snapshot too, if the receiver is past Number.
 	Snapshot record.Seq `json:"bookmark,omitempty"`
 
-	// Of a read. All copies that take part have holes from Skipped to Range, and Agreed means that all take part. A
-	// read of an empty Range at the image's end completes the scrub.
+	// The fields of a read. From Skipped to the start of Range, every copy in the scrub has a hole. Agreed is set if no
+	// copy has dropped out. A read of an empty Range at the image's end completes the scrub.
 	Skipped int64 `json:"skipped,omitempty"`
 	Agreed  bool  `json:"agreed,omitempty"`
 	Partial bool  `json:"partial,omitempty"` // only some extents are examined, so this is no progress
 	Hurry   bool  `json:"hurry,omitempty"`
 
-	// Of a settle.
-	Adopt   repair.Set `json:"adopt,omitempty"`  // give sums to these blocks, if they still have
-	Hashes  []byte     `json:"hashes,omitempty"` // these hashes: the receiver's ballot
+	// The fields of a settle.
+	Adopt   repair.Set `json:"adopt,omitempty"`  // blocks that get sums, unless they have changed since the ballot
+	Hashes  []byte     `json:"hashes,omitempty"` // the receiver's ballot, which shows whether they have
 	Take    []take     `json:"take,omitempty"`
 	Decided repair.Set `json:"decided,omitempty"` // earlier disputes end here
 	Dispute Dispute    `json:"dispute,omitzero"`
@@ -77,7 +77,7 @@ type reply struct {
 	Doubtful bool          `json:"doubtful,omitempty"` // a block is unchecked, damaged or disputed
 	Next     record.Extent `json:"next,omitzero"`
 	Repaired repair.Set    `json:"repaired,omitempty"`
-	Damaged  repair.Set    `json:"damaged,omitempty"` // and not repaired
+	Damaged  repair.Set    `json:"damaged,omitempty"` // the blocks that could not be repaired
 }
 
 // hashBytes is the size of one entry of Hashes.

@@ -30,7 +30,7 @@ type chores struct {
 	rotting                 bool         // the event was emitted
 }
 
-// landscape changes whenever a retry of lost blocks has a new chance.
+// landscape holds the facts on which a repair depends. Once one has changed, a retry of lost blocks may succeed.
 type landscape struct {
 	applied record.Seq
 	links   int
@@ -149,7 +149,7 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 	c.rotting = rotting
 	if rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
 		c.toldAt, c.told = time.Now(), p.Epoch
-		s.jobs.Go(func(ctx context.Context) { _, _ = s.ask(ctx, p.Epoch.Server, &request{Do: doRotting}, fetchWait) }) // it is repeated
+		s.jobs.Go(func(ctx context.Context) { _, _ = s.ask(ctx, p.Epoch.Server, &request{Do: doRotting}, fetchWait) }) // if it is lost, the next one tells the master
 	}
 }
 

@@ -53,7 +53,7 @@ func (s *Scrubber) examine(x record.Extent) (r *reply, err error) {
 	return r, nil
 }
 
-// overwrite durably replaces whole blocks. They get sums only if checked is set. The applier is held.
+// overwrite durably replaces whole blocks. They get sums only if checked is set. The applier must be paused.
 func (s *Scrubber) overwrite(p []byte, off int64, checked bool) error {
 	if err := s.img.Repair(off, p); err != nil || checked {
 		return err
@@ -73,7 +73,7 @@ func (s *Scrubber) adoptHoles(x record.Extent) error {
 	return err
 }
 
-// nextData returns the first run at or after off that holds data or should. It is empty at the image's end.
+// nextData returns the first run at or after off that holds data, or whose sums say that it should. It is empty at the image's end.
 func (s *Scrubber) nextData(off int64) (record.Extent, error) {
 	size := s.img.Size()
 	for off < size {

@@ -17,10 +17,10 @@ import (
 // Comes from: any read of the image that meets damage. Does: fetches the blocks from all other copies, brings them to
 // our number, and writes those that repair.Choose accepts. Goes to: the reader, which tries again.
 
-// patience describes the caller of a repair.
+// patience says how long the caller of a repair can wait.
 type patience struct {
 	wait    time.Duration // for copies in sync that do not answer
-	applier bool          // the caller is the applier, so the image stands still and cannot be held
+	applier bool          // the caller is the applier, so the image stands still and cannot be paused
 }
 
 var (

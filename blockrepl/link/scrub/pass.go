@@ -26,7 +26,7 @@ type pass struct {
 	progress func(off int64) error // is called before each window; an error ends the pass
 
 	copies  []*voter // this one first
-	dispute Dispute  // all that was left
+	dispute Dispute  // all the differences that this pass could not repair
 }
 
 // voter is one copy in a pass.

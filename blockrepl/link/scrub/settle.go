@@ -119,7 +119,7 @@ func (t *poll) decided(b record.Extent, ballots []repair.Ballot, winner repair.B
 		}
 		switch {
 		case t.ballots[j] == nil, o.Condition == repair.Good && right:
-		case o.Condition.Damaged() && winner.Server != t.choice.Server: // its own repair decides
+		case o.Condition.Damaged() && winner.Server != t.choice.Server: // it repairs the block by itself, against its own sum
 		case !ends && t.now().Dispute.Undecided.Overlaps(b):
 		case o.Condition == repair.Unchecked && right:
 			order.Adopt.Append(b)

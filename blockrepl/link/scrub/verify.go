@@ -19,7 +19,7 @@ type Order struct {
 	Reach  func(off int64) // receives the progress
 }
 
-// Verify scrubs all copies at full speed. The report lacks the volume's name and the advice.
+// Verify scrubs all copies now, at a higher rank than a scheduled scrub. The report lacks the volume's name and the advice.
 func (s *Scrubber) Verify(ctx context.Context, o Order) (client.VerifyReport, error) {
 	ctx, cancel := s.within(ctx)
 	defer cancel()

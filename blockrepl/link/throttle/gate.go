@@ -64,7 +64,7 @@ func New(o Options) *Gate {
 	return g
 }
 
-// now never returns 0, nor a time within lenderSilence of it.
+// now returns the gate's time. It starts above lenderSilence, so that 0 can mean never.
 func (g *Gate) now() time.Duration { return time.Since(g.began) + lenderSilence }
 
 // Adopt applies the limits and the master of a roster, also to the requests that wait.
@@ -144,7 +144,7 @@ func (g *Gate) Receive(from record.ServerID, m *wire.Allowance) {
 		}
 		reply := allowance(g.bucket.Lend(now, g.borrowers[from], tokens, int(m.Clients)))
 		reply.Granted = true
-		g.opt.Send(from, reply) // the borrower asks again
+		g.opt.Send(from, reply) // if it is lost, the borrower asks again
 		g.noteLocked(now, bucket.Short{bucket.Requests: m.LacksRequests, bucket.Bytes: m.LacksBytes})
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 )
 
-// lossOfLargest plays through the healing of the server that holds the most data. It returns nil if there is none,
+// lossOfLargest simulates the loss of the server that holds the most data, and the healing after it. It returns nil if there is none,
 // or if a server that answers does not list its disks.
 func lossOfLargest(st *client.ClusterStatus) *client.ServerLoss {
 	if slices.ContainsFunc(st.Servers, func(s client.ServerStatus) bool { return s.Runs() && !s.Door && len(s.Disks) == 0 }) {

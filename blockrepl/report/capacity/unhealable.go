@@ -54,7 +54,7 @@ func labelled(all []client.ServerStatus) (servers []placement.Server, tags []str
 	return servers, tags
 }
 
-// unmet returns why the options of v leave no server for a copy, or "". next has a verb for the volume's name.
+// unmet returns why the options of v leave no server for a copy, or "". next is a format that takes the volume's name.
 func unmet(v *client.ClusterVolume, servers []placement.Server, tags []string) (reason, next string) {
 	p := v.Placement
 	if p == nil || len(p.Tags) == 0 && p.Apart == "" {

@@ -13,7 +13,7 @@
 //
 // The book is not stored. After a restart, the work that continues takes its space again.
 //
-// It does not book the writes of clients, since volumes are thin. Package space holds those when a disk is full.
+// It does not book the writes of clients, since volumes are thin. Package space makes those wait when a disk is full.
 package book
 
 import (
@@ -55,7 +55,7 @@ type Disk struct {
 
 // Copy is a volume that runs on the server.
 type Copy struct {
-	Volume               record.VolumeID // zero while a table creates it
+	Volume               record.VolumeID // zero while a [[volume]] table is creating the volume
 	Disk                 string          // "" for a witness, and for an image that the operator has placed
 	SizeBytes, UsedBytes int64           // UsedBytes may lag by seconds
 	Whole                bool            // it has all the volume's data
@@ -90,7 +90,8 @@ func (b *Book) Sheet(volume record.VolumeID) *Sheet {
 	return b.sheetLocked(m, volume)
 }
 
-// Take is Sheet.Take, but the space stays booked under key until Return or Keep. It replaces an earlier entry of that key.
+// Take chooses a disk for a claim, and books the space under key until Return or Keep. It replaces an earlier entry
+// of that key.
 func (b *Book) Take(key string, c Claim) (Grant, error) {
 	m := b.measure(c.Volume)
 	b.mu.Lock()
@@ -118,8 +119,8 @@ func (b *Book) Return(key string) {
 	delete(b.entries, key)
 }
 
-// Keep leaves an entry to the book, which ends it when the copy has its size and its data, or is gone. The volume
-// must run here by now.
+// Keep is Return for work whose copy has yet to grow or fill. The entry then ends by itself, once the copy has its
+// size and its data, or is gone. The volume must run here by now.
 func (b *Book) Keep(key string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -202,7 +203,7 @@ func (b *Book) tidyLocked(list []Copy) map[record.VolumeID]Copy {
 	return copies
 }
 
-// fills reports whether the entry's data is on its way into c.
+// fills reports whether the entry books data for the copy c, which has yet to receive it.
 func (e *entry) fills(c Copy) bool { return e.Bytes > 0 && c.Disk == e.disk && !c.Whole }
 
 // missing returns how many of the entry's bytes have yet to arrive. c is its volume's copy.
@@ -216,7 +217,7 @@ func (e *entry) missing(c Copy, arrived int64) int64 {
 	return max(0, e.Bytes-c.UsedBytes)
 }
 
-// sheetLocked enters the copies and the entries, apart from those of the given volume. It reads the copies under the
+// sheetLocked charges a sheet with all copies and entries but those of the given volume. It reads the copies under the
 // lock, so that a volume that is being created counts exactly once.
 func (b *Book) sheetLocked(m measurement, volume record.VolumeID) *Sheet {
 	list := b.server.Copies()

@@ -18,7 +18,7 @@ type Claim struct {
 	Volume record.VolumeID
 	// Request has the size to promise and the bytes to come, and what the disk must offer.
 	placement.Request
-	// On, if not "", is the disk. Nothing is chosen or checked then.
+	// On, if not "", names the disk. The claim then gets that disk without any check.
 	On string
 	// Except lists disks that it must not get, and Avoid those that it gets only if no other fits.
 	Except, Avoid []string
@@ -133,7 +133,7 @@ func without(disks []placement.Disk, names []string) []placement.Disk {
 	return slices.DeleteFunc(slices.Clone(disks), func(d placement.Disk) bool { return slices.Contains(names, d.Name) })
 }
 
-// insist is placement.ChooseDisk for Claim.Insist. Each turn drops one obstacle.
+// insist is placement.ChooseDisk for Claim.Insist. After each refusal it drops one requirement, and tries again.
 func insist(disks []placement.Disk, serverTags []string, q placement.Request) (placement.Disk, error) {
 	q.Bytes, q.Heal = q.SizeBytes, true
 	for {

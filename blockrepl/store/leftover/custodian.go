@@ -43,7 +43,7 @@ type Image struct {
 	Rejoin string
 	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Due once its time is up.
 	Away, Absent, Due bool
-	// Open is set if the server has become the volume's witness. Nothing deletes that image, so it is only offered.
+	// Open is set if the server has become the volume's witness. Such an image is never deleted; its blocks are only offered.
 	Open bool
 }
 
@@ -54,7 +54,7 @@ type Offer struct {
 	Data   []byte          `json:"data,omitempty"`
 }
 
-// Wanted answers an Offer with the next damaged blocks after it. Length is 0 if there are none.
+// Wanted is the answer to an Offer: the next damaged blocks after the offered ones. Length is 0 if there are none.
 type Wanted struct {
 	Offset int64 `json:"offset"`
 	Length int64 `json:"length"`

@@ -144,7 +144,7 @@ func (s *Store) find(lv Name, age time.Duration) (*volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The fields of segments rename the list in some versions.
+	// Some versions of lvs give the list another name in the report if fields of segments are asked for.
 	var parsed struct{ Report []struct{ LV, Seg []*volume } }
 	if err := json.Unmarshal(out, &parsed); err != nil || len(parsed.Report) != 1 {
 		return nil, fmt.Errorf("lvm lvs %s: unexpected output %q", lv.VG, out[:min(len(out), messageMax)])

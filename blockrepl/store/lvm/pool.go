@@ -20,8 +20,8 @@ const (
 	measureKept = 100 * time.Millisecond
 	// floorBytes stay free in a pool whatever is written.
 	floorBytes = 8 << 20
-	// Reservations are crowded beyond half of the free space above crowdBytes, the reserve of the space watch, and
-	// never below reservedLeast. The watch sees only allocated chunks, so they must not lag far behind.
+	// Reservations count as crowded once they exceed both reservedLeast and half of the free space above crowdBytes,
+	// which is the reserve of the space watch. The watch sees only allocated chunks, so few may be merely reserved.
 	crowdBytes    = 256 << 20
 	reservedLeast = 16 << 20
 	// growAgain is the pause before a failed lvextend is repeated.
@@ -148,7 +148,7 @@ func (d *device) Reserve(n int64) (ok, crowded bool) {
 	return true, p.reserved > max(reservedLeast, (space.free-crowdBytes)/2)
 }
 
-// Release outdates the measurement, which may predate the allocations of these reservations.
+// Release returns reserved bytes. It also discards the measurement, which may lack the chunks that they became.
 func (d *device) Release(n int64) {
 	p := d.pool
 	p.mu.Lock()

@@ -142,7 +142,7 @@ func (s *Store) CanThinCopy(path string) bool {
 	}
 	s.commands.Lock()
 	defer s.commands.Unlock()
-	v, _ := s.findOwn(lv, listKept) // without a snapshot it is copied
+	v, _ := s.findOwn(lv, listKept) // after an error the image is copied in full
 	return v != nil && (Name{lv.VG, v.Pool}) == s.pool
 }
 
@@ -175,7 +175,7 @@ const tempLink = ".link"
 
 // link durably replaces path with a link to lv.
 func link(path string, lv Name) error {
-	temp := filepath.Join(filepath.Dir(path), tempLink) // s.commands makes it ours
+	temp := filepath.Join(filepath.Dir(path), tempLink) // s.commands keeps other goroutines from using the name
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -32,7 +32,7 @@ type Target interface {
 	Images() (from, to *image.Image)
 	// CheckSpace returns an error if the new disk is about to be full.
 	CheckSpace() error
-	// Commit is the argument of image.Mirror.Switch.
+	// Commit durably makes the new file the copy's image; see image.Mirror.Switch.
 	Commit() (moved bool, err error)
 	// Close closes the second image, and deletes the file that the copy does not use. If that fails, the server deletes it later.
 	Close()
@@ -50,7 +50,7 @@ type move struct {
 	mirror   *image.Mirror
 	gate     *pacer.Gate
 	patience time.Duration
-	limit    int64 // the argument of image.Mirror.Throttle
+	limit    int64 // changes wait while more than this is left to copy; see image.Mirror.Throttle
 	unsynced int64 // bytes
 }
 
@@ -79,7 +79,7 @@ func run(ctx context.Context, t Target, gate *pacer.Gate, patience time.Duration
 			}
 			m.patience, left = min(2*m.patience, patience), image.NoLimit
 			m.throttle(image.NoLimit)
-			clock.Sleep(ctx, m.patience) // the image catches up
+			clock.Sleep(ctx, m.patience) // the changes that have waited are applied meanwhile
 		case left > before/2:
 			m.throttle(min(m.limit, left))
 		}

@@ -114,7 +114,7 @@ func (t *Table) fold() {
 	t.since = []byte{}
 	regions := int64(len(t.regions))
 	t.mu.Unlock()
-	t.Sync() // a region that was filled as a whole has forgotten which slots the old log refers to
+	t.Sync() // otherwise a region that was filled as a whole could overwrite a slot to which the durable log still refers
 	err := t.writePages(regions)
 	f.logging.Lock()
 	defer f.logging.Unlock()
@@ -302,7 +302,7 @@ func (t *Table) newLogLocked() error {
 		return fmt.Errorf("replace %s: %w", f.path(logSuffix), err)
 	}
 	if f.log != nil {
-		_ = f.log.Close() // it has no name any more
+		_ = f.log.Close() // the new log has replaced it
 	}
 	f.log, f.end = file, end
 	f.synced.Store(uint64(end.stamp))

@@ -196,7 +196,7 @@ func (t *Table) get(dst []Sum, first int64, wait bool) bool {
 	return true
 }
 
-// one is the short way of fromMemory for the most common read. It returns unchanged if it does not find the sum.
+// one is the fast path of fromMemory for a single block. It returns unchanged if it does not find the sum.
 func (t *Table) one(block int64) Sum {
 	i, j, at := block/regionBlocks, int(block/leafBlocks%regionLeaves), int(block%leafBlocks)
 	s := unchanged
