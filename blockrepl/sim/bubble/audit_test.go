@@ -153,7 +153,9 @@ func (t *trial) auditContents(status *client.ClusterStatus) string {
 		for _, at := range slices.Sorted(maps.Keys(v.moments)) {
 			if exact := t.since <= 2 && len(t.squeezed) == 0 && !t.wiped; exact { // otherwise its records may be gone
 				err := t.compare(t.host(listed.Master), client.ExportName{Volume: listed.Name, Client: "audit", At: at}, v.moments[at])
-				t.tracef("%s at %s: %v", listed.Name, at, err) // a refusal is no fault
+				if err != nil && t.since == 0 { // after a wrong clock, a refusal is right
+					return fmt.Sprintf("%s cannot be opened at %s: %v", listed.Name, at, err)
+				}
 			}
 		}
 		clear(v.moments)

@@ -460,6 +460,7 @@ func (t *trial) finish() {
 	})
 	t.insist(func(*client.ClusterStatus) string {
 		list, err := t.desk().admin().Jobs(t.ctx, false)
+		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.Job) bool { return j.Kind == "backup" && j.Failures == 0 }) // the clients still write
 		return map[bool]string{true: fmt.Sprintf("jobs are left over: %+v, %v", list.Jobs, err)}[err != nil || len(list.Jobs) > 0 && !t.rots]
 	})
 	if t.drives > 0 {

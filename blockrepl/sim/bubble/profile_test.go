@@ -23,7 +23,7 @@ var profiles = []profile{
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
 		faults: "isolate freeze crash", motifs: []func(*dealer){cutOffMidway, cutOffMidway, hitMidway, twoAtOnce}},
 	{name: "space", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("3") }, commands: "snapshot hold", faults: "shrink fill", motifs: []func(*dealer){soleFault, soleFault, underFault}},
-	{name: "clocks", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("history") }, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, underFault}},
+	{name: "clocks", quick: 1, cluster: clusterWithAPast, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, underFault}},
 	{name: "files", quick: 1, cluster: func(d *dealer) { d.files = true; d.size(3, 0, 0).create("3") }, motifs: []func(*dealer){unlinked, underFault}},
 	{name: "heal", quick: 1, cluster: healingCluster, commands: "drain snapshot snapshot-remove", faults: "crash stop crash-loop fill hang", motifs: []func(*dealer){lostMember}},
 	{name: "disks", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 3).create("ssd3", "3", "3", "2") },
@@ -158,6 +158,13 @@ func anyCluster(d *dealer) {
 			d.actions = append(d.actions, action{do: "create", with: d.oneOf(kinds["create"].variants...), n: d.IntN(1000)})
 		}
 	}
+}
+
+// clusterWithAPast begins with a moment that no fault comes near, and which must open.
+func clusterWithAPast(d *dealer) {
+	d.size(3, 0, 0).create("history")
+	d.add(action{do: "calm"})
+	d.add(action{do: "moment"})
 }
 
 // healingCluster has eight servers, or so few that witnesses and former copies occupy those that fit.

@@ -34,7 +34,7 @@ func init() {
 		"tight":      {fault: (*trial).tighten, judged: true, needs: withoutDrives},
 		"crash-in":   {fault: owning((*trial).crashInACall), variants: []string{"journal", "images", "other", "disk-move", "refill"}, needs: inMemory},
 		"io-error":   {fault: owning((*trial).failCalls), variants: []string{"journal", "images", "journal-full", "images-full"}, needs: inMemory},
-		"shrink":     {fault: owning((*trial).shrinkSpace), needs: inMemory},
+		"shrink":     {fault: owning((*trial).shrinkSpace), variants: []string{"used-up", "edge"}, needs: inMemory},
 		"freeze":     {fault: owning((*trial).freeze)},
 		"blackout":   {fault: (*trial).blackOut},
 		"isolate":    {fault: (*trial).cut, variants: []string{"alone", "alone", "pair", "mute", "deaf", "link"}},
@@ -119,10 +119,15 @@ func (t *trial) tighten(s *scene) func() {
 	return t.limitImages(s.m)
 }
 
-// shrinkSpace leaves little space, which ordinary writes then use up.
+// shrinkSpace leaves little space, which ordinary writes then use up. At the edge it stays just above the reserve, but
+// below what a write needs.
 func (t *trial) shrinkSpace(s *scene) func() {
 	t.squeeze(s.m)
 	d := s.m.process().disk
+	if s.with == "edge" {
+		d.leave(imageReserve + replica.SpaceReserve + sector)
+		return func() { d.leave(ampleSpace) }
+	}
 	size := usedBytes(d.mem, dataDir) + imageReserve + replica.SpaceReserve + s.rng.Int64N(32<<10)
 	ctx, cancel := context.WithCancel(t.ctx)
 	ended := make(chan struct{})

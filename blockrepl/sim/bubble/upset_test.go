@@ -125,8 +125,10 @@ func (w *world) snapshotsArrived() bool {
 		var names []string
 		p := m.process()
 		p.use(func(context.Context) {
-			for _, b := range p.srv.Volume(volumeName).Timeline().Snapshots() {
-				names = append(names, b.Name)
+			if v := p.srv.Volume(volumeName); v != nil {
+				for _, b := range v.Timeline().Snapshots() {
+					names = append(names, b.Name)
+				}
 			}
 		})
 		slices.Sort(names)

@@ -63,7 +63,7 @@ func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 		for try := range testTries {
 			args := []string{"-test.run", exactly(test), "-test.v"}
 			if filepath.Clean(pkg) == bubble(0).in {
-				args = append(args, "-fresh") // or each try would play the same seeds
+				args = append(args, "-shorten=false", "-fresh") // or each try would play the same seeds
 			}
 			said, err := ps.run(ctx, pkg, m.rule, testTime, args...)
 			if said != "" || err != nil {
