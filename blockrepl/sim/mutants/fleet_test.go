@@ -22,6 +22,10 @@ var outcomes = area{"blockrepl", []mutation{
 		{"if err == nil || errors.Is(err, dirsync.ErrOvertaken) || short && few.Stored {", "if true || short && few.Stored {"},
 		{"return ok && few.Stored\n", "return ok && few.Stored && false\n"},
 	}},
+	{"hold writes and exclude a server at two thresholds", test("TestMajorityContinuesWhateverSpaceOneServerHasLeft"), edits{
+		{"return max(SpaceReserve, SpaceReserve/2+n)", "return SpaceReserve + 2*n"},
+		{"any, waiting := false, r.largestPending()", "any, waiting := false, int64(0)"},
+	}},
 	{"open a time by a wrong clock", test("TestTimeFindsItsPlaceOrIsRefused"), edits{
 		{"last.confirmed && !agree(own, now)", "false"},
 		{"after.Time.Sub(s.Time) > Slack", "false"},
@@ -43,8 +47,9 @@ var formerFaults = []struct{ rule, profile, cannot string }{
 	{"expire a former copy that is needed", "rot", ""},
 	{"overlook a deleted image", "files", ""},
 	{"expire a held snapshot", "space", ""},
-	{"hold a write for a server that does not count as full", "space", ""},
+	{"hold writes and exclude a server at two thresholds", "space", ""},
 	{"open a time by a wrong clock", "clocks", ""},
+	{"hold a write for a server that does not count as full", "", "it takes a write of more than 8 MiB"},
 	{"count a snapshot whatever its time", "", "the shortest schedule is hourly, and a plan lasts minutes"},
 	{"rebuild without booking the space", "", "a bubble cannot measure images, so its disks must be far larger than the volumes"},
 	{"drain onto a disk that is smaller than the volume", "", "likewise"},
