@@ -173,8 +173,11 @@ func (c *Client) FromArchive(ctx context.Context, volume string, q FromArchiveRe
 
 // DrillRequest is the body of POST /v1/volumes/{name}/drill.
 type DrillRequest struct {
-	// Force creates the scratch volume even if a file system lacks space for its full size.
+	// Force creates the scratch volume even if a file system lacks space for its full size, or no majority answers.
 	Force bool `json:"force,omitempty"`
+	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	NoMajority  bool `json:"no_majority,omitempty"`
 }
 
 // DrillReport is the answer to a DrillRequest.

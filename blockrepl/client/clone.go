@@ -23,7 +23,10 @@ type CloneRequest struct {
 	Servers   []string `json:"servers,omitempty"`
 	Witnesses []string `json:"witnesses,omitempty"`
 	Async     []string `json:"async,omitempty"`
-	Force     bool     `json:"force,omitempty"` // skip the free-space check
+	Force     bool     `json:"force,omitempty"` // as in CreateRequest
+	// IgnoreSpace and NoMajority each override one of the checks that Force does. Servers of 0.3.0 reject them.
+	IgnoreSpace bool `json:"ignore_space,omitempty"`
+	NoMajority  bool `json:"no_majority,omitempty"`
 	// Copies, Tags and Apart have the servers chosen again, as in CreateRequest. Those left out are the source's.
 	Copies int      `json:"copies,omitempty"`
 	Tags   []string `json:"tags,omitempty"`

@@ -142,7 +142,7 @@ func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(c
 	// Only a server with a draft can be the first master, and the operator may have chosen that one.
 	if !copied && q.Local && c.roster != nil && slices.Contains(c.Bookmark.Servers, c.Servers[0]) {
 		var made bool
-		if made, err = c.fromDrafts(ctx, q.Force, report); made {
+		if made, err = c.fromDrafts(ctx, q.Force || q.IgnoreSpace, report); made {
 			return c.CloneReport, c.finishDrafted(ctx, q)
 		}
 	}

@@ -133,7 +133,7 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	if err := o.Use(given.Only(option.Except(option.History, option.Snapshots))); err != nil { // both would keep what is copied
 		return err
 	}
-	o.Name, o.Size = r.Partial, r.Bookmark.SizeBytes
+	o.Name, o.Size, o.NoMajority = r.Partial, r.Bookmark.SizeBytes, q.Force || q.NoMajority
 	if q.Local {
 		o.Template.Source = v.UUID()
 	}
@@ -153,7 +153,7 @@ func (s *Service) newPartial(ctx context.Context, v *volume.Volume, q *client.Cl
 	if q.DryRun {
 		create = s.server.PlanVolume
 	}
-	o, err = create(ctx, o, q.Force)
+	o, err = create(ctx, o, q.Force || q.IgnoreSpace)
 	r.Warning = o.Warning
 	r.UUID, r.Servers, r.Degraded = o.UUID.String(), words(slices.Concat(o.Servers, o.Async)), client.DegradedBy(words(roster.IDs(o.Absent)))
 	return err
@@ -194,7 +194,7 @@ func (s *Service) place(ctx context.Context, o volume.Options, source *roster.Ro
 			o.Async = slices.DeleteFunc(slices.DeleteFunc(o.Async, draining), closed)
 		}
 		var plan volume.Options
-		if plan, err = s.server.PlanVolume(ctx, o, q.Force); err == nil {
+		if plan, err = s.server.PlanVolume(ctx, o, q.Force || q.IgnoreSpace); err == nil {
 			o.Servers, o.Witnesses = plan.Servers, plan.Witnesses
 			if i := slices.IndexFunc(o.Servers, func(id record.ServerID) bool { return slices.Contains(have, id.String()) }); i > 0 {
 				o.Servers[0], o.Servers[i] = o.Servers[i], o.Servers[0]

@@ -42,7 +42,7 @@ type drill struct {
 	name    string            // of both the snapshot and the scratch volume
 	servers []record.ServerID // of the scratch volume, this one first
 	scratch record.VolumeID   // zero until it is created
-	force   bool
+	request client.DrillRequest
 	report  client.DrillReport
 }
 
@@ -61,7 +61,7 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	} else if st.Unused {
 		return r, fmt.Errorf("%w: no client has written to %s, so it is not archived", replica.ErrRefused, v.Name())
 	}
-	d := &drill{Service: s, v: v, name: client.DrillName(v.UUID().String()), servers: []record.ServerID{status.Self}, force: q.Force}
+	d := &drill{Service: s, v: v, name: client.DrillName(v.UUID().String()), servers: []record.ServerID{status.Self}, request: q}
 	for _, m := range status.Config.InSync {
 		if m.ID != status.Self {
 			d.servers = append(d.servers, m.ID)
@@ -133,7 +133,8 @@ func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, err
 		return nil, drillFailure{err}
 	}
 	o := volume.Options{Name: d.name, Size: max(plan.VolumeBytes, d.report.SizeBytes), Servers: d.servers}
-	if o, err = d.server.CreateVolume(ctx, o, d.force); err != nil {
+	o.NoMajority = d.request.Force || d.request.NoMajority
+	if o, err = d.server.CreateVolume(ctx, o, d.request.Force || d.request.IgnoreSpace); err != nil {
 		return nil, fmt.Errorf("create the scratch volume: %w", err)
 	}
 	d.scratch = o.UUID

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -136,6 +137,9 @@ Start here:  blockrepl dev           three servers on this host, to try it
 func usageError(c *cli.Context, err error, _ bool) error {
 	l := &invocationOf(c).line
 	name := strings.TrimSpace("blockrepl " + strings.Join(l.path, " "))
+	if option, unknown := strings.CutPrefix(err.Error(), "flag provided but not defined: -"); unknown && len(option) > 1 {
+		err = errors.New("flag provided but not defined: --" + option) // package flag drops a dash
+	}
 	err = term.Usagef("%w%s; see `%s --help`", err, guessOption(l), name)
 	if name == "blockrepl serve" {
 		return serveFailure(err)

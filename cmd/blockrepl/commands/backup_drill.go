@@ -33,7 +33,7 @@ EXIT STATUS:
    0 passed   1 an error   2 wrong usage   3 refused, the message says why
    4 the restore failed, or its result differs   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(
-			ignoreSpaceFlag(), dryRunFlag(),
+			ignoreSpaceFlag(), noMajorityFlag(), dryRunFlag(),
 		), 7*24*time.Hour),
 		Action: archiveDrill,
 	}
@@ -67,7 +67,7 @@ func archiveDrill(c *cli.Context) error {
 		return a.Drill(ctx, volume, q)
 	}
 	var r client.DrillReport
-	err = command(c, drill, v.Name, client.DrillRequest{Force: forced(c, "ignore-space")}, &r, func(w io.Writer) { printDrill(w, &r) })
+	err = command(c, drill, v.Name, drillRequest(c), &r, func(w io.Writer) { printDrill(w, &r) })
 	if lost, ok := errors.AsType[*client.NoAnswerError](err); ok && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
 		return errors.New("backup drill: interrupted; the master deletes the scratch volume and the snapshot")
 	}
@@ -75,6 +75,11 @@ func archiveDrill(c *cli.Context) error {
 		return err
 	}
 	return drillExit(&r)
+}
+
+func drillRequest(c *cli.Context) client.DrillRequest {
+	force := forced(c, "ignore-space", "no-majority")
+	return client.DrillRequest{Force: force, IgnoreSpace: only(c, "ignore-space", force), NoMajority: only(c, "no-majority", force)}
 }
 
 // planDrill plans the two steps of a drill at the master: the restore, and the creation of the scratch volume.
@@ -91,7 +96,8 @@ func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) er
 		return client.DrillReport{Volume: v.Name, Number: r.Number, Time: r.Time, SizeBytes: v.SizeBytes, Servers: q.Servers}, err
 	}
 	var r client.DrillReport
-	q := client.CreateRequest{SizeBytes: v.SizeBytes, Servers: v.InSync, Force: forced(c, "ignore-space"), DryRun: true}
+	d := drillRequest(c)
+	q := client.CreateRequest{SizeBytes: v.SizeBytes, Servers: v.InSync, Force: d.Force, IgnoreSpace: d.IgnoreSpace, NoMajority: d.NoMajority, DryRun: true}
 	return command(c, plan, client.DrillName(v.UUID), q, &r, func(w io.Writer) {
 		fmt.Fprintf(w, "%s would be restored into a scratch volume of %s on %s, and compared; its backup reaches number %d, %s\n",
 			r.Volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "), r.Number, client.FormatTime(r.Time))

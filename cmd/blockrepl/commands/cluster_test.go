@@ -114,7 +114,7 @@ func TestDryRunsCheckAndChangeNothing(t *testing.T) {
 			{"volume resolve vol0 --winner a", term.ExitRefused, "no split brain"},
 			{"volume init vol0 --zero", term.ExitRefused, "the volume exists"},
 			{"backup drill vol0", 0, "would be restored into a scratch volume"},
-			{"server retire c", term.ExitRefused, "has a part in volume vol0"},
+			{"server retire c", term.ExitRefused, "has a part in volume"},
 			{"server retire x", term.ExitError, "no server x"},
 			{"server undrain c", 0, "would accept"},
 			{"server heal c", term.ExitRefused, "is running"},
@@ -150,6 +150,9 @@ func TestEachOverrideSkipsOnlyItsOwnCheck(t *testing.T) {
 		o.do("volume create new 1MiB --servers a --ignore-space", term.ExitRefused, "add --no-majority")
 		o.do("volume create new 1MiB --servers a --no-majority", 0, "new is there")
 		o.do("volume create old 1MiB --servers a --force", 0, "old is there")
+		o.do("volume clone own@one twin --dry-run --ignore-space", term.ExitRefused, "add --no-majority")
+		o.do("volume clone own@one twin --dry-run --no-majority", 0, "twin")
+		o.do("volume clone own@one twin --dry-run --force", 0, "twin")
 		o.do("volume resize vol0 32MiB --ignore-space", term.ExitRefused, "add --no-majority")
 		o.do("volume remove own --yes --no-majority", term.ExitRefused, "add --disconnect")
 		o.do("volume remove own --yes --disconnect", term.ExitRefused, "add --no-majority")

@@ -118,7 +118,7 @@ func noun(path, usage, help string, verbs ...*cli.Command) *cli.Command {
 		Subcommands: verbs,
 		Action: func(c *cli.Context) error {
 			if word := c.Args().First(); word != "" {
-				return term.Usagef("%s: no command %q%s; `blockrepl %[1]s --help` lists them", path, word, guess(c.App.Commands, words, word))
+				return term.Usagef("%s: no command %q%s; it has: %s", path, word, guess(c.App.Commands, words, word), strings.Join(visibleNames(verbs), ", "))
 			}
 			return term.Usagef("%s: needs a command: %s; see `blockrepl %[1]s --help`", path, strings.Join(visibleNames(verbs), ", "))
 		},

@@ -38,7 +38,7 @@ EXAMPLES:
    blockrepl volume clone vol0@monday test --copies 2 --tags ssd
    blockrepl volume clone vol0@-15m test
 ` + volumeExits,
-		Flags:  withTimeout(adminFlags(append(optionFlags(ofClone, cloneDefault), dryRunFlag(), ignoreSpaceFlag())...), 7*24*time.Hour),
+		Flags:  withTimeout(adminFlags(append(optionFlags(ofClone, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
 		Action: volumeClone,
 	}
 }
@@ -65,7 +65,8 @@ func volumeClone(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: forced(c, "ignore-space"), DryRun: c.Bool("dry-run")}
+	q := client.CloneRequest{At: at, To: c.Args().Get(1), Force: forced(c, "ignore-space", "no-majority"), DryRun: c.Bool("dry-run")}
+	q.IgnoreSpace, q.NoMajority = only(c, "ignore-space", q.Force), only(c, "no-majority", q.Force)
 	if !client.ValidName(q.To + client.PartialSuffix) {
 		return term.Usagef("volume clone: name %q: 1 to %d letters, digits, dots, dashes and underscores are allowed", q.To, 64-len(client.PartialSuffix))
 	}
