@@ -117,6 +117,7 @@ func translate(commands []*cli.Command, words []string) (l line) {
 	}
 	l.words = slices.Concat(words[:help], rest)
 	l.command, l.path = descend(commands, rest)
+	l.words = slices.Concat(l.words[:help+len(l.path)], flagsAsArguments(l.path, l.words[help+len(l.path):]))
 	l.translateOptions(l.words[help+len(l.path):])
 	return l
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -88,6 +89,35 @@ func suggest(paths [][]string, name string) string {
 		return ""
 	}
 	return " (did you mean " + strings.Join(quoted, " or ") + "?)"
+}
+
+// flagsAsArguments returns the words after a command's path. Where other tools have a flag and this one an argument,
+// it accepts the flag: `volume create db --size 1G`, and `volume set db --iops 2000`.
+func flagsAsArguments(path, words []string) []string {
+	command := strings.Join(path, " ")
+	var kept, arguments []string
+	for i := 0; i < len(words); i++ {
+		if words[i] == "--" {
+			return slices.Concat(kept, words[i:], arguments)
+		}
+		name, value, attached := strings.Cut(strings.TrimPrefix(words[i], "--"), "=")
+		o := option.Find(name)
+		isSize := name == "size" && (command == "volume create" || command == "volume resize")
+		isKey := command == "volume set" && o != nil && option.Settable(o)
+		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey || !attached && i+1 == len(words) {
+			kept = append(kept, words[i])
+			continue
+		}
+		if !attached {
+			i++
+			value = words[i]
+		}
+		if isKey {
+			value = o.Name + "=" + value
+		}
+		arguments = append(arguments, value)
+	}
+	return append(kept, arguments...)
 }
 
 // guessOption returns ` (did you mean "--dry-run"?)` for the first unknown option of a line, or "".

@@ -92,7 +92,7 @@ func TestWrongGuessesGetASuggestion(t *testing.T) {
 		"volume resise": `"volume resize"`, "volume member rm": `"volume member remove"`, "volume rename a b --dryrun": `"--dry-run"`,
 		"snapshot create db monday":   "blockrepl snapshot create db@monday",
 		"rollback db@monday":          "blockrepl snapshot rollback db@monday",
-		"volume create db --size 10G": "SIZE is an argument",
+		"volume create --name db 10G": "NAME is an argument",
 	} {
 		if code, out, errs := runHere(t, strings.Fields(typed)...); code != term.ExitUsage || out != "" || !strings.Contains(errs, want) {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q, want %s", typed, code, out, errs, want)
@@ -108,6 +108,21 @@ func TestEachHabitHasOneRow(t *testing.T) {
 				t.Errorf("%s has two rows, whose order is random", word)
 			}
 			seen[word] = true
+		}
+	}
+}
+
+func TestSizesAndOptionsMayBeTypedAsFlags(t *testing.T) {
+	for _, c := range [][3]string{
+		{"volume create", "--size 1G db --copies 2", "db --copies 2 1G"},
+		{"volume resize", "db --size=2G", "db 2G"},
+		{"volume set", "db --iops 2k --dry-run --scrub-every=7d", "db --dry-run iops=2k scrub_every=7d"},
+		{"volume set", "db -- --iops 2k", "db -- --iops 2k"},
+		{"volume create", "db --size", "db --size"},
+		{"volume import", "- db --size 1G", "- db --size 1G"},
+	} {
+		if got := strings.Join(flagsAsArguments(strings.Fields(c[0]), strings.Fields(c[1])), " "); got != c[2] {
+			t.Errorf("%s %s: got %q, want %q", c[0], c[1], got, c[2])
 		}
 	}
 }

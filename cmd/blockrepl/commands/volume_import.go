@@ -1,8 +1,11 @@
 package commands
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -59,6 +62,9 @@ func volumeImport(c *cli.Context) error {
 	ctx, stop := interruptible(c)
 	defer stop()
 	source, err := importer.Open(ctx, importer.From{Name: c.Args().First(), Format: c.String("format"), ExternalFiles: c.Bool("external-files"), Stdin: c.App.Reader})
+	if _, absent := os.Stat(im.Volume); errors.Is(err, fs.ErrNotExist) && absent == nil {
+		return term.Usagef("volume import: there is no file %s, but %s is one; SOURCE comes first, then NAME", c.Args().First(), im.Volume)
+	}
 	if err != nil {
 		return err
 	}
