@@ -137,6 +137,9 @@ func TestTidyArchitectureReferencesExist(t *testing.T) {
 		n.checkPlaces(t, line)
 		for _, m := range quoted.FindAllStringSubmatch(line, -1) {
 			word := m[1]
+			if strings.HasPrefix(word, "Test") {
+				word, _, _ = strings.Cut(word, "/") // a subtest is not declared
+			}
 			switch {
 			case strings.HasSuffix(word, ".go"), strings.HasSuffix(word, ".md"), strings.HasSuffix(word, ".txt"):
 				if found++; !n.hasFile(word) {
