@@ -130,7 +130,7 @@ var actions = map[string]*action{
 			{option.Servers, "Servers", "Such as a,b,c. By default those of the source.", false},
 		},
 		More:      optionFields(option.Except(option.Servers, option.Image), false),
-		Overrides: []field{ignoreSpace}, plan: planClone, timeout: 7 * 24 * time.Hour,
+		Overrides: []field{ignoreSpace, noMajority}, plan: planClone, timeout: 7 * 24 * time.Hour,
 	},
 	"rollback": {
 		Verb: "Roll back", About: "Replaces the volume's content with a past state. Unmount and detach it first.", Subjects: []string{"volume"},

@@ -117,7 +117,7 @@ func lossBy(q *client.SetRequest, list *client.BookmarkList) (loss string) {
 func planClone(ctx context.Context, in *input, p *plan) error {
 	q := client.CloneRequest{At: in.moment(), To: in.newName(), DryRun: true}
 	q.Options = option.Fill(&q, in.newOptions(option.Except(option.Image), p))
-	q.Force = in.checked(ignoreSpace.Name)
+	q.IgnoreSpace, q.NoMajority, q.Force = in.overrides(ignoreSpace, noMajority)
 	if in.err != nil {
 		return in.err
 	}
