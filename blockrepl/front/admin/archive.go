@@ -94,11 +94,12 @@ func surveyed(ctx context.Context, a *archive.Archive) (v client.ArchiveVolume, 
 // findArchived prefers the cluster's current volume, which shares its name with the volume it was restored
 // from.
 func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Head, error) {
-	if v := d.server.Volume(name); v != nil {
-		if status, err := v.StatusSoon(ctx); err == nil && !status.Blank {
-			if h, err := archive.Find(ctx, store, key, status.Config.UUID.String(), record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
-				return h, err
-			}
+	for _, v := range d.server.Directory().Table().Holders(name) { // this server may have no copy
+		if !v.Opens(name) {
+			continue
+		}
+		if h, err := archive.Find(ctx, store, key, v.ID.String(), record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
+			return h, err
 		}
 	}
 	return archive.Find(ctx, store, key, name, record.VolumeID{})

@@ -189,3 +189,15 @@ func TestBackupRemoveDeletesOnlyThoseOfARemovedVolume(t *testing.T) {
 		o.do("backup drill db", 0, "db passed")
 	})
 }
+
+func TestBackupVerifyMeansTheLivingVolumeAtAServerWithoutACopy(t *testing.T) {
+	atCluster(t, func(o operator) {
+		for _, then := range []string{"volume remove db --yes --disconnect", "backup verify db"} {
+			o.do("volume create db 1MiB --servers b,c", 0, "")
+			o.ConnectTo(1, "db").Write(0, []byte("data"))
+			o.do("backup wait db", 0, "")
+			o.do(then, 0, "")
+			o.settle()
+		}
+	})
+}
