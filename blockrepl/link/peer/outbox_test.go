@@ -47,7 +47,7 @@ func TestClientWritesDoNotBypassTheCatchUpLimit(t *testing.T) {
 		c, at = take()
 		o.later(c, at, time.Second)
 		o.stream(v, &replica.Stream{From: 50, End: 110})
-		if c, at = take(); c == nil {
+		if c, _ = take(); c == nil {
 			t.Fatal("it still waits after it was moved")
 		}
 		o.later(c, cursor{next: 20}, time.Second) // the writer looked before it was moved

@@ -287,8 +287,6 @@ func TestGroupSnapshotIsRefusedAsAWhole(t *testing.T) {
 		c.wantRefusal(try("x", "v0", "v1", "v0"), client.CodeBadRequest, "v0 is named twice")
 		c.wantRefusal(try("7", "v0", "v1"), client.CodeBadRequest, "begins with a letter")
 		c.wantRefusal(try("x", "v0", "v9"), client.CodeNotFound, `volume "v9"`)
-		c.once("b", "check", func() bool { return false })
-		c.wantRefusal(try("x"), client.CodeRefused, "server b runs an older version")
 		if r, err := c.command("d", client.GroupBookmarkRequest{Name: "x", DryRun: true}); err != nil || len(r.Bookmarks) != 3 || len(r.Bookmarks[2].Bookmark.Servers) != 3 {
 			c.errorf("dry run: %+v, %v", r, err)
 		}

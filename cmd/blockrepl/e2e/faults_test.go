@@ -90,7 +90,9 @@ func clusterWithSpace(t *testing.T, o setup) (c *cluster, disks map[string]strin
 func (c *cluster) awaitFull(at *server, id string) {
 	c.t.Helper()
 	c.awaitVolume(at, soon, "says what "+id+" lacks", func(v *client.VolumeStatus) bool {
-		return v.State == client.StateSuspended && strings.Contains(v.Reason, "space") && strings.Contains(v.Reason, "needed")
+		// If a write fails before the server has looked at the disk, it has no figures.
+		named := strings.Contains(v.Reason, "needed") || strings.Contains(v.Reason, "is full")
+		return v.State == client.StateSuspended && strings.Contains(v.Reason, "space") && named
 	})
 }
 

@@ -148,9 +148,9 @@ func TestForgetUnblocksWritesAndBarsTheServer(t *testing.T) {
 	witness := c.others(m)[0]
 	away.kill()
 	c.awaitVolume(m, soon, "suspended", func(v *client.VolumeStatus) bool {
-		return v.State == client.StateSuspended && strings.Contains(v.Next, "forget "+volumeName+" "+away.id)
+		return v.State == client.StateSuspended && strings.Contains(v.Next, "volume member exclude "+volumeName+" "+away.id)
 	})
-	c.awaitExit(m, "status", 4, "suspended", "forget "+volumeName+" "+away.id)
+	c.awaitExit(m, "status", 4, "suspended", "volume member exclude "+volumeName+" "+away.id)
 	c.awaitExit(m, "forget "+volumeName+" "+away.id, 0, "continues without "+away.id, "warning")
 	l.awaitWrites(c, 100, soon)
 	// The master dies; the witness knows that the forgotten one lacks writes.

@@ -33,7 +33,7 @@ func TestClusterIsManagedFromAWorkstation(t *testing.T) {
 	for _, s := range c.others(away) {
 		c.await(soon, "a server that is away is a line", func() (bool, string) {
 			o := at(s, "admin-eve", "status")
-			return o.code == 4 && strings.Contains(o.stdout, "2 of 3 servers answer") && strings.Contains(o.stdout, "forget "+volumeName+" "+away.id), o.String()
+			return o.code == 4 && strings.Contains(o.stdout, "2 of 3 servers answer") && strings.Contains(o.stdout, "volume member exclude "+volumeName+" "+away.id), o.String()
 		})
 	}
 	for _, s := range c.others(away) {
