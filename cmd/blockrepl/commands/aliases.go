@@ -171,6 +171,19 @@ func renamedFlag(path []string, name string) string {
 	return ""
 }
 
+// asTyped words the advice to add a flag in the spelling of the command, for the scripts that read it.
+func (l *line) asTyped(text string) string {
+	for _, a := range aliases {
+		if !l.released || !hasPrefix(l.path, strings.Fields(a.now)) {
+			continue
+		}
+		for old, now := range a.flags {
+			text = strings.NewReplacer("add --"+now+" ", "add --"+old+" ", "or --"+now+" ", "or --"+old+" ").Replace(text)
+		}
+	}
+	return text
+}
+
 func hasPrefix(words, prefix []string) bool {
 	return len(words) >= len(prefix) && slices.Equal(words[:len(prefix)], prefix)
 }

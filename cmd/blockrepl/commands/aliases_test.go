@@ -54,6 +54,15 @@ func TestEveryLineOfTheReleasedManualParses(t *testing.T) {
 	}
 }
 
+func TestAdviceUsesTheFlagsOfTheTypedSpelling(t *testing.T) {
+	for typed, want := range map[string]string{"restore db": "add --to 13 for less", "backup restore db": "add --at 13 for less"} {
+		l := translate(newApp(io.Discard, io.Discard).Commands, strings.Fields(typed))
+		if got := l.asTyped("add --at 13 for less"); got != want {
+			t.Errorf("%s: got %q, want %q", typed, got, want)
+		}
+	}
+}
+
 func TestErrorsAreJSONTooExceptInOldSpellings(t *testing.T) {
 	nobody := " --json --admin unix:" + filepath.Join(t.TempDir(), "none")
 	for typed, want := range map[string]string{"volume list": "no-answer", "volume resize db big": "bad-request", "volume frob": "bad-request", "status --frob": "bad-request", "check --cluster lab": "bad-request"} {

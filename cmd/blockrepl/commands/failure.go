@@ -38,7 +38,7 @@ func (in *invocation) report(err error) int {
 		return f.Code
 	}
 	for _, line := range f.Lines() {
-		fmt.Fprintln(in.Stderr, "blockrepl: "+line)
+		fmt.Fprintln(in.Stderr, "blockrepl: "+in.asTyped(line))
 	}
 	return f.Code
 }
