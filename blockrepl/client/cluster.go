@@ -113,8 +113,8 @@ type ClusterVolume struct {
 	Label string `json:"label,omitempty"`
 	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.
 	ArchiveLate bool `json:"archive_late,omitempty"`
-	// Archive is the report of the server that sends the volume to the archive. It is nil if there is none, or that
-	// server is silent or runs 0.3.0.
+	// Archive is the report of the server that sends the volume to the archive. Any copy reports an unused
+	// volume. It is nil if there is no archive, or the sender is silent or runs 0.3.0.
 	Archive *ServerArchive `json:"archive,omitempty"`
 	// Limits is nil if the volume has none. It covers the clients of all servers that answer.
 	Limits *LimitStatus `json:"limits,omitempty"`

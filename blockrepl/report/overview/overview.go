@@ -47,7 +47,7 @@ type Word struct {
 	Resync      *client.ResyncStatus      `json:"resync,omitempty"`
 	Scrub       *client.ScrubStatus       `json:"scrub,omitempty"`
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
-	Archive     *client.ArchiveStatus     `json:"archive,omitempty"` // only from the sender
+	Archive     *client.ArchiveStatus     `json:"archive,omitempty"` // see ofSender
 	ArchiveLate bool                      `json:"archive_late,omitempty"`
 	Limits      *client.LimitStatus       `json:"limits,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
@@ -91,8 +91,9 @@ func word(v *client.VolumeStatus, server string) Word {
 	}
 }
 
+// ofSender drops the report of a standby. A volume that was never written has no sender, so any copy speaks for it.
 func ofSender(a *client.ArchiveStatus) *client.ArchiveStatus {
-	if a == nil || !a.Sends {
+	if a == nil || !a.Sends && !a.Unused {
 		return nil
 	}
 	return a

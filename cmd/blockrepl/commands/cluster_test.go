@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"encoding/json"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -198,6 +199,23 @@ func TestBackupVerifyMeansTheLivingVolumeAtAServerWithoutACopy(t *testing.T) {
 			o.do("backup wait db", 0, "")
 			o.do(then, 0, "")
 			o.settle()
+		}
+	})
+}
+
+func TestStatusReportsTheBackupsOfUsedAndUnusedVolumes(t *testing.T) {
+	atCluster(t, func(o operator) {
+		o.do("volume create empty 1MiB", 0, "")
+		o.Connect(0, "writer").Write(0, []byte("data"))
+		o.do("backup wait vol0", 0, "")
+		o.settle()
+		var st client.ClusterStatus
+		if err := json.Unmarshal([]byte(o.do("status --json", 0, "")), &st); err != nil {
+			o.T.Fatal(err)
+		}
+		used, unused := st.ClusterVolume("vol0").Archive, st.ClusterVolume("empty").Archive
+		if used == nil || !used.Sends || used.Bases == 0 || unused == nil || !unused.Unused {
+			o.T.Errorf("the backups of vol0 are %+v, and those of an unused volume %+v", used, unused)
 		}
 	})
 }
