@@ -1,5 +1,5 @@
 # What the alerts say of clusters in trouble, for `promtool test rules`.
-rule_files: [../../../deploy/grafana/alerts.yaml]
+rule_files: [../../../../deploy/grafana/alerts.yaml]
 evaluation_interval: 15s
 tests:
   - name: one dead server is one alert, and what its volumes lack is another one; a test cluster hides nothing
