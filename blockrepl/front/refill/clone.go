@@ -104,6 +104,8 @@ type clone struct {
 	members             []record.ServerID // of the partial volume
 	roster              []roster.Member   // the same with their roles; nil if its servers cannot draft
 	job                 string            // its id
+
+	noMajority bool // as the request says
 }
 
 // Clone runs a whole clone, and stops when ctx ends. This server need not have either volume. It calls progress
@@ -125,6 +127,7 @@ func (s *Service) Clone(ctx context.Context, from CloneSource, q client.CloneReq
 
 // run reserves the partial volume for a new job, and carries that out.
 func (c *clone) run(ctx context.Context, q *client.CloneRequest, progress func(client.CloneReport, client.WorkStatus)) (client.CloneReport, error) {
+	c.noMajority = q.Force || q.NoMajority
 	job, end := c.s.startJob(ctx, kindClone, c.sourceID, c.Bookmark.Seq, q.At)
 	defer end()
 	copied, err := c.reserve(ctx, job)
@@ -245,7 +248,7 @@ func (c *clone) finishDrafted(ctx context.Context, q *client.CloneRequest) error
 }
 
 func (c *clone) rename(ctx context.Context) error {
-	_, err := call(ctx, c, server.RenameRoute, c.s.holder(ctx, c.Partial, c.partialID).String(), client.RenameRequest{To: c.Volume})
+	_, err := call(ctx, c, server.RenameRoute, c.s.holder(ctx, c.Partial, c.partialID).String(), client.RenameRequest{To: c.Volume, Force: c.noMajority})
 	return err
 }
 

@@ -56,6 +56,7 @@ type CreateCloneRequest struct {
 	Founders []record.ServerID `json:"founders"` // the members that have a whole draft, or need none
 
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
+	NoMajority     bool  `json:"no_majority,omitempty"`
 }
 
 // CreateCloneReport is the answer to a CreateCloneRequest.
@@ -94,7 +95,7 @@ func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done i
 			first = cmp.Or(first, server)
 		}
 	}
-	r, err := call(ctx, c, createCloneStep, first, CreateCloneRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds})
+	r, err := call(ctx, c, createCloneStep, first, CreateCloneRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds, NoMajority: c.noMajority})
 	if err != nil {
 		if !c.awaitOutcome(ctx, id) {
 			return false, notCreated{err}
@@ -309,6 +310,7 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
 	o.History = time.Duration(q.HistorySeconds) * time.Second
 	o.Template.Settings = o.Template.Settings.Apply(roster.Settings("").With(roster.KeyLabel, st.Settings.Get(roster.KeyLabel)))
+	o.NoMajority = q.NoMajority
 	o.TakeMembers(&st.Roster)
 	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
 		if !slices.Contains(q.Founders, id) {

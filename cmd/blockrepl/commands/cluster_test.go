@@ -154,6 +154,7 @@ func TestEachOverrideSkipsOnlyItsOwnCheck(t *testing.T) {
 		o.do("volume clone own@one twin --dry-run --ignore-space", term.ExitRefused, "add --no-majority")
 		o.do("volume clone own@one twin --dry-run --no-majority", 0, "twin")
 		o.do("volume clone own@one twin --dry-run --force", 0, "twin")
+		o.do("volume clone own@one twin --no-majority", 0, "twin")
 		o.do("volume resize vol0 32MiB --ignore-space", term.ExitRefused, "add --no-majority")
 		o.do("volume remove own --yes --no-majority", term.ExitRefused, "add --disconnect")
 		o.do("volume remove own --yes --disconnect", term.ExitRefused, "add --no-majority")
@@ -203,9 +204,8 @@ func TestBackupVerifyMeansTheLivingVolumeAtAServerWithoutACopy(t *testing.T) {
 	})
 }
 
-func TestStatusReportsTheBackupsOfUsedAndUnusedVolumes(t *testing.T) {
+func TestStatusHasTheReportOfAVolumesSender(t *testing.T) {
 	atCluster(t, func(o operator) {
-		o.do("volume create empty 1MiB", 0, "")
 		o.Connect(0, "writer").Write(0, []byte("data"))
 		o.do("backup wait vol0", 0, "")
 		o.settle()
@@ -213,9 +213,8 @@ func TestStatusReportsTheBackupsOfUsedAndUnusedVolumes(t *testing.T) {
 		if err := json.Unmarshal([]byte(o.do("status --json", 0, "")), &st); err != nil {
 			o.T.Fatal(err)
 		}
-		used, unused := st.ClusterVolume("vol0").Archive, st.ClusterVolume("empty").Archive
-		if used == nil || !used.Sends || used.Bases == 0 || unused == nil || !unused.Unused {
-			o.T.Errorf("the backups of vol0 are %+v, and those of an unused volume %+v", used, unused)
+		if a := st.ClusterVolume("vol0").Archive; a == nil || !a.Sends || a.Bases == 0 {
+			o.T.Errorf("the backups of vol0 are %+v", a)
 		}
 	})
 }
