@@ -104,7 +104,7 @@ func flagsAsArguments(path, words []string) []string {
 		o := option.Find(name)
 		isSize := name == "size" && (command == "volume create" || command == "volume resize")
 		isKey := command == "volume set" && o != nil && option.Settable(o)
-		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey || !attached && i+1 == len(words) {
+		if !strings.HasPrefix(words[i], "--") || !isSize && !isKey || !attached && (i+1 == len(words) || term.IsOption(words[i+1])) {
 			kept = append(kept, words[i])
 			continue
 		}

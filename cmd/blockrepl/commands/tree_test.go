@@ -118,6 +118,7 @@ func TestSizesAndOptionsMayBeTypedAsFlags(t *testing.T) {
 		{"volume resize", "db --size=2G", "db 2G"},
 		{"volume set", "db --iops 2k --dry-run --scrub-every=7d", "db --dry-run iops=2k scrub_every=7d"},
 		{"volume set", "db -- --iops 2k", "db -- --iops 2k"},
+		{"volume set", "db --label --dry-run", "db --label --dry-run"},
 		{"volume create", "db --size", "db --size"},
 		{"volume import", "- db --size 1G", "- db --size 1G"},
 	} {
