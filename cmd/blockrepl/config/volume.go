@@ -29,6 +29,8 @@ type Volume struct {
 	Keep       Size     `toml:"keep"`
 	Shared     bool     `toml:"shared"`
 	Image      string   `toml:"image"`
+	// History repeats that option, because GET /v1/config has always had this key.
+	History string `toml:"history"`
 	// Options holds the other options.
 	Options option.Values `toml:"options,omitempty"`
 }
@@ -66,7 +68,7 @@ func (c *Config) addVolume(in *volumeInput) {
 	var q client.CreateRequest
 	option.Fill(&q, in.Values)
 	c.Volumes = append(c.Volumes, Volume{Name: in.name, Size: in.size, Servers: q.Servers, Witnesses: q.Witnesses, Async: q.Async,
-		OnDegraded: q.OnDegraded, Keep: Size(q.KeepBytes), Shared: q.Shared, Image: q.Image,
+		OnDegraded: q.OnDegraded, Keep: Size(q.KeepBytes), Shared: q.Shared, Image: q.Image, History: cmp.Or(in.Values[option.History], option.Off),
 		Options: in.Values.Only(option.Except(option.Servers, option.Witnesses, option.Async, option.OnDegraded, option.Keep, option.Shared, option.Image))})
 	for _, warning := range in.Warnings {
 		c.slips = append(c.slips, fmt.Sprintf("volume %q: %s", in.name, warning))
