@@ -238,6 +238,7 @@ func (h *history) wantRemoved() {
 	s := h.c.Servers[0]
 	for _, b := range h.gone {
 		for _, s := range h.c.Servers { // including volumes that only one server's table has begun to create
+			synctest.Wait() // it may still be following a removal at the previous server
 			for _, v := range s.Host().All() {
 				if _, err := s.Lifecycle().Remove(h.t.Context(), v.Name(), true); err != nil {
 					h.t.Fatal(err)
