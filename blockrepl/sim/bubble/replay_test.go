@@ -20,9 +20,6 @@ var (
 	fresh    = flag.Bool("fresh", false, "draw the first seed, instead of starting at 1")
 	tracesTo = flag.String("traces", "", "write the whole trace of each run, with its traffic, to this directory, as TEST.SEED")
 	replays  = flag.Int("replays", 50, "how many schedules TestSeedsReplay plays twice")
-	// About one run of a fleet in forty orders two goroutines differently, for an unknown reason. So the campaign asks
-	// for fleets, and CI does not.
-	replayedFleets = flag.Int("replayed-fleets", 0, "how many fleets TestSeedsReplay plays twice")
 )
 
 // seedOf returns a test's first seed. It is fixed by default, so that a test which begins to fail points at a change.
@@ -75,11 +72,8 @@ func TestSeedsReplay(t *testing.T) {
 	if !exact {
 		t.Skip("needs the edited runtime: go run ./blockrepl/sim/replay")
 	}
-	plans, tests := *replayedFleets, "^TestSchedules$"
-	if plans > 0 {
-		tests += "|^TestFleet$/^all$"
-	}
-	args := []string{"-test.run=" + tests, fmt.Sprint("-from=", firstSchedule()), fmt.Sprint("-schedules=", *replays),
+	const plans = 3
+	args := []string{"-test.run=^TestSchedules$|^TestFleet$/^all$", fmt.Sprint("-from=", firstSchedule()), fmt.Sprint("-schedules=", *replays),
 		fmt.Sprint("-fleets=", plans), "-shorten=false"}
 	first := traces(t, "GOGC=400", args...)
 	second := traces(t, "GOGC=250", append(args, "-test.shuffle=on")...)
