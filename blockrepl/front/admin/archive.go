@@ -52,16 +52,16 @@ func (e *archiveError) Unwrap() error { return e.error }
 
 func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}
-	heads, damaged, err := archive.Heads(ctx, store, key)
+	all, err := archive.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return nil, err
 	}
-	if damaged != nil {
-		list.Damaged = damaged.Error()
+	if all.Damage != nil {
+		list.Damaged = all.Damage.Error()
 	}
 	name := r.URL.Query().Get("volume")
-	for _, h := range heads {
-		if name != "" && !h.Matches(name) {
+	for _, h := range all.Entries {
+		if h.Head == nil || name != "" && !h.Matches(name) {
 			continue
 		}
 		v, err := surveyed(ctx, &archive.Archive{Store: store, Key: key, Volume: h.Volume})
@@ -93,7 +93,7 @@ func surveyed(ctx context.Context, a *archive.Archive) (v client.ArchiveVolume, 
 
 // findArchived prefers the cluster's current volume, which shares its name with the volume it was restored
 // from.
-func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Head, error) {
+func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Entry, error) {
 	for _, v := range d.server.Directory().Table().Holders(name) { // this server may have no copy
 		if !v.Opens(name) {
 			continue

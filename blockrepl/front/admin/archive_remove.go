@@ -59,7 +59,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 }
 
 // checkGone returns an error unless the archived volume belonged to cluster, and no server of this one may have it.
-func (d *API) checkGone(ctx context.Context, head *archive.Head, cluster string) error {
+func (d *API) checkGone(ctx context.Context, head *archive.Entry, cluster string) error {
 	p := d.server.Lifecycle().Presence(ctx, head.Name, head.Volume)
 	switch {
 	case !p.Gone && len(p.Silent) > 0:

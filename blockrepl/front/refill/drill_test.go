@@ -44,8 +44,8 @@ func withArchivedVolume(t *testing.T, f func(t *testing.T, c *servertest.Cluster
 			}
 		}
 		store, _ := b.Copy()
-		if heads, _, err := archive.Heads(t.Context(), store, nil); len(heads) != 1 {
-			t.Errorf("the archive has %d volumes (%v), want 1", len(heads), err)
+		if all, err := archive.ReadCatalog(t.Context(), store, nil); err != nil || len(all.Entries) != 1 {
+			t.Errorf("the archive has %+v (%v), want one volume", all, err)
 		}
 	})
 }

@@ -120,9 +120,12 @@ func encodeChunks(what any, chunks []chunk) ([]byte, error) {
 	return content, nil
 }
 
-// Bases lists the stored bases in ascending order.
+// Bases lists the stored bases in ascending order, without those of snapshots.
 func (a *Archive) Bases(ctx context.Context) ([]BaseName, error) {
-	return listParsed(ctx, a, basesDir, parseBase)
+	return listParsed(ctx, a, basesDir, func(name string) (BaseName, bool) {
+		b, ok := parseBase(name)
+		return b, ok && !b.ofSnapshot()
+	})
 }
 
 // Base reads a base.

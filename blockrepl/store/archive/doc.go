@@ -9,9 +9,13 @@
 //
 // # Objects
 //
-//	heads/UUID                          the name, options, lines and epochs     head.go, inventory.go
+//	descriptions/UUID                   name, options, snapshots and origin     description.go
+//	successors/UUID.UUID                the second has taken the first's place  description.go
+//	heads/UUID                          the lines and epochs                    head.go, inventory.go
 //	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the list of the volume's chunks base.go
+//	volumes/UUID/bases/ffff…            the base of a named snapshot            snapshot.go
+//	volumes/UUID/pulses/TIME            the volume's last sign of life          pulse.go
 //	volumes/UUID/chunks/SUM             4 MiB of content, unless all zeroes     chunks.go
 //	volumes/UUID/locks/SERVER.RANDOM    held while making a base or pruning     lock.go
 //	volumes/UUID/stretches/FROM-CHUNKS  saved progress of an unfinished base    stretch.go
@@ -34,7 +38,7 @@
 // Little-endian.
 //
 //	 0  u32   magic "BRA" and the format version, 1
-//	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch
+//	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero
@@ -43,8 +47,8 @@
 //	48  …     the content, compressed, then encrypted
 //	 …  [32]  SHA-256 of all before
 //
-// Heads and locks are JSON. A base or stretch is a u32 length, a JSON header of that length, and for each chunk its
-// u64 index and [32] sum. The sum is the chunk's SHA-256, or its HMAC-SHA256 if there is a key.
+// Descriptions, pulses, heads and locks are JSON. A base or stretch is a u32 length, a JSON header of that length, and
+// for each chunk its u64 index and [32] sum. The sum is the chunk's SHA-256, or its HMAC-SHA256 if there is a key.
 //
 // # Encryption
 //

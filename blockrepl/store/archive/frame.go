@@ -35,6 +35,9 @@ const (
 	kindChunk   kind = 4
 	kindLock    kind = 5
 	kindStretch kind = 6
+
+	kindDescription kind = 7
+	kindPulse       kind = 8
 )
 
 const (

@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/hex"
 	"flag"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,7 +15,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-var writeGolden = flag.Bool("write-archive", false, "write testdata/v1.txt, which must not change once it was released")
+var writeGolden = flag.Bool("write-archive", false, "write the fixture of the selected test, which must not change once it was released")
 
 // Every later version must read the archive in testdata/v1.txt.
 func TestArchiveOfVersion1IsRead(t *testing.T) {
@@ -21,35 +23,9 @@ func TestArchiveOfVersion1IsRead(t *testing.T) {
 	a := &Archive{Store: newMemoryStore(), Volume: volumeID}
 	if *writeGolden {
 		small(t, a)
-		text := ""
-		m := a.Store.(*memoryStore)
-		for _, dir := range []string{headsDir, a.dir(partsDir), a.dir(basesDir), a.dir(chunksDir)} {
-			if err := m.List(t.Context(), dir, func(o Object) error {
-				text += join(dir, o.Name) + " " + hex.EncodeToString(m.list[join(dir, o.Name)]) + "\n"
-				return nil
-			}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		saveFixture(t, file, a.Store.(*memoryStore))
 	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a.Store = newMemoryStore()
-	for line := range strings.Lines(string(text)) {
-		name, object, _ := strings.Cut(strings.TrimSpace(line), " ")
-		b, err := hex.DecodeString(object)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := a.Store.Put(t.Context(), name, b, true); err != nil {
-			t.Fatal(err)
-		}
-	}
+	a.Store = loadFixture(t, file)
 	p, err := a.Plan(t.Context(), func(record.Seq, int64) bool { return true })
 	if err != nil {
 		t.Fatal(err)
@@ -109,4 +85,29 @@ func (s still) Read(_ context.Context, p []byte, off int64) (bool, error) {
 	clear(p)
 	copy(p, s[off:])
 	return false, nil
+}
+
+func saveFixture(t *testing.T, file string, m *memoryStore) {
+	text := ""
+	for _, name := range slices.Sorted(maps.Keys(m.list)) {
+		text += name + " " + hex.EncodeToString(m.list[name]) + "\n"
+	}
+	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func loadFixture(t *testing.T, file string) *memoryStore {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := newMemoryStore()
+	for line := range strings.Lines(string(text)) {
+		name, object, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if m.list[name], err = hex.DecodeString(object); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return m
 }

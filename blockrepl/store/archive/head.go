@@ -3,11 +3,9 @@ package archive
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
@@ -183,70 +181,6 @@ func (a *Archive) sealJSON(is kind, name string, what any) ([]byte, error) {
 	}
 	return a.Key.seal(is, name, record.CodecNone, b, len(b)), nil
 }
-
-// Heads returns the heads of all volumes in a store, sorted by name and then newest first. damaged joins the
-// errors of unreadable heads.
-func Heads(ctx context.Context, s Store, k Key) (list []*Head, damaged error, err error) {
-	list, damaged, err = heads(ctx, s, k)
-	slices.SortFunc(list, func(a, b *Head) int {
-		if a.Name != b.Name {
-			if a.Name < b.Name {
-				return -1
-			}
-			return 1
-		}
-		return b.Written.Compare(a.Written)
-	})
-	return list, damaged, err
-}
-
-// ErrSeveral means that a name matches more than one archived volume.
-var ErrSeveral = errors.New("several volumes of the archive have this name")
-
-// Matches reports whether name is the volume's name or at least the first 8 digits of its UUID.
-func (h *Head) Matches(name string) bool {
-	return h.Name == name || len(name) >= 8 && strings.HasPrefix(h.Volume.String(), name)
-}
-
-// Find returns the head of the volume with the given name or UUID. It skips the volume except, the target of
-// a restore: the empty volume of a rebuilt cluster may already have an archive of its own.
-func Find(ctx context.Context, s Store, k Key, volume string, except record.VolumeID) (found *Head, err error) {
-	list, damaged, err := Heads(ctx, s, k)
-	if err != nil {
-		return nil, err
-	}
-	var names []string
-	for _, h := range list {
-		if h.Volume == except {
-			continue
-		}
-		names = append(names, h.Name)
-		switch {
-		case !h.Matches(volume):
-		case found == nil:
-			found = h
-		default:
-			return nil, fmt.Errorf("%w: %s, written until %s, and %s, until %s; use the ID of the one you mean (`blockrepl backup restore` takes it as --source ID)", ErrSeveral,
-				found.Volume.String()[:8], moment(found.Written.UnixNano()), h.Volume.String()[:8], moment(h.Written.UnixNano()))
-		}
-	}
-	switch {
-	case found != nil:
-		return found, nil
-	case damaged != nil:
-		return nil, damaged
-	}
-	if len(names) == 0 {
-		return nil, fmt.Errorf("%w: it has none", noVolume{s.String(), volume})
-	}
-	return nil, fmt.Errorf("%w; it has %s", noVolume{s.String(), volume}, strings.Join(slices.Compact(names), ", "))
-}
-
-// noVolume is ErrMissing for a volume.
-type noVolume struct{ store, volume string }
-
-func (e noVolume) Error() string        { return fmt.Sprintf("%s has no volume %q", e.store, e.volume) }
-func (e noVolume) Is(target error) bool { return target == ErrMissing }
 
 // dir returns the path of one of the volume's directories.
 func (a *Archive) dir(what string) string { return join(volumesDir, a.Volume.String(), what) }

@@ -49,7 +49,7 @@ func (a *Archive) Plan(ctx context.Context, until Until) (*Plan, error) {
 	a = a.patient()
 	inv, err := a.Inventory(ctx)
 	if err != nil {
-		return nil, err
+		return a.planUnwritten(ctx, err)
 	}
 	return a.plan(ctx, inv, until)
 }

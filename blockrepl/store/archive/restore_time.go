@@ -20,7 +20,7 @@ func (a *Archive) PlanAt(ctx context.Context, at, now time.Time) (*Plan, error) 
 	a = a.patient()
 	inv, err := a.Inventory(ctx)
 	if err != nil {
-		return nil, err
+		return a.planUnwritten(ctx, err)
 	}
 	span, err := a.place(ctx, inv, at, now)
 	if err != nil {

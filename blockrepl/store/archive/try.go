@@ -45,9 +45,9 @@ func Try(ctx context.Context, s Store, k Key) error {
 	if err := errors.Join(err, s.Delete(ctx, name)); err != nil {
 		return err
 	}
-	_, damaged, err := Heads(ctx, s, k)
-	if err == nil && errors.Is(damaged, ErrKey) {
-		err = damaged
+	c, err := ReadCatalog(ctx, s, k)
+	if err == nil && errors.Is(c.Damage, ErrKey) {
+		err = c.Damage
 	}
 	return err
 }

@@ -1,0 +1,240 @@
+package archive
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a volume's servers, whenever anything but its content changes. Does: stores what the volume is. Goes
+// to: the list, restores and standbys.
+//
+// The description is not part of the head, because release 0.3.0 drops unknown fields when it rewrites that.
+
+// Description is all that the archive knows of a volume besides its content.
+type Description struct {
+	Version int             `json:"version"`
+	Volume  record.VolumeID `json:"volume"`
+	Cluster string          `json:"cluster"`
+	Name    string          `json:"name"`
+	Size    int64           `json:"size_bytes"`
+	// Options holds every option, label and shared included, as package option names and spells them. A later
+	// release may add names.
+	Options   map[string]string `json:"options,omitempty"`
+	Snapshots []Snapshot        `json:"snapshots,omitempty"` // the named ones, oldest first
+	// Unwritten is set if the volume holds only zeroes. It then needs neither a head nor a base.
+	Unwritten bool      `json:"unwritten,omitempty"`
+	Removed   time.Time `json:"removed,omitzero"` // zero while the volume exists
+	Continues *Origin   `json:"continues,omitempty"`
+
+	Server  string     `json:"server"`  // the writer
+	Written time.Time  `json:"written"` // by its clock; see Pulse for the last sign of life
+	Number  record.Seq `json:"number"`  // the last committed record then
+}
+
+// Snapshot is a named snapshot. Number and Time identify it, because a name can be used again.
+type Snapshot struct {
+	Name   string     `json:"name"`
+	Number record.Seq `json:"number"` // it holds the records up to this one
+	Time   time.Time  `json:"time"`
+	Size   int64      `json:"size_bytes"`
+	Held   bool       `json:"held,omitempty"`
+	// Expires is zero if the snapshot stays until it is removed. It is an estimate, since retention counts uptime.
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+// Origin names the archived state from which a volume began.
+type Origin struct {
+	Volume record.VolumeID `json:"volume"`
+	Number record.Seq      `json:"number"`        // in that volume's numbering
+	Time   time.Time       `json:"time,omitzero"` // of the restore or the activation
+	// Successor is set for an activated standby, which takes that volume's place. A plain restore does not.
+	Successor bool `json:"successor,omitempty"`
+	// Generation counts the activations in the line of descent. After the way back two volumes continue each other,
+	// and the higher generation is in force.
+	Generation int `json:"generation,omitempty"`
+}
+
+const (
+	descriptionsDir    = "descriptions"
+	descriptionVersion = 1
+	// descriptionBytes bounds a description. One with the most snapshots that a volume can have takes 300 KiB.
+	descriptionBytes = 1 << 20
+)
+
+// Generation returns Continues.Generation, or 0 for an original volume.
+func (d *Description) Generation() int {
+	if d.Continues == nil {
+		return 0
+	}
+	return d.Continues.Generation
+}
+
+// Snapshot returns the snapshot of that name, or an error that matches ErrMissing and lists the newest ones.
+func (d *Description) Snapshot(name string) (Snapshot, error) {
+	var names []string
+	for _, s := range d.Snapshots {
+		if s.Name == name {
+			return s, nil
+		}
+		names = append(names, s.Name)
+	}
+	return Snapshot{}, absent(fmt.Sprintf("the archive has no snapshot %q of volume %s; it has %s", name, d.Name, some(names)))
+}
+
+// check returns an error if d is not a possible description of the volume.
+func (d *Description) check(volume record.VolumeID) error {
+	switch {
+	case d.Version != descriptionVersion:
+		return fmt.Errorf("its version is %d", d.Version)
+	case d.Volume != volume:
+		return fmt.Errorf("it describes volume %s", d.Volume)
+	case !client.ValidName(d.Name):
+		return fmt.Errorf("%.80q is not a volume's name", d.Name)
+	case d.Size <= 0 || d.Size > record.MaxSize:
+		return fmt.Errorf("a volume cannot have %d bytes", d.Size)
+	}
+	seen := map[string]bool{}
+	for _, s := range d.Snapshots {
+		if !client.ValidBookmark(s.Name) || seen[s.Name] || s.Size <= 0 || s.Size > record.MaxSize {
+			return fmt.Errorf("snapshot %.80q has an invalid name or size, or is listed twice", s.Name)
+		}
+		seen[s.Name] = true
+	}
+	return nil
+}
+
+func (a *Archive) descriptionName() string { return join(descriptionsDir, a.Volume.String()) }
+
+// Description reads the volume's description. It returns ErrMissing if there is none, as after release 0.3.0.
+func (a *Archive) Description(ctx context.Context) (*Description, error) {
+	d, _, err := a.loadDescription(ctx, a.descriptionName())
+	return d, err
+}
+
+// loadDescription returns the tag even if the object is damaged, so that it can be replaced.
+func (a *Archive) loadDescription(ctx context.Context, name string) (d *Description, tag string, err error) {
+	b, tag, err := a.Store.Load(ctx, name, descriptionBytes+1024)
+	if err != nil {
+		return nil, "", err
+	}
+	content, err := a.Key.open(kindDescription, name, b, descriptionBytes)
+	if err != nil {
+		return nil, tag, err
+	}
+	d = new(Description)
+	err = json.Unmarshal(content, d) // fills Version even if another field does not fit
+	if d.Version > descriptionVersion {
+		return nil, tag, fmt.Errorf("%s has version %d, this program knows %d: use a newer one", name, d.Version, descriptionVersion)
+	}
+	if err == nil {
+		err = d.check(a.Volume)
+	}
+	if err != nil {
+		return nil, tag, fmt.Errorf("%s: %w: the description is malformed: %w", name, ErrCorrupt, err)
+	}
+	return d, tag, nil
+}
+
+func (a *Archive) sealDescription(name string, d Description) ([]byte, error) {
+	d.Version, d.Volume = descriptionVersion, a.Volume
+	content, err := json.Marshal(d)
+	if err == nil {
+		err = d.check(a.Volume)
+	}
+	if err == nil && len(content) > descriptionBytes {
+		err = fmt.Errorf("it has %d bytes, and may have %d", len(content), descriptionBytes)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the description of volume %s cannot be stored: %w", d.Name, err)
+	}
+	return a.Key.seal(kindDescription, name, record.CodecNone, content, len(content)), nil
+}
+
+// Describe replaces the description by what change returns, unless that is nil, and returns the one now stored.
+// change receives the stored one, or nil if that is missing or damaged. It is called again if another server writes
+// meanwhile. The description of a successor is preceded by its PutSuccessor.
+func (a *Archive) Describe(ctx context.Context, change func(stored *Description) *Description) (*Description, error) {
+	name := a.descriptionName()
+	for range headTries {
+		stored, tag, err := a.loadDescription(ctx, name)
+		if err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
+			return nil, err
+		}
+		oversized := errors.Is(err, ErrCorrupt) && tag == ""
+		d := change(stored)
+		if d == nil {
+			return stored, nil
+		}
+		object, err := a.sealDescription(name, *d)
+		if err == nil && d.Continues != nil && d.Continues.Successor && (stored == nil || stored.Generation() != d.Generation() || stored.Continues == nil) {
+			err = a.PutSuccessor(ctx, *d)
+		}
+		switch {
+		case err != nil:
+			return nil, err
+		case oversized:
+			err = a.Store.Put(ctx, name, object, false)
+		default:
+			_, err = a.Store.Swap(ctx, name, object, tag)
+		}
+		if !errors.Is(err, ErrExists) {
+			return d, err
+		}
+	}
+	return nil, fmt.Errorf("store %s: other servers keep replacing it", name)
+}
+
+// successorsDir holds an object ANCESTOR.SUCCESSOR for each activation, so that one listing covers all volumes.
+const successorsDir = "successors"
+
+// PutSuccessor notes that a's volume, which d describes, takes the place of d.Continues.Volume. a.Store may be the
+// ancestor's archive even if the successor is archived elsewhere.
+func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
+	name := join(successorsDir, d.Continues.Volume.String()+"."+a.Volume.String())
+	d.Snapshots, d.Options = nil, nil
+	object, err := a.sealDescription(name, d)
+	if err != nil {
+		return err
+	}
+	return a.Store.Put(ctx, name, object, false)
+}
+
+// Successors returns the successors of the volumes for which wanted is true, each as it was described at its
+// activation. It takes one listing, and one read for each result. A successor is in force if its Generation is above
+// that of the volume that it continues.
+func Successors(ctx context.Context, s Store, k Key, wanted func(ancestor record.VolumeID) bool) (list []*Description, err error) {
+	all, err := successions(ctx, s)
+	for _, x := range slices.DeleteFunc(all, func(x succession) bool { return !wanted(x.ancestor) }) {
+		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name)
+		switch {
+		case unread == nil && d.Continues != nil:
+			list = append(list, d)
+		case !errors.Is(unread, ErrMissing):
+			err = errors.Join(err, unread)
+		}
+	}
+	return list, err
+}
+
+type succession struct {
+	name                string
+	ancestor, successor record.VolumeID
+}
+
+func successions(ctx context.Context, s Store) (list []succession, err error) {
+	err = s.List(ctx, successorsDir, func(o Object) error {
+		x, half := succession{name: join(successorsDir, o.Name)}, len(o.Name)/2
+		if half > 0 && x.ancestor.UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
+			list = append(list, x)
+		}
+		return nil
+	})
+	return list, err
+}

@@ -1,0 +1,77 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a volume's servers, even while nobody writes. Does: stores a sign of life. Goes to: standbys, which
+// could otherwise not tell an idle volume from one that no longer reaches the archive.
+
+// Pulse says that the volume existed at Time, and that Number was its last committed record.
+type Pulse struct {
+	Time   time.Time  `json:"time"` // by the server's clock
+	Number record.Seq `json:"number"`
+	Server string     `json:"server"`
+}
+
+const (
+	// PulseEvery is the longest interval between the pulses of a volume whose servers reach the archive.
+	PulseEvery = time.Minute
+
+	pulsesDir = "pulses"
+	// pulsePeriod is how long pulses replace each other under one name. Some stores allow only 10,000 versions of an
+	// object.
+	pulsePeriod = 12 * time.Hour
+	pulseBytes  = 1024
+)
+
+func pulseName(at time.Time) string { return hex16(uint64(at.Truncate(pulsePeriod).Unix())) }
+
+// PutPulse stores p. previous is the time of this server's last pulse, or zero. When the name changes, it deletes the
+// old pulses but for the preceding one, which a lagging listing may still name.
+func (a *Archive) PutPulse(ctx context.Context, p Pulse, previous time.Time) error {
+	keep := []string{pulseName(p.Time), pulseName(p.Time.Add(-pulsePeriod))}
+	name := join(a.dir(pulsesDir), keep[0])
+	object, err := a.sealJSON(kindPulse, name, p)
+	if err == nil {
+		err = a.Store.Put(ctx, name, object, false)
+	}
+	if err != nil || pulseName(previous) == keep[0] {
+		return err
+	}
+	old, err := listParsed(ctx, a, pulsesDir, func(name string) (string, bool) { return name, !slices.Contains(keep, name) })
+	for _, name := range old {
+		err = errors.Join(err, a.Store.Delete(ctx, join(a.dir(pulsesDir), name)))
+	}
+	return err
+}
+
+// Pulse reads the last pulse, with one listing and one read. It returns ErrMissing if there is none, as while only
+// servers of 0.3.0 have the volume.
+func (a *Archive) Pulse(ctx context.Context) (p Pulse, err error) {
+	var last Object
+	err = a.Store.List(ctx, a.dir(pulsesDir), func(o Object) error {
+		if !o.Time.Before(last.Time) { // a wrong clock may have chosen the name
+			last = o
+		}
+		return nil
+	})
+	if err != nil {
+		return p, err
+	}
+	if last.Name == "" {
+		return p, ErrMissing
+	}
+	name := join(a.dir(pulsesDir), last.Name)
+	b, err := a.Store.Get(ctx, name, pulseBytes)
+	if err != nil {
+		return p, err
+	}
+	err = openJSON(a.Key, kindPulse, name, b, &p)
+	return p, err
+}

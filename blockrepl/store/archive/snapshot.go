@@ -1,0 +1,76 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a named snapshot in a description. Does: plans its restore, from a base of its own or from the records
+// before it. Goes to: restore.go.
+
+// baseName returns the name of the snapshot's own base. It lies among the other bases, beyond every record and in the
+// future, so that release 0.3.0 never restores from it, and prunes neither it nor its chunks.
+func (s Snapshot) baseName() BaseName {
+	return BaseName{At: record.Pos{Seq: math.MaxUint64, Sum: uint64(s.Number)}, From: record.Pos{Seq: math.MaxUint64 - 1, Sum: uint64(s.Time.UnixNano())}, Time: math.MaxInt64}
+}
+
+func (b BaseName) ofSnapshot() bool { return b.At.Seq == math.MaxUint64 }
+
+// PlanSnapshot plans the restore of a snapshot from the volume's description. The header sum in the plan's End, and in
+// the result of Restore, is zero if the snapshot has a base of its own.
+func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
+	patient := a.patient()
+	base, unusable := patient.Base(ctx, s.baseName())
+	if unusable == nil {
+		present, err := patient.stored(ctx)
+		if err != nil {
+			return nil, err
+		}
+		unusable = present.missing(base)
+	}
+	if unusable == nil {
+		return patient.planWhole(base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
+	}
+	if !damaged(unusable) {
+		return nil, unusable
+	}
+	p, err := a.Plan(ctx, func(seq record.Seq, _ int64) bool { return seq <= s.Number })
+	switch {
+	case err == nil && len(p.Head.Lines) == 0: // never written
+		p.Base.Size = s.Size
+		return patient.planWhole(p.Base, TimedPos{record.Pos{Seq: s.Number}, s.Time.UnixNano()}), nil
+	case err == nil && p.Reaches(s.Number):
+		return p, nil
+	case err != nil && !damaged(err) && !errors.Is(err, ErrGap) && !errors.Is(err, ErrNoPoint):
+		return nil, err
+	case base != nil || !errors.Is(unusable, ErrMissing):
+		return nil, fmt.Errorf("snapshot %s: %w", s.Name, unusable)
+	}
+	return nil, absent(fmt.Sprintf("the archive has neither a base of snapshot %s nor the records up to its number, %d; `blockrepl backup list` shows what can be restored", s.Name, s.Number))
+}
+
+// planWhole plans the restore of a base that needs no records.
+func (a *Archive) planWhole(b *Base, at TimedPos) *Plan {
+	b.BaseName = BaseName{At: at.Pos, From: at.Pos, Time: at.Time}
+	return &Plan{Head: &Head{Version: headVersion, Volume: a.Volume, Name: b.Name, Size: b.Size}, Base: b, End: at, a: a}
+}
+
+// planUnwritten plans the restore of a volume without a head, which is possible if it was never written. why is the
+// error of reading the head.
+func (a *Archive) planUnwritten(ctx context.Context, why error) (*Plan, error) {
+	if !errors.Is(why, ErrMissing) {
+		return nil, why
+	}
+	d, err := a.Description(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if !d.Unwritten {
+		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoPoint, d.Name)
+	}
+	return a.planWhole(&Base{Name: d.Name, Size: d.Size}, TimedPos{record.Pos{Seq: d.Number}, d.Written.UnixNano()}), nil
+}
