@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/BurntSushi/toml"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -94,11 +95,7 @@ func command[Request, Report any](c *cli.Context, ask func(context.Context, stri
 		printOutcome(c, err)
 		return err
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, r)
-	}
-	show(c.App.Writer)
-	return nil
+	return output(c, r, show)
 }
 
 // printOutcome prints the error of a command that may have changed something, if --json is set. Its code tells
@@ -143,16 +140,8 @@ func asFailure(err error) *term.Failure {
 // noVolume returns the error for a volume that subject, a server or cluster, lacks. It lists the existing
 // names.
 func noVolume(subject, volume string, names []string) error {
-	const shown = 12
 	slices.SortFunc(names, client.ByNumber)
-	names = slices.Compact(names)
-	next := "it has " + strings.Join(names[:min(len(names), shown)], ", ")
-	switch more := len(names) - shown; {
-	case len(names) == 0:
-		next = "it has none yet"
-	case more > 0:
-		next += fmt.Sprintf(" and %d more", more)
-	}
+	next := "it has " + cmp.Or(units.Some(slices.Compact(names), 12), "none yet")
 	return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has no volume %q%s", subject, volume, term.DidYouMean(volume, names)), Next: next}
 }
 

@@ -90,8 +90,12 @@ type line struct {
 	words   []string
 	command *cli.Command // nil if the first word names none
 	path    []string     // of command
+	unknown string       // the word after path, if it should name a command
 	// options and arguments are the words after path. An option has neither dashes nor its value.
 	options, arguments []string
+	// flags holds the options as they are typed, with their values. lacksValue is set if the last one needs another word.
+	flags      []string
+	lacksValue bool
 	// released is set if the command was typed by its old words.
 	released bool
 }
@@ -103,7 +107,9 @@ func (l *line) wantsJSON() bool { return slices.Contains(l.options, "json") }
 func translate(commands []*cli.Command, words []string) (l line) {
 	help := 0 // the words before the command
 	if len(words) > 0 && term.AsksForHelp(words[0]) {
-		help = 1
+		help, l.flags = 1, []string{"--help"}
+	} else if len(words) > 0 && words[0] == "--version" {
+		words = slices.Concat([]string{"version"}, words[1:])
 	}
 	rest := words[help:]
 	for _, a := range aliases {
@@ -117,6 +123,9 @@ func translate(commands []*cli.Command, words []string) (l line) {
 	}
 	l.words = slices.Concat(words[:help], rest)
 	l.command, l.path = descend(commands, rest)
+	if next := rest[len(l.path):]; len(next) > 0 && !strings.HasPrefix(next[0], "-") && (l.command == nil || len(l.command.Subcommands) > 0) {
+		l.unknown = next[0]
+	}
 	l.words = slices.Concat(l.words[:help+len(l.path)], flagsAsArguments(l.path, l.words[help+len(l.path):]))
 	l.translateOptions(l.words[help+len(l.path):])
 	return l
@@ -154,11 +163,26 @@ func (l *line) translateOptions(words []string) {
 			words[i] = "--" + now + strings.TrimLeft(words[i], "-")[len(name):]
 			name = now
 		}
-		l.options = append(l.options, name)
+		l.options, l.flags = append(l.options, name), append(l.flags, words[i])
 		if l.command != nil && term.TakesValue(l.command.Flags, words[i]) {
 			i++
+			l.flags, l.lacksValue = append(l.flags, words[i:min(i+1, len(words))]...), i == len(words)
 		}
 	}
+}
+
+// ordered returns the line with its flags before its arguments, because package flag stops at the first argument and
+// would miss the flag in `blockrepl volume promote vol0 --dry-run`.
+func (l *line) ordered() []string {
+	switch {
+	case l.unknown != "": // alone, so that it is rejected even with --help
+		return slices.Concat(l.path, []string{l.unknown})
+	case l.lacksValue || len(l.arguments) == 0: // an argument would be mistaken for the value
+		return slices.Concat(l.path, l.flags)
+	case len(l.flags) == 0 && !strings.HasPrefix(l.arguments[0], "-"):
+		return slices.Concat(l.path, l.arguments)
+	}
+	return slices.Concat(l.path, l.flags, []string{"--"}, l.arguments)
 }
 
 // renamedFlag returns the new name of a flag of the command at path, or "".

@@ -28,29 +28,24 @@ func released(name, synopsis, now string, flags []cli.Flag, action cli.ActionFun
 }
 
 func releasedDiff() *cli.Command {
-	return released("diff", "VOLUME NAME [NAME] [options]", "snapshot diff", adminFlags(), func(c *cli.Context) error {
-		if err := term.CheckArgs(c, 2, 3, "VOLUME and one or two snapshots"); err != nil {
-			return err
-		}
-		return diff(c, c.Args().First(), c.Args().Get(1), c.Args().Get(2))
-	})
+	args := arguments{2, 3, "VOLUME and one or two snapshots"}
+	return released("diff", "VOLUME NAME [NAME] [options]", "snapshot diff", adminFlags(), adminAction(args, func(c *cli.Context, a *client.Client) error {
+		return diff(c, a, c.Args().First(), c.Args().Get(1), c.Args().Get(2))
+	}))
 }
 
 func releasedRollback() *cli.Command {
 	flags := append(snapshotRollbackCommand().Flags, &cli.StringFlag{Name: "to", Usage: "go back to the snapshot `NAME`, or to a time"})
-	return released("rollback", "VOLUME --to NAME|TIME [options]", "snapshot rollback", flags, func(c *cli.Context) error {
-		if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-			return err
-		}
+	return released("rollback", "VOLUME --to NAME|TIME [options]", "snapshot rollback", flags, adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
 		volume := c.Args().First()
 		switch {
 		case c.String("to") != "":
-			return rollback(c, volume, c.String("to"))
+			return rollback(c, a, volume, c.String("to"))
 		case strings.Contains(volume, "@"):
 			return term.Usagef("snapshot rollback: needs --to, or type: blockrepl snapshot rollback %s", volume)
 		}
 		return term.Usagef("snapshot rollback: needs --to; `blockrepl snapshot list %s` names the snapshots", volume)
-	})
+	}))
 }
 
 func releasedBookmark() *cli.Command {
@@ -60,15 +55,11 @@ func releasedBookmark() *cli.Command {
 		&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"},
 		yesFlag(), dryRunFlag(),
 	)
-	return released("bookmark", "[remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]", "snapshot", flags, bookmark)
+	return released("bookmark", "[remove|hold|release] VOLUME… NAME [options] | list VOLUME [--all]", "snapshot", flags, adminAction(anyArguments, bookmark))
 }
 
 // bookmark has no verb for taking a snapshot, so its first word may be a verb or a volume.
-func bookmark(c *cli.Context) error {
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func bookmark(c *cli.Context, a *client.Client) error {
 	args := c.Args().Slice()
 	switch verb := c.Args().First(); {
 	case verb == "list":
@@ -85,12 +76,12 @@ func bookmark(c *cli.Context) error {
 		if err := term.CheckArgs(c, 3, 3, "VOLUME and NAME"); err != nil {
 			return err
 		}
-		return changeSnapshot(c, args[1:2], client.BookmarkRequest{Name: args[2], Existing: true, Hold: verb == "hold"})
+		return changeSnapshot(c, a, args[1:2], client.BookmarkRequest{Name: args[2], Existing: true, Hold: verb == "hold"})
 	}
 	if err := term.CheckArgs(c, 2, math.MaxInt, "VOLUME and NAME"); err != nil {
 		return err
 	}
-	return createSnapshot(c, args[:len(args)-1], args[len(args)-1], c.String("keep"))
+	return createSnapshot(c, a, args[:len(args)-1], args[len(args)-1], c.String("keep"))
 }
 
 // isVolume reports whether a word of the command line is the name of a volume.
@@ -123,5 +114,5 @@ func removeBookmark(c *cli.Context, a *client.Client) error {
 			return err
 		}
 	}
-	return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, Remove: true})
+	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, Remove: true})
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -87,7 +86,7 @@ func Run(ctx context.Context, args []string, env Env) int {
 	case term.ShowHelp(env.Stdout, app, in.words):
 		return term.ExitOK
 	}
-	return in.report(app.RunContext(ctx, term.Permute(app, slices.Concat([]string{app.Name}, in.words))))
+	return in.report(app.RunContext(ctx, append([]string{app.Name}, in.ordered()...)))
 }
 
 // cutLast removes word from the end of words, and reports whether it was there.

@@ -88,14 +88,11 @@ EXIT STATUS:
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "give-up", Value: 24 * time.Hour, Usage: "if no server is found, I/O errors begin after `TIME`, in whole seconds"}},
 			dryRunFlag(),
 		},
-		Action: runAttach,
+		Action: localAction(arguments{3, 2 + attach.MaxServers, "DEVICE, VOLUME and at least one SERVER"}, runAttach),
 	}
 }
 
 func runAttach(c *cli.Context) error {
-	if err := term.CheckArgs(c, 3, 2+attach.MaxServers, "DEVICE, VOLUME and at least one SERVER"); err != nil {
-		return err
-	}
 	o := attach.Options{
 		Device: c.Args().First(), Volume: c.Args().Get(1), Client: c.String("client"),
 		Takeover: c.Bool("takeover"), ReadOnly: c.Bool("readonly"),

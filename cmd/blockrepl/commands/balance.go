@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -44,18 +45,15 @@ EXIT STATUS:
    6 the server does not answer`,
 		Flags: adminFlags(dryRunFlag(),
 			&cli.BoolFlag{Name: "move-copies", Usage: "move copies instead of masters"}, noWaitFlag()),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-				return err
-			}
+		Action: adminAction(noArguments, func(c *cli.Context, a *client.Client) error {
 			if c.Bool("move-copies") {
-				return levelCopies(c)
+				return levelCopies(c, a)
 			}
 			if c.Bool("no-wait") {
 				return term.Usagef("server balance: --no-wait needs --move-copies")
 			}
-			return spreadMasters(c)
-		},
+			return spreadMasters(c, a)
+		}),
 	}
 }
 
@@ -71,51 +69,33 @@ type doneMove struct {
 	TookMS int64 `json:"took_ms"` // the whole command; clients waited for a part of it
 }
 
-func spreadMasters(c *cli.Context) error {
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func spreadMasters(c *cli.Context, a *client.Client) error {
 	a.Passed = nil // each move already prints its destination
 	ctx, stop := interruptible(c)
 	defer stop()
-	bounded := func(do func(context.Context) error) error {
-		ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
-		defer cancel()
-		return do(ctx)
-	}
-	var st client.ClusterStatus
-	err = bounded(func(ctx context.Context) (err error) {
-		st, err = a.ClusterStatus(ctx, "")
-		return err
-	})
+	st, err := askUntil(ctx, c, a.ClusterStatus, "")
 	if err != nil {
 		return err
 	}
-	out, say := c.App.Writer, !c.Bool("json")
 	r := balanceReport{Moves: []doneMove{}, Leads: st.Leads()}
 	for _, m := range st.Moves() {
 		began := time.Now()
 		if !c.Bool("dry-run") {
-			if err = bounded(func(ctx context.Context) error { return a.Move(ctx, m) }); err != nil {
+			ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+			err = a.Move(ctx, m)
+			cancel()
+			if err != nil {
 				break
 			}
 		}
 		r.Leads[m.From]--
 		r.Leads[m.To]++
 		r.Moves = append(r.Moves, doneMove{Move: m, Done: !c.Bool("dry-run"), TookMS: time.Since(began).Milliseconds()})
-		if say {
-			fmt.Fprintf(out, "%s: %s -> %s\n", m.Volume, m.From, m.To)
+		if !c.Bool("json") {
+			fmt.Fprintf(c.App.Writer, "%s: %s -> %s\n", m.Volume, m.From, m.To)
 		}
 	}
-	if !say {
-		if perr := term.PrintJSON(out, r); perr != nil {
-			return perr
-		}
-		return err
-	}
-	showLeads(out, &st, &r, c.Bool("dry-run"))
-	return err
+	return cmp.Or(output(c, r, func(w io.Writer) { showLeads(w, &st, &r, c.Bool("dry-run")) }), err)
 }
 
 // showLeads prints how many volumes each server leads, and why some were not moved.
@@ -155,11 +135,7 @@ func showLeads(w io.Writer, st *client.ClusterStatus, r *balanceReport, dryRun b
 	fmt.Fprintln(w, text+strings.Join(leads, ", "))
 }
 
-func levelCopies(c *cli.Context) error {
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func levelCopies(c *cli.Context, a *client.Client) error {
 	plan, err := askOnce(c, a.Level, client.LevelRequest{DryRun: c.Bool("dry-run")})
 	if err != nil {
 		return err

@@ -70,26 +70,24 @@ EXIT STATUS:
 			jsonFlag(),
 			dryRunFlag(),
 		},
-		Action: runCert,
+		Action: localAction(noArguments, runCert),
 	}
 }
 
 func runCert(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
 	cluster, requests, err := certRequests(c)
 	if err != nil {
 		return err
 	}
 	dir := c.String("dir")
 	var missing, there []cert.Request
+	made := []string{}
 	for _, r := range requests { // check all before writing any
 		path := filepath.Join(dir, r.Dir)
 		_, err := os.Lstat(path)
 		switch {
 		case err != nil:
-			missing = append(missing, r)
+			missing, made = append(missing, r), append(made, path)
 		case r.Listed:
 			there = append(there, r)
 		default:
@@ -105,29 +103,22 @@ func runCert(c *cli.Context) error {
 		return term.Usagef("cert create: --valid %s: want at least 1h", valid)
 	}
 	if c.Bool("dry-run") {
-		return planCerts(c, dir, missing, kept)
+		return planCerts(c, dir, made, kept)
 	}
 	ca, err := cert.OpenOrCreateCA(filepath.Join(dir, "ca"), cluster, 2*valid)
 	if err != nil {
 		return err
 	}
-	made := []string{}
-	for _, r := range missing {
-		path := filepath.Join(dir, r.Dir)
-		if err := ca.Issue(path, cluster, r, valid); err != nil {
+	for i, r := range missing {
+		if err := ca.Issue(made[i], cluster, r, valid); err != nil {
 			return err
 		}
-		made = append(made, path)
 	}
 	if own, known := ca.Cluster(); known && own != cluster && len(made) > 0 { // no error: two clusters may share a CA
 		fmt.Fprintf(c.App.ErrWriter, "blockrepl: warning: the CA in %s belongs to cluster %s, not %s; the new certificates work only with servers of %[3]s that trust this CA\n"+
 			"next: delete %s, and repeat the command with --cluster %[2]s, or with the --dir that has the CA of %[3]s\n", dir, own, cluster, strings.Join(made, " and "))
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, certReport(dir, ca.Created, made, kept))
-	}
-	showCerts(c.App.Writer, dir, ca, missing, kept)
-	return nil
+	return output(c, certReport(dir, ca.Created, made, kept), func(w io.Writer) { showCerts(w, dir, ca, missing, kept) })
 }
 
 // certReport is the output of --json.
@@ -136,15 +127,11 @@ func certReport(dir string, caMade bool, made []string, kept []cert.Existing) ma
 }
 
 // planCerts prints what runCert would make.
-func planCerts(c *cli.Context, dir string, missing []cert.Request, kept []cert.Existing) error {
+func planCerts(c *cli.Context, dir string, made []string, kept []cert.Existing) error {
 	caPath := filepath.Join(dir, "ca", "ca-cert.pem")
 	newCA := !exists(caPath)
 	if _, err := cert.OpenCA(caPath, filepath.Join(dir, "ca", "ca-key.pem")); err != nil && !newCA {
 		return term.Usagef("cert create: %w", err)
-	}
-	made := []string{}
-	for _, r := range missing {
-		made = append(made, filepath.Join(dir, r.Dir))
 	}
 	if c.Bool("json") {
 		return term.PrintJSON(c.App.Writer, certReport(dir, newCA, made, kept))

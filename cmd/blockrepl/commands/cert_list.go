@@ -37,7 +37,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "dir", Usage: "the CA's directory, `DIR` (default: /etc/blockrepl/certs and pki)"},
 			&cli.BoolFlag{Name: "revoked", Usage: "list only the revocations"},
 		),
-		Action: certList,
+		Action: queryAction(noArguments, certList),
 	}
 }
 
@@ -47,16 +47,9 @@ type certificateList struct {
 	Incomplete   []string      `json:"incomplete,omitempty"` // what could not be found out
 }
 
-func certList(c *cli.Context) error {
+func certList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	if c.Bool("revoked") {
-		return certRevoked(c)
-	}
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
+		return certRevoked(ctx, c, a)
 	}
 	dirs := []string{"/etc/blockrepl/certs", "pki"}
 	if c.IsSet("dir") {
@@ -76,8 +69,6 @@ func certList(c *cli.Context) error {
 	} else if files == 0 {
 		list.Incomplete = append(list.Incomplete, "the certificates of clients and admins are missing: run this as root on the host that has the CA, or name its directory with --dir")
 	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
 	var st client.ClusterStatus
 	revoked, err := revocations(ctx, a)
 	if err == nil {
@@ -94,11 +85,7 @@ func certList(c *cli.Context) error {
 		}
 	}
 	list.Certificates = cert.Complete(list.Certificates, st.Servers, revoked)
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, list)
-	}
-	list.print(c.App.Writer)
-	return nil
+	return output(c, list, list.print)
 }
 
 func (l *certificateList) print(w io.Writer) {

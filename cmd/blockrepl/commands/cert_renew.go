@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
 )
 
 // Comes from: an operator on the host with the CA. Does: collects the servers' signing requests, verifies and signs
@@ -125,11 +126,7 @@ func certRenew(c *cli.Context) error {
 	if c.IsSet("old-ca") && !n.dryRun {
 		n.report.Warning = n.oldClients(c.Context)
 	}
-	if c.Bool("json") {
-		err = term.PrintJSON(c.App.Writer, n.report)
-	} else {
-		n.show(c.App.Writer)
-	}
+	err = output(c, n.report, n.show)
 	if err == nil && slices.ContainsFunc(n.report.Servers, func(o renewOutcome) bool { return o.Reason != "" }) {
 		err = term.QuietExit(term.ExitError)
 	}
@@ -203,28 +200,24 @@ func (n *renewal) choose(ctx context.Context, names []string) error {
 
 // each runs a step for every server that has not failed, and notes the failures.
 func (n *renewal) each(ctx context.Context, step func(context.Context, *renewOutcome) error) {
-	var all sync.WaitGroup
-	running := make(chan struct{}, renewAtOnce)
+	var all errgroup.Group
+	all.SetLimit(renewAtOnce)
 	for i := range n.report.Servers {
 		o := &n.report.Servers[i]
 		if o.Reason != "" {
 			continue
 		}
-		running <- struct{}{}
-		all.Go(func() {
-			defer func() { <-running }()
+		all.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, n.timeout)
 			defer cancel()
 			if err := step(ctx, o); err != nil {
 				f := asFailure(err)
-				o.Reason, o.Next = f.Err.Error(), f.Next
-				if o.Next == "" {
-					o.Next = "see its log, then type: blockrepl cert renew " + o.Server
-				}
+				o.Reason, o.Next = f.Err.Error(), cmp.Or(f.Next, "see its log, then type: blockrepl cert renew "+o.Server)
 			}
+			return nil
 		})
 	}
-	all.Wait()
+	_ = all.Wait() // the failures are in the report
 }
 
 func (n *renewal) collect(ctx context.Context, o *renewOutcome) error {
@@ -332,7 +325,5 @@ func (n *renewal) show(w io.Writer) {
 			fmt.Fprintf(w, "server %s %s renewed: %s\n   next: %s\n", o.Server, refused, o.Reason, o.Next)
 		}
 	}
-	if n.report.Warning != "" {
-		fmt.Fprintf(w, "warning: %s\n", n.report.Warning)
-	}
+	warn(w, n.report.Warning)
 }

@@ -53,21 +53,15 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "ignore-clocks", Usage: "continue although the servers' clocks differ by an hour or more"},
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl/certs", Usage: "look NAME up in `DIR`, as setup and cert leave it"},
 		),
-		Action: certRevoke,
+		Action: queryAction(anyArguments, certRevoke),
 	}
 }
 
-func certRevoke(c *cli.Context) error {
+func certRevoke(ctx context.Context, c *cli.Context, a *client.Client) error {
 	q, err := revokeRequest(c)
 	if err != nil {
 		return err
 	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
 	known, err := revocations(ctx, a)
 	if err != nil {
 		return err
@@ -101,17 +95,16 @@ func certRevoke(c *cli.Context) error {
 	if slices.Contains(issued[q.Name], r.Revocation.Role) {
 		r.Unseen = false
 	}
-	if c.Bool("json") {
-		err = term.PrintJSON(c.App.Writer, r)
-	} else if q.DryRun {
-		fmt.Fprintln(c.App.Writer, "would revoke "+r.Revocation.Text())
-		if r.Unseen {
-			fmt.Fprintf(c.App.Writer, "warning: no certificate of %s is known here, so check the name\n", r.Revocation.Name)
+	return output(c, r, func(w io.Writer) {
+		if !q.DryRun {
+			showRevoked(w, &r)
+			return
 		}
-	} else {
-		showRevoked(c.App.Writer, &r)
-	}
-	return err
+		fmt.Fprintln(w, "would revoke "+r.Revocation.Text())
+		if r.Unseen {
+			fmt.Fprintf(w, "warning: no certificate of %s is known here, so check the name\n", r.Revocation.Name)
+		}
+	})
 }
 
 func revokeRequest(c *cli.Context) (q client.RevokeRequest, err error) {
@@ -211,16 +204,7 @@ func showRevoked(w io.Writer, r *client.RevokeReport) {
 	}
 }
 
-func certRevoked(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
+func certRevoked(ctx context.Context, c *cli.Context, a *client.Client) error {
 	list, err := revocations(ctx, a)
 	switch {
 	case err != nil:

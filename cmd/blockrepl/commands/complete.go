@@ -85,7 +85,7 @@ func parsedContext(ctx context.Context, app *cli.App, l *line) *cli.Context {
 	for _, f := range l.command.Flags {
 		_ = f.Apply(set)
 	}
-	_ = set.Parse(term.Permute(app, append([]string{app.Name}, l.words...))[1+len(l.path):])
+	_ = set.Parse(l.flags)
 	c := cli.NewContext(app, set, nil)
 	c.Context, c.Command = ctx, l.command
 	return c

@@ -23,14 +23,11 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   2 no such shell`,
-		Action: completion,
+		Action: localAction(arguments{1, 1, "bash, zsh or fish"}, completion),
 	}
 }
 
 func completion(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "bash, zsh or fish"); err != nil {
-		return err
-	}
 	var script string
 	switch shell := c.Args().First(); shell {
 	case "bash":

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -47,7 +48,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "on-degraded", Value: devOnDegraded, Usage: "the `POLICY`: majority, suspend or continue, see docs/promises.md"},
 			&cli.BoolFlag{Name: "logs", Usage: "print the servers' logs too (default: only in files)"},
 		},
-		Action: dev,
+		Action: localAction(noArguments, dev),
 	}
 }
 
@@ -64,21 +65,17 @@ const (
 
 var devIDs = []string{"a", "b", "c"}
 
-// devServer is one child process. done is closed, after err is set, when it ended.
+// devServer is one child process. done is closed when it has ended.
 type devServer struct {
 	cfg    *config.Config
 	cmd    *exec.Cmd
 	admin  *client.Client
 	done   chan struct{}
-	err    error
 	logged string              // path of its log
 	volume client.VolumeStatus // the last status that healthy fetched
 }
 
 func dev(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
 	size, err := config.ParseSize(c.String("size"))
 	if err != nil {
 		return term.Usagef("dev: --size: %w", err)
@@ -103,7 +100,7 @@ func dev(c *cli.Context) error {
 		stopRestarted(c.App.Writer, configs)
 	}()
 	for _, cfg := range configs {
-		s, err := startDevServer(cfg, dir, logsTo(c))
+		s, err := startDevServer(c, cfg, dir)
 		if err != nil {
 			return err
 		}
@@ -121,13 +118,6 @@ func dev(c *cli.Context) error {
 	}
 	watchServers(ctx, c.App.Writer, servers)
 	return nil
-}
-
-func logsTo(c *cli.Context) io.Writer {
-	if c.Bool("logs") {
-		return c.App.ErrWriter
-	}
-	return io.Discard
 }
 
 // devDir returns the directory, and a function that removes it if it is temporary.
@@ -195,7 +185,7 @@ func devTOML(c *config.Config) string {
 
 // startDevServer runs this program again as a server. It gets its own process
 // group, so that Ctrl-C reaches dev alone, which then stops all gracefully.
-func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer, error) {
+func startDevServer(c *cli.Context, cfg *config.Config, dir string) (*devServer, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("dev: find this program: %w", err)
@@ -207,8 +197,8 @@ func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer,
 	}
 	s.cmd = exec.Command(self, "serve", "--config", cfg.Path)
 	s.cmd.Stdout, s.cmd.Stderr = file, file
-	if logs != io.Discard {
-		out := io.MultiWriter(file, logs)
+	if c.Bool("logs") {
+		out := io.MultiWriter(file, c.App.ErrWriter)
 		s.cmd.Stdout, s.cmd.Stderr = out, out
 	}
 	s.cmd.Env = withoutOwnEnv(os.Environ())
@@ -217,7 +207,7 @@ func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer,
 		return nil, errors.Join(fmt.Errorf("dev: start server %s: %w", cfg.ID, err), file.Close())
 	}
 	go func() { // exits with the child; stopAll waits for it
-		s.err = s.cmd.Wait()
+		_ = s.cmd.Wait() // watchServers prints its ProcessState
 		file.Close()
 		close(s.done)
 	}()
@@ -227,13 +217,7 @@ func startDevServer(cfg *config.Config, dir string, logs io.Writer) (*devServer,
 
 // withoutOwnEnv drops the BLOCKREPL_ variables, which would override a child's file.
 func withoutOwnEnv(environ []string) []string {
-	var out []string
-	for _, e := range environ {
-		if !strings.HasPrefix(e, config.EnvPrefix) {
-			out = append(out, e)
-		}
-	}
-	return out
+	return slices.DeleteFunc(environ, func(e string) bool { return strings.HasPrefix(e, config.EnvPrefix) })
 }
 
 // awaitHealthy waits until every server reports its volume healthy.

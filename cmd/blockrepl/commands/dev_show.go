@@ -59,12 +59,6 @@ func typedName() string {
 	return self
 }
 
-func sameFile(a, b string) bool {
-	sa, errA := os.Stat(a)
-	sb, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(sa, sb)
-}
-
 // showDev prints the servers and the commands to try next.
 func showDev(w io.Writer, dir string, servers []*devServer) {
 	t := term.NewTable(w)

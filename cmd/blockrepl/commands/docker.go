@@ -44,14 +44,11 @@ EXIT STATUS:
 				Usage: "listen on `PATH`, after which Docker names the driver"},
 			&cli.StringFlag{Name: "state-dir", Value: "/var/lib/blockrepl-docker", EnvVars: config.Env("DOCKER_STATE"),
 				Usage: "keep mount points and their counts in `DIR`"}),
-		Action: dockerServe,
+		Action: localAction(noArguments, dockerServe),
 	}
 }
 
 func dockerServe(c *cli.Context) (err error) {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
 	o := docker.Options{Socket: c.String("socket"), Log: slog.New(slog.NewTextHandler(c.App.ErrWriter, nil))}
 	if o.Admin, o.NBD, err = dockerServer(c); err != nil {
 		return err
@@ -77,14 +74,11 @@ EXAMPLES:
    blockrepl docker release data
 ` + volumeExits,
 		Flags:  adminFlags(dockerNBDFlag(), disconnectFlag(), dryRunFlag()),
-		Action: dockerRelease,
+		Action: localAction(exactly("NAME"), dockerRelease),
 	}
 }
 
 func dockerRelease(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "NAME"); err != nil {
-		return err
-	}
 	admin, nbd, err := dockerServer(c)
 	if err != nil {
 		return err

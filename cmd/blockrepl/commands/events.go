@@ -43,7 +43,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "continue with what happens, until interrupted; begins with the last 10 events unless --since is given"},
 			&cli.StringFlag{Name: "since", Usage: "begin at `TIME`"},
 		),
-		Action: events,
+		Action: adminAction(optionalVolume, events),
 	}
 }
 
@@ -57,15 +57,8 @@ const (
 	followHeld = 5
 )
 
-func events(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
-		return err
-	}
+func events(c *cli.Context, a *client.Client) error {
 	since, err := parseSince(c.String("since"), time.Now())
-	if err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}

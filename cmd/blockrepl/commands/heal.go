@@ -26,15 +26,11 @@ EXAMPLES:
    blockrepl server heal c --all-volumes
 ` + moveExits,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "all-volumes", Usage: "include volumes whose heal_after is off"}, noWaitFlag(), dryRunFlag()),
-		Action: healServers,
+		Action: adminAction(anyArguments, healServers),
 	}
 }
 
-func healServers(c *cli.Context) error {
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func healServers(c *cli.Context, a *client.Client) error {
 	q := client.HealRequest{Servers: c.Args().Slice(), AllVolumes: c.Bool("all-volumes"), DryRun: c.Bool("dry-run")}
 	r, err := askOnce(c, a.Heal, q)
 	names := strings.Join(r.Servers, " ")

@@ -136,7 +136,7 @@ func TestOptionsMayFollowArguments(t *testing.T) {
 		{"--help", "--help"},
 	}
 	for _, tt := range tests {
-		got := strings.Join(term.Permute(app, strings.Fields("blockrepl "+tt.in)), " ")
+		got := strings.Join(append([]string{app.Name}, new(translate(app.Commands, strings.Fields(tt.in))).ordered()...), " ")
 		if got != "blockrepl "+tt.want {
 			t.Errorf("permute %q = %q, want %q", tt.in, got, "blockrepl "+tt.want)
 		}

@@ -43,19 +43,12 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "raw", Usage: "take the bytes as they are, even if they look compressed or like qcow2"},
 			dryRunFlag(),
 		), 24*time.Hour),
-		Action: initVolume,
+		Action: adminAction(oneVolume, initVolume),
 	}
 }
 
-func initVolume(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
+func initVolume(c *cli.Context, a *client.Client) error {
 	q, err := initRequest(c)
-	if err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}

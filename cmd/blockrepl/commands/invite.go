@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"os"
@@ -59,7 +60,7 @@ EXIT STATUS:
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "valid", Value: time.Hour, Usage: "the line works for `TIME`, an hour by default"}},
 			noMajorityFlag(), dryRunFlag(),
 		),
-		Action: invite,
+		Action: queryAction(exactly("SERVER", "ADDRESS"), invite),
 	}
 }
 
@@ -71,10 +72,7 @@ type inviteReport struct {
 	Ends   time.Time   `json:"ends"`
 }
 
-func invite(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "SERVER and ADDRESS"); err != nil {
-		return err
-	}
+func invite(ctx context.Context, c *cli.Context, a *client.Client) error {
 	id := c.Args().First()
 	_, err := record.ParseServerID(id)
 	if err == nil {
@@ -96,12 +94,6 @@ func invite(c *cli.Context) error {
 			return term.Usagef("server invite: --volumes: %w", err)
 		}
 	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
 	running, err := daemon.RunningConfig(ctx, a)
 	if err != nil {
 		return err
@@ -126,11 +118,9 @@ func invite(c *cli.Context) error {
 	if c.Bool("dry-run") {
 		return conclude(c, inviteReport{Server: id}, fmt.Sprintf("server %s at %s would be invited to cluster %s, for %s", id, addr, running.Cluster, term.Duration(valid)), nil)
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)})
-	}
-	fmt.Fprintf(c.App.Writer, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, term.Duration(valid), r.Addr, token.Text())
-	return nil
+	return output(c, inviteReport{id, r.Addr, token.Text(), time.Now().Add(valid).UTC().Truncate(time.Second)}, func(w io.Writer) {
+		fmt.Fprintf(w, "on the host of server %s, within %s, type:\n   blockrepl join %s %s\n", id, term.Duration(valid), r.Addr, token.Text())
+	})
 }
 
 // keysFor issues a new server's certificate with the CA in dir, and leaves no copy on disk.

@@ -35,18 +35,11 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error, or no such volume   2 wrong usage   6 the server does not answer`,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "all", Usage: "also list the housekeeping that works"}),
-		Action: listJobs,
+		Action: adminAction(optionalVolume, listJobs),
 	}
 }
 
-func listJobs(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func listJobs(c *cli.Context, a *client.Client) error {
 	list, err := askOnce(c, a.Jobs, c.Bool("all"))
 	if err == nil && c.Args().Present() {
 		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.Job) bool { return j.Volume != c.Args().First() })
@@ -57,11 +50,7 @@ func listJobs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, list)
-	}
-	printJobs(c.App.Writer, list)
-	return nil
+	return output(c, list, func(w io.Writer) { printJobs(w, list) })
 }
 
 func printJobs(w io.Writer, list client.JobList) {

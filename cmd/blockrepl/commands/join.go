@@ -8,11 +8,11 @@ import (
 	"net"
 	"net/url"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
@@ -60,14 +60,11 @@ EXIT STATUS:
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "timeout", Value: 30 * time.Second, Usage: "give up after `TIME`"}},
 			dryRunFlag(),
 		},
-		Action: join,
+		Action: localAction(exactly("ADDRESS", "TOKEN"), join),
 	}
 }
 
 func join(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "ADDRESS and TOKEN"); err != nil {
-		return err
-	}
 	addr, err := config.RemoteAddr(c.Args().First())
 	if err != nil {
 		return term.Usagef("join: %w", err)
@@ -153,50 +150,41 @@ func (p *plan) joined(r *client.JoinReport, door bool) (text string, shared conf
 	return text, shared, err
 }
 
-// missingFiles returns the files named in s that this host lacks.
-func missingFiles(s *config.Shared) (files []string) {
+// prerequisites is what the cluster's settings name outside the configuration.
+type prerequisites struct {
+	files       []string // that this host lacks
+	directory   string   // of a file:// archive, or ""
+	credentials bool     // those of the archive are in the environment of the other servers
+}
+
+func prerequisitesOf(s *config.Shared) (p prerequisites) {
 	if s.CA != config.SharedCA {
-		files = append(files, s.CA)
+		p.files = append(p.files, s.CA)
 	}
 	if s.Hook != nil && len(s.Hook.Command) > 0 {
-		files = append(files, s.Hook.Command[0])
+		p.files = append(p.files, s.Hook.Command[0])
 	}
 	if s.Archive != nil {
-		files = append(files, s.Archive.Key)
-		if u, err := url.Parse(s.Archive.URL); err == nil && u.Scheme == "s3" {
-			files = append(files, u.Query().Get("credentials"))
+		p.files = append(p.files, s.Archive.Key)
+		switch u, err := url.Parse(s.Archive.URL); {
+		case err != nil:
+		case u.Scheme == "file":
+			p.directory = u.Path
+		case u.Scheme == "s3":
+			file := u.Query().Get("credentials")
+			p.files, p.credentials = append(p.files, file), file == ""
 		}
 	}
-	return slices.DeleteFunc(files, func(path string) bool { return path == "" || exists(path) })
-}
-
-// archiveDir returns the directory of a file:// archive, or "".
-func archiveDir(s *config.Shared) string {
-	if s.Archive == nil {
-		return ""
-	}
-	u, err := url.Parse(s.Archive.URL)
-	if err != nil || u.Scheme != "file" {
-		return ""
-	}
-	return u.Path
-}
-
-// needsEnvCredentials reports whether the archive's credentials are in the environment of the other servers.
-func needsEnvCredentials(s *config.Shared) bool {
-	if s.Archive == nil {
-		return false
-	}
-	u, err := url.Parse(s.Archive.URL)
-	return err == nil && u.Scheme == "s3" && u.Query().Get("credentials") == ""
+	p.files = slices.DeleteFunc(p.files, func(path string) bool { return path == "" || exists(path) })
+	return p
 }
 
 // printPrerequisites prints the steps required before the server can start. host is an existing server to
 // copy from.
 func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool) {
-	files, directory := missingFiles(s), archiveDir(s)
-	mount := directory != "" && !exists(directory)
-	if len(files) == 0 && !mount && (directory == "" || !systemd) && !needsEnvCredentials(s) {
+	p := prerequisitesOf(s)
+	mount, grant := p.directory != "" && !exists(p.directory), p.directory != "" && systemd
+	if len(p.files) == 0 && !mount && !grant && !p.credentials {
 		return
 	}
 	at := host
@@ -204,34 +192,23 @@ func printPrerequisites(w io.Writer, s *config.Shared, host string, systemd bool
 		at = "[" + host + "]"
 	}
 	fmt.Fprint(w, "\nfirst, here, what the configuration names and this host lacks:\n")
-	for _, path := range files {
-		fmt.Fprintf(w, "   mkdir -p %s && scp -p root@%s:%s %[1]s/\n", shellWord(filepath.Dir(path)), at, shellWord(path))
+	for _, path := range p.files {
+		fmt.Fprintf(w, "   mkdir -p %s && scp -p root@%s:%s %[1]s/\n", units.ShellWord(filepath.Dir(path)), at, units.ShellWord(path))
 		if systemd && (s.Hook == nil || path != s.Hook.Command[0]) {
-			fmt.Fprintf(w, "   chown %s %s\n", setupUser, shellWord(path))
+			fmt.Fprintf(w, "   chown %s %s\n", setupUser, units.ShellWord(path))
 		}
 	}
 	if mount {
-		fmt.Fprintf(w, "   mount the disk of the archive as on %s, so that there is %s\n", host, directory)
+		fmt.Fprintf(w, "   mount the disk of the archive as on %s, so that there is %s\n", host, p.directory)
 	}
-	if directory != "" && systemd {
-		fmt.Fprintf(w, "   let the server write there, by `systemctl edit blockrepl`: ReadWritePaths=%s below [Service]\n", directory)
+	if grant {
+		fmt.Fprintf(w, "   let the server write there, by `systemctl edit blockrepl`: ReadWritePaths=%s below [Service]\n", p.directory)
 	}
-	if needsEnvCredentials(s) {
+	if p.credentials {
 		how := "in the server's environment"
 		if systemd {
 			how = "by `systemctl edit blockrepl`"
 		}
 		fmt.Fprintf(w, "   set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the archive as on %s, %s\n", host, how)
 	}
-}
-
-// plainWord matches words that need no shell quoting.
-var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-
-// shellWord quotes word for a shell if necessary.
-func shellWord(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

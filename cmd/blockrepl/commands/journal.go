@@ -26,6 +26,8 @@ const journalExits = `
 EXIT STATUS:
    0 done   1 an error   2 wrong usage   4 damage was found   6 the server does not answer`
 
+var recordRange = arguments{1, 3, "VOLUME [FROM [TO]]"}
+
 func quarantineFlag() cli.Flag {
 	return &cli.StringFlag{Name: "quarantine", Usage: "the records of the quarantine `NAME` instead of the log's"}
 }
@@ -39,7 +41,7 @@ func journalListCommand() *cli.Command {
 quarantines: diverged records that were set aside. On a stopped server it also names
 volumes whose log is damaged as a whole.` + journalExits,
 		Flags:  adminFlags(),
-		Action: journalList,
+		Action: journalAction(noArguments, journalList),
 	}
 }
 
@@ -53,7 +55,7 @@ sums. Without FROM it prints the last 20, without TO only FROM. --payload adds t
 uncompressed, as a hex dump (in JSON: base64).` + journalExits,
 		Flags: adminFlags(quarantineFlag(),
 			&cli.BoolFlag{Name: "payload", Usage: "print payloads too"}),
-		Action: journalShow,
+		Action: journalAction(recordRange, journalShow),
 	}
 }
 
@@ -66,7 +68,7 @@ func journalVerifyCommand() *cli.Command {
 payloads and headers, and that each record names the one before it. A running server goes
 on with its work meanwhile.` + journalExits,
 		Flags:  withTimeout(adminFlags(), 24*time.Hour),
-		Action: journalVerify,
+		Action: journalAction(arguments{0, 1, "[VOLUME]"}, journalVerify),
 	}
 }
 
@@ -83,7 +85,7 @@ EXAMPLES:
    blockrepl journal dump vol0 --quarantine 20261128T144007.204-8 -o lost.records` + journalExits,
 		Flags: withTimeout(withoutJSON(adminFlags(quarantineFlag(),
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Value: "-", Usage: "`FILE` to make; it must not exist"})), 24*time.Hour),
-		Action: journalDump,
+		Action: journalAction(recordRange, journalDump),
 	}
 }
 
@@ -102,7 +104,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error, or no such quarantine   2 wrong usage   6 the server does not answer`,
 		Flags:  adminFlags(dryRunFlag()),
-		Action: journalDrop,
+		Action: adminAction(exactly("VOLUME", "QUARANTINE"), journalDrop),
 	}
 }
 
@@ -113,29 +115,19 @@ func withoutJSON(flags []cli.Flag) []cli.Flag {
 // showLast is how many records show prints when no number is given.
 const showLast = 20
 
-func journalList(c *cli.Context) error {
-	s, _, err := openJournal(c, 0, 0, "")
-	if err != nil {
-		return err
-	}
-	defer s.close()
+func journalList(c *cli.Context, s journalSource, _ []string) error {
 	list, err := s.infos(c.Context)
 	if err != nil {
 		return err
 	}
 	damaged := slices.ContainsFunc(list, func(i client.JournalInfo) bool { return i.Damage != "" })
-	if err := printInfos(c.App.Writer, c.Bool("json"), list); err != nil || !damaged {
+	if err := output(c, list, func(w io.Writer) { printInfos(w, list) }); err != nil || !damaged {
 		return err
 	}
 	return term.QuietExit(term.ExitUnhealthy)
 }
 
-func journalShow(c *cli.Context) error {
-	s, args, err := openJournal(c, 1, 3, "VOLUME [FROM [TO]]")
-	if err != nil {
-		return err
-	}
-	defer s.close()
+func journalShow(c *cli.Context, s journalSource, args []string) error {
 	q, err := newRecordQuery(c, s, args, showLast)
 	if err != nil {
 		return err
@@ -147,7 +139,7 @@ func journalShow(c *cli.Context) error {
 // newRecordQuery parses VOLUME [FROM [TO]] and the flags. Without FROM it selects the last records of the
 // log, or a whole quarantine.
 func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64) (recordQuery, error) {
-	q := recordQuery{volume: args[0], quarantine: c.String("quarantine"), data: c.Bool("payload")}
+	q := recordQuery{args[0], client.JournalQuery{Quarantine: c.String("quarantine"), Data: c.Bool("payload")}}
 	var n [2]uint64
 	for i, arg := range args[1:] {
 		var err error
@@ -161,9 +153,9 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 	if n[1] < n[0] {
 		return q, term.Usagef("journal: the range %d to %d is empty", n[0], n[1])
 	}
-	q.from, q.to = n[0], n[1]
+	q.From, q.To = n[0], n[1]
 	info, err := s.info(c.Context, q.volume)
-	if q.quarantine != "" {
+	if q.Quarantine != "" {
 		if f, ok := errors.AsType[*term.Failure](err); ok && f.Code == term.ExitUnhealthy {
 			return q, nil // a damaged log's quarantines may be intact
 		}
@@ -177,12 +169,12 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 		return q, err
 	case info.First > info.Last:
 		return q, fmt.Errorf("journal: no records of volume %s are kept at present; the next one is %d", q.volume, info.First)
-	case q.from == 0:
-		q.from, q.to = max(info.First, info.Last-min(info.Last, last-1)), info.Last
-	case q.from < info.First || q.from > info.Last:
-		return q, fmt.Errorf("journal: volume %s has no record %d; it keeps %d to %d", q.volume, q.from, info.First, info.Last)
+	case q.From == 0:
+		q.From, q.To = max(info.First, info.Last-min(info.Last, last-1)), info.Last
+	case q.From < info.First || q.From > info.Last:
+		return q, fmt.Errorf("journal: volume %s has no record %d; it keeps %d to %d", q.volume, q.From, info.First, info.Last)
 	}
-	q.to = min(q.to, info.Last)
+	q.To = min(q.To, info.Last)
 	return q, nil
 }
 
@@ -190,25 +182,20 @@ func newRecordQuery(c *cli.Context, s journalSource, args []string, last uint64)
 func checkQuarantined(info *client.JournalInfo, q *recordQuery) error {
 	var names []string
 	for _, have := range info.Quarantines {
-		if have.ID == q.quarantine && q.from != 0 && (q.to < have.First || q.from > have.Last) {
-			return fmt.Errorf("journal: quarantine %s has no record %d; it has %d to %d", have.ID, q.from, have.First, have.Last)
+		if have.ID == q.Quarantine && q.From != 0 && (q.To < have.First || q.From > have.Last) {
+			return fmt.Errorf("journal: quarantine %s has no record %d; it has %d to %d", have.ID, q.From, have.First, have.Last)
 		}
-		if have.ID == q.quarantine {
+		if have.ID == q.Quarantine {
 			return nil
 		}
 		names = append(names, have.ID)
 	}
-	return fmt.Errorf("journal: volume %s has no quarantine %q; there are: %s", q.volume, q.quarantine, term.OrNone(strings.Join(names, " ")))
+	return fmt.Errorf("journal: volume %s has no quarantine %q; there are: %s", q.volume, q.Quarantine, term.OrNone(strings.Join(names, " ")))
 }
 
-func journalVerify(c *cli.Context) error {
-	s, args, err := openJournal(c, 0, 1, "[VOLUME]")
-	if err != nil {
-		return err
-	}
-	defer s.close()
+func journalVerify(c *cli.Context, s journalSource, args []string) error {
 	damaged := false
-	err = s.verify(c.Context, append(args, "")[0], func(r *client.JournalVerify) error {
+	err := s.verify(c.Context, append(args, "")[0], func(r *client.JournalVerify) error {
 		damaged = damaged || r.Damaged > 0
 		return printVerify(c.App.Writer, c.Bool("json"), r)
 	})
@@ -218,12 +205,7 @@ func journalVerify(c *cli.Context) error {
 	return err
 }
 
-func journalDump(c *cli.Context) (err error) {
-	s, args, err := openJournal(c, 1, 3, "VOLUME [FROM [TO]]")
-	if err != nil {
-		return err
-	}
-	defer s.close()
+func journalDump(c *cli.Context, s journalSource, args []string) (err error) {
 	q, err := newRecordQuery(c, s, args, math.MaxUint64)
 	if err != nil {
 		return err
@@ -236,14 +218,7 @@ func journalDump(c *cli.Context) (err error) {
 	return s.dump(c.Context, q, out)
 }
 
-func journalDrop(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "VOLUME and QUARANTINE"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func journalDrop(c *cli.Context, a *client.Client) error {
 	var r client.DropReport
 	request := client.DropRequest{Quarantine: c.Args().Get(1)}
 	drop := a.DropQuarantine
@@ -251,7 +226,7 @@ func journalDrop(c *cli.Context) error {
 		drop = func(ctx context.Context, volume string, q client.DropRequest) (client.DropReport, error) {
 			info, err := a.JournalInfo(ctx, volume)
 			if err == nil {
-				err = checkQuarantined(&info, &recordQuery{volume: volume, quarantine: q.Quarantine})
+				err = checkQuarantined(&info, &recordQuery{volume, client.JournalQuery{Quarantine: q.Quarantine}})
 			}
 			return client.DropReport{Volume: volume, Quarantine: q.Quarantine}, err
 		}
@@ -314,10 +289,7 @@ func (p *recordPrinter) line(cells ...any) error {
 }
 
 // printInfos prints one line per volume.
-func printInfos(w io.Writer, asJSON bool, list []client.JournalInfo) error {
-	if asJSON {
-		return term.PrintJSON(w, list)
-	}
+func printInfos(w io.Writer, list []client.JournalInfo) {
 	t := term.NewTable(w)
 	t.Row("VOLUME", "UUID", "FIRST", "LAST", "BYTES")
 	for _, v := range list {
@@ -336,7 +308,6 @@ func printInfos(w io.Writer, asJSON bool, list []client.JournalInfo) error {
 		}
 	}
 	t.Flush()
-	return nil
 }
 
 func printVerify(w io.Writer, asJSON bool, r *client.JournalVerify) error {

@@ -32,7 +32,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error, or the server runs   2 wrong usage, or another user`,
 		Flags:  []cli.Flag{jsonFlag(), dryRunFlag()},
-		Action: journalMove,
+		Action: localAction(exactly("DATA", "DIR"), journalMove),
 	}
 }
 
@@ -43,9 +43,6 @@ type moveReport struct {
 }
 
 func journalMove(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "DATA and DIR"); err != nil {
-		return err
-	}
 	if c.Args().Get(1) == "" {
 		return term.Usagef("journal move: DIR is empty: name a directory")
 	}
@@ -54,7 +51,7 @@ func journalMove(c *cli.Context) error {
 	if err := errors.Join(errData, errTo); err != nil {
 		return fmt.Errorf("journal move: %w", err)
 	}
-	if sameDir(filepath.Dir(to), data) && filepath.Base(to) == filepath.Base(datadir.JournalDir(data)) {
+	if sameFile(filepath.Dir(to), data) && filepath.Base(to) == filepath.Base(datadir.JournalDir(data)) {
 		to = datadir.JournalDir(data)
 	}
 	r := moveReport{Journal: datadir.OwnJournalDir(data, to)}

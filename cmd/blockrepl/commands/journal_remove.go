@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -50,7 +51,7 @@ EXIT STATUS:
    3 refused: the configuration has the volume`,
 		Flags: []cli.Flag{config.FileFlag(), jsonFlag(),
 			dryRunFlag()},
-		Action: journalRemove,
+		Action: localAction(exactly("DATA", "VOLUME"), journalRemove),
 	}
 }
 
@@ -64,9 +65,6 @@ type removeReport struct {
 }
 
 func journalRemove(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "DATA and VOLUME"); err != nil {
-		return err
-	}
 	data := c.Args().Get(0)
 	r := removeReport{}
 	log, err := stoppedLog(data, c.Args().Get(1), &r.JournalInfo)
@@ -91,13 +89,10 @@ func journalRemove(c *cli.Context) error {
 		}
 		r.Removed = true
 	}
-	if c.Bool("json") {
-		return term.PrintJSON(c.App.Writer, r)
-	}
-	return r.print(c.App.Writer)
+	return output(c, r, r.print)
 }
 
-func (r *removeReport) print(w io.Writer) error {
+func (r *removeReport) print(w io.Writer) {
 	what := "its saved state"
 	switch {
 	case r.Damage != "":
@@ -112,14 +107,13 @@ func (r *removeReport) print(w io.Writer) error {
 	if r.Removed {
 		verb = "removed"
 	}
-	_, err := fmt.Fprintf(w, "%s %s (%s) from the journal: %s\n", verb, r.Volume, r.UUID, what)
-	if err == nil && r.Image != "" {
-		_, err = fmt.Fprintf(w, "its image is still there: %s\n", r.Image)
+	fmt.Fprintf(w, "%s %s (%s) from the journal: %s\n", verb, r.Volume, r.UUID, what)
+	if r.Image != "" {
+		fmt.Fprintf(w, "its image is still there: %s\n", r.Image)
 	}
-	if err == nil && r.ImageOnDisk != "" {
-		_, err = fmt.Fprintf(w, "that is a link; the space is taken by %s\n", r.ImageOnDisk)
+	if r.ImageOnDisk != "" {
+		fmt.Fprintf(w, "that is a link; the space is taken by %s\n", r.ImageOnDisk)
 	}
-	return err
 }
 
 // stoppedLog finds a volume's log by name or uuid and describes it. A damaged log is accepted only if its
@@ -190,9 +184,7 @@ func checkOwner(verb, dir string) error {
 // configuredTarget, it decodes only the keys it needs.
 func refuseConfigured(path, data, volume string) error {
 	named := path != ""
-	if !named {
-		path = config.DefaultFile
-	}
+	path = cmp.Or(path, config.DefaultFile)
 	text, err := config.ReadText(path)
 	if errors.Is(err, fs.ErrNotExist) && !named {
 		return nil
@@ -209,7 +201,7 @@ func refuseConfigured(path, data, volume string) error {
 	if err != nil {
 		return term.Usagef("journal remove: config %s: %w", path, err)
 	}
-	if !named && !sameDir(cfg.Data, data) {
+	if !named && !sameFile(cfg.Data, data) {
 		return nil
 	}
 	for _, v := range cfg.Volumes {
@@ -237,7 +229,7 @@ func refuseActive(data string, log *datadir.NamedLog) error {
 	return nil
 }
 
-func sameDir(a, b string) bool {
+func sameFile(a, b string) bool {
 	x, errX := os.Stat(a)
 	y, errY := os.Stat(b)
 	return filepath.Clean(a) == filepath.Clean(b) || errX == nil && errY == nil && os.SameFile(x, y)

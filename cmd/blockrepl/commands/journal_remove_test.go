@@ -63,9 +63,7 @@ func TestJournalRemoveForgetsARetiredVolume(t *testing.T) {
 func TestJournalRemoveListsOnlyWhatWasThere(t *testing.T) {
 	r := removeReport{JournalInfo: client.JournalInfo{Volume: "vol0", UUID: "1a2b", First: 8, Last: 7, Quarantines: make([]client.QuarantineStatus, 1)}, Removed: true}
 	var got strings.Builder
-	if err := r.print(&got); err != nil {
-		t.Fatal(err)
-	}
+	r.print(&got)
 	want := "removed vol0 (1a2b) from the journal: its saved state, 1 quarantine\n"
 	if got.String() != want {
 		t.Errorf("got %q, want %q", got.String(), want)

@@ -17,8 +17,6 @@ type runningJournal struct {
 	timeout time.Duration
 }
 
-func (r *runningJournal) close() {}
-
 // call runs one request. If the server is unreachable, the error suggests reading the data directory instead.
 func (r *runningJournal) call(ctx context.Context, question func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
@@ -65,28 +63,24 @@ func (r *runningJournal) info(ctx context.Context, volume string) (info client.J
 	return info, err
 }
 
-func (r *runningJournal) verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error {
+func (r *runningJournal) verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) (err error) {
 	names := []string{volume}
 	if volume == "" {
-		var err error
-		if names, err = r.volumes(ctx); err != nil {
-			return err
-		}
+		names, err = r.volumes(ctx)
 	}
 	for _, name := range names {
-		var report client.JournalVerify
-		err := r.call(ctx, func(ctx context.Context) (err error) {
-			report, err = r.server.JournalVerify(ctx, name)
-			return err
+		err := r.call(ctx, func(ctx context.Context) error {
+			report, err := r.server.JournalVerify(ctx, name)
+			if err != nil {
+				return err
+			}
+			return f(&report)
 		})
 		if err != nil {
 			return err
 		}
-		if err := f(&report); err != nil {
-			return err
-		}
 	}
-	return nil
+	return err
 }
 
 // records fetches page by page, because the server limits the size of a response.
@@ -94,24 +88,24 @@ func (r *runningJournal) records(ctx context.Context, q recordQuery, f func(*cli
 	for {
 		last := uint64(0)
 		err := r.call(ctx, func(ctx context.Context) error {
-			return r.server.JournalPage(ctx, q.volume, q.request(), func(j *client.JournalRecord) error {
+			return r.server.JournalPage(ctx, q.volume, q.JournalQuery, func(j *client.JournalRecord) error {
 				last = j.Seq
 				return f(j)
 			})
 		})
-		if err != nil || last == 0 || q.to != 0 && last >= q.to {
+		if err != nil || last == 0 || q.To != 0 && last >= q.To {
 			return err
 		}
-		q.from = last + 1
-		if q.to == 0 {
-			q.to = ^uint64(0)
+		q.From = last + 1
+		if q.To == 0 {
+			q.To = ^uint64(0)
 		}
 	}
 }
 
 func (r *runningJournal) dump(ctx context.Context, q recordQuery, w io.Writer) error {
 	return r.call(ctx, func(ctx context.Context) error {
-		body, err := r.server.JournalRaw(ctx, q.volume, q.request())
+		body, err := r.server.JournalRaw(ctx, q.volume, q.JournalQuery)
 		if err != nil {
 			return err
 		}
@@ -121,9 +115,4 @@ func (r *runningJournal) dump(ctx context.Context, q recordQuery, w io.Writer) e
 		}
 		return nil
 	})
-}
-
-// request converts q for the admin API.
-func (q *recordQuery) request() client.JournalQuery {
-	return client.JournalQuery{From: q.from, To: q.to, Data: q.data, Quarantine: q.quarantine}
 }

@@ -19,12 +19,10 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// recordQuery selects records.
+// recordQuery selects records. Without a range it selects a whole quarantine.
 type recordQuery struct {
-	volume     string // name; for a stopped server also the uuid
-	quarantine string // "" = the log
-	from, to   uint64 // inclusive; 0, 0 selects a whole quarantine
-	data       bool
+	volume string // name; for a stopped server also the uuid
+	client.JournalQuery
 }
 
 // journalSource is a server's journal, stopped or running.
@@ -35,27 +33,28 @@ type journalSource interface {
 	// dump writes the selected records in their stored encoding.
 	dump(ctx context.Context, q recordQuery, w io.Writer) error
 	verify(ctx context.Context, volume string, f func(*client.JournalVerify) error) error
-	close()
 }
 
-// openJournal opens a stopped server's journal if the first argument is a data directory, and otherwise
-// contacts the running server. It returns the remaining arguments.
-func openJournal(c *cli.Context, least, most int, names string) (journalSource, []string, error) {
-	if !namesData(c.Args().First()) {
-		if err := term.CheckArgs(c, least, most, term.OrNone(names)+", after DATA for a stopped server"); err != nil {
-			return nil, nil, err
-		}
-		a, err := newAdmin(c)
+// journalAction runs do on a stopped server's journal if the first argument is a data directory, and otherwise on that
+// of the running server. args describes the remaining arguments.
+func journalAction(args arguments, do func(c *cli.Context, s journalSource, args []string) error) cli.ActionFunc {
+	running := adminAction(arguments{args.least, args.most, term.OrNone(args.names) + ", after DATA for a stopped server"}, func(c *cli.Context, a *client.Client) error {
+		return do(c, &runningJournal{a, c.Duration("timeout")}, c.Args().Slice())
+	})
+	stopped := localAction(arguments{args.least + 1, args.most + 1, strings.TrimSpace("DATA " + args.names)}, func(c *cli.Context) error {
+		s, err := openStopped(c.Args().First())
 		if err != nil {
-			return nil, nil, err
+			return err
 		}
-		return &runningJournal{a, c.Duration("timeout")}, c.Args().Slice(), nil
+		defer s.close()
+		return do(c, s, c.Args().Tail())
+	})
+	return func(c *cli.Context) error {
+		if namesData(c.Args().First()) {
+			return stopped(c)
+		}
+		return running(c)
 	}
-	if err := term.CheckArgs(c, least+1, most+1, strings.TrimSpace("DATA "+names)); err != nil {
-		return nil, nil, err
-	}
-	s, err := openStopped(c.Args().First())
-	return s, c.Args().Slice()[1:], err
 }
 
 // namesData reports whether arg is a data directory rather than a volume name, which cannot contain a slash.
@@ -155,16 +154,16 @@ func (s *stoppedJournal) info(_ context.Context, volume string) (client.JournalI
 	return admin.InfoOf(volume, log.Log)
 }
 
-func (s *stoppedJournal) dump(ctx context.Context, q recordQuery, w io.Writer) error {
-	return s.raw(ctx, q, func(r *record.Record) error {
+func (s *stoppedJournal) dump(_ context.Context, q recordQuery, w io.Writer) error {
+	return s.raw(q, func(r *record.Record) error {
 		_, err := w.Write(r.Raw)
 		return err
 	})
 }
 
-func (s *stoppedJournal) records(ctx context.Context, q recordQuery, f func(*client.JournalRecord) error) error {
-	return s.raw(ctx, q, func(rec *record.Record) error {
-		r, err := admin.RecordOf(rec, q.data)
+func (s *stoppedJournal) records(_ context.Context, q recordQuery, f func(*client.JournalRecord) error) error {
+	return s.raw(q, func(rec *record.Record) error {
+		r, err := admin.RecordOf(rec, q.Data)
 		if err != nil {
 			return fmt.Errorf("record %d: %w", rec.Seq, err)
 		}
@@ -173,32 +172,25 @@ func (s *stoppedJournal) records(ctx context.Context, q recordQuery, f func(*cli
 }
 
 // raw calls f for each selected record.
-func (s *stoppedJournal) raw(ctx context.Context, q recordQuery, f func(*record.Record) error) error {
+func (s *stoppedJournal) raw(q recordQuery, f func(*record.Record) error) error {
 	named, err := s.log(q.volume)
 	if err != nil {
 		return err
 	}
 	log := named.Log
-	if q.quarantine != "" {
+	if q.Quarantine != "" {
 		return readQuarantine(log, q, f)
 	}
-	for from, to := record.Seq(q.from), record.Seq(q.to); from <= to; {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		const bytesAtOnce = 8 << 20
-		next, err := log.Read(from, to, bytesAtOnce, f)
-		if err != nil {
-			return fmt.Errorf("journal: %w", err)
-		}
-		from = next
+	err = datadir.ReadRecords(log, record.Seq(q.From), record.Seq(q.To), f)
+	if err != nil {
+		return fmt.Errorf("journal: %w", err)
 	}
 	return nil
 }
 
 func readQuarantine(log *journal.Log, q recordQuery, f func(*record.Record) error) error {
-	err := log.ReadQuarantine(q.quarantine, func(r *record.Record) error {
-		if q.from != 0 && (uint64(r.Seq) < q.from || uint64(r.Seq) > q.to) {
+	err := log.ReadQuarantine(q.Quarantine, func(r *record.Record) error {
+		if q.From != 0 && (uint64(r.Seq) < q.From || uint64(r.Seq) > q.To) {
 			return nil
 		}
 		return f(r)

@@ -28,14 +28,11 @@ EXAMPLES:
 
 EXIT STATUS:
    0 done   1 an error   2 wrong usage`,
-		Action: man,
+		Action: localAction(exactly("DIR"), man),
 	}
 }
 
 func man(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "DIR"); err != nil {
-		return err
-	}
 	dir := c.Args().First()
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("man: %w", err)

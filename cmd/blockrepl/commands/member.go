@@ -45,7 +45,7 @@ EXAMPLES:
 			&cli.BoolFlag{Name: "witness", Usage: "it votes and holds no data"},
 			&cli.BoolFlag{Name: "async", Usage: "it gets a copy that nobody waits for"},
 		),
-		Action: func(c *cli.Context) error {
+		Action: adminAction(exactly("VOLUME", "SERVER"), func(c *cli.Context, a *client.Client) error {
 			role := client.RoleCopy
 			switch {
 			case c.Bool("witness") && c.Bool("async"):
@@ -55,8 +55,8 @@ EXAMPLES:
 			case c.Bool("async"):
 				role = client.RoleAsync
 			}
-			return changeMember(c, role)
-		},
+			return changeMember(c, a, role)
+		}),
 	}
 }
 
@@ -79,18 +79,11 @@ EXAMPLES:
    blockrepl volume member remove vol0 a
    blockrepl volume member remove vol0 a --dry-run --json` + memberExits,
 		Flags:  memberFlags(),
-		Action: func(c *cli.Context) error { return changeMember(c, "") },
+		Action: adminAction(exactly("VOLUME", "SERVER"), func(c *cli.Context, a *client.Client) error { return changeMember(c, a, "") }),
 	}
 }
 
-func changeMember(c *cli.Context, role string) error {
-	if err := term.CheckArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func changeMember(c *cli.Context, a *client.Client, role string) error {
 	request := client.MemberRequest{Server: c.Args().Get(1), Role: role, DryRun: c.Bool("dry-run"), Yes: c.Bool("yes"),
 		AcceptDamage: c.Bool("accept-damage")}
 	var r client.MemberReport
@@ -114,25 +107,14 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags: adminFlags(),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
+		Action: adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
 			s, err := askStatus(c.Context, c, a)
 			if err != nil {
 				return err
 			}
 			list := s.roster()
-			if c.Bool("json") {
-				return term.PrintJSON(c.App.Writer, list)
-			}
-			printMembers(c.App.Writer, list)
-			return nil
-		},
+			return output(c, list, func(w io.Writer) { printMembers(w, list) })
+		}),
 	}
 }
 

@@ -40,18 +40,11 @@ EXIT STATUS:
 			noMajorityFlag(), dryRunFlag(),
 			&cli.BoolFlag{Name: "undo", Usage: "take SERVER back as soon as it has everything"},
 		),
-		Action: exclude,
+		Action: adminAction(exactly("VOLUME", "SERVER"), exclude),
 	}
 }
 
-func exclude(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "VOLUME and SERVER"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func exclude(c *cli.Context, a *client.Client) error {
 	var r client.ForgetReport
 	request := client.ForgetRequest{Server: c.Args().Get(1), Force: forced(c, "no-majority"), Undo: c.Bool("undo"), DryRun: c.Bool("dry-run")}
 	if request.Force && request.Undo {
@@ -67,8 +60,6 @@ func exclude(c *cli.Context) error {
 		} else {
 			fmt.Fprintf(w, "%s %s without %s; in sync: %s\n", c.Args().First(), would(c, "continues", "would continue"), request.Server, cmp.Or(strings.Join(r.InSync, " "), "unknown, see status"))
 		}
-		if r.Warning != "" {
-			fmt.Fprintf(w, "warning: %s\n", r.Warning)
-		}
+		warn(w, r.Warning)
 	})
 }

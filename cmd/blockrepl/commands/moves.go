@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -28,7 +29,12 @@ func noWaitFlag() cli.Flag {
 
 // askOnce sends one request, bounded by --timeout.
 func askOnce[Request, Report any](c *cli.Context, ask func(context.Context, Request) (Report, error), q Request) (Report, error) {
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+	return askUntil(c.Context, c, ask, q)
+}
+
+// askUntil is askOnce for a request that also ends with ctx.
+func askUntil[Request, Report any](ctx context.Context, c *cli.Context, ask func(context.Context, Request) (Report, error), q Request) (Report, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
 	defer cancel()
 	return ask(ctx, q)
 }
@@ -86,9 +92,7 @@ func followMoves(c *cli.Context, a *client.Client, from string, selected func(*c
 	p := moveProgress{w: term.Remarks(c.App.ErrWriter), began: time.Now()}
 	defer p.erase()
 	for stuck := 0; stuck < stuckPolls; {
-		select { // the masters need a moment to act on an order
-		case <-time.After(progressEvery):
-		case <-c.Context.Done():
+		if !clock.Sleep(c.Context, progressEvery) { // the masters need a moment to act on an order
 			return r, c.Context.Err()
 		}
 		if r, err = askOnce(c, a.CopyMoves, from); err != nil {

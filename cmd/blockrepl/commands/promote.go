@@ -61,18 +61,11 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "accept-loss", Usage: "continue although completed writes may be missing"},
 			&cli.BoolFlag{Name: "accept-damage", Usage: "continue although a scrub found a difference in this server's image"},
 		),
-		Action: promote,
+		Action: adminAction(oneVolume, promote),
 	}
 }
 
-func promote(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func promote(c *cli.Context, a *client.Client) error {
 	volume := c.Args().First()
 	request := client.PromoteRequest{
 		DryRun:        c.Bool("dry-run"),
@@ -81,7 +74,7 @@ func promote(c *cli.Context) error {
 		AcceptDamage:  c.Bool("accept-damage"),
 	}
 	var r client.PromoteReport
-	err = command(c, a.Promote, volume, request, &r, func(w io.Writer) {
+	err := command(c, a.Promote, volume, request, &r, func(w io.Writer) {
 		showPromote(w, &r, request.DryRun)
 		showInSync(w, r.InSync, r.Warning)
 	})
@@ -156,9 +149,7 @@ func showInSync(w io.Writer, inSync []string, warning string) {
 	if len(inSync) > 0 {
 		fmt.Fprintf(w, "in sync: %s\n", strings.Join(inSync, " "))
 	}
-	if warning != "" {
-		fmt.Fprintf(w, "warning: %s\n", warning)
-	}
+	warn(w, warning)
 }
 
 // missingText describes the writes that the promotion could lose, or returns "".

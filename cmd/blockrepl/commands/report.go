@@ -64,7 +64,7 @@ EXIT STATUS:
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "write to `FILE`, which must be new (default: blockrepl-report-TIME.tar.gz)"},
 			&cli.StringSliceFlag{Name: "log-file", Usage: "add the end of the log in `FILE`"},
 		),
-		Action: writeReport,
+		Action: localAction(noArguments, writeReport),
 	}
 }
 
@@ -87,9 +87,6 @@ func (r *bugReport) add(name, text string, err error) {
 }
 
 func writeReport(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
 	if len(c.StringSlice("log-file")) > logFilesMax {
 		return term.Usagef("report: at most %d logs are allowed", logFilesMax)
 	}

@@ -37,21 +37,14 @@ EXIT STATUS:
 		Flags: append(adminFlags(),
 			dryRunFlag(),
 			ignoreSpaceFlag(), noMajorityFlag()),
-		Action: resize,
+		Action: adminAction(exactly("VOLUME", "SIZE"), resize),
 	}
 }
 
-func resize(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "VOLUME and SIZE"); err != nil {
-		return err
-	}
+func resize(c *cli.Context, a *client.Client) error {
 	size, err := config.ParseSize(c.Args().Get(1))
 	if err := cmp.Or(err, size.CheckVolume()); err != nil {
 		return term.Usagef("volume resize: %w", err)
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
 	}
 	grow := func(ctx context.Context, volume string, q client.ResizeRequest) (client.ResizeReport, error) {
 		r, err := a.Resize(ctx, volume, q)
@@ -67,9 +60,7 @@ func resize(c *cli.Context) error {
 		defer warnOverpromised(w, r.Overpromised)
 		if c.Bool("dry-run") {
 			fmt.Fprintf(w, "%s would have %s\n", c.Args().First(), size)
-			if r.Warning != "" {
-				fmt.Fprintln(w, "warning:", r.Warning)
-			}
+			warn(w, r.Warning)
 			return
 		}
 		fmt.Fprintf(w, "%s has %s now; devices of `blockrepl attach` grow within seconds, other clients must attach again\n", c.Args().First(), size)

@@ -37,21 +37,14 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "accept-loss", Usage: "give up what other servers of that side may have written without it"},
 			disconnectFlag(), dryRunFlag(),
 		),
-		Action: resolve,
+		Action: adminAction(oneVolume, resolve),
 	}
 }
 
-func resolve(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
+func resolve(c *cli.Context, a *client.Client) error {
 	keep := c.String("winner")
 	if keep == "" {
 		return term.Usagef("volume resolve: choose the side to keep with --winner SERVER")
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
 	}
 	var r client.PromoteReport
 	return command(c, a.Resolve, c.Args().First(), client.ResolveRequest{Keep: keep, DryRun: c.Bool("dry-run"), AcceptLoss: c.Bool("accept-loss"), Force: forced(c, "disconnect")}, &r, func(w io.Writer) {

@@ -6,7 +6,6 @@ import (
 	"io"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -31,14 +30,7 @@ EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag(),
 			&cli.BoolFlag{Name: "accept-loss", Usage: "continue although SERVER has the last copy of a removed volume"}),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
+		Action: adminAction(exactly("SERVER"), func(c *cli.Context, a *client.Client) error {
 			var r client.RetireReport
 			force := forced(c, "no-majority", "accept-loss")
 			ask := func(ctx context.Context, id string, _ struct{}) (client.RetireReport, error) {
@@ -46,10 +38,8 @@ EXIT STATUS:
 			}
 			return command(c, ask, c.Args().First(), struct{}{}, &r, func(w io.Writer) {
 				fmt.Fprintf(w, "server %s %s\n", r.Server, would(c, "is out of the cluster; stop blockrepl on its host", "would be retired"))
-				if r.Warning != "" {
-					fmt.Fprintf(w, "warning: %s\n", r.Warning)
-				}
+				warn(w, r.Warning)
 			})
-		},
+		}),
 	}
 }

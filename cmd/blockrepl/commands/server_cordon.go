@@ -49,7 +49,7 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"},
 			noWaitFlag(), noMajorityFlag(), dryRunFlag(),
 		),
-		Action: func(c *cli.Context) error { return cordonServers(c, false) },
+		Action: adminAction(anyArguments, cordonServers),
 	}
 }
 
@@ -71,7 +71,7 @@ EXIT STATUS:
    0 done   1 an error   2 wrong usage   3 refused, as without a majority
    6 the server does not answer`,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "all", Usage: "every server of the cluster"}, noMajorityFlag(), dryRunFlag()),
-		Action: func(c *cli.Context) error { return cordonServers(c, true) },
+		Action: adminAction(anyArguments, cordonServers),
 	}
 }
 
@@ -100,12 +100,9 @@ type cordonOutcome struct {
 	Undrained []string `json:"undrained,omitempty"` // the servers whose drain has ended too
 }
 
-func cordonServers(c *cli.Context, undo bool) error {
+func cordonServers(c *cli.Context, a *client.Client) error {
+	undo := c.Command.Name == "uncordon"
 	q, err := cordonRequest(c, undo)
-	if err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}
@@ -129,11 +126,7 @@ func cordonServers(c *cli.Context, undo bool) error {
 	case q.MaintenanceSeconds > 0:
 		err = out.awaitMasters(ctx, a, &st, !q.DryRun && !c.Bool("no-wait"))
 	}
-	if c.Bool("json") {
-		err = cmp.Or(err, term.PrintJSON(c.App.Writer, out))
-	} else {
-		out.print(c, c.App.Writer, &st, undo)
-	}
+	err = cmp.Or(err, output(c, out, func(w io.Writer) { out.print(c, w, &st, undo) }))
 	if err == nil && !undo && len(out.Ignoring) > 0 {
 		return term.QuietExit(term.ExitUnhealthy)
 	}
@@ -238,11 +231,4 @@ func ignoredCordonsText(servers []client.ServerStatus) string {
 		return ""
 	}
 	return fmt.Sprintf(ignoredCordons, someOf(older))
-}
-
-// warnShortfall prints client.CreateReport.Shortfall.
-func warnShortfall(w io.Writer, text string) {
-	if text != "" {
-		fmt.Fprintln(w, "warning: "+text)
-	}
 }

@@ -34,7 +34,7 @@ EXAMPLES:
    blockrepl server drain c
 ` + moveExits,
 		Flags:  adminFlags(dryRunFlag(), noWaitFlag()),
-		Action: func(c *cli.Context) error { return drainServer(c, false) },
+		Action: adminAction(exactly("SERVER"), drainServer),
 	}
 }
 
@@ -52,18 +52,12 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
 		Flags:  adminFlags(dryRunFlag()),
-		Action: func(c *cli.Context) error { return drainServer(c, true) },
+		Action: adminAction(exactly("SERVER"), drainServer),
 	}
 }
 
-func drainServer(c *cli.Context, undo bool) error {
-	if err := term.CheckArgs(c, 1, 1, "SERVER"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func drainServer(c *cli.Context, a *client.Client) error {
+	undo := c.Command.Name == "undrain"
 	q := client.DrainRequest{Server: c.Args().First(), DryRun: c.Bool("dry-run"), Undo: undo}
 	r, err := askOnce(c, a.Drain, q)
 	switch {

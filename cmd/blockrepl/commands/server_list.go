@@ -32,7 +32,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags:  adminFlags(),
-		Action: serverList,
+		Action: queryAction(noArguments, serverList),
 	}
 }
 
@@ -44,16 +44,7 @@ type serverLine struct {
 	Keeps     []client.KeptVolume `json:"removed_volumes,omitempty"`
 }
 
-func serverList(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
+func serverList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	st, err := a.ClusterStatus(ctx, "")
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 
@@ -39,7 +40,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   2 not an option   3 refused   6 the server does not answer`,
 		Flags:  adminFlags(dryRunFlag()),
-		Action: set,
+		Action: adminAction(arguments{2, math.MaxInt, "VOLUME and KEY=VALUE"}, set),
 	}
 }
 
@@ -56,19 +57,12 @@ func settableHelp() string {
 	return b.String()
 }
 
-func set(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, c.NArg(), "VOLUME and KEY=VALUE"); err != nil {
-		return err
-	}
+func set(c *cli.Context, a *client.Client) error {
 	in, err := parseSet(c.Args().Tail())
 	if err != nil {
 		return term.Usagef("volume set: %w", err)
 	}
 	warnOfSlips(c, &in)
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
 	request := in.Values.Set()
 	request.DryRun = c.Bool("dry-run")
 	var r client.SetReport

@@ -42,13 +42,9 @@ EXAMPLES:
 			&cli.BoolFlag{Name: "hold", Usage: "keep it until it is released"},
 			dryRunFlag(),
 		),
-		Action: func(c *cli.Context) error {
-			volumes, name, err := snapshotArgs(c, math.MaxInt)
-			if err != nil {
-				return err
-			}
-			return createSnapshot(c, volumes, name, c.String("expire"))
-		},
+		Action: snapshotAction(math.MaxInt, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
+			return createSnapshot(c, a, volumes, name, c.String("expire"))
+		}),
 	}
 }
 
@@ -65,13 +61,9 @@ EXAMPLES:
    blockrepl snapshot remove db-data@nightly db-log@nightly
 ` + volumeExits,
 		Flags: adminFlags(dryRunFlag()),
-		Action: func(c *cli.Context) error {
-			volumes, name, err := snapshotArgs(c, math.MaxInt)
-			if err != nil {
-				return err
-			}
-			return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, Remove: true, UnlessHeld: true})
-		},
+		Action: snapshotAction(math.MaxInt, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
+			return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, Remove: true, UnlessHeld: true})
+		}),
 	}
 }
 
@@ -87,7 +79,7 @@ EXAMPLES:
    blockrepl snapshot hold vol0@monday
 ` + volumeExits,
 		Flags:  adminFlags(dryRunFlag()),
-		Action: func(c *cli.Context) error { return holdSnapshot(c, true) },
+		Action: snapshotAction(1, holdSnapshot),
 	}
 }
 
@@ -102,30 +94,34 @@ EXAMPLES:
    blockrepl snapshot release vol0@monday
 ` + volumeExits,
 		Flags:  adminFlags(dryRunFlag()),
-		Action: func(c *cli.Context) error { return holdSnapshot(c, false) },
+		Action: snapshotAction(1, holdSnapshot),
 	}
 }
 
-// snapshotArgs parses up to most arguments VOLUME@NAME, which must have the same NAME.
-func snapshotArgs(c *cli.Context, most int) (volumes []string, name string, err error) {
-	args := c.Args().Slice()
-	if len(args) == 2 && !strings.Contains(args[0]+args[1], "@") {
-		return nil, "", term.Usagef("%s: a snapshot is written VOLUME@NAME: %s %s@%s", commandName(c), c.Command.HelpName, args[0], args[1])
-	}
-	if err := term.CheckArgs(c, 1, most, "VOLUME@NAME"); err != nil {
-		return nil, "", err
-	}
-	for _, arg := range args {
-		volume, own, err := cutSnapshot(c, arg)
-		if err != nil {
-			return nil, "", err
+// snapshotAction is adminAction for up to most arguments VOLUME@NAME, which must have the same NAME.
+func snapshotAction(most int, do func(c *cli.Context, a *client.Client, volumes []string, name string) error) cli.ActionFunc {
+	return adminAction(anyArguments, func(c *cli.Context, a *client.Client) error {
+		args := c.Args().Slice()
+		if len(args) == 2 && !strings.Contains(args[0]+args[1], "@") {
+			return term.Usagef("%s: a snapshot is written VOLUME@NAME: %s %s@%s", commandName(c), c.Command.HelpName, args[0], args[1])
 		}
-		if name != "" && own != name {
-			return nil, "", term.Usagef("%s: %s and %s have different names; type one command for each name", commandName(c), args[0], arg)
+		if err := term.CheckArgs(c, 1, most, "VOLUME@NAME"); err != nil {
+			return err
 		}
-		volumes, name = append(volumes, volume), own
-	}
-	return volumes, name, nil
+		var volumes []string
+		var name string
+		for _, arg := range args {
+			volume, own, err := cutSnapshot(c, arg)
+			if err != nil {
+				return err
+			}
+			if name != "" && own != name {
+				return term.Usagef("%s: %s and %s have different names; type one command for each name", commandName(c), args[0], arg)
+			}
+			volumes, name = append(volumes, volume), own
+		}
+		return do(c, a, volumes, name)
+	})
 }
 
 func cutSnapshot(c *cli.Context, arg string) (volume, name string, err error) {
@@ -147,7 +143,7 @@ func snapshotWord(c *cli.Context) string {
 	return "snapshot"
 }
 
-func createSnapshot(c *cli.Context, volumes []string, name, expire string) error {
+func createSnapshot(c *cli.Context, a *client.Client, volumes []string, name, expire string) error {
 	if err := checkWord(name); err != nil {
 		return term.Usagef("%s: %w. To list those of a volume: blockrepl snapshot list %s", commandName(c), err, volumes[0])
 	}
@@ -155,23 +151,16 @@ func createSnapshot(c *cli.Context, volumes []string, name, expire string) error
 	if !ok {
 		return term.Usagef("%s: %q: want a time such as 12h or 7d", commandName(c), expire)
 	}
-	return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
+	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, KeepSeconds: int64(keep.Seconds()), Hold: c.Bool("hold")})
 }
 
-func holdSnapshot(c *cli.Context, hold bool) error {
-	volumes, name, err := snapshotArgs(c, 1)
-	if err != nil {
-		return err
-	}
-	return changeSnapshot(c, volumes, client.BookmarkRequest{Name: name, Existing: true, Hold: hold})
+// holdSnapshot serves hold and release.
+func holdSnapshot(c *cli.Context, a *client.Client, volumes []string, name string) error {
+	return changeSnapshot(c, a, volumes, client.BookmarkRequest{Name: name, Existing: true, Hold: c.Command.Name == "hold"})
 }
 
 // changeSnapshot sends q for one volume, or for several at once.
-func changeSnapshot(c *cli.Context, volumes []string, q client.BookmarkRequest) error {
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func changeSnapshot(c *cli.Context, a *client.Client, volumes []string, q client.BookmarkRequest) error {
 	q.DryRun = c.Bool("dry-run")
 	if len(volumes) > 1 {
 		return changeGroup(c, a, volumes, q)

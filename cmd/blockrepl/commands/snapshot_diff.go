@@ -29,14 +29,11 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error, as no such snapshot   2 wrong usage   6 the server does not answer`,
 		Flags:  adminFlags(),
-		Action: snapshotDiff,
+		Action: adminAction(arguments{1, 2, "one or two snapshots, as VOLUME@NAME"}, snapshotDiff),
 	}
 }
 
-func snapshotDiff(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 2, "one or two snapshots, as VOLUME@NAME"); err != nil {
-		return err
-	}
+func snapshotDiff(c *cli.Context, a *client.Client) error {
 	volume, from, err := cutSnapshot(c, c.Args().First())
 	if err != nil {
 		return err
@@ -50,15 +47,11 @@ func snapshotDiff(c *cli.Context) error {
 	if to == volume && !strings.Contains(c.Args().Get(1), "@") { // as in zfs, the volume stands for its present state
 		to = ""
 	}
-	return diff(c, volume, from, to)
+	return diff(c, a, volume, from, to)
 }
 
 // diff compares two moments of a volume. An empty to is the present.
-func diff(c *cli.Context, volume, from, to string) error {
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func diff(c *cli.Context, a *client.Client, volume, from, to string) (err error) {
 	var q client.DiffRequest
 	if q.From, err = localMoment(from); err != nil {
 		return err

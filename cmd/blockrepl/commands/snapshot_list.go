@@ -34,19 +34,12 @@ EXAMPLES:
    blockrepl snapshot list vol0 --json | jq -r '.bookmarks[].name'
 ` + volumeExits,
 		Flags: adminFlags(&cli.BoolFlag{Name: "all", Usage: "list automatic ones, too"}),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
+		Action: adminAction(optionalVolume, func(c *cli.Context, a *client.Client) error {
 			if c.NArg() == 0 {
 				return listAllSnapshots(c, a)
 			}
 			return listSnapshots(c, a, strings.TrimSuffix(c.Args().First(), "@"))
-		},
+		}),
 	}
 }
 

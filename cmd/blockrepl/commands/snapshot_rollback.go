@@ -51,27 +51,19 @@ EXIT STATUS:
 			disconnectFlag(), ignoreSpaceFlag(),
 			&cli.BoolFlag{Name: "accept-loss", Usage: "write zeroes in place of old blocks that no server can read"},
 		), 24*time.Hour),
-		Action: func(c *cli.Context) error {
-			volumes, name, err := snapshotArgs(c, 1)
-			if err != nil {
-				return err
-			}
-			return rollback(c, volumes[0], name)
-		},
+		Action: snapshotAction(1, func(c *cli.Context, a *client.Client, volumes []string, name string) error {
+			return rollback(c, a, volumes[0], name)
+		}),
 	}
 }
 
-func rollback(c *cli.Context, volume, to string) error {
+func rollback(c *cli.Context, a *client.Client, volume, to string) error {
 	to, err := localMoment(to)
 	if err != nil {
 		return err
 	}
 	force := forced(c, "ignore-space", "disconnect")
 	q := client.RollbackRequest{To: to, DryRun: true, Force: force, IgnoreSpace: only(c, "ignore-space", force), Disconnect: only(c, "disconnect", force), AcceptLoss: c.Bool("accept-loss")}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
 	var r client.RollbackReport
 	if c.Bool("dry-run") {
 		return command(c, a.Rollback, volume, q, &r, func(w io.Writer) { fmt.Fprintln(w, wouldChange(&r)) })

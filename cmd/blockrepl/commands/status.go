@@ -55,22 +55,15 @@ EXIT STATUS:
 			&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "show it live until interrupted"},
 			&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "interval", Value: 2 * time.Second, Usage: "`TIME` between two looks of --watch"}},
 		)...),
-		Action: status,
+		Action: adminAction(optionalVolume, status),
 	}
 }
 
-func status(c *cli.Context) error {
-	if err := term.CheckArgs(c, 0, 1, "at most one VOLUME"); err != nil {
-		return err
-	}
+func status(c *cli.Context, a *client.Client) error {
 	if sel, err := selectionOf(c); err != nil {
 		return err
 	} else if sel.filters() && c.NArg() > 0 {
 		return term.Usagef("status: name a VOLUME, or select several with --on, --state and --name, but not both")
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
 	}
 	if c.Bool("watch") {
 		return watchStatus(c, a)

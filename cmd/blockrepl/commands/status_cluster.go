@@ -105,14 +105,10 @@ func (s *statusResponse) head(p *page) []string {
 
 // affectsText names the first of the volumes that a cause affects, or returns "" if there are none.
 func affectsText(volumes []string) string {
-	const shown = 10
-	switch {
-	case len(volumes) == 0:
+	if len(volumes) == 0 {
 		return ""
-	case len(volumes) > shown:
-		return fmt.Sprintf("affects %s and %d more", strings.Join(volumes[:shown], ", "), len(volumes)-shown)
 	}
-	return "affects " + strings.Join(volumes, ", ")
+	return "affects " + units.Some(volumes, 10)
 }
 
 // serverBadness is a sort key that puts the worst state first.
@@ -150,13 +146,13 @@ func runState(v *client.ServerStatus) string {
 	case v.Draining:
 		return "draining"
 	case v.OnlyVolumes != nil:
-		return "door for " + strings.Join(v.OnlyVolumes, ",") + ", up " + term.Uptime(v.UpSeconds)
+		return "door for " + strings.Join(v.OnlyVolumes, ",") + ", up " + units.Uptime(v.UpSeconds)
 	case v.Door:
-		return "door, up " + term.Uptime(v.UpSeconds)
+		return "door, up " + units.Uptime(v.UpSeconds)
 	case v.UpSeconds == 0: // it has just started
 		return "up"
 	}
-	return "up " + term.Uptime(v.UpSeconds)
+	return "up " + units.Uptime(v.UpSeconds)
 }
 
 func serverColour(v *client.ServerStatus) string {
@@ -292,7 +288,7 @@ func (p *page) notes(g *client.VolumeGroup) (lines []string) {
 
 // extras describes limits that take effect, running resyncs and quarantines, and gives hints.
 func extras(v *client.ClusterVolume) (texts []string) {
-	for _, text := range limitNotes(v.Limits) {
+	if text := limitText(v.Limits); text != "" {
 		texts = append(texts, v.Name+": "+text)
 	}
 	for _, r := range v.Resyncs {

@@ -92,9 +92,7 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 	if v.Settings != nil {
 		line("  ", "settings: "+notable(&client.SetReport{Settings: v.Settings}, option.Snapshots, option.ScrubEvery, option.Follow).String(), "")
 	}
-	for _, text := range limitNotes(v.Limits) {
-		line("  ", text, "")
-	}
+	line("  ", limitText(v.Limits), "")
 	if v.NotFollowing != "" {
 		line("  ", "follow: "+v.NotFollowing, "")
 	}
@@ -105,6 +103,14 @@ func addNotes(t *term.Table, v *client.VolumeStatus, colour bool) {
 		line("  ", fmt.Sprintf("quarantine %s: records %d to %d of epoch %s are set aside", q.ID, q.First, q.Last, q.Epoch), "")
 	}
 	line("next: ", v.Next, term.Bold)
+}
+
+// limitText says which limits requests are waiting for, or returns "". l may be nil.
+func limitText(l *client.LimitStatus) string {
+	if l == nil || !l.Limited {
+		return ""
+	}
+	return "limited: requests wait for " + units.Limits(l.Reached())
 }
 
 // roleText returns the server's role and, for a slave or witness, the last known master.

@@ -230,12 +230,7 @@ func (c *changes) volume(old, now *client.ClusterVolume) {
 
 func (c *changes) lines() (lines []string) {
 	for _, what := range c.order {
-		names := c.names[what]
-		subject := names[0]
-		if n := len(names) - 1; n > 0 {
-			subject = fmt.Sprintf("%s and %d more", subject, n)
-		}
-		lines = append(lines, subject+": "+what)
+		lines = append(lines, units.Some(c.names[what], 1)+": "+what)
 	}
 	return lines
 }

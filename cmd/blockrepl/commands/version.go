@@ -45,10 +45,7 @@ func versionCommand() *cli.Command {
 EXIT STATUS:
    0 done   2 wrong usage`,
 		Flags: []cli.Flag{jsonFlag()},
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-				return err
-			}
+		Action: localAction(noArguments, func(c *cli.Context) error {
 			if c.Bool("json") {
 				return term.PrintJSON(c.App.Writer, map[string]string{"version": version, "commit": commit, "date": date,
 					"go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH})
@@ -59,6 +56,6 @@ EXIT STATUS:
 			}
 			fmt.Fprintf(c.App.Writer, " %s %s/%s\n", runtime.Version(), runtime.GOOS, runtime.GOARCH)
 			return nil
-		},
+		}),
 	}
 }

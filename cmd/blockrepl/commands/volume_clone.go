@@ -39,7 +39,7 @@ EXAMPLES:
    blockrepl volume clone vol0@-15m test
 ` + volumeExits,
 		Flags:  withTimeout(adminFlags(append(optionFlags(ofClone, cloneDefault), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...), 7*24*time.Hour),
-		Action: volumeClone,
+		Action: adminAction(exactly("VOLUME@SNAPSHOT", "NAME"), volumeClone),
 	}
 }
 
@@ -53,10 +53,7 @@ func cloneDefault(o *option.Option) string {
 	return "as VOLUME"
 }
 
-func volumeClone(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "VOLUME@SNAPSHOT and NAME"); err != nil {
-		return err
-	}
+func volumeClone(c *cli.Context, a *client.Client) error {
 	volume, at, ok := strings.Cut(c.Args().First(), "@")
 	if !ok || at == "" {
 		return term.Usagef("volume clone: %q: want VOLUME@SNAPSHOT; to take a snapshot: blockrepl snapshot create %s@NAME", c.Args().First(), volume)
@@ -78,10 +75,6 @@ func volumeClone(c *cli.Context) error {
 		return err
 	}
 	q.Options = option.Fill(&q, values)
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
 	clone := func(ctx context.Context, volume string, q client.CloneRequest) (client.CloneReport, error) {
 		progress := func(client.WorkStatus) {}
 		if w := c.App.ErrWriter; term.IsTerminal(w) {

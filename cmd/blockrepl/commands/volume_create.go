@@ -40,24 +40,17 @@ EXAMPLES:
    blockrepl volume create db 1TiB --image /dev/vg0/db
 ` + volumeExits,
 		Flags:  adminFlags(append(optionFlags(option.Any, nil), dryRunFlag(), ignoreSpaceFlag(), noMajorityFlag())...),
-		Action: volumeCreate,
+		Action: adminAction(exactly("NAME", "SIZE"), volumeCreate),
 	}
 }
 
-func volumeCreate(c *cli.Context) error {
-	if err := term.CheckArgs(c, 2, 2, "NAME and SIZE"); err != nil {
-		return err
-	}
+func volumeCreate(c *cli.Context, a *client.Client) error {
 	name := c.Args().First()
 	size, err := config.ParseSize(c.Args().Get(1))
 	if err := cmp.Or(checkNewVolume(name), err, size.CheckVolume()); err != nil {
 		return term.Usagef("volume create: %w", err)
 	}
 	values, err := readOptions(c, option.Any)
-	if err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}
@@ -72,7 +65,7 @@ func volumeCreate(c *cli.Context) error {
 			on += " and a witness on " + strings.Join(r.Witnesses, " ")
 		}
 		defer warnOverpromised(w, r.Warning)
-		defer warnShortfall(w, r.Shortfall)
+		defer warn(w, r.Shortfall)
 		defer warnDegraded(w, r.Volume, r.Degraded, q.DryRun)
 		if q.DryRun {
 			fmt.Fprintf(w, "%s could be created with %s on %s\n", r.Volume, units.Bytes(q.SizeBytes), on)

@@ -73,14 +73,10 @@ func volumeImport(c *cli.Context) error {
 	im.Progress, erase = importProgress(c)
 	r, err := im.Run(ctx, source)
 	erase()
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case c.Bool("json"):
-		return term.PrintJSON(c.App.Writer, r)
 	}
-	showImport(c, c.App.Writer, &r)
-	return nil
+	return output(c, r, func(w io.Writer) { showImport(c, w, &r) })
 }
 
 // importOrder reads the command line, apart from the source.
@@ -153,7 +149,7 @@ func showImport(c *cli.Context, w io.Writer, r *importer.Report) {
 	if r.Piped && !c.IsSet("size") && !c.Bool("dry-run") {
 		fmt.Fprintf(w, "the pipe delivered %d bytes; check that number, or add --size next time, since a pipe that breaks just ends\n", r.SourceBytes)
 	}
-	warnShortfall(w, r.Shortfall)
+	warn(w, r.Shortfall)
 	warnDegraded(w, r.Volume, r.Degraded, c.Bool("dry-run"))
 	warnOverpromised(w, r.Warning)
 }

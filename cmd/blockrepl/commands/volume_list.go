@@ -34,21 +34,15 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   6 the server does not answer`,
 		Flags:  adminFlags(filterFlags()...),
-		Action: volumeList,
+		Action: queryAction(noArguments, volumeList),
 	}
 }
 
-func volumeList(c *cli.Context) error {
+func volumeList(ctx context.Context, c *cli.Context, a *client.Client) error {
 	sel, err := selectionOf(c)
-	if err = cmp.Or(term.CheckArgs(c, 0, 0, ""), err); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
 	list, err := a.Volumes(ctx)
 	if err != nil {
 		return err
@@ -138,16 +132,7 @@ func volumePlaces(v *client.VolumeLine) string {
 		return "last on " + strings.Join(v.Members, " ") + "; see: blockrepl status " + v.Name
 	}
 	text := "in sync: " + term.OrNone(strings.Join(v.InSync, " "))
-	in := map[string]bool{}
-	for _, id := range v.InSync {
-		in[id] = true
-	}
-	var others []string
-	for _, id := range v.Members {
-		if !in[id] {
-			others = append(others, id)
-		}
-	}
+	others := slices.DeleteFunc(slices.Clone(v.Members), func(id string) bool { return slices.Contains(v.InSync, id) })
 	if len(others) > 0 {
 		text += "; also " + strings.Join(others, " ")
 	}

@@ -36,21 +36,14 @@ EXAMPLES:
 			&cli.BoolFlag{Name: "accept-loss", Usage: "delete a former copy although the volume still needs its data"},
 			&cli.StringFlag{Name: "copy", Usage: "remove only the copy of `SERVER`, which no longer belongs to VOLUME"},
 		),
-		Action: volumeRemove,
+		Action: adminAction(oneVolume, volumeRemove),
 	}
 }
 
-func volumeRemove(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
+func volumeRemove(c *cli.Context, a *client.Client) error {
 	name := c.Args().First()
 	if strings.Contains(name, "@") {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("volume remove: %s is no volume", name), Next: "to remove the snapshot: blockrepl snapshot remove " + name}
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
 	}
 	force := forced(c, "disconnect", "no-majority", "accept-loss")
 	q := client.RemoveRequest{Copy: c.String("copy") != "", DryRun: c.Bool("dry-run"), Force: force,

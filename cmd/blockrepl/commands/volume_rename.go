@@ -28,17 +28,10 @@ EXAMPLES:
    blockrepl volume rename vol1 db
 ` + volumeExits,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 2, 2, "VOLUME and NAME"); err != nil {
-				return err
-			}
+		Action: adminAction(exactly("VOLUME", "NAME"), func(c *cli.Context, a *client.Client) error {
 			name, to := c.Args().First(), c.Args().Get(1)
 			if err := checkNewVolume(to); err != nil {
 				return term.Usagef("volume rename: %w", err)
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
 			}
 			var r client.RenameReport
 			return command(c, a.Rename, name, client.RenameRequest{To: to, DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
@@ -48,6 +41,6 @@ EXAMPLES:
 				}
 				fmt.Fprintln(w)
 			})
-		},
+		}),
 	}
 }

@@ -36,7 +36,7 @@ EXIT STATUS:
    0 shown, whatever its state   1 an error, or no such volume   2 wrong usage
    6 the server does not answer`,
 		Flags:  adminFlags(&cli.BoolFlag{Name: "all", Usage: "also list the automatic snapshots of the history"}),
-		Action: volumeShow,
+		Action: queryAction(oneVolume, volumeShow),
 	}
 }
 
@@ -51,20 +51,12 @@ type shownVolume struct {
 	SnapshotsUnknown string `json:"snapshots_unknown,omitempty"`
 }
 
-func volumeShow(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
+func volumeShow(ctx context.Context, c *cli.Context, a *client.Client) error {
+	st, err := a.ClusterStatus(ctx, c.Args().First())
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-	defer cancel()
-	s := statusResponse{volume: c.Args().First()}
-	if s.ClusterStatus, err = a.ClusterStatus(ctx, s.volume); err != nil {
-		return err
-	}
+	s := statusResponse{ClusterStatus: st, volume: c.Args().First()}
 	if err := s.narrow(); err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"io"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
 
@@ -23,14 +22,7 @@ EXAMPLES:
    blockrepl volume undelete vol1~1a2b3c4d
 ` + volumeExits,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag()),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
+		Action: adminAction(oneVolume, func(c *cli.Context, a *client.Client) error {
 			var r client.RestoreReport
 			return command(c, a.Restore, c.Args().First(), client.RestoreRequest{DryRun: c.Bool("dry-run"), Force: forced(c, "no-majority")}, &r, func(w io.Writer) {
 				defer warnOverpromised(w, r.Warning)
@@ -44,6 +36,6 @@ EXAMPLES:
 				}
 				fmt.Fprintf(w, "%s is back; %s\n", r.Volume, toUse(c, r.Volume))
 			})
-		},
+		}),
 	}
 }

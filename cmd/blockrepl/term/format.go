@@ -1,8 +1,8 @@
 package term
 
 import (
+	"cmp"
 	"encoding/json"
-	"fmt"
 	"io"
 	"strconv"
 	"time"
@@ -27,11 +27,8 @@ func HumanDuration(d time.Duration) string {
 			return Duration(rounded).String()
 		}
 	}
-	return Uptime(int64(d.Round(time.Hour).Seconds()))
+	return units.Uptime(int64(d.Round(time.Hour).Seconds()))
 }
-
-// Uptime formats seconds with the two largest units: "3d 2h", "12m 5s".
-func Uptime(seconds int64) string { return units.Uptime(seconds) }
 
 // Retention formats a remaining retention time. It rounds coarsely, so that "7 days" still reads the same a
 // few minutes later.
@@ -50,29 +47,14 @@ func Retention(seconds int64) string {
 }
 
 // OrNone returns names, or "none" if it is empty.
-func OrNone(names string) string {
-	if names == "" {
-		return "none"
-	}
-	return names
-}
+func OrNone(names string) string { return cmp.Or(names, "none") }
 
 // PrintJSON prints v as indented JSON.
 func PrintJSON(w io.Writer, v any) error {
-	text, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode answer: %w", err)
-	}
-	_, err = fmt.Fprintf(w, "%s\n", text)
-	return err
+	e := json.NewEncoder(w)
+	e.SetIndent("", "  ")
+	return e.Encode(v)
 }
 
 // PrintJSONLine prints v as one line of JSON.
-func PrintJSONLine(w io.Writer, v any) error {
-	text, err := json.Marshal(v)
-	if err != nil {
-		return fmt.Errorf("encode answer: %w", err)
-	}
-	_, err = fmt.Fprintf(w, "%s\n", text)
-	return err
-}
+func PrintJSONLine(w io.Writer, v any) error { return json.NewEncoder(w).Encode(v) }

@@ -2,6 +2,8 @@ package term
 
 import (
 	"fmt"
+
+	"github.com/xrash/smetrics"
 )
 
 // DidYouMean returns ` (did you mean "x"?)` for the closest of names, or "".
@@ -24,21 +26,4 @@ func Nearest(word string, names []string) string {
 }
 
 // EditDistance counts inserted, dropped and changed bytes (Levenshtein).
-func EditDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := 1
-			if a[i] == b[j] {
-				cost = 0
-			}
-			diagonal, row[j+1] = row[j+1], min(row[j+1]+1, row[j]+1, diagonal+cost)
-		}
-	}
-	return row[len(b)]
-}
+func EditDistance(a, b string) int { return smetrics.WagnerFischer(a, b, 1, 1, 1) }

@@ -1,0 +1,79 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// Comes from: the tree of commands. Does: the steps with which most commands begin and end. Goes to: the command.
+
+// arguments says that a command takes least to most arguments. An error describes them by names.
+type arguments struct {
+	least, most int
+	names       string
+}
+
+// exactly returns one argument for each name.
+func exactly(names ...string) arguments {
+	return arguments{len(names), len(names), strings.Join(names, " and ")}
+}
+
+var (
+	noArguments    = exactly()
+	oneVolume      = exactly("VOLUME")
+	optionalVolume = arguments{0, 1, "at most one VOLUME"}
+	anyArguments   = arguments{most: math.MaxInt}
+)
+
+// localAction checks the arguments, and runs do.
+func localAction(args arguments, do cli.ActionFunc) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if err := term.CheckArgs(c, args.least, args.most, args.names); err != nil {
+			return err
+		}
+		return do(c)
+	}
+}
+
+// adminAction is localAction for a command that asks a server.
+func adminAction(args arguments, do func(*cli.Context, *client.Client) error) cli.ActionFunc {
+	return localAction(args, func(c *cli.Context) error {
+		a, err := newAdmin(c)
+		if err != nil {
+			return err
+		}
+		return do(c, a)
+	})
+}
+
+// queryAction is adminAction for a command whose requests share one --timeout.
+func queryAction(args arguments, do func(context.Context, *cli.Context, *client.Client) error) cli.ActionFunc {
+	return adminAction(args, func(c *cli.Context, a *client.Client) error {
+		ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
+		defer cancel()
+		return do(ctx, c, a)
+	})
+}
+
+// output prints a report as JSON or with show.
+func output(c *cli.Context, report any, show func(io.Writer)) error {
+	if c.Bool("json") {
+		return term.PrintJSON(c.App.Writer, report)
+	}
+	show(c.App.Writer)
+	return nil
+}
+
+// warn prints a warning, unless text is empty.
+func warn(w io.Writer, text string) {
+	if text != "" {
+		fmt.Fprintln(w, "warning: "+text)
+	}
+}
