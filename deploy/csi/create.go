@@ -29,9 +29,9 @@ import (
 const healAfterDefault = time.Hour
 
 // setLast selects the options that finish sets. A clone would not inherit them from its partial volume, or servers of
-// 0.3.0 reject them at a creation.
+// 0.3.0 reject them at a creation. The history of an interrupted clone would begin only after the pod's first writes.
 func setLast(o *option.Option) bool {
-	return o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.ScrubEvery
+	return o.Name == option.Snapshots || o.Name == option.Label || o.Name == option.ScrubEvery || o.Name == option.History
 }
 
 // creation is one CreateVolume call. Each step first checks whether an earlier attempt has done it.
