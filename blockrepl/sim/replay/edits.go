@@ -44,12 +44,17 @@ var edits = []edit{
 	{"runtime/select.go", 1, "cheaprandn(uint32(norder + 1))", "uint32(replayRand() % uint64(norder+1))"},
 	// A timer draws when it is made, since a select arms its timers in the order of their addresses.
 	{"runtime/time.go", 2, "t.isFake = true\n", "t.isFake, t.rand = true, uint32(replayRand())\n"},
-	{"runtime/time.go", 1, "t.rand = cheaprand()", "t.rand = uint32(replayMix(uint64(t.rand) + 1))"},
+	// It draws no more when it returns to the heap: whether a stopped timer has left that depends on the garbage collector.
+	{"runtime/time.go", 1, "t.rand = cheaprand()", ""},
+	{"runtime/time.go", 1, "tw.timer.rand < other.timer.rand", "replayRank(tw) < replayRank(other)"},
 	{"runtime/time.go", 1, "\t\tgp.bubble = bubble\n", "\t\tgp.bubble = bubble\n\t\tgp.replay.rand = uint64(t.rand) ^ uint64(now)\n"},
 	{"math/rand/rand.go", 1, "runtime_rand runtime.rand\n", "runtime_rand runtime.replayRand\n"},
 	{"math/rand/v2/rand.go", 1, "runtime_rand runtime.rand\n", "runtime_rand runtime.replayRand\n"},
 	{"crypto/internal/sysrand/rand.go", 1, "func Read(b []byte) {\n", "func Read(b []byte) {\n\tif replayRead(b) {\n\t\treturn\n\t}\n"},
 	{"crypto/internal/sysrand/rand.go", 1, "func fatal(string)\n", "func fatal(string)\n\n//go:linkname replayRead runtime.replayRead\n//go:noescape\nfunc replayRead([]byte) bool\n"},
+
+	// Pools. A miss may make a timer or draw a number, so they are emptied when a bubble begins, and not by the collector.
+	{"runtime/mgc.go", 1, "\tif poolcleanup != nil {\n", "\tif poolcleanup != nil && !replayOwnsPools {\n"},
 
 	// Maps.
 	{"runtime/alg.go", 2, "bootstrapRand()", "replayMix(uint64(i) + 1)"},

@@ -17,6 +17,7 @@
 //	crypto/rand                changes no choice on the servers that it did not touch
 //	the order of a map         it follows from the seed and the map's history. Only a struct or an array
 //	                           with a pointer in it must not be a key
+//	what a sync.Pool holds     a bubble begins with empty pools, and the garbage collector leaves them alone
 //	a starving mutex           it never starves, since that depends on real time
 //
 // The edits need one processor (GOMAXPROCS=1), no race detector, and no call of runtime.GC in a bubble. A seed
