@@ -40,11 +40,32 @@ type ArchiveStatus struct {
 	// Gaps counts the gaps since this server started, and Gap is the reason for the last one.
 	Gaps uint64 `json:"gaps"`
 	Gap  string `json:"gap"`
+	// LeftOut says why the volume is not archived, or is "". If it is set, only Archive has a meaning.
+	LeftOut string `json:"left_out,omitempty"`
+	// Description is nil from a server of 0.3.0.
+	Description *DescriptionStatus `json:"description,omitempty"`
+}
+
+// DescriptionStatus says whether the archive has a volume's name, size, options and named snapshots.
+type DescriptionStatus struct {
+	// Number is the last record as of which the stored description is right. It is 0 while that is outdated.
+	Number uint64 `json:"number"`
+	// Snapshots lists the named snapshots that cannot be restored from the archive yet. It omits those that no copy has.
+	Snapshots []string `json:"snapshots,omitempty"`
+	// LagSeconds is how long the description has been outdated or a snapshot has been lacking. The latter does not count
+	// while a base is making progress.
+	LagSeconds float64 `json:"lag_seconds"`
 }
 
 // Has reports whether a restore would include all records up to and including number.
 func (a *ArchiveStatus) Has(number uint64) bool {
 	return a.Unused || !a.Unseen && a.Number >= number && !a.Oldest.IsZero() && !a.BehindGap
+}
+
+// HasAll is like Has, but also requires the volume's description and named snapshots as of number.
+func (a *ArchiveStatus) HasAll(number uint64) bool {
+	d := a.Description
+	return a.Has(number) && (d == nil || d.Number >= number && d.Number > 0 && len(d.Snapshots) == 0)
 }
 
 // ArchiveVolume describes an archived volume.
@@ -53,13 +74,45 @@ type ArchiveVolume struct {
 	UUID      string    `json:"uuid"`
 	Cluster   string    `json:"cluster"`
 	SizeBytes int64     `json:"size_bytes"`
-	Written   time.Time `json:"written"` // when the head was last written
-	// Options holds the archived options that differ from their defaults, named and spelled as in docs/options.md.
-	Options map[string]string `json:"options,omitempty"`
+	Written   time.Time `json:"written"` // when the head or the description was last written
+	// Described is false if only servers of 0.3.0 have archived the volume. The fields up to Spans are then unknown.
+	Described bool `json:"described,omitempty"`
+	// Options holds the volume's options, named and spelled as in docs/options.md. Label repeats one of them.
+	Options   map[string]string `json:"options,omitempty"`
+	Label     string            `json:"label,omitempty"`
+	Snapshots []ArchiveSnapshot `json:"snapshots,omitempty"` // the named ones, oldest first
+	// Unwritten is set if the volume holds only zeroes. It can then be restored although it has no spans.
+	Unwritten bool      `json:"unwritten,omitempty"`
+	Removed   time.Time `json:"removed,omitzero"` // zero unless the volume was removed
+	Seen      time.Time `json:"seen,omitzero"`    // when its servers last reached the archive
+	// Continues is set if the volume was restored, or is an activated standby. ReplacedBy is the uuid of such a
+	// volume that has taken the place of this one.
+	Continues  *ArchiveOrigin `json:"continues,omitempty"`
+	ReplacedBy string         `json:"replaced_by,omitempty"`
 	// Spans are the restorable ranges, oldest first.
 	Spans []ArchiveSpan `json:"spans"`
 	// Missing describes records that the store has lost.
 	Missing []string `json:"missing,omitempty"`
+}
+
+// ArchiveSnapshot is a named snapshot of an archived volume.
+type ArchiveSnapshot struct {
+	Name      string    `json:"name"`
+	Number    uint64    `json:"number"`
+	Time      time.Time `json:"time"`
+	SizeBytes int64     `json:"size_bytes"`
+	Held      bool      `json:"held,omitempty"`
+	Expires   time.Time `json:"expires,omitzero"` // an estimate
+	// Lacking is set if the archive has neither a base of the snapshot nor the records before it.
+	Lacking bool `json:"lacking,omitempty"`
+}
+
+// ArchiveOrigin names the archived state from which a volume began.
+type ArchiveOrigin struct {
+	UUID      string    `json:"uuid"`
+	Number    uint64    `json:"number"`
+	Time      time.Time `json:"time,omitzero"`       // of the restore or the activation
+	Successor bool      `json:"successor,omitempty"` // it was an activated standby, not a plain restore
 }
 
 // ArchiveSpan is a range in which the volume can be restored to any record.
@@ -110,6 +163,7 @@ type ArchiveCheck struct {
 	Records   int      `json:"record_objects"`
 	Bases     int      `json:"bases"`
 	Chunks    int      `json:"chunks"`
+	Snapshots int      `json:"snapshots,omitempty"` // the named ones that can be restored
 	ReadBytes int64    `json:"read_bytes"`
 	Damage    []string `json:"damage"` // the first 100 findings
 }

@@ -15,12 +15,13 @@ type RemoveBackupRequest struct {
 
 // RemoveBackupReport describes the backups that were deleted, or would be.
 type RemoveBackupReport struct {
-	Volume  string `json:"volume"`
-	UUID    string `json:"uuid"`
-	Archive string `json:"archive"`
-	Objects int    `json:"objects"`
-	Bytes   int64  `json:"bytes"`
-	Done    bool   `json:"done"` // false in a dry run
+	Volume    string `json:"volume"`
+	UUID      string `json:"uuid"`
+	Archive   string `json:"archive"`
+	Objects   int    `json:"objects"`
+	Bytes     int64  `json:"bytes"`
+	Snapshots int    `json:"snapshots,omitempty"` // the named ones among them
+	Done      bool   `json:"done"`                // false in a dry run
 }
 
 // RemoveBackup deletes backups for good. It is refused while the cluster has the volume, or may have it.

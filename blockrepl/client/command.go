@@ -144,6 +144,8 @@ type SetRequest struct {
 	BandwidthBytes    *int64  `json:"bandwidth_bytes,omitempty"`
 	// Follow is master, copy or off. Any of them also ends the effect of an earlier Promote.
 	Follow string `json:"follow,omitempty"`
+	// Backup, if it points to false, leaves the volume out of the archive. Servers of 0.3.0 reject it.
+	Backup *bool `json:"backup,omitempty"`
 	// DryRun runs the checks, and reports the options as they would be. Servers of 0.3.0 reject it.
 	DryRun bool `json:"dry_run,omitempty"`
 }
@@ -160,6 +162,8 @@ type Settings struct {
 	BandwidthBytes int64 `json:"bandwidth_bytes,omitempty"`
 	// Follow is "master" if the master moves to the server of the only writer, and "copy" if a copy does too; "" is off.
 	Follow string `json:"follow,omitempty"`
+	// NoBackup is set if the volume is left out of the archive.
+	NoBackup bool `json:"no_backup,omitempty"`
 }
 
 // SetReport holds the options now in force. If reading them timed out, the unchanged ones are zero.

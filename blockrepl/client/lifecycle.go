@@ -41,8 +41,9 @@ type CreateRequest struct {
 	Bookmarks      string `json:"bookmarks,omitempty"`
 	IOPS           int64  `json:"iops,omitempty"`
 	BandwidthBytes int64  `json:"bandwidth_bytes,omitempty"`
-	// ScrubEverySeconds and Label are as in SetRequest. Servers of 0.3.0 reject them.
+	// ScrubEverySeconds, Backup and Label are as in SetRequest. Servers of 0.3.0 reject them.
 	ScrubEverySeconds *int64 `json:"scrub_every_seconds,omitempty"`
+	Backup            *bool  `json:"backup,omitempty"`
 	Label             string `json:"label,omitempty"`
 	// CloneOf is the source's uuid if this is the partial volume of a clone. Its name must then end in PartialSuffix,
 	// and blocks that it can share with the source need no free space.

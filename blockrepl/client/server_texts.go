@@ -25,7 +25,7 @@ func (e *CommandError) lacksDryRun() bool {
 
 // lackedOption returns the option for which a server has refused a command, because it predates that field, or "".
 func (e *CommandError) lackedOption() string {
-	for field, option := range map[string]string{"label": "label", "scrub_every_seconds": "scrub_every", "options": "these options"} {
+	for field, option := range map[string]string{"label": "label", "backup": "backup", "scrub_every_seconds": "scrub_every", "options": "these options"} {
 		if e.Code == CodeBadRequest && strings.Contains(e.Text, `unknown field "`+field+`"`) {
 			return option
 		}

@@ -105,7 +105,7 @@ func TestListsThatAShellHasSplitAreJoined(t *testing.T) {
 
 // samples has a value other than the default for every option.
 var samples = Values{Copies: "2", Tags: "fast,ssd", Apart: "zone", Servers: "b,a", Witnesses: "w", Async: "d", OnDegraded: "continue", HealAfter: "30m", Follow: "copy",
-	Keep: "1GiB", History: "24h", Snapshots: "daily:7", ScrubEvery: "7d", IOPS: "2000", Bandwidth: "100MiB/s", Label: "team a/db", Shared: "yes", Image: "/dev/x"}
+	Keep: "1GiB", History: "24h", Snapshots: "daily:7", ScrubEvery: "7d", IOPS: "2000", Bandwidth: "100MiB/s", Backup: "no", Label: "team a/db", Shared: "yes", Image: "/dev/x"}
 
 func TestEveryOptionPassesThroughRequests(t *testing.T) {
 	if len(samples) != len(All) || samples.Check() != nil || CopiesMax != replica.MembersMax {
@@ -126,7 +126,7 @@ func TestEveryOptionPassesThroughRequests(t *testing.T) {
 
 func TestEveryOptionPassesThroughARoster(t *testing.T) {
 	var r roster.Roster
-	off := Values{Keep: "4GiB", OnDegraded: "suspend", ScrubEvery: "30d"}
+	off := Values{Keep: "4GiB", OnDegraded: "suspend", ScrubEvery: "30d", Backup: "yes"}
 	for _, name := range []string{Tags, Apart, HealAfter, Follow, History, Snapshots, IOPS, Bandwidth, Label} {
 		off[name] = Off
 	}

@@ -87,7 +87,8 @@ func OfReport(r *client.SetReport) Values {
 	s := cmp.Or(r.Settings, &client.Settings{ScrubEverySeconds: int64(roster.DefaultScrubEvery.Seconds())})
 	return Of(&client.SetRequest{OnDegraded: r.OnDegraded, KeepBytes: r.KeepBytes, HistorySeconds: r.HistorySeconds, Label: &r.Label,
 		HealAfterSeconds: &p.HealAfterSeconds, Tags: &p.Tags, Apart: &p.Apart,
-		ScrubEverySeconds: &s.ScrubEverySeconds, Bookmarks: &s.Bookmarks, IOPS: &s.IOPS, BandwidthBytes: &s.BandwidthBytes, Follow: cmp.Or(s.Follow, Off)})
+		ScrubEverySeconds: &s.ScrubEverySeconds, Bookmarks: &s.Bookmarks, IOPS: &s.IOPS, BandwidthBytes: &s.BandwidthBytes, Follow: cmp.Or(s.Follow, Off),
+		Backup: new(!s.NoBackup)})
 }
 
 // Report returns the options that a roster holds. The history is not among them.
@@ -96,7 +97,7 @@ func Report(r *roster.Roster) client.SetReport {
 	if s := r.Settings; s.Chosen() != "" {
 		iops, bandwidth := s.Limits()
 		out.Settings = &client.Settings{IOPS: iops, BandwidthBytes: bandwidth,
-			ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored()}
+			ScrubEverySeconds: int64(s.ScrubEvery().Seconds()), Bookmarks: s.Get(roster.KeySnapshots), Follow: s.Follow().Stored(), NoBackup: s.NoBackup()}
 	}
 	return out
 }
@@ -142,6 +143,9 @@ func (v Values) Stored() Stored {
 			text = ""
 		}
 		s.Settings = s.Settings.With(key, text)
+	}
+	if q.Backup != nil {
+		store(roster.KeyBackup, "no", *q.Backup)
 	}
 	if every := duration(q.ScrubEverySeconds); every != nil {
 		store(roster.KeyScrubEvery, every.String(), *every == roster.DefaultScrubEvery)

@@ -78,6 +78,7 @@ const (
 	ScrubEvery = "scrub_every"
 	IOPS       = "iops"
 	Bandwidth  = "bandwidth"
+	Backup     = "backup"
 	Label      = "label"
 	Shared     = "shared"
 	Image      = "image"
@@ -135,6 +136,9 @@ var All = []*Option{{
 }, {
 	Name: Apart, Arg: "LABEL", Default: Off, Change: BySet, field: "apart", kind: placeLabel{},
 	Help: "No two members share this label of place, such as zone or rack.",
+}, {
+	Name: Backup, Arg: "yes|no", Default: "yes", Change: BySet, Archived: true, field: "backup", kind: yesNo{},
+	Help: "no leaves the volume out of the servers' archive. Its earlier backups stay.",
 }, {
 	Name: Label, Arg: "TEXT", Default: Off, Change: BySet, Late: true, Archived: true, field: "label", kind: label{},
 	Help: "A note of at most 128 bytes on the volume's purpose. The status, the page and the metrics show it.",

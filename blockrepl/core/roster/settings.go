@@ -26,6 +26,8 @@ const (
 	KeyFollow     = "follow"        // a Follow other than FollowOff
 	KeyPromoted   = "promoted"      // the master that the operator chose; see package follow
 	KeyFetched    = "fetched"       // the servers that got a copy for their writer lately; see package follow
+	KeyBackup     = "backup"        // "no" leaves the volume out of the archive
+	KeyContinues  = "continues"     // the archive.Origin of a restored volume
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -61,7 +63,7 @@ func (s Settings) Apply(changes Settings) Settings {
 
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "=")
+	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyContinues + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.
@@ -79,3 +81,6 @@ func (s Settings) ScrubEvery() time.Duration {
 	}
 	return every
 }
+
+// NoBackup reports whether the volume is left out of the archive.
+func (s Settings) NoBackup() bool { return s.Get(KeyBackup) == "no" }

@@ -258,5 +258,9 @@ func settingsText(s roster.Settings) string {
 	if s.ScrubEvery() != 0 {
 		every = s.ScrubEvery().String()
 	}
-	return fmt.Sprintf("scrub_every is %s, snapshots are %s, follow is %s", every, cmp.Or(s.Get(roster.KeySnapshots), "off"), s.Follow())
+	text := fmt.Sprintf("scrub_every is %s, snapshots are %s, follow is %s", every, cmp.Or(s.Get(roster.KeySnapshots), "off"), s.Follow())
+	if s.NoBackup() {
+		text += ", backups are off"
+	}
+	return text
 }

@@ -121,13 +121,13 @@ func (e *Entry) Matches(name string) bool {
 // old changed no more.
 func (e *Entry) Replaces(old *Entry) bool {
 	o := e.Continues
-	if o == nil || o.Volume != old.Volume || e.Head == nil && !e.Unwritten {
+	if o == nil || e.Head == nil && !e.Unwritten {
 		return false
 	}
 	if o.Successor {
-		return o.Generation > old.Generation()
+		return (o.Volume == old.Volume || o.Family == old.Family()) && o.Generation > old.Generation()
 	}
-	return e.Name == old.Name && e.Removed.IsZero() && old.Written.Before(o.Time)
+	return o.Volume == old.Volume && e.Name == old.Name && e.Removed.IsZero() && old.Written.Before(o.Time)
 }
 
 // ReplacedBy returns the volume that has taken the place of old, or nil.

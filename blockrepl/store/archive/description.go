@@ -1,11 +1,13 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -59,6 +61,24 @@ type Origin struct {
 	// Generation counts the activations in the line of descent. After the way back two volumes continue each other,
 	// and the higher generation is in force.
 	Generation int `json:"generation,omitempty"`
+	// Family is the first volume of a successor's line, and Since the successor's own number at its activation.
+	Family record.VolumeID `json:"family,omitzero"`
+	Since  record.Seq      `json:"since,omitempty"`
+}
+
+// String formats the origin of a plain restore, for roster.KeyContinues.
+func (o Origin) String() string { return fmt.Sprintf("%s:%d:%d", o.Volume, o.Number, o.Time.Unix()) }
+
+// ParseOrigin reverses String. It returns nil for any other text.
+func ParseOrigin(text string) *Origin {
+	var o Origin
+	var seconds int64
+	id, rest, _ := strings.Cut(text, ":")
+	if _, err := fmt.Sscanf(rest, "%d:%d", &o.Number, &seconds); err != nil || o.Volume.UnmarshalText([]byte(id)) != nil {
+		return nil
+	}
+	o.Time = time.Unix(seconds, 0).UTC()
+	return &o
 }
 
 const (
@@ -74,6 +94,14 @@ func (d *Description) Generation() int {
 		return 0
 	}
 	return d.Continues.Generation
+}
+
+// Family returns Continues.Family for a successor, and otherwise the volume itself.
+func (d *Description) Family() record.VolumeID {
+	if o := d.Continues; o != nil && o.Successor {
+		return cmp.Or(o.Family, o.Volume)
+	}
+	return d.Volume
 }
 
 // Snapshot returns the snapshot of that name, or an error that matches ErrMissing and lists the newest ones.
@@ -191,13 +219,13 @@ func (a *Archive) Describe(ctx context.Context, change func(stored *Description)
 	return nil, fmt.Errorf("store %s: other servers keep replacing it", name)
 }
 
-// successorsDir holds an object ANCESTOR.SUCCESSOR for each activation, so that one listing covers all volumes.
+// successorsDir holds an object FAMILY.SUCCESSOR for each activated standby, so that one listing covers all volumes.
 const successorsDir = "successors"
 
 // PutSuccessor notes that a's volume, which d describes, takes the place of d.Continues.Volume. a.Store may be the
 // ancestor's archive even if the successor is archived elsewhere.
 func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
-	name := join(successorsDir, d.Continues.Volume.String()+"."+a.Volume.String())
+	name := join(successorsDir, d.Family().String()+"."+a.Volume.String())
 	d.Snapshots, d.Options = nil, nil
 	object, err := a.sealDescription(name, d)
 	if err != nil {
@@ -206,12 +234,12 @@ func (a *Archive) PutSuccessor(ctx context.Context, d Description) error {
 	return a.Store.Put(ctx, name, object, false)
 }
 
-// Successors returns the successors of the volumes for which wanted is true, each as it was described at its
+// Successors returns the successors in the families for which wanted is true, each as it was described at its last
 // activation. It takes one listing, and one read for each result. A successor is in force if its Generation is above
 // that of the volume that it continues.
-func Successors(ctx context.Context, s Store, k Key, wanted func(ancestor record.VolumeID) bool) (list []*Description, err error) {
+func Successors(ctx context.Context, s Store, k Key, wanted func(family record.VolumeID) bool) (list []*Description, err error) {
 	all, err := successions(ctx, s)
-	for _, x := range slices.DeleteFunc(all, func(x succession) bool { return !wanted(x.ancestor) }) {
+	for _, x := range slices.DeleteFunc(all, func(x succession) bool { return !wanted(x.family) }) {
 		d, _, unread := (&Archive{Store: s, Key: k, Volume: x.successor}).loadDescription(ctx, x.name)
 		switch {
 		case unread == nil && d.Continues != nil:
@@ -224,14 +252,14 @@ func Successors(ctx context.Context, s Store, k Key, wanted func(ancestor record
 }
 
 type succession struct {
-	name                string
-	ancestor, successor record.VolumeID
+	name              string
+	family, successor record.VolumeID
 }
 
 func successions(ctx context.Context, s Store) (list []succession, err error) {
 	err = s.List(ctx, successorsDir, func(o Object) error {
 		x, half := succession{name: join(successorsDir, o.Name)}, len(o.Name)/2
-		if half > 0 && x.ancestor.UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
+		if half > 0 && x.family.UnmarshalText([]byte(o.Name[:half])) == nil && x.successor.UnmarshalText([]byte(o.Name[half+1:])) == nil {
 			list = append(list, x)
 		}
 		return nil

@@ -10,7 +10,7 @@
 // # Objects
 //
 //	descriptions/UUID                   name, options, snapshots and origin     description.go
-//	successors/UUID.UUID                the second has taken the first's place  description.go
+//	successors/UUID.UUID                a family, and an activated standby of it description.go
 //	heads/UUID                          the lines and epochs                    head.go, inventory.go
 //	volumes/UUID/records/TO-FROM-TIME   a part: consecutive journal records     names.go, part.go
 //	volumes/UUID/bases/AT-FROM-TIME     a base: the list of the volume's chunks base.go
