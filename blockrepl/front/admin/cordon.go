@@ -17,11 +17,6 @@ import (
 // Comes from: `server cordon` and `server uncordon`, the status and the metrics. Does: validates and reports. Goes to:
 // package membership.
 
-var (
-	descCordoned    = metric("server_cordoned", "1 for each server that is cordoned or in maintenance, even if it is down; 0 for this one otherwise.", "server")
-	descMaintenance = metric("server_maintenance_end_timestamp_seconds", "When the maintenance of such a server ends; 0: it is in none.", "server")
-)
-
 func (d *API) cordon(ctx context.Context, q client.CordonRequest) (r client.CordonReport, err error) {
 	switch seconds := q.MaintenanceSeconds; {
 	case q.All == (len(q.Servers) > 0):
@@ -77,13 +72,14 @@ func (d *API) shortfall(name string, q *client.CreateRequest, members int) strin
 	return ""
 }
 
-func (d *API) exportCordons(gauge gaugeFunc) {
+func (d *API) exportCordons(out exporter) {
 	now := d.server.Wall()
 	for _, e := range d.server.Directory().Table().Servers() {
 		c := membership.CordonAt(e, now)
 		if c.Closed() || e.ID == d.server.ID() {
-			gauge(descCordoned, truth(c.Closed()), e.ID.String())
-			gauge(descMaintenance, float64(max(0, c.MaintenanceUntil.Unix())), e.ID.String())
+			out := out.with("server", e.ID.String())
+			out.gauge("server_cordoned", truth(c.Closed()), "1 for each server that is cordoned or in maintenance, even if it is down; 0 for this one otherwise.")
+			out.gauge("server_maintenance_end_timestamp_seconds", timestamp(c.MaintenanceUntil), "When the maintenance of such a server ends; 0: it is in none.")
 		}
 	}
 }
