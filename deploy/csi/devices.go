@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -182,10 +183,7 @@ func (ds *devices) keep(m backendID, l *attach.Local) *device {
 				return
 			}
 			ds.log.Warn("device not reconnected yet", "device", path, "volume", m.Volume, "err", withAdvice(err))
-			select {
-			case <-ctx.Done():
-			case <-time.After(keepRetry):
-			}
+			clock.Sleep(ctx, keepRetry)
 		}
 	})
 	return d

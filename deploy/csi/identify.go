@@ -9,8 +9,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/container-storage-interface/spec/lib/go/csi"
@@ -108,22 +108,12 @@ func (c cluster) note(ctx context.Context, log *slog.Logger, v *client.ClusterVo
 	defer cancel()
 	for {
 		_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, q)
-		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused && pause(ctx, notePause) {
+		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused && clock.Sleep(ctx, notePause) {
 			continue // its roster may be changing
 		}
 		if err != nil {
 			log.Warn("label not stored", "volume", v.Name, "label", label, "err", err)
 		}
 		return
-	}
-}
-
-// pause returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
 	}
 }

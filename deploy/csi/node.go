@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
@@ -57,7 +58,7 @@ func (n *node) NodeGetInfo(ctx context.Context, _ *csi.NodeGetInfoRequest) (*csi
 	waiting, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	s, err := n.readState(ctx)
-	for err != nil && pause(waiting, keepRetry) {
+	for err != nil && clock.Sleep(waiting, keepRetry) {
 		s, err = n.readState(ctx)
 	}
 	if err != nil {

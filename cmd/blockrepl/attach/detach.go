@@ -1,7 +1,6 @@
 package attach
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -94,7 +93,7 @@ func (a *attachment) detachUnused() error {
 		if lasting || time.Since(began) > detachWait {
 			return &inUseError{names}
 		}
-		_ = pause(context.Background(), detachAgain)
+		time.Sleep(detachAgain)
 	}
 }
 

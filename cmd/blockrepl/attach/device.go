@@ -42,6 +42,12 @@ func (d nbdDevice) file(name string) string {
 	return filepath.Join(d.sys, fmt.Sprintf("nbd%d", d.index), name)
 }
 
+// readTrimmed returns the content of a small file without the space around it, or "" if it cannot be read.
+func readTrimmed(path string) string {
+	text, _ := os.ReadFile(path)
+	return strings.TrimSpace(string(text))
+}
+
 // attached reports whether the device is attached, or was detached but is still held open.
 func (d nbdDevice) attached() bool {
 	_, err := os.Stat(d.file("pid"))
@@ -57,14 +63,7 @@ func (d nbdDevice) backend() (string, bool) {
 
 // size returns the size in bytes, or 0 if the device is not attached.
 func (d nbdDevice) size() int64 {
-	text, err := os.ReadFile(d.file("size"))
-	if err != nil {
-		return 0
-	}
-	sectors, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
-	if err != nil {
-		return 0
-	}
+	sectors, _ := strconv.ParseInt(readTrimmed(d.file("size")), 10, 64)
 	return sectors * sectorBytes
 }
 
@@ -75,20 +74,13 @@ const requestKiB = 1024
 // widenRequests raises the device's limit to requestKiB. A failure costs only speed.
 func (d nbdDevice) widenRequests() {
 	name := d.file("queue/max_sectors_kb")
-	text, _ := os.ReadFile(name)
-	if kib, err := strconv.Atoi(strings.TrimSpace(string(text))); err == nil && kib < requestKiB {
+	if kib, err := strconv.Atoi(readTrimmed(name)); err == nil && kib < requestKiB {
 		_ = os.WriteFile(name, []byte(strconv.Itoa(requestKiB)), 0o644)
 	}
 }
 
 // number returns the device number as major:minor.
-func (d nbdDevice) number() string {
-	text, err := os.ReadFile(d.file("dev"))
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(text))
-}
+func (d nbdDevice) number() string { return readTrimmed(d.file("dev")) }
 
 // readOne reads one block with O_DIRECT, so it blocks until the server replies.
 func (d nbdDevice) readOne() error {
@@ -126,12 +118,7 @@ func (d nbdDevice) progressing() bool {
 
 // requests returns the numbers of completed and in-flight requests.
 func (d nbdDevice) requests() (done, open int64) {
-	text, err := os.ReadFile(d.file("stat"))
-	if err != nil {
-		return 0, 0
-	}
-	fields := strings.Fields(string(text))
-	for i, field := range fields {
+	for i, field := range strings.Fields(readTrimmed(d.file("stat"))) {
 		n, err := strconv.ParseInt(field, 10, 64)
 		if err != nil {
 			return 0, 0

@@ -64,15 +64,6 @@ func dialNBD(ctx context.Context, server client.Addr, first, export string, sile
 	return conn, nil
 }
 
-// askNBD queries an export without opening it.
-func askNBD(ctx context.Context, server client.Addr, export string) (info nbdclient.Export, err error) {
-	err = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) (err error) {
-		info, err = h.Info(export)
-		return err
-	})
-	return info, err
-}
-
 // greetNBD connects, calls use and closes the connection, all within ctx.
 func greetNBD(ctx context.Context, server client.Addr, use func(net.Conn, *nbdclient.Handshake) error) error {
 	c, err := (&net.Dialer{}).DialContext(ctx, server.Network(), server.Target())

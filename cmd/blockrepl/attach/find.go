@@ -1,16 +1,11 @@
 package attach
 
-import "path/filepath"
-
 // DeviceOf returns the device, such as /dev/nbd0, on which a client has attached a live volume, or "".
 func DeviceOf(volume, client string) string {
 	want := (&attachment{Options: Options{Volume: volume, Client: client}}).backend()
-	dirs, _ := filepath.Glob("/sys/block/nbd*") // the pattern is valid
-	for _, dir := range dirs {
-		if d, err := parseDevice(filepath.Base(dir)); err == nil && d.attached() {
-			if backendID, _ := d.backend(); backendID == want {
-				return d.path
-			}
+	for path, backendID := range BackendIDs() {
+		if d, _ := parseDevice(path); backendID == want && d.attached() {
+			return path
 		}
 	}
 	return ""

@@ -2,7 +2,6 @@ package attach
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -38,11 +37,7 @@ func reservedDevices(root string) (paths []string) {
 		paths = append(paths, "/dev/"+strings.TrimPrefix(filepath.Base(u), "attach-"))
 	}
 	for _, table := range []string{"fstab", "crypttab", "nbdtab"} {
-		text, err := os.ReadFile(filepath.Join(root, "etc", table))
-		if err != nil {
-			continue
-		}
-		for line := range strings.Lines(string(text)) {
+		for line := range strings.Lines(readTrimmed(filepath.Join(root, "etc", table))) {
 			line, _, _ = strings.Cut(line, "#")
 			for _, word := range strings.Fields(line) {
 				if name := strings.TrimPrefix(word, "/dev/"); strings.HasPrefix(name, "nbd") {

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -250,6 +251,6 @@ func (a *attachment) leave() error {
 		}
 		names, _ := a.device.users()
 		a.logWait(fmt.Sprintf("it is in use (%s); end that (umount), and this command ends", usersText(names)))
-		_ = pause(context.Background(), checkEvery)
+		time.Sleep(checkEvery)
 	}
 }

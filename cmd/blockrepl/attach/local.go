@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
@@ -226,8 +227,8 @@ func (l *Local) dial(ctx context.Context) (*nbdConn, error) {
 			logged = time.Now()
 			l.Log.Warn("waiting for the server", "device", l.Device, "volume", l.Export.Volume, "err", err)
 		}
-		if stopped := pause(ctx, wait); stopped != nil {
-			return nil, fmt.Errorf("open %s at %s: %w (%w)", l.Export.Volume, l.Server, err, stopped)
+		if !clock.Sleep(ctx, wait) {
+			return nil, fmt.Errorf("open %s at %s: %w (%w)", l.Export.Volume, l.Server, err, ctx.Err())
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -130,8 +132,8 @@ func (a *attachment) start(ctx context.Context) error {
 		}
 		// Poll sysfs, because the kernel logs every command that it rejects.
 		for busy := true; busy; busy = a.device.attached() {
-			if err := pause(ctx, busyPoll); err != nil {
-				return err
+			if !clock.Sleep(ctx, busyPoll) {
+				return ctx.Err()
 			}
 		}
 	}
@@ -165,10 +167,7 @@ func (a *attachment) begin(ctx context.Context) (*nbdConn, error) {
 
 // deviceSize returns the size from sysfs, or the negotiated size until sysfs is updated.
 func (a *attachment) deviceSize(conn *nbdConn) int64 {
-	if size := a.device.size(); size > 0 {
-		return size
-	}
-	return conn.info.Size
+	return cmp.Or(a.device.size(), conn.info.Size)
 }
 
 // exitDetached returns the result of run after another program detached the device. The detach is assumed to
@@ -178,7 +177,7 @@ func (a *attachment) exitDetached() error {
 	backendID, identified := a.device.backend()
 	names, lasting := a.device.users()
 	for began := time.Now(); len(names) > 0 && !lasting && time.Since(began) < detachWait; {
-		_ = pause(context.Background(), detachAgain)
+		time.Sleep(detachAgain)
 		names, lasting = a.device.users()
 	}
 	switch {
@@ -206,18 +205,6 @@ func (a *attachment) logf(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	fmt.Fprintln(a.Out, line)
 	_, _ = systemd.SdNotify(false, "STATUS="+strings.ReplaceAll(line, "\n", "; "))
-}
-
-// pause sleeps for d, or returns ctx's error if it is cancelled first.
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }
 
 // backend returns the backend identifier that the kernel stores with the device. The kernel rejects changes that carry

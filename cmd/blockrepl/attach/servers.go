@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
@@ -70,8 +71,8 @@ func (a *attachment) dialAny(ctx context.Context, once bool) (*nbdConn, error) {
 		case !refused && ctx.Err() == nil:
 			a.logWait("no server serves " + a.Volume + " (" + strings.Join(why, "; ") + ")")
 		}
-		if err := pause(ctx, wait); err != nil {
-			return nil, err
+		if !clock.Sleep(ctx, wait) {
+			return nil, ctx.Err()
 		}
 		if a.ours {
 			if err := a.checkOwned(); err != nil {
@@ -107,7 +108,7 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 		probe.Token = min(probe.Token, a.goodToken) // failed attempts have raised a.token since
 		last = probe.String()
 	}
-	a.nextToken()
+	a.token = client.NextToken(a.token, time.Now()) // above our own and, if the clock is right, those of earlier processes
 	conn, err := a.dialAll(ctx, server, last)
 	if a.raiseToken(err) {
 		conn, err = a.dialAll(ctx, server, "")

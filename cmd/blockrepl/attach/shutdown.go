@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"golang.org/x/sys/unix"
 )
 
@@ -92,8 +93,8 @@ type stack struct {
 }
 
 func (s *stack) add(name string) {
-	if text, err := os.ReadFile(filepath.Join(s.sys, name, "dev")); err == nil {
-		s.numbers[strings.TrimSpace(string(text))] = true
+	if number := readTrimmed(filepath.Join(s.sys, name, "dev")); number != "" {
+		s.numbers[number] = true
 	}
 	holders, _ := os.ReadDir(filepath.Join(s.sys, name, "holders"))
 	for _, h := range holders {
@@ -129,8 +130,8 @@ func (s *stack) vacate(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := pause(ctx, shutdownPoll); err != nil {
-			return err
+		if !clock.Sleep(ctx, shutdownPoll) {
+			return ctx.Err()
 		}
 	}
 }

@@ -2,8 +2,10 @@ package attach
 
 import (
 	"context"
+	"net"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
@@ -26,7 +28,7 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 	larger := make(chan int64)
 	go func() {
 		opened := int64(0)
-		for turn, wait := 0, time.Duration(0); pause(ctx, wait) == nil; turn++ {
+		for turn, wait := 0, time.Duration(0); clock.Sleep(ctx, wait); turn++ {
 			// The first open after a size change triggers a partition scan. Do it here, because in detach it
 			// would hang forever if no server responded.
 			if size := a.device.size(); size != opened && a.device.readOne() == nil {
@@ -42,13 +44,11 @@ func (a *attachment) followSize(ctx context.Context) <-chan int64 {
 				continue // growing needs a working connection
 			}
 			// The main loop does not receive during a reconnect, after which the offer would be stale.
-			stale := time.NewTimer(sizeOfferLasts)
 			select {
 			case larger <- size:
-			case <-stale.C:
+			case <-time.After(sizeOfferLasts):
 			case <-ctx.Done():
 			}
-			stale.Stop()
 		}
 	}()
 	return larger
@@ -62,10 +62,16 @@ func (a *attachment) askSize(ctx context.Context, turn int) (size int64, larger 
 	return info.Size, err == nil && have != 0 && info.Size > have
 }
 
-func (a *attachment) ask(ctx context.Context, server client.Addr) (nbdclient.Export, error) {
+// ask queries the volume's export without opening it.
+func (a *attachment) ask(ctx context.Context, server client.Addr) (info nbdclient.Export, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sizeAskWait)
 	defer cancel()
-	return askNBD(ctx, server, client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.known.ID(server, a.Servers)}.String())
+	export := client.ExportName{Volume: a.Volume, Client: a.Client, ReadOnly: true, At: a.At, ID: a.known.ID(server, a.Servers)}
+	err = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) (err error) {
+		info, err = h.Info(export.String())
+		return err
+	})
+	return info, err
 }
 
 // grow resizes the device, but only while its requests are completing (see nbdKernel.resize). Otherwise it

@@ -9,12 +9,6 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// nextToken picks a token above all that this process has used and, if the clock is right, above those of
-// earlier processes.
-func (a *attachment) nextToken() {
-	a.token = client.NextToken(a.token, time.Now())
-}
-
 // raiseToken jumps above the newest token that a server reported. Only a freshly started process may do so,
 // as the newest client of its name. A reconnecting process has been replaced, and its resent requests must
 // not overtake its successor's writes.

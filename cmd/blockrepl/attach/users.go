@@ -42,8 +42,8 @@ func (d nbdDevice) numbers() map[string]bool {
 	found := map[string]bool{}
 	files, _ := filepath.Glob(d.file("nbd*/dev")) // the pattern is valid
 	for _, f := range append(files, d.file("dev")) {
-		if text, err := os.ReadFile(f); err == nil {
-			found[strings.TrimSpace(string(text))] = true
+		if number := readTrimmed(f); number != "" {
+			found[number] = true
 		}
 	}
 	return found
@@ -64,12 +64,8 @@ func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 			continue
 		}
 		seen[space] = true
-		text, err := os.ReadFile(filepath.Join(process, "mountinfo"))
-		if err != nil {
-			continue
-		}
 		// 36 35 98:0 /root /mount/point options [more] - type source options
-		for line := range strings.Lines(string(text)) {
+		for line := range strings.Lines(readTrimmed(filepath.Join(process, "mountinfo"))) {
 			fields := strings.Fields(line)
 			dash := slices.Index(fields, "-")
 			if len(fields) < 5 || dash < 0 || dash+2 >= len(fields) {
@@ -87,11 +83,7 @@ func (d nbdDevice) mounts(numbers map[string]bool) (names []string) {
 }
 
 func (d nbdDevice) swaps() (names []string) {
-	text, err := os.ReadFile(filepath.Join(d.proc, "swaps"))
-	if err != nil {
-		return nil
-	}
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(readTrimmed(filepath.Join(d.proc, "swaps"))) {
 		if path, _, _ := strings.Cut(line, " "); d.isPart(path) {
 			names = append(names, "swap on "+path)
 		}
@@ -109,7 +101,7 @@ func (d nbdDevice) holders() (names []string) {
 	}
 	loops, _ := filepath.Glob(filepath.Join(d.sys, "loop*/loop/backing_file"))
 	for _, l := range loops {
-		if text, err := os.ReadFile(l); err == nil && d.isPart(strings.TrimSpace(string(text))) {
+		if d.isPart(readTrimmed(l)) {
 			names = append(names, "below "+filepath.Base(filepath.Dir(filepath.Dir(l))))
 		}
 	}
@@ -120,8 +112,7 @@ func (d nbdDevice) holders() (names []string) {
 func (d nbdDevice) programs(numbers map[string]bool) (names []string) {
 	for _, process := range d.processes() {
 		if filepath.Base(process) != strconv.Itoa(os.Getpid()) && hasOpen(process, numbers) {
-			name, _ := os.ReadFile(filepath.Join(process, "comm"))
-			names = append(names, fmt.Sprintf("open in %s (process %s)", strings.TrimSpace(string(name)), filepath.Base(process)))
+			names = append(names, fmt.Sprintf("open in %s (process %s)", readTrimmed(filepath.Join(process, "comm")), filepath.Base(process)))
 		}
 	}
 	return names

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -145,11 +146,7 @@ func (c *Config) Complete() {
 		c.NBD = []client.Addr{"127.0.0.1:10809"}
 	}
 	if len(c.Servers) == 0 && c.ID != "" {
-		addr := c.Peers
-		if addr == "" {
-			addr = "127.0.0.1:10810"
-		}
-		c.Servers = []Server{{ID: c.ID, Addr: addr}}
+		c.Servers = []Server{{ID: c.ID, Addr: cmp.Or(c.Peers, "127.0.0.1:10810")}}
 	}
 	if c.Peers == "" {
 		if self := c.Server(c.ID); self != nil {
@@ -158,9 +155,7 @@ func (c *Config) Complete() {
 	}
 	for i := range c.Volumes {
 		v := &c.Volumes[i]
-		if v.Keep == 0 {
-			v.Keep = DefaultKeep
-		}
+		v.Keep = cmp.Or(v.Keep, DefaultKeep)
 		if v.isPlaced() {
 			continue // it has the defaults of `volume create`
 		}
@@ -171,9 +166,7 @@ func (c *Config) Complete() {
 				}
 			}
 		}
-		if v.OnDegraded == "" {
-			v.OnDegraded = defaultOnDegraded
-		}
+		v.OnDegraded = cmp.Or(v.OnDegraded, defaultOnDegraded)
 	}
 	for i := range c.NBDTLS.Clients {
 		if c.NBDTLS.Clients[i].Access == "" {
@@ -202,12 +195,7 @@ func (c *Config) volume(name string) *Volume {
 }
 
 // Source names the configuration's origin for messages.
-func (c *Config) Source() string {
-	if c.Path == "" {
-		return "configuration"
-	}
-	return c.Path
-}
+func (c *Config) Source() string { return cmp.Or(c.Path, "configuration") }
 
 // LocalVolumes returns the volumes of which this server is a member. A file shared by the cluster may list
 // others too.
@@ -229,15 +217,11 @@ const (
 
 // role returns a server's configured role in the volume.
 func (v *Volume) role(id string) string {
-	for _, s := range v.Witnesses {
-		if s == id {
-			return client.RoleWitness
-		}
-	}
-	for _, s := range v.Async {
-		if s == id {
-			return client.RoleAsync
-		}
+	switch {
+	case slices.Contains(v.Witnesses, id):
+		return client.RoleWitness
+	case slices.Contains(v.Async, id):
+		return client.RoleAsync
 	}
 	return client.RoleCopy
 }

@@ -112,10 +112,5 @@ func (p permissions) access(tlsName, volume string) (writes, ok bool) {
 	if !ok || tlsName == "" {
 		return false, false
 	}
-	for _, v := range c.Volumes {
-		if v == volume {
-			return c.Access == config.AccessReadWrite, true
-		}
-	}
-	return c.Access == config.AccessReadWrite, len(c.Volumes) == 0
+	return c.Access == config.AccessReadWrite, len(c.Volumes) == 0 || slices.Contains(c.Volumes, volume)
 }

@@ -41,10 +41,11 @@ type invitations struct {
 	log  *slog.Logger
 }
 
+// invitation is an entry of DATA/invitations.
 type invitation struct {
-	client.InviteRequest // Keys is cleared on redemption or expiry
-	ends                 time.Time
-	used                 time.Time // zero: not yet
+	client.InviteRequest           // Keys is cleared on redemption or expiry
+	Ends                 time.Time `json:"ends"`
+	Used                 time.Time `json:"used,omitzero"`
 }
 
 // add stores an invitation, replacing any earlier one for the same server.
@@ -55,7 +56,7 @@ func (i *invitations) add(q client.InviteRequest, now time.Time) error {
 	if len(i.list) == invitationsMax {
 		i.list = slices.Delete(i.list, 0, 1)
 	}
-	v := &invitation{InviteRequest: q, ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
+	v := &invitation{InviteRequest: q, Ends: now.Add(time.Duration(q.ValidSeconds) * time.Second)}
 	i.list = append(i.list, v)
 	i.scheduleExpiryLocked(v, now)
 	return i.saveLocked()
@@ -71,7 +72,7 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 	proof := sha256.Sum256(secret)
 	var found *invitation
 	for _, v := range i.list {
-		if now.After(v.ends) {
+		if now.After(v.Ends) {
 			v.Keys = ""
 		}
 		if bytes.Equal(v.Proof, proof[:]) {
@@ -81,15 +82,15 @@ func (i *invitations) redeem(secret []byte, now time.Time, use func(*client.Invi
 	switch {
 	case found == nil:
 		return errNotInvited
-	case !found.used.IsZero():
-		return fmt.Errorf("the token for server %s was used %s ago, and works once", found.Server, term.HumanDuration(now.Sub(found.used)))
-	case now.After(found.ends):
-		return fmt.Errorf("the token for server %s expired %s ago", found.Server, term.HumanDuration(now.Sub(found.ends)))
+	case !found.Used.IsZero():
+		return fmt.Errorf("the token for server %s was used %s ago, and works once", found.Server, term.HumanDuration(now.Sub(found.Used)))
+	case now.After(found.Ends):
+		return fmt.Errorf("the token for server %s expired %s ago", found.Server, term.HumanDuration(now.Sub(found.Ends)))
 	}
 	if err := use(&found.InviteRequest); err != nil {
 		return err
 	}
-	found.used, found.Keys = now, ""
+	found.Used, found.Keys = now, ""
 	if err := i.saveLocked(); err != nil { // the join has already succeeded
 		i.log.Warn("an invitation was taken up, but its keys are still on the disk", "peer", found.Server, "err", err)
 	}

@@ -11,18 +11,10 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // Comes from: invitations that are issued, redeemed or expire. Does: persists them in a file that only the
 // server's user can read, because it contains private keys. Goes to: the next start.
-
-// storedInvitation is an entry of DATA/invitations.
-type storedInvitation struct {
-	client.InviteRequest
-	Ends time.Time `json:"ends"`
-	Used time.Time `json:"used,omitzero"`
-}
 
 // invitationsBytesMax bounds the file: each invitation has two certificates and a key.
 const invitationsBytesMax = invitationsMax << 15
@@ -32,7 +24,7 @@ func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.path, i.log = filepath.Join(data, "invitations"), log
-	var kept []storedInvitation
+	var kept []invitation
 	st, err := os.Stat(i.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -55,9 +47,8 @@ func (i *invitations) open(data string, now time.Time, log *slog.Logger) {
 		if k.Ends.After(now.Add(inviteMax)) { // a clock was wrong
 			k.Ends = now
 		}
-		v := &invitation{k.InviteRequest, k.Ends, k.Used}
-		i.list = append(i.list, v)
-		i.scheduleExpiryLocked(v, now)
+		i.list = append(i.list, &k)
+		i.scheduleExpiryLocked(&k, now)
 	}
 }
 
@@ -66,7 +57,7 @@ func (i *invitations) scheduleExpiryLocked(v *invitation, now time.Time) {
 	if v.Keys == "" || i.path == "" {
 		return
 	}
-	time.AfterFunc(max(0, v.ends.Sub(now)), func() {
+	time.AfterFunc(max(0, v.Ends.Sub(now)), func() {
 		i.mu.Lock()
 		defer i.mu.Unlock()
 		if v.Keys == "" { // already redeemed
@@ -84,11 +75,7 @@ func (i *invitations) saveLocked() error {
 	if i.path == "" {
 		return nil
 	}
-	kept := []storedInvitation{}
-	for _, v := range i.list {
-		kept = append(kept, storedInvitation{v.InviteRequest, v.ends, v.used})
-	}
-	text, err := json.Marshal(kept)
+	text, err := json.Marshal(i.list)
 	if err == nil {
 		err = atomicfile.Write(atomicfile.Host{}, i.path, text)
 	}

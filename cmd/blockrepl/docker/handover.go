@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
@@ -62,10 +62,7 @@ func (p *plugin) afterRelease(ctx context.Context, t target, try func() error) e
 			if !waited {
 				p.Log.Info("request waits for a release", "volume", t.volume(), "client", owned.by)
 			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(mountPause):
-			}
+			clock.Sleep(ctx, mountPause)
 		}
 		if err = try(); err != nil && ctx.Err() != nil {
 			return owned

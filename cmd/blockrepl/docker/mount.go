@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/attach"
 	"github.com/docker/go-plugins-helpers/volume"
 )
@@ -34,12 +35,10 @@ func (p *plugin) Mount(ctx context.Context, r *volume.MountRequest) (*volume.Mou
 			case away == nil:
 				p.Log.Info("mount waits", "volume", Prefix+r.Name, "err", err)
 			}
-			select {
-			case <-ctx.Done():
+			if !clock.Sleep(ctx, mountPause) {
 				return err
-			case <-time.After(mountPause):
-				away = err
 			}
+			away = err
 		}
 	})
 	if err != nil {
@@ -186,9 +185,7 @@ func (p *plugin) release(ctx context.Context, s *slot, name string, rec *record)
 
 // runSweeps sweeps each recorded volume periodically, in a goroutine of its own since any of them may hang.
 func (p *plugin) runSweeps() {
-	tick := time.NewTicker(sweepEvery)
-	defer tick.Stop()
-	for {
+	for again := true; again; again = clock.Sleep(p.ctx, sweepEvery) {
 		names, err := p.state.names()
 		if err != nil {
 			p.Log.Error("state is unreadable", "err", err)
@@ -199,11 +196,6 @@ func (p *plugin) runSweeps() {
 				defer cancel()
 				_ = p.inTurn(turn, name, func(s *slot) error { return p.note(s, name, p.sweep(s, name)) })
 			})
-		}
-		select {
-		case <-p.ctx.Done():
-			return
-		case <-tick.C:
 		}
 	}
 }

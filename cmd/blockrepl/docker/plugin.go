@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 )
@@ -188,13 +189,8 @@ func (p *plugin) inTurn(ctx context.Context, name string, change func(*slot) err
 func retryBriefly(ctx context.Context, try func() (again bool, err error)) error {
 	for end := time.Now().Add(briefWait); ; {
 		again, err := try()
-		if !again || time.Now().After(end) {
+		if !again || time.Now().After(end) || !clock.Sleep(ctx, briefPause) {
 			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(briefPause):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/docker/go-plugins-helpers/volume"
@@ -179,10 +180,8 @@ func (p *plugin) runSurveys() {
 			pause = sweepEvery
 		}
 		cancel()
-		select {
-		case <-p.ctx.Done():
+		if !clock.Sleep(p.ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -63,14 +64,8 @@ func newWatch(s Source) *watch {
 
 // look returns a sample newer than last, waiting until one is due.
 func (w *watch) look(ctx context.Context, last time.Time) (sample, error) {
-	if d := time.Until(last.Add(pollEvery)); d > 0 {
-		t := time.NewTimer(d)
-		defer t.Stop()
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return sample{}, ctx.Err()
-		}
+	if d := time.Until(last.Add(pollEvery)); d > 0 && !clock.Sleep(ctx, d) {
+		return sample{}, ctx.Err()
 	}
 	select {
 	case <-w.turn:
