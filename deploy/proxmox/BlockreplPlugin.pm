@@ -7,8 +7,8 @@ package PVE::Storage::Custom::BlockreplPlugin;
 #
 #   Proxmox                     blockrepl
 #   STORAGE:vm-100-disk-0       volume STORAGE.vm-100-disk-0, client pve-100 on every node
-#   snapshot NAME               bookmark pve-NAME
-#   clone under way             volume STORAGE.vm-101-disk-0.partial, bookmark clone-vm-101-disk-0 of the template
+#   snapshot NAME               snapshot pve-NAME
+#   clone under way             volume STORAGE.vm-101-disk-0.partial, snapshot clone-vm-101-disk-0 of the template
 
 use strict;
 use warnings;
@@ -37,6 +37,9 @@ use constant {
     EXIT_NO_ANSWER => 6,
 };
 
+# Only this spelling removes a held snapshot, as those of Proxmox are.
+use constant REMOVE_SNAPSHOT => qw(bookmark remove);
+
 # Older versions of Proxmox have no other way for a plugin to say that all nodes see the same disks.
 push @PVE::Storage::Plugin::SHARED_STORAGE, 'blockrepl';
 
@@ -58,19 +61,27 @@ sub plugindata {
     };
 }
 
+my $OPTION = '[a-z_]+=[\w.,:/@+-]+';
+
+# In 0.3.0 these options had a property each, which keeps working: its name => [the option, its pattern].
+my %RELEASED = (
+    copies => [copies => '[1-7]'],
+    tags => [tags => '\w[\w.,-]*'],
+    apart => [apart => '\w[\w.-]*'],
+    follow => [follow => '(?:master|copy|off)'],
+    iops => [iops => '(?:\d+|off)'],
+    bandwidth => [bandwidth => '(?:\d[\w.]*|off)'],
+    history => [history => '\d\w*'],
+    bookmarks => [snapshots => '[a-z]+:\d+(?:,[a-z]+:\d+)*'],
+);
+
 # All plugins share one namespace of properties, hence the prefix.
 my %PROPERTIES = (
     'blockrepl-prefix' => ['[A-Za-z0-9][\w.-]*', 'Start of the volume names (default: the storage ID).'],
     'blockrepl-socket' => ['/[\w./-]+', 'NBD socket of the local server (default: ' . DEFAULT_SOCKET . ').'],
     'blockrepl-admin' => ['[\w\[][\w.:/\[\]-]*', 'Admin address of the local server (default: from its configuration).'],
-    'blockrepl-copies' => ['[1-7]', 'Number of copies of a new disk (default: 3).'],
-    'blockrepl-tags' => ['\w[\w.,-]*', 'New disks go only to servers with all these tags.'],
-    'blockrepl-apart' => ['\w[\w.-]*', 'No two copies of a new disk share this label, such as zone.'],
-    'blockrepl-follow' => ['(?:master|copy|off)', "What of a new disk moves to its VM's node: master (default), copy or off."],
-    'blockrepl-iops' => ['(?:\d+|off)', 'Limit of requests per second of each new disk, such as 2000.'],
-    'blockrepl-bandwidth' => ['(?:\d[\w.]*|off)', 'Limit of bytes per second of each new disk, such as 100MiB.'],
-    'blockrepl-history' => ['\d\w*', 'New disks keep every moment of this time, such as 24h.'],
-    'blockrepl-bookmarks' => ['[a-z]+:\d+(?:,[a-z]+:\d+)*', 'New disks get bookmarks by this schedule, such as hourly:24,daily:7.'],
+    'blockrepl-options' => ["$OPTION(?: +$OPTION)*", "Options of each new disk, such as 'copies=2 iops=2k snapshots=daily:7'."],
+    map { ("blockrepl-$_" => [$RELEASED{$_}[1], "The same as $RELEASED{$_}[0]= in blockrepl-options."]) } keys %RELEASED,
 );
 
 sub properties {
@@ -97,6 +108,18 @@ sub setting {
     my ($scfg, $name) = @_;
     my $key = "blockrepl-$name";
     return defined($scfg->{$key}) ? checked($key, $scfg->{$key}, $PROPERTIES{$key}[0]) : undef;
+}
+
+# Returns the options of a new disk by name. The program knows them, and refuses any other name.
+sub disk_options {
+    my ($scfg) = @_;
+    my $named = setting($scfg, 'options') // '';
+    return ((map { $RELEASED{$_}[0] => scalar(setting($scfg, $_)) } keys %RELEASED), $named =~ /([a-z_]+)=(\S+)/g);
+}
+
+sub flags {
+    my (%options) = @_;
+    return map { "--$_=$options{$_}" } grep { defined($options{$_}) } sort keys %options;
 }
 
 sub socket_path { return setting($_[0], 'socket') // DEFAULT_SOCKET }
@@ -127,18 +150,18 @@ sub volume {
     return $volume;
 }
 
-sub snapshot_bookmark { return 'pve-' . checked('snapshot name', $_[0], '[\w-]+') }
+sub snapshot_name { return 'pve-' . checked('snapshot name', $_[0], '[\w-]+') }
 
 # Both sides of a live migration use the same client name, so the target may open the disk for writing.
 sub export_name {
     my ($scfg, $storeid, $volname, $snap) = @_;
     my $name = volume($scfg, $storeid, $volname) . '?client=pve-' . owner($volname);
-    return $snap ? "$name&at=" . snapshot_bookmark($snap) : $name;
+    return $snap ? "$name&at=" . snapshot_name($snap) : $name;
 }
 
 # The blockrepl command
 
-# Words a line of standard error. From 0.4.0 on, an error under --json is JSON too.
+# Words a line of standard error. An error under --json is JSON too, except in a spelling of 0.3.0.
 sub error_text {
     my ($line) = @_;
     my $e = eval { JSON::PP::decode_json($line) };
@@ -189,22 +212,22 @@ sub disk {
         // die "blockrepl: no running server has volume " . volume(@_) . "; see: blockrepl status\n";
 }
 
-# The list also has the bookmarks whose content is lost, or on servers that are down.
-sub find_bookmark {
-    my ($scfg, $volume, $bookmark) = @_;
-    my $list = run($scfg, qw(bookmark list), $volume);
-    my $found = first { $_->{name} eq $bookmark } @{ $list->{bookmarks} // [] };
-    die "blockrepl: this server is cut off, and cannot know whether $volume has $bookmark; see: blockrepl status $volume\n"
+# The list also has the snapshots whose content is lost, or on servers that are down.
+sub find_snapshot {
+    my ($scfg, $volume, $snapshot) = @_;
+    my $list = run($scfg, qw(snapshot list), $volume);
+    my $found = first { $_->{name} eq $snapshot } @{ $list->{bookmarks} // [] };
+    die "blockrepl: this server is cut off, and cannot know whether $volume has $snapshot; see: blockrepl status $volume\n"
         if !$found && $list->{stale};
     return $found;
 }
 
-sub has_bookmark { return defined(find_bookmark(@_)) }
+sub has_snapshot { return defined(find_snapshot(@_)) }
 
-sub remove_bookmark {
-    my ($scfg, $volume, $bookmark) = @_;
-    my ($status, undef, $error) = attempt($scfg, qw(bookmark remove), $volume, $bookmark);
-    die $error if $status && has_bookmark($scfg, $volume, $bookmark);
+sub remove_snapshot {
+    my ($scfg, $volume, $snapshot) = @_;
+    my ($status, undef, $error) = attempt($scfg, REMOVE_SNAPSHOT, $volume, $snapshot);
+    die $error if $status && has_snapshot($scfg, $volume, $snapshot);
     return;
 }
 
@@ -238,16 +261,10 @@ sub activate_storage {
 # Disks are thin, but count as used with their full size.
 sub status {
     my ($class, $storeid, $scfg) = @_;
-    my $free = run($scfg, qw(disk list --timeout 5s), flags($scfg, qw(copies tags apart)))->{offer}{available_bytes};
+    my %options = disk_options($scfg);
+    my $free = run($scfg, qw(disk list --timeout 5s), flags(%options{qw(copies tags apart)}))->{offer}{available_bytes};
     my $used = sum0(map { $_->{size} } values %{ disks($scfg, $storeid) });
     return ($used + $free, $free, $used, 1);
-}
-
-# Returns the options of `volume create` for those of the named settings that the storage has.
-sub flags {
-    my ($scfg, @names) = @_;
-    my %flags = map { $_ => $_ eq 'tags' ? '--tag' : "--$_" } @names;    # a statement that reads $scfg would taint them
-    return map { defined($scfg->{"blockrepl-$_"}) ? ($flags{$_}, setting($scfg, $_)) : () } @names;
 }
 
 # Disks
@@ -303,10 +320,11 @@ sub volume_size {
 # The cluster's directory lacks the disks that only servers of 0.2.0 have. If those are down, a new disk could take the name.
 sub check_none_hidden {
     my ($scfg) = @_;
+    my %options = disk_options($scfg);
     my @silent = map { $_->{server} } grep { !$_->{answers} && !$_->{door} && !$_->{listed} }
         @{ run($scfg, qw(server list))->{servers} };
     die "blockrepl: the new disk's name may be in use on servers that do not answer; start or retire these: @silent\n"
-        if @silent >= (setting($scfg, 'copies') // 3);
+        if @silent >= ($options{copies} // 3);
     return;
 }
 
@@ -316,7 +334,7 @@ sub alloc_image {
     check_none_hidden($scfg) if !defined($name);
     $name //= $class->find_free_diskname($storeid, $scfg, $vmid, 'raw');
     die "blockrepl: the name '$name' must start with vm-$vmid-\n" if $name !~ /\Avm-\Q$vmid\E-/;
-    my @flags = flags($scfg, qw(apart bandwidth bookmarks copies follow history iops tags));
+    my @flags = flags(disk_options($scfg));
     run($scfg, qw(volume create), volume($scfg, $storeid, $name), volume_size(int($kib * 1024)), @flags);
     return $name;
 }
@@ -327,7 +345,7 @@ sub free_image {
     if (disk($scfg, $storeid, $volname)->{partial}) {
         my $template = template_of($scfg, $storeid, $volname);
         run($scfg, qw(volume remove --yes), $volume . PARTIAL);
-        remove_bookmark($scfg, $template, clone_bookmark($volname)) if $template;
+        remove_snapshot($scfg, $template, clone_snapshot($volname)) if $template;
         return undef;
     }
     check_no_clones($scfg, $storeid, $volname);
@@ -378,7 +396,7 @@ sub volume_resize {
     die "blockrepl: a snapshot cannot be resized\n" if $snap;
     finish_clone($scfg, $storeid, $volname);
     my $node = $running ? reconnecting_node($scfg, $storeid, $volname) : undef;
-    run($scfg, 'resize', volume($scfg, $storeid, $volname), volume_size($bytes));
+    run($scfg, qw(volume resize), volume($scfg, $storeid, $volname), volume_size($bytes));
     monitor($volname, 'human-monitor-command', 'command-line' => qq(qemu-io $node "read -q 0 512"), timeout => 60)
         if $node;
     return undef;
@@ -426,7 +444,7 @@ sub create_base {
     return rename_disk($scfg, $storeid, $volname, $base);
 }
 
-sub clone_bookmark { return 'clone-' . (__PACKAGE__->parse_volname($_[0]))[1] }
+sub clone_snapshot { return 'clone-' . (__PACKAGE__->parse_volname($_[0]))[1] }
 
 # A clone is an independent copy. If it takes long, its first use finishes it.
 sub clone_image {
@@ -434,11 +452,11 @@ sub clone_image {
     die "blockrepl: only a template has linked clones; make a full clone\n"
         if !$class->volume_has_feature($scfg, 'clone', $storeid, $volname, $snap);
     my $name = checked('disk name', $class->find_free_diskname($storeid, $scfg, $vmid, 'raw'), $DISK);
-    my ($template, $bookmark) = (volume($scfg, $storeid, $volname), clone_bookmark($name));
+    my ($template, $snapshot) = (volume($scfg, $storeid, $volname), clone_snapshot($name));
     while (my $stale = template_of($scfg, $storeid, $name)) { # left by a crash; it would name the wrong source
-        run($scfg, qw(bookmark remove), $stale, $bookmark);
+        run($scfg, REMOVE_SNAPSHOT, $stale, $snapshot);
     }
-    run($scfg, 'bookmark', $template, $bookmark);
+    run($scfg, qw(snapshot create), "$template\@$snapshot");
     my ($status, $error) = copy_clone($scfg, $storeid, $template, $name, $LOCKED_COPY_TIME);
     # The disk must exist before the lock is released, or the next one could take its name.
     if ($status == EXIT_NO_ANSWER && !disks($scfg, $storeid, $name)->{$name}) {
@@ -453,7 +471,7 @@ sub clone_image {
                 # A copy may end just after its command has timed out.
                 eval {
                     settle_clone($scfg, $storeid, $template, $name)
-                        if !disk($scfg, $storeid, $name)->{partial} && has_bookmark($scfg, $template, $bookmark);
+                        if !disk($scfg, $storeid, $name)->{partial} && has_snapshot($scfg, $template, $snapshot);
                     1;
                 } or warn $@;
             };
@@ -461,33 +479,35 @@ sub clone_image {
         }
         eval { $class->free_image($storeid, $scfg, $name); 1 } or warn $@;
     }
-    remove_bookmark($scfg, $template, $bookmark);
+    remove_snapshot($scfg, $template, $snapshot);
     die $error;
 }
 
 # Starts or resumes the copy. Returns the exit status and the error message.
 sub copy_clone {
     my ($scfg, $storeid, $template, $name, $time) = @_;
-    my @args = ("$template\@" . clone_bookmark($name), volume($scfg, $storeid, $name), $time ? ('--timeout', $time) : ());
+    my @args = ("$template\@" . clone_snapshot($name), volume($scfg, $storeid, $name), $time ? ('--timeout', $time) : ());
     my ($status, undef, $error) = attempt($scfg, qw(volume clone), @args);
     settle_clone($scfg, $storeid, $template, $name) if !$status;
     return ($status, $error);
 }
 
-# Gives a finished clone the storage's settings, and removes the bookmark from which it was copied.
+# A clone has the options of its template. This gives a finished one the storage's schedule and limits, and
+# removes the snapshot from which it was copied.
 sub settle_clone {
     my ($scfg, $storeid, $template, $name) = @_;
-    my @settings = map { my $value = setting($scfg, $_); $value ? "$_=$value" : () } qw(bookmarks iops bandwidth);
-    my ($failed, undef, $why) = @settings ? attempt($scfg, 'set', volume($scfg, $storeid, $name), @settings) : ();
+    my %options = disk_options($scfg);
+    my @settings = map { $options{$_} ? "$_=$options{$_}" : () } qw(snapshots iops bandwidth);
+    my ($failed, undef, $why) = @settings ? attempt($scfg, qw(volume set), volume($scfg, $storeid, $name), @settings) : ();
     warn $why if $failed;
-    remove_bookmark($scfg, $template, clone_bookmark($name));
+    remove_snapshot($scfg, $template, clone_snapshot($name));
     return;
 }
 
 # Returns the volume from which an unfinished clone is copied, or undef.
 sub template_of {
     my ($scfg, $storeid, $name) = @_;
-    return first { has_bookmark($scfg, $_, clone_bookmark($name)) }
+    return first { has_snapshot($scfg, $_, clone_snapshot($name)) }
         map { volume($scfg, $storeid, $_) } sort keys %{ disks($scfg, $storeid, 'base-') };
 }
 
@@ -507,7 +527,7 @@ sub check_no_clones {
     my ($scfg, $storeid, $volname) = @_;
     return if $volname !~ /\Abase-/;
     my ($template, $disks) = (volume(@_), disks($scfg, $storeid, 'vm-'));
-    my @clones = grep { $disks->{$_}{partial} && has_bookmark($scfg, $template, clone_bookmark($_)) } sort keys %$disks;
+    my @clones = grep { $disks->{$_}{partial} && has_snapshot($scfg, $template, clone_snapshot($_)) } sort keys %$disks;
     die "blockrepl: $storeid:$volname is still being copied to @clones; start or remove those VMs first\n" if @clones;
     return;
 }
@@ -517,24 +537,25 @@ sub check_no_clones {
 sub volume_qemu_snapshot_method { return 'storage' }
 
 # Proxmox asks for a VM's disks one by one, in one process. The first call takes them all at one instant, and notes
-# the others here: bookmark => volume => its storage's configuration.
+# the others here: snapshot => volume => its storage's configuration.
 my %taken;
 
 sub volume_snapshot {
     my ($class, $scfg, $storeid, $volname, $snap) = @_;
-    my $bookmark = snapshot_bookmark($snap);
-    return undef if delete $taken{$bookmark}{ volume($scfg, $storeid, $volname) };
+    my $snapshot = snapshot_name($snap);
+    return undef if delete $taken{$snapshot}{ volume($scfg, $storeid, $volname) };
     my @pending = pending_disks($storeid, $volname, $snap);
     my @disks = ($volname, grep { $_ ne $volname } @pending);
     my @volumes = map { volume($scfg, $storeid, $_) } @disks;
-    my ($failed) = attempt($scfg, 'bookmark', @volumes, $bookmark); # the VM is paused, so the usual case goes first
+    my @take = (qw(snapshot create), map { "$_\@$snapshot" } @volumes);
+    my ($failed) = attempt($scfg, @take); # the VM is paused, so the usual case goes first
     if ($failed) {
         finish_clone($scfg, $storeid, $_) for @disks;
-        # The name is new to this VM, so such a bookmark is left from a failed attempt.
-        remove_bookmark($scfg, $_, $bookmark) for @pending ? @volumes : ();
-        run($scfg, 'bookmark', @volumes, $bookmark);
+        # The name is new to this VM, so such a snapshot is left from a failed attempt.
+        remove_snapshot($scfg, $_, $snapshot) for @pending ? @volumes : ();
+        run($scfg, @take);
     }
-    $taken{$bookmark}{$_} = $scfg for @volumes[1 .. $#volumes];
+    $taken{$snapshot}{$_} = $scfg for @volumes[1 .. $#volumes];
     return undef;
 }
 
@@ -554,18 +575,18 @@ sub pending_disks {
 
 sub volume_snapshot_delete {
     my ($class, $scfg, $storeid, $volname, $snap) = @_;
-    my $bookmark = snapshot_bookmark($snap);
-    remove_bookmark($scfg, volume($scfg, $storeid, $volname), $bookmark);
+    my $snapshot = snapshot_name($snap);
+    remove_snapshot($scfg, volume($scfg, $storeid, $volname), $snapshot);
     # After a failure, Proxmox cleans up only the disks that it had reached.
-    my $unreached = delete $taken{$bookmark} // {};
-    remove_bookmark($unreached->{$_}, $_, $bookmark) for sort keys %$unreached;
+    my $unreached = delete $taken{$snapshot} // {};
+    remove_snapshot($unreached->{$_}, $_, $snapshot) for sort keys %$unreached;
     return undef;
 }
 
 sub check_snapshot {
     my ($scfg, $storeid, $volname, $snap) = @_;
     my $volume = volume($scfg, $storeid, $volname);
-    my $found = find_bookmark($scfg, $volume, snapshot_bookmark($snap)) // {};
+    my $found = find_snapshot($scfg, $volume, snapshot_name($snap)) // {};
     die "blockrepl: snapshot '$snap' of $storeid:$volname is lost; see: blockrepl status $volume\n" if $found->{lost};
     die "blockrepl: no running server has snapshot '$snap' of $storeid:$volname; see: blockrepl events $volume\n"
         if !@{ $found->{servers} // [] };
@@ -582,10 +603,10 @@ sub volume_rollback_is_possible {
 sub volume_snapshot_rollback {
     my ($class, $scfg, $storeid, $volname, $snap) = @_;
     my $volume = volume($scfg, $storeid, $volname);
-    my $report = run($scfg, 'rollback', $volume, '--yes', '--to', snapshot_bookmark($snap));
+    my $report = run($scfg, qw(snapshot rollback --yes), "$volume\@" . snapshot_name($snap));
     die "blockrepl: the rollback of $volume is stalled; see: blockrepl status $volume\n" if !$report->{done};
-    # Proxmox cannot show the undo bookmark, which would keep old contents for good.
-    remove_bookmark($scfg, $volume, checked('bookmark', $report->{undo}, '\w[\w-]*')) if $report->{undo};
+    # Proxmox cannot show the undo snapshot, which would keep old contents for good.
+    remove_snapshot($scfg, $volume, checked('snapshot', $report->{undo}, '\w[\w-]*')) if $report->{undo};
     return undef;
 }
 

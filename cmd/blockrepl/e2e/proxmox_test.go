@@ -53,6 +53,7 @@ func pveDisks(d, e *pveNode) {
 	d.call("activate_storage", storageID, d.scfg)
 	d.scfg["blockrepl-copies"], d.scfg["blockrepl-bookmarks"] = "2", "weekly:2"
 	d.scfg["blockrepl-follow"], d.scfg["blockrepl-iops"] = "copy", "50000"
+	d.scfg["blockrepl-options"] = "scrub_every=7d  iops=40k"
 	disk := d.alloc(100, nil, 528) // an EFI disk, smaller than any volume
 	state := d.alloc(100, "vm-100-state-a", 2048)
 	wantSame(t, "disks on the other node", e.images(100), "br:vm-100-disk-0=1048576 br:vm-100-state-a=2097152")
@@ -71,7 +72,7 @@ func pveDisks(d, e *pveNode) {
 		t.Errorf("got %v, want two copies and a witness", err)
 	}
 
-	wantExit(t, d.server.command("volume", "set", "br."+disk, "keep=1GiB"), 0, "snapshots weekly:2", "follow copy", "iops 50000")
+	wantExit(t, d.server.command("volume", "set", "br."+disk, "keep=1GiB"), 0, "snapshots weekly:2", "follow copy", "iops 40000", "scrub_every 7d")
 
 	d.io(disk, nil, "write -P 1 0 4k")
 	e.call("volume_resize", e.scfg, storageID, disk, 4<<20, 0)
@@ -136,7 +137,7 @@ func pveSnapshots(d, e *pveNode) {
 	e.refuses("no running server has snapshot 'one'", "volume_rollback_is_possible", e.scfg, storageID, log, "one")
 	for lost, want := range map[bool]string{true: "is lost", false: "no running server has"} {
 		absent := map[string]any{"name": "pve-two", "servers": []string{}, "lost": lost}
-		e.refuses(want, "with_bookmark", absent, "volume_rollback_is_possible", e.scfg, storageID, log, "two")
+		e.refuses(want, "with_snapshot", absent, "volume_rollback_is_possible", e.scfg, storageID, log, "two")
 	}
 }
 

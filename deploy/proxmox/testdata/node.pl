@@ -57,17 +57,17 @@ sub locked {
     return $plugin->cluster_lock_storage('storage', 1, undef, sub { $plugin->$method(@args) });
 }
 
-# Calls a method while the program lists only that bookmark.
-sub with_bookmark {
-    my ($bookmark, $method, @args) = @_;
+# Calls a method while the program lists only that snapshot.
+sub with_snapshot {
+    my ($snapshot, $method, @args) = @_;
     ($method) = $method =~ /(\w+)/;
     no warnings qw(once redefine);
-    local *PVE::Storage::Custom::BlockreplPlugin::run = sub { return { bookmarks => [$bookmark] } };
+    local *PVE::Storage::Custom::BlockreplPlugin::run = sub { return { bookmarks => [$snapshot] } };
     return PVE::Storage::Custom::BlockreplPlugin->$method(@args);
 }
 
 my %own = (
-    with_bookmark => \&with_bookmark,
+    with_snapshot => \&with_snapshot,
     locked => \&locked,
     locked_and_late => \&locked_and_late,
     locked_and_slow => \&locked_and_slow,
