@@ -1,0 +1,116 @@
+package option
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Fit returns the options for a volume that is made from its description in an archive: the given ones, and those of
+// the archived ones that can hold in this cluster. unmet has a sentence for each of the others. servers lists the
+// cluster's servers that may hold copies, and try is a dry run of the creation. Fit returns the error of try if no
+// archived option is its cause.
+func Fit(archived, given Values, servers []string, try func(Values) error) (fit Values, unmet []string, err error) {
+	f := fitting{v: archived.Only(Any).With(nil)}
+	if err := f.v.Check(); err != nil {
+		return nil, nil, fmt.Errorf("the description in the archive is malformed: %w", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(archived)) {
+		if _, known := f.v[name]; !known {
+			f.unmet = append(f.unmet, fmt.Sprintf("the option %.64q is left out: this version does not know it", name))
+		}
+	}
+	f.leaveOut("it could be another device here", Image)
+	f.fitMembers(given, servers)
+	maps.DeleteFunc(f.v, func(name, _ string) bool { return given[name] != "" })
+	if try(f.v.With(given)) == nil {
+		return f.v.With(given), f.unmet, nil
+	}
+	doubtful := [][]string{{Servers, Witnesses}, {Async}, {Tags}, {Apart}, {OnDegraded}}
+	fit = f.counted().Only(Except(slices.Concat(doubtful...)...)).With(given)
+	if given.isOn(Servers) {
+		delete(fit, Copies)
+	}
+	if err := try(fit); err != nil {
+		return nil, nil, err
+	}
+	for _, names := range doubtful {
+		more := f.v.Only(among(names))
+		if len(more) == 0 {
+			continue
+		}
+		next := fit.With(more)
+		if more.isOn(Servers) {
+			delete(next, Copies)
+		}
+		if err := try(next); err != nil {
+			f.leaveOut(err.Error(), names...)
+		} else {
+			fit = next
+		}
+	}
+	return fit, f.unmet, nil
+}
+
+func among(names []string) Filter {
+	return func(o *Option) bool { return slices.Contains(names, o.Name) }
+}
+
+// fitting holds the archived options that are left so far.
+type fitting struct {
+	v     Values
+	unmet []string
+}
+
+// leaveOut removes options. It names those that were on, unless why is "".
+func (f *fitting) leaveOut(why string, names ...string) {
+	on := f.v.Only(func(o *Option) bool { return slices.Contains(names, o.Name) && f.v.isOn(o.Name) })
+	if len(on) > 0 && why != "" {
+		f.unmet = append(f.unmet, fmt.Sprintf("%s is left out: %s", strings.Join(on.Words(), " "), why))
+	}
+	maps.DeleteFunc(f.v, func(name, _ string) bool { return slices.Contains(names, name) })
+}
+
+// counted returns the options with the number of copies, also if they name the servers.
+func (f *fitting) counted() Values {
+	if !f.v.isOn(Servers) {
+		return f.v
+	}
+	return f.v.With(Values{Copies: strconv.Itoa(len(splitList(f.v[Servers])))})
+}
+
+// fitMembers leaves either names or a number of copies, and only those that the cluster has.
+func (f *fitting) fitMembers(given Values, servers []string) {
+	lacks := func(names ...string) string {
+		for _, name := range names {
+			for _, id := range splitList(f.v[name]) {
+				if f.v.isOn(name) && !slices.Contains(servers, id) {
+					return "this cluster has no server " + id
+				}
+			}
+		}
+		return ""
+	}
+	f.v = f.counted()
+	switch why := lacks(Servers, Witnesses); {
+	case given.isOn(Servers):
+		f.leaveOut("", Copies, Servers, Witnesses, Async)
+		f.leaveOut("the servers are named", Tags, Apart)
+	case given.ChoosesServers() || f.v.isOn(Tags) || f.v.isOn(Apart) || !f.v.isOn(Servers):
+		f.leaveOut("", Servers, Witnesses)
+	case why != "":
+		f.leaveOut(why, Servers, Witnesses)
+	default:
+		f.leaveOut("", Copies)
+	}
+	if why := lacks(Async); why != "" {
+		f.leaveOut(why, Async)
+	}
+	if n, _ := strconv.Atoi(f.v[Copies]); n > len(servers) && given[Copies] == "" { // Check has parsed it
+		f.v[Copies] = strconv.Itoa(cmp.Or(len(servers), 1))
+		f.unmet = append(f.unmet, fmt.Sprintf("copies=%d becomes %s: this cluster has no more servers", n, f.v[Copies]))
+	}
+}
