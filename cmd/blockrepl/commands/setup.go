@@ -23,10 +23,10 @@ func setupCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "setup",
 		Usage:     "write a server's configuration and certificates",
-		UsageText: "blockrepl setup --size SIZE ADDRESS ADDRESS …\n   blockrepl setup --from FILE",
+		UsageText: "blockrepl setup --size SIZE ADDRESS ADDRESS …\n   blockrepl setup --no-volume ADDRESS ADDRESS …\n   blockrepl setup --from FILE",
 		Description: `Writes a commented configuration and certificates for a new cluster with one volume, and
 prints the commands to type next. It starts nothing. On a terminal it asks for what is
-missing.
+missing. --no-volume leaves the cluster empty, as for "blockrepl backup restore --all".
 
 On the first host, give the addresses of all servers, this host's first. They become
 servers a, b, c and so on. For each other host it writes a file with that host's
@@ -45,6 +45,7 @@ EXAMPLES:
    blockrepl setup
    blockrepl setup --size 100GiB 10.0.0.1 10.0.0.2 10.0.0.3
    blockrepl setup --size 100GiB --door 10.0.0.9 10.0.0.1 10.0.0.2 10.0.0.3
+   blockrepl setup --no-volume 10.0.0.1 10.0.0.2 10.0.0.3
    ssh root@10.0.0.2 blockrepl setup --from - </etc/blockrepl/certs/server-b.setup
 
 EXIT STATUS:
@@ -52,6 +53,7 @@ EXIT STATUS:
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the volume, such as 100GiB; it can grow later"},
 			&cli.StringFlag{Name: "volume", Value: "vol0", Usage: "the volume's `NAME`"},
+			&cli.BoolFlag{Name: "no-volume", Usage: "create no volume"},
 			&cli.StringFlag{Name: "cluster", Value: "main", Usage: "the cluster's `NAME`"},
 			&cli.StringFlag{Name: "dir", Value: "/etc/blockrepl", Usage: "write below `DIR`; --from defaults to the first host's"},
 			&cli.StringSliceFlag{Name: "door", Usage: "add a server without volumes at `ADDRESS`, for the clients of that host"},
@@ -65,7 +67,7 @@ EXIT STATUS:
 
 // plan describes the cluster to set up.
 type plan struct {
-	Cluster, Volume, Size string
+	Cluster, Volume, Size string // Volume is "" for an empty cluster
 	Dir                   string // of the configuration, on each host
 	Hosts                 []planHost
 	OpenNBD               bool // servers other than doors accept clients from the network
@@ -96,22 +98,33 @@ func setup(c *cli.Context) error {
 	}
 	p := &plan{Cluster: c.String("cluster"), Volume: c.String("volume"), Size: c.String("size"), Dir: c.String("dir"), OpenNBD: c.Bool("open-nbd"), Systemd: underSystemd()}
 	addresses := c.Args().Slice()
-	if (len(addresses) == 0 || p.Size == "") && term.IsTerminal(c.App.Reader) {
+	if c.Bool("no-volume") {
+		if c.IsSet("size") || c.IsSet("volume") {
+			return term.Usagef("setup: --no-volume takes neither --size nor --volume")
+		}
+		p.Volume = ""
+	}
+	lacksSize := func() bool { return p.Size == "" && !c.Bool("no-volume") }
+	if (len(addresses) == 0 || lacksSize()) && term.IsTerminal(c.App.Reader) {
 		q := term.NewPrompt(c.App.Reader, c.App.Writer)
 		if len(addresses) == 0 {
 			addresses = strings.Fields(q.Ask("Addresses of all servers, this host's first (such as 10.0.0.1 10.0.0.2 10.0.0.3):", checkSetupHosts))
 		}
-		if p.Size == "" {
+		if lacksSize() {
 			p.Size = q.Ask("Size of the volume (such as 100GiB):", checkSetupSize)
 		}
 		if q.Err != nil {
 			return fmt.Errorf("setup: %w", q.Err)
 		}
 	}
-	if len(addresses) == 0 || p.Size == "" {
-		return term.Usagef("setup: needs --size SIZE and the addresses of all servers, this host's first; see `%s --help`", c.Command.HelpName)
+	if len(addresses) == 0 || lacksSize() {
+		return term.Usagef("setup: needs --size SIZE and the addresses of all servers, this host's first; --no-volume needs no size; see `%s --help`", c.Command.HelpName)
 	}
-	if err := errors.Join(checkSetupHosts(strings.Join(addresses, " ")), checkSetupSize(p.Size), checkNewVolume(p.Volume)); err != nil {
+	err := checkSetupHosts(strings.Join(addresses, " "))
+	if !c.Bool("no-volume") {
+		err = errors.Join(err, checkSetupSize(p.Size), checkNewVolume(p.Volume))
+	}
+	if err != nil {
 		return term.Usagef("setup: %w", err)
 	}
 	all := slices.Concat(addresses, c.StringSlice("door"))
@@ -191,7 +204,11 @@ func startCommand(config string) string {
 
 // printNextSteps prints a summary and the commands to run next.
 func (p *plan) printNextSteps(w io.Writer, configFile string) {
-	fmt.Fprintf(w, "wrote %s and the keys beside it: cluster %s, volume %s with %s\n", configFile, p.Cluster, p.Volume, p.Size)
+	volume, last := "no volume", "create a volume, or restore those of a lost cluster:\n   blockrepl volume create NAME SIZE\n   blockrepl backup restore --all --archive URL --key FILE"
+	if p.Volume != "" {
+		volume, last = fmt.Sprintf("volume %s with %s", p.Volume, p.Size), "wait until the volume is healthy:\n   blockrepl status --watch"
+	}
+	fmt.Fprintf(w, "wrote %s and the keys beside it: cluster %s, %s\n", configFile, p.Cluster, volume)
 	if cfg := config.Default(); cfg.ReadFile(configFile) == nil {
 		cfg.Complete()
 		for _, text := range cfg.SpaceWarnings() {
@@ -214,7 +231,7 @@ func (p *plan) printNextSteps(w io.Writer, configFile string) {
 	if len(p.Hosts) > 1 && !p.Systemd {
 		fmt.Fprintf(w, "on each other host:\n   %s\n", startCommand(configFile))
 	}
-	fmt.Fprintln(w, "once all of them run, wait until the volume is healthy:\n   blockrepl status --watch")
+	fmt.Fprintln(w, "once all of them run, "+last)
 }
 
 // printClientNote explains how clients reach the volumes, given the NBD addresses of host h.

@@ -140,6 +140,7 @@ func TestSetupRefusesUnworkableInput(t *testing.T) {
 		{"127.0.0.1", "needs --size SIZE and the addresses"},
 		{"--size 1GiB 127.0.0.1 192.0.2.2", "the other servers cannot reach 127.0.0.1"},
 		{"--size 1GiB 127.0.0.1 127.0.0.1", "named twice"},
+		{"--no-volume --size 1GiB 127.0.0.1", "neither --size nor --volume"},
 		{"--size 1XB 127.0.0.1", "size \"1XB\""},
 		{"--size 0 127.0.0.1", "size 0B: want 1MiB to 64TiB"},
 		{"--size 1GiB 127.0.0.1:10810", "without a port"},
@@ -199,5 +200,16 @@ func TestUnconfiguredHostSuggestsSetupAndJoin(t *testing.T) {
 	}
 	if f := noAnswer(&client.NoAnswerError{Addr: client.DefaultAddr, Err: syscall.ECONNREFUSED}); !strings.Contains(f.Next, "is `blockrepl serve` running there?") {
 		t.Errorf("in a container: %s", f.Next)
+	}
+}
+
+func TestSetupCanLeaveTheClusterEmpty(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "etc")
+	if code, out, errs := runHere(t, "setup", "--dir", dir, "--no-volume", "127.0.0.1"); code != term.ExitOK || !strings.Contains(out, "backup restore --all") {
+		t.Fatalf("exit %d: %s%s", code, out, errs)
+	}
+	cfg := config.Default()
+	if err := cfg.ReadFile(filepath.Join(dir, "blockrepl.toml")); err != nil || len(cfg.Volumes) > 0 {
+		t.Errorf("the configuration has the volumes %v, %v", cfg.Volumes, err)
 	}
 }
