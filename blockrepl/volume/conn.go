@@ -45,6 +45,8 @@ type ClientInfo struct {
 	Route uint64
 	// Resumed marks a client that was admitted earlier, so it stays writable while another holds the volume.
 	Resumed bool
+	// Reconnects marks a client without a token that survives a closed connection.
+	Reconnects bool
 	// Gone reports whether the client has closed the socket. It may be nil.
 	Gone func() bool
 	// Abort closes the connection at once, without a reply. It must not block.

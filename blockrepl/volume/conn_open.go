@@ -16,7 +16,7 @@ import (
 
 // Connect opens a client connection that lasts as long as ctx. It waits until the volume has been created and
 // Size reflects every completed resize (see settle for the exceptions). If another identity holds the volume,
-// the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
+// or it is a standby, the connection is read-only. Connect returns ErrAborted if the volume has failed here, this server is
 // stranded or the wait exceeds the I/O timeout, and an OldTokenError if the client has used a newer token.
 func (v *Volume) Connect(ctx context.Context, info ClientInfo) (*Conn, error) {
 	if info.Gone == nil {
@@ -146,6 +146,10 @@ func (v *Volume) closed() error {
 func (v *Volume) Offers(ctx context.Context, info ClientInfo) (readOnly bool, holder string, err error) {
 	switch {
 	case info.ReadOnly, info.StaleOK:
+		return true, "", nil
+	case info.Resumed && v.Standby().IsStandby():
+		return false, "", fmt.Errorf("%w: the volume has become a standby", ErrSuperseded)
+	case v.barsWriter(&info):
 		return true, "", nil
 	case info.Takeover, info.Resumed:
 		return false, "", v.checkToken(ctx, info)

@@ -76,7 +76,9 @@ func (v *Volume) AwaitUsers(ctx context.Context, atOnce bool) (u Users, err erro
 // is known to have exited.
 func usersOf(list *client.BookmarkList, attached []writers.Entry, ended func(record.ServerID) bool) Users {
 	u := Users{unreachable: map[string]string{}}
-	own := func(name string) bool { return name == RollbackIdentity || isRefill(name) }
+	own := func(name string) bool {
+		return name == RollbackIdentity || name == writers.FollowerIdentity || isRefill(name)
+	}
 	for _, id := range slices.Sorted(maps.Keys(list.Clients)) {
 		u.open = append(u.open, list.Clients[id]...)
 	}

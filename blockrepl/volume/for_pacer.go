@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/peer"
@@ -30,13 +31,14 @@ func (c *Conn) countRead() {
 	}
 }
 
-// refills reports whether a batch comes from an init, a clone, a restore or a rollback. It belongs to the loop.
+// refills reports whether a batch comes from an init, a clone, a restore, a rollback or a follower. It belongs to the loop.
 func (v *Volume) refills(recs []*record.Record) bool {
 	if len(recs) == 0 {
 		return false
 	}
 	gen := record.Seq(recs[0].Attachment)
-	return gen != 0 && (gen == v.rep.LastAttached(InitIdentity) || gen == v.rep.LastAttached(RollbackIdentity))
+	return gen != 0 && (gen == v.rep.LastAttached(InitIdentity) || gen == v.rep.LastAttached(RollbackIdentity) ||
+		gen == v.rep.LastAttached(writers.FollowerIdentity))
 }
 
 // rankOf returns the rank of a resync or a catch-up of a member. The volume may lack nothing without it.

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/store/space"
@@ -61,6 +62,9 @@ func (v *Volume) openPast(start *saved.Start) error {
 
 // emitSnapshotRemoved is called on every copy. The fact lets a reader show the event once.
 func (v *Volume) emitSnapshotRemoved(b *past.Snapshot) {
+	if b.Name == writers.WholeSnapshot { // it comes and goes every few seconds
+		return
+	}
 	e := client.StateChange{Kind: client.EventBookmarkRemoved, Text: "snapshot " + b.Name + " was removed", Heard: !v.published.hasLease(),
 		Args: map[string]string{"bookmark": b.Name, "held": strconv.FormatBool(b.Held())},
 		Fact: fmt.Sprintf("%v snapshot %d=removed", v.UUID(), b.Seq)}

@@ -35,7 +35,7 @@ func (r *Replica) snapshot(ev Snapshot) {
 		r.refuse(ev.ID, health.Fact(health.WhyOtherMaster))
 		return
 	}
-	r.offer(ev.ID, writers.MarkPayload{Detach: true, Snapshot: &ev.Snapshot, Basis: ev.Basis}.Record())
+	r.offer(ev.ID, writers.MarkPayload{Detach: true, Snapshot: &ev.Snapshot, Basis: ev.Basis, Standby: ev.Standby}.Record())
 }
 
 // offer passes a command's record to the present master, or refuses the command if there is none.
@@ -113,6 +113,9 @@ func (r *Replica) outdated(rec *record.Record) health.Reason {
 		return health.Reason{}
 	}
 	m, _ := writers.ReadMark(rec) // it was made here, or isCommand has read it
+	if why := r.refusedByStandby(&m, rec.Origin); why.Why != "" {
+		return why
+	}
 	switch b := m.Basis; {
 	case m.Snapshot.RollbackTo != 0 && rec.Origin != r.cfg.Self, b != nil && (b.Epoch != r.epoch() || b.AsOf < r.master.start):
 		return health.Fact(health.WhyOtherMaster)
@@ -135,6 +138,8 @@ func (r *Replica) obstacle(rec *record.Record) health.Reason {
 		return health.Because(health.WhyHandsOver, m.handover.to)
 	case r.frozen():
 		return health.Fact(health.WhyFrozen)
+	case rec != nil && r.takesMixed(rec):
+		return health.Fact(health.WhyStandbyMoves)
 	case rec != nil && !r.hasSpace(rec):
 		return health.Because(health.WhyNoSpace, r.lackingSpace(0))
 	}

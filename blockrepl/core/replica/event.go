@@ -199,7 +199,8 @@ type Resize struct {
 type Snapshot struct {
 	ID uint64
 	writers.Snapshot
-	Basis *writers.Basis // nil if the command has checked nothing
+	Basis   *writers.Basis   // nil if the command has checked nothing
+	Standby *writers.Standby // see writers.MarkPayload
 }
 
 // Freeze: the master numbers no change until Thaw, or for FreezeMax. With DryRun it only checks that it could.

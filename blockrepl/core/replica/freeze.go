@@ -35,7 +35,7 @@ func (r *Replica) freeze(ev Freeze) {
 		r.refuseElsewhere(ev.ID)
 	case r.frozen() || r.master.freeze.snapshot != 0:
 		r.result(Result{ID: ev.ID, Err: ErrFrozen})
-	case !r.leased():
+	case !r.leased() || r.standby().Moves():
 		r.result(Result{ID: ev.ID, Err: ErrNotReady})
 	default:
 		if !ev.DryRun {

@@ -160,7 +160,7 @@ func (r *Replica) admissible(rec *record.Record) (wire.Code, health.Reason) {
 	default:
 		return wire.CodeRange, health.Fact(health.WhyNoChange, rec.Kind)
 	}
-	if !r.tables.Numbered.Live(rec.Attachment) {
+	if !r.tables.Numbered.Live(rec.Attachment) || r.restsWhole() {
 		return wire.CodeOldGeneration, health.Fact(health.WhyOldGeneration, rec.Attachment)
 	}
 	if rec.Offset < 0 || rec.Length < 0 || rec.Offset > r.tables.Numbered.Size-rec.Length {
@@ -179,6 +179,9 @@ func (r *Replica) admissibleMark(rec *record.Record) (wire.Code, health.Reason) 
 	}
 	if m.Detach {
 		return 0, health.Reason{}
+	}
+	if !r.mayAttach(&m, rec.Origin) {
+		return wire.CodeOldGeneration, health.Fact(health.WhyStandby)
 	}
 	// A rollback would undo a client's writes, and a late attach of an ended rollback would displace a client.
 	own := m.Identity == writers.RollbackIdentity && m.Takeover

@@ -115,6 +115,8 @@ var details = map[health.Why]string{
 	health.WhyNoMasterAnswers: "server {0} reaches no master",
 	health.WhyNoLease:         "the other servers have not confirmed that {0} is still the master",
 	health.WhyFrozen:          "a snapshot of several volumes is being taken",
+	health.WhyStandby:         "the volume is a standby, which only follows its source until it is activated",
+	health.WhyStandbyMoves:    "the standby is between two states of its source",
 	health.WhyManyCommands:    "{0} commands are under way",
 	health.WhyOtherMaster:     "the master changed meanwhile; nothing was changed; type the command again",
 	health.WhyOtherCommand:    "another command changed the snapshot or rolled the volume back meanwhile; nothing was changed; check the snapshots before you type the command again",

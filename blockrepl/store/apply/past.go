@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -38,7 +39,7 @@ func (a *Applier) snapshot(rec *record.Record) *failure {
 	case b.Done:
 		return pastFailed(a.past.Arrived(b.Name, rec.Seq))
 	}
-	return pastFailed(a.past.Take(past.Snapshot{Name: b.Name, Seq: rec.Seq, Time: rec.Time, Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold}))
+	return pastFailed(a.past.Take(past.Snapshot{Name: b.Name, Seq: rec.Seq, Time: cmp.Or(b.Taken, rec.Time), Left: b.Keep, Back: b.RollbackTo, Hold: b.Hold, Source: b.Source}))
 }
 
 // removeAhead carries out the removals and releases of snapshots among the committed records from..to. A change

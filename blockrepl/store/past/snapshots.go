@@ -34,6 +34,8 @@ type Snapshot struct {
 	// Hold is set by a command; see Held. HoldSeq is the record that last changed it, or 0.
 	Hold    bool       `json:"hold,omitempty"`
 	HoldSeq record.Seq `json:"hold_seq,omitempty"`
+	// Source is the number of the snapshot that a standby has copied, or 0. Time is then that snapshot's too.
+	Source record.Seq `json:"source,omitempty"`
 }
 
 // storedAs reports whether b and o are one snapshot with the same contents.

@@ -41,6 +41,9 @@ func (t *Timeline) AddOwnMoment(list *client.BookmarkList, m client.Moment) {
 
 // stateAfter returns the state after record seq, or nil if that is a snapshot or this server cannot read it.
 func (t *Timeline) stateAfter(log *journal.Log, list []past.Snapshot, seq record.Seq) *client.Bookmark {
+	if s := t.v.Standby(); s.IsStandby() || s != nil && seq < s.Ended { // only its snapshots are states of the source
+		return nil
+	}
 	i := len(list) - 1
 	for i >= 0 && list[i].Seq > seq {
 		i--

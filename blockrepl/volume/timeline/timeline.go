@@ -53,6 +53,7 @@ type Volume interface {
 	// Go runs f in a goroutine that the volume waits for when it stops.
 	Go(f func())
 
+	Standby() *writers.Standby
 	PendingRollback() *writers.Rollback
 	CheckNoRollback() error
 	// DriveRollback makes one attempt at the pending rollback, if there is one.

@@ -41,7 +41,7 @@ func (m *backend) find(r *door.Request) (*volume.Volume, volume.ClientInfo, erro
 		writes, ok = true, true
 	}
 	info := volume.ClientInfo{Addr: r.Addr, Export: want.Volume, Identity: r.Identity, Unnamed: r.Unnamed, Token: want.Token,
-		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil,
+		ReadOnly: want.ReadOnly || !writes, StaleOK: want.Stale, Door: r.Via, Route: r.Route, Resumed: r.Resume != nil, Reconnects: want.Reconnects,
 		Takeover: want.Takeover && (r.Resume == nil || r.Resume.Gen == 0)}
 	if !r.Via.IsZero() {
 		info.Addr += " via " + r.Via.String()

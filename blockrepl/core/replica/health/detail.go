@@ -123,6 +123,8 @@ const (
 	WhyNoMasterAnswers Why = "no-master-answers" // server
 	WhyNoLease         Why = "no-lease"          // server
 	WhyFrozen          Why = "frozen"
+	WhyStandby         Why = "standby"
+	WhyStandbyMoves    Why = "standby-moves"
 	WhyManyCommands    Why = "many-commands" // their number
 	WhyOtherMaster     Why = "other-master"
 	WhyOtherCommand    Why = "other-command"

@@ -36,6 +36,7 @@ type Table struct {
 	Size     int64     // bytes
 	Entries  []Entry   // ascending by Identity
 	Rollback *Rollback `json:"Back,omitempty"` // nil: no rollback is in progress
+	Standby  *Standby  `json:",omitempty"`     // nil unless a mark has set it
 	bytes    int       // size of Entries; 0: not counted yet
 }
 
@@ -44,7 +45,7 @@ type Table struct {
 type Rollback struct {
 	Name string     // the snapshot taken at the start of the rollback
 	To   record.Seq // the number whose state is being restored
-	// Mixed: an earlier rollback was unfinished, so the snapshot is inconsistent too.
+	// Mixed: an earlier rollback or a Stretch was unfinished, so the snapshot is inconsistent too.
 	Mixed      bool `json:",omitempty"`
 	AcceptLoss bool `json:",omitempty"` // as in Snapshot
 }
@@ -87,6 +88,8 @@ type MarkPayload struct {
 	Snapshot *Snapshot `json:"bookmark,omitempty"`
 	// Basis, if not nil, makes Snapshot conditional. A master of 0.3.0 ignores it.
 	Basis *Basis `json:"basis,omitempty"`
+	// Standby replaces that of the table in the same step as Snapshot, which is NoSnapshot if there is none.
+	Standby *Standby `json:"standby,omitempty"`
 }
 
 // Displaces reports whether m, sent through a server, takes the volume from another client than its sender. Clients
@@ -121,7 +124,13 @@ type Snapshot struct {
 	Hold bool `json:"hold,omitempty"`
 	// Existing names a snapshot that gets Hold; see ChangeHold.
 	Existing string `json:"existing,omitempty"`
+	// Source and Taken are the number and the time, in ns since 1970, of the snapshot that a standby's copy stands for.
+	Source record.Seq `json:"source,omitempty"`
+	Taken  int64      `json:"taken,omitempty"`
 }
+
+// NoSnapshot changes no snapshot, on a server of any version.
+var NoSnapshot = Snapshot{Done: true}
 
 // ChangeHold returns the Snapshot that holds or releases an existing one. It has no Name and is Done, so a
 // server that knows no holds does nothing.
@@ -253,6 +262,9 @@ func (t *Table) Apply(c *Change, shared bool) {
 	case m.Detach:
 		if m.Snapshot != nil && c.attachment == 0 {
 			t.snapshot(m.Snapshot, c.at)
+			if m.Standby != nil {
+				t.setStandby(*m.Standby, c.Seq, c.at)
+			}
 		}
 		for i := range t.Entries {
 			if uint64(t.Entries[i].Gen) == c.attachment {
@@ -284,7 +296,7 @@ func (t *Table) snapshot(b *Snapshot, at int64) {
 	switch {
 	case b.RollbackTo != 0:
 		t.endAll(uint64(max(0, at)))
-		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil, AcceptLoss: b.AcceptLoss}
+		t.Rollback = &Rollback{Name: b.Name, To: b.RollbackTo, Mixed: t.Rollback != nil || t.Standby.Moves(), AcceptLoss: b.AcceptLoss}
 	case t.Rollback != nil && t.Rollback.Name == b.Name && (b.Done || b.Remove):
 		t.Rollback = nil
 	}

@@ -1,0 +1,140 @@
+package writers
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// A standby follows a volume of another cluster, its source. Its state is part of the table, so it changes in the
+// order of the writes, and every copy has it together with the content that it describes (rule Y2).
+
+const (
+	// FollowerIdentity is the identity under which a master writes to a standby.
+	FollowerIdentity = "blockrepl standby"
+	// WholeSnapshot holds a standby's last whole state during a Stretch.
+	WholeSnapshot = "standby-whole"
+)
+
+// Phase says who may write to a volume.
+type Phase string
+
+// The phases.
+const (
+	Active     Phase = ""           // clients
+	Following  Phase = "following"  // only the follower
+	Activating Phase = "activating" // only the rollback to WholeSnapshot
+	Superseded Phase = "superseded" // only the clients in Successor.Spared; package volume keeps the others out
+)
+
+// Standby is a volume's place among the volumes that have followed each other. It is immutable.
+type Standby struct {
+	// Seq is the number of the record that stored this state, or 0 for the state of a new standby. In a mark it is
+	// the Seq of the state to replace.
+	Seq   record.Seq `json:"seq"`
+	Phase Phase      `json:"phase,omitempty"`
+	// Began and Ended are the records with which the volume began to follow Source, and last stopped being a standby.
+	Began record.Seq `json:"began,omitempty"`
+	Ended record.Seq `json:"ended,omitempty"`
+	// Family is the first volume of the line, and Generation counts its activations. A standby has its source's.
+	Family     record.VolumeID `json:"family"`
+	Generation int             `json:"generation,omitempty"`
+	Activated  int64           `json:"activated,omitempty"` // ns since 1970
+
+	Source    Source     `json:"source,omitzero"`
+	Has       Moment     `json:"has,omitzero"` // the last whole state; zero before the first
+	Stretch   *Stretch   `json:"stretch,omitempty"`
+	Successor *Successor `json:"successor,omitempty"` // set while Superseded
+}
+
+// Source is the volume that a standby follows, as last seen.
+type Source struct {
+	Archive string          `json:"archive"` // the id of a directory.Follow
+	Volume  record.VolumeID `json:"volume"`
+	Name    string          `json:"name,omitempty"` // set once the standby has that name too
+	// Since is the source's own Ended. Its states before that belong to an earlier generation.
+	Since   record.Seq        `json:"since,omitempty"`
+	Removed bool              `json:"removed,omitempty"`
+	Options map[string]string `json:"options,omitempty"` // those that the standby has adopted
+}
+
+// Moment is the state of a volume after one record.
+type Moment struct {
+	Volume record.VolumeID `json:"volume"`
+	Seq    record.Seq      `json:"seq"`
+	Sum    uint64          `json:"sum,omitempty"` // of the record's header; 0 if the archive does not show it
+	Epoch  record.Epoch    `json:"epoch,omitzero"`
+	Time   int64           `json:"time"` // ns since 1970
+}
+
+// Pos returns the position of the moment's record.
+func (m Moment) Pos() record.Pos { return record.Pos{Seq: m.Seq, Sum: m.Sum} }
+
+// Stretch says that the content is on its way between two states of the source, and may be neither.
+type Stretch struct {
+	// Replaying the records (From, Upto] on the present content yields the source at Upto. Both are zero if nothing
+	// is known of the content.
+	From Moment `json:"from,omitzero"`
+	Upto Moment `json:"upto,omitzero"`
+	// Rollback names a rollback that the source was running at From. Its states are not whole until that ends.
+	Rollback string `json:"rollback,omitempty"`
+}
+
+// Successor is the activated standby of a volume, in another cluster.
+type Successor struct {
+	Volume     record.VolumeID `json:"volume"`
+	Cluster    string          `json:"cluster"`
+	Generation int             `json:"generation"`
+	Activated  int64           `json:"activated"` // ns since 1970
+	// Spared lists the clients that have been connected since the successor was found.
+	Spared []string `json:"spared,omitempty"`
+}
+
+// IsStandby reports whether clients are kept from writing. s may be nil, as that of an ordinary volume is.
+func (s *Standby) IsStandby() bool {
+	return s != nil && (s.Phase == Following || s.Phase == Activating)
+}
+
+// Moves reports whether the content may be a state that the source never had.
+func (s *Standby) Moves() bool { return s.IsStandby() && (s.Stretch != nil || s.Has == Moment{}) }
+
+// Vouches reports whether replacing s by next makes a claim about what the follower has written.
+func (s *Standby) Vouches(next *Standby) bool {
+	return s != nil && s.Stretch != nil && next.Phase == Following && (next.Stretch == nil || next.Stretch.From != Moment{})
+}
+
+// Birth returns s as the value of roster.KeyStandby.
+func (s *Standby) Birth() string {
+	return fmt.Sprintf("%s,%s,%s,%d", s.Source.Archive, s.Source.Volume, s.Family, s.Generation)
+}
+
+// Born is the inverse of Birth. It returns nil for "".
+func Born(value string) *Standby {
+	if value == "" {
+		return nil
+	}
+	s := &Standby{Phase: Following}
+	var source, family string
+	// A value that this version cannot read still keeps clients out.
+	_, _ = fmt.Sscan(strings.ReplaceAll(value, ",", " "), &s.Source.Archive, &source, &family, &s.Generation)
+	_ = s.Source.Volume.UnmarshalText([]byte(source))
+	_ = s.Family.UnmarshalText([]byte(family))
+	return s
+}
+
+// setStandby applies the state in the mark with number seq.
+func (t *Table) setStandby(next Standby, seq record.Seq, at int64) {
+	// The table of a new standby has no state yet, but may have a follower.
+	was := t.Standby.IsStandby() || t.Rival(FollowerIdentity, true).Attached
+	if next.IsStandby() != was {
+		t.endAll(uint64(max(0, at)))
+	}
+	switch {
+	case !next.IsStandby() && was:
+		next.Ended = seq
+	case next.IsStandby() && (t.Standby == nil || !was || next.Source.Volume != t.Standby.Source.Volume):
+		next.Began = seq
+	}
+	next.Seq, t.Standby = seq, &next
+}

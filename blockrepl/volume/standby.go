@@ -1,0 +1,87 @@
+package volume
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: the standby's state in the table of writers. Does: publishes and replaces it, and offers clients a
+// standby or a superseded volume read-only. Goes to: package standby, which decides about that state.
+
+// Standby returns the state at the journal's end, without blocking. It is nil for a volume that was never a standby
+// or superseded. A witness knows only the state that the volume was created with.
+func (v *Volume) Standby() *writers.Standby {
+	s, r := v.published.standby.Load(), v.published.roster.Load()
+	if s != nil || r == nil {
+		return s
+	}
+	return writers.Born(r.Settings.Get(roster.KeyStandby))
+}
+
+// Succeeds returns the archived state whose place the volume has taken by an activation, or nil.
+func (v *Volume) Succeeds() *archive.Origin {
+	s := v.Standby()
+	if s == nil || s.Activated == 0 {
+		return nil
+	}
+	o := &archive.Origin{Volume: s.Source.Volume, Time: time.Unix(0, s.Activated).UTC(), Successor: true, Family: s.Family, Generation: s.Generation, Since: s.Ended}
+	if s.Has.Volume == o.Volume {
+		o.Number = s.Has.Seq
+	}
+	return o
+}
+
+// awaitsActivation reports whether the volume is a standby, or may become one again because its activation has yet to
+// commit.
+func (v *Volume) awaitsActivation() bool {
+	s := v.Standby()
+	return s.IsStandby() || s != nil && s.Ended > v.published.committed()
+}
+
+// CommitStandby replaces the state whose Seq next has, in one record with a change of snapshots, and returns the
+// stored state once that is applied here. Only the master may call it. basis may be nil.
+func (v *Volume) CommitStandby(ctx context.Context, next writers.Standby, b writers.Snapshot, basis *writers.Basis) (*writers.Standby, error) {
+	_, err := v.Command(ctx, func(id uint64) replica.Event {
+		return replica.Snapshot{ID: id, Snapshot: b, Basis: basis, Standby: &next}
+	})
+	if err != nil {
+		return nil, err
+	}
+	stored := v.Standby()
+	if stored == nil || !v.State().Leads { // the next master may have replaced it
+		return nil, fmt.Errorf("%w: server %s no longer leads volume %s", replica.ErrUnknown, v.host.ID, v.Name())
+	}
+	return stored, v.Applier.Reach(ctx, stored.Seq)
+}
+
+// CheckNoStandby returns a refusal for a command that would change a standby.
+func (v *Volume) CheckNoStandby() error {
+	if s := v.Standby(); s == nil || s.Phase != writers.Following {
+		return nil
+	}
+	return fmt.Errorf("%w: volume %s is a standby, and follows its source; make the change there; or, if the source is lost: blockrepl backup activate %[2]s",
+		replica.ErrRefused, v.Name())
+}
+
+// barsWriter reports whether a client may only read. The master refuses a standby's writers too. A superseded volume
+// bars them only here, because it must not fail a client that is connected and has yet to write (rule Y5).
+func (v *Volume) barsWriter(info *ClientInfo) bool {
+	s := v.Standby()
+	switch {
+	case s == nil || info.Addr == ownAddr:
+		return false
+	case s.Phase != writers.Superseded:
+		return s.IsStandby()
+	case info.Resumed:
+		return false
+	}
+	returns := info.Token != 0 || info.Reconnects || slices.Contains(v.clients.lately(time.Now()), info.Identity)
+	return !returns || !slices.Contains(s.Successor.Spared, writers.Identity(info.Identity))
+}
