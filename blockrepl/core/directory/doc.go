@@ -21,6 +21,7 @@
 //	volume.go    a volume's entry
 //	server.go    a server's entry
 //	certificate.go  revocations, and the certificate that each server uses
+//	follow.go    an order to follow an archive
 //	table.go     an immutable table, with its digests
 //	grants.go    claims to names and servers
 //	majority.go  counting a majority, and when a new server counts

@@ -15,6 +15,7 @@ type Entry struct {
 	Server     *Server     `json:"server,omitempty"`
 	Revoked    *Revocation `json:"revoked,omitempty"`
 	Credential *Credential `json:"credential,omitempty"`
+	Follow     *Follow     `json:"follow,omitempty"`
 }
 
 // Key identifies an entry. VolumeKey, ServerKey and RevocationKey make one.
@@ -32,6 +33,8 @@ func (e Entry) Key() Key {
 		return ServerKey(e.Server.ID)
 	case e.Credential != nil:
 		return CredentialKey(e.Credential.Server)
+	case e.Follow != nil:
+		return FollowKey(e.Follow.ID)
 	}
 	return e.Revoked.key()
 }
@@ -39,8 +42,10 @@ func (e Entry) Key() Key {
 // Check validates an entry from a peer or from disk.
 func (e Entry) Check() (err error) {
 	switch {
-	case e.Credential != nil && e != Entry{Credential: e.Credential}:
-		return errors.New("a credential must be an entry of its own")
+	case e.Credential != nil && e != Entry{Credential: e.Credential}, e.Follow != nil && e != Entry{Follow: e.Follow}:
+		return errors.New("a credential or an order to follow must be an entry of its own")
+	case e.Follow != nil:
+		err = e.Follow.check()
 	case e.Credential != nil:
 		err = e.Credential.check()
 	case e.Volume != nil && e.Server == nil && e.Revoked == nil:
@@ -73,6 +78,8 @@ func (e Entry) Merge(o Entry) Entry {
 		return e.Server.merge(o.Server).Entry()
 	case e.Credential != nil:
 		return e.Credential.merge(o.Credential).Entry()
+	case e.Follow != nil:
+		return later(e.Follow.compare(o.Follow), e, o)
 	}
 	return later(e.Revoked.Until.Compare(o.Revoked.Until), *e.Revoked, *o.Revoked).Entry()
 }
@@ -84,6 +91,8 @@ func (e Entry) Overtakes(o Entry) bool {
 		a, b := e.Volume.Naming, o.Volume.Naming
 		a.Pending, b.Pending = false, false
 		return a.Compare(b) > 0
+	case e.Follow != nil:
+		return e.Follow.compare(o.Follow) > 0
 	case e.Server != nil:
 		if o.Server.Change == 0 && o.Server.Cordon.Version > 0 { // a cordon alone
 			return e.Server.Cordon.compare(o.Server.Cordon) > 0

@@ -24,6 +24,7 @@ type Table struct {
 	sums    Sums
 	names   [Buckets]map[string][]record.VolumeID // the holders of each name, ascending
 	servers []record.ServerID                     // ascending
+	follows []string                              // ascending
 	len     int
 	trust   uint64 // see TrustChanges
 }
@@ -70,6 +71,8 @@ func (t *Table) Merge(entries ...Entry) (next *Table, changed []Entry) {
 			next.index(was.Volume, e.Volume, &own.names)
 		} else if e.Server != nil && !known {
 			next.servers = slices.SortedFunc(slices.Values(append(slices.Clone(next.servers), e.Server.ID)), record.ServerID.Compare)
+		} else if e.Follow != nil && !known {
+			next.addFollow(e.Follow.ID)
 		}
 	}
 	return next, changed
