@@ -116,6 +116,8 @@ type ClusterVolume struct {
 	// Archive is the report of the server that sends the volume to the archive. Any copy reports an unused
 	// volume. It is nil if there is no archive, or the sender is silent or runs 0.3.0.
 	Archive *ServerArchive `json:"archive,omitempty"`
+	// Standby is that of Server. It is nil unless the volume is a standby, or is superseded.
+	Standby *StandbyStatus `json:"standby,omitempty"`
 	// Limits is nil if the volume has none. It covers the clients of all servers that answer.
 	Limits *LimitStatus `json:"limits,omitempty"`
 	// MasterStays says why balancing leaves the master alone although the volume may be healthy, or is "".

@@ -113,6 +113,9 @@ type VolumeStatus struct {
 	Clients  []ClientStatus    `json:"clients"`
 	Peers    []PeerStatus      `json:"peers"`
 
+	// Standby is nil unless the volume is a standby, or is superseded.
+	Standby *StandbyStatus `json:"standby,omitempty"`
+
 	// NotFollowing says why the master or a copy does not follow the writer, or is "". Only the master knows it.
 	NotFollowing string `json:"not_following,omitempty"`
 

@@ -49,6 +49,7 @@ type Word struct {
 	Quarantines []client.QuarantineStatus `json:"quarantines,omitempty"`
 	Archive     *client.ArchiveStatus     `json:"archive,omitempty"` // see ofSender
 	ArchiveLate bool                      `json:"archive_late,omitempty"`
+	Standby     *client.StandbyStatus     `json:"standby,omitempty"`
 	Limits      *client.LimitStatus       `json:"limits,omitempty"`
 	Served      client.ServedStatus       `json:"served"`
 	Move        *client.CopyMove          `json:"move,omitempty"`
@@ -87,7 +88,7 @@ func word(v *client.VolumeStatus, server string) Word {
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits, Disk: v.Disk, Placement: v.Placement,
-		Archive: ofSender(v.Archive),
+		Archive: ofSender(v.Archive), Standby: v.Standby,
 	}
 }
 

@@ -171,7 +171,7 @@ func (s *statusResponse) exit() error {
 		}
 	}
 	code := term.ExitOK
-	if s.archiveLate() && !s.ignoreArchive || s.certificatesFail() {
+	if late, superseded := s.standbyTrouble(); (s.archiveLate() || late != "") && !s.ignoreArchive || superseded || s.certificatesFail() {
 		code = term.ExitUnhealthy
 	}
 	for _, state := range states {

@@ -48,11 +48,11 @@ func (p *page) note(prefix, text, colour string) (lines []string) {
 func (s *statusResponse) lines(p *page) []string {
 	switch {
 	case !s.isCluster():
-		return slices.Concat(serverLines(&s.Status, p), s.certificateLines(p))
+		return slices.Concat(serverLines(&s.Status, p), s.standbyLines(), s.certificateLines(p))
 	case s.volume != "":
-		return slices.Concat(s.detail(p), s.certificateLines(p))
+		return slices.Concat(s.detail(p), s.standbyLines(), s.certificateLines(p))
 	}
-	return slices.Concat(s.head(p), s.volumes(p), p.note("! ", incompleteNote(&s.ClusterStatus), term.Yellow), s.capacityLines(p), s.certificateLines(p))
+	return slices.Concat(s.head(p), s.volumes(p), s.standbyLines(), p.note("! ", incompleteNote(&s.ClusterStatus), term.Yellow), s.capacityLines(p), s.certificateLines(p))
 }
 
 func serverLines(st *client.Status, p *page) []string {
@@ -199,7 +199,8 @@ func (s *statusResponse) summary() string {
 	if s.archiveLate() {
 		volumes += "; the archive is late"
 	}
-	volumes += s.certificateSummary()
+	standbys, _ := s.standbyTrouble()
+	volumes += standbys + s.certificateSummary()
 	if s.filters() {
 		return fmt.Sprintf("cluster %s: %s; selected: %s", s.Cluster, servers, volumes)
 	}

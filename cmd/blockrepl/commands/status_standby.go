@@ -1,0 +1,81 @@
+package commands
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+// Comes from: a status response. Does: lists the standbys with their lag. Goes to: the lines of the status.
+
+// standbysShown bounds that list, unless --all is given. The one that lags most comes first.
+const standbysShown = 10
+
+// namedStandby is a standby, or a superseded volume.
+type namedStandby struct {
+	name string
+	*client.StandbyStatus
+}
+
+func (s *statusResponse) standbys() (list []namedStandby) {
+	for _, v := range s.ClusterVolumes {
+		list = append(list, namedStandby{v.Name, v.Standby})
+	}
+	if !s.isCluster() {
+		for i := range s.Volumes {
+			list = append(list, namedStandby{s.Volumes[i].Name, s.Volumes[i].Standby})
+		}
+	}
+	return slices.DeleteFunc(list, func(v namedStandby) bool { return v.StandbyStatus == nil })
+}
+
+// standbyTrouble returns the summary's words on standbys that are late and volumes that are superseded, or "".
+func (s *statusResponse) standbyTrouble() (text string, superseded bool) {
+	for _, v := range s.standbys() {
+		if v.State == client.StandbySuperseded {
+			return "; another cluster has taken over", true
+		}
+		if v.Late {
+			text = "; a standby is late"
+		}
+	}
+	return text, false
+}
+
+func (s *statusResponse) standbyLines() []string {
+	list := slices.DeleteFunc(s.standbys(), func(v namedStandby) bool { return v.State == client.StandbySuperseded })
+	if len(list) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(list, func(a, b namedStandby) int { return cmp.Compare(int64(b.LagSeconds), int64(a.LagSeconds)) })
+	shown := list
+	if !s.all {
+		shown = list[:min(len(list), standbysShown)]
+	}
+	t := term.NewTable(nil)
+	t.Row("STANDBY", "STATE", "HAS THE STATE OF", "LAG", "SOURCE SPOKE")
+	for _, v := range shown {
+		has, lag, spoke := "nothing yet", "-", "-"
+		if !v.Time.IsZero() {
+			has = client.FormatTime(v.Time)
+		}
+		if v.Measured {
+			lag = (time.Duration(v.LagSeconds) * time.Second).String()
+		}
+		if !v.Spoke.IsZero() {
+			spoke = (time.Duration(v.SilentSeconds) * time.Second).String() + " ago"
+		}
+		t.Row(v.name, string(v.State), has, lag, spoke)
+		if v.Failure != "" && !v.Late { // otherwise the volume's reason has it
+			t.Line("  waits: " + v.Failure)
+		}
+	}
+	if n := len(list) - len(shown); n > 0 {
+		t.Line(fmt.Sprintf("and %d more, which lag no further; to list them: blockrepl status --all", n))
+	}
+	return t.Lines()
+}
