@@ -1,0 +1,51 @@
+package refill
+
+import (
+	"context"
+
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+)
+
+// Comes from: package standby. Does: presents a connection as the content that an archive.Patcher changes. Goes to:
+// writer.go.
+
+// Content implements archive.Content, but for Resize. It is not safe for concurrent use.
+type Content struct {
+	ctx context.Context // that of the connection
+	w   writer
+}
+
+// NewContent returns the content behind conn, which lasts as long as ctx.
+func NewContent(ctx context.Context, conn *volume.Conn) *Content {
+	return &Content{ctx, writer{conn: conn}}
+}
+
+// Write starts a write. Its error may be that of an earlier change.
+func (c *Content) Write(p []byte, off int64) error {
+	return c.w.submit(c.ctx, volume.OpWrite, off, int64(len(p)), p)
+}
+
+// Zero is like Write.
+func (c *Content) Zero(off, n int64) error {
+	return c.w.submit(c.ctx, volume.OpHole, off, n, nil)
+}
+
+// Flush waits until all changes are committed.
+func (c *Content) Flush() error { return c.w.flush() }
+
+// Read sees all earlier changes.
+func (c *Content) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
+	if err := c.w.flush(); err != nil {
+		return false, err
+	}
+	conn, n := c.w.conn, int64(len(p))
+	list, err := conn.Extents(ctx, off, n, 1)
+	if err != nil || len(list) > 0 && list[0].Hole && list[0].Hi >= off+n {
+		return true, err
+	}
+	for done := int64(0); done < n && err == nil; done += chunkBytes {
+		piece := p[done:min(n, done+chunkBytes)]
+		err = conn.Gate().Do(ctx, int64(len(piece)), func() error { return conn.ReadAt(ctx, piece, off+done) })
+	}
+	return false, err
+}

@@ -1,0 +1,220 @@
+package archive
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a standby, which holds an earlier state of the volume. Does: reads the records after that state, or the
+// chunks in which a base differs from it. Goes to: the standby's content.
+
+// IsDamage reports whether err concerns a single object, so that another way through the archive may avoid it.
+func IsDamage(err error) bool { return damaged(err) }
+
+// Abandoned reports whether the volume has gone back behind the record with this epoch and number.
+func (h *Head) Abandoned(epoch record.Epoch, seq record.Seq) bool {
+	return !epoch.IsZero() && slices.ContainsFunc(h.Epochs, func(e Epoch) bool { return epoch.Less(e.Epoch) && e.First <= seq })
+}
+
+// EpochAt returns the epoch of a record as far as h knows it, or zero.
+func (h *Head) EpochAt(seq record.Seq) (epoch record.Epoch) {
+	for _, e := range h.Epochs {
+		if e.First <= seq {
+			epoch = e.Epoch
+		}
+	}
+	return epoch
+}
+
+// Tail is the run of stored records that continues a position.
+type Tail struct {
+	End TimedPos
+	// Blocked is set if the archive goes on after End, but lacks the next record or does not list it yet.
+	Blocked bool
+
+	a     *Archive
+	at    record.Pos // of the last record that Next has returned
+	parts []Part     // still to read
+}
+
+// Tail takes one listing, of the parts after from.
+func (a *Archive) Tail(ctx context.Context, h *Head, from TimedPos) (*Tail, error) {
+	parts, err := a.parts(ctx, from.Seq)
+	if err != nil {
+		return nil, err
+	}
+	rest, chains := &Head{Epochs: h.Epochs, Lines: []Line{{From: from, To: from}}}, index(parts)
+	if err := a.extendLines(ctx, rest, parts, chains, abandoned{}); err != nil {
+		return nil, err
+	}
+	end := rest.Lines[0].To
+	return &Tail{End: end, Blocked: len(rest.Lines) > 1 || len(h.Lines) > 0 && h.End().Seq > end.Seq,
+		a: a, at: from.Pos, parts: chains.to(end.Pos, from.Seq)}, nil
+}
+
+// Parts returns the number of objects that are still to be read.
+func (t *Tail) Parts() int { return len(t.parts) }
+
+// Next reads the next few parts. It returns the records before a failure too.
+func (t *Tail) Next(ctx context.Context) (list []*record.Record, err error) {
+	err = prefetch(ctx, t.parts[:min(len(t.parts), chunksInFlight)], t.a.records, func(_ Part, recs []*record.Record) error {
+		for _, r := range recs {
+			if r.Seq <= t.at.Seq {
+				continue
+			}
+			if r.Seq != t.at.Seq+1 || r.Prev != t.at.Sum {
+				return fmt.Errorf("%w: record %v does not follow %v", ErrCorrupt, r.Pos(), t.at)
+			}
+			list, t.at = append(list, r), r.Pos()
+		}
+		t.parts = t.parts[1:]
+		return nil
+	})
+	return list, err
+}
+
+// detourParts is the number of parts that a base must save to be worth a comparison of the whole volume.
+const detourParts = 512
+
+// HasShortcut reports whether a base at or below upto lies far along the tail.
+func (t *Tail) HasShortcut(ctx context.Context, upto record.Seq) bool {
+	if len(t.parts) <= detourParts {
+		return false
+	}
+	bases, _ := t.a.Bases(ctx) // without them, the records will do
+	return slices.ContainsFunc(bases, func(b BaseName) bool {
+		return b.From.Seq >= t.parts[detourParts].To.Seq && b.At.Seq <= min(upto, t.End.Seq)
+	})
+}
+
+// PlanNewest is like Plan for the newest state, but does not ride out an outage of the store.
+func (a *Archive) PlanNewest(ctx context.Context) (*Plan, error) {
+	inv, err := a.Inventory(ctx)
+	if err != nil {
+		return a.planUnwritten(ctx, err)
+	}
+	return a.plan(ctx, inv, func(record.Seq, int64) bool { return true })
+}
+
+// Content is a volume that already has content.
+type Content interface {
+	Source
+	Sink
+}
+
+// Patcher changes a volume into states of the archive. It remembers the sums of the chunks that it has seen, so nobody
+// else may write to the volume meanwhile. It is not safe for concurrent use, nor after an error of the volume.
+type Patcher struct {
+	To   Content
+	sums map[int64]Sum // by index; the zero Sum stands for zeroes
+}
+
+// Replay applies a record.
+func (p *Patcher) Replay(r *record.Record) error {
+	if r.Kind.ChangesImage() && len(p.sums) > 0 {
+		for i := r.Offset / ChunkBytes; i*ChunkBytes < min(r.Offset+r.Length, p.To.Size()); i++ {
+			delete(p.sums, i)
+		}
+	}
+	return apply(p.To, r, new(p.To.Size()))
+}
+
+// Patch makes the volume equal to the base of a plan, and reads only the chunks that differ. A volume that is larger
+// than the base ends in zeroes. progress receives the bytes of the base that are done.
+func (p *Patcher) Patch(ctx context.Context, plan *Plan, progress func(done int64)) error {
+	base := plan.Base
+	if base.Size > p.To.Size() {
+		if err := p.To.Resize(base.Size); err != nil {
+			return err
+		}
+	}
+	if p.sums == nil {
+		p.sums = map[int64]Sum{}
+	}
+	for i := base.Size / ChunkBytes; i*ChunkBytes < p.To.Size(); i++ {
+		delete(p.sums, i)
+	}
+	if rest := p.To.Size() - base.Size; rest > 0 {
+		if err := p.To.Zero(base.Size, rest); err != nil {
+			return err
+		}
+	}
+	const window = 16 * chunksInFlight // compared before their downloads begin
+	buf := make([]byte, ChunkBytes)
+	for first := int64(0); first*ChunkBytes < base.Size; first += window {
+		differing, err := p.compare(ctx, plan, first, first+window, buf)
+		if err == nil {
+			err = prefetch(ctx, differing, plan.chunk, func(c chunk, b []byte) error {
+				p.sums[c.index] = c.sum
+				progress(c.index * ChunkBytes)
+				return p.To.Write(b, c.index*ChunkBytes)
+			})
+		}
+		if err != nil {
+			return err
+		}
+		progress((first + window) * ChunkBytes)
+	}
+	delete(p.sums, base.Size/ChunkBytes) // another base may have more of the last chunk
+	return nil
+}
+
+// compare returns the chunks in [first, end) that the volume lacks, and zeroes those that the base does not have.
+func (p *Patcher) compare(ctx context.Context, plan *Plan, first, end int64, buf []byte) (differing []chunk, err error) {
+	for i := first; i < end && i*ChunkBytes < plan.Base.Size; i++ {
+		b := buf[:min(ChunkBytes, plan.Base.Size-i*ChunkBytes)]
+		have, known := p.sums[i]
+		if !known {
+			zero, err := p.To.Read(ctx, b, i*ChunkBytes)
+			if err != nil {
+				return nil, err
+			}
+			if !zero && !record.IsZero(b) {
+				have = plan.a.Key.sum(b)
+			}
+		}
+		switch want, stored := plan.Base.find(i); {
+		case want.sum == have:
+		case stored:
+			differing = append(differing, want)
+		default:
+			if err := p.To.Zero(i*ChunkBytes, int64(len(b))); err != nil {
+				return nil, err
+			}
+			have = Sum{}
+		}
+		p.sums[i] = have
+	}
+	return differing, nil
+}
+
+// CatalogDigest returns a number that changes when a volume appears or gets a new description. It takes two listings.
+func CatalogDigest(ctx context.Context, s Store) (uint64, error) {
+	heads, err := digest(ctx, s, headsDir, false)
+	if err != nil {
+		return 0, err
+	}
+	descriptions, err := digest(ctx, s, descriptionsDir, true)
+	return heads + descriptions, err
+}
+
+// SuccessorsDigest returns a number that changes with the result of Successors. It takes one listing.
+func SuccessorsDigest(ctx context.Context, s Store) (uint64, error) {
+	return digest(ctx, s, successorsDir, true)
+}
+
+func digest(ctx context.Context, s Store, dir string, withTimes bool) (uint64, error) {
+	h := fnv.New64a()
+	err := s.List(ctx, dir, func(o Object) error {
+		fmt.Fprintln(h, o.Name)
+		if withTimes {
+			fmt.Fprintln(h, o.Time.UnixNano(), o.Bytes)
+		}
+		return nil
+	})
+	return h.Sum64(), err
+}
