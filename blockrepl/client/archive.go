@@ -183,10 +183,12 @@ func (c *Client) VerifyArchive(ctx context.Context, at ArchivePlace, volume stri
 type FromArchiveRequest struct {
 	ArchivePlace
 	Volume string `json:"volume,omitempty"` // its name there, or its uuid; "": the same
-	// To is a number, a time such as 2026-01-31T15:04, or an age such as -15m. Empty selects the newest
-	// state.
+	// To is a snapshot's name, a number, a time such as 2026-01-31T15:04, or an age such as -15m. Empty selects the
+	// newest state.
 	To     string `json:"to,omitempty"`
 	DryRun bool   `json:"dry_run,omitempty"`
+	// AcceptLoss restores a volume whose description is damaged, without options. Servers of 0.3.0 reject it.
+	AcceptLoss bool `json:"accept_loss,omitempty"`
 }
 
 // FromArchiveReport is the answer to a FromArchiveRequest.
@@ -197,13 +199,18 @@ type FromArchiveReport struct {
 	Time      time.Time `json:"time"`       // of record Number
 	SizeBytes int64     `json:"size_bytes"` // of the volume then, at least
 	ReadBytes int64     `json:"read_bytes"` // upper bound of the download
-	// SourceUUID identifies the archived volume.
-	SourceUUID string `json:"source_uuid,omitempty"`
+	// Source is the name of the archived volume, and Snapshots are its named snapshots. SourceUUID identifies it, or
+	// the earlier volume that it continues if only that has the moment.
+	Source     string   `json:"source,omitempty"`
+	SourceUUID string   `json:"source_uuid,omitempty"`
+	Snapshots  []string `json:"snapshots,omitempty"`
 	// Options is as in ArchiveVolume. The caller gives them to the volume that it creates.
 	Options map[string]string `json:"options,omitempty"`
 	// Lost is set if the archive has newer records after a gap, but no base to restore them from.
 	Lost bool `json:"lost,omitempty"`
-	Done bool `json:"done"`
+	// Reached is set if the newest state was requested, and the volume's description knows of this higher number.
+	Reached uint64 `json:"reached,omitempty"`
+	Done    bool   `json:"done"`
 	// VolumeBytes is the size of the target volume, existing or planned.
 	VolumeBytes int64 `json:"volume_bytes,omitempty"`
 	// The remaining fields are set only if Done is. State is the target's state, and Servers lists its
@@ -213,6 +220,7 @@ type FromArchiveReport struct {
 	Servers      []string    `json:"servers,omitempty"`
 	WrittenBytes int64       `json:"written_bytes,omitempty"` // excludes zeroes; counts overwrites
 	Seconds      float64     `json:"seconds,omitempty"`
+	Resumed      bool        `json:"resumed,omitempty"` // it has continued an earlier attempt
 }
 
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.

@@ -28,6 +28,7 @@ const (
 	KeyFetched    = "fetched"       // the servers that got a copy for their writer lately; see package follow
 	KeyBackup     = "backup"        // "no" leaves the volume out of the archive
 	KeyContinues  = "continues"     // the archive.Origin of a restored volume
+	KeyRestoring  = "restoring"     // how far a restore has come; see package refill
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -63,7 +64,7 @@ func (s Settings) Apply(changes Settings) Settings {
 
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyContinues + "=")
+	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyContinues + "= " + KeyRestoring + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.
