@@ -258,7 +258,7 @@ func (f *Facts) absentVoter(from record.ServerID) (why, next string) {
 		switch {
 		case f.Members[m.ID].Trouble.votes() || !m.Votes:
 		case f.Roster.HasInSync(m.ID):
-			return fmt.Sprintf("writes wait for %s", m.ID), fmt.Sprintf("start %s, or: blockrepl volume member exclude %s %[1]s", m.ID, f.Name)
+			return fmt.Sprintf("writes wait for %s", m.ID), "blockrepl status " + f.Name // it knows whether the server is off
 		case f.Members[from].Trouble.votes():
 			return fmt.Sprintf("%s must return or be replaced first", m.ID), fmt.Sprintf("start %s; if it is gone for good: blockrepl server heal %[1]s --all-volumes", m.ID)
 		}

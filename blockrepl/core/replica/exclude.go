@@ -361,7 +361,11 @@ func (r *Replica) mayChange(command uint64) bool {
 
 // refuseElsewhere refuses a command that only the master can carry out.
 func (r *Replica) refuseElsewhere(command uint64) {
-	switch m := r.hard.State.Master(); {
+	m := r.hard.State.Master()
+	if known := r.newest().Master(); r.blank() && known != r.cfg.Self { // an emptied server may need this very command
+		m = known
+	}
+	switch {
 	case m == r.cfg.Self:
 		r.refuse(command, health.Because(health.WhyBecoming))
 	case m.IsZero():
