@@ -22,6 +22,8 @@ var (
 	placeholder     = regexp.MustCompile(`\b[A-Z]{2,}\b`)
 	// onlyLooks matches the commands that change nothing.
 	onlyLooks = regexp.MustCompile(`^(status|events|jobs|\w+ (list|show|status))\b|--dry-run|--help`)
+	// harmless matches the purposes that every operator has: the policy suspend leaves these steps to a person.
+	harmless = regexp.MustCompile(`^(or, )?to (take over|resync)`)
 	// conditional matches a clause that asks for the operator's judgement. A fleet never loses data, so the only
 	// condition that can be true is that a server is gone.
 	conditional = regexp.MustCompile(`\b(if|once|unless)\b|^(or,? )?to |give .* up|copy what is|stop this server|switch \w+ off`)
@@ -44,7 +46,7 @@ func deeds(advice string, gone bool) (list []deed) {
 			}
 			applies = true
 		}
-		if conditional.MatchString(clause) {
+		if conditional.MatchString(harmless.ReplaceAllString(clause, "")) {
 			applies = gone && strings.Contains(clause, "gone for good")
 		}
 		command, restart := commandInAdvice.FindStringSubmatch(clause), restartInAdvice.FindStringSubmatch(clause)
@@ -202,6 +204,7 @@ func TestOperatorReadsAdvice(t *testing.T) {
 		{lost, false, nil},
 		{lost, true, []deed{{"", "server heal c --all-volumes"}, {"", "server retire c"}}},
 		{"on b: blockrepl volume promote v; or blockrepl volume member exclude v a", false, []deed{{"b", "volume promote v"}}},
+		{"to take over on a: blockrepl volume promote v", false, []deed{{"a", "volume promote v"}}},
 		{"repair the disk of b, and restart it", false, []deed{{"b", ""}}},
 		{"blockrepl volume member add v SERVER; then blockrepl volume member remove v a", false, nil},
 		{"see `blockrepl status v`; to accept the loss: blockrepl snapshot remove v@s", false, nil},

@@ -196,12 +196,17 @@ func (u *user) orient(e *export) error {
 	if locked(u.t, func() bool { return u.n > 0 || len(u.v.contents) == 1 }) {
 		return nil
 	}
-	if err := u.verify(e, 0, u.t.sectors()); err != nil {
-		return err
+	step := locked(u.t, func() int { return map[bool]int{true: blockSectors, false: u.t.sectors()}[u.v.isDoomed()] })
+	for lo := 0; lo < u.t.sectors(); lo += step {
+		if err := u.verify(e, lo, step); err != nil {
+			return err
+		}
 	}
 	return locked(u.t, func() error {
-		if c := u.v.contents[0]; slices.ContainsFunc(u.v.contents, func(o *content) bool { return !o.matches(0, c.sectors) }) {
-			return errors.New("a block cannot be read")
+		for i, n := range u.v.contents[0].sectors { // a destroyed block is written again before a read of it succeeds
+			if !u.v.doomed[i/blockSectors] && slices.ContainsFunc(u.v.contents, func(o *content) bool { return o.at(i) != n }) {
+				return errors.New("a block cannot be read")
+			}
 		}
 		u.v.becomes(u.v.contents[len(u.v.contents)-1], u.t.tick())
 		return nil
