@@ -458,15 +458,26 @@ func (t *trial) finish() {
 		t.expire(nil)
 		return strings.Join(t.leftovers(), "; ")
 	})
-	t.insist(func(*client.ClusterStatus) string {
-		list, err := t.desk().admin().Jobs(t.ctx, false)
-		list.Jobs = slices.DeleteFunc(list.Jobs, func(j client.Job) bool { return j.Kind == "backup" && j.Failures == 0 }) // the clients still write
-		return map[bool]string{true: fmt.Sprintf("jobs are left over: %+v, %v", list.Jobs, err)}[err != nil || len(list.Jobs) > 0 && !t.rots]
-	})
+	t.wantNoJobs()
 	if t.drives > 0 {
 		t.wantNoLeftovers()
 	}
 	if !t.rots {
 		t.wantSilence()
 	}
+}
+
+// wantNoJobs detaches the clients meanwhile, since their writes keep a backup busy, and would hide one that hangs.
+func (t *trial) wantNoJobs() {
+	for _, v := range t.living() {
+		resume, ok := t.park(v)
+		if !ok {
+			t.fatalf("the client of %s does not detach", locked(t, v.id))
+		}
+		defer t.with(resume)
+	}
+	t.insist(func(*client.ClusterStatus) string {
+		list, err := t.desk().admin().Jobs(t.ctx, false)
+		return map[bool]string{true: fmt.Sprintf("jobs are left over: %+v, %v", list.Jobs, err)}[err != nil || len(list.Jobs) > 0 && !t.rots]
+	})
 }
