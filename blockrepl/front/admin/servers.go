@@ -52,7 +52,7 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	if id == d.server.ID() {
 		return "", fmt.Errorf("server %s cannot retire itself: type this on the host of another server, or name one with --host", id)
 	}
-	noMajority := q.Force || q.NoMajority
+	noMajority, acceptLoss := q.Force || q.NoMajority, q.Force || q.AcceptLoss
 	if d.server.Trust().IsDoor(id) { // it has nothing but its certificate
 		_, err := d.server.Trust().Revoke(ctx, &client.RevokeRequest{Name: q.Server, Role: client.HolderServer, Force: noMajority, DryRun: q.DryRun})
 		return "", err
@@ -65,11 +65,14 @@ func (d *API) retire(ctx context.Context, q *client.RetireRequest) (warning stri
 	ctx, cancel := context.WithTimeout(ctx, directory.ClaimKept)
 	defer cancel()
 	survey := d.Survey(ctx, "")
-	lost, err := needed(&survey, id, noMajority, d.mayHide)
+	lost, err := needed(&survey, id, acceptLoss)
+	if err == nil && !noMajority {
+		err = checkNoneHidden(&survey, id, d.mayHide)
+	}
 	if err != nil {
 		return "", err
 	}
-	kept, err := d.checkRemoved(ctx, id, q.Force || q.AcceptLoss)
+	kept, err := d.checkRemoved(ctx, id, acceptLoss)
 	if err != nil {
 		return "", err
 	}
@@ -100,24 +103,20 @@ func (d *API) mayHide(id record.ServerID) bool {
 	return d.server.Membership().MayHideVolumes(id) || d.server.Directory().Sees(id).Plain
 }
 
-// needed returns an error if a volume needs the server or, unless force is set, may need it. With force an
-// unreachable volume does not, and is returned.
-func needed(s *client.ClusterStatus, id record.ServerID, force bool, mayHide func(record.ServerID) bool) (unreachable []string, err error) {
+// needed returns an error if a volume needs the server. With acceptLoss an unreachable volume does not, and is returned.
+func needed(s *client.ClusterStatus, id record.ServerID, acceptLoss bool) (unreachable []string, err error) {
 	for i := range s.ClusterVolumes {
 		switch v := &s.ClusterVolumes[i]; {
 		case !slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m.Server == id.String() }):
 		case v.State != client.StateUnreachable:
 			return nil, fmt.Errorf("server %s has a part in volume %s: %s", id, v.Name, overview.BeforeRetiring(s, id.String(), v))
-		case !force:
-			return nil, fmt.Errorf("server %s has a part in volume %s, which is unreachable: %s", id, v.Name, v.Next)
+		case !acceptLoss:
+			return nil, fmt.Errorf("server %s has a part in volume %s, which is unreachable: %s; or, to give up the copies on %[1]s, add --accept-loss", id, v.Name, v.Next)
 		default:
 			unreachable = append(unreachable, v.Name)
 		}
 	}
-	if force {
-		return unreachable, nil
-	}
-	return nil, checkNoneHidden(s, id, mayHide)
+	return unreachable, nil
 }
 
 // checkNoneHidden returns an error if a server that does not answer may have volumes that the directory lacks.

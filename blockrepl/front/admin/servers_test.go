@@ -38,7 +38,11 @@ func TestDeadServersCanBeRemoved(t *testing.T) {
 		}
 		s.ClusterVolumes = []client.ClusterVolume{{Name: "vol0", Roster: []client.MemberStatus{{Server: tt.member}}}}
 		got := ""
-		if _, err := needed(&s, d, tt.force, func(id record.ServerID) bool { return id.String() != "e" }); err != nil {
+		_, err := needed(&s, d, tt.force)
+		if err == nil && !tt.force {
+			err = checkNoneHidden(&s, d, func(id record.ServerID) bool { return id.String() != "e" })
+		}
+		if err != nil {
 			got = err.Error()
 		}
 		if got != tt.want {

@@ -3,6 +3,7 @@ package commands
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -50,7 +51,13 @@ func checkLosses(s *client.ClusterStatus, volume string) error {
 	if len(away) > 0 && (len(away) >= voters || s.Incomplete != "") {
 		why = append(why, "a new volume needs a majority of the cluster's servers")
 		for _, id := range away {
-			steps = append(steps, fmt.Sprintf("blockrepl server retire %s --no-majority", id))
+			step := fmt.Sprintf("blockrepl server retire %s --no-majority", id)
+			if slices.ContainsFunc(s.ClusterVolumes, func(o client.ClusterVolume) bool {
+				return o.Name != volume && o.State == client.StateUnreachable && slices.ContainsFunc(o.Roster, func(m client.MemberStatus) bool { return m.Server == id })
+			}) {
+				step += " --accept-loss"
+			}
+			steps = append(steps, step)
 		}
 	}
 	if len(steps) == 0 {

@@ -38,6 +38,15 @@ func TestRestoreAfterALossSaysWhatToTypeFirst(t *testing.T) {
 	}
 }
 
+func TestRestoreAfterALossGivesUpOtherVolumesOnlyByAFlag(t *testing.T) {
+	s := client.ClusterStatus{Servers: []client.ServerStatus{{Server: "a"}, {Server: "b"}, {Server: "c", Answers: true}},
+		ClusterVolumes: []client.ClusterVolume{{Name: "web", State: client.StateUnreachable, Roster: []client.MemberStatus{{Server: "a"}}}}}
+	const want = "retire a --no-majority --accept-loss; blockrepl server retire b --no-majority; then"
+	if next := asFailure(checkLosses(&s, "db")).Next; !strings.Contains(next, want) {
+		t.Errorf("got %q, want %q in it", next, want)
+	}
+}
+
 func TestStatusWithoutAMajorityDeniesNoVolume(t *testing.T) {
 	s := statusResponse{ClusterStatus: client.ClusterStatus{Servers: []client.ServerStatus{{Server: "a"}}, Incomplete: "start a"}}
 	if text := strings.Join(s.lines(new(page)), "\n"); strings.Contains(text, "no volumes") || !strings.Contains(text, "cannot know all volumes: start a") {
