@@ -98,6 +98,14 @@ type CommandError struct {
 	Needs string `json:"needs,omitempty"`
 	// Overcommitted is set if the overcommit limit of a disk is the reason for the refusal.
 	Overcommitted bool `json:"overcommitted,omitempty"`
+	// Permanent is set on a refusal that only a change by the operator can end.
+	Permanent bool `json:"permanent,omitempty"`
+}
+
+// IsPermanent reports whether err is a refusal that a repetition of the request would meet again.
+func IsPermanent(err error) bool {
+	e, ok := errors.AsType[*CommandError](err)
+	return ok && (e.Permanent || e.Code == CodeBadRequest || e.Code == CodeSplitBrain)
 }
 
 // Error returns the text and the advice in one line.

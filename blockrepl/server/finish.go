@@ -1,13 +1,13 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -28,9 +28,11 @@ func (s *Server) Finish(ctx context.Context, name string, id record.VolumeID, se
 			if failure == nil {
 				return nil
 			}
-			err = cmp.Or(err, failure)
+			if client.IsPermanent(failure) || err == nil {
+				err = failure
+			}
 		}
-		if !clock.Sleep(ctx, finishPause) {
+		if client.IsPermanent(err) || !clock.Sleep(ctx, finishPause) {
 			return fmt.Errorf("%w: volume %s exists, but lacks some options: %v; set them: %s", replica.ErrIncomplete, name, err, values.Command(name))
 		}
 	}

@@ -49,6 +49,11 @@ var errorCodes = []struct {
 	{isType[*archiveError], client.CodeRefused, http.StatusBadGateway},
 }
 
+// permanentError marks a refusal as client.CommandError.Permanent.
+type permanentError struct{ error }
+
+func (e permanentError) Unwrap() error { return e.error }
+
 func is(target error) func(error) bool { return func(err error) bool { return errors.Is(err, target) } }
 
 func isType[E error](err error) bool {
@@ -81,6 +86,7 @@ func classify(err error) (status int, e client.CommandError) {
 	}
 	theirs, relayed := errors.AsType[*client.CommandError](err)
 	e.Overcommitted = isType[*overcommit.Error](err) || relayed && theirs.Overcommitted
+	e.Permanent = isType[permanentError](err) || relayed && theirs.Permanent
 	for _, row := range errorCodes {
 		if row.matches(err) {
 			e.Code = row.code

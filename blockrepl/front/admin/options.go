@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -51,10 +52,13 @@ func (d *API) set(ctx context.Context, v *volume.Volume, q client.SetRequest) (o
 	}
 	changesRoster := change != replica.SetOptions{}
 	if changesRoster || history == nil {
-		_, err := v.Command(ctx, func(id uint64) replica.Event {
+		res, err := v.Command(ctx, func(id uint64) replica.Event {
 			change.ID, change.DryRun = id, q.DryRun
 			return change
 		})
+		if len(res.Why) > 0 && res.Why[0].Why == health.WhyFewVoters {
+			return out, permanentError{err}
+		}
 		if err != nil {
 			return out, err
 		}

@@ -95,7 +95,7 @@ func setLate(c *cli.Context, a *client.Client, volume string, late option.Values
 		if err == nil {
 			return nil
 		}
-		if !clock.Sleep(ctx, latePause) {
+		if client.IsPermanent(err) || !clock.Sleep(ctx, latePause) {
 			return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("%s has its content, but lacks some options: %w", volume, err), Next: late.Command(volume)}
 		}
 	}
