@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -64,7 +65,7 @@ func TestTableThatWasAwayDoesNotReviveARemovedVolume(t *testing.T) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
 		c.Kill(2)
-		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", true); err != nil {
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 		for i := range 2 {

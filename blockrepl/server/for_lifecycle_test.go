@@ -82,14 +82,14 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	c.Volume.Name = "vol1"
 	conn := c.Connect(0, "db")
 	conn.Write(0, []byte("kept"))
-	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", false); err == nil {
+	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", lifecycle.Override{}); err == nil {
 		t.Error("removed under a client")
 	}
 	c.Kill(0)
 	c.Start(0)
 	s = c.Servers[0]
 	c.Connect(0, "db").WantRead(0, []byte("kept"))
-	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
+	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", lifecycle.Forced); err != nil {
 		t.Fatal(err)
 	}
 	if s.Volume("vol1") != nil {
@@ -108,7 +108,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 	c.Kill(0)
 	c.Start(0)
 	s = c.Servers[0]
-	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
+	if _, err := s.Lifecycle().Remove(t.Context(), "vol1", lifecycle.Forced); err != nil {
 		t.Fatal(err)
 	}
 	found := map[string]bool{}
@@ -128,7 +128,7 @@ func TestVolumeIsAddedAndRemovedWhileTheServerRuns(t *testing.T) {
 			t.Errorf("%s came back with %q, want %q", which.name, has, which.has)
 		}
 		found[has] = true
-		if _, err := s.Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := s.Lifecycle().Remove(t.Context(), "vol1", lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -266,12 +266,12 @@ func TestReturningServerAdoptsChangesToAVolume(t *testing.T) {
 			}
 		}
 	}
-	if _, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol1", false); err == nil || !strings.Contains(err.Error(), "clients are attached") {
+	if _, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol1", lifecycle.Override{}); err == nil || !strings.Contains(err.Error(), "clients are attached") {
 		t.Errorf("removed under a client of another server: %v", err)
 	}
 	conn.Close()
 	c.Kill(2)
-	if kept, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", true); err != nil || !kept {
+	if kept, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", lifecycle.Forced); err != nil || !kept {
 		t.Fatal(kept, err)
 	}
 	there(1, false)
@@ -356,7 +356,7 @@ func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.ConnectTo(0, "vol1").Write(0, []byte("0"))
-		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 		if err := c.create(0, "vol1", q); err != nil {
@@ -367,7 +367,7 @@ func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
-		if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol1", true); err != nil {
+		if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol1", lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 		ask := func(i int, method, path, body string) string {
@@ -395,7 +395,7 @@ func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 		if err := c.create(2, "vol1", q); err == nil || !strings.Contains(err.Error(), "has vol1") {
 			t.Errorf("c has made another vol1: %v", err)
 		}
-		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", true); err != nil {
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol1", lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 		if text := ask(2, http.MethodPost, "/v1/volumes/vol1/restore", "{}"); strings.Contains(text, "error") || c.Servers[2].Volume("vol1") != nil {
@@ -490,7 +490,7 @@ func TestReloadCreatesConfiguredVolumes(t *testing.T) {
 	for i := range 3 {
 		c.awaitOf(c.has(i, "vol3"), "healthy", func(s VolumeStatus) bool { return s.State == StateHealthy })
 	}
-	if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol3", false); err != nil {
+	if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol3", lifecycle.Override{}); err != nil {
 		t.Fatal(err)
 	}
 	if added, problems := c.Servers[0].UseTables(t.Context(), list, nil); len(added) > 0 || len(problems) != 2 {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal"
@@ -255,7 +256,7 @@ func TestRemovedVolumeCanBeCreatedAgain(t *testing.T) {
 		if time.Sleep(10 * time.Second); !c.Vol(0).UUID().IsZero() {
 			t.Fatal("the table has made an empty volume in the place of one that the directory lists")
 		}
-		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), c.Volume.Name, true); err != nil {
+		if _, err := c.Servers[0].Lifecycle().Remove(t.Context(), c.Volume.Name, lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
@@ -162,7 +163,7 @@ func (h *history) step() {
 		}
 	case 2, 3:
 		what = "remove " + name
-		if _, err = s.Lifecycle().Remove(ctx, name, true); err == nil && b != nil {
+		if _, err = s.Lifecycle().Remove(ctx, name, lifecycle.Forced); err == nil && b != nil {
 			delete(h.living, name)
 			h.gone = append(h.gone, b)
 		}
@@ -238,9 +239,8 @@ func (h *history) wantRemoved() {
 	s := h.c.Servers[0]
 	for _, b := range h.gone {
 		for _, s := range h.c.Servers { // including volumes that only one server's table has begun to create
-			synctest.Wait() // it may still be following a removal at the previous server
 			for _, v := range s.Host().All() {
-				if _, err := s.Lifecycle().Remove(h.t.Context(), v.Name(), true); err != nil {
+				if _, err := s.Lifecycle().Remove(h.t.Context(), v.Name(), lifecycle.Forced); err != nil {
 					h.t.Fatal(err)
 				}
 			}
@@ -371,7 +371,7 @@ func TestVolumeOutlivesItsTable(t *testing.T) {
 		if path := c.Vol(1).Path(); filepath.Base(path) != "device" {
 			t.Errorf("b has its image at %s", path)
 		}
-		if kept, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol0", true); err != nil || !kept {
+		if kept, err := c.Servers[1].Lifecycle().Remove(t.Context(), "vol0", lifecycle.Forced); err != nil || !kept {
 			t.Fatal(kept, err)
 		}
 		if _, err := c.Servers[0].Lifecycle().Restore(t.Context(), "vol0", false); err != nil {
@@ -404,7 +404,7 @@ func TestHalfCreatedConfiguredVolumeReleasesItsName(t *testing.T) {
 				case "reload":
 					c.Servers[0].UseTables(t.Context(), nil, nil)
 				case "remove":
-					if kept, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", false); err != nil || kept {
+					if kept, err := c.Servers[0].Lifecycle().Remove(t.Context(), "vol0", lifecycle.Override{}); err != nil || kept {
 						t.Fatal(kept, err)
 					}
 				case "restart":

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	. "github.com/blockrepl/blockrepl/blockrepl/server"
@@ -168,7 +169,7 @@ func TestRemovedMemberDoesNotRejoin(t *testing.T) {
 		c.member("")
 		c.AwaitHealthy(0)
 		c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
-		if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol0", true); err != nil {
+		if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol0", lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {

@@ -121,7 +121,7 @@ func reverted(n directory.Naming) directory.Naming {
 // spread makes the linked members apply a volume's entry at once, this server first. It returns those that have, and
 // this server's error.
 func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []record.ServerID, err error) {
-	if err := l.follow(ctx, id, false); err != nil {
+	if err := l.followFully(ctx, id, false); err != nil {
 		return nil, err
 	}
 	d, _ := l.listing(id)

@@ -51,6 +51,18 @@ func (l *Volumes) follow(ctx context.Context, id record.VolumeID, heard bool) er
 	return err
 }
 
+// followFully is follow for a command. The keeper may have begun first, and the catalog changes before the running
+// volume does, so it also waits for the keeper.
+func (l *Volumes) followFully(ctx context.Context, id record.VolumeID, heard bool) error {
+	if err := l.follow(ctx, id, heard); err != nil {
+		return err
+	}
+	if own, known := l.own(id); known {
+		return l.Locked(ctx, own.Name, func() error { return nil })
+	}
+	return nil
+}
+
 // becomeFormer records that a volume which is removed here has continued without this server.
 func (l *Volumes) becomeFormer(ctx context.Context, own datadir.Entry) error {
 	return l.Locked(ctx, own.Name, func() error {

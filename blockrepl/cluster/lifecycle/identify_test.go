@@ -44,7 +44,7 @@ func TestVolumeIsGoneOnlyIfRemovedOrIfEveryServerDeniesIt(t *testing.T) {
 		want("servers are silent, by name", "other", record.VolumeID{}, false)
 
 		w.locked(func() { w.at(2).hung, w.at(3).hung = false, false })
-		if _, err := w.at(2).manager().Remove(t.Context(), "vol0", true); err != nil {
+		if _, err := w.at(2).manager().Remove(t.Context(), "vol0", Forced); err != nil {
 			t.Fatal(err)
 		}
 		want("it was removed", "vol0", e.UUID, true)
@@ -80,7 +80,7 @@ func TestRemovedVolumeKeepsItsNameUntilHalfOfItsMembersStop(t *testing.T) {
 		}
 		w.at(1).kill()
 		w.at(2).kill()
-		if _, err := w.at(0).manager().Remove(t.Context(), "vol0", false); err == nil || w.at(3).manager().Available(t.Context(), "vol0") == nil {
+		if _, err := w.at(0).manager().Remove(t.Context(), "vol0", Override{}); err == nil || w.at(3).manager().Available(t.Context(), "vol0") == nil {
 			t.Errorf("the name is free while two of three members could serve it: %v", err)
 		}
 		w.settle()
@@ -116,7 +116,7 @@ func TestStartedServerHearsItsPeersBeforeItsOwnMasterConfirmsAName(t *testing.T)
 		for i := range 3 {
 			w.at(i).kill()
 		}
-		_, err := w.at(3).manager().Remove(t.Context(), "vol0", true)
+		_, err := w.at(3).manager().Remove(t.Context(), "vol0", Forced)
 		now, again := w.createAt(3)
 		if err = errors.Join(err, again); err != nil {
 			t.Fatal(err)

@@ -90,7 +90,7 @@ func (w *world) wantNoTrace() {
 	w.ending = true
 	w.mu.Unlock()
 	for _, name := range w.names() {
-		if _, err := w.at(0).manager().Remove(w.t.Context(), name, true); err != nil {
+		if _, err := w.at(0).manager().Remove(w.t.Context(), name, Forced); err != nil {
 			w.t.Errorf("remove %s: %v", name, err)
 		}
 	}
@@ -169,7 +169,7 @@ func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 			t.Error("both volumes have one image")
 		}
 		for _, name := range []string{"vol0", "vol9"} { // whose images are each other's neighbours
-			if _, err := w.at(1).manager().Remove(ctx, name, false); err != nil {
+			if _, err := w.at(1).manager().Remove(ctx, name, Override{}); err != nil {
 				t.Error(err)
 			}
 			if _, err := w.at(2).manager().Restore(ctx, name, false); err != nil {
@@ -257,7 +257,7 @@ func (w *world) play(ctx context.Context, r *rand.Rand, c int) {
 			case 2:
 				_ = l.Rename(ctx, name, to, false)
 			case 3:
-				_, _ = l.Remove(ctx, name, r.IntN(2) == 0)
+				_, _ = l.Remove(ctx, name, []Override{Forced, {}}[r.IntN(2)])
 			case 4:
 				_, _ = l.Restore(ctx, name, false)
 			}
@@ -329,19 +329,19 @@ func TestRemovedVolumeCanBePurgedByName(t *testing.T) {
 			if err := w.create(ctx, 0, "vol0"); err != nil {
 				t.Fatal(err)
 			}
-			if kept, err := w.at(1).manager().Remove(ctx, "vol0", true); err != nil || !kept {
+			if kept, err := w.at(1).manager().Remove(ctx, "vol0", Forced); err != nil || !kept {
 				t.Fatalf("kept %v: %v", kept, err)
 			}
 			time.Sleep(time.Second)
 		}
-		if _, err := w.at(0).manager().Remove(ctx, "vol0", true); !errors.Is(err, ErrNotFound) {
+		if _, err := w.at(0).manager().Remove(ctx, "vol0", Forced); !errors.Is(err, ErrNotFound) {
 			t.Errorf("by the name that it had: %v", err)
 		}
 		w.mu.Lock()
 		w.ending = true // records may go
 		w.mu.Unlock()
 		for i, e := range w.at(0).manager().Removed() {
-			if _, err := w.at(i).manager().Remove(ctx, e.Aside(e.Name), true); err != nil {
+			if _, err := w.at(i).manager().Remove(ctx, e.Aside(e.Name), Forced); err != nil {
 				t.Error(err)
 			}
 			for _, id := range w.ids() {
@@ -363,7 +363,7 @@ func TestVolumeCreatedDuringRemovalIsKept(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.before = func() { w.born[e.UUID] = true }
-		if kept, err := l.Remove(t.Context(), e.Name, true); err != nil || !kept {
+		if kept, err := l.Remove(t.Context(), e.Name, Forced); err != nil || !kept {
 			t.Errorf("kept %v: %v", kept, err)
 		}
 		now, _ := l.Entry(e.UUID)

@@ -76,6 +76,8 @@ type order struct {
 	Force  bool   `json:"force,omitempty"`
 	To     string `json:"to,omitempty"`     // another name for the volume
 	Passed bool   `json:"passed,omitempty"` // the sender takes the receiver for the master
+	// Skip is set for a removal that skips only one of the checks that Force does. Servers of 0.3.0 reject it.
+	Skip Override `json:"skip,omitzero"`
 }
 
 // listedEntry carries the volume's entry in the directory.
@@ -195,7 +197,7 @@ func (l *Volumes) followListing(ctx context.Context, q listedEntry) error {
 	if err := l.Directory.Merge(l.ID, []directory.Entry{{Volume: q.Listing}}); err != nil {
 		return err
 	}
-	return l.follow(ctx, q.Entry.UUID, true)
+	return l.followFully(ctx, q.Entry.UUID, true)
 }
 
 func (l *Volumes) checkName(ctx context.Context, q order) error {

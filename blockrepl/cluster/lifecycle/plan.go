@@ -17,10 +17,13 @@ import (
 
 // Override names the checks that a removal skips.
 type Override struct {
-	Clients  bool // that none is attached
-	Majority bool // that enough servers answer
-	Loss     bool // that the volume does not need a former copy
+	Clients  bool `json:"clients,omitempty"`  // that none is attached
+	Majority bool `json:"majority,omitempty"` // that enough servers answer
+	Loss     bool `json:"-"`                  // that the volume does not need a former copy
 }
+
+// Forced skips all checks.
+var Forced = Override{Clients: true, Majority: true, Loss: true}
 
 func (l *Volumes) checkMajority(skip bool) error {
 	if skip {
@@ -57,7 +60,7 @@ func (l *Volumes) PlanRemove(ctx context.Context, name string, id record.VolumeI
 	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
 		return false, l.errNoLonger(id)
 	}
-	return true, cmp.Or(l.unused(ctx, &d, &at, skip), l.checkMajority(skip.Majority))
+	return true, l.unused(ctx, &d, &at, skip)
 }
 
 // PlanRename returns the refusal of Rename. id may be zero.

@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -25,23 +25,23 @@ import (
 // The records stay in the journal under the uuid. An image file is renamed within its directory. A device is
 // left alone.
 
-// Remove stops a volume on all its servers. A server that is down follows when it returns. force disconnects
-// attached clients, proceeds without a majority, and gives up a volume whose master does not answer (rule N5). The
-// data can be restored for RemovedKept; kept is false if the volume's creation never committed, or no copy is left.
-func (l *Volumes) Remove(ctx context.Context, name string, force bool) (kept bool, err error) {
+// Remove stops a volume on all its servers. A server that is down follows when it returns. skip.Majority
+// also gives up a volume whose master does not answer (rule N5). The data
+// can be restored for RemovedKept; kept is false if the volume's creation never committed, or no copy is left.
+func (l *Volumes) Remove(ctx context.Context, name string, skip Override) (kept bool, err error) {
 	if e, ok := l.lastRemoved(name); ok && isAside(name) {
-		return false, l.discardNamed(ctx, &e, force)
+		return false, l.discardNamed(ctx, &e, skip.Loss)
 	}
-	id, err := l.toRemove(ctx, name, force)
+	id, err := l.toRemove(ctx, name, skip.Majority)
 	if v := l.Server.Volume(name); err == nil && id.IsZero() && v != nil {
-		return l.removeUncreated(ctx, v, force)
+		return l.removeUncreated(ctx, v, skip.Clients)
 	} else if err == nil && id.IsZero() {
 		err = fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 	}
 	if err != nil {
 		return false, err
 	}
-	return l.RemoveByID(ctx, id, force, false)
+	return l.RemoveByID(ctx, id, skip, false)
 }
 
 // toRemove is Identify for a removal, which also applies to volumes that no client can open.
@@ -74,17 +74,29 @@ func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id rec
 }
 
 // RemoveByID is like Remove or, if copy is set, RemoveCopy, whatever the volume is called.
-func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, force, copy bool) (kept bool, err error) {
+func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, skip Override, copy bool) (kept bool, err error) {
 	v := l.Server.ByID(id)
 	switch {
 	case copy && v == nil:
 		return false, l.errNoLonger(id)
 	case copy:
-		return l.removeCopy(ctx, v, force)
+		return l.removeCopy(ctx, v, skip.Clients)
 	case v != nil && !l.isListed(id) && v.State().Roster.Number == 0:
-		return l.removeUncreated(ctx, v, force)
+		return l.removeUncreated(ctx, v, skip.Clients)
 	}
-	return l.remove(ctx, order{subject: named(id.String(), id), Force: force})
+	q := order{subject: named(id.String(), id), Force: skip.Clients && skip.Majority}
+	if !q.Force {
+		q.Skip = Override{Clients: skip.Clients, Majority: skip.Majority}
+	}
+	kept, err = l.remove(ctx, q)
+	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeBadRequest && q.Skip != (Override{}) {
+		// A master of 0.3.0 makes all checks or none, so this server makes the other one.
+		if _, err := l.PlanRemove(ctx, "", id, false, skip); err != nil {
+			return false, err
+		}
+		return l.remove(ctx, order{subject: q.subject, Force: true})
+	}
+	return kept, err
 }
 
 // remove decides a removal, or has the master do so. The entry stays pending, and holds the name, until so many
@@ -104,20 +116,22 @@ func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
 		return false, l.errNoLonger(id)
 	}
-	if !q.Force {
-		if err := cmp.Or(l.unused(ctx, &d, &at, Override{}), l.Directory.CheckMajority()); err != nil {
-			return false, err
-		}
+	skip := q.Skip
+	if q.Force {
+		skip = Forced
 	}
-	if err := l.numberRemoval(ctx, &d); err != nil && !q.Force {
+	if err := l.unused(ctx, &d, &at, skip); err != nil {
+		return false, err
+	}
+	if err := l.numberRemoval(ctx, &d); err != nil && !skip.Majority {
 		return false, err
 	}
 	d.Change, d.State, d.Pending = d.Change+1, directory.Removed, true
-	if q.Force && !at.Leased {
+	if skip.Majority && !at.Leased {
 		d.Change += directory.GiveUpStep
 	}
 	l.put(d)
-	err = unfinished("removal", l.finishRemoval(context.WithoutCancel(ctx), id, q.Force))
+	err = unfinished("removal", l.finishRemoval(context.WithoutCancel(ctx), id, skip.Majority))
 	e, member := l.Entry(id)
 	if e.State == datadir.EntryRemoved && l.KeptImage(&e) != "" && d.Has(l.ID) {
 		return true, err
@@ -156,12 +170,12 @@ func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force b
 
 // RemoveCopy removes the leftover copy of a volume of which this server is no longer a member. The volume
 // itself is unaffected.
-func (l *Volumes) RemoveCopy(ctx context.Context, name string, force bool) (kept bool, err error) {
+func (l *Volumes) RemoveCopy(ctx context.Context, name string, skip Override) (kept bool, err error) {
 	if e, ok := l.lastRemoved(name); ok && isAside(name) {
-		return false, l.discardNamed(ctx, &e, force)
+		return false, l.discardNamed(ctx, &e, skip.Loss)
 	}
 	if v := l.Server.Volume(name); v != nil {
-		return l.removeCopy(ctx, v, force)
+		return l.removeCopy(ctx, v, skip.Clients)
 	}
 	if l.hasFormerCopy(name) {
 		return true, nil // the keeper came first
@@ -310,7 +324,8 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	return nil
 }
 
-// unused returns an error if clients are attached to any server, or may be attached to one that does not answer.
+// unused returns an error if clients are attached to any server, may be attached to one that does not answer, or if the
+// cluster lacks a majority.
 func (l *Volumes) unused(ctx context.Context, d *directory.Volume, at *Location, skip Override) error {
 	master, members := at.Master, at.Members
 	if at.rank() < fromMember {
@@ -319,10 +334,12 @@ func (l *Volumes) unused(ctx context.Context, d *directory.Volume, at *Location,
 	if err := l.checkAnswering(d, at, master, members); err != nil && !skip.Majority {
 		return err
 	}
-	if skip.Clients {
-		return nil
+	if !skip.Clients {
+		if err := l.clientsOf(ctx, datadir.Entry{Name: d.Name, UUID: d.ID}, members); err != nil {
+			return err
+		}
 	}
-	return l.clientsOf(ctx, datadir.Entry{Name: d.Name, UUID: d.ID}, members)
+	return l.checkMajority(skip.Majority)
 }
 
 // checkAnswering returns an error if the volume may be served by members that do not answer.

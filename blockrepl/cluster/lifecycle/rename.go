@@ -110,7 +110,7 @@ func (l *Volumes) adopt(ctx context.Context, at *Location, a *decision, err erro
 	if err := l.Directory.Merge(at.Master, a.Entries); err != nil {
 		return unfinished("change", err)
 	}
-	return unfinished("change", l.follow(ctx, at.ID, true))
+	return unfinished("change", l.followFully(ctx, at.ID, true))
 }
 
 func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Location, q *order) error {

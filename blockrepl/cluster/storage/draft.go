@@ -102,7 +102,7 @@ func (s *Storage) discardPartials(ctx context.Context) {
 		}
 		if d, _ := s.Directory.Table().Volume(e.UUID); d.State == directory.Gone {
 			ctx, cancel := context.WithTimeout(ctx, s.host.PeerTimeout)
-			_, _ = s.Lifecycle.Remove(ctx, e.Aside(e.Name), false) // the next sweep tries again
+			_, _ = s.Lifecycle.Remove(ctx, e.Aside(e.Name), lifecycle.Override{}) // the next sweep tries again
 			cancel()
 		}
 	}

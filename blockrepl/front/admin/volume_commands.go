@@ -103,18 +103,15 @@ func (d *API) removesHere(t target) bool {
 func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out client.RemoveReport, err error) {
 	var kept bool
 	skip := lifecycle.Override{Clients: q.Force || q.Disconnect, Majority: q.Force || q.NoMajority, Loss: q.Force || q.AcceptLoss}
-	force := skip != lifecycle.Override{}
-	if q.DryRun || force && !q.Force { // a forced removal makes no checks, so those that q wants come first
-		kept, err = d.server.Lifecycle().PlanRemove(ctx, t.name, t.id, q.Copy, skip)
-	}
 	switch {
-	case err != nil, q.DryRun:
+	case q.DryRun:
+		kept, err = d.server.Lifecycle().PlanRemove(ctx, t.name, t.id, q.Copy, skip)
 	case !t.id.IsZero():
-		kept, err = d.server.Lifecycle().RemoveByID(ctx, t.id, force, q.Copy)
+		kept, err = d.server.Lifecycle().RemoveByID(ctx, t.id, skip, q.Copy)
 	case q.Copy:
-		kept, err = d.server.Lifecycle().RemoveCopy(ctx, t.name, force)
+		kept, err = d.server.Lifecycle().RemoveCopy(ctx, t.name, skip)
 	default:
-		kept, err = d.server.Lifecycle().Remove(ctx, t.name, force)
+		kept, err = d.server.Lifecycle().Remove(ctx, t.name, skip)
 	}
 	if err != nil {
 		return out, err

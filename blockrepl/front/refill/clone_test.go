@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
@@ -185,7 +186,7 @@ func TestCloneIsOneCommand(t *testing.T) {
 		if u := clone("/rename", 0, 1, 2); u.Failure == nil || !u.Copied {
 			t.Errorf("the rename fails: %+v", u)
 		}
-		if _, err := c.Servers[1].Lifecycle().Remove(t.Context(), "test.partial", true); err != nil {
+		if _, err := c.Servers[1].Lifecycle().Remove(t.Context(), "test.partial", lifecycle.Forced); err != nil {
 			t.Fatal(err)
 		}
 		if u := clone("/fill", 1); u.Failure != nil || u.Partial != "" || u.Work != nil {

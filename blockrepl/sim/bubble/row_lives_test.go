@@ -93,7 +93,7 @@ func (w *world) changeVolume(p *process, r *rand.Rand, name, to string) {
 		}
 	case 1:
 		what, do = "remove", func(ctx context.Context) error {
-			_, err := p.srv.Lifecycle().Remove(ctx, name, true)
+			_, err := p.srv.Lifecycle().Remove(ctx, name, lifecycle.Forced)
 			return err
 		}
 	}
@@ -116,7 +116,7 @@ func (w *world) removeOthers() {
 			if v.Name() == volumeName {
 				continue
 			}
-			if _, err := s.Lifecycle().Remove(context.Background(), v.Name(), true); err != nil {
+			if _, err := s.Lifecycle().Remove(context.Background(), v.Name(), lifecycle.Forced); err != nil {
 				w.errorf("remove %s: %v", v.Name(), err)
 			}
 		}
