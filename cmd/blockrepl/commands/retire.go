@@ -20,8 +20,8 @@ with "blockrepl server heal" if it is dead. Its data stays on its disks, and you
 again.
 
 A majority of the servers must answer; if the others are gone for good, add --no-majority.
-That also retires a member of an unreachable volume. If SERVER has the last copy of a removed
-volume, --accept-loss gives that copy up.
+If SERVER has a copy of an unreachable volume, or the last copy of a removed one,
+--accept-loss gives that copy up.
 
 EXAMPLES:
    blockrepl server retire d
@@ -29,7 +29,7 @@ EXAMPLES:
 EXIT STATUS:
    0 done   1 an error   3 refused, the message says why   6 the server does not answer`,
 		Flags: adminFlags(noMajorityFlag(), dryRunFlag(),
-			&cli.BoolFlag{Name: "accept-loss", Usage: "continue although SERVER has the last copy of a removed volume"}),
+			&cli.BoolFlag{Name: "accept-loss", Usage: "give up the copies of unreachable and removed volumes on SERVER"}),
 		Action: adminAction(exactly("SERVER"), func(c *cli.Context, a *client.Client) error {
 			var r client.RetireReport
 			force := forced(c, "no-majority", "accept-loss")
