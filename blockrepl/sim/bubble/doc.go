@@ -37,15 +37,19 @@
 //	trial     performs the actions                          trial_test.go
 //	front     NBD and the command line, as users meet them  front_test.go
 //	order     the commands, and what each should change     order*_test.go
+//	override  --dry-run, and flags such as --no-majority    override_test.go
+//	census    is every command of the program typed?        census_test.go
 //	strike    faults that end without a trace               strike_test.go
 //	harm      faults that destroy durable bytes             harm_test.go
+//	split     two masters, until the operator resolves      split_test.go
 //	files     images that lose their path while open        files_test.go
 //	user      the clients, which verify all that they read  user_test.go
 //	ledger    what clients and operator know from replies   ledger_test.go
 //	calm      ends the faults, and waits for health         calm_test.go
 //	advice    the operator who obeys each `next:`           advice_test.go
 //	audit     compares the cluster with the ledger          audit_test.go
-//	meetings  which command met which fault                 meetings_test.go
+//	stores    where copies lie, and what snapshots take     stores_test.go
+//	meetings  which command met which fault                 meetings_test.go, pairs_test.go
 //	random    the tests, and the shrinking of a plan        fleet_random_test.go
 //
 // # Rules that make a bubble work

@@ -19,6 +19,7 @@ var (
 	fleets   = flag.Int("fleets", 0, "how many plans of each profile TestFleet plays; 0: a few, or as many as -length allows")
 	script   = flag.String("script", "", "a file with the only plan that TestFleetScripts plays")
 	keepOn   = flag.Bool("keep-going", false, "TestFleet goes on after a failure")
+	allPairs = flag.Bool("pairs", false, "the profile pairs plays until each command has met each fault, and fails otherwise")
 	showMeet = flag.Bool("meetings", false, "TestFleet prints how often each command has met each fault")
 )
 
@@ -27,14 +28,21 @@ func TestFleet(t *testing.T) {
 	met, first := newMeetings(), seedOf()
 	for _, pr := range profiles {
 		t.Run(pr.name, func(t *testing.T) {
-			began, seed := time.Now(), first
+			began, seed, played, closing := time.Now(), first, 0, *allPairs && pr.name == "pairs"
 			for ; pr.goesOn(int(seed-first), began) && (*keepOn || !t.Failed()); seed++ {
+				if closing && !met.closesAGap(seed) {
+					continue
+				}
 				p := pr.draw(seed)
+				played++
 				if !t.Run(fmt.Sprint(seed), func(t *testing.T) { playWatched(t, p, met) }) && *shortenIt {
 					t.Logf("seed %d needs no more than this script; keep it in testdata, or play it with -run TestFleetScripts -script FILE:\n%v", seed, shrink(t, p))
 				}
 			}
-			t.Logf("played %d seeds from %d", seed-first, first)
+			t.Logf("played %d seeds from %d", played, first)
+			if closing && (*keepOn || !t.Failed()) {
+				met.wantNoGaps(t)
+			}
 		})
 	}
 	if *showMeet {
@@ -44,6 +52,9 @@ func TestFleet(t *testing.T) {
 
 func (pr *profile) goesOn(played int, began time.Time) bool {
 	switch {
+	case *allPairs && pr.name == "pairs":
+		_, _, round := pairsOf(0)
+		return played < pairRounds*int(round)
 	case *length > 0:
 		return time.Since(began) < *length && (*fleets == 0 || played < *fleets)
 	case *fleets > 0:

@@ -2,6 +2,7 @@ package bubble
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -28,7 +29,7 @@ import (
 
 const nbdPort = ":10809"
 
-// acceptTunnels makes the process serve the doors of others, once serveNBD has run.
+// acceptTunnels makes the process serve the doors of others, once it serves clients.
 func (p *process) acceptTunnels(o *server.Options) {
 	o.Tunnel = func(ctx context.Context, conn net.Conn, from record.ServerID, certified bool) {
 		protect(conn)
@@ -38,16 +39,25 @@ func (p *process) acceptTunnels(o *server.Options) {
 	}
 }
 
-// serveNBD serves clients until the process ends.
-func (p *process) serveNBD() {
+// serve gives a process the daemon's commands, and serves its clients until it ends.
+func (t *trial) serve(p *process) {
 	m := p.m
-	cfg := &config.Config{Cluster: "lab", ID: m.name, Peers: client.Addr(m.name + ":1"), PeerTimeout: term.Duration(peerTimeout), IOTimeout: term.Duration(ioTimeout),
-		Servers: make([]config.Server, len(m.w.machines))}
-	log := slog.New(logHandler{w: m.w, name: m.name})
-	exports, tunnels := daemon.Exports(p.srv, cfg, log)
-	p.tunnels.Store(tunnels)
+	cfg := config.Default()
+	cfg.Cluster, cfg.ID, cfg.Peers = "lab", m.name, client.Addr(m.name+":1")
+	for _, o := range m.w.machines {
+		cfg.Servers = append(cfg.Servers, config.Server{ID: o.name, Addr: client.Addr(o.name + ":1")})
+	}
+	cfg.PeerTimeout, cfg.IOTimeout = term.Duration(peerTimeout), term.Duration(ioTimeout)
+	t.giveKeys(m, cfg)
+	d, err := daemon.Embed(p.srv, cfg, slog.New(logHandler{w: m.w, name: m.name}))
+	if err != nil {
+		panic(err) // the trial has made its keys
+	}
+	p.door, p.commands = d.API, d.Commands
+	p.door.SetBalance(t.balances)
+	p.tunnels.Store(d.Door)
 	go p.use(func(ctx context.Context) {
-		srv, err := nbd.NewServer(nbd.Options{Exports: exports, Logger: slog.New(slog.DiscardHandler)})
+		srv, err := nbd.NewServer(nbd.Options{Exports: d.Exports, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			m.w.errorf("%s: %v", m.name, err)
 			return
@@ -169,7 +179,7 @@ func (m *machine) RoundTrip(q *http.Request) (*http.Response, error) {
 			if served.Body == nil {
 				served.Body = http.NoBody
 			}
-			p.door.ServeHTTP(w, served)
+			p.commands.ServeHTTP(w, served)
 		})
 		if !alive {
 			pipe.CloseWithError(syscall.ECONNRESET)
@@ -231,10 +241,18 @@ type answer struct {
 }
 
 // shell types a command line, without the program's name, on the machine's host. The end of ctx is a Ctrl-C.
-func (m *machine) shell(ctx context.Context, line string) answer {
+func (m *machine) shell(ctx context.Context, line string) answer { return m.pipe(ctx, nil, line) }
+
+// pipe is shell with a standard input. $DIR in the line and in the answer stands for the world's directory on the host,
+// whose name differs from run to run.
+func (m *machine) pipe(ctx context.Context, stdin []byte, line string) answer {
 	var stdout, stderr bytes.Buffer
-	status := commands.Run(ctx, strings.Fields(line), commands.Env{Stdout: &stdout, Stderr: &stderr, Transport: func(client.Addr) http.RoundTripper { return m }})
-	return answer{status, stdout.String(), strings.TrimSpace(stderr.String())}
+	dir, words := cmp.Or(m.w.dir, "$DIR"), strings.Fields(line)
+	for i := range words {
+		words[i] = strings.Replace(words[i], "$DIR", dir, 1)
+	}
+	status := commands.Run(ctx, words, commands.Env{Stdin: bytes.NewReader(stdin), Stdout: &stdout, Stderr: &stderr, Transport: func(client.Addr) http.RoundTripper { return m }})
+	return answer{status, strings.ReplaceAll(stdout.String(), dir, "$DIR"), strings.TrimSpace(strings.ReplaceAll(stderr.String(), dir, "$DIR"))}
 }
 
 // decode reads the output of a command with --json.

@@ -59,7 +59,8 @@ type process struct {
 	srv  *server.Server
 	door *admin.API
 
-	tunnels atomic.Pointer[door.Door] // nil unless it serves NBD
+	commands http.Handler              // door, or the daemon's routes around it
+	tunnels  atomic.Pointer[door.Door] // nil unless it serves NBD
 
 	// Status queries and commands in progress keep the process from being closed.
 	ctx    context.Context
@@ -125,13 +126,16 @@ func (m *machine) start(prepare func(*process)) error {
 		m.w.tracef("%s does not start: %v", m.name, err)
 		return err
 	}
-	p.srv, p.door = srv, admin.New(srv, admin.Options{})
+	p.srv = srv
+	if m.w.serve != nil {
+		m.w.serve(p)
+	} else {
+		p.door = admin.New(srv, admin.Options{})
+		p.commands = p.door
+	}
 	p.disk.slow.Store(int64(m.w.slow))
 	m.proc = p
 	m.w.tracef("%s started", m.name)
-	if m.w.started != nil {
-		m.w.started(p)
-	}
 	return nil
 }
 

@@ -2,7 +2,6 @@ package bubble
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,9 +12,12 @@ import (
 type meetings struct {
 	mu     sync.Mutex
 	counts map[[2]string]int // by command and column; the command "" counts the faults themselves
+	worked map[string]bool   // the commands of the program, such as "volume create", that have succeeded
 }
 
-func newMeetings() *meetings { return &meetings{counts: map[[2]string]int{}} }
+func newMeetings() *meetings {
+	return &meetings{counts: map[[2]string]int{}, worked: map[string]bool{}}
+}
 
 func (m *meetings) struck(fault string) { m.typed("", []string{fault}, "") }
 
@@ -27,35 +29,46 @@ func (m *meetings) typed(command string, faults []string, o outcome) {
 	}
 }
 
-// String returns the table, and the number of pairs that have not met.
-func (m *meetings) String() string {
+func (m *meetings) ran(path string, o outcome) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var commands, faults []string
-	for _, name := range slices.Sorted(maps.Keys(kinds)) {
-		if kinds[name].command != nil {
-			commands = append(commands, name)
-		} else if kinds[name].fault != nil {
-			faults = append(faults, name)
-		}
+	m.worked[path] = m.worked[path] || o == done
+}
+
+// gaps returns the commands that can meet a fault, and have not.
+func (m *meetings) gaps(fault string) []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.DeleteFunc(commandKinds(), func(command string) bool {
+		_, can := setupFor(command, fault)
+		return !can || m.counts[[2]string{command, fault}] > 0
+	})
+}
+
+// String returns the table, and the number of pairs that have not met.
+func (m *meetings) String() string {
+	commands, faults, gaps := commandKinds(), faultKinds(), 0
+	for _, fault := range faults {
+		gaps += len(m.gaps(fault))
 	}
-	columns := slices.Concat([]string{string(done), string(refused), string(unknown), beside, interrupted, repeated}, faults)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	columns := slices.Concat([]string{string(done), string(refused), string(unknown), beside, interrupted, repeated, dry, overriding}, faults)
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 1, ' ', tabwriter.AlignRight)
 	fmt.Fprintf(w, "\t%s\t\n", strings.Join(columns, "\t"))
-	gaps := 0
 	for _, command := range slices.Concat([]string{""}, commands, []string{"advice"}) {
 		fmt.Fprintf(w, "%s\t", command)
 		for _, column := range columns {
-			n := m.counts[[2]string{command, column}]
-			fmt.Fprintf(w, "%d\t", n)
-			if n == 0 && slices.Contains(commands, command) && slices.Contains(faults, column) {
-				gaps++
+			cell := fmt.Sprint(m.counts[[2]string{command, column}])
+			if _, can := setupFor(command, column); !can {
+				cell = "-"
 			}
+			fmt.Fprintf(w, "%s\t", cell)
 		}
 		fmt.Fprintln(w)
 	}
 	w.Flush()
-	fmt.Fprintf(&b, "%d of %d pairs of a command and a fault have not met\n", gaps, len(commands)*len(faults))
+	fmt.Fprintf(&b, "%d of %d pairs of a command and a fault have not met, apart from those that cannot (-)\n", gaps, len(commands)*len(faults))
 	return b.String()
 }

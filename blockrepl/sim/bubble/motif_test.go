@@ -155,14 +155,24 @@ func soleFault(d *dealer) {
 	d.add(action{do: "calm"})
 	d.add(action{do: d.fault(), at: d.oneOf("master", "slave", "slave")})
 	d.add(action{do: "progress", after: d.about(6 * time.Second)})
+	d.add(action{do: "bulk"})
 	d.add(action{do: "progress", after: 8 * time.Second})
 }
 
-// cutOffMidway cuts a server off during a command that is typed there. It returns when the others have gone on.
+// cutOffMidway cuts a server off during a command that is typed there, mostly one that cannot be taken back. The operator
+// gives up, and the server returns when the others have gone on.
 func cutOffMidway(d *dealer) {
-	d.add(action{do: d.command(), after: d.about(time.Second), at: d.oneOf("master", "master", "slave"), how: beside})
-	d.add(action{do: "isolate", with: "alone", after: d.about(3 * d.delay), at: d.oneOf("typist", "master"), lasts: 8*time.Second + d.about(10*time.Second)})
-	d.add(action{do: "wait", after: 15 * time.Second})
+	command := d.oneOf(d.command(), "rollback", "rollback", "remove", "rename")
+	switch command {
+	case "rollback":
+		d.add(action{do: "snapshot"})
+	case "remove":
+		d.add(action{do: "create", with: "3"})
+		d.volume = -1
+	}
+	d.add(action{do: command, after: time.Second + d.about(time.Second), at: d.oneOf("master", "slave"), how: beside, lasts: 6 * time.Second})
+	d.add(action{do: "isolate", with: "alone", after: d.upTo(8 * d.delay), at: d.oneOf("typist", "typist", "master"), lasts: 12 * time.Second})
+	d.add(action{do: "calm", after: 15 * time.Second})
 }
 
 // lastGoodCopy takes the only intact copy of a block away until it is replaced. Then all that may go expires.
@@ -180,20 +190,21 @@ func lastGoodCopy(d *dealer) {
 	d.add(action{do: "calm"})
 }
 
-// slowedPair types two commands while a frozen server makes the first one slow.
+// slowedPair types two commands at two servers, while a third is frozen and makes the first command slow.
 func slowedPair(d *dealer) {
-	d.add(action{do: "freeze", lasts: 3 * time.Second})
-	d.add(action{do: d.oneOf("retire", d.command()), after: d.delay, how: beside})
-	d.add(action{do: "create", with: "named", after: d.about(peerTimeout / 4)})
+	d.add(action{do: "freeze", at: d.oneOf("a", "b", ""), lasts: 3 * time.Second})
+	d.add(action{do: d.oneOf("retire", d.command()), after: d.delay, at: "bystander", how: beside})
+	d.add(action{do: "create", with: "named", after: d.upTo(peerTimeout / 2), at: "bystander"})
 }
 
 // forgottenName asks for a name that only a server which is down, and one which has lost its data, have heard of.
 func forgottenName(d *dealer) {
-	d.add(action{do: "crash", at: "c", lasts: 5 * time.Second})
-	d.add(action{do: "create", with: "named", after: 3 * time.Second, at: "a"})
-	d.add(action{do: "crash", at: "a"})
-	d.add(action{do: "empty", after: 3 * time.Second, at: "b", lasts: time.Second})
-	d.add(action{do: "create", with: "again", after: 6 * time.Second, at: d.oneOf("b", "c")})
+	d.add(action{do: "calm"})
+	d.add(action{do: "crash", at: "idle", lasts: 5 * time.Second})
+	d.add(action{do: "create", with: "named", after: 3 * time.Second, at: "master"})
+	d.add(action{do: "crash", at: "typist"})
+	d.add(action{do: "empty", at: "idle", lasts: 3 * time.Second})
+	d.add(action{do: "create", with: "again", after: 7 * time.Second, at: d.oneOf("victim", "bystander")})
 }
 
 // namesakes removes two volumes of one name while a server is away, which is then asked to bring one back.
@@ -210,11 +221,52 @@ func namesakes(d *dealer) {
 
 // wrongTime notes a moment before, during or after a wrong clock.
 func wrongTime(d *dealer) {
+	d.volume = 0
 	d.add(action{do: "calm"})
 	d.add(action{do: "moment"})
 	d.add(action{do: "clock", at: "master", lasts: d.about(8 * time.Second)})
 	d.add(action{do: "moment", after: d.about(4 * time.Second)})
 	d.add(action{do: "calm", after: d.about(4 * time.Second)})
+}
+
+// wrongStart starts a server with a wrong clock, and then with the right one.
+func wrongStart(d *dealer) {
+	d.volume = 1
+	d.add(action{do: "clock", at: "master", lasts: 15 * time.Second})
+	d.add(action{do: "crash", at: "victim", lasts: time.Second})
+	d.add(action{do: "crash", after: 16 * time.Second, at: "victim", lasts: time.Second})
+	d.add(action{do: "calm", after: 15 * time.Second})
+}
+
+// overridden types a command with its overrides while one or two servers are in trouble.
+func overridden(d *dealer) {
+	d.add(action{do: "calm"})
+	for range d.IntN(3) {
+		d.add(action{do: d.fault(), at: d.anyone()})
+	}
+	d.add(action{do: d.command(), after: d.about(2 * time.Second), at: d.oneOf("bystander", "victim"), how: overriding})
+	d.add(action{do: "calm", after: d.about(2 * time.Second)})
+}
+
+// struckAgain takes a server away that is just returning without its data, until it is replaced.
+func struckAgain(d *dealer) {
+	d.add(action{do: "calm"})
+	d.add(action{do: "empty", at: "slave", lasts: 3 * time.Second})
+	d.add(action{do: d.oneOf("crash", "isolate"), after: 3*time.Second + d.upTo(12*d.delay), at: "victim", lasts: 2 * fleetHealAfter})
+	d.add(action{do: "calm", after: 2 * fleetHealAfter})
+}
+
+// churn rewrites much between snapshots, and removes the newest ones.
+func churn(d *dealer) {
+	n := 2 + d.IntN(2)
+	for range n {
+		d.add(action{do: "snapshot", with: "plain"})
+		d.add(action{do: "bulk"})
+	}
+	for range n - 1 {
+		d.add(action{do: "snapshot-remove", with: "newest"})
+	}
+	d.add(action{do: "calm"})
 }
 
 // unlinked takes open images away, and then restarts all servers.

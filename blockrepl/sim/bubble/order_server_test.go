@@ -147,10 +147,16 @@ func (t *trial) balance(s *scene) *order {
 	return &order{line: "server balance"}
 }
 
-// retireMember retires one of the servers that have no tag. That must fail while the server has a part in a volume.
+// retireMember retires one of the servers that have no tag, mostly an idle one. That must fail while the server has a part in a volume.
 func (t *trial) retireMember(s *scene) *order {
+	if t.lost != nil { // the operator retires it in any case
+		return &order{line: "server retire " + t.lost.name, mayBeWrong: true}
+	}
 	m := t.holders()[t.servers-1-s.rng.IntN(2)]
-	if t.lost != nil || t.retiring != nil || t.servers < 5 || m == s.m {
+	if idle := t.awakeBut(s, func(m *machine) bool { return m.i < fleetSSDs || m.i >= t.servers || m == s.m || m.hasVolumes() }); idle != nil && s.rng.IntN(4) > 0 {
+		m = idle
+	}
+	if t.retiring != nil || t.servers < 5 || m == s.m {
 		return nil
 	}
 	t.retiring, t.retired = m, known(absent)

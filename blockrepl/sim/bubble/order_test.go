@@ -1,6 +1,7 @@
 package bubble
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"math"
@@ -15,14 +16,16 @@ import (
 
 // order is a command line, with what the operator expects of it. Its functions run under the trial's mutex.
 type order struct {
-	line string
+	line  string
+	stdin []byte
 	// begin notes the start of one attempt, and returns the function that notes its end. Both may be nil.
 	begin      func() func(outcome, answer)
-	finally    func() // after the last attempt; may be nil
-	mustWork   bool   // in a cluster at rest
-	once       bool   // a second attempt may mean another volume
-	mayBeWrong bool   // status 2 is possible, as for a retired server or a second attempt
-	hurried    bool   // clients write fast meanwhile
+	finally    func()   // after the last attempt; may be nil
+	mustWork   bool     // in a cluster at rest
+	once       bool     // a second attempt may mean another volume
+	mayBeWrong bool     // status 2 is possible, as for a retired server or a second attempt
+	hurried    bool     // clients write fast meanwhile
+	overrides  []string // the flags among those of line
 }
 
 // sets is the begin of a command that sets one fact.
@@ -59,9 +62,11 @@ func (t *trial) typeOrder(k kind, s *scene) {
 		t.tracef("skipped")
 		return
 	}
+	t.addFlags(s, o)
+	t.typedIn = t.round()
 	t.typist, o.mayBeWrong = s.m, o.mayBeWrong || t.retiring != nil
-	o.mustWork = o.mustWork && t.quiet && s.how != beside && s.how != interrupted && s.m.process() != nil
-	patience := patienceMax
+	o.mustWork = o.mustWork && t.quiet && s.how != beside && s.how != interrupted && s.lasts == 0 && s.m.process() != nil
+	patience := cmp.Or(s.lasts, patienceMax)
 	if s.how == interrupted {
 		patience = time.Duration(math.Exp(s.rng.Float64()*math.Log(2000)) * float64(time.Millisecond))
 	}
@@ -106,7 +111,9 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 			t.hurryUp(true)
 		}
 	})
-	a, result := t.typeLine(s.m, o.line, patience)
+	p := s.m.process()
+	arrives := p != nil && !p.dead() && s.how != dry
+	a, result := t.typePiped(s.m, o.stdin, o.line, patience)
 	t.with(func() {
 		if end != nil {
 			end(result, a)
@@ -117,6 +124,10 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 		delete(t.watching, &faults)
 		t.unsure = t.unsure || result == unknown
 	})
+	if !arrives {
+		faults = []string{s.how}
+	}
+	t.checkOverrides(o, result, a)
 	t.met.typed(s.do, slices.Compact(slices.Sorted(slices.Values(faults))), result)
 	if a.status == term.ExitUsage && !o.mayBeWrong || o.mustWork && result != done {
 		t.errorf("`%s` has failed for no reason: %s", o.line, a.stderr)
@@ -125,15 +136,20 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 
 // typeLine types a command with --json, and interrupts it after patience.
 func (t *trial) typeLine(m *machine, line string, patience time.Duration) (answer, outcome) {
+	return t.typePiped(m, nil, line, patience)
+}
+
+func (t *trial) typePiped(m *machine, stdin []byte, line string, patience time.Duration) (answer, outcome) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	ctrlC := time.AfterFunc(patience, cancel)
 	t.tracef("%s$ %s", m.name, line)
-	a := m.shell(ctx, line+" --json")
+	a := m.pipe(ctx, stdin, line+map[bool]string{false: " --json"}[pathOf(line) == "journal dump"])
 	result := outcomeOf(a)
 	if !ctrlC.Stop() && result != done {
 		result = unknown
 	}
+	t.met.ran(pathOf(line), result)
 	t.tracef("%s$ %s: %s, status %d. %s", m.name, line, result, a.status, a.stderr)
 	return a, result
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // The commands about volumes and their snapshots.
@@ -53,7 +54,7 @@ func init() {
 
 // nameOf returns a name that can mean no other volume than v, or "". The caller holds the mutex.
 func (t *trial) nameOf(v *ledger) string {
-	if v == nil || !v.name.sure() || len(t.claimants(v.name.now[0])) > 1 || t.expects(v.name.now[0]) {
+	if v == nil || t.split.has(v) || !v.name.sure() || len(t.claimants(v.name.now[0])) > 1 || t.expects(v.name.now[0]) {
 		return ""
 	}
 	return v.name.now[0]
@@ -120,6 +121,9 @@ func ofSnapshot(command func(t *trial, s *scene, at string, of *snapshot) *order
 			return nil
 		}
 		of := list[s.rng.IntN(len(list))]
+		if s.with == "newest" {
+			of = slices.MaxFunc(list, func(a, b *snapshot) int { return cmp.Or(len(a.name)-len(b.name), strings.Compare(a.name, b.name)) })
+		}
 		return command(t, s, name+"@"+of.name, of)
 	})
 }
@@ -183,6 +187,9 @@ func (t *trial) createVolume(s *scene) *order {
 	options := shapes[s.with]
 	if s.with == "named" { // its only copy is where the command is typed, or on the server that is being retired
 		options += cmp.Or(t.retiring, s.m).name
+	}
+	if s.with == "hourly" {
+		options = "--copies 1 --snapshots hourly:2"
 	}
 	if s.with == "again" { // a name that is taken
 		name, options = locked(t, func() string { return t.ledgers[len(t.ledgers)-1].name.now[0] }), "--servers "+s.m.name
@@ -274,7 +281,7 @@ func (t *trial) setLabel(s *scene, name string) *order {
 
 // member returns a member of the scene's volume, or with is false another server, or nil.
 func (t *trial) member(s *scene, is bool) *machine {
-	r := t.roster(s.v)
+	r := t.lastRoster(s.v)
 	if r == nil {
 		return nil
 	}
@@ -286,6 +293,19 @@ func (t *trial) member(s *scene, is bool) *machine {
 		return nil
 	}
 	return list[s.rng.IntN(len(list))]
+}
+
+// lastRoster returns the roster of the volume's master, or else that of any server that answers, or nil.
+func (t *trial) lastRoster(v *ledger) *roster.Roster {
+	if r := t.roster(v); r != nil {
+		return r
+	}
+	for _, m := range t.awake() {
+		if own := m.process().srv.VolumeByID(v.volumeID()); own != nil {
+			return new(own.State().Roster)
+		}
+	}
+	return nil
 }
 
 func (t *trial) promote(s *scene, name string) *order {
@@ -317,7 +337,7 @@ func counts(bound *int, by int) func() func(outcome, answer) {
 
 func (t *trial) addMember(s *scene, name string) *order {
 	m := t.member(s, false)
-	if m == nil || t.lost != nil { // the lost server needs a spare
+	if m == nil || t.lost != nil && locked(t, func() bool { return s.v.size == nil || s.v.most+1 >= t.servers }) { // the lost server needs a spare
 		return nil
 	}
 	t.release(name)

@@ -36,6 +36,8 @@ type setup struct {
 	balance bool // the masters are spread automatically
 	files   bool // the servers use real files
 	large   bool // volumes take several chunks of a copy
+	certs   bool // the servers have certificates, although their links stay plain
+	mib     int  // the size of a new volume; 0: the least. Clients verify only its beginning
 	lone    bool // there is one volume and no snapshot, so a journal can hang; see fleet.mayHang
 }
 
@@ -47,7 +49,7 @@ type action struct {
 	volume int           // an index into the trial's volumes, modulo their number; -1 is the newest
 	with   string        // one of the kind's variants
 	how    string        // one of manners, for a command
-	lasts  time.Duration // of a fault; 0: until the next calm
+	lasts  time.Duration // of a fault, 0: until the next calm; of a command, until Ctrl-C
 	n      int           // decides all further choices
 }
 
@@ -56,9 +58,11 @@ const (
 	beside      = "beside"      // the next action begins meanwhile
 	interrupted = "interrupted" // by Ctrl-C
 	repeated    = "repeated"    // at once, whatever its outcome was
+	dry         = "dry"         // with --dry-run
+	overriding  = "overriding"  // with flags such as --no-majority
 )
 
-var manners = []string{"", "", "", interrupted, repeated}
+var manners = []string{"", "", "", "", "", interrupted, interrupted, repeated, repeated, dry, overriding}
 
 // kind is one sort of action. It has one of the three functions.
 type kind struct {
@@ -85,6 +89,8 @@ func (s *setup) fields() *flag.FlagSet {
 	f.BoolVar(&s.balance, "balance", false, "")
 	f.BoolVar(&s.files, "files", false, "")
 	f.BoolVar(&s.large, "large", false, "")
+	f.BoolVar(&s.certs, "certs", false, "")
+	f.IntVar(&s.mib, "mib", 0, "")
 	f.BoolVar(&s.lone, "lone", false, "")
 	return f
 }

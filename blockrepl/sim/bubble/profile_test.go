@@ -18,19 +18,24 @@ type profile struct {
 }
 
 var profiles = []profile{
-	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair}},
+	{name: "all", quick: 2, cluster: anyCluster, motifs: []func(*dealer){underFault, underFault, hitMidway, hitMidway, twoAtOnce, twoFaults, oneCommand, lastingFault, lostMember, rotting, movingDisk, missedMove, soleFault, lastGoodCopy, slowedPair, cutOffMidway, overridden, struckAgain}},
 	{name: "pairs", cluster: everyPair},
 	{name: "commands", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create("3", "3") },
-		faults: "isolate freeze crash", motifs: []func(*dealer){cutOffMidway, cutOffMidway, hitMidway, twoAtOnce}},
+		faults: "isolate freeze crash", motifs: []func(*dealer){cutOffMidway, cutOffMidway, cutOffMidway, hitMidway, twoAtOnce, overridden}},
 	{name: "space", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create("3") }, commands: "snapshot hold", faults: "shrink fill", motifs: []func(*dealer){soleFault, soleFault, underFault}},
-	{name: "clocks", quick: 1, cluster: clusterWithAPast, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, underFault}},
+	{name: "clocks", quick: 1, cluster: clusterWithAPast, commands: "snapshot promote", faults: "clock", motifs: []func(*dealer){wrongTime, wrongTime, wrongStart, underFault}},
 	{name: "files", quick: 1, cluster: func(d *dealer) { d.files = true; d.size(3, 0, 0).create("3") }, motifs: []func(*dealer){unlinked, underFault}},
 	{name: "heal", quick: 1, cluster: healingCluster, commands: "drain snapshot snapshot-remove", faults: "crash stop crash-loop fill hang", motifs: []func(*dealer){lostMember}},
 	{name: "disks", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 3).create("ssd3", "3", "3", "2") },
 		commands: "disk-drain undrain balance snapshot", faults: "drive new-disk crash-in", motifs: []func(*dealer){failingDrive, failingDrive, movingDisk, underFault, lastGoodCopy}},
 	{name: "follow", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create(d.oneOf("2", "3")) }, motifs: []func(*dealer){followedWriter}},
 	{name: "names", quick: 1, cluster: func(d *dealer) { d.size([]int{3, 5, 6}[d.IntN(3)], 0, 0).create(d.oneOf("3", "1")) },
-		commands: "create remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, forgottenName, namesakes}},
+		commands: "create import remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, namesakes, overridden}},
+	{name: "amnesia", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create(map[int]string{3: "1", 4: "3"}[d.servers]) },
+		commands: "create rename member-remove", faults: "crash isolate", motifs: []func(*dealer){forgottenName, struckAgain}},
+	{name: "large", cluster: func(d *dealer) { d.mib = bulkMiB; d.size(3, 0, 0).create("3") }, commands: "snapshot", faults: "shrink", motifs: []func(*dealer){soleFault, churn}},
+	{name: "thin", cluster: func(d *dealer) { d.mib = thinMiB; d.size(3, 0, 2+d.IntN(2)).create("1") },
+		commands: "disk-drain disk-drain drain balance", faults: "clock", motifs: []func(*dealer){oneCommand}},
 	{name: "rot", quick: 1, cluster: func(d *dealer) { d.size(5, 0, 0).create("3") },
 		commands: "drain scrub", faults: "rot rot-file doom crash", motifs: []func(*dealer){rotting, rotting, lastGoodCopy}},
 	{name: "groups", quick: 1, cluster: func(d *dealer) { d.size(4, 0, 0).slow().create("3", "3", "3") },
@@ -91,6 +96,11 @@ func (d *dealer) about(mean time.Duration) time.Duration {
 	return time.Millisecond + time.Duration(d.ExpFloat64()*float64(mean)).Round(time.Millisecond)
 }
 
+// upTo returns a duration below most.
+func (d *dealer) upTo(most time.Duration) time.Duration {
+	return time.Duration(d.Int64N(int64(most))).Round(100 * time.Microsecond)
+}
+
 // add appends an action if it suits the cluster, and draws what it leaves open.
 func (d *dealer) add(a action) {
 	if !d.suits(a.do) {
@@ -131,19 +141,26 @@ func (d *dealer) create(shapes ...string) {
 	}
 }
 
-// prepare adds the commands without which those that are switched on would find nothing to do.
+// preparations are the commands without which others would find nothing to do.
+var preparations = []struct {
+	do, before string
+	volumes    []int
+}{
+	{"snapshot", "snapshot-remove hold release rollback clone diff", []int{0, 1}},
+	{"backup-wait", "backup-drill backup-restore", []int{0, 1}},
+	{"member-add", "member-remove", []int{0}},
+	{"drain", "undrain", []int{0}},
+	{"create", "remove undelete backup-remove", []int{0}},
+	{"backup-wait", "backup-remove", []int{-1}},
+	{"remove", "undelete backup-remove", []int{-1}},
+}
+
+// prepare adds those for the commands that are switched on.
 func (d *dealer) prepare() {
-	for _, need := range [][]string{
-		{"snapshot", "snapshot-remove", "hold", "release", "rollback", "clone"},
-		{"backup-wait", "backup-drill", "backup-restore"},
-		{"member-add", "member-remove"},
-		{"drain", "undrain"},
-		{"create", "remove", "undelete"},
-		{"remove", "undelete"},
-	} {
-		if slices.ContainsFunc(need[1:], func(name string) bool { return slices.Contains(d.commands, name) }) {
-			for d.volume = range map[bool]int{true: 2, false: 1}[need[0] == "snapshot" || need[0] == "backup-wait"] {
-				d.add(action{do: need[0], after: d.about(time.Second)})
+	for _, p := range preparations {
+		if slices.ContainsFunc(strings.Fields(p.before), func(name string) bool { return slices.Contains(d.commands, name) }) {
+			for _, d.volume = range p.volumes {
+				d.add(action{do: p.do, after: d.about(time.Second)})
 			}
 		}
 	}
@@ -151,7 +168,7 @@ func (d *dealer) prepare() {
 
 func anyCluster(d *dealer) {
 	d.size(3+d.IntN(4), d.IntN(5)/3*(1+d.IntN(2)), d.IntN(2)*(2+d.IntN(2)))
-	d.archive, d.lone, d.balance = d.IntN(3) == 0, d.IntN(10) == 0, d.IntN(3) == 0
+	d.archive, d.lone, d.balance, d.certs = d.IntN(3) == 0, d.IntN(10) == 0, d.IntN(3) == 0, d.IntN(2) == 0
 	d.create("3")
 	for range 2 {
 		if !d.lone && d.IntN(3) > 0 {
@@ -162,7 +179,7 @@ func anyCluster(d *dealer) {
 
 // clusterWithAPast begins with a moment that no fault comes near, and which must open.
 func clusterWithAPast(d *dealer) {
-	d.size(3, 0, 0).create("history")
+	d.size(3, 0, 0).create("history", "hourly")
 	d.add(action{do: "calm"})
 	d.add(action{do: "moment"})
 }
@@ -176,34 +193,6 @@ func healingCluster(d *dealer) {
 			d.create(d.oneOf("2", "3", "ssd2", "ssd2", "ssd3", "ssd3"))
 		} else {
 			d.create(d.oneOf("2", "3"))
-		}
-	}
-}
-
-// everyPair types all commands during one fault. Consecutive seeds take one fault after another, so they close the gaps
-// that random plans leave in the table of meetings.
-func everyPair(d *dealer) {
-	names := slices.Sorted(maps.Keys(kinds))
-	faults := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return kinds[name].fault == nil })
-	fault := faults[d.seed%uint64(len(faults))]
-	d.size(5, 0, 2).create("3", "3")
-	d.archive, d.files = fault != "doom", fault == "unlink"
-	if d.files || !d.suits(fault) {
-		d.drives = 0
-	}
-	commands := slices.DeleteFunc(names, func(name string) bool { return kinds[name].command == nil })
-	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
-	for d.commands = range slices.Chunk(commands, 6) {
-		d.add(action{do: "calm"})
-		d.prepare()
-		d.add(action{do: "calm"})
-		d.add(action{do: fault, at: d.oneOf("master", "slave")})
-		if slices.Contains(d.commands, "undrain") { // a calm ends all drains
-			d.add(action{do: "drain"})
-		}
-		for _, name := range d.commands {
-			d.volume = d.IntN(2)
-			d.add(action{do: name, after: d.about(peerTimeout / 2), how: d.oneOf(manners...)})
 		}
 	}
 }

@@ -19,35 +19,42 @@ import (
 type trial struct {
 	*fleet
 	servers, doors, drives int
-	large, balances        bool
+	large, balances, certs bool
+	mib                    int
 	bucket                 *archivetest.Bucket // nil: there is no archive
 	root                   string              // the directory of the servers on the host; "": they are in memory
 	met                    *meetings
 
-	faulting sync.WaitGroup
-	calming  chan struct{} // closed to end all faults
-	typing   []*sync.WaitGroup
-	victim   *machine // of the last fault
-	typist   *machine // where the last command was typed
-	newcomer *machine // the target of the last move that was awaited
-	lost     *machine // it is off for good
-	vigil    func()   // ends the watch over the volumes that a lone fault must not disturb
-	retiring *machine // a command may have retired it
-	retired  *fact
-	quiet    bool                 // nothing has happened since the last calm
-	wiped    bool                 // a server has lost data since then
-	rots     bool                 // the last calm has left a rotting disk that no server can replace
-	advice   map[string]time.Time // since when each has stood
-	renamed  bool                 // an old name may be kept for clients
-	calms    int
-	since    int // faults and commands since the last calm
-	grown    int // resizes so far
+	faulting          sync.WaitGroup
+	calming           chan struct{} // closed to end all faults
+	typing            []*sync.WaitGroup
+	victim            *machine // of the last fault
+	typist            *machine // where the last command was typed
+	newcomer          *machine // the target of the last move that was awaited
+	lost              *machine // it is off for good
+	vigil             func()   // ends the watch over the volumes that a lone fault must not disturb
+	retiring          *machine // a command may have retired it
+	retired           *fact
+	split             *split               // nil: no volume has two masters
+	skews             int                  // wrong clocks so far
+	oldest            map[string]string    // the first scheduled snapshot of each volume, by uuid
+	stormy            bool                 // a fault has ever struck that may start healing
+	typedIn, forcedIn int                  // the last round with a command, and with --no-majority
+	quiet             bool                 // nothing has happened since the last calm
+	wiped             bool                 // a server has lost data since then
+	rots              bool                 // the last calm has left a rotting disk that no server can replace
+	advice            map[string]time.Time // since when each has stood
+	renamed           bool                 // an old name may be kept for clients
+	calms             int
+	since             int // faults and commands since the last calm
+	grown             int // resizes so far
 
 	// fleet.guard guards these, and the ledgers.
 	ledgers  []*ledger
 	births   []*birth
 	draining map[string]*fact // by server, or SERVER/DISK
 	cordons  map[string]*fact
+	revoked  map[string]*fact // by client
 	count    uint64
 	busy     map[*machine]bool // a fault owns it
 	squeezed map[*machine]bool // it has lacked space since the last calm
@@ -103,21 +110,23 @@ func (t *trial) sectors() int {
 // hotBlocks are those that the client uses. It writes the last two only once, so that damage there stays unnoticed.
 func (t *trial) hotBlocks() int { return t.sectors()/blockSectors - 2 }
 
-func (t *trial) volumeBytes() int { return max(1<<20, (t.sectors()+blockSectors)*sector) }
+func (t *trial) volumeBytes() int { return max(1<<20, t.mib<<20, (t.sectors()+blockSectors)*sector) }
 
 func (t *trial) holders() []*machine { return t.machines[:t.servers] }
 
 // play runs a plan, and fails the test if an oracle objects.
 func play(test *testing.T, p *plan, met *meetings) {
-	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
-		cordons: map[string]*fact{}, squeezed: map[*machine]bool{}, watching: map[*[]string]bool{}}
+	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
+		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}, watching: map[*[]string]bool{}}
+	dir := test.TempDir()
 	if p.files {
-		t.root = test.TempDir()
+		t.root = dir
 	}
+	commandFlags() // outside the bubble, whose course must not depend on being the first
 	if p.archive {
 		t.bucket = &archivetest.Bucket{Logf: func(string, ...any) {}, Rand: generator(p.seed, "archive"), Objects: map[string]archivetest.Object{}}
 	}
-	inFleetOf(test, p.seed, p.servers+p.doors, max(1, p.limit), t.equip, func(f *fleet) {
+	inFleetOf(test, p.seed, p.servers+p.doors, max(1, p.limit), func(m *machine) { t.equip(m, dir) }, func(f *fleet) {
 		t.fleet, f.crowded = f, !p.lone
 		t.calming, t.hurry, t.vigil = make(chan struct{}), make(chan struct{}), func() {}
 		defer t.awaitOrders()
@@ -137,18 +146,18 @@ func play(test *testing.T, p *plan, met *meetings) {
 			}
 		}
 		t.finish()
+		t.auditStores()
 	})
 }
 
 // equip prepares a machine before its first start.
-func (t *trial) equip(m *machine) {
+func (t *trial) equip(m *machine, dir string) {
 	if t.drives > 0 && m.i < t.servers {
 		withDrives(t.drives)(m)
+		t.shrinkLastDrive(m)
 	}
-	m.w.started = func(p *process) {
-		p.serveNBD()
-		p.door.SetBalance(t.balances)
-	}
+	m.w.dir, m.w.serve = dir, t.serve
+	t.certify(m)
 	m.w.amend = func(p *process, o *server.Options) {
 		p.acceptTunnels(o)
 		o.Door = p.m.i >= t.servers
@@ -180,8 +189,15 @@ func (t *trial) perform(a action) {
 	})
 	s.m = t.server(s)
 	t.tracef("--- %v, at %s", a, s.m.name)
+	if t.mustSkip(k, s) {
+		t.tracef("skipped")
+		return
+	}
 	if k.wait != nil {
 		k.wait(t, s)
+		if s.do == "calm" {
+			t.auditStores()
+		}
 		return
 	}
 	t.vigil()
@@ -192,6 +208,15 @@ func (t *trial) perform(a action) {
 	}
 	t.quiet = false
 	t.since++
+}
+
+// round counts the times between two calms, from 1.
+func (t *trial) round() int { return t.calms + 1 }
+
+// mustSkip reports whether an action would ask for more than the promises give. After --no-majority nothing may happen
+// until all servers have heard of the change, and the advice about a split brain names either side.
+func (t *trial) mustSkip(k kind, s *scene) bool {
+	return t.forcedIn == t.round() && (k.wait == nil || s.do == "advice") || t.split != nil && s.do == "advice"
 }
 
 // server casts the part that an action names. Any other server stands in for one that nobody plays.
@@ -210,6 +235,10 @@ func (t *trial) server(s *scene) *machine {
 		cast = t.newcomer
 	case s.at == "retiring":
 		cast = t.retiring
+	case s.at == "bystander": // it runs, and has had no other part lately
+		cast = t.awakeBut(s, func(m *machine) bool { return m == t.victim || m == t.typist || m == t.retiring })
+	case s.at == "idle":
+		cast = t.awakeBut(s, (*machine).hasVolumes)
 	case s.v == nil:
 	case s.at == "spared":
 		cast = locked(t, func() *machine { return s.v.spared })
@@ -229,6 +258,16 @@ func (t *trial) server(s *scene) *machine {
 	return cast
 }
 
+// awakeBut returns a server that answers and is not unfit, or nil.
+func (t *trial) awakeBut(s *scene, unfit func(*machine) bool) *machine {
+	if list := slices.DeleteFunc(t.awake(), unfit); len(list) > 0 {
+		return list[s.n%len(list)]
+	}
+	return nil
+}
+
+func (m *machine) hasVolumes() bool { return len(m.process().srv.Volumes()) > 0 }
+
 // strike begins a fault, and ends it after its time or at the next calm.
 func (t *trial) strike(k kind, s *scene) {
 	if !k.judged {
@@ -241,7 +280,10 @@ func (t *trial) strike(k kind, s *scene) {
 		t.tracef("skipped")
 		return
 	}
-	t.victim = s.m
+	t.victim, t.stormy = s.m, t.stormy || !slices.Contains(silentFaults, s.do)
+	if s.do == "clock" {
+		t.skews++
+	}
 	this, calming := &strike{s.do, s.m}, t.calming
 	t.with(func() {
 		t.active = append(t.active, this)

@@ -58,7 +58,8 @@ type world struct {
 	still    atomic.Bool   // clients ask for nothing new
 	change   func(*machine, *server.Options)
 	amend    func(*process, *server.Options) // runs last; may be nil
-	started  func(*process)                  // may be nil
+	serve    func(*process)                  // sets its door and its commands; may be nil
+	dir      string                          // on the host, for the files that commands use; may be ""
 
 	history  history
 	replayed int                   // journals whose replay was compared with their image

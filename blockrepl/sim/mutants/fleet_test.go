@@ -2,6 +2,7 @@ package mutants
 
 import (
 	"flag"
+	"fmt"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -9,7 +10,7 @@ import (
 	"time"
 )
 
-var fleetFlag = flag.Duration("fleet", 0, "how long the fleet may search for each fault of 0.3.0; 0: it does not")
+var fleetFlag = flag.Duration("fleet", 0, "the processor time in which the fleet must find each fault of 0.3.0; 0: it does not search")
 
 // outcomes holds whole fixes, each of which consists of several rules.
 var outcomes = area{"blockrepl", []mutation{
@@ -39,23 +40,23 @@ var formerFaults = []struct{ rule, profile, cannot string }{
 	{"send a failed command to the next master", "commands", ""},
 	{"call a change refused that may still spread", "commands", ""},
 	{"give a volume to a server that is being retired", "names", ""},
-	{"count an emptied server into the majority that refills it", "names", ""},
+	{"count an emptied server into the majority that refills it", "amnesia", ""},
 	{"give a removal no number", "names", ""},
-	{"keep a blank copy that was replaced", "heal", ""},
+	{"keep a blank copy that was replaced", "amnesia", ""},
 	{"delete an old image although blocks are lost", "disks", ""},
 	{"keep an old image's blocks from the copies", "disks", ""},
 	{"expire a former copy that is needed", "rot", ""},
 	{"overlook a deleted image", "files", ""},
 	{"expire a held snapshot", "space", ""},
 	{"hold writes and exclude a server at two thresholds", "space", ""},
+	{"hold a write for a server that does not count as full", "large", ""},
+	{"keep the removed snapshots after the newest", "large", ""},
+	{"drain onto a disk that is smaller than the volume", "thin", ""},
 	{"open a time by a wrong clock", "clocks", ""},
-	{"hold a write for a server that does not count as full", "", "it takes a write of more than 8 MiB"},
-	{"count a snapshot whatever its time", "", "the shortest schedule is hourly, and a plan lasts minutes"},
+	{"count a snapshot whatever its time", "clocks", ""},
 	{"rebuild without booking the space", "", "a bubble cannot measure images, so its disks must be far larger than the volumes"},
-	{"drain onto a disk that is smaller than the volume", "", "likewise"},
 	{"save all of a trim before any of it is freed", "", "files in memory have no holes, so a trim frees nothing"},
 	{"delete a former copy for its clone's blocks", "", "files in memory share no blocks"},
-	{"keep the removed snapshots after the newest", "", "its snapshots are smaller than the least gain of a compaction"},
 }
 
 func TestFormerFaultsAreMutants(t *testing.T) {
@@ -69,7 +70,8 @@ func TestFormerFaultsAreMutants(t *testing.T) {
 	}
 }
 
-// TestFleetFindsFormerFaults plays on the exact runtime, so the same commit always finds the same seeds.
+// TestFleetFindsFormerFaults plays on the exact runtime, so the same commit always finds the same seeds. A seed counts
+// only if it passes without the mutant.
 func TestFleetFindsFormerFaults(t *testing.T) {
 	if *fleetFlag == 0 {
 		t.Skip("make mutants-fleet plays them")
@@ -92,12 +94,27 @@ func TestFleetFindsFormerFaults(t *testing.T) {
 				t.Skip(f.cannot)
 			}
 			t.Parallel()
-			began := time.Now()
-			said, err := ps.run(t.Context(), pkg, f.rule, *fleetFlag+testTime, "-test.run", exactly("TestFleet/"+f.profile), "-shorten=false", "-length", fleetFlag.String())
-			if said == "" {
-				t.Fatalf("profile %s does not find it in %v: %v", f.profile, *fleetFlag, err)
+			play := func(rule string, seed int) (string, time.Duration) {
+				said, cpu, err := ps.run(t.Context(), pkg, environment(rule, 0), schedulesTime, "-test.run", exactly("TestFleet/"+f.profile), "-shorten=false", fmt.Sprint("-seed=", seed))
+				if err != nil {
+					t.Fatalf("seed %d: %v", seed, err)
+				}
+				return said, cpu
 			}
-			t.Logf("found after %v by %s: %s", time.Since(began).Round(time.Second), f.profile, said)
+			for seed, spent := 1, time.Duration(0); spent < *fleetFlag; seed++ {
+				said, cpu := play(f.rule, seed)
+				spent += cpu
+				if said == "" {
+					continue
+				}
+				if anyway, _ := play("", seed); anyway != "" {
+					t.Logf("seed %d of %s does not count, since it also fails without the mutant: %s", seed, f.profile, anyway)
+					continue
+				}
+				t.Logf("found by seed %d of %s, after %v of processor time: %s", seed, f.profile, spent.Round(time.Second), said)
+				return
+			}
+			t.Errorf("profile %s does not find it in %v of processor time", f.profile, *fleetFlag)
 		})
 	}
 }

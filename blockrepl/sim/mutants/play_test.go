@@ -3,7 +3,6 @@ package mutants
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -14,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 )
 
 const (
@@ -65,7 +66,7 @@ func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 			if filepath.Clean(pkg) == bubble(0).in {
 				args = append(args, "-shorten=false", "-fresh") // or each try would play the same seeds
 			}
-			said, err := ps.run(ctx, pkg, m.rule, testTime, args...)
+			said, _, err := ps.run(ctx, pkg, environment(m.rule, try), testTime, args...)
 			if said != "" || err != nil {
 				return fmt.Sprintf("%s, try %d: %s", f.test, try+1, said), err
 			}
@@ -76,7 +77,8 @@ func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 		if f.in == model(0).in {
 			args = append(args, "-prompt") // keeps the schedules of the saved seeds
 		}
-		return ps.run(ctx, f.in, m.rule, schedulesTime, append(args, "-test.run", exactly("TestSchedules"), "-shorten=false")...)
+		said, _, err := ps.run(ctx, f.in, environment(m.rule, 0), schedulesTime, append(args, "-test.run", exactly("TestSchedules"), "-shorten=false")...)
+		return said, err
 	}
 	if f.seed != 0 {
 		said, err := schedules("-from", fmt.Sprint(f.seed), "-schedules", "1")
@@ -97,31 +99,46 @@ var (
 	// before is logged before anything can fail.
 	before = regexp.MustCompile(`^((first )?seed \d+$|time=)`)
 	// failedSeed is the part of a test that played one schedule.
-	failedSeed = regexp.MustCompile(`--- FAIL: (?:TestSchedules|TestFleet/\w+)/(\d+)`)
+	failedSeed = regexp.MustCompile(`--- FAIL: TestSchedules/(\d+)`)
 )
 
-// run runs a test with a rule broken and returns its failure message, or "" if it passed. A test that does
-// not run or does not finish detects nothing.
-func (ps *programs) run(ctx context.Context, pkg, rule string, most time.Duration, args ...string) (said string, err error) {
+// environment breaks a rule, unless that is "". Each try after the first gives the random tests other seeds.
+func environment(rule string, try int) []string {
+	env := append(os.Environ(), variable+"="+rule, "GOGC=400")
+	if try > 0 {
+		env = append(env, fmt.Sprintf("%s=%s+%d", seeds.Variable, os.Getenv(seeds.Variable), try))
+	}
+	return env
+}
+
+// run runs a test, and returns its failure message, or "" if it passed, and its processor time. A test that does not
+// run or does not finish detects nothing.
+func (ps *programs) run(ctx context.Context, pkg string, env []string, most time.Duration, args ...string) (said string, cpu time.Duration, err error) {
 	path, err := ps.build(pkg)
 	if err != nil {
-		return "", err
+		return "", 0, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, most)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Dir, cmd.Env = filepath.Join(repository, pkg), append(os.Environ(), variable+"="+rule, "GOGC=400")
+	cmd.Dir, cmd.Env = filepath.Join(repository, pkg), env
 	out, err := cmd.CombinedOutput()
-	var exit *exec.ExitError
 	switch {
+	case cmd.ProcessState == nil:
+		return "", 0, err
 	case ctx.Err() != nil:
-		return "", fmt.Errorf("%q does not end within %v, or the time for all of them is up", args, most)
+		err = fmt.Errorf("%q does not end within %v, or the time for all of them is up", args, most)
 	case bytes.Contains(out, []byte("no tests to run")):
-		return "", fmt.Errorf("there is no such test: %q", args)
-	case err == nil:
-		return "", nil
-	case !errors.As(err, &exit):
-		return "", err
+		err = fmt.Errorf("there is no such test: %q", args)
+	case err != nil:
+		said, err = complaint(out)
+	}
+	return said, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), err
+}
+
+// complaint returns the first message in the output of a test that has failed.
+func complaint(out []byte) (string, error) {
+	switch {
 	case bytes.Contains(out, []byte("--- FAIL: ")):
 		seed := ""
 		if s := failedSeed.FindSubmatch(out); s != nil {
@@ -136,7 +153,7 @@ func (ps *programs) run(ctx context.Context, pkg, rule string, most time.Duratio
 	case bytes.Contains(out, []byte("panic: ")):
 		return "it panics", nil
 	}
-	return "", fmt.Errorf("%w: %s", err, out)
+	return "", fmt.Errorf("the test ends with an error, but reports no failure: %s", out)
 }
 
 // exactly is the pattern that matches one test, or one part of a test.

@@ -63,13 +63,6 @@ func newExports(server *server.Server, a *admission, active func() *config.Confi
 	return e
 }
 
-// Exports returns the exports of a server that runs without Run, as in the simulator, and the door that must serve its
-// tunnels. Every client may open every volume.
-func Exports(server *server.Server, cfg *config.Config, log *slog.Logger) (nbd.Exports, *door.Door) {
-	e := newExports(server, newAdmission(nil), func() *config.Config { return cfg }, log)
-	return e, e.door
-}
-
 // gone reports whether a volume has ceased to exist.
 func (e *exports) gone(ctx context.Context, name string, id record.VolumeID) bool {
 	if e.outside != nil {

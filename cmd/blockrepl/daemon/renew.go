@@ -40,8 +40,9 @@ const (
 
 // renewals serves the steps of renewals.
 type renewals struct {
-	keys   *keyring
-	server *server.Server
+	keys    *keyring
+	server  *server.Server
+	offline bool // it dials no server that has no link
 }
 
 func (n *renewals) register(api *admin.API) {
@@ -195,6 +196,9 @@ func (n *renewals) dial(ctx context.Context, to record.ServerID) (conn net.Conn,
 	addrs := n.server.Addresses(to)
 	if addr := n.limitedDoor(to); addr != "" {
 		addrs = []string{addr}
+	}
+	if n.offline {
+		return nil, &net.OpError{Op: "dial", Err: errors.ErrUnsupported}
 	}
 	for _, addr := range addrs {
 		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: renewWait / time.Duration(len(addrs)+1)}, Config: n.keys.links.RenewTLS()}

@@ -1,0 +1,35 @@
+package daemon
+
+import (
+	"log/slog"
+	"net/http"
+
+	"github.com/blockrepl/blockrepl/blockrepl/front/admin"
+	"github.com/blockrepl/blockrepl/blockrepl/front/door"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+	"github.com/blockrepl/blockrepl/nbd"
+)
+
+// Embedded is the daemon around a server that runs without Run, as in the simulator. It neither listens nor dials, and
+// keeps its invitations in memory.
+type Embedded struct {
+	Exports  nbd.Exports
+	Door     *door.Door // must serve the server's tunnels
+	API      *admin.API
+	Commands http.Handler // API, and the daemon's own routes
+}
+
+// Embed returns the daemon for a server that has started.
+func Embed(server *server.Server, cfg *config.Config, log *slog.Logger) (*Embedded, error) {
+	r, err := newReloader(cfg, log, nil, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	r.server, r.api, r.invited.log = server, admin.New(server, admin.Options{Certificates: r.keys.certificates}), log
+	r.keys.attach(nil, server.Trust())
+	(&renewals{keys: r.keys, server: server, offline: true}).register(r.api)
+	e := newExports(server, r.admission, r.cfg.Load, log)
+	e.registerImport(r.api)
+	return &Embedded{Exports: e, Door: e.door, API: r.api, Commands: r.handler(r.api)}, nil
+}
