@@ -38,13 +38,15 @@ type agent struct {
 	output io.Writer // of the programs that it starts
 	log    *slog.Logger
 
-	server atomic.Pointer[process]    // nil until it is started
-	ready  atomic.Pointer[os.Process] // the last that has caught up
-	aside  atomic.Bool                // the node has a server of its own, and all is well
-	said   sync.Map                   // the last error of each kind, as text
+	server  atomic.Pointer[process]    // nil until it is started
+	ready   atomic.Pointer[os.Process] // the last that has caught up
+	aside   atomic.Bool                // the node has a server of its own, and all is well
+	leaving atomic.Bool                // the pod was told to end, and the chart no longer selects its node
+	said    sync.Map                   // the last error of each kind, as text
 
 	// Only follow uses the rest.
 	state   state
+	at      addresses
 	issued  issued
 	stale   bool                 // the server has not read its present files
 	alone   time.Time            // since when the registry is known to be empty
@@ -52,7 +54,7 @@ type agent struct {
 }
 
 func newAgent(o options, api *kube, output io.Writer, log *slog.Logger) *agent {
-	return &agent{options: o, api: api, admin: client.New(client.Addr(o.adminSocket())), output: output, log: log, deleted: map[string]time.Time{}}
+	return &agent{options: o, at: addresses{node: o.address}, api: api, admin: client.New(client.Addr(o.adminSocket())), output: output, log: log, deleted: map[string]time.Time{}}
 }
 
 // run keeps the node's server running until a signal arrives. A second one ends the wait of an upgrade.
@@ -93,6 +95,7 @@ func (a *agent) follow(ctx context.Context) {
 	if a.state.ID != "" { // the node's pods are waiting for their volumes
 		soon, cancel := context.WithTimeout(ctx, startWait)
 		_, _ = a.join(soon) // the first round reports it
+		_ = a.endTurn(soon) // otherwise it runs out
 		cancel()
 		a.report("cannot run the server", a.serve(ctx))
 	}
@@ -103,9 +106,14 @@ func (a *agent) follow(ctx context.Context) {
 		}
 		a.report("cannot follow Kubernetes; a server that has run before continues", err)
 		a.report("cannot run the server", a.serve(ctx))
-		if err == nil && round%choresEvery == 0 {
-			a.report("a deleted node is not retired yet", a.retireDeleted(ctx))
-			a.report("cannot change the node's role", a.followRole(ctx, n.stores(a.storageNodes)))
+		if round%choresEvery == 0 {
+			if err == nil {
+				a.report("a deleted node is not retired yet", a.retireDeleted(ctx))
+				a.report("cannot follow the node's cordon", a.followCordon(ctx, n.Spec.Unschedulable))
+			}
+			if leaving := a.leaving.Load(); leaving || err == nil {
+				a.report("cannot change the node's role", a.followRole(ctx, !leaving && n.stores(a.storageNodes)))
+			}
 			a.report("cannot run the server", a.serve(ctx))
 		}
 		if !clock.Sleep(ctx, a.poll) {

@@ -13,12 +13,14 @@
 //	agent.go     the loop, and the order of a stop
 //	kube.go      the few calls of Kubernetes' API
 //	node.go      a node's place, and whether it holds copies; pure
+//	address.go   the node's address, and the one in the storage network
 //	registry.go  which id a node has; pure
 //	join.go      from those objects to a running server
 //	files.go     the saved state, and the server's configuration
 //	keys.go      the CA, and the server's certificate
 //	process.go   the server's process
-//	role.go      changing between a door and a server with copies
+//	role.go      changing between a door and a server with copies; the cordon
 //	retire.go    the servers of deleted nodes
-//	rollout.go   when a pod is ready, and when an upgrade may stop it
+//	rollout.go   when a pod is ready, and when its volumes can do without it
+//	turn.go      stopping one server at a time
 package main

@@ -24,10 +24,7 @@ import (
 //	DIR/kubernetes/ca-cert.pem
 //	DIR/server-ID                   the data directory
 
-const (
-	stateVersion = 1
-	clusterName  = "kubernetes"
-)
+const stateVersion = 1
 
 // state is what the agent knows. ID is "" until it has registered.
 type state struct {
@@ -36,10 +33,12 @@ type state struct {
 	Node    string `json:"node"` // the name under which it has registered
 	Door    bool   `json:"door,omitempty"`
 	// Drained is set while a drain of the server is the agent's own, so that it ends no operator's.
-	Drained bool              `json:"drained,omitempty"`
-	Place   map[string]string `json:"place"`
-	Tags    []string          `json:"tags,omitempty"`
-	Servers registry          `json:"servers"` // without the retired ones
+	Drained bool `json:"drained,omitempty"`
+	// Cordoned is the same for its cordon.
+	Cordoned bool              `json:"cordoned,omitempty"`
+	Place    map[string]string `json:"place"`
+	Tags     []string          `json:"tags,omitempty"`
+	Servers  registry          `json:"servers"` // without the retired ones
 }
 
 func (o *options) file(name string) string  { return filepath.Join(o.dir, "kubernetes", name) }
@@ -122,10 +121,10 @@ func parseSettings(text string) (map[string]any, error) {
 }
 
 // configuration renders the server's file.
-func configuration(o *options, s *state) ([]byte, error) {
+func configuration(o *options, at addresses, s *state) ([]byte, error) {
 	servers := registry{}
 	maps.Copy(servers, s.Servers)
-	servers.register(s.ID, entry{Node: o.node, Addr: o.at(o.port), Door: s.Door}) // the node's address may be new
+	servers.register(s.ID, entry{Node: o.node, Addr: hostPort(at.peers, o.port), Door: s.Door}) // the node's address may be new
 	var tables []map[string]any
 	for _, id := range slices.Sorted(maps.Keys(servers)) {
 		if e := servers[id]; e.Addr != "" {
@@ -133,8 +132,8 @@ func configuration(o *options, s *state) ([]byte, error) {
 		}
 	}
 	keys := map[string]any{
-		"cluster": clusterName, "id": s.ID, "data": o.dataDir(s.ID), "door": s.Door, "place": s.Place, "server": tables,
-		"nbd": []string{"unix:" + filepath.Join(o.runDir, "nbd.sock")}, "admin": o.adminSocket(), "metrics": o.at(o.metricsPort),
+		"cluster": o.cluster, "id": s.ID, "data": o.dataDir(s.ID), "door": s.Door, "place": s.Place, "server": tables,
+		"nbd": []string{"unix:" + filepath.Join(o.runDir, "nbd.sock")}, "admin": o.adminSocket(), "metrics": hostPort(at.node, o.metricsPort),
 		"peer_tls": map[string]string{"cert": o.file(serverFile), "key": o.file(serverFile), "ca": o.file(caFile)},
 	}
 	maps.Copy(keys, o.settings)

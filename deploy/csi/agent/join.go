@@ -23,6 +23,9 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 	if n == nil { // registering would bring a retired server back
 		return nil, fmt.Errorf("node %s is deleted", a.node)
 	}
+	if err := a.locate(n); err != nil {
+		return nil, err
+	}
 	next := a.state
 	servers, err := a.api.editRegistry(ctx, func(r registry) error {
 		next = a.state
@@ -38,7 +41,7 @@ func (a *agent) join(ctx context.Context) (*node, error) {
 		if err := a.checkOwner(ctx, next.ID, r[next.ID].Node); err != nil {
 			return err
 		}
-		r.register(next.ID, entry{Node: a.node, Addr: a.at(a.port), Door: next.Door})
+		r.register(next.ID, entry{Node: a.node, Addr: hostPort(a.at.peers, a.port), Door: next.Door})
 		return nil
 	})
 	if err != nil {
@@ -106,7 +109,10 @@ func (a *agent) serve(ctx context.Context) error {
 	if _, err := os.Stat(a.file(caFile)); err != nil || a.state.Node != a.node {
 		return nil // join has never succeeded, and has said why
 	}
-	text, err := configuration(&a.options, &a.state)
+	if err := a.locate(nil); err != nil {
+		return err
+	}
+	text, err := configuration(&a.options, a.at, &a.state)
 	if err != nil {
 		return err
 	}

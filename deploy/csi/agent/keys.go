@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -30,6 +31,7 @@ const (
 // issued describes the certificate that this process has issued.
 type issued struct {
 	id   string
+	at   netip.Addr
 	ca   []byte
 	ends time.Time
 }
@@ -41,12 +43,12 @@ func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
 		if len(data[caFile]) > 0 || len(data[caKeyFile]) > 0 {
 			return nil, nil
 		}
-		return newCA()
+		return newCA(a.cluster)
 	})
-	if err != nil || a.issued.id == a.state.ID && bytes.Equal(a.issued.ca, ca[caFile]) && time.Until(a.issued.ends) > reissueBefore {
+	if err != nil || a.issued.id == a.state.ID && a.issued.at == a.at.peers && bytes.Equal(a.issued.ca, ca[caFile]) && time.Until(a.issued.ends) > reissueBefore {
 		return false, err
 	}
-	own, err := issue(ca, cert.ServerRequest(a.state.ID, a.address.String()))
+	own, err := issue(ca, a.cluster, cert.ServerRequest(a.state.ID, a.at.peers.String()))
 	if err != nil {
 		return false, fmt.Errorf("issue a certificate with the Secret %s: %w", caName, err)
 	}
@@ -56,18 +58,18 @@ func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
 	if _, err := a.write(caFile, ca[caFile], a.user); err != nil {
 		return false, err
 	}
-	a.issued = issued{a.state.ID, ca[caFile], time.Now().Add(serverValid).Round(0)}
+	a.issued = issued{a.state.ID, a.at.peers, ca[caFile], time.Now().Add(serverValid).Round(0)}
 	return true, nil
 }
 
 // newCA returns the data of the Secret. Package cert works on files, and the pod's temporary directory is in memory.
-func newCA() (map[string]any, error) {
+func newCA(cluster string) (map[string]any, error) {
 	dir, err := os.MkdirTemp("", "ca")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if _, err := cert.OpenOrCreateCA(dir, clusterName, caValid); err != nil {
+	if _, err := cert.OpenOrCreateCA(dir, cluster, caValid); err != nil {
 		return nil, err
 	}
 	public, err := os.ReadFile(filepath.Join(dir, caFile))
@@ -76,7 +78,7 @@ func newCA() (map[string]any, error) {
 }
 
 // issue returns a certificate followed by its key.
-func issue(secret map[string][]byte, r cert.Request) ([]byte, error) {
+func issue(secret map[string][]byte, cluster string, r cert.Request) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "ca")
 	if err != nil {
 		return nil, err
@@ -91,7 +93,7 @@ func issue(secret map[string][]byte, r cert.Request) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := ca.Issue(filepath.Join(dir, "server"), clusterName, r, serverValid); err != nil {
+	if err := ca.Issue(filepath.Join(dir, "server"), cluster, r, serverValid); err != nil {
 		return nil, err
 	}
 	certPath, keyPath, _ := cert.ServerFiles(filepath.Join(dir, "server"))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 )
 
 // Comes from: the pod's service account. Does: reads four kinds of objects, and updates two; client-go would
-// double the image for that. Goes to: join.go, retire.go and rollout.go.
+// double the image for that. Goes to: join.go, retire.go and turn.go.
 
 // The objects that the chart creates. The agents may touch no others, and can create none.
 const (
@@ -125,25 +126,56 @@ func (k *kube) node(ctx context.Context, name string) (*node, error) {
 	return n, err
 }
 
-// errDismissed means that the chart is uninstalled, or that this pod's grace period has been over for a minute. Its token
-// ends then, which is the only sign of a grace period that was shortened: kubelet sends no second signal.
-var errDismissed = errors.New("this pod is no longer wanted")
+var (
+	// errDismissed means that the chart is uninstalled, or that this pod's grace period has been over for a minute. Its token
+	// is refused then, which is the only sign of a grace period that was shortened: kubelet sends no second signal.
+	errDismissed = errors.New("this pod is no longer wanted")
+	// errTokenEnded means that the token has reached its own end. Kubelet renews none for a pod that is terminating.
+	errTokenEnded = errors.New("this pod's token has ended")
+)
+
+// daemonSet is the part of the chart's DaemonSet that the agent reads.
+type daemonSet struct {
+	Metadata struct {
+		Generation        int64
+		DeletionTimestamp string
+	}
+	Spec struct {
+		Template struct {
+			Spec struct{ NodeSelector map[string]string }
+		}
+	}
+	Status struct{ ObservedGeneration, DesiredNumberScheduled, UpdatedNumberScheduled int64 }
+}
 
 // rollingOut reports whether the DaemonSet is replacing its pods.
-func (k *kube) rollingOut(ctx context.Context) (bool, error) {
-	var set struct {
-		Metadata struct {
-			Generation        int64
-			DeletionTimestamp string
-		}
-		Status struct{ ObservedGeneration, DesiredNumberScheduled, UpdatedNumberScheduled int64 }
+func (d *daemonSet) rollingOut() bool {
+	s := d.Status
+	return s.ObservedGeneration < d.Metadata.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled
+}
+
+func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
+	err = k.call(ctx, "/apis/apps/v1/namespaces/"+k.namespace+"/daemonsets/"+daemonSetName, nil, &set)
+	refused := hasCode(err, http.StatusUnauthorized)
+	switch {
+	case refused && k.tokenEnded():
+		return set, errTokenEnded
+	case refused, hasCode(err, http.StatusNotFound), hasCode(err, http.StatusForbidden), set.Metadata.DeletionTimestamp != "":
+		return set, errDismissed
 	}
-	err := k.call(ctx, "/apis/apps/v1/namespaces/"+k.namespace+"/daemonsets/"+daemonSetName, nil, &set)
-	if hasCode(err, http.StatusNotFound) || hasCode(err, http.StatusForbidden) || hasCode(err, http.StatusUnauthorized) || set.Metadata.DeletionTimestamp != "" {
-		return false, errDismissed
+	return set, err
+}
+
+// tokenEnded reports whether the token's own end has come, by a clock that may be a minute late.
+func (k *kube) tokenEnded() bool {
+	token, _ := os.ReadFile(k.tokenFile) // call has just read it
+	parts := strings.Split(string(token), ".")
+	if len(parts) != 3 {
+		return false
 	}
-	s := set.Status
-	return s.ObservedGeneration < set.Metadata.Generation || s.UpdatedNumberScheduled < s.DesiredNumberScheduled, err
+	var claims struct{ Exp int64 }
+	text, err := base64.RawURLEncoding.DecodeString(parts[1])
+	return err == nil && json.Unmarshal(text, &claims) == nil && claims.Exp != 0 && time.Until(time.Unix(claims.Exp, 0)) < time.Minute
 }
 
 // update reads the data of a ConfigMap or Secret, and stores the changes that edit returns, in which nil deletes a

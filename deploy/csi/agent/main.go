@@ -27,7 +27,9 @@ It needs the host's network and processes, root, and the service account of the 
 
 OPTIONS:
    --node NAME              this node's name in Kubernetes
-   --address IP             where the other nodes reach it
+   --address IP             its address, until the Node names another
+   --network CIDR           the servers talk in this network, such as 10.9.0.0/24 (default: at --address)
+   --cluster NAME           in metrics, certificates and backups; it cannot change (default: kubernetes)
    --port PORT              for the other servers (default: 10810)
    --metrics-port PORT      for monitoring (default: 10812)
    --probe HOST:PORT        answer /readyz there (default: 127.0.0.1:10815)
@@ -49,6 +51,8 @@ EXIT STATUS:
 type options struct {
 	node         string
 	address      netip.Addr
+	network      netip.Prefix
+	cluster      string
 	port         int
 	metricsPort  int
 	probe        string
@@ -105,6 +109,8 @@ func parseOptions(args []string) (o options, err error) {
 	flags.SetOutput(io.Discard)
 	flags.StringVar(&o.node, "node", "", "")
 	flags.TextVar(&o.address, "address", netip.Addr{}, "")
+	flags.TextVar(&o.network, "network", netip.Prefix{}, "")
+	flags.StringVar(&o.cluster, "cluster", "kubernetes", "")
 	flags.IntVar(&o.port, "port", 10810, "")
 	flags.IntVar(&o.metricsPort, "metrics-port", 10812, "")
 	flags.StringVar(&o.probe, "probe", "127.0.0.1:10815", "")
@@ -125,12 +131,11 @@ func parseOptions(args []string) (o options, err error) {
 		return o, fmt.Errorf("unexpected argument %q", flags.Arg(0))
 	case o.node == "" || !o.address.IsValid():
 		return o, errors.New("--node and --address are required")
+	case !client.ValidName(o.cluster):
+		return o, fmt.Errorf("--cluster %q: want letters, digits, dots, dashes and underscores", o.cluster)
 	case min(o.port, o.metricsPort) < 1 || max(o.port, o.metricsPort) > 65535:
 		return o, fmt.Errorf("--port %d, --metrics-port %d: want 1 to 65535", o.port, o.metricsPort)
 	}
 	o.settings, err = parseSettings(*settings)
 	return o, err
 }
-
-// at returns one of the node's ports as HOST:PORT.
-func (o *options) at(port int) string { return netip.AddrPortFrom(o.address, uint16(port)).String() }

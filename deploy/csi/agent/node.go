@@ -25,20 +25,30 @@ type node struct {
 		Name                string
 		Labels, Annotations map[string]string
 	}
-	Spec struct{ Taints []taint }
+	Spec struct {
+		Taints        []taint
+		Unschedulable bool // cordoned
+	}
+	Status struct{ Addresses []nodeAddress }
 }
 
 type taint struct{ Key, Effect string }
 
+type nodeAddress struct{ Type, Address string }
+
 // stores reports whether the node is to hold copies: it has all the labels or, without any, runs workloads.
 func (n *node) stores(labels map[string]string) bool {
+	reserves := func(t taint) bool { return slices.Contains(reserving, t.Key) && t.Effect != "PreferNoSchedule" }
+	return n.hasLabels(labels) && (len(labels) > 0 || !slices.ContainsFunc(n.Spec.Taints, reserves))
+}
+
+func (n *node) hasLabels(labels map[string]string) bool {
 	for key, want := range labels {
 		if value, ok := n.Metadata.Labels[key]; !ok || value != want {
 			return false
 		}
 	}
-	reserves := func(t taint) bool { return slices.Contains(reserving, t.Key) && t.Effect != "PreferNoSchedule" }
-	return len(labels) > 0 || !slices.ContainsFunc(n.Spec.Taints, reserves)
+	return true
 }
 
 func (n *node) place() map[string]string {

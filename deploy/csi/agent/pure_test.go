@@ -109,7 +109,7 @@ func TestRolloutJudgesAServerByItsOwnVolumes(t *testing.T) {
 func TestSavedStateOfVersion1GivesTheConfiguration(t *testing.T) {
 	o := must(parseOptions([]string{"--node", "worker1", "--address", "fd00::1", "--settings", "balance = \"auto\"\n[archive]\nurl = \"s3://backups\""}))(t)
 	s := must(loadState("testdata/state-1.json"))(t)
-	if got := must(configuration(&o, &s))(t); !bytes.Equal(got, must(os.ReadFile("testdata/state-1.toml"))(t)) {
+	if got := must(configuration(&o, addresses{o.address, o.address}, &s))(t); !bytes.Equal(got, must(os.ReadFile("testdata/state-1.toml"))(t)) {
 		t.Errorf("the configuration is\n%s", got)
 	}
 }
@@ -120,6 +120,7 @@ func TestWrongOptionsNameTheirCause(t *testing.T) {
 		"--settings=balance auto":  "servers.settings",
 		"--storage-nodes=ssd":      "want KEY=VALUE",
 		"--port=70000":             "want 1 to 65535",
+		"--network=10.9.0.1":       "-network",
 		"--node=":                  "are required",
 	} {
 		if _, err := parseOptions([]string{"--node=a", "--address=10.0.0.1", option}); err == nil || !strings.Contains(err.Error(), want) {

@@ -97,6 +97,7 @@ type cluster struct {
 	nodes   map[string]*node
 	objects map[string]*object
 	rolling bool
+	selects map[string]string // the DaemonSet's nodeSelector
 	down    bool
 	expired bool // the token of a pod that asks for the DaemonSet
 	asked   int  // how often the DaemonSet was read
@@ -131,7 +132,8 @@ func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		code = http.StatusUnauthorized
 	case kind == "daemonsets":
 		c.asked++
-		answer = map[string]any{"status": map[string]int{"desiredNumberScheduled": 3, "updatedNumberScheduled": map[bool]int{false: 3}[c.rolling]}}
+		answer = map[string]any{"status": map[string]int{"desiredNumberScheduled": 3, "updatedNumberScheduled": map[bool]int{false: 3}[c.rolling]},
+			"spec": map[string]any{"template": map[string]any{"spec": map[string]any{"nodeSelector": c.selects}}}}
 	case o == nil:
 		code = http.StatusNotFound
 	case r.Method == http.MethodPatch && !o.patch(r):
@@ -231,7 +233,7 @@ func (c *cluster) machine(name string, number int, labels ...string) *machine {
 
 func (m *machine) moveTo(number int) {
 	m.o.address = netip.MustParseAddr(fmt.Sprint(m.c.subnet, number))
-	m.o.probe = m.o.at(m.c.port + 2)
+	m.o.probe = hostPort(m.o.address, m.c.port+2)
 }
 
 // label creates the Node, or replaces its labels.

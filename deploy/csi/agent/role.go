@@ -9,8 +9,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// Comes from: a change of the node's labels or taints. Does: drains a server before it becomes a door, and restarts a
-// door that is to hold copies. Goes to: the server's configuration.
+// Comes from: a change of the node's labels, taints or cordon. Does: drains a server before it becomes a door, restarts a
+// door that is to hold copies, and cordons the server with its node. Goes to: the server's configuration.
 
 // followRole takes one step towards the node's role.
 func (a *agent) followRole(ctx context.Context, stores bool) error {
@@ -54,6 +54,8 @@ func (a *agent) drain(ctx context.Context) error {
 	return a.restartAs(true)
 }
 
+var errKeepsRemoved = errors.New("the server keeps removed volumes until they expire; see `blockrepl volume list`")
+
 // holdsNothing returns an error while a server that is being drained has a part in a volume, or may have.
 func holdsNothing(s *client.ClusterStatus) error {
 	if err := caughtUp(s); err != nil { // it may not know its volumes
@@ -64,10 +66,41 @@ func holdsNothing(s *client.ClusterStatus) error {
 		return fmt.Errorf("the server still has volumes; `blockrepl server drain %s` shows their moves", s.Server)
 	}
 	// Only a server that is being drained counts them.
-	if !slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == s.Server && o.Draining && o.Removed == 0 }) {
-		return errors.New("the server keeps removed volumes until they expire; see `blockrepl volume list`")
+	own := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == s.Server && o.Draining })
+	if own < 0 {
+		return errors.New("the drain has not begun")
+	}
+	if s.Servers[own].Removed > 0 {
+		return errKeepsRemoved
 	}
 	return nil
+}
+
+// followCordon closes the server to new copies while its node is cordoned. It leaves an operator's own cordon alone.
+func (a *agent) followCordon(ctx context.Context, cordoned bool) error {
+	if !cordoned && !a.state.Cordoned || a.state.Door && !a.state.Cordoned {
+		return nil
+	}
+	s, err := a.status(ctx)
+	i := slices.IndexFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == s.Server })
+	if err != nil || i < 0 {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	switch own := s.Servers[i]; {
+	case cordoned && !own.Cordoned:
+		a.state.Cordoned = true
+		if err := a.saveState(); err != nil {
+			return err
+		}
+		_, err = a.admin.Cordon(ctx, client.CordonRequest{Servers: []string{s.Server}})
+	case !cordoned && !own.InMaintenance(): // Undo would end that too
+		_, err = a.admin.Cordon(ctx, client.CordonRequest{Servers: []string{s.Server}, Undo: true})
+		a.state.Cordoned = err != nil
+		err = errors.Join(err, a.saveState())
+	}
+	return err
 }
 
 // restartAs stops the server. The same round starts it again.

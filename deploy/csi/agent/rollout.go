@@ -7,18 +7,14 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // Comes from: a rolling update of the DaemonSet, which replaces a pod when all others are ready. Does: reports a new pod
-// as ready once it has caught up, and keeps an old pod's server running until its volumes can do without it.
+// as ready once it has caught up, and judges whether its volumes can do without an old pod's server. Goes to: turn.go.
 //
 // Readiness cannot simply follow the volumes' health. The restart of one server would make all other pods unready, and
 // Kubernetes replaces unready pods at once, all together.
-
-// silentMax is how often in a row a server may fail to answer before an upgrade stops waiting for it.
-const silentMax = 6
 
 // caughtUp returns an error until a server that has started does its part again.
 func caughtUp(s *client.ClusterStatus) error {
@@ -46,13 +42,13 @@ func caughtUp(s *client.ClusterStatus) error {
 // mayStop returns an error while a volume of the server is not healthy, unless that is due to this server alone.
 func mayStop(s *client.ClusterStatus) error {
 	sound := func(m client.MemberStatus) bool {
-		answers := slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == m.Server && o.Answers })
-		return answers && (m.InSync || m.Role != client.RoleCopy)
+		return answers(s, m.Server) && (m.InSync || m.Role != client.RoleCopy)
 	}
+	justStopped := func(m client.MemberStatus) bool { return m.Votes && !answers(s, m.Server) } // its master may not know yet
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		own := memberOf(v, s.Server)
-		if own == nil || v.State == client.StateHealthy {
+		if own == nil || v.State == client.StateHealthy && !slices.ContainsFunc(v.Roster, justStopped) {
 			continue
 		}
 		if sound(*own) || slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m != *own && !sound(m) }) {
@@ -60,6 +56,10 @@ func mayStop(s *client.ClusterStatus) error {
 		}
 	}
 	return nil
+}
+
+func answers(s *client.ClusterStatus, server string) bool {
+	return slices.ContainsFunc(s.Servers, func(o client.ServerStatus) bool { return o.Server == server && o.Answers })
 }
 
 func memberOf(v *client.ClusterVolume, server string) *client.MemberStatus {
@@ -105,32 +105,5 @@ func (a *agent) answerProbe(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.Context().Err() == nil && a.server.Load() != nil {
 		a.report("not ready", err)
-	}
-}
-
-// awaitTurn returns when an upgrade may stop the server. It returns at once if the pod ends for another reason.
-func (a *agent) awaitTurn(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, a.upgradeWait)
-	defer cancel()
-	for upgrading, silent := false, 0; a.server.Load().running() != nil; {
-		rolling, err := a.api.rollingOut(ctx)
-		// After a rollback this pod counts as up to date, but its server still restarts.
-		upgrading = upgrading || rolling && err == nil
-		if !upgrading || errors.Is(err, errDismissed) {
-			return
-		}
-		s, err := a.status(ctx)
-		silent++
-		if err == nil {
-			silent, err = 0, mayStop(&s)
-		}
-		if err == nil || silent == silentMax {
-			return
-		}
-		a.report("the upgrade waits; to continue anyway, delete this pod with --grace-period=20", err)
-		if !clock.Sleep(ctx, a.poll) {
-			a.log.Warn("the upgrade continues, although volumes are not healthy", "why", context.Cause(ctx))
-			return
-		}
 	}
 }
