@@ -161,14 +161,6 @@ sub export_name {
 
 # The blockrepl command
 
-# Words a line of standard error. An error under --json is JSON too, except in a spelling of 0.3.0.
-sub error_text {
-    my ($line) = @_;
-    my $e = eval { JSON::PP::decode_json($line) };
-    return $line if ref($e) ne 'HASH' || !defined($e->{error});
-    return 'blockrepl: ' . join('; ', grep { length } $e->{error}, $e->{next});
-}
-
 # Returns the exit status, the decoded report and the error message.
 sub attempt {
     my ($scfg, @args) = @_;
@@ -177,7 +169,7 @@ sub attempt {
     my $status = PVE::Tools::run_command(
         [$PROGRAM, @args, '--json', $admin ? ('--admin', $admin) : ()],
         outfunc => sub { $out .= "$_[0]\n" },
-        errfunc => sub { push @errors, error_text($_[0]) },
+        errfunc => sub { push @errors, $_[0] if $_[0] !~ /^\{"error":/ }, # that line repeats the message
         noerr => 1,
     );
     return (0, JSON::PP::decode_json($out)) if !$status;

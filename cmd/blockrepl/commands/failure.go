@@ -33,12 +33,12 @@ func (in *invocation) report(err error) int {
 		return int(quiet)
 	}
 	f := asFailure(err)
-	if in.wantsJSON() && !in.released {
-		_ = term.PrintJSONLine(in.Stderr, errorReportOf(err, f)) // there is nowhere left to report a failure
-		return f.Code
-	}
 	for _, line := range f.Lines() {
 		fmt.Fprintln(in.Stderr, "blockrepl: "+in.asTyped(line))
+	}
+	// Scripts written for 0.3.0 read the message, and take any JSON that comes first for the report.
+	if in.wantsJSON() && !in.released {
+		_ = term.PrintJSONLine(in.Stderr, errorReportOf(err, f)) // there is nowhere left to report a failure
 	}
 	return f.Code
 }
