@@ -100,16 +100,23 @@ spec:
       priorityClassName: system-node-critical
       # The kernel reports dead NBD connections only in the host's network.
       hostNetwork: true
-      nodeSelector: {}
+      nodeSelector: {"kubernetes.io/os":"linux"}
       tolerations: [{"operator":"Exists"}]
       imagePullSecrets: []
       initContainers:
         - name: modprobe
           image: blockrepl-csi:0.4.0-dev
-          command: [sh, -c, "test -d /sys/module/nbd || modprobe nbd"]
+          # The host's own modprobe reads modules that are compressed in another way, such as Alpine's.
+          command:
+            - sh
+            - -c
+            - >-
+              test -d /sys/module/nbd || modprobe nbd || chroot /host modprobe nbd ||
+              { echo "cannot load the module nbd: load it on the node; on Talos, add it to machine.kernel.modules"; exit 1; }
           securityContext: {privileged: true}
           volumeMounts:
             - {name: modules, mountPath: /lib/modules, readOnly: true}
+            - {name: host, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}
       containers:
         - name: driver
           image: blockrepl-csi:0.4.0-dev
@@ -152,6 +159,7 @@ spec:
         - {name: dev, hostPath: {path: /dev, type: Directory}}
         - {name: sys, hostPath: {path: /sys, type: Directory}}
         - {name: modules, hostPath: {path: /lib/modules}}
+        - {name: host, hostPath: {path: /, type: Directory}}
         - {name: run, hostPath: {path: /run, type: Directory}}
 
 ---
@@ -174,7 +182,9 @@ spec:
       priorityClassName: system-cluster-critical
       # The server takes commands only from its own host.
       hostNetwork: true
-      nodeSelector: {}
+      # With SELinux an ordinary container may not open the server's socket.
+      securityContext: {seLinuxOptions: {type: spc_t}}
+      nodeSelector: {"kubernetes.io/os":"linux"}
       tolerations: []
       imagePullSecrets: []
       affinity:

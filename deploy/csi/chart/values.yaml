@@ -11,6 +11,10 @@ servers:
   storageNodes: {}
   # The directory for the data on each node. It cannot be changed later.
   dataPath: /var/lib/blockrepl
+  # The name in metrics, alerts and backups. Give each installation its own. It cannot be changed later.
+  cluster: kubernetes
+  # The servers talk in this network, such as 10.9.0.0/24, in which every node needs an address. The default is the nodes' own.
+  network: ""
   # On each node's address, for the other servers.
   port: 10810
   logLevel: info
@@ -35,7 +39,7 @@ nbd: unix:/run/blockrepl/nbd.sock
 probePorts: {controller: 10813, node: 10814, server: 10815}
 
 kubeletDir: /var/lib/kubelet
-# Both select the nodes that can use volumes, each of which runs a server or door. The default is all.
+# Both select the nodes that can use volumes, each of which runs a server or door. The default is all with Linux.
 nodeSelector: {}
 tolerations: [{operator: Exists}]
 
@@ -65,7 +69,7 @@ metrics:
   prometheusOperator: false
   labels: {}
 
-# By name. Parameters: copies, tags, apart, heal_after, follow, history, bookmarks, iops, bandwidth, encryption; see docs/kubernetes.md.
+# By name. The parameters are a volume's options (docs/options.md), and encryption; see docs/kubernetes.md.
 storageClasses:
   blockrepl:
     default: false

@@ -30,6 +30,19 @@ livenessProbe: {httpGet: {host: 127.0.0.1, port: {{ . }}, path: /healthz}, perio
 readinessProbe: {httpGet: {host: 127.0.0.1, port: {{ . }}, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}
 {{- end }}
 
+{{/* A pod on a Windows node would never start, and hold every upgrade up. */}}
+{{- define "nodeSelector" -}}
+{{- merge dict (.Values.nodeSelector | default dict) (dict "kubernetes.io/os" "linux") | toJson }}
+{{- end }}
+
+{{/* A value as it was typed. YAML reads off as false, and Helm reads every number as a float. */}}
+{{- define "typed" -}}
+{{- if and (kindIs "bool" .) (not .) }}"off"
+{{- else if and (kindIs "float64" .) (eq (floor .) .) }}{{ quote (int64 .) }}
+{{- else }}{{ quote . }}
+{{- end }}
+{{- end }}
+
 {{- define "unprivileged" -}}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}

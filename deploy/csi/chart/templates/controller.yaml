@@ -27,7 +27,11 @@ spec:
       priorityClassName: system-cluster-critical
       # The server takes commands only from its own host.
       hostNetwork: true
-      nodeSelector: {{ toJson .Values.nodeSelector }}
+      {{- if $socket }}
+      # With SELinux an ordinary container may not open the server's socket.
+      securityContext: {seLinuxOptions: {type: spc_t}}
+      {{- end }}
+      nodeSelector: {{ include "nodeSelector" . }}
       tolerations: {{ toJson .Values.controller.tolerations }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       affinity:

@@ -24,7 +24,7 @@ reclaimPolicy: {{ $class.reclaimPolicy | default "Delete" }}
 {{- with $class.parameters }}
 parameters:
   {{- range $key, $value := . }}
-  {{ $key }}: {{ quote $value }}
+  {{ $key }}: {{ include "typed" $value }}
   {{- end }}
 {{- end }}
 {{- end }}

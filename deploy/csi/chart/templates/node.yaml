@@ -15,16 +15,23 @@ spec:
       priorityClassName: system-node-critical
       # The kernel reports dead NBD connections only in the host's network.
       hostNetwork: true
-      nodeSelector: {{ toJson .Values.nodeSelector }}
+      nodeSelector: {{ include "nodeSelector" . }}
       tolerations: {{ toJson .Values.tolerations }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       initContainers:
         - name: modprobe
           image: {{ .Values.image }}
-          command: [sh, -c, "test -d /sys/module/nbd || modprobe nbd"]
+          # The host's own modprobe reads modules that are compressed in another way, such as Alpine's.
+          command:
+            - sh
+            - -c
+            - >-
+              test -d /sys/module/nbd || modprobe nbd || chroot /host modprobe nbd ||
+              { echo "cannot load the module nbd: load it on the node; on Talos, add it to machine.kernel.modules"; exit 1; }
           securityContext: {privileged: true}
           volumeMounts:
             - {name: modules, mountPath: /lib/modules, readOnly: true}
+            - {name: host, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}
       containers:
         - name: driver
           image: {{ .Values.image }}
@@ -68,4 +75,5 @@ spec:
         - {name: dev, hostPath: {path: /dev, type: Directory}}
         - {name: sys, hostPath: {path: /sys, type: Directory}}
         - {name: modules, hostPath: {path: /lib/modules}}
+        - {name: host, hostPath: {path: /, type: Directory}}
         - {name: run, hostPath: {path: /run, type: Directory}}

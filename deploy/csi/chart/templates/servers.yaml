@@ -7,9 +7,15 @@
 {{- if or (not (isAbs $path)) (eq $path "/") }}
 {{- fail (printf "servers.dataPath=%s: want the absolute path of a directory for blockrepl alone" $path) }}
 {{- end }}
-{{- $before := dig "metadata" "annotations" "blockrepl.github.io/data-path" $path (lookup "v1" "ConfigMap" .Release.Namespace "blockrepl-servers") }}
+{{- $registry := lookup "v1" "ConfigMap" .Release.Namespace "blockrepl-servers" }}
+{{- $before := dig "metadata" "annotations" "blockrepl.github.io/data-path" $path $registry }}
 {{- if ne $before $path }}
 {{- fail (printf "the data is in %s on each node, and the servers would start empty in %s: set servers.dataPath=%[1]s" $before $path) }}
+{{- end }}
+{{- $cluster := toString ($servers.cluster | default "kubernetes") }}
+{{- $named := dig "metadata" "annotations" "blockrepl.github.io/cluster" (ternary $cluster "kubernetes" (empty $registry)) $registry }}
+{{- if ne $named $cluster }}
+{{- fail (printf "the servers' data belongs to the cluster %s, whose name cannot change: set servers.cluster=%[1]s" $named) }}
 {{- end }}
 {{- $probe := (.Values.probePorts).server | default 10815 }}
 {{- $labels := list }}
@@ -22,7 +28,7 @@ kind: ConfigMap
 metadata:
   name: blockrepl-servers
   namespace: {{ .Release.Namespace }}
-  annotations: {helm.sh/resource-policy: keep, blockrepl.github.io/data-path: {{ quote $path }}}
+  annotations: {helm.sh/resource-policy: keep, blockrepl.github.io/data-path: {{ quote $path }}, blockrepl.github.io/cluster: {{ quote $cluster }}}
 ---
 apiVersion: v1
 kind: Secret
@@ -62,13 +68,15 @@ spec:
       serviceAccountName: blockrepl-server
       priorityClassName: system-node-critical
       hostNetwork: true
+      # The archive's store may be a service.
+      dnsPolicy: ClusterFirstWithHostNet
       # When the node shuts down, the agent stops the containers that use volumes, and unmounts these in the host.
       hostPID: true
       terminationGracePeriodSeconds: {{ add $servers.upgradeWaitSeconds 90 }}
       # Kubelet then gives the token to root alone, and the server cannot read it.
       securityContext: {runAsUser: 0}
       enableServiceLinks: false
-      nodeSelector: {{ toJson .Values.nodeSelector }}
+      nodeSelector: {{ include "nodeSelector" . }}
       tolerations: {{ toJson .Values.tolerations }}
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
       containers:
@@ -78,6 +86,12 @@ spec:
           args:
             - --node=$(NODE)
             - --address=$(ADDRESS)
+            {{- with $servers.network }}
+            - --network={{ . }}
+            {{- end }}
+            {{- if ne $cluster "kubernetes" }}
+            - --cluster={{ $cluster }}
+            {{- end }}
             - --port={{ $servers.port }}
             - --metrics-port={{ (.Values.metrics).port | default 10812 }}
             - --probe=127.0.0.1:{{ $probe }}
