@@ -200,6 +200,11 @@ packages: build cross
 	deploy/packages/build.sh bin bin/packages $(VERSION) deb amd64 arm64
 	deploy/packages/build.sh bin bin/packages $(VERSION) rpm amd64 arm64
 
+## release: the packages, the Helm chart and their checksums, in bin/release. A commit always gives the same bytes
+.PHONY: release
+release: build cross
+	deploy/packages/release.sh bin bin/release $(VERSION)
+
 ## race: all tests but those with real processes, with the race detector
 race: deps
 	CGO_ENABLED=1 go test -race -p $(TESTPACKAGES) -timeout $(TESTTIME) $$(go list ./... | grep -v /e2e$$)

@@ -14,6 +14,8 @@ description: |-
   over NBD. Every completed write is on disk on every in-sync server.
   .
   This package has the server, the commands, and the client that stays attached.
+rpm:
+  buildhost: localhost # the real name would make two builds differ
 scripts:
   postinstall: deploy/packages/postinst.sh
   preremove: deploy/packages/prerm.sh
