@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -62,7 +63,7 @@ func (v *Volume) CommandOnce(ctx context.Context, make func(id uint64) replica.E
 	if _, stops := ev.(replica.Stop); ctx.Err() != nil && !stops {
 		return replica.Result{}, v.givenUp()
 	}
-	down := v.fault.reason.Load() != nil || isClosed(v.loopDone)
+	down := v.fault.reason.Load() != nil || clock.IsClosed(v.loopDone)
 	res, err := v.await(ctx, id, ev, answer)
 	unanswered := err != nil && res.Err == nil
 	if unanswered || !down && (errors.Is(err, replica.ErrFailed) || errors.Is(err, ErrStopped)) { // its record may have reached a peer
@@ -124,15 +125,6 @@ func (v *Volume) confirm(ctx context.Context, ev replica.Confirm) (writers.Basis
 // givenUp returns the refusal of a command whose context ended before it changed anything.
 func (v *Volume) givenUp() error {
 	return fmt.Errorf("%w: the command ended before it changed volume %s", replica.ErrRefused, v.Name())
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // isTransient reports whether a command was refused only because another change of the volume is under way.

@@ -10,6 +10,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/report/timing"
@@ -125,7 +126,7 @@ type op struct {
 func opOf(o *replica.Op) *op { return (*op)(unsafe.Pointer(o)) }
 
 // ended reports whether the connection was closed on this side.
-func (c *Conn) ended() bool { return isClosed(c.gone) }
+func (c *Conn) ended() bool { return clock.IsClosed(c.gone) }
 
 // FastZero reports whether this server can zero a range of any length quickly.
 func (v *Volume) FastZero() bool { return v.Image != nil && v.Image.FastZero() }
@@ -241,12 +242,10 @@ func (c *Conn) recordOf(w *Write) *record.Record {
 
 // Flush returns immediately, because every completed write is already on stable storage.
 func (c *Conn) Flush(context.Context) error {
-	select {
-	case <-c.gone:
+	if c.ended() {
 		return ErrAborted
-	default:
-		return nil
 	}
+	return nil
 }
 
 // Cache is a hint that the range will be read; the kernel's read-ahead serves it.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -249,7 +248,7 @@ func (v *Volume) explainClosed(reason string) (why, next string) {
 // explainLoss describes a copy that went with a replaced disk, and has no source for a rebuild.
 func (v *Volume) explainLoss(at disks.Location) (why, next string) {
 	r := v.State().Roster
-	others := slices.DeleteFunc(copiesOf(&r), func(id record.ServerID) bool { return id == v.host.ID })
+	others := roster.Without(r.Copies(), v.host.ID)
 	next = fmt.Sprintf("if the old disk still works, %s; otherwise give the volume up: blockrepl volume remove %s --disconnect --no-majority; then restore it from an archive or a backup",
 		disks.PutBack(at), v.Name())
 	if len(others) == 0 {

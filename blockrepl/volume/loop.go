@@ -115,9 +115,7 @@ func (cs *clients) admit(dst []*replica.Op, ops []*op) []*replica.Op {
 				c.abandon(ErrAborted)
 			}
 		}
-		select {
-		case <-c.gone:
-		default:
+		if !c.ended() {
 			if o.imageGen != cs.v.imageGen.Load() {
 				o.ZeroAt = 0 // the image was replaced since the check
 			}
@@ -185,17 +183,8 @@ func (v *Volume) publish() {
 		v.becomesCopy = true
 		v.host.openCopy(v)
 	}
-	if !v.isCreated() && v.published.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
+	if !clock.IsClosed(v.created) && v.published.uuid.Load() != nil && v.rep.Commit() > 0 && v.sizeKnown() {
 		close(v.created)
-	}
-}
-
-func (v *Volume) isCreated() bool {
-	select {
-	case <-v.created:
-		return true
-	default:
-		return false
 	}
 }
 

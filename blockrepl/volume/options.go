@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -140,19 +139,13 @@ func (v *Options) Check(known map[record.ServerID]bool) error {
 	}
 	for i, id := range all {
 		if !known[id] {
-			return fmt.Errorf("no server is called %s: this one knows %s", id, listed(known))
+			return fmt.Errorf("no server is called %s: this one knows %s", id, roster.Listed(slices.Collect(maps.Keys(known))))
 		}
 		if slices.Contains(all[:i], id) {
 			return fmt.Errorf("server %s: is listed twice", id)
 		}
 	}
 	return nil
-}
-
-// listed names servers for a message, as "a, b, c".
-func listed(known map[record.ServerID]bool) string {
-	ids := slices.SortedFunc(maps.Keys(known), record.ServerID.Compare)
-	return strings.ReplaceAll(roster.Names(ids), " ", ", ")
 }
 
 // Named returns the facts that are compared with the data directory.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -49,7 +50,7 @@ func (v *Volume) State() State {
 		Witness: v.witness, HasCopy: p.hasCopy.Load(), Consistent: p.consistent.Load(), Stranded: p.stranded.Load(),
 	}
 	st.Leads, st.Leased = st.Epoch.Server == v.host.ID, st.Serving && leased
-	st.Serves = st.HasCopy && !failed && !isClosed(v.loopDone)
+	st.Serves = st.HasCopy && !failed && !clock.IsClosed(v.loopDone)
 	if v.opt.Table || v.opt.UUID.IsZero() {
 		st.Table = v.names.Load().first
 	}

@@ -51,14 +51,7 @@ func (cs *clients) sweep(now replica.Time) {
 	}
 	cs.mu.Lock()
 	for id, waits := range cs.rounds {
-		waits = slices.DeleteFunc(waits, func(w *readWait) bool {
-			select {
-			case <-w.conn.gone:
-				return true
-			default:
-				return false
-			}
-		})
+		waits = slices.DeleteFunc(waits, func(w *readWait) bool { return w.conn.ended() })
 		cs.rounds[id] = waits
 		if len(waits) == 0 {
 			delete(cs.rounds, id)

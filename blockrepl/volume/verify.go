@@ -84,7 +84,7 @@ func (v *Volume) doubtAstray(ctx context.Context, copies []client.VerifiedCopy) 
 // planVerify names the copies that a verify would check.
 func planVerify(status *replica.Status) client.VerifyReport {
 	r := client.VerifyReport{Volume: status.Name, Source: status.Config.Master().String(), ComparedBytes: status.Size, Different: []client.DifferentExtent{}}
-	for _, id := range copiesOf(&status.Config.Roster) {
+	for _, id := range status.Config.Copies() {
 		c := client.VerifiedCopy{Server: id.String()}
 		if m, _ := status.Config.Member(id); m.Role == roster.Copy && !status.Config.HasInSync(id) {
 			c.Skipped = "it is not in sync"
@@ -96,7 +96,7 @@ func planVerify(status *replica.Status) client.VerifyReport {
 
 // choiceOf returns the copy that the operator has chosen as the right one, if any.
 func choiceOf(q client.VerifyRequest, status *replica.Status) (repair.Choice, error) {
-	copies, name := copiesOf(&status.Config.Roster), cmp.Or(q.Accept, q.From)
+	copies, name := status.Config.Copies(), cmp.Or(q.Accept, q.From)
 	i := slices.IndexFunc(copies, func(id record.ServerID) bool { return id.String() == name })
 	switch {
 	case q.Accept != "" && q.From != "":
@@ -142,20 +142,10 @@ func (v *Volume) accept(ctx context.Context) (bytes int64, err error) {
 	})
 }
 
-// copiesOf returns the members that hold data.
-func copiesOf(r *roster.Roster) (ids []record.ServerID) {
-	for _, m := range r.Members {
-		if m.Role != roster.Witness {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
-}
-
 // Findings returns the differences that stand on the volume's copies. Copies that cannot be reached are left out. If
 // a reachable one does not answer, Findings returns an error along with the findings of the rest.
 func (v *Volume) Findings(ctx context.Context, r *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error) {
-	all, err := v.conditions(ctx, copiesOf(r))
+	all, err := v.conditions(ctx, r.Copies())
 	found := map[record.ServerID]*client.VerifyFinding{}
 	for id, st := range all {
 		if st.Verify != nil {

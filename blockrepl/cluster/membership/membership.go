@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
@@ -129,17 +130,6 @@ func (s *Servers) follow(ctx context.Context) error {
 	s.judgeTables()
 	return err
 }
-
-func (s *Servers) lock(ctx context.Context) error {
-	select {
-	case s.changing <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (s *Servers) unlock() { <-s.changing }
 
 // followLocked announces this server, and brings the links up to date with the directory.
 func (s *Servers) followLocked() (settled bool, err error) {
@@ -292,3 +282,6 @@ func (s *Servers) reportLoss(volumes []string) {
 	s.opt.Emit(client.StateChange{Kind: client.EventCameBackEmpty, Warn: true, Text: "the server came back empty, without the data directory that held " + held,
 		Args: map[string]string{"held": held}})
 }
+
+func (s *Servers) lock(ctx context.Context) error { return clock.Take(ctx, s.changing) }
+func (s *Servers) unlock()                        { <-s.changing }

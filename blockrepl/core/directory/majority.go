@@ -3,8 +3,8 @@ package directory
 import (
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -41,24 +41,16 @@ func (e *NoMajorityError) Next() string {
 	case len(away) == 0:
 		return "repair the links between the servers"
 	case e.Lacking() < len(away):
-		return fmt.Sprintf("start %d of %s", e.Lacking(), listed(away))
+		return fmt.Sprintf("start %d of %s", e.Lacking(), roster.Listed(away))
 	}
-	return "start " + listed(away)
+	return "start " + roster.Listed(away)
 }
 
 func (e *NoMajorityError) unmergedNote() string {
 	if len(e.Unmerged) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (the directory of %s is new or was emptied, and counts only once a majority of the others has refilled it)", listed(e.Unmerged))
-}
-
-func listed(ids []record.ServerID) string {
-	var names []string
-	for _, id := range ids {
-		names = append(names, id.String())
-	}
-	return strings.Join(names, ", ")
+	return fmt.Sprintf(" (the directory of %s is new or was emptied, and counts only once a majority of the others has refilled it)", roster.Listed(e.Unmerged))
 }
 
 // Majority returns nil if more than half of the voters agree (rule N2), or if there are no voters.

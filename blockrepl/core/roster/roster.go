@@ -170,6 +170,16 @@ func (r *Roster) MemberIDs() []record.ServerID {
 	return list
 }
 
+// Copies returns the members that hold data.
+func (r *Roster) Copies() (ids []record.ServerID) {
+	for _, m := range r.Members {
+		if m.Role != Witness {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
 // Synced looks up an in-sync server by ID.
 func (r *Roster) Synced(id record.ServerID) (Server, bool) {
 	for _, s := range r.InSync {

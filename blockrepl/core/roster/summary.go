@@ -3,6 +3,7 @@ package roster
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -41,4 +42,14 @@ func Names(list []record.ServerID) string {
 		words[i] = id.String()
 	}
 	return strings.Join(words, " ")
+}
+
+// Listed names servers for a message, as "a, b, c".
+func Listed(list []record.ServerID) string {
+	return strings.ReplaceAll(Names(slices.SortedFunc(slices.Values(list), record.ServerID.Compare)), " ", ", ")
+}
+
+// Without returns a copy of list that lacks the others.
+func Without(list []record.ServerID, others ...record.ServerID) []record.ServerID {
+	return slices.DeleteFunc(slices.Clone(list), func(id record.ServerID) bool { return slices.Contains(others, id) })
 }

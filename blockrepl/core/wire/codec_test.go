@@ -42,7 +42,7 @@ func TestEveryTypeHasItsOwnMessage(t *testing.T) {
 	}
 	for _, typ := range ts {
 		m := newMessage(typ)
-		if got := TypeOf(m); got != typ {
+		if got := m.messageType(); got != typ {
 			t.Errorf("newMessage(%d) is a %s", typ, got)
 		}
 		if strings.HasPrefix(typ.String(), "type ") {
@@ -153,11 +153,11 @@ func TestOversizedMessagesAreNotEncoded(t *testing.T) {
 		dst := []byte("x")
 		got, err := Encode(dst, m)
 		if !errors.Is(err, ErrTooLarge) || string(got) != "x" {
-			t.Errorf("%s: %d bytes, %v; want ErrTooLarge", TypeOf(m), len(got), err)
+			t.Errorf("%s: %d bytes, %v; want ErrTooLarge", m.messageType(), len(got), err)
 		}
 		var w Writer
 		if err := w.Add(1, m); !errors.Is(err, ErrTooLarge) || w.Len() != 0 || len(w.Buffers()) != 0 {
-			t.Errorf("writer: %s: %d bytes, %v; want ErrTooLarge", TypeOf(m), w.Len(), err)
+			t.Errorf("writer: %s: %d bytes, %v; want ErrTooLarge", m.messageType(), w.Len(), err)
 		}
 	}
 }

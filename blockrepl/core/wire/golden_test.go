@@ -30,7 +30,7 @@ func annotated(t *testing.T, tag uint64, m Message) string {
 		fmt.Fprintf(&out, "%-48s %s\n", fmt.Sprintf("% x", frame[at:at+n]), name)
 		at += n
 	}
-	fmt.Fprintf(&out, "# %s, a frame of %d bytes\n", TypeOf(m), len(frame))
+	fmt.Fprintf(&out, "# %s, a frame of %d bytes\n", m.messageType(), len(frame))
 	for _, f := range []struct {
 		name string
 		n    int

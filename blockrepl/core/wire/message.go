@@ -11,83 +11,54 @@ type coded interface {
 	fields(*coder)
 }
 
+// makers has the function that makes an empty message of each type.
+var makers = [1 << 8]func() coded{
+	TypeGreeting:      empty[Greeting],
+	TypePrepare:       empty[Prepare],
+	TypePromise:       empty[Promise],
+	TypeJoin:          empty[Join],
+	TypeJoined:        empty[Joined],
+	TypeAppend:        empty[Append],
+	TypeAck:           empty[Ack],
+	TypeRequest:       empty[Request],
+	TypeHeartbeat:     empty[Heartbeat],
+	TypeHeartbeatAck:  empty[HeartbeatAck],
+	TypeReadIndex:     empty[ReadIndex],
+	TypeReadIndexOK:   empty[ReadIndexOK],
+	TypeForward:       empty[Forward],
+	TypeRefuse:        empty[Refuse],
+	TypeStateUpdate:   empty[StateUpdate],
+	TypeStateAck:      empty[StateAck],
+	TypeHandover:      empty[Handover],
+	TypeHandoverReady: empty[HandoverReady],
+	TypeTakeOver:      empty[TakeOver],
+	TypeQuery:         empty[Query],
+	TypeHashQuery:     empty[HashQuery],
+	TypeExtentData:    empty[ExtentData],
+	TypeLeaving:       empty[Leaving],
+	TypeFetch:         empty[Fetch],
+	TypeFetched:       empty[Fetched],
+	TypeSizeQuery:     empty[SizeQuery],
+	TypeSizeAnswer:    empty[SizeAnswer],
+	TypeDisk:          empty[Disk],
+	TypeZeroes:        empty[Zeroes],
+	TypeIdle:          empty[Idle],
+	TypeAsk:           empty[Ask],
+	TypeAnswer:        empty[Answer],
+	TypeClients:       empty[Clients],
+	TypeScrub:         empty[Scrub],
+	TypeAllowance:     empty[Allowance],
+	TypeQuiet:         empty[Quiet],
+}
+
+func empty[M any]() coded { return any(new(M)).(coded) }
+
 // newMessage returns an empty message of type t, or nil if t is unknown.
 func newMessage(t Type) coded {
-	switch t {
-	case TypeGreeting:
-		return new(Greeting)
-	case TypePrepare:
-		return new(Prepare)
-	case TypePromise:
-		return new(Promise)
-	case TypeJoin:
-		return new(Join)
-	case TypeJoined:
-		return new(Joined)
-	case TypeAppend:
-		return new(Append)
-	case TypeAck:
-		return new(Ack)
-	case TypeRequest:
-		return new(Request)
-	case TypeHeartbeat:
-		return new(Heartbeat)
-	case TypeHeartbeatAck:
-		return new(HeartbeatAck)
-	case TypeReadIndex:
-		return new(ReadIndex)
-	case TypeReadIndexOK:
-		return new(ReadIndexOK)
-	case TypeForward:
-		return new(Forward)
-	case TypeRefuse:
-		return new(Refuse)
-	case TypeStateUpdate:
-		return new(StateUpdate)
-	case TypeStateAck:
-		return new(StateAck)
-	case TypeHandover:
-		return new(Handover)
-	case TypeHandoverReady:
-		return new(HandoverReady)
-	case TypeTakeOver:
-		return new(TakeOver)
-	case TypeQuery:
-		return new(Query)
-	case TypeHashQuery:
-		return new(HashQuery)
-	case TypeExtentData:
-		return new(ExtentData)
-	case TypeLeaving:
-		return new(Leaving)
-	case TypeFetch:
-		return new(Fetch)
-	case TypeFetched:
-		return new(Fetched)
-	case TypeSizeQuery:
-		return new(SizeQuery)
-	case TypeSizeAnswer:
-		return new(SizeAnswer)
-	case TypeDisk:
-		return new(Disk)
-	case TypeZeroes:
-		return new(Zeroes)
-	case TypeIdle:
-		return new(Idle)
-	case TypeAsk:
-		return new(Ask)
-	case TypeAnswer:
-		return new(Answer)
-	case TypeClients:
-		return new(Clients)
-	case TypeScrub:
-		return new(Scrub)
-	case TypeAllowance:
-		return new(Allowance)
-	case TypeQuiet:
-		return new(Quiet)
+	if makers[t] == nil {
+		return nil
 	}
-	return nil
+	return makers[t]()
 }
 
 // String returns the message's name.
@@ -97,9 +68,6 @@ func (t Type) String() string {
 	}
 	return "type " + strconv.Itoa(int(t))
 }
-
-// TypeOf returns the frame type of m.
-func TypeOf(m Message) Type { return m.messageType() }
 
 // Encode appends m's body to dst, records included; a Writer does it without
 // copying them. ErrTooLarge if a bound of this package is exceeded; then dst is

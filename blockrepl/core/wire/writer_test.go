@@ -139,7 +139,7 @@ func TestRefusedMessageLeavesTheOthersInPlace(t *testing.T) {
 	for _, m := range []Message{&Query{7}, &HashQuery{Offset: -1}, &Query{8}} {
 		err := w.Add(1, m)
 		if _, bad := m.(*HashQuery); bad != errors.Is(err, ErrTooLarge) {
-			t.Fatalf("%s: %v", TypeOf(m), err)
+			t.Fatalf("%s: %v", m.messageType(), err)
 		}
 	}
 	if got, want := w.AppendTo(nil), append(stream2(t, 1, &Query{7}), stream2(t, 1, &Query{8})...); !bytes.Equal(got, want) {

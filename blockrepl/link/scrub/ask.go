@@ -5,11 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -100,21 +98,6 @@ func pieces(x record.Extent) (list []record.Extent) {
 		list = append(list, record.Extent{Lo: lo, Hi: min(lo+pieceBytes, x.Hi)})
 	}
 	return list
-}
-
-// copiesOf returns the members that hold data.
-func copiesOf(r *roster.Roster) (ids []record.ServerID) {
-	for _, m := range r.Members {
-		if m.Role != roster.Witness {
-			ids = append(ids, m.ID)
-		}
-	}
-	return ids
-}
-
-// othersOf returns the copies on other servers.
-func (s *Scrubber) othersOf(r *roster.Roster) []record.ServerID {
-	return slices.DeleteFunc(copiesOf(r), func(id record.ServerID) bool { return id == s.self })
 }
 
 var errNoLink = errors.New("there is no link to it")

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -87,7 +88,7 @@ func (s *Scrubber) describe(j *client.Job) {
 func (s *Scrubber) Tick() {
 	s.saveAgain()
 	p := s.v.Position()
-	if s.img == nil || !p.Whole || !slices.Contains(copiesOf(p.Roster), s.self) {
+	if s.img == nil || !p.Whole || !slices.Contains(p.Roster.Copies(), s.self) {
 		return
 	}
 	now := s.v.Wall()
@@ -97,7 +98,7 @@ func (s *Scrubber) Tick() {
 	if st.Since.IsZero() || st.Since.After(now) || st.Checked.After(now.Add(time.Hour)) { // the clock was set back
 		st.Since, st.Checked, s.dirty = now.UTC(), time.Time{}, true
 	}
-	if len(st.Dispute.extents()) > 0 && len(s.othersOf(p.Roster)) == 0 { // no other copy is left to differ
+	if len(st.Dispute.extents()) > 0 && len(roster.Without(p.Roster.Copies(), s.self)) == 0 { // no other copy is left to differ
 		st.Dispute, s.dirty = Dispute{}, true
 	}
 	s.standLocked(p)
@@ -168,7 +169,7 @@ func (s *Scrubber) retryDueLocked(p Position) bool {
 		return false
 	}
 	now, seen := time.Now(), landscape{applied: p.Applied}
-	for _, id := range s.othersOf(p.Roster) {
+	for _, id := range roster.Without(p.Roster.Copies(), s.self) {
 		if s.v.Link(id) != nil {
 			seen.links++
 		}

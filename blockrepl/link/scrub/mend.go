@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -80,12 +81,10 @@ func (s *Scrubber) mend(ctx context.Context, damaged repair.Set, how patience) (
 		return nil
 	}
 	if !how.applier { // readers wait for the applier, so it must not wait for them
-		select {
-		case s.mends <- struct{}{}:
-			defer func() { <-s.mends }()
-		case <-ctx.Done():
+		if clock.Take(ctx, s.mends) != nil {
 			return damaged
 		}
+		defer func() { <-s.mends }()
 	}
 	until, span := time.Now().Add(how.wait), damaged.Span()
 	for lo := span.Lo; lo < span.Hi; {
@@ -184,7 +183,7 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 	if how.applier {
 		q.Snapshot = s.v.Snapshot()
 	}
-	others := s.othersOf(before.Roster)
+	others := roster.Without(before.Roster.Copies(), s.self)
 	answers := make(chan source, len(others))
 	var all sync.WaitGroup
 	defer all.Wait()

@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -54,7 +55,7 @@ func (t *tally) add(s repair.Set) {
 func (s *Scrubber) newPass() *pass {
 	p := &pass{Scrubber: s, copies: []*voter{{id: s.self}}, progress: func(int64) error { return nil }}
 	r := s.v.Position().Roster
-	for _, id := range s.othersOf(r) {
+	for _, id := range roster.Without(r.Copies(), s.self) {
 		if id != r.Move.To || r.HasInSync(id) {
 			p.copies = append(p.copies, &voter{id: id})
 		}

@@ -87,12 +87,7 @@ func (t *Timeline) SnapshotsAt(ctx context.Context, at client.Moment) client.Boo
 		settleLacked(&all)
 		return all
 	}
-	var copies []record.ServerID
-	for _, m := range status.Config.Members {
-		if m.ID != t.o.Self && m.Role != roster.Witness {
-			copies = append(copies, m.ID)
-		}
-	}
+	copies := roster.Without(status.Config.Copies(), t.o.Self)
 	q := ListQuery{After: uint64(max(t.o.Applier.Applied(), t.v.State().Committed))}
 	if at != (client.Moment{}) {
 		q.At = at.String()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -65,18 +64,9 @@ func (k *Courier) ownReport(ctx context.Context) (*Report, replica.Status, error
 	}
 	applied := k.o.Applier.Applied()
 	status, err := k.v.StatusSoon(ctx)
-	r := &Report{Inventory: k.o.Store.Inventory(), Epoch: status.Epoch, Applied: applied, Copies: copiesOf(&status.Config.Roster), Resyncing: status.Resync != nil || status.Blank}
+	r := &Report{Inventory: k.o.Store.Inventory(), Epoch: status.Epoch, Applied: applied, Copies: status.Config.Copies(), Resyncing: status.Resync != nil || status.Blank}
 	r.Stuck = k.obstacle()
 	return r, status, err
-}
-
-func copiesOf(r *roster.Roster) (list []record.ServerID) {
-	for _, m := range r.Members {
-		if m.Role != roster.Witness {
-			list = append(list, m.ID)
-		}
-	}
-	return list
 }
 
 // round surveys the other copies if anything is open, acts on the result, and reports whether to repeat that.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -27,12 +28,7 @@ func (t *Transfers) ask(ctx context.Context, id record.ServerID) (release func()
 	}
 	tokens := t.asks[id]
 	t.mu.Unlock()
-	select {
-	case tokens <- struct{}{}:
-		return func() { <-tokens }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
+	return func() { <-tokens }, clock.Take(ctx, tokens)
 }
 
 // semaphore is a semaphore whose limit may change.
