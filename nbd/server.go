@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 )
 
 // Options configure a Server.
@@ -114,7 +116,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 			return fmt.Errorf("serve %s: %w", name, err)
 		}
 		// Out of file descriptors or memory. Existing connections continue, and will free some.
-		pause = min(max(2*pause, 5*time.Millisecond), acceptRetryMax)
+		pause = backoff.Between(5*time.Millisecond, acceptRetryMax).Next(pause)
 		s.log.Error("accept failed, retrying", "listener", name, "err", err, "pause", pause)
 		select {
 		case <-time.After(pause):

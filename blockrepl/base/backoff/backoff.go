@@ -1,5 +1,5 @@
 // Package backoff spaces out the attempts at something that keeps failing. It is pure and imports nothing of ours,
-// so that the client library can use it too.
+// so that the libraries and the state machine can use it too.
 package backoff
 
 import "time"

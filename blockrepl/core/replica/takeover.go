@@ -3,6 +3,7 @@ package replica
 import (
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -99,7 +100,7 @@ func (r *Replica) takeOver() {
 		return
 	}
 	a.askedAt, a.tries = r.now, min(a.tries+1, triesMost)
-	a.retryAt = r.now.Add(r.cfg.PeerTimeout<<a.tries + turn)
+	a.retryAt = r.now.Add(backoff.Between(2*r.cfg.PeerTimeout, r.cfg.PeerTimeout<<triesMost).After(a.tries) + turn)
 	r.promote(Promote{automatic: true})
 }
 
