@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
@@ -27,14 +28,15 @@ type transfers struct {
 	mender   *resync.Mender
 	extents  resync.Answers // replies to the copier
 	serving  *pacer.Gate    // of the answerer
+	jobs     *jobs.Runner   // of the first three
 	v        *Volume
 }
 
 func (t *transfers) init(v *Volume) {
-	t.v, t.serving = v, v.Share.NewGate(pacer.Heal)
-	t.copier = resync.NewCopier(resyncAdapter{v}, v.Image, &t.extents, v.newJobs(), v.host.Clock)
-	t.mender = resync.NewMender(resyncAdapter{v}, v.tag, v.logr)
-	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.Image, v.tag, t.serving, v.logr)
+	t.v, t.serving, t.jobs = v, v.Share.NewGate(pacer.Heal), v.newJobs()
+	t.copier = resync.NewCopier(resyncAdapter{v}, v.Image, &t.extents, t.jobs, v.host.Clock)
+	t.mender = resync.NewMender(resyncAdapter{v}, v.tag, t.jobs, v.logr)
+	t.answerer = resync.NewAnswerer(resyncAdapter{v}, v.Image, v.tag, t.serving, t.jobs, v.logr)
 }
 
 // receive handles a peer's message, or returns false if it is of another kind.
@@ -53,12 +55,6 @@ func (t *transfers) receive(from *peer.Link, msg wire.Message) bool {
 		return false
 	}
 	return true
-}
-
-func (t *transfers) stop() {
-	t.copier.Stop()
-	t.answerer.Stop()
-	t.mender.Stop()
 }
 
 // resyncAdapter adapts a Volume to package resync.

@@ -26,7 +26,7 @@ func (v *Volume) newTimeline() *timeline.Timeline {
 	o := v.host
 	return timeline.New(timelineAdapter{v}, timeline.Options{
 		Self: o.ID, Relay: v.host.Relay, Store: v.Past, Image: v.Image, Applier: v.Applier, Space: v.host.Reclaim,
-		Stopping: v.stopping, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
+		Jobs: v.jobs, InitialHistory: v.opt.History, Clock: o.Clock, Wall: o.Wall, Logger: v.logr,
 	})
 }
 
@@ -34,7 +34,6 @@ func (v *Volume) newTimeline() *timeline.Timeline {
 type timelineAdapter struct{ *Volume }
 
 func (v timelineAdapter) Closed() error  { return v.closed() }
-func (v timelineAdapter) Go(f func())    { v.wg.Go(f) }
 func (v timelineAdapter) DriveRollback() { v.driveRollback() }
 
 func (v timelineAdapter) State() timeline.State {

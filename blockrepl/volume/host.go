@@ -87,7 +87,8 @@ type Host struct {
 	set      atomic.Pointer[volumeSet]    // changed by Links.Exchange only
 	rollback atomic.Pointer[RollbackFunc] // nil until OnRollback
 	full     fullDisks
-	files    *fileWatch
+	files    fileWatch
+	suspects []string // the files that the last look has missed; owned by lookAtFiles
 	warnings logmerge.Merger
 
 	// The volumes take turns at these.
@@ -113,7 +114,7 @@ type Catalog interface {
 
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
-	h := &Host{Config: c, Relay: r, files: newFileWatch(), scrubSlots: scrub.NewSlots(), archiveSlots: archiver.NewSlots()}
+	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots(), archiveSlots: archiver.NewSlots()}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)

@@ -68,10 +68,6 @@ func newInbox() *inbox {
 	return in
 }
 
-func (in *inbox) notify() {
-	clock.Signal(in.wake)
-}
-
 // take returns everything queued. The result is valid until the next call.
 func (in *inbox) take() *arrivals {
 	in.mu.Lock()
@@ -91,24 +87,30 @@ func (in *inbox) take() *arrivals {
 	return &in.spare
 }
 
-// post adds an event. It never waits.
-func (in *inbox) post(ev replica.Event) {
+// add has put enter something, and wakes the loop. After close it returns false instead.
+func (in *inbox) add(put func(*arrivals)) bool {
 	in.mu.Lock()
-	if !in.closed {
-		in.now.events = append(in.now.events, ev)
+	open := !in.closed
+	if open {
+		put(&in.now)
 	}
 	in.mu.Unlock()
-	in.notify()
+	clock.Signal(in.wake)
+	return open
+}
+
+// post adds an event. It never waits.
+func (in *inbox) post(ev replica.Event) {
+	in.add(func(t *arrivals) { t.events = append(t.events, ev) })
 }
 
 // postIf adds an event unless the journal has been reset since resets was read.
 func (in *inbox) postIf(resets uint64, ev replica.Event) {
-	in.mu.Lock()
-	if !in.closed && resets == in.resets {
-		in.now.events = append(in.now.events, ev)
-	}
-	in.mu.Unlock()
-	in.notify()
+	in.add(func(t *arrivals) {
+		if resets == in.resets {
+			t.events = append(t.events, ev)
+		}
+	})
 }
 
 // receive adds a peer message of n bytes. It blocks while the inbox is full, to slow the peer down. It does
@@ -116,7 +118,7 @@ func (in *inbox) postIf(resets uint64, ev replica.Event) {
 // slave requests again. Senders bound all other messages.
 func (in *inbox) receive(ev replica.Received, n int) {
 	in.mu.Lock()
-	defer in.notify()
+	defer clock.Signal(in.wake)
 	defer in.mu.Unlock()
 	for in.now.recv > inboxBytesMax && !in.closed && !in.stuck {
 		in.awaitTakeLocked()
@@ -145,14 +147,7 @@ func (in *inbox) awaitTakeLocked() {
 
 // submit adds a client's operation; false after close.
 func (in *inbox) submit(o *op) bool {
-	in.mu.Lock()
-	ok := !in.closed
-	if ok {
-		in.now.ops = append(in.now.ops, o)
-	}
-	in.mu.Unlock()
-	in.notify()
-	return ok
+	return in.add(func(t *arrivals) { t.ops = append(t.ops, o) })
 }
 
 // withdraw drops the operations of a closed connection, whose share of opsBytesMax is about to be released.
@@ -164,26 +159,12 @@ func (in *inbox) withdraw(c *Conn) {
 
 // read adds a read that waits for its turn; false after close.
 func (in *inbox) read(w *readWait) bool {
-	in.mu.Lock()
-	ok := !in.closed
-	if ok {
-		in.now.reads = append(in.now.reads, w)
-	}
-	in.mu.Unlock()
-	in.notify()
-	return ok
+	return in.add(func(t *arrivals) { t.reads = append(t.reads, w) })
 }
 
 // call schedules f on the loop. After close it returns false, and f never runs.
 func (in *inbox) call(f func()) bool {
-	in.mu.Lock()
-	ok := !in.closed
-	if ok {
-		in.now.calls = append(in.now.calls, f)
-	}
-	in.mu.Unlock()
-	in.notify()
-	return ok
+	return in.add(func(t *arrivals) { t.calls = append(t.calls, f) })
 }
 
 // stored, applied and synced keep the highest number only.
@@ -192,7 +173,7 @@ func (in *inbox) stored(id uint64) {
 	in.mu.Lock()
 	in.now.stored = max(in.now.stored, id)
 	in.mu.Unlock()
-	in.notify()
+	clock.Signal(in.wake)
 }
 
 func (in *inbox) applied(resets uint64, seq record.Seq, missed []*record.Record) {
@@ -202,7 +183,7 @@ func (in *inbox) applied(resets uint64, seq record.Seq, missed []*record.Record)
 		in.now.missed = append(in.now.missed, missed...)
 	}
 	in.mu.Unlock()
-	in.notify()
+	clock.Signal(in.wake)
 }
 
 func (in *inbox) synced(resets uint64, seq record.Seq, image []saved.Sample) {
@@ -211,7 +192,7 @@ func (in *inbox) synced(resets uint64, seq record.Seq, image []saved.Sample) {
 		in.now.synced, in.now.image = seq, image
 	}
 	in.mu.Unlock()
-	in.notify()
+	clock.Signal(in.wake)
 }
 
 // journalResets must be read before starting work that is reported through applied or synced.
@@ -235,7 +216,7 @@ func (in *inbox) close() {
 	in.closed = true
 	in.taken.Broadcast()
 	in.mu.Unlock()
-	in.notify()
+	clock.Signal(in.wake)
 }
 
 // drained reports whether the inbox is closed and empty: the loop ends.

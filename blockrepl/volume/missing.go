@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -22,7 +24,7 @@ import (
 // under the running server, and saves an image while it is open. Goes to: the status and the events.
 
 const (
-	// lookEvery is the least time between two looks at the server's own files.
+	// lookEvery is the time between two looks at the server's own files.
 	lookEvery = 2 * time.Second
 	// saveRetryMax bounds the pause after a failed attempt to save an image, which may have copied most of it.
 	saveRetryMax = time.Minute
@@ -35,33 +37,20 @@ const (
 // Missing describes files that the next start would lack.
 type Missing struct{ Why, Next string }
 
-// fileWatch watches a volume's image, or the server's other files.
-type fileWatch struct {
-	turn    chan struct{} // a lock, which guards the fields below it
-	missing atomic.Pointer[Missing]
-	saving  atomic.Bool // a deleted image is being copied
+// fileWatch holds what the last look at some files has missed.
+type fileWatch struct{ missing atomic.Pointer[Missing] }
 
-	due      time.Time // of the next look
-	suspects []string  // the files that the last look has missed
+// imageWatch watches a volume's image.
+type imageWatch struct {
+	fileWatch
+	job    *jobs.Job     // the sweep offers its steps
+	turn   chan struct{} // held during keepImage
+	saving atomic.Bool   // a deleted image is being copied
 }
 
-func newFileWatch() *fileWatch { return &fileWatch{turn: make(chan struct{}, 1)} }
-
-// start runs look in the background if that is due. It may hang with its disk, so only one runs at a time.
-func (w *fileWatch) start(background func(func()), look func()) {
-	select {
-	case w.turn <- struct{}{}:
-	default:
-		return
-	}
-	if time.Now().Before(w.due) {
-		<-w.turn
-		return
-	}
-	background(func() {
-		defer func() { <-w.turn }()
-		look()
-	})
+func (v *Volume) newImageWatch() *imageWatch {
+	job := v.jobs.Add(jobs.Kind{Name: "keep image", Routine: true, Offered: true}, v.keepImage)
+	return &imageWatch{job: job, turn: make(chan struct{}, 1)}
 }
 
 // note sets what is missing, and reports whether that begins a trouble.
@@ -71,15 +60,10 @@ func missingEvent(m *Missing) client.StateChange {
 	return client.StateChange{Kind: client.EventFileMissing, Text: m.Why, Warn: true, Args: map[string]string{"reason": m.Why, "next": m.Next}}
 }
 
-// watchFiles is the sweep's part. Files in memory have no other owner who could delete them.
-func (v *Volume) watchFiles() {
-	if _, real := v.host.Files.(datadir.OSFiles); !real {
-		return
-	}
-	v.host.files.start(v.wg.Go, v.host.lookAtFiles)
-	if v.Image != nil {
-		v.file.start(v.wg.Go, func() { v.keepImage(context.Background()) })
-	}
+// hasRealFiles is false for files in memory, which have no other owner who could delete them.
+func (h *Host) hasRealFiles() bool {
+	_, real := h.Files.(datadir.OSFiles)
+	return real
 }
 
 // AwaitSaves waits, for half a minute at most, while deleted images are being saved. Call it before Stop, which would
@@ -100,21 +84,20 @@ func (v *Volume) keepImageAtStop(ctx context.Context) {
 	if v.Image == nil || v.Image.FileName() == "" {
 		return
 	}
-	select {
-	case v.file.turn <- struct{}{}:
-		defer func() { <-v.file.turn }()
-		v.keepImage(ctx)
-	case <-ctx.Done():
-	}
+	_ = v.keepImage(ctx) // what counts is whether the image is missing
 	if m := v.file.missing.Load(); m != nil {
 		v.logr.Error("the server stops, although the image is not at its path", "reason", m.Why)
 	}
 }
 
 // keepImage makes sure that the volume's handle leads to the open image.
-func (v *Volume) keepImage(ctx context.Context) {
+func (v *Volume) keepImage(ctx context.Context) error {
+	if err := clock.Take(ctx, v.file.turn); err != nil {
+		return err
+	}
+	defer func() { <-v.file.turn }()
 	if v.fault.imageErr.Load() != nil { // a journal that has failed is no reason to lose the image too
-		return
+		return nil
 	}
 	path, linked, standing := v.findImage()
 	var err error
@@ -132,11 +115,12 @@ func (v *Volume) keepImage(ctx context.Context) {
 	default:
 		v.file.note(nil)
 	}
+	return nil
 }
 
 // astray says why the next start would not find the open image, or returns "". It looks now, unlike the status.
 func (v *Volume) astray() (why string) {
-	if _, real := v.host.Files.(datadir.OSFiles); !real || v.Image == nil {
+	if !v.host.hasRealFiles() || v.Image == nil {
 		return ""
 	}
 	v.Image.WithFile(func() { // a move to another disk may be switching the files
@@ -208,7 +192,7 @@ func (v *Volume) saveImage(ctx context.Context, path string) {
 		v.imageSaved(path, "the image %s was deleted; the server has saved it from the open file", aside)
 		return
 	}
-	v.file.due = time.Now().Add(min(10*time.Since(began), saveRetryMax))
+	v.file.job.Pause(min(10*time.Since(began), saveRetryMax))
 	next := "keep the server running, and remove that obstacle: it tries again by itself"
 	if disk := v.host.Disks.Of(v.opt.Image); disk != "" && v.host.Disks.Several() {
 		next += fmt.Sprintf("; or save the copy elsewhere: blockrepl disk drain %s/%s", v.host.ID, disk)
@@ -236,13 +220,7 @@ func (v *Volume) copyImage(ctx context.Context, path string) (aside string, err 
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go func() { // it ends with this call
-		select {
-		case <-v.stopping:
-			cancel(ErrStopped)
-		case <-ctx.Done():
-		}
-	}()
+	defer context.AfterFunc(v.jobs.Context(), func() { cancel(ErrStopped) })()
 	err = relocate.Save(ctx, v.Image, twin, v.host.Pacer.NewGate(pacer.LastCopy), margin, v.host.PeerTimeout)
 	return twin.Aside, err
 }
@@ -276,22 +254,22 @@ func (h *Host) HoldsDeleted(disk string) bool {
 
 // lookAtFiles checks the journal and the data directory. A file counts once two looks have missed it, since the server
 // may have been removing it.
-func (h *Host) lookAtFiles() {
-	w := h.files
+func (h *Host) lookAtFiles(context.Context) error {
 	state, sums := h.Data.Missing(&datadir.Options{Dir: h.DataDir, Journal: h.JournalDir, Files: h.Files}, h.Catalog.Entries())
 	state = append(state, h.Journal.Missing()...)
-	before := w.suspects
-	w.suspects, w.due = slices.Concat(state, sums), time.Now().Add(lookEvery)
-	slices.Sort(w.suspects)
+	before := h.suspects
+	h.suspects = slices.Concat(state, sums)
+	slices.Sort(h.suspects)
 	isNew := func(path string) bool {
 		_, known := slices.BinarySearch(before, path)
 		return !known
 	}
 	m := describeMissing(slices.DeleteFunc(state, isNew), slices.DeleteFunc(sums, isNew))
-	if w.note(m) {
+	if h.files.note(m) {
 		h.Logger.Error("files of the server are missing", "reason", m.Why, "next", m.Next)
 		h.Emit(missingEvent(m))
 	}
+	return nil
 }
 
 func describeMissing(state, sums []string) *Missing {
@@ -314,7 +292,7 @@ func describeMissing(state, sums []string) *Missing {
 
 // missing returns what the next start would lack of this volume.
 func (v *Volume) missing() (list []Missing) {
-	for _, w := range []*fileWatch{v.file, v.host.files} {
+	for _, w := range []*fileWatch{&v.file.fileWatch, &v.host.files} {
 		if m := w.missing.Load(); m != nil {
 			list = append(list, *m)
 		}

@@ -2,12 +2,14 @@ package volume
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -261,19 +263,11 @@ func unseen(path string) string {
 // scanBlank reads a new volume's device or allocated file, the only way to know that it is blank. The state
 // machine then creates the volume; if there is content, the operator must run init. The scan stops at the
 // first non-zero byte, or when init or a peer creates the volume.
-func (v *Volume) scanBlank() {
+func (v *Volume) scanBlank(ctx context.Context) {
 	defer v.scanning.Store(false)
 	w := v.BeginWork("look", v.Image.Size())
 	defer w.End()
-	found, off, err := resync.LookBlank(v.Image, w.Reach, func() bool {
-		select {
-		case <-v.stopping:
-		case <-v.created:
-		default:
-			return false
-		}
-		return true
-	})
+	found, off, err := resync.LookBlank(v.Image, w.Reach, func() bool { return ctx.Err() != nil || clock.IsClosed(v.created) })
 	switch {
 	case err != nil:
 		v.logr.Error("the image cannot be read, so nobody knows whether it is blank", "err", err)
@@ -286,10 +280,5 @@ func (v *Volume) scanBlank() {
 	v.Image.KnownBlank()
 	v.logr.Info("the image is new: it holds nothing but zeroes", "image", v.opt.Image)
 	v.in.post(replica.Blank{})
-	seen := make(chan struct{})
-	v.in.call(func() { close(seen) })
-	select {
-	case <-seen:
-	case <-v.stopping:
-	}
+	_, _ = v.Status(ctx) // the scan is shown until the loop has seen its result
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/link/resync"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
@@ -54,14 +55,11 @@ func (v *Volume) AskSize(ctx context.Context, size int64) ([]SizeAnswer, error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout)
 	defer cancel()
-	var asked []func() SizeAnswer
-	for _, m := range status.Config.Members {
-		if m.ID != v.host.ID && m.Role != roster.Witness {
-			asked = append(asked, v.askSizeOf(ctx, &status, m.ID, size))
-		}
+	ask := func(ctx context.Context, id record.ServerID) (SizeAnswer, error) {
+		return v.askSizeOf(ctx, &status, id, size), nil
 	}
-	for _, answer := range asked {
-		answers = append(answers, answer())
+	for _, r := range relay.AskAll(ctx, roster.Without(status.Config.Copies(), v.host.ID), ask) {
+		answers = append(answers, r.Answer)
 	}
 	return answers, nil
 }
@@ -94,9 +92,9 @@ func (v *Volume) growsWithout(status *replica.Status, id record.ServerID) bool {
 	return !status.Config.HasInSync(id) && roster.CanFound(status.Config.Members, silent) && !disks.IsDevice(v.opt.Image)
 }
 
-// askSizeOf sends a query and returns a function that waits for the answer. A slave without a link to a member
+// askSizeOf sends a query and waits for the answer. A slave without a link to a member
 // that the volume needs refers the operator to the master, even with force, since the master may have one.
-func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id record.ServerID, size int64) func() SizeAnswer {
+func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id record.ServerID, size int64) SizeAnswer {
 	absent := v.growsWithout(status, id)
 	unknown := func(why string) SizeAnswer {
 		return SizeAnswer{wire.SizeAnswer{Force: true, Reason: why}, id, absent, true}
@@ -104,24 +102,20 @@ func (v *Volume) askSizeOf(ctx context.Context, status *replica.Status, id recor
 	l := v.host.Links.To(id)
 	switch {
 	case l == nil && status.Role != wire.RoleMaster && !absent:
-		return func() SizeAnswer {
-			return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", status.Config.Master())}, id, false, false}
-		}
+		return SizeAnswer{wire.SizeAnswer{Reason: fmt.Sprintf("there is no link to it from here, ask the master %v", status.Config.Master())}, id, false, false}
 	case l == nil:
-		return func() SizeAnswer { return unknown("there is no link to it, bring it back") }
+		return unknown("there is no link to it, bring it back")
 	}
 	n, answer := v.sizing.answers.Ask()
 	l.Send(v.tag, &wire.SizeQuery{ID: n, Size: size})
-	return func() SizeAnswer {
-		defer v.sizing.answers.Drop(n)
-		select {
-		case m := <-answer:
-			return SizeAnswer{*m, id, false, false}
-		case <-l.Done():
-			return unknown("the link to it was closed, try again")
-		case <-ctx.Done():
-			return unknown(fmt.Sprintf("it did not answer within %v, look at its status", v.host.PeerTimeout))
-		}
+	defer v.sizing.answers.Drop(n)
+	select {
+	case m := <-answer:
+		return SizeAnswer{*m, id, false, false}
+	case <-l.Done():
+		return unknown("the link to it was closed, try again")
+	case <-ctx.Done():
+		return unknown(fmt.Sprintf("it did not answer within %v, look at its status", v.host.PeerTimeout))
 	}
 }
 
@@ -132,7 +126,7 @@ func (v *Volume) examine(l resync.Transport, m *wire.SizeQuery) {
 		l.Send(v.tag, &wire.SizeAnswer{ID: m.ID, Force: true, Reason: "its image is examined for another resize, try again"})
 		return
 	}
-	v.wg.Go(func() {
+	v.jobs.Go(func(context.Context) {
 		a := v.CanGrow(m.Size)
 		a.ID = m.ID
 		v.sizing.busy.Store(false)
@@ -142,10 +136,7 @@ func (v *Volume) examine(l resync.Transport, m *wire.SizeQuery) {
 
 // CanGrow reports whether the local image can grow to size.
 func (v *Volume) CanGrow(size int64) wire.SizeAnswer {
-	if size <= v.published.size.Load() {
-		return wire.SizeAnswer{OK: true}
-	}
-	if v.witness {
+	if size <= v.published.size.Load() || v.witness {
 		return wire.SizeAnswer{OK: true}
 	}
 	if v.Image == nil {

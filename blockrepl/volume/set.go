@@ -114,6 +114,9 @@ func (h *Host) Start(ctx context.Context) error {
 		return nil
 	}).Wake() // the shares that were computed during the start did not count all volumes
 	h.lasting.Start()
+	if h.hasRealFiles() {
+		h.Jobs.Add(jobs.Kind{Name: "watch files", Routine: true, Every: lookEvery}, h.lookAtFiles).Wake()
+	}
 	for _, v := range h.All() {
 		v.start()
 	}

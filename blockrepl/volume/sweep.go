@@ -16,13 +16,13 @@ import (
 
 // runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
 // journal fsync blocks the loop.
-func (v *Volume) runSweep() {
+func (v *Volume) runSweep(ctx context.Context) {
 	t := time.NewTimer(sweepEvery)
 	defer t.Stop()
 	for {
 		t.Reset(clock.UntilBeat(v.host.Clock().Sub(v.host.Began), sweepEvery))
 		select {
-		case <-v.stopping:
+		case <-ctx.Done():
 			return
 		case <-t.C:
 			v.clients.sweep(v.host.Clock())
@@ -33,7 +33,9 @@ func (v *Volume) runSweep() {
 			v.travels.Sweep()
 			v.sweepArchiver()
 			v.Scrubber.Tick()
-			v.watchFiles()
+			if v.Image != nil && v.host.hasRealFiles() {
+				v.file.job.Offer(0, nil)
+			}
 		}
 	}
 }

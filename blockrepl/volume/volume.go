@@ -44,15 +44,13 @@ import (
 //	checkpointer  fsyncs the image (apply.Checkpointer)
 //	sweep         disconnects clients whose requests wait too long, and starts the housekeeping (sweep.go)
 //
-// Resyncs, scrubs, fetches of snapshots and backups are jobs (package jobs), which have a goroutine only during a step.
-// These start on demand too:
+// Resyncs, scrubs, backups, the care of snapshots, a rollback and the watch of the image's file are jobs (package jobs),
+// which have a goroutine only during a step. These start on demand too:
 //
 //	resync        answers a peer's resync, or mends a record (package resync)
 //	scrub         answers a peer's scrub (package scrub)
-//	timeline      takes and expires snapshots, and runs a rollback (package timeline, rollback.go)
 //	scanBlank     finds out whether a new image is empty (open.go)
 //	examine       answers a peer's query before a resize (resize.go)
-//	keepImage     saves an image that was deleted (missing.go)
 //
 // stop ends them all. The Host runs those that may replace the volume: retryOpen and openCopy (reopen.go), and
 // checkIdentity (namesake.go).
@@ -93,7 +91,7 @@ type Volume struct {
 	scanning     atomic.Bool               // scanBlank is running
 	initializing atomic.Bool               // an init or a restore is running, so the content is incomplete
 	sampler      *apply.Sampler
-	file         *fileWatch
+	file         *imageWatch
 	FreeSpace    *space.Account
 	Past         *past.Past // nil without an image
 
@@ -117,10 +115,8 @@ type Volume struct {
 	readErrors    unreadable
 	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 
-	wg       sync.WaitGroup // all goroutines but the loop
-	jobs     *jobs.Runner   // stops with them
-	created  chan struct{}  // closed by the loop once the volume exists and its size is known
-	stopping chan struct{}  // closed by stop
+	jobs     *jobs.Runner  // has all goroutines but the loop
+	created  chan struct{} // closed by the loop once the volume exists and its size is known
 	loopDone chan struct{}
 	fault    fault
 }
@@ -154,8 +150,8 @@ func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
 
 func bareVolume(h *Host, opt Options) *Volume {
 	v := &Volume{
-		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), stopping: make(chan struct{}), created: make(chan struct{}),
-		fault: fault{happened: make(chan struct{})}, file: newFileWatch(),
+		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), created: make(chan struct{}),
+		fault: fault{happened: make(chan struct{})},
 	}
 	v.times, v.throttle = timing.New(), v.newThrottle()
 	v.Share = h.Pacer.NewVolume(v.reportQuiet)
@@ -163,6 +159,7 @@ func bareVolume(h *Host, opt Options) *Volume {
 	v.names.Store(namesOf(&opt))
 	v.logr = h.warnings.Logger(h.Logger.Handler(), v.Name)
 	v.jobs = v.newJobs()
+	v.file = v.newImageWatch()
 	v.reporter.init(v)
 	return v
 }
@@ -211,14 +208,15 @@ func (v *Volume) assemble(saved saved.Start) {
 func (v *Volume) start() {
 	v.jobs.Start()
 	v.startScrubber()
-	for _, run := range []func(){v.writer.Run, v.Applier.Run, v.Checkpointer.Run, v.runSweep} {
-		v.wg.Go(run)
+	for _, run := range []func(){v.writer.Run, v.Applier.Run, v.Checkpointer.Run} {
+		v.jobs.Go(func(context.Context) { run() }) // stop closes them first
 	}
+	v.jobs.Go(v.runSweep)
 	if v.opt.Drafted && v.Image != nil {
 		v.Checkpointer.Ask(1) // a swapped image goes undetected until the first checkpoint
 	}
 	if v.scanning.Load() {
-		v.wg.Go(v.scanBlank)
+		v.jobs.Go(v.scanBlank)
 	}
 	v.travels.Start()
 	go func() {
@@ -367,16 +365,14 @@ func (v *Volume) drain(ctx context.Context) {
 func (v *Volume) stop(running bool) {
 	v.clients.abortAll("the server stops")
 	v.Scrubber.Stop() // first: a resync may be waiting for a repair
-	v.transfers.stop()
+	v.transfers.jobs.Stop()
 	v.in.close()
 	if running {
 		<-v.loopDone
 		v.writer.Close()
 		v.Applier.Close()
 		v.Checkpointer.Close()
-		close(v.stopping)
 		v.jobs.Stop()
-		v.wg.Wait()
 		v.travels.Close()
 		if v.archiver != nil {
 			v.archiver.Close()

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -38,16 +39,15 @@ type Source interface {
 // The image keeps changing meanwhile. Each byte of a response is at least as new as the query, and no newer than the
 // response's Applied, which is sampled after the last read.
 type Answerer struct {
-	v      Source
-	img    *image.Image
-	tag    uint64
-	log    *slog.Logger
-	queue  chan queuedQuery
-	start  sync.Once
-	wg     sync.WaitGroup
-	ctx    context.Context
-	cancel context.CancelFunc
-	gate   *pacer.Gate
+	v     Source
+	img   *image.Image
+	tag   uint64
+	log   *slog.Logger
+	queue chan queuedQuery
+	start sync.Once
+	jobs  *jobs.Runner
+	ctx   context.Context // of jobs
+	gate  *pacer.Gate
 
 	sent    atomic.Uint64 // bytes that differed
 	dropped atomic.Uint64 // queries beyond answersMax
@@ -68,16 +68,14 @@ type queuedQuery struct {
 	msg  *wire.HashQuery
 }
 
-// NewAnswerer returns the Answerer for the volume with that tag. gate may be nil.
-func NewAnswerer(v Source, img *image.Image, tag uint64, gate *pacer.Gate, log *slog.Logger) *Answerer {
-	a := &Answerer{v: v, img: img, tag: tag, gate: gate, log: log, queue: make(chan queuedQuery, answersMax)}
-	a.ctx, a.cancel = context.WithCancel(context.Background())
-	return a
+// NewAnswerer returns the Answerer for the volume with that tag. It stops with runner. gate may be nil.
+func NewAnswerer(v Source, img *image.Image, tag uint64, gate *pacer.Gate, runner *jobs.Runner, log *slog.Logger) *Answerer {
+	return &Answerer{v: v, img: img, tag: tag, gate: gate, log: log, jobs: runner, ctx: runner.Context(), queue: make(chan queuedQuery, answersMax)}
 }
 
 // Ask queues a query from a link's reader without blocking.
 func (a *Answerer) Ask(l Transport, m *wire.HashQuery) {
-	a.start.Do(func() { a.wg.Go(a.run) })
+	a.start.Do(func() { a.jobs.Go(a.run) })
 	select {
 	case a.queue <- queuedQuery{l, m}:
 	default:
@@ -85,22 +83,15 @@ func (a *Answerer) Ask(l Transport, m *wire.HashQuery) {
 	}
 }
 
-// Stop waits for the answer under way.
-func (a *Answerer) Stop() {
-	a.start.Do(func() {}) // keep a late query from starting the goroutine
-	a.cancel()
-	a.wg.Wait()
-}
-
 // Sent returns the total of differing bytes. Dropped returns the number of queries dropped because the queue
 // was full.
 func (a *Answerer) Sent() uint64    { return a.sent.Load() }
 func (a *Answerer) Dropped() uint64 { return a.dropped.Load() }
 
-func (a *Answerer) run() {
+func (a *Answerer) run(ctx context.Context) {
 	for {
 		select {
-		case <-a.ctx.Done():
+		case <-ctx.Done():
 			return
 		case q := <-a.queue:
 			if err := a.answer(q.link, q.msg); err != nil && a.ctx.Err() == nil {

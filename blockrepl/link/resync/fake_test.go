@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"go.uber.org/goleak"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -19,7 +22,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/sim/seeds"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -149,8 +151,8 @@ func (s *source) AwaitCommitted(context.Context) error {
 }
 
 func newAnswerer(t *testing.T, s *source, im *image.Image) *Answerer {
-	a := NewAnswerer(s, im, 1, s.gate, slog.New(slog.DiscardHandler))
-	t.Cleanup(a.Stop)
+	a := NewAnswerer(s, im, 1, s.gate, jobs.New(nil), slog.New(slog.DiscardHandler))
+	t.Cleanup(a.jobs.Stop)
 	return a
 }
 

@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pending"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal"
@@ -33,12 +33,11 @@ type Journal interface {
 // to: journal.Replace, which accepts only the record that the checksum chain expects, so a wrong record from
 // a peer does no harm.
 type Mender struct {
-	v      Journal
-	tag    uint64
-	log    *slog.Logger
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
+	v    Journal
+	tag  uint64
+	log  *slog.Logger
+	jobs *jobs.Runner
+	ctx  context.Context // of jobs
 
 	run      chan struct{}                   // a lock: concurrent fetches of runs would interfere
 	answers  pending.Answers[*record.Record] // by number; nil from a server that has no such record
@@ -49,19 +48,9 @@ type Mender struct {
 	looking map[record.Seq]bool // repairs started by MendThen
 }
 
-// NewMender returns the Mender for the volume with that tag.
-func NewMender(v Journal, tag uint64, log *slog.Logger) *Mender {
-	m := &Mender{v: v, tag: tag, log: log, run: make(chan struct{}, 1), begun: map[record.Seq]bool{}, looking: map[record.Seq]bool{}}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
-	return m
-}
-
-// Stop cancels running repairs, waits for them, and prevents new ones.
-func (m *Mender) Stop() {
-	m.mu.Lock()
-	m.cancel() // under mu: Begin starts nothing while Wait is under way
-	m.mu.Unlock()
-	m.wg.Wait()
+// NewMender returns the Mender for the volume with that tag. It stops with runner.
+func NewMender(v Journal, tag uint64, runner *jobs.Runner, log *slog.Logger) *Mender {
+	return &Mender{v: v, tag: tag, log: log, jobs: runner, ctx: runner.Context(), run: make(chan struct{}, 1), begun: map[record.Seq]bool{}, looking: map[record.Seq]bool{}}
 }
 
 // Count returns the number of repaired records.
@@ -98,11 +87,10 @@ func (m *Mender) Begin(seq record.Seq, err error) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.ctx.Err() != nil || m.begun[seq] {
+	if m.begun[seq] {
 		return
 	}
-	m.begun[seq] = true
-	m.wg.Go(func() {
+	m.begun[seq] = m.jobs.Go(func(context.Context) {
 		m.v.Mending(seq)
 		repaired := m.Mend(err)
 		if c == nil {
@@ -134,15 +122,14 @@ func (m *Mender) MendThen(seq record.Seq, err error, again func()) bool {
 	if m.looking[seq] {
 		return true
 	}
-	m.looking[seq] = true
-	m.wg.Go(func() {
+	m.looking[seq] = m.jobs.Go(func(context.Context) {
 		m.Mend(err)
 		m.mu.Lock()
 		delete(m.looking, seq) // before again, so that later callers start a new repair
 		m.mu.Unlock()
 		again()
 	})
-	return true
+	return m.looking[seq]
 }
 
 // fetchRun fetches a record and the damaged ones after it from one peer, since a bad table block holds many.
@@ -151,9 +138,7 @@ func (m *Mender) fetchRun(l Transport, seq record.Seq) bool {
 	select {
 	case m.run <- struct{}{}:
 	default:
-		select {
-		case m.run <- struct{}{}:
-		case <-m.ctx.Done():
+		if clock.Take(m.ctx, m.run) != nil {
 			return false
 		}
 		if rec, err := m.v.Log().Get(seq); err == nil { // the previous run repaired it
@@ -189,26 +174,14 @@ func (m *Mender) damagedThrough(seq record.Seq) record.Seq {
 	return seq
 }
 
-// fetch asks one server for one record.
+// fetch asks one server for one record, and stores it.
 func (m *Mender) fetch(l Transport, seq record.Seq) bool {
-	answer := m.answers.AskFor(uint64(seq))
-	defer m.answers.Drop(uint64(seq))
-	l.Send(m.tag, &wire.Fetch{Seq: seq})
-	timer := time.NewTimer(fetchTimeout)
-	defer timer.Stop()
-	select {
-	case rec := <-answer:
-		return rec != nil && m.replace(l, rec)
-	case <-timer.C:
-	case <-l.Done():
-	case <-m.ctx.Done():
+	recs, err := m.borrow(m.ctx, l, seq, seq)
+	if err != nil {
+		return false
 	}
-	return false
-}
-
-func (m *Mender) replace(l Transport, rec *record.Record) bool {
-	if err := m.v.Log().Replace(rec); err != nil {
-		m.v.Say(slog.LevelWarn, "another server's record does not mend ours", "peer", l.Peer().String(), "seq", rec.Seq, "err", err)
+	if err := m.v.Log().Replace(recs[0]); err != nil {
+		m.v.Say(slog.LevelWarn, "another server's record does not mend ours", "peer", l.Peer().String(), "seq", seq, "err", err)
 		return false
 	}
 	m.repaired.Add(1)

@@ -10,11 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // damaged is a volume whose journal has eight records, some of which are corrupt.
@@ -128,8 +130,8 @@ func (d *damaged) spoil(o journal.Options, which []record.Seq) {
 
 // mender makes one that asks a server with all records.
 func (d *damaged) mender(others ...func(m *Mender, f *wire.Fetch)) *Mender {
-	m := NewMender(d, 1, slog.New(slog.DiscardHandler))
-	d.t.Cleanup(m.Stop)
+	m := NewMender(d, 1, jobs.New(nil), slog.New(slog.DiscardHandler))
+	d.t.Cleanup(m.jobs.Stop)
 	for _, answer := range others {
 		d.links = append(d.links, newLink("b", func(msg wire.Message) { answer(m, msg.(*wire.Fetch)) }))
 	}
@@ -242,11 +244,11 @@ func TestBackgroundRepairReportsItsEnd(t *testing.T) {
 				for range 3 {
 					m.Begin(1, err)
 				}
-				m.wg.Wait()
+				time.Sleep(time.Hour)
 				if !slices.Equal(d.events, c.want) {
 					t.Errorf("the volume heard %q, want %q", d.events, c.want)
 				}
-				m.Stop()
+				m.jobs.Stop()
 				m.Begin(1, err)
 				if m.MendThen(1, err, func() { t.Error("called again after the end") }) || len(d.events) != 2 {
 					t.Errorf("mending continued after its end: %q", d.events)

@@ -42,17 +42,16 @@ func (t *Timeline) autoSnapshot() {
 	}
 	now := t.o.Clock()
 	wanted, ok := t.historyDue(t.o.Store.History(), now)
-	if !ok || !t.taking.busy.CompareAndSwap(false, true) {
+	if !ok {
 		return
 	}
-	t.taking.at = now
-	t.v.Go(func() {
-		defer t.taking.busy.Store(false)
-		ctx, cancel := context.WithTimeout(context.Background(), historyRetry)
+	t.taking.start(now, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, historyRetry)
 		defer cancel()
 		if err := t.takeAutomatic(ctx, wanted); err != nil && !errors.Is(err, apply.ErrStopped) {
 			t.o.Logger.Debug("no automatic snapshot; tried again", "err", err)
 		}
+		return nil
 	})
 }
 

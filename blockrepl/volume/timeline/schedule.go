@@ -30,9 +30,7 @@ type scheduler struct {
 	plan    atomic.Pointer[schedule.Plan]
 	changed atomic.Bool // the plan is new, so the next look is due at once
 
-	// Owned by the job.
-	state   schedule.Schedule
-	failing bool // the last round failed, and was logged
+	state schedule.Schedule // owned by the job
 }
 
 // NoteSettings adopts the roster's schedule and first history. It ignores values that only a later version can read.
@@ -50,23 +48,20 @@ func (t *Timeline) sweepSchedule() {
 	s, now := &t.scheduler, t.o.Clock()
 	plan := s.plan.Load()
 	if plan == nil || *plan == (schedule.Plan{}) || t.o.Store == nil || t.v.PendingRollback() != nil || t.v.Standby().IsStandby() ||
-		now.Sub(s.at) < scheduleEvery && !s.changed.Load() || !s.busy.CompareAndSwap(false, true) {
+		now.Sub(s.at) < scheduleEvery && !s.changed.Load() {
 		return
 	}
-	s.changed.Store(false)
-	s.at = now
-	t.v.Go(func() {
-		defer s.busy.Store(false)
-		running, stop := t.untilStop()
-		defer stop()
-		ctx, cancel := context.WithTimeout(running, scheduleWait)
+	started := s.start(now, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, scheduleWait)
 		defer cancel()
-		err := t.followSchedule(ctx, *plan)
-		if err != nil && !s.failing && running.Err() == nil && !errors.Is(err, apply.ErrStopped) {
-			t.o.Logger.Warn("the schedule of snapshots is delayed", "err", err)
+		if err := t.followSchedule(ctx, *plan); !errors.Is(err, apply.ErrStopped) {
+			return err
 		}
-		s.failing = err != nil
+		return nil
 	})
+	if started {
+		s.changed.Store(false)
+	}
 }
 
 func (t *Timeline) followSchedule(ctx context.Context, plan schedule.Plan) error {

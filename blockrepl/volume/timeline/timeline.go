@@ -10,7 +10,7 @@
 //	history.go    takes the automatic snapshots
 //	schedule.go   takes and removes the scheduled ones
 //
-// The package sees the running volume through Volume. It starts goroutines only from Sweep, through Volume.Go.
+// The package sees the running volume through Volume. Sweep starts its jobs.
 package timeline
 
 import (
@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
@@ -50,8 +51,6 @@ type Volume interface {
 	Pause(context.Context) error
 	// Closed returns the reason why the volume has no image here.
 	Closed() error
-	// Go runs f in a goroutine that the volume waits for when it stops.
-	Go(f func())
 
 	Standby() *writers.Standby
 	PendingRollback() *writers.Rollback
@@ -70,13 +69,13 @@ type State struct {
 
 // Options configures a Timeline.
 type Options struct {
-	Self     record.ServerID
-	Relay    *relay.Relay
-	Store    *past.Past   // nil on a witness, or if the volume could not be opened
-	Image    *image.Image // not nil if Store is set
-	Applier  *apply.Applier
-	Space    *reclaim.Reclaimer // of the disk that holds the old contents
-	Stopping <-chan struct{}    // closed when the volume stops
+	Self    record.ServerID
+	Relay   *relay.Relay
+	Store   *past.Past   // nil on a witness, or if the volume could not be opened
+	Image   *image.Image // not nil if Store is set
+	Applier *apply.Applier
+	Space   *reclaim.Reclaimer // of the disk that holds the old contents
+	Jobs    *jobs.Runner       // of the volume
 	// InitialHistory is the length of the history until SetHistory changes it.
 	InitialHistory time.Duration
 	Clock          func() replica.Time
@@ -93,8 +92,7 @@ type Timeline struct {
 
 	scheduler    scheduler
 	tidying      job
-	compacting   job
-	compactPause atomic.Int64    // a time.Duration
+	compacting   *jobs.Job
 	taking       job             // takes an automatic snapshot
 	spaceSince   replica.Time    // since when a dropped history could restart, or 0; owned by Sweep
 	seenInSync   []roster.Server // owned by NoteInSync
@@ -103,14 +101,31 @@ type Timeline struct {
 	firstHistory atomic.Int64 // a time.Duration; see roster.KeyHistory
 }
 
-// job tracks a goroutine that Sweep starts.
+// job is one whose steps Sweep offers.
 type job struct {
-	busy atomic.Bool
-	at   replica.Time // of the last run; owned by Sweep
+	*jobs.Job
+	at replica.Time // when the last step began; owned by Sweep
 }
 
-// New returns the timeline of v.
-func New(v Volume, o Options) *Timeline { return &Timeline{v: v, o: o} }
+// start begins a step, unless one is running; it reports which.
+func (j *job) start(now replica.Time, step jobs.Step) bool {
+	started := j.Offer(0, step)
+	if started {
+		j.at = now
+	}
+	return started
+}
+
+// New returns the timeline of v, and adds its jobs.
+func New(v Volume, o Options) *Timeline {
+	add := func(name, warn string) *jobs.Job {
+		return o.Jobs.Add(jobs.Kind{Name: name, Routine: true, Offered: true, Warn: warn}, nil)
+	}
+	t := &Timeline{v: v, o: o, compacting: add("compact snapshots", "")}
+	t.tidying.Job, t.taking.Job = add("tend snapshots", ""), add("extend history", "")
+	t.scheduler.Job = add("schedule snapshots", "the schedule of snapshots is delayed")
+	return t
+}
 
 // Sweep takes and ages snapshots, closes idle views and drives a pending rollback. The volume calls it about
 // once a second. It never blocks on a disk.
@@ -124,53 +139,29 @@ func (t *Timeline) Sweep() {
 		t.tidying.at = now
 		return
 	}
-	t.compact(now)
-	if !t.tidying.busy.CompareAndSwap(false, true) {
-		return
+	if t.o.Store.Thinned() {
+		t.compacting.Offer(0, t.compact)
 	}
-	t.tidying.at = now
-	t.v.Go(func() {
-		defer t.tidying.busy.Store(false)
+	t.tidying.start(now, func(context.Context) error {
 		t.o.Store.Tidy(passed)
 		t.v.DriveRollback()
+		return nil
 	})
 }
 
-// compact starts a compaction if snapshots have gone. The pause after one is long enough to keep their cost small.
-func (t *Timeline) compact(now replica.Time) {
-	if !t.o.Store.Thinned() || t.compacting.busy.Load() || now.Sub(t.compacting.at) < max(compactEvery, time.Duration(t.compactPause.Load())) {
-		return
+// compact frees the space of snapshots that have gone. The pause after it is long enough to keep its cost small.
+func (t *Timeline) compact(ctx context.Context) error {
+	began := t.o.Clock()
+	freed, err := t.o.Store.Compact(ctx)
+	took, pause := t.o.Clock().Sub(began), compactEvery
+	if freed > 0 {
+		t.o.Logger.Info("the space of removed snapshots is freed", "bytes", freed)
+	} else {
+		t.o.Logger.Debug("the space of removed snapshots is not freed yet", "err", err)
+		pause = max(pause, compactShare*took)
 	}
-	t.compacting.busy.Store(true)
-	t.compacting.at = now
-	t.v.Go(func() {
-		defer t.compacting.busy.Store(false)
-		ctx, cancel := t.untilStop()
-		defer cancel()
-		freed, err := t.o.Store.Compact(ctx)
-		switch {
-		case freed > 0:
-			t.o.Logger.Info("the space of removed snapshots is freed", "bytes", freed)
-			t.compactPause.Store(0)
-			return
-		case err != nil:
-			t.o.Logger.Debug("the space of removed snapshots is not freed yet", "err", err)
-		}
-		t.compactPause.Store(int64(compactShare * t.o.Clock().Sub(now)))
-	})
-}
-
-// untilStop returns a context that ends when the volume stops.
-func (t *Timeline) untilStop() (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(context.Background())
-	t.v.Go(func() {
-		select {
-		case <-t.o.Stopping:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
-	return ctx, cancel
+	t.compacting.Pause(pause - took)
+	return nil
 }
 
 const (
