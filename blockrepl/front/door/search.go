@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 	"github.com/blockrepl/blockrepl/nbd"
@@ -205,20 +206,17 @@ func (d *Door) Query(ctx context.Context, r *Request, l Layout, q Question) (Ans
 }
 
 // Addresses returns the NBD addresses of the copies that answer within addressTimeout.
-func (d *Door) Addresses(ctx context.Context, r *Request, l Layout) []client.Addr {
+func (d *Door) Addresses(ctx context.Context, r *Request, l Layout) (found []client.Addr) {
 	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
 	defer cancel()
-	found := make([][]client.Addr, len(l.Copies))
-	var all sync.WaitGroup
-	for i, id := range l.Copies {
-		all.Go(func() {
-			if a, err := d.query(ctx, id, r, AskAddresses); err == nil {
-				found[i] = a.Addresses
-			}
-		})
+	for _, reply := range relay.AskAll(ctx, l.Copies, func(ctx context.Context, id record.ServerID) (Answer, error) {
+		return d.query(ctx, id, r, AskAddresses)
+	}) {
+		if reply.Err == nil {
+			found = append(found, reply.Answer.Addresses...)
+		}
 	}
-	all.Wait()
-	return slices.Concat(found...)
+	return found
 }
 
 func (d *Door) query(ctx context.Context, id record.ServerID, r *Request, q Question) (Answer, error) {

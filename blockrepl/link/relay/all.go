@@ -33,6 +33,17 @@ func (rt Route[Request, Answer]) All(ctx context.Context, r *Relay, servers []re
 // early cancels the remaining calls.
 func (rt Route[Request, Answer]) Each(ctx context.Context, r *Relay, servers []record.ServerID, q Request) iter.Seq2[record.ServerID, Answer] {
 	return func(yield func(record.ServerID, Answer) bool) {
+		for reply := range AskEach(ctx, servers, func(ctx context.Context, to record.ServerID) (Answer, error) { return rt.Call(ctx, r, to, q) }) {
+			if reply.Err == nil && !yield(reply.From, reply.Answer) {
+				return
+			}
+		}
+	}
+}
+
+// AskEach is like AskAll, but yields the replies as they arrive. A caller that stops early cancels the remaining calls.
+func AskEach[Answer any](ctx context.Context, servers []record.ServerID, ask func(context.Context, record.ServerID) (Answer, error)) iter.Seq[Reply[Answer]] {
+	return func(yield func(Reply[Answer]) bool) {
 		var calls sync.WaitGroup
 		defer calls.Wait()
 		ctx, cancel := context.WithCancel(ctx)
@@ -41,11 +52,7 @@ func (rt Route[Request, Answer]) Each(ctx context.Context, r *Relay, servers []r
 			calls.Go(func() { f(ctx) })
 			return true
 		}
-		for reply := range Gather(ctx, start, servers, func(ctx context.Context, to record.ServerID) (Answer, error) { return rt.Call(ctx, r, to, q) }) {
-			if reply.Err == nil && !yield(reply.From, reply.Answer) {
-				return
-			}
-		}
+		Gather(context.WithoutCancel(ctx), start, servers, ask)(yield)
 	}
 }
 

@@ -9,16 +9,27 @@ import (
 	"slices"
 	"time"
 
+	"github.com/zeebo/xxh3"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
-	"github.com/zeebo/xxh3"
 )
 
 // Comes from: ask.go, on a peer or here. Does: reads, repairs or adopts the local blocks. Goes to: the sender.
 
 var errNotWhole = errors.New("its copy is failed, or is not yet following a master")
+
+func (s *Scrubber) serveRoutes() {
+	s.handlers = map[string]handler{}
+	fetchRoute.serve(s, s.lend)
+	readRoute.serve(s, s.read)
+	ballotRoute.serve(s, s.cast)
+	settleRoute.serve(s, s.settle)
+	rottingRoute.serve(s, s.noteRotting)
+}
 
 // Receive handles a peer's message without blocking.
 func (s *Scrubber) Receive(from Transport, m *wire.Scrub) {
@@ -26,19 +37,23 @@ func (s *Scrubber) Receive(from Transport, m *wire.Scrub) {
 		s.replies.Deliver(m.ID, m.Body)
 		return
 	}
-	send := func(r *reply, err error) {
+	send := func(body []byte, err error) {
 		if err != nil {
-			r = &reply{Err: err.Error()}
+			body, _ = json.Marshal(stamp{Err: err.Error()}) // plain values only
 		}
-		body, _ := json.Marshal(r) // plain values only
 		from.Send(s.tag, &wire.Scrub{ID: m.ID, Reply: true, Body: body})
 	}
-	q, slots := new(request), s.steps
-	if err := json.Unmarshal(m.Body, q); err != nil {
+	var envelope struct{ Do string }
+	err := json.Unmarshal(m.Body, &envelope)
+	serve, slots := s.handlers[envelope.Do], s.steps
+	switch {
+	case err != nil:
 		send(nil, fmt.Errorf("decode request: %w", err))
 		return
-	}
-	if q.Do == doFetch { // steps wait for fetches, so they must not take their slots
+	case serve == nil:
+		send(nil, fmt.Errorf("it does not know the request %q", envelope.Do))
+		return
+	case envelope.Do == fetchRoute.verb: // steps wait for fetches, so they must not take their slots
 		slots = s.fetches
 	}
 	select {
@@ -47,61 +62,27 @@ func (s *Scrubber) Receive(from Transport, m *wire.Scrub) {
 		send(nil, errors.New("it is busy"))
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.jobs.Go(func(context.Context) {
+	s.jobs.Go(func(ctx context.Context) {
 		defer func() { <-slots }()
-		ctx, cancel := context.WithTimeout(s.ctx, stepWait)
+		ctx, cancel := context.WithTimeout(ctx, stepWait)
 		defer cancel()
-		send(s.answer(ctx, from.Peer(), q))
+		send(serve(ctx, from.Peer(), m.Body))
 	})
 }
 
-func (s *Scrubber) answer(ctx context.Context, from record.ServerID, q *request) (*reply, error) {
-	if s.img == nil {
-		return nil, errors.New("it has no image")
-	}
-	if err := q.check(); err != nil {
-		return nil, err
-	}
-	switch q.Do {
-	case doFetch:
-		return s.lend(ctx, q)
-	case doRotting:
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.rotting[from] = time.Now()
-		return &reply{}, nil
-	}
-	if !s.v.Position().Whole {
-		return nil, errNotWhole
-	}
-	s.catchUp(ctx, q.Number)
-	switch q.Do {
-	case doRead:
-		return s.read(ctx, q)
-	case doBallot:
-		return s.ballot(q.Range, false)
-	case doSettle:
-		return s.settle(ctx, q)
-	}
-	return nil, fmt.Errorf("it does not know the request %q", q.Do)
+func (s *Scrubber) noteRotting(_ context.Context, from record.ServerID, _ *query) (*stamp, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rotting[from] = time.Now()
+	return &stamp{}, nil
 }
 
-// check rejects a request that would cost unbounded memory, or reach outside its range.
-func (q *request) check() error {
-	x, limit := q.Range, int64(windowBytes)
-	if q.Do == doFetch {
-		limit = pieceBytes
+// prepare precedes a step of a scrub.
+func (s *Scrubber) prepare(ctx context.Context, q *query) error {
+	if !s.v.Position().Whole {
+		return errNotWhole
 	}
-	outside := func(b record.Extent) bool {
-		return b.Lo < x.Lo || b.Lo%repair.Block != 0 || b.Hi <= b.Lo || b.Hi > x.Hi
-	}
-	if x.Lo < 0 || x.Hi < x.Lo || x.Len() > limit || x.Len() > 0 && x.Lo%repair.Block != 0 || q.Skipped < 0 || q.Skipped > x.Lo ||
-		len(q.Adopt) > 0 && len(q.Hashes) != blocksIn(x)*hashBytes || slices.ContainsFunc(q.Adopt, outside) ||
-		slices.ContainsFunc(q.Take, func(t take) bool { return slices.ContainsFunc(t.Blocks, outside) }) {
-		return fmt.Errorf("the %s of %s has a wrong shape", q.Do, x)
-	}
+	s.catchUp(ctx, q.Number)
 	return nil
 }
 
@@ -112,32 +93,24 @@ func (s *Scrubber) catchUp(ctx context.Context, seq record.Seq) {
 	_ = s.v.Reach(ctx, seq)
 }
 
-// stamped runs read, and notes in its reply which records the bytes include.
-func (s *Scrubber) stamped(read func(*reply) error) (*reply, error) {
-	before := s.v.Position()
-	r := &reply{Low: before.Applied}
-	if err := read(r); err != nil {
-		return nil, err
-	}
+// stampSince says which records the bytes include that were read since before.
+func (s *Scrubber) stampSince(before Position) stamp {
 	after := s.v.Position()
-	r.High = max(r.Low, after.Applying)
+	r := stamp{Low: before.Applied, High: max(before.Applied, after.Applying)}
 	if before.continues(after) {
 		r.Epoch = before.Epoch
 	}
-	return r, nil
+	return r
 }
 
 // lend answers a fetch. Even an image in the middle of a resync answers, since the asking copy has the sum.
-func (s *Scrubber) lend(ctx context.Context, q *request) (*reply, error) {
-	x := q.Range
-	r, err := s.stamped(func(r *reply) (err error) {
-		r.Data = make([]byte, x.Len())
-		r.Conditions, err = s.inspect(r.Data, x.Lo, false)
-		return err
-	})
+func (s *Scrubber) lend(ctx context.Context, _ record.ServerID, q *fetch) (*fetched, error) {
+	x, data, before := q.Range, make([]byte, q.Range.Len()), s.v.Position()
+	conditions, err := s.inspect(data, x.Lo, false)
 	if err != nil {
 		return nil, err
 	}
+	r := &fetched{stamp: s.stampSince(before), Data: data, Conditions: conditions}
 	found := damagedIn(x, r.Conditions)
 	if !r.Epoch.IsZero() {
 		s.MendLater(found)
@@ -161,22 +134,29 @@ func damagedIn(x record.Extent, conditions []repair.Condition) (found repair.Set
 	return found
 }
 
+// cast answers the request for a ballot.
+func (s *Scrubber) cast(ctx context.Context, _ record.ServerID, q *query) (*ballot, error) {
+	if err := s.prepare(ctx, q); err != nil {
+		return nil, err
+	}
+	return s.ballot(q.Range, false)
+}
+
 // ballot hashes each block of x.
-func (s *Scrubber) ballot(x record.Extent, fromDisk bool) (*reply, error) {
-	return s.stamped(func(r *reply) error {
-		buf := record.Alloc(pieceBytes)
-		defer record.Free(buf)
-		r.Origin = s.now().Origin
-		for _, piece := range pieces(x) {
-			p := buf[:piece.Len()]
-			conditions, err := s.inspect(p, piece.Lo, fromDisk)
-			if err != nil {
-				return err
-			}
-			r.Conditions, r.Hashes = append(r.Conditions, conditions...), appendHashes(r.Hashes, p)
+func (s *Scrubber) ballot(x record.Extent, fromDisk bool) (*ballot, error) {
+	buf := record.Alloc(pieceBytes)
+	defer record.Free(buf)
+	before, r := s.v.Position(), &ballot{Origin: s.now().Origin}
+	for _, piece := range pieces(x) {
+		p := buf[:piece.Len()]
+		conditions, err := s.inspect(p, piece.Lo, fromDisk)
+		if err != nil {
+			return nil, err
 		}
-		return nil
-	})
+		r.Conditions, r.Hashes = append(r.Conditions, conditions...), appendHashes(r.Hashes, p)
+	}
+	r.stamp = s.stampSince(before)
+	return r, nil
 }
 
 func appendHashes(dst, p []byte) []byte {
@@ -189,7 +169,10 @@ func appendHashes(dst, p []byte) []byte {
 func hashAt(hashes []byte, i int) uint64 { return binary.LittleEndian.Uint64(hashes[i*hashBytes:]) }
 
 // read is this copy's part in one window of a scrub.
-func (s *Scrubber) read(ctx context.Context, q *request) (*reply, error) {
+func (s *Scrubber) read(ctx context.Context, _ record.ServerID, q *reading) (*readout, error) {
+	if err := s.prepare(ctx, &q.query); err != nil {
+		return nil, err
+	}
 	x, before := q.Range, s.now().Wear.Blocks
 	b, err := s.readInTurn(ctx, q)
 	if err != nil {
@@ -198,7 +181,7 @@ func (s *Scrubber) read(ctx context.Context, q *request) (*reply, error) {
 	if s.isAccepting() { // a repair would undo the changes that Accept has not reached
 		return nil, errors.New("its image is being accepted")
 	}
-	r := &reply{}
+	r := &readout{}
 	if found := damagedIn(x, b.Conditions); len(found) > 0 {
 		r.Damaged = s.mend(ctx, found, forReader)
 		r.Repaired = found.Without(r.Damaged...)
@@ -207,7 +190,7 @@ func (s *Scrubber) read(ctx context.Context, q *request) (*reply, error) {
 		}
 	}
 	st := s.now()
-	r.Epoch, r.Low, r.High, r.Digest = b.Epoch, b.Low, b.High, xxh3.Hash(b.Hashes)
+	r.stamp, r.Digest = b.stamp, xxh3.Hash(b.Hashes)
 	r.Doubtful = slices.ContainsFunc(b.Conditions, func(c repair.Condition) bool { return c != repair.Good }) || st.Dispute.extents().Overlaps(x)
 	if r.Next, err = s.nextData(x.Hi); err != nil {
 		return nil, err
@@ -224,7 +207,7 @@ func (s *Scrubber) read(ctx context.Context, q *request) (*reply, error) {
 }
 
 // readInTurn reads the window from the disk. It rests afterwards, so that all copies read the next one at the same time.
-func (s *Scrubber) readInTurn(ctx context.Context, q *request) (b *reply, err error) {
+func (s *Scrubber) readInTurn(ctx context.Context, q *reading) (b *ballot, err error) {
 	err = s.inTurn(ctx, q.Hurry, q.Range.Len(), func() (err error) {
 		b, err = s.ballot(q.Range, true)
 		return err
@@ -236,12 +219,10 @@ func (s *Scrubber) readInTurn(ctx context.Context, q *request) (b *reply, err er
 func (s *Scrubber) inTurn(ctx context.Context, hurry bool, bytes int64, read func() error) error {
 	rank := pacer.Drain
 	if !hurry {
-		select {
-		case s.slots.reading <- struct{}{}:
-			defer func() { <-s.slots.reading }()
-		case <-ctx.Done():
-			return fmt.Errorf("wait for other scrubs: %w", ctx.Err())
+		if err := clock.Take(ctx, s.slots.reading); err != nil {
+			return fmt.Errorf("wait for other scrubs: %w", err)
 		}
+		defer func() { <-s.slots.reading }()
 		rank = pacer.Scrub
 	}
 	s.gate.SetRank(rank)
@@ -251,7 +232,7 @@ func (s *Scrubber) inTurn(ctx context.Context, hurry bool, bytes int64, read fun
 
 // advance moves this copy's position past a window. before is the count of repairs from before the window. The position
 // is stored only after the repairs and sums below it are durable.
-func (s *Scrubber) advance(q *request, before uint64) error {
+func (s *Scrubber) advance(q *reading, before uint64) error {
 	if q.Partial {
 		return nil
 	}
@@ -309,8 +290,11 @@ func (d *Dispute) end(decided repair.Set) {
 }
 
 // settle carries out this copy's part of a vote.
-func (s *Scrubber) settle(ctx context.Context, q *request) (*reply, error) {
-	r := &reply{}
+func (s *Scrubber) settle(ctx context.Context, _ record.ServerID, q *settlement) (*outcome, error) {
+	if err := s.prepare(ctx, &q.query); err != nil {
+		return nil, err
+	}
+	r := &outcome{}
 	for _, t := range q.Take {
 		for _, x := range t.Blocks {
 			for _, piece := range pieces(x) {
@@ -339,7 +323,7 @@ func (s *Scrubber) settle(ctx context.Context, q *request) (*reply, error) {
 }
 
 // adopt gives sums to those blocks of x that are unchanged since the ballot.
-func (s *Scrubber) adopt(q *request, x record.Extent) error {
+func (s *Scrubber) adopt(q *settlement, x record.Extent) error {
 	p := make([]byte, x.Len())
 	conditions, err := s.inspect(p, x.Lo, false)
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
@@ -15,39 +16,128 @@ import (
 // Comes from: mend.go and pass.go. Does: sends a request to one copy, which may be this one, and checks the shape
 // of the reply. Goes to: answer.go on that copy.
 
-// action is the kind of a request. Servers exchange the values.
-type action string
+// route is one kind of request to a copy. Unlike a relay.Route it travels in a message of the volume, a wire.Scrub,
+// which any link carries. The body is the request's JSON, with the verb in the field "do".
+type route[Request request, Answer answer] struct {
+	verb string
+	wait time.Duration // bounds a call
+}
 
-const (
-	doFetch   action = "fetch"   // the bytes of Range, and their conditions
-	doRead    action = "read"    // read and repair Range; its digest, and the next data
-	doBallot  action = "ballot"  // the hash and the condition of each block of Range
-	doSettle  action = "settle"  // carry out the vote on Range
-	doRotting action = "rotting" // the sender's disk rots
+// The routes. serveRoutes names the function behind each.
+var (
+	fetchRoute   = route[fetch, fetched]{"fetch", fetchWait}
+	readRoute    = route[reading, readout]{"read", stepWait}
+	ballotRoute  = route[query, ballot]{"ballot", stepWait}
+	settleRoute  = route[settlement, outcome]{"settle", stepWait}
+	rottingRoute = route[query, stamp]{"rotting", fetchWait} // the sender's disk rots
 )
 
-// request is the body of a wire.Scrub.
-type request struct {
-	Do    action        `json:"do"`
+type request interface {
+	extent() record.Extent
+	// valid is false for a request that would cost unbounded memory, or reach outside its range.
+	valid() bool
+}
+
+type answer interface {
+	refusal() string
+	// fits reports whether the lengths in the answer are those of the request's range.
+	fits(record.Extent) bool
+}
+
+// query is the common part of all requests.
+type query struct {
 	Range record.Extent `json:"range"`
 	// Number is the last in the sender's image. A read waits briefly for it.
 	Number record.Seq `json:"number,omitempty"`
-	// Snapshot asks a fetch for the content at that snapshot too, if the receiver is past Number.
-	Snapshot record.Seq `json:"bookmark,omitempty"`
+}
 
-	// The fields of a read. From Skipped to the start of Range, every copy in the scrub has a hole. Agreed is set if no
-	// copy has dropped out. A read of an empty Range at the image's end completes the scrub.
+func (q query) extent() record.Extent { return q.Range }
+
+func (q query) valid() bool {
+	x := q.Range
+	return 0 <= x.Lo && x.Lo <= x.Hi && x.Len() <= windowBytes && (x.Len() == 0 || x.Lo%repair.Block == 0)
+}
+
+// stamp is the common part of all answers.
+type stamp struct {
+	Err string `json:"err,omitempty"`
+	// The bytes that were read include all records through Low, and none above High. Epoch is zero unless the image
+	// was whole and followed that epoch throughout.
+	Epoch record.Epoch `json:"epoch,omitzero"`
+	Low   record.Seq   `json:"low,omitempty"`
+	High  record.Seq   `json:"high,omitempty"`
+}
+
+func (a stamp) refusal() string         { return a.Err }
+func (a stamp) fits(record.Extent) bool { return a.Low <= a.High }
+
+// fetch asks for the bytes of a range, and their conditions.
+type fetch struct {
+	query
+	// Snapshot asks for the content at that snapshot too, if the receiver is past Number.
+	Snapshot record.Seq `json:"bookmark,omitempty"`
+}
+
+func (q fetch) valid() bool { return q.query.valid() && q.Range.Len() <= pieceBytes }
+
+type fetched struct {
+	stamp
+	Data       []byte             `json:"data,omitempty"`
+	Past       []byte             `json:"past,omitempty"`
+	Conditions []repair.Condition `json:"conditions,omitempty"`
+}
+
+func (a fetched) fits(x record.Extent) bool {
+	return a.stamp.fits(x) && len(a.Conditions) == blocksIn(x) && int64(len(a.Data)) == x.Len() && (a.Past == nil || len(a.Past) == len(a.Data))
+}
+
+// reading has a copy read and repair a range. An empty one at the image's end completes the scrub.
+type reading struct {
+	query
+	// From Skipped to the start of Range, every copy in the scrub has a hole. Agreed is set if no copy has dropped out.
 	Skipped int64 `json:"skipped,omitempty"`
 	Agreed  bool  `json:"agreed,omitempty"`
 	Partial bool  `json:"partial,omitempty"` // only some extents are examined, so this is no progress
 	Hurry   bool  `json:"hurry,omitempty"`
+}
 
-	// The fields of a settle.
+func (q reading) valid() bool { return q.query.valid() && 0 <= q.Skipped && q.Skipped <= q.Range.Lo }
+
+type readout struct {
+	outcome
+	Digest   uint64        `json:"digest,omitempty"`   // of the hashes
+	Doubtful bool          `json:"doubtful,omitempty"` // a block is unchecked, damaged or disputed
+	Next     record.Extent `json:"next,omitzero"`      // the next data
+}
+
+// ballot has the hash and the condition of each block of a range.
+type ballot struct {
+	stamp
+	Conditions []repair.Condition `json:"conditions,omitempty"`
+	Hashes     []byte             `json:"hashes,omitempty"` // XXH3-64 of each block, little-endian
+	Origin     record.ServerID    `json:"origin,omitzero"`
+}
+
+func (a ballot) fits(x record.Extent) bool {
+	return a.stamp.fits(x) && len(a.Conditions) == blocksIn(x) && len(a.Hashes) == blocksIn(x)*hashBytes
+}
+
+// settlement is a copy's part in carrying out the vote on a range.
+type settlement struct {
+	query
 	Adopt   repair.Set `json:"adopt,omitempty"`  // blocks that get sums, unless they have changed since the ballot
 	Hashes  []byte     `json:"hashes,omitempty"` // the receiver's ballot, which shows whether they have
 	Take    []take     `json:"take,omitempty"`
 	Decided repair.Set `json:"decided,omitempty"` // earlier disputes end here
 	Dispute Dispute    `json:"dispute,omitzero"`
+}
+
+func (q settlement) valid() bool {
+	outside := func(b record.Extent) bool {
+		return b.Lo < q.Range.Lo || b.Lo%repair.Block != 0 || b.Hi <= b.Lo || b.Hi > q.Range.Hi
+	}
+	return q.query.valid() && (len(q.Adopt) == 0 || len(q.Hashes) == blocksIn(q.Range)*hashBytes) && !slices.ContainsFunc(q.Adopt, outside) &&
+		!slices.ContainsFunc(q.Take, func(t take) bool { return slices.ContainsFunc(t.Blocks, outside) })
 }
 
 // take orders an outvoted copy to fetch blocks from a winner.
@@ -56,26 +146,10 @@ type take struct {
 	Blocks repair.Set      `json:"blocks"`
 }
 
-// reply is the body of the answering wire.Scrub.
-type reply struct {
-	Err string `json:"err,omitempty"`
-	// The bytes that were read include all records through Low, and none above High. Epoch is zero unless the image
-	// was whole and followed that epoch throughout.
-	Epoch record.Epoch `json:"epoch,omitzero"`
-	Low   record.Seq   `json:"low,omitempty"`
-	High  record.Seq   `json:"high,omitempty"`
-
-	Data       []byte             `json:"data,omitempty"`
-	Past       []byte             `json:"past,omitempty"`
-	Conditions []repair.Condition `json:"conditions,omitempty"`
-	Hashes     []byte             `json:"hashes,omitempty"` // XXH3-64 of each block, little-endian
-	Origin     record.ServerID    `json:"origin,omitzero"`
-
-	Digest   uint64        `json:"digest,omitempty"`   // of the hashes
-	Doubtful bool          `json:"doubtful,omitempty"` // a block is unchecked, damaged or disputed
-	Next     record.Extent `json:"next,omitzero"`
-	Repaired repair.Set    `json:"repaired,omitempty"`
-	Damaged  repair.Set    `json:"damaged,omitempty"` // the blocks that could not be repaired
+type outcome struct {
+	stamp
+	Repaired repair.Set `json:"repaired,omitempty"`
+	Damaged  repair.Set `json:"damaged,omitempty"` // the blocks that could not be repaired
 }
 
 // hashBytes is the size of one entry of Hashes.
@@ -102,64 +176,70 @@ func pieces(x record.Extent) (list []record.Extent) {
 
 var errNoLink = errors.New("there is no link to it")
 
-// ask sends q to a copy and waits for at most limit.
-func (s *Scrubber) ask(ctx context.Context, to record.ServerID, q *request, limit time.Duration) (r *reply, err error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// call sends q to a copy, which may be this one.
+func (rt route[Request, Answer]) call(ctx context.Context, s *Scrubber, to record.ServerID, q Request) (*Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, rt.wait)
 	defer cancel()
-	switch l := s.v.Link(to); {
-	case to == s.self:
-		r, err = s.answer(ctx, to, q)
-	case l == nil:
-		err = errNoLink
-	default:
-		r, err = s.exchange(ctx, l, q)
-	}
-	if err == nil {
-		err = r.check(q)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return r, nil
-}
-
-func (s *Scrubber) exchange(ctx context.Context, l Transport, q *request) (*reply, error) {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return nil, fmt.Errorf("encode request: %w", err)
+	}
+	body, err = s.exchange(ctx, to, rt.verb, fmt.Appendf(nil, `{"do":%q,%s`, rt.verb, body[1:]))
+	if err != nil {
+		return nil, err
+	}
+	var a Answer
+	switch err := json.Unmarshal(body, &a); {
+	case err != nil:
+		return nil, fmt.Errorf("decode its answer: %w", err)
+	case a.refusal() != "":
+		return nil, errors.New(a.refusal())
+	case !a.fits(q.extent()):
+		return nil, fmt.Errorf("its answer to the %s of %s has a wrong shape", rt.verb, q.extent())
+	}
+	return &a, nil
+}
+
+func (s *Scrubber) exchange(ctx context.Context, to record.ServerID, verb string, body []byte) ([]byte, error) {
+	if to == s.self {
+		return s.handlers[verb](ctx, to, body)
+	}
+	l := s.v.Link(to)
+	if l == nil {
+		return nil, errNoLink
 	}
 	id, answer := s.replies.Ask()
 	defer s.replies.Drop(id)
 	l.Send(s.tag, &wire.Scrub{ID: id, Body: body})
 	select {
 	case body = <-answer:
+		return body, nil
 	case <-l.Done():
 		return nil, errNoLink
 	case <-ctx.Done():
 		return nil, fmt.Errorf("it did not answer: %w", ctx.Err())
 	}
-	r := new(reply)
-	if err := json.Unmarshal(body, r); err != nil {
-		return nil, fmt.Errorf("decode its answer: %w", err)
-	}
-	if r.Err != "" {
-		return nil, errors.New(r.Err)
-	}
-	return r, nil
 }
 
-// check rejects a reply whose lengths do not fit the request.
-func (r *reply) check(q *request) error {
-	n, size := blocksIn(q.Range), int(q.Range.Len())
-	ok := r.Low <= r.High
-	switch q.Do {
-	case doFetch:
-		ok = ok && len(r.Conditions) == n && len(r.Data) == size && (r.Past == nil || len(r.Past) == size)
-	case doBallot:
-		ok = ok && len(r.Conditions) == n && len(r.Hashes) == n*hashBytes
+// handler turns the body of a request into that of its answer.
+type handler func(ctx context.Context, from record.ServerID, body []byte) ([]byte, error)
+
+// serve makes f the function that serves the route on this copy.
+func (rt route[Request, Answer]) serve(s *Scrubber, f func(context.Context, record.ServerID, *Request) (*Answer, error)) {
+	s.handlers[rt.verb] = func(ctx context.Context, from record.ServerID, body []byte) ([]byte, error) {
+		var q Request
+		switch err := json.Unmarshal(body, &q); {
+		case err != nil:
+			return nil, fmt.Errorf("decode request: %w", err)
+		case s.img == nil:
+			return nil, errors.New("it has no image")
+		case !q.valid():
+			return nil, fmt.Errorf("the %s of %s has a wrong shape", rt.verb, q.extent())
+		}
+		a, err := f(ctx, from, &q)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(a)
 	}
-	if !ok {
-		return fmt.Errorf("its answer to the %s of %s has a wrong shape", q.Do, q.Range)
-	}
-	return nil
 }

@@ -150,7 +150,7 @@ func (s *Scrubber) reportLocked(p Position, now time.Time) {
 	c.rotting = rotting
 	if rotting && (time.Since(c.toldAt) >= tellEvery || c.told != p.Epoch) {
 		c.toldAt, c.told = time.Now(), p.Epoch
-		s.jobs.Go(func(ctx context.Context) { _, _ = s.ask(ctx, p.Epoch.Server, &request{Do: doRotting}, fetchWait) }) // if it is lost, the next one tells the master
+		s.jobs.Go(func(ctx context.Context) { _, _ = rottingRoute.call(ctx, s, p.Epoch.Server, query{}) }) // if it is lost, the next one tells the master
 	}
 }
 

@@ -36,8 +36,8 @@ func (s *Scrubber) inspect(p []byte, off int64, fromDisk bool) ([]repair.Conditi
 
 // examine reads x from the page cache and from the disk, since either may be the damaged one. A block's condition is
 // the worse of the two. r.Data and r.Past hold the two versions.
-func (s *Scrubber) examine(x record.Extent) (r *reply, err error) {
-	r = &reply{Data: make([]byte, x.Len()), Past: make([]byte, x.Len())}
+func (s *Scrubber) examine(x record.Extent) (r *fetched, err error) {
+	r = &fetched{Data: make([]byte, x.Len()), Past: make([]byte, x.Len())}
 	onDisk, err := s.inspect(r.Past, x.Lo, true) // first, so that the image forgets the failures that have passed
 	if err != nil {
 		return nil, err

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -149,7 +149,7 @@ func (s *Scrubber) record(x record.Extent, left repair.Set, lost bool) {
 // source is one copy's answer to a fetch.
 type source struct {
 	id record.ServerID
-	*reply
+	*fetched
 }
 
 // attempt asks all other copies once. sure means that every copy in sync has shown what it holds.
@@ -179,32 +179,23 @@ func (s *Scrubber) attempt(ctx context.Context, x record.Extent, how patience) (
 			return nil, true, nil
 		}
 	}
-	q := &request{Do: doFetch, Range: m.x, Number: before.Applied}
+	q := fetch{query: query{m.x, before.Applied}}
 	if how.applier {
 		q.Snapshot = s.v.Snapshot()
 	}
 	others := roster.Without(before.Roster.Copies(), s.self)
-	answers := make(chan source, len(others))
-	var all sync.WaitGroup
-	defer all.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	for _, id := range others {
-		all.Go(func() {
-			r, _ := s.ask(ctx, id, q, fetchWait) // any failure counts as silence
-			answers <- source{id, r}
-		})
-	}
-	for i := range others {
-		if a := <-answers; a.reply != nil {
-			m.sources = append(m.sources, a)
-			if err := m.restore(a.Data, a.Past); err != nil || len(m.left) == 0 {
+	waiting := len(others)
+	for a := range relay.AskEach(ctx, others, func(ctx context.Context, id record.ServerID) (*fetched, error) { return fetchRoute.call(ctx, s, id, q) }) {
+		waiting--
+		if a.Err == nil { // any failure counts as silence
+			m.sources = append(m.sources, source{a.From, a.Answer})
+			if err := m.restore(a.Answer.Data, a.Answer.Past); err != nil || len(m.left) == 0 {
 				return m.readBack(err)
 			}
-		} else if i < len(others)-1 {
+		} else if waiting > 0 {
 			continue
 		}
-		if err := m.write(ctx, i == len(others)-1); err != nil || len(m.left) == 0 {
+		if err := m.write(ctx, waiting == 0); err != nil || len(m.left) == 0 {
 			return m.readBack(err)
 		}
 	}
@@ -282,7 +273,7 @@ func (m *mending) write(ctx context.Context, all bool) error {
 	m.heard = nil
 	for i, src := range m.sources {
 		var err error
-		if versions[i], err = m.redone(src.reply, m.x, now); err != nil || !m.how.applier && src.High > now.Applied {
+		if versions[i], err = m.redone(src.fetched, m.x, now); err != nil || !m.how.applier && src.High > now.Applied {
 			continue
 		}
 		current[i] = all && !m.how.applier
@@ -393,7 +384,7 @@ func (s *Scrubber) repaired(done repair.Set, wear, unreadable bool) {
 
 // redone returns the bytes of a fetch with our records through now.Applied redone on them. Unless r.High is above that
 // number, they are the content at it.
-func (s *Scrubber) redone(r *reply, x record.Extent, now Position) ([]byte, error) {
+func (s *Scrubber) redone(r *fetched, x record.Extent, now Position) ([]byte, error) {
 	if r.Epoch != now.Epoch {
 		return nil, errNotWhole
 	}
@@ -441,7 +432,7 @@ func (s *Scrubber) take(ctx context.Context, from record.ServerID, x record.Exte
 
 func (s *Scrubber) takeOnce(ctx context.Context, from record.ServerID, x record.Extent) error {
 	before := s.v.Position()
-	r, err := s.ask(ctx, from, &request{Do: doFetch, Range: x}, fetchWait)
+	r, err := fetchRoute.call(ctx, s, from, fetch{query: query{Range: x}})
 	if err != nil {
 		return err
 	}

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -106,7 +106,7 @@ func nextWindow(off, size int64, next []record.Extent) record.Extent {
 // window scrubs x, and returns the next data of each copy.
 func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next []record.Extent, err error) {
 	agreed := !slices.ContainsFunc(p.copies, func(c *voter) bool { return c.out != nil })
-	replies, err := p.askAll(ctx, &request{Do: doRead, Range: x, Skipped: skipped, Agreed: agreed, Partial: p.partial, Hurry: p.hurry})
+	replies, err := askAll(ctx, p, readRoute, reading{query: p.query(x), Skipped: skipped, Agreed: agreed, Partial: p.partial, Hurry: p.hurry})
 	if err != nil {
 		return nil, err
 	}
@@ -127,33 +127,39 @@ func (p *pass) window(ctx context.Context, skipped int64, x record.Extent) (next
 	return next, p.vote(ctx, x, replies)
 }
 
-// askAll sends q to every copy that still takes part. One that keeps failing drops out, and has no reply. It returns an
-// error if that is this copy.
-func (p *pass) askAll(ctx context.Context, q *request) ([]*reply, error) {
-	q.Number = p.v.Position().Applied
-	replies := make([]*reply, len(p.copies))
-	var all sync.WaitGroup
-	for i, c := range p.copies {
-		if c.out == nil {
-			all.Go(func() { replies[i], c.out = p.insist(ctx, c.id, q) })
-		}
+func (p *pass) query(x record.Extent) query { return query{x, p.v.Position().Applied} }
+
+// each calls ask, in parallel, with the index of every copy that still takes part. One for which it fails drops out.
+func (p *pass) each(ctx context.Context, ask func(ctx context.Context, i int) error) {
+	var ids []record.ServerID
+	for _, c := range p.copies {
+		ids = append(ids, c.id)
 	}
-	all.Wait()
+	relay.AskAll(ctx, ids, func(ctx context.Context, id record.ServerID) (none relay.None, _ error) {
+		if i := slices.Index(ids, id); p.copies[i].out == nil {
+			p.copies[i].out = ask(ctx, i)
+		}
+		return none, nil
+	})
+}
+
+// askAll sends q to every copy that still takes part. It repeats a request that fails at once, as one does for a moment
+// after a failover or a resize. A copy that keeps failing has no reply. askAll returns an error if that is this one.
+func askAll[Request request, Answer answer](ctx context.Context, p *pass, rt route[Request, Answer], q Request) ([]*Answer, error) {
+	replies := make([]*Answer, len(p.copies))
+	p.each(ctx, func(ctx context.Context, i int) (err error) {
+		for range stepTries {
+			replies[i], err = rt.call(ctx, p.Scrubber, p.copies[i].id, q)
+			if err == nil || errors.Is(err, errNoLink) || errors.Is(err, context.DeadlineExceeded) || !clock.Sleep(ctx, stepPause) {
+				break
+			}
+		}
+		return err
+	})
 	if err := cmp.Or(ctx.Err(), p.copies[0].out); errors.Is(err, errNotWhole) {
 		return nil, fmt.Errorf("%w: this server does not follow a master now", replica.ErrRefused)
 	} else if err != nil {
-		return nil, fmt.Errorf("at offset %d: %w", q.Range.Lo, err)
+		return nil, fmt.Errorf("at offset %d: %w", q.extent().Lo, err)
 	}
 	return replies, nil
-}
-
-// insist repeats a request that fails at once, as it does for a moment after a failover or a resize.
-func (p *pass) insist(ctx context.Context, id record.ServerID, q *request) (r *reply, err error) {
-	for range stepTries {
-		r, err = p.ask(ctx, id, q, stepWait)
-		if err == nil || errors.Is(err, errNoLink) || errors.Is(err, context.DeadlineExceeded) || !clock.Sleep(ctx, stepPause) {
-			break
-		}
-	}
-	return r, err
 }

@@ -3,7 +3,6 @@ package scrub
 import (
 	"context"
 	"slices"
-	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
@@ -18,7 +17,7 @@ import (
 // Otherwise the block is voted on again.
 
 // vote settles the window x. read holds the copies' replies to its read.
-func (p *pass) vote(ctx context.Context, x record.Extent, read []*reply) error {
+func (p *pass) vote(ctx context.Context, x record.Extent, read []*readout) error {
 	open := repair.Set{x}
 	for try := 0; try < stepTries && len(open) > 0; try++ {
 		if try > 1 && !clock.Sleep(ctx, stepPause) {
@@ -26,7 +25,7 @@ func (p *pass) vote(ctx context.Context, x record.Extent, read []*reply) error {
 		}
 		t := poll{pass: p, x: open.Span(), open: open, read: read}
 		var err error
-		if t.ballots, err = p.askAll(ctx, &request{Do: doBallot, Range: t.x}); err != nil {
+		if t.ballots, err = askAll(ctx, p, ballotRoute, p.query(t.x)); err != nil {
 			return err
 		}
 		open = t.count(t.changing(ctx))
@@ -40,10 +39,11 @@ func (p *pass) vote(ctx context.Context, x record.Extent, read []*reply) error {
 // poll is one vote on the open blocks of x.
 type poll struct {
 	*pass
-	x             record.Extent
-	open          repair.Set
-	read, ballots []*reply // by copy; nil if it has none
-	orders        []request
+	x       record.Extent
+	open    repair.Set
+	read    []*readout // by copy; nil if it has none
+	ballots []*ballot  // likewise
+	orders  []settlement
 }
 
 // changing returns the bytes that may differ because of writes. It drops the ballots that cannot be compared.
@@ -74,7 +74,7 @@ func (t *poll) changing(ctx context.Context) (written repair.Set) {
 
 // count votes on each open block, and returns those that need another vote.
 func (t *poll) count(written repair.Set) (again repair.Set) {
-	t.orders = make([]request, len(t.copies))
+	t.orders = make([]settlement, len(t.copies))
 	ballots := make([]repair.Ballot, len(t.copies))
 	for i := range blocksIn(t.x) {
 		b := blockOf(t.x, i)
@@ -151,29 +151,25 @@ func (t *poll) undecided(b record.Extent, ballots []repair.Ballot) {
 
 // carryOut sends the orders, and counts the results.
 func (t *poll) carryOut(ctx context.Context) error {
-	var all sync.WaitGroup
-	for j, c := range t.copies {
+	t.each(ctx, func(ctx context.Context, j int) error {
 		if t.ballots[j] == nil {
-			continue
+			return nil
 		}
-		q := &t.orders[j]
-		q.Do, q.Range = doSettle, t.x
+		c, q := t.copies[j], t.orders[j]
+		q.Range = t.x
 		if len(q.Adopt) > 0 {
 			q.Hashes = t.ballots[j].Hashes
 		}
-		all.Go(func() {
-			var r *reply
-			r, c.out = t.ask(ctx, c.id, q, stepWait)
-			if c.out != nil {
-				return
-			}
-			counted := t.read[j].Damaged
-			c.wrong.add(r.Repaired.With(r.Damaged...).Without(counted...))
-			c.repaired.add(r.Repaired)
-			c.lost.bytes -= counted.Bytes() - counted.Without(r.Repaired...).Bytes()
-		})
-	}
-	all.Wait()
+		r, err := settleRoute.call(ctx, t.Scrubber, c.id, q)
+		if err != nil {
+			return err
+		}
+		counted := t.read[j].Damaged
+		c.wrong.add(r.Repaired.With(r.Damaged...).Without(counted...))
+		c.repaired.add(r.Repaired)
+		c.lost.bytes -= counted.Bytes() - counted.Without(r.Repaired...).Bytes()
+		return nil
+	})
 	if found := t.orders[0].Dispute; len(found.extents()) > 0 {
 		d := &t.pass.dispute
 		d.Undecided, d.Outvoted = d.Undecided.With(found.Undecided...).Coarse(extentsMax), d.Outvoted.With(found.Outvoted...).Coarse(extentsMax)

@@ -113,6 +113,7 @@ type Scrubber struct {
 	ctx                                                        context.Context // of jobs
 	scrubbing, vetting, retrying, saver, probing, checkingPast *jobs.Job
 
+	handlers              map[string]handler // by verb
 	replies               pending.Answers[[]byte]
 	mends, fetches, steps chan struct{} // semaphores
 	saving                chan struct{} // held while the state is stored
@@ -139,6 +140,7 @@ func New(o Options) *Scrubber {
 		rotting: map[record.ServerID]time.Time{}}
 	s.jobs, s.ctx = o.Jobs, o.Jobs.Context()
 	s.addJobs()
+	s.serveRoutes()
 	return s
 }
 

@@ -15,7 +15,7 @@ var lastBytes = area{"blockrepl", []mutation{
 		{"held := e.Left <= passed && l.mayDiscard(ctx, &e, false) != nil", "held := false"},
 	}},
 	{"overlook a deleted image", test("TestImageThatLosesItsPathIsSavedWhileItIsOpen"), edits{
-		{"v.watchFiles()", ""},
+		{"v.file.job.Offer(0, nil)", ""},
 	}},
 	{"close the deleted images of a wiped disk", test("TestImageThatLosesItsPathIsSavedWhileItIsOpen"), edits{
 		{"return now.FileSystem == was.FileSystem && s.o.HoldsDeleted(d.Name)", "return now.FileSystem == 0"},

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the page of a volume or server. Does: asks the servers concerned for the facts that a survey
@@ -121,38 +123,39 @@ func (p *pages) removed(ctx context.Context, now *sample, server string) detail 
 // volumeDetail asks the members of v, so this server needs no copy.
 func (p *pages) volumeDetail(ctx context.Context, now *sample, v *client.ClusterVolume) detail {
 	return p.details.get(ctx, "volume "+v.Name, now.at, func(ctx context.Context, d, last *detail) {
+		var snapshots sync.WaitGroup
+		var err error
+		snapshots.Go(func() { d.snapshots, err = p.api.at(v.Server).Bookmarks(ctx, v.Name) })
+		var members []record.ServerID
+		for _, m := range v.Roster {
+			if id, bad := record.ParseServerID(m.Server); bad == nil && !now.away(m.Server) {
+				members = append(members, id)
+			}
+		}
 		type reply struct {
 			status client.Status
 			log    client.EventLog
-			err    error
 		}
-		replies := make([]reply, len(v.Roster))
-		var all sync.WaitGroup
-		for i, m := range v.Roster {
-			if r := &replies[i]; !now.away(m.Server) {
-				all.Go(func() {
-					r.err = p.api.get(ctx, m.Server, "/v1/status?space&volume="+url.QueryEscape(v.Name), &r.status)
-					if r.err == nil {
-						r.log, r.err = p.api.at(m.Server).EventLog(ctx, client.EventQuery{Volume: v.Name})
-					}
-				})
+		replies := relay.AskAll(ctx, members, func(ctx context.Context, id record.ServerID) (r reply, err error) {
+			if err = p.api.get(ctx, id.String(), "/v1/status?space&volume="+url.QueryEscape(v.Name), &r.status); err == nil {
+				r.log, err = p.api.at(id.String()).EventLog(ctx, client.EventQuery{Volume: v.Name})
 			}
-		}
-		var err error
-		if d.snapshots, err = p.api.at(v.Server).Bookmarks(ctx, v.Name); err != nil {
+			return r, err
+		})
+		snapshots.Wait()
+		if err != nil {
 			d.missing = append(d.missing, "Snapshots are missing: "+err.Error())
 		}
-		all.Wait()
 		var log client.EventLog
 		d.members = map[string]*client.VolumeStatus{}
-		for i, r := range replies {
-			if st := r.status.Volume(v.Name); st != nil {
-				d.members[v.Roster[i].Server] = st
+		for _, r := range replies {
+			if st := r.Answer.status.Volume(v.Name); st != nil {
+				d.members[r.From.String()] = st
 			}
-			if r.err != nil {
-				d.missing = append(d.missing, "Details of server "+v.Roster[i].Server+" are missing: "+r.err.Error())
+			if r.Err != nil {
+				d.missing = append(d.missing, "Details of server "+r.From.String()+" are missing: "+r.Err.Error())
 			}
-			log.Servers = append(log.Servers, r.log.Servers...)
+			log.Servers = append(log.Servers, r.Answer.log.Servers...)
 		}
 		fetched := func(context.Context, client.EventQuery) (client.EventLog, error) { return log, nil }
 		events, _, _ := client.NewEventReader(fetched, client.EventQuery{}).Next(ctx) // only drops duplicates
