@@ -3,6 +3,7 @@ package nbd
 import (
 	"context"
 	"errors"
+	"slices"
 	"syscall"
 
 	"github.com/blockrepl/blockrepl/nbd/internal/proto"
@@ -52,12 +53,7 @@ func Errno(err error, mayRefuse bool) uint32 {
 
 // is reports whether err is, or wraps, one of targets.
 func is(err error, targets ...error) bool {
-	for _, t := range targets {
-		if errors.Is(err, t) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(targets, func(t error) bool { return errors.Is(err, t) })
 }
 
 // errnoText names a wire errno for logs and for the message of a structured error.

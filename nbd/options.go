@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -81,12 +82,7 @@ func parseGo(data []byte) (g goRequest, ok bool) {
 }
 
 func (g *goRequest) asksFor(info uint16) bool {
-	for _, i := range g.infos {
-		if i == info {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(g.infos, info)
 }
 
 // optGo answers INFO and GO. GO that ends with ACK begins transmission.

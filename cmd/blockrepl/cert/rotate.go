@@ -92,11 +92,7 @@ func joinTLS(peers *tls.Config) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	intermediates := x509.NewCertPool()
-	for _, c := range chain[1:] {
-		intermediates.AddCert(c)
-	}
-	whole, err := chain[0].Verify(x509.VerifyOptions{Roots: peers.RootCAs, Intermediates: intermediates, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
+	whole, err := chain[0].Verify(x509.VerifyOptions{Roots: peers.RootCAs, Intermediates: poolOf(chain[1:]...), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -92,16 +94,9 @@ func events(c *cli.Context, a *client.Client) error {
 	if err := p.print(list); err != nil {
 		return err
 	}
-	tick := time.NewTicker(followEvery)
-	defer tick.Stop()
 	away := false // the last poll failed, and the error was printed
 	var held []client.StateChange
-	for turns := 0; ; turns++ {
-		select {
-		case <-ctx.Done():
-			return p.print(p.gathered(held))
-		case <-tick.C:
-		}
+	for turns := 0; clock.Sleep(ctx, followEvery); turns++ {
 		list, err = next()
 		if err != nil && !away && ctx.Err() == nil {
 			invocationOf(c).report(err)
@@ -116,6 +111,7 @@ func events(c *cli.Context, a *client.Client) error {
 		}
 		held, turns = nil, 0
 	}
+	return p.print(p.gathered(held))
 }
 
 // eventPrinter prints events as JSON, or in columns that only ever widen.
@@ -138,12 +134,6 @@ func (p *eventPrinter) print(list []client.StateChange) error {
 		p.server, p.volume = max(p.server, len(list[i].Server)), max(p.volume, len(list[i].Volume), 1)
 	}
 	for i := range list {
-		if p.c.Bool("json") {
-			if err := term.PrintJSONLine(p.c.App.Writer, &list[i]); err != nil {
-				return err
-			}
-			continue
-		}
 		if err := p.line(p.c.App.Writer, &list[i]); err != nil {
 			return err
 		}
@@ -152,10 +142,10 @@ func (p *eventPrinter) print(list []client.StateChange) error {
 }
 
 func (p *eventPrinter) line(w io.Writer, e *client.StateChange) error {
-	volume, text := e.Volume, strings.Join(strings.Fields(e.Text), " ")
-	if volume == "" {
-		volume = "-"
+	if p.c.Bool("json") {
+		return term.PrintJSONLine(w, e)
 	}
+	volume, text := cmp.Or(e.Volume, "-"), strings.Join(strings.Fields(e.Text), " ")
 	if n := e.Args["unlogged"]; n != "" {
 		text += " (" + n + " before it are left out)"
 	}

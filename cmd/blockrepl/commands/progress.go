@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -27,25 +28,17 @@ func showProgress(c *cli.Context, a *client.Client, volume string) (stop func())
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(c.Context)
-	done := make(chan struct{})
-	go func() { // ends with ctx
-		defer close(done)
-		tick := time.NewTicker(progressEvery)
-		defer tick.Stop()
-		for {
-			select {
-			case <-ctx.Done():
-				fmt.Fprint(w, eraseLine)
-				return
-			case <-tick.C:
-				printProgress(ctx, w, a, volume)
-			}
+	var polls sync.WaitGroup
+	polls.Go(func() {
+		for clock.Sleep(ctx, progressEvery) {
+			printProgress(ctx, w, a, volume)
 		}
-	}()
-	return sync.OnceFunc(func() {
-		cancel()
-		<-done
+		fmt.Fprint(w, eraseLine)
 	})
+	return func() {
+		cancel()
+		polls.Wait()
+	}
 }
 
 func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume string) {

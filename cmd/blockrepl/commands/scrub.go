@@ -198,11 +198,11 @@ func showVerify(w io.Writer, r *client.VerifyReport) {
 	fmt.Fprintf(w, "%s: %s checked\n", r.Volume, units.Bytes(r.ComparedBytes))
 	for _, c := range r.Copies {
 		fmt.Fprintf(w, "  %s: %s\n", c.Server, copyOutcome(&c, r.Left))
-		showExtents(w, "    ", c.Wrong)
+		showExtents(w, c.Wrong)
 	}
 	if r.Left != nil && r.Left.UndecidedBytes > 0 {
 		fmt.Fprintf(w, "  %s differ between the copies\n", units.Bytes(r.Left.UndecidedBytes))
-		showExtents(w, "    ", r.Left.Different)
+		showExtents(w, r.Left.Different)
 	}
 }
 
@@ -227,9 +227,9 @@ func copyOutcome(c *client.VerifiedCopy, left *client.VerifyFinding) string {
 	return strings.Join(parts, "; ")
 }
 
-func showExtents(w io.Writer, indent string, list []client.DifferentExtent) {
+func showExtents(w io.Writer, list []client.DifferentExtent) {
 	for _, x := range list {
-		fmt.Fprintf(w, "%s%d bytes at %d\n", indent, x.Length, x.Offset)
+		fmt.Fprintf(w, "    %d bytes at %d\n", x.Length, x.Offset)
 	}
 }
 

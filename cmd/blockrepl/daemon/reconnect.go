@@ -30,6 +30,5 @@ func (a *admission) serveReconnect(w http.ResponseWriter, req *http.Request) {
 			r.Connections++
 		}
 	}
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(r) // fails only if the caller has left
+	reply(w, r)
 }

@@ -85,11 +85,9 @@ const reloadStopWait = 500 * time.Millisecond
 
 // wait waits up to reloadStopWait for the goroutine to exit. Cancel its context first.
 func (r *reloader) wait() {
-	t := time.NewTimer(reloadStopWait)
-	defer t.Stop()
 	select {
 	case <-r.done:
-	case <-t.C:
+	case <-time.After(reloadStopWait):
 		r.log.Warn("a reload was still reading its files, and is abandoned")
 	}
 }

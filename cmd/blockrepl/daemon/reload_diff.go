@@ -76,7 +76,7 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 	if running.NBDTLS.Mode != next.NBDTLS.Mode {
 		l.restart = append(l.restart, "nbd_tls")
 	}
-	if (running.PeerTLS.Cert == "") != (next.PeerTLS.Cert == "") {
+	if fixedPeers(running, next) {
 		l.restart = append(l.restart, "peer_tls")
 	}
 	was, will := running.LocalVolumes(), next.LocalVolumes()

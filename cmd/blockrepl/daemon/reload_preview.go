@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 
 	"github.com/BurntSushi/toml"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -57,18 +56,9 @@ func PreviewReload(ctx context.Context, c *config.Config) []string {
 		return []string{"the running server has another version; its log will say what the reload did not change"}
 	}
 	for _, cfg := range []*config.Config{running, c} {
-		cfg.MarkHeld(func(volume string) bool {
-			return slices.ContainsFunc(st.Volumes, func(v client.VolumeStatus) bool { return v.Name == volume })
-		})
+		cfg.MarkHeld(func(volume string) bool { return st.Volume(volume) != nil })
 	}
-	left := findUnapplied(ctx, running, c, func(_ context.Context, name string) *client.VolumeStatus {
-		for i := range st.Volumes {
-			if st.Volumes[i].Name == name {
-				return &st.Volumes[i]
-			}
-		}
-		return nil
-	})
+	left := findUnapplied(ctx, running, c, func(_ context.Context, name string) *client.VolumeStatus { return st.Volume(name) })
 	return left.lines()
 }
 

@@ -33,8 +33,7 @@ func (a *admission) serveRestart(w http.ResponseWriter, _ *http.Request) {
 		}
 	}
 	slices.Sort(names)
-	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(slices.Compact(names)) // fails only if the caller has left
+	reply(w, slices.Compact(names))
 }
 
 // CheckRestart returns a refusal if the server at admin has clients that may not survive its restart.

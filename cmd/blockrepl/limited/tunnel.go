@@ -11,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/front/door"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -60,18 +61,12 @@ type backend struct {
 
 // watch returns why the tunnel must end, or nil when ctx ends.
 func (b *backend) watch(ctx context.Context) error {
-	tick := time.NewTicker(recheckEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
+	for clock.Sleep(ctx, recheckEvery) {
 		if err := b.recheck(); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 // recheck goes by the names that the volume has now. All must be allowed, since either the copy or the directory may
