@@ -91,7 +91,7 @@ func (c cluster) lookUp(ctx context.Context, s *clusterState, id string) (*clien
 	return nil, status.Errorf(codes.NotFound, "cluster %s has no volume %s", s.Cluster, id)
 }
 
-// lookUpSnapshot returns the bookmark with an id. As in lookUp, NotFound means that it is certainly gone.
+// lookUpSnapshot returns the snapshot with an id. As in lookUp, NotFound means that it is certainly gone.
 func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text string) (v *client.ClusterVolume, b client.Bookmark, err error) {
 	id, err := parseSnapshotID(text)
 	if err != nil {
@@ -108,9 +108,9 @@ func (c cluster) lookUpSnapshot(ctx context.Context, s *clusterState, text strin
 		return v, list.Bookmarks[i], nil
 	case len(list.Silent) > 0:
 		return nil, b, status.Errorf(codes.Unavailable, "snapshot %s of volume %s is on no server that answers; start or replace these: %s",
-			id.bookmark, v.Name, strings.Join(slices.Sorted(maps.Keys(list.Silent)), ", "))
+			id.name, v.Name, strings.Join(slices.Sorted(maps.Keys(list.Silent)), ", "))
 	}
-	return nil, b, status.Errorf(codes.NotFound, "volume %s has no snapshot %s; if you did not delete it, see `blockrepl events %[1]s`", v.Name, id.bookmark)
+	return nil, b, status.Errorf(codes.NotFound, "volume %s has no snapshot %s; if you did not delete it, see `blockrepl events %[1]s`", v.Name, id.name)
 }
 
 // removed returns the name under which a removed volume is kept, or "".

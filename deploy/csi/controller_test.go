@@ -43,7 +43,7 @@ func (r *rig) wantData(c *claim, want []byte) {
 	}
 }
 
-func (r *rig) wantBookmarks(c *claim, want int) []client.Bookmark {
+func (r *rig) wantSnapshots(c *claim, want int) []client.Bookmark {
 	r.t.Helper()
 	list := must(r.admin.Bookmarks(r.t.Context(), volumeName(c.name)))(r.t).Bookmarks
 	if len(list) != want {
@@ -161,7 +161,7 @@ func TestCloneOutlastsItsCallerAndTheDriver(t *testing.T) {
 	})
 	clone := d.create(want)
 	r.wantData(clone, data)
-	r.wantBookmarks(source, 0)
+	r.wantSnapshots(source, 0)
 	st := r.status(clone.name)
 	if p := st.Placement; clone.CapacityBytes != 32*mib || st.SizeBytes != 32*mib || !st.Shared || st.Master != "b" || len(st.InSync) != 2 || st.History == nil ||
 		p == nil || p.Apart != "zone" || !slices.Equal(p.Tags, []string{"ssd"}) || p.HealAfterSeconds != 3600 ||
@@ -211,14 +211,14 @@ func TestIDsAreNotConfusedWhenNamesAreReused(t *testing.T) {
 	must(r.admin.Create(t.Context(), "db", client.CreateRequest{SizeBytes: 16 * mib}))(t) // an operator's
 	old := d.create(claim{name: "db"})
 	oldSnapshot := d.snapshot(old, "nightly")
-	if b := r.wantBookmarks(old, 1)[0]; b.LeftSeconds != 0 {
+	if b := r.wantSnapshots(old, 1)[0]; b.LeftSeconds != 0 {
 		t.Errorf("the snapshot expires: %+v", b)
 	}
 	wantCode(t, "delete a volume with a snapshot", d.delete(old), codes.FailedPrecondition)
 	check(t, d.deleteSnapshot(oldSnapshot))
 	snapshot := d.snapshot(old, "nightly")
 	check(t, d.deleteSnapshot(oldSnapshot))
-	r.wantBookmarks(old, 1)
+	r.wantSnapshots(old, 1)
 	wantCode(t, "restore a deleted snapshot", errOf(d.CreateVolume(d.ctx(), (&claim{name: "r", snapshot: oldSnapshot}).request())), codes.NotFound)
 	small := (&claim{name: "r", mib: 8, snapshot: snapshot}).request()
 	small.CapacityRange.LimitBytes = 8 * mib
@@ -297,8 +297,8 @@ func TestGroupSnapshot(t *testing.T) {
 		check(t, remove(ids...))
 	}
 	wantCode(t, "get a deleted group", errOf(d.GetVolumeGroupSnapshot(d.ctx(), get)), codes.NotFound)
-	r.wantBookmarks(data, 0)
-	r.wantBookmarks(log, 0)
+	r.wantSnapshots(data, 0)
+	r.wantSnapshots(log, 0)
 }
 
 func TestClaimWaitsForTheDefaultNumberOfCopies(t *testing.T) {

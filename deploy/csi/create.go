@@ -18,8 +18,8 @@ import (
 //
 //  1. run looks for the volume. If an earlier attempt with the same request has made it, only step 4 is left.
 //  2. Without a source, createEmpty asks the servers for the volume, with its master near the pod.
-//  3. With one, clone does the work. A snapshot is a bookmark of its volume, and a source volume gets a temporary one
-//     (sourceBookmark). createEmpty makes NAME.partial. The servers copy the bookmark's content, and NAME takes its
+//  3. With one, clone does the work. A source volume gets a temporary snapshot
+//     (sourceSnapshot). createEmpty makes NAME.partial. The servers copy the snapshot's content, and NAME takes its
 //     place when that is complete: see "The walk of a clone" in ARCHITECTURE.md.
 //  4. finish grows the volume to the requested size, and sets the options that setLast selects.
 //
@@ -208,7 +208,7 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 	if err != nil {
 		return nil, err
 	}
-	source, at, err := c.sourceBookmark(ctx, s)
+	source, at, err := c.sourceSnapshot(ctx, s)
 	if partial != nil && (notFound(err) || err == nil && (partial.SizeBytes != at.SizeBytes || partial.Shared != c.shared)) {
 		if _, err := c.admin.ByID(partial.UUID).Remove(ctx, partial.Name, client.RemoveRequest{}); err != nil {
 			return nil, rpcError(err, codes.Unavailable)
@@ -219,7 +219,7 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 		return nil, err
 	}
 	if _, err := chooseSize(c.request.GetCapacityRange(), at.SizeBytes); err != nil {
-		c.dropCloneBookmark(ctx, s)
+		c.dropCloneSnapshot(ctx, s)
 		return nil, err
 	}
 	if partial == nil {
@@ -234,8 +234,8 @@ func (c *creation) clone(ctx context.Context, s *clusterState) (*client.ClusterV
 	return partial, rpcError(err, codes.Unavailable)
 }
 
-// sourceBookmark returns the volume and bookmark to copy. For a volume it takes a bookmark, or finds that of an earlier attempt.
-func (c *creation) sourceBookmark(ctx context.Context, s *clusterState) (*client.ClusterVolume, client.Bookmark, error) {
+// sourceSnapshot returns the volume and snapshot to copy. For a volume it takes a snapshot, or finds that of an earlier attempt.
+func (c *creation) sourceSnapshot(ctx context.Context, s *clusterState) (*client.ClusterVolume, client.Bookmark, error) {
 	source := c.request.GetVolumeContentSource()
 	if snapshot := source.GetSnapshot(); snapshot != nil {
 		v, b, err := c.lookUpSnapshot(ctx, s, snapshot.GetSnapshotId())
@@ -248,19 +248,19 @@ func (c *creation) sourceBookmark(ctx context.Context, s *clusterState) (*client
 	if err != nil {
 		return nil, client.Bookmark{}, err
 	}
-	b, err := c.bookmark(ctx, v, client.BookmarkRequest{Name: cloneBookmark(c.name), KeepSeconds: int64(cloneBookmarkKept.Seconds())})
+	b, err := c.ensureSnapshot(ctx, v, client.BookmarkRequest{Name: cloneSnapshot(c.name), KeepSeconds: int64(cloneSnapshotKept.Seconds())})
 	if b.Lost {
-		c.dropCloneBookmark(ctx, s)
-		err = status.Errorf(codes.Unavailable, "bookmark %s of volume %s is lost; the next attempt takes another", b.Name, v.Name)
+		c.dropCloneSnapshot(ctx, s)
+		err = status.Errorf(codes.Unavailable, "snapshot %s of volume %s is lost; the next attempt takes another", b.Name, v.Name)
 	}
 	return v, b, err
 }
 
-// dropCloneBookmark removes the bookmark that sourceBookmark took. If that fails, it expires.
-func (c *creation) dropCloneBookmark(ctx context.Context, s *clusterState) {
+// dropCloneSnapshot removes the snapshot that sourceSnapshot took. If that fails, it expires.
+func (c *creation) dropCloneSnapshot(ctx context.Context, s *clusterState) {
 	id := c.request.GetVolumeContentSource().GetVolume().GetVolumeId()
 	if v := s.byID(id); v != nil && id != "" {
-		_, _ = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: cloneBookmark(c.name), Remove: true})
+		_, _ = c.admin.ByID(v.UUID).Bookmark(ctx, v.Name, client.BookmarkRequest{Name: cloneSnapshot(c.name), Remove: true})
 	}
 }
 
@@ -278,7 +278,7 @@ func (c *creation) finish(ctx context.Context, s *clusterState, v *client.Cluste
 		}
 		v.SizeBytes = c.size
 	}
-	c.dropCloneBookmark(ctx, s)
+	c.dropCloneSnapshot(ctx, s)
 	last := c.options.Only(setLast)
 	if len(last) == 0 {
 		return nil

@@ -1,7 +1,7 @@
 // Command blockrepl-csi provides blockrepl volumes through the Container Storage Interface (CSI) to Kubernetes,
 // Nomad and Docker. It is a module of its own, so that gRPC stays out of the server. See docs/kubernetes.md.
 //
-// The driver stores nothing and never calls the orchestrator. The servers hold the volumes, bookmarks and tokens;
+// The driver stores nothing and never calls the orchestrator. The servers hold the volumes, snapshots and tokens;
 // the kernel holds the devices and mounts. Every call first reads that state, so it can be repeated after any
 // interruption. No I/O flows through the driver.
 //
@@ -15,7 +15,7 @@
 //	identify.go          a volume's claim, and the request that created it
 //	health.go, condition.go  the health of volumes, in both forms that CSI has had
 //	controller.go        the other calls for volumes; locks.go allows one per volume at a time
-//	snapshots.go, groups.go  bookmarks as snapshots and group snapshots
+//	snapshots.go, groups.go  snapshots and group snapshots
 //	grant.go             publishing to a node, and fencing the previous one
 //	node.go              the node service: information, statistics, expansion
 //	stage.go, publish.go from a kernel device to the pod's path; unstage.go is the way back

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A group snapshot is one bookmark name on several volumes, taken at one instant.
+// A group snapshot is one name on several volumes, taken at one instant.
 
 func (*controller) GroupControllerGetCapabilities(context.Context, *csi.GroupControllerGetCapabilitiesRequest) (*csi.GroupControllerGetCapabilitiesResponse, error) {
 	rpc := &csi.GroupControllerServiceCapability_RPC{Type: csi.GroupControllerServiceCapability_RPC_CREATE_DELETE_GET_VOLUME_GROUP_SNAPSHOT}
@@ -50,16 +50,16 @@ func (c *controller) CreateVolumeGroupSnapshot(ctx context.Context, q *csi.Creat
 	if err := c.checkFree(ctx, s, func(_ *client.ClusterVolume, b string) bool { return strings.HasPrefix(b, stem) && b != name }); err != nil {
 		return nil, err
 	}
-	snapshots, err := c.bookmarkGroup(ctx, volumes, name)
+	snapshots, err := c.ensureGroup(ctx, volumes, name)
 	if err != nil {
 		return nil, err
 	}
 	return &csi.CreateVolumeGroupSnapshotResponse{GroupSnapshot: groupOf(name, snapshots)}, nil
 }
 
-// bookmarkGroup returns the group's snapshots, and takes them unless every volume has the name. The servers give
+// ensureGroup returns the group's snapshots, and takes them unless every volume has the name. The servers give
 // the name only once the instant is proven for all, so a complete set is consistent.
-func (c cluster) bookmarkGroup(ctx context.Context, volumes []*client.ClusterVolume, name string) (snapshots []*csi.Snapshot, err error) {
+func (c cluster) ensureGroup(ctx context.Context, volumes []*client.ClusterVolume, name string) (snapshots []*csi.Snapshot, err error) {
 	q := client.GroupBookmarkRequest{Name: name}
 	for _, v := range volumes {
 		q.Volumes = append(q.Volumes, v.Name)
@@ -101,7 +101,7 @@ func checkGroup(group string, snapshots []string) error {
 	var volumes []string
 	for _, text := range snapshots {
 		id, err := parseSnapshotID(text)
-		if err != nil || id.bookmark != group {
+		if err != nil || id.name != group {
 			return invalid("snapshot %q does not belong to group snapshot %s", text, group)
 		}
 		volumes = append(volumes, id.volume)

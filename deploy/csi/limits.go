@@ -14,11 +14,11 @@ const (
 	sizeMax     = 64 << 40
 	sectorBytes = 512
 
-	// snapshotsMax bounds the named bookmarks of a volume; further snapshots are refused. At 1024 the servers
+	// snapshotsMax bounds the named snapshots of a volume; further snapshots are refused. At 1024 the servers
 	// would drop the oldest.
 	snapshotsMax = 1000
-	// cloneBookmarkKept is how long the bookmark of an abandoned clone stays on its source.
-	cloneBookmarkKept = 7 * 24 * time.Hour
+	// cloneSnapshotKept is how long the snapshot of an abandoned clone stays on its source.
+	cloneSnapshotKept = 7 * 24 * time.Hour
 
 	// jobsMax bounds the volumes that are being created at once; further requests must be repeated.
 	jobsMax = 64
@@ -50,7 +50,7 @@ const (
 	// loopTries bounds the loop devices that are tried while other programs take them first.
 	loopTries = 32
 
-	// scanParallel bounds concurrent requests for the bookmarks of all volumes.
+	// scanParallel bounds concurrent requests for the snapshots of all volumes.
 	scanParallel = 16
 	// scanWait bounds the search for a snapshot's name in other volumes; those not reached are skipped.
 	scanWait = 3 * time.Second

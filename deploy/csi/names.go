@@ -18,13 +18,13 @@ import (
 //
 //	                name on the servers     id
 //	volume          csi-NAME                its UUID, which survives a rename and is never reused
-//	snapshot        csi-NAME                UUID@BOOKMARK@NUMBER
+//	snapshot        csi-NAME                UUID@SNAPSHOT@NUMBER
 //	group snapshot  csig-NAME.MEMBERS       the same as the name; MEMBERS is a hash of the volumes' ids
 //	node                                    SERVER/NAME
 const (
 	ownPrefix   = "csi-" // keeps a claim from adopting a volume that an operator made
 	groupPrefix = "csig-"
-	clonePrefix = "csiclone-" // a bookmark from which a volume is being cloned
+	clonePrefix = "csiclone-" // a snapshot from which a volume is being cloned
 
 	nameMax       = 64 // see client.ValidName
 	digestLength  = 24
@@ -62,12 +62,12 @@ func ownVolume(name string) bool {
 
 func snapshotName(name string) string { return ownPrefix + fit(name, nameMax-len(ownPrefix)) }
 
-// ownSnapshot reports whether a bookmark is a snapshot of the driver.
-func ownSnapshot(bookmark string) bool {
-	return strings.HasPrefix(bookmark, ownPrefix) || strings.HasPrefix(bookmark, groupPrefix)
+// ownSnapshot reports whether the driver has taken the snapshot of a name.
+func ownSnapshot(name string) bool {
+	return strings.HasPrefix(name, ownPrefix) || strings.HasPrefix(name, groupPrefix)
 }
 
-func cloneBookmark(volume string) string { return clonePrefix + digest(volume, digestLength) }
+func cloneSnapshot(volume string) string { return clonePrefix + digest(volume, digestLength) }
 
 // groupStem returns the start that all group snapshots of this name share, whatever their volumes.
 func groupStem(name string) string {
@@ -79,29 +79,29 @@ func groupMembers(volumes []string) string {
 	return digest(strings.Join(slices.Sorted(slices.Values(volumes)), ","), membersLength)
 }
 
-// snapshotID identifies a bookmark. The number distinguishes it from a later one of the same name; an id that an
+// snapshotID identifies a snapshot. The number distinguishes it from a later one of the same name; an id that an
 // operator writes may omit it.
 type snapshotID struct {
-	volume, bookmark string
-	seq              uint64
+	volume, name string
+	seq          uint64
 }
 
-func (s snapshotID) String() string { return fmt.Sprintf("%s@%s@%d", s.volume, s.bookmark, s.seq) }
+func (s snapshotID) String() string { return fmt.Sprintf("%s@%s@%d", s.volume, s.name, s.seq) }
 
 func (s snapshotID) matches(b client.Bookmark) bool {
-	return b.Name == s.bookmark && (s.seq == 0 || s.seq == b.Seq)
+	return b.Name == s.name && (s.seq == 0 || s.seq == b.Seq)
 }
 
 // parseSnapshotID returns NotFound for a malformed id, since no snapshot has it.
 func parseSnapshotID(text string) (s snapshotID, err error) {
 	volume, rest, _ := strings.Cut(text, "@")
-	bookmark, seq, numbered := strings.Cut(rest, "@")
-	s = snapshotID{volume: volume, bookmark: bookmark}
+	name, seq, numbered := strings.Cut(rest, "@")
+	s = snapshotID{volume: volume, name: name}
 	if numbered {
 		s.seq, err = strconv.ParseUint(seq, 10, 64)
 	}
-	if err != nil || !volumeID.MatchString(volume) || !client.ValidBookmark(bookmark) {
-		return s, status.Errorf(codes.NotFound, "no snapshot has the id %q: want UUID@BOOKMARK", text)
+	if err != nil || !volumeID.MatchString(volume) || !client.ValidBookmark(name) {
+		return s, status.Errorf(codes.NotFound, "no snapshot has the id %q: want UUID@SNAPSHOT", text)
 	}
 	return s, nil
 }

@@ -286,8 +286,8 @@ func TestSnapshotBeyondTheLimitIsRefused(t *testing.T) {
 	}))
 	defer server.Close()
 	c, v := cluster{client.New(client.Addr(server.Listener.Addr().String()))}, &client.ClusterVolume{Name: "db"}
-	wantCode(t, "one more", errOf(c.bookmark(t.Context(), v, client.BookmarkRequest{Name: "new"})), codes.ResourceExhausted)
-	must(c.bookmark(t.Context(), v, client.BookmarkRequest{Name: "last"}))(t)
+	wantCode(t, "one more", errOf(c.ensureSnapshot(t.Context(), v, client.BookmarkRequest{Name: "new"})), codes.ResourceExhausted)
+	must(c.ensureSnapshot(t.Context(), v, client.BookmarkRequest{Name: "last"}))(t)
 }
 
 func TestLostSnapshotIsNeitherReadyNorRestored(t *testing.T) {
@@ -303,6 +303,6 @@ func TestLostSnapshotIsNeitherReadyNorRestored(t *testing.T) {
 	}
 	c.request = &csi.CreateVolumeRequest{VolumeContentSource: &csi.VolumeContentSource{Type: &csi.VolumeContentSource_Snapshot{
 		Snapshot: &csi.VolumeContentSource_SnapshotSource{SnapshotId: list[1].GetSnapshotId()}}}}
-	_, _, err := c.sourceBookmark(t.Context(), s)
+	_, _, err := c.sourceSnapshot(t.Context(), s)
 	wantCode(t, "restore", err, codes.NotFound)
 }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// A snapshot is a bookmark that never expires. A lost one stays listed, not ready, until it is deleted.
+// A snapshot of the driver never expires. A lost one stays listed, not ready, until it is deleted.
 
 func snapshotOf(v *client.ClusterVolume, b client.Bookmark) *csi.Snapshot {
 	s := &csi.Snapshot{SnapshotId: snapshotID{v.UUID, b.Name, b.Seq}.String(), SourceVolumeId: v.UUID,
@@ -44,7 +44,7 @@ func (c *controller) CreateSnapshot(ctx context.Context, q *csi.CreateSnapshotRe
 	if err := c.checkFree(ctx, s, func(at *client.ClusterVolume, b string) bool { return b == name && at != v }); err != nil {
 		return nil, err
 	}
-	b, err := c.bookmark(ctx, v, client.BookmarkRequest{Name: name})
+	b, err := c.ensureSnapshot(ctx, v, client.BookmarkRequest{Name: name})
 	return &csi.CreateSnapshotResponse{Snapshot: snapshotOf(v, b)}, err
 }
 
@@ -57,9 +57,9 @@ func noParameters(parameters map[string]string) error {
 	return nil
 }
 
-// checkFree returns AlreadyExists if any bookmark conflicts with a new snapshot. It skips volumes that do not answer
+// checkFree returns AlreadyExists if any snapshot conflicts with a new one. It skips volumes that do not answer
 // in time: a duplicate name harms nothing, whereas one sick volume must not block the snapshots of all others.
-func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(v *client.ClusterVolume, bookmark string) bool) error {
+func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(v *client.ClusterVolume, name string) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, scanWait)
 	defer cancel()
 	lists, _ := c.scan(ctx, s.ClusterVolumes)
@@ -73,7 +73,7 @@ func (c cluster) checkFree(ctx context.Context, s *clusterState, conflicts func(
 	return nil
 }
 
-// scan returns the bookmarks of each volume, and the first error.
+// scan returns the snapshots of each volume, and the first error.
 func (c cluster) scan(ctx context.Context, volumes []client.ClusterVolume) ([][]client.Bookmark, error) {
 	lists := make([][]client.Bookmark, len(volumes))
 	var all errgroup.Group
@@ -88,8 +88,8 @@ func (c cluster) scan(ctx context.Context, volumes []client.ClusterVolume) ([][]
 	return lists, all.Wait()
 }
 
-// bookmark returns the bookmark that q names, and takes it first if the volume lacks it.
-func (c cluster) bookmark(ctx context.Context, v *client.ClusterVolume, q client.BookmarkRequest) (client.Bookmark, error) {
+// ensureSnapshot returns the snapshot that q names, and takes it first if the volume lacks it.
+func (c cluster) ensureSnapshot(ctx context.Context, v *client.ClusterVolume, q client.BookmarkRequest) (client.Bookmark, error) {
 	if b, ok, err := c.existing(ctx, v, q.Name); ok || err != nil {
 		return b, err
 	}
@@ -97,7 +97,7 @@ func (c cluster) bookmark(ctx context.Context, v *client.ClusterVolume, q client
 	return r.Bookmark, rpcError(err, codes.Unavailable)
 }
 
-// existing returns a volume's bookmark of a name. If there is none, it checks that one more displaces no other.
+// existing returns a volume's snapshot of a name. If there is none, it checks that one more displaces no other.
 func (c cluster) existing(ctx context.Context, v *client.ClusterVolume, name string) (_ client.Bookmark, ok bool, _ error) {
 	list, err := c.admin.ByID(v.UUID).Bookmarks(ctx, v.Name)
 	named := 0
@@ -119,8 +119,8 @@ func (c *controller) DeleteSnapshot(ctx context.Context, q *csi.DeleteSnapshotRe
 	if err := required("snapshot_id", q.GetSnapshotId()); err != nil {
 		return nil, err
 	}
-	if id, err := parseSnapshotID(q.GetSnapshotId()); err == nil && strings.HasPrefix(id.bookmark, groupPrefix) {
-		return nil, invalid("the snapshot belongs to group snapshot %s; delete that", id.bookmark)
+	if id, err := parseSnapshotID(q.GetSnapshotId()); err == nil && strings.HasPrefix(id.name, groupPrefix) {
+		return nil, invalid("the snapshot belongs to group snapshot %s; delete that", id.name)
 	}
 	return &csi.DeleteSnapshotResponse{}, c.deleteSnapshots(ctx, q.GetSnapshotId())
 }
@@ -185,8 +185,8 @@ func (c cluster) snapshots(ctx context.Context, s *clusterState, volume, id stri
 		volumes = []client.ClusterVolume{*v}
 	}
 	all, err := c.scan(ctx, volumes)
-	for i, bookmarks := range all {
-		for _, b := range bookmarks {
+	for i, taken := range all {
+		for _, b := range taken {
 			if ownSnapshot(b.Name) {
 				list = append(list, snapshotOf(&volumes[i], b))
 			}

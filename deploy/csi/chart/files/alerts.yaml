@@ -80,19 +80,19 @@ groups:
         labels: {severity: ticket}
         annotations:
           volumes: *volumes
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member or a bookmark has been missing for 15 minutes, or verify found an image that differs"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: a member or a snapshot has been missing for 15 minutes, or verify found an image that differs"
       - alert: BlockreplBookmarksAtRisk
         expr: blockrepl_bookmarks_at_risk == 1
         for: 5m
         labels: {severity: ticket}
-        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }} has little space left for its bookmarks; run blockrepl status"}
+        annotations: {summary: "{{ $labels.cluster }}: {{ $labels.instance }} has little space left for its snapshots; run blockrepl status"}
       - alert: BlockreplBookmarkLost
         expr: blockrepl:alarm{kind="bookmark-lost"}
         for: 1m
         labels: {severity: ticket}
         annotations:
           volumes: *volumes
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: no copy has the content of a bookmark; run blockrepl status"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: no copy has the content of a snapshot; run blockrepl status"
       - alert: BlockreplDiskRots
         expr: count by (cluster, instance) (blockrepl_volume_rotting == 1 or increase(blockrepl_volume_repaired_blocks_total[1d]) > 0)
         labels: {severity: ticket}
