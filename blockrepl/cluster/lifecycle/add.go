@@ -11,6 +11,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -23,6 +24,9 @@ import (
 // add starts a volume on this server and records it in the catalog. With again, its image may already exist,
 // and an entry that is living is never undone.
 func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
+	if err := l.vetFormerCopy(ctx, e.UUID); err != nil && !again {
+		return err
+	}
 	done, err := l.lockNames(ctx, e.Name)
 	if err != nil {
 		return err
@@ -60,6 +64,27 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	l.Logger.Info("volume added", "volume", e.Name, "uuid", e.UUID.String(), "bytes", e.Size, "image", e.Path(l.Data))
 	if !born {
 		l.Jobs.Go(func(ctx context.Context) { l.awaitCreation(ctx, e, 2*l.PeerTimeout) })
+	}
+	return nil
+}
+
+// vetFormerCopy deletes a former copy to which the volume must not return: its disk is lost, or is being drained. It
+// returns an error if the copy's disk cannot be used now.
+func (l *Volumes) vetFormerCopy(ctx context.Context, id record.VolumeID) error {
+	kept, ok := l.Entry(id)
+	set, several := l.Images.(*disks.Set)
+	if !ok || !kept.IsFormerCopy() || !several {
+		return nil
+	}
+	at := set.Locate(kept.Aside(kept.Path(l.Data)))
+	disk, _ := set.Get(at.Disk)
+	switch {
+	case at.Lost:
+		return l.discardHere(ctx, &kept)
+	case at.Err != nil:
+		return fmt.Errorf("%w: its former copy cannot be used, since %w; repair the disk, or type `blockrepl volume remove %s --copy %s`", ErrInUse, at.Err, kept.Aside(kept.Name), l.ID)
+	case disk.Draining && l.mayDiscard(ctx, &kept, true) == nil: // or a witness would go back and forth between two drained disks
+		return l.discardHere(ctx, &kept)
 	}
 	return nil
 }
