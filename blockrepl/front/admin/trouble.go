@@ -178,7 +178,7 @@ func (t *diagnosis) late(here *volume.Local) {
 		next = t.say.Text("{at}%s", here.DiskNext)
 	}
 	if others := t.others(t.say.Self.String()); t.leads() && len(others) > 0 {
-		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl volume promote %s", strings.Join(others, " "), t.Name)
+		next += fmt.Sprintf("; or promote another one that is in sync (%s): blockrepl volume promote %s --server %s", strings.Join(others, " "), t.Name, others[0])
 	}
 	t.instead(t.State, t.say.Text("{at}%s", here.Late), next)
 }
