@@ -21,6 +21,9 @@ func IfGone(s *client.ClusterStatus, server string) string {
 		if slices.Equal(v.InSync, []string{server}) { // healing has nothing to copy from
 			return fmt.Sprintf("it has the only current copy of %s", v.Name)
 		}
+		if v.State == client.StateSuspended && slices.Contains(v.InSync, server) { // healing needs a master that serves
+			return fmt.Sprintf("if it is gone for good, first follow the advice for volume %s, which waits for it", v.Name)
+		}
 		if has(server) {
 			member = true
 			spare = spare || hasSpare(s, v)

@@ -14,8 +14,12 @@ func TestAdviceForADeadServerFitsItsVolumes(t *testing.T) {
 		{"a c", "a", "if it is gone for good: " + heal},
 		{"a b c", "a b", "if it is gone for good, replace its machine: blockrepl server invite c ADDRESS; or add a server, and: " + heal},
 		{"a c", "c", "it has the only current copy of v"},
+		{"a c", "a c", "if it is gone for good, first follow the advice for volume v, which waits for it"},
 	} {
 		v := client.ClusterVolume{Name: "v", InSync: strings.Fields(c.inSync)}
+		if strings.Contains(c.inSync, "c") {
+			v.State = client.StateSuspended
+		}
 		for id := range strings.FieldsSeq(c.members) {
 			v.Roster = append(v.Roster, client.MemberStatus{Server: id})
 		}

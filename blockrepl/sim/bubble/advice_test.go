@@ -15,6 +15,8 @@ import (
 // adviceAfter is how long an advice must stand until the operator acts.
 const adviceAfter = 8 * time.Second
 
+const goneForGood = "if it is gone for good"
+
 var (
 	commandInAdvice = regexp.MustCompile("blockrepl ([a-z][^`;,()]*)")
 	placeInAdvice   = regexp.MustCompile(`\bon ([a-j])\b|in sync \(([a-j])\b`)
@@ -22,6 +24,10 @@ var (
 	placeholder     = regexp.MustCompile(`\b[A-Z]{2,}\b`)
 	// onlyLooks matches the commands that change nothing.
 	onlyLooks = regexp.MustCompile(`^(status|events|jobs|\w+ (list|show|status))\b|--dry-run|--help`)
+	// warning matches a command that the advice only warns of.
+	warning = regexp.MustCompile("\\(`[^`]*` would destroy[^)]*\\)")
+	// assertion matches the flags that assert that a server is off. No advice has them: the command asks for them.
+	assertion = regexp.MustCompile(`--old-master-dead|--no-majority`)
 	// harmless matches the purposes that every operator has: the policy suspend leaves these steps to a person.
 	harmless = regexp.MustCompile(`^(or, )?to (take over|resync)`)
 	// conditional matches a clause that asks for the operator's judgement. A fleet never loses data, so the only
@@ -39,7 +45,7 @@ type deed struct {
 // the advice is about will never return.
 func deeds(advice string, gone bool) (list []deed) {
 	applies := true
-	for _, clause := range strings.Split(advice, "; ") {
+	for _, clause := range strings.Split(warning.ReplaceAllString(advice, ""), "; ") {
 		if !strings.HasPrefix(clause, "then") {
 			if len(list) > 0 {
 				break
@@ -82,7 +88,7 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 		if v.State == client.StateHealthy {
 			continue
 		}
-		add(v.Next, false)
+		add(t.knowing(v.Next), t.lost != nil)
 		if v.Move != nil {
 			add(v.Move.Next, false)
 		}
@@ -91,6 +97,14 @@ func (t *trial) advised(status *client.ClusterStatus) (texts []string, byText ma
 		}
 	}
 	return texts, byText
+}
+
+// knowing rewords the conditions that the loss of a server fulfils.
+func (t *trial) knowing(advice string) string {
+	if t.lost == nil {
+		return advice
+	}
+	return regexp.MustCompile(`if `+t.lost.name+` is off for good|to continue without `+t.lost.name+`\b`).ReplaceAllString(advice, goneForGood)
 }
 
 var lossInAdvice = regexp.MustCompile(`to accept the loss: blockrepl ([^;]*[ @]([\w-]+))`)
@@ -168,6 +182,9 @@ func (t *trial) follow(text string, list []deed) (string, answer) {
 		}
 		t.expectAdvised(d.line)
 		a, result := t.typeLine(m, d.line, fleetSettleMax)
+		if flag := assertion.FindString(a.stderr + a.stdout); result == refused && flag != "" && strings.Contains(text, goneForGood) && strings.HasPrefix(d.line, "volume") {
+			a, result = t.typeLine(m, d.line+" "+flag, fleetSettleMax)
+		}
 		t.met.typed("advice", nil, result)
 		if result == refused && !a.hasMoves() {
 			return d.line, a
@@ -205,6 +222,7 @@ func TestOperatorReadsAdvice(t *testing.T) {
 		{lost, true, []deed{{"", "server heal c --all-volumes"}, {"", "server retire c"}}},
 		{"on b: blockrepl volume promote v; or blockrepl volume member exclude v a", false, []deed{{"b", "volume promote v"}}},
 		{"to take over on a: blockrepl volume promote v", false, []deed{{"a", "volume promote v"}}},
+		{"make it healthy (`blockrepl volume remove v~1 --copy d --accept-loss` would destroy the data)", false, nil},
 		{"repair the disk of b, and restart it", false, []deed{{"b", ""}}},
 		{"blockrepl volume member add v SERVER; then blockrepl volume member remove v a", false, nil},
 		{"see `blockrepl status v`; to accept the loss: blockrepl snapshot remove v@s", false, nil},
