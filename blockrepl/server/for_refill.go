@@ -14,7 +14,7 @@ import (
 
 // OpenArchive opens the archive at p. The URL and the key default to the configured ones.
 func (s *Server) OpenArchive(p client.ArchivePlace) (store archive.Store, key archive.Key, err error) {
-	if o := s.opt.Archive; o != nil {
+	if o := s.host.Archiving.Options(); o != nil {
 		store, key = o.Store, o.Key
 	}
 	if p.URL != "" {

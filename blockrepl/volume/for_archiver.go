@@ -7,10 +7,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -34,16 +38,28 @@ func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
 	return fmt.Errorf("server %s does not archive %s", v.host.ID, v.Name())
 }
 
-// newArchiver returns nil if the server has no archive or the volume no image. It needs the applier.
-func (v *Volume) newArchiver() *archiver.Archiver {
-	o := v.host
-	if o.Archive == nil || v.Image == nil {
+// newArchiver returns nil if the volume has no image. It needs the applier.
+func (v *Volume) newArchiver() *archiver.Switch {
+	if v.Image == nil {
 		return nil
 	}
-	return archiver.New(archiverAdapter{v}, archiver.Host{
-		Cluster: o.Cluster, Self: o.ID, Slots: v.host.archiveSlots, Jobs: v.jobs, Disk: v.host.Journal, Image: v.Image, Applier: v.Applier,
-		KeepBytes: v.opt.Keep, Wall: o.Wall, Logger: v.logr, Gate: v.host.Pacer.NewGate(pacer.Drain),
-	}, *o.Archive)
+	h := v.host
+	return archiver.NewSwitch(archiverAdapter{v}, archiver.Host{
+		Cluster: h.Cluster, Self: h.ID, Service: h.Archiving, Jobs: v.jobs, Disk: h.Journal, Image: v.Image, Applier: v.Applier,
+		KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
+	})
+}
+
+// ArchiveRemovals has the removals in the directory noted in the archive. It must precede Open.
+func (h *Host) ArchiveRemovals(table func() *directory.Table) {
+	h.Archiving.Follow(h.Jobs, archiver.Cluster{Self: h.ID, Table: table, Wall: h.Wall, RemovedAt: func(id record.VolumeID) time.Time {
+		for _, e := range h.Catalog.Removed() {
+			if e.UUID == id {
+				return e.Removed
+			}
+		}
+		return time.Time{}
+	}})
 }
 
 // sweepArchiver retries a deferred trim and updates the lag. The archiver's job may be blocked on the store.
@@ -82,8 +98,88 @@ func (v archiverAdapter) History() int64 {
 	return cmp.Or(v.timeline.History(), &client.HistoryStatus{}).WantedSeconds
 }
 
-func (v archiverAdapter) IsScratch() bool {
+func (v archiverAdapter) Roster() *roster.Roster { return v.published.roster.Load() }
+
+func (v archiverAdapter) settings() roster.Settings {
+	return cmp.Or(v.Roster(), &roster.Roster{}).Settings
+}
+
+func (v archiverAdapter) Origin() *archive.Origin {
+	return archive.ParseOrigin(v.settings().Get(roster.KeyContinues))
+}
+
+func (v archiverAdapter) LeftOut() string {
+	switch {
+	case v.isScratch():
+		return "it is the scratch volume of a drill"
+	case strings.HasSuffix(v.Name(), client.PartialSuffix):
+		return "its name ends in " + client.PartialSuffix + ", so it counts as incomplete"
+	case v.settings().NoBackup():
+		return archiver.NoBackup
+	}
+	return ""
+}
+
+func (v archiverAdapter) isScratch() bool {
 	uuid, ok := strings.CutPrefix(v.Name(), client.DrillName(""))
 	var id record.VolumeID
 	return ok && id.UnmarshalText([]byte(uuid)) == nil && slices.ContainsFunc(v.host.All(), func(source *Volume) bool { return source.UUID() == id })
+}
+
+func (v archiverAdapter) NamedSnapshots() (list []archiver.Snapshot) {
+	if v.Past == nil {
+		return nil
+	}
+	own := v.Past.Inventory()
+	for _, b := range slices.Concat(own.Have, own.Missing) {
+		s := archive.Snapshot{Name: b.Name, Number: b.Seq, Time: time.Unix(0, b.Time).UTC(), Size: b.Size, Held: b.Held()}
+		if b.Left > 0 {
+			s.Expires = v.host.Wall().Add(b.Left).UTC().Truncate(time.Second)
+		}
+		if !slices.ContainsFunc(list, func(o archiver.Snapshot) bool { return o.Name == s.Name }) {
+			list = append(list, archiver.Snapshot{Snapshot: s, Lost: b.Lost})
+		}
+	}
+	slices.SortFunc(list, func(a, b archiver.Snapshot) int { return cmp.Compare(a.Number, b.Number) })
+	return list
+}
+
+func (v archiverAdapter) Remaining(ctx context.Context, list []archive.Snapshot) []archive.Snapshot {
+	all := v.timeline.AllSnapshots(ctx)
+	if v.timeline.IsStale(ctx, &all) {
+		return list
+	}
+	known := slices.Concat(all.Bookmarks, all.Missing)
+	return slices.DeleteFunc(list, func(s archive.Snapshot) bool { return !slices.ContainsFunc(known, isSnapshot(s)) })
+}
+
+func isSnapshot(s archive.Snapshot) func(client.Bookmark) bool {
+	return func(b client.Bookmark) bool { return b.Seq == uint64(s.Number) && b.Time.Equal(s.Time) }
+}
+
+func (v archiverAdapter) OpenSnapshot(ctx context.Context, s archive.Snapshot) (archiver.SnapshotReader, error) {
+	all := v.timeline.AllSnapshots(ctx).Bookmarks
+	i := slices.IndexFunc(all, isSnapshot(s))
+	if i < 0 {
+		return nil, errors.New("no server that answers has its content")
+	}
+	return v.timeline.OpenSnapshot(ctx, all[i])
+}
+
+// changesPage is the number of extents that Changes asks for at a time.
+const changesPage = 1 << 15
+
+func (v archiverAdapter) Changes(ctx context.Context, from, to archive.Snapshot, visit func(record.Extent)) error {
+	c, err := v.timeline.Changes(ctx, from.Name, to.Name)
+	if err == nil && (!isSnapshot(from)(c.From) || !isSnapshot(to)(c.To)) {
+		return fmt.Errorf("snapshot %s or %s was replaced", from.Name, to.Name)
+	}
+	for next, more := int64(0), true; more && err == nil; more = next != 0 {
+		var list []record.Extent
+		list, next, err = c.Extents(ctx, next, changesPage)
+		for _, x := range list {
+			visit(x)
+		}
+	}
+	return err
 }

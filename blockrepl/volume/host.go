@@ -71,6 +71,8 @@ type Host struct {
 	Relay   *relay.Relay
 	Links   *peer.Links
 	Catalog Catalog
+	// Archiving holds the current settings of the archive; Config.Archive has only the first.
+	Archiving *archiver.Service
 
 	// Tables returns the [[volume]] tables of the current configuration.
 	Tables func() []datadir.Volume
@@ -94,7 +96,6 @@ type Host struct {
 	// The volumes take turns at these.
 	snapshotTransfers travel.Transfers
 	scrubSlots        *scrub.Slots
-	archiveSlots      *archiver.Slots
 
 	lasting *jobs.Runner // for the jobs that outlast the volumes; nil before Start
 }
@@ -114,7 +115,7 @@ type Catalog interface {
 
 // NewHost returns a Host without volumes. It opens nothing.
 func NewHost(c Config, r *relay.Relay) *Host {
-	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots(), archiveSlots: archiver.NewSlots()}
+	h := &Host{Config: c, Relay: r, scrubSlots: scrub.NewSlots(), Archiving: archiver.NewService(c.Archive)}
 	h.Running = c.Jobs.Context()
 	h.LVM = lvm.New(c.Pool, h.ImageDir(), c.Cluster, c.ID.String())
 	h.Pacer = pacer.NewServer(h.Monotonic)

@@ -103,7 +103,7 @@ type Volume struct {
 	Scrubber       *scrub.Scrubber
 	timeline       *timeline.Timeline
 	travels        travels
-	archiver       *archiver.Archiver // nil: there is no archive
+	archiver       *archiver.Switch // nil without an image
 	activity       activity
 	Share          *pacer.Volume // paces its clients and its copiers
 

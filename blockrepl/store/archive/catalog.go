@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -20,7 +21,8 @@ type Entry struct {
 	// Description is made from the head unless Described is set. It then has only the cluster, name and size.
 	Description
 	Described bool
-	Head      *Head // nil if no record was ever archived
+	Head      *Head     // nil if no record was ever archived
+	Seen      time.Time // the last pulse; ReadCatalog sets it only where Replaces needs it
 	// Damage is the reason why a stored description or head could not be read. The other may still serve.
 	Damage error
 }
@@ -66,8 +68,8 @@ type Catalog struct {
 	store  string
 }
 
-// ReadCatalog takes three listings, and two reads for each volume.
-func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
+// Stored returns the UUIDs of the volumes that have objects in a store, among any stray names.
+func Stored(ctx context.Context, s Store) (map[string]bool, error) {
 	dirs, err := s.Dirs(ctx, volumesDir)
 	names := map[string]bool{}
 	for _, name := range dirs {
@@ -81,6 +83,12 @@ func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 			})
 		}
 	}
+	return names, err
+}
+
+// ReadCatalog takes three listings, and two reads for each volume. For one that was restored it also reads the pulse.
+func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
+	names, err := Stored(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -108,6 +116,11 @@ func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 		}
 		return nil
 	})
+	for _, old := range c.Entries {
+		if err == nil && c.ReplacedBy(old) != nil {
+			old.Seen, err = (&Archive{Store: s, Key: k, Volume: old.Volume}).Seen(ctx)
+		}
+	}
 	slices.SortFunc(c.Entries, func(a, b *Entry) int { return cmp.Or(cmp.Compare(a.Name, b.Name), b.Written.Compare(a.Written)) })
 	return c, err
 }
@@ -118,7 +131,7 @@ func (e *Entry) Matches(name string) bool {
 }
 
 // Replaces reports whether e has taken the place of old: as its successor, or as a restore under its name after which
-// old changed no more.
+// old gave no sign of life.
 func (e *Entry) Replaces(old *Entry) bool {
 	o := e.Continues
 	if o == nil || e.Head == nil && !e.Unwritten {
@@ -127,7 +140,7 @@ func (e *Entry) Replaces(old *Entry) bool {
 	if o.Successor {
 		return (o.Volume == old.Volume || o.Family == old.Family()) && o.Generation > old.Generation()
 	}
-	return o.Volume == old.Volume && e.Name == old.Name && e.Removed.IsZero() && old.Written.Before(o.Time)
+	return o.Volume == old.Volume && (o.SameName || e.Name == old.Name) && e.Removed.IsZero() && old.Written.Before(o.Time) && old.Seen.Before(o.Time)
 }
 
 // ReplacedBy returns the volume that has taken the place of old, or nil.

@@ -110,17 +110,6 @@ func (c *Copy) Resumes() bool { return c.partial != nil }
 // so far. steady means that only records have changed the image since this server's last base, so Run may
 // skip the chunks that they did not touch.
 func (c *Copy) Run(ctx context.Context, src Source, steady bool, progress func(off int64), upto func() (record.Seq, error)) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var keeper sync.WaitGroup
-	defer keeper.Wait()
-	ended := make(chan struct{})
-	defer close(ended)
-	keeper.Go(func() { // ends with Run
-		if err := c.lock.renewUntil(ctx, ended); err != nil {
-			cancel(err)
-		}
-	})
 	o := CopyOptions{Last: c.last, Progress: progress, present: c.present, partial: c.partial}
 	if t := &c.same; steady && c.last != nil && t.known && t.since == c.last.From && t.upto == c.end {
 		o.Same = func(index int64) bool { return (index+1)*ChunkBytes <= c.last.Size && !t.has(index) }
@@ -136,13 +125,7 @@ func (c *Copy) Run(ctx context.Context, src Source, steady bool, progress func(o
 		}
 		return c.a.putStretch(ctx, &stretch{Size: src.Size(), Upto: at, from: c.from, first: first, end: end, chunks: chunks})
 	}
-	base, err := c.a.CopyChunks(ctx, src, o)
-	if err == nil {
-		err = c.a.complete(ctx, src, base)
-	}
-	if why := context.Cause(ctx); err != nil && why != nil {
-		return why
-	}
+	base, err := c.a.copyLocked(ctx, c.lock, src, o)
 	if err != nil {
 		return err
 	}
@@ -152,6 +135,29 @@ func (c *Copy) Run(ctx context.Context, src Source, steady bool, progress func(o
 		c.upto = max(c.upto, c.partial.upto.Seq)
 	}
 	return err
+}
+
+// copyLocked uploads the chunks of a base, and renews the lock meanwhile.
+func (a *Archive) copyLocked(ctx context.Context, lock *Lock, src Source, o CopyOptions) (*Base, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var keeper sync.WaitGroup
+	defer keeper.Wait()
+	ended := make(chan struct{})
+	defer close(ended)
+	keeper.Go(func() { // ends with this call
+		if err := lock.renewUntil(ctx, ended); err != nil {
+			cancel(err)
+		}
+	})
+	base, err := a.CopyChunks(ctx, src, o)
+	if err == nil {
+		err = a.complete(ctx, src, base)
+	}
+	if why := context.Cause(ctx); err != nil && why != nil {
+		return nil, why
+	}
+	return base, err
 }
 
 // ErrEarly means that the archive still lacks records that the base needs. Call Finish again after the next

@@ -37,7 +37,15 @@ type Description struct {
 
 	Server  string     `json:"server"`  // the writer
 	Written time.Time  `json:"written"` // by its clock; see Pulse for the last sign of life
-	Number  record.Seq `json:"number"`  // the last committed record then
+	Number  record.Seq `json:"number"`  // the last record as of which it is right
+	Order   Order      `json:"order,omitzero"`
+}
+
+// Order holds the versions of the state from which a description was made, so that a lagging server does not undo a change.
+type Order struct {
+	Naming uint64       `json:"naming,omitempty"` // of the volume's entry in the directory
+	Epoch  record.Epoch `json:"epoch,omitzero"`
+	Roster uint64       `json:"roster,omitempty"`
 }
 
 // Snapshot is a named snapshot. Number and Time identify it, because a name can be used again.
@@ -61,20 +69,34 @@ type Origin struct {
 	// Generation counts the activations in the line of descent. After the way back two volumes continue each other,
 	// and the higher generation is in force.
 	Generation int `json:"generation,omitempty"`
+	// SameName is set if a plain restore took that volume's name, which either may have changed since.
+	SameName bool `json:"same_name,omitempty"`
 	// Family is the first volume of a successor's line, and Since the successor's own number at its activation.
 	Family record.VolumeID `json:"family,omitzero"`
 	Since  record.Seq      `json:"since,omitempty"`
 }
 
 // String formats the origin of a plain restore, for roster.KeyContinues.
-func (o Origin) String() string { return fmt.Sprintf("%s:%d:%d", o.Volume, o.Number, o.Time.Unix()) }
+func (o Origin) String() string {
+	return fmt.Sprintf("%s:%d:%d:%t", o.Volume, o.Number, o.Time.Unix(), o.SameName)
+}
+
+// Equal reports whether two origins are the same. Either may be nil.
+func (o *Origin) Equal(p *Origin) bool {
+	if o == nil || p == nil {
+		return o == p
+	}
+	a, b := *o, *p
+	a.Time, b.Time = a.Time.UTC(), b.Time.UTC()
+	return a == b
+}
 
 // ParseOrigin reverses String. It returns nil for any other text.
 func ParseOrigin(text string) *Origin {
 	var o Origin
 	var seconds int64
 	id, rest, _ := strings.Cut(text, ":")
-	if _, err := fmt.Sscanf(rest, "%d:%d", &o.Number, &seconds); err != nil || o.Volume.UnmarshalText([]byte(id)) != nil {
+	if _, err := fmt.Sscanf(rest, "%d:%d:%t", &o.Number, &seconds, &o.SameName); err != nil || o.Volume.UnmarshalText([]byte(id)) != nil {
 		return nil
 	}
 	o.Time = time.Unix(seconds, 0).UTC()
@@ -87,6 +109,9 @@ const (
 	// descriptionBytes bounds a description. One with the most snapshots that a volume can have takes 300 KiB.
 	descriptionBytes = 1 << 20
 )
+
+// LeftOut reports whether the volume has the option backup=no, so that its later writes are not archived.
+func (d *Description) LeftOut() bool { return d.Options["backup"] == "no" }
 
 // Generation returns Continues.Generation, or 0 for an original volume.
 func (d *Description) Generation() int {
@@ -199,6 +224,11 @@ func (a *Archive) Describe(ctx context.Context, change func(stored *Description)
 		d := change(stored)
 		if d == nil {
 			return stored, nil
+		}
+		if stored == nil { // a server with the wrong key must not lock the others out
+			if _, err := a.Head(ctx); err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrCorrupt) {
+				return nil, err
+			}
 		}
 		object, err := a.sealDescription(name, *d)
 		if err == nil && d.Continues != nil && d.Continues.Successor && (stored == nil || stored.Generation() != d.Generation() || stored.Continues == nil) {

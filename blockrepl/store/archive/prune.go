@@ -21,6 +21,10 @@ type Keep struct {
 	Age time.Duration
 	// Count is the minimum number of bases. At least one always stays.
 	Count int
+	// Snapshots lists all named snapshots up to number AsOf, and perhaps more. They stay restorable, and the bases of
+	// the others go.
+	Snapshots []Snapshot
+	AsOf      record.Seq
 }
 
 // Prune deletes expired objects and returns their number. It deletes a base before its chunks and records, so
@@ -38,8 +42,13 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if at := l.now(); at.Before(now) {
 		now = at
 	}
+	own, err := a.ownBases(ctx)
+	if err != nil {
+		return 0, err
+	}
 	old, kept := keep.split(bases, now)
-	if len(old) == 0 {
+	old, kept, own = keep.spare(old, kept, own)
+	if len(old) == 0 || len(kept) == 0 {
 		return 0, nil
 	}
 	remove := func(dir, name string) error {
@@ -57,7 +66,31 @@ func (a *Archive) Prune(ctx context.Context, l *Lock, keep Keep, now time.Time) 
 	if err := a.pruneParts(ctx, kept, remove); err != nil {
 		return deleted, err
 	}
-	return deleted, a.pruneChunks(ctx, kept, remove)
+	return deleted, a.pruneChunks(ctx, slices.Concat(kept, own), remove)
+}
+
+// spare keeps the expired bases from which a snapshot without a base of its own is restored. It moves the bases of
+// removed snapshots from own to old.
+func (k Keep) spare(old, kept, own []BaseName) (_, _, _ []BaseName) {
+	wanted := map[BaseName]bool{}
+	for _, s := range k.Snapshots {
+		wanted[s.baseName()] = true
+		if slices.Contains(own, s.baseName()) {
+			continue
+		}
+		for len(old) > 0 && old[0].At.Seq <= s.Number && s.Number < kept[0].At.Seq {
+			old, kept = old[:len(old)-1], slices.Concat(old[len(old)-1:], kept)
+		}
+	}
+	var stay []BaseName
+	for _, b := range own {
+		if wanted[b] || record.Seq(b.At.Sum) > k.AsOf {
+			stay = append(stay, b)
+		} else {
+			old = append(slices.Clip(old), b)
+		}
+	}
+	return old, kept, stay
 }
 
 // pruneShare limits one pruning to 1/pruneShare of the bases, but allows at least one. This saves most bases

@@ -75,3 +75,12 @@ func (a *Archive) Pulse(ctx context.Context) (p Pulse, err error) {
 	err = openJSON(a.Key, kindPulse, name, b, &p)
 	return p, err
 }
+
+// Seen returns the time of the last pulse, or zero if none can be read.
+func (a *Archive) Seen(ctx context.Context) (time.Time, error) {
+	p, err := a.Pulse(ctx)
+	if damaged(err) {
+		return time.Time{}, nil
+	}
+	return p.Time, err
+}

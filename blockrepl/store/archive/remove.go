@@ -8,9 +8,9 @@ import (
 // Comes from: the command backup remove. Does: deletes all objects of one volume. Goes to: the store.
 
 // removalOrder has the bases first, so that an interrupted removal leaves no base that lacks its chunks.
-var removalOrder = []string{basesDir, stretchesDir, partsDir, chunksDir, damagedDir}
+var removalOrder = []string{basesDir, stretchesDir, partsDir, chunksDir, damagedDir, pulsesDir}
 
-// Usage counts the objects of a volume, without its head and locks.
+// Usage counts the objects of a volume, without its head, description and locks.
 type Usage struct {
 	Objects int
 	Bytes   int64
@@ -22,7 +22,7 @@ func (a *Archive) Usage(ctx context.Context) (Usage, error) {
 }
 
 // Remove deletes the volume's backups for good, under the lock of server. No server may be sending the volume.
-// The head goes last, so that a repeated call still finds the volume by its name.
+// The head and the description go last, so that a repeated call still finds the volume by its name.
 func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error) {
 	l, err := a.Lock(ctx, server)
 	if err != nil {
@@ -38,7 +38,19 @@ func (a *Archive) Remove(ctx context.Context, server string) (u Usage, err error
 	if err != nil {
 		return u, err
 	}
-	return u, a.Store.Delete(ctx, join(headsDir, a.Volume.String()))
+	all, err := successions(ctx, a.Store)
+	var last []string
+	for _, x := range all {
+		if x.successor == a.Volume { // the notes of its own successors stay, in case its cluster returns
+			last = append(last, x.name)
+		}
+	}
+	for _, name := range append(last, join(headsDir, a.Volume.String()), a.descriptionName()) {
+		if err == nil {
+			err = a.Store.Delete(ctx, name)
+		}
+	}
+	return u, err
 }
 
 // eachObject calls visit for each object in removalOrder, and counts those for which it succeeds.

@@ -38,7 +38,7 @@ func (a *Archive) PlanSnapshot(ctx context.Context, s Snapshot) (*Plan, error) {
 	if !damaged(unusable) {
 		return nil, unusable
 	}
-	p, err := a.Plan(ctx, func(seq record.Seq, _ int64) bool { return seq <= s.Number })
+	p, err := a.Plan(ctx, upTo(s.Number))
 	switch {
 	case err == nil && len(p.Head.Lines) == 0: // never written
 		p.Base.Size = s.Size

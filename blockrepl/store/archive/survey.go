@@ -25,7 +25,8 @@ type Survey struct {
 	// Missing describes objects that should exist but do not.
 	Missing []string
 
-	parts []Part // the chains of all spans
+	parts []Part     // the chains of all spans
+	own   []BaseName // of snapshots
 }
 
 // Survey works from the head and the listings, and rarely reads other objects.
@@ -36,6 +37,9 @@ func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
 	}
 	bases, chains := inv.Bases, index(inv.Parts)
 	s := &Survey{Head: inv.Head}
+	if s.own, err = a.ownBases(ctx); err != nil {
+		return nil, err
+	}
 	if inv.Lost != nil {
 		s.Missing = append(s.Missing, fmt.Sprintf("the head (%v); the next records bring a new one", inv.Lost))
 	}
@@ -68,6 +72,17 @@ func (a *Archive) Survey(ctx context.Context) (*Survey, error) {
 		}
 	}
 	return s, nil
+}
+
+// Lacking returns the snapshots of list that have no base of their own, and that no span includes.
+func (s *Survey) Lacking(list []Snapshot) []Snapshot {
+	return slices.DeleteFunc(slices.Clone(list), func(x Snapshot) bool {
+		return slices.Contains(s.own, x.baseName()) || s.includes(x.Number)
+	})
+}
+
+func (s *Survey) includes(number record.Seq) bool {
+	return slices.ContainsFunc(s.Spans, func(x Span) bool { return x.First.Seq <= number && number <= x.Last.Seq })
 }
 
 // chainStart returns the number after which a line's chain starts.
@@ -117,6 +132,7 @@ func (a *Archive) audit(ctx context.Context, name BaseName, end TimedPos) error 
 // Checked is the result of Verify.
 type Checked struct {
 	Parts, Bases, Chunks int
+	Snapshots            int      // those that can be restored
 	Bytes                int64    // bytes read
 	Damage               []string // at most damageMax entries; empty if the archive is intact
 }
@@ -124,14 +140,27 @@ type Checked struct {
 // damageMax bounds the findings of Verify.
 const damageMax = 100
 
-// Verify checks that every object needed by a span exists. If data is set, it also reads them all and reports
-// its progress in objects.
+// Verify checks that every object needed by a span or a named snapshot exists. If data is set, it also reads them all
+// and reports its progress in objects.
 func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, total int)) (*Checked, error) {
-	s, err := a.Survey(ctx)
+	e, err := a.Entry(ctx)
 	if err != nil {
 		return nil, err
 	}
-	c := &Checked{Parts: len(s.parts)}
+	c, s := new(Checked), new(Survey)
+	if e.Damage != nil {
+		c.damaged(e.Damage)
+	}
+	if e.Unwritten {
+		c.Snapshots = len(e.Snapshots)
+		return c, nil
+	}
+	if e.Head != nil {
+		if s, err = a.Survey(ctx); err != nil {
+			return nil, err
+		}
+	}
+	c.Parts = len(s.parts)
 	c.Damage = append(c.Damage, s.Missing...)
 	if len(s.Spans) == 0 && len(s.Missing) == 0 {
 		c.Damage = append(c.Damage, "there is no base yet: nothing can be restored")
@@ -147,24 +176,40 @@ func (a *Archive) Verify(ctx context.Context, data bool, progress func(done, tot
 		return nil, err
 	}
 	needed := map[Sum]bool{}
+	check := func(name BaseName, what string) (whole bool) {
+		b, err := a.Base(ctx, name)
+		if err != nil {
+			c.damaged(fmt.Errorf("%s: %w", what, err))
+			return false
+		}
+		c.Bases++
+		whole = true
+		for _, k := range b.chunks {
+			if _, ok := present[k.sum]; !ok {
+				if whole || !needed[k.sum] {
+					c.damaged(fmt.Errorf("%s: %w: chunk %d, %s", what, ErrMissing, k.index, k.sum))
+				}
+				whole = false
+			}
+			needed[k.sum] = true
+		}
+		return whole
+	}
 	for _, span := range s.Spans {
 		for _, name := range span.Bases {
-			b, err := a.Base(ctx, name)
-			if ctx.Err() != nil {
-				return nil, ctx.Err()
-			}
-			if err != nil {
-				c.damaged(err)
-				continue
-			}
-			c.Bases++
-			for _, k := range b.chunks {
-				if _, ok := present[k.sum]; !ok && !needed[k.sum] {
-					c.damaged(fmt.Errorf("base of number %d: %w: chunk %d, %s", b.At.Seq, ErrMissing, k.index, k.sum))
-				}
-				needed[k.sum] = true
-			}
+			check(name, fmt.Sprintf("base of number %d", name.At.Seq))
 		}
+	}
+	for _, x := range e.Snapshots {
+		switch own := slices.Contains(s.own, x.baseName()); {
+		case own && check(x.baseName(), "snapshot "+x.Name) || s.includes(x.Number):
+			c.Snapshots++
+		case !own && len(s.Spans) > 0 && x.Number < s.Spans[len(s.Spans)-1].Last.Seq: // the records of a later one are on their way
+			c.damaged(fmt.Errorf("snapshot %s has no base, and the records up to its number, %d, are missing; the servers store one while they have the snapshot", x.Name, x.Number))
+		}
+	}
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
 	}
 	c.Chunks = len(needed)
 	if !data {

@@ -14,7 +14,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -53,26 +52,8 @@ const (
 	baseRetry = 5 * time.Minute
 )
 
-// Slots holds the semaphores that a server's volumes share.
-type Slots struct {
-	sends chan struct{} // held while sending or auditing
-	bases chan struct{} // held while copying a base
-}
-
-// NewSlots returns the semaphores for one server.
-func NewSlots() *Slots { return &Slots{make(chan struct{}, sendersMax), make(chan struct{}, 1)} }
-
-// acquire waits for a turn to send or audit.
-func (s *Slots) acquire(ctx context.Context) (release func(), err error) {
-	select {
-	case s.sends <- struct{}{}:
-		return func() { <-s.sends }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
-// Archiver archives one volume. Its job owns all fields that are neither atomic nor guarded by mu.
+// Archiver archives one volume. The job of its rounds owns all fields that are neither atomic nor guarded by mu,
+// except describing.
 type Archiver struct {
 	v    Volume
 	host Host
@@ -84,12 +65,16 @@ type Archiver struct {
 	wanted atomic.Uint64 // trim point that the loop deferred; 0 if none
 	used   atomic.Bool   // the volume has been written to
 
-	options atomic.Pointer[option.Values] // for the head, as of the last round
+	shared     atomic.Bool                         // the volume's option, once the description's job has read it
+	stored     atomic.Pointer[archive.Description] // as last read or written; nil if unknown or missing
+	describing describing
 
-	job      *jobs.Job    // runs the rounds
-	recorded atomic.Int64 // State.WrittenBytes at the last round; negative before the first
-	audited  auditState
-	base     baseWork
+	jobs      *jobs.Runner
+	job       *jobs.Job    // runs the rounds
+	recorded  atomic.Int64 // State.WrittenBytes at the last round; negative before the first
+	audited   auditState
+	base      baseWork
+	snapshots snapshotWork
 
 	mu       sync.Mutex // guards the fields below
 	status   client.ArchiveStatus
@@ -98,40 +83,45 @@ type Archiver struct {
 	baseless time.Time // since when the newest records have had no usable base; zero if they have one
 	copies   bool      // a base is in progress
 	waits    string    // the store error that the base is retrying, if any
+
+	covers         map[snapshotID]archive.Cover // as of the last check
+	copiesSnapshot bool                         // the base of a snapshot is making progress
+	outdated       time.Time                    // since when the description or a snapshot has been lacking; zero if none is
+	undescribed    string                       // why the description's job has failed, if it has
 }
 
-// New returns the archiver of v, which must have an image.
-func New(v Volume, host Host, o Options) *Archiver {
+func newArchiver(v Volume, host Host, o Options) *Archiver {
 	o.Every, o.Bases, o.Audit = cmp.Or(o.Every, DefaultEvery), cmp.Or(o.Bases, DefaultBases), cmp.Or(o.Audit, defaultAudit)
-	a := &Archiver{v: v, host: host, o: o}
+	a := &Archiver{v: v, host: host, o: o, jobs: host.Jobs.Part(v.Name, host.Logger), covers: map[snapshotID]archive.Cover{}}
 	a.up = archive.Uploader{Journal: records{a}, About: a.about}
 	a.keeps.Store(true) // until the first round decides
 	a.keep.Store(host.KeepBytes)
-	a.options.Store(new(option.Values))
 	a.recorded.Store(-archive.PartBytes)
-	a.job = host.Jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
+	a.job = a.jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
 		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
+	every := min(max(o.Every, tickEvery), describeEvery)
+	a.jobs.Add(jobs.Kind{Name: "describe in the archive", Routine: true, Every: every, Retry: backoff.Between(every, describeRetry)}, a.describeStep)
 	return a
 }
 
-// archivedOptions returns the options that a restore gives back, unless they have their defaults.
-func archivedOptions(st *wire.State, historySeconds int64) option.Values {
-	r := option.Report(&st.Roster)
-	r.HistorySeconds = &historySeconds
-	all := option.OfReport(&r).With(option.Of(&client.CreateRequest{Shared: st.Shared}))
-	return all.Changed().Only(func(o *option.Option) bool { return o.Archived })
+func (a *Archiver) archive() *archive.Archive {
+	return &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: a.v.UUID(), Gate: a.host.Gate}
 }
 
 func (a *Archiver) about() archive.Head {
 	o := &a.host
-	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Options: *a.options.Load(), Server: o.Self.String(), Written: o.Wall().UTC()}
+	options := optionsOf(a.v.Roster(), a.v.History(), a.shared.Load()).Changed().Only(func(o *option.Option) bool { return o.Archived })
+	return archive.Head{Options: options, Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
 }
 
-// Close abandons the base in progress. The jobs must have stopped.
-func (a *Archiver) Close() { a.dropBase(a.host.Jobs.Context()) }
+// close ends the jobs, and abandons the base in progress.
+func (a *Archiver) close() {
+	a.jobs.Stop()
+	a.dropBase(a.jobs.Context())
+}
 
-// Tick starts the lag timers even if no status is requested, and a round if many records wait.
-func (a *Archiver) Tick() {
+// tick starts the lag timers even if no status is requested, and a round if many records wait.
+func (a *Archiver) tick() {
 	if a.keeps.Load() {
 		a.lag(time.Now())
 	}
@@ -189,28 +179,36 @@ func senderRank(status *replica.Status, differs bool) (rank int, ok bool) {
 	return rank, ok
 }
 
-// round reads the archive's state and, if it is this server's turn, sends records and advances the base.
+// round does the work of a server that sends or stands by.
 func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	status, err := a.v.StatusSoon(ctx)
 	if err != nil {
 		return err
 	}
 	rank, ok := senderRank(&status, a.v.Suspect())
-	ok = ok && !a.v.IsScratch()
+	ok = ok && a.v.LeftOut() == ""
 	a.keeps.Store(ok)
 	a.keep.Store(status.Config.Keep)
-	a.options.Store(new(archivedOptions(&status.Config, a.v.History())))
 	if !ok || !a.v.State().Consistent {
 		a.resetLag()
 		a.dropBase(ctx)
+		a.dropSnapshot()
 		a.setSending(false)
 		return nil
 	}
-	if a.v.State().Loading || !a.isUsed(ctx) { // wait for an init or a restore to finish
+	if used, _ := a.isUsed(ctx); !used || a.v.State().Loading { // wait for an init or a restore to finish
 		a.setSending(false)
 		return nil
 	}
-	a.up.Archive = &archive.Archive{Store: a.o.Store, Key: a.o.Key, Volume: status.Config.UUID, Gate: a.host.Gate}
+	a.up.Archive = a.archive()
+	if err := a.sendAll(ctx, now, rank); err != nil {
+		return err
+	}
+	return a.tendSnapshots(ctx, now, rank)
+}
+
+// sendAll audits the archive and, if it is this server's turn, sends records and advances the base.
+func (a *Archiver) sendAll(ctx context.Context, now time.Time, rank int) error {
 	commit := records{a}.Committed()
 	end, seen := a.up.End()
 	if seen && end.Seq == commit && a.up.IsCurrent() && a.base.copy == nil && !a.baseDue(now) && !a.auditDue(now) {
@@ -231,22 +229,23 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	return a.makeBase(ctx, now)
 }
 
-// isUsed reports whether the volume holds any data. A cluster rebuilt after a disaster creates an empty
-// volume, whose archive could be mistaken for the lost volume's.
-func (a *Archiver) isUsed(ctx context.Context) bool {
-	if !a.used.Load() {
-		writers, err := a.v.Writers(ctx)
-		hole, _ := a.host.Image.IsHole(0, a.host.Image.Size()) // the I/O path reports a failing image
-		if err == nil && (len(writers) > 0 || !hole) {
-			a.used.Store(true)
-		}
+// isUsed reports whether the volume may hold any data. An empty one is only described: a cluster rebuilt after a
+// disaster creates one, whose records could be mistaken for the lost volume's.
+func (a *Archiver) isUsed(ctx context.Context) (bool, error) {
+	if a.used.Load() {
+		return true, nil
 	}
-	return a.used.Load()
+	writers, err := a.v.Writers(ctx)
+	hole, _ := a.host.Image.IsHole(0, a.host.Image.Size()) // the I/O path reports a failing image
+	if err == nil && (len(writers) > 0 || !hole) {
+		a.used.Store(true)
+	}
+	return a.used.Load(), err
 }
 
 // send uploads all committed records.
 func (a *Archiver) send(ctx context.Context, now time.Time) error {
-	release, err := a.host.Slots.acquire(ctx)
+	release, err := a.host.Service.acquire(ctx)
 	if err != nil {
 		return err
 	}
@@ -281,5 +280,7 @@ func (a *Archiver) publish(err error) {
 		a.status.Failures++
 	case a.base.failed != nil: // keep reporting it until the retry
 		a.status.Failure = "there is no new base: " + a.base.failed.Error()
+	case a.snapshots.failed != nil:
+		a.status.Failure = a.snapshots.failed.Error()
 	}
 }

@@ -66,7 +66,7 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 			return nil
 		}
 	}
-	base, deleted, err := b.copy.Finish(ctx, a.o.Keep)
+	base, deleted, err := b.copy.Finish(ctx, a.retention(ctx))
 	if errors.Is(err, archive.ErrEarly) {
 		return nil
 	}
@@ -76,13 +76,13 @@ func (a *Archiver) makeBase(ctx context.Context, now time.Time) error {
 	b.imageGen, b.known, b.made, b.madeAt = b.began, true, base.BaseName, now
 	a.host.Logger.Info("the archive has a new base", "seq", uint64(base.At.Seq), "bytes", base.Bytes(), "deleted_objects", deleted)
 	_ = a.endBase(now, nil)
-	a.audited = auditState{}
+	a.audited, a.snapshots.checked = auditState{}, time.Time{}
 	return errors.Join(err, a.audit(ctx, now))
 }
 
 func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	select {
-	case a.host.Slots.bases <- struct{}{}:
+	case a.host.Service.bases <- struct{}{}:
 	default:
 		return nil // another volume's base is in progress
 	}
@@ -92,7 +92,7 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	a.status.BaseElsewhere = errors.Is(err, archive.ErrLocked)
 	a.mu.Unlock()
 	if err != nil {
-		<-a.host.Slots.bases
+		<-a.host.Service.bases
 		if errors.Is(err, archive.ErrLocked) {
 			b.notBefore = now.Add(baseRetry)
 			return nil
@@ -110,10 +110,10 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 		b.began = src.imageGen
 	}
 	copyAll := func(context.Context) { // ends with run
-		defer func() { <-a.host.Slots.bases }()
+		defer func() { <-a.host.Service.bases }()
 		done <- a.copyImage(run, c, src, steady)
 	}
-	if !a.host.Jobs.Go(copyAll) {
+	if !a.jobs.Go(copyAll) {
 		copyAll(run) // the volume stops, so it fails at once
 	}
 	return nil

@@ -34,7 +34,9 @@ var (
 //   - a restore returns the volume byte for byte, or fails;
 //   - every number that a status called present stays restorable, unless it expired or the store lost objects;
 //   - every number that `archive list` offers is restorable, unless `archive verify` reports damage;
-//   - servers notice lost objects without an operator, and repair the newest state once the store works.
+//   - servers notice lost objects without an operator, and repair the newest state once the store works;
+//   - a minute after the store works, the description has the volume's label and named snapshots;
+//   - a snapshot that a status called restorable stays so, whatever expires, and never has another content.
 //
 // A seed fixes the steps but not the order of goroutines, so a failure may need -count to recur.
 func TestArchiveHistories(t *testing.T) {
@@ -75,6 +77,11 @@ type archiveHistory struct {
 	writes    []modelWrite // ascending
 	announced []restorable
 	noticed   int // the store's losses that all servers have had time to notice
+
+	label     string
+	snapshots []modelSnapshot // oldest first
+	quiet     time.Time       // since when the store has worked for all servers, or zero
+	changed   time.Time       // the last change of the label, the snapshots or the servers, or the last loss
 }
 
 type modelWrite struct {
@@ -116,7 +123,7 @@ func newArchiveHistory(t *testing.T, seed uint64) *archiveHistory {
 	})
 	h.Start(0, 1, 2)
 	h.awaitInSync()
-	h.uuid = h.Vol(0).UUID()
+	h.uuid, h.quiet = h.Vol(0).UUID(), time.Now().Add(-archivetest.DelayMax)
 	return h
 }
 
@@ -129,16 +136,19 @@ func (h *archiveHistory) play() {
 	lossy := r.IntN(2) == 0
 	h.write()
 	for range 40 {
-		switch n := r.IntN(20); {
+		switch n := r.IntN(24); {
 		case n < 5:
 			h.changeFaults()
 		case n < 8:
 			h.killOrRestart()
 		case n < 10 && lossy:
-			h.bucket.Lose(oneOf(r, "heads/", "records/", "records/", "bases/", "chunks/", "/"), func(names []string) []string {
+			h.changed = time.Now()
+			h.bucket.Lose(oneOf(r, "heads/", "descriptions/", "records/", "records/", "bases/", "chunks/", "/"), func(names []string) []string {
 				i := r.IntN(len(names))
 				return oneOf(r, names[i:i+1], names[len(names)-1:], names[:i+1], names)
 			})
+		case n >= 20:
+			h.changeDescription()
 		default:
 			h.write()
 		}
@@ -152,6 +162,7 @@ func (h *archiveHistory) play() {
 	h.awaitArchived()
 	h.write()
 	h.awaitArchived()
+	h.awaitSnapshots()
 }
 
 func (h *archiveHistory) changeFaults() {
@@ -162,6 +173,7 @@ func (h *archiveHistory) changeFaults() {
 	servers := oneOf(r, []int{0, 1, 2}, []int{r.IntN(3)})
 	h.logf("faults of servers %v: %+v", servers, f)
 	h.bucket.SetFaults(f, servers...)
+	h.quiet = time.Time{}
 }
 
 // killOrRestart starts the dead server, possibly with an empty disk, or kills one if all run.
@@ -179,6 +191,7 @@ func (h *archiveHistory) killOrRestart() {
 		h.Kill(i)
 	}
 	h.awaitInSync()
+	h.changed = time.Now()
 }
 
 func (h *archiveHistory) running() []int {
@@ -214,6 +227,7 @@ func (h *archiveHistory) awaitArchived() {
 func (h *archiveHistory) settle(f archivetest.Faults) {
 	h.logf("faults of all servers: %+v", f)
 	h.bucket.SetFaults(f, 0, 1, 2)
+	h.quiet = time.Now()
 	time.Sleep(archivetest.DelayMax + historyAudit + time.Minute + time.Minute)
 	_, h.noticed = h.bucket.Copy()
 	h.check()
@@ -258,6 +272,7 @@ func (h *archiveHistory) check() {
 			h.fail(a, "number %d was called present: %v", c.seq, err)
 		}
 	}
+	h.checkDescription(a, losses)
 	survey, err := a.Survey(h.T.Context())
 	if err != nil {
 		return // nothing is offered
@@ -293,6 +308,11 @@ func (h *archiveHistory) restore(a *archive.Archive, seq record.Seq) error {
 	if !plan.Reaches(seq) {
 		return fmt.Errorf("the archive ends at %d", plan.End.Seq)
 	}
+	return h.compare(a, plan, seq)
+}
+
+// compare carries out a plan, which must yield the content at seq or an error.
+func (h *archiveHistory) compare(a *archive.Archive, plan *archive.Plan, seq record.Seq) error {
 	got, want := make(bytesSink, h.Volume.Size), make([]byte, h.Volume.Size)
 	at, err := plan.Restore(h.T.Context(), got, func(int) {})
 	if err != nil {

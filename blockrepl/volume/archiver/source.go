@@ -155,10 +155,9 @@ func (c *baseSource) whole() bool {
 	return now.Consistent && now.ImageGen == c.imageGen
 }
 
-// LimitTrim lowers the trim point upto so that unarchived records stay in the journal. It runs on the
-// volume's loop. Writes never wait for the archive, so records stay only within the volume's keep limit and
-// while the disk has free space.
-func (a *Archiver) LimitTrim(upto record.Seq) record.Seq {
+// limitTrim implements Switch.LimitTrim. Writes never wait for the archive, so records stay only within the volume's
+// keep limit and while the disk has free space.
+func (a *Archiver) limitTrim(upto record.Seq) record.Seq {
 	if !a.keeps.Load() {
 		return upto
 	}
@@ -187,11 +186,3 @@ func (a *Archiver) LimitTrim(upto record.Seq) record.Seq {
 
 // reserves is the free space, in journal reserves, below which no records are kept for the archive.
 const reserves = 3
-
-// DeferredTrim returns the trim point that LimitTrim has not granted yet, or 0. The volume retries it
-// periodically, because the archiver may be blocked on the store.
-func (a *Archiver) DeferredTrim() record.Seq { return record.Seq(a.wanted.Load()) }
-
-// CancelTrim forgets the deferred trim point. The volume calls it when its journal is cut or reset, since the
-// numbers then refer to different records.
-func (a *Archiver) CancelTrim() { a.wanted.Store(0) }

@@ -15,15 +15,18 @@ import (
 // Comes from: status requests and the sweep. Does: computes the archive's lag on demand, because the archiver
 // may be blocked on a hung store. Goes to: the status.
 
-// Status returns this server's view of the volume's archive, or nil if the server neither sends nor stands
-// by.
-func (a *Archiver) Status() *client.ArchiveStatus {
-	if !a.keeps.Load() || a.v.IsScratch() {
+// report implements Switch.Status.
+func (a *Archiver) report() *client.ArchiveStatus {
+	if why := a.v.LeftOut(); why != "" {
+		return &client.ArchiveStatus{Archive: a.o.Store.String(), LeftOut: why}
+	}
+	if !a.keeps.Load() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)
 	defer cancel()
-	used := a.isUsed(ctx)
+	used, _ := a.isUsed(ctx)
+	described := a.described(ctx, time.Now())
 	late, last := a.lag(time.Now()), records{a}.Committed()
 	if log := a.v.Journal(); log != nil {
 		last = max(last, log.Last().Seq) // a slave learns of a commit later than the client
@@ -38,6 +41,7 @@ func (a *Archiver) Status() *client.ArchiveStatus {
 	if st.Failure == "" && a.waits != "" {
 		st.Failure = "there is no new base: " + a.waits
 	}
+	st.Description, st.Failure = described, cmp.Or(st.Failure, a.undescribed)
 	st.Archive, st.Number, st.Unused, st.Unseen = a.o.Store.String(), uint64(end.Seq), !used, used && !seen
 	if end.Seq != 0 {
 		st.Newest = time.Unix(0, end.Time).UTC()
@@ -94,7 +98,7 @@ func (a *Archiver) baselessFor(now time.Time) time.Duration {
 func (a *Archiver) resetLag() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.late, a.baseless = lagTimer{}, time.Time{}
+	a.late, a.baseless, a.outdated = lagTimer{}, time.Time{}, time.Time{}
 }
 
 // lagTimer measures how long committed records have been waiting for the archive.
@@ -121,11 +125,11 @@ const awaitMax = 5 * time.Minute
 var ErrIdle = errors.New("the server does not archive the volume")
 
 // Await waits until the records up to number can be restored from the archive.
-func (a *Archiver) Await(ctx context.Context, number uint64) error {
+func (s *Switch) Await(ctx context.Context, number uint64) error {
 	for began := time.Now(); ; {
-		st, waited := a.Status(), time.Since(began).Round(time.Second)
+		a, st, waited := s.now.Load(), s.Status(), time.Since(began).Round(time.Second)
 		switch {
-		case st == nil:
+		case a == nil || st == nil || st.LeftOut != "":
 			return ErrIdle
 		case st.Has(number):
 			return nil

@@ -1,13 +1,17 @@
-// Package archiver sends a running volume to the archive: its committed records and periodic bases. Package
-// archive has the format and the stores.
+// Package archiver sends a running volume to the archive: its committed records, periodic bases and its
+// description. Package archive has the format and the stores.
 //
 // One in-sync server sends, and the servers do not negotiate which. The in-sync slave with the lowest ID goes
 // first and the master last. The others watch the archive and step in if it falls behind. Two concurrent
 // senders merely store some records twice.
 //
+//	service.go   the settings, which a reload may change
 //	archiver.go  the rounds, and the order of senders
 //	base.go      copies the image when a base is due
 //	audit.go     checks that the newest state is restorable
+//	describe.go  keeps the description current
+//	snapshots.go keeps the named snapshots restorable
+//	removals.go  notes removed volumes
 //	source.go    reads the journal and the image, and holds back trimming
 //	status.go    measures the lag
 //
@@ -22,8 +26,10 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -32,6 +38,9 @@ import (
 // Volume is the running volume on this server.
 type Volume interface {
 	Name() string
+	UUID() record.VolumeID
+	// Roster returns the roster without blocking, or nil before there is one.
+	Roster() *roster.Roster
 	// State returns the volume's position without blocking.
 	State() State
 	StatusSoon(context.Context) (replica.Status, error)
@@ -41,8 +50,18 @@ type Volume interface {
 	Suspect() bool
 	// History returns the length of the volume's history, in seconds.
 	History() int64
-	// IsScratch reports whether this is the scratch volume of a drill, which must not be archived.
-	IsScratch() bool
+	// LeftOut says why the volume must not be archived, or is "".
+	LeftOut() string
+	// Origin returns the archived state from which the volume began, or nil.
+	Origin() *archive.Origin
+
+	// NamedSnapshots returns those that this server knows of, oldest first.
+	NamedSnapshots() []Snapshot
+	// Remaining returns the snapshots of list that any server has, or may have.
+	Remaining(ctx context.Context, list []archive.Snapshot) []archive.Snapshot
+	OpenSnapshot(context.Context, archive.Snapshot) (SnapshotReader, error)
+	// Changes calls visit for each extent in which two snapshots may differ.
+	Changes(ctx context.Context, from, to archive.Snapshot, visit func(record.Extent)) error
 
 	// Journal returns the volume's log. It is not nil once State.Created is set.
 	Journal() *journal.Log
@@ -60,6 +79,23 @@ type Volume interface {
 	BeginWork(what string, total int64) *jobs.Job
 }
 
+// NoBackup is the result of Volume.LeftOut for a volume with that option.
+const NoBackup = "it has backup=no"
+
+// Snapshot is a named snapshot.
+type Snapshot struct {
+	archive.Snapshot
+	Lost bool // no server has its content
+}
+
+// SnapshotReader reads a snapshot, here or on another server.
+type SnapshotReader interface {
+	ReadAt(ctx context.Context, p []byte, off int64) error
+	// Zeroes returns how many bytes at the start of [off, end) are known to be zero.
+	Zeroes(ctx context.Context, off, end int64) (int64, error)
+	Close()
+}
+
 // State is a volume's position on this server.
 type State struct {
 	Created      bool   // the volume has a uuid
@@ -75,7 +111,7 @@ type State struct {
 type Host struct {
 	Cluster   string
 	Self      record.ServerID
-	Slots     *Slots
+	Service   *Service
 	Jobs      *jobs.Runner
 	Disk      *journal.Journal
 	Image     *image.Image

@@ -1,0 +1,145 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a volume's servers. Does: finds out how each named snapshot can be restored, and stores the base of one
+// that needs it. Goes to: the store, and the status.
+
+// Cover says how a snapshot can be restored.
+type Cover int
+
+// The values of Cover.
+const (
+	Uncovered Cover = iota
+	ByRecords       // from an earlier base of the volume, which pruning will want to delete
+	ByOwnBase
+)
+
+// ownBases lists the bases of snapshots.
+func (a *Archive) ownBases(ctx context.Context) ([]BaseName, error) {
+	return listParsed(ctx, a, basesDir, func(name string) (BaseName, bool) {
+		b, ok := parseBase(name)
+		return b, ok && b.ofSnapshot()
+	})
+}
+
+// WithOwnBase returns those snapshots of list whose base is listed. It may be damaged.
+func (a *Archive) WithOwnBase(ctx context.Context, list []Snapshot) ([]Snapshot, error) {
+	own, err := a.ownBases(ctx)
+	return slices.DeleteFunc(slices.Clone(list), func(s Snapshot) bool { return !slices.Contains(own, s.baseName()) }), err
+}
+
+// Covers checks that the store lists the objects from which each snapshot is restored, as of the last Refresh. list
+// must ascend.
+func (u *Uploader) Covers(ctx context.Context, list []Snapshot) ([]Cover, error) {
+	a, covers := u.Archive, make([]Cover, len(list))
+	own, err := a.WithOwnBase(ctx, list)
+	if err != nil {
+		return nil, err
+	}
+	inv := new(Inventory)
+	if inv.present, err = a.stored(ctx); err != nil {
+		return nil, err
+	}
+	for _, s := range own {
+		base, err := a.Base(ctx, s.baseName())
+		if err != nil && !damaged(err) {
+			return nil, err
+		}
+		if err == nil && inv.present.missing(base) == nil {
+			covers[slices.Index(list, s)] = ByOwnBase
+		}
+	}
+	oldest := slices.Index(covers, Uncovered)
+	if oldest < 0 {
+		return covers, nil
+	}
+	if inv.Bases, err = a.Bases(ctx); err != nil || len(inv.Bases) == 0 {
+		return covers, err
+	}
+	for len(inv.Bases) > 1 && inv.Bases[1].At.Seq <= list[oldest].Number { // the older parts need not be listed
+		inv.Bases = inv.Bases[1:]
+	}
+	if inv.Parts, err = a.parts(ctx, inv.Bases[0].From.Seq); err != nil {
+		return nil, err
+	}
+	chains := index(inv.Parts)
+	for _, line := range u.head.Lines {
+		if err := a.coverAlong(ctx, inv, chains.to(line.To.Pos, line.From.Seq), line, list, covers); err != nil {
+			return nil, err
+		}
+	}
+	return covers, nil
+}
+
+// coverAlong marks the snapshots that the records of one line cover. One plan serves all those after its base.
+func (a *Archive) coverAlong(ctx context.Context, inv *Inventory, chain []Part, line Line, list []Snapshot, covers []Cover) error {
+	var p *Plan
+	for i, s := range slices.Backward(list) {
+		if covers[i] != Uncovered || s.Number > line.To.Seq {
+			continue
+		}
+		if p == nil || p.Base.At.Seq > s.Number {
+			var err error
+			if p, err = a.planAlong(ctx, inv, chain, line, inv.Bases, upTo(s.Number)); err != nil && !damaged(err) {
+				return err
+			}
+		}
+		if p == nil {
+			return nil
+		}
+		covers[i] = ByRecords
+	}
+	return nil
+}
+
+func upTo(number record.Seq) Until {
+	return func(seq record.Seq, _ int64) bool { return seq <= number }
+}
+
+// SnapshotCopy is the order to store the base of a snapshot.
+type SnapshotCopy struct {
+	Snapshot
+	Server, VolumeName string
+	Source             Source
+	// Earlier is an optional snapshot with a base of its own, and Same reports whether both agree in a chunk.
+	Earlier  *Snapshot
+	Same     func(index int64) bool
+	Progress func(off int64)
+}
+
+// CopySnapshot stores the base of a snapshot. It returns ErrLocked if another server is making a base. This server
+// must make no other base of the volume meanwhile. A repeated call sends only the chunks that are still missing.
+func (a *Archive) CopySnapshot(ctx context.Context, c SnapshotCopy) (err error) {
+	lock, err := a.Lock(ctx, c.Server)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Release(ctx)) }()
+	o := CopyOptions{Progress: c.Progress}
+	if o.present, err = a.stored(ctx); err != nil {
+		return err
+	}
+	if c.Earlier != nil {
+		if o.Last, err = a.Base(ctx, c.Earlier.baseName()); err == nil {
+			o.Same = func(index int64) bool { return (index+1)*ChunkBytes <= o.Last.Size && c.Same(index) }
+		} else if !damaged(err) {
+			return err
+		}
+	}
+	base, err := a.patient().copyLocked(ctx, lock, c.Source, o)
+	if err == nil {
+		err = lock.Renew(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	base.Name, base.BaseName = c.VolumeName, c.baseName()
+	return a.PutBase(ctx, base)
+}

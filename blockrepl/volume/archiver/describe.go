@@ -1,0 +1,214 @@
+package archiver
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+)
+
+// Comes from: a job of its own, so that a backlog of records delays nothing. Does: keeps the volume's description in
+// the archive current, and stores its pulse. Goes to: package archive.
+//
+// Every in-sync server does both. The first to notice a change stores it, and the others then find nothing to do.
+
+const (
+	// describeEvery is the longest interval at which the description is compared with the volume, and describeRetry
+	// bounds the backoff after a failure.
+	describeEvery = 10 * time.Second
+	describeRetry = 30 * time.Second
+	// laterFor is how long a serving server leaves a description alone that was made from a later state than its own.
+	// If that lasts, the cluster has abandoned the state.
+	laterFor = 2 * time.Minute
+)
+
+// describing is owned by the job.
+type describing struct {
+	read   time.Time // when the stored description was last read
+	pulsed time.Time // the Time of the last pulse
+	later  time.Time // since when the stored description is both different and later; zero if it is not
+}
+
+// own returns the description that this server would store, and false if the volume must not be described now.
+func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
+	number := a.host.Applier.Applied() // first, so that the rest is at least as new
+	state, r := a.v.State(), a.v.Roster()
+	entry, listed := a.host.Service.table().Volume(a.v.UUID())
+	used, err := a.isUsed(ctx)
+	if err != nil || !state.Created || state.Committed == 0 || state.Loading || !state.Consistent || r == nil ||
+		listed && (entry.State == directory.Removed || entry.State == directory.Gone) {
+		return d, false
+	}
+	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, a.v.History(), a.shared.Load()),
+		Unwritten: !used, Continues: a.v.Origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
+		Order: archive.Order{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number}}
+	for _, s := range a.v.NamedSnapshots() {
+		d.Snapshots = append(d.Snapshots, s.Snapshot)
+	}
+	return d, true
+}
+
+// optionsOf returns a volume's options. It names the servers only if the cluster does not replace them by itself.
+func optionsOf(r *roster.Roster, historySeconds int64, shared bool) option.Values {
+	report := option.Report(r)
+	report.HistorySeconds = &historySeconds
+	all := option.OfReport(&report).With(option.Of(&client.CreateRequest{Shared: shared}))
+	ids := map[roster.Role][]string{}
+	for _, m := range r.Members {
+		ids[m.Role] = append(ids[m.Role], m.ID.String())
+	}
+	names := map[string]roster.Role{option.Async: roster.Async}
+	if r.Placement.HealAfter == 0 {
+		names[option.Servers], names[option.Witnesses] = roster.Copy, roster.Witness
+	}
+	for name, role := range names {
+		if len(ids[role]) > 0 {
+			all[name] = strings.Join(slices.Sorted(slices.Values(ids[role])), ",")
+		}
+	}
+	all[option.Copies] = strconv.Itoa(max(1, min(r.Count(roster.Copy), r.Lasting()-r.Count(roster.Witness))))
+	return all
+}
+
+// replacement returns the description that must replace stored, or nil if that agrees with own. A volume with
+// backup=no only changes the name and the options of an existing one.
+func replacement(stored *archive.Description, own archive.Description) *archive.Description {
+	if own.LeftOut() {
+		if stored == nil {
+			return nil
+		}
+		own.Size, own.Snapshots, own.Unwritten = stored.Size, stored.Snapshots, stored.Unwritten && own.Unwritten
+	}
+	if stored == nil {
+		return &own
+	}
+	own.Unwritten = own.Unwritten && stored.Unwritten // a server with a preallocated image cannot tell
+	same := func(a, b archive.Snapshot) bool {        // the servers' estimates of the expiry differ
+		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.Expires.IsZero() == b.Expires.IsZero()
+	}
+	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
+		maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) {
+		return nil
+	}
+	return &own
+}
+
+// isLater reports whether stored was made from a later state of the volume than own.
+func isLater(stored, own *archive.Description) bool {
+	s, o := stored.Order, own.Order
+	order := cmp.Or(s.Epoch.Compare(o.Epoch), cmp.Compare(s.Roster, o.Roster))
+	return s.Naming > o.Naming || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
+}
+
+// describeStep reads the stored description when the volume has changed, and with each pulse. The latter also repairs
+// a description that was lost, or overwritten by a delayed write.
+func (a *Archiver) describeStep(ctx context.Context) (err error) {
+	if left := a.v.LeftOut(); left != "" && left != NoBackup {
+		return nil
+	}
+	own, ok := a.own(ctx)
+	stored, now, d := a.stored.Load(), time.Now(), &a.describing
+	beats := !own.LeftOut() && now.Sub(d.read) > archive.PulseEvery-describeEvery/2
+	if !ok || !d.read.IsZero() && !beats && replacement(stored, own) == nil {
+		return nil
+	}
+	status, err := a.v.StatusSoon(ctx)
+	if _, inSync := senderRank(&status, false); err != nil || !inSync {
+		return err
+	}
+	if !a.shared.Swap(status.Config.Shared) && status.Config.Shared {
+		return a.describeStep(ctx)
+	}
+	defer func() { a.publishDescribed(ctx, err) }()
+	arch := a.archive()
+	stored, err = arch.Describe(ctx, func(stored *archive.Description) *archive.Description {
+		next := replacement(stored, a.withOthers(ctx, own, stored))
+		if next == nil || stored == nil || !isLater(stored, next) {
+			d.later = time.Time{}
+			return next
+		}
+		if d.later.IsZero() || status.State == health.Suspended {
+			d.later = now
+		}
+		if now.Sub(d.later) < laterFor {
+			return nil
+		}
+		return next
+	})
+	if err != nil {
+		return err
+	}
+	a.stored.Store(stored)
+	if beats {
+		if err := arch.PutPulse(ctx, archive.Pulse{Time: own.Written, Number: a.v.State().Committed, Server: own.Server}, d.pulsed); err != nil {
+			return err
+		}
+		d.pulsed = own.Written
+	}
+	if beats || d.read.IsZero() {
+		d.read = now
+	}
+	return nil
+}
+
+// withOthers adds to own the stored snapshots that only other servers have, or may have. A new copy learns of them late.
+func (a *Archiver) withOthers(ctx context.Context, own archive.Description, stored *archive.Description) archive.Description {
+	if stored == nil || own.LeftOut() {
+		return own
+	}
+	unknown := slices.DeleteFunc(slices.Clone(stored.Snapshots), func(s archive.Snapshot) bool {
+		return slices.ContainsFunc(own.Snapshots, func(o archive.Snapshot) bool { return o.Name == s.Name })
+	})
+	if len(unknown) > 0 {
+		own.Snapshots = append(a.v.Remaining(ctx, unknown), own.Snapshots...)
+		slices.SortFunc(own.Snapshots, func(a, b archive.Snapshot) int { return cmp.Compare(a.Number, b.Number) })
+	}
+	return own
+}
+
+func (a *Archiver) publishDescribed(ctx context.Context, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.undescribed = ""
+	if err != nil && ctx.Err() == nil {
+		a.undescribed = err.Error()
+	}
+}
+
+// described returns the state of the description and of the named snapshots, and updates its timer.
+func (a *Archiver) described(ctx context.Context, now time.Time) *client.DescriptionStatus {
+	st := new(client.DescriptionStatus)
+	own, ok := a.own(ctx)
+	current := ok && replacement(a.stored.Load(), own) == nil
+	if current {
+		st.Number = uint64(own.Number)
+	}
+	list := a.v.NamedSnapshots()
+	line, _ := a.up.Line()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range list {
+		if !own.Unwritten && !s.Lost && a.coverLocked(s.Snapshot, line) == archive.Uncovered {
+			st.Snapshots = append(st.Snapshots, s.Name)
+		}
+	}
+	if !ok || current && (st.Snapshots == nil || a.copies || a.copiesSnapshot) {
+		a.outdated = time.Time{}
+		return st
+	}
+	if a.outdated.IsZero() {
+		a.outdated = now
+	}
+	st.LagSeconds = now.Sub(a.outdated).Seconds()
+	return st
+}

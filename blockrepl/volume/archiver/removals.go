@@ -1,0 +1,139 @@
+package archiver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the cluster's directory. Does: notes in the archive that a volume was removed, or undeleted. Every server
+// does so for all volumes, because a removed one has no sender, and its servers may be gone. Goes to: the descriptions.
+
+// Cluster is the part of a server that the notes of removals need.
+type Cluster struct {
+	Self  record.ServerID
+	Table func() *directory.Table
+	// RemovedAt returns when a volume was removed, or zero if this server does not know.
+	RemovedAt func(record.VolumeID) time.Time
+	Wall      func() time.Time
+}
+
+// removalsAgain is how often all removals are checked again, in case the store has lost a description.
+const removalsAgain = 24 * time.Hour
+
+// removals is owned by its job.
+type removals struct {
+	Cluster
+	service *Service
+	options *Options         // for which notes holds
+	table   *directory.Table // of the last step that left nothing to do
+	began   time.Time        // of notes
+	notes   map[record.VolumeID]*removalNote
+}
+
+// removalNote is the progress with one change of a volume's entry. It is checked a second time, because a listing may
+// lag, and a description that was sent before the removal may arrive after it.
+type removalNote struct {
+	change uint64
+	seen   time.Time
+	due    time.Time // zero after the second check
+}
+
+// Follow adds the job that notes removals. It must precede NewSwitch.
+func (s *Service) Follow(runner *jobs.Runner, c Cluster) {
+	s.table = c.Table
+	r := &removals{Cluster: c, service: s}
+	runner.Add(jobs.Kind{Name: "note removals in the archive", Routine: true, Every: describeEvery, Retry: backoff.Between(describeEvery, describeRetry),
+		Warn: "the archive may list a removed volume as living"}, r.step)
+}
+
+func (r *removals) step(ctx context.Context) error {
+	o, table, now := r.service.Options(), r.Table(), time.Now()
+	if o != r.options || now.Sub(r.began) >= removalsAgain {
+		r.options, r.table, r.began, r.notes = o, nil, now, map[record.VolumeID]*removalNote{}
+	}
+	if o == nil || table == r.table {
+		return nil
+	}
+	due, waiting := r.findDue(table, now)
+	if !waiting {
+		r.table = table
+	}
+	if len(due) == 0 {
+		return nil
+	}
+	stored, err := archive.Stored(ctx, o.Store)
+	if err != nil {
+		return err
+	}
+	for _, v := range due {
+		var failed error
+		if stored[v.ID.String()] {
+			failed = r.note(ctx, &archive.Archive{Store: o.Store, Key: o.Key, Volume: v.ID}, v.Naming)
+		}
+		switch n := r.notes[v.ID]; {
+		case failed != nil:
+			err = cmp.Or(err, failed)
+		case n.due.Equal(n.seen):
+			n.due = now.Add(2 * listingLag)
+		default:
+			n.due = time.Time{}
+		}
+	}
+	return err
+}
+
+// findDue returns the entries to check now, and whether any check is still to come.
+func (r *removals) findDue(table *directory.Table, now time.Time) (due []directory.Volume, waiting bool) {
+	undeleted := slices.DeleteFunc(table.Volumes(directory.Living), func(v directory.Volume) bool { return v.Removal == 0 && r.notes[v.ID] == nil })
+	for _, v := range slices.Concat(table.Volumes(directory.Removed), table.Volumes(directory.Gone), undeleted) {
+		n := r.notes[v.ID]
+		if n == nil || n.change != v.Change {
+			n = &removalNote{v.Change, now, now}
+			r.notes[v.ID] = n
+		}
+		if !n.due.IsZero() && !now.Before(n.due) {
+			due = append(due, v)
+		}
+		waiting = waiting || !n.due.IsZero()
+	}
+	return due, waiting
+}
+
+// note brings one description in line with the volume's entry. A volume that only 0.3.0 has archived gets its first.
+func (r *removals) note(ctx context.Context, a *archive.Archive, n directory.Naming) error {
+	e, err := a.Entry(ctx)
+	if errors.Is(err, archive.ErrMissing) { // its backups were removed
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	_, err = a.Describe(ctx, func(stored *archive.Description) *archive.Description {
+		d := *cmp.Or(stored, &e.Description)
+		known, living := r.RemovedAt(a.Volume), n.State == directory.Living
+		switch {
+		case d.Order.Naming > n.Change || living && d.Removed.IsZero():
+			return nil
+		case living:
+			d.Removed = time.Time{}
+		case !known.IsZero() && (d.Removed.IsZero() || d.Removed.Sub(known) > time.Minute): // a server that did not know has guessed
+			d.Removed = known.UTC()
+		case d.Removed.IsZero():
+			d.Removed = r.Wall().UTC()
+		default:
+			return nil
+		}
+		d.Name, d.Order.Naming, d.Server, d.Written = n.Name, n.Change, r.Self.String(), r.Wall().UTC()
+		return &d
+	})
+	return err
+}

@@ -1,0 +1,147 @@
+package archiver
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the configuration, at the start and at a reload. Does: holds the archive's settings, and gives each
+// volume an Archiver for them. Goes to: archiver.go.
+
+// Service is the part that a server's volumes share.
+type Service struct {
+	options atomic.Pointer[Options]
+	table   func() *directory.Table // set by Follow
+	sends   chan struct{}           // held while sending or auditing
+	bases   chan struct{}           // held while copying a base
+}
+
+// NewService returns the Service of one server. o is as for Use.
+func NewService(o *Options) *Service {
+	s := &Service{sends: make(chan struct{}, sendersMax), bases: make(chan struct{}, 1)}
+	s.Use(o)
+	return s
+}
+
+// Use replaces the settings; nil ends the archiving. The volumes follow within a second or two.
+func (s *Service) Use(o *Options) { s.options.Store(o) }
+
+// Options returns the settings, or nil if the server has no archive.
+func (s *Service) Options() *Options { return s.options.Load() }
+
+// acquire waits for a turn to send or audit.
+func (s *Service) acquire(ctx context.Context) (release func(), err error) {
+	select {
+	case s.sends <- struct{}{}:
+		return func() { <-s.sends }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// Switch holds a volume's Archiver for the current settings, if there are any.
+type Switch struct {
+	v       Volume
+	host    Host
+	now     atomic.Pointer[Archiver]
+	options atomic.Pointer[Options] // from which now was made
+	job     *jobs.Job               // replaces now
+	started bool                    // owned by Tick
+}
+
+// NewSwitch returns the Switch of v, which must have an image. Its work begins with the first Tick.
+func NewSwitch(v Volume, host Host) *Switch {
+	s := &Switch{v: v, host: host}
+	s.replace()
+	s.job = host.Jobs.Add(jobs.Kind{Name: "apply backup settings", Routine: true}, func(context.Context) error {
+		if s.options.Load() == host.Service.Options() {
+			return nil
+		}
+		if old := s.replace(); old != nil {
+			old.close()
+		}
+		s.start()
+		return nil
+	})
+	return s
+}
+
+// replace installs the Archiver for the current settings. It holds back the trimming at once, and runs after start.
+func (s *Switch) replace() (old *Archiver) {
+	var next *Archiver
+	o := s.host.Service.Options()
+	if o != nil {
+		next = newArchiver(s.v, s.host, *o)
+		next.wanted.Store(uint64(s.DeferredTrim()))
+	}
+	old = s.now.Swap(next)
+	s.options.Store(o)
+	return old
+}
+
+func (s *Switch) start() {
+	if a := s.now.Load(); a != nil {
+		a.jobs.Start()
+	}
+}
+
+// Tick must be called about once a second. It does not block.
+func (s *Switch) Tick() {
+	if !s.started {
+		s.started = true
+		s.start()
+	}
+	if s.options.Load() != s.host.Service.Options() {
+		s.job.Wake()
+	} else if a := s.now.Load(); a != nil {
+		a.tick()
+	}
+}
+
+// Close ends the work, and abandons the base in progress. Host.Jobs must have stopped.
+func (s *Switch) Close() {
+	if a := s.now.Load(); a != nil {
+		a.close()
+	}
+}
+
+// Status returns this server's view of the volume's archive, or nil if it neither sends nor stands by.
+func (s *Switch) Status() *client.ArchiveStatus {
+	if o := s.host.Service.Options(); o != nil && o != s.options.Load() { // the next Tick applies it
+		return &client.ArchiveStatus{Archive: o.Store.String(), Unseen: true}
+	}
+	if a := s.now.Load(); a != nil {
+		return a.report()
+	}
+	return nil
+}
+
+// LimitTrim lowers the trim point upto so that unarchived records stay in the journal. It runs on the volume's loop.
+func (s *Switch) LimitTrim(upto record.Seq) record.Seq {
+	if a := s.now.Load(); a != nil {
+		return a.limitTrim(upto)
+	}
+	return upto
+}
+
+// DeferredTrim returns the trim point that LimitTrim has not granted yet, or 0. The volume retries it
+// periodically, because the archiver may be blocked on the store.
+func (s *Switch) DeferredTrim() record.Seq {
+	if a := s.now.Load(); a != nil {
+		return record.Seq(a.wanted.Load())
+	}
+	return 0
+}
+
+// CancelTrim forgets the deferred trim point. The volume calls it when its journal is cut or reset, since the
+// numbers then refer to different records.
+func (s *Switch) CancelTrim() {
+	if a := s.now.Load(); a != nil {
+		a.wanted.Store(0)
+	}
+}

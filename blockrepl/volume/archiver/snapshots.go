@@ -1,0 +1,282 @@
+package archiver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the end of each round. Does: keeps every named snapshot restorable. One gets a base of its own if the
+// records before it are missing or due to go. Goes to: package archive, whose pruning waits for that base.
+
+// ownBaseAfter is the age at which a snapshot gets a base even if nothing is pruned. It bounds the parts that a check
+// has to list.
+const ownBaseAfter = 30 * 24 * time.Hour
+
+// snapshotID identifies a snapshot.
+type snapshotID struct {
+	number record.Seq
+	time   int64
+}
+
+func idOf(s archive.Snapshot) snapshotID { return snapshotID{s.Number, s.Time.UnixNano()} }
+
+// snapshotWork is owned by the rounds.
+type snapshotWork struct {
+	checked time.Time        // when all were last checked; zero forces a check
+	against archive.BaseName // the usable base then
+	listed  time.Time        // when the bases of snapshots were last listed
+	wanted  time.Time        // since when a base is wanted; zero if none is
+
+	copying   *archive.Snapshot // nil unless a base is in progress
+	copied    chan error        // capacity 1
+	cancel    context.CancelFunc
+	failed    error
+	tries     int // consecutive failed attempts
+	notBefore time.Time
+}
+
+// coverLocked returns how s can be restored. A snapshot after the usable base needs no check of its own.
+func (a *Archiver) coverLocked(s archive.Snapshot, line archive.Line) archive.Cover {
+	cover := a.covers[idOf(s)]
+	if cover == archive.Uncovered && a.coversLocked(line) && a.usable.At.Seq <= s.Number {
+		return archive.ByRecords
+	}
+	return cover
+}
+
+// isDue reports whether the records before a snapshot will soon be pruned. The margin is for servers of 0.3.0, which
+// do not wait.
+func isDue(keep archive.Keep, age time.Duration) bool {
+	return age >= ownBaseAfter || keep.Age > 0 && age >= keep.Age-min(keep.Age/4, DefaultBases)
+}
+
+// tendSnapshots checks the snapshots when the usable base has changed, which includes every pruning, and starts the
+// next base that one needs.
+func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) error {
+	w := &a.snapshots
+	a.collectSnapshot(now)
+	usable, ok := a.usableBase()
+	if !ok {
+		w.checked = time.Time{}
+		a.dropSnapshot() // the volume's own base comes first
+		return nil
+	}
+	list := a.v.NamedSnapshots()
+	if usable != w.against || now.Sub(w.checked) >= a.o.Bases {
+		if err := a.checkSnapshots(ctx, selected(list, func(Snapshot) bool { return true }), true); err != nil {
+			return err
+		}
+		w.against, w.checked, w.listed = usable, now, now
+	}
+	wanted := a.wantedSnapshots(list)
+	if len(wanted) == 0 {
+		w.wanted, w.failed = time.Time{}, nil
+		return nil
+	}
+	if w.wanted.IsZero() {
+		w.wanted = now
+	}
+	starts := w.copying == nil && a.base.copy == nil && !now.Before(w.notBefore) && now.Sub(w.wanted) >= time.Duration(rank)*baseRetry
+	if starts && !w.listed.Equal(now) || now.Sub(w.listed) >= 2*describeEvery { // another server may have stored some
+		made, err := a.up.Archive.WithOwnBase(ctx, wanted)
+		if err == nil {
+			err = a.checkSnapshots(ctx, made, false)
+		}
+		if err != nil {
+			return err
+		}
+		w.listed = now
+		if left := a.wantedSnapshots(list); len(left) < len(wanted) {
+			w.wanted, wanted = now, left
+		}
+	}
+	if starts && len(wanted) > 0 {
+		a.beginSnapshot(ctx, wanted[w.tries%len(wanted)], list) // one that cannot be read must not block the others
+	}
+	return nil
+}
+
+func selected(list []Snapshot, wanted func(Snapshot) bool) (found []archive.Snapshot) {
+	for _, s := range list {
+		if wanted(s) {
+			found = append(found, s.Snapshot)
+		}
+	}
+	return found
+}
+
+// wantedSnapshots returns those that need a base of their own, oldest first.
+func (a *Archiver) wantedSnapshots(list []Snapshot) []archive.Snapshot {
+	line, _ := a.up.Line()
+	now := a.host.Wall()
+	return selected(list, func(s Snapshot) bool {
+		cover := a.coverLocked(s.Snapshot, line) // this goroutine is the only writer
+		return !s.Lost && (cover == archive.Uncovered || cover == archive.ByRecords && isDue(a.o.Keep, now.Sub(s.Time)))
+	})
+}
+
+// checkSnapshots asks the store how the snapshots can be restored. If all is set, it forgets the others.
+func (a *Archiver) checkSnapshots(ctx context.Context, list []archive.Snapshot, all bool) error {
+	covers := map[snapshotID]archive.Cover{}
+	if !all {
+		maps.Copy(covers, a.covers)
+	}
+	if len(list) > 0 {
+		release, err := a.host.Service.acquire(ctx)
+		if err != nil {
+			return err
+		}
+		found, err := a.up.Covers(ctx, list)
+		release()
+		if err != nil {
+			return err
+		}
+		for i, s := range list {
+			covers[idOf(s)] = found[i]
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.covers = covers
+	return nil
+}
+
+// beginSnapshot stores the base of s in the background, unless the server is making another base.
+func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list []Snapshot) {
+	select {
+	case a.host.Service.bases <- struct{}{}:
+	default:
+		return
+	}
+	c := archive.SnapshotCopy{Snapshot: s, Server: a.host.Self.String(), VolumeName: a.v.Name()}
+	for _, earlier := range list {
+		if earlier.Number < s.Number && !earlier.Lost && a.covers[idOf(earlier.Snapshot)] == archive.ByOwnBase {
+			c.Earlier = &earlier.Snapshot
+		}
+	}
+	run, cancel := context.WithCancel(ctx)
+	w, done := &a.snapshots, make(chan error, 1)
+	w.copying, w.copied, w.cancel = &s, done, cancel
+	store := func(context.Context) { // ends with run
+		err := a.copySnapshot(run, c)
+		<-a.host.Service.bases
+		done <- err
+		a.job.Wake()
+	}
+	if !a.jobs.Go(store) {
+		store(run) // the volume stops, so it fails at once
+	}
+}
+
+func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) error {
+	src, err := a.v.OpenSnapshot(ctx, c.Snapshot)
+	if err != nil {
+		return err
+	}
+	defer src.Close()
+	if c.Earlier != nil {
+		changed := make([]bool, (c.Size+archive.ChunkBytes-1)/archive.ChunkBytes)
+		err := a.v.Changes(ctx, *c.Earlier, c.Snapshot, func(x record.Extent) {
+			for i := x.Lo / archive.ChunkBytes; i*archive.ChunkBytes < min(x.Hi, c.Size); i++ {
+				changed[i] = true
+			}
+		})
+		c.Same = func(index int64) bool { return err == nil && !changed[index] }
+	}
+	work := a.v.BeginWork("archive", c.Size)
+	defer work.End()
+	defer a.setCopiesSnapshot(false)
+	c.Source = &snapshotSource{src, c.Size}
+	c.Progress = func(off int64) {
+		work.Reach(off)
+		a.setCopiesSnapshot(off > 0)
+	}
+	return a.archive().CopySnapshot(ctx, c)
+}
+
+func (a *Archiver) setCopiesSnapshot(copies bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.copiesSnapshot = copies
+}
+
+// collectSnapshot takes the result of the base in progress, if that has ended.
+func (a *Archiver) collectSnapshot(now time.Time) {
+	w := &a.snapshots
+	var err error
+	select {
+	case err = <-w.copied:
+	default:
+		return
+	}
+	w.cancel()
+	s := *w.copying
+	w.copying, w.copied, w.failed = nil, nil, nil
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case err == nil:
+		a.covers[idOf(s)], w.tries = archive.ByOwnBase, 0
+	case errors.Is(err, archive.ErrLocked):
+		w.notBefore, a.outdated = now.Add(roundRetry), time.Time{} // another server is making progress
+	default:
+		w.tries++
+		w.failed, w.notBefore = fmt.Errorf("snapshot %s has no base: %w", s.Name, err), now.Add(backoff.Between(2*a.o.Every, baseRetry).After(w.tries))
+	}
+}
+
+// dropSnapshot abandons the base in progress.
+func (a *Archiver) dropSnapshot() {
+	if w := &a.snapshots; w.copying != nil {
+		w.cancel()
+		<-w.copied
+		w.copying, w.copied = nil, nil
+	}
+}
+
+// retention returns the policy for a pruning, with the snapshots that it must spare.
+func (a *Archiver) retention(ctx context.Context) archive.Keep {
+	keep, stored := a.o.Keep, a.stored.Load()
+	own, ok := a.own(ctx)
+	if !ok || stored == nil { // this server may not know all snapshots
+		return archive.Keep{}
+	}
+	hopeless := selected(a.v.NamedSnapshots(), func(s Snapshot) bool {
+		cover, checked := a.covers[idOf(s.Snapshot)]
+		return s.Lost && checked && cover == archive.Uncovered
+	})
+	keep.Snapshots = slices.DeleteFunc(slices.Concat(own.Snapshots, stored.Snapshots), func(s archive.Snapshot) bool {
+		return slices.ContainsFunc(hopeless, func(h archive.Snapshot) bool { return idOf(h) == idOf(s) })
+	})
+	keep.AsOf = own.Number
+	return keep
+}
+
+// snapshotSource adapts a snapshot to archive.Source.
+type snapshotSource struct {
+	SnapshotReader
+	size int64
+}
+
+func (s *snapshotSource) Size() int64 { return s.size }
+
+func (s *snapshotSource) Read(ctx context.Context, p []byte, off int64) (zero bool, err error) {
+	if n, err := s.Zeroes(ctx, off, off+int64(len(p))); err == nil && n == int64(len(p)) {
+		return true, nil
+	}
+	for piece := range slices.Chunk(p, pieceBytes) {
+		if err := s.ReadAt(ctx, piece, off); err != nil {
+			return false, err
+		}
+		off += int64(len(piece))
+	}
+	return false, nil
+}
