@@ -12,9 +12,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-func benchLog(b *testing.B, syncEach bool) (*Journal, *Log) {
+func benchLog(b *testing.B) (*Journal, *Log) {
 	b.Helper()
-	j, err := Open(Options{Dir: b.TempDir(), ReserveBytes: -1, syncEach: syncEach})
+	j, err := Open(Options{Dir: b.TempDir(), ReserveBytes: -1})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -40,52 +40,46 @@ func seal(b *testing.B, payload []byte, prev record.Pos) *record.Record {
 	return r
 }
 
-// BenchmarkCommit appends 4 KiB records, one per batch, with a varying number in flight. It compares the two ways in
-// which one goroutine can commit to pebble.
+// BenchmarkCommit appends 4 KiB records, one per batch, with a varying number in flight.
 func BenchmarkCommit(b *testing.B) {
 	payload := one(vol1, record.Pos{}, 4096, 1).StoredPayload()
 	for _, depth := range []int{1, 8, 32, 128} {
-		for _, syncEach := range []bool{false, true} {
-			if syncEach && depth > 1 {
-				continue // a goroutine can wait for only one commit
-			}
-			b.Run(fmt.Sprintf("depth=%d/syncEach=%t", depth, syncEach), func(b *testing.B) {
-				_, l := benchLog(b, syncEach)
-				pending := make(chan *Pending, depth-1)
-				done := make(chan error, 1)
-				go func() {
-					var err error
-					for p := range pending {
-						if e := p.Wait(); err == nil {
-							err = e
-						}
+		b.Run(fmt.Sprintf("depth=%d", depth), func(b *testing.B) {
+			_, l := benchLog(b)
+			pending := make(chan *Pending, depth-1)
+			done := make(chan error, 1)
+			go func() {
+				var err error
+				for p := range pending {
+					if e := p.Wait(); err == nil {
+						err = e
 					}
-					done <- err
-				}()
-				b.SetBytes(int64(len(payload)))
-				b.ReportAllocs()
-				for b.Loop() {
-					r := seal(b, payload, l.Last())
-					p, err := l.Write(Batch{Records: []*record.Record{r}})
-					if err != nil {
-						b.Fatal(err)
-					}
-					if depth == 1 {
-						err = p.Wait()
-					} else {
-						pending <- p
-					}
-					if err != nil {
-						b.Fatal(err)
-					}
-					r.Free()
 				}
-				close(pending)
-				if err := <-done; err != nil {
+				done <- err
+			}()
+			b.SetBytes(int64(len(payload)))
+			b.ReportAllocs()
+			for b.Loop() {
+				r := seal(b, payload, l.Last())
+				p, err := l.Write(Batch{Records: []*record.Record{r}})
+				if err != nil {
 					b.Fatal(err)
 				}
-			})
-		}
+				if depth == 1 {
+					err = p.Wait()
+				} else {
+					pending <- p
+				}
+				if err != nil {
+					b.Fatal(err)
+				}
+				r.Free()
+			}
+			close(pending)
+			if err := <-done; err != nil {
+				b.Fatal(err)
+			}
+		})
 	}
 }
 
@@ -95,7 +89,7 @@ func BenchmarkWriteTrim(b *testing.B) {
 	for _, size := range []int{4 << 10, 1 << 20} {
 		for _, keep := range []int64{4 << 20, 256 << 20} {
 			b.Run(fmt.Sprintf("record=%d/keep=%dMiB", size, keep>>20), func(b *testing.B) {
-				j, l := benchLog(b, false)
+				j, l := benchLog(b)
 				payload := one(vol1, record.Pos{}, size, 1).StoredPayload()
 				perBatch := max(1, 128<<10/size)
 				written := int64(0)
@@ -231,7 +225,7 @@ func BenchmarkRead(b *testing.B) {
 // BenchmarkLookUp reads records at random that were written long ago, as a reader of a snapshot does.
 func BenchmarkLookUp(b *testing.B) {
 	const records = 80_000
-	j, l := benchLog(b, false)
+	j, l := benchLog(b)
 	payload := one(vol1, record.Pos{}, 4096, 1).StoredPayload()
 	for l.Last().Seq < records {
 		recs := make([]*record.Record, 1000)

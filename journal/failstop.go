@@ -100,26 +100,18 @@ func (f *failStop) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 			}
 			return file, err
 		}
-		if err := f.syncDirOf(name); err != nil {
+		if err := syncDir(f.FS, f.PathDir(name)); err != nil {
 			return nil, err
 		}
 		file, err := f.FS.Create(name, c)
 		if err != nil {
 			return nil, err
 		}
-		if err := f.syncDirOf(name); err != nil {
+		if err := syncDir(f.FS, f.PathDir(name)); err != nil {
 			return nil, errors.Join(err, file.Close())
 		}
 		return file, nil
 	})
-}
-
-func (f *failStop) syncDirOf(name string) error {
-	d, err := f.FS.OpenDir(f.FS.PathDir(name))
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // ReuseForWrite is part of vfs.FS.

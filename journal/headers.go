@@ -1,12 +1,6 @@
 package journal
 
-import (
-	"errors"
-
-	"github.com/cockroachdb/pebble/v2"
-
-	"github.com/blockrepl/blockrepl/journal/record"
-)
+import "github.com/blockrepl/blockrepl/journal/record"
 
 // headersAhead bounds the headers read through one iterator, which pins trimmed data on disk.
 const headersAhead = 4096
@@ -35,8 +29,13 @@ func (l *Log) Headers(from, to record.Seq, fn func(*record.Header) error) error 
 	var ahead []record.Header
 	for _, r := range ranges {
 		for r.First <= r.Last {
-			var err error
-			if ahead, err = l.headers(ahead[:0], r); err != nil {
+			ahead = ahead[:0]
+			err := l.eachValue(r, func(seq record.Seq, value []byte) (bool, error) {
+				h, _, _, err := headerOf(l.v, seq, value)
+				ahead = append(ahead, h)
+				return len(ahead) < headersAhead, err
+			})
+			if err != nil {
 				return l.orCut(r.Segment, r.First, l.orTrimmed(r.First, err))
 			}
 			for i := range ahead {
@@ -48,41 +47,4 @@ func (l *Log) Headers(from, to record.Seq, fn func(*record.Header) error) error 
 		}
 	}
 	return nil
-}
-
-// headers appends the headers of a non-empty prefix of a range.
-func (l *Log) headers(list []record.Header, r keyRange) (_ []record.Header, err error) {
-	if err := l.j.readers.enter(); err != nil {
-		return nil, err
-	}
-	defer l.j.readers.leave()
-	lo, hi := r.bounds(l.v)
-	it, err := l.j.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return nil, readError(l.v, r.First, err)
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
-	next := r.First
-	for ok := it.First(); ok && len(list) < headersAhead; ok = it.Next() {
-		if _, seq, good := parseRecordKey(it.Key()); !good || seq != next {
-			return nil, &CorruptError{l.v, next, ErrMissing}
-		}
-		value, err := it.ValueAndErr()
-		if err != nil {
-			return nil, readError(l.v, next, err)
-		}
-		h, _, _, err := headerOf(l.v, next, value)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, h)
-		next++
-	}
-	if err := it.Error(); err != nil {
-		return nil, readError(l.v, next, err)
-	}
-	if len(list) < headersAhead && next <= r.Last {
-		return nil, &CorruptError{l.v, next, ErrMissing}
-	}
-	return list, nil
 }

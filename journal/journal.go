@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -324,11 +325,7 @@ func (j *Journal) DropVolume(v record.VolumeID) error {
 			return fmt.Errorf("drop volume %s: %w", v, err)
 		}
 	}
-	p, err := j.commit(b, true)
-	if err == nil {
-		err = p.Wait()
-	}
-	if err != nil {
+	if err := await(j.commit(b, true)); err != nil {
 		return fmt.Errorf("drop volume %s: %w", v, err)
 	}
 	j.payloads.leave(files)
@@ -404,12 +401,7 @@ func (j *Journal) openLogs() []*Log {
 }
 
 func sortedLogs(logs map[record.VolumeID]*Log) []*Log {
-	out := make([]*Log, 0, len(logs))
-	for _, l := range logs {
-		out = append(out, l)
-	}
-	slices.SortFunc(out, func(a, b *Log) int { return slices.Compare(a.v[:], b.v[:]) })
-	return out
+	return slices.SortedFunc(maps.Values(logs), func(a, b *Log) int { return slices.Compare(a.v[:], b.v[:]) })
 }
 
 // closeDB closes pebble, unless it panicked while holding its own locks. In that case the process is already
@@ -432,12 +424,22 @@ func (j *Journal) usable() error {
 	return nil
 }
 
+// value returns a copy of a key's value, or pebble.ErrNotFound.
+func (j *Journal) value(key []byte) ([]byte, error) {
+	if err := j.readers.enter(); err != nil {
+		return nil, err
+	}
+	defer j.readers.leave()
+	v, closer, err := j.db.Get(key)
+	if err != nil {
+		return nil, err
+	}
+	return append([]byte{}, v...), closer.Close()
+}
+
 // scan calls fn for each key that begins with prefix. Key and value are valid
 // during the call only.
 func (j *Journal) scan(prefix []byte, fn func(k, v []byte) error) error {
-	if err := j.usable(); err != nil {
-		return err
-	}
 	if err := j.readers.enter(); err != nil {
 		return err
 	}

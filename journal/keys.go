@@ -43,9 +43,12 @@ func nameKey(prefix byte, v record.VolumeID, name string) []byte {
 	return append(volumeKey(prefix, v), name...)
 }
 
+func segmentKey(v record.VolumeID, segment uint32) []byte {
+	return binary.BigEndian.AppendUint32(volumeKey(keyRecord, v), segment)
+}
+
 func recordKey(v record.VolumeID, segment uint32, seq record.Seq) []byte {
-	k := binary.BigEndian.AppendUint32(volumeKey(keyRecord, v), segment)
-	return binary.BigEndian.AppendUint64(k, uint64(seq))
+	return binary.BigEndian.AppendUint64(segmentKey(v, segment), uint64(seq))
 }
 
 func putRecordKey(k []byte, v record.VolumeID, segment uint32, seq record.Seq) {

@@ -47,9 +47,7 @@ func (l *Log) Lend(r *record.Record) *Loan {
 	if !p.lendable(r) {
 		return nil
 	}
-	l.mu.RLock()
-	segment := l.state.segmentOf(r.Seq)
-	l.mu.RUnlock()
+	segment := l.segmentOf(r.Seq)
 	at := l.spot(segment, r.Pos())
 	if !at.bare || !p.share(at.file, l.v, segment, r.Seq) || l.j.Err() != nil { // a failed sync also advances synced
 		return nil
@@ -62,20 +60,14 @@ func (l *Log) Lend(r *record.Record) *Loan {
 }
 
 // spot returns the location of the large record at pos, or the zero spot.
-func (l *Log) spot(segment uint32, pos record.Pos) spot {
-	if l.j.readers.enter() != nil {
-		return spot{}
-	}
-	defer l.j.readers.leave()
-	value, closer, err := l.j.db.Get(recordKey(l.v, segment, pos.Seq))
-	if err != nil {
-		return spot{}
-	}
-	defer closer.Close()
-	if at, h, large := spotOf(value); large && h.Pos() == pos {
-		return at
-	}
-	return spot{}
+func (l *Log) spot(segment uint32, pos record.Pos) (found spot) {
+	_ = l.j.withValue(l.v, segment, pos.Seq, func(value []byte) error { // an unreadable record has no spot
+		if at, h, large := spotOf(value); large && h.Pos() == pos {
+			found = at
+		}
+		return nil
+	})
+	return found
 }
 
 // share bars a file from reuse, and reports whether it holds record seq durably. The file may have been

@@ -93,22 +93,14 @@ func (l *Log) broken() error {
 
 // Meta returns the value of a key written by a MetaOp, in a new slice.
 func (l *Log) Meta(key string) (value []byte, ok bool, err error) {
-	if err := l.j.usable(); err != nil {
-		return nil, false, err
-	}
-	if err := l.j.readers.enter(); err != nil {
-		return nil, false, err
-	}
-	defer l.j.readers.leave()
-	v, closer, err := l.j.db.Get(nameKey(keyMeta, l.v, key))
+	value, err = l.j.value(nameKey(keyMeta, l.v, key))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, false, nil
 	}
 	if err != nil {
 		return nil, false, fmt.Errorf("read meta %q of volume %s: %w", key, l.v, err)
 	}
-	value = append([]byte{}, v...)
-	return value, true, closer.Close()
+	return value, true, nil
 }
 
 // MetaAll returns all meta values of the volume.

@@ -36,9 +36,6 @@ type Options struct {
 	// value but 0 also replaces LendBytes.
 	LargeBytes int64
 
-	// syncEach makes each Write wait for its own sync in pebble. It is the baseline for benchmarks.
-	syncEach bool
-
 	// logAhead overrides the constant of that name, in bytes, and extends it to files in memory. It is for
 	// tests.
 	logAhead int64

@@ -215,7 +215,7 @@ func (j *Journal) recycle() {
 			return // the next start frees them
 		}
 	}
-	if pending, err := j.commit(b, true); err != nil || pending.Wait() != nil {
+	if err := await(j.commit(b, true)); err != nil {
 		return
 	}
 	for _, f := range idle {

@@ -53,21 +53,13 @@ func (q *quarantineInfo) put(pb *pebble.Batch, v record.VolumeID) error {
 }
 
 func (l *Log) quarantine(name string) (*quarantineInfo, error) {
-	if err := l.j.usable(); err != nil {
-		return nil, err
-	}
-	if err := l.j.readers.enter(); err != nil {
-		return nil, err
-	}
-	defer l.j.readers.leave()
-	b, closer, err := l.j.db.Get(nameKey(keyQuarantine, l.v, name))
+	b, err := l.j.value(nameKey(keyQuarantine, l.v, name))
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, fmt.Errorf("quarantine %q of volume %s: %w", name, l.v, ErrNoQuarantine)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read quarantine %q of volume %s: %w", name, l.v, err)
 	}
-	defer closer.Close()
 	return decodeQuarantine(l.v, name, b)
 }
 
@@ -158,12 +150,8 @@ func (l *Log) DropQuarantine(name string) error {
 			err = b.DeleteRange(s.lo, s.hi, nil)
 		}
 	}
-	var p *Pending
 	if err == nil {
-		p, err = l.commit(b)
-	}
-	if err == nil {
-		err = p.Wait()
+		err = await(l.commit(b))
 	}
 	if err != nil {
 		return fmt.Errorf("drop quarantine %q of volume %s: %w", name, l.v, err)

@@ -102,10 +102,7 @@ func (l *Log) orTrimmed(seq record.Seq, err error) error {
 
 // orCut replaces the error for a missing record with ErrNotYet if a concurrent cut removed seq from the segment.
 func (l *Log) orCut(segment uint32, seq record.Seq, err error) error {
-	l.mu.RLock()
-	now := l.state.segmentOf(seq)
-	l.mu.RUnlock()
-	if now != segment && gone(err) {
+	if gone(err) && l.segmentOf(seq) != segment {
 		return fmt.Errorf("read record %d of volume %s, it was cut meanwhile: %w", seq, l.v, ErrNotYet)
 	}
 	return err
@@ -113,28 +110,79 @@ func (l *Log) orCut(segment uint32, seq record.Seq, err error) error {
 
 // get reads and verifies one record of the log's segments, with its offset.
 func (l *Log) get(seq record.Seq) (*record.Record, uint64, error) {
-	l.mu.RLock()
-	id := l.state.segmentOf(seq)
-	l.mu.RUnlock()
-	return l.j.getRecord(l.v, id, seq)
+	return l.j.getRecord(l.v, l.segmentOf(seq), seq)
 }
 
-func (j *Journal) getRecord(v record.VolumeID, segment uint32, seq record.Seq) (*record.Record, uint64, error) {
+func (l *Log) segmentOf(seq record.Seq) uint32 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.state.segmentOf(seq)
+}
+
+func (j *Journal) getRecord(v record.VolumeID, segment uint32, seq record.Seq) (r *record.Record, offset uint64, err error) {
+	from := payloadReader{p: &j.payloads}
+	defer from.close()
+	err = j.withValue(v, segment, seq, func(value []byte) error {
+		r, offset, err = decodeValue(v, seq, value, &from)
+		return err
+	})
+	return r, offset, err
+}
+
+// withValue calls fn with the stored value of a record, which is valid during the call only.
+func (j *Journal) withValue(v record.VolumeID, segment uint32, seq record.Seq, fn func(value []byte) error) error {
 	if err := j.readers.enter(); err != nil {
-		return nil, 0, err
+		return err
 	}
 	defer j.readers.leave()
 	value, closer, err := j.db.Get(recordKey(v, segment, seq))
 	if errors.Is(err, pebble.ErrNotFound) {
-		return nil, 0, &CorruptError{v, seq, ErrMissing}
+		return &CorruptError{v, seq, ErrMissing}
 	}
 	if err != nil {
-		return nil, 0, readError(v, seq, err)
+		return readError(v, seq, err)
 	}
-	from := payloadReader{p: &j.payloads}
-	defer from.close()
-	r, offset, err := decodeValue(v, seq, value, &from)
-	return r, offset, errors.Join(err, closer.Close())
+	return errors.Join(fn(value), closer.Close())
+}
+
+// eachValue is withValue for the records of a range in order, until fn returns false. It uses one iterator, which pins
+// trimmed data on disk and blocks Close, so fn must not wait.
+func (l *Log) eachValue(r keyRange, fn func(seq record.Seq, value []byte) (more bool, err error)) (err error) {
+	if err := l.j.readers.enter(); err != nil {
+		return err
+	}
+	defer l.j.readers.leave()
+	next := r.First
+	lo, hi := r.bounds(l.v)
+	it, err := l.j.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	if err != nil {
+		return readError(l.v, next, err)
+	}
+	defer func() {
+		if e := it.Close(); err == nil && e != nil {
+			err = readError(l.v, next, e)
+		}
+	}()
+	for ok := it.First(); ok; ok = it.Next() {
+		if _, seq, good := parseRecordKey(it.Key()); !good || seq != next {
+			return &CorruptError{l.v, next, ErrMissing}
+		}
+		value, err := it.ValueAndErr()
+		if err != nil {
+			return readError(l.v, next, err)
+		}
+		if more, err := fn(next, value); err != nil || !more {
+			return err
+		}
+		next++
+	}
+	if err := it.Error(); err != nil {
+		return readError(l.v, next, err)
+	}
+	if next <= r.Last {
+		return &CorruptError{l.v, next, ErrMissing}
+	}
+	return nil
 }
 
 // readError distinguishes table damage, which affects one record, from a failing disk.
@@ -199,22 +247,11 @@ func (l *Log) place(seq record.Seq) (location, error) {
 
 // header returns a record's header, the offset after it, and its size.
 func (l *Log) header(seq record.Seq) (h record.Header, offset, size uint64, err error) {
-	l.mu.RLock()
-	id := l.state.segmentOf(seq)
-	l.mu.RUnlock()
-	if err := l.j.readers.enter(); err != nil {
-		return h, 0, 0, err
-	}
-	defer l.j.readers.leave()
-	value, closer, err := l.j.db.Get(recordKey(l.v, id, seq))
-	if errors.Is(err, pebble.ErrNotFound) {
-		return h, 0, 0, &CorruptError{l.v, seq, ErrMissing}
-	}
-	if err != nil {
-		return h, 0, 0, readError(l.v, seq, err)
-	}
-	defer func() { err = errors.Join(err, closer.Close()) }()
-	return headerOf(l.v, seq, value)
+	err = l.j.withValue(l.v, l.segmentOf(seq), seq, func(value []byte) error {
+		h, offset, size, err = headerOf(l.v, seq, value)
+		return err
+	})
+	return h, offset, size, err
 }
 
 // headerOf reads the value of a record's key.
@@ -316,51 +353,22 @@ func (c *cursor) iterate(r keyRange) error {
 	return nil
 }
 
-// collect reads some records into c.ahead and closes its iterator. An iterator that stayed open during fn would pin
-// trimmed data and block Close indefinitely.
-func (c *cursor) collect(r keyRange) (err error) {
-	c.ahead = c.ahead[:0]
-	if err := c.l.j.readers.enter(); err != nil {
-		return err
-	}
-	defer c.l.j.readers.leave()
-	next := r.First
-	lo, hi := r.bounds(c.l.v)
-	it, err := c.l.j.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return readError(c.l.v, next, err)
-	}
-	defer func() {
-		if e := it.Close(); err == nil && e != nil {
-			err = readError(c.l.v, next, e)
-		}
-	}()
+// collect reads some records into c.ahead, so that no iterator is open while c.fn runs.
+func (c *cursor) collect(r keyRange) error {
 	from := payloadReader{p: &c.l.j.payloads}
 	defer from.close()
+	c.ahead = c.ahead[:0]
 	c.aheadBytes = min(max(2*c.aheadBytes, aheadMin), aheadMax)
 	left := min(c.left, c.aheadBytes)
-	for ok := it.First(); ok && left > 0; ok = it.Next() {
-		if _, seq, good := parseRecordKey(it.Key()); !good || seq != next {
-			return &CorruptError{c.l.v, next, ErrMissing}
-		}
-		value, err := it.ValueAndErr()
+	return c.l.eachValue(r, func(seq record.Seq, value []byte) (bool, error) {
+		rec, _, err := decodeValue(c.l.v, seq, value, &from)
 		if err != nil {
-			return readError(c.l.v, next, err)
-		}
-		rec, _, err := decodeValue(c.l.v, next, value, &from)
-		if err != nil {
-			return err
+			return false, err
 		}
 		c.ahead = append(c.ahead, rec)
-		next, left = next+1, left-len(rec.Raw)
-	}
-	if err := it.Error(); err != nil {
-		return readError(c.l.v, next, err)
-	}
-	if left > 0 && next <= r.Last {
-		return &CorruptError{c.l.v, next, ErrMissing}
-	}
-	return nil
+		left -= len(rec.Raw)
+		return left > 0, nil
+	})
 }
 
 // give checks the chain and hands the record to fn.

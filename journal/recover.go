@@ -72,7 +72,10 @@ func (l *Log) findEnd() error {
 	l.deleted, l.deletedOffset = l.state.begin.Seq, l.state.beginOffset
 	l.last, l.offset = l.state.begin, l.state.beginOffset
 	g := l.state.segments[len(l.state.segments)-1]
-	seq, err := l.lastKey(g.ID)
+	_, seq, err := l.j.lastKey(segmentKey(l.v, g.ID))
+	if err != nil {
+		err = readError(l.v, 0, err)
+	}
 	var hidden *CorruptError
 	if errors.As(err, &hidden) {
 		seq, err = l.probeEnd(g)
@@ -104,23 +107,19 @@ func (l *Log) findEnd() error {
 	return nil
 }
 
-// lastKey returns the highest number with a key in a segment, 0 for none.
-func (l *Log) lastKey(id uint32) (record.Seq, error) {
-	it, err := l.j.db.NewIter(&pebble.IterOptions{
-		LowerBound: recordKey(l.v, id, 0),
-		UpperBound: after(recordKey(l.v, id, 0)[:volumeKeyLen+4]),
-	})
+// lastKey returns the segment and number of the last record key with a prefix, or zeroes.
+func (j *Journal) lastKey(prefix []byte) (segment uint32, seq record.Seq, err error) {
+	it, err := j.db.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
 	if err != nil {
-		return 0, readError(l.v, 0, err)
+		return 0, 0, err
 	}
-	var seq record.Seq
 	if it.Last() {
-		_, seq, _ = parseRecordKey(it.Key())
+		segment, seq, _ = parseRecordKey(it.Key())
 	}
 	if err := errors.Join(it.Error(), it.Close()); err != nil {
-		return 0, readError(l.v, 0, err)
+		return 0, 0, err
 	}
-	return seq, nil
+	return segment, seq, nil
 }
 
 // probeEnd is lastKey for when the last keys are in a damaged block. A search works because a log has no holes unless
@@ -229,11 +228,11 @@ func (l *Log) sweep(openErr error) error {
 	l.state.highest = max(l.state.highest, highest)
 	if openErr != nil {
 		// A damaged block may hide the highest segment, but an intact state records it.
-		if _, top, ok, err := l.topSegment(); err != nil && (!l.known || !pebble.IsCorruptionError(err)) {
+		top, _, err := l.j.lastKey(volumeKey(keyRecord, l.v))
+		if err != nil && (!l.known || !pebble.IsCorruptionError(err)) {
 			return err
-		} else if ok && err == nil {
-			l.state.highest = max(l.state.highest, top)
 		}
+		l.state.highest = max(l.state.highest, top)
 		// Stop at the segment that a Reset will start, whose records must stay.
 		l.unowned = l.complement(owned, recordKey(l.v, l.state.highest+1, 0))
 		return nil
@@ -278,19 +277,6 @@ func (l *Log) clear(s span) error {
 	}
 	_, err := l.j.commit(b, false)
 	return err
-}
-
-// topSegment returns the highest segment id among the volume's record keys.
-func (l *Log) topSegment() (seq record.Seq, id uint32, ok bool, err error) {
-	lo := volumeKey(keyRecord, l.v)
-	it, err := l.j.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: after(lo)})
-	if err != nil {
-		return 0, 0, false, err
-	}
-	if it.Last() {
-		id, seq, ok = parseRecordKey(it.Key())
-	}
-	return seq, id, ok, errors.Join(it.Error(), it.Close())
 }
 
 // complement returns the spans of the volume's record keys below end and outside of the ranges.

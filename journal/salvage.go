@@ -44,11 +44,7 @@ func (l *Log) salvageLocked(c *Cut, meta []MetaOp) (record.Pos, error) {
 		}
 	}
 	s.state.cut(b.last.Seq)
-	p, err := s.commit(&Batch{Meta: meta}, 0)
-	if err == nil {
-		err = p.Wait()
-	}
-	if err != nil {
+	if err := await(s.commit(&Batch{Meta: meta}, 0)); err != nil {
 		return record.Pos{}, err
 	}
 	l.mu.Lock()

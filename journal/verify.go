@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -143,21 +144,11 @@ func (l *Log) replaceLocked(rec *record.Record) error {
 	if err := b.Set(recordKey(l.v, l.state.segmentOf(rec.Seq), rec.Seq), append(value, rec.Raw...), nil); err != nil {
 		return err
 	}
-	p, err := l.commit(b)
-	if err != nil {
-		return err
-	}
-	if err := p.Wait(); err != nil {
+	if err := await(l.commit(b)); err != nil {
 		return err
 	}
 	l.mu.Lock()
-	kept := l.damage[:0:0]
-	for _, d := range l.damage {
-		if d.Seq != rec.Seq {
-			kept = append(kept, d)
-		}
-	}
-	l.damage = kept
+	l.damage = slices.DeleteFunc(l.damage, func(d *CorruptError) bool { return d.Seq == rec.Seq })
 	l.mu.Unlock()
 	return nil
 }

@@ -76,10 +76,7 @@ func (p *Pending) Wait() error {
 			s.file.sync(s.upto)
 		}
 	}
-	var err error
-	if !p.j.o.syncEach {
-		err = b.SyncWait()
-	}
+	err := b.SyncWait()
 	if err == nil {
 		err = b.Close()
 	}
@@ -416,16 +413,10 @@ func (j *Journal) commit(pb *pebble.Batch, sync bool) (p *Pending, err error) {
 			j.logger.die(fmt.Sprint(r))
 		}
 	}()
-	switch {
-	case !sync:
-		err = j.db.Apply(pb, pebble.NoSync)
-		if err == nil {
-			err = pb.Close()
-		}
-	case j.o.syncEach:
-		err = j.db.Apply(pb, pebble.Sync)
-	default:
+	if sync {
 		err = j.db.ApplyNoSyncWait(pb, pebble.Sync)
+	} else if err = j.db.Apply(pb, pebble.NoSync); err == nil {
+		err = pb.Close()
 	}
 	if err != nil {
 		j.fail(fmt.Errorf("apply: %w", err))
@@ -448,7 +439,11 @@ func (j *Journal) syncAll() error {
 	if err := b.LogData([]byte{0}, nil); err != nil {
 		return fmt.Errorf("sync: %w", err)
 	}
-	p, err := j.commit(b, true)
+	return await(j.commit(b, true))
+}
+
+// await takes the results of a commit, and returns once it is durable.
+func await(p *Pending, err error) error {
 	if err != nil {
 		return err
 	}

@@ -4,8 +4,8 @@ package mutants
 var journal = area{"journal", []mutation{
 	// Durability.
 	{"hand a batch to pebble without a sync", bubble(0), edits{
-		{"if !p.j.o.syncEach {\n\t\terr = b.SyncWait()", "if false {\n\t\terr = b.SyncWait()"},
-		{"case !sync:", "case true:"},
+		{"err := b.SyncWait()", "var err error"},
+		{"if sync {\n\t\terr = j.db.ApplyNoSyncWait", "if false {\n\t\terr = j.db.ApplyNoSyncWait"},
 	}},
 	{"call a failed sync of the journal done", test("TestFailedSyncFailsAllLaterWrites"), edits{
 		{"p.err = p.j.Err()\n\treturn", "return"},
