@@ -227,10 +227,7 @@ func writeOut(fd int, x record.Extent) error {
 	if x.Len() == 0 {
 		return nil // the kernel would take a length of 0 as the whole file
 	}
-	_, err := ignoringEINTR(func() (int, error) {
-		return 0, unix.SyncFileRange(fd, x.Lo, x.Len(), unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
-	})
-	return err
+	return uninterrupted(func() error { return unix.SyncFileRange(fd, x.Lo, x.Len(), unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) })
 }
 
 // fiemap is struct fiemap of linux/fiemap.h, with its array of extents.

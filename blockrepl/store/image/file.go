@@ -270,29 +270,31 @@ func (d *file) holds(size int64) (missing int64, err error) {
 }
 
 func (d *file) truncate(size int64) error {
-	_, err := ignoringEINTR(func() (int, error) { return 0, unix.Ftruncate(d.fd, size) })
-	return err
+	return uninterrupted(func() error { return unix.Ftruncate(d.fd, size) })
 }
 
 func (d *file) sync() error {
 	d.allocation.store(d.fd)
-	_, err := ignoringEINTR(func() (int, error) { return 0, unix.Fdatasync(d.fd) })
-	return err
+	return uninterrupted(func() error { return unix.Fdatasync(d.fd) })
 }
 
 func (d *file) usage() (Usage, error) {
 	if d.device {
 		return Usage{Allocated: d.size}, nil
 	}
-	var st unix.Stat_t
+	st, fs, err := d.stat()
+	return Usage{Allocated: st.Blocks * 512, Free: int64(fs.Bavail) * int64(fs.Bsize)}, err
+}
+
+// stat examines the file and its file system.
+func (d *file) stat() (st unix.Stat_t, fs unix.Statfs_t, err error) {
 	if err := unix.Fstat(d.fd, &st); err != nil {
-		return Usage{}, fmt.Errorf("stat: %w", err)
+		return st, fs, fmt.Errorf("stat: %w", err)
 	}
-	var fs unix.Statfs_t
 	if err := unix.Fstatfs(d.fd, &fs); err != nil {
-		return Usage{}, fmt.Errorf("statfs: %w", err)
+		return st, fs, fmt.Errorf("statfs: %w", err)
 	}
-	return Usage{Allocated: st.Blocks * 512, Free: int64(fs.Bavail) * int64(fs.Bsize)}, nil
+	return st, fs, nil
 }
 
 func (d *file) close() error { return d.f.Close() }
@@ -305,4 +307,10 @@ func ignoringEINTR(call func() (int, error)) (int, error) {
 			return n, err
 		}
 	}
+}
+
+// uninterrupted is ignoringEINTR for a call without a result.
+func uninterrupted(call func() error) error {
+	_, err := ignoringEINTR(func() (int, error) { return 0, call() })
+	return err
 }

@@ -18,9 +18,9 @@ import (
 func lockFile(f *os.File, path string) error {
 	fd := int(f.Fd())
 	whole := unix.Flock_t{Type: unix.F_WRLCK}
-	_, err := ignoringEINTR(func() (int, error) { return 0, unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, &whole) })
+	err := uninterrupted(func() error { return unix.FcntlFlock(uintptr(fd), unix.F_OFD_SETLK, &whole) })
 	if err == nil {
-		_, err = ignoringEINTR(func() (int, error) { return 0, unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
+		err = uninterrupted(func() error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
 	}
 	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EACCES) {
 		return fmt.Errorf("%w by %s", ErrInUse, fileHolder(f))

@@ -356,8 +356,8 @@ func dropCache(fd int) {
 
 func deviceSize(fd int) (int64, error) {
 	var n uint64
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), unix.BLKGETSIZE64, uintptr(unsafe.Pointer(&n))); errno != 0 {
-		return 0, fmt.Errorf("ask for the device's size: %w", errno)
+	if err := ioctl(fd, unix.BLKGETSIZE64, unsafe.Pointer(&n)); err != nil {
+		return 0, fmt.Errorf("ask for the device's size: %w", err)
 	}
 	return int64(min(n, record.MaxSize)), nil
 }

@@ -16,20 +16,9 @@ import (
 // ReadAt fills p from off. It waits for a group of changes that is being applied
 // to the same stripes, for the disk, and for Options.Mend.
 func (im *Image) ReadAt(p []byte, off int64) error {
-	return im.mending(func() error { return im.readOnce(p, off) })
-}
-
-func (im *Image) readOnce(p []byte, off int64) error {
-	s := stripesOf(off, int64(len(p)))
-	im.locks.rlock(s)
-	defer im.locks.runlock(s)
-	if err := im.readable("read", off, int64(len(p))); err != nil {
-		return err
-	}
-	if err := im.read(p, off); err != nil {
-		return im.wrap("read", record.Extent{Lo: off, Hi: off + int64(len(p))}, err)
-	}
-	return nil
+	return im.mending(func() error {
+		return im.reading("read", off, int64(len(p)), func() error { return im.read(p, off) })
+	})
 }
 
 // ReadUnlessHole is like ReadAt, but returns true and leaves p untouched if the whole extent is a hole.
@@ -101,6 +90,20 @@ func (im *Image) before(off, n int64, look func() error) error {
 	}
 	if err := look(); err != nil {
 		return im.wrap("read", record.Extent{Lo: off, Hi: off + n}, err)
+	}
+	return nil
+}
+
+// reading runs look while the extent cannot change, if it may be read.
+func (im *Image) reading(op string, off, n int64, look func() error) error {
+	s := stripesOf(off, max(n, 1))
+	im.locks.rlock(s)
+	defer im.locks.runlock(s)
+	if err := im.readable(op, off, n); err != nil {
+		return err
+	}
+	if err := look(); err != nil {
+		return im.wrap(op, record.Extent{Lo: off, Hi: off + n}, err)
 	}
 	return nil
 }

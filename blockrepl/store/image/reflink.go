@@ -64,12 +64,8 @@ func (im *Image) reflink(r *run) bool {
 }
 
 func (d *file) reflink(from *Origin, off, n int64) error {
-	_, err := ignoringEINTR(func() (int, error) {
-		return 0, unix.IoctlFileCloneRange(d.fd, &unix.FileCloneRange{
-			Src_fd: int64(from.File.Fd()), Src_offset: uint64(from.Off), Src_length: uint64(n), Dest_offset: uint64(off),
-		})
-	})
-	return err
+	blocks := unix.FileCloneRange{Src_fd: int64(from.File.Fd()), Src_offset: uint64(from.Off), Src_length: uint64(n), Dest_offset: uint64(off)}
+	return uninterrupted(func() error { return unix.IoctlFileCloneRange(d.fd, &blocks) })
 }
 
 // Reasons why an image cannot use reflinks.

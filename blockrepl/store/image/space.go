@@ -1,8 +1,6 @@
 package image
 
 import (
-	"fmt"
-
 	"golang.org/x/sys/unix"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -61,13 +59,9 @@ func (d *file) spaceNeed() (SpaceNeed, error) {
 	if d.device {
 		return SpaceNeed{}, nil // the pool below a thin device is not visible here
 	}
-	var st unix.Stat_t
-	if err := unix.Fstat(d.fd, &st); err != nil {
-		return SpaceNeed{}, fmt.Errorf("stat: %w", err)
-	}
-	var fs unix.Statfs_t
-	if err := unix.Fstatfs(d.fd, &fs); err != nil {
-		return SpaceNeed{}, fmt.Errorf("statfs: %w", err)
+	st, fs, err := d.stat()
+	if err != nil {
+		return SpaceNeed{}, err
 	}
 	return spaceNeedOf(d.size, &st, &fs), nil
 }

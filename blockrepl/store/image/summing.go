@@ -278,8 +278,7 @@ func (im *Image) finishChange() {
 
 // halted reports whether the image has failed or is closed.
 func (im *Image) halted() bool {
-	h := im.halt.Load()
-	return h != nil && h.final
+	return im.failed() != nil
 }
 
 // BeginRedo declares that the image may hold changes that are about to be applied again. Call it after Open.

@@ -95,8 +95,8 @@ func pageAligned(n int64) []byte {
 
 func (d *file) blkDiscard(off, n int64) error {
 	extent := [2]uint64{uint64(off), uint64(n)}
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(d.fd), unix.BLKDISCARD, uintptr(unsafe.Pointer(&extent))); errno != 0 {
-		return errno
+	if err := ioctl(d.fd, unix.BLKDISCARD, unsafe.Pointer(&extent)); err != nil {
+		return err
 	}
 	// Older kernels allow a readahead to cache the old content while the discard runs.
 	return unix.Fadvise(d.fd, off, n, unix.FADV_DONTNEED)

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -65,18 +66,9 @@ func (im *Image) ReadUnchecked(p []byte, off int64) error {
 	return im.looking("read", off, int64(len(p)), func() error { return im.disk.readAt(p, off) })
 }
 
-// looking runs look while the extent cannot change.
+// looking is reading, but also reports a failure of the image that happened meanwhile.
 func (im *Image) looking(op string, off, n int64, look func() error) error {
-	s := stripesOf(off, max(n, 1))
-	im.locks.rlock(s)
-	defer im.locks.runlock(s)
-	if err := im.readable(op, off, n); err != nil {
-		return err
-	}
-	if err := look(); err != nil {
-		return im.wrap(op, record.Extent{Lo: off, Hi: off + n}, err)
-	}
-	return im.failed()
+	return cmp.Or(im.reading(op, off, n, look), im.failed())
 }
 
 // altering runs alter between two groups of Apply, while reads of the extent are blocked.

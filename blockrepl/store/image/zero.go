@@ -28,36 +28,20 @@ func (d *file) zero(off, n int64, hole bool) error {
 	if d.device {
 		return d.zeroDevice(off, n, hole)
 	}
-	if keeps {
-		return d.zeroKeeping(off, n)
-	}
-	if !hole && !d.noZero {
+	if (keeps || !hole) && !d.noZero {
 		err := d.fallocate(unix.FALLOC_FL_ZERO_RANGE, off, n)
-		// If there is no space to allocate the zeroes, punch a hole instead.
+		// If there is no space for that, punch a hole instead, or write into the blocks that are kept.
 		if err == nil || !unsupported(err) && !isNoSpace(err) {
 			return err
 		}
 		d.noZero = unsupported(err)
 	}
-	if !d.noPunch {
+	if !keeps && !d.noPunch {
 		err := d.fallocate(unix.FALLOC_FL_PUNCH_HOLE, off, n)
 		if err == nil || !unsupported(err) {
 			return err
 		}
 		d.noPunch = true
-	}
-	return d.writeZeroes(off, n)
-}
-
-// zeroKeeping never punches holes. If the file system lacks the space to record a zeroed range, it writes zeroes
-// into the blocks that are already allocated.
-func (d *file) zeroKeeping(off, n int64) error {
-	if !d.noZero {
-		err := d.fallocate(unix.FALLOC_FL_ZERO_RANGE, off, n)
-		if err == nil || !unsupported(err) && !isNoSpace(err) {
-			return err
-		}
-		d.noZero = unsupported(err)
 	}
 	return d.writeZeroes(off, n)
 }
@@ -105,21 +89,11 @@ func (d *file) zeroOut(off, n int64, hole bool) error {
 
 func (d *file) blkZeroOut(off, n int64) error {
 	extent := [2]uint64{uint64(off), uint64(n)}
-	_, err := ignoringEINTR(func() (int, error) {
-		_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(d.fd), unix.BLKZEROOUT, uintptr(unsafe.Pointer(&extent)))
-		if errno != 0 {
-			return 0, errno
-		}
-		return 0, nil
-	})
-	return err
+	return uninterrupted(func() error { return ioctl(d.fd, unix.BLKZEROOUT, unsafe.Pointer(&extent)) })
 }
 
 func (d *file) fallocate(mode uint32, off, n int64) error {
-	_, err := ignoringEINTR(func() (int, error) {
-		return 0, unix.Fallocate(d.fd, mode|unix.FALLOC_FL_KEEP_SIZE, off, n)
-	})
-	return err
+	return uninterrupted(func() error { return unix.Fallocate(d.fd, mode|unix.FALLOC_FL_KEEP_SIZE, off, n) })
 }
 
 func (d *file) writeZeroes(off, n int64) error {
