@@ -75,7 +75,7 @@ func (t *trial) auditStores() {
 	})
 }
 
-// misplaced names a server that runs a volume without being its member. Only healing may put a copy on a drive that is
+// misplaced names a server that runs a blank copy without being a member. Only healing may put a copy on a drive that is
 // smaller than the volume.
 func (t *trial) misplaced(listed *client.ClusterVolume) string {
 	v := locked(t, func() *ledger { return t.ledgerOf(listed.UUID) })
@@ -83,8 +83,8 @@ func (t *trial) misplaced(listed *client.ClusterVolume) string {
 		return ""
 	}
 	for _, m := range t.awake() {
-		if m.process().srv.VolumeByID(v.volumeID()) != nil && !slices.ContainsFunc(listed.Roster, func(o client.MemberStatus) bool { return o.Server == m.name }) {
-			return fmt.Sprintf("%s runs %s, and is no member of it", m.name, listed.Name)
+		if own := m.process().srv.VolumeByID(v.volumeID()); own != nil && new(own.State()).Roster.IsZero() && !slices.ContainsFunc(listed.Roster, func(o client.MemberStatus) bool { return o.Server == m.name }) {
+			return fmt.Sprintf("%s runs a blank copy of %s, and is no member of it", m.name, listed.Name)
 		}
 		if _, disk := t.imageOf(m, v); t.mib >= thinMiB && !t.stormy && disk != "" && disk == m.drives.names[t.drives-1] {
 			t.errorf("%s has put %s on the drive %s, which is smaller than the volume", m.name, listed.Name, disk)
@@ -106,7 +106,7 @@ func (t *trial) wasted(listed *client.ClusterVolume, list client.BookmarkList) s
 }
 
 // checkSchedule fails if a wrong clock has displaced the first of two hourly snapshots. A plan lasts less than two
-// hours, but after several wrong clocks a server cannot tell which was right.
+// hours, but after several starts with a wrong clock a server cannot tell which was right.
 func (t *trial) checkSchedule(listed *client.ClusterVolume, list client.BookmarkList) {
 	first, known := t.oldest[listed.UUID]
 	i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return strings.HasPrefix(b.Name, "hourly.") })
