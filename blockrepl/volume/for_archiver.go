@@ -105,11 +105,13 @@ func (v archiverAdapter) settings() roster.Settings {
 }
 
 func (v archiverAdapter) Origin() *archive.Origin {
-	return archive.ParseOrigin(v.settings().Get(roster.KeyContinues))
+	return cmp.Or(v.Succeeds(), archive.ParseOrigin(v.settings().Get(roster.KeyContinues)))
 }
 
 func (v archiverAdapter) LeftOut() string {
 	switch {
+	case v.awaitsActivation():
+		return "it is a standby"
 	case v.isScratch():
 		return "it is the scratch volume of a drill"
 	case strings.HasSuffix(v.Name(), client.PartialSuffix):
