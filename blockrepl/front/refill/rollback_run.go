@@ -85,6 +85,9 @@ func writeBack(ctx context.Context, v *volume.Volume, b *writers.Rollback, targe
 	// The first write takes the volume from its holder. The next pass finds whatever the holder
 	// wrote until then. Holes are punched in every pass, so only those of the first one count.
 	w := &writer{conn: conn, acceptLoss: b.AcceptLoss}
+	if added := conn.Size() - old.SizeBytes; added > 0 && v.Standby().IsStandby() { // the source had nothing there yet
+		err = cmp.Or(w.submit(ctx, volume.OpHole, old.SizeBytes, added, nil), w.flush())
+	}
 	for first, again := true, true; again && err == nil; first = false {
 		var pass copied
 		pass, err = rollbackPass(ctx, v, b, w, old)
