@@ -62,6 +62,7 @@ var layers = map[string][]string{
 	"blockrepl/link/peer":        {"journal/record", "blockrepl/core/replica", "blockrepl/base/loglimit", "blockrepl/core/wire"},
 	"blockrepl/front/door":       {"blockrepl/link/relay", "nbd", "journal/record", "blockrepl/server", "blockrepl/volume", "blockrepl/client", "blockrepl/core/replica/epochs"},
 	"blockrepl/front/refill":     {"journal/record", "blockrepl/"},
+	"blockrepl/front/standby":    {"journal/record", "blockrepl/"},
 	"blockrepl/front/group":      {"journal/record", "blockrepl/"},
 	"blockrepl/link/relay":       {"journal/record", "blockrepl/client", "blockrepl/link/peer", "blockrepl/base/pending", "blockrepl/core/replica", "blockrepl/core/wire"},
 	"blockrepl/base/pacer":       {"journal/record"},

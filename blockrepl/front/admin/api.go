@@ -17,6 +17,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/front/admin/web"
 	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -41,6 +42,7 @@ type Options struct {
 type API struct {
 	server   *server.Server
 	refill   *refill.Service
+	standby  *standby.Service
 	balancer *balance.Balancer
 	opt      Options
 	mux      *http.ServeMux
@@ -58,7 +60,7 @@ func New(s *server.Server, o Options) *API {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	d := &API{server: s, refill: refill.New(s), opt: o, mux: http.NewServeMux(), surveys: make(chan struct{}, surveysMax)}
-	d.balancer = d.newBalancer()
+	d.balancer, d.standby = d.newBalancer(), standby.New(s, d.resize)
 	d.mux.HandleFunc("GET /v1/status", d.status)
 	d.mux.HandleFunc("GET /v1/report", func(w http.ResponseWriter, r *http.Request) {
 		_, report := d.report(r.Context())
@@ -76,14 +78,14 @@ func New(s *server.Server, o Options) *API {
 	command(d, "forget", d.forget)
 	command(d, "resolve", d.resolve)
 	command(d, "member", d.member)
-	command(d, "resize", d.resize)
+	command(d, "resize", unlessStandby(d.resize))
 	command(d, "set", d.set)
 	command(d, "bookmark", d.snapshot)
-	command(d, "rollback", d.refill.RollBack)
+	command(d, "rollback", unlessStandby(d.refill.RollBack))
 	command(d, "verify", d.verify)
-	command(d, "init", d.init)
+	command(d, "init", unlessStandby(d.init))
 	command(d, "drop", d.drop)
-	command(d, "fence", d.fence)
+	command(d, "fence", unlessStandby(d.fence))
 
 	d.mux.HandleFunc("GET /v1/volumes/{name}/bookmarks", d.snapshots)
 	d.mux.HandleFunc("GET /v1/volumes/{name}/diff", d.diff)
@@ -102,6 +104,7 @@ func New(s *server.Server, o Options) *API {
 	d.revokeCommands()
 	d.fleetCommands()
 	d.archiveCommands()
+	d.standbyCommands()
 	d.mux.HandleFunc("/v1/servers/{server}/{path...}", d.named)
 	if o.Pprof {
 		d.profileRoutes()

@@ -19,6 +19,9 @@ import (
 
 func (d *API) archiveCommands() {
 	command(d, "from-archive", func(ctx context.Context, v *volume.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
+		if err := v.CheckNoStandby(); err != nil {
+			return client.FromArchiveReport{}, err
+		}
 		return d.refill.FromArchive(ctx, v, q)
 	})
 	command(d, "drill", d.refill.Drill)

@@ -78,6 +78,9 @@ func (d *API) report(ctx context.Context) (client.Status, overview.Report) {
 	if why, next := d.server.Storage().Leftovers.Troubles(); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; on "+st.Server+": "+next, "; ")
 	}
+	if why, next := d.standby.Trouble(); why != "" {
+		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
+	}
 	if why, next := snapshotRisk(d.server.Storage().SnapshotSpace()); why != "" {
 		r.Server.Reason, r.Server.Next = strings.TrimPrefix(r.Server.Reason+"; "+why, "; "), strings.TrimPrefix(r.Server.Next+"; "+next, "; ")
 	}
@@ -189,6 +192,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	there := st
 	words := diagnose(&there, &here, &status, away)
 	diagnose(&st, &here, &status, say)
+	d.addStandby(v, &st, &words)
 	for what, n := range here.Counters {
 		st.Counters[what] += n
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -37,6 +38,8 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 	switch {
 	case (q.Remove || q.Existing) && there < 0:
 		return out, fmt.Errorf("%w: volume %s has no snapshot %q", server.ErrNotFound, v.Name(), q.Name)
+	case (q.Remove || q.Existing) && slices.ContainsFunc(v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Name == q.Name && standby.IsCopy(v.Standby(), b) }):
+		return out, fmt.Errorf("%w: volume %s is a standby, and snapshot %s follows its source's; change it there, or clone it to keep it", replica.ErrRefused, v.Name(), q.Name)
 	case q.Existing:
 		return changeHold(ctx, v, q, list.Bookmarks[there], basis)
 	case q.UnlessHeld && list.Bookmarks[there].Held:

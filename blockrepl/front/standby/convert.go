@@ -1,0 +1,116 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
+)
+
+// Comes from: discover.go. Does: on the master, makes a superseded or unused volume a standby (rule Y6), or gives a
+// standby another source. Goes to: its follower.
+
+// convertRoute returns the snapshot that holds what a superseded volume had, or "".
+var convertRoute = relay.Route[convertRequest, string]{Path: "/peer/standby/{name}/convert", Long: true}
+
+type convertRequest struct {
+	To         writers.Standby `json:"to"` // the family, the generation and the source
+	Unused     *unused         `json:"unused,omitempty"`
+	Disconnect bool            `json:"disconnect,omitempty"`
+	DryRun     bool            `json:"dry_run,omitempty"`
+}
+
+// unused describes the source, if the volume is not of its family and so must be empty.
+type unused struct {
+	SizeBytes int64 `json:"size_bytes"`
+	Shared    bool  `json:"shared"`
+}
+
+func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertRequest) (snapshot string, err error) {
+	if !q.DryRun {
+		release, err := s.followerOf(v).seize(ctx)
+		if err != nil {
+			return "", err
+		}
+		defer release()
+	}
+	basis, err := v.Confirm(ctx)
+	if err = cmp.Or(err, v.CheckNoRollback()); err != nil {
+		return "", err
+	}
+	was := v.Standby()
+	next, b := *cmp.Or(was, &writers.Standby{}), writers.NoSnapshot
+	family, generation := lineage(v.UUID(), was)
+	switch {
+	case q.Unused != nil:
+		err = checkUnused(ctx, v, q.Unused)
+		basis.Unused = true
+	case family != q.To.Family, generation > q.To.Generation, next.Phase == writers.Activating,
+		generation == q.To.Generation && (!was.IsStandby() || was.Source.Volume != q.To.Source.Volume):
+		err = fmt.Errorf("%w: volume %s has just been activated; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
+	case !was.IsStandby():
+		now := s.server.Wall()
+		b = writers.Snapshot{Name: "before-standby-" + now.UTC().Format("20060102-150405"), Hold: true}
+		next.Has = writers.Moment{Volume: v.UUID(), Seq: v.State().Committed, Time: now.UnixNano()}
+		err = checkSuperseded(ctx, v, q.Disconnect)
+		basis.Unused = !q.Disconnect
+	}
+	if err != nil || q.DryRun {
+		return b.Name, err
+	}
+	if next.Source.Volume != q.To.Source.Volume || !was.IsStandby() {
+		next.Source = writers.Source{Volume: q.To.Source.Volume}
+	}
+	if next.Stretch != nil {
+		next.Stretch = &writers.Stretch{} // an earlier follower may still be writing
+	}
+	next.Phase, next.Family, next.Generation, next.Successor = writers.Following, q.To.Family, q.To.Generation, nil
+	next.Source.Archive = q.To.Source.Archive
+	if _, err = v.CommitStandby(ctx, next, b, basis.For(cmp.Or(b.Name, writers.WholeSnapshot))); err == nil {
+		s.server.Logger().Info("volume follows a new source", "volume", v.Name(), "source", next.Source.Volume.String(), "snapshot", b.Name)
+	}
+	return b.Name, err
+}
+
+// checkSuperseded returns why a volume with content cannot become a standby now.
+func checkSuperseded(ctx context.Context, v *volume.Volume, disconnect bool) error {
+	if err := timeline.CheckRoom(v.Timeline().AllSnapshots(ctx)); err != nil {
+		return fmt.Errorf("%w: a snapshot must keep its content, but %w", replica.ErrRefused, err)
+	}
+	users, err := v.AwaitUsers(ctx, disconnect)
+	if why := users.Refusal(); err == nil && why != "" && !disconnect {
+		return fmt.Errorf("%w: %s", replica.ErrRefused, why)
+	}
+	return err
+}
+
+// checkUnused returns an error unless v has never held anything, and can take the source's content.
+func checkUnused(ctx context.Context, v *volume.Volume, source *unused) error {
+	conn, err := v.ConnectSelf(ctx, volume.InitIdentity)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	status, err := v.StatusSoon(ctx)
+	if err != nil {
+		return err
+	}
+	table, err := v.Writers(ctx)
+	if err != nil {
+		return err
+	}
+	list := v.Timeline().AllSnapshots(ctx)
+	fits := v.Standby() == nil && len(table)+len(list.Clients) == 0 && status.Size <= source.SizeBytes && status.Config.Shared == source.Shared
+	if fits {
+		fits, err = conn.IsZero(ctx)
+	}
+	if err == nil && !fits {
+		return fmt.Errorf("%w: volume %s is in use, or does not fit", replica.ErrRefused, v.Name())
+	}
+	return err
+}

@@ -1,0 +1,270 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the server's jobs. Does: runs a round every few seconds for each standby that this server leads, and
+// measures its lag (rule Y3). Goes to: session.go, and the status.
+
+const (
+	// lateAfter is the lag, the silence or the run of failures after which a standby needs attention.
+	lateAfter = 5 * time.Minute
+	// listenEvery separates two readings of the source's pulse.
+	listenEvery = archive.PulseEvery / 3
+)
+
+// follower is what a master remembers of a standby between rounds.
+type follower struct {
+	turn chan struct{} // held by a round or a command
+
+	// Owned by the holder of turn.
+	visits   map[visit]outcome
+	listened time.Time
+
+	mu        sync.Mutex         // guards the fields below
+	interrupt context.CancelFunc // ends the running round; nil if there is none
+	commands  int                // that want the turn, or have it
+	heard
+}
+
+// heard is what a follower knows of its source.
+type heard struct {
+	source           record.VolumeID
+	archive, cluster string
+	began            time.Time  // when this server began to follow it
+	number           record.Seq // of the source's last word
+	spoke            time.Time  // its time
+	current          time.Time  // that of the last word which the standby had caught up with
+	pulses           bool       // the source speaks even while it is idle
+	unwritten        bool       // it holds only zeroes, whatever its number
+	failure          error
+	failing          time.Time // since when
+	notes            []string
+}
+
+// followerOf returns the follower of v, and forgets what it has heard of an earlier source.
+func (s *Service) followerOf(v *volume.Volume) *follower {
+	there, _ := s.followers.LoadOrStore(v.UUID(), &follower{turn: make(chan struct{}, 1), visits: map[visit]outcome{}})
+	f := there.(*follower)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if state := v.Standby(); state.IsStandby() && f.source != state.Source.Volume {
+		f.heard = heard{source: state.Source.Volume, began: s.server.Wall()}
+	}
+	return f
+}
+
+// seize interrupts the running round, and keeps others out until release is called.
+func (f *follower) seize(ctx context.Context) (release func(), err error) {
+	count := func(n int) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.commands += n
+		if f.interrupt != nil {
+			f.interrupt()
+		}
+	}
+	count(1)
+	leave, err := acquire(ctx, f.turn)
+	if err != nil {
+		count(-1)
+		return nil, err
+	}
+	return func() { count(-1); leave() }, nil
+}
+
+// dueFollowers lists the standbys that this server leads, and forgets the others.
+func (s *Service) dueFollowers() (list []jobs.Due) {
+	for _, v := range s.server.Volumes() {
+		if state := v.Standby(); state.IsStandby() && v.State().Serving && v.State().Leads {
+			list = append(list, jobs.Due{Key: v.UUID().String(), Volume: v.Name(), Cause: state.Source.Volume,
+				Step: func(ctx context.Context, _ *jobs.Job) error { return s.step(ctx, v) }})
+		}
+	}
+	s.followers.Range(func(id, f any) bool {
+		if v := s.server.VolumeByID(id.(record.VolumeID)); v == nil {
+			s.followers.Delete(id)
+		} else if f := f.(*follower); !v.State().Leads || !v.Standby().IsStandby() {
+			f.mu.Lock()
+			f.heard = heard{}
+			f.mu.Unlock()
+		}
+		return true
+	})
+	return list
+}
+
+// step runs a round, unless a command wants the volume.
+func (s *Service) step(ctx context.Context, v *volume.Volume) error {
+	f := s.followerOf(v)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	f.mu.Lock()
+	wanted := f.commands > 0
+	f.interrupt = cancel
+	f.mu.Unlock()
+	if wanted {
+		return nil
+	}
+	release, err := acquire(ctx, f.turn)
+	if err != nil {
+		return nil
+	}
+	defer release()
+	notes, err := s.round(ctx, v, f)
+	if ctx.Err() != nil {
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err != nil && f.failure == nil {
+		f.failing = s.server.Wall()
+	}
+	f.failure, f.notes = err, notes
+	return err
+}
+
+// round brings a standby up to date, or finishes its activation.
+func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (notes []string, err error) {
+	state := v.Standby()
+	if state.Phase == writers.Activating {
+		return nil, s.finishActivation(ctx, v)
+	}
+	if order, err := s.orderOf(state); err != nil || order.Stopped || state.Phase != writers.Following {
+		return nil, err
+	}
+	x, err := s.openSession(ctx, v, f)
+	if err != nil {
+		return nil, err
+	}
+	defer x.close()
+	err = x.noteSource(ctx)
+	if err == nil && x.source.Described && !x.state.Source.Removed {
+		if err = x.followRemovals(ctx); err == nil {
+			notes, err = x.visitSnapshots(ctx)
+		}
+	}
+	if err != nil {
+		return notes, err
+	}
+	stuck := x.catchUp(ctx)
+	more, err := x.mirror(ctx)
+	return append(notes, more...), cmp.Or(stuck, err)
+}
+
+// listen notes what the description and the pulse say of the source.
+func (f *follower) listen(ctx context.Context, x *session) {
+	f.hear(x.state, x.source.Number, x.source.Written)
+	if h := x.source.Head; h != nil && len(h.Lines) > 0 {
+		f.hear(x.state, h.End().Seq, timeOf(h.End().Time))
+	}
+	pulses := x.source.Described
+	if time.Since(f.listened) >= listenEvery {
+		if p, err := x.a.Pulse(ctx); err == nil { // otherwise the silence grows
+			f.listened, pulses = time.Now(), true
+			f.hear(x.state, p.Number, p.Time)
+		} else if errors.Is(err, archive.ErrMissing) {
+			f.listened = time.Now()
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.archive, f.cluster, f.pulses = x.a.Store.String(), x.source.Cluster, f.pulses || pulses
+	f.unwritten = x.source.Unwritten
+}
+
+// hear notes that the source had reached a number at some time.
+func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.has(state) {
+		f.current = f.spoke
+	}
+	if at.After(f.spoke) && number != 0 {
+		f.number, f.spoke = number, at
+	}
+}
+
+// has reports whether the standby has caught up with the source's last word.
+func (h *heard) has(state *writers.Standby) bool {
+	return state.Has.Volume == h.source && (state.Has.Seq >= h.number || state.Has.Sum == 0 && h.unwritten)
+}
+
+// measure completes the status of a standby that follows, and returns why it is late, or "".
+func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now time.Time) (late string) {
+	st.Measured, st.Archive, st.SourceCluster, st.Spoke, st.Notes = true, h.archive, h.cluster, h.spoke.UTC(), h.notes
+	silence, lag, copied := max(0, now.Sub(cmp.Or(h.spoke, h.began))), time.Duration(0), state.Has.Volume == h.source
+	switch {
+	case !copied:
+		lag = now.Sub(h.began)
+	case !h.has(state):
+		lag = min(h.spoke.Sub(timeOf(state.Has.Time)), h.spoke.Sub(h.current))
+	}
+	st.LagSeconds, st.SilentSeconds = max(0, lag.Seconds()), silence.Seconds()
+	cause := ""
+	if h.failure != nil {
+		st.Failure, cause = h.failure.Error(), ": "+h.failure.Error()
+	}
+	switch {
+	case state.Source.Removed && h.has(state):
+	case h.failure != nil && now.Sub(h.failing) > lateAfter:
+		return fmt.Sprintf("the standby has not followed its source for %v%s", units.Short(now.Sub(h.failing).Truncate(time.Minute)), cause)
+	case copied && lag > lateAfter:
+		return fmt.Sprintf("the standby is %v behind its source%s", units.Short(lag.Truncate(time.Minute)), cause)
+	case h.pulses && silence > lateAfter && !state.Source.Removed:
+		return fmt.Sprintf("the standby's source has not reached the archive for %v%s", units.Short(silence.Truncate(time.Minute)), cause)
+	}
+	return ""
+}
+
+// Status describes a standby or a superseded volume, and is nil for any other. why and next are for the volume's
+// Reason and Next.
+func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []string, next string) {
+	state := v.Standby()
+	if state == nil || state.Phase == writers.Active || v.State().Witness {
+		return nil, nil, ""
+	}
+	if by := state.Successor; by != nil {
+		st = &client.StandbyStatus{State: client.StandbySuperseded, SourceUUID: by.Volume.String(), SourceCluster: by.Cluster, Time: timeOf(by.Activated), Late: true}
+		return st, []string{fmt.Sprintf("cluster %s activated a standby of this volume at %s, so it takes no new writers", by.Cluster, client.FormatTime(st.Time))},
+			fmt.Sprintf("stop its clients, and follow the archive of cluster %s: blockrepl backup follow URL; or, to give up what was written there: blockrepl backup activate %s --accept-loss", by.Cluster, v.Name())
+	}
+	st = &client.StandbyStatus{State: client.StandbyFollowing, SourceUUID: state.Source.Volume.String(), Removed: state.Source.Removed}
+	if state.Has.Volume != v.UUID() {
+		st.Number, st.Time = uint64(state.Has.Seq), timeOf(state.Has.Time)
+	}
+	if st.Removed {
+		why, next = []string{"the standby's source was removed"}, "if nobody needs it: blockrepl volume remove "+v.Name()
+	}
+	switch order, err := s.orderOf(state); {
+	case state.Phase == writers.Activating:
+		st.State = client.StandbyActivating
+	case err == nil && order.Stopped:
+		st.State = client.StandbyStopped
+		why, next = append(why, "the standby no longer follows its source"), "blockrepl backup follow URL; or: blockrepl backup activate "+v.Name()
+	case v.State().Leads:
+		f := s.followerOf(v)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		why = append(why, f.notes...)
+		if late := f.measure(st, state, s.server.Wall()); late != "" {
+			st.Late, why = true, append(why, late)
+			next = "check the archive and the source's cluster; or, if that is lost: blockrepl backup activate --all"
+		}
+	}
+	return st, why, next
+}

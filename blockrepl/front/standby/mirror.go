@@ -1,0 +1,247 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+)
+
+// Comes from: the source's description. Does: gives the standby the same named snapshots, options and name (rule Y1).
+// Goes to: session.go, and the commands that an operator would use.
+//
+// A replay takes the snapshots that it passes. Only the description removes one, since expiry leaves no record. Name
+// and time identify a snapshot across clusters.
+
+const (
+	// expiryMargin lets the source's snapshot expire before its copy, which keeps its own term for after an activation.
+	expiryMargin = time.Hour
+	// A snapshot that the archive cannot supply is tried again after visitRetry. One that was copied and is gone again,
+	// for lack of space, only after visitAgain.
+	visitRetry = time.Minute
+	visitAgain = 24 * time.Hour
+)
+
+// outlast returns the retention of the copy of a snapshot.
+func outlast(left time.Duration) time.Duration {
+	if left == 0 {
+		return 0
+	}
+	return left + expiryMargin
+}
+
+// named returns the standby's named snapshots, also those that only its other servers have.
+func (x *session) named() []past.Snapshot {
+	all := x.v.Past.Inventory()
+	return slices.DeleteFunc(append(all.Have, all.Missing...), func(b past.Snapshot) bool { return b.Lost })
+}
+
+func (x *session) find(name string) (past.Snapshot, bool) {
+	list := x.named()
+	if i := slices.IndexFunc(list, func(b past.Snapshot) bool { return b.Name == name }); i >= 0 {
+		return list[i], true
+	}
+	return past.Snapshot{}, false
+}
+
+// IsCopy reports whether a standby has b from its present source. Any other snapshot is its own, and stays.
+func IsCopy(s *writers.Standby, b past.Snapshot) bool {
+	return s.IsStandby() && b.Source != 0 && b.Seq > s.Began
+}
+
+func (x *session) changeSnapshots(ctx context.Context, b writers.Snapshot) error {
+	return x.commit(ctx, b, func(*writers.Standby) {})
+}
+
+// take takes the copy of a snapshot, whose content the standby has now.
+func (x *session) take(ctx context.Context, b writers.Snapshot) error {
+	have, there := x.find(b.Name)
+	switch {
+	case there && (have.Time == b.Taken || !IsCopy(x.state, have) || have.Source > b.Source):
+		return nil
+	case there: // the source has used the name again
+		if err := x.changeSnapshots(ctx, writers.Snapshot{Name: b.Name, Remove: true}); err != nil {
+			return err
+		}
+	case len(x.named()) >= past.NamedMax-1: // the last place is for WholeSnapshot
+		return nil
+	}
+	return x.changeSnapshots(ctx, b)
+}
+
+// followRemovals removes and holds the copies of snapshots as the source has.
+func (x *session) followRemovals(ctx context.Context) error {
+	for _, have := range x.named() {
+		if !IsCopy(x.state, have) || have.Source > x.source.Number {
+			continue
+		}
+		var err error
+		if theirs, gone := x.source.Snapshot(have.Name); gone != nil || theirs.Time.UnixNano() != have.Time {
+			err = x.changeSnapshots(ctx, writers.Snapshot{Name: have.Name, Remove: true})
+		} else if theirs.Held != have.Held() && !past.AlwaysHeld(have.Name) {
+			err = x.changeSnapshots(ctx, writers.ChangeHold(have.Name, theirs.Held))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// visitSnapshots copies the snapshots that the standby lacks, oldest first, and returns a note on each that it cannot.
+func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error) {
+	now, visits := x.server.Wall(), x.f.visits
+	maps.DeleteFunc(visits, func(_ visit, v outcome) bool { return time.Now().After(v.until) })
+	for _, s := range x.source.Snapshots {
+		key := visit{s.Name, s.Time.UnixNano()}
+		have, there := x.find(s.Name)
+		if there && have.Time != key.taken && !IsCopy(x.state, have) || s.Name == writers.WholeSnapshot {
+			notes = append(notes, fmt.Sprintf("the source's snapshot %s is not copied, because the standby has that name for one of its own", s.Name))
+		}
+		if there || !isFollowed(s.Name) || !s.Held && !s.Expires.IsZero() && s.Expires.Before(now) {
+			continue
+		}
+		if _, tried := visits[key]; !tried {
+			switch err := x.visit(ctx, s); {
+			case errors.Is(err, errNotYet):
+				continue
+			case archive.IsDamage(err), errors.Is(err, errGap):
+				visits[key] = outcome{time.Now().Add(visitRetry), "the archive cannot supply it yet"}
+			case err != nil:
+				return notes, err
+			default:
+				visits[key] = outcome{time.Now().Add(visitAgain), "it could not be kept; see `blockrepl events`"}
+			}
+		}
+		if _, there := x.find(s.Name); !there {
+			notes = append(notes, fmt.Sprintf("the source's snapshot %s is missing: %s", s.Name, visits[key].why))
+		}
+	}
+	return notes, nil
+}
+
+// visit identifies a snapshot of the source, and outcome is that of the last attempt to copy it.
+type (
+	visit struct {
+		name  string
+		taken int64
+	}
+	outcome struct {
+		until time.Time
+		why   string
+	}
+)
+
+// errNotYet means that a snapshot is described, but its records are still to come.
+var errNotYet = errors.New("the archive has yet to get the snapshot")
+
+// visit brings the content to a snapshot's state, and takes it.
+func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
+	t, err := x.tail(ctx)
+	if known := stretchOf(x.state); err != nil {
+		return err
+	} else if t != nil && known.From.Seq < s.Number && known.Upto.Seq <= s.Number && !t.HasShortcut(ctx, s.Number) {
+		if t.End.Seq >= s.Number {
+			return x.replay(ctx, t, s.Number)
+		}
+		if !t.Blocked {
+			return errNotYet
+		}
+	}
+	plan, err := x.a.PlanSnapshot(ctx, s)
+	if err != nil {
+		return err
+	}
+	reached, err := x.copyBase(ctx, plan)
+	if err == nil && plan.Base.From.Seq == s.Number { // no record will take it
+		b := writers.Snapshot{Name: s.Name, Hold: s.Held, Source: s.Number, Taken: s.Time.UnixNano()}
+		if !s.Expires.IsZero() {
+			b.Keep = outlast(max(1, s.Expires.Sub(x.server.Wall())))
+		}
+		err = x.take(ctx, b)
+	}
+	if err == nil {
+		err = x.settle(ctx, reached)
+	}
+	if err != nil || plan.Base.From.Seq == s.Number {
+		return err
+	}
+	if t, err = x.tail(ctx); err != nil || t == nil || t.End.Seq < s.Number {
+		return cmp.Or(err, errGap)
+	}
+	return x.replay(ctx, t, s.Number)
+}
+
+// followedOptions selects the options that follow the source's. Where the copies lie is the matter of each site.
+func followedOptions(o *option.Option) bool {
+	return option.Settable(o) && o.Name != option.Tags && o.Name != option.Apart
+}
+
+// followOptions sets the options that the source has changed. One that the operator sets here stays until then.
+func (x *session) followOptions(ctx context.Context) (notes []string, err error) {
+	wanted, adopted := option.Values(x.source.Options).Only(followedOptions), option.Values(x.state.Source.Options).With(nil)
+	changed := wanted.Only(func(o *option.Option) bool { return wanted[o.Name] != adopted[o.Name] })
+	if len(changed) == 0 {
+		return nil, nil
+	}
+	set := func(values option.Values) error {
+		err := values.Check()
+		if err == nil {
+			_, err = server.SetRoute.On(x.v.Name(), x.v.UUID()).Command(ctx, x.server.Relay, x.server.ID(), values.Set())
+		}
+		if err == nil {
+			adopted = adopted.With(values)
+		}
+		return err
+	}
+	if set(changed) != nil { // find the one that does not fit
+		for _, name := range slices.Sorted(maps.Keys(changed)) {
+			if err := set(option.Values{name: changed[name]}); err != nil {
+				notes = append(notes, fmt.Sprintf("the source's %s=%.64s is not set: %v", name, changed[name], err))
+			}
+		}
+	}
+	if maps.Equal(adopted, x.state.Source.Options) {
+		return notes, nil
+	}
+	return notes, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Options = adopted })
+}
+
+// followName renames the standby if its source has a new name. A name that the operator gives it stays until then.
+func (x *session) followName(ctx context.Context) (notes []string, err error) {
+	name := x.source.Name
+	if name == x.state.Source.Name {
+		return nil, nil
+	}
+	if name != x.v.Name() {
+		holders := x.server.Directory().Table().Holders(name)
+		if len(holders) > 0 && holders[0].ID != x.v.UUID() {
+			return []string{fmt.Sprintf("the source is called %s, but another volume has that name here; rename or remove that one", name)}, nil
+		}
+		if err := x.rename(ctx, x.server.ID(), x.v.Name(), x.v.UUID(), name); err != nil {
+			return []string{fmt.Sprintf("the standby is not renamed to %s: %v", name, err)}, nil
+		}
+	}
+	return nil, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Name = name })
+}
+
+// mirror follows all but the content and new snapshots.
+func (x *session) mirror(ctx context.Context) (notes []string, err error) {
+	if x.state.Source.Removed || x.state.Moves() { // a history begins with a snapshot
+		return nil, nil
+	}
+	if notes, err = x.followOptions(ctx); err != nil {
+		return notes, err
+	}
+	more, err := x.followName(ctx)
+	return append(notes, more...), err
+}

@@ -1,0 +1,216 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the command backup follow. Does: checks that every server can read the archive, and stores the order in
+// the directory. Goes to: discover.go, for the first standbys.
+
+var (
+	// orderRoute runs the command on the acting server, since a door may lack the files.
+	orderRoute = relay.Route[client.FollowRequest, client.FollowReport]{Path: "/peer/standby/follow", Long: true}
+	// probeRoute fails unless a server can read a volume of the archive, or list it if the volume is zero.
+	probeRoute = relay.Route[probeRequest, relay.None]{Path: "/peer/standby/probe"}
+)
+
+type probeRequest struct {
+	Order  directory.Follow `json:"order"`
+	Volume record.VolumeID  `json:"volume,omitzero"`
+}
+
+// Follow starts, changes or stops the following of an archive.
+func (s *Service) Follow(ctx context.Context, q client.FollowRequest) (r client.FollowReport, err error) {
+	if err := cmp.Or(checkPatterns(q.Patterns), checkFollow(&q)); err != nil {
+		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	if err := s.checkUpgraded(); err != nil {
+		return r, err
+	}
+	return orderRoute.Call(ctx, s.server.Relay, cmp.Or(s.server.Directory().View().Acting().ID, s.server.ID()), q)
+}
+
+func checkFollow(q *client.FollowRequest) error {
+	switch {
+	case q.Stop && (len(q.Patterns) > 0 || q.Copies != 0 || q.Key != "" || q.Disconnect):
+		return errors.New("--stop takes nothing but the archive's URL")
+	case !q.Stop && q.URL == "":
+		return errors.New("the archive's URL is missing")
+	case q.Copies < 0 || q.Copies > option.CopiesMax:
+		return fmt.Errorf("copies %d: want 1 to %d", q.Copies, option.CopiesMax)
+	}
+	return nil
+}
+
+func checkPatterns(patterns []string) error {
+	for _, p := range patterns {
+		if _, err := path.Match(p, ""); err != nil || p == "" {
+			return fmt.Errorf("pattern %.80q is malformed; want a name, in which * and ? stand for any characters", p)
+		}
+	}
+	return nil
+}
+
+// checkUpgraded refuses an order while a server would disregard it. One that is away gets no link afterwards.
+func (s *Service) checkUpgraded() error {
+	var old []string
+	for _, l := range s.server.Host().Links.Up() {
+		if l.Version() < wire.Version {
+			old = append(old, l.Peer().String())
+		}
+	}
+	if len(old) == 0 {
+		return nil
+	}
+	slices.Sort(old)
+	return fmt.Errorf("%w: a server of 0.3.0 would let clients write to a standby; first upgrade %s", replica.ErrRefused, strings.Join(old, ", "))
+}
+
+func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.FollowReport, err error) {
+	r.Archives, r.Volumes = []string{}, []client.FollowedVolume{}
+	if q.Stop {
+		r.Archives, err = s.stop(ctx, &q)
+		if err == nil && len(r.Archives) == 0 {
+			err = fmt.Errorf("%w: this cluster follows no such archive", server.ErrNotFound)
+		}
+		return r, err
+	}
+	order := directory.Follow{URL: q.URL, KeyFile: q.Key, Patterns: q.Patterns, Copies: q.Copies}
+	p, err := s.open(&order)
+	if err != nil {
+		return r, err
+	}
+	order.ID, r.Archives = p.id(), []string{p.store.String()}
+	c, err := archive.ReadCatalog(ctx, p.store, p.key)
+	if err == nil && len(c.Entries) == 0 {
+		err = c.Damage // such as a wrong key
+	}
+	if err != nil {
+		return r, fmt.Errorf("%w: %s cannot be followed: %w", replica.ErrRefused, p.store, firstOf(err))
+	}
+	if err := cmp.Or(s.checkUpgraded(), s.probeAll(ctx, &order, c)); err != nil {
+		return r, err
+	}
+	if err := s.store(ctx, &order, &q); err != nil {
+		return r, err
+	}
+	r.Volumes = s.provide(ctx, &order, c, &q)
+	r.Warnings = s.warnings(ctx, &order, c, &r)
+	return r, nil
+}
+
+// firstOf returns the first of several joined errors.
+func firstOf(err error) error {
+	for {
+		joined, ok := err.(interface{ Unwrap() []error })
+		if !ok || !strings.Contains(err.Error(), "\n") {
+			return err
+		}
+		err = joined.Unwrap()[0]
+	}
+}
+
+// probeAll has every server read the archive, since any may become the master of a standby.
+func (s *Service) probeAll(ctx context.Context, order *directory.Follow, c *archive.Catalog) error {
+	q := probeRequest{Order: *order}
+	if len(c.Entries) > 0 {
+		q.Volume = c.Entries[0].Volume
+	}
+	if err := probeRoute.All(ctx, s.server.Relay, s.workers(), q).Err(); err != nil {
+		return fmt.Errorf("%w: every server must be able to read the archive and its key: %v", replica.ErrRefused, err)
+	}
+	return nil
+}
+
+func (s *Service) probe(ctx context.Context, q probeRequest) (relay.None, error) {
+	p, err := s.open(&q.Order)
+	if err == nil {
+		_, err = archive.CatalogDigest(ctx, p.store)
+	}
+	if err == nil && !q.Volume.IsZero() {
+		_, err = p.of(q.Volume).Entry(ctx)
+	}
+	return relay.None{}, err
+}
+
+// store gives an order its version, and has a majority store it.
+func (s *Service) store(ctx context.Context, order *directory.Follow, q *client.FollowRequest) error {
+	d := s.server.Directory()
+	if err := d.Refresh(ctx, []directory.Key{directory.FollowKey(order.ID)}); err != nil && !q.NoMajority {
+		return fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
+	was, _ := d.Table().Follow(order.ID)
+	order.Version = was.Version + 1
+	if err := order.Entry().Check(); err != nil {
+		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+	}
+	if q.DryRun {
+		return nil
+	}
+	return d.Commit(ctx, q.NoMajority, order.Entry())
+}
+
+// stop ends the order that a request names, or all, and returns their archives.
+func (s *Service) stop(ctx context.Context, q *client.FollowRequest) (stopped []string, err error) {
+	id := ""
+	if p, err := s.open(&directory.Follow{URL: q.URL}); err == nil {
+		id = p.id()
+	}
+	for _, order := range s.server.Directory().Table().Follows() {
+		if q.URL != "" && order.URL != q.URL && order.ID != id {
+			continue
+		}
+		name, _, _ := strings.Cut(order.URL, "?")
+		stopped = append(stopped, name)
+		if order.Stopped {
+			continue
+		}
+		order.Stopped = true
+		if err := s.store(ctx, &order, q); err != nil {
+			return nil, err
+		}
+	}
+	return stopped, nil
+}
+
+// warnings returns what the operator may have expected of an order, and does not get.
+func (s *Service) warnings(ctx context.Context, order *directory.Follow, c *archive.Catalog, r *client.FollowReport) (list []string) {
+	if c.Damage != nil {
+		list = append(list, fmt.Sprintf("a part of the archive cannot be read: %v", firstOf(c.Damage)))
+	}
+	for _, pattern := range order.Patterns {
+		if !slices.ContainsFunc(r.Volumes, func(v client.FollowedVolume) bool {
+			return matches([]string{pattern}, v.Source) || matches([]string{pattern}, v.Volume)
+		}) {
+			list = append(list, fmt.Sprintf("no volume of another cluster matches %s yet", pattern))
+		}
+	}
+	if len(r.Volumes) == 0 && len(order.Patterns) == 0 {
+		list = append(list, "the archive has no volume of another cluster yet")
+	}
+	for _, l := range s.survey(ctx) {
+		listed := slices.ContainsFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.Volume == l.Name })
+		if l.Standby != nil && l.Standby.Phase == writers.Superseded && !listed && matches(order.Patterns, l.Name) {
+			list = append(list, fmt.Sprintf("%s stays superseded, because its successor is not in this archive; follow the one that cluster %s writes to, or repeat this in a minute",
+				l.Name, l.Standby.Successor.Cluster))
+		}
+	}
+	return list
+}

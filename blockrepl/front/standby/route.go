@@ -1,0 +1,124 @@
+package standby
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a standby's state and its source's records. Does: decides, without I/O, where a replay may begin, where
+// its batches end, and which states are whole (rule Y2). Goes to: session.go.
+
+var (
+	errGap           = errors.New("the archive lacks the next records; the standby continues when the source has stored a new base")
+	errRollsBack     = errors.New("the source is going back to an earlier state; the standby continues when it is there")
+	errSourceFollows = errors.New("the source has become a standby itself; follow the archive of its successor")
+)
+
+// stretchOf returns the standby's stretch, or the empty one at which it rests.
+func stretchOf(s *writers.Standby) writers.Stretch {
+	if s.Stretch != nil {
+		return *s.Stretch
+	}
+	return writers.Stretch{From: s.Has, Upto: s.Has}
+}
+
+// canReplay reports whether the source's records may continue the standby's content.
+func canReplay(s *writers.Standby, h *archive.Head) bool {
+	x := stretchOf(s)
+	return h != nil && x.From.Volume == s.Source.Volume && x.From.Sum != 0 && !h.Abandoned(x.From.Epoch, x.From.Seq) && !h.Abandoned(x.Upto.Epoch, x.Upto.Seq)
+}
+
+// isBehind reports whether at precedes the standby's last whole state. A store that has lost its newest objects offers
+// such a state, and the standby may then be the only one that has those writes.
+func isBehind(s *writers.Standby, at writers.Moment) bool {
+	return s.Has.Volume == at.Volume && at.Seq < s.Has.Seq && (s.Has.Epoch.IsZero() || !s.Has.Epoch.Less(at.Epoch))
+}
+
+// isWhole reports whether the standby may rest, and be activated, at the end of x.
+func isWhole(s *writers.Standby, x writers.Stretch) bool {
+	return x.From.Pos() == x.Upto.Pos() && x.Rollback == "" && x.From.Seq >= s.Source.Since && !isBehind(s, x.From)
+}
+
+// momentOf returns the source's state after a record.
+func momentOf(s *writers.Standby, r *record.Record) writers.Moment {
+	return writers.Moment{Volume: s.Source.Volume, Seq: r.Seq, Sum: r.Sum, Epoch: r.Epoch, Time: r.Time}
+}
+
+// stretchOfBase returns the stretch of content that equals a base.
+func stretchOfBase(s *writers.Standby, b *archive.Base) writers.Stretch {
+	x := writers.Stretch{
+		From: writers.Moment{Volume: s.Source.Volume, Seq: b.From.Seq, Sum: b.From.Sum, Time: b.Time},
+		Upto: writers.Moment{Volume: s.Source.Volume, Seq: b.At.Seq, Sum: b.At.Sum, Epoch: b.Epoch, Time: b.Time},
+	}
+	if b.From == b.At {
+		x.From = x.Upto
+	}
+	return x
+}
+
+// batch is a run of records after which the standby stores its position.
+type batch struct {
+	recs    []*record.Record
+	changes bool            // the content or the size
+	during  writers.Stretch // while they are written
+	after   writers.Stretch
+	// snapshot is the one that the last record takes, if the content is exactly that then.
+	snapshot *writers.Snapshot
+}
+
+// nextBatch returns the first batch of recs, which follow the From of the standby's stretch. It is not empty unless
+// there is an error.
+func nextBatch(s *writers.Standby, recs []*record.Record) (b batch, err error) {
+	b.during = stretchOf(s)
+	b.after = b.during
+	for i, r := range recs {
+		var m writers.MarkPayload
+		if r.Kind == record.KindMark {
+			m, _ = writers.ReadMark(r) // the source has ignored an unreadable one too
+		}
+		taken := writers.SnapshotOf(r)
+		switch {
+		case m.Standby.IsStandby() && r.Seq > s.Source.Since:
+			err = errSourceFollows
+		case r.Seq == b.during.Upto.Seq && r.Sum != b.during.Upto.Sum:
+			err = errOtherPast
+		}
+		if i > 0 && (err != nil || taken != nil && taken.RollbackTo != 0) { // the state before it is still whole
+			return b, nil
+		} else if err != nil {
+			return b, err
+		}
+		b.recs, b.changes = recs[:i+1], b.changes || r.Kind.ChangesImage() || r.Kind == record.KindResize
+		b.after.From = momentOf(s, r)
+		if r.Seq >= b.during.Upto.Seq {
+			b.during.Upto, b.after.Upto = b.after.From, b.after.From
+		}
+		if taken == nil {
+			continue
+		}
+		if taken.RollbackTo != 0 {
+			b.after.Rollback = taken.Name
+		} else if taken.Name == b.after.Rollback && (taken.Done || taken.Remove) {
+			b.after.Rollback = ""
+		}
+		if !taken.Remove && !taken.Done && isFollowed(taken.Name) && b.after.From == b.after.Upto {
+			b.snapshot = &writers.Snapshot{Name: taken.Name, Keep: outlast(taken.Keep), Hold: taken.Hold, Source: r.Seq, Taken: cmp.Or(taken.Taken, r.Time)}
+			return b, nil
+		}
+	}
+	return b, nil
+}
+
+// errOtherPast means that the content may have writes which are not in the source's history.
+var errOtherPast = fmt.Errorf("the source has another past than the standby: %w", archive.ErrMissing)
+
+// isFollowed reports whether a standby copies the source's snapshot of that name.
+func isFollowed(name string) bool {
+	return !past.IsAutomaticName(name) && name != writers.WholeSnapshot
+}

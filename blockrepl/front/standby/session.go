@@ -1,0 +1,327 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/front/refill"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a follower's round, or an activation. Does: brings the content to a state of the source, by its records
+// or by the differences to a base. Goes to: the standby's log.
+//
+// Every write lies between two marks. The first begins or renews a stretch, and the second stores the new position.
+// Each mark replaces exactly the state that this session has read, and the master admits the second only while this
+// session is the writer. So a session on a deposed master can neither write nor vouch for the content.
+
+// newest as a goal means the end of the archive.
+const newest = record.Seq(math.MaxUint64)
+
+// backlogParts is the length of a tail from which on its replay is listed with its progress.
+const backlogParts = 32
+
+// session is one attachment of the follower. It is useless after an error of the volume.
+type session struct {
+	*Service
+	f      *follower
+	v      *volume.Volume
+	a      *archive.Archive
+	source *archive.Entry
+	state  *writers.Standby // as last stored
+
+	conn    *volume.Conn // nil until the first change
+	content *refill.Content
+	patcher archive.Patcher
+}
+
+// openSession reads what the archive says of v's source. The caller has the follower's turn, and closes the session.
+func (s *Service) openSession(ctx context.Context, v *volume.Volume, f *follower) (*session, error) {
+	x := &session{Service: s, f: f, v: v, state: v.Standby()}
+	order, err := s.orderOf(x.state)
+	if err != nil {
+		return nil, err
+	}
+	p, err := s.open(order)
+	if err != nil {
+		return nil, err
+	}
+	x.a = p.of(x.state.Source.Volume)
+	if x.source, err = x.a.Entry(ctx); errors.Is(err, archive.ErrMissing) {
+		return nil, fmt.Errorf("%s no longer has the source, %.8s", p.store, x.state.Source.Volume)
+	} else if err != nil {
+		return nil, err
+	}
+	f.listen(ctx, x)
+	return x, nil
+}
+
+func (x *session) close() {
+	if x.conn != nil {
+		_ = x.content.Flush() // its error has ended the round
+		_ = x.conn.Close()
+	}
+}
+
+// grown completes refill.Content.
+type grown struct {
+	*refill.Content
+	v    *volume.Volume
+	grow func(size int64) error
+}
+
+func (g grown) Size() int64 { return g.v.State().Size }
+
+func (g grown) Resize(size int64) error { return g.grow(size) }
+
+// attach makes this session the standby's writer, which ends the writes of earlier ones.
+func (x *session) attach(ctx context.Context) (err error) {
+	if x.conn != nil {
+		return nil
+	}
+	if x.conn, err = x.v.AttachSelf(ctx, writers.FollowerIdentity, 0, newest); err != nil {
+		return fmt.Errorf("attach the follower: %w", err)
+	}
+	x.content = refill.NewContent(ctx, x.conn)
+	x.patcher.To = grown{x.content, x.v, func(size int64) error {
+		if _, err := x.resize(ctx, x.v, client.ResizeRequest{SizeBytes: size, NoMajority: true}); err != nil {
+			return fmt.Errorf("grow to %d bytes: %w", size, err)
+		}
+		_, err := x.conn.SizeNow(ctx) // waits until that is applied
+		return err
+	}}
+	return nil
+}
+
+// commit stores a changed state, after all writes so far.
+func (x *session) commit(ctx context.Context, b writers.Snapshot, change func(*writers.Standby)) error {
+	if err := x.attach(ctx); err != nil {
+		return err
+	}
+	if err := x.content.Flush(); err != nil {
+		return err
+	}
+	next := *x.state
+	change(&next)
+	stored, err := x.v.CommitStandby(ctx, next, b, nil)
+	if err == nil {
+		x.state = stored
+	}
+	return err
+}
+
+// stretch stores what is known of the content from now on. It must precede each run of writes.
+func (x *session) stretch(ctx context.Context, known writers.Stretch) error {
+	b, begins := writers.NoSnapshot, x.state.Stretch == nil && x.state.Has != writers.Moment{}
+	if begins {
+		b = writers.Snapshot{Name: writers.WholeSnapshot, Hold: true}
+	}
+	if err := x.commit(ctx, b, func(s *writers.Standby) { s.Stretch = &known }); err != nil || !begins {
+		return err
+	}
+	if slices.ContainsFunc(x.v.Timeline().Snapshots(), func(b past.Snapshot) bool { return b.Seq == x.state.Seq }) {
+		return nil
+	}
+	err := fmt.Errorf("the snapshot %s, which must keep the last whole state, cannot be taken; remove one from `blockrepl snapshot list %s`", b.Name, x.v.Name())
+	return errors.Join(err, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Stretch = nil }))
+}
+
+// settle stores the position that the writes have reached, and ends the stretch if that is a whole state.
+func (x *session) settle(ctx context.Context, reached writers.Stretch) error {
+	if !isWhole(x.state, reached) {
+		return x.stretch(ctx, reached)
+	}
+	b := writers.NoSnapshot
+	if x.state.Stretch != nil {
+		b = writers.Snapshot{Name: writers.WholeSnapshot, Remove: true}
+	}
+	return x.commit(ctx, b, func(s *writers.Standby) { s.Has, s.Stretch = reached.From, nil })
+}
+
+// noteSource stores the source's generation, before any state of that generation, and its removal.
+func (x *session) noteSource(ctx context.Context) error {
+	next, d := *x.state, x.source
+	if o := d.Continues; o != nil && o.Successor && o.Generation >= next.Generation {
+		next.Generation, next.Source.Since = o.Generation, o.Since
+	}
+	if d.Described {
+		next.Source.Removed = !d.Removed.IsZero()
+	}
+	if was := x.state; next.Generation == was.Generation && next.Source.Since == was.Source.Since && next.Source.Removed == was.Source.Removed {
+		return nil
+	}
+	return x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { *s = next })
+}
+
+// tail returns the records that lead from the content to an exact state, or nil.
+func (x *session) tail(ctx context.Context) (*archive.Tail, error) {
+	if !canReplay(x.state, x.source.Head) {
+		return nil, nil
+	}
+	known := stretchOf(x.state)
+	t, err := x.a.Tail(ctx, x.source.Head, archive.TimedPos{Pos: known.From.Pos(), Time: known.From.Time})
+	if err != nil || t.End.Seq < known.Upto.Seq {
+		return nil, err
+	}
+	x.f.hear(x.state, t.End.Seq, timeOf(t.End.Time))
+	return t, nil
+}
+
+// catchUp brings the standby to the end of the archive, as that is now.
+func (x *session) catchUp(ctx context.Context) error {
+	if x.source.Unwritten && x.state.Has.Volume == x.state.Source.Volume && x.state.Stretch == nil && x.source.Size <= x.v.State().Size {
+		return nil
+	}
+	t, err := x.tail(ctx)
+	if err != nil {
+		return err
+	}
+	if stretchOf(x.state).Upto.Seq < x.state.Source.Since {
+		t = nil // the records up to there are those with which the source was a standby
+	}
+	stuck := errGap
+	if t != nil && !t.HasShortcut(ctx, newest) {
+		if stuck = x.replayAll(ctx, t); !errors.Is(stuck, errGap) && !archive.IsDamage(stuck) {
+			return stuck
+		}
+	}
+	plan, err := x.a.PlanNewest(ctx)
+	switch {
+	case err == nil && x.gains(plan, t != nil):
+		if err = x.patch(ctx, plan); err != nil || plan.Base.From.Sum == 0 {
+			return err
+		}
+		if t, err = x.tail(ctx); err != nil || t == nil {
+			return cmp.Or(err, errGap)
+		}
+		return x.replayAll(ctx, t)
+	case t != nil && t.HasShortcut(ctx, newest):
+		return x.replayAll(ctx, t)
+	case errors.Is(err, archive.ErrNoPoint):
+		return errors.New("the archive has no base of the source yet")
+	case archive.IsDamage(err):
+		return stuck // the plan's error advises a restore
+	}
+	return cmp.Or(err, stuck)
+}
+
+// gains reports whether a plan leads further than the records after the content, which replays says exist.
+func (x *session) gains(plan *archive.Plan, replays bool) bool {
+	end := writers.Moment{Volume: x.state.Source.Volume, Seq: plan.End.Seq, Epoch: plan.Head.EpochAt(plan.End.Seq)}
+	at := plan.Base.At.Seq
+	return at >= x.state.Source.Since && !isBehind(x.state, end) && (!replays || at > stretchOf(x.state).Upto.Seq)
+}
+
+// patch makes the content equal to the base of a plan, and stores that.
+func (x *session) patch(ctx context.Context, plan *archive.Plan) error {
+	reached, err := x.copyBase(ctx, plan)
+	if err != nil {
+		return err
+	}
+	return x.settle(ctx, reached)
+}
+
+// copyBase is patch without its last step.
+func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached writers.Stretch, err error) {
+	work := x.v.BeginWork("standby copy", plan.Base.Size)
+	defer work.End()
+	release, err := acquire(ctx, x.patches)
+	if err != nil {
+		return reached, err
+	}
+	defer release()
+	if err := x.stretch(ctx, writers.Stretch{}); err != nil {
+		return reached, err
+	}
+	return stretchOfBase(x.state, plan.Base), x.patcher.Patch(ctx, plan, work.Reach)
+}
+
+// replayAll replays a tail. It returns nil only if the standby then rests at the end of the archive.
+func (x *session) replayAll(ctx context.Context, t *archive.Tail) error {
+	err := x.replay(ctx, t, newest)
+	switch known := stretchOf(x.state); {
+	case err != nil:
+		return err
+	case known.Rollback != "" && !t.Blocked:
+		return errRollsBack
+	case t.Blocked, x.state.Stretch != nil:
+		return errGap
+	}
+	return nil
+}
+
+// replay applies the records of a tail up to a number.
+func (x *session) replay(ctx context.Context, t *archive.Tail, upto record.Seq) error {
+	if known := stretchOf(x.state); x.state.Stretch != nil && isWhole(x.state, known) { // it has waited for the description
+		if err := x.settle(ctx, known); err != nil {
+			return err
+		}
+	}
+	parts, progress := t.Parts(), func(int64) {}
+	if parts > backlogParts {
+		work := x.v.BeginWork("standby replay", int64(parts)*archive.PartBytes)
+		defer work.End()
+		progress = work.Reach
+	}
+	for t.Parts() > 0 && stretchOf(x.state).From.Seq < upto {
+		if err := x.replayNext(ctx, t, upto); err != nil {
+			return err
+		}
+		progress(int64(parts-t.Parts()) * archive.PartBytes)
+	}
+	return nil
+}
+
+// replayNext applies the next few parts.
+func (x *session) replayNext(ctx context.Context, t *archive.Tail, upto record.Seq) error {
+	release, err := acquire(ctx, x.replays)
+	if err != nil {
+		return err
+	}
+	defer release()
+	recs, unread := t.Next(ctx)
+	recs = slices.DeleteFunc(recs, func(r *record.Record) bool { return r.Seq > upto })
+	for len(recs) > 0 {
+		b, err := nextBatch(x.state, recs)
+		if errors.Is(err, errOtherPast) {
+			return cmp.Or(x.stretch(ctx, writers.Stretch{}), err)
+		}
+		if err == nil {
+			err = x.apply(ctx, &b)
+		}
+		if err != nil {
+			return err
+		}
+		recs = recs[len(b.recs):]
+	}
+	return unread
+}
+
+// apply writes a batch, and takes its snapshot.
+func (x *session) apply(ctx context.Context, b *batch) error {
+	if b.changes {
+		if err := x.stretch(ctx, b.during); err != nil {
+			return err
+		}
+		for _, r := range b.recs {
+			if err := x.patcher.Replay(r); err != nil {
+				return fmt.Errorf("record %d: %w", r.Seq, err)
+			}
+		}
+	}
+	if b.snapshot != nil { // first, so that a crash repeats the batch
+		if err := x.take(ctx, *b.snapshot); err != nil {
+			return err
+		}
+	}
+	return x.settle(ctx, b.after)
+}

@@ -1,0 +1,178 @@
+// Package standby makes a cluster follow the archive of another, and activates its standbys when that one is lost.
+//
+// # Promise
+//
+// A standby can be activated at any instant after its first copy, without the first site and without the store. It
+// then holds a state that its source had.
+//
+// # Rules
+//
+//   - Y1. A standby is an ordinary replicated volume that only the follower, on its master, writes. It follows sizes,
+//     options and named snapshots. New volumes appear by themselves. A removal is shown and never followed.
+//   - Y2. Its position is in its own log (writers.Standby). Between two whole states it is in a stretch, and a held
+//     snapshot keeps the earlier one. An activation during a stretch rolls back to that.
+//   - Y3. Its lag is measured against the source's last word, so an idle source and a dead archive look different.
+//   - Y4. An activation takes the rest of the archive if that answers. The volume is then archived as the successor.
+//   - Y5. A volume whose successor is in the archive admits no new writer. That is a warning, not a fence.
+//   - Y6. A superseded volume can become a standby of its successor. Its own content stays as a held snapshot.
+//
+// # Files
+//
+//	order.go      the follow command, which stores an order in the directory
+//	discover.go   the acting server gives each archived volume a standby; match.go decides
+//	convert.go    an existing volume becomes a standby, or gets another source
+//	follower.go   the job on a standby's master, and its status
+//	session.go    one round of that job: the way through the archive; route.go decides
+//	mirror.go     the source's snapshots, options and name
+//	activate.go   the activate command
+//	supersede.go  the search for successors
+package standby
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+const (
+	// pollEvery separates two looks at one source. With the sender's 10 s it bounds the lag of a quiet volume.
+	pollEvery = 5 * time.Second
+	// discoverEvery separates two searches for new volumes, and two for successors.
+	discoverEvery = 10 * time.Second
+	// retryMax bounds the pause after failures.
+	retryMax = 15 * time.Second
+	// answerWait is how long the store or a server may take to answer before it counts as gone.
+	answerWait = 5 * time.Second
+	// replaysMax and patchesMax bound the standbys of one server that move records, or chunks, at a time. Each holds up
+	// to 64 MiB.
+	replaysMax = 4
+	patchesMax = 2
+	// commandsMax bounds the volumes for which one command works at a time.
+	commandsMax = 128
+)
+
+// ResizeFunc grows a volume as the operator's command does.
+type ResizeFunc func(context.Context, *volume.Volume, client.ResizeRequest) (client.ResizeReport, error)
+
+// Service is one server's part in following archives. It is safe for concurrent use.
+type Service struct {
+	server           *server.Server
+	resize           ResizeFunc
+	replays, patches chan struct{} // semaphores
+	followers        sync.Map      // record.VolumeID → *follower
+	discovery        discovery
+	successors       successors
+}
+
+// New starts the Service of a server, which need not be started yet.
+func New(srv *server.Server, resize ResizeFunc) *Service {
+	s := &Service{server: srv, resize: resize, replays: make(chan struct{}, replaysMax), patches: make(chan struct{}, patchesMax)}
+	r, runner, retry := srv.Relay, srv.Host().Jobs, backoff.Between(pollEvery, retryMax)
+	localsRoute.Serve(r, s.locals)
+	probeRoute.Serve(r, s.probe)
+	orderRoute.Serve(r, s.order)
+	serve(s, convertRoute, s.convert)
+	serve(s, activateRoute, s.activateOne)
+	runner.Queue(jobs.Kind{Name: "find standbys", Routine: true, Every: pollEvery / 2},
+		jobs.Kind{Name: "standby", Routine: true, Every: pollEvery, Retry: retry}, s.dueFollowers)
+	s.discovery.job = runner.Add(jobs.Kind{Name: "follow archives", Routine: true, Every: discoverEvery, Retry: retry,
+		Warn: "volumes of a followed archive lack a standby"}, s.discover)
+	s.successors.job = runner.Add(jobs.Kind{Name: "find successors", Routine: true, Every: discoverEvery}, s.findSuccessors)
+	s.successors.job.Wake()
+	return s
+}
+
+// serve serves a route about a volume that this server has.
+func serve[Request, Report any](s *Service, rt relay.Route[Request, Report], do func(context.Context, *volume.Volume, Request) (Report, error)) {
+	rt.Serve(s.server.Relay, func(ctx context.Context, q Request) (none Report, err error) {
+		v, err := s.server.Host().Called(ctx)
+		if err != nil {
+			return none, err
+		}
+		return do(ctx, v, q)
+	})
+}
+
+// place is an open archive.
+type place struct {
+	store archive.Store
+	key   archive.Key
+}
+
+func (p place) of(id record.VolumeID) *archive.Archive {
+	return &archive.Archive{Store: p.store, Key: p.key, Volume: id}
+}
+
+// id returns the directory.Follow.ID of the archive.
+func (p place) id() string {
+	h := fnv.New64a()
+	h.Write([]byte(p.store.String()))
+	return fmt.Sprintf("%016x", h.Sum64())
+}
+
+// open opens the archive of an order, or the server's own for the zero order. Its calls fail soon, since the jobs
+// repeat them, and an activation must not wait for a store that is gone.
+func (s *Service) open(o *directory.Follow) (p place, err error) {
+	at := client.ArchivePlace{URL: o.URL, Key: o.KeyFile}
+	if own, _, err := s.server.OpenArchive(client.ArchivePlace{}); err == nil && own.String() == o.URL {
+		at.URL = "" // as `backup status` spells it, without the credentials
+	}
+	if p.store, p.key, err = s.server.OpenArchive(at); err == nil {
+		p.store = archive.WithRetries(p.store, answerWait, nil)
+	}
+	return p, err
+}
+
+// orderOf returns the order that a standby follows.
+func (s *Service) orderOf(state *writers.Standby) (*directory.Follow, error) {
+	o, ok := s.server.Directory().Table().Follow(state.Source.Archive)
+	if !ok {
+		return nil, fmt.Errorf("server %s does not know which archive to follow; repeat `blockrepl backup follow URL`", s.server.ID())
+	}
+	return &o, nil
+}
+
+// acquire takes a place in a semaphore.
+func acquire(ctx context.Context, places chan struct{}) (release func(), err error) {
+	select {
+	case places <- struct{}{}:
+		return func() { <-places }, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// each calls do for the indexes below n, at most limit at a time.
+func each(n, limit int, do func(i int)) {
+	var all sync.WaitGroup
+	places := make(chan struct{}, limit)
+	for i := range n {
+		places <- struct{}{}
+		all.Go(func() {
+			defer func() { <-places }()
+			do(i)
+		})
+	}
+	all.Wait()
+}
+
+// timeOf converts nanoseconds since 1970, of which 0 means none.
+func timeOf(ns int64) time.Time {
+	if ns == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, ns).UTC()
+}

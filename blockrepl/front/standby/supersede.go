@@ -1,0 +1,99 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a job on every server with an archive. Does: marks the volumes that it leads as superseded if another
+// cluster has activated a later generation (rule Y5). Goes to: package volume, which then admits no new writer.
+
+// sparedMax bounds the clients that may reconnect to a superseded volume.
+const sparedMax = 32
+
+// successors is the state of that job.
+type successors struct {
+	job    *jobs.Job
+	digest uint64
+	list   []*archive.Description // as of digest
+}
+
+func (s *Service) findSuccessors(ctx context.Context) error {
+	p, err := s.open(&directory.Follow{})
+	if err != nil || !slices.ContainsFunc(s.server.Volumes(), func(v *volume.Volume) bool { return v.State().HasCopy && !v.Standby().IsStandby() }) {
+		return nil // there is no archive, or nothing to look for
+	}
+	found := &s.successors
+	// The archiver reports a store that fails. What was read before still holds.
+	if digest, err := archive.SuccessorsDigest(ctx, p.store); err == nil && digest != found.digest {
+		list, err := archive.Successors(ctx, p.store, p.key, func(record.VolumeID) bool { return true })
+		if err == nil {
+			found.digest = digest
+		}
+		if err == nil || len(list) > 0 {
+			found.list = list
+		}
+	}
+	var failures []error
+	for _, v := range s.server.Volumes() {
+		by, st := successorOf(v.UUID(), v.Standby(), found.list), v.State()
+		if by != nil && st.Leads && st.Serving {
+			failures = append(failures, s.supersede(ctx, v, by))
+		} else if state := v.Standby(); by != nil && st.HasCopy && (state == nil || state.Successor == nil) { // a cluster that has just returned is electing its masters
+			found.job.WakeIn(answerWait / 5)
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// successorOf returns the volume that supersedes the one with that id and state, or nil.
+func successorOf(id record.VolumeID, state *writers.Standby, list []*archive.Description) (by *writers.Successor) {
+	if state.IsStandby() {
+		return nil
+	}
+	family, generation := lineage(id, state)
+	if state != nil && state.Successor != nil {
+		by, generation = new(*state.Successor), state.Successor.Generation
+	}
+	for _, d := range list {
+		if d.Volume != id && familyOf(d) == family && d.Generation() > generation {
+			generation = d.Generation()
+			by = &writers.Successor{Volume: d.Volume, Cluster: d.Cluster, Generation: generation, Activated: d.Continues.Time.UnixNano()}
+		}
+	}
+	return by
+}
+
+// supersede stores v's successor. The clients that are connected are spared for as long as they stay.
+func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.Successor) error {
+	was := v.Standby()
+	next := *cmp.Or(was, &writers.Standby{Family: v.UUID()})
+	known := next.Successor
+	same := known != nil && known.Generation == by.Generation
+	if same && len(known.Spared) == 0 || successorOf(v.UUID(), was, s.successors.list) == nil { // the operator has just chosen
+		return nil
+	}
+	users, err := v.AwaitUsers(ctx, true)
+	if err != nil {
+		return err
+	}
+	names := slices.DeleteFunc(users.Names(), func(name string) bool { return known != nil && !slices.Contains(known.Spared, name) })
+	by.Spared = names[:min(len(names), sparedMax)]
+	if same && slices.Equal(known.Spared, by.Spared) {
+		return nil
+	}
+	next.Phase, next.Successor = writers.Superseded, by
+	if _, err = v.CommitStandby(ctx, next, writers.NoSnapshot, nil); err == nil && !same {
+		s.server.Logger().Warn("another cluster has activated a standby of the volume, which takes no new writers", "volume", v.Name(), "cluster", by.Cluster, "successor", by.Volume.String())
+	}
+	return err
+}
