@@ -30,20 +30,22 @@ var played = map[string]string{
 
 // unplayed says why no fleet types the other commands. The tests of packages commands and e2e do.
 var unplayed = map[string]string{
-	"dev":            "it starts real processes",
-	"serve":          "it opens real sockets; a fleet starts its servers itself",
-	"setup":          "it installs files and units on the host",
-	"join":           "it dials a real socket, and installs files and units on the host",
-	"check":          "it examines the host's configuration, ports and disks",
-	"report":         "it collects the host's logs and devices",
-	"attach":         "it needs the kernel; the clients with tokens do as it does",
-	"detach":         "it needs the kernel",
-	"docker serve":   "it needs the kernel",
-	"docker release": "it needs a volume that the plugin has attached",
-	"journal remove": "it opens the real files of a stopped server",
-	"journal move":   "it opens the real files of a stopped server",
-	"version":        "it asks no server",
-	"completion":     "it asks no server",
+	"dev":             "it starts real processes",
+	"serve":           "it opens real sockets; a fleet starts its servers itself",
+	"setup":           "it installs files and units on the host",
+	"join":            "it dials a real socket, and installs files and units on the host",
+	"check":           "it examines the host's configuration, ports and disks",
+	"report":          "it collects the host's logs and devices",
+	"attach":          "it needs the kernel; the clients with tokens do as it does",
+	"detach":          "it needs the kernel",
+	"docker serve":    "it needs the kernel",
+	"docker release":  "it needs a volume that the plugin has attached",
+	"journal remove":  "it opens the real files of a stopped server",
+	"journal move":    "it opens the real files of a stopped server",
+	"backup follow":   "it needs a second cluster; TestSites plays two",
+	"backup activate": "it needs a second cluster; TestSites plays two",
+	"version":         "it asks no server",
+	"completion":      "it asks no server",
 }
 
 // commandFlags returns the flags of each command that the program's help shows.

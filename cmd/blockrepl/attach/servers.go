@@ -94,7 +94,7 @@ func refusedOnce(err error, refused bool) error {
 	return f
 }
 
-var errHeld = errors.New("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly")
+var errHeld = errors.New("offers the volume read-only, because another client holds it: take it over with --takeover, or attach with --readonly; if `blockrepl status` calls it a standby or superseded, it takes no writer until it is activated")
 
 // dial connects to one server and checks that it offers the features that the device needs.
 func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, error) {

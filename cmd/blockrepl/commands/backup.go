@@ -12,8 +12,12 @@ import (
 func placeFlags(more ...cli.Flag) []cli.Flag {
 	return append([]cli.Flag{
 		&cli.StringFlag{Name: "archive", Usage: "the archive at `URL`: file:///path or s3://bucket/prefix?endpoint=https://host (default: the server's own)"},
-		&cli.StringFlag{Name: "key", Usage: "its key is in `FILE` on the server's host (default: the server's own)"},
+		keyFlag(),
 	}, more...)
+}
+
+func keyFlag() cli.Flag {
+	return &cli.StringFlag{Name: "key", Usage: "its key is in `FILE` on the server's host (default: the server's own)"}
 }
 
 func placeOf(c *cli.Context) (p client.ArchivePlace, err error) {

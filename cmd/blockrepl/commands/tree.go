@@ -59,6 +59,8 @@ func tree() []*cli.Command {
 			backupWaitCommand(),
 			backupDrillCommand(),
 			backupRestoreCommand(),
+			backupFollowCommand(),
+			backupActivateCommand(),
 			backupRemoveCommand(),
 		),
 		noun("server", "add, empty and remove the servers of the cluster", serverHelp,

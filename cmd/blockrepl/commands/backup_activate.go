@@ -1,0 +1,119 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func backupActivateCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "activate",
+		Usage:     "let clients write to standbys",
+		UsageText: "blockrepl backup activate VOLUME... | --all [--ignore-archive] [--accept-loss] [options]",
+		Description: `Each standby takes the rest of its archive, if that answers, and becomes an ordinary volume. It
+holds a state that its source had, and the command prints which. It needs neither the first
+site nor the archive. VOLUME may be a pattern. --all leaves out the standbys whose source was
+removed, and stops following. After an interruption, repeat the command.
+
+Nothing stops the clients of the first site: make sure that they are gone. For a planned switch,
+stop them, type "blockrepl backup wait VOLUME" there, and activate here. Nothing is lost then.
+
+A volume is superseded once its standby was activated elsewhere. With --accept-loss it keeps its
+own content and takes writers again, and the other one is superseded instead.
+
+EXAMPLES:
+   blockrepl backup activate --all --dry-run
+   blockrepl backup activate --all
+   blockrepl backup activate 'db-*'
+` + volumeExits,
+		Flags: withTimeout(adminFlags(dryRunFlag(),
+			&cli.BoolFlag{Name: "all", Usage: "activate every standby"},
+			&cli.BoolFlag{Name: "ignore-archive", Usage: "activate what the standby has now, without the rest of the archive"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "keep a superseded volume's own content, and give up what its successor has written"},
+		), 24*time.Hour),
+		Action: adminAction(anyArguments, backupActivate),
+	}
+}
+
+func backupActivate(c *cli.Context, a *client.Client) error {
+	if c.Bool("all") == (c.NArg() > 0) {
+		return term.Usagef("backup activate: want VOLUME, or --all")
+	}
+	q := client.ActivateRequest{Volumes: c.Args().Slice(), All: c.Bool("all"), IgnoreArchive: c.Bool("ignore-archive"), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
+	activate := func(ctx context.Context, _ string, q client.ActivateRequest) (client.ActivateReport, error) {
+		watching, stop := context.WithCancel(ctx)
+		done := make(chan struct{})
+		go func() {
+			defer close(done)
+			showCatchUp(watching, c, a)
+		}()
+		defer func() { stop(); <-done }()
+		return a.Activate(ctx, q)
+	}
+	var r client.ActivateReport
+	if err := command(c, activate, "", q, &r, func(w io.Writer) { printActivation(c, w, &r) }); err != nil {
+		return err
+	}
+	failed := slices.DeleteFunc(r.Volumes, func(v client.Activation) bool { return v.Failure == "" })
+	switch {
+	case len(failed) == 0:
+		return nil
+	case c.Bool("json"):
+		return term.QuietExit(term.ExitRefused)
+	}
+	return &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(len(failed)), "volume") + " cannot be activated"), Next: "remove the cause, and repeat the command"}
+}
+
+// catchUpEvery separates two lines of progress of an activation.
+const catchUpEvery = 10 * time.Second
+
+// showCatchUp prints the progress of the standbys that have much of the archive left, until ctx ends.
+func showCatchUp(ctx context.Context, c *cli.Context, a *client.Client) {
+	for clock.Sleep(ctx, catchUpEvery) {
+		list, _ := a.Jobs(ctx, false) // the activation reports a server that fails
+		for _, j := range list.Jobs {
+			if j.TotalBytes > 0 && (strings.HasPrefix(j.Kind, "standby") || j.Kind == "rollback") {
+				fmt.Fprintf(c.App.ErrWriter, "%s: %s: %s of %s, %s left\n", j.Volume, j.Kind, units.Bytes(j.DoneBytes), units.Bytes(j.TotalBytes),
+					term.HumanDuration(time.Duration(j.LeftSeconds*float64(time.Second))))
+			}
+		}
+	}
+}
+
+func printActivation(c *cli.Context, w io.Writer, r *client.ActivateReport) {
+	for _, v := range r.Volumes {
+		moment := fmt.Sprintf("its source's state of %s, number %d", client.FormatTime(v.Time), v.Number)
+		if v.SourceUUID == v.UUID {
+			moment = "its own content"
+		}
+		switch {
+		case v.Failure != "":
+			fmt.Fprintf(w, "%s is not active: %s\n", v.Volume, v.Failure)
+		case v.Skipped != "":
+			fmt.Fprintf(w, "%s stays a standby, because %s; if you need it: blockrepl backup activate %[1]s\n", v.Volume, v.Skipped)
+		case v.Already:
+			fmt.Fprintf(w, "%s is active already; it began with %s\n", v.Volume, moment)
+		case c.Bool("dry-run") && v.SourceUUID != v.UUID && v.Incomplete == "":
+			fmt.Fprintf(w, "would activate %s with %s, or a later one from the archive\n", v.Volume, moment)
+		default:
+			fmt.Fprintf(w, "%s %s with %s\n", would(c, "activated", "would activate"), v.Volume, moment)
+		}
+		if v.Incomplete != "" && v.Failure == "" {
+			fmt.Fprintf(w, "  later writes may be missing: %s\n", v.Incomplete)
+		}
+	}
+	for _, text := range r.Warnings {
+		warn(w, text)
+	}
+}

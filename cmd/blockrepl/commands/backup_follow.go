@@ -1,0 +1,111 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+func backupFollowCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "follow",
+		Usage:     "keep standbys of another cluster's volumes",
+		UsageText: "blockrepl backup follow URL [PATTERN...] [--key FILE] [--copies N] [--stop] [options]",
+		Description: `Gives each volume in the archive at URL a standby in this cluster, or each that a PATTERN
+matches. The servers keep the standbys up to date, and add new volumes by themselves, until
+you add --stop or activate all. They only read the archive. Clients can read a standby's
+snapshots and clone them, but cannot write to it. "blockrepl status" shows the lag.
+
+This is also the way back. A volume whose standby was activated elsewhere becomes a standby
+of that one, and a held snapshot keeps what it had. Stop its clients first.
+
+Repeat the command to change the patterns or the key. Existing standbys continue.
+
+EXAMPLES:
+   blockrepl backup follow 's3://backups/lab?credentials=/etc/blockrepl/archive.credentials' --key /etc/blockrepl/archive.key
+   blockrepl backup follow file:///mnt/backup/lab 'db-*' --copies 2 --dry-run
+   blockrepl backup follow --stop
+` + volumeExits,
+		Flags: withTimeout(adminFlags(dryRunFlag(), disconnectFlag(), noMajorityFlag(), keyFlag(),
+			&cli.IntFlag{Name: "copies", Usage: "new standbys get `N` copies (default: as many as their sources)"},
+			&cli.BoolFlag{Name: "stop", Usage: "stop following URL, or every archive; the standbys stay as they are"},
+		), time.Hour),
+		Action: adminAction(anyArguments, backupFollow),
+	}
+}
+
+func backupFollow(c *cli.Context, a *client.Client) error {
+	place, err := placeOf(c)
+	switch {
+	case err != nil:
+		return err
+	case c.NArg() == 0 && !c.Bool("stop"):
+		return term.Usagef("backup follow: want the URL of the other cluster's archive, such as file:///mnt/backup/lab")
+	case c.IsSet("copies") && c.Int("copies") < 1:
+		return term.Usagef("--copies %d: want at least 1", c.Int("copies"))
+	}
+	q := client.FollowRequest{URL: c.Args().First(), Patterns: c.Args().Tail(), Key: place.Key, Copies: c.Int("copies"),
+		Stop: c.Bool("stop"), Disconnect: c.Bool("disconnect"), NoMajority: c.Bool("no-majority"), DryRun: c.Bool("dry-run")}
+	r, err := askOnce(c, a.Follow, q)
+	if err != nil {
+		return err
+	}
+	if err := output(c, r, func(w io.Writer) { printFollow(c, w, &r) }); err != nil {
+		return err
+	}
+	failed := slices.DeleteFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.Failure == "" })
+	switch {
+	case len(failed) == 0:
+		return nil
+	case c.Bool("json"):
+		return term.QuietExit(term.ExitRefused)
+	}
+	return &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(len(failed)), "volume") + " cannot be followed"), Next: "remove the cause, and repeat the command"}
+}
+
+func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {
+	archives := strings.Join(r.Archives, ", ")
+	if c.Bool("stop") {
+		fmt.Fprintf(w, "%s following %s; the standbys stay until you activate or remove them\n", would(c, "stopped", "would stop"), archives)
+		return
+	}
+	fmt.Fprintln(w, would(c, "following", "would follow"), archives)
+	t := term.NewTable(w)
+	if len(r.Volumes) > 0 {
+		t.Row("VOLUME", "SIZE", "SOURCE", "STANDBY")
+	}
+	for _, v := range r.Volumes {
+		what := map[client.FollowAction]string{client.FollowCreates: would(c, "created", "would be created"),
+			client.FollowConverts: would(c, "made from this cluster's volume", "would be made from this cluster's volume"), client.FollowKeeps: "exists"}[v.Action]
+		if v.Failure != "" {
+			what = "none"
+		}
+		t.Row(v.Volume, units.Bytes(v.SizeBytes), fmt.Sprintf("%s (%.8s) of cluster %s", v.Source, v.SourceUUID, v.SourceCluster), what)
+		switch {
+		case v.Failure != "":
+			t.Line("  ! " + v.Failure)
+		case v.Snapshot != "":
+			t.Line(fmt.Sprintf("  what it had %s the held snapshot %s@%s", would(c, "is", "would be"), v.Volume, v.Snapshot))
+		case v.Action == client.FollowCreates && v.Volume != v.Source:
+			t.Line(fmt.Sprintf("  another volume is called %s; the standby takes that name when it is free", v.Source))
+		}
+		for _, text := range v.Unmet {
+			t.Line("  " + text)
+		}
+	}
+	t.Flush()
+	for _, text := range r.Warnings {
+		warn(w, text)
+	}
+	if !c.Bool("dry-run") {
+		fmt.Fprintln(w, "the servers copy in the background; to see how far they are: blockrepl status")
+	}
+}
