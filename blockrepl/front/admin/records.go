@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -39,28 +40,21 @@ func RecordOf(rec *record.Record, data bool) (client.JournalRecord, error) {
 	return j, err
 }
 
-// InfoOf describes a volume's journal.
-func InfoOf(name string, l *journal.Log) (client.JournalInfo, error) {
-	return infoOf(name, l, firstEpoch)
+// InfoOf describes the journal of a stopped server's volume. The records of a damaged one are not known.
+func InfoOf(n *datadir.NamedLog) (client.JournalInfo, error) {
+	if n.Err == nil {
+		return infoOf(n.Name, n.Log, firstEpoch)
+	}
+	qs, err := quarantines(n.Log, firstEpoch)
+	return client.JournalInfo{Volume: n.Name, UUID: n.Log.Volume().String(), Quarantines: append([]client.QuarantineStatus{}, qs...),
+		Damage: errors.Join(n.Err, err).Error()}, nil
 }
 
 func infoOf(name string, l *journal.Log, epoch epochReader) (client.JournalInfo, error) {
 	last := l.Last()
 	qs, err := quarantines(l, epoch)
-	if qs == nil {
-		qs = []client.QuarantineStatus{}
-	}
 	return client.JournalInfo{Volume: name, UUID: l.Volume().String(), First: uint64(l.First()), Last: uint64(last.Seq),
-		Sum: hex(last.Sum), Bytes: l.Bytes(), Quarantines: qs}, err
-}
-
-// DamagedInfoOf describes the journal of a volume whose records are not known.
-func DamagedInfoOf(n *datadir.NamedLog) client.JournalInfo {
-	qs, err := quarantines(n.Log, firstEpoch)
-	if qs == nil {
-		qs = []client.QuarantineStatus{}
-	}
-	return client.JournalInfo{Volume: n.Name, UUID: n.Log.Volume().String(), Quarantines: qs, Damage: errors.Join(n.Err, err).Error()}
+		Sum: hex(last.Sum), Bytes: l.Bytes(), Quarantines: append([]client.QuarantineStatus{}, qs...)}, err
 }
 
 // epochReader finds the epoch of a quarantine's first record.
@@ -131,21 +125,21 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *volume.Volume) err
 		return err
 	}
 	q := r.URL.Query()
-	from, err := number(q.Get("from"), uint64(log.First()))
-	if err != nil {
-		return err
+	first, last := uint64(log.First()), uint64(log.Last().Seq)
+	if q.Get("quarantine") != "" {
+		first, last = 1, math.MaxUint64
 	}
-	to, err := number(q.Get("to"), uint64(log.Last().Seq))
-	if err != nil {
-		return err
-	}
-	limit, err := number(q.Get("limit"), recordsMax)
-	if err != nil {
+	from, errFrom := number(q.Get("from"), first)
+	to, errTo := number(q.Get("to"), last)
+	limit, errLimit := number(q.Get("limit"), recordsMax)
+	if err := cmp.Or(errFrom, errTo, errLimit); err != nil {
 		return err
 	}
 	data := q.Get("data") != "" && q.Get("data") != "0"
 	raw := q.Get("raw") != "" && q.Get("raw") != "0"
+	w.Header().Set("Content-Type", "application/x-ndjson") // a refusal replaces it
 	if raw {
+		w.Header().Set("Content-Type", "application/octet-stream")
 		limit = math.MaxUint64
 	}
 	enc := json.NewEncoder(w)
@@ -161,9 +155,6 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *volume.Volume) err
 			return errEnough
 		}
 		if raw {
-			if lines == 0 {
-				w.Header().Set("Content-Type", "application/octet-stream")
-			}
 			lines++
 			_, err := w.Write(rec.Raw)
 			return err
@@ -171,9 +162,6 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *volume.Volume) err
 		j, err := RecordOf(rec, data)
 		if err != nil {
 			return err
-		}
-		if lines == 0 {
-			w.Header().Set("Content-Type", "application/x-ndjson")
 		}
 		lines++
 		if err := enc.Encode(j); err != nil {
@@ -185,9 +173,6 @@ func streamJournal(w http.ResponseWriter, r *http.Request, v *volume.Volume) err
 		return nil
 	}
 	if name := q.Get("quarantine"); name != "" {
-		// A quarantine needs other defaults than the log. Both values were validated above.
-		from, _ = number(q.Get("from"), 1)
-		to, _ = number(q.Get("to"), math.MaxUint64)
 		err = log.ReadQuarantine(name, emit)
 	} else {
 		err = datadir.ReadRecords(log, record.Seq(from), min(record.Seq(to), log.Last().Seq), emit)

@@ -134,11 +134,7 @@ func stoppedLog(data, volume string, info *client.JournalInfo) (*datadir.NamedLo
 	if log.Name == log.Log.Volume().String() {
 		return nil, &term.Failure{Code: term.ExitError, Err: fmt.Errorf("journal remove: %s: the name of its volume is damaged: %w", volume, log.Err), Next: config.DamagedLogHint(true)}
 	}
-	if log.Err != nil {
-		*info = admin.DamagedInfoOf(log)
-		return log, nil
-	}
-	*info, err = admin.InfoOf(log.Name, log.Log)
+	*info, err = admin.InfoOf(log)
 	return log, err
 }
 

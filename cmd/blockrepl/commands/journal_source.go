@@ -130,11 +130,7 @@ func (s *stoppedJournal) infos(context.Context) ([]client.JournalInfo, error) {
 	}
 	list := []client.JournalInfo{}
 	for i := range logs {
-		if logs[i].Err != nil {
-			list = append(list, admin.DamagedInfoOf(&logs[i]))
-			continue
-		}
-		info, err := admin.InfoOf(logs[i].Name, logs[i].Log)
+		info, err := admin.InfoOf(&logs[i])
 		if err != nil {
 			return nil, fmt.Errorf("journal: volume %s: %w", logs[i].Name, err)
 		}
@@ -151,7 +147,9 @@ func (s *stoppedJournal) info(_ context.Context, volume string) (client.JournalI
 	if err != nil {
 		return client.JournalInfo{}, err
 	}
-	return admin.InfoOf(volume, log.Log)
+	info, err := admin.InfoOf(log)
+	info.Volume = volume // as it was typed, which may be the uuid
+	return info, err
 }
 
 func (s *stoppedJournal) dump(_ context.Context, q recordQuery, w io.Writer) error {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -41,10 +40,7 @@ func optionFlags(selected option.Filter, defaultOf func(*option.Option) string) 
 
 // optionFlagOf returns the flag of a command for which name is another spelling, such as an option's alias, or "".
 func optionFlagOf(c *cli.Command, name string) string {
-	has := func(name string) bool {
-		return slices.ContainsFunc(c.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), name) })
-	}
-	if o := option.Find(name); c != nil && o != nil && has(o.Flag()) && !has(name) {
+	if o := option.Find(name); c != nil && o != nil && hasFlag(c.Flags, o.Flag()) && !hasFlag(c.Flags, name) {
 		return o.Flag()
 	}
 	return ""
