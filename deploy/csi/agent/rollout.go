@@ -16,9 +16,8 @@ import (
 // Readiness cannot simply follow the volumes' health. The restart of one server would make all other pods unready, and
 // Kubernetes replaces unready pods at once, all together.
 
-// caughtUp returns an error until a server that has started does its part again.
-func caughtUp(s *client.ClusterStatus) error {
-	voters, running := 0, 0
+// countVoters counts the servers that are no doors.
+func countVoters(s *client.ClusterStatus) (running, voters int) {
 	for _, o := range s.Servers {
 		if !o.Door {
 			voters++
@@ -27,7 +26,12 @@ func caughtUp(s *client.ClusterStatus) error {
 			}
 		}
 	}
-	if running <= voters/2 {
+	return running, voters
+}
+
+// caughtUp returns an error until a server that has started does its part again.
+func caughtUp(s *client.ClusterStatus) error {
+	if running, voters := countVoters(s); running <= voters/2 {
 		return fmt.Errorf("%d of %d servers for copies answer; a majority is needed", running, voters)
 	}
 	for i := range s.ClusterVolumes {
@@ -48,7 +52,13 @@ func mayStop(s *client.ClusterStatus) error {
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		own := memberOf(v, s.Server)
-		if own == nil || v.State == client.StateHealthy && !slices.ContainsFunc(v.Roster, justStopped) {
+		if own == nil {
+			continue
+		}
+		if v.State == client.StateHealthy {
+			if j := slices.IndexFunc(v.Roster, justStopped); j >= 0 {
+				return fmt.Errorf("volume %s is without its member %s, which does not answer", v.Name, v.Roster[j].Server)
+			}
 			continue
 		}
 		if sound(*own) || slices.ContainsFunc(v.Roster, func(m client.MemberStatus) bool { return m != *own && !sound(m) }) {

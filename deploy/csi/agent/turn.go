@@ -43,13 +43,18 @@ func (a *agent) awaitTurn(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, a.upgradeWait)
 	defer cancel()
 	var d departure
+	began := time.Now()
 	for a.server.Load().running() != nil || a.leaving.Load() { // a server that leaves restarts as a door
 		err := a.noteWhy(ctx, &d)
 		if errors.Is(err, errDismissed) {
 			a.log.Info("stopping at once", "why", err)
 			return
 		}
+		if !d.waits && err != nil && time.Since(began) < a.poll && clock.Sleep(ctx, a.poll/5) { // a shutdown must not wait long
+			continue
+		}
 		if !d.waits {
+			a.report("stopping without a turn", err)
 			return
 		}
 		hint := "delete this pod with --grace-period=20"
@@ -153,7 +158,10 @@ func hasLeft(s *client.ClusterStatus) error {
 	switch {
 	case err == nil:
 		return errors.New("the server is about to become a door")
-	case errors.Is(err, errKeepsRemoved):
+	case errors.Is(err, errKeepsRemoved): // so it keeps its vote
+		if running, voters := countVoters(s); running-1 <= voters/2 {
+			return errors.New("the cluster would lose its majority; retire the servers that are gone: blockrepl server retire ID")
+		}
 		return nil
 	}
 	return fmt.Errorf("the chart no longer selects this node, so its copies move away first: %w", err)

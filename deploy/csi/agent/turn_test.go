@@ -133,3 +133,13 @@ func TestStorageNetworkChoosesAnAddressAndKeepsIt(t *testing.T) {
 		t.Error("a node outside the network has an address")
 	}
 }
+
+func TestServerWithARemovedVolumeLeavesOnlyIfAMajorityStays(t *testing.T) {
+	for members, leaves := range map[string]bool{"b+ c+ d+ e+?": true, "b+ c+ d+ e+? f+?": false} {
+		s := statusOf(client.StateHealthy, members)
+		s.Servers = append(s.Servers, client.ServerStatus{Server: "a", Answers: true, Draining: true, Removed: 1})
+		if err := hasLeft(s); (err == nil) != leaves {
+			t.Errorf("%s: %v", members, err)
+		}
+	}
+}
