@@ -22,9 +22,11 @@ allowVolumeExpansion: true
 volumeBindingMode: WaitForFirstConsumer
 reclaimPolicy: {{ $class.reclaimPolicy | default "Delete" }}
 {{- with $class.parameters }}
+{{- /* A class's parameters cannot change, and 0.3.0 stored off as "false". */}}
+{{- $stored := (lookup "storage.k8s.io/v1" "StorageClass" "" $name).parameters | default dict }}
 parameters:
   {{- range $key, $value := . }}
-  {{ $key }}: {{ include "typed" $value }}
+  {{ $key }}: {{ ternary (quote $value) (include "typed" $value) (eq (get $stored $key) (toString $value)) }}
   {{- end }}
 {{- end }}
 {{- end }}
