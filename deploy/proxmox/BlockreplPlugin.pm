@@ -114,6 +114,8 @@ sub setting {
 sub disk_options {
     my ($scfg) = @_;
     my $named = setting($scfg, 'options') // '';
+    $named =~ s/(?<!\S)tag=/tags=/g; # the plugin reads these two itself
+    $named =~ s/(?<!\S)bookmarks=/snapshots=/g;
     return ((map { $RELEASED{$_}[0] => scalar(setting($scfg, $_)) } keys %RELEASED), $named =~ /([a-z_]+)=(\S+)/g);
 }
 
