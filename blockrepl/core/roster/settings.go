@@ -64,7 +64,7 @@ func (s Settings) Apply(changes Settings) Settings {
 
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyContinues + "= " + KeyRestoring + "=")
+	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyContinues + "= " + KeyRestoring + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.
