@@ -99,7 +99,7 @@ var replica = area{"blockrepl/core/replica", []mutation{
 
 	// Writes that pass through a slave, or come late.
 	{"drop the generation check", model(1139), edits{
-		{"if !r.tables.Numbered.Live(rec.Attachment) {", "if false {"},
+		{"if !r.tables.Numbered.Live(rec.Attachment) ||", "if false ||"},
 	}},
 	{"forward anew before the line", model(34), edits{
 		{"if r.slave.lineSettled || r.last.Seq < r.slave.line {", "if r.slave.lineSettled {"},
