@@ -50,6 +50,8 @@ type DiskStatus struct {
 	LargestBytes int64 `json:"largest_bytes"`
 	// GrowthBytes is the change of its used space in the last day. It is 0 during the first hours.
 	GrowthBytes int64 `json:"growth_bytes"`
+	// Found lists the images that other data directories have left on it.
+	Found []FoundImage `json:"found,omitempty"`
 }
 
 // Capacity is the space of a cluster.

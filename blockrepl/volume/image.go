@@ -114,6 +114,7 @@ func (v *Volume) usePool(pool lvm.Name) {
 func (v *Volume) MovedTo(pool lvm.Name) {
 	v.usePool(pool)
 	v.FreeSpace.Moved(v.spaceSource())
+	v.reporter.describer.job.Wake()
 }
 
 // Pool returns the thin pool of the image, or zero.

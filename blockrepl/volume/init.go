@@ -130,6 +130,9 @@ func (v *Volume) Init(ctx context.Context, mode string, from Loader) (out client
 	if v.Image == nil {
 		return out, fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
 	}
+	if err := v.checkNotFound(); err != nil {
+		return out, err
+	}
 	if !v.initializing.CompareAndSwap(false, true) {
 		return out, fmt.Errorf("%w: another init is under way", replica.ErrRefused)
 	}
@@ -164,6 +167,8 @@ func (v *Volume) PlanInit(ctx context.Context, mode string) (out client.InitRepo
 	case err != nil:
 	case v.Image == nil:
 		err = fmt.Errorf("%w: %w", replica.ErrRefused, v.closed())
+	case v.checkNotFound() != nil:
+		err = v.checkNotFound()
 	case status.Blank:
 		_, err = v.Command(ctx, func(id uint64) replica.Event { return replica.InitStart{ID: id, DryRun: true} })
 	case mode != client.InitCopy:

@@ -171,9 +171,11 @@ func (v *Volume) endBatch() {
 // publish makes the state machine's position visible to readers and senders, and acts on its changes.
 func (v *Volume) publish() {
 	wasStranded := v.published.stranded.Load()
-	if v.published.updateStanding(v.rep) {
+	changed := v.published.updateStanding(v.rep)
+	if changed {
 		v.host.Catalog.Wake()
 	}
+	v.reporter.describer.watch(v.rep, changed)
 	v.published.update(v.rep)
 	v.times.Committed(v.rep.Commit(), v.roundAt)
 	if v.published.stranded.Load() != wasStranded {

@@ -59,7 +59,7 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	named := v.opt.Named()
 	renamed := ""
 	if v.opt.UUID.IsZero() {
-		renamed = datadir.Renamed(&named, v.host.Tables(), logs.Whole)
+		renamed = cmp.Or(datadir.Renamed(&named, v.host.Tables(), logs.Whole), v.foundNamesake(&start))
 	}
 	if err := v.openImage(&start, &expect, renamed); err != nil {
 		return start, &failure{"image", err}
@@ -140,10 +140,14 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 			return v.emptied(start)
 		}
 	}
-	if err := v.rebuild(start); err != nil {
+	if err := cmp.Or(v.rebuild(start), v.headStart(start, &o)); err != nil {
 		return err
 	}
-	claim := v.host.ClaimOf(cmp.Or(start.Hard.State.UUID, v.opt.UUID), size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
+	changed, err := v.usedElsewhere(start)
+	if err != nil {
+		return err
+	}
+	claim := v.host.ClaimOf(v.idIn(start), size, cmp.Or(start.Hard.State.Tags, v.opt.Placement.Tags), v.opt.Template.Source)
 	img, pool, err := v.host.PlaceAndOpen(o, claim)
 	if err != nil {
 		return err
@@ -164,7 +168,7 @@ func (v opener) openImage(start *saved.Start, expect *datadir.Image, renamed str
 		v.logr.Warn("volume does not come into being by itself", "reason", start.ImageMismatch)
 		return nil
 	default:
-		why := v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint)
+		why := cmp.Or(changed, v.sampler.Unlike(expect.Samples, start.Hard.Checkpoint))
 		v.sampler.Begin(start.Hard.Image)
 		if why == "" || start.DistrustReason != "" {
 			return nil

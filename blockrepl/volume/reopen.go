@@ -110,18 +110,22 @@ func (h *Host) replaceWitness(v *Volume) *Volume {
 			return nil
 		}
 		v.stop(true)
-		// Peers are waiting for replies to messages that v dropped. Closing the links would also tell them, but
-		// would cost other volumes their majority for a moment.
-		for _, l := range h.Links.Up() {
-			if (peerAdapter{v}).Concerns(l.Peer()) {
-				l.Send(v.tag, &wire.Leaving{Reason: "the witness is becoming a copy"})
-			}
-		}
+		v.SendLeaving("the witness is becoming a copy")
 		again = v.successor()
 		_ = again.openAll(h.currentLogs(v), true) // the volume reports its own failure and is retried
 		return h.replace(v, again)
 	})
 	return again
+}
+
+// SendLeaving informs the peers of a stopped volume that a successor replaces. They are waiting for replies to messages
+// that it dropped. Closing the links would also tell them, but would cost other volumes their majority for a moment.
+func (v *Volume) SendLeaving(reason string) {
+	for _, l := range v.host.Links.Up() {
+		if (peerAdapter{v}).Concerns(l.Peer()) {
+			l.Send(v.tag, &wire.Leaving{Reason: reason})
+		}
+	}
 }
 
 // ImageHealth does not block. It fails the volume if the disk of its image has been given up.

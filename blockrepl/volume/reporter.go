@@ -25,10 +25,13 @@ type reporter struct {
 	story *events.Story  // owned by the loop
 	lines loglimit.Lines // of the log, and of the recent events
 	stall stall
+
+	describer describer // for the operator who has only the disk
 }
 
 func (r *reporter) init(v *Volume) {
 	r.v = v
+	r.describer.init(v)
 	r.stall.recheck.Store(true)
 }
 

@@ -160,6 +160,7 @@ func (h *Host) Call(e *datadir.Entry) {
 		}
 		v.names.Store(namesOf(&Options{Name: e.Name, Former: e.Former, Also: e.Also}))
 		h.set.Store(newVolumeSet(h.All()))
+		v.reporter.describer.job.Wake()
 		return nil
 	})
 }

@@ -114,6 +114,8 @@ type Options struct {
 	// MayDiscard, if not nil, returns an error while a volume may need this server's former copy. early means that
 	// the copy's time is not up.
 	MayDiscard func(ctx context.Context, id record.VolumeID, early bool) error
+	// HasHeadStart, if not nil, reports whether a new copy of the volume would begin with an image that is here already.
+	HasHeadStart func(record.VolumeID) bool
 	// Changed is called after a volume is removed, restored or renamed here, with the entries before and
 	// after. remote is set if the change came from a peer. Changed must not block.
 	Changed func(was, e *datadir.Entry, remote bool)

@@ -52,6 +52,7 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	if err := s.checkDisk(e, o.Image); err != nil {
 		return err
 	}
+	s.vetHeadStart(e.UUID)
 	if again || filepath.IsAbs(e.Image) || !s.Lifecycle.IsThere(o.Image) || s.host.Had(e.UUID) {
 		return nil
 	}
@@ -84,6 +85,9 @@ func (s *Storage) Add(e *datadir.Entry) error {
 	if v == nil {
 		return err
 	}
+	if err == nil && e.Template.Recovered {
+		err = s.beginRecovered(v)
+	}
 	return cmp.Or(notTaken, err)
 }
 
@@ -96,6 +100,7 @@ func (s *Storage) GiveWay(name string) {
 		return
 	}
 	s.host.End(func() *volume.Volume { return v }, func(life volume.Life) {
+		v.SendLeaving("the volume of its table gives way")
 		if e := v.Entry(); life.Blank && e.OwnImage {
 			_ = s.Lifecycle.RemoveImage(v.Path()) // on failure an empty image is left behind
 		}
@@ -199,6 +204,7 @@ func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 	if v == nil || !v.State().Witness { // a former copy has its image open
 		return nil
 	}
+	s.vetHeadStart(e.UUID)
 	path := v.Path()
 	for _, other := range s.host.All() {
 		if other.Path() == path && !other.State().Witness {

@@ -27,6 +27,7 @@ func (h bookServer) Disks(id record.VolumeID) (list []book.Disk, serverTags []st
 			former = at.Disk
 		}
 	}
+	found, _ := s.headStart(id)
 	for _, d := range s.host.Disks.List() {
 		fit := placement.Disk{Name: d.Name, Tags: d.Tags, TotalBytes: d.TotalBytes, FreeBytes: max(0, d.FreeBytes-space.ImageReserve(d.TotalBytes)),
 			Unfit: d.Unfit(), Draining: d.Draining, Overcommit: s.overcommitOf(&d)}
@@ -35,6 +36,9 @@ func (h bookServer) Disks(id record.VolumeID) (list []book.Disk, serverTags []st
 		}
 		if d.Name == former {
 			fit.FreeBytes += h.s.formerCopy(id)
+		}
+		if d.Name == found.Disk && former == "" {
+			fit.FreeBytes += found.UsedBytes
 		}
 		list = append(list, book.Disk{Disk: fit, UsedBytes: d.TotalBytes - d.FreeBytes, FileSystem: d.FileSystem})
 	}
@@ -72,7 +76,7 @@ func (s *Storage) overcommitOf(d *disks.Disk) float64 {
 }
 
 // Load returns the server's load by its book and, if it can take no further volume, the reason. If id is not zero, the
-// space of that volume's former copy counts as free, and Load.Kept is set.
+// space of that volume's former copy or found image counts as free, and Load.Kept is set.
 func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 	dir := s.host.ImageDir()
 	free, err := s.host.Files.Free(dir)
@@ -107,6 +111,7 @@ func (s *Storage) Load(id record.VolumeID) (load placement.Load, unfit string) {
 	}):
 		unfit, load.Full = "full disk", true
 	}
+	load.HeadStart = s.HasHeadStart(id)
 	if !id.IsZero() {
 		if load.Full {
 			id = record.VolumeID{} // reusing its former copy is no way out

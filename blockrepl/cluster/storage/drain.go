@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -46,6 +47,9 @@ func (s *Storage) Prepare(_ context.Context, id record.VolumeID, disk string) (r
 	}
 	if err == nil {
 		t.img, t.pool, err = s.host.OpenImage(o)
+	}
+	if err == nil { // the volume describes it after the switch
+		err = s.host.Disks.Describe(t.handle, disks.Description{Volume: id, Name: v.Name(), Size: o.Size, Standing: client.StandingPartial})
 	}
 	if err != nil {
 		t.Close()

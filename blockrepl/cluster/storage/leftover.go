@@ -122,6 +122,9 @@ func (h leftoverHost) Images() (list []leftover.Image) {
 				Rejoin: fmt.Sprintf("blockrepl volume member add %s %s", cmp.Or(listed.Name, e.Name), s.host.ID)})
 		}
 	}
+	for _, f := range s.Found() {
+		list = append(list, s.leftoverOf(&f))
+	}
 	for _, v := range s.host.All() {
 		if m, _ := v.State().Accepted.Member(s.host.ID); m.Role == roster.Witness && v.Image != nil {
 			list = append(list, leftover.Image{Kind: leftover.FormerCopy, Handle: v.Path(), Volume: v.UUID(), Open: true})
@@ -146,6 +149,9 @@ func (h leftoverHost) ownerOf(handle string) (id record.VolumeID) {
 }
 
 func (h leftoverHost) Case(ctx context.Context, im *leftover.Image) leftover.Case {
+	if im.Kind == leftover.FoundImage {
+		return h.s.caseOfFound(ctx, im)
+	}
 	return h.s.caseOf(ctx, im.Kind, im.Volume)
 }
 
@@ -158,7 +164,11 @@ func (h leftoverHost) Offer(ctx context.Context, server string, o *leftover.Offe
 }
 
 func (h leftoverHost) Discard(im *leftover.Image) {
-	if err := h.s.host.Disks.DiscardOld(im.Handle); err != nil {
+	discard := h.s.host.Disks.DiscardOld
+	if im.Kind == leftover.FoundImage {
+		discard = h.s.discardFound
+	}
+	if err := discard(im.Handle); err != nil {
 		h.s.host.Logger.Warn("an old image cannot be deleted yet", "image", im.Handle, "err", err)
 	}
 }

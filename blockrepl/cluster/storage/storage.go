@@ -6,6 +6,7 @@ package storage
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -49,6 +50,8 @@ type Storage struct {
 	onPartial atomic.Pointer[PartialFunc] // nil until OnPartial
 	// givingWay is a lock, held from before a volume gives up its name until its image is deleted.
 	givingWay chan struct{}
+	spared    sync.Map           // the handles of the found images that no resync may overwrite
+	described map[keptState]bool // owned by describeKept
 }
 
 // Open opens the disks, and sets the fields Disks, Book and Rescuer of h.
@@ -56,6 +59,7 @@ func Open(h *volume.Host, files disks.Host, list []disks.Config, fleet heal.Sett
 	s = &Storage{host: h, givingWay: make(chan struct{}, 1), fleet: fleet}
 	h.Disks, err = disks.Open(disks.Options{
 		Cluster: h.Cluster, Server: h.ID.String(), DataDir: h.DataDir, Pool: h.Pool, LVM: h.LVM, Host: files, PeerTimeout: h.PeerTimeout,
+		Incarnation: h.Data.Identity.Incarnation, Wall: h.Wall, HeadStart: s.headStart,
 		Rand: h.Rand, Logger: h.Logger, Changed: s.emitDiskChange, NameOf: s.nameOfImage, HoldsDeleted: h.HoldsDeleted,
 	}, list)
 	if err != nil {
@@ -87,6 +91,8 @@ func (s *Storage) Start() {
 		}
 		return nil
 	})
+	kept := h.Jobs.Add(jobs.Kind{Name: "describe kept images", Routine: true, Every: restTimeouts * h.PeerTimeout, Gap: h.PeerTimeout / 10}, s.describeKept)
+	s.Directory.Watch(kept.Wake)
 	h.Jobs.Add(jobs.Kind{Name: "free image disks", Routine: true, Every: h.PeerTimeout / 2}, formerCopies{s}.freeDisks)
 	h.Reclaim.Add(formerCopies{s})
 	reclaim = h.Jobs.Add(jobs.Kind{Name: "free journal disk", Routine: true}, func(context.Context) error {

@@ -18,7 +18,12 @@ import (
 // DiskUsage returns the figures of the server's disks, and why it accepts no new volume, if so. It waits for no disk
 // that hangs.
 func (s *Storage) DiskUsage(ctx context.Context) (list []client.DiskStatus, unfit string) {
-	list = s.meter.Disks(ctx)
+	list = slices.Clone(s.meter.Disks(ctx))
+	for _, f := range s.Found() {
+		if i := slices.IndexFunc(list, func(d client.DiskStatus) bool { return d.Name == f.Disk }); i >= 0 {
+			list[i].Found = append(list[i].Found, f.FoundImage)
+		}
+	}
 	if len(s.host.All()) >= datadir.VolumesMax {
 		unfit = "too many volumes"
 	}
@@ -93,6 +98,11 @@ func (h usageServer) Measure(st client.DiskStatus) (r usage.Reading, err error) 
 	for _, e := range h.s.Lifecycle.Removed() {
 		if h.s.host.DiskOf(h.s.handleOf(&e)) == st.Name {
 			r.Removed += h.s.imageBytes(&e)
+		}
+	}
+	for _, f := range h.s.Found() {
+		if v := h.s.host.ByID(f.Owner); f.Disk == st.Name && (v == nil || !h.s.host.Disks.LeadsTo(v.Path(), f.Path)) {
+			r.Removed += f.UsedBytes
 		}
 	}
 	return r, nil

@@ -78,6 +78,8 @@ type Load struct {
 	Full       bool  `json:"full,omitempty"` // it is unfit for lack of free space
 	// Kept names its largest former copy or removed volume, as `volume remove` takes it, or is "".
 	Kept string `json:"kept,omitempty"`
+	// HeadStart is set if it has found an image of the volume in question, so that only differences would travel.
+	HeadStart bool `json:"head_start,omitempty"`
 	// Disks replaces the three sizes above.
 	Disks []Disk `json:"disks,omitempty"`
 }
@@ -108,6 +110,9 @@ func Choose(servers []Server, q Request, rng *rand.Rand) (string, error) {
 	best, err := candidates(servers, &q)
 	if err != nil {
 		return "", err
+	}
+	if !q.Witness && slices.ContainsFunc(best, func(s *Server) bool { return s.HeadStart }) {
+		best = slices.DeleteFunc(best, func(s *Server) bool { return !s.HeadStart })
 	}
 	best = slices.DeleteFunc(best, func(s *Server) bool { return s.Busy })
 	if len(best) == 0 {

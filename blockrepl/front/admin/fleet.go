@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/heal"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/front/recovery"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -22,6 +23,9 @@ func (d *API) fleetCommands() {
 		answerOrRefuse(w, report, err)
 	})
 	d.mux.HandleFunc("POST /v1/cordon", commandHere(d, "cordon", d.cordon))
+	found := recovery.New(d.server)
+	d.mux.HandleFunc("POST /v1/recover", commandHere(d, "volume recover", found.Recover))
+	d.mux.HandleFunc("POST /v1/discard-image", commandHere(d, "disk discard", found.Discard))
 	fleetCommand(d, "drain", (*heal.Healer).Drain)
 	fleetCommand(d, "drain-disk", (*heal.Healer).DrainDisk)
 	fleetCommand(d, "heal", (*heal.Healer).Heal)

@@ -43,6 +43,7 @@ func (d *API) addAbsences(s *client.ClusterStatus, before *directory.Table) {
 			overview.CameBackEmpty(&s.Servers[i], lost[id])
 		}
 	}
+	overview.AddFound(s)
 }
 
 // addUnreachable is the same for a list of volumes.

@@ -20,6 +20,8 @@ type Answers = pending.Answers[*wire.ExtentData]
 
 // Target is a Copier's view of its volume.
 type Target interface {
+	// Overwriting is called before a copy changes the image.
+	Overwriting(context.Context) error
 	Resize(size int64) error // of the image
 	Wrote(off int64)         // to the image
 	// Await retries do until the image's file system has space for it, or ctx ends.

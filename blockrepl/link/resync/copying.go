@@ -68,6 +68,9 @@ type synced struct {
 
 // run copies from order.From to the end.
 func (c *copying) run() error {
+	if err := c.v.Overwriting(c.ctx); err != nil {
+		return err
+	}
 	c.img.ForgetTorn() // left by the previous copy; the extent is compared again
 	if c.img.Size() != c.order.Size {
 		if err := c.v.Resize(c.order.Size); err != nil {
@@ -111,12 +114,17 @@ func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
 		err = c.clear(ctx, theirs.holes[i])
 	}
 	if err == nil {
-		err = c.copyFlaws(flaws, theirs.Extent)
+		p, err = theirs.shared(c.img)
 	}
 	if err != nil {
 		return p, err
 	}
-	return theirs.shared(c.img)
+	if unsummed, _ := c.img.Unsummed(p.Lo, p.Len(), 1); len(unsummed) > 0 {
+		for _, x := range p.holes {
+			_ = c.img.Adopt(x.Lo, x.Len()) // otherwise the next scrub gives them sums
+		}
+	}
+	return p, c.copyFlaws(flaws, theirs.Extent)
 }
 
 // askHoles returns the master's holes from off on, and their flaws.
@@ -180,7 +188,7 @@ func (c *copying) hash(ctx context.Context, p plan, hashed chan<- *window) error
 		}
 		w := &window{off: x.Lo, len: x.Len(), endStep: end}
 		err = c.v.Await(ctx, func() (err error) {
-			w.hashes, err = c.img.HashBlocks(nil, w.off, w.len, Block)
+			w.hashes, err = c.img.HashAndSum(w.off, w.len, Block)
 			if _, damaged := errors.AsType[*image.DamageError](err); damaged {
 				return nil // those hashes match nothing, so the master sends the blocks
 			}

@@ -37,6 +37,8 @@ func (v *target) Resize(size int64) error { return v.img.Resize(size, nil) }
 
 func (v *target) Await(_ context.Context, do func() error) error { return do() }
 
+func (v *target) Overwriting(context.Context) error { return nil }
+
 func (v *target) Wrote(int64) {
 	if v.wrote != nil {
 		v.wrote()

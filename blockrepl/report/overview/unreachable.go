@@ -95,7 +95,11 @@ func unreachable(k *Known, servers []client.ServerStatus) client.ClusterVolume {
 	if len(retired) > 0 {
 		why = append(why, "the cluster has retired "+join(retired))
 	}
-	next = append(next, fmt.Sprintf("if its data is lost for good: blockrepl volume remove %s --no-majority", k.Name))
+	if images := foundIn(servers, k.UUID); len(images) > 0 {
+		why, next = append(why, lastImages(images)), append(next, recoverAdvice(k.Name))
+	} else {
+		next = append(next, fmt.Sprintf("if its data is lost for good: blockrepl volume remove %s --no-majority", k.Name))
+	}
 	return client.ClusterVolume{Name: k.Name, UUID: k.UUID, SizeBytes: k.SizeBytes, State: client.StateUnreachable,
 		Reason: "no server that answers has it: " + strings.Join(why, "; "), Next: strings.Join(next, "; "),
 		Epoch: record.Epoch{}.String(), InSync: []string{}, Roster: k.Members, Served: []client.ServedStatus{}}

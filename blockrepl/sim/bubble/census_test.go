@@ -42,6 +42,8 @@ var unplayed = map[string]string{
 	"docker release":  "it needs a volume that the plugin has attached",
 	"journal remove":  "it opens the real files of a stopped server",
 	"journal move":    "it opens the real files of a stopped server",
+	"volume recover":  "it loses the last writes, and a fleet must lose none; package recovery plays it",
+	"disk discard":    "a fleet ends with it, for each found image",
 	"backup follow":   "it needs a second cluster; TestSites plays two",
 	"backup activate": "it needs a second cluster; TestSites plays two",
 	"version":         "it asks no server",

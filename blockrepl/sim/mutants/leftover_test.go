@@ -3,7 +3,7 @@ package mutants
 // lastBytes holds the rules by which a server neither deletes nor overlooks the last good bytes.
 var lastBytes = area{"blockrepl", []mutation{
 	{"delete an old image although blocks are lost", test("TestOutdatedImageRepairsNothingAndOutlastsEveryChangeOfName"), edits{
-		{"case l.objection == nil && l.Kind == OldImage:", "case c.Master() != nil && !c.rebuilding(c.Master()) && l.Kind == OldImage:"},
+		{"case l.objection == nil && (l.Kind == OldImage ||", "case c.Master() != nil && !c.rebuilding(c.Master()) && (l.Kind == OldImage ||"},
 	}},
 	{"keep an old image's blocks from the copies", test("TestOldImageSuppliesTheBlockThatTheRebuildLacked"), edits{
 		{"k.offerAll(ctx, &l.Image, damaged)", "_ = damaged"},

@@ -76,6 +76,8 @@ type Entry struct {
 type Template struct {
 	Source   record.VolumeID `json:"source,omitzero"` // of a clone, if the servers copy it locally
 	Settings roster.Settings `json:"settings,omitempty"`
+	// Recovered is set if the volume begins with a found image of its first server.
+	Recovered bool `json:"recovered,omitempty"`
 }
 
 // EntryState is a volume's lifecycle state.

@@ -66,7 +66,10 @@ func Check(o Options, list []Config) (problems []error, notes []string) {
 			on[found.FileSystem] = "disk " + d.Name
 		}
 		for _, path := range found.strays {
-			notes = append(notes, fmt.Sprintf("%s belongs to no volume of this data directory; to free its space: rm %[1]s", path))
+			notes = append(notes, fmt.Sprintf("%s is from another data directory, and may be the last image of its volume; `blockrepl status` says what to do with it", path))
+		}
+		if found.hint != "" {
+			notes = append(notes, found.hint)
 		}
 	}
 	return problems, notes
@@ -76,6 +79,7 @@ type inspection struct {
 	Condition
 	Space
 	strays []string // images without a link, as after the loss of a data directory
+	hint   string   // about a pool's images of another server
 }
 
 func (s *Set) inspect(d *disk) (found inspection) {
@@ -84,6 +88,7 @@ func (s *Set) inspect(d *disk) (found inspection) {
 		if err := d.lvm.CheckPool(); err != nil {
 			found.Condition = Condition{Missing, err.Error(), "see docs/lvm.md"}
 		}
+		_, found.hint, _ = d.lvm.Images()
 		return found
 	}
 	want, others := s.expected(d)
@@ -100,12 +105,12 @@ func (s *Set) inspect(d *disk) (found inspection) {
 	}
 	found.Space, _ = s.o.Host.Space(d.Path) // only for a note
 	names, _ := s.o.Host.List(imageDirOf(d.Path, v.id))
-	linked := map[string]bool{probeName: true}
-	for _, l := range s.scan() {
-		linked[l.file()] = true
+	linked := map[string]bool{}
+	for path, l := range s.scan() {
+		linked[l.file()] = linked[l.file()] || !isFound(path)
 	}
 	for _, name := range slices.Sorted(slices.Values(names)) {
-		if !linked[name] {
+		if !linked[name] && strings.HasSuffix(name, ".img") {
 			found.strays = append(found.strays, filepath.Join(imageDirOf(d.Path, v.id), name))
 		}
 	}

@@ -271,7 +271,7 @@ func TestCheckNamesWhatTheServerWouldRefuse(t *testing.T) {
 			t.Errorf("description: %s %v", text, err)
 		}
 		must(t, os.Remove(handle))
-		if _, notes := Check(o, list); !strings.Contains(fmt.Sprint(notes), "rm "+target) {
+		if _, notes := Check(o, list); !strings.Contains(fmt.Sprint(notes), target+" is from another data directory") || strings.Contains(fmt.Sprint(notes), "rm ") {
 			t.Errorf("an image without a link: %q", notes)
 		}
 	})

@@ -14,9 +14,11 @@
 //	DATA/images/.deleted-FILE              a link to an image that is to be deleted once its disk answers
 //	DATA/images/.replaced-FILE=UUID        a link to the old image of a rebuilt copy, until package leftover lets it go;
 //	                                       0.3.0 wrote the copy's handle in place of the volume's id
+//	DATA/images/.found-FILE                a link to an image that another data directory has left on a disk
 //	DIR/blockrepl-disk.json                the disk's label: cluster, server, name and id
 //	DIR/blockrepl-ID/NAME-RANDOM.img       an image; beside it the file .probe
-//	/dev/VG/blockrepl-NAME+ID-RANDOM       an image in a thin pool
+//	DIR/blockrepl-ID/NAME-RANDOM.img.json  its Description
+//	/dev/VG/blockrepl-NAME+ID-RANDOM       an image in a thin pool; its tags hold the Description
 //
 // Since the path of an image holds its disk's id, it does not exist on an empty mount point or on another disk. An
 // image never changes its name: the server renames the handle. A link is made before its image and deleted after it.
@@ -36,6 +38,8 @@
 //	gate.go      calls that can be abandoned
 //	images.go    handles: placing, opening and switching images
 //	old.go       the images that rebuilds have replaced
+//	describe.go  Description: what an image is
+//	found.go     the images of other data directories
 //	wiped.go     restores links and directories that were deleted under the server
 //	drives.go    finds the disks that share a drive
 //	sweep.go     deletes images

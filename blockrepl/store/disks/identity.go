@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/zeebo/xxh3"
 
@@ -25,8 +26,10 @@ const (
 	labelName     = "blockrepl-disk.json"
 	// markerName is the file by which the operator says that an empty disk replaces the one of that place.
 	markerName = "blockrepl-replace"
-	dirPrefix  = "blockrepl-"
-	// fileMax bounds a label and the list, in bytes.
+	// adoptName is the file by which the operator hands the disk of another server to this one, with its images.
+	adoptName = "blockrepl-adopt"
+	dirPrefix = "blockrepl-"
+	// fileMax bounds a label, a description and the list, in bytes.
 	fileMax = 1 << 20
 	// formerMax bounds the ids that are remembered of a disk's predecessors.
 	formerMax = 8
@@ -59,23 +62,27 @@ type remembered struct {
 	Former   []string `json:"former,omitempty"` // the ids of the disks that it has replaced
 }
 
-// sealed is the form of both files.
+// sealed is the form of these files, and of a Description.
 type sealed[T any] struct {
 	Version int    `json:"version"`
 	Content T      `json:"content"`
 	Sum     string `json:"sum"` // XXH3-64 of the content as compact JSON
 }
 
-func sumOf(content any) string {
+func compact(content any) []byte {
 	b, err := json.Marshal(content)
 	if err != nil {
 		panic(fmt.Sprintf("blockrepl: bug: encode %T: %v", content, err))
 	}
-	return fmt.Sprintf("%016x", xxh3.Hash(b))
+	return b
 }
 
+func sumOf(content any) string { return fmt.Sprintf("%016x", xxh3.Hash(compact(content))) }
+
+func seal[T any](content T) sealed[T] { return sealed[T]{formatVersion, content, sumOf(content)} }
+
 func writeSealed[T any](files datadir.Files, path string, content T) error {
-	b, err := json.MarshalIndent(sealed[T]{formatVersion, content, sumOf(content)}, "", "  ")
+	b, err := json.MarshalIndent(seal(content), "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", path, err)
 	}
@@ -96,6 +103,11 @@ func readSealed[T any](files datadir.Files, path string) (*T, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
+	return unseal[T](b, path)
+}
+
+// unseal decodes the content of the file at path.
+func unseal[T any](b []byte, path string) (*T, error) {
 	var s sealed[T]
 	switch err := json.Unmarshal(b, &s); {
 	case s.Version > formatVersion:
@@ -144,6 +156,19 @@ func look(files datadir.Files, dir string) (s sight, err error) {
 
 func (s *sight) has(name string) bool { return slices.Contains(s.names, name) }
 
+// soleID returns the id of the one directory of images, or "".
+func (s *sight) soleID() (id string) {
+	for _, name := range s.names {
+		if next, ok := strings.CutPrefix(name, dirPrefix); ok && validID.MatchString(next) {
+			if id != "" {
+				return ""
+			}
+			id = next
+		}
+	}
+	return id
+}
+
 // verdict says whether a directory may be used as a disk.
 type verdict struct {
 	Condition
@@ -171,9 +196,12 @@ func judge(want label, dir string, s *sight, others map[string]string) verdict {
 	case l == nil && want.ID != "" && !replaces:
 		return refuse(Missing, mount+"; "+ifReplaced(dir), "%s has no label, like an empty mount point", dir)
 	case l == nil:
-		return verdict{relabel: true}
+		return verdict{id: s.soleID(), relabel: true} // images that have lost only their label are found again
+	case (l.Cluster != want.Cluster || l.Server != want.Server) && s.has(adoptName):
+		return verdict{id: l.ID, relabel: true}
 	case l.Cluster != want.Cluster || l.Server != want.Server:
-		return refuse(Wrong, pod.Reload(mount+", or correct its path"), "%s holds disk %s of server %s in cluster %s", dir, l.Name, l.Server, l.Cluster)
+		return refuse(Wrong, fmt.Sprintf("if the disk has moved to this server: touch %s; otherwise %s", filepath.Join(dir, adoptName), pod.Reload(mount+", or correct its path")),
+			"%s holds disk %s of server %s in cluster %s", dir, l.Name, l.Server, l.Cluster)
 	case l.Name == want.Name && (l.ID == want.ID || want.ID == "" || replaces):
 		return verdict{id: l.ID}
 	case l.Name == want.Name:

@@ -140,6 +140,7 @@ func (l *lab) leave() {
 func (l *lab) findRot() {
 	l.T.Helper()
 	l.rot("v")
+	time.Sleep(time.Second / 3) // between two rounds of offers, which would repair it at once
 	l.Must(l.Servers[1].Volume("v").Verify(l.T.Context(), client.VerifyRequest{}))
 	if l.status(1, "v").Scrub.LostBytes == 0 {
 		l.T.Fatal("verify has not found the damage")

@@ -67,6 +67,9 @@ func judgePool(p poolSight) string {
 			return id
 		}
 	}
+	if p.want == "" && len(p.inPool) > 0 { // the data directory is new; its predecessor may return, and knows this id
+		return p.inPool[0]
+	}
 	if p.knew == "" && !slices.Contains(p.linked, p.want) {
 		return p.want
 	}

@@ -134,8 +134,15 @@ func (s *Set) probe(ctx context.Context, d *disk, c *Config) (f finding) {
 	if err != nil {
 		f.Condition = s.failure(c, err)
 	}
-	if f.State == OK {
-		s.findDrives(d, c, f.FileSystem)
+	if f.State != OK {
+		return f
+	}
+	s.findDrives(d, c, f.FileSystem)
+	if was, _ := s.current(d); was.State != OK { // before any copy gets a new image there
+		d.searched.Store(false)
+	}
+	if !d.searched.Load() {
+		_ = s.survey(d) // the next probe tries again; a full data directory must not fail the disk
 	}
 	return f
 }
@@ -175,8 +182,8 @@ func (s *Set) probeDir(ctx context.Context, d *disk, c *Config) (Condition, erro
 			return Condition{}, err
 		}
 	}
-	if seen.has(markerName) { // otherwise it would admit the next disk too
-		if err := cmp.Or(s.o.Host.Remove(filepath.Join(c.Path, markerName)), s.o.Host.SyncDir(c.Path)); err != nil {
+	if seen.has(markerName) || seen.has(adoptName) { // otherwise it would admit the next disk or server too
+		if err := removeAll(s.o.Host, filepath.Join(c.Path, markerName), filepath.Join(c.Path, adoptName)); err != nil {
 			return Condition{}, err
 		}
 	}
@@ -255,6 +262,7 @@ func (s *Set) identify(d *disk, id string) error {
 		d.gate = newGate()
 	}
 	d.id, d.former, d.Draining = id, r.Former, r.Draining
+	d.searched.Store(false)
 	return nil
 }
 

@@ -85,6 +85,7 @@ func NewRescuer(set *Set, b *book.Book, runner *jobs.Runner, copies func() []Cop
 	set.rescuer.Store(k.look)
 	runner.Add(jobs.Kind{Name: "delete images", Routine: true, Every: sweepTimeouts * set.o.PeerTimeout}, func(context.Context) error {
 		set.Sweep()
+		set.Resurvey()
 		return nil
 	}).Wake()
 	return k

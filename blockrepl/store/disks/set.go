@@ -18,6 +18,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/pod"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: the server's start, a reload, and the commands that drain a disk. Does: keeps the list of disks.
@@ -26,17 +27,21 @@ import (
 // Options configures a Set.
 type Options struct {
 	Cluster, Server string
+	Incarnation     record.Incarnation // of the data directory
 	DataDir         string
 	Pool            lvm.Name   // of the disk Data; zero: its images are files
 	LVM             *lvm.Store // of the disk Data
 	Host            Host
 	PeerTimeout     time.Duration // the unit of all intervals
 	Rand            func() uint64
+	Wall            func() time.Time
 	Logger          *slog.Logger
 	// Changed is called when a disk's condition changes, unless it starts as OK. It must not block.
 	Changed func(Disk)
 	// NameOf returns the name by which the operator knows the volume with that handle.
 	NameOf func(handle string) string
+	// HeadStart implements Set.HeadStart.
+	HeadStart func(record.VolumeID) (Found, bool)
 	// HoldsDeleted, if not nil, reports whether an open image of the disk has been deleted. It may wait for that disk.
 	HoldsDeleted func(disk string) bool
 }
@@ -47,6 +52,8 @@ type Set struct {
 	dir      string // of the handles
 	watchers sync.WaitGroup
 	rescuer  atomic.Pointer[jobs.Job] // of the Rescuer; nil before there is one
+	// dataSearched is disk.searched for the pool of Data.
+	dataSearched atomic.Bool
 
 	// changing is held while links or DATA/disks change, and never across a call to a disk.
 	changing sync.Mutex
@@ -54,6 +61,7 @@ type Set struct {
 	mu           sync.Mutex // guards the fields below, and the marked fields of each disk
 	disks        []*disk    // without Data; changed under changing too
 	dataDraining bool
+	found        map[string]Found // by Handle; changed under changing too
 }
 
 // disk is a disk other than Data.
@@ -64,7 +72,8 @@ type disk struct {
 	sweeps chan chan struct{}
 	lvm    *lvm.Store // nil for a directory
 
-	poolUUID string // of the pool that has the id; owned by the probe
+	poolUUID string      // of the pool that has the id; owned by the probe
+	searched atomic.Bool // for found images, since it has begun to work
 
 	// Guarded by Set.mu.
 	Disk
@@ -96,12 +105,13 @@ func Open(o Options, list []Config) (*Set, error) {
 	if err := s.remember(s.disks, known); err != nil { // a full data directory must not stop the start
 		o.Logger.Warn("the list of disks is not saved", "err", err)
 	}
+	s.surveyData()
 	s.watchAll(s.disks)
 	return s, nil
 }
 
 func newSet(o Options) *Set {
-	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, ""))}
+	return &Set{o: o, dir: filepath.Dir(datadir.ImageFile(o.DataDir, "")), found: map[string]Found{}}
 }
 
 func (s *Set) wakeRescuer() {
@@ -355,7 +365,7 @@ func (s *Set) Known() (list []Disk) {
 		now, _ := s.current(d)
 		list = append(list, now)
 	}
-	if data := s.unmeasuredData(); data.Closed == "" || len(s.Handles(Data)) > 0 {
+	if data := s.unmeasuredData(); data.Closed == "" || len(s.Handles(Data)) > 0 || slices.ContainsFunc(s.Found(), func(f Found) bool { return f.Disk == Data }) {
 		list = append(list, data)
 	}
 	return list
@@ -408,10 +418,7 @@ func (s *Set) spaceOf(d *disk, c *Config) (space Space, err error) {
 		space.FreeBytes, space.TotalBytes, err = d.lvm.Space(c.Pool)
 		return space, err
 	}
-	s.mu.Lock()
-	id := d.id
-	s.mu.Unlock()
-	return s.o.Host.Space(imageDirOf(c.Path, id))
+	return s.o.Host.Space(imageDirOf(c.Path, s.idOf(d)))
 }
 
 // data describes the disk Data, which is not probed: the server cannot work without it.

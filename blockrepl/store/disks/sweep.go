@@ -2,13 +2,12 @@ package disks
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
 )
 
@@ -57,7 +56,7 @@ func (s *Set) tidy() {
 }
 
 // deleted returns the links of the images that are to be deleted, by path. It drops those whose image has a handle,
-// as after a crash in replace.
+// as after a crash in replace, or is a found one.
 func (s *Set) deleted() map[string]link {
 	names, _ := s.o.Host.List(s.dir) // the next sweep tries again
 	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, deletedPrefix) }) {
@@ -71,7 +70,7 @@ func (s *Set) deleted() map[string]link {
 	all, list := s.scan(), map[string]link{}
 	used := map[string]bool{}
 	for path, l := range all {
-		used[l.file()] = used[l.file()] || isHandle(path)
+		used[l.file()] = used[l.file()] || isHandle(path) || isFound(path)
 	}
 	for path, l := range all {
 		switch {
@@ -91,10 +90,43 @@ func (s *Set) Sweep() {
 		switch at, d, _ := s.locate(l); {
 		case d != nil:
 			s.requestSweep(d)
-		case at.Lost, at.Disk == Data && s.o.LVM.Discard(path) == nil:
+		case at.Lost:
 			_ = s.o.Host.Remove(path) // the next sweep tries again
+		case at.Disk == Data:
+			_ = s.delete(path, func() error { return s.o.LVM.Discard(path) })
 		}
 	}
+}
+
+// Resurvey notices the found images that the operator has deleted, and forgets those of lost disks.
+func (s *Set) Resurvey() {
+	s.surveyData()
+	names, _ := s.o.Host.List(s.dir) // the next call tries again
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !isFound(name) }) {
+		l := s.read(filepath.Join(s.dir, name))
+		if at, d, _ := s.locate(l); at.Lost {
+			s.forgetFound(l)
+		} else if d != nil {
+			s.requestSweep(d)
+		}
+	}
+}
+
+func (s *Set) surveyData() {
+	if !s.o.Pool.IsZero() {
+		_ = s.survey(nil) // the job that activates the pool reports its errors
+	}
+}
+
+// delete carries out a note of deletion, with remove for the image itself.
+func (s *Set) delete(note string, remove func() error) error {
+	if spared, err := s.spares(note); spared || err != nil {
+		return err
+	}
+	if err := remove(); err != nil {
+		return err
+	}
+	return s.o.Host.Remove(note)
 }
 
 func (s *Set) requestSweep(d *disk) {
@@ -130,6 +162,9 @@ func (s *Set) runSweeps(ctx context.Context, d *disk) {
 		case done := <-d.sweeps:
 			s.sweep(d)
 			close(done)
+			if _, g := s.current(d); len(s.foundLinks(s.idOf(d))) > 0 {
+				_ = g.Run(func() { _ = s.survey(d) }) // the next sweep tries again
+			}
 		}
 	}
 }
@@ -141,10 +176,10 @@ func (s *Set) sweep(d *disk) {
 			continue
 		}
 		path := s.pathOf(d, l)
-		_, err := ask(g.Run, func() (bool, error) { return true, s.remove(d, handle, path) })
-		if err == nil {
-			err = s.o.Host.Remove(handle)
-		}
+		err := s.delete(handle, func() error {
+			_, err := ask(g.Run, func() (bool, error) { return true, s.remove(d, handle, path) })
+			return err
+		})
 		if err != nil && g.Err() == nil {
 			s.o.Logger.Warn("an image cannot be deleted yet", "disk", d.Name, "image", path, "err", err)
 		}
@@ -159,8 +194,5 @@ func (s *Set) remove(d *disk, handle, path string) error {
 	if d.lvm != nil {
 		return d.lvm.Discard(handle)
 	}
-	if err := s.o.Host.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return s.o.Host.SyncDir(filepath.Dir(path))
+	return removeAll(s.o.Host, path, path+descriptionSuffix, path+descriptionSuffix+atomicfile.TempSuffix)
 }

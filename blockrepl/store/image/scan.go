@@ -63,6 +63,32 @@ func Hash(block []byte) uint64 {
 // It continues past damage, and returns all of it as a DamageError at the end. A damaged block gets a hash that
 // matches no content, so that a resync which ignores the error replaces the block.
 func (im *Image) HashBlocks(dst []uint64, off, n, block int64) ([]uint64, error) {
+	return im.hashBlocks(dst, off, n, block, false)
+}
+
+// HashAndSum is HashBlocks for the target of a resync, which nothing else changes. It also gives sums to the blocks that
+// have none, since the resync either confirms or replaces them. off and block must be multiples of BlockBytes.
+func (im *Image) HashAndSum(off, n, block int64) ([]uint64, error) {
+	return im.hashBlocks(nil, off, n, block, im.sums != nil)
+}
+
+// sumPiece sets the missing sums of the blocks at off from their content p, which is undefined for a hole.
+func (im *Image) sumPiece(off int64, p []byte, hole bool) {
+	x := record.Extent{Lo: off, Hi: off + int64(len(p))}
+	_ = im.altering("sum", off, x.Len(), func(_, _ int64) error { // after an error they have no sums
+		for _, r := range im.unsummed(x) {
+			lo, hi := blocksOf(r.Lo, r.Len())
+			u := sums.Update{Lo: lo, Hi: hi, Fill: sums.Zero}
+			if !hole {
+				u = sums.Update{Lo: lo, Hi: hi, Sums: sumsOf(lo, p[r.Lo-off:r.Hi-off])}
+			}
+			im.sums.Set(u)
+		}
+		return nil
+	})
+}
+
+func (im *Image) hashBlocks(dst []uint64, off, n, block int64, sum bool) ([]uint64, error) {
 	if block <= 0 || block > blockMax {
 		return dst, im.wrap("hash", record.Extent{Lo: off, Hi: off + n},
 			fmt.Errorf("%w: blocks of %d bytes, from 1 to %d are possible", ErrRange, block, blockMax))
@@ -72,6 +98,9 @@ func (im *Image) HashBlocks(dst []uint64, off, n, block int64) ([]uint64, error)
 	zero, known := uint64(0), false // the hash of a whole block of zeroes
 	first := len(dst)
 	err := im.scan("hash", off, n, buf, func(p []byte, hole bool) bool {
+		if sum {
+			im.sumPiece(off+int64(len(dst)-first)*block, p, hole)
+		}
 		for len(p) > 0 {
 			b := p[:min(block, int64(len(p)))]
 			switch {

@@ -29,6 +29,8 @@ const (
 	offerTimeouts = 150
 	// quietFor is how long an old image may stay for any reason before the status names it.
 	quietFor = 24 * time.Hour
+	// foundKept is how long a found image waits for a copy that can use it, or for its volume to be undeleted.
+	foundKept = 7 * 24 * time.Hour
 )
 
 // Image is an image that its server no longer uses.
@@ -43,7 +45,10 @@ type Image struct {
 	Rejoin string
 	// Away is set while its disk cannot be used, Absent if it seems to be gone, and Due once its time is up.
 	Away, Absent, Due bool
-	// Open is set if the server has become the volume's witness. Such an image is never deleted; its blocks are only offered.
+	// Spare is set if a FoundImage need not wait for its time: no copy will use it, or its disk needs the space.
+	Spare bool
+	// Open is set if the server has become the volume's witness, or a new copy has adopted the image. Such an image is
+	// never deleted; its blocks are only offered.
 	Open bool
 }
 
@@ -68,7 +73,7 @@ type Host interface {
 	// Read returns n bytes of an image, unchecked.
 	Read(im *Image, off, n int64) ([]byte, error)
 	Offer(ctx context.Context, server string, o *Offer) (Wanted, error)
-	// Discard deletes an OldImage.
+	// Discard deletes an OldImage or a FoundImage.
 	Discard(*Image)
 }
 
@@ -108,7 +113,7 @@ func (k *Custodian) Round(ctx context.Context) {
 		k.note(&l)
 		damaged, damage := damageOf(c.Reports)
 		switch {
-		case l.objection == nil && l.Kind == OldImage:
+		case l.objection == nil && (l.Kind == OldImage || l.Kind == FoundImage && !l.Open && (l.Due || l.Spare)):
 			k.host.Discard(&l.Image)
 		case l.Away || l.Absent || damage == "":
 			l.offered = ""
@@ -118,6 +123,17 @@ func (k *Custodian) Round(ctx context.Context) {
 		}
 		k.note(&l)
 	}
+}
+
+// MayOverwrite reports whether a resync may begin with a found image. That would destroy the blocks which the volume
+// has lost, so it offers them first, and refuses if some stay lost. Without a master there is no resync yet.
+func (k *Custodian) MayOverwrite(ctx context.Context, im *Image) bool {
+	damaged, _ := damageOf(k.host.Case(ctx, im).Reports)
+	if len(damaged) > 0 {
+		k.offerAll(ctx, im, damaged)
+		damaged, _ = damageOf(k.host.Case(ctx, im).Reports)
+	}
+	return len(damaged) == 0
 }
 
 // due forgets the images that are gone, and returns those to examine.
@@ -132,7 +148,7 @@ func (k *Custodian) due(images []Image) (list []look) {
 			l.since = time.Now()
 		}
 		l.Image = im
-		l.Due = l.Due || im.Kind == OldImage && time.Since(l.since) > quietFor
+		l.Due = l.Due || im.Kind == OldImage && time.Since(l.since) > quietFor || im.Kind == FoundImage && time.Since(l.since) > foundKept
 		k.looks[im.Handle] = l
 		if im.Kind == OldImage || l.objection != nil && l.objection.Needed || time.Since(l.at) >= restTimeouts*k.timeout {
 			list = append(list, l)
@@ -234,7 +250,7 @@ const namesMax = 3
 
 // Troubles describes the images that their volumes need, or that stay beyond their time. It returns "" if there is none.
 func (k *Custodian) Troubles() (why, next string) {
-	retained := slices.DeleteFunc(k.Retained(), func(h Retained) bool { return !h.Needed && !h.Due })
+	retained := slices.DeleteFunc(k.Retained(), func(h Retained) bool { return !h.Needed && (!h.Due || h.Kind == FoundImage) })
 	if len(retained) == 0 {
 		return "", ""
 	}
@@ -250,6 +266,9 @@ func (k *Custodian) Troubles() (why, next string) {
 	}
 	if h := retained[0]; h.Snapshots && h.Rejoin != "" {
 		return strings.Join(parts, "; "), fmt.Sprintf("make it a member again, so that the others can fetch them: %s (`%s` would destroy them)", h.Rejoin, h.Delete)
+	}
+	if retained[0].Kind == FoundImage {
+		return strings.Join(parts, "; "), "make the volume healthy"
 	}
 	return strings.Join(parts, "; "), fmt.Sprintf("make the volume healthy, and the server deletes the image by itself (`%s` would destroy the data that only this image has)", retained[0].Delete)
 }

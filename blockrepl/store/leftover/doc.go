@@ -1,5 +1,5 @@
-// Package leftover guards the images that a server has stopped using: the old image of a rebuilt copy, and a former
-// copy. Either may hold the last intact version of a block.
+// Package leftover guards the images that a server has stopped using: the old image of a rebuilt copy, a former
+// copy, and the image that another data directory has left. Each may hold the last intact version of a block.
 //
 // # Promise
 //

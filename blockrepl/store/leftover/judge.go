@@ -20,6 +20,8 @@ const (
 	OldImage
 	// FormerCopy is the copy of a server that has left the volume.
 	FormerCopy
+	// FoundImage is an image that another data directory has left on a disk.
+	FoundImage
 )
 
 // Fate says what has become of a volume.
@@ -30,6 +32,7 @@ const (
 	Living     Fate = iota
 	Restorable      // it was removed, and can still come back
 	Gone
+	Unknown // the cluster has no record of it, or has given it up for lost
 )
 
 // Report is one server's status of the volume.
@@ -82,6 +85,8 @@ func MayGo(c Case) *Objection {
 	switch {
 	case c.Fate == Gone && !c.Early:
 		return nil
+	case c.Fate == Unknown:
+		return &Objection{Why: "it may be the last image of its volume"}
 	case c.Fate == Restorable:
 		return &Objection{Why: "the volume is removed, but can still be restored"}
 	case master == nil:
@@ -94,7 +99,8 @@ func MayGo(c Case) *Objection {
 		}
 	}
 	// A copy that was just resynced may not know yet which snapshots it lacks, so the holder does not vouch for them.
-	if !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
+	// The snapshots of a found image went with its data directory.
+	if c.Kind != FoundImage && !slices.ContainsFunc(copies, func(r Report) bool { return (r.Server != c.Holder || len(copies) == 1) && c.lacks(&r) == 0 }) {
 		return &Objection{Why: fmt.Sprintf("it may have snapshots that are missing on %s", master.Server), Needed: true, Snapshots: true}
 	}
 	switch {
@@ -102,7 +108,7 @@ func MayGo(c Case) *Objection {
 		return &Objection{Why: "the rebuild is not complete"}
 	case c.Kind != FailedCopy && !slices.ContainsFunc(copies, func(r Report) bool { return r.Scrub == nil || !r.Scrub.Unchecked }):
 		return &Objection{Why: "some blocks of the volume have no checksum until its next scrub"}
-	case c.Early && slices.ContainsFunc(c.Reports, func(r Report) bool { return r.State != client.StateHealthy }):
+	case (c.Early || c.Kind == FoundImage) && slices.ContainsFunc(c.Reports, func(r Report) bool { return r.State != client.StateHealthy }):
 		return &Objection{Why: "the volume is not healthy"}
 	}
 	return nil

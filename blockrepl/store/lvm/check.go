@@ -14,6 +14,11 @@ import (
 // Check returns the problems of the pool and of the linked logical volumes. Notes name the logical volumes with
 // this server's tag that no link refers to, as after the loss of a data directory.
 func (s *Store) Check() (problems []error, notes []string) {
+	if !s.pool.IsZero() {
+		if _, hint, _ := s.Images(); hint != "" { // findPool reports an error
+			notes = append(notes, hint)
+		}
+	}
 	s.commands.Lock()
 	defer s.commands.Unlock()
 	seen, linked := map[string]bool{}, map[Name]bool{}
@@ -46,7 +51,7 @@ func (s *Store) Check() (problems []error, notes []string) {
 		volumes := s.listings[vg].volumes
 		for _, name := range slices.Sorted(maps.Keys(volumes)) {
 			if lv := (Name{vg, name}); volumes[name].has(s.tag) && !linked[lv] {
-				notes = append(notes, fmt.Sprintf("logical volume %s is from another data directory of this server; if nobody needs it: lvremove %[1]s", lv))
+				notes = append(notes, fmt.Sprintf("logical volume %s is from another data directory, and may be the last image of its volume; `blockrepl status` says what to do with it", lv))
 			}
 		}
 	}

@@ -21,7 +21,7 @@ func TestLinksOfADiskKeepTheirTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range targets {
-		if lv, _ := Linked(path); lv.device() != want || lv.Disk() != disk || h.volumes[lv.LV] == nil {
+		if lv, _ := Linked(path); lv.Device() != want || lv.Disk() != disk || h.volumes[lv.LV] == nil {
 			t.Errorf("%s leads to %s on disk %q, want %s", path, lv, lv.Disk(), want)
 		}
 	}

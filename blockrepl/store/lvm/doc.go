@@ -18,6 +18,7 @@
 //	command.go  runs the program lvm
 //	pool.go     a pool's free space, and the reservations of writes that are still in the page cache
 //	mapper.go   asks the device mapper, which is fast enough for the space watch
+//	notes.go    the descriptions of images, in their tags; the list of a pool's images
 //	check.go    finds problems without changing anything
 //
 // Writes, zeroes and growth are in image/thin.go and thin_zero.go. The package has no goroutines.

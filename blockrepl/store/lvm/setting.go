@@ -66,7 +66,7 @@ func nameFor(path string, random uint64) string {
 func LinkFor(pool Name, path, disk string, random uint64) string {
 	name := nameFor(path, random)
 	at := strings.LastIndex(name, "-")
-	return Name{pool.VG, name[:at] + "+" + disk + name[at:]}.device()
+	return Name{pool.VG, name[:at] + "+" + disk + name[at:]}.Device()
 }
 
 // Disk returns the disk's id in the name of a logical volume, or "".
@@ -77,9 +77,12 @@ func (n Name) Disk() string {
 	return ""
 }
 
+// tagPrefix begins the tag that names a logical volume's server.
+const tagPrefix = "blockrepl:"
+
 // tagFor returns the tag of a server's logical volumes.
 func tagFor(cluster, server string) string {
-	return "blockrepl:" + foreign.ReplaceAllString(cluster, ".") + ":" + server
+	return tagPrefix + foreign.ReplaceAllString(cluster, ".") + ":" + server
 }
 
 // Linked returns the logical volume that path refers to, if path is a link of this package. The logical volume
@@ -92,10 +95,11 @@ func Linked(path string) (lv Name, ok bool) {
 // Target is Linked for the content of a link.
 func Target(target string) (lv Name, ok bool) {
 	lv = Name{filepath.Base(filepath.Dir(target)), filepath.Base(target)}
-	if !ownName.MatchString(lv.LV) || !validName.MatchString(lv.VG) || target != lv.device() {
+	if !ownName.MatchString(lv.LV) || !validName.MatchString(lv.VG) || target != lv.Device() {
 		return Name{}, false
 	}
 	return lv, true
 }
 
-func (n Name) device() string { return "/dev/" + n.String() }
+// Device returns the target of a link to the logical volume.
+func (n Name) Device() string { return "/dev/" + n.String() }

@@ -179,7 +179,7 @@ func link(path string, lv Name) error {
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.Symlink(lv.device(), temp); err != nil {
+	if err := os.Symlink(lv.Device(), temp); err != nil {
 		return err
 	}
 	if err := os.Rename(temp, path); err != nil {

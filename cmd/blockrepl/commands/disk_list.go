@@ -25,7 +25,7 @@ func diskListCommand() *cli.Command {
 		Description: `Prints a line for each disk, each tag and the cluster. IMAGES, BOOKMARKS, JOURNAL, REMOVED
 (removed volumes and former copies), OTHER and FREE add up to SIZE. PROMISED is the sum of
 the copies' full sizes. LARGEST is the largest volume that "volume create" accepts there.
-See docs/capacity.md.
+See docs/capacity.md. A second table has the images that other data directories have left.
 
 With --copies, --tags or --apart it also prints the space for volumes with those options.
 
@@ -94,6 +94,7 @@ func diskList(c *cli.Context) error {
 	if q.Copies != 0 || len(q.Tags) > 0 || q.Apart != "" {
 		fmt.Fprintf(c.App.Writer, "with these options, %s, and %s fit in all\n", capacity.OfferText(out.Offer), capacity.AtMost(out.Offer.AvailableBytes))
 	}
+	printFound(c.App.Writer, foundImages(st.Servers))
 	return nil
 }
 

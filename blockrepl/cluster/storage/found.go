@@ -1,0 +1,240 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: package disks, which has found the images of another data directory. Does: looks their volumes up in the
+// directory. It also describes the images of removed volumes and former copies, which do not run. Goes to: a new copy,
+// as its head start; package leftover; the status, and `volume recover`.
+
+// Found is a found image, with what the cluster knows about it.
+type Found struct {
+	client.FoundImage
+	Owner       record.VolumeID   `json:"owner,omitzero"` // FoundImage.UUID
+	Description disks.Description `json:"description"`
+
+	on disks.Found
+}
+
+// Found lists this server's found images. It touches no disk.
+func (s *Storage) Found() (list []Found) {
+	for _, on := range s.host.Disks.Found() {
+		f := Found{FoundImage: client.FoundImage{Server: s.host.ID.String(), Disk: on.Disk, Path: on.Path, UsedBytes: on.UsedBytes}, Description: on.Description, on: on}
+		if on.Undescribed != nil {
+			f.Undescribed, f.Description.Size = on.Undescribed.Error(), on.Length
+			list = append(list, f)
+			continue
+		}
+		if _, thin := lvm.Target(on.Path); !thin { // a resize may have come too late for the description
+			f.Description.Size = max(on.Size, on.Length)
+		}
+		listed, _ := s.Directory.Table().Volume(on.Volume)
+		f.Owner = on.Volume
+		if heir, _ := s.Directory.Table().Volume(on.Heir); heir.State == directory.Living {
+			f.Owner, listed = on.Heir, heir
+		} else if on.Cluster != s.host.Cluster {
+			f.Cluster, listed = on.Cluster, directory.Volume{}
+		}
+		f.Volume, f.UUID, f.SizeBytes = cmp.Or(listed.Name, on.Name), f.Owner.String(), f.Description.Size
+		f.Standing, f.Since, f.Fate = on.Standing, on.Since, fateOf(&listed, on.Removed)
+		list = append(list, f)
+	}
+	return list
+}
+
+// fateOf describes the volume of a found image. listed is zero if the directory lacks it.
+func fateOf(listed *directory.Volume, removed bool) client.Fate {
+	switch {
+	case listed.State == directory.Living || listed.State == directory.New:
+		return client.FateLiving
+	case listed.Change >= directory.GiveUpStep:
+		return client.FateGivenUp
+	case listed.State != "" || removed:
+		return client.FateRemoved
+	}
+	return client.FateUnknown
+}
+
+// headStart implements disks.Options.HeadStart. An image that is meant for the volume comes first, then the largest.
+func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
+	for _, f := range s.Found() {
+		_, spared := s.spared.Load(f.on.Handle)
+		switch {
+		case id.IsZero() || f.on.Err != nil || spared:
+		case f.on.Heir == id:
+			return f.on, true
+		case f.Owner == id && f.Cluster == "" && f.on.Heir.IsZero() && (!ok || f.UsedBytes > best.UsedBytes):
+			best, ok = f.on, true
+		}
+	}
+	return best, ok
+}
+
+// HasHeadStart reports whether a new copy of the volume would begin with a found image.
+func (s *Storage) HasHeadStart(id record.VolumeID) bool {
+	_, ok := s.headStart(id)
+	return ok
+}
+
+// vetHeadStart keeps a new copy of a volume from overwriting a found image while that may have its lost blocks.
+func (s *Storage) vetHeadStart(id record.VolumeID) {
+	ctx := s.host.Running // each call has a bound
+	for _, f := range s.Found() {
+		if f.Owner != id {
+			continue
+		}
+		_ = s.Directory.Refresh(ctx, []directory.Key{directory.VolumeKey(id)}) // a new server may not know the members yet
+		s.spared.Delete(f.on.Handle)
+		if im := s.leftoverOf(&f); !s.Leftovers.MayOverwrite(ctx, &im) {
+			s.spared.Store(f.on.Handle, true)
+		}
+	}
+}
+
+// leftoverOf describes a found image to package leftover.
+func (s *Storage) leftoverOf(f *Found) leftover.Image {
+	im := leftover.Image{Kind: leftover.FoundImage, Handle: f.on.Handle, Volume: f.Owner, Disk: f.Disk, Away: f.on.Err != nil, Title: "the found image " + f.Path}
+	if v := s.host.ByID(f.Owner); v != nil && !f.Owner.IsZero() {
+		st := v.State()
+		im.Open = s.host.Disks.LeadsTo(v.Path(), f.Path)
+		im.Spare = st.Consistent && st.Roster.HasInSync(s.host.ID)
+	}
+	listed, _ := s.Directory.Table().Volume(f.Owner)
+	im.Spare = im.Spare || listed.State == directory.Gone || formerCopies{s}.nearlyFull(f.Disk)
+	return im
+}
+
+// caseOfFound is caseOf for a found image. That of a removed volume goes with the volume, or when its time is up.
+func (s *Storage) caseOfFound(ctx context.Context, im *leftover.Image) leftover.Case {
+	c := leftover.Case{Kind: im.Kind, Fate: leftover.Unknown}
+	list := s.Found()
+	i := slices.IndexFunc(list, func(f Found) bool { return f.on.Handle == im.Handle })
+	switch listed, _ := s.Directory.Table().Volume(im.Volume); {
+	case i < 0 || list[i].Cluster != "":
+	case list[i].Fate == client.FateLiving:
+		c = s.caseOf(ctx, im.Kind, im.Volume)
+		if c.Fate != leftover.Living { // it has just been removed
+			c.Fate = leftover.Unknown
+		}
+	case list[i].Fate == client.FateRemoved && listed.State != "":
+		c.Fate = leftover.Restorable
+		if listed.State == directory.Gone || im.Due {
+			c.Fate = leftover.Gone
+		}
+	}
+	return c
+}
+
+func (s *Storage) foundAt(path string) (Found, error) {
+	list := s.Found()
+	if i := slices.IndexFunc(list, func(f Found) bool { return f.Path == path }); i >= 0 {
+		return list[i], list[i].on.Err
+	}
+	return Found{}, fmt.Errorf("%w: server %s has found no image %s; `blockrepl disk list` names the images", lifecycle.ErrNotFound, s.host.ID, path)
+}
+
+// Bequeath durably gives the found image at path the description d, which names its heir.
+func (s *Storage) Bequeath(path string, d disks.Description) error {
+	f, err := s.foundAt(path)
+	if err != nil {
+		return err
+	}
+	return s.host.Disks.Bequeath(f.on, d)
+}
+
+// DiscardFound deletes a found image at the operator's request.
+func (s *Storage) DiscardFound(ctx context.Context, q client.DiscardRequest) (client.FoundImage, error) {
+	f, err := s.foundAt(q.Path)
+	if err != nil {
+		return f.FoundImage, err
+	}
+	im := s.leftoverOf(&f)
+	im.Due = true
+	if i := slices.IndexFunc(s.host.All(), func(v *volume.Volume) bool { return s.host.Disks.LeadsTo(v.Path(), f.Path) }); i >= 0 {
+		return f.FoundImage, fmt.Errorf("%w: the copy of %s on server %s begins with that image", lifecycle.ErrInUse, f.Volume, s.host.ID)
+	}
+	if objection := leftover.MayGo(s.caseOfFound(ctx, &im)); objection != nil && !q.AcceptLoss {
+		return f.FoundImage, fmt.Errorf("%w: %s is kept, since %w; to look into it: blockrepl volume recover NAME --from %[2]s", lifecycle.ErrInUse, f.Path, objection)
+	}
+	if q.DryRun {
+		return f.FoundImage, nil
+	}
+	return f.FoundImage, s.discardFound(im.Handle)
+}
+
+func (s *Storage) discardFound(handle string) error {
+	s.spared.Delete(handle)
+	err := s.host.Disks.DiscardFound(handle)
+	if err == nil {
+		s.host.Logger.Info("a found image is deleted", "image", handle)
+	}
+	return err
+}
+
+// beginRecovered creates a new volume from the found image that it has adopted.
+func (s *Storage) beginRecovered(v *volume.Volume) error {
+	if f, ok := s.host.Disks.Adopted(v.Path()); !ok || f.Heir != v.Options().UUID {
+		return fmt.Errorf("server %s cannot use the found image of %s now; `blockrepl disk list` shows its disk", s.host.ID, v.Name())
+	}
+	s.host.Jobs.Go(func(ctx context.Context) {
+		if _, err := v.Init(ctx, client.InitKeep, nil); err != nil && ctx.Err() == nil {
+			s.host.Logger.Warn("the found image has not become the volume", "volume", v.Name(), "err", err)
+		}
+	})
+	return nil
+}
+
+// keptState is the part of a removed entry that its image's description reflects.
+type keptState struct {
+	handle string
+	change uint64
+	former bool
+}
+
+// describeKept describes the images of removed volumes and former copies. Calls must not overlap.
+func (s *Storage) describeKept(context.Context) (err error) {
+	described := map[keptState]bool{}
+	for _, e := range s.Lifecycle.Removed() {
+		k := keptState{s.handleOf(&e), e.Change, e.IsFormerCopy()}
+		described[k] = s.described[k]
+		if !described[k] && s.host.Disks.Outlives(k.handle) && s.host.Disks.Locate(k.handle).Err == nil {
+			failure := s.describeEntry(&e, k.handle)
+			described[k], err = failure == nil, errors.Join(err, failure)
+		}
+	}
+	s.described = described
+	return err
+}
+
+func (s *Storage) describeEntry(e *datadir.Entry, handle string) error {
+	d, foreign, err := s.host.Disks.Foreign(handle)
+	if _, adopted := s.host.Disks.Adopted(handle); err != nil || foreign || adopted {
+		return err
+	}
+	if d.Volume.IsZero() { // 0.3.0 has made it
+		d = volume.Described(cmp.Or(s.host.LastRoster(e.UUID), new(roster.Roster)), e.Shared, 0)
+		listed, _ := s.Directory.Table().Volume(e.UUID)
+		d.Volume, d.Size, d.Standing = e.UUID, max(e.Size, listed.Size), client.StandingBehind
+	}
+	if e.IsFormerCopy() && d.Standing == client.StandingInSync {
+		d.Standing = client.StandingBehind
+	}
+	d.Name, d.Removed = e.Name, !e.IsFormerCopy()
+	return s.host.Disks.Describe(handle, d)
+}

@@ -1,0 +1,182 @@
+package recovery
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the servers' answers. Does: chooses the image and the members, or refuses. This file is pure.
+
+// facts is what the cluster knows about one volume.
+type facts struct {
+	images []storage.Found
+	listed directory.Volume // zero if the directory lacks it
+	// Among the servers that may hold volumes:
+	answering, silent []record.ServerID
+	journals          []record.ServerID // those with a copy that has its journal
+	serving           bool              // one of them is its master
+}
+
+// plan is a recovery that may begin.
+type plan struct {
+	Request client.RecoverRequest `json:"request"`
+	Image   storage.Found         `json:"image"`
+	// Others are the images that are no newer, and so may be overwritten.
+	Others []storage.Found `json:"others,omitempty"`
+	// GiveUp is the volume that has the name now, or zero.
+	GiveUp   record.VolumeID `json:"give_up,omitzero"`
+	Options  option.Values   `json:"options"` // with the members; the image's server is the first
+	Warnings []string        `json:"warnings,omitempty"`
+}
+
+func refuse(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", lifecycle.ErrInUse, fmt.Sprintf(format, args...))
+}
+
+// identify returns an image of the volume that q means, among those that match its name or path. A volume that has the
+// name now comes first, and a removed one last.
+func identify(q *client.RecoverRequest, matches []storage.Found) (storage.Found, error) {
+	all := matches
+	matches = slices.DeleteFunc(slices.Clone(all), func(f storage.Found) bool {
+		return !f.Description.Heir.IsZero() && f.Owner != f.Description.Heir && slices.ContainsFunc(all, func(o storage.Found) bool { return o.Owner == f.Description.Heir })
+	})
+	for _, fate := range []client.Fate{client.FateLiving, client.FateUnknown, client.FateGivenUp, client.FateRemoved, ""} {
+		like := slices.DeleteFunc(slices.Clone(matches), func(f storage.Found) bool { return f.Fate != fate })
+		if slices.ContainsFunc(like, func(f storage.Found) bool { return f.Owner != like[0].Owner }) {
+			return storage.Found{}, refuse("several volumes were called %s; choose an image with --from: %s", q.Volume, listed(like))
+		}
+		if len(like) > 0 {
+			return like[0], nil
+		}
+	}
+	return storage.Found{}, fmt.Errorf("%w: no server that answers has found an image %s; `blockrepl disk list` names the images", lifecycle.ErrNotFound, cmp.Or(q.From, "of "+q.Volume))
+}
+
+// listedMax bounds the images that a message names.
+const listedMax = 6
+
+func listed(images []storage.Found) string {
+	var parts []string
+	for _, f := range images[:min(len(images), listedMax)] {
+		parts = append(parts, fmt.Sprintf("%s on %s (%s since %s)", f.Path, f.Server, f.Standing, f.Since.Format("2006-01-02 15:04:05 MST")))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// compareRosters orders two images by the last roster that their copies knew.
+func compareRosters(a, b *storage.Found) int {
+	return cmp.Or(a.Description.Epoch.Compare(b.Description.Epoch), cmp.Compare(a.Description.Roster, b.Description.Roster))
+}
+
+// compareImages orders images by how much of the volume they can be expected to have. A master applies a write first.
+func compareImages(a, b storage.Found) int {
+	standings := []client.Standing{client.StandingPartial, client.StandingBehind, client.StandingInSync}
+	led := func(f *storage.Found) int {
+		return slices.Index([]record.ServerID{f.Description.Epoch.Server}, f.Description.Server)
+	}
+	return cmp.Or(cmp.Compare(slices.Index(standings, a.Standing), slices.Index(standings, b.Standing)), compareRosters(&a, &b), cmp.Compare(led(&a), led(&b)))
+}
+
+// decide plans the recovery of the volume of f.images.
+func decide(q *client.RecoverRequest, f *facts) (p plan, err error) {
+	p = plan{Request: *q, Image: slices.MaxFunc(f.images, compareImages)}
+	if i := slices.IndexFunc(f.images, func(im storage.Found) bool { return im.Path == q.From }); i >= 0 {
+		p.Image = f.images[i]
+	}
+	living := f.listed.State == directory.Living
+	if living && f.listed.Name == q.Volume {
+		p.GiveUp = f.listed.ID
+	}
+	later := slices.DeleteFunc(slices.Clone(f.images), func(im storage.Found) bool {
+		return im.Standing == client.StandingPartial || compareImages(im, p.Image) <= 0 && compareRosters(&im, &p.Image) <= 0
+	})
+	o, warnings := f.options(&p.Image)
+	silent := slices.DeleteFunc(o.All(), func(id record.ServerID) bool { return !slices.Contains(f.silent, id) })
+	switch replaces := !living || !p.GiveUp.IsZero(); {
+	case !p.GiveUp.IsZero() && f.serving:
+		return p, refuse("volume %s is running; to look into the image, give it another name: blockrepl volume recover NAME --from %s", q.Volume, p.Image.Path)
+	case !p.GiveUp.IsZero() && len(f.journals) > 0 && !q.AcceptLoss:
+		return p, refuse("server %s has a copy of %s with its journal and snapshots; `blockrepl volume promote %[2]s --server %[1]s --dry-run` says what that lacks; to give it up for the image, add --accept-loss", f.journals[0], q.Volume)
+	case replaces && len(silent) > 0 && !q.NoMajority:
+		return p, refuse("no answer from %s, which may have a newer copy of %s; start %[1]s; or, if that is gone for good, add --no-majority", roster.Names(silent), q.Volume)
+	case len(later) > 0 && q.From == "":
+		return p, refuse("it is unknown which image of %s is newer; choose one with --from: %s", q.Volume, listed(append(later, p.Image)))
+	case p.Image.Standing == client.StandingPartial && !q.AcceptLoss:
+		return p, refuse("%s was being filled, so parts of it are old or missing; to use it nevertheless, add --accept-loss", p.Image.Path)
+	case replaces:
+		p.Others = slices.DeleteFunc(slices.Clone(f.images), func(im storage.Found) bool {
+			return im.Server == p.Image.Server || slices.ContainsFunc(later, func(l storage.Found) bool { return l.Path == im.Path })
+		})
+	}
+	p.Options, p.Warnings = valuesOf(&o, p.Image.Description.Options), append(f.doubts(&p.Image), warnings...)
+	return p, nil
+}
+
+// doubts says which writes the image may lack, beyond those in the journal.
+func (f *facts) doubts(im *storage.Found) []string {
+	since := im.Since.Format("2006-01-02 15:04:05 MST")
+	switch {
+	case im.Undescribed != "":
+		return []string{"the image has no description, so its age and the volume's options are unknown"}
+	case im.Standing == client.StandingPartial:
+		return []string{"the image was being filled, so parts of it are old or missing"}
+	case im.Standing == client.StandingBehind:
+		return []string{"the copy was out of sync on " + since + ", and lacks the writes that it had missed"}
+	case f.listed.CompareRoster(im.Description.Epoch, im.Description.Roster) > 0,
+		slices.ContainsFunc(f.images, func(o storage.Found) bool { return compareRosters(&o, im) > 0 }):
+		return []string{"the volume went on after this copy had stopped, at some time after " + since + "; the image lacks those writes"}
+	}
+	return nil
+}
+
+// options returns the members of the new volume: the former ones as far as the cluster has them, and in the place of a
+// server the one that has its disk now.
+func (f *facts) options(chosen *storage.Found) (o volume.Options, warnings []string) {
+	var was volume.Options
+	_ = was.Use(option.Values(chosen.Description.Options).Only(isMember)) // a damaged description is never read
+	roles := map[roster.Role]*[]record.ServerID{roster.Copy: &o.Servers, roster.Witness: &o.Witnesses, roster.Async: &o.Async}
+	members := slices.Concat(roster.Members(roster.Copy, was.Servers...), roster.Members(roster.Witness, was.Witnesses...), roster.Members(roster.Async, was.Async...))
+	holder := record.MustServerID(chosen.Server)
+	o.Servers = []record.ServerID{holder}
+	for _, m := range members {
+		id := m.ID
+		for _, im := range f.images {
+			if im.Description.Server == m.ID && (id == m.ID || im.Path == chosen.Path) {
+				id = record.MustServerID(im.Server)
+			}
+		}
+		switch {
+		case slices.Contains(o.All(), id):
+		case chosen.Cluster == "" && (slices.Contains(f.answering, id) || slices.Contains(f.silent, id)):
+			*roles[m.Role] = append(*roles[m.Role], id)
+		default:
+			warnings = append(warnings, fmt.Sprintf("the cluster lacks the former member %s; `blockrepl volume member add` adds another", id))
+		}
+	}
+	if len(o.Servers) < 2 {
+		o.Witnesses = nil
+	}
+	return o, warnings
+}
+
+func isMember(o *option.Option) bool { return o.Change == option.ByMember }
+
+// valuesOf returns the described options with the members of o. Fewer than three servers cannot fail over.
+func valuesOf(o *volume.Options, described option.Values) option.Values {
+	values := described.Only(func(o *option.Option) bool { return !isMember(o) && o.Name != option.Image })
+	if len(o.Servers)+len(o.Witnesses) < 3 {
+		values = values.Only(option.Except(option.OnDegraded))
+	}
+	return values.With(o.MemberValues())
+}

@@ -1,0 +1,210 @@
+// Package recovery makes a volume again from an image that has outlived its data directory, and deletes such images at
+// the operator's request.
+//
+// # Promise
+//
+// The volume gets a new id, since its records, its snapshots and its numbers are lost. Its predecessor is given up, so a
+// server that returns with it sets it aside. No image is changed before the new volume has a master, and none that may
+// be newer than the chosen one is changed at all. After a crash at any step the command can be repeated.
+//
+//	any server      asks all for their found images, and chooses one                      plan.go
+//	image's server  gives the predecessor up; notes the new id, as heir, beside each image;
+//	                creates the volume alone, like `volume init --as-is`
+//	other members   learn of it as if they had missed its creation, and begin with their own images
+//
+// The package has no goroutines.
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+var (
+	lookRoute     = relay.Route[query, holdings]{Path: "/v1/found"}
+	recoverRoute  = relay.Route[plan, client.RecoverReport]{Path: "/v1/found/recover", Long: true}
+	bequeathRoute = relay.Route[bequest, relay.None]{Path: "/v1/found/bequeath"}
+	discardRoute  = relay.Route[client.DiscardRequest, client.FoundImage]{Path: "/v1/found/discard"}
+)
+
+// query selects found images by one of its fields.
+type query struct {
+	Name   string          `json:"name,omitempty"`
+	Path   string          `json:"path,omitempty"`
+	Volume record.VolumeID `json:"volume,omitzero"`
+}
+
+// holdings is a server's answer to a query. The flags describe its copy of query.Volume.
+type holdings struct {
+	Images  []storage.Found `json:"images,omitempty"`
+	Journal bool            `json:"journal,omitempty"`
+	Serving bool            `json:"serving,omitempty"`
+}
+
+// bequest prepares a server for the new volume. Path is "" if it has no image to give.
+type bequest struct {
+	Name        string            `json:"name"`
+	Path        string            `json:"path,omitempty"`
+	Description disks.Description `json:"description,omitzero"`
+}
+
+// Service serves the commands on one server.
+type Service struct{ server *server.Server }
+
+// New returns the Service of a server, which need not be started yet.
+func New(srv *server.Server) *Service {
+	s := &Service{srv}
+	lookRoute.Serve(srv.Relay, s.look)
+	recoverRoute.Serve(srv.Relay, s.recoverHere)
+	bequeathRoute.Serve(srv.Relay, s.bequeath)
+	discardRoute.Serve(srv.Relay, func(ctx context.Context, q client.DiscardRequest) (client.FoundImage, error) {
+		return srv.Storage().DiscardFound(ctx, q)
+	})
+	return s
+}
+
+func (s *Service) look(_ context.Context, q query) (h holdings, err error) {
+	h.Images = slices.DeleteFunc(s.server.Storage().Found(), func(f storage.Found) bool {
+		return f.Path != q.Path && (q.Name == "" || f.Volume != q.Name || f.Cluster != "") && (q.Volume.IsZero() || f.Owner != q.Volume)
+	})
+	if v := s.server.VolumeByID(q.Volume); v != nil && !q.Volume.IsZero() {
+		h.Serving = v.State().Serving
+		h.Journal = v.Image != nil && v.Journal() != nil && v.Journal().Last().Seq > 0
+	}
+	return h, nil
+}
+
+// ask collects the holdings of all servers that may have disks.
+func (s *Service) ask(ctx context.Context, q query) (f facts) {
+	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
+	for _, r := range lookRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, q) {
+		if r.Err != nil {
+			f.silent = append(f.silent, r.From)
+			continue
+		}
+		f.answering, f.images, f.serving = append(f.answering, r.From), append(f.images, r.Answer.Images...), f.serving || r.Answer.Serving
+		if r.Answer.Journal {
+			f.journals = append(f.journals, r.From)
+		}
+	}
+	return f
+}
+
+// Recover makes a found image the volume q.Volume.
+func (s *Service) Recover(ctx context.Context, q client.RecoverRequest) (r client.RecoverReport, err error) {
+	if !client.ValidName(q.Volume) {
+		return r, fmt.Errorf("%w: volume %q: %w", lifecycle.ErrBadRequest, q.Volume, volume.ErrName)
+	}
+	if err := s.server.Directory().Refresh(ctx, nil, q.Volume); err != nil && !q.NoMajority {
+		return r, err
+	}
+	first := query{Name: q.Volume}
+	if q.From != "" {
+		first = query{Path: q.From}
+	}
+	one, err := identify(&q, s.ask(ctx, first).images)
+	if err != nil {
+		return r, err
+	}
+	f := s.ask(ctx, query{Path: one.Path, Volume: one.Owner})
+	if !slices.ContainsFunc(f.images, func(im storage.Found) bool { return im.Path == one.Path }) {
+		return r, refuse("server %s has stopped answering, or has begun to use %s; try again", one.Server, one.Path)
+	}
+	f.listed, _ = s.server.Directory().Table().Volume(one.Owner)
+	p, err := decide(&q, &f)
+	if err != nil {
+		return r, err
+	}
+	return recoverRoute.Call(ctx, s.server.Relay, record.MustServerID(p.Image.Server), p)
+}
+
+// recoverHere carries out a plan on the server of its image.
+func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverReport, err error) {
+	h, volumes, q := s.server.Host(), s.server.Lifecycle(), &p.Request
+	o := volume.Options{Name: q.Volume, Size: p.Image.Description.Size, UUID: volume.NewID(h.Rand)}
+	if err := cmp.Or(o.Use(p.Options), o.Check(h.Known())); err != nil {
+		return r, fmt.Errorf("%w: image %s: %w", lifecycle.ErrBadRequest, p.Image.Path, err)
+	}
+	r = client.RecoverReport{Volume: q.Volume, Image: p.Image.FoundImage, Warnings: p.Warnings}
+	for _, id := range o.All() {
+		r.Members = append(r.Members, id.String())
+	}
+	if holders := s.server.Directory().Table().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
+		return r, fmt.Errorf("%w; give the image another name: blockrepl volume recover NAME --from %s", lifecycle.ErrExists, p.Image.Path)
+	}
+	if q.DryRun {
+		return r, nil
+	}
+	if !p.GiveUp.IsZero() {
+		if _, err := volumes.RemoveByID(ctx, p.GiveUp, lifecycle.Forced, false); err != nil {
+			return r, fmt.Errorf("give up the former %s: %w", q.Volume, err)
+		}
+	}
+	if err := s.handDown(ctx, &p, &o); err != nil {
+		return r, err
+	}
+	if err := s.server.CreateRecovered(ctx, o, q.NoMajority); err != nil {
+		return r, fmt.Errorf("%w; the image is unchanged, so the command can be repeated", err)
+	}
+	r.UUID = o.UUID.String()
+	s.server.Emit(client.StateChange{Volume: q.Volume, Kind: client.EventRestored, Warn: true, Args: map[string]string{"image": p.Image.Path},
+		Text: "the volume was made again from the image " + p.Image.Path + "; it lacks the last writes and its snapshots"})
+	return r, nil
+}
+
+// handDown names the new volume beside the images. The others then rank below every image that it describes itself.
+func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) error {
+	d := p.Image.Description
+	if p.Image.Undescribed != "" {
+		d = disks.Description{Cluster: s.server.Cluster(), Server: s.server.ID(), Volume: o.UUID, Name: o.Name, Size: o.Size, Standing: client.StandingBehind}
+	}
+	d.Heir = o.UUID
+	if _, err := s.bequeath(ctx, bequest{o.Name, p.Image.Path, d}); err != nil {
+		return err
+	}
+	for _, im := range p.Others { // a server that fails gets a new image, and keeps the old one
+		d := im.Description
+		d.Heir, d.Epoch, d.Roster = o.UUID, record.Epoch{}, 0
+		if d.Standing == client.StandingInSync {
+			d.Standing = client.StandingBehind
+		}
+		_, _ = bequeathRoute.Call(ctx, s.server.Relay, record.MustServerID(im.Server), bequest{o.Name, im.Path, d})
+	}
+	bequeathRoute.All(ctx, s.server.Relay, s.server.Linked(), bequest{Name: o.Name})
+	return nil
+}
+
+// bequeath also frees the name of a [[volume]] table's unfinished volume, and of an earlier attempt.
+func (s *Service) bequeath(ctx context.Context, q bequest) (_ relay.None, err error) {
+	if v := s.server.Volume(q.Name); v != nil && v.Options().Servers[0] == s.server.ID() {
+		if f, ok := s.server.Disks().Adopted(v.Path()); ok && f.Heir == v.ID() && v.State().Roster.Number == 0 {
+			_, err = s.server.Lifecycle().RemoveByID(ctx, v.ID(), lifecycle.Forced, false)
+		}
+	}
+	s.server.Storage().GiveWay(q.Name)
+	if err == nil && q.Path != "" {
+		err = s.server.Storage().Bequeath(q.Path, q.Description)
+	}
+	return relay.None{}, err
+}
+
+// Discard deletes a found image on whichever server has it.
+func (s *Service) Discard(ctx context.Context, q client.DiscardRequest) (client.FoundImage, error) {
+	f, err := identify(&client.RecoverRequest{From: cmp.Or(q.Path, `""`)}, s.ask(ctx, query{Path: q.Path}).images)
+	if err != nil {
+		return client.FoundImage{}, err
+	}
+	return discardRoute.Call(ctx, s.server.Relay, record.MustServerID(f.Server), q)
+}

@@ -1,0 +1,125 @@
+package overview
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// foundListed bounds the images that a server's reason names.
+const foundListed = 3
+
+func foundIn(servers []client.ServerStatus, uuid string) (list []client.FoundImage) {
+	for i := range servers {
+		for _, f := range servers[i].Found() {
+			if f.UUID == uuid && uuid != "" {
+				list = append(list, f)
+			}
+		}
+	}
+	return list
+}
+
+// lastImages says where a volume's found images are.
+func lastImages(list []client.FoundImage) string {
+	var parts []string
+	for _, f := range list {
+		parts = append(parts, fmt.Sprintf("%s on %s/%s (%s)", f.Path, f.Server, f.Disk, f.Standing))
+	}
+	return "its last image may be " + strings.Join(parts, " or ")
+}
+
+// AddFound names the found images that may be the last of their volumes, and the way to use them. A volume that only
+// such an image knows is added as unreachable. It must follow AddUnreachable.
+func AddFound(s *client.ClusterStatus) {
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		list := foundIn(s.Servers, v.UUID)
+		if len(list) == 0 || v.State == client.StateUnreachable || v.State == client.StateHealthy || v.State == client.StateDegraded {
+			continue
+		}
+		v.Reason = strings.TrimPrefix(v.Reason+"; "+lastImages(list), "; ")
+		v.Next = strings.TrimSuffix(fmt.Sprintf("unless a copy in sync has kept its journal: blockrepl volume recover %s; otherwise %s", v.Name, v.Next), "; otherwise ")
+	}
+	for i := range s.Servers {
+		var orphans []client.FoundImage
+		for _, f := range s.Servers[i].Found() {
+			if f.Fate != client.FateLiving && f.Fate != client.FateRemoved && !addForgotten(s, &f) {
+				orphans = append(orphans, f)
+			}
+		}
+		nameOrphans(s, &s.Servers[i], orphans)
+	}
+	slices.SortFunc(s.ClusterVolumes, byName)
+}
+
+// addForgotten lists the volume of an image if the directory has lost it, and no other volume has its name. It reports
+// whether the volume is listed.
+func addForgotten(s *client.ClusterStatus, f *client.FoundImage) bool {
+	if f.Fate != client.FateUnknown || f.Cluster != "" {
+		return false
+	}
+	list := foundIn(s.Servers, f.UUID)
+	if slices.ContainsFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.UUID == f.UUID }) ||
+		slices.ContainsFunc(list, func(o client.FoundImage) bool { return o.Fate == client.FateRemoved }) {
+		return true
+	}
+	name := slices.MaxFunc(list, func(a, b client.FoundImage) int { return a.Since.Compare(b.Since) }).Volume
+	v := client.ClusterVolume{Name: name, UUID: f.UUID, SizeBytes: f.SizeBytes, State: client.StateUnreachable,
+		Reason: "no server that answers has it in its data directory; " + lastImages(list), Next: recoverAdvice(name),
+		Epoch: record.Epoch{}.String(), InSync: []string{}, Roster: []client.MemberStatus{}, Served: []client.ServedStatus{}}
+	switch at := slices.IndexFunc(s.ClusterVolumes, func(v client.ClusterVolume) bool { return v.Name == name }); {
+	case at < 0:
+		s.ClusterVolumes = append(s.ClusterVolumes, v)
+	case withoutEpoch(&s.ClusterVolumes[at]) && s.ClusterVolumes[at].State != client.StateFailed: // a table waits to create it anew
+		s.ClusterVolumes[at] = v
+	default:
+		return false
+	}
+	return true
+}
+
+func recoverAdvice(name string) string {
+	return "if the data directories are lost: blockrepl volume recover " + name
+}
+
+// nameOrphans adds to a server's reason the images that belong to no listed volume.
+func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans []client.FoundImage) {
+	if len(orphans) == 0 {
+		return
+	}
+	var parts []string
+	for _, f := range orphans[:min(len(orphans), foundListed)] {
+		of := f.Volume
+		switch {
+		case f.Undescribed != "":
+			of = "a volume: " + f.Undescribed
+		case f.Cluster != "":
+			of += " in cluster " + f.Cluster
+		case f.Fate == client.FateGivenUp:
+			of += ", which was given up"
+		}
+		parts = append(parts, fmt.Sprintf("%s on disk %s may be the last image of %s", f.Path, f.Disk, of))
+	}
+	if more := len(orphans) - foundListed; more > 0 {
+		parts = append(parts, fmt.Sprintf("`blockrepl disk list` names %d more", more))
+	}
+	name := orphans[0].Volume
+	if name == "" || s.ClusterVolume(name) != nil {
+		name = freeName(s, name)
+	}
+	server.Reason = strings.TrimPrefix(server.Reason+"; "+strings.Join(parts, "; "), "; ")
+	server.Next = strings.TrimPrefix(fmt.Sprintf("%s; to make it a volume: blockrepl volume recover %s --from %s", server.Next, name, orphans[0].Path), "; ")
+}
+
+// freeName returns a name that no volume has.
+func freeName(s *client.ClusterStatus, like string) string {
+	for n := 1; ; n++ {
+		if name := strings.TrimPrefix(fmt.Sprintf("%.50s-found%d", like, n), "-"); s.ClusterVolume(name) == nil {
+			return name
+		}
+	}
+}

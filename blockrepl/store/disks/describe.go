@@ -1,0 +1,162 @@
+package disks
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"reflect"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a volume whose name, size, options or standing have changed. Does: stores that beside its image, where it
+// outlives the data directory. Goes to: found.go, on the server that has the disk next.
+
+// descriptionSuffix is added to the name of an image's file.
+const descriptionSuffix = ".json"
+
+// ErrUndescribed means that an image has no description, or a damaged one.
+var ErrUndescribed = errors.New("it has no description")
+
+// Description says what an image is.
+type Description struct {
+	Cluster string          `json:"cluster"`
+	Server  record.ServerID `json:"server,omitzero"`
+	// Incarnation is that of the data directory whose journal belongs to the image. It is zero once there is an Heir.
+	Incarnation record.Incarnation `json:"incarnation,omitzero"`
+	Volume      record.VolumeID    `json:"volume,omitzero"`
+	Name        string             `json:"name"`
+	Size        int64              `json:"size"`
+	Standing    client.Standing    `json:"standing"`
+	// Epoch and Roster are the version of the roster that the copy knew last.
+	Epoch   record.Epoch      `json:"epoch,omitzero"`
+	Roster  uint64            `json:"roster,omitempty"`
+	Removed bool              `json:"removed,omitempty"`
+	Options map[string]string `json:"options,omitempty"` // as in package option, with the members
+	Since   time.Time         `json:"since"`             // the last change of any other field
+	// Heir is the volume that `volume recover` makes in the place of Volume. The image is meant for it.
+	Heir record.VolumeID `json:"heir,omitzero"`
+}
+
+// shelf reaches an image on a disk or in the thin pool of Data.
+type shelf struct {
+	host Host
+	run  func(func()) error
+	lvm  *lvm.Store // nil for a file
+	path string
+}
+
+// shelfOf returns nil for an image that goes with the data directory, or that the operator has placed.
+func (s *Set) shelfOf(l link) (*shelf, error) {
+	at, d, g := s.locate(l)
+	if d != nil {
+		return &shelf{s.o.Host, g.Run, d.lvm, s.pathOf(d, l)}, nil
+	}
+	if _, thin := lvm.Target(l.target); thin && at.Err == nil {
+		return &shelf{s.o.Host, ungated, s.o.LVM, l.target}, nil
+	}
+	return nil, at.Err
+}
+
+func ungated(f func()) error {
+	f()
+	return nil
+}
+
+func (sh *shelf) read() (Description, error) {
+	d, err := ask(sh.run, func() (*Description, error) {
+		if sh.lvm == nil {
+			return readSealed[Description](sh.host, sh.path+descriptionSuffix)
+		}
+		lv, _ := lvm.Target(sh.path)
+		note, err := sh.lvm.Note(lv)
+		if err != nil {
+			return nil, err
+		}
+		return unseal[Description](note, "the note of "+lv.String())
+	})
+	switch {
+	case errors.Is(err, errDamaged):
+		return Description{}, fmt.Errorf("%w, since %w", ErrUndescribed, err)
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return Description{}, err
+	case d == nil:
+		return Description{}, ErrUndescribed
+	}
+	return *d, nil
+}
+
+// write durably replaces the description, or removes it if d is nil.
+func (sh *shelf) write(d *Description) error {
+	_, err := ask(sh.run, func() (_ bool, err error) {
+		switch lv, _ := lvm.Target(sh.path); {
+		case sh.lvm != nil && d != nil:
+			return true, sh.lvm.SetNote(lv, compact(seal(d)))
+		case sh.lvm != nil:
+			return true, sh.lvm.SetNote(lv, nil)
+		}
+		if _, _, err := sh.host.Stat(sh.path); err != nil { // the disk may have just been unmounted
+			return false, err
+		}
+		if d != nil {
+			return true, writeSealed(sh.host, sh.path+descriptionSuffix, d)
+		}
+		return true, removeAll(sh.host, sh.path+descriptionSuffix, sh.path+descriptionSuffix+atomicfile.TempSuffix)
+	})
+	return err
+}
+
+// removeAll durably removes files of one directory, as far as they exist.
+func removeAll(host Host, paths ...string) error {
+	for _, path := range paths {
+		if err := host.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return host.SyncDir(filepath.Dir(paths[0]))
+}
+
+// Outlives reports whether the image with that handle would outlive the data directory, and so has a description.
+func (s *Set) Outlives(handle string) bool {
+	l := s.read(handle)
+	_, thin := lvm.Target(l.target)
+	return thin || l.id != ""
+}
+
+// Foreign returns the description of an image that another data directory has used since this one.
+func (s *Set) Foreign(handle string) (d Description, foreign bool, err error) {
+	sh, err := s.shelfOf(s.read(handle))
+	if sh == nil {
+		return d, false, err
+	}
+	if d, err = sh.read(); errors.Is(err, ErrUndescribed) {
+		return d, false, nil
+	}
+	return d, err == nil && d.Incarnation != s.o.Incarnation, err
+}
+
+// Describe durably stores d with an image that this data directory uses, which is then no longer a found one. If a
+// description that calls the image whole cannot be replaced by a partial one, as on a full disk, it is removed.
+func (s *Set) Describe(handle string, d Description) error {
+	l := s.read(handle)
+	sh, err := s.shelfOf(l)
+	if sh == nil {
+		return err
+	}
+	was, _ := sh.read() // it is replaced anyway
+	d.Cluster, d.Server, d.Incarnation, d.Since = s.o.Cluster, record.MustServerID(s.o.Server), s.o.Incarnation, was.Since
+	if !reflect.DeepEqual(d, was) {
+		d.Since = s.o.Wall().UTC().Truncate(time.Second)
+		err = sh.write(&d)
+	}
+	if err != nil && (d.Standing != client.StandingPartial || sh.write(nil) != nil) {
+		return fmt.Errorf("describe image %s: %w", sh.path, err)
+	}
+	s.forgetFound(l)
+	return nil
+}

@@ -1,0 +1,16 @@
+package disks
+
+import (
+	"testing"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+)
+
+func TestDescriptionOfVersion1IsRead(t *testing.T) {
+	sh := shelf{host: OS{Files: datadir.OSFiles{}}, run: ungated, path: "testdata/v1/v-00000000002a.img"}
+	d, err := sh.read()
+	if err != nil || d.Cluster != "r46000" || d.Name != "v" || d.Size != 112<<20 || d.Volume.IsZero() || d.Standing != client.StandingInSync || d.Options["servers"] != "a,b,c" {
+		t.Errorf("got %+v, %v", d, err)
+	}
+}

@@ -1,0 +1,296 @@
+package disks
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/blockrepl/store/lvm"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a disk that begins to work. Does: finds the images to which the data directory has no link, gives each
+// one, and reads their descriptions. Goes to: a new copy that adopts one; package leftover, which lets the others go.
+//
+// A found image keeps that link until its copy describes it, and no sweep deletes it meanwhile. So a copy that is
+// undone, or a crash, leaves it as it was found.
+
+const (
+	foundPrefix = ".found-"
+	// foundSuffix ends the note of deletion of a found image.
+	foundSuffix = "=found"
+)
+
+// Found is an image that the data directory did not make.
+type Found struct {
+	Location
+	Handle    string // the link that keeps it
+	Path      string
+	Length    int64 // of the file or logical volume
+	UsedBytes int64
+	Description
+	Undescribed error // why Description is zero, or nil
+}
+
+func (s *Set) foundHandle(l link) string { return filepath.Join(s.dir, foundPrefix+l.file()) }
+
+func isFound(path string) bool { return strings.HasPrefix(filepath.Base(path), foundPrefix) }
+
+// Found lists the found images by their links. It touches no disk.
+func (s *Set) Found() (list []Found) {
+	s.mu.Lock()
+	found := maps.Clone(s.found)
+	s.mu.Unlock()
+	for _, handle := range slices.Sorted(maps.Keys(found)) {
+		f := found[handle]
+		f.Location, _, _ = s.locate(parseLink(f.Path))
+		if f.Disk != "" && !f.Lost {
+			list = append(list, f)
+		}
+	}
+	return list
+}
+
+// HeadStart returns the found image with which a new copy of a volume may begin, or false.
+func (s *Set) HeadStart(volume record.VolumeID) (Found, bool) { return s.o.HeadStart(volume) }
+
+// Adopted returns the found image to which handle leads, or false.
+func (s *Set) Adopted(handle string) (Found, bool) {
+	own := s.foundHandle(s.read(handle))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, ok := s.found[own]
+	return f, ok
+}
+
+// stock is the images of one disk, by the targets of their links, with their lengths where the list has them.
+type stock map[string]int64
+
+// listDir lists the images of a disk's directory, and removes the descriptions that 0.3.0 has left without theirs.
+func (s *Set) listDir(dir string) (stock, error) {
+	names, err := s.o.Host.List(dir)
+	images := stock{}
+	for _, name := range names {
+		if strings.HasSuffix(name, ".img") {
+			images[filepath.Join(dir, name)] = 0
+		}
+	}
+	for _, name := range names {
+		path, describes := strings.CutSuffix(filepath.Join(dir, name), descriptionSuffix)
+		if _, there := images[path]; describes && !there && strings.HasSuffix(path, ".img") {
+			if _, _, err := s.o.Host.Stat(path); errors.Is(err, fs.ErrNotExist) {
+				_ = s.o.Host.Remove(path + descriptionSuffix) // it takes little space
+			}
+		}
+	}
+	return images, err
+}
+
+// listPool lists the images in the pool of the disk with that id, which is "" for Data. An unused one whose name has
+// another id gets this one.
+func (s *Set) listPool(store *lvm.Store, id string) (stock, error) {
+	list, _, err := store.Images()
+	images, linked := stock{}, s.linkedFiles()
+	for _, im := range list {
+		if im.Disk() != id && !linked[im.LV] && err == nil {
+			im.Name, err = store.Assign(im.Name, id)
+		}
+		if im.Disk() == id {
+			images[im.Device()] = im.Bytes
+		}
+	}
+	return images, err
+}
+
+func (s *Set) linkedFiles() map[string]bool {
+	linked := map[string]bool{}
+	for _, l := range s.scan() {
+		linked[l.file()] = true
+	}
+	return linked
+}
+
+// survey updates the found images of a disk, or of the pool of Data if d is nil. It runs on the disk, without its gate.
+// It looks for new ones only once after the disk has begun to work: later, an image without a link may be open, and
+// have lost that to a clean-up.
+func (s *Set) survey(d *disk) (err error) {
+	store, id, dir, searched := s.o.LVM, "", "", &s.dataSearched
+	if d != nil {
+		now, _ := s.current(d)
+		id = s.idOf(d)
+		store, dir, searched = d.lvm, imageDirOf(now.Path, id), &d.searched
+	}
+	links, first := s.foundLinks(id), !searched.Load()
+	if !first && len(links) == 0 {
+		return nil
+	}
+	var images stock
+	if store != nil {
+		images, err = s.listPool(store, id)
+	} else {
+		images, err = s.listDir(dir)
+	}
+	if err == nil && first {
+		err = s.linkFound(images)
+		links = s.foundLinks(id)
+	}
+	if err != nil {
+		return err
+	}
+	searched.Store(true)
+	for _, handle := range slices.Sorted(maps.Keys(links)) {
+		path := links[handle].target
+		if store == nil {
+			path = filepath.Join(dir, links[handle].file())
+		}
+		if length, there := images[path]; there {
+			s.examine(Found{Handle: handle, Path: path, Length: length}, &shelf{s.o.Host, ungated, store, path})
+		} else {
+			s.forgetFound(links[handle])
+		}
+	}
+	return nil
+}
+
+func (s *Set) idOf(d *disk) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return d.id
+}
+
+// foundLinks returns the links to the found images of the disk with that id.
+func (s *Set) foundLinks(id string) map[string]link {
+	names, _ := s.o.Host.List(s.dir) // the next survey tries again
+	links := map[string]link{}
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !isFound(name) }) {
+		if handle := filepath.Join(s.dir, name); s.read(handle).id == id {
+			links[handle] = s.read(handle)
+		}
+	}
+	return links
+}
+
+// linkFound gives a link to each of the images that has none.
+func (s *Set) linkFound(images stock) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	linked := s.linkedFiles()
+	for _, target := range slices.Sorted(maps.Keys(images)) {
+		if l := parseLink(target); !linked[l.file()] && len(linked) < 2*datadir.EntriesMax {
+			if err := s.symlink(target, s.foundHandle(l)); err != nil {
+				return err
+			}
+			linked[l.file()] = true
+		}
+	}
+	return nil
+}
+
+// examine reads a found image's description and size, unless it has them.
+func (s *Set) examine(f Found, sh *shelf) {
+	if was, ok := s.Adopted(f.Handle); ok && was.Path == f.Path && was.Undescribed == nil {
+		return
+	}
+	f.Description, f.Undescribed = sh.read()
+	if lv, thin := lvm.Target(f.Path); !thin {
+		f.Length, f.UsedBytes, _ = s.o.Host.Stat(f.Path) // only for the book and the operator
+	} else if used, err := sh.lvm.Allocated(lv); err == nil {
+		f.UsedBytes = used
+	} else { // it is inactive
+		f.UsedBytes = f.Length
+	}
+	s.noteFound(f)
+}
+
+// noteFound stores f, unless its link has gone meanwhile.
+func (s *Set) noteFound(f Found) {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	if s.read(f.Handle).target != "" {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.found[f.Handle] = f
+	}
+}
+
+// forgetFound removes the link that makes an image a found one, if there is one.
+func (s *Set) forgetFound(l link) {
+	handle := s.foundHandle(l)
+	if s.read(handle).target == "" {
+		return
+	}
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	_ = removeAll(s.o.Host, handle) // at worst the image is found again after its deletion
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.found, handle)
+}
+
+// Adopt durably makes a vacant handle a second link to a found image. The caller must not believe its content.
+func (s *Set) Adopt(handle string, f Found) error {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	if vacant, _ := s.Vacant(handle); !vacant || s.read(f.Handle).target == "" {
+		return fmt.Errorf("adopt image %s as %s: one of them has changed", f.Path, handle)
+	}
+	temp := filepath.Join(s.dir, tempName)
+	if err := s.symlink(f.Path, temp); err != nil {
+		return err
+	}
+	return cmp.Or(s.o.Host.SyncDir(s.dir), s.replace(handle, temp, "")) // the found link must be durable first
+}
+
+// Bequeath durably replaces the description of a found image by d, which names an Heir.
+func (s *Set) Bequeath(f Found, d Description) error {
+	sh, err := s.shelfOf(s.read(f.Handle))
+	if sh == nil {
+		return cmp.Or(err, fmt.Errorf("image %s: %w", f.Path, fs.ErrNotExist))
+	}
+	d.Incarnation, d.Since = Description{}.Incarnation, cmp.Or(d.Since, s.o.Wall().UTC().Truncate(time.Second))
+	if err := sh.write(&d); err != nil {
+		return fmt.Errorf("describe image %s: %w", f.Path, err)
+	}
+	f.Description, f.Undescribed = d, nil
+	s.noteFound(f)
+	return nil
+}
+
+// DiscardFound deletes a found image as soon as its disk answers, unless a copy has adopted it.
+func (s *Set) DiscardFound(handle string) error {
+	l := s.read(handle)
+	s.changing.Lock()
+	err := s.o.Host.Rename(handle, filepath.Join(s.dir, deletedPrefix+l.file()+foundSuffix))
+	if err == nil {
+		s.mu.Lock()
+		delete(s.found, handle)
+		s.mu.Unlock()
+	}
+	s.changing.Unlock()
+	if _, d, g := s.locate(l); err == nil && d != nil {
+		s.awaitSweep(d, g)
+	} else if err == nil {
+		s.Sweep()
+	}
+	return err
+}
+
+// spares reports whether an image must outlast its note of deletion, because another data directory has used it
+// since. It then becomes a found one.
+func (s *Set) spares(note string) (bool, error) {
+	if strings.HasSuffix(note, foundSuffix) {
+		return false, nil
+	}
+	_, foreign, err := s.Foreign(note)
+	if foreign {
+		err = s.o.Host.Rename(note, s.foundHandle(s.read(note)))
+	}
+	return foreign, err
+}

@@ -1,0 +1,167 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the loop, a rename, a resync, and the opening of the image. Does: keeps the description beside an image
+// on a disk current, and begins a new copy with an image that another data directory has left. Goes to: package disks.
+
+// describeEvery is the interval at which a description is checked although the loop has seen no change.
+const describeEvery = 10 * time.Minute
+
+// describer keeps the description of a volume's image.
+type describer struct {
+	job *jobs.Job
+	// turn is a lock, held from reading the facts until they are stored, so that older ones never come last.
+	turn chan struct{}
+	last client.Standing // owned by the loop; it does not tell behind from in sync, which the roster does
+}
+
+func (d *describer) init(v *Volume) {
+	d.turn = make(chan struct{}, 1)
+	d.job = v.jobs.Add(jobs.Kind{Name: "describe image", Routine: true, Every: describeEvery, Retry: backoff.Between(time.Second, time.Minute),
+		Warn: "the description beside the image is outdated; the server tries again"}, v.describe)
+}
+
+// watch runs in the loop, and wakes the job if the description may have changed.
+func (d *describer) watch(rep *replica.Replica, rosterChanged bool) {
+	if now := wholeness(rep); rosterChanged || now != d.last {
+		d.last = now
+		d.job.Wake()
+	}
+}
+
+// wholeness returns "" if this run has not confirmed the image yet. Its description then stays as it is.
+func wholeness(rep *replica.Replica) client.Standing {
+	switch {
+	case rep.Mixed() != 0:
+		return client.StandingPartial
+	case rep.StaleReadable() && rep.Commit() > 0:
+		return client.StandingBehind
+	}
+	return ""
+}
+
+// describe durably stores the description.
+func (v *Volume) describe(ctx context.Context) error {
+	if v.Image == nil || !v.host.Disks.Outlives(v.opt.Image) {
+		return nil
+	}
+	select {
+	case v.reporter.describer.turn <- struct{}{}:
+		defer func() { <-v.reporter.describer.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	history := cmp.Or(v.timeline.History(), &client.HistoryStatus{}).WantedSeconds
+	d, err := askLoop(ctx, v, func() disks.Description {
+		st := v.rep.Status(v.host.Clock())
+		d := Described(&st.Config.Roster, st.Config.Shared, history)
+		d.Volume, d.Size, d.Standing = st.Config.UUID, st.Size, wholeness(v.rep)
+		if d.Standing == client.StandingBehind && st.Config.HasInSync(v.host.ID) {
+			d.Standing = client.StandingInSync
+		}
+		return d
+	})
+	if err != nil || d.Standing == "" {
+		return err
+	}
+	d.Name = v.Name()
+	return v.host.Disks.Describe(v.opt.Image, d)
+}
+
+// Described returns the part of a description that follows from a roster and the other options.
+func Described(r *roster.Roster, shared bool, historySeconds int64) disks.Description {
+	var o Options
+	o.TakeMembers(r)
+	set := option.Report(r)
+	set.HistorySeconds = &historySeconds
+	values := option.OfReport(&set).With(option.Of(&client.CreateRequest{Shared: shared})).With(o.MemberValues())
+	return disks.Description{Epoch: r.Epoch, Roster: r.Number, Options: values.Changed()}
+}
+
+// MemberValues returns the servers of each role as options.
+func (v *Options) MemberValues() option.Values {
+	names := func(ids []record.ServerID) []string { return strings.Fields(roster.Names(ids)) }
+	return option.Of(&client.CreateRequest{Servers: names(v.Servers), Witnesses: names(v.Witnesses), Async: names(v.Async)})
+}
+
+// headStart gives a copy without an image a found one of its volume, if there is one. The journal knows nothing of its
+// content, so the copy is distrusted until a resync has compared every block.
+func (v opener) headStart(start *saved.Start, o *image.Options) error {
+	set := v.host.Disks
+	if f, ok := set.HeadStart(v.idIn(start)); ok {
+		if vacant, empty := set.Vacant(o.Path); vacant {
+			if o.OnCreate != nil {
+				if err := o.OnCreate(empty); err != nil {
+					return &image.Error{Op: "open", Path: o.Path, Err: err}
+				}
+			}
+			if err := set.Adopt(o.Path, f); err != nil {
+				return err
+			}
+			v.logr.Info("the copy begins with an image that was found on a disk", "disk", f.Disk, "image", f.Path)
+		}
+	}
+	if f, ok := set.Adopted(o.Path); ok {
+		o.Grow = true
+		if start.Last.Seq == 0 { // growing to the volume's size would discard the rest
+			o.Size = max(o.Size, f.Size)
+		}
+	}
+	return nil
+}
+
+func (v opener) idIn(start *saved.Start) record.VolumeID {
+	return cmp.Or(start.Hard.State.UUID, v.opt.UUID)
+}
+
+// usedElsewhere returns why the journal does not fit an image that another data directory has used since, or "". It
+// returns an error if the image has become that of another volume.
+func (v opener) usedElsewhere(start *saved.Start) (why string, err error) {
+	d, foreign, _ := v.host.Disks.Foreign(v.opt.Image) // without a description the samples decide
+	id, resync := v.idIn(start), start.Hard.Resync
+	switch {
+	case !foreign || id.IsZero() || d.Heir == id:
+		return "", nil
+	case d.Volume != id || !d.Heir.IsZero():
+		return "", fmt.Errorf("`blockrepl volume recover` has given the image %s to another volume, %s", v.opt.Image, cmp.Or(d.Heir, d.Volume))
+	case resync != nil && resync.Target == 0: // it begins anew anyway
+		return "", nil
+	}
+	return fmt.Sprintf("another data directory of server %s has changed the image %s", d.Server, v.opt.Image), nil
+}
+
+// foundNamesake returns why a table must not create its volume anew, or "".
+func (v opener) foundNamesake(start *saved.Start) string {
+	for _, f := range v.host.Disks.Found() {
+		if f.Name == v.Name() && !f.Removed && start.Hard.State.Epoch.IsZero() {
+			return fmt.Sprintf("disk %s has an image of an earlier %s, which `blockrepl volume recover %[2]s` brings back", f.Disk, f.Name)
+		}
+	}
+	return ""
+}
+
+// checkNotFound keeps init from changing or accepting a found image, unless that is meant for this volume.
+func (v *Volume) checkNotFound() error {
+	if f, ok := v.host.Disks.Adopted(v.opt.Image); ok && f.Heir != v.opt.UUID {
+		return fmt.Errorf("%w: its image %s may be the last one of the volume; start the other servers, or type: blockrepl volume recover %s", replica.ErrRefused, f.Path, v.Name())
+	}
+	return nil
+}

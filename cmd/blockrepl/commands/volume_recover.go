@@ -1,0 +1,120 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
+)
+
+// recoverTimeout is the default wait for one volume. It exceeds the time that a creation may take.
+const recoverTimeout = time.Minute
+
+func volumeRecoverCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "recover",
+		Usage:     "make a volume again from an image that outlived its data directory",
+		UsageText: "blockrepl volume recover VOLUME [--from FILE] [--no-majority] [--accept-loss]\nblockrepl volume recover --all",
+		Description: `Makes VOLUME again from its newest image, after all its copies have lost their data
+directories. It gets its size, options and servers back, and a new id. The last writes and
+the snapshots were in the lost journal, so check the file system before you mount it.
+"blockrepl disk list" names the images. See docs/disks.md.
+
+With --from it uses that image, and VOLUME may be a new name. With --all it recovers each
+unreachable volume that has an image; one that fails stops no other.
+
+EXAMPLES:
+   blockrepl volume recover vol1 --dry-run
+   blockrepl volume recover vol1
+   blockrepl volume recover --all
+` + volumeExits,
+		Flags: withTimeout(adminFlags(
+			&cli.StringFlag{Name: "from", Usage: "use the image `FILE`, as \"disk list\" names it"},
+			&cli.BoolFlag{Name: "all", Usage: "recover all unreachable volumes that have an image"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "use a partial image, or give up a copy that has its journal"},
+			noMajorityFlag(), dryRunFlag()), recoverTimeout),
+		Action: volumeRecover,
+	}
+}
+
+func volumeRecover(c *cli.Context) error {
+	if c.Bool("all") && (c.NArg() > 0 || c.IsSet("from")) {
+		return term.Usagef("volume recover: --all takes neither a VOLUME nor --from")
+	}
+	if err := term.CheckArgs(c, 1, 1, "VOLUME, or --all"); err != nil && !c.Bool("all") {
+		return err
+	}
+	a, err := newAdmin(c)
+	if err != nil {
+		return err
+	}
+	q := client.RecoverRequest{Volume: c.Args().First(), From: c.String("from"), NoMajority: c.Bool("no-majority"), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
+	if c.Bool("all") {
+		return recoverAll(c, a, q)
+	}
+	var r client.RecoverReport
+	ask := func(ctx context.Context, _ string, q client.RecoverRequest) (client.RecoverReport, error) {
+		return a.Recover(ctx, q)
+	}
+	return command(c, ask, q.Volume, q, &r, func(w io.Writer) {
+		printRecovered(c, w, &r)
+		fmt.Fprintln(w, afterRecovery)
+	})
+}
+
+const afterRecovery = `The last writes and the snapshots were in the lost journal.
+next: check the file system before you mount it, as with e2fsck -f or xfs_repair`
+
+func printRecovered(c *cli.Context, w io.Writer, r *client.RecoverReport) {
+	fmt.Fprintf(w, "%s %s on %s, from the image %s on %s\n", r.Volume, would(c, "is back", "would be back"), strings.Join(r.Members, ", "), r.Image.Path, r.Image.Server)
+	for _, text := range r.Warnings {
+		fmt.Fprintln(w, "warning: "+text)
+	}
+}
+
+// recoverAll returns the first error, after it has tried all volumes.
+func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err error) {
+	st, err := askOnce(c, a.ClusterStatus, "")
+	if err != nil {
+		return err
+	}
+	found, done := foundImages(st.Servers), []client.RecoverReport{}
+	for _, v := range st.ClusterVolumes {
+		i := slices.IndexFunc(found, func(f client.FoundImage) bool { return f.UUID == v.UUID && f.Volume == v.Name })
+		if v.State != client.StateUnreachable || i < 0 {
+			continue
+		}
+		q.Volume = v.Name
+		r, failure := askOnce(c, a.Recover, q)
+		if _, silent := errors.AsType[*client.NoAnswerError](failure); silent {
+			return failure
+		}
+		switch {
+		case failure != nil && err == nil:
+			err = fmt.Errorf("%s: %w", v.Name, failure)
+		case failure != nil:
+			fmt.Fprintf(c.App.ErrWriter, "%s: %v\n", v.Name, failure)
+		case !c.Bool("json"):
+			printRecovered(c, c.App.Writer, &r)
+			fallthrough
+		default:
+			done = append(done, r)
+		}
+	}
+	switch {
+	case c.Bool("json"):
+		return errors.Join(err, term.PrintJSON(c.App.Writer, done))
+	case len(done) > 0:
+		fmt.Fprintln(c.App.Writer, afterRecovery)
+	case err == nil:
+		fmt.Fprintln(c.App.Writer, "no unreachable volume has an image; `blockrepl status` says what the others need")
+	}
+	return err
+}
