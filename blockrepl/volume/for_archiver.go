@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/travel"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -36,6 +37,16 @@ func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
 		}
 	}
 	return fmt.Errorf("server %s does not archive %s", v.host.ID, v.Name())
+}
+
+// adviseRestore puts a restore before the advice to give up a snapshot that the archive has. Its removal would let
+// pruning delete that last copy.
+func (v *Volume) adviseRestore(found []travel.Finding) {
+	for i, f := range found {
+		if f.GivesUp != "" && v.archiver != nil && v.archiver.Covers(f.GivesUp) {
+			found[i].Next = fmt.Sprintf("the archive has it until it is removed, so first save it as a volume: blockrepl backup restore NEW --source %s --at %s; then: blockrepl snapshot remove %[1]s@%[2]s", v.Name(), f.GivesUp)
+		}
+	}
 }
 
 // newArchiver returns nil if the volume has no image. It needs the applier.

@@ -89,6 +89,7 @@ func (v *Volume) Local() Local {
 			"resync_queries_dropped": v.transfers.answerer.Dropped()},
 	}
 	l.Snapshots, l.SnapshotFindings = v.travels.Status()
+	v.adviseRestore(l.SnapshotFindings)
 	l.Counters["bookmark_bytes_fetched"] = v.travels.Received()
 	l.Counters["image_reads_failed"] = l.Unreadable.Reads + v.readErrors.lost.Load()
 	if why := v.fault.openErr.Load(); why != nil {

@@ -66,6 +66,7 @@ type Catalog struct {
 	// Damage joins the errors of the volumes that could not be read, or only in part.
 	Damage error
 	store  string
+	locked error // the first ErrKey
 }
 
 // Stored returns the UUIDs of the volumes that have objects in a store, among any stray names.
@@ -111,6 +112,9 @@ func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 		case errors.Is(r.err, ErrMissing): // deleted, or without a base
 		case damaged(r.err):
 			c.Damage = errors.Join(c.Damage, r.err)
+			if c.locked == nil && errors.Is(r.err, ErrKey) {
+				c.locked = r.err
+			}
 		default:
 			return r.err
 		}
@@ -123,6 +127,14 @@ func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 	}
 	slices.SortFunc(c.Entries, func(a, b *Entry) int { return cmp.Or(cmp.Compare(a.Name, b.Name), b.Written.Compare(a.Written)) })
 	return c, err
+}
+
+// CheckKey returns ErrKey if the key opens none of the archive's volumes. Clusters with different keys may share one.
+func (c *Catalog) CheckKey() error {
+	if len(c.Entries) > 0 || c.locked == nil {
+		return nil
+	}
+	return fmt.Errorf("no volume of %s can be read: %w", c.store, c.locked)
 }
 
 // Matches reports whether name is the volume's name or at least the first 8 digits of its UUID.
@@ -158,6 +170,17 @@ var ErrSeveral = errors.New("several volumes of the archive have this name")
 // prefers one with data, since a rebuilt cluster describes its own empty vol0; then one that was not removed, and
 // then one that was not replaced.
 func (c *Catalog) Find(name string, skip func(*Entry) bool) (*Entry, error) {
+	return c.find(name, skip, func(e *Entry) bool { return e.Head == nil }, func(e *Entry) bool { return !e.Removed.IsZero() },
+		func(e *Entry) bool { return c.ReplacedBy(e) != nil })
+}
+
+// FindOnly is like Find, but chooses among namesakes only if all others are empty volumes that still exist.
+func (c *Catalog) FindOnly(name string) (*Entry, error) {
+	return c.find(name, func(*Entry) bool { return false }, func(e *Entry) bool { return e.Unwritten && e.Removed.IsZero() })
+}
+
+// find drops the namesakes that fail each of the tests in turn, unless none would be left.
+func (c *Catalog) find(name string, skip func(*Entry) bool, tests ...func(*Entry) (worse bool)) (*Entry, error) {
 	var found []*Entry
 	var names []string
 	for _, e := range c.Entries {
@@ -169,11 +192,7 @@ func (c *Catalog) Find(name string, skip func(*Entry) bool) (*Entry, error) {
 			found = append(found, e)
 		}
 	}
-	for _, worse := range []func(*Entry) bool{
-		func(e *Entry) bool { return e.Head == nil },
-		func(e *Entry) bool { return !e.Removed.IsZero() },
-		func(e *Entry) bool { return c.ReplacedBy(e) != nil },
-	} {
+	for _, worse := range tests {
 		if better := slices.DeleteFunc(slices.Clone(found), worse); len(better) > 0 {
 			found = better
 		}
@@ -186,7 +205,7 @@ func (c *Catalog) Find(name string, skip func(*Entry) bool) (*Entry, error) {
 	case len(found) == 1 && (found[0].Head != nil || c.Damage == nil || found[0].Name != name): // otherwise the damaged one may be meant
 		return found[0], nil
 	case c.Damage != nil:
-		return nil, c.Damage
+		return nil, cmp.Or(c.CheckKey(), c.Damage)
 	}
 	return nil, absent(fmt.Sprintf("%s has no volume %q; it has %s", c.store, name, some(slices.Compact(names))))
 }

@@ -20,7 +20,7 @@ type Pulse struct {
 }
 
 const (
-	// PulseEvery is the longest interval between the pulses of a volume whose servers reach the archive.
+	// PulseEvery is the interval between the pulses of an idle volume. A new record brings one within seconds.
 	PulseEvery = time.Minute
 
 	pulsesDir = "pulses"
@@ -64,10 +64,21 @@ func (a *Archive) Pulse(ctx context.Context) (p Pulse, err error) {
 	if err != nil {
 		return p, err
 	}
-	if last.Name == "" {
-		return p, ErrMissing
+	if now := time.Now(); last.Name < pulseName(now) { // the listing may lag
+		if p, err = a.PulseAt(ctx, now); !errors.Is(err, ErrMissing) || last.Name == "" {
+			return p, err
+		}
 	}
-	name := join(a.dir(pulsesDir), last.Name)
+	return a.readPulse(ctx, last.Name)
+}
+
+// PulseAt is like Pulse, but needs no listing. It finds only a pulse from the same half of the day as now.
+func (a *Archive) PulseAt(ctx context.Context, now time.Time) (Pulse, error) {
+	return a.readPulse(ctx, pulseName(now))
+}
+
+func (a *Archive) readPulse(ctx context.Context, name string) (p Pulse, err error) {
+	name = join(a.dir(pulsesDir), name)
 	b, err := a.Store.Get(ctx, name, pulseBytes)
 	if err != nil {
 		return p, err

@@ -67,6 +67,7 @@ type Archiver struct {
 
 	shared     atomic.Bool                         // the volume's option, once the description's job has read it
 	stored     atomic.Pointer[archive.Description] // as last read or written; nil if unknown or missing
+	pulsed     atomic.Uint64                       // the number of the pulse that was last read or written
 	describing describing
 
 	jobs      *jobs.Runner

@@ -15,12 +15,14 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a job of its own, so that a backlog of records delays nothing. Does: keeps the volume's description in
 // the archive current, and stores its pulse. Goes to: package archive.
 //
-// Every in-sync server does both. The first to notice a change stores it, and the others then find nothing to do.
+// Every in-sync server compares. The first to notice a change stores it, and the others then find nothing to do. The
+// pulse is the first sender's task, and the others step in when it is stale.
 
 const (
 	// describeEvery is the longest interval at which the description is compared with the volume, and describeRetry
@@ -30,13 +32,17 @@ const (
 	// laterFor is how long a serving server leaves a description alone that was made from a later state than its own.
 	// If that lasts, the cluster has abandoned the state.
 	laterFor = 2 * time.Minute
+	// pulseGap is the least time between two pulses, and pulseWait how long a server waits for each one ranked before it.
+	pulseGap  = 5 * time.Second
+	pulseWait = 15 * time.Second
 )
 
 // describing is owned by the job.
 type describing struct {
-	read   time.Time // when the stored description was last read
-	pulsed time.Time // the Time of the last pulse
-	later  time.Time // since when the stored description is both different and later; zero if it is not
+	read     time.Time // when the stored description was last read
+	pulsed   time.Time // the Time of this server's last pulse
+	unpulsed lagTimer
+	later    time.Time // since when the stored description is both different and later; zero if it is not
 }
 
 // own returns the description that this server would store, and false if the volume must not be described now.
@@ -110,34 +116,50 @@ func isLater(stored, own *archive.Description) bool {
 	return s.Naming > o.Naming || order > 0 || s.Epoch == o.Epoch && stored.Number > own.Number
 }
 
-// describeStep reads the stored description when the volume has changed, and with each pulse. The latter also repairs
+// describeStep reads the stored description when the volume has changed, and once a minute. The latter also repairs
 // a description that was lost, or overwritten by a delayed write.
 func (a *Archiver) describeStep(ctx context.Context) (err error) {
 	if left := a.v.LeftOut(); left != "" && left != NoBackup {
 		return nil
 	}
 	own, ok := a.own(ctx)
-	stored, now, d := a.stored.Load(), time.Now(), &a.describing
+	now, d := time.Now(), &a.describing
 	beats := !own.LeftOut() && now.Sub(d.read) > archive.PulseEvery-describeEvery/2
-	if !ok || !d.read.IsZero() && !beats && replacement(stored, own) == nil {
+	reads := beats || d.read.IsZero() || replacement(a.stored.Load(), own) != nil
+	pulses := beats || !own.LeftOut() && record.Seq(a.pulsed.Load()) < a.v.State().Committed
+	if !ok || !reads && !pulses {
 		return nil
 	}
 	status, err := a.v.StatusSoon(ctx)
-	if _, inSync := senderRank(&status, false); err != nil || !inSync {
+	rank, inSync := senderRank(&status, false)
+	if err != nil || !inSync {
 		return err
 	}
 	if !a.shared.Swap(status.Config.Shared) && status.Config.Shared {
 		return a.describeStep(ctx)
 	}
 	defer func() { a.publishDescribed(ctx, err) }()
-	arch := a.archive()
-	stored, err = arch.Describe(ctx, func(stored *archive.Description) *archive.Description {
+	if reads {
+		err = a.storeDescription(ctx, own, now, status.State == health.Suspended)
+	}
+	if err == nil && pulses {
+		err = a.pulse(ctx, now, rank, beats)
+	}
+	if err == nil && (beats || d.read.IsZero()) {
+		d.read = now
+	}
+	return err
+}
+
+func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
+	d := &a.describing
+	stored, err := a.archive().Describe(ctx, func(stored *archive.Description) *archive.Description {
 		next := replacement(stored, a.withOthers(ctx, own, stored))
 		if next == nil || stored == nil || !isLater(stored, next) {
 			d.later = time.Time{}
 			return next
 		}
-		if d.later.IsZero() || status.State == health.Suspended {
+		if d.later.IsZero() || suspended {
 			d.later = now
 		}
 		if now.Sub(d.later) < laterFor {
@@ -145,19 +167,37 @@ func (a *Archiver) describeStep(ctx context.Context) (err error) {
 		}
 		return next
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		a.stored.Store(stored)
 	}
-	a.stored.Store(stored)
-	if beats {
-		if err := arch.PutPulse(ctx, archive.Pulse{Time: own.Written, Number: a.v.State().Committed, Server: own.Server}, d.pulsed); err != nil {
+	return err
+}
+
+// pulse stores one if that is this server's task, and otherwise learns the number of the last. A standby reads the number
+// without a listing, and so knows what an activation must reach.
+func (a *Archiver) pulse(ctx context.Context, now time.Time, rank int, beats bool) error {
+	d, arch := &a.describing, a.archive()
+	p := archive.Pulse{Time: a.host.Wall().UTC(), Number: a.v.State().Committed, Server: a.host.Self.String()}
+	if !beats && p.Time.Sub(d.pulsed).Abs() < pulseGap {
+		return nil
+	}
+	if rank > 0 {
+		last, err := arch.PulseAt(ctx, p.Time)
+		if err != nil && !archive.IsDamage(err) {
 			return err
 		}
-		d.pulsed = own.Written
+		a.pulsed.Store(uint64(last.Number))
+		wait := time.Duration(rank) * pulseWait
+		stale := beats && p.Time.Sub(last.Time).Abs() >= archive.PulseEvery+wait || d.unpulsed.update(last.Number, p.Number, now) >= wait
+		if !stale && last.Server != p.Server {
+			return nil
+		}
 	}
-	if beats || d.read.IsZero() {
-		d.read = now
+	if err := arch.PutPulse(ctx, p, d.pulsed); err != nil {
+		return err
 	}
+	d.pulsed = p.Time
+	a.pulsed.Store(uint64(p.Number))
 	return nil
 }
 
@@ -191,7 +231,7 @@ func (a *Archiver) described(ctx context.Context, now time.Time) *client.Descrip
 	own, ok := a.own(ctx)
 	current := ok && replacement(a.stored.Load(), own) == nil
 	if current {
-		st.Number = uint64(own.Number)
+		st.Number = min(uint64(own.Number), a.pulsed.Load())
 	}
 	list := a.v.NamedSnapshots()
 	line, _ := a.up.Line()

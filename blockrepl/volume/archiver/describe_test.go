@@ -47,9 +47,19 @@ func TestDescriptionFollowsTheLifeOfAVolume(t *testing.T) {
 			t.Errorf("got %+v, want the options %v and a held snapshot", e, want)
 		}
 		a := &archive.Archive{Store: store, Volume: e.Volume}
-		time.Sleep(5 * time.Minute) // virtual time
-		if p, err := a.Pulse(ctx); err != nil || time.Since(p.Time) > archive.PulseEvery || p.Number < e.Number {
-			t.Errorf("the pulse of an idle volume: %+v, %v", p, err)
+		senders := map[string]bool{}
+		for range 30 {
+			time.Sleep(10 * time.Second) // virtual time
+			p, err := a.Pulse(ctx)
+			senders[p.Server] = true
+			if err != nil || time.Since(p.Time) > archive.PulseEvery || p.Number < e.Number {
+				t.Fatalf("the pulse of an idle volume: %+v, %v", p, err)
+			}
+		}
+		c.Servers[0].Host().Archiving.Use(nil)
+		time.Sleep(3 * time.Minute) // virtual time
+		if p, err := a.Pulse(ctx); err != nil || time.Since(p.Time) > archive.PulseEvery || !maps.Equal(senders, map[string]bool{"a": true}) {
+			t.Errorf("the pulses came from %v, want a; without its archive the last is %+v, %v", senders, p, err)
 		}
 		if again := entryOf(t, store, "db"); !again.Written.Equal(e.Written) {
 			t.Errorf("the description of an idle volume was rewritten: %+v", again)
@@ -164,6 +174,9 @@ func TestSnapshotsOutliveTheRecords(t *testing.T) {
 			if err != nil || !bytes.Equal(got, want[s.Name]) {
 				t.Errorf("snapshot %s is not restored as it was: %v", s.Name, err)
 			}
+		}
+		if p, err := a.Pulse(ctx); err != nil || uint64(p.Number) != c.Status(0).Committed {
+			t.Errorf("the pulse lacks the last record: %+v, %v", p, err)
 		}
 		if found, err := a.Verify(ctx, true, func(int, int) {}); err != nil || found.Snapshots != 3 || len(found.Damage) > 0 {
 			t.Errorf("verify: %+v, %v", found, err)

@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -144,4 +145,17 @@ func (s *Switch) CancelTrim() {
 	if a := s.now.Load(); a != nil {
 		a.wanted.Store(0)
 	}
+}
+
+// Covers reports whether the named snapshot can be restored from the archive, as far as this server knows.
+func (s *Switch) Covers(name string) bool {
+	a := s.now.Load()
+	if a == nil || a.stored.Load() == nil {
+		return false
+	}
+	snapshot, err := a.stored.Load().Snapshot(name)
+	line, _ := a.up.Line()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return err == nil && a.coverLocked(snapshot, line) != archive.Uncovered
 }

@@ -78,6 +78,7 @@ type Finding struct {
 	Why, Next string
 	// WhyAt and NextAt are the placeholders of package explain that name this server before the texts, or "".
 	WhyAt, NextAt string
+	GivesUp       string // the snapshot that Next removes, or ""
 }
 
 // Status describes the named snapshots that this server lacks. It returns nil if there are none.
@@ -111,7 +112,7 @@ func status(volume string, lacked []past.Snapshot, fates map[record.Seq]fate, p 
 	add := func(list []past.Snapshot, whyAt, nextAt string, describe func(what string, first fate) (why, next string)) {
 		if len(list) > 0 {
 			why, next := describe(names(list), fates[list[0].Seq])
-			found = append(found, Finding{why, next, whyAt, nextAt})
+			found = append(found, Finding{Why: why, Next: next, WhyAt: whyAt, NextAt: nextAt})
 		}
 	}
 	add(lost, "", "", func(what string, _ fate) (string, string) {
@@ -122,6 +123,9 @@ func status(volume string, lacked []past.Snapshot, fates map[record.Seq]fate, p 
 		return fmt.Sprintf("%s may be damaged, and no server that answers has an intact copy", what),
 			fmt.Sprintf("copy what is still readable, then: blockrepl snapshot remove %s@%s", volume, beyond[0].Name)
 	})
+	for i, list := range slices.DeleteFunc([][]past.Snapshot{lost, beyond}, func(l []past.Snapshot) bool { return len(l) == 0 }) {
+		found[i].GivesUp = list[0].Name
+	}
 	add(unsure, "{at}", "", func(what string, f fate) (string, string) {
 		next := fmt.Sprintf("start %s, or repair the network", roster.Names(f.unsure))
 		if f.plain {
