@@ -8,13 +8,13 @@ import (
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 )
 
-// The manual tests the archive's settings before the restart that applies them.
+// The manual tests the archive's settings before the reload that applies them.
 func TestArchiveIsTriedWhileTheServerRuns(t *testing.T) {
 	c := newCertified(t, "a", setupValid)
 	c.start("a")
 	file, store := c.servers["a"].conf, t.TempDir()
 	c.write(file, append(cmdtest.ReadFile(t, file), "[archive]\nurl = \"file://"+store+"\"\n"...))
-	c.do("a", "check --online --config "+file, term.ExitOK, "takes objects", "restart")
+	c.do("a", "check --online --config "+file, term.ExitOK, "takes objects")
 	if err := os.RemoveAll(store); err != nil {
 		t.Fatal(err)
 	}

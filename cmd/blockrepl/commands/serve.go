@@ -31,7 +31,7 @@ Under systemd it reports readiness (Type=notify) and accepts sockets: those name
 SIGHUP, as sent by "systemctl reload", reads file, flags and environment again. If
 anything is wrong, it is logged and nothing changes. Otherwise these take effect: the
 addresses of this server and of others, TLS certificates, keys and CAs, more servers, new
-volumes, log_level, balance, the hook, and the permissions of clients, which are
+volumes, log_level, balance, the hook, the archive, and the permissions of clients, which are
 disconnected if they lose theirs. A new address is open before the old one closes, and
 connections that stand continue. The log names what needs a restart or a command. Look first
 with "blockrepl check --reload".

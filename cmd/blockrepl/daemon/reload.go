@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/report/hook"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	systemd "github.com/coreos/go-systemd/v22/daemon"
@@ -115,9 +116,10 @@ func (r *reloader) reload(ctx context.Context) {
 // candidate is a validated configuration, ready to apply.
 type candidate struct {
 	*config.Config
-	keys  keys
-	level slog.Level
-	left  unapplied
+	keys    keys
+	level   slog.Level
+	left    unapplied
+	archive *archiver.Options // nil without an archive
 }
 
 func (r *reloader) read(ctx context.Context) (*candidate, error) {
@@ -134,6 +136,9 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
 	}
 	if next.level, err = config.ParseLogLevel(cfg.LogLevel); err != nil {
+		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
+	}
+	if next.archive, err = r.readArchive(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.Source(), err)
 	}
 	next.left = findUnapplied(ctx, r.cfg.Load(), cfg, ownState(r.api))
@@ -197,6 +202,11 @@ func (r *reloader) apply(ctx context.Context, next *candidate) error {
 		now.Place, now.Tags, now.MovesPerServer, now.MovesPerCluster = next.Place, next.Tags, next.MovesPerServer, next.MovesPerCluster
 		now.Overcommit = next.Overcommit
 	}
+	if service := r.server.Host().Archiving; next.archive != service.Options() {
+		service.Use(next.archive)
+		changed = append(changed, "archive")
+	}
+	now.Archive = next.Archive
 	if next.Balance != now.Balance {
 		r.setBalance(next.Balance == config.BalanceAuto)
 		changed = append(changed, "balance")

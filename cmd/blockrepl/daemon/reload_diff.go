@@ -101,7 +101,7 @@ func findUnapplied(ctx context.Context, running, next *config.Config, has volume
 
 // comparedElsewhere lists the keys that have their own comparison or take effect immediately.
 var comparedElsewhere = []string{"nbd", "admin", "metrics", "peers", "insecure", "nbd_tls", "peer_tls", "server", "volume", "disk", "log_level", "host",
-	"certificates", "hook", "balance", "place", "tags", "moves_per_server", "moves_per_cluster", "overcommit"}
+	"certificates", "hook", "balance", "place", "tags", "moves_per_server", "moves_per_cluster", "overcommit", "archive"}
 
 // differing returns the keys whose values differ between two tables.
 func differing(prefix string, a, b reflect.Value) (keys []string) {

@@ -1,0 +1,38 @@
+package daemon
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/archiver"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/config"
+)
+
+// Comes from: a reload. Does: opens the archive of the new configuration, and refuses a wrong key. Goes to: package
+// archiver.
+
+// keyCheckWait bounds the check of a key. A store that does not answer must not prevent a reload.
+const keyCheckWait = 15 * time.Second
+
+// readArchive returns the settings in force if neither the table nor the key has changed.
+func (r *reloader) readArchive(ctx context.Context, next *config.Config) (*archiver.Options, error) {
+	o, err := next.Archive.Options()
+	if err != nil || o == nil || r.limited {
+		return nil, err
+	}
+	if now := r.server.Host().Archiving.Options(); now != nil && next.Archive == r.cfg.Load().Archive && bytes.Equal(o.Key, now.Key) {
+		return now, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, keyCheckWait)
+	defer cancel()
+	all, err := archive.ReadCatalog(ctx, o.Store, o.Key)
+	if err != nil {
+		r.log.Warn("the archive cannot be read; the server will keep trying", "archive", o.Store.String(), "err", err)
+	} else if err := all.CheckKey(); err != nil {
+		return nil, fmt.Errorf("archive: %w; correct key, or choose another url", err)
+	}
+	return o, nil
+}
