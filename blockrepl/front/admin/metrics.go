@@ -108,6 +108,7 @@ func (d *API) exportVolumes(e exporter, st *client.Status) {
 		e.snapshots(v)
 		e.peers(v, st.Server)
 		e.archive(v.Archive)
+		e.standby(v.Standby)
 		e.limits(cmp.Or(v.Limits, &client.LimitStatus{}))
 	}
 	for name := range unreachable {
@@ -216,10 +217,31 @@ func (e exporter) waits(w *client.WaitStatus) {
 	e.gauge("server_wait_mean_seconds", w.MeanMilli/1000, "The same, on average.")
 }
 
+// standby exports the state of a standby or a superseded volume. s is nil for any other.
+func (e exporter) standby(s *client.StandbyStatus) {
+	if s == nil {
+		return
+	}
+	superseded := s.State == client.StandbySuperseded
+	e.gauge("volume_superseded", truth(superseded), "1 if another cluster has activated a standby of the volume; 0 for a standby.")
+	if superseded {
+		return
+	}
+	e.gauge("standby_moment_timestamp_seconds", timestamp(s.Time), "The source's moment that the standby holds; 0: its first copy is not complete.")
+	if s.Measured {
+		e.gauge("standby_lag_seconds", s.LagSeconds, "How far the standby is behind what its source last said; its master knows.")
+		e.gauge("standby_silent_seconds", s.SilentSeconds, "How long ago that was. An idle source speaks once a minute.")
+		e.gauge("standby_late", truth(s.Late), "1 if the standby has been behind, failing or without word from its source for five minutes.")
+	}
+}
+
 // archive exports the state of a volume's archive, if it has one.
 func (e exporter) archive(a *client.ArchiveStatus) {
-	if a == nil {
+	if a == nil || a.LeftOut != "" {
 		return
+	}
+	if d := a.Description; d != nil {
+		e.gauge("archive_description_lag_seconds", d.LagSeconds, "For how long the archive has lacked the volume's options or a named snapshot.")
 	}
 	e.gauge("archive_lag_seconds", a.LagSeconds, "For how long the volume's archive has lacked records.")
 	e.gauge("archive_lag_records", float64(a.LagRecords), "Records that it lacks.")

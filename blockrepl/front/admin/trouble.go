@@ -84,7 +84,7 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 // archiveTrouble returns why an archive needs attention, or "". Among the servers that can reach the archive,
 // only the sender reports it.
 func archiveTrouble(a *client.ArchiveStatus) string {
-	if a == nil || !a.Sends && !a.Unseen && a.Failure == "" {
+	if a == nil || !a.Sends && !a.Unseen && !a.Unused && a.Failure == "" {
 		return ""
 	}
 	late := func(seconds float64) bool { return seconds > archiveLate.Seconds() }
@@ -98,8 +98,12 @@ func archiveTrouble(a *client.ArchiveStatus) string {
 		return fmt.Sprintf("nothing can be restored from the archive; it has lacked a base for %v", long(a.BaselessSeconds))
 	case late(a.LagSeconds):
 		return fmt.Sprintf("the archive has lacked records for %v", long(a.LagSeconds))
+	case a.Description == nil || !late(a.Description.LagSeconds):
+		return ""
+	case len(a.Description.Snapshots) > 0:
+		return fmt.Sprintf("the archive has lacked snapshot %s for %v", a.Description.Snapshots[0], long(a.Description.LagSeconds))
 	}
-	return ""
+	return fmt.Sprintf("the archive has lacked the volume's current name, options or list of snapshots for %v", long(a.Description.LagSeconds))
 }
 
 // rollback explains why clients cannot attach during a rollback.

@@ -92,9 +92,10 @@ func word(v *client.VolumeStatus, server string) Word {
 	}
 }
 
-// ofSender drops the report of a standby. A volume that was never written has no sender, so any copy speaks for it.
+// ofSender drops the report of a standby. A volume that was never written, or is left out, has no sender, so any
+// copy speaks for it.
 func ofSender(a *client.ArchiveStatus) *client.ArchiveStatus {
-	if a == nil || !a.Sends && !a.Unused {
+	if a == nil || !a.Sends && !a.Unused && a.LeftOut == "" {
 		return nil
 	}
 	return a

@@ -225,7 +225,9 @@ func TestTidyDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 		"\nblockrepl_certificate_left_days{" + // with TLS
 		"\nblockrepl_peer_lag_records{\nblockrepl_peer_lag_bytes{\nblockrepl_peer_lag_seconds{" + // on a master with slaves
 		"\nblockrepl_archive_lag_seconds{\nblockrepl_archive_lag_records{\nblockrepl_archive_oldest_timestamp_seconds{" + // with an archive
-		"\nblockrepl_archive_baseless_seconds{\nblockrepl_archive_failures_total{\nblockrepl_archive_gaps_total{" +
+		"\nblockrepl_archive_baseless_seconds{\nblockrepl_archive_failures_total{\nblockrepl_archive_gaps_total{\nblockrepl_archive_description_lag_seconds{" +
+		"\nblockrepl_standby_lag_seconds{\nblockrepl_standby_silent_seconds{\nblockrepl_standby_late{" + // on a standby
+		"\nblockrepl_standby_moment_timestamp_seconds{\nblockrepl_volume_superseded{" +
 		"\nblockrepl_cluster_largest_server_fits{" + // once the volume has answered the survey
 		"\nblockrepl_volume_apply_seconds_bucket{" // a moment after the write
 	for _, doc := range []string{"deploy/grafana/blockrepl.json", "deploy/grafana/alerts.yaml"} {

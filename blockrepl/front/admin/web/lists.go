@@ -53,35 +53,49 @@ func (p *pages) showRemoved(r *http.Request, now *sample) *frame {
 type backupRow struct {
 	Volume                string
 	State                 backupState
-	*client.ServerArchive // nil unless a sender has reported
+	Standby               *client.StandbyStatus // nil unless the volume is one, or is superseded
+	*client.ServerArchive                       // nil unless a sender has reported
 }
 
 // backupState sums up a volume's backups. The worst has the lowest value.
 type backupState int
 
 const (
-	backupLate backupState = iota
+	backupSuperseded backupState = iota
+	backupLate
 	backupFailing
 	backupUnreported
 	backupNotYet
 	backupCurrent
+	backupStandby
+	backupLeftOut
 )
 
 func (s backupState) String() string {
-	return [...]string{"late", "failing", "no report", "not yet", "current"}[s]
+	return [...]string{"superseded", "late", "failing", "no report", "not yet", "current", "standby", "left out"}[s]
 }
 
 // Class returns the state's CSS class.
 func (s backupState) Class() string {
-	return [...]string{"failed", "degraded", "degraded", "planned", "healthy"}[s]
+	return [...]string{"failed", "failed", "degraded", "degraded", "planned", "healthy", "healthy", "planned"}[s]
 }
 
 func backupStateOf(v *client.ClusterVolume) backupState {
-	switch a := v.Archive; {
-	case v.ArchiveLate:
+	switch a, s := v.Archive, v.Standby; {
+	case s != nil && s.State == client.StandbySuperseded:
+		return backupSuperseded
+	case v.ArchiveLate || s != nil && s.Late:
 		return backupLate
+	case s != nil && (s.Failure != "" || s.State == client.StandbyStopped):
+		return backupFailing
+	case s != nil && s.Time.IsZero():
+		return backupNotYet
+	case s != nil:
+		return backupStandby
 	case a == nil:
 		return backupUnreported
+	case a.LeftOut != "":
+		return backupLeftOut
 	case a.Failure != "" || a.BehindGap:
 		return backupFailing
 	case !a.Unused && (a.Unseen || a.Oldest.IsZero()):
@@ -95,7 +109,7 @@ func showBackups(r *http.Request, now *sample) *frame {
 	var rows []backupRow
 	for i := range now.status.ClusterVolumes {
 		v := &now.status.ClusterVolumes[i]
-		rows = append(rows, backupRow{v.Name, backupStateOf(v), v.Archive})
+		rows = append(rows, backupRow{v.Name, backupStateOf(v), v.Standby, v.Archive})
 	}
 	if !slices.ContainsFunc(rows, func(b backupRow) bool { return b.State != backupUnreported }) {
 		rows = nil

@@ -27,6 +27,18 @@ func TestBackupsListEveryVolumeUnlessThereIsNoArchive(t *testing.T) {
 	wantPage(t, get(New(f), "/?backups"), 200, ">failing<", ">no report<", "!>current<", "!<img")
 }
 
+func TestStandbyShowsItsLagAndItsSourcesSilence(t *testing.T) {
+	f := unhealthy()
+	v := &f.status.ClusterVolumes[0]
+	v.Standby = &client.StandbyStatus{State: client.StandbyFollowing, Measured: true, Time: time.Now(), Spoke: time.Now(), LagSeconds: 25, SilentSeconds: 40, SourceCluster: evil}
+	wantPage(t, get(New(f), "/?backups"), 200, ">standby<", ">25s<", "spoke 40s ago", "!<img")
+	wantPage(t, get(New(f), "/?volume="+v.Name), 200, "<dd>25s<", "spoke 40s ago")
+	v.Standby.Late = true
+	wantPage(t, get(New(f), "/?backups"), 200, ">late<")
+	v.Standby = &client.StandbyStatus{State: client.StandbySuperseded, Time: time.Now(), Late: true}
+	wantPage(t, get(New(f), "/?backups"), 200, ">superseded<", "another cluster activated")
+}
+
 func TestOnlyARemovedVolumeOffersUndelete(t *testing.T) {
 	asOperator(t, func(t *testing.T, o *operator) {
 		o.api = func(*http.Request) any {

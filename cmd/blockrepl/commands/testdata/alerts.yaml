@@ -104,3 +104,35 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: production, instance: a, disk: growing}
             exp_annotations: {summary: "production: a: the last day's growth fills disk growing within a week; run blockrepl disk list"}
+  - name: one standby has an idle source, one is behind, one hears nothing, and one volume is superseded
+    interval: 15s
+    input_series:
+      - {series: 'blockrepl_standby_late{cluster="second",instance="a",volume="idle"}', values: '0x40'}
+      - {series: 'blockrepl_standby_silent_seconds{cluster="second",instance="a",volume="idle"}', values: '50x40'}
+      - {series: 'blockrepl_standby_late{cluster="second",instance="a",volume="slow"}', values: '1x40'}
+      - {series: 'blockrepl_standby_silent_seconds{cluster="second",instance="a",volume="slow"}', values: '20x40'}
+      - {series: 'blockrepl_standby_late{cluster="second",instance="a",volume="deaf"}', values: '1x40'}
+      - {series: 'blockrepl_standby_silent_seconds{cluster="second",instance="a",volume="deaf"}', values: '400x40'}
+      - {series: 'blockrepl_volume_superseded{cluster="second",instance="a",volume="old"}', values: '1x40'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: BlockreplStandbyLate
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: second, kind: standby-late, volume: slow}
+            exp_annotations:
+              summary: "second: slow: the standby has been behind its source, or unable to follow it, for 5 minutes; run blockrepl status"
+              volumes: "slow "
+      - eval_time: 3m
+        alertname: BlockreplStandbySourceSilent
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: second, kind: standby-silent, volume: deaf}
+            exp_annotations:
+              summary: "second: deaf: the standby has had no word from its source for 5 minutes, so the archive or the other site may be down; run blockrepl status"
+              volumes: "deaf "
+      - eval_time: 3m
+        alertname: BlockreplSuperseded
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: second, kind: superseded, volume: old}
+            exp_annotations:
+              summary: "second: old: another cluster has activated a standby of it, so it takes no new writers; run blockrepl status"
+              volumes: "old "

@@ -30,6 +30,16 @@ groups:
         expr: >
           min by (cluster, volume) (blockrepl_archive_lag_seconds) > 300
           or min by (cluster, volume) (blockrepl_archive_baseless_seconds) > 300
+          or min by (cluster, volume) (blockrepl_archive_description_lag_seconds) > 300
+      - record: blockrepl:trouble
+        labels: {kind: standby-silent}
+        expr: max by (cluster, volume) (blockrepl_standby_late == 1 and blockrepl_standby_silent_seconds > 300)
+      - record: blockrepl:trouble
+        labels: {kind: standby-late}
+        expr: max by (cluster, volume) (blockrepl_standby_late == 1 unless blockrepl_standby_silent_seconds > 300)
+      - record: blockrepl:trouble
+        labels: {kind: superseded}
+        expr: max by (cluster, volume) (blockrepl_volume_superseded) == 1
       # What more than three volumes of a cluster have at once has one reason, and is one alert, without
       # the label "volume"; the annotation "volumes" lists them. Up to three have an alert each, so that none
       # that was silenced hides the next.
@@ -123,7 +133,28 @@ groups:
         labels: {severity: ticket}
         annotations:
           volumes: *volumes
-          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, or a base to restore from, for 5 minutes; run blockrepl backup status"
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the archive has lacked records, a base, options or a snapshot for 5 minutes; run blockrepl backup status"
+      - alert: BlockreplStandbyLate
+        expr: blockrepl:alarm{kind="standby-late"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the standby has been behind its source, or unable to follow it, for 5 minutes; run blockrepl status"
+      - alert: BlockreplStandbySourceSilent
+        expr: blockrepl:alarm{kind="standby-silent"}
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: the standby has had no word from its source for 5 minutes, so the archive or the other site may be down; run blockrepl status"
+      - alert: BlockreplSuperseded
+        expr: blockrepl:alarm{kind="superseded"}
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          volumes: *volumes
+          summary: "{{ $labels.cluster }}: {{ with $labels.volume }}{{ . }}{{ else }}{{ $value }} volumes{{ end }}: another cluster has activated a standby of it, so it takes no new writers; run blockrepl status"
       - alert: BlockreplJournalSpace
         expr: blockrepl_journal_free_bytes < 2 * 1024 * 1024 * 1024
         for: 5m
