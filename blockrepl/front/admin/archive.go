@@ -7,7 +7,9 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -56,6 +58,9 @@ func (e *archiveError) Unwrap() error { return e.error }
 func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
 	list := client.ArchiveList{Archive: store.String(), Volumes: []client.ArchiveVolume{}}
 	all, err := archive.ReadCatalog(ctx, store, key)
+	if err == nil {
+		err = all.CheckKey()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -63,49 +68,85 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 		list.Damaged = all.Damage.Error()
 	}
 	name := r.URL.Query().Get("volume")
-	for _, h := range all.Entries {
-		if h.Head == nil || name != "" && !h.Matches(name) {
+	for _, e := range all.Entries {
+		if name != "" && !e.Matches(name) {
 			continue
 		}
-		v, err := surveyed(ctx, &archive.Archive{Store: store, Key: key, Volume: h.Volume})
-		if err != nil {
+		v := archivedVolume(e, all.ReplacedBy(e))
+		switch err := survey(ctx, &archive.Archive{Store: store, Key: key, Volume: e.Volume}, e, &v); {
+		case archive.IsDamage(err):
+			v.Missing = append(v.Missing, err.Error())
+		case err != nil:
 			return nil, err
 		}
 		list.Volumes = append(list.Volumes, v)
 	}
 	if name != "" && len(list.Volumes) == 0 {
-		_, err := archive.Find(ctx, store, key, name, record.VolumeID{}) // its error lists the archived volumes
+		_, err := all.FindOnly(name) // its error lists the archived volumes
 		return list, err
 	}
 	return list, nil
 }
 
-func surveyed(ctx context.Context, a *archive.Archive) (v client.ArchiveVolume, err error) {
-	s, err := a.Survey(ctx)
-	if err != nil {
-		return v, err
+func archivedVolume(e, replacement *archive.Entry) client.ArchiveVolume {
+	v := client.ArchiveVolume{Volume: e.Name, UUID: e.Volume.String(), Cluster: e.Cluster, SizeBytes: e.Size, Written: e.Written, Spans: []client.ArchiveSpan{},
+		Described: e.Described, Options: e.Options, Unwritten: e.Unwritten, Removed: e.Removed}
+	if label := e.Options[option.Label]; label != option.Off && roster.CheckText(roster.KeyLabel, label) == nil { // terminals display it
+		v.Label = label
 	}
-	h := s.Head
-	v = client.ArchiveVolume{Volume: h.Name, UUID: h.Volume.String(), Cluster: h.Cluster, SizeBytes: h.Size, Written: h.Written, Options: h.Options, Spans: []client.ArchiveSpan{}, Missing: s.Missing}
+	for _, s := range e.Snapshots {
+		v.Snapshots = append(v.Snapshots, client.ArchiveSnapshot{Name: s.Name, Number: uint64(s.Number), Time: s.Time, SizeBytes: s.Size, Held: s.Held, Expires: s.Expires})
+	}
+	if o := e.Continues; o != nil {
+		v.Continues = &client.ArchiveOrigin{UUID: o.Volume.String(), Number: uint64(o.Number), Time: o.Time, Successor: o.Successor}
+	}
+	if replacement != nil {
+		v.ReplacedBy = replacement.Volume.String()
+	}
+	return v
+}
+
+// survey adds to v what can be restored.
+func survey(ctx context.Context, a *archive.Archive, e *archive.Entry, v *client.ArchiveVolume) (err error) {
+	if v.Seen, err = a.Seen(ctx); err != nil || e.Unwritten {
+		return err
+	}
+	s := new(archive.Survey)
+	if e.Head != nil {
+		if s, err = a.Survey(ctx); err != nil {
+			return err
+		}
+	}
+	v.Missing = s.Missing
 	for _, x := range s.Spans {
 		v.Spans = append(v.Spans, client.ArchiveSpan{FirstNumber: uint64(x.First.Seq), LastNumber: uint64(x.Last.Seq),
 			First: time.Unix(0, x.First.Time).UTC(), Last: time.Unix(0, x.Last.Time).UTC(), Bases: len(x.Bases)})
 	}
-	return v, nil
+	for i := range e.Snapshots {
+		v.Snapshots[i].Lacking = len(s.Lacking(e.Snapshots[i:i+1])) > 0
+	}
+	return nil
 }
 
-// findArchived prefers the cluster's current volume, which shares its name with the volume it was restored
-// from.
+// findArchived prefers the cluster's current volume to its namesakes. An empty one yields to a single namesake with
+// data, which a rebuilt cluster is about to restore.
 func (d *API) findArchived(ctx context.Context, store archive.Store, key archive.Key, name string) (*archive.Entry, error) {
+	var own *archive.Entry
 	for _, v := range d.server.Directory().Table().Holders(name) { // this server may have no copy
 		if !v.Opens(name) {
 			continue
 		}
-		if h, err := archive.Find(ctx, store, key, v.ID.String(), record.VolumeID{}); !errors.Is(err, archive.ErrMissing) {
-			return h, err
+		e, err := (&archive.Archive{Store: store, Key: key, Volume: v.ID}).Entry(ctx)
+		if err == nil && !e.Unwritten || err != nil && !errors.Is(err, archive.ErrMissing) {
+			return e, err
 		}
+		own = e
 	}
-	return archive.Find(ctx, store, key, name, record.VolumeID{})
+	e, err := archive.Find(ctx, store, key, name, record.VolumeID{})
+	if own != nil && (err != nil || !e.Removed.IsZero()) {
+		return own, nil
+	}
+	return e, err
 }
 
 func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archive.Key, r *http.Request) (any, error) {
@@ -123,7 +164,7 @@ func (d *API) verifyArchive(ctx context.Context, store archive.Store, key archiv
 	if err != nil {
 		return nil, err
 	}
-	out := client.ArchiveCheck{Volume: h.Name, Records: c.Parts, Bases: c.Bases, Chunks: c.Chunks, ReadBytes: c.Bytes, Damage: []string{}}
+	out := client.ArchiveCheck{Volume: h.Name, Records: c.Parts, Bases: c.Bases, Chunks: c.Chunks, Snapshots: c.Snapshots, ReadBytes: c.Bytes, Damage: []string{}}
 	out.Damage = append(out.Damage, c.Damage...)
 	return out, nil
 }

@@ -3,8 +3,10 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -35,14 +37,27 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	if err != nil {
 		return r, fmt.Errorf("%w: server %s has no [archive] in its configuration", replica.ErrRefused, d.server.ID())
 	}
-	head, err := archive.Find(ctx, store, key, q.Volume, record.VolumeID{})
+	all, err := archive.ReadCatalog(ctx, store, key)
 	if err != nil {
 		return r, &archiveError{err}
 	}
-	if err := d.checkGone(ctx, head, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
+	e, err := all.FindOnly(q.Volume)
+	var id record.VolumeID
+	if errors.Is(err, archive.ErrCorrupt) && id.UnmarshalText([]byte(q.Volume)) == nil {
+		if _, err = (&archive.Archive{Store: store, Key: key, Volume: id}).Entry(ctx); errors.Is(err, archive.ErrCorrupt) {
+			e, err = &archive.Entry{Description: archive.Description{Volume: id, Name: q.Volume}}, nil // only its id is left
+		}
+	}
+	if e == nil {
+		return r, &archiveError{cmp.Or(err, all.Damage)}
+	}
+	a := &archive.Archive{Store: store, Key: key, Volume: e.Volume}
+	if e.Seen, err = a.Seen(ctx); err != nil {
+		return r, &archiveError{err}
+	}
+	if err := d.checkGone(ctx, e, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
 		return r, err
 	}
-	a := &archive.Archive{Store: store, Key: key, Volume: head.Volume}
 	var u archive.Usage
 	if q.DryRun {
 		u, err = a.Usage(ctx)
@@ -51,23 +66,39 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 	}
 	switch {
 	case err != nil && u.Objects > 0 && !q.DryRun:
-		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, head.Name, err)
+		return r, fmt.Errorf("%w: only some backups of %s are deleted: %w; type the same command again", replica.ErrIncomplete, e.Name, err)
 	case err != nil:
 		return r, &archiveError{err}
 	}
-	return client.RemoveBackupReport{Volume: head.Name, UUID: head.Volume.String(), Archive: store.String(), Objects: u.Objects, Bytes: u.Bytes, Done: !q.DryRun}, nil
+	return client.RemoveBackupReport{Volume: e.Name, UUID: e.Volume.String(), Archive: store.String(), Objects: u.Objects, Bytes: u.Bytes,
+		Snapshots: len(e.Snapshots), Done: !q.DryRun}, nil
 }
 
-// checkGone returns an error unless the archived volume belonged to cluster, and no server of this one may have it.
-func (d *API) checkGone(ctx context.Context, head *archive.Entry, cluster string) error {
-	p := d.server.Lifecycle().Presence(ctx, head.Name, head.Volume)
+// silentFor is how long a volume of another cluster must have had no pulse before it counts as gone.
+const silentFor = 10 * archive.PulseEvery
+
+// checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
+func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) error {
+	p := d.server.Lifecycle().Presence(ctx, e.Name, e.Volume)
+	_, ours := d.server.Directory().Table().Volume(e.Volume)
+	volumes := d.Survey(ctx, "").ClusterVolumes
+	standby := slices.IndexFunc(volumes, func(v client.ClusterVolume) bool {
+		return v.Standby != nil && v.Standby.State == client.StandbyFollowing && v.Standby.SourceUUID == e.Volume.String()
+	})
 	switch {
+	case standby >= 0:
+		return fmt.Errorf("%w: the standby %s follows the backups of %s; first activate it: blockrepl backup activate %[2]s; or remove it: blockrepl volume remove %[2]s",
+			replica.ErrRefused, volumes[standby].Name, e.Name)
+	case !p.Gone && e.LeftOut():
 	case !p.Gone && len(p.Silent) > 0:
-		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, head.Name, strings.Join(names(p.Silent), " "))
+		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, strings.Join(names(p.Silent), " "))
 	case !p.Gone:
-		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long", replica.ErrRefused, head.Name)
-	case head.Cluster != cluster && head.Cluster != "": // a rebuilt head may name none
-		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that no longer has the volume, add --cluster %[3]s", replica.ErrRefused, head.Name, head.Cluster)
+		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long", replica.ErrRefused, e.Name)
+	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < silentFor:
+		return fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
+			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), silentFor.Minutes())
+	case e.Cluster != cluster && e.Cluster != "": // a rebuilt head may name none
+		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster)
 	}
 	return nil
 }

@@ -58,8 +58,10 @@ func (s *Service) Drill(ctx context.Context, v *volume.Volume, q client.DrillReq
 	}
 	if st := v.Archived(); st == nil {
 		return r, fmt.Errorf("%w: server %s does not archive %s; see docs/archive.md", replica.ErrRefused, status.Self, v.Name())
+	} else if st.LeftOut != "" {
+		return r, fmt.Errorf("%w: %s is not archived: %s", replica.ErrRefused, v.Name(), st.LeftOut)
 	} else if st.Unused {
-		return r, fmt.Errorf("%w: no client has written to %s, so it is not archived", replica.ErrRefused, v.Name())
+		return r, fmt.Errorf("%w: no client has written to %s, so the archive has no data of it", replica.ErrRefused, v.Name())
 	}
 	d := &drill{Service: s, v: v, name: client.DrillName(v.UUID().String()), servers: []record.ServerID{status.Self}, request: q}
 	for _, m := range status.Config.InSync {

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -17,57 +19,57 @@ func backupListCommand() *cli.Command {
 		Name:      "list",
 		Usage:     "list the volumes and moments that can be restored",
 		UsageText: "blockrepl backup list [VOLUME] [--archive URL] [options]",
-		Description: `Lists the volumes of an archive, and from when to when each can be restored. The server
-that you ask reads it, with its own credentials.
+		Description: `Lists the volumes of an archive: from when to when each can be restored, its label and named
+snapshots, whether it was removed, and which volume it continues. With a VOLUME it also shows
+the options and every snapshot. The server that you ask reads the archive, with its own
+credentials.
 
 EXAMPLES:
    blockrepl backup list
    blockrepl backup list vol0 --archive 's3://backups/lab?endpoint=https://10.0.0.9:9000'
 ` + backupExits,
 		Flags: withTimeout(adminFlags(placeFlags()...), 10*time.Minute),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 0, 1, "VOLUME"); err != nil {
-				return err
-			}
+		Action: queryAction(optionalVolume, func(ctx context.Context, c *cli.Context, a *client.Client) error {
 			at, err := placeOf(c)
 			if err != nil {
 				return err
 			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
-			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-			defer cancel()
 			list, err := a.Archives(ctx, at, c.Args().First())
 			if err != nil {
 				return err
 			}
-			if c.Bool("json") {
-				return term.PrintJSON(c.App.Writer, list)
-			}
-			printArchives(c.App.Writer, &list)
-			return nil
-		},
+			return output(c, list, func(w io.Writer) { printArchives(w, &list, c.Args().Present()) })
+		}),
 	}
 }
 
-func printArchives(w io.Writer, list *client.ArchiveList) {
-	if len(list.Volumes) == 0 {
+func printArchives(w io.Writer, list *client.ArchiveList, detailed bool) {
+	if len(list.Volumes) == 0 && list.Damaged == "" {
 		fmt.Fprintf(w, "%s has no volumes\n", list.Archive)
 	}
 	t := term.NewTable(w)
 	at := client.FormatTime
-	for _, v := range list.Volumes {
+	mixed := slices.ContainsFunc(list.Volumes, func(v client.ArchiveVolume) bool { return v.Cluster != list.Volumes[0].Cluster })
+	for i := range list.Volumes {
+		v := &list.Volumes[i]
+		size, id := units.Bytes(v.SizeBytes), fmt.Sprintf("in %.8s", v.UUID)
 		switch {
 		case len(v.Spans) > 0:
+		case v.Unwritten:
+			t.Row(v.Volume, size, "never written", "", "", id)
 		case len(v.Missing) > 0:
-			t.Row(v.Volume, units.Bytes(v.SizeBytes), "not whole")
+			t.Row(v.Volume, size, "not whole", "", "", id)
 		default:
-			t.Row(v.Volume, units.Bytes(v.SizeBytes), "no base yet: nothing can be restored")
+			t.Row(v.Volume, size, "no base yet: nothing can be restored", "", "", id)
 		}
 		for _, s := range v.Spans {
-			t.Row(v.Volume, units.Bytes(v.SizeBytes), at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), term.Count(uint64(s.Bases), "base"), "in "+v.UUID[:min(8, len(v.UUID))])
+			t.Row(v.Volume, size, at(s.First)+" to "+at(s.Last), fmt.Sprintf("numbers %d to %d", s.FirstNumber, s.LastNumber), term.Count(uint64(s.Bases), "base"), id)
+		}
+		if mixed {
+			t.Line("  cluster: " + v.Cluster)
+		}
+		for _, line := range slices.Concat(archivedFacts(v, detailed), archivedSnapshots(v, detailed)) {
+			t.Line("  " + line)
 		}
 		for _, m := range v.Missing {
 			t.Line("  ! missing: " + m)
@@ -77,4 +79,53 @@ func printArchives(w io.Writer, list *client.ArchiveList) {
 	if list.Damaged != "" {
 		fmt.Fprintln(w, "! "+list.Damaged)
 	}
+}
+
+// archivedFacts returns the lines about a volume's description.
+func archivedFacts(v *client.ArchiveVolume, detailed bool) (lines []string) {
+	add := func(shown bool, format string, args ...any) {
+		if shown {
+			lines = append(lines, fmt.Sprintf(format, args...))
+		}
+	}
+	options := option.Values(v.Options).Only(option.Except(option.Label))
+	add(v.Label != "", "label: %s", v.Label)
+	add(!v.Removed.IsZero(), "removed: %s", client.FormatTime(v.Removed))
+	add(options[option.Backup] == "no", "left out: it has backup=no, so later writes are not here")
+	if o := v.Continues; o != nil {
+		add(o.Successor, "continues: %.8s from number %d, as its successor since %s", o.UUID, o.Number, client.FormatTime(o.Time))
+		add(!o.Successor, "continues: %.8s from number %d, restored %s", o.UUID, o.Number, client.FormatTime(o.Time))
+	}
+	add(v.ReplacedBy != "", "replaced by: %.8s", v.ReplacedBy)
+	add(detailed && v.Described && options.Check() == nil, "options: %s", options.Changed())
+	add(detailed && !v.Seen.IsZero(), "last seen: %s", client.FormatTime(v.Seen))
+	add(detailed && !v.Described, "no description: its options and snapshots are unknown")
+	return lines
+}
+
+// snapshotsListed bounds the snapshots that the list of all volumes names for each.
+const snapshotsListed = 6
+
+func archivedSnapshots(v *client.ArchiveVolume, detailed bool) (lines []string) {
+	var names, lacking []string
+	for _, s := range slices.Backward(v.Snapshots) {
+		names = append(names, s.Name)
+		line := fmt.Sprintf("snapshot %s: %s, number %d", s.Name, client.FormatTime(s.Time), s.Number)
+		if s.Held {
+			line += ", held"
+		} else if !s.Expires.IsZero() {
+			line += ", until about " + client.FormatTime(s.Expires)
+		}
+		lines = append(lines, line)
+		if s.Lacking {
+			lacking = append(lacking, s.Name)
+		}
+	}
+	if !detailed && names != nil {
+		lines = []string{"snapshots: " + units.Some(names, snapshotsListed)}
+	}
+	if lacking != nil {
+		lines = append(lines, "! snapshots that cannot be restored: "+units.Some(lacking, snapshotsListed))
+	}
+	return lines
 }

@@ -18,8 +18,9 @@ func backupRemoveCommand() *cli.Command {
 		Usage:     "delete all backups of a removed volume",
 		UsageText: "blockrepl backup remove NAME [--yes] [--cluster NAME] [options]",
 		Description: `Deletes everything that the server's archive holds of the volume NAME, for good. The backups of a
-removed volume never expire by themselves. The command is refused while the cluster has the
-volume. If several volumes had the name, give the id that "blockrepl backup list" prints.
+removed volume never expire by themselves. The command is refused while any cluster has the
+volume, unless it has backup=no. If several volumes had the name, give the id that
+"blockrepl backup list" prints.
 
 On a terminal it asks for the volume's name; elsewhere it needs --yes. After an interruption,
 type it again. A bucket with versioning keeps the deleted objects until its rules expire them.
@@ -62,5 +63,9 @@ func backupRemove(c *cli.Context) error {
 }
 
 func backupsText(r *client.RemoveBackupReport) string {
-	return fmt.Sprintf("the backups of %s (%.8s), %s in %s, from %s", r.Volume, r.UUID, units.Bytes(r.Bytes), term.Count(uint64(r.Objects), "object"), r.Archive)
+	with := ""
+	if r.Snapshots > 0 {
+		with = " with " + term.Count(uint64(r.Snapshots), "named snapshot")
+	}
+	return fmt.Sprintf("the backups of %s (%.8s)%s, %s in %s, from %s", r.Volume, r.UUID, with, units.Bytes(r.Bytes), term.Count(uint64(r.Objects), "object"), r.Archive)
 }

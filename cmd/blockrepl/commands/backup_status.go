@@ -1,10 +1,14 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"io"
+	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -15,75 +19,125 @@ func backupStatusCommand() *cli.Command {
 		Name:      "status",
 		Usage:     "show how current the backup of each volume is",
 		UsageText: "blockrepl backup status [options]",
-		Description: `Shows for each of the server's volumes how current the archive is, and which moments it can
-restore.
+		Description: `Shows for each volume of the cluster how current the archive is, and which moments it can
+restore. Any server or door answers.
 
 EXAMPLES:
    blockrepl backup status
 ` + backupExits,
 		Flags: adminFlags(),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 0, 0, ""); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
+		Action: queryAction(noArguments, func(ctx context.Context, c *cli.Context, a *client.Client) error {
+			own, err := a.Status(ctx)
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-			defer cancel()
-			s, err := a.Status(ctx)
+			cluster, err := a.ClusterStatus(ctx, "")
 			if err != nil {
 				return err
 			}
-			return showArchives(c, &s)
-		},
+			return showArchives(c, &cluster, backupsOf(ctx, *a, &own, &cluster))
+		}),
 	}
+}
+
+// volumeBackup is the state of a volume's backups. Sends is set only if the server that was asked is the sender.
+type volumeBackup struct {
+	client.ArchiveStatus
+	// Server is the one whose report this is, or "" if none reports.
+	Server string `json:"server"`
+
+	name, sender string
+}
+
+// backupsOf takes the report of the server that was asked, or else of the sender, or else of any copy. The overview lacks
+// those of 0.3.0.
+func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster *client.ClusterStatus) (list []volumeBackup) {
+	asked := map[string]*client.Status{own.Server: own}
+	reportOf := func(server, volume string) *client.ServerArchive {
+		if asked[server] == nil && slices.ContainsFunc(cluster.Servers, func(s client.ServerStatus) bool { return s.Server == server && s.Answers }) {
+			a.Server = server
+			s, _ := a.Status(ctx) // another copy may report
+			asked[server] = &s
+		}
+		if v := cmp.Or(asked[server], new(client.Status)).Volume(volume); v != nil && v.Archive != nil {
+			return &client.ServerArchive{Server: server, ArchiveStatus: *v.Archive}
+		}
+		return nil
+	}
+	volumes := cluster.ClusterVolumes
+	for _, v := range own.Volumes {
+		if cluster.ClusterVolume(v.Name) == nil {
+			volumes = append(volumes, client.ClusterVolume{Name: v.Name})
+		}
+	}
+	for _, v := range volumes {
+		b, r := volumeBackup{name: v.Name}, cmp.Or(reportOf(own.Server, v.Name), v.Archive)
+		for _, server := range v.InSync {
+			if r == nil {
+				r = reportOf(server, v.Name)
+			}
+		}
+		if r == nil {
+			r = &client.ServerArchive{ArchiveStatus: client.ArchiveStatus{Unseen: true, Failure: "its servers are away, out of sync, or have no [archive]; see blockrepl status " + v.Name}}
+		}
+		b.ArchiveStatus, b.Server = r.ArchiveStatus, r.Server
+		if s := v.Archive; s != nil && s.Sends {
+			b.sender, b.Failure = s.Server, cmp.Or(b.Failure, s.Failure)
+		}
+		b.Sends = b.Sends && b.Server == own.Server
+		list = append(list, b)
+	}
+	return list
 }
 
 // archiveTooLate is how long records or a base may be missing before `backup status` fails.
 const archiveTooLate = time.Minute
 
-func showArchives(c *cli.Context, s *client.Status) error {
-	found := map[string]*client.ArchiveStatus{}
-	late := 0
+func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBackup) error {
+	if !slices.ContainsFunc(list, func(b volumeBackup) bool { return b.Server != "" }) {
+		if c.Bool("json") {
+			return term.PrintJSON(c.App.Writer, struct{}{})
+		}
+		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive, nor does any other that answers", cluster.Server),
+			Next: "name one with [archive] url in each server's configuration, and reload; see docs/archive.md"}
+	}
+	found, late := map[string]volumeBackup{}, cluster.Incomplete != ""
 	t := term.NewTable(c.App.Writer)
-	for i := range s.Volumes {
-		v := &s.Volumes[i]
-		if v.Archive == nil {
-			continue
+	for _, b := range list {
+		a := &b.ArchiveStatus
+		found[b.name], late = b, late || b.Server == "" || !isArchived(a)
+		if b.Server == "" {
+			t.Row(b.name, "no server reports on its backups")
+		} else {
+			t.Row(b.name, archiveLag(a), archiveReach(a), archiveSender(&b))
 		}
-		found[v.Name] = v.Archive
-		t.Row(v.Name, archiveLag(v.Archive), archiveReach(v.Archive), archiveSender(v.Archive))
-		if v.Archive.Failure != "" {
-			t.Line("  ! " + v.Archive.Failure)
+		if d := a.Description; d != nil && len(d.Snapshots) > 0 {
+			t.Line("  ! snapshots that cannot be restored yet: " + units.Some(d.Snapshots, snapshotsListed))
 		}
-		if !isArchived(v.Archive) {
-			late++
+		if a.Failure != "" {
+			t.Line("  ! " + a.Failure)
 		}
 	}
-	if c.Bool("json") {
-		if err := term.PrintJSON(c.App.Writer, found); err != nil {
-			return err
-		}
-	} else if len(found) > 0 {
-		t.Flush()
-	} else {
-		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive", s.Server), Next: "name one with [archive] url in its configuration, see docs/archive.md"}
-	}
-	if late > 0 {
+	err := output(c, found, func(io.Writer) { t.Flush() })
+	warn(c.App.ErrWriter, cluster.Incomplete)
+	if err == nil && late {
 		return term.QuietExit(term.ExitUnhealthy)
 	}
-	return nil
+	return err
 }
 
-// isArchived reports whether a recent state of the volume is restorable, or soon will be.
+// isArchived reports whether a recent state of the volume is restorable, or soon will be, or is not meant to be.
 func isArchived(a *client.ArchiveStatus) bool {
+	if a.Description != nil && a.Description.LagSeconds > archiveTooLate.Seconds() {
+		return false
+	}
 	return a.Unused || !a.BehindGap && max(a.LagSeconds, a.BaselessSeconds) <= archiveTooLate.Seconds()
 }
 
 func archiveLag(a *client.ArchiveStatus) string {
 	switch {
+	case a.LeftOut != "":
+		return "is left out: " + a.LeftOut
 	case a.Unused:
 		return "nobody has written to it"
 	case a.Unseen:
@@ -96,13 +150,15 @@ func archiveLag(a *client.ArchiveStatus) string {
 		return fmt.Sprintf("%s behind, %s", term.HumanDuration(time.Duration(a.LagSeconds*float64(time.Second))), term.Count(a.LagRecords, "record"))
 	case a.Oldest.IsZero() || a.BehindGap:
 		return "has all records, but needs a new base"
+	case a.Description != nil && (a.Description.Number == 0 || len(a.Description.Snapshots) > 0):
+		return "has all records, but not all options and snapshots"
 	}
 	return "has everything"
 }
 
 func archiveReach(a *client.ArchiveStatus) string {
 	switch {
-	case a.Unused || a.Unseen:
+	case a.Unused || a.Unseen || a.LeftOut != "":
 		return ""
 	case a.Oldest.IsZero():
 		return "cannot restore it before the first base is there"
@@ -110,12 +166,14 @@ func archiveReach(a *client.ArchiveStatus) string {
 	return "back to " + client.FormatTime(a.Oldest)
 }
 
-func archiveSender(a *client.ArchiveStatus) string {
+func archiveSender(b *volumeBackup) string {
 	switch {
-	case a.Unused || a.Unseen:
+	case b.Unused || b.Unseen || b.LeftOut != "":
 		return ""
-	case a.Sends:
+	case b.Sends:
 		return "sent from here"
+	case b.sender != "":
+		return "sent by another server, " + b.sender
 	}
 	return "sent by another server"
 }

@@ -16,8 +16,8 @@ func backupVerifyCommand() *cli.Command {
 		Name:      "verify",
 		Usage:     "check that an archive has everything a restore needs",
 		UsageText: "blockrepl backup verify VOLUME [--read-data] [--archive URL] [options]",
-		Description: `Checks that every object needed to restore any moment exists. --read-data also downloads
-each one and verifies its checksum.
+		Description: `Checks that every object needed to restore any moment or named snapshot exists. --read-data
+also downloads each one and verifies its checksum.
 
 EXAMPLES:
    blockrepl backup verify vol0
@@ -54,8 +54,11 @@ func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 		}
 	} else {
 		read := ""
+		if r.Snapshots > 0 {
+			read = ", " + term.Count(uint64(r.Snapshots), "snapshot")
+		}
 		if r.ReadBytes > 0 {
-			read = fmt.Sprintf("; %s were read", units.Bytes(r.ReadBytes))
+			read += fmt.Sprintf("; %s were read", units.Bytes(r.ReadBytes))
 		}
 		fmt.Fprintf(c.App.Writer, "%s: %s, %s, %s%s\n", r.Volume, term.Count(uint64(r.Bases), "base"), term.Count(uint64(r.Chunks), "chunk"), term.Count(uint64(r.Records), "object")+" of records", read)
 		for _, d := range r.Damage {
@@ -64,6 +67,9 @@ func showArchiveCheck(c *cli.Context, r *client.ArchiveCheck) error {
 	}
 	if len(r.Damage) == 0 {
 		return nil
+	}
+	if r.Bases == 0 {
+		return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive has no base of %s", r.Volume), Next: "if the volume exists, its servers make one; wait for it: blockrepl backup wait " + r.Volume}
 	}
 	return &term.Failure{Code: term.ExitUnhealthy, Err: fmt.Errorf("the archive of %s is not whole", r.Volume), Next: "the next base makes the newest state whole again; older moments may be lost"}
 }

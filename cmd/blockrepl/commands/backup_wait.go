@@ -17,9 +17,9 @@ func backupWaitCommand() *cli.Command {
 		Name:      "wait",
 		Usage:     "wait until an archive has everything written until now",
 		UsageText: "blockrepl backup wait VOLUME [options]",
-		Description: `Returns when everything written to VOLUME so far can be restored from the archive.
-Use it before you switch a cluster off: stop the clients first, so that they flush their
-caches.
+		Description: `Returns when everything written to VOLUME so far can be restored from the archive, with its
+options and named snapshots. Use it before you switch a cluster off: stop the clients first,
+so that they flush their caches.
 
 EXAMPLES:
    blockrepl backup wait vol0
@@ -68,7 +68,10 @@ func archiveWait(c *cli.Context) error {
 				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s does not send %s to an archive, nor stands by for it", s.Server, volume), Next: "see blockrepl status " + volume + ", and docs/archive.md"}
 			}
 			seen = v.Archive
-			if seen.Has(upto) {
+			if seen.LeftOut != "" {
+				return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s is not archived: %s", volume, seen.LeftOut), Next: "see blockrepl volume show " + volume}
+			}
+			if seen.HasAll(upto) {
 				return showWaited(c, volume, seen)
 			}
 		}
@@ -114,7 +117,7 @@ func showWaited(c *cli.Context, volume string, a *client.ArchiveStatus) error {
 		return term.PrintJSON(c.App.Writer, a)
 	}
 	if a.Unused {
-		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive need not have it\n", volume)
+		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive needs no data of it\n", volume)
 		return err
 	}
 	_, err := fmt.Fprintf(c.App.Writer, "%s can be restored from the archive as it is at number %d, %s\n", volume, a.Number, client.FormatTime(a.Newest))
