@@ -44,7 +44,7 @@ func (v *Volume) AwaitArchived(ctx context.Context, number uint64) error {
 func (v *Volume) adviseRestore(found []travel.Finding) {
 	for i, f := range found {
 		if f.GivesUp != "" && v.archiver != nil && v.archiver.Covers(f.GivesUp) {
-			found[i].Next = fmt.Sprintf("the archive has it until it is removed, so first save it as a volume: blockrepl backup restore NEW --source %s --at %s; then: blockrepl snapshot remove %[1]s@%[2]s", v.Name(), f.GivesUp)
+			found[i].Next = fmt.Sprintf("the archive has it until it is removed, so first save it as a volume: blockrepl backup restore NEW --source %s --at %s; %s", v.Name(), f.GivesUp, f.Next)
 		}
 	}
 }

@@ -79,7 +79,9 @@ func Stored(ctx context.Context, s Store) (map[string]bool, error) {
 	for _, dir := range []string{headsDir, descriptionsDir} {
 		if err == nil {
 			err = s.List(ctx, dir, func(o Object) error {
-				names[o.Name] = true
+				if dir == headsDir || new(record.VolumeID).UnmarshalText([]byte(o.Name)) == nil {
+					names[o.Name] = true
+				}
 				return nil
 			})
 		}
@@ -202,8 +204,10 @@ func (c *Catalog) find(name string, skip func(*Entry) bool, tests ...func(*Entry
 		a, b := found[0], found[1]
 		return nil, fmt.Errorf("%w: %s, written until %s, and %s, until %s; use the ID of the one you mean (`blockrepl backup restore` takes it as --source ID)", ErrSeveral,
 			a.Volume.String()[:8], moment(a.Written.UnixNano()), b.Volume.String()[:8], moment(b.Written.UnixNano()))
-	case len(found) == 1 && (found[0].Head != nil || c.Damage == nil || found[0].Name != name): // otherwise the damaged one may be meant
+	case len(found) == 1 && (found[0].Head != nil || c.Damage == nil || found[0].Name != name):
 		return found[0], nil
+	case len(found) == 1:
+		return nil, fmt.Errorf("volume %s has no data in the archive, and a volume that cannot be read may have the same name; if you mean the empty one, use its ID, %.8s: %w", name, found[0].Volume, c.Damage)
 	case c.Damage != nil:
 		return nil, cmp.Or(c.CheckKey(), c.Damage)
 	}
