@@ -228,6 +228,9 @@ func (t *trial) compare(m *machine, name client.ExportName, want *capture) error
 func (t *trial) leftovers() (list []string) {
 	for _, m := range t.awake() {
 		p := m.process()
+		if objection := t.clearFound(p); objection != "" {
+			list = append(list, objection)
+		}
 		images := p.images()
 		for _, v := range t.living() {
 			if own := p.srv.VolumeByID(v.volumeID()); own != nil {

@@ -1,11 +1,13 @@
 package bubble
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
 	"math/rand/v2"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,6 +27,7 @@ const driveBytes = 1 << 40
 type drives struct {
 	*diskstest.Rack
 	names []string
+	moved atomic.Pointer[[]string] // the further ones that have come from another machine
 
 	// power is held by each call to a drive, so that a cut takes all drives and the data directory at one instant.
 	// A machine must therefore not die while one of its drives hangs.
@@ -45,11 +48,16 @@ func withDrives(n int) func(*machine) {
 	}
 }
 
+// all returns the names of the machine's own drives, and of those that were moved into it.
+func (d *drives) all() []string {
+	return slices.Concat(d.names, *cmp.Or(d.moved.Load(), new([]string)))
+}
+
 func (d *drives) install(p *process, o *server.Options) {
 	if d == nil {
 		return
 	}
-	for _, name := range d.names {
+	for _, name := range d.all() {
 		o.Disks = append(o.Disks, disks.Config{Name: name, Path: mountOf(name)})
 	}
 	o.Fleet.Tags, o.Disks[0].Tags, o.DiskHost = nil, []string{"ssd"}, poweredHost{d.Host(o.Files), p}
@@ -60,7 +68,7 @@ func (d *drives) cut(keep int, rng *rand.Rand, also func()) {
 	if d != nil {
 		d.power.Lock()
 		defer d.power.Unlock()
-		for _, name := range d.names {
+		for _, name := range d.all() {
 			d.At(mountOf(name)).CutPower(keep, rng)
 		}
 	}

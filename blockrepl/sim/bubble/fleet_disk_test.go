@@ -60,13 +60,17 @@ func (f *fleet) awaitMoves(from string, done func([]client.CopyMove) bool) (r cl
 
 func noMoves(moves []client.CopyMove) bool { return len(moves) == 0 }
 
-// wantNoLeftovers waits until the images on each machine's drives are exactly those that its links name.
+// wantNoLeftovers waits until the images on each machine's drives are exactly those that its links name, and
+// rightly described.
 func (f *fleet) wantNoLeftovers() {
 	f.until(peerTimeout, func() string {
 		for _, m := range f.machines {
 			p := m.process()
 			if p == nil || m.drives == nil {
 				continue
+			}
+			if objection := f.misdescribed(p); objection != "" {
+				return objection
 			}
 			var linked, stored []string
 			names, _ := p.disk.mem.List(dataDir + "/images")
@@ -77,7 +81,7 @@ func (f *fleet) wantNoLeftovers() {
 					}
 				}
 			}
-			for _, disk := range m.drives.names {
+			for _, disk := range m.drives.all() {
 				for file := range maps.Keys(m.drives.At(mountOf(disk)).Images()) {
 					stored = append(stored, path.Join(mountOf(disk), file))
 				}

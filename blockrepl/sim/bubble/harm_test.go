@@ -175,7 +175,7 @@ func (t *trial) imageOf(m *machine, v *ledger) (f file, disk string) {
 	if target, err := m.drives.Host(smallFiles{p.disk}).Readlink(f.path); err == nil {
 		f.path = target
 	}
-	for _, disk := range m.drives.names {
+	for _, disk := range m.drives.all() {
 		if rest, ok := strings.CutPrefix(f.path, mountOf(disk)); ok {
 			return file{m.drives.At(mountOf(disk)).Files().FS, rest}, disk
 		}
@@ -275,7 +275,7 @@ func (t *trial) rotFile(s *scene) func() {
 func (t *trial) wipe(m *machine) {
 	m.forgets(vfs.NewCrashableMem())
 	if m.drives != nil {
-		for _, disk := range m.drives.names {
+		for _, disk := range m.drives.all() {
 			m.drives.Mount(mountOf(disk), diskstest.NewDrive(driveBytes).Crashable())
 		}
 	}
@@ -314,7 +314,7 @@ func (t *trial) replaceDrive(s *scene) func() {
 	disk := t.driveOf(s.m, s)
 	s.m.crash(s.kept())
 	blank := diskstest.NewDrive(driveBytes).Crashable()
-	if err := confirmReplacement(blank); err != nil {
+	if err := touch(blank, "/blockrepl-replace"); err != nil {
 		t.fatalf("%v", err)
 	}
 	s.m.drives.Mount(mountOf(disk), blank)
@@ -322,9 +322,9 @@ func (t *trial) replaceDrive(s *scene) func() {
 	return func() { t.revive(s.m) }
 }
 
-// confirmReplacement creates the file that the manual asks for.
-func confirmReplacement(d *diskstest.Drive) error {
-	f, err := d.Files().Create("/blockrepl-replace")
+// touch creates a file that the manual asks for.
+func touch(d *diskstest.Drive, marker string) error {
+	f, err := d.Files().Create(marker)
 	if err != nil {
 		return err
 	}

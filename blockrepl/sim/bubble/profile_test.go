@@ -28,6 +28,8 @@ var profiles = []profile{
 	{name: "heal", quick: 1, cluster: healingCluster, commands: "drain snapshot snapshot-remove", faults: "crash stop crash-loop fill hang", motifs: []func(*dealer){lostMember}},
 	{name: "disks", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 3).create("ssd3", "3", "3", "2") },
 		commands: "disk-drain undrain balance snapshot", faults: "drive new-disk crash-in", motifs: []func(*dealer){failingDrive, failingDrive, movingDisk, underFault, lastGoodCopy}},
+	{name: "outlive", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 2).create("3", "3", "2") },
+		commands: "rename resize remove snapshot disk-drain", faults: "reinstall move-disks", motifs: []func(*dealer){soleFault, underFault, hitMidway}},
 	{name: "follow", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create(d.oneOf("2", "3")) }, motifs: []func(*dealer){followedWriter}},
 	{name: "names", quick: 1, cluster: func(d *dealer) { d.size([]int{3, 5, 6}[d.IntN(3)], 0, 0).create(d.oneOf("3", "1")) },
 		commands: "create import remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, namesakes, overridden}},
