@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/store/leftover"
@@ -89,7 +89,7 @@ func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, skip Overr
 		q.Skip = Override{Clients: skip.Clients, Majority: skip.Majority}
 	}
 	kept, err = l.remove(ctx, q)
-	if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeBadRequest && q.Skip != (Override{}) {
+	if relay.IsRejected(err) && q.Skip != (Override{}) {
 		// A master of 0.3.0 makes all checks or none, so this server makes the other one.
 		if _, err := l.PlanRemove(ctx, "", id, false, skip); err != nil {
 			return false, err
