@@ -125,7 +125,7 @@ func (l *Volumes) spread(ctx context.Context, id record.VolumeID) (applied []rec
 		return nil, err
 	}
 	d, _ := l.listing(id)
-	d.Removal = 0 // a server of 0.3.0 would reject the field; the others get it from the directory
+	d.Removal, d.Overruled = 0, record.Epoch{} // a server of 0.3.0 would reject these fields; the others get them from the directory
 	for from := range poll(ctx, l, followPart, d.MemberIDs(), listedEntry{named(d.Name, id), &d}) {
 		applied = append(applied, from)
 	}

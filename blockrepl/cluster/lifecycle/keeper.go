@@ -46,9 +46,13 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 		if seats := directory.SeatsOf(&st.Roster); d.CompareRoster(seats.Epoch, seats.Number) < 0 && !seats.SameAs(d.Seats) {
 			d.Seats = seats
 		}
+		if d.Overruled.Less(st.Roster.Overruled) {
+			d.Overruled = st.Roster.Overruled
+		}
 		d.Size, d.Table = max(d.Size, st.Size), cmp.Or(d.Table, st.Table)
 	}
-	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.Table != was.Table || d.CompareRoster(was.Epoch, was.Number) != 0 {
+	if d.Change != was.Change || d.State != was.State || d.Size != was.Size || d.Table != was.Table || d.Overruled != was.Overruled ||
+		d.CompareRoster(was.Epoch, was.Number) != 0 {
 		l.put(d)
 	}
 }

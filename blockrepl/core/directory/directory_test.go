@@ -137,6 +137,17 @@ func TestOneSideOfASplitBrainCannotDismissTheOthersWitness(t *testing.T) {
 	}
 }
 
+func TestResolutionDismissesAMemberThatOnlyTheLosingSideKnew(t *testing.T) {
+	own := roster.Roster{Epoch: record.Epoch{Counter: 2, Server: a}, Members: roster.Members(roster.Copy, a, c), Forks: []roster.Fork{{ID: 1}}}
+	v := Volume{Seats: Seats{Members: []Seat{{ID: a}, {ID: b}}, Forks: []uint64{2}}}
+	if !v.ForkedFrom(&own, c) {
+		t.Error("it is a former member before the operator has chosen a side")
+	}
+	if v = v.merge(&Volume{Overruled: own.Epoch}); v.ForkedFrom(&own, c) {
+		t.Error("it stays although its side was given up")
+	}
+}
+
 func TestEmptiedServerCountsOnlyIfNoMajorityCanHaveForgotten(t *testing.T) {
 	kinds := map[rune]Source{'?': Unseen, '-': Silent, 'f': Forgetful, 'I': Intact}
 	for voters, want := range map[string]bool{

@@ -25,6 +25,8 @@ type Volume struct {
 	// Removal orders the removals under one name: it exceeds that of each namesake which was removed earlier. The
 	// larger wins. It is 0 if the volume was never removed, or by a server of 0.3.0.
 	Removal uint64 `json:"removal,omitempty"`
+	// Overruled is roster.Roster.Overruled. The larger wins. A master of 0.3.0 leaves it zero.
+	Overruled record.Epoch `json:"overruled,omitzero"`
 }
 
 // Naming is the part of a volume's entry that create, rename, remove and restore change.
@@ -127,6 +129,11 @@ func (s Seats) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
 		!slices.ContainsFunc(own.Forks, func(f roster.Fork) bool { return f.ID == s.Forks[n-1] })
 }
 
+// ForkedFrom is Seats.ForkedFrom until the operator has given that side up.
+func (v Volume) ForkedFrom(own *roster.Roster, id record.ServerID) bool {
+	return v.Overruled.Less(own.Epoch) && v.Seats.ForkedFrom(own, id)
+}
+
 // CompareRoster orders s and the roster of that epoch and number.
 func (s Seats) CompareRoster(epoch record.Epoch, number uint64) int {
 	return cmp.Or(s.Epoch.Compare(epoch), cmp.Compare(s.Number, number))
@@ -183,7 +190,8 @@ func (v Volume) Entry() Entry { return Entry{Volume: &v} }
 
 func (v *Volume) merge(o *Volume) Volume {
 	return Volume{ID: v.ID, Naming: later(v.Naming.Compare(o.Naming), v.Naming, o.Naming), Size: max(v.Size, o.Size), Table: max(v.Table, o.Table),
-		Removal: max(v.Removal, o.Removal), Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats)}
+		Removal: max(v.Removal, o.Removal), Overruled: slices.MaxFunc([]record.Epoch{v.Overruled, o.Overruled}, record.Epoch.Compare),
+		Seats: later(v.CompareRoster(o.Epoch, o.Number), v.Seats, o.Seats)}
 }
 
 func (v *Volume) check() error {
