@@ -22,6 +22,7 @@ type Facts struct {
 	MinGrace time.Duration                       // the minimum of every grace period
 	Pinned   string                              // why its copies must not move automatically, or ""
 	Suspect  bool                                // a verify has cast doubt on the master's image
+	Split    bool                                // it knows of a split brain
 	Rotting  []record.ServerID                   // the copies whose disks keep damaging blocks
 	Balance  record.ServerID                     // the member that the operator asked to move, or zero
 	// BalanceWhy is the reason for that move if the operator did not ask for it, or "".
@@ -237,6 +238,8 @@ func (f *Facts) trouble(id record.ServerID) string {
 // obstacle returns why m cannot be replaced now, and the way out.
 func (f *Facts) obstacle(m roster.Member) (why, next string) {
 	switch {
+	case f.Split: // the other side only seems to be away
+		return "the split brain must be resolved first", "blockrepl status " + f.Name
 	case m.Role == roster.Async:
 		return "asynchronous copies are placed by the operator", byHand(f.Name, m.ID)
 	case f.Pinned != "" && m.Role == roster.Copy:

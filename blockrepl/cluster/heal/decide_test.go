@@ -66,6 +66,8 @@ func factsOf(t *testing.T, text string) *Facts {
 			r.HealAfter = 0
 		case "suspect":
 			f.Suspect = true
+		case "split":
+			f.Split = true
 		case "pinned":
 			f.Pinned = "pinned"
 		default:
@@ -98,6 +100,7 @@ func TestDecide(t *testing.T) {
 		{"c away 2h, c held 3m", "wait 3m0s"},
 		{"c away 1m, c outage, c ordered", "heal c, rank 2"},
 		{"c away 2h, c synced", "block: writes wait for c"},
+		{"c away 2h, v split", "block: the split brain must be resolved first"},
 		{"c away 2h, v pinned", "block: pinned"},
 		{"d added, d away 2h", "rest"},
 		{"c async, c away 2h", "rest"},

@@ -310,7 +310,7 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	if f.Roster.Move.Planned() {
 		f.Awaited, f.AwaitedNext = l.MoveWaits()
 	}
-	f.Rotting = l.Rotting()
+	f.Rotting, f.Split = l.Rotting(), l.status.State == health.SplitBrain
 	f.BalanceWhy = l.orderedFor
 	h.conditionsLocked(now, l, f)
 	return f
