@@ -239,7 +239,7 @@ func (f *Facts) trouble(id record.ServerID) string {
 func (f *Facts) obstacle(m roster.Member) (why, next string) {
 	switch {
 	case f.Split: // the other side only seems to be away
-		return "the split brain must be resolved first", "blockrepl status " + f.Name
+		return "the split brain must be resolved first", ""
 	case m.Role == roster.Async:
 		return "asynchronous copies are placed by the operator", byHand(f.Name, m.ID)
 	case f.Pinned != "" && m.Role == roster.Copy:
@@ -261,7 +261,7 @@ func (f *Facts) absentVoter(from record.ServerID) (why, next string) {
 		switch {
 		case f.Members[m.ID].Trouble.votes() || !m.Votes:
 		case f.Roster.HasInSync(m.ID):
-			return fmt.Sprintf("writes wait for %s", m.ID), "blockrepl status " + f.Name // it knows whether the server is off
+			return fmt.Sprintf("writes wait for %s", m.ID), "" // the volume's own advice knows whether the server is off
 		case f.Members[from].Trouble.votes():
 			return fmt.Sprintf("%s must return or be replaced first", m.ID), fmt.Sprintf("start %s; if it is gone for good: blockrepl server heal %[1]s --all-volumes", m.ID)
 		}

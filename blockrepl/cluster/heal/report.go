@@ -84,7 +84,7 @@ func (l *ledVolume) report() *client.CopyMove {
 	}
 	m := copyMove(l.Name(), d.Move, client.MoveWaiting)
 	switch {
-	case d.Action == Block || d.Action == Continue && d.Next != "":
+	case d.Action == Block || d.Action == Continue && (d.Next != "" || d.Why != "" && l.status.State == health.Suspended):
 		m.State, m.Reason, m.Next = client.MoveBlocked, d.Why, d.Next
 	case l.failing():
 		m.State, m.Reason = client.MoveBlocked, l.failure.Error()

@@ -26,6 +26,9 @@ var (
 	onlyLooks = regexp.MustCompile(`^(status|events|jobs|\w+ (list|show|status))\b|--dry-run|--help`)
 	// warning matches a command that the advice only warns of.
 	warning = regexp.MustCompile("\\(`[^`]*` would destroy[^)]*\\)")
+	// beyondRepair matches the first alternative for a server that still blocks writes in a calm, which has repaired
+	// all that can be.
+	beyondRepair = regexp.MustCompile(`^repair or restart [a-j]; or, to continue without [a-j][^:]*: `)
 	// assertion matches the flags that assert that a server is off. No advice has them: the command asks for them.
 	assertion = regexp.MustCompile(`--old-master-dead|--no-majority`)
 	// harmless matches the purposes that every operator has: the policy suspend leaves these steps to a person.
@@ -45,7 +48,7 @@ type deed struct {
 // the advice is about will never return.
 func deeds(advice string, gone bool) (list []deed) {
 	applies := true
-	for _, clause := range strings.Split(warning.ReplaceAllString(advice, ""), "; ") {
+	for _, clause := range strings.Split(beyondRepair.ReplaceAllString(warning.ReplaceAllString(advice, ""), ""), "; ") {
 		if !strings.HasPrefix(clause, "then") {
 			if len(list) > 0 {
 				break
