@@ -11,7 +11,6 @@ import (
 // The commands that a server sends by itself, as steps of its own work. Package admin serves them with the functions
 // behind the operator's commands. Unlike those they are not forwarded, so the caller chooses the server.
 var (
-	PromoteRoute  = relay.Route[client.PromoteRequest, client.PromoteReport]{Path: "/v1/volumes/{name}/promote?" + client.AutomaticParameter}
 	SetRoute      = relay.Route[client.SetRequest, client.SetReport]{Path: "/v1/volumes/{name}/set", Long: true}
 	SnapshotRoute = relay.Route[client.BookmarkRequest, client.BookmarkReport]{Path: "/v1/volumes/{name}/bookmark", Long: true}
 	RenameRoute   = relay.Route[client.RenameRequest, client.RenameReport]{Path: "/v1/volumes/{name}/rename", Long: true}

@@ -26,7 +26,7 @@ func (s *Server) openDirectory() (err error) {
 	s.directory, err = dirsync.Open(dirsync.Options{
 		Jobs: s.host.Jobs,
 		ID:   o.ID, Door: o.Door, Host: directoryHost{s}, Data: o.DataDir, Files: o.Files, PeerTimeout: o.PeerTimeout, Rand: o.Rand, Logger: o.Logger,
-		Clock:    func() time.Duration { return time.Duration(o.Clock()) },
+		Clock:    s.host.Monotonic,
 		Unlisted: func(c directory.Claim) bool { return s.lifecycle.HasUnlisted(c) },
 	})
 	if err == nil {
@@ -48,9 +48,6 @@ func (h directoryHost) Others() []record.ServerID {
 	return h.s.host.Links.Others()
 }
 
-// steadyTimeouts is how long a link must last, in peer timeouts, for its server not to be in a crash loop.
-const steadyTimeouts = 5
-
 func (h directoryHost) Link(id record.ServerID) directory.Link {
 	if h.s.host.Links == nil {
 		return directory.Link{}
@@ -59,18 +56,12 @@ func (h directoryHost) Link(id record.ServerID) directory.Link {
 	if l == nil {
 		return directory.Link{}
 	}
-	return directory.Link{Session: l.Session(), Plain: !l.Private(), Mute: relay.IsMute(l), Shaky: l.IsShaky(steadyTimeouts * h.s.opt.PeerTimeout)}
+	return directory.Link{Session: l.Session(), Plain: !l.Private(), Mute: relay.IsMute(l), Shaky: l.IsShaky()}
 }
 
 func (h directoryHost) Ask(ctx context.Context, to record.ServerID, q *dirsync.Request) (dirsync.Reply, error) {
 	return dirsync.Route.Call(ctx, h.s.Relay, to, q)
 }
-
-// The calls by which a server learns a peer's time, and whether it refuses a certificate.
-var (
-	clockRoute   = relay.Route[relay.None, time.Time]{Path: "/peer/clock"}
-	refusesRoute = relay.Route[directory.Certificate, bool]{Path: "/peer/refuses"}
-)
 
 // Trust returns the guard that decides which certificates this server accepts. The server must have been started.
 func (s *Server) Trust() *trust.Guard { return s.trust }
@@ -82,39 +73,14 @@ func (s *Server) Clocks() *trust.Clocks { return s.clocks }
 // precede every other use of that clock.
 func (s *Server) followClusterTime(runner *jobs.Runner) {
 	o := &s.opt
-	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Jobs: runner, Peers: s.trustPeers, Wall: o.Wall, Emit: s.Emit,
-		Clock: func() time.Duration { return time.Duration(o.Clock()) },
-		WallOf: func(ctx context.Context, id record.ServerID) (time.Time, error) {
-			return clockRoute.Call(ctx, s.Relay, id, relay.None{})
-		}})
-	clockRoute.Serve(s.Relay, func(context.Context, relay.None) (time.Time, error) { return s.clocks.Host(), nil })
+	s.clocks = trust.NewClocks(trust.ClockOptions{ID: o.ID, Jobs: runner, Relay: s.Relay, Wall: o.Wall, Emit: s.Emit,
+		Peers: func() directory.View { return s.directory.View().Peers() }, Clock: func() time.Duration { return time.Duration(o.Clock()) }})
 	o.Wall = s.clocks.Now
-}
-
-func (s *Server) newTrust() *trust.Guard {
-	o := &s.opt
-	refusesRoute.Serve(s.Relay, func(_ context.Context, c directory.Certificate) (bool, error) { return s.trust.Refuses(c), nil })
-	refusedBy := func(ctx context.Context, id record.ServerID, c directory.Certificate) (bool, error) {
-		return refusesRoute.Call(ctx, s.Relay, id, c)
-	}
-	return trust.New(trust.Options{ID: o.ID, Jobs: s.host.Jobs, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Peers: s.trustPeers, Emit: s.host.Emit,
-		Wall: s.clocks.Host, Clocks: s.clocks, Clock: func() time.Duration { return time.Duration(o.Clock()) }, Logger: o.Logger,
-		PeerTimeout: o.PeerTimeout, RefusedBy: refusedBy})
 }
 
 // admitPeer implements relay.Config.Admit.
 func (s *Server) admitPeer(ctx context.Context, l *peer.Link, path string) error {
-	if path == refusesRoute.Path {
-		return nil
-	}
-	return s.trust.Vouch(ctx, l.Peer(), l.Certificate())
-}
-
-func (s *Server) trustPeers() (list []trust.Peer) {
-	for _, id := range s.host.Links.Others() {
-		list = append(list, trust.Peer{ID: id, Linked: s.host.Links.To(id) != nil})
-	}
-	return list
+	return s.trust.Vouch(ctx, l.Peer(), l.Certificate(), path)
 }
 
 // Membership returns this server's view of the cluster's servers. The server must have been started.

@@ -140,9 +140,9 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.openVolumes(); err != nil {
 		return err
 	}
-	s.trust = s.newTrust()
+	s.trust = trust.New(trust.Options{Clocks: s.clocks, Incarnation: s.host.Data.Identity.Incarnation, Directory: s.directory, Logger: s.opt.Logger, PeerTimeout: s.opt.PeerTimeout})
 	s.host.Links = s.newLinks()
-	s.healer = s.newHealer()
+	s.healer = heal.New(heal.Options{Host: s.host, Servers: s.membership, Storage: s.storage, Lifecycle: s.lifecycle}, s.opt.Fleet)
 	s.storage.Healer = s.healer
 	s.follower = follow.New(s.host, s.healer)
 	s.Creator = &creation.Creator{Host: s.host, Lifecycle: s.lifecycle, Healer: s.healer, Storage: s.storage}
@@ -319,6 +319,9 @@ func (s *Server) Disks() *disks.Set { return s.host.Disks }
 
 // UseDisks applies the [[disk]] tables of a reloaded configuration.
 func (s *Server) UseDisks(list []disks.Config) error { return s.host.Disks.Configure(list) }
+
+// Healer returns the server's part in healing. The server must have been started.
+func (s *Server) Healer() *heal.Healer { return s.healer }
 
 // Follower returns the server's part in following writers. The server must have been started.
 func (s *Server) Follower() *follow.Follower { return s.follower }

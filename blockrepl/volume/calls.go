@@ -16,6 +16,9 @@ import (
 // StatusRoute returns a server's status of one volume. Package admin serves it.
 var StatusRoute = relay.Route[StatusQuery, client.Status]{Path: "GET /v1/status?volume"}
 
+// PromoteRoute has a server take a volume over from its master. Package admin serves it.
+var PromoteRoute = relay.Route[client.PromoteRequest, client.PromoteReport]{Path: "/v1/volumes/{name}/promote?" + client.AutomaticParameter}
+
 // StatusQuery names the volume. Space asks for the space that it takes, too.
 type StatusQuery struct {
 	Volume string     `json:"volume"`

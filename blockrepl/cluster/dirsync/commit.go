@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -123,10 +124,7 @@ func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (r
 	release = func() {
 		q := &Request{Release: q.Claims}
 		d.apply(d.opt.ID, q)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), d.opt.PeerTimeout)
-		defer cancel()
-		for range d.poll(ctx, voters, q) { // the claim expires where this fails
-		}
+		d.collect(context.WithoutCancel(ctx), voters, q) // the claim expires where this fails
 	}
 	err = d.askMajority(ctx, voters, q)
 	if _, few := errors.AsType[*directory.NoMajorityError](err); err != nil && !(few && force) {
@@ -164,25 +162,22 @@ func (d *Directory) CheckStays(id record.ServerID) error {
 }
 
 // StoreAt stores entries on the disks of those servers that are linked, and returns the ones that have them.
-// It waits for at most the peer timeout.
-func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) (stored []record.ServerID) {
+func (d *Directory) StoreAt(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) []record.ServerID {
+	return slices.Collect(maps.Keys(d.collect(ctx, servers, &Request{Entries: entries, Durable: true})))
+}
+
+// collect sends q to the linked servers, and returns the answers that arrive within the peer timeout.
+func (d *Directory) collect(ctx context.Context, servers []record.ServerID, q *Request) map[record.ServerID]Reply {
 	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
 	defer cancel()
-	for a := range d.poll(ctx, servers, &Request{Entries: entries, Durable: true}) {
-		if a.Err == nil {
-			stored = append(stored, a.From)
-		}
-	}
-	return stored
+	return relay.Replies[Reply](slices.Collect(d.poll(ctx, servers, q))).Answers()
 }
 
 // IgnoringCordons names those of the servers that answer, but drop the cordons in entries. It omits doors.
 func (d *Directory) IgnoringCordons(ctx context.Context, servers []record.ServerID) (names []string) {
-	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
-	defer cancel()
-	for a := range d.poll(ctx, servers, &Request{}) {
-		if a.Err == nil && !a.Answer.Cordons && !a.Answer.Door {
-			names = append(names, a.From.String())
+	for id, a := range d.collect(ctx, servers, &Request{}) {
+		if !a.Cordons && !a.Door {
+			names = append(names, id.String())
 		}
 	}
 	slices.Sort(names)
@@ -191,10 +186,7 @@ func (d *Directory) IgnoringCordons(ctx context.Context, servers []record.Server
 
 // Tell is like StoreAt, but does not wait for the disks.
 func (d *Directory) Tell(ctx context.Context, servers []record.ServerID, entries ...directory.Entry) {
-	ctx, cancel := context.WithTimeout(ctx, d.opt.PeerTimeout)
-	defer cancel()
-	for range d.poll(ctx, servers, &Request{Entries: entries, Urgent: true}) {
-	}
+	d.collect(ctx, servers, &Request{Entries: entries, Urgent: true})
 }
 
 // askMajority sends q to the voters, and returns as soon as a majority has agreed. It asks again those that have

@@ -79,7 +79,7 @@ func (h *Healer) watchAbsencesLocked(now time.Duration, volumes []observed) {
 	}
 	if len(h.absent) > 0 && !h.justStarted(now) { // at first, a volume may not know its id yet
 		running := map[record.VolumeID]bool{}
-		for _, v := range h.Host.Volumes() {
+		for _, v := range h.volumes() {
 			running[v.ID()] = true
 		}
 		maps.DeleteFunc(h.absent, func(id record.VolumeID, _ map[record.ServerID]absence) bool { return !running[id] })
@@ -109,7 +109,7 @@ func (h *Healer) conditionsLocked(now time.Duration, l *ledVolume, f *Facts) {
 	maps.DeleteFunc(l.progress, func(id record.ServerID, _ *progress) bool { _, ok := absent[id]; return !ok })
 	for i := range l.status.Peers {
 		p := &l.status.Peers[i]
-		profile := h.Host.Profile(p.Server)
+		profile := h.listed(p.Server)
 		m := MemberCondition{Trouble: troubleOf(p), Draining: profile.Draining, Maintenance: profile.Maintenance}
 		m.Avoided = p.Server == f.Roster.Move.To && h.avoid[p.Server] != 0
 		server := h.peers[p.Server]
@@ -164,7 +164,7 @@ func (h *Healer) relapseLocked(id record.ServerID) {
 // absencesLocked returns the counts, without those of a moment.
 func (h *Healer) absencesLocked(now time.Duration) (all Absences) {
 	for id, p := range h.peers {
-		if d := now - p.since; p.Session == 0 && d > h.PeerTimeout && !h.Host.Profile(id).Door {
+		if d := now - p.since; p.Session == 0 && d > h.PeerTimeout && !h.listed(id).Door {
 			put(&all.Servers, id, d)
 		}
 	}

@@ -56,6 +56,7 @@ func (s *stage) View() directory.View {
 func (s *stage) Volumes() []Volume                                  { return []Volume{stageVolume{s}} }
 func (s *stage) State() volume.State                                { return volume.State{Leads: s.status.Serving} }
 func (s *stage) StatusSoon(context.Context) (replica.Status, error) { return s.status, nil }
+func (s *stage) Entry(record.ServerID) (e directory.Server)         { return e }
 func (s *stage) Pinned() string                                     { return "" }
 func (s *stage) Rotting() []record.ServerID                         { return nil }
 func (s *stage) UnreadableFor() (none record.ServerID)              { return none }

@@ -24,7 +24,7 @@ func (h *Healer) server(name string) (id record.ServerID, link directory.Seen, e
 	if id, err = record.ParseServerID(name); err != nil {
 		return id, link, fmt.Errorf("%w: %w", lifecycle.ErrBadRequest, err)
 	}
-	link, ok := h.Host.View().Of(id)
+	link, ok := h.Servers.View().Of(id)
 	if !ok {
 		return id, link, fmt.Errorf("%w: the cluster has no server %s", lifecycle.ErrNotFound, id)
 	}
@@ -169,7 +169,7 @@ func (h *Healer) Heal(ctx context.Context, q client.HealRequest) (out client.Hea
 		orders[id] = order
 	}
 	out.Servers = []string{}
-	for _, s := range h.Host.View() {
+	for _, s := range h.Servers.View() {
 		if orders[s.ID] != 0 || len(q.Servers) == 0 && !s.Linked() && !s.Door && h.Profile(s.ID).Maintenance == 0 {
 			orders[s.ID], out.Servers = order, append(out.Servers, s.ID.String())
 		}

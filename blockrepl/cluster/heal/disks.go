@@ -20,6 +20,11 @@ import (
 
 // Storage is the disks of a Healer's server.
 type Storage interface {
+	// Load returns the server's load by its book and, if it can take no further volume, the reason. If volume is not
+	// zero, the space of its former copy counts as free, and Load.Kept is set.
+	Load(volume record.VolumeID) (load placement.Load, unfit string)
+	// UnservedNames names the volumes that are on disk but not running.
+	UnservedNames() []string
 	// Draining returns the disks that are being drained. It does not block.
 	Draining() []string
 	// Tags returns the tags that any disk has, sorted. It does not block.
@@ -82,7 +87,7 @@ func (h *Healer) moveLocally(ctx context.Context) error {
 
 // leavingLocked fills in whether a member's copy must leave its server. list is nil until the server has said so.
 func (h *Healer) leavingLocked(m *MemberCondition, volume record.VolumeID, list []record.VolumeID) {
-	m.Leaving, m.MayBeLeaving = slices.Contains(list, volume), list == nil && h.justStarted(h.Clock())
+	m.Leaving, m.MayBeLeaving = slices.Contains(list, volume), list == nil && h.justStarted(h.Monotonic())
 }
 
 // diskOfEach returns the disk of each copy that this server serves.
@@ -182,7 +187,7 @@ func (h *Healer) drainDisk(name string, on, was bool) error {
 	if !on {
 		e.Kind, e.Text = client.EventDiskUndrained, "disk "+name+" accepts copies again"
 	}
-	h.Host.Event(e)
+	h.Emit(e)
 	return nil
 }
 
@@ -207,5 +212,5 @@ func (h moverHost) Ended(st relocate.Status, err error) {
 		e.Kind, e.Text, e.Warn = client.EventNotRelocated, fmt.Sprintf("the copy stays on disk %s, and has not moved to %s: %v", st.From, st.To, err), !errors.Is(err, relocate.ErrCanceled)
 		e.Args["reason"] = err.Error()
 	}
-	h.Host.Event(e)
+	h.Emit(e)
 }

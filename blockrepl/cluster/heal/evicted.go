@@ -43,5 +43,5 @@ func (h *Healer) orphaned(id record.VolumeID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	since, evicted := h.evicted[id]
-	return evicted && h.Clock()-since >= orphanTimeouts*h.PeerTimeout
+	return evicted && h.Monotonic()-since >= orphanTimeouts*h.PeerTimeout
 }

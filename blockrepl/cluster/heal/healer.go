@@ -25,6 +25,7 @@ import (
 // Healer is one server's part in healing. It is safe for concurrent use.
 type Healer struct {
 	Options
+	volumes                                    func() []Volume // Options.running, except in tests
 	looker, announcer, poller, booker, leveler *jobs.Job
 	mover                                      *relocate.Mover
 	saving                                     chan struct{} // held while DATA/fleet is written
@@ -89,9 +90,9 @@ type ledVolume struct {
 
 // New returns a Healer with the state that the data directory holds.
 func New(o Options, s Settings) *Healer {
-	now := o.Clock()
+	now := o.Monotonic()
 	h := &Healer{
-		Options: o, saving: make(chan struct{}, 1),
+		Options: o, volumes: o.running, saving: make(chan struct{}, 1),
 		stored: stored{Orders: map[record.ServerID]Order{}},
 		peers:  map[record.ServerID]*peer{}, led: map[record.VolumeID]*ledVolume{}, balancing: map[record.VolumeID]roster.Move{},
 		turns:  map[record.VolumeID]*turn{},
@@ -103,12 +104,12 @@ func New(o Options, s Settings) *Healer {
 	if len(o.Storage.Draining()) == 0 {
 		h.leaving = []record.VolumeID{}
 	}
-	if err := datadir.LoadFleet(o.Data, o.Files, &h.stored); err != nil {
+	if err := datadir.LoadFleet(o.DataDir, o.Files, &h.stored); err != nil {
 		o.Logger.Warn("cannot read whether this server was being drained; if so, repeat `blockrepl server drain`", "err", err)
 		h.unsaved = true
 	}
 	for id, p := range h.stored.Profiles {
-		o.Host.Remembered(id, p)
+		o.Servers.Remembered(id, p.Announcement())
 	}
 	h.stored.Profiles = nil
 	h.Configure(s)
@@ -127,7 +128,7 @@ func (h *Healer) addJobs() {
 	h.poller = h.Jobs.Queue(jobs.Kind{Name: "watch resyncs", Routine: true}, jobs.Kind{Name: "poll resyncs", Routine: true, Gap: timeout / 2}, h.duePolls)
 	h.booker = h.Jobs.Add(jobs.Kind{Name: "book resyncs", Routine: true, Offered: true}, nil)
 	h.leveler = h.Jobs.Add(jobs.Kind{Name: "watch disks", Routine: true, Every: timeout}, h.moveLocally)
-	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Book: h.Book, Pacer: h.Pacer, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Clock})
+	h.mover = relocate.New(relocate.Options{Host: moverHost{h}, Book: h.Book, Pacer: h.Pacer, Jobs: h.Jobs, Then: h.leveler, Patience: timeout, Clock: h.Monotonic})
 	h.Jobs.Add(jobs.Kind{Name: "save absences", Routine: true, Every: timeout, Warn: "cannot save the places and absences of the servers; retrying"}, h.keepFile)
 }
 
@@ -135,11 +136,11 @@ func (h *Healer) addJobs() {
 func (h *Healer) look(ctx context.Context) error {
 	h.watchLinks()
 	leads := len(h.leading())
-	if h.beginRound() || leads != h.leads || h.Clock() >= h.roundAt {
+	if h.beginRound() || leads != h.leads || h.Monotonic() >= h.roundAt {
 		pause := h.round(ctx)
-		h.roundAt, h.leads = h.Clock()+pause, leads
+		h.roundAt, h.leads = h.Monotonic()+pause, leads
 	}
-	h.looker.WakeIn(h.roundAt - h.Clock())
+	h.looker.WakeIn(h.roundAt - h.Monotonic())
 	return nil
 }
 
@@ -155,7 +156,7 @@ func (h *Healer) Overcommit() float64 {
 func (h *Healer) MovesPerServer() int { return int(h.movesMax.Load()) }
 
 func (h *Healer) leading() []Volume {
-	return slices.DeleteFunc(h.Host.Volumes(), func(v Volume) bool { return !v.State().Leads })
+	return slices.DeleteFunc(h.volumes(), func(v Volume) bool { return !v.State().Leads })
 }
 
 // beginRound collects finished tasks, and reports whether anything calls for a round at once.
@@ -185,9 +186,9 @@ func (h *Healer) beginRound() bool {
 
 // round looks at every volume once, and returns the time until the next round.
 func (h *Healer) round(ctx context.Context) time.Duration {
-	volumes := observe(ctx, h.Host.Volumes())
+	volumes := observe(ctx, h.volumes())
 	h.mu.Lock()
-	now := h.Clock()
+	now := h.Monotonic()
 	h.watchAbsencesLocked(now, volumes)
 	h.watchOutagesLocked(now)
 	h.watchTurnsLocked(now, volumes)
@@ -198,7 +199,7 @@ func (h *Healer) round(ctx context.Context) time.Duration {
 	request, pause := h.slotRequestLocked(), h.pauseLocked(volumes)
 	h.mu.Unlock()
 	for _, e := range events {
-		h.Host.Event(e)
+		h.Emit(e)
 	}
 	if active := request.Rank != 0 || len(request.Running)+len(request.Wanted) > 0; active || h.requested {
 		h.requested = active
@@ -304,7 +305,7 @@ func (h *Healer) factsLocked(now time.Duration, l *ledVolume) *Facts {
 	f := &Facts{
 		Name: l.Name(), Roster: l.status.Config.Roster, MinGrace: minGraceTimeouts * h.PeerTimeout, Pinned: l.pinned, Suspect: l.status.Suspect, Balance: h.balancing[l.ID()].From,
 	}
-	own := MemberCondition{Draining: h.stored.Draining, Maintenance: h.Host.Profile(h.ID).Maintenance}
+	own := MemberCondition{Draining: h.stored.Draining, Maintenance: h.listed(h.ID).Maintenance}
 	h.leavingLocked(&own, l.ID(), h.leaving)
 	f.Members = map[record.ServerID]MemberCondition{h.ID: own}
 	if f.Roster.Move.Planned() {

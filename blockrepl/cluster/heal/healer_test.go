@@ -15,12 +15,20 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
+	"github.com/blockrepl/blockrepl/blockrepl/report/events"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
+
+type fakeHost interface {
+	Servers
+	Volumes() []Volume
+	serve(*relay.Relay)
+}
 
 // emptyHost has no volumes, and a peer b that is away. Package bubble tests whole servers.
 type emptyHost struct{}
@@ -28,28 +36,20 @@ type emptyHost struct{}
 func (emptyHost) View() directory.View {
 	return directory.View{{ID: id("a"), Self: true}, {ID: id("b")}}
 }
-func (emptyHost) Volumes() []Volume        { return nil }
-func (emptyHost) Unserved() []string       { return nil }
-func (emptyHost) Event(client.StateChange) {}
-func (emptyHost) Load(record.VolumeID) (placement.Load, string) {
-	return placement.Load{}, ""
-}
 
-func (emptyHost) Profile(record.ServerID) (p Profile) { return p }
-func (emptyHost) ProfileChanged()                     {}
-func (emptyHost) Remembered(record.ServerID, Profile) {}
-
-func (emptyHost) Evict(context.Context, Volume) error { return os.ErrClosed }
+func (emptyHost) Volumes() []Volume                             { return nil }
+func (emptyHost) Entry(record.ServerID) (e directory.Server)    { return e }
+func (emptyHost) Reconsider()                                   {}
+func (emptyHost) Remembered(record.ServerID, directory.Profile) {}
 
 // serve declares the answers of the peers.
 func (emptyHost) serve(*relay.Relay) {}
 
-func (emptyHost) Promote(context.Context, record.ServerID, string, record.VolumeID) (client.PromoteReport, error) {
-	return client.PromoteReport{}, os.ErrClosed
-}
-
 // noStorage has no images.
 type noStorage struct{ Storage }
+
+func (noStorage) Load(record.VolumeID) (l placement.Load, unfit string) { return l, "" }
+func (noStorage) UnservedNames() []string                               { return nil }
 
 func (noStorage) Draining() []string { return nil }
 func (noStorage) Tags() []string     { return nil }
@@ -57,20 +57,27 @@ func (noStorage) Images() []Image    { return nil }
 
 func healerIn(dir string, now *time.Duration) *Healer { return healerOn(emptyHost{}, dir, now) }
 
-func healerOn(host Host, dir string, now *time.Duration) *Healer {
+func healerOn(host fakeHost, dir string, now *time.Duration) *Healer {
 	return healerWith(emptyDisks{{Name: "data", FreeBytes: 100}}, host, dir, now)
 }
 
-func healerWith(disks book.Server, host Host, dir string, now *time.Duration) *Healer {
+func healerWith(disks book.Server, host fakeHost, dir string, now *time.Duration) *Healer {
 	clock := func() time.Duration { return *now }
 	peer := relay.New(relay.Config{})
-	host.(interface{ serve(*relay.Relay) }).serve(peer)
+	host.serve(peer)
 	own := relay.New(relay.Config{Self: id("a"), Carry: func(ctx context.Context, _ record.ServerID, deliver func(context.Context, *relay.Relay)) error {
 		deliver(ctx, peer)
 		return nil
 	}})
-	return New(Options{ID: id("a"), Host: host, Relay: own, Jobs: jobs.New(slog.New(slog.DiscardHandler)), Storage: noStorage{}, Book: book.New(disks, clock), Data: dir, Files: datadir.OSFiles{}, PeerTimeout: time.Second,
-		Clock: clock, Logger: slog.New(slog.DiscardHandler)}, Settings{})
+	log := slog.New(slog.DiscardHandler)
+	server := &volume.Host{Relay: own, Book: book.New(disks, clock), Config: volume.Config{ID: id("a"), Jobs: jobs.New(log), DataDir: dir, Files: datadir.OSFiles{},
+		PeerTimeout: time.Second, Clock: func() replica.Time { return replica.Time(*now) }, Logger: log}}
+	server.Events = events.Open(events.Options{Data: dir, Files: server.Files, Wall: time.Now, Clock: server.Clock, Logger: log})
+	server.Events.Close()                     // no test reads the events
+	_ = os.MkdirAll(server.ImageDir(), 0o700) // otherwise the test write fails
+	h := New(Options{Host: server, Servers: host, Storage: noStorage{}}, Settings{})
+	h.volumes = host.Volumes
+	return h
 }
 
 // emptyDisks implements book.Server.
@@ -180,10 +187,10 @@ func resyncBooksItsData(t *testing.T) {
 // recallingHost keeps the profiles that a Healer finds in its file.
 type recallingHost struct {
 	emptyHost
-	profiles map[record.ServerID]Profile
+	profiles map[record.ServerID]directory.Profile
 }
 
-func (r recallingHost) Remembered(id record.ServerID, p Profile) { r.profiles[id] = p }
+func (r recallingHost) Remembered(id record.ServerID, p directory.Profile) { r.profiles[id] = p }
 
 func TestFleetFileFormatIsStable(t *testing.T) {
 	dir, now := t.TempDir(), new(time.Duration)
@@ -191,13 +198,13 @@ func TestFleetFileFormatIsStable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	open := func(file []byte) (*Healer, map[record.ServerID]Profile) {
+	open := func(file []byte) (*Healer, map[record.ServerID]directory.Profile) {
 		if file != nil {
 			if err := os.WriteFile(filepath.Join(dir, "fleet"), file, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
-		host := recallingHost{profiles: map[record.ServerID]Profile{}}
+		host := recallingHost{profiles: map[record.ServerID]directory.Profile{}}
 		return healerOn(host, dir, now), host.profiles
 	}
 	h, profiles := open(released)
@@ -240,14 +247,14 @@ func TestFailingHealDoesNotBlockADrain(t *testing.T) {
 	}
 }
 
-type unservedHost struct{ emptyHost }
+type unserved struct{ noStorage }
 
-func (unservedHost) Unserved() []string { return []string{"old"} }
+func (unserved) UnservedNames() []string { return []string{"old"} }
 
 // Bug: a drain reported an empty server although a volume was left on its disk.
 func TestDrainCountsVolumesThatAreNotRunning(t *testing.T) {
 	h := healerIn(t.TempDir(), new(time.Duration))
-	h.Host = unservedHost{}
+	h.Storage = unserved{}
 	if r, err := h.Moves(t.Context(), "a"); err != nil || len(r.Moves) != 1 || r.Moves[0].Volume != "old" || r.Moves[0].State != client.MoveBlocked {
 		t.Errorf("got %+v, %v; want a blocked move of old", r, err)
 	}

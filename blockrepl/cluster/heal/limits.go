@@ -27,7 +27,7 @@ const (
 	// saveEveryMax caps the interval at which running absences are saved, and so the time that a crash forgets.
 	// The interval is an eighth of the uptime, so a server that crashes often forgets little.
 	saveEveryMax = time.Minute
-	// probeFile is the name of the test write in each of Options.Disks.
+	// probeFile is the name of the test write beside the journal and the images.
 	probeFile = ".probe"
 	// reservationTime is how long a server holds space for a copy that has not begun.
 	reservationTime = time.Minute

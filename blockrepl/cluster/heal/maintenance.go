@@ -12,11 +12,11 @@ import (
 // question may be down, so the acting one reports it.
 func (h *Healer) watchMaintenanceLocked(now time.Duration) (events []client.StateChange) {
 	var ends map[record.ServerID]time.Duration
-	view := h.Host.View()
+	view := h.Servers.View()
 	for _, s := range view {
 		id := s.ID
 		end, was := h.maintenanceEnds[id]
-		switch left := h.Host.Profile(id).Maintenance; {
+		switch left := h.listed(id).Maintenance; {
 		case left > 0:
 			put(&ends, id, now+left)
 		case was && view.Acting().Self && now+h.PeerTimeout/2 >= end: // an earlier end is a command's, which has its own event

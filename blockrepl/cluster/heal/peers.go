@@ -31,6 +31,22 @@ type Profile struct {
 	RanOut      bool          `json:"-"` // its last maintenance ended by the clock, not by a command
 }
 
+// listed returns the profile in a server's entry in the directory.
+func (h *Healer) listed(id record.ServerID) Profile {
+	e := h.Servers.Entry(id)
+	p := Profile{Place: e.Place, Tags: e.Tags, Door: e.Door, Draining: e.Draining, Cordoned: e.Cordon.Lasting}
+	if end := e.Cordon.Until; !end.IsZero() {
+		p.Maintenance = max(0, end.Sub(h.Wall()))
+		p.RanOut = p.Maintenance == 0
+	}
+	return p
+}
+
+// Announcement returns the part of the profile that a server enters in the directory itself.
+func (p Profile) Announcement() directory.Profile {
+	return directory.Profile{Place: p.Place, Tags: p.Tags, Door: p.Door, Draining: p.Draining}
+}
+
 // unfit returns why the server accepts no volumes, or "".
 func (p Profile) unfit() string {
 	switch {
@@ -82,7 +98,7 @@ func (h *Healer) Profile(id record.ServerID) Profile {
 }
 
 func (h *Healer) profileLocked(id record.ServerID) Profile {
-	p := h.Host.Profile(id)
+	p := h.listed(id)
 	if id == h.ID {
 		p.Place, p.Tags, p.Door, p.Draining = h.settings.Place, h.settings.Tags, h.Door, h.stored.Draining
 	}
@@ -108,7 +124,7 @@ func (h *Healer) reannounceLocked() {
 		p.announced = 0
 	}
 	h.changedLocked()
-	h.Host.ProfileChanged()
+	h.Servers.Reconsider()
 	h.announcer.Wake()
 }
 
@@ -129,7 +145,7 @@ func (h *Healer) ProfilesChanged() {
 func (h *Healer) watchLinks() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	view, now := h.Host.View(), h.Clock()
+	view, now := h.Servers.View(), h.Monotonic()
 	for _, s := range view {
 		if s.Self {
 			continue
@@ -171,7 +187,7 @@ func (h *Healer) watchLinks() {
 func (h *Healer) keepFile(context.Context) error {
 	h.mu.Lock()
 	var absences Absences
-	now := h.Clock()
+	now := h.Monotonic()
 	if h.heals || h.justStarted(now) && !h.stored.Absences.sameAs(Absences{}) {
 		absences = h.absencesLocked(now)
 	}
@@ -200,7 +216,7 @@ func (h *Healer) announce(ctx context.Context, id record.ServerID, p *peer) erro
 	session, revision := p.Session, h.revision
 	q := announcement{DiskTags: h.diskTags, Leaving: h.leaving}
 	if h.heals {
-		q.Absences = h.absencesLocked(h.Clock())
+		q.Absences = h.absencesLocked(h.Monotonic())
 	}
 	h.mu.Unlock()
 	_, err := ask(ctx, h, announceRoute, id, q)
@@ -224,7 +240,7 @@ func (h *Healer) save() error {
 	s := stored{h.stored.Draining, nil, maps.Clone(h.stored.Orders), h.stored.Absences}
 	h.unsaved = false
 	h.mu.Unlock()
-	err := datadir.KeepFleet(h.Data, h.Files, &s)
+	err := datadir.KeepFleet(h.DataDir, h.Files, &s)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.unsaved = h.unsaved || err != nil
@@ -242,9 +258,9 @@ func (h *Healer) setDraining(on bool) {
 	_ = h.save() // keepFile retries and logs
 	switch {
 	case on && !was:
-		h.Host.Event(client.StateChange{Kind: client.EventDraining, Text: "the server is being drained"})
+		h.Emit(client.StateChange{Kind: client.EventDraining, Text: "the server is being drained"})
 	case was && !on:
-		h.Host.Event(client.StateChange{Kind: client.EventUndrained, Text: "the server accepts volumes again"})
+		h.Emit(client.StateChange{Kind: client.EventUndrained, Text: "the server accepts volumes again"})
 	}
 }
 
@@ -252,7 +268,7 @@ func (h *Healer) setDraining(on bool) {
 // they are left out.
 func (h *Healer) reachable() []record.ServerID {
 	h.watchLinks()
-	return h.Host.View().Where(directory.Seen.Works)
+	return h.Servers.View().Where(directory.Seen.Works)
 }
 
 // serversLocked returns all servers except doors, without their loads.
@@ -282,7 +298,7 @@ func (h *Healer) Survey(ctx context.Context) []placement.Server {
 	return h.surveyFor(ctx, record.VolumeID{})
 }
 
-// surveyFor is Survey for a new member of a volume; see Host.Load.
+// surveyFor is Survey for a new member of a volume; see Storage.Load.
 func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placement.Server {
 	replies := askAll(ctx, h, loadRoute, h.reachable(), loadQuery{For: Reservation{Volume: volume}}).Answers()
 	h.mu.Lock()
@@ -292,7 +308,7 @@ func (h *Healer) surveyFor(ctx context.Context, volume record.VolumeID) []placem
 		id := record.MustServerID(s.ID)
 		r, ok := replies[id]
 		if ok { // its announcement may still be on its way, and a server of 0.3.0 does not know of its cordon
-			known := h.Host.Profile(id)
+			known := h.listed(id)
 			r.Profile.Cordoned, r.Profile.Maintenance = known.Cordoned, known.Maintenance
 			s.Place, s.Tags, s.Load, s.Unfit = r.Profile.Place, r.Profile.Tags, r.Load, cmp.Or(r.Profile.unfit(), r.Unfit)
 		} else {

@@ -119,7 +119,7 @@ func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) error {
 		return err
 	}
 	if p.polled && reply.Resyncs.Work != p.resyncs.Work {
-		p.worked = h.Clock()
+		p.worked = h.Monotonic()
 	}
 	p.resyncs, p.polled = *reply.Resyncs, true
 	return nil
@@ -128,7 +128,7 @@ func (h *Healer) poll(ctx context.Context, id record.ServerID, p *peer) error {
 // resyncs answers a poll.
 func (h *Healer) resyncs() *Resyncs {
 	var r Resyncs
-	for _, v := range h.Host.Volumes() {
+	for _, v := range h.volumes() {
 		if st := v.Resyncing(); st != nil {
 			put(&r.Offsets, v.ID(), st.DoneBytes)
 			put(&r.Left, v.ID(), st.LeftSeconds)

@@ -161,7 +161,7 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 	if q.Member != h.ID {
 		return r
 	}
-	volumes := h.Host.Volumes()
+	volumes := h.volumes()
 	for _, v := range volumes { // including those that do not answer below
 		r.Volumes[v.Name()] = false
 	}
@@ -176,7 +176,7 @@ func (h *Healer) report(ctx context.Context, q Query) Report {
 			delete(r.Volumes, o.Name()) // the operator removed it, and decides about the data
 		}
 	}
-	for _, name := range h.Host.Unserved() {
+	for _, name := range h.Storage.UnservedNames() {
 		r.Volumes[name] = false
 	}
 	return r

@@ -83,7 +83,7 @@ type announcement struct {
 
 // loadQuery asks for an offer.
 type loadQuery struct {
-	For     Reservation `json:"room,omitzero"` // only Volume counts; see Host.Load
+	For     Reservation `json:"room,omitzero"` // only Volume counts; see Storage.Load
 	Resyncs bool        `json:"resyncs,omitempty"`
 }
 
@@ -120,7 +120,7 @@ func (h *Healer) hear(ctx context.Context, q announcement) (none relay.None, err
 		}
 		p.leaving = q.Leaving
 	}
-	h.adoptLocked(h.Clock(), q.Absences)
+	h.adoptLocked(h.Monotonic(), q.Absences)
 	return none, nil
 }
 

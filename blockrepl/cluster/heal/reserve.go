@@ -55,7 +55,7 @@ func (h *Healer) load(_ context.Context, q loadQuery) (r offer, err error) {
 		r.Resyncs = h.resyncs()
 	}
 	volume := q.For.Volume
-	r.Load, r.Unfit = h.Host.Load(volume)
+	r.Load, r.Unfit = h.Storage.Load(volume)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.completeLocked(&r, volume)
@@ -72,7 +72,7 @@ func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 		turns--
 	}
 	r.Profile, r.Load.Busy = h.profileLocked(h.ID), turns >= h.settings.MovesPerServer
-	if c := h.diskCheck; c != nil && c.ended == 0 && h.Clock()-c.began > askTimeouts*h.PeerTimeout {
+	if c := h.diskCheck; c != nil && c.ended == 0 && h.Monotonic()-c.began > askTimeouts*h.PeerTimeout {
 		r.Unfit = errDiskHangs.Error()
 	}
 	if why := r.Profile.unfit(); why != "" {
@@ -83,7 +83,7 @@ func (h *Healer) completeLocked(r *offer, volume record.VolumeID) {
 // reserve is load, but if the reply is neither unfit nor busy, the volume now has a turn and its space.
 func (h *Healer) reserve(ctx context.Context, want *Reservation) (r offer) {
 	refusal := cmp.Or(h.checkDisks(ctx), h.checkNotRunning(ctx, want))
-	r.Load, r.Unfit = h.Host.Load(want.Volume)
+	r.Load, r.Unfit = h.Storage.Load(want.Volume)
 	r.Swaps = true
 	t := h.beginTurn(&r, want, refusal)
 	if t == nil || want.Bytes == 0 && want.SizeBytes == 0 { // a witness needs no disk
@@ -120,7 +120,7 @@ func (h *Healer) beginTurn(r *offer, want *Reservation, refusal error) *turn {
 		r.Unfit = refusal.Error()
 	}
 	if r.Unfit == "" && !r.Load.Busy {
-		h.turns[want.Volume] = &turn{*want, h.Clock() + reservationTime}
+		h.turns[want.Volume] = &turn{*want, h.Monotonic() + reservationTime}
 		h.looker.Wake()
 	}
 	return h.turns[want.Volume]
@@ -147,7 +147,7 @@ func (h *Healer) find(ids ...record.VolumeID) []Volume {
 	if len(ids) == 0 {
 		return nil
 	}
-	return slices.DeleteFunc(h.Host.Volumes(), func(v Volume) bool { return !slices.Contains(ids, v.ID()) })
+	return slices.DeleteFunc(h.volumes(), func(v Volume) bool { return !slices.Contains(ids, v.ID()) })
 }
 
 // watchTurnsLocked renews the turns of copies that are arriving, and ends the others.
@@ -232,7 +232,7 @@ func (h *Healer) checkDisks(ctx context.Context) error {
 // checkDisksLocked starts a check, unless one is running or has just succeeded. A disk that is merely slow thus
 // passes at the master's next attempt.
 func (h *Healer) checkDisksLocked() *diskCheck {
-	now := h.Clock()
+	now := h.Monotonic()
 	if c := h.diskCheck; c != nil && (c.ended == 0 || c.err == nil && now-c.ended < 2*(c.ended-c.began)) {
 		return c
 	}
@@ -240,7 +240,7 @@ func (h *Healer) checkDisksLocked() *diskCheck {
 	h.diskCheck = c
 	h.Jobs.Go(func(context.Context) {
 		var err error
-		for _, dir := range h.Disks {
+		for _, dir := range []string{h.JournalHome(), h.ImageDir()} { // a new member writes to both
 			if e := h.writeProbe(filepath.Join(dir, probeFile)); e != nil {
 				h.Logger.Warn("this server cannot take a volume, because a test write failed", "err", e)
 				err = errors.New("unwritable disk")
@@ -248,7 +248,7 @@ func (h *Healer) checkDisksLocked() *diskCheck {
 		}
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		c.ended, c.err = max(h.Clock(), 1), err
+		c.ended, c.err = max(h.Monotonic(), 1), err
 		close(c.done)
 	})
 	return c

@@ -112,7 +112,7 @@ func (o *observed) caughtUp(id record.ServerID) bool {
 // startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not
 // answer, the next round retries; a frozen one loses its links, and with them its office.
 func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
-	granted, err := ask(ctx, h, slotsRoute, h.Host.View().Acting().ID, c)
+	granted, err := ask(ctx, h, slotsRoute, h.Servers.View().Acting().ID, c)
 	if err != nil {
 		h.Logger.Debug("no slots for moves", "err", err)
 		return
@@ -130,5 +130,5 @@ func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
 func (h *Healer) grant(ctx context.Context, c SlotRequest) ([]record.VolumeID, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.slots.request(h.Clock(), relay.CallOf(ctx).From, c, h.settings.MovesPerCluster), nil
+	return h.slots.request(h.Monotonic(), relay.CallOf(ctx).From, c, h.settings.MovesPerCluster), nil
 }

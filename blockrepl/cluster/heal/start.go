@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -137,7 +138,7 @@ func (h *Healer) invite(ctx context.Context, l *ledVolume, m roster.Move, want R
 	if err != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.avoid[m.To] = h.Clock() + avoidTime
+		h.avoid[m.To] = h.Monotonic() + avoidTime
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "", errors.New("no answer in time")
@@ -175,7 +176,7 @@ func (h *Healer) propose(ctx context.Context, l *ledVolume, m roster.Move, warni
 	h.Logger.Info("replacing a member", "volume", l.Name(), "from", m.From.String(), "to", m.To.String(), "reason", why)
 	e := l.event(client.EventMove, m, text, why)
 	e.Warn = warning != ""
-	h.Host.Event(e)
+	h.Emit(e)
 	return nil
 }
 
@@ -200,7 +201,7 @@ func (h *Healer) cancel(ctx context.Context, l *ledVolume) error {
 	}
 	m := l.decision.Move
 	h.Logger.Info("replacement canceled", "volume", l.Name(), "from", m.From.String(), "to", m.To.String(), "reason", l.decision.Why)
-	h.Host.Event(l.event(client.EventMoveCanceled, m, fmt.Sprintf("server %s is no longer replacing %s", m.To, m.From), l.decision.Why))
+	h.Emit(l.event(client.EventMoveCanceled, m, fmt.Sprintf("server %s is no longer replacing %s", m.To, m.From), l.decision.Why))
 	h.release(ctx, l, m.To)
 	return nil
 }
@@ -216,7 +217,7 @@ func (h *Healer) handOverTo(ctx context.Context, l *ledVolume, servers []record.
 	first, last := h.rng().IntN(len(servers)), l.RepairedLately(ctx, servers)
 	order := slices.DeleteFunc(slices.Concat(servers[first:], servers[:first]), func(id record.ServerID) bool { return slices.Contains(last, id) })
 	for _, to := range append(order, last...) {
-		report, err := h.Host.Promote(ctx, to, l.Name(), l.ID())
+		report, err := volume.PromoteRoute.On(l.Name(), l.ID()).Command(ctx, h.Relay, to, client.PromoteRequest{})
 		if err != nil {
 			return fmt.Errorf("hand over to %s: %w", to, err)
 		}

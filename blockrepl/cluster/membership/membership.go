@@ -85,6 +85,9 @@ func (s *Servers) Entry(id record.ServerID) directory.Server {
 	return e
 }
 
+// View returns the cluster's servers as this one sees them now.
+func (s *Servers) View() directory.View { return s.opt.Directory.View() }
+
 // Addresses returns the cluster's servers, this one included unless it is retired. A server may appear twice, with
 // its newer address first.
 func (s *Servers) Addresses() []peer.ServerAddr {

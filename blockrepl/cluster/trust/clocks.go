@@ -11,6 +11,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -30,15 +31,18 @@ const (
 	clocksRetry = 5 * time.Second
 )
 
-// ClockOptions configures Clocks.
+// clockRoute asks a peer for the time of its host.
+var clockRoute = relay.Route[relay.None, time.Time]{Path: "/peer/clock"}
+
+// ClockOptions configures Clocks, and the Guard that uses them.
 type ClockOptions struct {
-	ID     record.ServerID
-	Jobs   *jobs.Runner
-	Peers  func() []Peer
-	Wall   func() time.Time                                          // this host's clock
-	WallOf func(context.Context, record.ServerID) (time.Time, error) // asks a peer for that of its host
-	Clock  func() time.Duration                                      // monotonic
-	Emit   func(client.StateChange)
+	ID    record.ServerID
+	Jobs  *jobs.Runner
+	Relay *relay.Relay
+	Peers func() directory.View // the other servers
+	Wall  func() time.Time      // this host's clock, by which TLS goes
+	Clock func() time.Duration  // monotonic
+	Emit  func(client.StateChange)
 }
 
 // Clocks provides the cluster's time, so that one wrong clock dates nothing. It is safe for concurrent use.
@@ -66,6 +70,7 @@ type comparison struct {
 // NewClocks returns a Clocks. It follows this host's clock until it has compared.
 func NewClocks(o ClockOptions) *Clocks {
 	c := &Clocks{opt: o}
+	clockRoute.Serve(o.Relay, func(context.Context, relay.None) (time.Time, error) { return o.Wall(), nil })
 	c.job = o.Jobs.Add(jobs.Kind{Name: "compare clocks", Routine: true}, func(ctx context.Context) error {
 		c.compare(ctx)
 		return nil
@@ -89,9 +94,6 @@ func (c *Clocks) Now() time.Time {
 	}
 	return own
 }
-
-// Host returns the time of this host's clock, right or wrong.
-func (c *Clocks) Host() time.Time { return c.opt.Wall() }
 
 // Recheck requests a comparison. It does not block.
 func (c *Clocks) Recheck() { c.job.Wake() }
@@ -172,15 +174,10 @@ func (c *Clocks) read(ctx context.Context) *comparison {
 		wall time.Time
 		at   time.Duration
 	}
-	var linked []record.ServerID
-	for _, p := range c.opt.Peers() {
-		if p.Linked {
-			linked = append(linked, p.ID)
-		}
-	}
+	linked := c.opt.Peers().Where(directory.Seen.Linked)
 	answers := relay.AskAll(ctx, linked, func(ctx context.Context, id record.ServerID) (answer, error) {
 		asked := c.opt.Clock()
-		wall, err := c.opt.WallOf(ctx, id)
+		wall, err := clockRoute.Call(ctx, c.opt.Relay, id, relay.None{})
 		took := c.opt.Clock() - asked
 		if err == nil && took > clockWait { // this process may have been paused
 			err = context.DeadlineExceeded

@@ -1,13 +1,13 @@
 package trust
 
 import (
-	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -34,10 +34,10 @@ func TestClusterTimeFollowsTheMajority(t *testing.T) {
 			wall := func(i int) time.Time { return time.Now().Add(time.Duration(hours[i]) * time.Hour) }
 			clocks := NewClocks(ClockOptions{Jobs: idleJobs(), ID: record.MustServerID("a"), Emit: func(client.StateChange) {},
 				Wall: func() time.Time { return wall(0) }, Clock: func() time.Duration { return time.Since(began) },
-				WallOf: func(_ context.Context, id record.ServerID) (time.Time, error) { return wall(int(id[0] - 'a')), nil },
-				Peers: func() (list []Peer) {
+				Relay: answering(clockRoute, func(id record.ServerID) time.Time { return wall(int(id[0] - 'a')) }),
+				Peers: func() (list directory.View) {
 					for i := range hours[1:] {
-						list = append(list, Peer{ID: record.ServerID{byte('b' + i)}, Linked: true})
+						list = append(list, seen(record.ServerID{byte('b' + i)}, true))
 					}
 					return list
 				}})
@@ -59,11 +59,11 @@ func TestSlowPeerIsNotCalledWrong(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			clocks := NewClocks(ClockOptions{Jobs: idleJobs(), ID: record.MustServerID("a"), Wall: time.Now, Clock: func() time.Duration { return time.Since(began) },
-				Peers: func() []Peer { return []Peer{{ID: record.MustServerID("b"), Linked: true}} },
-				WallOf: func(context.Context, record.ServerID) (time.Time, error) {
+				Peers: func() directory.View { return directory.View{seen(b, true)} },
+				Relay: answering(clockRoute, func(record.ServerID) time.Time {
 					defer time.Sleep(delay)
-					return time.Now(), nil
-				}})
+					return time.Now()
+				})})
 			if off := clocks.Offsets(t.Context()); len(off) > 0 {
 				t.Errorf("after %v: %v", delay, off)
 			}

@@ -50,27 +50,14 @@ type Directory interface {
 	Refresh(ctx context.Context, keys []directory.Key, names ...string) error
 }
 
-// Peer describes another server of the cluster.
-type Peer struct {
-	ID     record.ServerID
-	Linked bool
-}
-
 // Options configures a Guard.
 type Options struct {
-	ID          record.ServerID
-	Incarnation record.Incarnation
-	Directory   Directory
-	Jobs        *jobs.Runner
-	Peers       func() []Peer
-	Emit        func(client.StateChange)
-	Wall        func() time.Time // this host's clock, by which TLS goes
-	Clocks      *Clocks
-	Clock       func() time.Duration // monotonic
-	Logger      *slog.Logger
-	PeerTimeout time.Duration
-	// RefusedBy calls Refuses on a peer.
-	RefusedBy func(context.Context, record.ServerID, directory.Certificate) (bool, error)
+	ClockOptions // New copies those of Clocks
+	Clocks       *Clocks
+	Incarnation  record.Incarnation
+	Directory    Directory
+	Logger       *slog.Logger
+	PeerTimeout  time.Duration
 }
 
 // Guard decides which certificates a server accepts. It is safe for concurrent use.
@@ -97,8 +84,12 @@ type connection struct {
 
 // New returns a Guard. It closes and announces nothing before its jobs start.
 func New(o Options) *Guard {
+	o.ClockOptions = o.Clocks.opt
 	g := &Guard{opt: o, began: o.Clock(), open: map[*connection]bool{}, verdicts: map[record.ServerID]verdict{}}
 	g.job = o.Jobs.Add(jobs.Kind{Name: "enforce revocations", Routine: true}, g.follow)
+	refusesRoute.Serve(o.Relay, func(_ context.Context, c directory.Certificate) (bool, error) {
+		return refusal(o.Directory.Table(), c) != nil, nil
+	})
 	g.job.Wake()
 	o.Directory.Watch(g.job.Wake)
 	return g

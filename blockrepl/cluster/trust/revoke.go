@@ -38,13 +38,10 @@ func (g *Guard) Revoke(ctx context.Context, q *client.RevokeRequest) (report cli
 	g.opt.Logger.Info("certificate revoked", "role", r.Role, "name", r.Name)
 	g.opt.Emit(client.StateChange{Kind: client.EventCertificateRevoked, Text: "revoked " + report.Revocation.Text(), Args: map[string]string{"role": r.Role, "name": r.Name}})
 	for _, p := range g.opt.Peers() {
-		switch {
-		case r.Role == directory.ServerRole && r.Name == p.ID.String():
-		case !p.Linked:
+		if !p.Linked() && (r.Role != directory.ServerRole || r.Name != p.ID.String()) {
 			report.Away = append(report.Away, p.ID.String())
 		}
 	}
-	slices.SortFunc(report.Ignoring, client.ByNumber)
 	slices.SortFunc(report.Away, client.ByNumber)
 	return report, nil
 }
@@ -123,18 +120,16 @@ func (g *Guard) Knows(id record.ServerID) bool {
 }
 
 func (g *Guard) isPeer(id record.ServerID) bool {
-	return slices.ContainsFunc(g.opt.Peers(), func(p Peer) bool { return p.ID == id })
+	_, known := g.opt.Peers().Of(id)
+	return known
 }
 
 // commit stores r at a majority. A server that r locks out cannot answer, so a majority of the others is enough: it
 // has a member in every majority of all.
 func (g *Guard) commit(ctx context.Context, r directory.Revocation, force, dryRun bool) error {
 	voters := slices.DeleteFunc(g.opt.Directory.Voters(), func(id record.ServerID) bool { return r.Role == directory.ServerRole && id.String() == r.Name })
-	peers := g.opt.Peers()
-	linked := func(id record.ServerID) bool {
-		return id == g.opt.ID || slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id && p.Linked })
-	}
-	if few := directory.Majority(voters, linked); few != nil && !force {
+	linked := append(g.opt.Peers().Where(directory.Seen.Linked), g.opt.ID)
+	if few := directory.Majority(voters, func(id record.ServerID) bool { return slices.Contains(linked, id) }); few != nil && !force {
 		return few
 	}
 	if dryRun {

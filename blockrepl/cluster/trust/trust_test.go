@@ -16,6 +16,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/serial"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -52,25 +53,42 @@ func (d *table) Refresh(context.Context, []directory.Key, ...string) error {
 	return d.Put(d.missed...)
 }
 
+// answering returns the relay of server a. Each of its peers serves rt with f.
+func answering[Request, Answer any](rt relay.Route[Request, Answer], f func(record.ServerID) Answer) *relay.Relay {
+	return relay.New(relay.Config{Self: a, Carry: func(ctx context.Context, to record.ServerID, deliver func(context.Context, *relay.Relay)) error {
+		peer := relay.New(relay.Config{Self: to})
+		rt.Serve(peer, func(context.Context, Request) (Answer, error) { return f(to), nil })
+		deliver(ctx, peer)
+		return nil
+	}})
+}
+
+func seen(id record.ServerID, linked bool) (s directory.Seen) {
+	s.ID = id
+	if linked {
+		s.Session = 1
+	}
+	return s
+}
+
 func idleJobs() *jobs.Runner { return jobs.New(slog.New(slog.DiscardHandler)) }
 
 // newGuard returns the guard of server a. It has a linked peer for each of skews, whose clock is that far ahead.
 func newGuard(t *testing.T, skews ...time.Duration) (*Guard, *table) {
-	var peers []Peer
+	var peers directory.View
 	ahead := map[record.ServerID]time.Duration{}
 	for i, skew := range skews {
 		id := record.MustServerID(string(rune('b' + i)))
-		peers, ahead[id] = append(peers, Peer{ID: id, Linked: true}), skew
+		peers, ahead[id] = append(peers, seen(id, true)), skew
 	}
-	wallOf := func(_ context.Context, id record.ServerID) (time.Time, error) { return time.Now().Add(ahead[id]), nil }
+	links := answering(clockRoute, func(id record.ServerID) time.Time { return time.Now().Add(ahead[id]) })
 	d, began := new(table), time.Now()
 	runner := idleJobs()
 	t.Cleanup(runner.Stop)
 	d.now.Store(new(directory.Table))
 	uptime := func() time.Duration { return time.Since(began) }
-	clocks := NewClocks(ClockOptions{ID: a, Jobs: runner, Peers: func() []Peer { return peers }, Wall: time.Now, WallOf: wallOf, Clock: uptime})
-	g := New(Options{ID: a, Directory: d, Jobs: runner, Peers: func() []Peer { return peers }, Emit: func(client.StateChange) {}, Wall: time.Now, Clocks: clocks,
-		Clock: uptime, Logger: slog.New(slog.DiscardHandler)})
+	clocks := NewClocks(ClockOptions{ID: a, Jobs: runner, Relay: links, Peers: func() directory.View { return peers }, Wall: time.Now, Clock: uptime, Emit: func(client.StateChange) {}})
+	g := New(Options{Directory: d, Clocks: clocks, Logger: slog.New(slog.DiscardHandler)})
 	runner.Start()
 	return g, d
 }

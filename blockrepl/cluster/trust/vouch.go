@@ -31,15 +31,14 @@ type verdict struct {
 	refused bool // they are asked again
 }
 
-// Refuses answers the question of a peer's Vouch.
-func (g *Guard) Refuses(c directory.Certificate) bool {
-	return refusal(g.opt.Directory.Table(), c) != nil
-}
+// refusesRoute asks a peer whether it refuses a certificate.
+var refusesRoute = relay.Route[directory.Certificate, bool]{Path: "/peer/refuses"}
 
 // Vouch returns an error if at least half of the other peers that answer refuse the certificate of peer id. If none
-// answers, the certificate passes, so that two servers can work alone. A nil certificate passes too.
-func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certificate) error {
-	if cert == nil {
+// answers, the certificate passes, so that two servers can work alone. A nil certificate passes too. path is that of the
+// request which waits, since these questions must not wait for each other.
+func (g *Guard) Vouch(ctx context.Context, id record.ServerID, cert *x509.Certificate, path string) error {
+	if cert == nil || path == refusesRoute.Path {
 		return nil
 	}
 	c := describe(cert)
@@ -72,12 +71,11 @@ func (g *Guard) hear(ctx context.Context, id record.ServerID, c directory.Certif
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	peers := g.opt.Peers()
-	for len(vouchers(peers, id)) == 0 && slices.ContainsFunc(peers, func(p Peer) bool { return !p.Linked }) &&
+	for len(vouchers(peers, id)) == 0 && slices.ContainsFunc(peers, func(p directory.Seen) bool { return !p.Linked() }) &&
 		g.opt.Clock() < g.began+wait && clock.Sleep(ctx, startPoll) {
 		peers = g.opt.Peers()
 	}
-	ask := func(ctx context.Context, to record.ServerID) (bool, error) { return g.opt.RefusedBy(ctx, to, c) }
-	for _, refused := range relay.AskAll(ctx, vouchers(peers, id), ask).Answers() {
+	for _, refused := range refusesRoute.All(ctx, g.opt.Relay, vouchers(peers, id), c).Answers() {
 		answers++
 		if refused {
 			refusals++
@@ -87,12 +85,8 @@ func (g *Guard) hear(ctx context.Context, id record.ServerID, c directory.Certif
 }
 
 // vouchers returns the peers to ask about id. They follow it in the list, which spreads the questions.
-func vouchers(peers []Peer, id record.ServerID) (ask []record.ServerID) {
-	at := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == id })
-	for _, p := range slices.Concat(peers[at+1:], peers[:max(at, 0)]) {
-		if p.Linked && len(ask) < vouchersMax {
-			ask = append(ask, p.ID)
-		}
-	}
-	return ask
+func vouchers(peers directory.View, id record.ServerID) []record.ServerID {
+	at := slices.IndexFunc(peers, func(p directory.Seen) bool { return p.ID == id })
+	ask := slices.Concat(peers[at+1:], peers[:max(at, 0)]).Where(directory.Seen.Linked)
+	return ask[:min(len(ask), vouchersMax)]
 }

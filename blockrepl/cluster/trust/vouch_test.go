@@ -1,7 +1,6 @@
 package trust
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -32,17 +31,15 @@ func TestStartedServerAsksOtherPeersAboutAPeer(t *testing.T) {
 			synctest.Wait()
 			began, cert := time.Now(), issued("server", "b", -time.Hour)
 			g.opt.PeerTimeout = 2 * time.Second
-			g.opt.Peers = func() (list []Peer) {
+			g.opt.Peers = func() (list directory.View) {
 				for _, id := range c.others {
-					list = append(list, Peer{ID: record.MustServerID(string(id)), Linked: time.Since(began) >= c.linked})
+					list = append(list, seen(record.MustServerID(string(id)), time.Since(began) >= c.linked))
 				}
-				return slices.Insert(list, len(list)/2, Peer{ID: b, Linked: true})
+				return slices.Insert(list, len(list)/2, seen(b, true))
 			}
-			g.opt.RefusedBy = func(_ context.Context, id record.ServerID, _ directory.Certificate) (bool, error) {
-				return strings.Contains(c.refusing, id.String()), nil
-			}
+			g.opt.Relay = answering(refusesRoute, func(id record.ServerID) bool { return strings.Contains(c.refusing, id.String()) })
 			for range 2 {
-				if err := g.Vouch(t.Context(), b, cert); (err != nil) != c.refused || time.Since(began) != c.takes {
+				if err := g.Vouch(t.Context(), b, cert, "/any"); (err != nil) != c.refused || time.Since(began) != c.takes {
 					t.Errorf("%s: got %v after %v", name, err, time.Since(began))
 				}
 			}

@@ -46,6 +46,11 @@ func (v View) Where(test func(Seen) bool) (ids []record.ServerID) {
 	return ids
 }
 
+// Peers returns the other servers.
+func (v View) Peers() View {
+	return slices.DeleteFunc(slices.Clone(v), func(s Seen) bool { return s.Self })
+}
+
 // Of returns a server, and false if the cluster has none with that id.
 func (v View) Of(id record.ServerID) (Seen, bool) {
 	if i := slices.IndexFunc(v, func(s Seen) bool { return s.ID == id }); i >= 0 {

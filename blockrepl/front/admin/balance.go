@@ -44,5 +44,5 @@ func (b balanceCluster) Promote(ctx context.Context, to, volume string, q client
 	if err != nil {
 		return r, err
 	}
-	return server.PromoteRoute.On(volume, record.VolumeID{}).Command(ctx, b.Relay, id, q)
+	return volume.PromoteRoute.On(volume, record.VolumeID{}).Command(ctx, b.Relay, id, q)
 }

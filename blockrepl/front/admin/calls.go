@@ -51,7 +51,7 @@ func (d *API) serveRoutes() {
 	serveCommand(d, server.RenameRoute, "volume rename", d.rename)
 	serveCommand(d, server.SetRoute, "set", onLocal(d, d.set))
 	serveCommand(d, server.SnapshotRoute, "bookmark", onLocal(d, d.snapshot))
-	serveCommand(d, server.PromoteRoute, "promote", onLocal(d, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
+	serveCommand(d, volume.PromoteRoute, "promote", onLocal(d, func(ctx context.Context, v *volume.Volume, q client.PromoteRequest) (client.PromoteReport, error) {
 		q.Automatic = true
 		return d.promote(ctx, v, q)
 	}))

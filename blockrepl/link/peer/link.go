@@ -57,8 +57,12 @@ func (l *Link) Version() uint16 { return l.version }
 // Since is when the link came up.
 func (l *Link) Since() replica.Time { return l.up }
 
-// IsShaky reports whether both this link and the one before it have lasted for less than limit.
-func (l *Link) IsShaky(limit time.Duration) bool {
+// steadyTimeouts is how long a link must last, in peer timeouts, for its server not to be in a crash loop.
+const steadyTimeouts = 5
+
+// IsShaky reports whether both this link and the one before it have lasted for less than that.
+func (l *Link) IsShaky() bool {
+	limit := steadyTimeouts * l.links.cfg.Timeout
 	before := time.Duration(l.server.lasted.Load())
 	return before != 0 && before < limit && l.links.cfg.Clock().Sub(l.up) < limit
 }

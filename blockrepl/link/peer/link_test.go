@@ -213,7 +213,7 @@ func TestStoppingServerAnnouncesItsDeparture(t *testing.T) {
 
 func TestLinkIsShakyWhileItsServerKeepsRestarting(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
-		const limit = time.Minute
+		const limit = steadyTimeouts * time.Second
 		a := newSide(t, n, "a", nil).start()
 		newSide(t, n, "b", nil).start()
 		relink := func() *Link {
@@ -222,15 +222,15 @@ func TestLinkIsShakyWhileItsServerKeepsRestarting(t *testing.T) {
 			<-old.Done()
 			return a.await("b")
 		}
-		if a.await("b").IsShaky(limit) {
+		if a.await("b").IsShaky() {
 			t.Error("the first link is shaky")
 		}
 		l := relink()
-		if !l.IsShaky(limit) {
+		if !l.IsShaky() {
 			t.Error("a new link after a short one is not shaky")
 		}
 		time.Sleep(limit)
-		if l.IsShaky(limit) || relink().IsShaky(limit) {
+		if l.IsShaky() || relink().IsShaky() {
 			t.Error("a link that has lasted, or the next one, is shaky")
 		}
 	})
