@@ -7,7 +7,6 @@
 //	server_catalog.go       the volumes of the catalog, at startup
 //	config_tables.go        volumes defined by [[volume]] tables
 //	finish.go               options that a new volume gets once it runs
-//	volume_names.go         renaming a volume
 //	calls.go                the commands that a server sends by itself
 //	status.go, events.go    reports to the operator; also jobs.go
 //	exports.go              the volumes that clients can open

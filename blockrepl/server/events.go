@@ -3,12 +3,10 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -24,24 +22,6 @@ func (s *Server) emitStart() {
 		e.Warn, e.Text = true, "the server started; before, it had not stopped gracefully"
 	}
 	s.host.Emit(e)
-}
-
-// emitLifecycle emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
-func (s *Server) emitLifecycle(was, e *datadir.Entry, heard bool) {
-	kind, text := client.EventRestored, "the volume was restored"
-	var args map[string]string
-	switch {
-	case e.IsRemoved():
-		kind, text = client.EventRemoved, "the volume was removed"
-	case !was.IsRemoved():
-		kind, text, args = client.EventRenamed, was.Name+" is called "+e.Name+" now", map[string]string{"from": was.Name, "to": e.Name}
-	}
-	change := fmt.Sprintf("%012d", e.Change)
-	s.host.Emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
-}
-
-func (s *Server) emitEvicted(volume string) {
-	s.host.Emit(client.StateChange{Volume: volume, Kind: client.EventEvicted, Text: "this server was replaced; its copy will be deleted in seven days"})
 }
 
 // Events returns the notes in this server's event log, oldest first.

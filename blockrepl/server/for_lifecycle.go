@@ -2,7 +2,9 @@ package server
 
 import (
 	"cmp"
+	"context"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -16,6 +18,11 @@ import (
 
 // Lifecycle returns the manager that creates, renames and removes volumes.
 func (s *Server) Lifecycle() *lifecycle.Volumes { return s.lifecycle }
+
+// RenameVolume renames a volume, and returns the old names that still work.
+func (s *Server) RenameVolume(ctx context.Context, name, to string) (old []string, err error) {
+	return s.lifecycle.Rename(ctx, name, record.VolumeID{}, client.RenameRequest{To: to})
+}
 
 // greeted implements peer.Config.Unknown.
 func (s *Server) greeted(tag uint64, g *wire.Greeting) (comes bool, why string) {

@@ -367,7 +367,7 @@ func TestFormerCopyIsNotMistakenForTheVolume(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.awaitOf(c.has(2, "vol1"), "out", func(s VolumeStatus) bool { return strings.Contains(s.Next, "--copy c") })
-		if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol1", lifecycle.Forced); err != nil {
+		if _, err := c.Servers[2].Lifecycle().RemoveWith(t.Context(), lifecycle.Removal{Name: "vol1", Skip: lifecycle.Forced, Copy: true}); err != nil {
 			t.Fatal(err)
 		}
 		ask := func(i int, method, path, body string) string {
@@ -550,7 +550,7 @@ func TestRenameDoesNotFinishACreationThatHasNotCommitted(t *testing.T) {
 		if err := s.Directory().Put(entry.Entry()); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.Lifecycle().RenameByID(t.Context(), entry.ID, "other", false); err == nil {
+		if _, err := s.Lifecycle().Rename(t.Context(), "", entry.ID, client.RenameRequest{To: "other"}); err == nil {
 			t.Error("it is renamed")
 		}
 		if now, _ := s.Directory().Table().Volume(entry.ID); now.State != directory.New {

@@ -96,7 +96,7 @@ func TestServerAddedWhileDownJoinsOnStart(t *testing.T) {
 				for _, discard := range []bool{false, true} {
 					c.appoint(0, "c", "")
 					c.awaitOf(c.has(2, "vol0"), "out", func(s VolumeStatus) bool { return s.State == StateSuspended })
-					if _, err := c.Servers[2].Lifecycle().RemoveCopy(t.Context(), "vol0", lifecycle.Forced); err != nil {
+					if _, err := c.Servers[2].Lifecycle().RemoveWith(t.Context(), lifecycle.Removal{Name: "vol0", Skip: lifecycle.Forced, Copy: true}); err != nil {
 						t.Fatal(err)
 					}
 					if discard {

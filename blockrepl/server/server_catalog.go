@@ -23,8 +23,7 @@ func (s *Server) openCatalog() error {
 	}
 	s.lifecycle = lifecycle.New(lifecycle.Options{
 		ID: s.opt.ID, Server: lifecycleServer{s.host, s.storage}, Relay: s.Relay, Jobs: s.host.Jobs, Data: s.opt.DataDir, Catalog: s.host.Data.Catalog, Files: s.opt.Files, Images: s.host.Disks, PeerTimeout: s.opt.PeerTimeout,
-		Wall: s.opt.Wall, Logger: s.opt.Logger, Changed: s.emitLifecycle, Evicted: s.emitEvicted, Directory: s.directory, Admit: s.storage.AdmitNew, MayDiscard: s.storage.MayDiscard,
-		HasHeadStart: s.storage.HasHeadStart,
+		Wall: s.opt.Wall, Logger: s.opt.Logger, Emit: s.host.Emit, Directory: s.directory,
 	}, list)
 	s.host.Catalog, s.storage.Lifecycle = s.lifecycle, s.lifecycle
 	if err := s.renameDuplicates(list); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -262,7 +263,7 @@ func (l *Volumes) deserted(ctx context.Context, e *datadir.Entry) bool {
 func (l *Volumes) lacking(ctx context.Context, e *datadir.Entry, servers []record.ServerID) (n int) {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	for _, id := range without(servers, l.ID) {
+	for _, id := range roster.Without(servers, l.ID) {
 		if !l.answers(id) {
 			continue
 		}

@@ -51,6 +51,13 @@ func (l *Volumes) claim(ctx context.Context, c directory.Claim, force bool) (rel
 	return release, explainTaken(err)
 }
 
+func (l *Volumes) checkMajority(skip bool) error {
+	if skip {
+		return nil
+	}
+	return l.Directory.CheckMajority()
+}
+
 func (l *Volumes) isRetired(id record.ServerID) bool {
 	s, _ := l.Directory.Table().Server(id)
 	return s.State == directory.Retired
@@ -79,7 +86,7 @@ func explainTaken(err error) error {
 	case d == nil:
 		return fmt.Errorf("%w: %w", ErrInUse, err)
 	case d.State != directory.Living:
-		return fmt.Errorf("%w: %s is being removed, and its name is free once more of its servers know that (%s)", ErrExists, taken.Name, inWords(d.MemberIDs()))
+		return fmt.Errorf("%w: %s is being removed, and its name is free once more of its servers know that (%s)", ErrExists, taken.Name, roster.Listed(d.MemberIDs()))
 	case d.Name != taken.Name:
 		return fmt.Errorf("%w: %s is the old name of %s, which clients may still use; it is free once they have detached", ErrExists, taken.Name, d.Name)
 	case !d.Master().IsZero():
@@ -215,5 +222,5 @@ func (l *Volumes) locateForCommand(ctx context.Context, name string, id record.V
 // newMembers returns the members in the directory that at does not list.
 func (l *Volumes) newMembers(at *Location, id record.VolumeID) []record.ServerID {
 	d, _ := l.listing(id)
-	return withoutAll(d.MemberIDs(), at.Members)
+	return roster.Without(d.MemberIDs(), at.Members...)
 }

@@ -72,7 +72,7 @@ func (l *Volumes) CheckCreate(ctx context.Context, e datadir.Entry, ignoreSpace,
 func (l *Volumes) usable(e *datadir.Entry) []record.ServerID {
 	list := []record.ServerID{e.Servers[0]}
 	if len(e.Absent) > 0 {
-		list = withoutAll(e.Servers, roster.IDs(e.Absent))
+		list = roster.Without(e.Servers, roster.IDs(e.Absent)...)
 	}
 	if !slices.Contains(list, l.ID) && slices.Contains(slices.Concat(e.Servers, e.Async), l.ID) {
 		list = append(list, l.ID)

@@ -7,6 +7,10 @@
 // A command changes the volume's entry in the cluster's directory (package core/directory, rules N1 to N6), and
 // each member follows that entry, at once or when it returns. A command that is interrupted is finished or undone.
 //
+// The directory owns the names. The names in a server's catalog only record how far its copy has followed: they locate
+// the image and the journal before any link is up, and release 0.3.0 reads them after a downgrade. They flow back
+// (keeper.go) only if the directory lacks a change, after a crash or in the data of 0.2.0.
+//
 // Each server keeps a catalog entry (datadir.Entry) for each such volume. The entry is written before the
 // change is carried out, so a restart can finish an interrupted change. A creation needs no coordinator
 // state: it commits once all founders have the volume, and otherwise each server undoes it on its own. Later

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -111,7 +112,7 @@ func (l *Volumes) doubt(ctx context.Context, what string) error {
 }
 
 func errUnreachable(d *directory.Volume) error {
-	return fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrNotFound, d.Name, inWords(d.MemberIDs()))
+	return fmt.Errorf("%w: none of the servers of volume %s answers (%s); see `blockrepl status`", ErrNotFound, d.Name, roster.Listed(d.MemberIDs()))
 }
 
 func errNoVolume(name string) error {

@@ -2,9 +2,11 @@ package lifecycle
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -90,7 +92,7 @@ func (l *Volumes) setFormerAside(ctx context.Context, id record.VolumeID) error 
 	}
 	err := l.Evict(ctx, v)
 	if err == nil {
-		l.Evicted(v.Name())
+		l.Emit(client.StateChange{Volume: v.Name(), Kind: client.EventEvicted, Text: "this server was replaced; its copy will be deleted in seven days"})
 	}
 	return err
 }
@@ -230,8 +232,22 @@ func (l *Volumes) applyChange(ctx context.Context, e *datadir.Entry, heard bool,
 		return a, err
 	}
 	if e.IsRemoved() != own.IsRemoved() || e.Name != own.Name && !e.IsRemoved() {
-		l.Changed(&own, &next, heard)
+		l.emitChange(&own, &next, heard)
 	}
 	own = next
 	return a, nil
+}
+
+// emitChange emits the removal, restoration or renaming of a volume. heard is set if a peer reported it.
+func (l *Volumes) emitChange(was, e *datadir.Entry, heard bool) {
+	kind, text := client.EventRestored, "the volume was restored"
+	var args map[string]string
+	switch {
+	case e.IsRemoved():
+		kind, text = client.EventRemoved, "the volume was removed"
+	case !was.IsRemoved():
+		kind, text, args = client.EventRenamed, was.Name+" is called "+e.Name+" now", map[string]string{"from": was.Name, "to": e.Name}
+	}
+	change := fmt.Sprintf("%012d", e.Change)
+	l.Emit(client.StateChange{Volume: e.Name, Kind: kind, Text: text, Args: args, Heard: heard, Order: change, Fact: e.UUID.String() + " there=" + change})
 }

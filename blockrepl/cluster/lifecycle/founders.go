@@ -33,8 +33,8 @@ func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
 	if why != "" {
 		return fmt.Errorf("no link to server %s, and %s; start %[1]s, or choose other servers", roster.Names(silent), why)
 	}
-	first := withoutAll(e.Servers, silent)[0]
-	e.Servers = append([]record.ServerID{first}, without(e.Servers, first)...)
+	first := roster.Without(e.Servers, silent...)[0]
+	e.Servers = append([]record.ServerID{first}, roster.Without(e.Servers, first)...)
 	e.Absent = nil
 	for _, id := range silent {
 		e.Absent = append(e.Absent, roster.Server{ID: id, Incarnation: l.Server.Incarnation(id)})
@@ -46,7 +46,7 @@ func (l *Volumes) Muster(ctx context.Context, e *datadir.Entry) error {
 func (l *Volumes) silent(ctx context.Context, e *datadir.Entry) (list []record.ServerID) {
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	for _, r := range hasPart.All(ctx, l.Relay, without(founders(e), l.ID), named(e.Name, e.UUID)) {
+	for _, r := range hasPart.All(ctx, l.Relay, roster.Without(founders(e), l.ID), named(e.Name, e.UUID)) {
 		if errors.Is(r.Err, context.DeadlineExceeded) || r.Err != nil && !l.answers(r.From) {
 			list = append(list, r.From)
 		}
@@ -56,9 +56,5 @@ func (l *Volumes) silent(ctx context.Context, e *datadir.Entry) (list []record.S
 
 // founders returns the servers that take part in a creation.
 func founders(e *datadir.Entry) []record.ServerID {
-	return withoutAll(serversOf(e), roster.IDs(e.Absent))
-}
-
-func withoutAll(list, others []record.ServerID) []record.ServerID {
-	return slices.DeleteFunc(slices.Clone(list), func(id record.ServerID) bool { return slices.Contains(others, id) })
+	return roster.Without(serversOf(e), roster.IDs(e.Absent)...)
 }

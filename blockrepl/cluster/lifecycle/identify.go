@@ -13,6 +13,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -106,7 +107,7 @@ func (l *Volumes) errUnconfirmed(name string) error {
 	if len(away) == 0 {
 		return fmt.Errorf("server %s %w %s: the other servers do not answer; try again", l.ID, ErrUnconfirmed, name)
 	}
-	return fmt.Errorf("server %s %w %s: it has no link to %s; start them", l.ID, ErrUnconfirmed, name, inWords(away))
+	return fmt.Errorf("server %s %w %s: it has no link to %s; start them", l.ID, ErrUnconfirmed, name, roster.Listed(away))
 }
 
 // Guess is like Identify, but asks no other server. It is for what must work without a master.
@@ -256,12 +257,3 @@ func (l *Volumes) Presence(ctx context.Context, name string, id record.VolumeID)
 func aside(name string, id record.VolumeID) string { return name + "~" + id.String()[:8] }
 
 func isAside(name string) bool { return strings.Contains(name, "~") }
-
-// inWords lists servers for a message.
-func inWords(ids []record.ServerID) string {
-	var names []string
-	for _, id := range slices.SortedFunc(slices.Values(ids), record.ServerID.Compare) {
-		names = append(names, id.String())
-	}
-	return strings.Join(names, ", ")
-}

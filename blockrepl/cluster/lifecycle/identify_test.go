@@ -57,7 +57,7 @@ func TestOldNameIsFreeOnlyOnceEveryMasterKnows(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		e, err := w.createAt(0)
 		w.frozen = true
-		if err = errors.Join(err, w.at(1).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil {
+		if err = errors.Join(err, rename(t.Context(), w.at(1).manager(), "vol0", "vol9")); err != nil {
 			t.Fatal(err)
 		}
 		if err := w.at(2).manager().Available(t.Context(), "vol0"); err == nil {
@@ -94,7 +94,7 @@ func TestOldNameWaitsForTheClientOfADeadMember(t *testing.T) {
 	inWorld(t, 1, 3, func(t *testing.T, w *world) {
 		_, err := w.createAt(0)
 		w.at(2).run.Volume("vol0").(*fakeVolume).clients["vol0"] = true
-		if err = errors.Join(err, w.at(0).manager().Rename(t.Context(), "vol0", "vol9", false)); err != nil {
+		if err = errors.Join(err, rename(t.Context(), w.at(0).manager(), "vol0", "vol9")); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(volume.OldNameKept)

@@ -52,7 +52,7 @@ func (l *Volumes) invite(ctx context.Context, e datadir.Entry, now *roster.Roste
 	}
 	setMembers(&e, now)
 	for _, list := range []*[]record.ServerID{&e.Servers, &e.Witnesses, &e.Async} {
-		*list = without(*list, id)
+		*list = roster.Without(*list, id)
 	}
 	addServer(&e, id, role)
 	if a, err := hasPart.Call(ctx, l.Relay, id, subject{e}); err != nil || a.Has {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -204,7 +205,7 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 // removedAsMember reports whether a removal in this server's catalog concerns the volume's present members. With
 // 0.2.0 a former member could remove its copy by a stale roster, and the volume may have come back to it since.
 func (l *Volumes) removedAsMember(own *datadir.Entry, d *directory.Volume) bool {
-	others := without(own.Members, l.ID)
+	others := roster.Without(own.Members, l.ID)
 	return d.Has(l.ID) && slices.Contains(own.Members, l.ID) && (len(d.Members) == 1 || slices.ContainsFunc(others, d.Has))
 }
 

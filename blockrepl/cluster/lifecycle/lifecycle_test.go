@@ -139,10 +139,10 @@ func TestRenameReachesAllServersAndFreesTheOldName(t *testing.T) {
 		}
 		client := w.at(2).run.Volume("vol0").(*fakeVolume)
 		client.clients["vol0"] = true
-		if err := w.at(1).manager().Rename(ctx, "vol0", "vol1", false); !errors.Is(err, ErrExists) && !strings.Contains(err.Error(), "exists") {
+		if err := rename(ctx, w.at(1).manager(), "vol0", "vol1"); !errors.Is(err, ErrExists) && !strings.Contains(err.Error(), "exists") {
 			t.Errorf("renamed to the name of another volume: %v", err)
 		}
-		if err := w.at(1).manager().Rename(ctx, "vol0", "vol9", false); err != nil {
+		if err := rename(ctx, w.at(1).manager(), "vol0", "vol9"); err != nil {
 			t.Fatal(err)
 		}
 		if got := w.names(); !slices.Equal(got, []string{"vol1", "vol9"}) {
@@ -192,11 +192,11 @@ func TestRenameNeedsAMajorityAndTheAbsentMemberCatchesUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.at(2).kill()
-		if err := errors.Join(w.at(1).manager().Rename(t.Context(), "vol0", "vol9", false), w.at(1).manager().Available(t.Context(), "vol0")); err != nil {
+		if err := errors.Join(rename(t.Context(), w.at(1).manager(), "vol0", "vol9"), w.at(1).manager().Available(t.Context(), "vol0")); err != nil {
 			t.Errorf("with two of three: %v", err)
 		}
 		w.at(1).kill()
-		if err := w.at(0).manager().Rename(t.Context(), "vol9", "vol8", false); err == nil || !strings.Contains(err.Error(), "start 1 of b, c") {
+		if err := rename(t.Context(), w.at(0).manager(), "vol9", "vol8"); err == nil || !strings.Contains(err.Error(), "start 1 of b, c") {
 			t.Errorf("with one of three: %v", err)
 		}
 		w.settle()
@@ -255,7 +255,7 @@ func (w *world) play(ctx context.Context, r *rand.Rand, c int) {
 			case 0, 1:
 				_ = w.create(ctx, r.IntN(3), name)
 			case 2:
-				_ = l.Rename(ctx, name, to, false)
+				_ = rename(ctx, l, name, to)
 			case 3:
 				_, _ = l.Remove(ctx, name, []Override{Forced, {}}[r.IntN(2)])
 			case 4:

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -57,7 +58,7 @@ func (l *Volumes) LastRemoved(ctx context.Context, name string) (string, error) 
 		d, _ := l.listing(last[0])
 		away := slices.DeleteFunc(d.MemberIDs(), func(id record.ServerID) bool { _, answered := kept[id]; return answered || l.isRetired(id) })
 		return "", fmt.Errorf("%w: %s was removed last, and no server that answers keeps it: start %s; for an earlier volume of that name, take its full name from `blockrepl volume list`",
-			ErrInUse, names[0], inWords(away))
+			ErrInUse, names[0], roster.Listed(away))
 	}
 	return names[0], nil
 }

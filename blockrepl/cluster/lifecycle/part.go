@@ -163,9 +163,7 @@ func (l *Volumes) check(ctx context.Context, q founding) error {
 	if q.Force {
 		err = nil
 	}
-	if l.Admit != nil {
-		err = cmp.Or(l.Admit(ctx, e), err)
-	}
+	err = cmp.Or(l.Server.AdmitNew(ctx, e), err)
 	return cmp.Or(l.mayAdd(e, false), err)
 }
 
@@ -235,11 +233,6 @@ func (l *Volumes) answers(id record.ServerID) bool { return l.Directory.Sees(id)
 // others returns the other servers of the cluster.
 func (l *Volumes) others() []record.ServerID {
 	return l.Directory.View().Where(func(s directory.Seen) bool { return !s.Self })
-}
-
-// without returns a copy of list without id.
-func without(list []record.ServerID, id record.ServerID) []record.ServerID {
-	return slices.DeleteFunc(slices.Clone(list), func(o record.ServerID) bool { return o == id })
 }
 
 // serversOf returns the servers that a volume was created on.

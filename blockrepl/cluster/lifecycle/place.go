@@ -128,10 +128,10 @@ func (l *Volumes) DiscardFormerCopy(ctx context.Context, id record.VolumeID) err
 
 // mayDiscard returns an error if e is a former copy with an image that its volume may need.
 func (l *Volumes) mayDiscard(ctx context.Context, e *datadir.Entry, early bool) error {
-	if l.MayDiscard == nil || !e.IsFormerCopy() || e.Left <= nothingKept || l.KeptImage(e) == "" {
+	if !e.IsFormerCopy() || e.Left <= nothingKept || l.KeptImage(e) == "" {
 		return nil
 	}
-	return l.MayDiscard(ctx, e.UUID, early)
+	return l.Server.MayDiscard(ctx, e.UUID, early)
 }
 
 // IsDue reports whether the next expiry would delete a removed volume or a former copy.

@@ -109,7 +109,7 @@ func (m *Membership) provesBirth(from record.ServerID, e *datadir.Entry) bool {
 }
 
 func (l *Volumes) rejoin(ctx context.Context, m *Membership) error {
-	for _, from := range without(m.Members, l.ID) {
+	for _, from := range roster.Without(m.Members, l.ID) {
 		if !l.answers(from) {
 			continue
 		}
@@ -177,7 +177,7 @@ func (l *Volumes) Meet(ctx context.Context, name string, id record.VolumeID, fro
 		return false, fmt.Errorf("ask server %s: %w", from, err)
 	case !a.Has || a.Entry == nil:
 		return false, fmt.Errorf("%w: server %s is removing it", ErrNotFound, from)
-	case a.Entry.Name == name && (l.HasHeadStart == nil || !l.HasHeadStart(id)): // the table has made an empty image
+	case a.Entry.Name == name && !l.Server.HasHeadStart(id): // the table has made an empty image
 		return true, nil
 	}
 	return false, l.rejoin(ctx, &Membership{Name: name, ID: id, Members: []record.ServerID{from}, Role: role, Table: true, Joined: true})

@@ -25,23 +25,75 @@ import (
 // The records stay in the journal under the uuid. An image file is renamed within its directory. A device is
 // left alone.
 
-// Remove stops a volume on all its servers. A server that is down follows when it returns. skip.Majority
-// also gives up a volume whose master does not answer (rule N5). The data
-// can be restored for RemovedKept; kept is false if the volume's creation never committed, or no copy is left.
+// Override names the checks that a removal skips.
+type Override struct {
+	Clients  bool `json:"clients,omitempty"`  // that none is attached
+	Majority bool `json:"majority,omitempty"` // that enough servers answer
+	Loss     bool `json:"-"`                  // that the volume does not need a former copy
+}
+
+// Forced skips all checks.
+var Forced = Override{Clients: true, Majority: true, Loss: true}
+
+// Removal is a command to remove a volume.
+type Removal struct {
+	Name string
+	ID   record.VolumeID // counts in place of Name, unless it is zero
+	Skip Override
+	// Copy removes only the leftover copy of a volume of which this server is no longer a member.
+	Copy   bool
+	DryRun bool
+}
+
+// Remove is RemoveWith for a volume's name.
 func (l *Volumes) Remove(ctx context.Context, name string, skip Override) (kept bool, err error) {
-	if e, ok := l.lastRemoved(name); ok && isAside(name) {
-		return false, l.discardNamed(ctx, &e, skip.Loss)
+	return l.RemoveWith(ctx, Removal{Name: name, Skip: skip})
+}
+
+// RemoveWith stops a volume on all its servers. A server that is down follows when it returns. Skip.Majority also gives
+// up a volume whose master does not answer (rule N5). The data can be restored for RemovedKept; kept is false if the
+// volume's creation never committed, or no copy is left.
+func (l *Volumes) RemoveWith(ctx context.Context, r Removal) (kept bool, err error) {
+	if e, ok := l.lastRemoved(r.Name); ok && isAside(r.Name) && r.ID.IsZero() {
+		return false, l.discardAll(ctx, &e, &r)
 	}
-	id, err := l.toRemove(ctx, name, skip.Majority)
-	if v := l.Server.Volume(name); err == nil && id.IsZero() && v != nil {
-		return l.removeUncreated(ctx, v, skip.Clients)
-	} else if err == nil && id.IsZero() {
-		err = fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
+	if r.ID.IsZero() && !r.Copy {
+		if r.ID, err = l.toRemove(ctx, r.Name, r.Skip.Majority); err != nil {
+			return false, err
+		}
 	}
-	if err != nil {
-		return false, err
+	v := l.Server.Volume(r.Name)
+	if !r.ID.IsZero() {
+		v = l.Server.ByID(r.ID)
 	}
-	return l.RemoveByID(ctx, id, skip, false)
+	switch {
+	case r.Copy && v != nil:
+		return l.removeCopy(ctx, v, &r)
+	case r.Copy && !r.ID.IsZero():
+		return false, l.errNoLonger(r.ID)
+	case r.Copy && l.hasFormerCopy(r.Name):
+		return true, nil // the keeper came first
+	case v == nil && r.ID.IsZero():
+		return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, r.Name)
+	case v != nil && (r.ID.IsZero() || !l.isListed(r.ID) && v.State().Roster.Number == 0):
+		return l.removeUncreated(ctx, v, &r)
+	}
+	q := order{subject: named(r.ID.String(), r.ID), Force: r.Skip.Clients && r.Skip.Majority}
+	if !q.Force {
+		q.Skip = Override{Clients: r.Skip.Clients, Majority: r.Skip.Majority}
+	}
+	if !r.DryRun {
+		kept, err = l.remove(ctx, q)
+		if !relay.IsRejected(err) || q.Skip == (Override{}) {
+			return kept, err
+		}
+	}
+	// A master of 0.3.0 makes all checks or none, so this server makes the other one, as it does in a dry run.
+	at, d := l.locateForCommand(ctx, r.ID.String(), r.ID), l.latest(r.ID)
+	if err := l.mayRemove(ctx, r.ID, &d, &at, r.Skip); err != nil || r.DryRun {
+		return err == nil, err
+	}
+	return l.remove(ctx, order{subject: q.subject, Force: true})
 }
 
 // toRemove is Identify for a removal, which also applies to volumes that no client can open.
@@ -73,32 +125,6 @@ func (l *Volumes) toRemove(ctx context.Context, name string, force bool) (id rec
 	return id, err
 }
 
-// RemoveByID is like Remove or, if copy is set, RemoveCopy, whatever the volume is called.
-func (l *Volumes) RemoveByID(ctx context.Context, id record.VolumeID, skip Override, copy bool) (kept bool, err error) {
-	v := l.Server.ByID(id)
-	switch {
-	case copy && v == nil:
-		return false, l.errNoLonger(id)
-	case copy:
-		return l.removeCopy(ctx, v, skip.Clients)
-	case v != nil && !l.isListed(id) && v.State().Roster.Number == 0:
-		return l.removeUncreated(ctx, v, skip.Clients)
-	}
-	q := order{subject: named(id.String(), id), Force: skip.Clients && skip.Majority}
-	if !q.Force {
-		q.Skip = Override{Clients: skip.Clients, Majority: skip.Majority}
-	}
-	kept, err = l.remove(ctx, q)
-	if relay.IsRejected(err) && q.Skip != (Override{}) {
-		// A master of 0.3.0 makes all checks or none, so this server makes the other one.
-		if _, err := l.PlanRemove(ctx, "", id, false, skip); err != nil {
-			return false, err
-		}
-		return l.remove(ctx, order{subject: q.subject, Force: true})
-	}
-	return kept, err
-}
-
 // remove decides a removal, or has the master do so. The entry stays pending, and holds the name, until so many
 // members have stopped that the rest cannot elect a master.
 func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
@@ -113,14 +139,11 @@ func (l *Volumes) remove(ctx context.Context, q order) (kept bool, err error) {
 	}
 	defer done()
 	d := l.latest(id)
-	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
-		return false, l.errNoLonger(id)
-	}
 	skip := q.Skip
 	if q.Force {
 		skip = Forced
 	}
-	if err := l.unused(ctx, &d, &at, skip); err != nil {
+	if err := l.mayRemove(ctx, id, &d, &at, skip); err != nil {
 		return false, err
 	}
 	if err := l.numberRemoval(ctx, &d); err != nil && !skip.Majority {
@@ -162,54 +185,35 @@ func (l *Volumes) finishRemoval(ctx context.Context, id record.VolumeID, force b
 	case d.State == directory.Living:
 		return dirsync.ErrOvertaken
 	case !force && !d.Blocks(func(id record.ServerID) bool { return slices.Contains(stopped, id) }):
-		return fmt.Errorf("volume %s is removed on %s, but keeps its name until more of its servers know that: start %s", d.Name, inWords(stopped), inWords(withoutAll(d.MemberIDs(), stopped)))
+		return fmt.Errorf("volume %s is removed on %s, but keeps its name until more of its servers know that: start %s", d.Name, roster.Listed(stopped), roster.Listed(roster.Without(d.MemberIDs(), stopped...)))
 	}
 	d.Pending, d.Also = false, nil
 	return l.Directory.Commit(ctx, force, d.Entry())
-}
-
-// RemoveCopy removes the leftover copy of a volume of which this server is no longer a member. The volume
-// itself is unaffected.
-func (l *Volumes) RemoveCopy(ctx context.Context, name string, skip Override) (kept bool, err error) {
-	if e, ok := l.lastRemoved(name); ok && isAside(name) {
-		return false, l.discardNamed(ctx, &e, skip.Loss)
-	}
-	if v := l.Server.Volume(name); v != nil {
-		return l.removeCopy(ctx, v, skip.Clients)
-	}
-	if l.hasFormerCopy(name) {
-		return true, nil // the keeper came first
-	}
-	return false, fmt.Errorf("%w: server %s has no volume %q", ErrNotFound, l.ID, name)
 }
 
 func (l *Volumes) hasFormerCopy(name string) bool {
 	return slices.ContainsFunc(l.Removed(), func(e datadir.Entry) bool { return e.Name == name && e.IsFormerCopy() })
 }
 
-func (l *Volumes) removeCopy(ctx context.Context, v Volume, force bool) (kept bool, err error) {
-	if err := l.checkCopy(ctx, v, force); err != nil {
-		return false, err
-	}
-	return l.removeOwn(ctx, v, nil)
-}
-
-// checkCopy returns an error if this server is a member of the volume or, unless force is set, has clients of it.
-func (l *Volumes) checkCopy(ctx context.Context, v Volume, force bool) error {
+// removeCopy refuses if this server is a member of the volume, or has clients of it.
+func (l *Volumes) removeCopy(ctx context.Context, v Volume, r *Removal) (kept bool, err error) {
 	life, err := v.Life(ctx)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if slices.Contains(life.Members, l.ID) {
 		l.refresh(ctx, "", v.ID())
 		if d, _ := l.listing(v.ID()); !l.isOutside(&d, new(v.State())) {
-			return fmt.Errorf("%w: server %s is one of the servers of volume %s; %s", ErrInUse, l.ID, v.Name(), howToLeave(v.Name(), l.ID, life.Master == l.ID))
+			return false, fmt.Errorf("%w: server %s is one of the servers of volume %s; %s", ErrInUse, l.ID, v.Name(), howToLeave(v.Name(), l.ID, life.Master == l.ID))
 		}
 	}
-	if err := inUse(v.Name(), v.Clients()); err != nil && !force {
-		return err
+	if err := inUse(v.Name(), v.Clients()); err != nil && !r.Skip.Clients {
+		return false, err
 	}
-	return nil
+	if r.DryRun {
+		return true, nil
+	}
+	return l.removeOwn(ctx, v, nil)
 }
 
 // howToLeave returns the commands that take a server out of a volume. A replacement comes first, since a volume may
@@ -223,12 +227,12 @@ func howToLeave(volume string, id record.ServerID, master bool) string {
 }
 
 // removeUncreated removes a volume that awaits its creation, which the directory does not list.
-func (l *Volumes) removeUncreated(ctx context.Context, v Volume, force bool) (kept bool, err error) {
+func (l *Volumes) removeUncreated(ctx context.Context, v Volume, r *Removal) (kept bool, err error) {
 	life, err := v.Life(ctx)
-	if err == nil && !force {
+	if err == nil && !r.Skip.Clients {
 		err = l.clientsOf(ctx, v.Entry(), life.Members)
 	}
-	if err != nil {
+	if err != nil || r.DryRun {
 		return false, err
 	}
 	return l.removeOwn(ctx, v, life.Members)
@@ -256,7 +260,7 @@ func (l *Volumes) removeOwn(ctx context.Context, v Volume, members []record.Serv
 	e.Change, e.Members = e.Change+1, members
 	d := l.latest(e.UUID)
 	if err = l.removeHere(v, &e); err == nil {
-		l.Changed(&was, &e, false)
+		l.emitChange(&was, &e, false)
 	}
 	done()
 	if err == nil && len(members) > 0 && !d.ID.IsZero() {
@@ -324,9 +328,12 @@ func (l *Volumes) removeBegun(v Volume, e *datadir.Entry) error {
 	return nil
 }
 
-// unused returns an error if clients are attached to any server, may be attached to one that does not answer, or if the
-// cluster lacks a majority.
-func (l *Volumes) unused(ctx context.Context, d *directory.Volume, at *Location, skip Override) error {
+// mayRemove returns an error if the volume is gone, if clients are attached to any server or may be attached to one that
+// does not answer, or if the cluster lacks a majority.
+func (l *Volumes) mayRemove(ctx context.Context, id record.VolumeID, d *directory.Volume, at *Location, skip Override) error {
+	if d.ID.IsZero() || d.State != directory.Living && !d.Pending {
+		return l.errNoLonger(id)
+	}
 	master, members := at.Master, at.Members
 	if at.rank() < fromMember {
 		master, members = d.Master(), d.MemberIDs()
@@ -346,14 +353,14 @@ func (l *Volumes) unused(ctx context.Context, d *directory.Volume, at *Location,
 func (l *Volumes) checkAnswering(d *directory.Volume, at *Location, master record.ServerID, members []record.ServerID) error {
 	const next = "or, if it is gone for good, add --no-majority"
 	if _, here := l.own(d.ID); at.rank() < fromMember && !(here && d.Has(l.ID)) {
-		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); bring it back; %s", ErrInUse, d.Name, inWords(members), next)
+		return fmt.Errorf("%w: none of the servers of volume %s serves it (%s); bring it back; %s", ErrInUse, d.Name, roster.Listed(members), next)
 	}
 	if !master.IsZero() && !l.answers(master) {
 		return fmt.Errorf("%w: the master %s of volume %s does not answer, and may have clients; bring it back; %s", ErrInUse, master, d.Name, next)
 	}
 	if !at.Leased && !d.Blocks(l.answers) {
 		return fmt.Errorf("%w: most servers of volume %s do not answer (%s), and may have clients; start them; or, if they are gone for good, add --no-majority",
-			ErrInUse, d.Name, inWords(slices.DeleteFunc(slices.Clone(members), l.answers)))
+			ErrInUse, d.Name, roster.Listed(slices.DeleteFunc(slices.Clone(members), l.answers)))
 	}
 	return nil
 }
@@ -403,30 +410,20 @@ func (l *Volumes) Expire(ctx context.Context, passed time.Duration) {
 	}
 }
 
-// discardNamed is discardAll for a command.
-func (l *Volumes) discardNamed(ctx context.Context, e *datadir.Entry, force bool) error {
-	if err := l.checkDiscard(ctx, e, force); err != nil {
-		return err
-	}
-	return l.discardAll(ctx, e)
-}
-
-// checkDiscard protects a former copy that its volume is known to need, because the advice for a full disk names
-// former copies.
-func (l *Volumes) checkDiscard(ctx context.Context, e *datadir.Entry, force bool) error {
-	if !force {
+// discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server
+// keeps it until it expires. A former copy that its volume is known to need stays, because the advice for a full disk
+// names former copies.
+func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry, r *Removal) error {
+	if !r.Skip.Loss {
 		if objection, ok := errors.AsType[*leftover.Objection](l.mayDiscard(ctx, e, false)); ok && objection.Needed {
 			return fmt.Errorf("%w: the former copy %s is kept, since %w; repair the volume as `blockrepl status %s` advises; or, to destroy the data that only this copy has, add --accept-loss",
 				ErrInUse, e.Aside(e.Name), objection, e.Name)
 		}
 	}
-	return nil
-}
-
-// discardAll permanently deletes a removed volume on all its servers before it expires. An unreachable server
-// keeps it until it expires.
-func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry) error {
-	for _, id := range append(without(e.Members, l.ID), l.ID) { // this server last, so that the command can be retried here
+	if r.DryRun {
+		return nil
+	}
+	for _, id := range append(roster.Without(e.Members, l.ID), l.ID) { // this server last, so that the command can be retried here
 		if !l.answers(id) {
 			continue
 		}
@@ -439,16 +436,12 @@ func (l *Volumes) discardAll(ctx context.Context, e *datadir.Entry) error {
 
 // discardHere is this server's step of discardAll.
 func (l *Volumes) discardHere(ctx context.Context, e *datadir.Entry) error {
-	done, err := l.lockNames(ctx, e.Name)
-	if err != nil {
-		return err
-	}
-	defer done()
-	now, ok := l.Entry(e.UUID)
-	if !ok || now.State != datadir.EntryRemoved {
+	return l.Locked(ctx, e.Name, func() error {
+		if now, _ := l.Entry(e.UUID); now.State == datadir.EntryRemoved {
+			return l.discard(&now)
+		}
 		return nil
-	}
-	return l.discard(&now)
+	})
 }
 
 // discard permanently deletes the data of a removed volume.

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -19,25 +21,35 @@ import (
 // The old name stays valid until no client uses it or may reconnect with it. The master then records the remaining
 // names in the roster, so that every later master has them, and only after that in the directory (rule N3).
 
-// Rename renames a volume. Members that are down follow when they return. force proceeds without a majority.
-func (l *Volumes) Rename(ctx context.Context, name, to string, force bool) error {
-	id, err := l.Identify(ctx, name)
-	switch {
-	case err != nil:
-		return err
-	case id.IsZero():
-		return l.errBlank(name)
+// Rename renames a volume, by id unless that is zero. Members that are down follow when they return. Attached clients are
+// not interrupted, and can use the old name until they detach; old lists the names that still work. The state machine,
+// the journal and peer messages keep using the original name.
+func (l *Volumes) Rename(ctx context.Context, name string, id record.VolumeID, r client.RenameRequest) (old []string, err error) {
+	if !client.ValidName(r.To) {
+		return nil, fmt.Errorf("%w: name %q: %w", ErrBadRequest, r.To, volume.ErrName)
 	}
-	return l.RenameByID(ctx, id, to, force)
+	if id.IsZero() {
+		if id, err = l.Identify(ctx, name); err != nil || id.IsZero() {
+			return nil, cmp.Or(err, l.errBlank(name))
+		}
+	}
+	q := order{subject: named(id.String(), id), To: r.To, Force: r.Force}
+	if r.DryRun {
+		at, d := l.locateForCommand(ctx, id.String(), id), l.latest(id)
+		if err = l.mayRename(ctx, &d, &at, &q); err == nil && !slices.Contains(d.Also, q.To) {
+			err = l.Available(ctx, q.To)
+		}
+		return nil, cmp.Or(err, l.checkMajority(q.Force))
+	}
+	err = l.rename(ctx, q)
+	if v := l.Server.Volume(q.To); v != nil && err == nil {
+		old = v.Entry().Also
+	}
+	return old, err
 }
 
 func (l *Volumes) errBlank(name string) error {
 	return fmt.Errorf("%w: volume %s does not exist yet on server %s; `blockrepl status` says why", ErrInUse, name, l.ID)
-}
-
-// RenameByID is like Rename, whatever the volume is called.
-func (l *Volumes) RenameByID(ctx context.Context, id record.VolumeID, to string, force bool) error {
-	return l.rename(ctx, order{subject: named(id.String(), id), To: to, Force: force})
 }
 
 func (l *Volumes) errNoLonger(id record.VolumeID) error {
@@ -128,11 +140,11 @@ func (l *Volumes) mayRename(ctx context.Context, d *directory.Volume, at *Locati
 	}
 	away := slices.DeleteFunc(slices.Clone(at.Members), l.answers)
 	if !q.Force && !at.Leased && !d.Blocks(l.answers) {
-		return fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --no-majority", ErrInUse, d.Name, inWords(away))
+		return fmt.Errorf("%w: most servers of volume %s do not answer (%s): start them; if they are gone for good, add --no-majority", ErrInUse, d.Name, roster.Listed(away))
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.PeerTimeout)
 	defer cancel()
-	err := namePart.All(ctx, l.Relay, withoutAll(at.Members, away), order{subject: named(d.Name, d.ID), To: q.To}).Err()
+	err := namePart.All(ctx, l.Relay, roster.Without(at.Members, away...), order{subject: named(d.Name, d.ID), To: q.To}).Err()
 	if ctx.Err() != nil {
 		return nil // a member that hangs catches up like one that is down
 	}
@@ -177,12 +189,12 @@ func (l *Volumes) freeNames(ctx context.Context, id record.VolumeID, users *oldN
 		return nil
 	}
 	used := slices.DeleteFunc(slices.Clone(d.Also), func(name string) bool { return !v.Uses(name) })
-	silent := without(st.Roster.MemberIDs(), l.ID)
+	silent := roster.Without(st.Roster.MemberIDs(), l.ID)
 	if *users == nil {
 		*users = oldNameUsers{}
 	}
 	for from, names := range poll(ctx, l, usesPart, silent, subject{datadir.Entry{Name: d.Name, UUID: id, Also: d.Also}}) {
-		used, silent = append(used, names...), without(silent, from)
+		used, silent = append(used, names...), roster.Without(silent, from)
 		delete(*users, from)
 		if len(names) > 0 {
 			(*users)[from] = time.Now()

@@ -36,6 +36,17 @@ func (l *Volumes) Restore(ctx context.Context, name string, force bool) (plain s
 	return plain, nil
 }
 
+// PlanRestore returns the refusal of Restore, without taking the name or a lock.
+func (l *Volumes) PlanRestore(ctx context.Context, name string, force bool) (plain string, err error) {
+	plain, _, _ = strings.Cut(name, "~")
+	e, err := l.toRestore(ctx, name)
+	if v := l.Server.Volume(e.Name); err == nil && (v == nil || !v.ID().IsZero()) { // a table's unfinished volume would give way
+		_, _, misplaced := l.placeOfRestored(e)
+		err = adviseRename(cmp.Or(l.Available(ctx, e.Name), misplaced), e.Name)
+	}
+	return plain, cmp.Or(err, l.checkMajority(force))
+}
+
 // toRestore returns the removed volume that name means, if this server can restore it.
 func (l *Volumes) toRestore(ctx context.Context, name string) (datadir.Entry, error) {
 	e, ok := l.lastRemoved(name)

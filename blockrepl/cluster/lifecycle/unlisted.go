@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -55,7 +56,7 @@ func (l *Volumes) presenceOfUnlisted(ctx context.Context, name string, id record
 	note(l.answerFind(ctx, name, id))
 	for from, a := range poll(ctx, l, findPart, others, named(name, id)) {
 		note(a)
-		silent = without(silent, from)
+		silent = roster.Without(silent, from)
 	}
 	slices.SortFunc(silent, record.ServerID.Compare)
 	return Presence{Gone: !exists && (removed || len(silent) == 0), Silent: silent}

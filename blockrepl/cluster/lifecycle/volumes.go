@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -51,6 +52,13 @@ type Server interface {
 	MayAdd(e *datadir.Entry, again bool) error
 	// FreeSpace returns the free bytes on the image's file system, and an error if they are too few.
 	FreeSpace(e *datadir.Entry) (int64, error)
+	// AdmitNew returns an error if a new volume would pass a limit that no flag overrides.
+	AdmitNew(context.Context, *datadir.Entry) error
+	// MayDiscard returns an error while a volume may need this server's former copy. early means that the copy's time
+	// is not up.
+	MayDiscard(ctx context.Context, id record.VolumeID, early bool) error
+	// HasHeadStart reports whether a new copy of the volume would begin with an image that is here already.
+	HasHeadStart(record.VolumeID) bool
 	// ImageOf returns the name of the running volume whose image is at path, or "".
 	ImageOf(path string) string
 	// TryImage returns an error unless a witness could open an image of e's size. Without overwrite, the image
@@ -109,18 +117,7 @@ type Options struct {
 	PeerTimeout time.Duration
 	Wall        func() time.Time // for displayed timestamps
 	Logger      *slog.Logger
-	// Admit, if not nil, returns an error if a new volume would pass a limit that no flag overrides.
-	Admit func(context.Context, *datadir.Entry) error
-	// MayDiscard, if not nil, returns an error while a volume may need this server's former copy. early means that
-	// the copy's time is not up.
-	MayDiscard func(ctx context.Context, id record.VolumeID, early bool) error
-	// HasHeadStart, if not nil, reports whether a new copy of the volume would begin with an image that is here already.
-	HasHeadStart func(record.VolumeID) bool
-	// Changed is called after a volume is removed, restored or renamed here, with the entries before and
-	// after. remote is set if the change came from a peer. Changed must not block.
-	Changed func(was, e *datadir.Entry, remote bool)
-	// Evicted is called after a former copy is set aside. It must not block.
-	Evicted func(name string)
+	Emit        func(client.StateChange) // must not block
 }
 
 // Images knows the images that lie behind links.
@@ -272,6 +269,11 @@ func (l *Volumes) Entry(id record.VolumeID) (datadir.Entry, bool) {
 	defer l.mu.Unlock()
 	e, ok := l.entries[id]
 	return e, ok
+}
+
+// Entries returns the catalog's entries of the living and the removed volumes.
+func (l *Volumes) Entries() []datadir.Entry {
+	return slices.Concat(l.in(datadir.EntryLiving), l.Removed())
 }
 
 // in returns the entries in the given state.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/dirsync"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -130,7 +131,7 @@ func (n *node) start() {
 		Clock: func() time.Duration { return time.Duration(time.Now().UnixNano()) }, Logger: n.w.log, Unlisted: func(c directory.Claim) bool { return r.manager.HasUnlisted(c) }})
 	r.relay = relay.New(relay.Config{Self: n.id, Carry: r.carry})
 	r.relay.Intercept(r.count)
-	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Evicted: func(string) {}, ID: n.id, Server: r, Jobs: r.jobs, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Changed: func(_, _ *datadir.Entry, _ bool) {}, Logger: n.w.log.With("on", n.id.String())}, list)
+	manager := New(Options{Relay: r.relay, Images: noLinks{}, Directory: r.dir, Emit: func(client.StateChange) {}, ID: n.id, Server: r, Jobs: r.jobs, Data: "/data", Catalog: catalog, Files: r, PeerTimeout: time.Second, Wall: time.Now, Logger: n.w.log.With("on", n.id.String())}, list)
 	defer func() { // only now others reach it
 		n.w.mu.Lock()
 		r.manager = manager
@@ -199,7 +200,7 @@ func (r *run) op(f func() error) error {
 	return f()
 }
 
-func (r *run) Others() []record.ServerID { return without(r.n.w.ids(), r.n.id) }
+func (r *run) Others() []record.ServerID { return roster.Without(r.n.w.ids(), r.n.id) }
 
 // locked runs f under the world's lock.
 func (w *world) locked(f func()) {
@@ -516,4 +517,13 @@ func (noLinks) Discard(string) error { return nil }
 
 func (v *fakeVolume) StatusSoon(context.Context) (replica.Status, error) {
 	return replica.Status{}, errors.ErrUnsupported
+}
+
+func (*run) HasHeadStart(record.VolumeID) bool                       { return false }
+func (*run) AdmitNew(context.Context, *datadir.Entry) error          { return nil }
+func (*run) MayDiscard(context.Context, record.VolumeID, bool) error { return nil }
+
+func rename(ctx context.Context, l *Volumes, name, to string) error {
+	_, err := l.Rename(ctx, name, record.VolumeID{}, client.RenameRequest{To: to})
+	return err
 }

@@ -41,7 +41,7 @@ func promiseOf(e *datadir.Entry) (p overcommit.Promise, needed bool) {
 	return p, !filepath.IsAbs(e.Image) && !wire.Prefilled(e.UUID)
 }
 
-// AdmitNew is lifecycle.Options.Admit.
+// AdmitNew implements lifecycle.Server.
 func (s *Storage) AdmitNew(ctx context.Context, e *datadir.Entry) error {
 	if p, needed := promiseOf(e); needed && !slices.Contains(e.Witnesses, s.host.ID) {
 		if err := s.guard.Check(ctx, p); err != nil {

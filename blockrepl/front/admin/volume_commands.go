@@ -101,18 +101,8 @@ func (d *API) removesHere(t target) bool {
 }
 
 func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out client.RemoveReport, err error) {
-	var kept bool
 	skip := lifecycle.Override{Clients: q.Force || q.Disconnect, Majority: q.Force || q.NoMajority, Loss: q.Force || q.AcceptLoss}
-	switch {
-	case q.DryRun:
-		kept, err = d.server.Lifecycle().PlanRemove(ctx, t.name, t.id, q.Copy, skip)
-	case !t.id.IsZero():
-		kept, err = d.server.Lifecycle().RemoveByID(ctx, t.id, skip, q.Copy)
-	case q.Copy:
-		kept, err = d.server.Lifecycle().RemoveCopy(ctx, t.name, skip)
-	default:
-		kept, err = d.server.Lifecycle().Remove(ctx, t.name, skip)
-	}
+	kept, err := d.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{Name: t.name, ID: t.id, Skip: skip, Copy: q.Copy, DryRun: q.DryRun})
 	if err != nil {
 		return out, err
 	}
@@ -124,7 +114,7 @@ func (d *API) remove(ctx context.Context, t target, q client.RemoveRequest) (out
 }
 
 func (d *API) rename(ctx context.Context, t target, q client.RenameRequest) (out client.RenameReport, err error) {
-	also, err := d.server.Rename(ctx, t.name, t.id, q)
+	also, err := d.server.Lifecycle().Rename(ctx, t.name, t.id, q)
 	return client.RenameReport{Volume: q.To, OldNames: append([]string{}, also...)}, err
 }
 

@@ -148,7 +148,7 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 		return r, nil
 	}
 	if !p.GiveUp.IsZero() {
-		if _, err := volumes.RemoveByID(ctx, p.GiveUp, lifecycle.Forced, false); err != nil {
+		if _, err := volumes.RemoveWith(ctx, lifecycle.Removal{ID: p.GiveUp, Skip: lifecycle.Forced}); err != nil {
 			return r, fmt.Errorf("give up the former %s: %w", q.Volume, err)
 		}
 	}
@@ -190,7 +190,7 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 func (s *Service) bequeath(ctx context.Context, q bequest) (_ relay.None, err error) {
 	if v := s.server.Volume(q.Name); v != nil && v.Options().Servers[0] == s.server.ID() {
 		if f, ok := s.server.Disks().Adopted(v.Path()); ok && f.Heir == v.ID() && v.State().Roster.Number == 0 {
-			_, err = s.server.Lifecycle().RemoveByID(ctx, v.ID(), lifecycle.Forced, false)
+			_, err = s.server.Lifecycle().RemoveWith(ctx, lifecycle.Removal{ID: v.ID(), Skip: lifecycle.Forced})
 		}
 	}
 	s.server.Storage().GiveWay(q.Name)

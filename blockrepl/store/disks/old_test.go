@@ -132,7 +132,7 @@ func (l *lab) leave() {
 	l.Must(servertest.Command[any](l.T.Context(), l.Servers[1].Volume("v"), "set", `{"on_degraded":"suspend"}`))
 	l.Must(servertest.Command[client.MemberReport](l.T.Context(), l.Servers[1].Volume("v"), "member", `{"server":"a","role":"","yes":true}`))
 	l.await("a sets its copy aside", func() bool {
-		_, err := l.Servers[0].Lifecycle().RemoveCopy(l.T.Context(), "v", lifecycle.Forced)
+		_, err := l.Servers[0].Lifecycle().RemoveWith(l.T.Context(), lifecycle.Removal{Name: "v", Skip: lifecycle.Forced, Copy: true})
 		return err == nil
 	})
 }
