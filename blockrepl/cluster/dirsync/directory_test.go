@@ -306,3 +306,14 @@ func TestFormerDoorCountsLikeANewServer(t *testing.T) {
 		}
 	})
 }
+
+func TestStoredCordonIsRead(t *testing.T) {
+	table, err := Read("testdata/cordon", datadir.OSFiles{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := directory.Cordon{Version: 3, Lasting: true, Until: time.Date(2031, 2, 3, 4, 5, 6, 0, time.UTC)}
+	if s, _ := table.Server(record.MustServerID("b")); s.Cordon != want {
+		t.Errorf("got %+v, want %+v", s.Cordon, want)
+	}
+}

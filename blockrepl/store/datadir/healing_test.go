@@ -31,3 +31,14 @@ func TestSavedHealingFormatIsStable(t *testing.T) {
 		t.Errorf("got %+v, want %+v; %v", got, want, err)
 	}
 }
+
+func TestSavedFirstHistoryIsRead(t *testing.T) {
+	var got saved.Hard
+	b, err := os.ReadFile("testdata/hard-first-history")
+	if err == nil {
+		err = decodeMeta(keyHard, b, &got)
+	}
+	if first, _ := time.ParseDuration(got.State.Settings.Get(roster.KeyHistory)); err != nil || first != 36*time.Hour {
+		t.Errorf("got %+v; %v", got, err)
+	}
+}
