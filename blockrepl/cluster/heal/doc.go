@@ -45,5 +45,5 @@
 //	commands.go   drain, heal, balance, and the list of moves
 //	toward.go     a move to the server of a volume's writer
 //	disk_commands.go  the drain of a disk
-//	host.go       the interface to the server
+//	host.go           the parts of the server that a Healer uses
 package heal

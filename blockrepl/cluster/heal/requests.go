@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
-	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -16,13 +15,9 @@ import (
 // Path is that of all calls between Healers.
 const Path = "/v1/healer"
 
-// The calls. serveRoutes names the function behind each.
+// The calls beside the walk of a heal; slots.go and reserve.go have the others. serveRoutes names the function behind each.
 var (
 	announceRoute  = route[announcement, relay.None]("announce", "", "")
-	loadRoute      = route[loadQuery, offer]("load", "", "")
-	reserveRoute   = route[Reservation, offer]("reserve", "room", "")
-	releaseRoute   = route[Reservation, relay.None]("release", "room", "")
-	slotsRoute     = route[SlotRequest, []record.VolumeID]("claim", "claim", "granted")
 	reportRoute    = route[Query, Report]("report", "query", "report")
 	drainRoute     = route[Profile, relay.None]("drain", "profile", "") // only Draining counts
 	orderRoute     = route[map[record.ServerID]Order, relay.None]("order", "orders", "")
@@ -79,25 +74,6 @@ type announcement struct {
 	DiskTags []string          `json:"disk_tags,omitempty"`
 	Leaving  []record.VolumeID `json:"leaving,omitzero"` // nil: not known yet
 	Absences Absences          `json:"absences,omitzero"`
-}
-
-// loadQuery asks for an offer.
-type loadQuery struct {
-	For     Reservation `json:"room,omitzero"` // only Volume counts; see Storage.Load
-	Resyncs bool        `json:"resyncs,omitempty"`
-}
-
-// offer says whether a server can take another copy.
-type offer struct {
-	Profile Profile        `json:"profile,omitzero"`
-	Load    placement.Load `json:"load,omitzero"`
-	Unfit   string         `json:"unfit,omitempty"`
-	Swaps   bool           `json:"swaps,omitempty"` // without it, a master of 0.3.0 turns no witness into a copy
-	Resyncs *Resyncs       `json:"resyncs,omitempty"`
-	// Overcommitted names the disk of the reservation, if the copy passes its overcommit limit.
-	Overcommitted string `json:"overcommitted,omitempty"`
-	// Cramped names it if it has no limit, and too little free space for the whole volume.
-	Cramped string `json:"cramped,omitempty"`
 }
 
 // hear notes a peer's announcement.

@@ -12,12 +12,39 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/book"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Step 5 of a heal, at the chosen server: it checks its disks, and holds space for the new member until that is
 // complete. The server receives only a few copies at a time, and this one counts among them.
+
+// The calls of a master to a server that may become a member.
+var (
+	loadRoute    = route[loadQuery, offer]("load", "", "")               // runs load
+	reserveRoute = route[Reservation, offer]("reserve", "room", "")      // runs reserve
+	releaseRoute = route[Reservation, relay.None]("release", "room", "") // runs endTurnLocked
+)
+
+// loadQuery asks for an offer.
+type loadQuery struct {
+	For     Reservation `json:"room,omitzero"` // only Volume counts; see Storage.Load
+	Resyncs bool        `json:"resyncs,omitempty"`
+}
+
+// offer says whether a server can take another copy.
+type offer struct {
+	Profile Profile        `json:"profile,omitzero"`
+	Load    placement.Load `json:"load,omitzero"`
+	Unfit   string         `json:"unfit,omitempty"`
+	Swaps   bool           `json:"swaps,omitempty"` // without it, a master of 0.3.0 turns no witness into a copy
+	Resyncs *Resyncs       `json:"resyncs,omitempty"`
+	// Overcommitted names the disk of the reservation, if the copy passes its overcommit limit.
+	Overcommitted string `json:"overcommitted,omitempty"`
+	// Cramped names it if it has no limit, and too little free space for the whole volume.
+	Cramped string `json:"cramped,omitempty"`
+}
 
 // Reservation is a request to hold space for a new member.
 type Reservation struct {

@@ -31,6 +31,9 @@ type slots struct {
 	started time.Duration
 }
 
+// slotsRoute runs grant on the arbiter.
+var slotsRoute = route[SlotRequest, []record.VolumeID]("claim", "claim", "granted")
+
 // SlotRequest is a master's complete demand for slots. It replaces that master's previous one.
 type SlotRequest struct {
 	Running []record.VolumeID `json:"running,omitempty"`

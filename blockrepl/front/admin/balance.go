@@ -7,6 +7,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/balance"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -39,10 +40,10 @@ func (b balanceCluster) Survey(ctx context.Context) client.ClusterStatus {
 }
 
 // Promote implements balance.Cluster.
-func (b balanceCluster) Promote(ctx context.Context, to, volume string, q client.PromoteRequest) (r client.PromoteReport, err error) {
+func (b balanceCluster) Promote(ctx context.Context, to, name string, q client.PromoteRequest) (r client.PromoteReport, err error) {
 	id, err := record.ParseServerID(to)
 	if err != nil {
 		return r, err
 	}
-	return volume.PromoteRoute.On(volume, record.VolumeID{}).Command(ctx, b.Relay, id, q)
+	return volume.PromoteRoute.On(name, record.VolumeID{}).Command(ctx, b.Relay, id, q)
 }

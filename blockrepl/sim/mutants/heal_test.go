@@ -27,7 +27,7 @@ var healing = area{"blockrepl", []mutation{
 
 	// The new member.
 	{"skip the test write", test("TestOnlySpareWithAHangingDiskIsNamed"), edits{
-		{"range h.Disks {", "range h.Disks[:0] {"},
+		{"range []string{h.JournalHome(), h.ImageDir()} {", "range []string{} {"},
 	}},
 	{"wait for ever for a stalled new member", test("TestSpareThatFailsDuringAMoveIsReplaced/hangs"), edits{
 		{"|| to.Stalled >= f.patience(to)", ""},
