@@ -89,6 +89,8 @@ type ArchiveVolume struct {
 	// volume that has taken the place of this one.
 	Continues  *ArchiveOrigin `json:"continues,omitempty"`
 	ReplacedBy string         `json:"replaced_by,omitempty"`
+	// Began is when the oldest run of records that the archive remembers began, even if that has expired since.
+	Began time.Time `json:"began,omitzero"`
 	// Spans are the restorable ranges, oldest first.
 	Spans []ArchiveSpan `json:"spans"`
 	// Missing describes records that the store has lost.

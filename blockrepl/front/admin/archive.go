@@ -100,6 +100,9 @@ func archivedVolume(e, replacement *archive.Entry) client.ArchiveVolume {
 	if o := e.Continues; o != nil {
 		v.Continues = &client.ArchiveOrigin{UUID: o.Volume.String(), Number: uint64(o.Number), Time: o.Time, Successor: o.Successor}
 	}
+	if h := e.Head; h != nil && len(h.Lines) > 0 {
+		v.Began = time.Unix(0, h.Lines[0].From.Time).UTC()
+	}
 	if replacement != nil {
 		v.ReplacedBy = replacement.Volume.String()
 	}

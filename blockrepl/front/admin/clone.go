@@ -36,6 +36,7 @@ func (d *API) cloneCommands() {
 		r.SetPathValue("path", "volumes/"+r.PathValue("name")+"/clone")
 		d.named(w, r)
 	})
+	d.query("restored", serveRestored)
 	d.mux.HandleFunc("POST /v1/volumes/{name}/fill", stepHandler(d, "fill", d.refill.Fill))
 }
 

@@ -130,8 +130,8 @@ func TestArchiveFollowsTheOptionsOfAnIdleVolume(t *testing.T) {
 		for _, values := range []option.Values{chosen, {option.IOPS: "50"}} {
 			c.Must(c.Operator(0).Set(t.Context(), "vol0", values.Set()))
 			time.Sleep(time.Minute)
-			want := chosen.With(values).Only(option.Except(option.OnDegraded, option.Follow, option.HealAfter))
-			if plan, err := c.Operator(0).PlanRestore(t.Context(), "vol0", client.FromArchiveRequest{}); err != nil || !maps.Equal(option.Values(plan.Options), want) {
+			want := chosen.With(values).With(option.Values{option.Copies: "1"}).Changed()
+			if plan, err := c.Operator(0).PlanRestore(t.Context(), "vol0", client.FromArchiveRequest{}); err != nil || !maps.Equal(option.Values(plan.Options).Changed(), want) {
 				t.Errorf("the archive has %v, %v; want %v", plan.Options, err, want)
 			}
 		}

@@ -47,13 +47,14 @@ func step[Request, Report any](name string) relay.Route[Request, Report] {
 	return relay.Route[Request, Report]{Path: "/v1/volumes/{name}/" + name, Long: true}
 }
 
-// Serve makes the Service run the steps of clones, those that its own server requests included.
+// Serve makes the Service run the steps of clones and restores, those that its own server requests included.
 func (s *Service) Serve() {
 	serveStep(s, createPartialStep, s.CreatePartial)
 	serveStep(s, reserveStep, s.Reserve)
 	serveStep(s, draftStep, s.Draft)
 	serveStep(s, createCloneStep, s.CreateClone)
 	serveStep(s, fillStep, s.Fill)
+	serveStep(s, noteStep, serveNote)
 	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {
 		return s.Runs(relay.CallOf(ctx).Volume.Name), nil
 	})

@@ -41,7 +41,7 @@ func Init(ctx context.Context, v *volume.Volume, q client.InitRequest) (client.I
 		if err != nil {
 			return nil, err
 		}
-		return &content{from: q.From, close: src.Close, copy: func(ctx context.Context, put func(image.Change) error) error {
+		return &content{from: q.From, close: src.Close, copy: func(ctx context.Context, put func(image.Change) error, _ func() error) error {
 			return copySource(ctx, v, src, size, put)
 		}}, nil
 	}})
@@ -80,9 +80,10 @@ func checkNoJob(v *volume.Volume, table writerTable) error {
 type content struct {
 	from string // for messages
 	// copy calls put with the non-zero data. Later changes overwrite earlier ones. put must not retain the
-	// data.
-	copy  func(ctx context.Context, put func(image.Change) error) error
-	close func() error // may be nil
+	// data. flush makes the changes so far durable; it is nil where an interrupted load cannot be resumed.
+	copy    func(ctx context.Context, put func(image.Change) error, flush func() error) error
+	close   func() error // may be nil
+	resumes bool         // copy adds to the content of an earlier attempt; loader.reserve may set it
 }
 
 func (c *content) end() {
@@ -110,7 +111,7 @@ func (l loader) LoadImage(ctx context.Context, img *image.Image) error {
 	}
 	return l.incomplete(c.copy(ctx, func(change image.Change) error {
 		return l.v.Share.Refill.Do(ctx, int64(len(change.Data)), func() error { return img.Apply([]image.Change{change}) })
-	}))
+	}, nil))
 }
 
 // incomplete wraps an error that struck after the first write, unless it is nil.
@@ -132,10 +133,11 @@ func (l loader) LoadVolume(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close()
-	// The trim discards the content of an earlier attempt.
 	w := &writer{conn: conn}
-	if err := cmp.Or(w.submit(ctx, volume.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
-		return l.incomplete(fmt.Errorf("init from %s: %w", c.from, err))
+	if !c.resumes { // the trim discards the content of an earlier attempt
+		if err := cmp.Or(w.submit(ctx, volume.OpTrim, 0, conn.Size(), nil), w.flush()); err != nil {
+			return l.incomplete(fmt.Errorf("init from %s: %w", c.from, err))
+		}
 	}
 	err = c.copy(ctx, func(change image.Change) error {
 		kind := volume.OpTrim
@@ -146,7 +148,7 @@ func (l loader) LoadVolume(ctx context.Context) error {
 			return fmt.Errorf("init from %s: write before byte %d: %w; run it again", c.from, change.Off, err)
 		}
 		return nil
-	})
+	}, w.flush)
 	if last := w.flush(); err == nil && last != nil {
 		err = fmt.Errorf("init from %s: write: %w; run it again", c.from, last)
 	}

@@ -92,11 +92,11 @@ func (s *Service) describe(j *Job) string {
 	return fmt.Sprintf("%s of %s (number %d)", j.Kind, source, j.Seq)
 }
 
-// reserve makes j the owner of v. complete is set if an earlier run of the same clone has copied everything.
+// reserve makes the clone j the owner of v. complete is set if an earlier run of the same clone has copied everything.
 func (s *Service) reserve(ctx context.Context, v *volume.Volume, j Job) (complete bool, err error) {
 	err = recordJob(ctx, v, func(table writerTable) (*Job, error) {
 		owner := table.owner()
-		j.done = j.Kind == kindClone && owner != nil && owner.done
+		j.done = owner != nil && owner.done
 		return &j, s.admit(ctx, v, table, &j)
 	})
 	return j.done, err

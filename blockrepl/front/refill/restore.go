@@ -3,46 +3,41 @@ package refill
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/stamps"
-	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: the restore command. Does: replays an archive into an unused volume. Goes to: the loader of
-// init.go.
+// Comes from: the restore command, with a plan from restore_plan.go. Does: replays an archive into an unused volume.
+// Goes to: the loader of init.go, and restore_note.go.
 
-// PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
-func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
-	plan, at, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
-	if err != nil {
-		return r, err
-	}
-	r = planned(plan, at, q)
-	r.Volume, r.VolumeBytes = volume, max(plan.Head.Size, r.SizeBytes)
-	return r, nil
-}
-
-func planned(plan *archive.Plan, at string, q *client.FromArchiveRequest) client.FromArchiveReport {
-	return client.FromArchiveReport{From: at, Options: plan.Head.Options, SourceUUID: plan.Head.Volume.String(), Number: uint64(plan.End.Seq), Time: time.Unix(0, plan.End.Time).UTC(),
-		SizeBytes: plan.Base.Size, ReadBytes: int64(plan.Steps()) * archive.ChunkBytes, Lost: q.To == "" && plan.Line < len(plan.Head.Lines)-1}
+// restore is one run of FromArchive.
+type restore struct {
+	*Service
+	content
+	v      *volume.Volume
+	plan   *archive.Plan
+	job    Job
+	report *client.FromArchiveReport
 }
 
 // FromArchive restores an archived state into v. If the store becomes unreachable, it waits and resumes where
-// it stopped.
+// it stopped. Into a partial volume it also resumes an earlier run of the same request.
 func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.FromArchiveRequest) (r client.FromArchiveReport, err error) {
 	size, err := v.ImageSize()
 	if err != nil {
 		return r, fmt.Errorf("%w: %w", replica.ErrRefused, err)
+	}
+	if err := v.CheckNoStandby(); err != nil {
+		return r, err
 	}
 	began := time.Now()
 	table, err := v.Writers(ctx)
@@ -52,109 +47,94 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err := writerTable(table).checkUnused(v.Name()); err != nil {
 		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
-	plan, at, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
+	plan, r, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
 	if err != nil {
 		return r, err
 	}
-	r = planned(plan, at, &q)
-	r.Volume, r.VolumeBytes = v.Name(), size
-	if need := max(plan.Head.Size, r.SizeBytes); r.VolumeBytes < need { // it may have grown after the base
-		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), r.VolumeBytes, need, v.Name(), need)
+	if need := r.VolumeBytes; size < need {
+		return r, fmt.Errorf("%w: volume %s has %d bytes, and that of the archive had %d: blockrepl volume resize %s %d", replica.ErrRefused, v.Name(), size, need, v.Name(), need)
 	}
+	r.VolumeBytes = size
 	job, endJob := s.startJob(ctx, kindRestore, plan.Head.Volume, r.Number, q.To)
 	defer endJob()
 	if err := s.admit(ctx, v, table, &job); err != nil || q.DryRun {
 		return r, err
 	}
-	reserve := func(ctx context.Context) (string, error) {
-		_, err := s.reserve(ctx, v, job)
-		return job.ID, err
-	}
-	var end archive.TimedPos
-	from := &content{from: at, copy: func(ctx context.Context, put func(image.Change) error) error {
-		work := v.BeginWork("restore", r.ReadBytes)
-		defer work.End()
-		to := &restored{put: put, size: r.VolumeBytes, front: make([]byte, min(frontBytes, r.SizeBytes))}
-		plan.Waits = func(err error) {
-			work.Wait(err)
-			if err != nil {
-				v.Warn("the restore waits for the archive", "archive", at, "err", err)
-			}
-		}
-		end, err = plan.Restore(ctx, to, func(steps int) { work.Reach(int64(steps) * archive.ChunkBytes) })
-		if err != nil {
-			return fmt.Errorf("restore from %s: %w", at, err)
-		}
-		r.SizeBytes = to.had
-		err := to.end()
-		r.WrittenBytes = to.wrote
-		return err
-	}}
-	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return from, nil }, reserve}); err != nil {
+	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
+	run.content = content{from: r.From, copy: run.replay}
+	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &run.content, nil }, run.begin}); err != nil {
 		return r, err
 	}
-	r.Number, r.Time, r.Done = uint64(end.Seq), time.Unix(0, end.Time).UTC(), true
-	r.Seconds = time.Since(began).Seconds()
+	origin := archive.Origin{Volume: job.Source, Number: record.Seq(r.Number), Time: s.server.Wall(),
+		SameName: isNamedAfter(v.Name(), r.Source)}
+	if err := s.mustNote(ctx, v, roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "")); err != nil {
+		return r, fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
+	}
+	r.Done, r.Seconds = true, time.Since(began).Seconds()
 	if status, err := v.StatusSoon(ctx); err == nil { // the restore has succeeded either way
 		r.UUID, r.State, r.Servers = status.Config.UUID.String(), client.VolumeState(status.State), copiesOf(&status)
 	}
-	v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", at, "number", r.Number, "time", r.Time}})
+	v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", r.Time}})
 	return r, nil
 }
 
-// planRestore plans the restore of the requested moment into the volume with that name and uuid.
-func (s *Service) planRestore(ctx context.Context, name string, own record.VolumeID, q *client.FromArchiveRequest) (plan *archive.Plan, at string, err error) {
-	store, key, err := s.server.OpenArchive(q.ArchivePlace)
-	if err != nil {
-		return nil, "", err
-	}
-	var m client.Moment
-	now := s.server.Wall().Local()
-	if q.To != "" {
-		if m, err = client.ParseMoment(q.To, now); err == nil {
-			err = timeline.CheckPast(m, now)
-		} else if !errors.Is(err, client.ErrUnclearTime) {
-			err = fmt.Errorf("an archive has no %q: want a number, a time such as 2026-01-31T15:04, or how long ago, such as -15m", q.To)
-		}
-		if err != nil {
-			return nil, "", fmt.Errorf("%w: %w", server.ErrBadRequest, err)
-		}
-	}
-	number := record.Seq(m.Seq)
-	if q.Volume != "" {
-		name = q.Volume
-	}
-	head, err := archive.Find(ctx, store, key, name, own)
-	if err != nil {
-		return nil, "", notFound(err)
-	}
-	a := &archive.Archive{Store: store, Key: key, Volume: head.Volume}
-	if q.To != "" && number == 0 {
-		plan, err = a.PlanAt(ctx, m.Time, now)
-	} else {
-		plan, err = a.Plan(ctx, func(seq record.Seq, _ int64) bool { return number == 0 || seq <= number })
-	}
-	if err != nil {
-		return nil, "", notFound(err)
-	}
-	if !plan.Reaches(number) {
-		return nil, "", fmt.Errorf("%w: the archive does not have number %d of volume %s; the last one before it is %d", server.ErrNotFound, number, name, plan.End.Seq)
-	}
-	return plan, store.String(), nil
+// isNamedAfter reports whether a volume has the name of its source, or will when it is no longer partial.
+func isNamedAfter(name, source string) bool {
+	return strings.TrimSuffix(name, client.PartialSuffix) == source
 }
 
-func notFound(err error) error {
-	switch {
-	case errors.Is(err, archive.ErrMissing), errors.Is(err, archive.ErrNoPoint), errors.Is(err, archive.ErrGap):
-		return fmt.Errorf("%w: %w", server.ErrNotFound, err)
-	case errors.Is(err, archive.ErrSeveral), errors.Is(err, archive.ErrKey), errors.Is(err, stamps.ErrOutOfOrder):
-		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+// begin reserves the volume, decides whether to resume the job before, and returns the id of this one.
+func (r *restore) begin(ctx context.Context) (string, error) {
+	var earlier *Job
+	err := recordJob(ctx, r.v, func(table writerTable) (*Job, error) {
+		earlier = table.owner()
+		return &r.job, r.admit(ctx, r.v, table, &r.job)
+	})
+	if err != nil {
+		return "", err
 	}
+	settings := r.v.State().Roster.Settings
+	r.resumes = resumable(r.v) && r.plan.Resume(r.job.markOf(earlier, settings))
+	r.report.Resumed = r.resumes
+	if !r.resumes && settings.Get(roster.KeyContinues) == "" {
+		return r.job.ID, nil
+	}
+	return r.job.ID, r.mustNote(ctx, r.v, progressNote(&r.job, r.plan).With(roster.KeyContinues, ""))
+}
+
+// replay implements content.copy.
+func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
+	work := r.v.BeginWork("restore", r.report.ReadBytes)
+	defer work.End()
+	r.plan.Waits = func(err error) {
+		work.Wait(err)
+		if err != nil {
+			r.v.Warn("the restore waits for the archive", "archive", r.from, "err", err)
+		}
+	}
+	to, notes := &restored{put: put, size: r.report.VolumeBytes}, flush != nil && (r.resumes || resumable(r.v))
+	if !notes {
+		to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
+	}
+	began, noted := time.Now(), time.Now()
+	end, err := r.plan.Restore(ctx, to, func(steps int) {
+		work.Reach(int64(steps) * archive.ChunkBytes)
+		if notes && time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
+			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan)) // the note before stays true
+			noted = time.Now()
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("restore from %s: %w", r.from, err)
+	}
+	r.report.Number, r.report.Time, r.report.SizeBytes = uint64(end.Seq), time.Unix(0, end.Time).UTC(), to.had
+	err = to.end()
+	r.report.WrittenBytes = to.wrote
 	return err
 }
 
 // frontBytes is the size of the volume's start, which is written last. An interrupted restore thus shows no
-// partition table or file system, and cannot be mistaken for a complete one.
+// partition table or file system, and cannot be mistaken for a complete one. A partial volume has its name for that.
 const frontBytes = 1 << 20
 
 // restored is the destination of an archive.Plan.

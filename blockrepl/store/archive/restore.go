@@ -35,6 +35,8 @@ type Plan struct {
 	until Until
 	check func(*record.Record) error // nil, or may refuse a record that until includes
 	a     *Archive
+
+	reached reached
 }
 
 // ErrNoPoint means that no base precedes the requested moment.
@@ -251,29 +253,34 @@ type Sink interface {
 // Steps returns the number of objects that Restore reads.
 func (p *Plan) Steps() int { return len(p.Base.chunks) + len(p.parts) }
 
-// Restore writes the volume to a zeroed sink and returns the moment restored. progress receives the number of
-// steps done.
+// Restore writes the volume to a sink, which must be zeroed unless Resume has succeeded, and returns the moment
+// restored. progress receives the number of steps done.
 func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (at TimedPos, err error) {
 	p.a.Store = WithRetries(p.a.Store, workPatience, p.Waits)
-	if err := to.Resize(p.Base.Size); err != nil {
+	size := max(p.Base.Size, p.reached.size)
+	if err := to.Resize(size); err != nil {
 		return at, err
 	}
-	done := 0
 	step := func() {
-		done++
-		progress(done)
+		p.reached = reached{p.reached.steps + 1, size}
+		progress(p.reached.steps)
 	}
-	err = prefetch(ctx, p.Base.chunks, p.chunk, func(c chunk, b []byte) error {
-		defer step()
-		return to.Write(b, c.index*ChunkBytes)
+	err = prefetch(ctx, p.Base.chunks[min(p.reached.steps, len(p.Base.chunks)):], p.chunk, func(c chunk, b []byte) error {
+		err := to.Write(b, c.index*ChunkBytes)
+		if err == nil {
+			step()
+		}
+		return err
 	})
 	if err != nil {
 		return at, err
 	}
 	at = TimedPos{p.Base.From, p.Base.Time}
-	size := p.Base.Size
-	err = prefetch(ctx, p.parts, p.records, func(_ Part, recs []*record.Record) error {
-		defer step()
+	replayed := p.reached.steps - len(p.Base.chunks)
+	if replayed > 0 {
+		at = TimedPos{p.parts[replayed-1].To, p.parts[replayed-1].Time}
+	}
+	err = prefetch(ctx, p.parts[replayed:], p.records, func(_ Part, recs []*record.Record) error {
 		for _, r := range recs {
 			if r.Seq <= p.Base.From.Seq {
 				continue
@@ -294,6 +301,7 @@ func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (
 			}
 			at = TimedPos{r.Pos(), r.Time}
 		}
+		step()
 		return nil
 	})
 	if errors.Is(err, errEnough) {

@@ -1,0 +1,56 @@
+package archive
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+)
+
+// Comes from: an interrupted restore. Does: describes how far it came, and recognizes a later plan that can continue
+// there. Goes to: restore.go.
+//
+// The sink may hold changes from beyond the mark. The later plan makes those again, so it must begin with all the
+// objects of the earlier one.
+
+// reached is the state of a restore between two steps.
+type reached struct {
+	steps int
+	size  int64 // of the volume
+}
+
+// markFormat has the steps done, the volume's size, the number of planned parts, and their fingerprint.
+const markFormat = "%d,%d,%d,%x"
+
+// Mark describes the steps that Restore has passed to its sink, in a short word.
+func (p *Plan) Mark() string {
+	return fmt.Sprintf(markFormat, p.reached.steps, p.reached.size, len(p.parts), p.fingerprint(len(p.parts)))
+}
+
+// Resume makes Restore skip the steps of an earlier plan's mark, and reports whether it can. The sink must still hold
+// all that the earlier plan wrote, and p must not end at an earlier record.
+func (p *Plan) Resume(mark string) bool {
+	var at reached
+	var parts int
+	var sum uint64
+	if _, err := fmt.Sscanf(mark, markFormat, &at.steps, &at.size, &parts, &sum); err != nil {
+		return false
+	}
+	if parts < 0 || parts > len(p.parts) || sum != p.fingerprint(parts) || at.steps <= 0 || at.steps > len(p.Base.chunks)+parts {
+		return false
+	}
+	p.reached = at
+	return true
+}
+
+// fingerprint identifies the base and the first n parts.
+func (p *Plan) fingerprint(n int) (sum uint64) {
+	h := sha256.New()
+	fmt.Fprintln(h, p.a.Volume, p.Base.name())
+	for _, c := range p.Base.chunks { // two senders may have stored a base under one name
+		h.Write(c.sum[:])
+	}
+	for _, part := range p.parts[:n] {
+		fmt.Fprintln(h, part.name())
+	}
+	return binary.BigEndian.Uint64(h.Sum(nil))
+}
