@@ -21,31 +21,45 @@ import (
 func backupRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "restore",
-		Usage:     "make a volume from its backup in an archive",
-		UsageText: "blockrepl backup restore VOLUME [--archive URL] [--at TIME|NUMBER] [--dry-run] [options]",
+		Usage:     "make a volume, or all of a lost cluster, from the backups in an archive",
+		UsageText: "blockrepl backup restore VOLUME [--source NAME[@SNAPSHOT]] [--at TIME|SNAPSHOT|NUMBER] [options]\n   blockrepl backup restore --all [PATTERN …] [--at TIME|SNAPSHOT] [options]",
 		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --at.
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created first.
-The backup supplies the options that no flag gives, except those that choose the servers or
-depend on them. The label comes back only under the same name.
+The backup supplies the options that no flag gives. Those that cannot hold in this cluster are
+named and left out, and so is the label under another name. Snapshots stay in the archive.
+--from and --to are other spellings of --archive and --at.
 
 It is refused once a client has written to the volume, if it is a clone, or while another restore
 fills it. To go back on a volume in use, see "blockrepl snapshot rollback"; to look at an old
-state, restore it under another name.
+state, restore it under another name. The beginning of the volume is written last: after an
+interruption it does not look whole. Run the command again then.
 
-The beginning of the volume is written last: after an interruption it does not look whole. Run
-the command again then.
+--all restores every volume of the archive, or those whose name, label or id matches a PATTERN.
+It leaves out those whose place a later one has taken, and removed ones unless a PATTERN is their
+name or id. With a TIME it restores the volumes that existed then. Several are filled at once,
+each by one of its own servers, so every server needs the key. A volume is called NAME.partial
+until it is whole. One that fails stops no other. After an interruption the same command continues
+where it stopped. A volume of the same name is replaced if it was never written, such as the vol0
+of "blockrepl setup"; with --no-majority also if it is unreachable.
 
 EXAMPLES:
    blockrepl backup restore vol0 --dry-run
-   blockrepl backup restore vol0 --archive 's3://backups/lab?endpoint=https://10.0.0.9:9000'
    blockrepl backup restore yesterday --source vol0 --at -1d
+   blockrepl backup restore old --source vol0@monday
+   blockrepl backup restore --all --archive 's3://backups/lab?endpoint=https://10.0.0.9:9000' --key /etc/blockrepl/archive.key
+   blockrepl backup restore --all 'db-*' --at monday --copies 2
 
 EXIT STATUS:
-   0 done   1 an error   2 wrong usage   3 refused, the message says why
-   6 the server does not answer`,
+   0 done   1 an error, or --all has not restored every volume   2 wrong usage
+   3 refused, the message says why   6 the server does not answer`,
 		Flags: withTimeout(adminFlags(placeFlags(append([]cli.Flag{
-			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, or at a number (default: the newest state)"},
-			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive, or has this uuid (default: VOLUME)"},
+			&cli.BoolFlag{Name: "all", Usage: "restore every volume of the archive, or those that match a PATTERN"},
+			&cli.StringFlag{Name: "at", Usage: "as it was at `TIME`, at a snapshot or at a number (default: the newest state)"},
+			&cli.StringFlag{Name: "source", Usage: "the volume is called `NAME` in the archive, or has this uuid; NAME@SNAPSHOT is one of its snapshots (default: VOLUME)"},
+			&cli.StringFlag{Name: "cluster", Usage: "with --all, the backups were made by the cluster `NAME` (default: this one, or the archive's only one)"},
+			&cli.BoolFlag{Name: "accept-loss", Usage: "continue without the options of a volume whose description is damaged"},
+			ignoreSpaceFlag(),
+			noMajorityFlag(),
 			dryRunFlag(),
 		}, optionFlags(option.Any, restoreDefault)...)...)...), 7*24*time.Hour),
 		Action: restore,
@@ -60,23 +74,23 @@ func restoreDefault(o *option.Option) string {
 }
 
 func restore(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
 	at, err := placeOf(c)
 	if err != nil {
 		return err
 	}
-	volume := c.Args().First()
-	if !client.ValidName(volume) {
-		return term.Usagef("backup restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
+	source, snapshot, named := strings.Cut(c.String("source"), "@")
+	if named && (snapshot == "" || c.IsSet("at")) {
+		return term.Usagef("backup restore: give the moment once: as --source NAME@SNAPSHOT, or with --at")
 	}
-	to, err := localMoment(c.String("at"))
+	to, err := localMoment(cmp.Or(snapshot, c.String("at")))
 	if err != nil {
 		return err
 	}
-	q := client.FromArchiveRequest{ArchivePlace: at, Volume: c.String("source"), To: to, DryRun: c.Bool("dry-run")}
+	q := client.FromArchiveRequest{ArchivePlace: at, Volume: source, To: to, AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
 	given, err := readOptions(c, option.Any)
+	if err == nil && !c.Bool("all") {
+		err = checkRestoredName(c)
+	}
 	if err != nil {
 		return err
 	}
@@ -84,6 +98,34 @@ func restore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if c.Bool("all") {
+		return runRestoreAll(c, a, q, given)
+	}
+	return restoreOne(c, a, c.Args().First(), q, given)
+}
+
+func checkRestoredName(c *cli.Context) error {
+	switch volume := c.Args().First(); {
+	case c.NArg() != 1:
+		return term.CheckArgs(c, 1, 1, "VOLUME, or --all")
+	case strings.ContainsAny(volume, "*?[") || c.IsSet("cluster") || c.IsSet("no-majority"):
+		return term.Usagef("backup restore: patterns, --cluster and --no-majority need --all")
+	case strings.Contains(volume, "@"):
+		return term.Usagef("backup restore: a snapshot is restored into a volume of its own: blockrepl backup restore NEW --source %s", volume)
+	case !client.ValidName(volume):
+		return term.Usagef("backup restore: name %q: 1 to 64 letters, digits, dots, dashes and underscores are allowed", volume)
+	}
+	return nil
+}
+
+// restoreReport is the report of one volume.
+type restoreReport struct {
+	client.FromArchiveReport
+	Notes []string `json:"notes,omitempty"` // options that cannot hold, and writes that are missing
+}
+
+// restoreOne restores a volume under its final name.
+func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromArchiveRequest, given option.Values) error {
 	there, err := findRestored(c, a, volume, q.DryRun)
 	if err != nil {
 		return err
@@ -91,27 +133,38 @@ func restore(c *cli.Context) error {
 	if _, fixed := given.Split(option.Settable); there && len(fixed) > 0 {
 		fmt.Fprintf(c.App.ErrWriter, "warning: %s exists, so these options have no effect now: %v\n", volume, fixed)
 	}
-	var r client.FromArchiveReport
-	if !there && q.DryRun {
-		return command(c, a.PlanRestore, volume, q, &r, func(w io.Writer) { printRestore(w, &r, toUse(c, r.Volume)) })
-	}
+	var r restoreReport
+	var options option.Values // nil if the volume was there
+	var notes []string
 	if !there {
-		if err := createRestored(c, a, volume, &q, given); err != nil {
+		if r, options, err = createRestored(c, a, volume, &q, given); err != nil {
 			return err
 		}
+		notes = r.Notes
 	}
 	stop := showProgress(c, a, volume)
 	defer stop()
-	fill := func(ctx context.Context, volume string, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		r, err := a.FromArchive(ctx, volume, q)
-		if err != nil || q.DryRun {
-			return r, err
+	fill := func(ctx context.Context, volume string, q client.FromArchiveRequest) (_ restoreReport, err error) {
+		done := r.FromArchiveReport
+		if there || !q.DryRun {
+			if done, err = a.FromArchive(ctx, volume, q); err != nil {
+				return restoreReport{}, err
+			}
 		}
-		return r, setLate(c, a, volume, archivedOptions(c, a, &r).With(given).Only(option.Settable))
+		late := options.Only(option.IsLate).Changed()
+		if there {
+			archived, unmet := archivedOptions(&done, given)
+			late, notes = optionsOfExisting(c, a, volume, archived, given)
+			notes = append(notes, unmet...)
+		}
+		if !q.DryRun {
+			err = setLate(c, atServer(a, "", a.UUID), volume, late)
+		}
+		return restoreReport{done, append(notes, missingWrites(&done)...)}, err
 	}
 	err = command(c, fill, volume, q, &r, func(w io.Writer) {
 		stop()
-		printRestore(w, &r, toUse(c, r.Volume))
+		printRestore(c, w, &r)
 	})
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole", volume),
@@ -120,34 +173,32 @@ func restore(c *cli.Context) error {
 	return err
 }
 
-// archivedOptions returns the options of the backup for which the restored volume has no value of its own.
-func archivedOptions(c *cli.Context, a *client.Client, r *client.FromArchiveReport) option.Values {
-	if len(r.Options) == 0 {
-		return nil
+// archivedOptions returns the options of the backup. Under another name the label stays behind, and unmet says so:
+// it tells people and programs which volume this is.
+func archivedOptions(r *client.FromArchiveReport, given option.Values) (archived option.Values, unmet []string) {
+	archived = option.Values(r.Options).With(nil)
+	if label := archived.Only(func(o *option.Option) bool { return o.Name == option.Label }).Changed(); len(label) > 0 && r.Source != r.Volume && given[option.Label] == "" {
+		delete(archived, option.Label)
+		unmet = []string{"the label is left out under another name; to set it: " + label.Command(r.Volume)}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), findWait)
-	defer cancel()
-	var own option.Values
-	s, _ := a.ClusterStatus(ctx, r.Volume) // without an answer, the backup's options win
-	if v := s.ClusterVolume(r.Volume); v != nil && v.Detail != nil {
-		own = option.OfStatus(v.Detail).Changed()
-	}
-	sameName := cmp.Or(c.String("source"), r.Volume) == r.Volume
-	return option.Values(r.Options).Only(func(o *option.Option) bool { return own[o.Name] == "" && (sameName || o.Name != option.Label) })
+	return archived, unmet
 }
 
-func printRestore(w io.Writer, r *client.FromArchiveReport, use string) {
+func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	moment := fmt.Sprintf("%s, number %d", client.FormatTime(r.Time), r.Number)
 	if r.Done {
-		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, use)
+		fmt.Fprintf(w, "%s holds what it held at %s; %s\n", r.Volume, moment, toUse(c, r.Volume))
 	} else {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
-	if len(r.Options) > 0 {
-		fmt.Fprintln(w, "the backup has these options:", option.Values(r.Options))
+	if changed := option.Values(r.Options).Changed(); len(changed) > 0 {
+		fmt.Fprintln(w, "the backup has these options:", changed)
 	}
-	if r.Lost {
-		fmt.Fprintln(w, "newer records are in the archive, but after a gap, and no base makes them useful")
+	for _, note := range r.Notes {
+		fmt.Fprintln(w, note)
+	}
+	if len(r.Snapshots) > 0 {
+		fmt.Fprintln(w, snapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, archiveFlags(c)))
 	}
 }
 
@@ -184,24 +235,36 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 	return true, nil
 }
 
-// createRestored creates a volume of the archived size, provided that the archive has the requested state. It
-// binds a to the new volume, and q to the archived one.
-func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest, given option.Values) error {
+// createRestored creates a volume of the archived size, provided that the archive has the requested state, and
+// returns the plan and the volume's options. Except in a dry run it binds a to the new volume, and q to the archived one.
+func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest, given option.Values) (r restoreReport, options option.Values, err error) {
 	ctx, stop := interruptible(c)
 	defer stop()
-	plan, err := a.PlanRestore(ctx, volume, *q)
-	if err != nil {
-		return err
+	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	defer cancel()
+	if r.FromArchiveReport, err = a.PlanRestore(ctx, volume, *q); err != nil {
+		return r, nil, err
 	}
-	create := client.CreateRequest{SizeBytes: plan.VolumeBytes}
-	option.Fill(&create, option.Values(plan.Options).With(given).Only(option.IsEarly))
-	r, err := a.Create(ctx, volume, create)
+	s, err := a.ClusterStatus(ctx, "")
 	if err != nil {
-		return err
+		return r, nil, err
 	}
-	a.UUID, q.Volume = r.UUID, cmp.Or(plan.SourceUUID, q.Volume)
-	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", volume, units.Bytes(r.SizeBytes), strings.Join(r.Servers, " "))
-	warnDegraded(term.Remarks(c.App.ErrWriter), volume, r.Degraded, false)
+	create, options := createRequest(c, r.VolumeBytes), given
+	if archived, notes := archivedOptions(&r.FromArchiveReport, given); len(archived) > 0 && checkLosses(&s, volume) == nil {
+		options, r.Notes, err = fitOptions(ctx, a, &s, volume, create, archived, given)
+		r.Notes = append(r.Notes, notes...)
+	}
+	if err != nil || q.DryRun {
+		return r, nil, err
+	}
+	option.Fill(&create, options.Only(option.IsEarly))
+	made, err := a.Create(ctx, volume, create)
+	if err != nil {
+		return r, nil, err
+	}
+	a.UUID, q.Volume = made.UUID, cmp.Or(r.SourceUUID, q.Volume)
+	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", volume, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
+	warnDegraded(term.Remarks(c.App.ErrWriter), volume, made.Degraded, false)
 	_, err = findVolume(c, a, volume)
-	return err
+	return r, options, err
 }
