@@ -25,7 +25,7 @@ var repairs = area{"blockrepl", []mutation{
 		{"len(left) > 0 && m.before.Whole {", "false {"},
 	}},
 	{"keep a rotting disk", test("TestRottingDiskIsReplacedWithoutLosingItsGoodBlocks"), edits{
-		{"f.Rotting = l.Rotting()", ""},
+		{"f.Rotting, f.Split = l.Rotting(),", "f.Rotting, f.Split = nil,"},
 	}},
 	{"count a repair for each reader", test("TestReadersOfOneDamagedBlockCountAsOneRepair"), edits{
 		{"done = done.Without(m.counted...)", ""},
