@@ -31,10 +31,15 @@ var activateRoute = relay.Route[client.ActivateRequest, client.Activation]{Path:
 const (
 	// restTries bounds the attempts to take the rest of an archive that answers.
 	restTries = 3
-	// masterWait is how long the command waits for a volume that is electing its master, and looks every masterPoll.
+	// announcedWait is the wait for records of which only a pulse speaks. After a disaster they never come. storedWait is
+	// for those that the head shows to be stored.
+	announcedWait = 5 * time.Second
+	storedWait    = time.Minute
+	// masterWait is how long the command waits for a volume that is electing its master.
 	masterWait = 15 * time.Second
-	masterPoll = 500 * time.Millisecond
-	// activationPoll is the interval at which it looks for the end of a rollback.
+	// lookAgain separates the looks during these waits.
+	lookAgain = 500 * time.Millisecond
+	// activationPoll separates those for the end of a rollback.
 	activationPoll = 100 * time.Millisecond
 )
 
@@ -67,7 +72,7 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 			}
 		}
 		if len(list) < pending {
-			clock.Sleep(ctx, masterPoll)
+			clock.Sleep(ctx, lookAgain)
 		} else if !first || !q.All {
 			break
 		}
@@ -189,7 +194,7 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 		return nil, ""
 	}
 	var err error
-	for range restTries {
+	for began, failures := time.Now(), 0; ; {
 		f.listened = time.Time{}
 		asking, cancel := context.WithTimeout(ctx, answerWait)
 		x, unread := s.openSession(asking, v, f)
@@ -202,7 +207,12 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 		}
 		_, _ = x.mirror(ctx) // the content matters more
 		x.close()
-		if err == nil || errors.Is(err, errGap) || errors.Is(err, errRollsBack) {
+		again := time.Since(began) < x.patience()
+		if err != nil && !errors.Is(err, errGap) && !errors.Is(err, errRollsBack) {
+			failures++
+			again = again || failures < restTries
+		}
+		if !again || !clock.Sleep(ctx, lookAgain) {
 			break
 		}
 	}
@@ -219,6 +229,20 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 		return answered, fmt.Sprintf("the source had reached number %d at %s, which is not in the archive", f.number, client.FormatTime(f.spoke))
 	}
 	return answered, ""
+}
+
+// patience returns how long an activation waits for records that the source has announced, and that are not listed.
+func (x *session) patience() time.Duration {
+	x.f.mu.Lock()
+	defer x.f.mu.Unlock()
+	h := x.source.Head
+	switch {
+	case x.f.has(x.state), x.server.Wall().Sub(x.f.spoke) > 2*archive.PulseEvery:
+		return 0
+	case h != nil && len(h.Lines) > 0 && h.Lines[len(h.Lines)-1].From.Seq <= x.state.Has.Seq && h.End().Seq > x.state.Has.Seq:
+		return storedWait
+	}
+	return announcedWait
 }
 
 // decide returns the record that activates a volume, or why there is none.

@@ -50,8 +50,7 @@ func (s *Service) convert(ctx context.Context, v *volume.Volume, q convertReques
 	case q.Unused != nil:
 		err = checkUnused(ctx, v, q.Unused)
 		basis.Unused = true
-	case family != q.To.Family, generation > q.To.Generation, next.Phase == writers.Activating,
-		generation == q.To.Generation && (!was.IsStandby() || was.Source.Volume != q.To.Source.Volume):
+	case family != q.To.Family, next.Phase == writers.Activating, !yields(was, generation, q.To.Source.Volume, q.To.Generation):
 		err = fmt.Errorf("%w: volume %s has just been activated; see `blockrepl status %[2]s`", replica.ErrRefused, v.Name())
 	case !was.IsStandby():
 		now := s.server.Wall()

@@ -216,6 +216,9 @@ func (s *Service) carryOut(ctx context.Context, order *directory.Follow, p *pair
 func (s *Service) create(ctx context.Context, order *directory.Follow, p *pairing, first *writers.Standby, q *client.FollowRequest, r *client.FollowedVolume) error {
 	options := func(values option.Values) (o volume.Options, err error) {
 		o = volume.Options{Name: p.name, Size: p.source.Size, NoMajority: q.NoMajority}
+		if copies := values[option.Copies]; copies != "" && copies != p.source.Options[option.Copies] {
+			values = values.Only(option.Except(option.OnDegraded)) // it was chosen for another number of copies
+		}
 		err = o.Use(values.Only(option.Except(option.History))) // it begins with the first whole state
 		o.Template.Settings = o.Template.Settings.With(roster.KeyStandby, first.Birth())
 		return o, err

@@ -23,6 +23,8 @@ import (
 const (
 	// lateAfter is the lag, the silence or the run of failures after which a standby needs attention.
 	lateAfter = 5 * time.Minute
+	// clockSlack is the difference within which the times of two words do not show their order.
+	clockSlack = 20 * time.Second
 	// listenEvery separates two readings of the source's pulse.
 	listenEvery = archive.PulseEvery / 3
 )
@@ -168,8 +170,9 @@ func (s *Service) round(ctx context.Context, v *volume.Volume, f *follower) (not
 
 // listen notes what the description and the pulse say of the source.
 func (f *follower) listen(ctx context.Context, x *session) {
-	f.hear(x.state, x.source.Number, x.source.Written)
-	if h := x.source.Head; h != nil && len(h.Lines) > 0 {
+	if h := x.source.Head; h == nil {
+		f.hear(x.state, x.source.Number, x.source.Written)
+	} else if len(h.Lines) > 0 {
 		f.hear(x.state, h.End().Seq, timeOf(h.End().Time))
 	}
 	pulses := x.source.Described
@@ -194,8 +197,13 @@ func (f *follower) hear(state *writers.Standby, number record.Seq, at time.Time)
 	if f.has(state) {
 		f.current = f.spoke
 	}
-	if at.After(f.spoke) && number != 0 {
+	switch later := at.Sub(f.spoke); {
+	case later > clockSlack: // its number may be lower, if the source has gone back
 		f.number, f.spoke = number, at
+	case later > 0:
+		f.number, f.spoke = max(f.number, number), at
+	case later > -clockSlack:
+		f.number = max(f.number, number)
 	}
 }
 

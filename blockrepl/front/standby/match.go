@@ -141,6 +141,14 @@ func living(table *directory.Table, id record.VolumeID) []directory.Volume {
 	return nil
 }
 
+// yields reports whether a volume with that state and generation may become the standby of another of its family.
+func yields(s *writers.Standby, generation int, to record.VolumeID, theirs int) bool {
+	if s == nil || theirs != generation {
+		return theirs > generation
+	}
+	return s.IsStandby() && s.Source.Volume == to || s.Successor != nil && s.Successor.Volume == to
+}
+
 // pairKin pairs an archived volume with one of its family, or returns false if that is not to follow it.
 func pairKin(order *directory.Follow, e *archive.Entry, table *directory.Table, kin *local, wanted bool) (pairing, bool) {
 	p, s := pairing{source: e, action: client.FollowKeeps, volume: kin}, kin.Standby
@@ -148,7 +156,7 @@ func pairKin(order *directory.Follow, e *archive.Entry, table *directory.Table, 
 	switch {
 	case !s.IsStandby():
 		p.action = client.FollowConverts
-		return p, e.Generation() > generation && (wanted || matches(order.Patterns, kin.Name))
+		return p, yields(s, generation, e.Volume, e.Generation()) && (wanted || matches(order.Patterns, kin.Name))
 	case s.Source.Volume != e.Volume:
 		p.retarget = true
 		return p, e.Generation() > generation

@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -25,9 +28,9 @@ import (
 const (
 	// expiryMargin lets the source's snapshot expire before its copy, which keeps its own term for after an activation.
 	expiryMargin = time.Hour
-	// A snapshot that the archive cannot supply is tried again after visitRetry. One that was copied and is gone again,
-	// for lack of space, only after visitAgain.
-	visitRetry = time.Minute
+	// A snapshot that the archive cannot supply is tried again after at most visitRetry. One that was copied and is gone
+	// again, for lack of space, waits for visitAgain.
+	visitRetry = 5 * time.Minute
 	visitAgain = 24 * time.Hour
 )
 
@@ -100,7 +103,7 @@ func (x *session) followRemovals(ctx context.Context) error {
 // visitSnapshots copies the snapshots that the standby lacks, oldest first, and returns a note on each that it cannot.
 func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error) {
 	now, visits := x.server.Wall(), x.f.visits
-	maps.DeleteFunc(visits, func(_ visit, v outcome) bool { return time.Now().After(v.until) })
+	maps.DeleteFunc(visits, func(_ visit, v outcome) bool { return time.Since(v.until) > visitRetry })
 	for _, s := range x.source.Snapshots {
 		key := visit{s.Name, s.Time.UnixNano()}
 		have, there := x.find(s.Name)
@@ -110,16 +113,16 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 		if there || !isFollowed(s.Name) || !s.Held && !s.Expires.IsZero() && s.Expires.Before(now) {
 			continue
 		}
-		if _, tried := visits[key]; !tried {
+		if last := visits[key]; !time.Now().Before(last.until) {
 			switch err := x.visit(ctx, s); {
 			case errors.Is(err, errNotYet):
 				continue
 			case archive.IsDamage(err), errors.Is(err, errGap):
-				visits[key] = outcome{time.Now().Add(visitRetry), "the archive cannot supply it yet"}
+				visits[key] = outcome{time.Now().Add(backoff.Between(pollEvery/2, visitRetry).After(last.failures + 1)), last.failures + 1, "the archive cannot supply it yet"}
 			case err != nil:
 				return notes, err
 			default:
-				visits[key] = outcome{time.Now().Add(visitAgain), "it could not be kept; see `blockrepl events`"}
+				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it could not be kept; see `blockrepl events`"}
 			}
 		}
 		if _, there := x.find(s.Name); !there {
@@ -136,8 +139,9 @@ type (
 		taken int64
 	}
 	outcome struct {
-		until time.Time
-		why   string
+		until    time.Time
+		failures int
+		why      string
 	}
 )
 
@@ -189,6 +193,9 @@ func followedOptions(o *option.Option) bool {
 // followOptions sets the options that the source has changed. One that the operator sets here stays until then.
 func (x *session) followOptions(ctx context.Context) (notes []string, err error) {
 	wanted, adopted := option.Values(x.source.Options).Only(followedOptions), option.Values(x.state.Source.Options).With(nil)
+	if r := x.v.State().Roster; x.source.Options[option.Copies] != strconv.Itoa(r.Count(roster.Copy)) {
+		delete(wanted, option.OnDegraded) // it was chosen for another number of copies
+	}
 	changed := wanted.Only(func(o *option.Option) bool { return wanted[o.Name] != adopted[o.Name] })
 	if len(changed) == 0 {
 		return nil, nil

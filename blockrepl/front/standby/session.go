@@ -206,9 +206,9 @@ func (x *session) catchUp(ctx context.Context) error {
 		return x.replayAll(ctx, t)
 	case t != nil && t.HasShortcut(ctx, newest):
 		return x.replayAll(ctx, t)
-	case errors.Is(err, archive.ErrNoPoint):
+	case errors.Is(err, archive.ErrNoPoint) && t == nil:
 		return errors.New("the archive has no base of the source yet")
-	case archive.IsDamage(err):
+	case archive.IsDamage(err), errors.Is(err, archive.ErrNoPoint):
 		return stuck // the plan's error advises a restore
 	}
 	return cmp.Or(err, stuck)

@@ -436,3 +436,53 @@ func TestMasterRefusesAStaleFollower(t *testing.T) {
 		}
 	})
 }
+
+func TestPlannedSwitchWaitsForALaggingList(t *testing.T) {
+	inWorld(t, 2, 1, func(w *world) { // this store keeps the head current
+		a, b := w.a, w.b
+		a.create("db", 1<<20)
+		a.put("db", 1, 0)
+		a.awaitArchived("db")
+		b.follow(client.FollowRequest{})
+		b.awaitFollowed(a, "db")
+		b.faults(archivetest.Faults{ListLag: 30 * time.Second})
+		a.put("db", 2, 0)
+		a.awaitArchived("db")
+		if got := b.activate(client.ActivateRequest{All: true})[0]; got.Failure+got.Incomplete != "" {
+			w.t.Errorf("activation: %+v", got)
+		}
+		b.want("db", "", row(2))
+	})
+}
+
+func TestTwoActivatedStandbysSupersedeEachOther(t *testing.T) {
+	followed(t, 1, func(w *world, a, b *site) {
+		c := w.newSite("three", 2, 1, 1)
+		c.follow(client.FollowRequest{})
+		c.awaitFollowed(a, "db")
+		a.killAll()
+		b.activate(client.ActivateRequest{All: true, IgnoreArchive: true})
+		c.activate(client.ActivateRequest{All: true, IgnoreArchive: true})
+		b.awaitState("db", client.StandbySuperseded)
+		c.awaitState("db", client.StandbySuperseded)
+		c.follow(client.FollowRequest{})
+		b.activate(client.ActivateRequest{All: true, AcceptLoss: true})
+		b.put("db", 2, 0)
+		c.awaitFollowed(b, "db")
+		c.want("db", "", row(2))
+	})
+}
+
+func TestStandbyWithMoreCopiesThanItsSourceOutlivesAServer(t *testing.T) {
+	inWorld(t, 1, 3, func(w *world) {
+		a, b := w.a, w.b
+		a.must(a.operator().Create(w.t.Context(), "db", client.CreateRequest{SizeBytes: 1 << 20, Copies: 1}))
+		a.put("db", 1, 0)
+		b.follow(client.FollowRequest{Copies: 3})
+		b.awaitFollowed(a, "db")
+		time.Sleep(time.Minute) // for the options
+		b.Kill(int(b.volume("db").State().Epoch.Server[0] - 'a'))
+		a.put("db", 2, 0)
+		b.awaitFollowed(a, "db")
+	})
+}

@@ -24,7 +24,7 @@ const sparedMax = 32
 type successors struct {
 	job    *jobs.Job
 	digest uint64
-	list   []*archive.Description // as of digest
+	list   []*archive.Description // as of digest; only those of other clusters
 }
 
 func (s *Service) findSuccessors(ctx context.Context) error {
@@ -39,8 +39,8 @@ func (s *Service) findSuccessors(ctx context.Context) error {
 		if err == nil {
 			found.digest = digest
 		}
-		if err == nil || len(list) > 0 {
-			found.list = list
+		if table := s.server.Directory().Table(); err == nil || len(list) > 0 {
+			found.list = slices.DeleteFunc(list, func(d *archive.Description) bool { _, own := table.Volume(d.Volume); return own })
 		}
 	}
 	var failures []error
@@ -55,7 +55,8 @@ func (s *Service) findSuccessors(ctx context.Context) error {
 	return errors.Join(failures...)
 }
 
-// successorOf returns the volume that supersedes the one with that id and state, or nil.
+// successorOf returns the volume that supersedes the one with that id and state, or nil. Two standbys that were both
+// activated have the same generation, and supersede each other.
 func successorOf(id record.VolumeID, state *writers.Standby, list []*archive.Description) (by *writers.Successor) {
 	if state.IsStandby() {
 		return nil
@@ -65,7 +66,7 @@ func successorOf(id record.VolumeID, state *writers.Standby, list []*archive.Des
 		by, generation = new(*state.Successor), state.Successor.Generation
 	}
 	for _, d := range list {
-		if d.Volume != id && familyOf(d) == family && d.Generation() > generation {
+		if d.Volume != id && familyOf(d) == family && (d.Generation() > generation || by == nil && d.Generation() == generation) {
 			generation = d.Generation()
 			by = &writers.Successor{Volume: d.Volume, Cluster: d.Cluster, Generation: generation, Activated: d.Continues.Time.UnixNano()}
 		}
