@@ -46,9 +46,9 @@ func unlessStandby[Request, Report any](do func(context.Context, *volume.Volume,
 
 // addStandby completes a volume's status, and its words for other servers.
 func (d *API) addStandby(v *volume.Volume, st *client.VolumeStatus, away *overview.Words) {
-	var why []string
-	var next string
-	if st.Standby, why, next = d.standby.Status(v); len(why) == 0 {
+	status, why, next := d.standby.Status(v)
+	st.Standby = status
+	if len(why) == 0 {
 		return
 	}
 	st.Reason, away.Seen = strings.TrimPrefix(st.Reason+"; "+strings.Join(why, "; "), "; "), append(away.Seen, why...)

@@ -200,7 +200,7 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 		x, unread := s.openSession(asking, v, f)
 		cancel()
 		if unread != nil {
-			return answered, "the archive does not answer: " + cmp.Or(err, unread).Error()
+			return answered, "the archive cannot be read: " + cmp.Or(err, unread).Error()
 		}
 		if answered, err = x.a, x.noteSource(ctx); err == nil {
 			err = x.catchUp(ctx)

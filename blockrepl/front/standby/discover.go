@@ -37,6 +37,8 @@ const troubleAfter = 3
 // discovery is the state of the search for new volumes.
 type discovery struct {
 	job *jobs.Job
+	// turn is held while standbys are provided. The job would otherwise race with the command that has stored the order.
+	turn chan struct{}
 
 	mu       sync.Mutex // guards catalogs
 	catalogs map[string]catalog
@@ -134,7 +136,13 @@ func (s *Service) discoverAll(ctx context.Context) error {
 			failures = append(failures, err)
 			continue
 		}
-		for _, v := range s.provide(ctx, &order, c, nil) {
+		release, err := acquire(ctx, s.discovery.turn)
+		if err != nil {
+			return err
+		}
+		provided := s.provide(ctx, &order, c, nil)
+		release()
+		for _, v := range provided {
 			if v.Failure != "" {
 				failures = append(failures, fmt.Errorf("volume %s: %s", v.Source, v.Failure))
 			}

@@ -103,11 +103,16 @@ func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.F
 		err = c.Damage // such as a wrong key
 	}
 	if err != nil {
-		return r, fmt.Errorf("%w: %s cannot be followed: %w", replica.ErrRefused, p.store, firstOf(err))
+		return r, fmt.Errorf("%w: %s cannot be followed: %s", replica.ErrRefused, p.store, firstOf(err))
 	}
 	if err := cmp.Or(s.checkUpgraded(), s.probeAll(ctx, &order, c)); err != nil {
 		return r, err
 	}
+	release, err := acquire(ctx, s.discovery.turn)
+	if err != nil {
+		return r, err
+	}
+	defer release()
 	if err := s.store(ctx, &order, &q); err != nil {
 		return r, err
 	}
@@ -116,15 +121,11 @@ func (s *Service) order(ctx context.Context, q client.FollowRequest) (r client.F
 	return r, nil
 }
 
-// firstOf returns the first of several joined errors.
-func firstOf(err error) error {
-	for {
-		joined, ok := err.(interface{ Unwrap() []error })
-		if !ok || !strings.Contains(err.Error(), "\n") {
-			return err
-		}
-		err = joined.Unwrap()[0]
-	}
+// firstOf returns the text of the first of several joined errors.
+func firstOf(err error) string {
+	text := err.Error()
+	first, _, _ := strings.Cut(text, "\n")
+	return first
 }
 
 // probeAll has every server read the archive, since any may become the master of a standby.

@@ -190,7 +190,8 @@ func (x *session) catchUp(ctx context.Context) error {
 	}
 	stuck := errGap
 	if t != nil && !t.HasShortcut(ctx, newest) {
-		if stuck = x.replayAll(ctx, t); !errors.Is(stuck, errGap) && !archive.IsDamage(stuck) {
+		stuck = x.replayAll(ctx, t)
+		if !errors.Is(stuck, errGap) && !archive.IsDamage(stuck) {
 			return stuck
 		}
 	}

@@ -80,6 +80,7 @@ type Service struct {
 // New starts the Service of a server, which need not be started yet.
 func New(srv *server.Server, resize ResizeFunc) *Service {
 	s := &Service{server: srv, resize: resize, replays: make(chan struct{}, replaysMax), patches: make(chan struct{}, patchesMax)}
+	s.discovery.turn = make(chan struct{}, 1)
 	r, runner, retry := srv.Relay, srv.Host().Jobs, backoff.Between(pollEvery, retryMax)
 	localsRoute.Serve(r, s.locals)
 	probeRoute.Serve(r, s.probe)

@@ -152,7 +152,7 @@ func TestActivationInAStretchReturnsToTheLastWholeState(t *testing.T) {
 
 		b.Kill(int(b.volume("db").State().Epoch.Server[0] - 'a'))
 		got := b.activate(client.ActivateRequest{All: true})[0]
-		if got.Failure != "" || got.Number != before || !strings.Contains(got.Incomplete, "does not answer") {
+		if got.Failure != "" || got.Number != before || !strings.Contains(got.Incomplete, "cannot be read") {
 			w.t.Fatalf("activation: %+v, want number %d", got, before)
 		}
 		b.want("db", "", row(1))

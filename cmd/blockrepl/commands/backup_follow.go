@@ -30,12 +30,12 @@ of that one, and a held snapshot keeps what it had. Stop its clients first.
 Repeat the command to change the patterns or the key. Existing standbys continue.
 
 EXAMPLES:
-   blockrepl backup follow 's3://backups/lab?credentials=/etc/blockrepl/archive.credentials' --key /etc/blockrepl/archive.key
+   blockrepl backup follow s3://backups/lab --key /etc/blockrepl/archive.key
    blockrepl backup follow file:///mnt/backup/lab 'db-*' --copies 2 --dry-run
    blockrepl backup follow --stop
 ` + volumeExits,
 		Flags: withTimeout(adminFlags(dryRunFlag(), disconnectFlag(), noMajorityFlag(), keyFlag(),
-			&cli.IntFlag{Name: "copies", Usage: "new standbys get `N` copies (default: as many as their sources)"},
+			&cli.IntFlag{Name: "copies", Usage: "new standbys get `N` copies", DefaultText: "as many as their sources"},
 			&cli.BoolFlag{Name: "stop", Usage: "stop following URL, or every archive; the standbys stay as they are"},
 		), time.Hour),
 		Action: adminAction(anyArguments, backupFollow),
