@@ -1,0 +1,82 @@
+package mutants
+
+// standby holds the rules by which a standby can be activated at any instant, with a state that its source had (Y1 to Y6).
+var standby = area{"blockrepl", []mutation{
+	// Y1: only the follower writes.
+	{"admit a writer to a standby", test("TestOnlyTheFollowerChangesAStandby"), edits{
+		{"if !r.mayAttach(&m, rec.Origin) {", "if false {"},
+	}},
+	{"create a standby as an ordinary volume", test("TestNewStandbyTakesNoWriterAndCannotBeActivated"), edits{
+		{"	return writers.Born(r.Settings.Get(roster.KeyStandby))", "	return writers.Born(r.Settings.Get(roster.KeyStandby + \"-\"))"},
+	}},
+	{"make the clone of a standby a standby", test("TestStandbyFollowsSizeOptionsSnapshotsAndName"), edits{
+		{`KeyStandby + "= " + `, ""},
+	}},
+
+	// Y2: a stretch never shows.
+	{"activate in the middle of a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+		{"	case state.Stretch == nil:\n		return next, b, nil", "	case true:\n		return next, b, nil"},
+	}},
+	{"keep what a stretch wrote to added space", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+		{"added > 0 && v.Standby().IsStandby() {", "added > 0 && false {"},
+	}},
+	{"take a snapshot in the middle of a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+		{"case rec != nil && r.takesMixed(rec):", "case false:"},
+	}},
+	{"remove the last whole state in a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+		{"if needed && b.Name+b.Existing", "if needed && false && b.Name+b.Existing"},
+	}},
+	{"offer a moment of a stretch", test("TestActivationInAStretchReturnsToTheLastWholeState"), edits{
+		{"s.IsStandby() || s != nil && seq < s.Ended {", "s.IsStandby() && false {"},
+	}},
+	{"activate before the first copy is complete", test("TestNewStandbyTakesNoWriterAndCannotBeActivated"), edits{
+		{"case next.Has == writers.Moment{}:", "case false:"},
+	}},
+	{"rest before a replay has passed the earlier writes", test("TestBatchesEndAtWholeStates"), edits{
+		{"return x.From.Pos() == x.Upto.Pos() && ", "return "},
+	}},
+	{"replay over the writes of another past", test("TestBatchesEndAtWholeStates"), edits{
+		{"case r.Seq == b.during.Upto.Seq && r.Sum != b.during.Upto.Sum:", "case false:"},
+	}},
+	{"rest at a state of an earlier generation", test("TestBatchesEndAtWholeStates"), edits{
+		{" && x.From.Seq >= s.Source.Since && ", " && "},
+	}},
+	{"rest in the middle of the source's rollback", test("TestStandbyWaitsOutARollbackOfItsSource"), edits{
+		{` && x.Rollback == "" && `, " && "},
+	}},
+	{"go back with a store that has lost records", test("TestStandbyKeepsWritesThatTheStoreHasLost"), edits{
+		{"return s.Has.Volume == at.Volume && at.Seq < s.Has.Seq", "return false && at.Seq < s.Has.Seq"},
+	}},
+	{"believe a follower that another has replaced", test("TestMasterRefusesAStaleFollower"), edits{
+		{", s.Vouches(next) && !(follower.Attached && follower.Server == origin):", ", follower.Attached && false:"},
+	}},
+	{"replace a standby's state that has changed", test("TestMasterRefusesAStaleFollower"), edits{
+		{"case s != nil && s.Seq != next.Seq, ", "case "},
+	}},
+	{"write to a standby outside a stretch", test("TestMasterRefusesAStaleFollower"), edits{
+		{" || r.restsWhole() {", " {"},
+	}},
+
+	// Y4 to Y6.
+	{"activate without the rest of the archive", test("TestOrderSelectsVolumesAndOutlivesEveryServer"), edits{
+		{"			err = x.catchUp(ctx)\n", ""},
+	}},
+	{"admit a new writer to a superseded volume", test("TestSupersededVolumeSparesItsClientsAndAdmitsNoOther"), edits{
+		{"return !returns || !slices.Contains(", "return returns && !slices.Contains("},
+	}},
+	{"make a superseded volume a standby unasked", test("TestSupersededVolumeSparesItsClientsAndAdmitsNoOther"), edits{
+		{"return p.action == client.FollowConverts })", "return false })"},
+	}},
+	{"obey a successor of an earlier generation", test("TestWayBackMovesAtMostTwiceWhatHasChanged"), edits{
+		{"(d.Generation() > generation || by == nil", "(true || by == nil"},
+	}},
+	{"overlook a second activated standby", test("TestTwoActivatedStandbysSupersedeEachOther"), edits{
+		{" || by == nil && d.Generation() == generation)", ")"},
+	}},
+	{"activate before the store lists the last records", test("TestPlannedSwitchWaitsForALaggingList"), edits{
+		{"again := time.Since(began) < x.patience()", "again := time.Since(began) < 0"},
+	}},
+	{"fetch every chunk on the way back", test("TestWayBackMovesAtMostTwiceWhatHasChanged"), edits{
+		{"case want.sum == have:", "case false:"},
+	}},
+}}
