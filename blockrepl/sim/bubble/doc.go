@@ -30,7 +30,9 @@
 //	fleet     many volumes that heal, and their oracle      fleet*_test.go
 //	rows      one test for each fault in the manual         row_*_test.go
 //
-// TestSchedules fights over one volume with many clients. TestFleet plays everything else at once:
+// TestSchedules fights over one volume with several writers, whose history must be that of one disk, and replays the
+// journals at the end. A fleet's ledger knows one writer for each volume, so the two share the machines, disks and network,
+// but not their clients and operators. TestFleet plays everything else at once:
 //
 //	profile   draws a plan from a seed                      profile_test.go, motif_test.go
 //	plan      the cluster and its actions, also as a script plan_test.go, testdata/*.plan
@@ -39,7 +41,7 @@
 //	order     the commands, and what each should change     order*_test.go
 //	override  --dry-run, and flags such as --no-majority    override_test.go
 //	census    is every command of the program typed?        census_test.go
-//	strike    faults that end without a trace               strike_test.go
+//	strike    faults that end without a trace               strike_test.go, cut_in_test.go
 //	harm      faults that destroy durable bytes             harm_test.go
 //	split     two masters, until the operator resolves      split_test.go
 //	files     images that lose their path while open        files_test.go

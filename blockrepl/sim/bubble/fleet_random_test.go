@@ -5,9 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -28,15 +26,22 @@ func TestFleet(t *testing.T) {
 	met, first := newMeetings(), seedOf()
 	for _, pr := range profiles {
 		t.Run(pr.name, func(t *testing.T) {
-			began, seed, played, closing := time.Now(), first, 0, *allPairs && pr.name == "pairs"
+			first, closing := first, *allPairs && pr.name == "pairs"
+			if closing { // from the start of a round in which the faults come first
+				first += 2*pairSeeds() - first%(2*pairSeeds())
+			}
+			began, seed, played := time.Now(), first, 0
 			for ; pr.goesOn(int(seed-first), began) && (*keepOn || !t.Failed()); seed++ {
-				if closing && !met.closesAGap(seed) {
+				if _, gaps := met.gapsOf(seed); closing && len(gaps) == 0 {
 					continue
 				}
 				p := pr.draw(seed)
 				played++
 				if !t.Run(fmt.Sprint(seed), func(t *testing.T) { playWatched(t, p, met) }) && *shortenIt {
 					t.Logf("seed %d needs no more than this script; keep it in testdata, or play it with -run TestFleetScripts -script FILE:\n%v", seed, shrink(t, p))
+				}
+				if fault, gaps := met.gapsOf(seed); pr.name == "pairs" && len(gaps) > 0 {
+					t.Logf("after seed %d, %s has not met %v", seed, fault, gaps)
 				}
 			}
 			t.Logf("played %d seeds from %d", played, first)
@@ -53,8 +58,7 @@ func TestFleet(t *testing.T) {
 func (pr *profile) goesOn(played int, began time.Time) bool {
 	switch {
 	case *allPairs && pr.name == "pairs":
-		_, _, round := pairsOf(0)
-		return played < pairRounds*int(round)
+		return played < pairRounds*int(pairSeeds())
 	case *length > 0:
 		return time.Since(began) < *length && (*fleets == 0 || played < *fleets)
 	case *fleets > 0:
@@ -101,25 +105,13 @@ func playWatched(t *testing.T, p *plan, met *meetings) {
 	play(t, p, met)
 }
 
-var (
-	// failure matches the first complaint of an oracle, and particulars the parts of it that vary with the plan.
-	failure     = regexp.MustCompile(`seed \d+:\n\s*(.*)|(panic: .*)`)
-	particulars = regexp.MustCompile(`\S*\d\S*|\b[a-j]\b`)
-)
-
-// complaint plays a plan in a process of its own, since it may panic, and returns the gist of its failure, or "".
+// complaint is complaintOf for a plan.
 func complaint(ctx context.Context, t *testing.T, p *plan) string {
 	name := filepath.Join(t.TempDir(), "candidate.plan")
 	if err := os.WriteFile(name, []byte(p.String()), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	out, _ := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestFleetScripts$", "-script="+name).CombinedOutput() // the output tells
-	found := failure.FindSubmatch(out)
-	if found == nil {
-		return ""
-	}
-	words := strings.Fields(particulars.ReplaceAllString(string(found[1])+string(found[2]), ""))
-	return strings.Join(words[:min(len(words), 5)], " ")
+	return complaintOf(ctx, "-test.run=^TestFleetScripts$", "-script="+name)
 }
 
 // shrink returns a part of a failing plan that fails in the same way.

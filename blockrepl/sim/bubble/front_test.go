@@ -49,6 +49,9 @@ func (t *trial) serve(p *process) {
 	}
 	cfg.PeerTimeout, cfg.IOTimeout = term.Duration(peerTimeout), term.Duration(ioTimeout)
 	t.giveKeys(m, cfg)
+	if m.wall.Load() != 0 {
+		t.skews.Add(1)
+	}
 	d, err := daemon.Embed(p.srv, cfg, slog.New(logHandler{w: m.w, name: m.name}))
 	if err != nil {
 		panic(err) // the trial has made its keys

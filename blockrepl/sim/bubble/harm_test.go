@@ -141,16 +141,16 @@ func (f file) read(off int64, n int) []byte {
 	return b
 }
 
-func (t *trial) overwrite(f file, off int64, b []byte) {
+func (w *world) overwrite(f file, off int64, b []byte) {
 	open, err := f.fs.OpenReadWrite(f.path, vfs.WriteCategoryUnspecified)
 	if err != nil {
-		t.fatalf("%v", err)
+		w.fatalf("%v", err)
 	}
 	defer open.Close()
 	if _, err := open.WriteAt(b, off); err != nil {
-		t.fatalf("%v", err)
+		w.fatalf("%v", err)
 	}
-	t.tracef("%d bytes of %s are damaged at %d", len(b), f.path, off)
+	w.tracef("%d bytes of %s are damaged at %d", len(b), f.path, off)
 }
 
 func (t *trial) flip(s *scene, f file, off int64) {

@@ -162,7 +162,7 @@ func soleFault(d *dealer) {
 // cutOffMidway cuts a server off during a command that is typed there, mostly one that cannot be taken back. The operator
 // gives up, and the server returns when the others have gone on.
 func cutOffMidway(d *dealer) {
-	command := d.oneOf(d.command(), "rollback", "rollback", "remove", "rename")
+	command := []string{d.command(), "rollback", "rollback", "remove", "rename"}[d.next("cut off", 5)]
 	switch command {
 	case "rollback":
 		d.add(action{do: "snapshot"})
@@ -170,9 +170,13 @@ func cutOffMidway(d *dealer) {
 		d.add(action{do: "create", with: "3"})
 		d.volume = -1
 	}
-	d.add(action{do: command, after: time.Second + d.about(time.Second), at: d.oneOf("master", "slave"), how: beside, lasts: 6 * time.Second})
-	d.add(action{do: "isolate", with: "alone", after: d.upTo(8 * d.delay), at: d.oneOf("typist", "typist", "master"), lasts: 12 * time.Second})
-	d.add(action{do: "calm", after: 15 * time.Second})
+	d.add(action{do: command, after: time.Second + d.about(time.Second), at: d.oneOf("master", "master", "master", "slave"), how: beside, lasts: 6 * time.Second})
+	if d.IntN(4) > 0 && d.suits("cut-in") {
+		d.add(action{do: "cut-in", with: map[bool]string{true: "journal", false: "other"}[command == "rollback"], at: "typist", lasts: 10 * time.Second})
+	} else {
+		d.add(action{do: "isolate", with: "alone", after: d.upTo(8 * d.delay), at: d.oneOf("typist", "master"), lasts: 10 * time.Second})
+	}
+	d.add(action{do: "calm", after: 11 * time.Second})
 }
 
 // lastGoodCopy takes the only intact copy of a block away until it is replaced. Then all that may go expires.
@@ -193,18 +197,19 @@ func lastGoodCopy(d *dealer) {
 // slowedPair types two commands at two servers, while a third is frozen and makes the first command slow.
 func slowedPair(d *dealer) {
 	d.add(action{do: "freeze", at: d.oneOf("a", "b", ""), lasts: 3 * time.Second})
-	d.add(action{do: d.oneOf("retire", d.command()), after: d.delay, at: "bystander", how: beside})
+	d.add(action{do: d.oneOf("retire", "retire", d.command()), after: d.delay, at: "bystander", how: beside})
 	d.add(action{do: "create", with: "named", after: d.upTo(peerTimeout / 2), at: "bystander"})
 }
 
-// forgottenName asks for a name that only a server which is down, and one which has lost its data, have heard of.
+// forgottenName asks for a name that only a server which is cut off, and one which has lost its data, have heard of.
 func forgottenName(d *dealer) {
 	d.add(action{do: "calm"})
+	d.volume = 0
 	d.add(action{do: "crash", at: "idle", lasts: 5 * time.Second})
 	d.add(action{do: "create", with: "named", after: 3 * time.Second, at: "master"})
-	d.add(action{do: "crash", at: "typist"})
+	d.add(action{do: "isolate", with: "alone", at: "typist"})
 	d.add(action{do: "empty", at: "idle", lasts: 3 * time.Second})
-	d.add(action{do: "create", with: "again", after: 7 * time.Second, at: d.oneOf("victim", "bystander")})
+	d.add(action{do: "create", with: "again", after: 7 * time.Second, at: "victim"})
 }
 
 // namesakes removes two volumes of one name while a server is away, which is then asked to bring one back.
@@ -212,9 +217,9 @@ func namesakes(d *dealer) {
 	d.volume = -1
 	d.add(action{do: "create", with: "3"})
 	d.add(action{do: "crash", after: time.Second, at: "slave", lasts: 9 * time.Second})
-	d.add(action{do: "remove", after: 3 * time.Second})
-	d.add(action{do: "create", with: "1"})
-	d.add(action{do: "remove", after: time.Second})
+	d.add(action{do: "remove", after: 3 * time.Second, at: "master"})
+	d.add(action{do: "create", with: "1", at: "typist"})
+	d.add(action{do: "remove", after: time.Second, at: "typist"})
 	d.add(action{do: "calm", after: 5 * time.Second})
 	d.add(action{do: "undelete", at: "victim"})
 }
@@ -229,10 +234,11 @@ func wrongTime(d *dealer) {
 	d.add(action{do: "calm", after: d.about(4 * time.Second)})
 }
 
-// wrongStart starts a server with a wrong clock, and then with the right one.
+// wrongStart starts a server with a wrong clock, which no peer can correct, and then with the right one.
 func wrongStart(d *dealer) {
 	d.volume = 1
 	d.add(action{do: "clock", at: "master", lasts: 15 * time.Second})
+	d.add(action{do: "isolate", with: "alone", at: "victim", lasts: 14 * time.Second})
 	d.add(action{do: "crash", at: "victim", lasts: time.Second})
 	d.add(action{do: "crash", after: 16 * time.Second, at: "victim", lasts: time.Second})
 	d.add(action{do: "calm", after: 15 * time.Second})
@@ -252,8 +258,19 @@ func overridden(d *dealer) {
 func struckAgain(d *dealer) {
 	d.add(action{do: "calm"})
 	d.add(action{do: "empty", at: "slave", lasts: 3 * time.Second})
-	d.add(action{do: d.oneOf("crash", "isolate"), after: 3*time.Second + d.upTo(12*d.delay), at: "victim", lasts: 2 * fleetHealAfter})
+	d.add(action{do: "crash", after: 3*time.Second + 3*d.delay + d.upTo(2*d.delay), at: "victim", lasts: 2 * fleetHealAfter})
 	d.add(action{do: "calm", after: 2 * fleetHealAfter})
+}
+
+// absentFounder creates a volume while a member is away. That returns for a moment, and is then removed from the volume.
+func absentFounder(d *dealer) {
+	d.volume = -1
+	d.add(action{do: "calm"})
+	d.add(action{do: "crash", at: d.oneOf("a", "b", "c"), lasts: 6 * time.Second})
+	d.add(action{do: "create", with: "absent", after: 3 * time.Second, at: "bystander", how: beside})
+	d.add(action{do: "crash", after: 3*time.Second + 2*d.delay + d.upTo(2*d.delay), at: "victim"})
+	d.add(action{do: "member-remove", with: "victim", after: 3 * time.Second, at: "typist"})
+	d.add(action{do: "calm", after: time.Second})
 }
 
 // churn rewrites much between snapshots, and removes the newest ones.

@@ -112,7 +112,7 @@ func (t *trial) attempt(s *scene, o *order, patience time.Duration) {
 		}
 	})
 	p := s.m.process()
-	arrives := p != nil && !p.dead() && s.how != dry
+	arrives := (p != nil && !p.dead() || len(t.awake()) == 0) && s.how != dry // in a blackout, no server would be better
 	a, result := t.typePiped(s.m, o.stdin, o.line, patience)
 	t.with(func() {
 		if end != nil {

@@ -188,6 +188,13 @@ func (t *trial) createVolume(s *scene) *order {
 	if s.with == "named" { // its only copy is where the command is typed, or on the server that is being retired
 		options += cmp.Or(t.retiring, s.m).name
 	}
+	if s.with == "absent" { // one of its members is the last victim
+		others := slices.DeleteFunc(slices.Clone(t.holders()), func(m *machine) bool { return m == t.victim || m == t.lost })
+		if len(others) < 2 || t.victim == nil {
+			return nil
+		}
+		options = "--servers " + others[0].name + "," + others[1].name + "," + t.victim.name
+	}
 	if s.with == "hourly" {
 		options = "--copies 1 --snapshots hourly:2"
 	}
@@ -282,6 +289,9 @@ func (t *trial) setLabel(s *scene, name string) *order {
 // member returns a member of the scene's volume, or with is false another server, or nil.
 func (t *trial) member(s *scene, is bool) *machine {
 	r := t.lastRoster(s.v)
+	if len(t.awake()) == 0 { // the command will reach nobody
+		return t.holders()[s.rng.IntN(t.servers)]
+	}
 	if r == nil {
 		return nil
 	}
@@ -347,6 +357,9 @@ func (t *trial) addMember(s *scene, name string) *order {
 
 func (t *trial) removeMember(s *scene, name string) *order {
 	m := t.member(s, true)
+	if s.with == "victim" {
+		m = t.victim
+	}
 	if m == nil || locked(t, s.v.isHarmed) { // it may have the only good copy of a block, which nobody knows
 		return nil
 	}
@@ -497,7 +510,17 @@ func (t *trial) restoreBackup(s *scene, _ string) *order {
 	if from == nil || locked(t, func() bool { return len(t.claimants(name)) > 0 }) { // an empty volume of that name would be filled
 		return nil
 	}
-	return &order{line: "backup restore " + name + " --source " + s.v.uuid, begin: t.bears(name, func() *capture { return from }, habit(s.n)%habits)}
+	begin := t.bears(name, func() *capture { return from }, habit(s.n)%habits)
+	return &order{line: "backup restore " + name + " --source " + s.v.uuid, begin: func() func(outcome, answer) {
+		end := begin()
+		b := t.births[len(t.births)-1]
+		return func(o outcome, a answer) {
+			if o == unknown { // the volume may stay empty, since its beginning is written last
+				b.from = &capture{append(slices.Clone(from.contents), newContent(make([]uint64, t.sectors()), 0)), true}
+			}
+			end(o, a)
+		}
+	}}
 }
 
 // isScratch reports whether a volume is the unfinished work of a command.

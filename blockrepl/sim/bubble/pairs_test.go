@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// The profile `pairs` types each command during each fault. A seed takes one fault and a few commands, and the next seeds
-// take the others. With -pairs, TestFleet skips a seed whose pairs have all met, and fails if any are left after pairRounds.
+// The profile `pairs` types each command during each fault. A seed takes one fault and a third of the commands, and the
+// next seeds take the others. The remaining seeds of a round take one command each, to close the gaps. With -pairs,
+// TestFleet skips a seed whose pairs have all met, and fails if any are left after pairRounds.
 
 const (
-	pairCommands = 8 // in one plan
-	pairRounds   = 8
+	pairGroups = 3
+	pairRounds = 8
 )
 
 func kindsThat(are func(kind) bool) []string {
@@ -41,64 +42,91 @@ func setupFor(command, fault string) (setup, bool) {
 	return setup{}, false
 }
 
-// pairsOf returns the fault and the commands of a seed, and how many seeds make a round.
-func pairsOf(seed uint64) (fault string, commands []string, round uint64) {
-	faults, chunks := faultKinds(), slices.Collect(slices.Chunk(commandKinds(), pairCommands))
-	fault = faults[seed%uint64(len(faults))]
-	commands = slices.DeleteFunc(chunks[seed/uint64(len(faults))%uint64(len(chunks))], func(command string) bool {
-		_, can := setupFor(command, fault)
-		return !can
-	})
-	return fault, commands, uint64(len(faults) * len(chunks))
+// pairSeeds returns how many seeds make a round.
+func pairSeeds() uint64 { return uint64(len(faultKinds()) * (pairGroups + len(commandKinds()))) }
+
+// pairsOf returns the fault and the commands of a seed.
+func pairsOf(seed uint64) (fault string, commands []string) {
+	faults, place := faultKinds(), int(seed%pairSeeds())
+	fault, place = faults[place%len(faults)], place/len(faults)
+	for i, command := range commandKinds() {
+		if _, can := setupFor(command, fault); can && (place == i%pairGroups || place == i+pairGroups) {
+			commands = append(commands, command)
+		}
+	}
+	return fault, commands
 }
 
 // everyPair types the seed's commands during its fault. In every other round the fault strikes anew in the middle of
 // each, since some commands cannot even begin during some faults.
 func everyPair(d *dealer) {
-	fault, commands, round := pairsOf(d.seed)
-	s, _ := setupFor("", fault)
-	d.size(s.servers, 0, s.drives).create("3", "3", "3")
-	d.files, d.archive, d.certs, d.commands = s.files, s.archive, s.certs, commands
-	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
-	d.add(action{do: "calm"})
-	d.prepare()
-	d.add(action{do: "calm"})
-	for _, variant := range kinds["look"].variants {
-		if slices.Contains(commands, "look") {
-			d.add(action{do: "look", with: variant})
-		}
-	}
-	midway := d.seed/round%2 == 1 && !slices.Contains(faultsAtRest, fault)
+	fault, commands := pairsOf(d.seed)
+	d.preparePairs(fault, commands)
+	midway := d.seed/pairSeeds()%2 == 1 && !slices.Contains(faultsAtRest, fault)
 	strike := action{do: fault, at: d.oneOf("master", "slave")}
 	d.volume = 0
 	if fault == "doom" || fault == "split" { // they keep commands away from their volume
-		d.volume = 2
+		d.volume = -1
 	}
 	if !midway {
 		d.add(strike)
 	}
-	for _, name := range commands {
-		d.volume = d.IntN(3) / 2
-		if name == "undrain" { // a calm ends all drains
-			d.add(action{do: d.oneOf("drain", "disk-drain"), at: "bystander"})
+	for _, name := range d.commands {
+		d.volume = 0
+		switch {
+		case name == "undrain": // a calm ends all drains
+			d.add(action{do: "drain", at: "running"})
+			d.add(action{do: "disk-drain", at: "running"})
+		case slices.Contains(faultsAtRest, fault) && slices.Contains([]string{"remove", "undelete", "member-remove"}, name):
+			d.volume = -1 // they spare a volume that has been harmed
+			d.add(action{do: "create", with: "3", at: "running"})
+			if name == "undelete" {
+				d.add(action{do: "remove", after: time.Second, at: "running"})
+			}
 		}
 		if !midway {
-			d.add(action{do: name, after: d.about(peerTimeout / 2), at: d.oneOf("", "bystander"), how: d.oneOf("", "", interrupted, repeated)})
+			d.add(action{do: name, after: d.about(peerTimeout / 2), at: "running", how: d.oneOf("", "", interrupted, repeated), lasts: 8 * time.Second})
 			continue
 		}
 		d.add(action{do: name, after: 5 * time.Second, how: beside})
-		strike.after, strike.lasts = time.Duration(d.IntN(2))*d.delay/2+time.Microsecond, 2*time.Second
+		strike.after, strike.lasts = time.Microsecond+d.upTo(d.delay), 2*time.Second
 		d.add(strike)
 	}
 }
 
-// faultsAtRest strike only while no command runs.
-var faultsAtRest = strings.Fields("rot doom rot-file empty lose new-disk unlink split")
+// preparePairs sets up a cluster with no more than the commands need. Those that may leave a name or a snapshot in doubt
+// come last, since the others would be skipped.
+func (d *dealer) preparePairs(fault string, commands []string) {
+	s, _ := setupFor("", fault)
+	has := func(prefix string) bool {
+		return slices.ContainsFunc(commands, func(name string) bool { return strings.HasPrefix(name, prefix) || name == "look" })
+	}
+	d.size(s.servers, 0, s.drives).create("3", "3")
+	d.files, d.archive, d.certs, d.commands = s.files, s.archive && has("backup"), has("cert") || has("invite"), commands
+	last := strings.Fields("rollback snapshot-remove backup-restore clone create import init undelete rename remove")
+	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
+	slices.SortStableFunc(commands, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })
+	d.add(action{do: "calm"})
+	d.prepare()
+	d.volume = 0
+	if slices.Contains(commands, "look") {
+		for _, variant := range kinds["look"].variants {
+			d.add(action{do: "look", with: variant})
+		}
+	}
+	if fault == "doom" || fault == "split" {
+		d.create("3")
+	}
+	d.add(action{do: "calm"})
+}
 
-// closesAGap reports whether a seed has a pair that has not met.
-func (m *meetings) closesAGap(seed uint64) bool {
-	fault, commands, _ := pairsOf(seed)
-	return slices.ContainsFunc(m.gaps(fault), func(command string) bool { return slices.Contains(commands, command) })
+// faultsAtRest strike only while no command runs.
+var faultsAtRest = strings.Fields("rot doom rot-file empty lose new-disk reinstall move-disks unlink split")
+
+// gapsOf returns the fault of a seed, and those of its commands that have not met it.
+func (m *meetings) gapsOf(seed uint64) (fault string, gaps []string) {
+	fault, commands := pairsOf(seed)
+	return fault, slices.DeleteFunc(m.gaps(fault), func(command string) bool { return !slices.Contains(commands, command) })
 }
 
 // wantNoGaps fails for each pair that has not met, and each played command that has never worked.

@@ -31,10 +31,10 @@ var profiles = []profile{
 	{name: "outlive", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 2).create("3", "3", "2") },
 		commands: "rename resize remove snapshot disk-drain", faults: "reinstall move-disks", motifs: []func(*dealer){soleFault, underFault, hitMidway}},
 	{name: "follow", quick: 1, cluster: func(d *dealer) { d.size(3, 0, 0).create(d.oneOf("2", "3")) }, motifs: []func(*dealer){followedWriter}},
-	{name: "names", quick: 1, cluster: func(d *dealer) { d.size([]int{3, 5, 6}[d.IntN(3)], 0, 0).create(d.oneOf("3", "1")) },
+	{name: "names", quick: 1, cluster: func(d *dealer) { d.size([]int{3, 5, 5, 6}[d.IntN(4)], 0, 0).create(d.oneOf("3", "1")) },
 		commands: "create import remove undelete rename retire", faults: "crash isolate reset empty clock", motifs: []func(*dealer){underFault, hitMidway, twoAtOnce, lateReturn, slowedPair, namesakes, overridden}},
 	{name: "amnesia", quick: 1, cluster: func(d *dealer) { d.size(3+d.IntN(2), 0, 0).slow().create(map[int]string{3: "1", 4: "3"}[d.servers]) },
-		commands: "create rename member-remove", faults: "crash isolate", motifs: []func(*dealer){forgottenName, struckAgain}},
+		commands: "rename set", faults: "crash isolate", motifs: []func(*dealer){forgottenName, struckAgain, absentFounder}},
 	{name: "large", cluster: func(d *dealer) { d.mib = bulkMiB; d.size(3, 0, 0).create("3") }, commands: "snapshot", faults: "shrink", motifs: []func(*dealer){soleFault, churn}},
 	{name: "thin", cluster: func(d *dealer) { d.mib = thinMiB; d.size(3, 0, 2+d.IntN(2)).create("1") },
 		commands: "disk-drain disk-drain drain balance", faults: "clock", motifs: []func(*dealer){oneCommand}},
@@ -54,10 +54,11 @@ type dealer struct {
 	plan
 	commands, faults []string // that are switched on
 	volume           int      // of the present motif
+	decks            map[string][]int
 }
 
 func (pr *profile) draw(seed uint64) *plan {
-	d := &dealer{Rand: generator(seed, pr.name)}
+	d := &dealer{Rand: generator(seed, pr.name), decks: map[string][]int{}}
 	d.seed, d.limit, d.delay = seed, 1+d.IntN(3), []time.Duration{time.Millisecond, 5 * time.Millisecond, 20 * time.Millisecond}[d.IntN(3)]
 	pr.cluster(d)
 	if pr.motifs == nil {
@@ -69,7 +70,7 @@ func (pr *profile) draw(seed uint64) *plan {
 		d.prepare()
 		for range 1 + d.IntN(3) {
 			d.volume = d.IntN(6)
-			pr.motifs[d.IntN(len(pr.motifs))](d)
+			pr.motifs[d.next("", len(pr.motifs))](d)
 		}
 		d.add(action{do: "calm", after: d.about(2 * time.Second)})
 	}
@@ -93,6 +94,17 @@ func (s *setup) suits(name string) bool {
 
 func (d *dealer) oneOf(list ...string) string { return list[d.IntN(len(list))] }
 
+// next draws a number below n from a deck, which is shuffled when it is used up. So a plan has many different motifs and
+// variants, and not one several times.
+func (d *dealer) next(deck string, n int) int {
+	if len(d.decks[deck]) == 0 {
+		d.decks[deck] = d.Perm(n)
+	}
+	top := d.decks[deck][0]
+	d.decks[deck] = d.decks[deck][1:]
+	return top
+}
+
 // about returns a duration with that mean.
 func (d *dealer) about(mean time.Duration) time.Duration {
 	return time.Millisecond + time.Duration(d.ExpFloat64()*float64(mean)).Round(time.Millisecond)
@@ -111,7 +123,7 @@ func (d *dealer) add(a action) {
 	if k := kinds[a.do]; a.do != "calm" {
 		a.volume, a.n = d.volume, d.IntN(1000)
 		if a.with == "" && k.variants != nil {
-			a.with = d.oneOf(k.variants...)
+			a.with = k.variants[d.next(a.do, len(k.variants))]
 		}
 	}
 	d.actions = append(d.actions, a)
@@ -162,7 +174,7 @@ func (d *dealer) prepare() {
 	for _, p := range preparations {
 		if slices.ContainsFunc(strings.Fields(p.before), func(name string) bool { return slices.Contains(d.commands, name) }) {
 			for _, d.volume = range p.volumes {
-				d.add(action{do: p.do, after: d.about(time.Second)})
+				d.add(action{do: p.do, with: map[string]string{"create": "3", "snapshot": d.oneOf("plain", held)}[p.do], after: d.about(time.Second)})
 			}
 		}
 	}
@@ -182,7 +194,7 @@ func anyCluster(d *dealer) {
 // clusterWithAPast begins with a moment that no fault comes near, and which must open.
 func clusterWithAPast(d *dealer) {
 	d.size(3, 0, 0).create("history", "hourly")
-	d.add(action{do: "calm"})
+	d.add(action{do: "calm", after: 10 * time.Second})
 	d.add(action{do: "moment"})
 }
 

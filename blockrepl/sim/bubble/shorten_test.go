@@ -2,11 +2,11 @@ package bubble
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -29,8 +29,7 @@ func shortFlags(off string, faultsFor time.Duration) string {
 	return line
 }
 
-// shorten looks which faults a failing seed needs, and for how long. It plays the seed
-// in processes of their own: a bubble that fails ends its test.
+// shorten looks which faults a failing seed needs to fail in the same way, and for how long.
 func shorten(seed uint64, met cover) string {
 	ctx, cancel := context.WithTimeout(context.Background(), shortenMax)
 	defer cancel()
@@ -38,18 +37,19 @@ func shorten(seed uint64, met cover) string {
 	if *offFlag != "" {
 		off = strings.Split(*offFlag, ",")
 	}
-	if !fails(ctx, seed, off, *faultsFor) {
+	want := scheduleComplaint(ctx, seed, off, *faultsFor)
+	if want == "" {
 		return fmt.Sprintf("seed %d does not fail again when it is repeated", seed)
 	}
 	left := false
 	for _, name := range slices.Sorted(maps.Keys(met)) {
-		if more := append(slices.Clone(off), name); !slices.Contains(off, name) && fails(ctx, seed, more, *faultsFor) {
+		if more := append(slices.Clone(off), name); !slices.Contains(off, name) && scheduleComplaint(ctx, seed, more, *faultsFor) == want {
 			off, left = more, true
 		}
 	}
 	ends := *faultsFor
 	for d := time.Second; d <= 16*time.Second; d *= 2 {
-		if (ends == 0 || d < ends) && fails(ctx, seed, off, d) {
+		if (ends == 0 || d < ends) && scheduleComplaint(ctx, seed, off, d) == want {
 			ends, left = d, true
 			break
 		}
@@ -60,12 +60,26 @@ func shorten(seed uint64, met cover) string {
 	return "shortened: " + replayCommand("TestSchedules", seed) + shortFlags(strings.Join(off, ","), ends)
 }
 
-// fails reports whether a seed fails with some faults switched off.
-func fails(ctx context.Context, seed uint64, off []string, faultsFor time.Duration) bool {
+// scheduleComplaint is complaintOf for a seed with some faults switched off.
+func scheduleComplaint(ctx context.Context, seed uint64, off []string, faultsFor time.Duration) string {
 	ctx, cancel := context.WithTimeout(ctx, childMax)
 	defer cancel()
-	args := []string{"-test.run", "^TestSchedules$", fmt.Sprintf("-seed=%d", seed), "-off=" + strings.Join(off, ","), fmt.Sprintf("-faults-for=%v", faultsFor), "-shorten=false"}
-	err := exec.CommandContext(ctx, os.Args[0], args...).Run()
-	var exit *exec.ExitError
-	return ctx.Err() == nil && errors.As(err, &exit)
+	return complaintOf(ctx, "-test.run=^TestSchedules$", fmt.Sprint("-seed=", seed), "-off="+strings.Join(off, ","), fmt.Sprint("-faults-for=", faultsFor))
+}
+
+var (
+	// failure matches the first complaint of an oracle, and particulars the parts of it that vary with the run.
+	failure     = regexp.MustCompile(`seed \d+:\n\s*(.*)|(panic: .*)`)
+	particulars = regexp.MustCompile(`\S*\d\S*|\b[a-j]\b`)
+)
+
+// complaintOf runs a test in a process of its own, since it may panic, and returns the gist of its failure, or "".
+func complaintOf(ctx context.Context, args ...string) string {
+	out, _ := exec.CommandContext(ctx, os.Args[0], append(args, "-shorten=false")...).CombinedOutput() // the output tells
+	found := failure.FindSubmatch(out)
+	if found == nil {
+		return ""
+	}
+	words := strings.Fields(particulars.ReplaceAllString(string(found[1])+string(found[2]), ""))
+	return strings.Join(words[:min(len(words), 5)], " ")
 }

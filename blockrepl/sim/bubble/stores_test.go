@@ -111,9 +111,9 @@ func (t *trial) checkSchedule(listed *client.ClusterVolume, list client.Bookmark
 	first, known := t.oldest[listed.UUID]
 	i := slices.IndexFunc(list.Bookmarks, func(b client.Bookmark) bool { return strings.HasPrefix(b.Name, "hourly.") })
 	switch {
-	case !known && i >= 0 && t.skews == 0:
+	case !known && i >= 0 && t.skews.Load() == 0:
 		t.oldest[listed.UUID] = list.Bookmarks[i].Name
-	case known && t.skews <= 2 && (i < 0 || list.Bookmarks[i].Name != first):
+	case known && t.skews.Load() <= 2 && (i < 0 || list.Bookmarks[i].Name != first):
 		t.errorf("the scheduled snapshot %s@%s has expired early: %+v", listed.Name, first, list.Bookmarks)
 	}
 }

@@ -125,7 +125,7 @@ func (t *trial) shrinkSpace(s *scene) func() {
 	t.squeeze(s.m)
 	d := s.m.process().disk
 	if s.with == "edge" {
-		d.leave(imageReserve + replica.SpaceReserve + sector)
+		d.leave(imageReserve + replica.SpaceReserve + 32) // even a write that compresses well is larger
 		return func() { d.leave(ampleSpace) }
 	}
 	size := usedBytes(d.mem, dataDir) + imageReserve + replica.SpaceReserve + s.rng.Int64N(32<<10)

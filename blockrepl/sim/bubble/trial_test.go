@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,7 +37,7 @@ type trial struct {
 	retiring          *machine // a command may have retired it
 	retired           *fact
 	split             *split               // nil: no volume has two masters
-	skews             int                  // wrong clocks so far
+	skews             atomic.Int64         // starts of a server with a wrong clock
 	oldest            map[string]string    // the first scheduled snapshot of each volume, by uuid
 	stormy            bool                 // a fault has ever struck that may start healing
 	typedIn, forcedIn int                  // the last round with a command, and with --no-majority
@@ -237,6 +238,8 @@ func (t *trial) server(s *scene) *machine {
 		cast = t.retiring
 	case s.at == "bystander": // it runs, and has had no other part lately
 		cast = t.awakeBut(s, func(m *machine) bool { return m == t.victim || m == t.typist || m == t.retiring })
+	case s.at == "running":
+		cast = t.awakeBut(s, func(*machine) bool { return false })
 	case s.at == "idle":
 		cast = t.awakeBut(s, (*machine).hasVolumes)
 	case s.v == nil:
@@ -281,9 +284,6 @@ func (t *trial) strike(k kind, s *scene) {
 		return
 	}
 	t.victim, t.stormy = s.m, t.stormy || !slices.Contains(silentFaults, s.do)
-	if s.do == "clock" {
-		t.skews++
-	}
 	this, calming := &strike{s.do, s.m}, t.calming
 	t.with(func() {
 		t.active = append(t.active, this)

@@ -192,25 +192,11 @@ func (s *schedule) rotImage(m *machine, r *rand.Rand) {
 	if err := m.mem.RemoveAll(dataDir + "/sums"); err != nil {
 		w.fatalf("%v", err)
 	}
-	f, err := m.mem.OpenReadWrite(imagePath, vfs.WriteCategoryUnspecified)
-	if err != nil {
-		w.fatalf("%v", err)
-	}
-	var b [1]byte
+	f := file{m.mem, imagePath}
 	for range 1 + r.IntN(3) {
-		at := r.Int64N(sectors * sector)
-		if n, err := f.ReadAt(b[:], at); n == 0 {
-			w.tracef("nothing to flip at %d: %v", at, err)
-			continue
+		if at := r.Int64N(sectors * sector); at < usedBytes(m.mem, imagePath) {
+			w.overwrite(f, at, []byte{f.read(at, 1)[0] ^ 1<<r.IntN(8)})
 		}
-		b[0] ^= 1 << r.IntN(8)
-		if _, err := f.WriteAt(b[:], at); err != nil {
-			w.fatalf("%v", err)
-		}
-		w.tracef("a bit of the image of %s flips at %d", m.name, at)
-	}
-	if err := f.Close(); err != nil {
-		w.fatalf("%v", err)
 	}
 	s.start(m)
 	w.await("the rotten image is repaired", healthyMax, func() bool {
@@ -252,15 +238,8 @@ func flipRecord(w *world, m *machine, seq record.Seq, ext string) error {
 		if at < 0 {
 			continue
 		}
-		f, err := m.mem.OpenReadWrite(dir+"/"+name, vfs.WriteCategoryUnspecified)
-		if err != nil {
-			return err
-		}
-		if _, err := f.WriteAt([]byte{b[at] ^ 4}, int64(at)); err != nil {
-			return err
-		}
-		w.tracef("a bit of record %d flipped in %s of %s", seq, name, m.name)
-		return f.Close()
+		w.overwrite(file{m.mem, dir + "/" + name}, int64(at), []byte{b[at] ^ 4})
+		return nil
 	}
 	return fmt.Errorf("record %d is in no file of %s: %w", seq, m.name, fs.ErrNotExist)
 }

@@ -54,7 +54,7 @@ var formerFaults = []struct{ rule, profile, cannot string }{
 	{"drain onto a disk that is smaller than the volume", "thin", ""},
 	{"open a time by a wrong clock", "clocks", ""},
 	{"count a snapshot whatever its time", "clocks", ""},
-	{"rebuild without booking the space", "", "a bubble cannot measure images, so its disks must be far larger than the volumes"},
+	{"rebuild without booking the space", "", "two rebuilds would have to copy more than a disk's reserve of 256 MiB, which is too slow in memory"},
 	{"save all of a trim before any of it is freed", "", "files in memory have no holes, so a trim frees nothing"},
 	{"delete a former copy for its clone's blocks", "", "files in memory share no blocks"},
 }

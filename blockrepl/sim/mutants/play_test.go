@@ -128,6 +128,8 @@ func (ps *programs) run(ctx context.Context, pkg string, env []string, most time
 		return "", 0, err
 	case ctx.Err() != nil:
 		err = fmt.Errorf("%q does not end within %v, or the time for all of them is up", args, most)
+	case bytes.Contains(out, []byte("does not end; repeat with")): // the fleet's own limit, which the machine's load can reach
+		err = fmt.Errorf("%q does not end", args)
 	case bytes.Contains(out, []byte("no tests to run")):
 		err = fmt.Errorf("there is no such test: %q", args)
 	case err != nil:
