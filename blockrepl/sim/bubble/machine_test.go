@@ -75,9 +75,10 @@ type process struct {
 
 	paused atomic.Pointer[pause] // nil: it runs
 
-	once sync.Once
-	gone chan struct{} // closed when it is dead, although its goroutines may still run
-	left *vfs.MemFS    // the state that it leaves on disk; set before gone is closed
+	once  sync.Once
+	dying atomic.Bool   // set before its connections break, and so before it is dead
+	gone  chan struct{} // closed when it is dead, although its goroutines may still run
+	left  *vfs.MemFS    // the state that it leaves on disk; set before gone is closed
 }
 
 func (m *machine) process() *process {
@@ -215,6 +216,7 @@ func (m *machine) options(p *process) server.Options {
 // from within a call of the disk.
 func (p *process) die(keep int, silent bool) {
 	p.once.Do(func() {
+		p.dying.Store(true)
 		p.port.kill(silent)
 		m := p.m
 		rng := rand.New(rand.NewPCG(m.w.seed, 'c'<<40|uint64(m.i)<<32|m.boots))

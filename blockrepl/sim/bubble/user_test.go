@@ -311,7 +311,7 @@ func (u *user) giveUp(e *export, err error) {
 	case locked(u.t, func() bool { return !u.v.state.is(present) }):
 	case replied:
 		u.failf("an error has reached it at %s: %v", e.p.m.name, err)
-	case u.habit == local && !e.p.dead() && e.p.ctx.Err() == nil:
+	case u.habit == local && !e.p.dying.Load() && !e.p.dead() && e.p.ctx.Err() == nil:
 		u.failf("its own server %s has closed the connection: %v", e.p.m.name, err)
 	}
 	if u.habit == local || u.habit != roaming && u.rng.IntN(2) == 0 {
