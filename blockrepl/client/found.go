@@ -50,7 +50,9 @@ const (
 	FateLiving  Fate = "living"
 	FateRemoved Fate = "removed"  // while a master served it
 	FateGivenUp Fate = "given-up" // it was removed without a master, so the image may be its last
-	FateUnknown Fate = "unknown"  // the cluster has no record of it
+	// FateOverruled means that the volume lives, but the operator has forced a copy to lead that may have been older.
+	FateOverruled Fate = "overruled"
+	FateUnknown   Fate = "unknown" // the cluster has no record of it
 )
 
 // RecoverRequest is the body of POST /v1/recover.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -76,6 +77,7 @@ func (v *Volume) describe(ctx context.Context) error {
 		d.Volume, d.Size, d.Standing = st.Config.UUID, st.Size, wholeness(v.rep)
 		if d.Standing == client.StandingBehind && st.Config.HasInSync(v.host.ID) {
 			d.Standing = client.StandingInSync
+			d.Ahead = slices.ContainsFunc(st.Config.Members, func(m roster.Member) bool { return m.Role != roster.Witness && !st.Config.HasInSync(m.ID) })
 		}
 		return d
 	})
@@ -93,7 +95,11 @@ func Described(r *roster.Roster, shared bool, historySeconds int64) disks.Descri
 	set := option.Report(r)
 	set.HistorySeconds = &historySeconds
 	values := option.OfReport(&set).With(option.Of(&client.CreateRequest{Shared: shared})).With(o.MemberValues())
-	return disks.Description{Epoch: r.Epoch, Roster: r.Number, Options: values.Changed()}
+	d := disks.Description{Epoch: r.Epoch, Roster: r.Number, Options: values.Changed()}
+	if n := len(r.Forks); n > 0 {
+		d.Fork = r.Forks[n-1].ID
+	}
+	return d
 }
 
 // MemberValues returns the servers of each role as options.

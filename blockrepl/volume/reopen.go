@@ -33,7 +33,7 @@ func (h *Host) Retry(v *Volume) {
 func (h *Host) retryOpen(v *Volume, wantsImage bool) {
 	var job *jobs.Job
 	job = h.Jobs.Add(jobs.Kind{Name: "open image", Retry: backoff.Between(reopenMin, reopenMax)}, func(ctx context.Context) (err error) {
-		if slices.Contains(h.All(), v) && !h.Disks.Linked(v.opt.Image) { // otherwise it is gone, or disks.Rescuer takes over
+		if !h.Disks.Linked(v.opt.Image) && slices.Contains(h.All(), v) { // otherwise disks.Rescuer takes over, or it is gone; a removal moves the link last
 			err = h.openAgain(ctx, v, opener{wantsImage: wantsImage}, h.Logs.Load())
 		}
 		if err == nil || errors.Is(err, ErrStopped) {

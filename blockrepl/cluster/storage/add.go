@@ -52,7 +52,7 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	if err := s.checkDisk(e, o.Image); err != nil {
 		return err
 	}
-	s.vetHeadStart(e.UUID)
+	s.vetHeadStart(e.UUID, false)
 	if again || filepath.IsAbs(e.Image) || !s.Lifecycle.IsThere(o.Image) || s.host.Had(e.UUID) {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (s *Storage) TryImage(e *datadir.Entry, overwrite bool) error {
 	if v == nil || !v.State().Witness { // a former copy has its image open
 		return nil
 	}
-	s.vetHeadStart(e.UUID)
+	s.vetHeadStart(e.UUID, true)
 	path := v.Path()
 	for _, other := range s.host.All() {
 		if other.Path() == path && !other.State().Witness {

@@ -52,20 +52,22 @@ func (s *Storage) Found() (list []Found) {
 			f.Cluster, listed = on.Cluster, directory.Volume{}
 		}
 		f.Volume, f.UUID, f.SizeBytes = cmp.Or(listed.Name, on.Name), f.Owner.String(), f.Description.Size
-		f.Standing, f.Since, f.Fate = on.Standing, on.Since, fateOf(&listed, on.Removed)
+		f.Standing, f.Since, f.Fate = on.Standing, on.Since, fateOf(&listed, &on.Description)
 		list = append(list, f)
 	}
 	return list
 }
 
 // fateOf describes the volume of a found image. listed is zero if the directory lacks it.
-func fateOf(listed *directory.Volume, removed bool) client.Fate {
-	switch {
+func fateOf(listed *directory.Volume, d *disks.Description) client.Fate {
+	switch n := len(listed.Forks); {
+	case listed.State == directory.Living && listed.ID == d.Volume && d.Ahead && n > 0 && listed.Forks[n-1] != d.Fork:
+		return client.FateOverruled
 	case listed.State == directory.Living || listed.State == directory.New:
 		return client.FateLiving
 	case listed.Change >= directory.GiveUpStep:
 		return client.FateGivenUp
-	case listed.State != "" || removed:
+	case listed.State != "" || d.Removed:
 		return client.FateRemoved
 	}
 	return client.FateUnknown
@@ -76,9 +78,10 @@ func (s *Storage) headStart(id record.VolumeID) (best disks.Found, ok bool) {
 	for _, f := range s.Found() {
 		_, spared := s.spared.Load(f.on.Handle)
 		switch {
-		case id.IsZero() || f.on.Err != nil || spared:
+		case id.IsZero() || f.on.Err != nil:
 		case f.on.Heir == id:
 			return f.on, true
+		case spared || f.Fate == client.FateOverruled:
 		case f.Owner == id && f.Cluster == "" && f.on.Heir.IsZero() && (!ok || f.UsedBytes > best.UsedBytes):
 			best, ok = f.on, true
 		}
@@ -92,8 +95,9 @@ func (s *Storage) HasHeadStart(id record.VolumeID) bool {
 	return ok
 }
 
-// vetHeadStart keeps a new copy of a volume from overwriting a found image while that may have its lost blocks.
-func (s *Storage) vetHeadStart(id record.VolumeID) {
+// vetHeadStart keeps a new copy of a volume from overwriting a found image while that may have its lost blocks,
+// or writes that its next master may lack. A witness takes none, unless it is about to become a copy.
+func (s *Storage) vetHeadStart(id record.VolumeID, becomesCopy bool) {
 	ctx := s.host.Running // each call has a bound
 	for _, f := range s.Found() {
 		if f.Owner != id {
@@ -101,7 +105,9 @@ func (s *Storage) vetHeadStart(id record.VolumeID) {
 		}
 		_ = s.Directory.Refresh(ctx, []directory.Key{directory.VolumeKey(id)}) // a new server may not know the members yet
 		s.spared.Delete(f.on.Handle)
-		if im := s.leftoverOf(&f); !s.Leftovers.MayOverwrite(ctx, &im) {
+		listed, _ := s.Directory.Table().Volume(id)
+		witness := slices.ContainsFunc(listed.Members, func(m directory.Seat) bool { return m.ID == s.host.ID && m.Role == roster.Witness })
+		if im := s.leftoverOf(&f); witness && !becomesCopy || !s.Leftovers.MayOverwrite(ctx, &im, f.on.Ahead) {
 			s.spared.Store(f.on.Handle, true)
 		}
 	}

@@ -51,7 +51,7 @@ func identify(q *client.RecoverRequest, matches []storage.Found) (storage.Found,
 	matches = slices.DeleteFunc(slices.Clone(all), func(f storage.Found) bool {
 		return !f.Description.Heir.IsZero() && f.Owner != f.Description.Heir && slices.ContainsFunc(all, func(o storage.Found) bool { return o.Owner == f.Description.Heir })
 	})
-	for _, fate := range []client.Fate{client.FateLiving, client.FateUnknown, client.FateGivenUp, client.FateRemoved, ""} {
+	for _, fate := range []client.Fate{client.FateLiving, client.FateOverruled, client.FateUnknown, client.FateGivenUp, client.FateRemoved, ""} {
 		like := slices.DeleteFunc(slices.Clone(matches), func(f storage.Found) bool { return f.Fate != fate })
 		if slices.ContainsFunc(like, func(f storage.Found) bool { return f.Owner != like[0].Owner }) {
 			return storage.Found{}, refuse("several volumes were called %s; choose an image with --from: %s", q.Volume, listed(like))

@@ -144,7 +144,9 @@ func (l *lab) drive(i int) *diskstest.Drive { return l.racks[i].At(mount) }
 // image returns the path of the only image on a server's drive.
 func (l *lab) image(i int) string {
 	l.T.Helper()
-	paths := slices.Collect(maps.Keys(l.drive(i).Images()))
+	images := l.drive(i).Images()
+	maps.DeleteFunc(images, func(_ string, length int64) bool { return length == 0 })
+	paths := slices.Collect(maps.Keys(images))
 	if len(paths) != 1 {
 		l.T.Fatalf("server %d has the images %v", i, paths)
 	}
@@ -408,6 +410,27 @@ func TestSurvivingCopyIsGivenUpOnlyOnRequest(t *testing.T) {
 		l.refuses(client.RecoverRequest{Volume: "v"}, "server c has a copy", "--accept-loss")
 		l.recover(client.RecoverRequest{Volume: "v", AcceptLoss: true})
 		l.holds("v", a, b)
+	})
+}
+
+func TestImageThatIsNewerThanAPromotedCopyIsKeptAndNamed(t *testing.T) {
+	inLab(t, 3, func(t *testing.T, l *lab) {
+		l.create(client.CreateRequest{Witnesses: []string{"c"}}, "a", "b")
+		l.Kill(b)
+		l.is("v", client.StateDegraded)
+		l.write(a, "v", 0, bytes.Repeat([]byte("new!"), 1024))
+		time.Sleep(time.Second)
+		newer := l.image(a)
+		l.reinstall(a)
+		l.Start(b)
+		time.Sleep(5 * time.Second)
+		l.Must(l.Operator(b).Promote(t.Context(), "v", client.PromoteRequest{AcceptLoss: true, OldMasterDead: true}))
+		l.is("v", client.StateHealthy)
+		time.Sleep(15 * time.Second)
+		if !bytes.Equal(l.read(a, newer), l.content) {
+			t.Fatal("the newer image was overwritten or deleted")
+		}
+		l.wantText(l.status().Servers[a], "a forced promotion has given up", "volume recover v-found1 --from "+mount+newer)
 	})
 }
 

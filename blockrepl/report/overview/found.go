@@ -99,6 +99,8 @@ func nameOrphans(s *client.ClusterStatus, server *client.ServerStatus, orphans [
 			of = "a volume: " + f.Undescribed
 		case f.Cluster != "":
 			of += " in cluster " + f.Cluster
+		case f.Fate == client.FateOverruled:
+			of += " with the writes that a forced promotion has given up"
 		case f.Fate == client.FateGivenUp:
 			of += ", which was given up"
 		}

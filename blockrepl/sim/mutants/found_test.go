@@ -21,6 +21,9 @@ var foundImages = area{"blockrepl", []mutation{
 	{"delete an image that another data directory has used", test("TestOnlyImageStaysUntilItIsRecovered"), edits{
 		{"if spared, err := s.spares(note); spared || err != nil {", "if _, err := s.o.Host.Readlink(note); err != nil {"},
 	}},
+	{"overwrite a found image that is newer than its volume", test("TestImageThatIsNewerThanAPromotedCopyIsKeptAndNamed"), edits{
+		{"if ahead && c.Master() == nil {", "if ahead && c.Master() == nil && false {"},
+	}},
 	{"overwrite a found image although blocks are lost", test("TestImageIsNotOverwrittenWhileItMayHaveALostBlock"), edits{
 		{"return len(damaged) == 0", "return true"},
 	}},

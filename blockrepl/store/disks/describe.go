@@ -34,8 +34,12 @@ type Description struct {
 	Size        int64              `json:"size"`
 	Standing    client.Standing    `json:"standing"`
 	// Epoch and Roster are the version of the roster that the copy knew last.
-	Epoch   record.Epoch      `json:"epoch,omitzero"`
-	Roster  uint64            `json:"roster,omitempty"`
+	Epoch  record.Epoch `json:"epoch,omitzero"`
+	Roster uint64       `json:"roster,omitempty"`
+	// Ahead is set if the copy was in sync and another was not. Fork is the id of the roster's last fork. After a further
+	// one, the image may have writes that the volume lacks.
+	Ahead   bool              `json:"ahead,omitempty"`
+	Fork    uint64            `json:"fork,omitempty"`
 	Removed bool              `json:"removed,omitempty"`
 	Options map[string]string `json:"options,omitempty"` // as in package option, with the members
 	Since   time.Time         `json:"since"`             // the last change of any other field

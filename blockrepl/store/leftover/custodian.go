@@ -126,9 +126,14 @@ func (k *Custodian) Round(ctx context.Context) {
 }
 
 // MayOverwrite reports whether a resync may begin with a found image. That would destroy the blocks which the volume
-// has lost, so it offers them first, and refuses if some stay lost. Without a master there is no resync yet.
-func (k *Custodian) MayOverwrite(ctx context.Context, im *Image) bool {
-	damaged, _ := damageOf(k.host.Case(ctx, im).Reports)
+// has lost, so it offers them first, and refuses if some stay lost. If the image was ahead of another
+// copy, it also refuses while there is no master: the operator may yet promote that copy.
+func (k *Custodian) MayOverwrite(ctx context.Context, im *Image, ahead bool) bool {
+	c := k.host.Case(ctx, im)
+	if ahead && c.Master() == nil {
+		return false
+	}
+	damaged, _ := damageOf(c.Reports)
 	if len(damaged) > 0 {
 		k.offerAll(ctx, im, damaged)
 		damaged, _ = damageOf(k.host.Case(ctx, im).Reports)

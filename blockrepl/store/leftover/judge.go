@@ -108,6 +108,7 @@ func MayGo(c Case) *Objection {
 		return &Objection{Why: "the rebuild is not complete"}
 	case c.Kind != FailedCopy && !slices.ContainsFunc(copies, func(r Report) bool { return r.Scrub == nil || !r.Scrub.Unchecked }):
 		return &Objection{Why: "some blocks of the volume have no checksum until its next scrub"}
+	case c.Kind == FoundImage && slices.Contains(master.Members, c.Holder): // the holder's own copy could have overwritten it
 	case (c.Early || c.Kind == FoundImage) && slices.ContainsFunc(c.Reports, func(r Report) bool { return r.State != client.StateHealthy }):
 		return &Objection{Why: "the volume is not healthy"}
 	}
