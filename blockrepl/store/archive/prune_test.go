@@ -1,8 +1,10 @@
 package archive
 
 import (
+	"bytes"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -30,5 +32,34 @@ func TestPruningSparesSnapshots(t *testing.T) {
 		if old, kept, stay := c.keep.spare(bases(10, 20), bases(30), own); !slices.Equal(old, c.goes) || len(old)+len(kept)+len(stay) != 4 {
 			t.Errorf("%s: %v go, %v and %v stay; want that %v go", name, old, kept, stay, c.goes)
 		}
+	}
+}
+
+// The servers would soon store lost chunks again, so only this test sees a pruning that deletes them.
+func TestPruningKeepsTheChunksOfASnapshot(t *testing.T) {
+	ctx, a := t.Context(), &Archive{Store: newMemoryStore(), Volume: volumeID}
+	s := Snapshot{Name: "first", Number: 1, Time: noon, Size: 1024}
+	if err := a.CopySnapshot(ctx, SnapshotCopy{Snapshot: s, Server: "a", Source: still("first")}); err != nil {
+		t.Fatal(err)
+	}
+	for _, number := range []record.Seq{2, 3} {
+		base, err := a.CopyChunks(ctx, still{byte(number)}, CopyOptions{})
+		if err == nil {
+			base.BaseName = BaseName{At: record.Pos{Seq: number}, From: record.Pos{Seq: number}, Time: int64(number)}
+			err = a.PutBase(ctx, base)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	lock, err := a.Lock(ctx, "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if deleted, err := a.Prune(ctx, lock, Keep{Age: time.Hour, Snapshots: []Snapshot{s}, AsOf: 3}, time.Now()); err != nil || deleted != 2 {
+		t.Errorf("%d objects are deleted, %v; want the older base and its chunk", deleted, err)
+	}
+	if p, err := a.PlanSnapshot(ctx, s); !bytes.HasPrefix(restored(t, p, err), []byte("first")) {
+		t.Error("the snapshot has another content")
 	}
 }

@@ -163,6 +163,9 @@ func (h *archiveHistory) play() {
 	h.write()
 	h.awaitArchived()
 	h.awaitSnapshots()
+	h.changeDescription()
+	time.Sleep(time.Minute + time.Second)
+	h.check()
 }
 
 func (h *archiveHistory) changeFaults() {
