@@ -12,7 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Head describes an archived volume. It is the only mutable object apart from locks. Servers replace it by
+// Head lists the records of an archived volume. Servers replace it by
 // compare-and-swap, and it may lag behind the stored records (see inventory.go).
 type Head struct {
 	Version int             `json:"version"`
@@ -22,9 +22,6 @@ type Head struct {
 	Size    int64           `json:"size_bytes"` // at the end of the newest line
 	Server  string          `json:"server"`     // the writer
 	Written time.Time       `json:"written"`    // by its clock
-	// Options holds the volume's archived options that differ from their defaults; see package option. Release 0.3.0
-	// ignores the field, and omits it when it writes the head.
-	Options map[string]string `json:"options,omitempty"`
 	// Lines are the gapless runs of records, ascending. Invariant: 1 <= len(Lines) <= linesMax.
 	Lines []Line `json:"lines"`
 	// Epochs lists the masterships that the cluster remembers. It determines which stored records still

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -44,7 +43,7 @@ var ErrTrimmed = errors.New("no server has these records any more")
 type Uploader struct {
 	Archive *Archive
 	Journal Journal
-	// About returns the cluster, name, size, options, server and time for a new head.
+	// About returns the cluster, name, size, server and time for a new head.
 	About func() Head
 
 	head        *Head  // reconciled with the stored parts; nil before the first Refresh
@@ -147,11 +146,8 @@ func (u *Uploader) take(h *Head) {
 	}
 }
 
-// IsCurrent reports whether the head last read or written has the volume's present name and options.
-func (u *Uploader) IsCurrent() bool {
-	about := u.About()
-	return u.head != nil && u.head.Name == about.Name && maps.Equal(u.head.Options, about.Options)
-}
+// IsCurrent reports whether the head last read or written has the volume's present name.
+func (u *Uploader) IsCurrent() bool { return u.head != nil && u.head.Name == u.About().Name }
 
 // End returns the last record known to be archived, which is zero for an empty archive. It returns false
 // before the first successful Refresh.
@@ -215,7 +211,6 @@ func (u *Uploader) send(ctx context.Context) (gap string, err error) {
 func (u *Uploader) write(ctx context.Context, h *Head) error {
 	about, epochs := u.About(), u.Journal.Epochs()
 	h.Cluster, h.Name, h.Size, h.Server, h.Written = about.Cluster, about.Name, about.Size, about.Server, about.Written
-	h.Options = about.Options
 	if n := len(h.Epochs); n == 0 || len(epochs) > 0 && !epochs[len(epochs)-1].Epoch.Less(h.Epochs[n-1].Epoch) { // otherwise this journal lags behind the head
 		h.Epochs = epochs
 	}
@@ -239,7 +234,7 @@ func (u *Uploader) write(ctx context.Context, h *Head) error {
 // of the parts record it too.
 func (u *Uploader) outdated(h *Head) bool {
 	s, last := u.stored, len(h.Lines)-1
-	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size || !maps.Equal(s.Options, h.Options) ||
+	if s.Cluster != h.Cluster || s.Name != h.Name || s.Size != h.Size ||
 		!slices.Equal(s.Epochs, h.Epochs) || len(s.Lines) != len(h.Lines) ||
 		!slices.Equal(s.Lines[:last], h.Lines[:last]) || s.Lines[last].From != h.Lines[last].From {
 		return true

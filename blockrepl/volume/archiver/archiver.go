@@ -10,7 +10,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
-	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
@@ -111,8 +110,7 @@ func (a *Archiver) archive() *archive.Archive {
 
 func (a *Archiver) about() archive.Head {
 	o := &a.host
-	options := optionsOf(a.v.Roster(), a.v.History(), a.shared.Load()).Changed().Only(func(o *option.Option) bool { return o.Archived })
-	return archive.Head{Options: options, Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
+	return archive.Head{Cluster: o.Cluster, Name: a.v.Name(), Size: a.v.State().Size, Server: o.Self.String(), Written: o.Wall().UTC()}
 }
 
 // close ends the jobs, and abandons the base in progress.
