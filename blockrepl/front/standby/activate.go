@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -26,7 +27,13 @@ import (
 //
 // One record decides. If it also begins a rollback, any master finishes the activation without the command.
 
-var activateRoute = relay.Route[client.ActivateRequest, client.Activation]{Path: "/peer/standby/{name}/activate", Long: true}
+var activateRoute = relay.Route[client.ActivateRequest, activated]{Path: "/peer/standby/{name}/activate", Long: true}
+
+// activated is the outcome for one volume.
+type activated struct {
+	client.Activation
+	Lacks []string `json:"lacks,omitempty"` // snapshots of the source
+}
 
 const (
 	// restTries bounds the attempts to take the rest of an archive that answers.
@@ -64,7 +71,11 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 		pending, patient := len(list), time.Since(began) < masterWait && ctx.Err() == nil
 		list = slices.DeleteFunc(list, func(l local) bool { return patient && l.Master.IsZero() })
 		for i, a := range s.activateAll(ctx, &q, list) {
-			done[list[i].ID], r.Volumes = true, append(r.Volumes, a)
+			done[list[i].ID], r.Volumes = true, append(r.Volumes, a.Activation)
+			if len(a.Lacks) > 0 {
+				r.Warnings = append(r.Warnings, fmt.Sprintf("%s lacks its source's snapshots %s; to get one from the archive: blockrepl backup restore NEW --source %.8s --at NAME",
+					a.Volume, units.Some(a.Lacks, 5), a.SourceUUID))
+			}
 		}
 		if first {
 			if err := <-discovered; err != nil {
@@ -111,8 +122,8 @@ func (s *Service) selection(q *client.ActivateRequest, locals []local) (list []l
 	return list, nil
 }
 
-func (s *Service) activateAll(ctx context.Context, q *client.ActivateRequest, list []local) []client.Activation {
-	report := make([]client.Activation, len(list))
+func (s *Service) activateAll(ctx context.Context, q *client.ActivateRequest, list []local) []activated {
+	report := make([]activated, len(list))
 	each(len(list), commandsMax, func(i int) {
 		l := &list[i]
 		a, err := atMaster(ctx, s, activateRoute, l, *q)
@@ -121,7 +132,7 @@ func (s *Service) activateAll(ctx context.Context, q *client.ActivateRequest, li
 			a.Already = true
 		}
 		if err != nil {
-			a = client.Activation{Volume: l.Name, UUID: l.ID.String(), Failure: err.Error()}
+			a = activated{Activation: client.Activation{Volume: l.Name, UUID: l.ID.String(), Failure: err.Error()}}
 		}
 		report[i] = a
 	})
@@ -129,12 +140,12 @@ func (s *Service) activateAll(ctx context.Context, q *client.ActivateRequest, li
 }
 
 // activation describes the moment that a volume has.
-func activation(name string, id record.VolumeID, s *writers.Standby) client.Activation {
-	return client.Activation{Volume: name, UUID: id.String(), SourceUUID: s.Has.Volume.String(), Number: uint64(s.Has.Seq), Time: timeOf(s.Has.Time)}
+func activation(name string, id record.VolumeID, s *writers.Standby) activated {
+	return activated{Activation: client.Activation{Volume: name, UUID: id.String(), SourceUUID: s.Has.Volume.String(), Number: uint64(s.Has.Seq), Time: timeOf(s.Has.Time)}}
 }
 
 // activateOne runs on the volume's master.
-func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.ActivateRequest) (r client.Activation, err error) {
+func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.ActivateRequest) (r activated, err error) {
 	f := s.followerOf(v)
 	if !q.DryRun {
 		release, err := f.seize(ctx)
@@ -158,18 +169,21 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.Ac
 		}
 		return r, s.awaitActivation(ctx, v)
 	}
-	var answered *archive.Archive
+	var answered *session
 	incomplete := ""
 	if state.Phase == writers.Following && (!q.All || !state.Source.Removed) {
 		answered, incomplete = s.takeRest(ctx, v, f, &q)
 		state = v.Standby()
 	}
 	if q.All && state.Phase == writers.Following && state.Source.Removed {
-		return client.Activation{Volume: v.Name(), UUID: v.UUID().String(), Skipped: "its source was removed"}, nil
+		return activated{Activation: client.Activation{Volume: v.Name(), UUID: v.UUID().String(), Skipped: "its source was removed"}}, nil
 	}
 	next, b, err := s.decide(ctx, v, state, &q, incomplete)
 	r = activation(v.Name(), v.UUID(), &next)
 	r.Incomplete = incomplete
+	if answered != nil {
+		r.Lacks = answered.lacking()
+	}
 	if err != nil || q.DryRun {
 		return r, err
 	}
@@ -180,13 +194,15 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.Ac
 	if err := s.awaitActivation(ctx, v); err != nil {
 		return r, err
 	}
-	s.announce(ctx, v, answered)
+	if answered != nil {
+		s.announce(ctx, v, answered.a)
+	}
 	return r, nil
 }
 
-// takeRest brings a standby to the end of the archive. It returns that archive if it answers, and why the source may
+// takeRest brings a standby to the end of the archive. It returns the closed session if that answers, and why the source may
 // have had more.
-func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q *client.ActivateRequest) (answered *archive.Archive, incomplete string) {
+func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q *client.ActivateRequest) (answered *session, incomplete string) {
 	if q.IgnoreArchive {
 		return nil, "the archive was not read"
 	}
@@ -202,10 +218,13 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 		if unread != nil {
 			return answered, "the archive cannot be read: " + cmp.Or(err, unread).Error()
 		}
-		if answered, err = x.a, x.noteSource(ctx); err == nil {
+		if answered, err = x, x.noteSource(ctx); err == nil {
 			err = x.catchUp(ctx)
 		}
-		_, _ = x.mirror(ctx) // the content matters more
+		if x.source.Described && !x.state.Source.Removed {
+			_ = x.followRemovals(ctx) // the content matters more
+		}
+		_, _ = x.mirror(ctx) // likewise
 		x.close()
 		again := time.Since(began) < x.patience()
 		if err != nil && !errors.Is(err, errGap) && !errors.Is(err, errRollsBack) {
@@ -219,6 +238,8 @@ func (s *Service) takeRest(ctx context.Context, v *volume.Volume, f *follower, q
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
+	case f.leftOut:
+		return answered, "the source has backup=no, so the archive lacks its writes since then"
 	case errors.Is(err, errGap):
 		return answered, "the archive has later records, but lacks those before them"
 	case errors.Is(err, errRollsBack):
@@ -309,9 +330,6 @@ func (s *Service) finishActivation(ctx context.Context, v *volume.Volume) error 
 // announce tells the source's cluster of its successor, if this one may write to that archive. The archiver does the same
 // in this cluster's own archive, which may be another.
 func (s *Service) announce(ctx context.Context, v *volume.Volume, source *archive.Archive) {
-	if source == nil {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, answerWait/2)
 	defer cancel()
 	st := v.State()

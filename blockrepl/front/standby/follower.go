@@ -53,6 +53,7 @@ type heard struct {
 	current          time.Time  // that of the last word which the standby had caught up with
 	pulses           bool       // the source speaks even while it is idle
 	unwritten        bool       // it holds only zeroes, whatever its number
+	leftOut          bool       // it has backup=no
 	failure          error
 	failing          time.Time // since when
 	notes            []string
@@ -187,7 +188,7 @@ func (f *follower) listen(ctx context.Context, x *session) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.archive, f.cluster, f.pulses = x.a.Store.String(), x.source.Cluster, f.pulses || pulses
-	f.unwritten = x.source.Unwritten
+	f.unwritten, f.leftOut = x.source.Unwritten, x.source.LeftOut()
 }
 
 // hear notes that the source had reached a number at some time.
@@ -229,6 +230,8 @@ func (h *heard) measure(st *client.StandbyStatus, state *writers.Standby, now ti
 	}
 	switch {
 	case state.Source.Removed && h.has(state):
+	case h.leftOut:
+		return "the standby does not get its source's writes, because that has backup=no"
 	case h.failure != nil && now.Sub(h.failing) > lateAfter:
 		return fmt.Sprintf("the standby has not followed its source for %v%s", units.Short(now.Sub(h.failing).Truncate(time.Minute)), cause)
 	case copied && lag > lateAfter:
@@ -272,6 +275,9 @@ func (s *Service) Status(v *volume.Volume) (st *client.StandbyStatus, why []stri
 		if late := f.measure(st, state, s.server.Wall()); late != "" {
 			st.Late, why = true, append(why, late)
 			next = "check the archive and the source's cluster; or, if that is lost: blockrepl backup activate --all"
+			if f.leftOut {
+				next = "in the source's cluster: blockrepl volume set " + cmp.Or(state.Source.Name, v.Name()) + " backup=yes"
+			}
 		}
 	}
 	return st, why, next

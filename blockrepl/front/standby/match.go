@@ -110,7 +110,7 @@ func pair(order *directory.Follow, c *archive.Catalog, table *directory.Table, l
 			}
 			continue
 		}
-		if !wanted || isOver(e) {
+		if !wanted || isOver(e) || e.LeftOut() {
 			continue
 		}
 		p := pairing{source: e, action: client.FollowCreates, name: e.Name}

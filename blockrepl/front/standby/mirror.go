@@ -29,7 +29,7 @@ const (
 	// expiryMargin lets the source's snapshot expire before its copy, which keeps its own term for after an activation.
 	expiryMargin = time.Hour
 	// A snapshot that the archive cannot supply is tried again after at most visitRetry. One that was copied and is gone
-	// again, for lack of space, waits for visitAgain.
+	// again for lack of space, or whose copy has met damage, waits for visitAgain.
 	visitRetry = 5 * time.Minute
 	visitAgain = 24 * time.Hour
 )
@@ -114,9 +114,12 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 			continue
 		}
 		if last := visits[key]; !time.Now().Before(last.until) {
+			copies := x.copies
 			switch err := x.visit(ctx, s); {
 			case errors.Is(err, errNotYet):
 				continue
+			case x.copies > copies && archive.IsDamage(err): // each attempt takes the standby back and forth
+				visits[key] = outcome{time.Now().Add(visitAgain), 0, "it is damaged in the archive"}
 			case archive.IsDamage(err), errors.Is(err, errGap):
 				visits[key] = outcome{time.Now().Add(backoff.Between(pollEvery/2, visitRetry).After(last.failures + 1)), last.failures + 1, "the archive cannot supply it yet"}
 			case err != nil:
@@ -130,6 +133,16 @@ func (x *session) visitSnapshots(ctx context.Context) (notes []string, err error
 		}
 	}
 	return notes, nil
+}
+
+// lacking returns the source's snapshots of which the standby has no copy.
+func (x *session) lacking() (names []string) {
+	for _, s := range x.source.Snapshots {
+		if have, _ := x.find(s.Name); have.Time != s.Time.UnixNano() {
+			names = append(names, s.Name)
+		}
+	}
+	return names
 }
 
 // visit identifies a snapshot of the source, and outcome is that of the last attempt to copy it.
@@ -185,9 +198,9 @@ func (x *session) visit(ctx context.Context, s archive.Snapshot) error {
 	return x.replay(ctx, t, s.Number)
 }
 
-// followedOptions selects the options that follow the source's. Where the copies lie is the matter of each site.
+// followedOptions selects the options that follow the source's. Placement and backups are the matter of each site.
 func followedOptions(o *option.Option) bool {
-	return option.Settable(o) && o.Name != option.Tags && o.Name != option.Apart
+	return option.Settable(o) && o.Name != option.Tags && o.Name != option.Apart && o.Name != option.Backup
 }
 
 // followOptions sets the options that the source has changed. One that the operator sets here stays until then.

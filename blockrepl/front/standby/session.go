@@ -42,6 +42,7 @@ type session struct {
 	conn    *volume.Conn // nil until the first change
 	content *refill.Content
 	patcher archive.Patcher
+	copies  int // of bases, begun so far
 }
 
 // openSession reads what the archive says of v's source. The caller has the follower's turn, and closes the session.
@@ -243,6 +244,7 @@ func (x *session) copyBase(ctx context.Context, plan *archive.Plan) (reached wri
 	if err := x.stretch(ctx, writers.Stretch{}); err != nil {
 		return reached, err
 	}
+	x.copies++
 	return stretchOfBase(x.state, plan.Base), x.patcher.Patch(ctx, plan, work.Reach)
 }
 

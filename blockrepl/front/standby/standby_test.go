@@ -486,3 +486,21 @@ func TestStandbyWithMoreCopiesThanItsSourceOutlivesAServer(t *testing.T) {
 		b.awaitFollowed(a, "db")
 	})
 }
+
+func TestActivationNamesWhatTheStandbyLacks(t *testing.T) {
+	followed(t, 1, func(w *world, a, b *site) {
+		t, ctx := w.t, w.t.Context()
+		a.snapshot("db", client.BookmarkRequest{Name: "monday"})
+		b.awaitFollowed(a, "db")
+		time.Sleep(time.Minute) // for the description
+		a.must(a.operator().Set(ctx, "db", client.SetRequest{Backup: new(false)}))
+		w.await("backup=no in the status", func() bool { return strings.Contains(b.status("db").Reason, "backup=no") })
+		b.must(b.operator().Follow(ctx, client.FollowRequest{Stop: true}))
+		b.must(nil, b.volume("db").Timeline().CommitSnapshot(ctx, writers.Snapshot{Name: "monday", Remove: true}))
+		r, err := b.operator().Activate(ctx, client.ActivateRequest{All: true})
+		if err != nil || !strings.Contains(r.Volumes[0].Incomplete, "backup=no") || !strings.Contains(fmt.Sprint(r.Warnings), "snapshots monday") {
+			t.Errorf("activation: %+v, %v", r, err)
+		}
+		b.awaitArchived("db")
+	})
+}

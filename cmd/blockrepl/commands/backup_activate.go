@@ -28,8 +28,8 @@ removed, and stops following. After an interruption, repeat the command.
 
 Nothing stops the clients of the first site: make sure that they are gone. For a planned switch,
 stop them, type "blockrepl backup wait VOLUME" there, and activate here. Nothing is lost then.
-If the source may have had a later state, the command says so, and still exits with 0. With --json,
-"incomplete" has the reason.
+If the source may have had a later state, the command says so, and still exits with 0.
+With --json, "incomplete" has the reason.
 
 A volume is superseded once its standby was activated elsewhere. With --accept-loss it keeps its
 own content and takes writers again, and the other one is superseded instead.
