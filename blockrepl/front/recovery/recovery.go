@@ -94,6 +94,9 @@ func (s *Service) ask(ctx context.Context, q query) (f facts) {
 			f.silent = append(f.silent, r.From)
 			continue
 		}
+		for i := range r.Answer.Images {
+			r.Answer.Images[i].Server = r.From.String() // it is parsed again
+		}
 		f.answering, f.images, f.serving = append(f.answering, r.From), append(f.images, r.Answer.Images...), f.serving || r.Answer.Serving
 		if r.Answer.Journal {
 			f.journals = append(f.journals, r.From)
@@ -176,11 +179,13 @@ func (s *Service) handDown(ctx context.Context, p *plan, o *volume.Options) erro
 	}
 	for _, im := range p.Others { // a server that fails gets a new image, and keeps the old one
 		d := im.Description
-		d.Heir, d.Epoch, d.Roster = o.UUID, record.Epoch{}, 0
+		d.Heir, d.Epoch, d.Roster, d.Ahead = o.UUID, record.Epoch{}, 0, false
 		if d.Standing == client.StandingInSync {
 			d.Standing = client.StandingBehind
 		}
-		_, _ = bequeathRoute.Call(ctx, s.server.Relay, record.MustServerID(im.Server), bequest{o.Name, im.Path, d})
+		if to, err := record.ParseServerID(im.Server); err == nil {
+			_, _ = bequeathRoute.Call(ctx, s.server.Relay, to, bequest{o.Name, im.Path, d})
+		}
 	}
 	bequeathRoute.All(ctx, s.server.Relay, s.server.Linked(), bequest{Name: o.Name})
 	return nil
