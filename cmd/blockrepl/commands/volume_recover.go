@@ -28,7 +28,8 @@ the snapshots were in the lost journal, so check the file system before you moun
 "blockrepl disk list" names the images. See docs/disks.md.
 
 With --from it uses that image, and VOLUME may be a new name. With --all it recovers each
-unreachable volume that has an image; one that fails stops no other.
+unreachable volume that has an image; one that fails stops no other. It names, and fails
+for, any other volume that has an image and no master.
 
 EXAMPLES:
    blockrepl volume recover vol1 --dry-run
@@ -86,15 +87,20 @@ func recoverAll(c *cli.Context, a *client.Client, q client.RecoverRequest) (err 
 		return err
 	}
 	found, done := foundImages(st.Servers), []client.RecoverReport{}
+	var last error // of a request
 	for _, v := range st.ClusterVolumes {
-		i := slices.IndexFunc(found, func(f client.FoundImage) bool { return f.UUID == v.UUID && f.Volume == v.Name })
-		if v.State != client.StateUnreachable || i < 0 {
+		if !slices.ContainsFunc(found, func(f client.FoundImage) bool { return f.UUID == v.UUID }) || v.State == client.StateHealthy || v.State == client.StateDegraded {
 			continue
 		}
-		q.Volume = v.Name
-		r, failure := askOnce(c, a.Recover, q)
-		if _, silent := errors.AsType[*client.NoAnswerError](failure); silent {
-			return failure
+		var r client.RecoverReport
+		var failure error = &client.CommandError{Code: client.CodeRefused, Text: fmt.Sprintf("%s is %s, and a server still has it, so --all leaves it alone", v.Name, v.State), Next: "blockrepl status " + v.Name}
+		_, silent := errors.AsType[*client.NoAnswerError](last)
+		if silent {
+			failure = errors.New("it was not tried, since the server does not answer")
+		} else if v.State == client.StateUnreachable {
+			q.Volume = v.Name
+			r, failure = askOnce(c, a.Recover, q)
+			last = failure
 		}
 		switch {
 		case failure != nil && err == nil:
