@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -52,7 +53,7 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 		return r, &archiveError{cmp.Or(err, all.Damage)}
 	}
 	a := &archive.Archive{Store: store, Key: key, Volume: e.Volume}
-	if e.Seen, err = a.Seen(ctx); err != nil {
+	if e.Seen, err = lastSign(ctx, a, e); err != nil {
 		return r, &archiveError{err}
 	}
 	if err := d.checkGone(ctx, e, cmp.Or(q.Cluster, d.server.Cluster())); err != nil {
@@ -74,7 +75,19 @@ func (d *API) removeBackup(ctx context.Context, q *client.RemoveBackupRequest) (
 		Snapshots: len(e.Snapshots), Done: !q.DryRun}, nil
 }
 
-// silentFor is how long a volume of another cluster must have had no pulse before it counts as gone.
+// lastSign returns when the volume's servers last reached the archive. Those of 0.3.0 store no pulse.
+func lastSign(ctx context.Context, a *archive.Archive, e *archive.Entry) (time.Time, error) {
+	seen, err := a.Seen(ctx)
+	signs := []time.Time{seen, e.Written}
+	if inv, unread := a.Inventory(ctx); unread == nil && len(inv.Head.Lines) > 0 {
+		signs = append(signs, time.Unix(0, inv.Head.End().Time))
+	} else if !archive.IsDamage(unread) {
+		err = cmp.Or(err, unread)
+	}
+	return slices.MaxFunc(signs, time.Time.Compare), err
+}
+
+// silentFor is how long a volume of another cluster must have given no sign of life before it counts as gone.
 const silentFor = 10 * archive.PulseEvery
 
 // checkGone returns an error unless the archived volume belonged to cluster, and no server may still be sending it.
@@ -86,17 +99,16 @@ func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) e
 		return v.Standby != nil && v.Standby.State == client.StandbyFollowing && v.Standby.SourceUUID == e.Volume.String()
 	})
 	switch {
+	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < silentFor:
+		return fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
+			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), silentFor.Minutes())
 	case standby >= 0:
-		return fmt.Errorf("%w: the standby %s follows the backups of %s; first activate it: blockrepl backup activate %[2]s; or remove it: blockrepl volume remove %[2]s",
-			replica.ErrRefused, volumes[standby].Name, e.Name)
-	case !p.Gone && e.LeftOut():
+		return fmt.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: blockrepl volume remove %[2]s", replica.ErrRefused, volumes[standby].Name, e.Name)
+	case ours && !p.Gone && e.LeftOut():
 	case !p.Gone && len(p.Silent) > 0:
 		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, strings.Join(names(p.Silent), " "))
 	case !p.Gone:
 		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long", replica.ErrRefused, e.Name)
-	case !ours && e.Removed.IsZero() && d.server.Wall().Sub(e.Seen) < silentFor:
-		return fmt.Errorf("%w: volume %s still exists in another cluster, %s, whose servers reached the archive at %s; remove it there first, or wait until they have been silent for %v minutes",
-			replica.ErrRefused, e.Name, e.Cluster, client.FormatTime(e.Seen), silentFor.Minutes())
 	case e.Cluster != cluster && e.Cluster != "": // a rebuilt head may name none
 		return fmt.Errorf("%w: the backups of %s were made by cluster %s; if that no longer has the volume, add --cluster %[3]s", replica.ErrRefused, e.Name, e.Cluster)
 	}

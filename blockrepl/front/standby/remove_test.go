@@ -10,9 +10,11 @@ import (
 func TestBackupsOfASourceStayUntilItsStandbyIsActivated(t *testing.T) {
 	followed(t, 1, func(w *world, a, b *site) {
 		q := client.RemoveBackupRequest{Volume: a.volume("db").UUID().String(), Cluster: a.Servers[0].Cluster()}
+		_, err := b.operator().RemoveBackup(w.t.Context(), q)
+		wantRefusal(w.t, "backup remove of a living source", err, "still exists in another cluster")
 		a.faults(storeGone)
 		time.Sleep(11 * time.Minute) // virtual time
-		_, err := b.operator().RemoveBackup(w.t.Context(), q)
+		_, err = b.operator().RemoveBackup(w.t.Context(), q)
 		wantRefusal(w.t, "backup remove", err, "the standby db follows")
 
 		b.activate(client.ActivateRequest{All: true})

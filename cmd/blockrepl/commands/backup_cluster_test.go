@@ -43,6 +43,9 @@ func TestBackupListAndStatusCoverTheCluster(t *testing.T) {
 		o.Kill(2)
 		o.settle()
 		o.do("backup status", term.ExitUnhealthy, "no server reports on its backups")
+		o.Servers[0].Host().Archiving.Use(nil)
+		o.settle()
+		o.do("backup status --json", term.ExitUnhealthy, `"db"`)
 	})
 }
 
@@ -50,9 +53,12 @@ func TestBackupRemoveSparesTheVolumeOfAnotherCluster(t *testing.T) {
 	atCluster(t, func(o operator) {
 		ctx, a := o.T.Context(), &archive.Archive{Store: o.bucket.At(0), Volume: record.VolumeID{7}}
 		o.Must(a.Describe(ctx, func(*archive.Description) *archive.Description {
-			return &archive.Description{Cluster: "lab", Name: "theirs", Size: 1 << 20, Unwritten: true}
+			return &archive.Description{Cluster: "lab", Name: "theirs", Size: 1 << 20, Unwritten: true, Written: time.Now()}
 		}))
-		o.Must(nil, a.PutPulse(ctx, archive.Pulse{Time: time.Now().Add(-9 * time.Minute)}, time.Time{}))
+		o.do("backup remove theirs --yes", term.ExitRefused, "still exists in another cluster")
+		time.Sleep(9 * time.Minute) // virtual time
+		o.Must(nil, a.PutPulse(ctx, archive.Pulse{Time: time.Now().Add(-8 * time.Minute)}, time.Time{}))
+		time.Sleep(time.Minute) // virtual time
 		o.do("backup remove theirs --yes", term.ExitRefused, "still exists in another cluster")
 		time.Sleep(time.Minute) // virtual time
 		o.do("backup remove theirs --dry-run", 0, "would delete")

@@ -94,14 +94,15 @@ func backupsOf(ctx context.Context, a client.Client, own *client.Status, cluster
 const archiveTooLate = time.Minute
 
 func showArchives(c *cli.Context, cluster *client.ClusterStatus, list []volumeBackup) error {
-	if !slices.ContainsFunc(list, func(b volumeBackup) bool { return b.Server != "" }) {
+	unknown := cluster.Incomplete != "" || slices.ContainsFunc(cluster.ClusterVolumes, func(v client.ClusterVolume) bool { return v.State == client.StateUnreachable })
+	if !unknown && !slices.ContainsFunc(list, func(b volumeBackup) bool { return b.Server != "" }) {
 		if c.Bool("json") {
 			return term.PrintJSON(c.App.Writer, struct{}{})
 		}
 		return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("server %s sends no volume to an archive, nor does any other that answers", cluster.Server),
 			Next: "name one with [archive] url in each server's configuration, and reload; see docs/archive.md"}
 	}
-	found, late := map[string]volumeBackup{}, cluster.Incomplete != ""
+	found, late := map[string]volumeBackup{}, unknown
 	t := term.NewTable(c.App.Writer)
 	for _, b := range list {
 		a := &b.ArchiveStatus
