@@ -262,14 +262,15 @@ func struckAgain(d *dealer) {
 	d.add(action{do: "calm", after: 2 * fleetHealAfter})
 }
 
-// absentFounder creates a volume while a member is away. That returns for a moment, and is then removed from the volume.
+// absentFounder creates a volume while a member is away. That returns for a moment, and is then replaced.
 func absentFounder(d *dealer) {
 	d.volume = -1
 	d.add(action{do: "calm"})
 	d.add(action{do: "crash", at: d.oneOf("a", "b", "c"), lasts: 6 * time.Second})
 	d.add(action{do: "create", with: "absent", after: 3 * time.Second, at: "bystander", how: beside})
-	d.add(action{do: "crash", after: 3*time.Second + 2*d.delay + d.upTo(2*d.delay), at: "victim"})
-	d.add(action{do: "member-remove", with: "victim", after: 3 * time.Second, at: "typist"})
+	d.add(action{do: "crash", after: 3*time.Second + 3*d.delay + d.upTo(3*d.delay/2), at: "victim"})
+	d.add(action{do: "member-add", with: "copy", after: 3 * time.Second, at: "typist"})
+	d.add(action{do: "member-remove", with: "victim", after: 2 * time.Second, at: "typist"})
 	d.add(action{do: "calm", after: time.Second})
 }
 

@@ -145,6 +145,24 @@ func (t *trial) removeBackup(s *scene) *order {
 	}}
 }
 
+// restoreAll brings a removed volume back from the archive, as after the loss of a cluster. The name in the archive may
+// lag behind a rename. It returns nil if no volume suits.
+func (t *trial) restoreAll(s *scene) *order {
+	t.guard.Lock()
+	defer t.guard.Unlock()
+	i := slices.IndexFunc(t.ledgers, func(v *ledger) bool {
+		name := v.name.now[0]
+		return v.state.is(absent) && v.archived != nil && v.name.done == 0 && v.name.sure() && len(t.claimants(name)) == 0 && !t.expects(name)
+	})
+	if i < 0 {
+		return nil
+	}
+	v := t.ledgers[i]
+	from := v.archived
+	v.archived, v.expired = nil, true // the new volume takes its place
+	return &order{line: "backup restore --all " + v.uuid, once: true, begin: t.bears(v.name.now[0], func() *capture { return from }, habit(s.n)%habits)}
+}
+
 // diff must list each sector that has changed between a snapshot and the start of the command, and is not back.
 func (t *trial) diff(s *scene, at string, of *snapshot) *order {
 	return &order{line: "snapshot diff " + at, begin: func() func(outcome, answer) {

@@ -506,6 +506,9 @@ func (t *trial) drill(s *scene, name string) *order {
 }
 
 func (t *trial) restoreBackup(s *scene, _ string) *order {
+	if o := t.restoreAll(s); o != nil {
+		return o
+	}
 	name, from := locked(t, func() string { return t.newName(s) }), locked(t, func() *capture { return s.v.archived })
 	if from == nil || locked(t, func() bool { return len(t.claimants(name)) > 0 }) { // an empty volume of that name would be filled
 		return nil

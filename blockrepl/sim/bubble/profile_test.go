@@ -164,9 +164,9 @@ var preparations = []struct {
 	{"backup-wait", "backup-drill backup-restore", []int{0, 1}},
 	{"member-add", "member-remove", []int{0}},
 	{"drain", "undrain", []int{0}},
-	{"create", "remove undelete backup-remove", []int{0}},
-	{"backup-wait", "backup-remove", []int{-1}},
-	{"remove", "undelete backup-remove", []int{-1}},
+	{"create", "remove undelete backup-remove backup-restore", []int{0}},
+	{"backup-wait", "backup-remove backup-restore", []int{-1}},
+	{"remove", "undelete backup-remove backup-restore", []int{-1}},
 }
 
 // prepare adds those for the commands that are switched on.
