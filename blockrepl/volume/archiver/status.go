@@ -20,11 +20,15 @@ func (a *Archiver) report() *client.ArchiveStatus {
 	if why := a.v.LeftOut(); why != "" {
 		return &client.ArchiveStatus{Archive: a.o.Store.String(), LeftOut: why}
 	}
-	if !a.keeps.Load() {
-		return nil
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), tickEvery)
 	defer cancel()
+	if !a.keeps.Load() {
+		status, err := a.v.StatusSoon(ctx)
+		if _, ok := senderRank(&status, a.v.Suspect()); err != nil || !ok {
+			return nil
+		}
+		return &client.ArchiveStatus{Archive: a.o.Store.String(), Unseen: true} // the next round begins, as after an activation
+	}
 	used, _ := a.isUsed(ctx)
 	described := a.described(ctx, time.Now())
 	late, last := a.lag(time.Now()), records{a}.Committed()

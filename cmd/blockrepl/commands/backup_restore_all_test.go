@@ -240,6 +240,7 @@ func TestRestoreAllResumesInTheMiddleOfAVolume(t *testing.T) {
 		if n := reads.reset(0); n > parts*3/4 {
 			t.Errorf("the second run reads %d of %d objects", n, parts)
 		}
+		o.do("backup wait vol0 --timeout 5m", 0, "can be restored")
 		for i := range parts {
 			o.want("vol0", int64(i)*8192, strings.Repeat(string(rune('A'+i)), 8192))
 		}
