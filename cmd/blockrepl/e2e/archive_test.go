@@ -17,8 +17,35 @@ import (
 type s3 struct {
 	t         *testing.T
 	addr, dir string
+	url, key  string // of an archive in it
 	cmd       *exec.Cmd
 }
+
+// startS3 runs a store with an empty archive until the test ends.
+func startS3(t *testing.T) *s3 {
+	t.Helper()
+	if _, err := exec.LookPath("versitygw"); err != nil {
+		lacks(t, "versitygw in the PATH; `make s3` builds it")
+	}
+	dir := t.TempDir()
+	store := &s3{t: t, addr: fmt.Sprintf("127.0.0.1:%d", freePort(t)), dir: t.TempDir(), key: filepath.Join(dir, "key")}
+	secrets := filepath.Join(dir, "credentials")
+	store.url = fmt.Sprintf("s3://backups/lab?endpoint=http://%s&credentials=%s", store.addr, secrets)
+	for path, text := range map[string]string{secrets: "aws_access_key_id = id\naws_secret_access_key = secret\n", store.key: fmt.Sprintf("%064x\n", 7)} {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Mkdir(filepath.Join(store.dir, "backups"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	store.start()
+	t.Cleanup(store.kill)
+	return store
+}
+
+// table returns the configuration of the archive.
+func (s *s3) table() string { return fmt.Sprintf("\n[archive]\nurl = %q\nkey = %q\n", s.url, s.key) }
 
 func (s *s3) start() {
 	s.t.Helper()
@@ -38,26 +65,9 @@ func (s *s3) kill() {
 // under another name, as it was, by a server that another one passes the command on to.
 func TestVolumeComesBackFromS3(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("versitygw"); err != nil {
-		lacks(t, "versitygw in the PATH; `make s3` builds it")
-	}
 	need(t, "nbdcopy", "qemu-io", "cmp", "dd")
-	store := &s3{t: t, addr: fmt.Sprintf("127.0.0.1:%d", freePort(t)), dir: t.TempDir()}
-	dir := t.TempDir()
-	secrets, key := filepath.Join(dir, "credentials"), filepath.Join(dir, "key")
-	for path, text := range map[string]string{secrets: "aws_access_key_id = id\naws_secret_access_key = secret\n", key: fmt.Sprintf("%064x\n", 7)} {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := os.Mkdir(filepath.Join(store.dir, "backups"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	store.start()
-	t.Cleanup(func() { store.kill() })
-	c := startCluster(t, setup{tables: func(*server) string {
-		return fmt.Sprintf("\n[archive]\nurl = \"s3://backups/lab?endpoint=http://%s&credentials=%s\"\nkey = %q\nevery = \"1s\"\n", store.addr, secrets, key)
-	}})
+	store, dir := startS3(t), t.TempDir()
+	c := startCluster(t, setup{tables: func(*server) string { return store.table() + "every = \"1s\"\n" }})
 	m := c.master()
 	archived := func(what string, ok func(*client.ArchiveStatus) bool) {
 		t.Helper()

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -20,6 +21,7 @@ const volumeName = "vol0"
 // setup is how a cluster differs from the usual: servers a, b and c, 64 MiB,
 // suspend, a peer timeout of one second.
 type setup struct {
+	name        string // of the cluster; "": e2e
 	servers     []string
 	witness     string   // one more server, which votes and holds no data
 	async       string   // one more server with an asynchronous copy
@@ -116,7 +118,7 @@ func (c *cluster) all() []*server { return slices.Concat(c.servers, c.doors) }
 // toml is a server's configuration file.
 func (c *cluster) toml(s *server) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "cluster = \"e2e\"\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\n", s.id, s.dir, s.nbd, s.peers, s.admin)
+	fmt.Fprintf(&b, "cluster = %q\nid = %q\ndata = %q\nnbd = [%q]\npeers = %q\nadmin = %q\n", cmp.Or(c.setup.name, "e2e"), s.id, s.dir, s.nbd, s.peers, s.admin)
 	if !c.setup.defaults {
 		fmt.Fprintf(&b, "peer_timeout = %q\nio_timeout = %q\n", c.setup.peerTimeout, c.setup.ioTimeout)
 	}
