@@ -21,7 +21,7 @@ import (
 func backupRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "restore",
-		Usage:     "make a volume, or all of a lost cluster, from the backups in an archive",
+		Usage:     "make one volume or all from the backups in an archive",
 		UsageText: "blockrepl backup restore VOLUME [--source NAME[@SNAPSHOT]] [--at TIME|SNAPSHOT|NUMBER] [options]\n   blockrepl backup restore --all [PATTERN …] [--at TIME|SNAPSHOT] [options]",
 		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --at.
 TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created first.
@@ -38,15 +38,15 @@ interruption it does not look whole. Run the command again then.
 It leaves out those whose place a later one has taken, and removed ones unless a PATTERN is their
 name or id. With a TIME it restores the volumes that existed then. Several are filled at once,
 each by one of its own servers, so every server needs the key. A volume is called NAME.partial
-until it is whole. One that fails stops no other. After an interruption the same command continues
-where it stopped. A volume of the same name is replaced if it was never written, such as the vol0
-of "blockrepl setup"; with --no-majority also if it is unreachable.
+until it is whole. One that fails stops no other. After an interruption the same command
+resumes. A volume of the same name is replaced if it was never written, such as the vol0 of
+"blockrepl setup"; with --no-majority also if it is unreachable.
 
 EXAMPLES:
    blockrepl backup restore vol0 --dry-run
    blockrepl backup restore yesterday --source vol0 --at -1d
    blockrepl backup restore old --source vol0@monday
-   blockrepl backup restore --all --archive 's3://backups/lab?endpoint=https://10.0.0.9:9000' --key /etc/blockrepl/archive.key
+   blockrepl backup restore --all --archive s3://backups/lab --key /etc/blockrepl/archive.key
    blockrepl backup restore --all 'db-*' --at monday --copies 2
 
 EXIT STATUS:
