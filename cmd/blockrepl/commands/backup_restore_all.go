@@ -108,7 +108,8 @@ func (r *restoreAll) survey(ctx context.Context) (err error) {
 		return err
 	}
 	r.Archive, r.listed, r.Damaged = list.Archive, list.Volumes, namelessDamage(&list)
-	if r.lost = checkLosses(&r.status, ""); r.lost != nil {
+	r.lost = checkLosses(&r.status, "")
+	if r.lost != nil {
 		if !r.c.Bool("dry-run") {
 			return r.lost
 		}

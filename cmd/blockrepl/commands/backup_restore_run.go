@@ -142,7 +142,8 @@ func (r *restoreAll) prepareNew(ctx context.Context, it *restoreItem, old *clien
 		if it.way, err = wayInto(it.into, &has.Restored, &it.plan, it.q.To); err != nil {
 			return &term.Failure{Code: term.ExitRefused, Err: err, Next: "if nobody needs it: blockrepl volume remove " + it.into}
 		}
-		if free = shortID(partial.UUID) + client.PartialSuffix; it.way == wayReplace { // the last run stopped before it began to fill
+		free = shortID(partial.UUID) + client.PartialSuffix
+		if it.way == wayReplace { // the last run stopped before it began to fill
 			it.replaces, it.way = append(it.replaces, partial), wayCreate
 		} else {
 			it.UUID, it.Servers = partial.UUID, partial.InSync
