@@ -83,7 +83,7 @@ type Finding struct {
 
 // Status describes the named snapshots that this server lacks. It returns nil if there are none.
 func (k *Courier) Status() (*client.BookmarkStatus, []Finding) {
-	if k.o.Store == nil || !k.o.Store.Lacks() {
+	if k.o.Store == nil || k.witness.Load() || !k.o.Store.Lacks() {
 		return nil, nil
 	}
 	own := k.o.Store.Inventory()

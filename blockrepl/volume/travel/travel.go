@@ -123,6 +123,7 @@ type Courier struct {
 	pause               atomic.Int64 // before the last survey; 0 after news
 	resting             atomic.Bool  // no survey is planned
 	begun               atomic.Bool  // Start was called on a copy
+	witness             atomic.Bool  // it has become the witness, which needs no snapshot
 	resets              atomic.Uint64
 	roster              roster.Roster // owned by NoteRoster
 	open                openSources
@@ -190,6 +191,8 @@ func (k *Courier) Sweep() {
 
 // NoteRoster starts a survey if r is new. The volume's loop calls it.
 func (k *Courier) NoteRoster(r *roster.Roster) {
+	self, _ := r.Member(k.o.Self)
+	k.witness.Store(self.Role == roster.Witness)
 	if r.Epoch != k.roster.Epoch || r.Number != k.roster.Number {
 		k.roster.Epoch, k.roster.Number = r.Epoch, r.Number
 		k.poke()
