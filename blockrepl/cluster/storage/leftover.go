@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/repair"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -156,7 +157,38 @@ func (h leftoverHost) Case(ctx context.Context, im *leftover.Image) leftover.Cas
 }
 
 func (h leftoverHost) Read(im *leftover.Image, off, n int64) ([]byte, error) {
-	return h.s.host.Disks.ReadUnused(im.Handle, off, n)
+	p, err := h.s.host.Disks.ReadUnused(im.Handle, off, n)
+	if !im.Redone || !h.s.host.Had(im.Volume) {
+		return p, err
+	}
+	if err != nil { // a crash may have left the file short
+		p = make([]byte, n)
+	}
+	_ = h.redo(im.Volume, p, off) // the receiver checks each block, whatever it holds
+	return p, nil
+}
+
+// redo applies to p the records of a stopped volume that lie above its checkpoint.
+func (h leftoverHost) redo(id record.VolumeID, p []byte, off int64) error {
+	log, err := h.s.host.Journal.Log(id)
+	if err != nil {
+		return err
+	}
+	hard, _, err := datadir.LoadHard(log)
+	from := max(log.First(), hard.Checkpoint+1)
+	if err != nil || from > log.Last().Seq {
+		return err
+	}
+	return log.Headers(from, log.Last().Seq, func(head *record.Header) error {
+		if !head.Kind.ChangesImage() || head.Extent().Hi <= off || head.Extent().Lo >= off+int64(len(p)) {
+			return nil
+		}
+		rec, err := log.Get(head.Seq)
+		if err != nil {
+			return err
+		}
+		return repair.Redo(p, off, rec)
+	})
 }
 
 func (h leftoverHost) Offer(ctx context.Context, server string, o *leftover.Offer) (leftover.Wanted, error) {

@@ -50,6 +50,8 @@ type Image struct {
 	// Open is set if the server has become the volume's witness, or a new copy has adopted the image. Such an image is
 	// never deleted; its blocks are only offered.
 	Open bool
+	// Redone asks Host.Read for the bytes with the journal's records since the last checkpoint applied.
+	Redone bool
 }
 
 // Offer holds the bytes of an Image at an offset. Without Data it only asks for the first damaged blocks.
@@ -181,7 +183,13 @@ func damageOf(reports []Report) (servers []string, damage string) {
 
 func (k *Custodian) offerAll(ctx context.Context, im *Image, servers []string) {
 	for _, server := range servers {
-		if err := k.offer(ctx, im, server); err != nil && ctx.Err() == nil {
+		err := k.offer(ctx, im, server)
+		if err == nil && im.Kind == FormerCopy && !im.Open { // a crash may have left the block in its journal only
+			redone := *im
+			redone.Redone = true
+			err = k.offer(ctx, &redone, server)
+		}
+		if err != nil && ctx.Err() == nil {
 			k.log.Warn("an unused image could not supply lost blocks; the server tries again", "image", im.Handle, "peer", server, "err", err)
 		}
 	}
