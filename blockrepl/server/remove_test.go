@@ -31,7 +31,9 @@ func (f slowRenames) Rename(from, to string) error {
 
 // Bug: a member answered at once if its keeper had heard of the removal first, and was still at work.
 func TestRemovalAwaitsTheLinkedMembers(t *testing.T) {
-	slow := func(o *Options) { o.Files = slowRenames{o.Files, time.Duration(1+o.ID[0]-'a') * 250 * time.Millisecond} }
+	slow := func(o *Options) {
+		o.Files = slowRenames{o.Files, time.Duration(1+o.ID[0]-'a') * 250 * time.Millisecond}
+	}
 	inBubble(t, 3, slow, func(t *testing.T, c *cluster) {
 		c.Start(0, 1, 2)
 		c.AwaitHealthy(0, 1, 2)
