@@ -30,8 +30,6 @@ type Option struct {
 	// Late options are set only when a clone, import or restore has filled the volume. Most would keep or slow down
 	// the filling, and none is needed for it.
 	Late bool
-	// Archived options are stored in a backup. They fit any cluster, so they never prevent a restore.
-	Archived bool
 
 	field string // its JSON name in the requests of package client
 	kind  kind
@@ -103,17 +101,17 @@ var All = []*Option{{
 	Help: "The response to a silent server. suspend: writes wait for it. continue: the master writes alone. " +
 		"majority: the others continue while more than half of them answer, and replace a silent master.",
 }, {
-	Name: Keep, Arg: "SIZE", Default: "4GiB", Change: BySet, Archived: true, field: "keep_bytes", kind: size{},
+	Name: Keep, Arg: "SIZE", Default: "4GiB", Change: BySet, field: "keep_bytes", kind: size{},
 	Help: "This much of the newest writes is kept for servers that are away. Beyond it they are resynced.",
 }, {
-	Name: History, Arg: "TIME", Default: Off, Change: BySet, Late: true, Archived: true, field: "history_seconds",
+	Name: History, Arg: "TIME", Default: Off, Change: BySet, Late: true, field: "history_seconds",
 	kind: period{least: historyMin, most: leapYear, example: "30m or 7d"},
 	Help: "The volume can go back to any moment of this period, such as 24h or 7d.",
 }, {
-	Name: Snapshots, Aliases: []string{"bookmarks"}, Arg: "SCHEDULE", Default: Off, Change: BySet, Late: true, Archived: true, field: "bookmarks", kind: plan{},
+	Name: Snapshots, Aliases: []string{"bookmarks"}, Arg: "SCHEDULE", Default: Off, Change: BySet, Late: true, field: "bookmarks", kind: plan{},
 	Help: "Snapshots are taken by the clock, and this many are kept, such as hourly:24,daily:7,weekly:4,monthly:12.",
 }, {
-	Name: ScrubEvery, Arg: "TIME", Default: "30d", Change: BySet, Late: true, Archived: true, field: "scrub_every_seconds",
+	Name: ScrubEvery, Arg: "TIME", Default: "30d", Change: BySet, Late: true, field: "scrub_every_seconds",
 	kind: period{least: time.Second, most: leapYear, example: "7d", monthsLikely: true},
 	Help: "Each copy reads and checks all its data once in this period, such as 7d.",
 }, {
@@ -121,10 +119,10 @@ var All = []*Option{{
 	Help: "master: the server at which the only writer has stayed for 30 s becomes the master. " +
 		"copy: after 10 minutes it also gets a copy, if it has none.",
 }, {
-	Name: IOPS, Arg: "N", Default: Off, Change: BySet, Late: true, Archived: true, field: "iops", kind: requests{},
+	Name: IOPS, Arg: "N", Default: Off, Change: BySet, Late: true, field: "iops", kind: requests{},
 	Help: "All clients together may make this many requests per second, such as 2000 or 2k.",
 }, {
-	Name: Bandwidth, Arg: "SIZE", Default: Off, Change: BySet, Late: true, Archived: true, field: "bandwidth_bytes", kind: rate{},
+	Name: Bandwidth, Arg: "SIZE", Default: Off, Change: BySet, Late: true, field: "bandwidth_bytes", kind: rate{},
 	Help: "All clients together may read and write this much per second, such as 100MiB or 1Gbit.",
 }, {
 	Name: HealAfter, Arg: "TIME", Default: "1h; off with servers or image", Change: BySet, field: "heal_after_seconds",
@@ -137,13 +135,13 @@ var All = []*Option{{
 	Name: Apart, Arg: "LABEL", Default: Off, Change: BySet, field: "apart", kind: placeLabel{},
 	Help: "No two members share this label of place, such as zone or rack.",
 }, {
-	Name: Backup, Arg: "yes|no", Default: "yes", Change: BySet, Archived: true, field: "backup", kind: yesNo{},
+	Name: Backup, Arg: "yes|no", Default: "yes", Change: BySet, field: "backup", kind: yesNo{},
 	Help: "no leaves the volume out of the servers' archive. Its earlier backups stay.",
 }, {
-	Name: Label, Arg: "TEXT", Default: Off, Change: BySet, Late: true, Archived: true, field: "label", kind: label{},
+	Name: Label, Arg: "TEXT", Default: Off, Change: BySet, Late: true, field: "label", kind: label{},
 	Help: "A note of at most 128 bytes on the volume's purpose. The status, the page and the metrics show it.",
 }, {
-	Name: Shared, Default: "no", Archived: true, field: "shared", kind: yesNo{},
+	Name: Shared, Default: "no", field: "shared", kind: yesNo{},
 	Help: "Any number of clients may write at once. Only cluster file systems survive that.",
 }, {
 	Name: Image, Arg: "PATH", Default: "a file in the data directory, on a disk or in the thin pool", field: "image", kind: path{},

@@ -67,7 +67,7 @@ EXIT STATUS:
 }
 
 func restoreDefault(o *option.Option) string {
-	if o.Archived {
+	if o.Name != option.Image {
 		return "as in the backup"
 	}
 	return o.Default
