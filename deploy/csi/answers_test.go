@@ -109,9 +109,9 @@ func TestClassGivesEveryOptionToVolumesAndClones(t *testing.T) {
 	r := startRig(t, "abc", time.Minute)
 	d := r.startController("c")
 	class := claimOf("db", "servers", "b, a", "witnesses", "c", "on_degraded", "Continue", "healAfter", "1d12h", "follow", "copy", "keep", "1g", "history", "7D",
-		"snapshots", "hourly:24, daily:7", "scrub_every", "1w", "iops", "2k", "bandwidth", "OFF", "label", "mine")
+		"snapshots", "hourly:24, daily:7", "scrub_every", "1w", "iops", "2k", "bandwidth", "OFF", "backup", "off", "label", "mine")
 	const want = "on_degraded continue, keep 1GiB, history 7d, snapshots hourly:24,daily:7, scrub_every 7d, follow copy, iops 2000, bandwidth off, " +
-		"heal_after 36h, tags off, apart off, label mine, shared no"
+		"heal_after 36h, tags off, apart off, backup no, label mine, shared no"
 	db := d.create(claim{name: "db", parameters: class})
 	d.create(claim{name: "copy", parameters: class, snapshot: d.snapshot(db, "monday")})
 	for _, name := range []string{"db", "copy"} {
