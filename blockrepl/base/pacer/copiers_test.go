@@ -130,7 +130,7 @@ func beside(t *testing.T, start func(*servertest.Cluster), every time.Duration) 
 		}
 		c.Start(0)
 		c.Must(c.Operator(0).Create(t.Context(), "source", client.CreateRequest{SizeBytes: sourceBytes}))
-		c.Must(c.Operator(0).Create(t.Context(), "quiet", client.CreateRequest{SizeBytes: 64 << 10}))
+		c.Must(c.Operator(0).Create(t.Context(), "quiet", client.CreateRequest{SizeBytes: 64 << 10, Backup: new(false)})) // its base would be a second copier
 		source, block := c.ConnectTo(0, "source"), servertest.Noise(servertest.Seeded(t), 4096)
 		for off := int64(0); off < sourceBytes; off += 1 << 20 {
 			source.Write(off, append(block, make([]byte, 1<<20-len(block))...))
