@@ -214,8 +214,7 @@ func TestStoppingServerAnnouncesItsDeparture(t *testing.T) {
 func TestLinkIsShakyWhileItsServerKeepsRestarting(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *peertest.Net) {
 		const limit = steadyTimeouts * time.Second
-		a := newSide(t, n, "a", nil).start()
-		newSide(t, n, "b", nil).start()
+		a, _, _ := pair(t, n)
 		relink := func() *Link {
 			old := a.await("b")
 			old.Close("a restart")
