@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"path"
+	"reflect"
 	"runtime"
 	"strings"
 	"sync"
@@ -180,6 +181,11 @@ func (d *disk) inject(op errorfs.Op) error {
 // closingWAL reports whether pebble is closing a WAL, under the mutex that every write needs. A goroutine
 // waiting for a mutex is not durably blocked, so a sleep here would stop virtual time forever.
 func closingWAL() bool { return calledFrom("record.(*LogWriter).closeInternal") }
+
+// nameOf returns a function's name for calledFrom. Unlike a string, it follows a rename.
+func nameOf(function any) string {
+	return runtime.FuncForPC(reflect.ValueOf(function).Pointer()).Name()
+}
 
 // calledFrom reports whether a function whose name ends so is on the stack.
 func calledFrom(function string) bool {

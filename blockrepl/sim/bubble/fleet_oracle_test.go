@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
@@ -139,7 +140,7 @@ type smallImageDisk struct {
 
 func (d smallImageDisk) Free(dir string) (int64, error) {
 	capacity := d.capacity.Load()
-	if capacity < 0 || !strings.HasSuffix(dir, "images") || !calledFrom("healHost.Load") {
+	if capacity < 0 || !strings.HasSuffix(dir, "images") || !calledFrom(nameOf((*storage.Storage).Load)) {
 		return d.Files.Free(dir)
 	}
 	names, err := d.List(dir)
