@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 var (
@@ -47,6 +49,21 @@ func replayCommand(test string, seed uint64) string {
 	}
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(test), "/", "$/^") + "$"
 	return fmt.Sprintf("go run ./blockrepl/sim/replay -run '%s' -seed %d", pattern, seed)
+}
+
+// fixedPath returns a path of dir that is the same in every run. Servers send the paths of their certificates.
+func fixedPath(t *testing.T, dir string) (path string, release func()) {
+	const descriptor = 1000
+	f, err := os.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	fd, err := unix.FcntlInt(f.Fd(), unix.F_DUPFD_CLOEXEC, descriptor)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprint("/proc/self/fd/", fd), func() { unix.Close(fd) }
 }
 
 // traceDelivery adds a segment of the network to the trace.

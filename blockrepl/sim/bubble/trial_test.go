@@ -123,6 +123,8 @@ func play(test *testing.T, p *plan, met *meetings) {
 	if p.files {
 		t.root = dir
 	}
+	dir, release := fixedPath(test, dir)
+	defer release()
 	commandFlags() // outside the bubble, whose course must not depend on being the first
 	if p.archive {
 		t.bucket = &archivetest.Bucket{Logf: func(string, ...any) {}, Rand: generator(p.seed, "archive"), Objects: map[string]archivetest.Object{}}
