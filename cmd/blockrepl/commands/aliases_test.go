@@ -68,11 +68,15 @@ func TestErrorsAreJSONTooExceptInOldSpellings(t *testing.T) {
 	for typed, want := range map[string]string{"volume list": "no-answer", "volume resize db big": "bad-request", "volume frob": "bad-request", "status --frob": "bad-request", "check --cluster lab": "bad-request"} {
 		code, out, errs := runHere(t, strings.Fields(typed+nobody)...)
 		var got errorReport
-		if err := json.Unmarshal([]byte(errs), &got); err != nil || out != "" || got.Code != want || got.ExitStatus != code || got.Text == "" {
+		lines := strings.Split(strings.TrimSpace(errs), "\n")
+		if !strings.HasPrefix(errs, "blockrepl: ") {
+			t.Errorf("%s: stderr %q, want the message first", typed, errs)
+		}
+		if err := json.Unmarshal([]byte(lines[len(lines)-1]), &got); err != nil || out != "" || got.Code != want || got.ExitStatus != code || got.Text == "" {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q, want JSON with code %s", typed, code, out, errs, want)
 		}
 	}
-	if code, _, errs := runHere(t, strings.Fields("resize db big"+nobody)...); code != term.ExitUsage || !strings.HasPrefix(errs, "blockrepl: ") {
+	if code, _, errs := runHere(t, strings.Fields("resize db big"+nobody)...); code != term.ExitUsage || !strings.HasPrefix(errs, "blockrepl: ") || strings.Contains(errs, `{"error"`) {
 		t.Errorf("resize: exit %d, stderr %q, want text", code, errs)
 	}
 }
