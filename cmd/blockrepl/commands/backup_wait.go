@@ -117,7 +117,7 @@ func showWaited(c *cli.Context, volume string, a *client.ArchiveStatus) error {
 		return term.PrintJSON(c.App.Writer, a)
 	}
 	if a.Unused {
-		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive needs no data of it\n", volume)
+		_, err := fmt.Fprintf(c.App.Writer, "nobody has written to %s, and the archive need not have it\n", volume)
 		return err
 	}
 	_, err := fmt.Fprintf(c.App.Writer, "%s can be restored from the archive as it is at number %d, %s\n", volume, a.Number, client.FormatTime(a.Newest))
