@@ -34,6 +34,9 @@ var bareTools = map[string]string{
 "stop blockrepl")
 	pid=$(cat /run/server) && kill "$pid" && rm /run/server || exit
 	while grep -qs '^State:.[^Z]' "/proc/$pid/status"; do sleep 0.05; done; exit ;;
+"reload blockrepl")
+	setpriv --reuid=blockrepl --regid=disk --clear-groups blockrepl check --reload --ignore-ended --config /etc/blockrepl/blockrepl.toml &&
+		kill -HUP "$(cat /run/server)"; exit ;;
 "enable "*) touch "/run/enabled-$2"; exit ;;
 "is-enabled "*) test -e "/run/enabled-$2"; exit ;;
 "show blockrepl") echo LoadState=loaded; test -e /run/server && echo ActiveState=active || echo ActiveState=inactive; exit ;;
