@@ -83,13 +83,14 @@ type ArchiveVolume struct {
 	Snapshots []ArchiveSnapshot `json:"snapshots,omitempty"` // the named ones, oldest first
 	// Unwritten is set if the volume holds only zeroes. It can then be restored although it has no spans.
 	Unwritten bool      `json:"unwritten,omitempty"`
+	Created   time.Time `json:"created,omitzero"` // zero if unknown
 	Removed   time.Time `json:"removed,omitzero"` // zero unless the volume was removed
 	Seen      time.Time `json:"seen,omitzero"`    // when its servers last reached the archive
 	// Continues is set if the volume was restored, or is an activated standby. ReplacedBy is the uuid of such a
 	// volume that has taken the place of this one.
 	Continues  *ArchiveOrigin `json:"continues,omitempty"`
 	ReplacedBy string         `json:"replaced_by,omitempty"`
-	// Began is when the oldest run of records that the archive remembers began, even if that has expired since.
+	// Began is the start of the oldest run of records that the archive remembers. The volume may be older.
 	Began time.Time `json:"began,omitzero"`
 	// Spans are the restorable ranges, oldest first.
 	Spans []ArchiveSpan `json:"spans"`

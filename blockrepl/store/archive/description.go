@@ -32,6 +32,7 @@ type Description struct {
 	Snapshots []Snapshot        `json:"snapshots,omitempty"` // the named ones, oldest first
 	// Unwritten is set if the volume holds only zeroes. It then needs neither a head nor a base.
 	Unwritten bool      `json:"unwritten,omitempty"`
+	Created   time.Time `json:"created,omitzero"` // zero if the first record was trimmed before the volume was described
 	Removed   time.Time `json:"removed,omitzero"` // zero while the volume exists
 	Continues *Origin   `json:"continues,omitempty"`
 

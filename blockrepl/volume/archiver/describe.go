@@ -98,6 +98,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 	if stored == nil {
 		return &own
 	}
+	own.Created = stored.Created
 	own.Unwritten = own.Unwritten && stored.Unwritten // a server with a preallocated image cannot tell
 	same := func(a, b archive.Snapshot) bool {        // the servers' estimates of the expiry differ
 		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.Expires.IsZero() == b.Expires.IsZero()
@@ -154,6 +155,9 @@ func (a *Archiver) describeStep(ctx context.Context) (err error) {
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
 	stored, err := a.archive().Describe(ctx, func(stored *archive.Description) *archive.Description {
+		if stored == nil {
+			own.Created = a.created()
+		}
 		next := replacement(stored, a.withOthers(ctx, own, stored))
 		if next == nil || stored == nil || !isLater(stored, next) {
 			d.later = time.Time{}
@@ -171,6 +175,15 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 		a.stored.Store(stored)
 	}
 	return err
+}
+
+// created returns the time of the volume's first record, or zero if that is gone.
+func (a *Archiver) created() time.Time {
+	first, err := a.v.Records(1, 1, 1, 0)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.Unix(0, first[0].Time).UTC()
 }
 
 // pulse stores one if that is this server's task, and otherwise learns the number of the last. A standby reads the number

@@ -197,7 +197,7 @@ func TestRestoreAllTakesOneMomentAndAFailureStopsNoOther(t *testing.T) {
 		o.do("volume remove used --yes", 0, "")
 		out := o.do("backup restore --all --json --at "+time.Until(ended["tuesday"]).String(), term.ExitError, "not restored: web")
 		var r restoreAll
-		if err := json.NewDecoder(strings.NewReader(out)).Decode(&r); err != nil || r.At == "" || !strings.Contains(out, "--at "+r.At) || !strings.Contains(out, "its backups begin later") {
+		if err := json.NewDecoder(strings.NewReader(out)).Decode(&r); err != nil || r.At == "" || !strings.Contains(out, "--at "+r.At) || !strings.Contains(out, "it was created later") {
 			t.Errorf("the moment is %q, %v:\n%s", r.At, err, out)
 		}
 		o.wantVolumes("db used vol0")

@@ -123,9 +123,6 @@ func (ch *choice) whyLeftOut(v *client.ArchiveVolume, list []client.ArchiveVolum
 	removedLater := func(o client.ArchiveVolume) bool {
 		return o.Volume == v.Volume && o.Continues != nil && o.Continues.UUID == v.UUID && !o.Removed.IsZero()
 	}
-	continues := func(o client.ArchiveVolume) bool {
-		return v.Continues != nil && v.Continues.UUID == o.UUID && (o.ReplacedBy == v.UUID || o.Volume == v.Volume)
-	}
 	timed := !ch.at.IsZero()
 	scratchOf := func(o client.ArchiveVolume) bool { return v.Volume == client.DrillName(o.UUID) }
 	switch {
@@ -135,14 +132,36 @@ func (ch *choice) whyLeftOut(v *client.ArchiveVolume, list []client.ArchiveVolum
 		return "it is an unfinished clone, import or restore"
 	case v.ReplacedBy != "":
 		return "the later volume " + shortID(v.ReplacedBy) + " has taken its place"
-	case timed && v.Began.After(ch.at) && !slices.ContainsFunc(list, continues):
-		return "its backups begin later, at " + client.FormatTime(v.Began)
+	case timed && isYounger(v, list, ch.at):
+		return "it was created later, at " + client.FormatTime(v.Created)
 	case !v.Removed.IsZero() && !evenIfRemoved && !(timed && v.Removed.After(ch.at)):
 		return "it was removed at " + client.FormatTime(v.Removed)
 	case slices.ContainsFunc(list, removedLater) && !slices.ContainsFunc(list, func(o client.ArchiveVolume) bool { return o.ReplacedBy == v.UUID }):
 		return "it was restored before, and then removed"
 	}
 	return ""
+}
+
+// isYounger reports whether v, and each volume whose place it has taken, is known to have been created after a time.
+// Backups that begin later prove nothing, since the earlier ones may have expired.
+func isYounger(v *client.ArchiveVolume, list []client.ArchiveVolume, at time.Time) bool {
+	for range list { // after the way back the line is a circle
+		if !v.Created.After(at) || !v.Began.IsZero() && !v.Began.After(at) { // a wrong clock may have dated the creation
+			return false
+		}
+		if v.Continues == nil {
+			break
+		}
+		i := slices.IndexFunc(list, func(o client.ArchiveVolume) bool { return o.UUID == v.Continues.UUID })
+		if i < 0 { // it lies in another archive, or was deleted
+			return false
+		}
+		if !v.Continues.Successor && list[i].ReplacedBy != v.UUID && list[i].Volume != v.Volume {
+			break
+		}
+		v = &list[i]
+	}
+	return true
 }
 
 // chooseCluster returns the one of the archive's clusters that is restored.
@@ -173,8 +192,12 @@ func (ch *choice) settleNamesakes(items []*restoreItem) {
 			}
 		}
 	}
+	beginsLater := func(it *restoreItem) bool {
+		return !ch.at.IsZero() && it.archived.Continues == nil && it.archived.Began.After(ch.at)
+	}
 	for _, it := range items {
-		if others := namesakes(it); it.Outcome == "" && len(others) > 0 && !ch.isOwn(it.archived) {
+		others := slices.DeleteFunc(namesakes(it), beginsLater) // those fail by themselves
+		if it.Outcome == "" && len(others) > 0 && !ch.isOwn(it.archived) {
 			it.fail(&term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s and %s both have this name", shortID(it.SourceUUID), shortID(others[0].SourceUUID)),
 				Next: fmt.Sprintf("see `blockrepl backup list%s`, then: blockrepl backup restore NEW --source %s%[1]s", ch.flags, shortID(it.SourceUUID))})
 		}

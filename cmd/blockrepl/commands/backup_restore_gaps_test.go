@@ -1,0 +1,79 @@
+package commands
+
+import (
+	"testing"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/server"
+	"github.com/blockrepl/blockrepl/blockrepl/sim/servertest"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/store/archive/archivetest"
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+)
+
+func TestRestoreAllFailsForAVolumeWhoseOldMomentsAreGone(t *testing.T) {
+	atCluster(t, func(old operator) {
+		change := old.Change
+		old.Change = func(o *server.Options) {
+			change(o)
+			o.Archive.Bases, o.Archive.Keep, o.RingBytes = time.Minute, archive.Keep{Age: time.Minute}, 256<<10
+		}
+		for i := range old.Servers {
+			old.Kill(i)
+		}
+		old.Start(0, 1, 2)
+		old.AwaitHealthy(0, 1, 2)
+		old.do("volume create db 1MiB", 0, "")
+		old.Must(old.Operator(0).Set(old.T.Context(), "db", client.SetRequest{KeepBytes: 1 << 16})) // so that an outage makes a gap
+		old.put("db", 0, "monday")
+		old.settle()
+		old.settle()
+		monday := time.Now()
+
+		old.bucket.SetFaults(archivetest.Faults{Refuse: 100}, 0, 1, 2)
+		r := servertest.Seeded(t)
+		for range 10 {
+			old.put("db", 0, string(servertest.Noise(r, 256<<10)))
+			old.settle()
+		}
+		old.bucket.SetFaults(archivetest.Faults{}, 0, 1, 2)
+		old.do("volume create young 1MiB", 0, "")
+		for range 20 { // until pruning has dropped all before the gap
+			old.put("db", 0, "tuesday")
+			old.settle()
+		}
+		old.do("events", 0, "the archive has a gap")
+
+		o, _ := old.burnDown(1, "lab")
+		wantAll(t, o.do("backup restore --all --at "+time.Until(monday).String(), term.ExitError, "not restored: db"),
+			"does not reach back so far", "young (", "is left out: it was created later")
+		o.wantVolumes("vol0")
+	})
+}
+
+func TestOnlyAKnownCreationMakesAVolumeYounger(t *testing.T) {
+	at := time.Unix(1000, 0)
+	before, after := at.Add(-time.Hour), at.Add(time.Hour)
+	of := func(uuid string, successor bool) *client.ArchiveOrigin {
+		return &client.ArchiveOrigin{UUID: uuid, Successor: successor}
+	}
+	others := []client.ArchiveVolume{{UUID: "old", Volume: "db", Created: before}, {UUID: "circle", Created: after, Continues: of("v", true)}}
+	for name, c := range map[string]struct {
+		v    client.ArchiveVolume
+		want bool
+	}{
+		"never written":              {client.ArchiveVolume{Created: after}, true},
+		"archived by 0.3.0":          {client.ArchiveVolume{Began: after}, false},
+		"created by a wrong clock":   {client.ArchiveVolume{Created: after, Began: before}, false},
+		"restored beside its source": {client.ArchiveVolume{Created: after, Continues: of("old", false)}, true},
+		"restored in its place":      {client.ArchiveVolume{Volume: "db", Created: after, Continues: of("old", false)}, false},
+		"from another archive":       {client.ArchiveVolume{Created: after, Continues: of("unknown", true)}, false},
+		"there and back":             {client.ArchiveVolume{Created: after, Continues: of("circle", true)}, true},
+	} {
+		c.v.UUID = "v"
+		if got := isYounger(&c.v, append(others, c.v), at); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
