@@ -94,6 +94,8 @@ type ArchiveVolume struct {
 	Began time.Time `json:"began,omitzero"`
 	// Spans are the restorable ranges, oldest first.
 	Spans []ArchiveSpan `json:"spans"`
+	// Unlisted is set if the store's lists lag, and do not show the volume's objects yet.
+	Unlisted bool `json:"unlisted,omitempty"`
 	// Missing describes records that the store has lost.
 	Missing []string `json:"missing,omitempty"`
 }

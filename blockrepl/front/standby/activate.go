@@ -55,9 +55,9 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 	if err := checkPatterns(q.Volumes); err != nil || q.All == (len(q.Volumes) > 0) {
 		return r, fmt.Errorf("%w: %w", server.ErrBadRequest, cmp.Or(err, errors.New("name the volumes, or add --all")))
 	}
-	discovered := make(chan error, 1)
+	discovered := make(chan []string, 1)
 	if q.All && !q.IgnoreArchive && !q.DryRun { // the first site may have created volumes in its last seconds
-		go func() { discovered <- s.discoverAll(ctx) }()
+		go func() { discovered <- s.discoverLast(ctx) }()
 	} else {
 		discovered <- nil
 	}
@@ -78,9 +78,7 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 			}
 		}
 		if first {
-			if err := <-discovered; err != nil {
-				r.Warnings = append(r.Warnings, "the archive may have volumes without a standby: "+err.Error())
-			}
+			r.Warnings = append(r.Warnings, <-discovered...)
 		}
 		if len(list) < pending {
 			clock.Sleep(ctx, lookAgain)
@@ -99,6 +97,18 @@ func (s *Service) Activate(ctx context.Context, q client.ActivateRequest) (r cli
 		r.Warnings = append(r.Warnings, fmt.Sprintf("the archive is still followed: %v; end that: blockrepl backup follow --stop", err))
 	}
 	return r, nil
+}
+
+// discoverLast gives the newest volumes of the followed archives their standbys, and returns warnings.
+func (s *Service) discoverLast(ctx context.Context) (warnings []string) {
+	unlisted, err := s.discoverAll(ctx)
+	if len(unlisted) > 0 {
+		warnings = append(warnings, fmt.Sprintf("the store's lists lag, and do not show %s yet; repeat the command when they do", units.Some(unlisted, 5)))
+	}
+	if err != nil {
+		warnings = append(warnings, "the archive may have volumes without a standby: "+err.Error())
+	}
+	return warnings
 }
 
 // selection returns the volumes that a request means. It includes those whose servers are silent, which may be standbys.

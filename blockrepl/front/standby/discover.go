@@ -121,11 +121,13 @@ func (s *Service) discover(ctx context.Context) error {
 	if !s.server.Directory().View().Acting().Self {
 		return nil
 	}
-	return s.discoverAll(ctx)
+	_, err := s.discoverAll(ctx)
+	return err
 }
 
-// discoverAll carries out the standing orders. It turns no existing volume into a standby: only the command does.
-func (s *Service) discoverAll(ctx context.Context) error {
+// discoverAll carries out the standing orders. It turns no existing volume into a standby: only the command does. It
+// returns the followed volumes that the store does not list yet.
+func (s *Service) discoverAll(ctx context.Context) (unlisted []string, _ error) {
 	var failures []error
 	for _, order := range s.server.Directory().Table().Follows() {
 		if order.Stopped {
@@ -138,7 +140,7 @@ func (s *Service) discoverAll(ctx context.Context) error {
 		}
 		release, err := acquire(ctx, s.discovery.turn)
 		if err != nil {
-			return err
+			return unlisted, err
 		}
 		provided := s.provide(ctx, &order, c, nil)
 		release()
@@ -146,15 +148,18 @@ func (s *Service) discoverAll(ctx context.Context) error {
 			if v.Failure != "" {
 				failures = append(failures, fmt.Errorf("volume %s: %s", v.Source, v.Failure))
 			}
+			if slices.ContainsFunc(c.Entries, func(e *archive.Entry) bool { return e.Unlisted && !e.Unwritten && e.Volume.String() == v.SourceUUID }) {
+				unlisted = append(unlisted, v.Source)
+			}
 		}
 		if c.Damage != nil {
 			failures = append(failures, c.Damage)
 		}
 	}
 	if len(failures) > 1 {
-		return fmt.Errorf("%w (and %d more)", failures[0], len(failures)-1)
+		return unlisted, fmt.Errorf("%w (and %d more)", failures[0], len(failures)-1)
 	}
-	return errors.Join(failures...)
+	return unlisted, errors.Join(failures...)
 }
 
 // Trouble returns why this server fails to give new volumes of a followed archive their standbys, or "".

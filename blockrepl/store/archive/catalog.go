@@ -23,6 +23,7 @@ type Entry struct {
 	Described bool
 	Head      *Head     // nil if no record was ever archived
 	Seen      time.Time // the last pulse; ReadCatalog sets it only where Replaces needs it
+	Unlisted  bool      // the store's listings lag, and show none of its objects; only ReadCatalog sets it
 	// Damage is the reason why a stored description or head could not be read. The other may still serve.
 	Damage error
 }
@@ -89,11 +90,19 @@ func Stored(ctx context.Context, s Store) (map[string]bool, error) {
 	return names, err
 }
 
-// ReadCatalog takes three listings, and two reads for each volume. For one that was restored it also reads the pulse.
+// ReadCatalog takes three listings, three reads, and two more for each volume. For one that was restored it also
+// reads the pulse.
 func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 	names, err := Stored(ctx, s)
 	if err != nil {
 		return nil, err
+	}
+	hidden, err := unlisted(ctx, s, time.Now(), names)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range hidden {
+		names[name] = true
 	}
 	type result struct {
 		entry *Entry
@@ -107,9 +116,10 @@ func ReadCatalog(ctx context.Context, s Store, k Key) (*Catalog, error) {
 		}
 		r.entry, r.err = a.Entry(ctx)
 		return r, nil
-	}, func(_ string, r result) error {
+	}, func(name string, r result) error {
 		switch {
 		case r.err == nil:
+			r.entry.Unlisted = slices.Contains(hidden, name)
 			c.Entries, c.Damage = append(c.Entries, r.entry), errors.Join(c.Damage, r.entry.Damage)
 		case errors.Is(r.err, ErrMissing): // deleted, or without a base
 		case damaged(r.err):

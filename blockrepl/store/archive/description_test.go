@@ -158,3 +158,35 @@ func TestBadDescriptionIsNamed(t *testing.T) {
 		t.Errorf("an oversized description: %v, and %d objects are stored", err, len(m.list))
 	}
 }
+
+// Every later version must read the archive in testdata/arrivals1.txt.
+func TestArrivalsOfVersion1AreRead(t *testing.T) {
+	const file = "testdata/arrivals1.txt"
+	ctx, a := t.Context(), &Archive{Store: newMemoryStore(), Volume: volumeID}
+	if *writeGolden {
+		if err := Announce(ctx, a.Store, noon, []record.VolumeID{volumeID, ancestor}); err != nil {
+			t.Fatal(err)
+		}
+		saveFixture(t, file, a.Store.(*memoryStore))
+	}
+	a.Store = loadFixture(t, file)
+	describe(t, a, described()) // the other volume has no description
+	for _, now := range []time.Time{noon.Add(-arrivalsPeriod), noon, noon.Add(arrivalsPeriod)} {
+		if got, err := unlisted(ctx, a.Store, now, nil); err != nil || len(got) != 1 || got[0] != volumeID.String() {
+			t.Errorf("at %v: got %v, %v; want the described volume", now, got, err)
+		}
+	}
+	if got, err := unlisted(ctx, a.Store, noon, map[string]bool{volumeID.String(): true}); err != nil || got != nil {
+		t.Errorf("a listed volume: got %v, %v", got, err)
+	}
+}
+
+func TestDamagedArrivalsAreReplaced(t *testing.T) {
+	for _, size := range []int{7, 2 * arrivalsBytes} {
+		ctx, s, want := t.Context(), newMemoryStore(), []record.VolumeID{ancestor, volumeID}
+		err := errors.Join(s.Put(ctx, arrivalsName(noon), make([]byte, size), false), Announce(ctx, s, noon, want[:1]), Announce(ctx, s, noon, want))
+		if got, _, unread := loadArrivals(ctx, s, arrivalsName(noon)); err != nil || unread != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%d bytes: got %v, %v, %v; want %v", size, got, err, unread, want)
+		}
+	}
+}

@@ -9,6 +9,7 @@
 //
 // # Objects
 //
+//	arrivals/DAY                        the volumes first described on that day arrivals.go
 //	descriptions/UUID                   name, options, snapshots and origin     description.go
 //	successors/UUID.UUID                a family, and an activated standby of it description.go
 //	heads/UUID                          the lines and epochs                    head.go, inventory.go
@@ -38,7 +39,8 @@
 // Little-endian.
 //
 //	 0  u32   magic "BRA" and the format version, 1
-//	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse
+//	 4  u8    1 head, 2 records, 3 base, 4 chunk, 5 lock or a note of damage, 6 stretch, 7 description, 8 pulse,
+//	          9 arrivals
 //	 5  u8    codec of the content, as of a record: 0 none, 1 s2
 //	 6  u8    cipher: 0 none, 1 AES-256-GCM
 //	 7  u8    zero
@@ -47,12 +49,13 @@
 //	48  …     the content, compressed, then encrypted
 //	 …  [32]  SHA-256 of all before
 //
-// Descriptions, pulses, heads and locks are JSON. A base or stretch is a u32 length, a JSON header of that length, and
-// for each chunk its u64 index and [32] sum. The sum is the chunk's SHA-256, or its HMAC-SHA256 if there is a key.
+// Arrivals, descriptions, pulses, heads and locks are JSON. A base or stretch is a u32 length, a JSON header of that
+// length, and for each chunk its u64 index and [32] sum. The sum is the chunk's SHA-256, or its HMAC-SHA256 with a key.
 //
 // # Encryption
 //
 // Each object is encrypted with its own key, derived by HKDF-SHA256 from the user's key and a random 32-byte salt.
 // No key is used twice, so the nonce can be zero. The object's name and 48-byte header are authenticated, so objects
-// cannot be swapped. The store sees only the volume's UUID, numbers, times and sizes.
+// cannot be swapped. The store sees only the volume's UUID, numbers, times and sizes. Arrivals hold only UUIDs, and
+// are not encrypted.
 package archive

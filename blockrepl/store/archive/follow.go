@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -192,28 +193,34 @@ func (p *Patcher) compare(ctx context.Context, plan *Plan, first, end int64, buf
 	return differing, nil
 }
 
-// CatalogDigest returns a number that changes when a volume appears or gets a new description. It takes two listings.
+// CatalogDigest returns a number that changes when a volume appears or gets a new description. It takes two listings
+// and three reads.
 func CatalogDigest(ctx context.Context, s Store) (uint64, error) {
-	heads, err := digest(ctx, s, headsDir, false)
+	h, described := fnv.New64a(), map[string]bool{}
+	err := s.List(ctx, headsDir, func(o Object) error {
+		fmt.Fprintln(h, o.Name)
+		return nil
+	})
+	if err == nil {
+		err = s.List(ctx, descriptionsDir, func(o Object) error {
+			described[o.Name] = true
+			fmt.Fprintln(h, o.Name, o.Time.UnixNano(), o.Bytes)
+			return nil
+		})
+	}
 	if err != nil {
 		return 0, err
 	}
-	descriptions, err := digest(ctx, s, descriptionsDir, true)
-	return heads + descriptions, err
+	hidden, err := unlisted(ctx, s, time.Now(), described)
+	fmt.Fprintln(h, hidden)
+	return h.Sum64(), err
 }
 
 // SuccessorsDigest returns a number that changes with the result of Successors. It takes one listing.
 func SuccessorsDigest(ctx context.Context, s Store) (uint64, error) {
-	return digest(ctx, s, successorsDir, true)
-}
-
-func digest(ctx context.Context, s Store, dir string, withTimes bool) (uint64, error) {
 	h := fnv.New64a()
-	err := s.List(ctx, dir, func(o Object) error {
-		fmt.Fprintln(h, o.Name)
-		if withTimes {
-			fmt.Fprintln(h, o.Time.UnixNano(), o.Bytes)
-		}
+	err := s.List(ctx, successorsDir, func(o Object) error {
+		fmt.Fprintln(h, o.Name, o.Time.UnixNano(), o.Bytes)
 		return nil
 	})
 	return h.Sum64(), err

@@ -38,6 +38,7 @@ const (
 
 	kindDescription kind = 7
 	kindPulse       kind = 8
+	kindArrivals    kind = 9
 )
 
 const (

@@ -154,8 +154,12 @@ func (a *Archiver) describeStep(ctx context.Context) (err error) {
 
 func (a *Archiver) storeDescription(ctx context.Context, own archive.Description, now time.Time, suspended bool) error {
 	d := &a.describing
+	var unannounced error
 	stored, err := a.archive().Describe(ctx, func(stored *archive.Description) *archive.Description {
-		if stored == nil {
+		if stored == nil && !own.LeftOut() {
+			if unannounced = a.host.Service.announce(ctx, a.o.Store, a.v.UUID(), own.Written); unannounced != nil {
+				return nil
+			}
 			own.Created = a.created()
 		}
 		next := replacement(stored, a.withOthers(ctx, own, stored))
@@ -174,7 +178,7 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 	if err == nil {
 		a.stored.Store(stored)
 	}
-	return err
+	return cmp.Or(err, unannounced)
 }
 
 // created returns the time of the volume's first record, or zero if that is gone.

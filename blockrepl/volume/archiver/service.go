@@ -2,7 +2,10 @@ package archiver
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -20,11 +23,14 @@ type Service struct {
 	table   func() *directory.Table // set by Follow
 	sends   chan struct{}           // held while sending or auditing
 	bases   chan struct{}           // held while copying a base
+
+	announces chan struct{} // held while announcing volumes
+	arriving  sync.Map      // the record.VolumeID of each volume that waits for that
 }
 
 // NewService returns the Service of one server. o is as for Use.
 func NewService(o *Options) *Service {
-	s := &Service{sends: make(chan struct{}, sendersMax), bases: make(chan struct{}, 1)}
+	s := &Service{sends: make(chan struct{}, sendersMax), bases: make(chan struct{}, 1), announces: make(chan struct{}, 1)}
 	s.Use(o)
 	return s
 }
@@ -43,6 +49,33 @@ func (s *Service) acquire(ctx context.Context) (release func(), err error) {
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+}
+
+// announce adds a volume to the archive's arrivals. The volumes that wait meanwhile share one write, or they would keep
+// replacing each other's.
+func (s *Service) announce(ctx context.Context, store archive.Store, id record.VolumeID, now time.Time) error {
+	s.arriving.Store(id, nil)
+	defer s.arriving.Delete(id)
+	select {
+	case s.announces <- struct{}{}:
+		defer func() { <-s.announces }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	var list []record.VolumeID
+	for waiting := range s.arriving.Range {
+		list = append(list, waiting.(record.VolumeID))
+	}
+	if !slices.Contains(list, id) { // an earlier call has announced it
+		return nil
+	}
+	if err := archive.Announce(ctx, store, now, list); err != nil {
+		return err
+	}
+	for _, done := range list {
+		s.arriving.Delete(done)
+	}
+	return nil
 }
 
 // Switch holds a volume's Archiver for the current settings, if there are any.

@@ -77,3 +77,20 @@ func TestOnlyAKnownCreationMakesAVolumeYounger(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreAllNamesAVolumeThatTheListsHide(t *testing.T) {
+	atCluster(t, func(old operator) {
+		old.put("vol0", 0, "data")
+		time.Sleep(time.Hour) // virtual time
+		old.do("volume create db 1MiB", 0, "")
+		old.put("db", 0, "data")
+		o, _ := old.burnDown(1, "lab")
+		o.bucket.SetFaults(archivetest.Faults{ListLag: 10 * time.Minute}, 0)
+		wantAll(t, o.do("backup restore --all", term.ExitError, "not restored: db"), "lists lag")
+		o.wantVolumes("vol0")
+		o.do("backup list", 0, "lists lag")
+		o.bucket.SetFaults(archivetest.Faults{}, 0)
+		o.do("backup restore --all db", 0, "1 restored")
+		o.want("db", 0, "data")
+	})
+}

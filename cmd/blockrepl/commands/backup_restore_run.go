@@ -27,6 +27,8 @@ const (
 	fillPause = 2 * time.Second
 	// nameBytesMax is the longest name of a volume.
 	nameBytesMax = 64
+
+	listsLag = "the store's lists lag, and do not show its backups yet"
 )
 
 // restoreItem is one archived volume, and its line in the report.
@@ -93,7 +95,9 @@ func (r *restoreAll) prepare(ctx context.Context, it *restoreItem) (err error) {
 		it.Outcome, it.UUID = outcomePresent, own.UUID
 		return nil
 	}
-	if it.plan, err = r.a.PlanRestore(ctx, it.Volume, it.q); err != nil {
+	if it.plan, err = r.a.PlanRestore(ctx, it.Volume, it.q); err != nil && it.archived.Unlisted {
+		return &term.Failure{Code: term.ExitError, Err: errors.New(listsLag), Next: "wait until they do"}
+	} else if err != nil {
 		return err
 	}
 	it.Number, it.Time, it.Snapshots, it.Notes = it.plan.Number, it.plan.Time, it.plan.Snapshots, missingWrites(&it.plan)

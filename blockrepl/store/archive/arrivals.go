@@ -1,0 +1,97 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a server that is about to describe a volume for the first time. Does: names the volume in an object that
+// readers find without a listing. Goes to: the catalog, from which a lagging listing would hide the volume.
+//
+// The object is never encrypted: clusters with different keys share it, and the store sees the UUIDs anyway.
+
+// arrivals holds the volumes that were first described on one day.
+type arrivals struct {
+	Version int               `json:"version"`
+	Volumes []record.VolumeID `json:"volumes"` // oldest first
+}
+
+const (
+	arrivalsDir     = "arrivals"
+	arrivalsVersion = 1
+	// arrivalsPeriod is how long new volumes share one object. A listing that lags by more goes unnoticed.
+	arrivalsPeriod = 24 * time.Hour
+	// arrivalsMax bounds the volumes of one object. Beyond it the oldest are dropped.
+	arrivalsMax   = 1 << 14
+	arrivalsBytes = 1 << 20
+)
+
+func arrivalsName(at time.Time) string {
+	return join(arrivalsDir, hex16(uint64(at.Truncate(arrivalsPeriod).Unix())))
+}
+
+// loadArrivals returns the tag even if the object is damaged, so that it can be replaced.
+func loadArrivals(ctx context.Context, s Store, name string) (list []record.VolumeID, tag string, err error) {
+	var day arrivals
+	b, tag, err := s.Load(ctx, name, arrivalsBytes)
+	if err == nil {
+		err = openJSON(nil, kindArrivals, name, b, &day)
+	}
+	return day.Volumes, tag, err
+}
+
+// Announce adds volumes to the arrivals of a day. It must precede their first description.
+func Announce(ctx context.Context, s Store, now time.Time, volumes []record.VolumeID) error {
+	name := arrivalsName(now)
+	for range headTries {
+		list, tag, err := loadArrivals(ctx, s, name)
+		if errors.Is(err, ErrCorrupt) && tag == "" { // it is too large to be swapped
+			err = s.Delete(ctx, name)
+		}
+		if err != nil && !damaged(err) {
+			return err
+		}
+		added := slices.DeleteFunc(slices.Clone(volumes), func(id record.VolumeID) bool { return slices.Contains(list, id) })
+		if len(added) == 0 {
+			return nil
+		}
+		list = append(list, added...)
+		object, err := new(Archive).sealJSON(kindArrivals, name, arrivals{arrivalsVersion, list[max(0, len(list)-arrivalsMax):]})
+		if err == nil {
+			_, err = s.Swap(ctx, name, object, tag)
+		}
+		if !errors.Is(err, ErrExists) {
+			return err
+		}
+	}
+	return fmt.Errorf("store %s: other servers keep replacing it", name)
+}
+
+// unlisted returns the UUIDs of the recent arrivals that have a description, but are not in listed. It takes three
+// reads, and one for each arrival that listed lacks.
+func unlisted(ctx context.Context, s Store, now time.Time, listed map[string]bool) (hidden []string, _ error) {
+	for _, days := range []time.Duration{-1, 0, 1} { // the writer's clock may be ahead
+		list, _, err := loadArrivals(ctx, s, arrivalsName(now.Add(days*arrivalsPeriod)))
+		if err != nil && !damaged(err) { // the listings show its volumes sooner or later
+			return nil, err
+		}
+		for _, id := range list {
+			if listed[id.String()] {
+				continue
+			}
+			switch _, err := s.Get(ctx, join(descriptionsDir, id.String()), descriptionBytes+1024); {
+			case errors.Is(err, ErrMissing): // it is still to come, or was deleted
+			case err == nil, damaged(err):
+				hidden = append(hidden, id.String())
+			default:
+				return nil, err
+			}
+		}
+	}
+	return hidden, nil
+}
