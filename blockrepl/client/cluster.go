@@ -111,6 +111,8 @@ type ClusterVolume struct {
 	Served      []ServedStatus     `json:"served"` // by each server that answers and holds a copy
 	// Label is as in VolumeStatus. It is unknown for an unreachable volume.
 	Label string `json:"label,omitempty"`
+	// OnDegraded is unknown for an unreachable volume, and if Server runs 0.3.0.
+	OnDegraded string `json:"on_degraded,omitempty"`
 	// ArchiveLate is set if the archive has lacked records or a usable base for minutes. State does not reflect it.
 	ArchiveLate bool `json:"archive_late,omitempty"`
 	// Archive is the report of the server that sends the volume to the archive. Any copy reports an unused

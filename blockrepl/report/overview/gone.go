@@ -3,13 +3,15 @@ package overview
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
 // IfGone returns the advice for a server that nobody can reach, in case it never returns.
 func IfGone(s *client.ClusterStatus, server string) string {
-	member, spare := false, false
+	var member *client.ClusterVolume
+	spare := false
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
 		has := func(id string) bool {
@@ -25,18 +27,91 @@ func IfGone(s *client.ClusterStatus, server string) string {
 			return fmt.Sprintf("if it is gone for good, first follow the advice for volume %s, which waits for it", v.Name)
 		}
 		if has(server) {
-			member = true
+			member = v
 			spare = spare || hasSpare(s, v)
 		}
 	}
 	heal := fmt.Sprintf("blockrepl server heal %s --all-volumes; then: blockrepl server retire %[1]s", server)
-	switch {
-	case !member:
+	switch away, lacks := Away(s); {
+	case member == nil && lacks:
+		return fmt.Sprintf("if it is gone for good: blockrepl server retire %s --no-majority", server)
+	case member == nil:
 		return "if it is gone for good: blockrepl server retire " + server
+	case lacks && len(away) > 1: // neither a move nor an invitation gets a majority
+		steps, _ := Abandon(s, member)
+		return fmt.Sprintf("if %s are gone for good, take them out of each volume, beginning with: %s", join(away), strings.Join(steps, "; "))
 	case !spare:
 		return fmt.Sprintf("if it is gone for good, replace its machine: blockrepl server invite %s ADDRESS; or add a server, and: %s", server, heal)
 	}
 	return "if it is gone for good: " + heal
+}
+
+// Away returns the servers with a vote that do not run, and whether the others lack a majority.
+func Away(s *client.ClusterStatus) (away []string, lacksMajority bool) {
+	running := 0
+	for i := range s.Servers {
+		if o := &s.Servers[i]; !o.Door && !o.Runs() {
+			away = append(away, o.Server)
+		} else if !o.Door {
+			running++
+		}
+	}
+	return away, len(away) > 0 && (len(away) >= running || s.Incomplete != "")
+}
+
+// Abandon returns the commands that take the servers of Away out of v, so that they can be retired. If no copy is left,
+// the one command removes it, and survives is false.
+func Abandon(s *client.ClusterStatus, v *client.ClusterVolume) (steps []string, survives bool) {
+	away, _ := Away(s)
+	add := func(format string, args ...any) {
+		steps = append(steps, "blockrepl volume "+fmt.Sprintf(format, args...))
+	}
+	var lost, awaited, current, copies []string
+	var votes, votesLeft, votersLeft int
+	for _, m := range v.Roster {
+		gone, inSync := slices.Contains(away, m.Server), slices.Contains(v.InSync, m.Server)
+		lost, awaited = appendIf(lost, gone, m.Server), appendIf(awaited, gone && inSync, m.Server)
+		current, copies = appendIf(current, !gone && inSync, m.Server), appendIf(copies, !gone && m.Role != client.RoleWitness, m.Server)
+		votes, votesLeft, votersLeft = votes+count(m.Votes), votesLeft+count(m.Votes && !gone), votersLeft+count(!gone && m.Role != client.RoleAsync)
+	}
+	switch {
+	case len(lost) == 0:
+	case slices.Contains(copies, v.Master):
+		if 2*votesLeft < votes { // the master then leads alone, which excludes all at once
+			awaited = awaited[:min(1, len(awaited))]
+		}
+		for _, id := range awaited {
+			add("member exclude %s %s --no-majority", v.Name, id)
+		}
+	case len(current) > 0:
+		add("promote %s --server %s --old-master-dead", v.Name, current[0])
+	case len(copies) > 0:
+		add("promote %s --server %s --accept-loss", v.Name, copies[0])
+	default:
+		add("remove %s --no-majority", v.Name)
+		return steps, false
+	}
+	if len(lost) > 0 && v.OnDegraded == "majority" && votersLeft < 3 {
+		add("set %s on_degraded=suspend", v.Name)
+	}
+	for _, id := range lost {
+		add("member remove %s %s", v.Name, id)
+	}
+	return steps, true
+}
+
+func appendIf(list []string, ok bool, id string) []string {
+	if ok {
+		return append(list, id)
+	}
+	return list
+}
+
+func count(ok bool) int {
+	if ok {
+		return 1
+	}
+	return 0
 }
 
 // BeforeRetiring returns how to take a server out of its volumes, of which v is one.

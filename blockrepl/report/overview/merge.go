@@ -95,6 +95,7 @@ func merge(all []statement) client.ClusterVolume {
 		Name: first.Name, UUID: first.UUID, SizeBytes: first.SizeBytes, State: first.State, Server: first.by, Master: leader(&first), Epoch: first.Epoch,
 		InSync: first.InSync, Roster: first.Roster, Shared: first.Shared, Holder: first.Holder, Slowest: first.Slowest, Lags: first.Lags,
 		Served: []client.ServedStatus{}, Move: first.Move, Label: first.Label, Placement: first.Placement, Standby: first.Standby,
+		OnDegraded: first.OnDegraded,
 	}
 	if first.Limits != nil {
 		v.Limits = new(*first.Limits)

@@ -5,7 +5,7 @@
 //	overview.go Report: the view of one server, built from its status
 //	merge.go    Volumes: one entry a volume
 //	servers.go  Servers: which are there, and which links are missing between them
-//	gone.go     IfGone: what to do about a server that never returns
+//	gone.go     IfGone: what to do about servers that never return
 //	unreachable.go what the directory knows and no server reports
 package overview
 
@@ -56,6 +56,7 @@ type Word struct {
 	Follow      Following                 `json:"follow,omitzero"`
 	Disk        *client.CopyDisk          `json:"disk,omitempty"`
 	Placement   *client.Placement         `json:"placement,omitempty"`
+	OnDegraded  string                    `json:"on_degraded,omitempty"`
 }
 
 // Words explains a volume's state and advises the operator.
@@ -88,7 +89,7 @@ func word(v *client.VolumeStatus, server string) Word {
 		Epoch: v.Epoch, Master: v.Master, InSync: v.InSync, Roster: v.Roster, Shared: v.Shared, Holder: v.Holder, Label: v.Label,
 		Slowest: slowest(v, server), Lags: lags(v), Resync: v.Resync, Scrub: v.Scrub, Quarantines: v.Quarantines, ArchiveLate: v.Archive != nil && v.Archive.Late,
 		Served: client.ServedStatus{Server: server, Clients: len(v.Clients)}, Move: v.Move, Limits: v.Limits, Disk: v.Disk, Placement: v.Placement,
-		Archive: ofSender(v.Archive), Standby: v.Standby,
+		Archive: ofSender(v.Archive), Standby: v.Standby, OnDegraded: v.OnDegraded,
 	}
 }
 

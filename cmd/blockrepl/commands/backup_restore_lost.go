@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
 )
@@ -29,36 +30,21 @@ func findRestored(c *cli.Context, a *client.Client, volume string, dryRun bool) 
 }
 
 // checkLosses returns an error if lost servers still hold the volume's name, or the majority that would create it.
-// The error lists every command that clears the way.
+// The error lists the commands that clear the way, in an order in which none is refused.
 func checkLosses(s *client.ClusterStatus, volume string) error {
 	v := s.ClusterVolume(volume)
 	if v != nil && v.State != client.StateUnreachable {
 		return nil
 	}
-	var away, why, steps []string
-	voters := 0
-	for i := range s.Servers {
-		if o := &s.Servers[i]; !o.Door && !o.Runs() {
-			away = append(away, o.Server)
-		} else if !o.Door {
-			voters++
-		}
-	}
+	var why, steps []string
+	away, lacksMajority := overview.Away(s)
 	if v != nil {
 		why = append(why, fmt.Sprintf("volume %s exists, but %s", volume, v.Reason))
 		steps = append(steps, fmt.Sprintf("blockrepl volume remove %s --no-majority", volume))
 	}
-	if len(away) > 0 && (len(away) >= voters || s.Incomplete != "") {
+	if lacksMajority {
 		why = append(why, "a new volume needs a majority of the cluster's servers")
-		for _, id := range away {
-			step := fmt.Sprintf("blockrepl server retire %s --no-majority", id)
-			if slices.ContainsFunc(s.ClusterVolumes, func(o client.ClusterVolume) bool {
-				return o.Name != volume && o.State == client.StateUnreachable && slices.ContainsFunc(o.Roster, func(m client.MemberStatus) bool { return m.Server == id })
-			}) {
-				step += " --accept-loss"
-			}
-			steps = append(steps, step)
-		}
+		steps = append(steps, retirements(s, away, volume)...)
 	}
 	if len(steps) == 0 {
 		return nil
@@ -69,4 +55,36 @@ func checkLosses(s *client.ClusterStatus, volume string) error {
 	}
 	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup restore: %s", strings.Join(why, "; ")),
 		Next: next + strings.Join(steps, "; ") + "; then repeat this command"}
+}
+
+// stepsMax is the number of commands from which on a hint takes no further volume.
+const stepsMax = 12
+
+// retirements returns the commands that retire the servers that are away, or the first of them if there are many. The
+// volume removed is gone by then.
+func retirements(s *client.ClusterStatus, away []string, removed string) (steps []string) {
+	var removals, restores []string // of the volumes without a copy, which --all leaves out once they are removed
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		switch more, survives := overview.Abandon(s, v); {
+		case v.State == client.StateUnreachable:
+		case !survives:
+			removals, restores = append(removals, more...), append(restores, "blockrepl backup restore "+v.Name)
+		case len(more) > 0 && len(steps) >= stepsMax:
+			return steps
+		default:
+			steps = append(steps, more...)
+		}
+	}
+	steps = append(steps, removals...)
+	for _, id := range away {
+		step := fmt.Sprintf("blockrepl server retire %s --no-majority", id)
+		if slices.ContainsFunc(s.ClusterVolumes, func(o client.ClusterVolume) bool {
+			return o.Name != removed && o.State == client.StateUnreachable && slices.ContainsFunc(o.Roster, func(m client.MemberStatus) bool { return m.Server == id })
+		}) {
+			step += " --accept-loss"
+		}
+		steps = append(steps, step)
+	}
+	return append(steps, restores...)
 }

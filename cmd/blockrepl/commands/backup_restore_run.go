@@ -84,7 +84,7 @@ func (r *restoreAll) prepare(ctx context.Context, it *restoreItem) (err error) {
 	} else if there != nil {
 		has = r.holds[there.UUID]
 	}
-	if has.err != nil && (own == nil || own.State == client.StateUnreachable || it.q.To != "") {
+	if has.err != nil && (own == nil || len(own.Served) == 0 || it.q.To != "") {
 		return has.err
 	}
 	// The volume of an earlier run may be archived by now. Its source then decides, until a client has written.

@@ -25,13 +25,17 @@ type operator struct {
 }
 
 // atCluster calls f with servers a, b and c, which hold vol0 and have an archive.
-func atCluster(t *testing.T, f func(o operator)) {
+func atCluster(t *testing.T, f func(o operator)) { atClusterOf(t, 3, f) }
+
+// atClusterOf is like atCluster, with up to four servers.
+func atClusterOf(t *testing.T, n int, f func(o operator)) {
 	b := &archivetest.Bucket{Rand: servertest.Seeded(t), Objects: map[string]archivetest.Object{}, Logf: func(string, ...any) {}}
-	servertest.InBubble(t, 3, func(o *server.Options) {
-		o.Archive, o.Rand = &archiver.Options{Store: b.At(int(o.ID[0] - 'a'))}, rand.Uint64
+	servertest.InBubble(t, n, func(o *server.Options) {
+		o.Archive, o.Rand = &archiver.Options{Store: b.At(int(o.ID[0]-'a') % 3)}, rand.Uint64
 	}, func(_ *testing.T, c *servertest.Cluster) {
-		c.Start(0, 1, 2)
-		c.AwaitHealthy(0, 1, 2)
+		all := []int{0, 1, 2, 3}[:n]
+		c.Start(all...)
+		c.AwaitHealthy(all...)
 		f(operator{c, b})
 	})
 }
@@ -49,12 +53,18 @@ func (o operator) RoundTrip(r *http.Request) (*http.Response, error) {
 // do runs a line, and wants that exit status and output with text. It returns all output.
 func (o operator) do(line string, code int, text string) string {
 	o.T.Helper()
-	var out bytes.Buffer
-	got := Run(o.T.Context(), strings.Fields(line), Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return o }})
-	if got != code || !strings.Contains(out.String(), text) {
-		o.T.Fatalf("%s: exit %d, want %d with %q:\n%s", line, got, code, text, &out)
+	got, out := o.try(line)
+	if got != code || !strings.Contains(out, text) {
+		o.T.Fatalf("%s: exit %d, want %d with %q:\n%s", line, got, code, text, out)
 	}
-	return out.String()
+	return out
+}
+
+// try runs a line, and returns its exit status and all output.
+func (o operator) try(line string) (int, string) {
+	var out bytes.Buffer
+	code := Run(o.T.Context(), strings.Fields(line), Env{Stdout: &out, Stderr: &out, Transport: func(client.Addr) http.RoundTripper { return o }})
+	return code, out.String()
 }
 
 // settle lets virtual time pass.
