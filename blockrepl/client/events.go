@@ -80,6 +80,9 @@ const (
 	// EventArchiveGap: the archive lacks the writes of some period (reason).
 	EventArchiveGap EventKind = "archive-gap"
 
+	EventActivated  EventKind = "activated"  // a standby or a superseded volume was activated (source, number, time, incomplete)
+	EventSuperseded EventKind = "superseded" // another cluster has activated a standby of the volume (cluster, successor)
+
 	// EventCameBackEmpty: the server started with a new data directory, and its former one had volumes (held).
 	EventCameBackEmpty EventKind = "came-back-empty"
 
@@ -126,6 +129,7 @@ var EventKinds = []EventKind{
 	EventCreated, EventRemoved, EventRestored, EventRenamed, EventResized, EventOptions, EventMember, EventMemberGone,
 	EventMaster, EventExcluded, EventInSync, EventWaiting, EventWaitOver, EventSilent, EventSlow, EventSlowOver, EventResync, EventResyncOver,
 	EventSplit, EventSplitOver, EventSetAside, EventDistrusted, EventDiffers, EventRepaired, EventBlocksLost, EventRotting, EventFailed, EventRecovered, EventTakeover, EventRolledBack, EventBookmarkGone, EventBookmarkRemoved, EventBookmarkLost, EventArchiveGap,
+	EventActivated, EventSuperseded,
 	EventSettings, EventClockWrong, EventClockRight,
 	EventDiskFailed, EventDiskBack, EventRebuild, EventFileMissing, EventFileSaved,
 	EventPlacement, EventMove, EventMoveCanceled, EventMoveBlocked, EventEvicted, EventDraining, EventUndrained,

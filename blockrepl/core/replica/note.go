@@ -95,6 +95,8 @@ const (
 	NoteRestored     = "volume was restored from an archive"
 	NoteArchiveGap   = "the archive has a gap; a new base ends it"
 	NoteRolledBack   = "volume went back to a snapshot"
+	NoteActivated    = "standby activated"
+	NoteSuperseded   = "another cluster has activated a standby of the volume, which takes no new writers"
 )
 
 // AsksToPromote is the argument "why" of NoteAsks in a promotion, a handover or a takeover.

@@ -200,7 +200,7 @@ func (s *Service) activateOne(ctx context.Context, v *volume.Volume, q client.Ac
 	if _, err := v.CommitStandby(ctx, next, b, nil); err != nil {
 		return r, err
 	}
-	s.server.Logger().Info("standby activated", "volume", v.Name(), "source", r.SourceUUID, "seq", r.Number, "time", r.Time, "incomplete", incomplete)
+	v.PostNote(&replica.Note{Text: replica.NoteActivated, Args: []any{"source", r.SourceUUID, "number", r.Number, "time", client.FormatTime(r.Time), "incomplete", incomplete}})
 	if err := s.awaitActivation(ctx, v); err != nil {
 		return r, err
 	}

@@ -2,6 +2,7 @@ package standby_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -26,5 +27,28 @@ func TestActivationNamesAVolumeThatTheListsHide(t *testing.T) {
 		b.faults(archivetest.Faults{})
 		b.activate(client.ActivateRequest{All: true})
 		b.want("web", "", row(2))
+	})
+}
+
+func TestActivationAndSupersessionAreEvents(t *testing.T) {
+	followed(t, 2, func(w *world, a, b *site) {
+		got := b.activate(client.ActivateRequest{All: true})[0]
+		b.activate(client.ActivateRequest{All: true}) // it is active already
+		a.awaitState("db", client.StandbySuperseded)
+		time.Sleep(time.Minute)
+		for _, c := range []struct {
+			at         *site
+			kind       client.EventKind
+			arg, value string
+		}{{b, client.EventActivated, "number", fmt.Sprint(got.Number)}, {a, client.EventSuperseded, "successor", got.UUID}} {
+			var found []client.StateChange
+			for _, srv := range c.at.Servers {
+				all, _ := srv.Host().Events.Read(&client.EventQuery{Volume: "db"})
+				found = append(found, slices.DeleteFunc(all, func(e client.StateChange) bool { return e.Kind != c.kind })...)
+			}
+			if len(found) != 1 || found[0].Args[c.arg] != c.value || strings.Contains(found[0].Text, "{") {
+				w.t.Errorf("%s: got %+v, want one with %s=%s", c.kind, found, c.arg, c.value)
+			}
+		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -94,7 +95,7 @@ func (s *Service) supersede(ctx context.Context, v *volume.Volume, by *writers.S
 	}
 	next.Phase, next.Successor = writers.Superseded, by
 	if _, err = v.CommitStandby(ctx, next, writers.NoSnapshot, nil); err == nil && !same {
-		s.server.Logger().Warn("another cluster has activated a standby of the volume, which takes no new writers", "volume", v.Name(), "cluster", by.Cluster, "successor", by.Volume.String())
+		v.PostNote(&replica.Note{Text: replica.NoteSuperseded, Args: []any{"cluster", by.Cluster, "successor", by.Volume.String()}, Warn: true})
 	}
 	return err
 }

@@ -63,6 +63,8 @@ var notes = map[string]noted{
 	replica.NoteRestored:     {client.EventRestored, "the volume holds what the archive {archive} has of {time}"},
 	replica.NoteArchiveGap:   {client.EventArchiveGap, "the archive has a gap, which a new base ends: {reason}"},
 	replica.NoteRolledBack:   {client.EventRolledBack, "the volume went back to snapshot {bookmark}; what it held before is snapshot {before}"},
+	replica.NoteActivated:    {client.EventActivated, "the volume is activated, with number {number} of {source}, of {time}"},
+	replica.NoteSuperseded:   {client.EventSuperseded, "cluster {cluster} has activated a standby of the volume, which takes no new writers"},
 
 	// Details.
 	replica.NotePeerIs:        {},
