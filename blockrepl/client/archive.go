@@ -80,6 +80,7 @@ type ArchiveVolume struct {
 	// Options holds the volume's options, named and spelled as in docs/options.md. Label repeats one of them.
 	Options   map[string]string `json:"options,omitempty"`
 	Label     string            `json:"label,omitempty"`
+	Claim     string            `json:"claim,omitempty"`     // as in VolumeLine
 	Snapshots []ArchiveSnapshot `json:"snapshots,omitempty"` // the named ones, oldest first
 	// Unwritten is set if the volume holds only zeroes. It can then be restored although it has no spans.
 	Unwritten bool      `json:"unwritten,omitempty"`
@@ -211,6 +212,7 @@ type FromArchiveReport struct {
 	Snapshots  []string `json:"snapshots,omitempty"`
 	// Options is as in ArchiveVolume. The caller gives them to the volume that it creates.
 	Options map[string]string `json:"options,omitempty"`
+	Claim   string            `json:"claim,omitempty"` // as in VolumeLine; the restore sets it
 	// Lost is set if the archive has newer records after a gap, but no base to restore them from.
 	Lost bool `json:"lost,omitempty"`
 	// Reached is set if the newest state was requested, and the volume's description knows of this higher number.

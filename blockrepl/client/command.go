@@ -133,6 +133,8 @@ type SetRequest struct {
 	// Label and Origin are as in VolumeStatus. nil leaves one unchanged; a pointer to "" removes it.
 	Label  *string `json:"label,omitempty"`
 	Origin *string `json:"origin,omitempty"`
+	// Claim is as in VolumeLine, and changes like Label. Servers of 0.3.0 reject it.
+	Claim *string `json:"claim,omitempty"`
 	// The options of Placement. nil leaves one unchanged; a pointer to 0, an empty list or "" turns it off.
 	HealAfterSeconds *int64    `json:"heal_after_seconds,omitempty"`
 	Tags             *[]string `json:"tags,omitzero"`

@@ -175,6 +175,9 @@ type VolumeLine struct {
 	InSync    []string    `json:"in_sync"`
 	Members   []string    `json:"members"`
 	Label     string      `json:"label,omitempty"` // as in VolumeStatus
+	// Claim is a note from which an orchestrator's driver rebuilds its objects: at most 512 bytes of printable ASCII
+	// without spaces. Restored volumes and standbys inherit it, and clones do not.
+	Claim string `json:"claim,omitempty"`
 }
 
 // Volumes lists the volumes.

@@ -15,6 +15,27 @@ const (
 	KeyOrigin = "origin" // a note by which the program that created the volume recognizes its request
 )
 
+// KeyClaim is the key of a note from which an orchestrator's driver rebuilds its objects for the volume. The servers do
+// not interpret it. It reaches the archive, restored volumes and standbys, but no clone.
+const KeyClaim = "claim"
+
+// ClaimMax bounds that note, in bytes.
+const ClaimMax = 512
+
+// ValidClaim reports whether text can be the value of KeyClaim. It is stored as it is, so it must be one word of
+// printable ASCII that Apply does not take for a removal.
+func ValidClaim(text string) bool {
+	return len(text) <= ClaimMax && !strings.HasSuffix(text, "=") && !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
+}
+
+// WithClaim sets KeyClaim. It removes the key if text is empty or invalid.
+func (s Settings) WithClaim(text string) Settings {
+	if !ValidClaim(text) {
+		text = ""
+	}
+	return s.With(KeyClaim, text)
+}
+
 // The bounds of a label and an origin, in bytes. Encoded, both together take less than a quarter of SettingsMax.
 const (
 	LabelMax  = 128

@@ -18,3 +18,20 @@ func TestLabelStaysTextAndTouchesNoOtherKey(t *testing.T) {
 		}
 	}
 }
+
+func TestClaimTouchesNoOtherKeyAndYieldsToThem(t *testing.T) {
+	longest := strings.Repeat("x", ClaimMax)
+	s := Settings("iops=10").Apply(Settings("").WithClaim(longest))
+	if s.Get(KeyClaim) != longest || s.Chosen() != "iops=10" {
+		t.Errorf("got %q, of which a clone gets %q", s, s.Chosen())
+	}
+	for _, text := range []string{"", "a iops=20", "a=", "\x1b[2J", "é", longest + "x"} {
+		if got := s.Apply(Settings("").WithClaim(text)); got != "iops=10" {
+			t.Errorf("%q yields %q", text, got)
+		}
+	}
+	names := strings.Repeat("n", SettingsMax-ClaimMax)
+	if got := s.Apply(Settings("").With(KeyNames, names)); got != Settings("iops=10 names="+names) {
+		t.Errorf("got %d bytes with the claim %q, want the other keys alone", len(got), got.Get(KeyClaim))
+	}
+}

@@ -12,7 +12,7 @@ import (
 // does not know, so a new key needs no new version of the wire or of the saved state.
 type Settings string
 
-// SettingsMax bounds the length of Settings, in bytes. It holds the longest values of all keys together.
+// SettingsMax bounds the length of Settings, in bytes. It holds the longest values of all keys but KeyClaim together.
 const SettingsMax = 2048
 
 // The keys of Settings.
@@ -52,19 +52,23 @@ func (s Settings) With(key, value string) Settings {
 	return Settings(strings.Join(words, " "))
 }
 
-// Apply returns s with the keys of changes set, and without those whose value is "".
+// Apply returns s with the keys of changes set, and without those whose value is "". It drops KeyClaim if there
+// is no room for it, since a longer roster could not be sent.
 func (s Settings) Apply(changes Settings) Settings {
 	for word := range strings.FieldsSeq(string(changes)) {
 		key, value, _ := strings.Cut(word, "=")
 		s = s.With(key, value)
 	}
 	words := slices.DeleteFunc(strings.Fields(string(s)), func(word string) bool { return strings.HasSuffix(word, "=") })
+	if len(strings.Join(words, " ")) > SettingsMax {
+		words = slices.DeleteFunc(words, func(word string) bool { return strings.HasPrefix(word, KeyClaim+"=") })
+	}
 	return Settings(strings.Join(words, " "))
 }
 
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyContinues + "= " + KeyRestoring + "=")
+	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.

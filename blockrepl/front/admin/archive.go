@@ -90,7 +90,7 @@ func listArchive(ctx context.Context, store archive.Store, key archive.Key, r *h
 
 func archivedVolume(e, replacement *archive.Entry) client.ArchiveVolume {
 	v := client.ArchiveVolume{Volume: e.Name, UUID: e.Volume.String(), Cluster: e.Cluster, SizeBytes: e.Size, Written: e.Written, Spans: []client.ArchiveSpan{},
-		Described: e.Described, Options: e.Options, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted}
+		Described: e.Described, Options: e.Options, Claim: e.Claim, Unwritten: e.Unwritten, Created: e.Created, Removed: e.Removed, Unlisted: e.Unlisted}
 	if label := e.Options[option.Label]; label != option.Off && roster.CheckText(roster.KeyLabel, label) == nil { // terminals display it
 		v.Label = label
 	}

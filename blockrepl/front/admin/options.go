@@ -42,6 +42,12 @@ func changeOf(q *client.SetRequest) (change replica.SetOptions, history *time.Du
 	if q.Origin != nil {
 		s.Settings = s.Settings.WithText(roster.KeyOrigin, *q.Origin)
 	}
+	if q.Claim != nil {
+		if !roster.ValidClaim(*q.Claim) {
+			return change, nil, fmt.Errorf("%w: claim of %d bytes: want at most %d of printable ASCII, without spaces or a final =", server.ErrBadRequest, len(*q.Claim), roster.ClaimMax)
+		}
+		s.Settings = s.Settings.WithClaim(*q.Claim)
+	}
 	return replica.SetOptions{OnDegraded: s.OnDegraded, Keep: s.Keep, HealAfter: s.HealAfter, Tags: s.Tags, Apart: s.Apart, Settings: s.Settings}, s.History, nil
 }
 

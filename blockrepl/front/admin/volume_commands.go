@@ -189,7 +189,7 @@ func volumeLine(ctx context.Context, v *volume.Volume) client.VolumeLine {
 	}
 	c := &status.Config
 	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), names(c.MemberIDs())
-	l.Label = c.Settings.Text(roster.KeyLabel)
+	l.Label, l.Claim = c.Settings.Text(roster.KeyLabel), c.Settings.Get(roster.KeyClaim)
 	for _, m := range c.InSync {
 		l.InSync = append(l.InSync, m.ID.String())
 	}

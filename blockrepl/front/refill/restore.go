@@ -67,7 +67,7 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	}
 	origin := archive.Origin{Volume: job.Source, Number: record.Seq(r.Number), Time: s.server.Wall(),
 		SameName: isNamedAfter(v.Name(), r.Source)}
-	if err := s.mustNote(ctx, v, roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "")); err != nil {
+	if err := s.mustNote(ctx, v, roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.Claim)); err != nil {
 		return r, fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
 	}
 	r.Done, r.Seconds = true, time.Since(began).Seconds()

@@ -44,7 +44,7 @@ func (s *Service) planRestore(ctx context.Context, name string, own record.Volum
 	if err != nil {
 		return nil, r, notFound(err)
 	}
-	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options}
+	r = client.FromArchiveReport{Volume: name, From: store.String(), Source: e.Name, Options: e.Options, Claim: e.Claim}
 	if err := checkDescription(e); err != nil && !q.AcceptLoss {
 		return nil, r, fmt.Errorf("%w: the description of volume %s cannot be used: %w; add --accept-loss to restore its content without its options", replica.ErrRefused, e.Name, err)
 	} else if err != nil {

@@ -254,14 +254,26 @@ func (x *session) followName(ctx context.Context) (notes []string, err error) {
 	return nil, x.commit(ctx, writers.NoSnapshot, func(s *writers.Standby) { s.Source.Name = name })
 }
 
+// followClaim stores the source's claim, if it has one.
+func (x *session) followClaim(ctx context.Context) (notes []string) {
+	if claim := x.source.Claim; claim != "" && claim != x.v.State().Roster.Settings.Get(roster.KeyClaim) {
+		if err := x.v.SetSettings(ctx, roster.Settings("").WithClaim(claim)); err != nil {
+			return []string{fmt.Sprintf("the source's claim is not stored: %v", err)}
+		}
+	}
+	return nil
+}
+
 // mirror follows all but the content and new snapshots.
 func (x *session) mirror(ctx context.Context) (notes []string, err error) {
+	notes = x.followClaim(ctx)
 	if x.state.Source.Removed || x.state.Moves() { // a history begins with a snapshot
-		return nil, nil
+		return notes, nil
 	}
-	if notes, err = x.followOptions(ctx); err != nil {
+	more, err := x.followOptions(ctx)
+	if notes = append(notes, more...); err != nil {
 		return notes, err
 	}
-	more, err := x.followName(ctx)
+	more, err = x.followName(ctx)
 	return append(notes, more...), err
 }

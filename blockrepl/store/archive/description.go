@@ -29,6 +29,7 @@ type Description struct {
 	// Options holds every option, label and shared included, as package option names and spells them. A later
 	// release may add names.
 	Options   map[string]string `json:"options,omitempty"`
+	Claim     string            `json:"claim,omitempty"`     // see roster.KeyClaim
 	Snapshots []Snapshot        `json:"snapshots,omitempty"` // the named ones, oldest first
 	// Unwritten is set if the volume holds only zeroes. It then needs neither a head nor a base.
 	Unwritten bool      `json:"unwritten,omitempty"`

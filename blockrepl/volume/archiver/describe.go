@@ -56,7 +56,7 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 		return d, false
 	}
 	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, a.v.History(), a.shared.Load()),
-		Unwritten: !used, Continues: a.v.Origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
+		Claim: r.Settings.Get(roster.KeyClaim), Unwritten: !used, Continues: a.v.Origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
 		Order: archive.Order{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number}}
 	for _, s := range a.v.NamedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
@@ -104,7 +104,7 @@ func replacement(stored *archive.Description, own archive.Description) *archive.
 		return idOf(a) == idOf(b) && a.Name == b.Name && a.Held == b.Held && a.Expires.IsZero() == b.Expires.IsZero()
 	}
 	if own.Cluster == stored.Cluster && own.Name == stored.Name && own.Size == stored.Size && own.Unwritten == stored.Unwritten && stored.Removed.IsZero() &&
-		maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) {
+		own.Claim == stored.Claim && maps.Equal(own.Options, stored.Options) && slices.EqualFunc(own.Snapshots, stored.Snapshots, same) && own.Continues.Equal(stored.Continues) {
 		return nil
 	}
 	return &own
