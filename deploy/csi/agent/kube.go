@@ -1,27 +1,22 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
-	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
-// Comes from: the pod's service account. Does: reads four kinds of objects, and updates two; client-go would
-// double the image for that. Goes to: join.go, retire.go and turn.go.
+// Comes from: the pod's service account. Does: reads four kinds of objects, and updates two.
+// Goes to: join.go, retire.go and turn.go.
 
 // The objects that the chart creates. The agents may touch no others, and can create none.
 const (
@@ -33,94 +28,17 @@ const (
 // ownServerKey is a key of the registry's ConfigMap, too long for an id. It names one node with a server from a package.
 const ownServerKey = "node-with-own-server"
 
-const (
-	accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
-	apiWait    = 10 * time.Second
-	objectMax  = 4 << 20 // bytes; etcd stores at most 1.5 MiB
-	// updateTries bounds the attempts of an update, which fails when another agent was faster.
-	updateTries = 8
-)
+// updateTries bounds the attempts of an update, which fails when another agent was faster.
+const updateTries = 8
 
-type kube struct {
-	base      string // URL
-	namespace string
-	tokenFile string // kubelet replaces its content every hour
-	http      *http.Client
-}
-
-// inCluster returns the API as a pod reaches it.
-func inCluster() (*kube, error) {
-	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
-	namespace, err := os.ReadFile(filepath.Join(accountDir, "namespace"))
-	if err != nil || host == "" {
-		return nil, errors.New("this is not a pod with a service account: install the Helm chart, which starts this program")
-	}
-	roots, err := cert.LoadRoots(filepath.Join(accountDir, "ca.crt"))
-	if err != nil {
-		return nil, fmt.Errorf("read the CA of Kubernetes: %w", err)
-	}
-	return &kube{base: "https://" + net.JoinHostPort(host, port), namespace: string(namespace), tokenFile: filepath.Join(accountDir, "token"),
-		http: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}}, nil
-}
-
-// apiError is an answer of the API server other than success.
-type apiError struct {
-	Code    int    `json:"code"`
-	Message string `json:"message"`
-	Details struct {
-		Name string `json:"name"`
-	} `json:"details"`
-}
-
-func (e *apiError) Error() string {
-	return fmt.Sprintf("Kubernetes answered %d: %s", e.Code, e.Message)
-}
-
-func hasCode(err error, code int) bool {
-	e, ok := errors.AsType[*apiError](err)
-	return ok && e.Code == code
-}
-
-// call sends a request, with patch as its body unless that is nil, and decodes the answer into out.
-func (k *kube) call(ctx context.Context, path string, patch, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, apiWait)
-	defer cancel()
-	method, body := http.MethodGet, new(bytes.Buffer)
-	if patch != nil {
-		method = http.MethodPatch
-		if err := json.NewEncoder(body).Encode(patch); err != nil {
-			return err
-		}
-	}
-	token, err := os.ReadFile(k.tokenFile)
-	if err != nil {
-		return err
-	}
-	req, err := http.NewRequestWithContext(ctx, method, k.base+path, body)
-	if err != nil {
-		return err
-	}
-	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
-	req.Header.Set("Content-Type", "application/merge-patch+json")
-	resp, err := k.http.Do(req)
-	if err != nil {
-		return fmt.Errorf("ask Kubernetes: %w", err)
-	}
-	defer resp.Body.Close()
-	answer := json.NewDecoder(io.LimitReader(resp.Body, objectMax))
-	if resp.StatusCode != http.StatusOK {
-		e := &apiError{Code: resp.StatusCode, Message: resp.Status}
-		_ = answer.Decode(e) // a proxy's answer is no JSON, and its status says enough
-		return e
-	}
-	return answer.Decode(out)
-}
+// kube adds the agent's calls to the API.
+type kube struct{ *kubeapi.Client }
 
 // node returns a Node, or nil if the API server itself says that there is none.
 func (k *kube) node(ctx context.Context, name string) (*node, error) {
 	n := new(node)
-	err := k.call(ctx, "/api/v1/nodes/"+url.PathEscape(name), nil, n)
-	if e, ok := errors.AsType[*apiError](err); ok && e.Code == http.StatusNotFound && e.Details.Name == name {
+	err := k.Call(ctx, "/api/v1/nodes/"+url.PathEscape(name), nil, n)
+	if e, ok := errors.AsType[*kubeapi.Error](err); ok && e.Code == http.StatusNotFound && e.Details.Name == name {
 		return nil, nil
 	}
 	return n, err
@@ -155,12 +73,12 @@ func (d *daemonSet) rollingOut() bool {
 }
 
 func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
-	err = k.call(ctx, "/apis/apps/v1/namespaces/"+k.namespace+"/daemonsets/"+daemonSetName, nil, &set)
-	refused := hasCode(err, http.StatusUnauthorized)
+	err = k.Call(ctx, "/apis/apps/v1/namespaces/"+k.Namespace+"/daemonsets/"+daemonSetName, nil, &set)
+	refused := kubeapi.HasCode(err, http.StatusUnauthorized)
 	switch {
 	case refused && k.tokenEnded():
 		return set, errTokenEnded
-	case refused, hasCode(err, http.StatusNotFound), hasCode(err, http.StatusForbidden), set.Metadata.DeletionTimestamp != "":
+	case refused, kubeapi.HasCode(err, http.StatusNotFound), kubeapi.HasCode(err, http.StatusForbidden), set.Metadata.DeletionTimestamp != "":
 		return set, errDismissed
 	}
 	return set, err
@@ -168,7 +86,7 @@ func (k *kube) daemonSet(ctx context.Context) (set daemonSet, err error) {
 
 // tokenEnded reports whether the token's own end has come, by a clock that may be a minute late.
 func (k *kube) tokenEnded() bool {
-	token, _ := os.ReadFile(k.tokenFile) // call has just read it
+	token, _ := os.ReadFile(k.TokenFile) // Call has just read it
 	parts := strings.Split(string(token), ".")
 	if len(parts) != 3 {
 		return false
@@ -181,7 +99,7 @@ func (k *kube) tokenEnded() bool {
 // update reads the data of a ConfigMap or Secret, and stores the changes that edit returns, in which nil deletes a
 // key. It repeats both if somebody else has changed the object meanwhile, and returns the resulting data.
 func update[V string | []byte](ctx context.Context, k *kube, kind, name string, edit func(map[string]V) (map[string]any, error)) (map[string]V, error) {
-	path := "/api/v1/namespaces/" + k.namespace + "/" + kind + "/" + name
+	path := "/api/v1/namespaces/" + k.Namespace + "/" + kind + "/" + name
 	for try := 1; ; try++ {
 		var was, now struct {
 			Metadata struct {
@@ -189,7 +107,7 @@ func update[V string | []byte](ctx context.Context, k *kube, kind, name string, 
 			}
 			Data map[string]V
 		}
-		if err := k.call(ctx, path, nil, &was); hasCode(err, http.StatusNotFound) {
+		if err := k.Call(ctx, path, nil, &was); kubeapi.HasCode(err, http.StatusNotFound) {
 			return nil, fmt.Errorf("%w; `helm upgrade` creates it again", err)
 		} else if err != nil {
 			return nil, err
@@ -198,8 +116,8 @@ func update[V string | []byte](ctx context.Context, k *kube, kind, name string, 
 		if err != nil || len(changes) == 0 {
 			return was.Data, err
 		}
-		err = k.call(ctx, path, map[string]any{"metadata": was.Metadata, "data": changes}, &now)
-		if !hasCode(err, http.StatusConflict) || try == updateTries {
+		err = k.Call(ctx, path, map[string]any{"metadata": was.Metadata, "data": changes}, &now)
+		if !kubeapi.HasCode(err, http.StatusConflict) || try == updateTries {
 			return now.Data, err
 		}
 	}

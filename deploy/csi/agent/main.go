@@ -14,6 +14,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 var version = "dev" // set by the linker
@@ -90,9 +91,9 @@ func main() {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)
 	stops := make(chan os.Signal, 2)
 	signal.Notify(stops, syscall.SIGINT, syscall.SIGTERM)
-	api, err := inCluster()
+	api, err := kubeapi.InCluster()
 	if err == nil {
-		err = newAgent(o, api, os.Stderr, slog.New(slog.NewTextHandler(os.Stderr, nil))).run(stops)
+		err = newAgent(o, &kube{api}, os.Stderr, slog.New(slog.NewTextHandler(os.Stderr, nil))).run(stops)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "blockrepl-agent:", err)

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 const (
@@ -113,8 +114,8 @@ func newCluster(t *testing.T) *cluster {
 	t.Log("the nodes are in", c.subnet, "from port", c.port)
 	server := httptest.NewServer(c)
 	t.Cleanup(server.Close)
-	c.api = &kube{base: server.URL, namespace: "storage", tokenFile: filepath.Join(c.dir, "token"), http: server.Client()}
-	check(t, os.WriteFile(c.api.tokenFile, []byte("secret"), 0o600))
+	c.api = &kube{&kubeapi.Client{Base: server.URL, Namespace: "storage", TokenFile: filepath.Join(c.dir, "token"), HTTP: server.Client()}}
+	check(t, os.WriteFile(c.api.TokenFile, []byte("secret"), 0o600))
 	return c
 }
 

@@ -53,7 +53,7 @@ func TestUpgradeWaitsBeyondTheEndOfItsToken(t *testing.T) {
 	a.stops <- syscall.SIGTERM
 	a.awaitLog("the upgrade waits")
 	claims := base64.RawURLEncoding.EncodeToString(fmt.Appendf(nil, `{"exp":%d}`, time.Now().Unix()))
-	check(t, os.WriteFile(c.api.tokenFile, []byte("x."+claims+".x"), 0o600))
+	check(t, os.WriteFile(c.api.TokenFile, []byte("x."+claims+".x"), 0o600))
 	c.change(func() { c.expired = true })
 	a.awaitLog("type `kill")
 	a.checkContent()

@@ -1,0 +1,132 @@
+// Package kubeapi reads and patches objects of Kubernetes with a pod's service account. The agent and the driver need
+// only a few calls, for which client-go would double the image.
+package kubeapi
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+)
+
+// AccountVariable names another directory for the service account, for tests outside a pod.
+const AccountVariable = "BLOCKREPL_SERVICE_ACCOUNT"
+
+const (
+	accountDefault = "/var/run/secrets/kubernetes.io/serviceaccount"
+	apiWait        = 10 * time.Second
+	answerMax      = 32 << 20 // bytes; etcd stores objects of at most 1.5 MiB
+	// A list is read in pages of pageItems, and fails after pagesMax.
+	pageItems, pagesMax = 500, 1000
+)
+
+// Client calls the API server.
+type Client struct {
+	Base      string // URL
+	Namespace string // of the pod
+	TokenFile string // kubelet replaces its content every hour
+	HTTP      *http.Client
+}
+
+// InCluster returns the API as a pod reaches it.
+func InCluster() (*Client, error) {
+	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	accountDir := cmp.Or(os.Getenv(AccountVariable), accountDefault)
+	namespace, err := os.ReadFile(filepath.Join(accountDir, "namespace"))
+	if err != nil || host == "" {
+		return nil, errors.New("this is not a pod with a service account: install the Helm chart, which starts this program")
+	}
+	roots, err := cert.LoadRoots(filepath.Join(accountDir, "ca.crt"))
+	if err != nil {
+		return nil, fmt.Errorf("read the CA of Kubernetes: %w", err)
+	}
+	return &Client{Base: "https://" + net.JoinHostPort(host, port), Namespace: string(namespace), TokenFile: filepath.Join(accountDir, "token"),
+		HTTP: &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}}, nil
+}
+
+// Error is an answer of the API server other than success.
+type Error struct {
+	Code    int    `json:"code"`
+	Message string `json:"message"`
+	Details struct {
+		Name string `json:"name"`
+	} `json:"details"`
+}
+
+func (e *Error) Error() string {
+	return fmt.Sprintf("Kubernetes answered %d: %s", e.Code, e.Message)
+}
+
+// HasCode reports whether err is an Error with that HTTP status.
+func HasCode(err error, code int) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Code == code
+}
+
+// Call sends a request, with patch as its body unless that is nil, and decodes the answer into out.
+func (k *Client) Call(ctx context.Context, path string, patch, out any) error {
+	ctx, cancel := context.WithTimeout(ctx, apiWait)
+	defer cancel()
+	method, body := http.MethodGet, new(bytes.Buffer)
+	if patch != nil {
+		method = http.MethodPatch
+		if err := json.NewEncoder(body).Encode(patch); err != nil {
+			return err
+		}
+	}
+	token, err := os.ReadFile(k.TokenFile)
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, method, k.Base+path, body)
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	req.Header.Set("Content-Type", "application/merge-patch+json")
+	resp, err := k.HTTP.Do(req)
+	if err != nil {
+		return fmt.Errorf("ask Kubernetes: %w", err)
+	}
+	defer resp.Body.Close()
+	answer := json.NewDecoder(io.LimitReader(resp.Body, answerMax))
+	if resp.StatusCode != http.StatusOK {
+		e := &Error{Code: resp.StatusCode, Message: resp.Status}
+		_ = answer.Decode(e) // a proxy's answer is no JSON, and its status says enough
+		return e
+	}
+	return answer.Decode(out)
+}
+
+// List returns all objects at a path.
+func List[T any](ctx context.Context, k *Client, path string) (all []T, err error) {
+	query := url.Values{"limit": {strconv.Itoa(pageItems)}}
+	for range pagesMax {
+		var page struct {
+			Metadata struct{ Continue string }
+			Items    []T
+		}
+		if err := k.Call(ctx, path+"?"+query.Encode(), nil, &page); err != nil {
+			return nil, err
+		}
+		if all = append(all, page.Items...); page.Metadata.Continue == "" {
+			return all, nil
+		}
+		query.Set("continue", page.Metadata.Continue)
+	}
+	return nil, fmt.Errorf("%s has more than %d objects", path, len(all))
+}
