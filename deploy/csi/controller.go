@@ -24,7 +24,8 @@ type controller struct {
 	purge     bool
 	condition bool // see condition.go
 	jobs      *jobs
-	locks     locks // by volume id, and by the name of a new snapshot
+	recorder  *recorder // nil without --record-claims
+	locks     locks     // by volume id, and by the name of a new snapshot
 }
 
 func (c *controller) ControllerGetCapabilities(context.Context, *csi.ControllerGetCapabilitiesRequest) (*csi.ControllerGetCapabilitiesResponse, error) {

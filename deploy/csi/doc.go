@@ -1,8 +1,8 @@
 // Command blockrepl-csi provides blockrepl volumes through the Container Storage Interface (CSI) to Kubernetes,
 // Nomad and Docker. It is a module of its own, so that gRPC stays out of the server. See docs/kubernetes.md.
 //
-// The driver stores nothing and never calls the orchestrator. The servers hold the volumes, snapshots and tokens;
-// the kernel holds the devices and mounts. Every call first reads that state, so it can be repeated after any
+// The driver stores nothing, and no call depends on the orchestrator's API. The servers hold the volumes, snapshots and
+// tokens; the kernel holds the devices and mounts. Every call first reads that state, so it can be repeated after any
 // interruption. No I/O flows through the driver.
 //
 //	main.go, server.go   options; the gRPC server and the identity service
@@ -13,6 +13,8 @@
 //	cluster.go           finding volumes and snapshots, and translating the servers' errors
 //	create.go, jobs.go   creating and cloning, in the background
 //	identify.go          a volume's claim, and the request that created it
+//	record.go, recorder.go  the record of a claim in its volume, which the archive keeps; reading it from Kubernetes
+//	commands.go, manifests.go  restore, activate and claims; the objects that they print
 //	health.go, condition.go  the health of volumes, in both forms that CSI has had
 //	controller.go        the other calls for volumes; locks.go allows one per volume at a time
 //	snapshots.go, groups.go  snapshots and group snapshots

@@ -66,6 +66,7 @@ func (c *controller) ControllerPublishVolume(ctx context.Context, q *csi.Control
 	if err != nil {
 		return nil, err
 	}
+	c.recorder.wake() // the claim is bound now, and its data is about to matter
 	out := &csi.ControllerPublishVolumeResponse{}
 	return out, c.withVolume(ctx, q.GetVolumeId(), func(v *client.ClusterVolume, s *clusterState) (err error) {
 		server, node, _ := strings.Cut(q.GetNodeId(), "/")

@@ -104,16 +104,19 @@ func (c cluster) note(ctx context.Context, log *slog.Logger, v *client.ClusterVo
 	if q == (client.SetRequest{}) {
 		return
 	}
+	if err := c.setSoon(ctx, v.UUID, v.Name, q); err != nil {
+		log.Warn("label not stored", "volume", v.Name, "label", label, "err", err)
+	}
+}
+
+// setSoon changes a volume, and repeats that for a moment while it is refused. id may be "".
+func (c cluster) setSoon(ctx context.Context, id, name string, q client.SetRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, noteWait)
 	defer cancel()
 	for {
-		_, err := c.admin.ByID(v.UUID).Set(ctx, v.Name, q)
-		if e, ok := errors.AsType[*client.CommandError](err); ok && e.Code == client.CodeRefused && clock.Sleep(ctx, notePause) {
-			continue // its roster may be changing
+		_, err := c.admin.ByID(id).Set(ctx, name, q)
+		if e, ok := errors.AsType[*client.CommandError](err); !ok || e.Code != client.CodeRefused || !clock.Sleep(ctx, notePause) { // its roster may be changing
+			return err
 		}
-		if err != nil {
-			log.Warn("label not stored", "volume", v.Name, "label", label, "err", err)
-		}
-		return
 	}
 }

@@ -23,6 +23,7 @@ const usage = `blockrepl-csi provides blockrepl volumes to Kubernetes, Nomad and
 
 USAGE:
    blockrepl-csi --endpoint unix:///PATH [--node NAME] [--admin ADDR] [--nbd ADDR]
+   blockrepl-csi restore | activate | claims   bring claims back; see blockrepl-csi restore --help
 
 It needs a blockrepl server or door on the same host, and the host's network. With --node
 it also attaches and mounts volumes, which needs root, the host's /dev and the nbd module.
@@ -37,6 +38,7 @@ OPTIONS:
    --copies N                the copies of a class that names none; a claim waits for that many
                              servers (default: 3, or as many as the cluster has servers)
    --purge                   free a deleted volume's space at once (default: after 7 days)
+   --record-claims           in Kubernetes, note each claim in its volume, and so in the archive
    --probes HOST:PORT        answer HTTP there: /healthz, and /readyz while the server answers
    --volume-condition        also report health as before CSI 1.13, which Kubernetes 1.34 needs
    --version                 print the version
@@ -60,10 +62,16 @@ type options struct {
 	condition bool   // see condition.go
 	copies    int    // 0: the servers' default
 	purge     bool
+	record    bool
 	version   bool
 }
 
 func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	if len(os.Args) > 1 && commands[os.Args[1]] != nil {
+		os.Exit(runCommand(ctx, os.Args[1], os.Args[2:], os.Stdout, os.Stderr))
+	}
 	o, err := parseOptions(os.Args[1:], os.Getenv)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -78,8 +86,6 @@ func main() {
 	}
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	klog.SetSlogLogger(log) // of mount-utils
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
 	if err := serve(ctx, o, log); err != nil {
 		fmt.Fprintln(os.Stderr, "blockrepl-csi:", err)
 		os.Exit(1)
@@ -97,6 +103,7 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	flags.StringVar((*string)(&o.nbd), "nbd", "unix:/run/blockrepl/nbd.sock", "")
 	flags.IntVar(&o.copies, "copies", 0, "")
 	flags.BoolVar(&o.purge, "purge", false, "")
+	flags.BoolVar(&o.record, "record-claims", false, "")
 	flags.VisitAll(func(f *flag.Flag) {
 		name := "BLOCKREPL_CSI_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 		if value := getenv(name); value != "" && f.Value.Set(value) != nil {

@@ -153,6 +153,9 @@ type rig struct {
 	dir     string
 	servers map[string]*process
 	admin   *client.Client // of c
+
+	cluster, tables string   // its name, and more of each server's configuration
+	driverEnv       []string // of the controllers that start from now on
 }
 
 // startRig starts the servers that ids lists, such as "abcd". A test that kills none sets a long peerTimeout, so that
@@ -165,7 +168,13 @@ func startRig(t *testing.T, ids string, peerTimeout time.Duration) *rig {
 // startRigIn is startRig below parent, unless that is "". Each server gets the given disks, whose names are their tags.
 func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration, disks ...string) *rig {
 	t.Helper()
-	r := &rig{t: t, dir: must(os.MkdirTemp(parent, "csi"))(t), servers: map[string]*process{}} // short, for unix sockets
+	return (&rig{t: t, cluster: "test"}).start(parent, ids, peerTimeout, disks...)
+}
+
+func (r *rig) start(parent, ids string, peerTimeout time.Duration, disks ...string) *rig {
+	t := r.t
+	t.Helper()
+	r.dir, r.servers = must(os.MkdirTemp(parent, "csi"))(t), map[string]*process{} // short, for unix sockets
 	t.Cleanup(func() { os.RemoveAll(r.dir) })
 	var members bytes.Buffer
 	var reserved []net.Listener
@@ -175,12 +184,12 @@ func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration, dis
 		fmt.Fprintf(&members, "[[server]]\nid = \"%c\"\naddr = %q\n", id, ln.Addr())
 	}
 	for i, id := range strings.Split(ids, "") {
-		conf, tables := r.path(id+".toml"), members.String()
+		conf, tables := r.path(id+".toml"), members.String()+r.tables
 		for _, disk := range disks {
 			check(t, os.Mkdir(r.path(id+"-"+disk), 0o700))
 			tables += fmt.Sprintf("[[disk]]\nname = %q\npath = %q\ntags = [%[1]q]\n", disk, r.path(id+"-"+disk))
 		}
-		check(t, os.WriteFile(conf, fmt.Appendf(nil, `cluster = "test"
+		check(t, os.WriteFile(conf, fmt.Appendf(nil, `cluster = %[6]q
 			id = %[1]q
 			data = %[2]q
 			nbd = ["unix:%[2]s.nbd"]
@@ -189,7 +198,7 @@ func startRigIn(t *testing.T, parent, ids string, peerTimeout time.Duration, dis
 			place = { zone = %[1]q }
 			tags = ["ssd"]
 			peer_timeout = "%[4]v"
-			%[5]s`, id, r.path(id), id == "d", peerTimeout, tables), 0o600))
+			%[5]s`, id, r.path(id), id == "d", peerTimeout, tables, r.cluster), 0o600))
 		r.servers[id] = newProcess(t, r.path(id+".log"), must(program())(t), "serve", "--config", conf)
 		reserved[i].Close()
 	}
@@ -267,7 +276,7 @@ func (r *rig) startController(server string, flags ...string) *driver {
 	r.t.Helper()
 	d := r.newDriver(server, "", flags...)
 	p := newProcess(r.t, d.socket+".log", d.args...)
-	p.env = []string{driverVariable + "=1"}
+	p.env = append([]string{driverVariable + "=1"}, r.driverEnv...)
 	d.start, d.kill, d.output = p.start, p.kill, p.output
 	d.start()
 	d.connect()

@@ -10,8 +10,10 @@ import (
 	"os"
 	"path"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
@@ -36,8 +38,16 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 		defer probes.Close()
 		go func() { failed <- probes.Serve(at) }()
 	}
+	var claims *recorder
+	if o.record {
+		api, err := kubeapi.InCluster()
+		if err != nil {
+			return fmt.Errorf("--record-claims: %w", err)
+		}
+		claims = &recorder{cluster: admin, api: api, log: log, news: make(chan struct{}, 1)}
+	}
 	ctx, cancel := context.WithCancel(ctx)
-	c := &controller{cluster: admin, log: log, copies: o.copies, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log)}
+	c := &controller{cluster: admin, log: log, copies: o.copies, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log), recorder: claims}
 	server := grpc.NewServer(grpc.UnaryInterceptor(intercept(log)))
 	csi.RegisterIdentityServer(server, &identity{cluster: admin})
 	csi.RegisterControllerServer(server, c)
@@ -46,6 +56,11 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 		n := newNode(ctx, o, admin, log)
 		defer n.devices.wait()
 		csi.RegisterNodeServer(server, n)
+	}
+	if claims != nil {
+		var recording sync.WaitGroup
+		recording.Go(func() { claims.run(ctx) })
+		defer recording.Wait()
 	}
 	defer c.jobs.wait()
 	defer cancel()

@@ -1,0 +1,177 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// Comes from: the records of a cluster's volumes. Does: decides, without I/O, which of them become objects again, and
+// renders those. Goes to: kubectl, through commands.go.
+
+// rebuilt is a volume whose objects are printed.
+type rebuilt struct {
+	*record
+	volume *client.ClusterVolume
+}
+
+// chooseClaims returns the volumes to print: all, or those whose name or claim matches a pattern. notes holds the
+// volumes' records by uuid. remarks names the volumes that need no objects, and err those that lack theirs.
+func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (chosen []rebuilt, remarks []string, err error) {
+	var problems []error
+	if s.Incomplete != "" {
+		problems = append(problems, errors.New(s.Incomplete))
+	}
+	holders, unmatched := map[string][]string{}, slices.Clone(patterns)
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		r, err := parseRecord(notes[v.UUID], v.Name)
+		matches := func(pattern string) bool {
+			return matchesName(pattern, v.Name) || r != nil && matchesName(pattern, r.claimName())
+		}
+		if len(patterns) > 0 && !slices.ContainsFunc(patterns, matches) {
+			continue
+		}
+		unmatched = slices.DeleteFunc(unmatched, matches)
+		switch {
+		case v.State == client.StateUnreachable:
+			problems = append(problems, errors.New(stateText(v)))
+		case !claimable(v):
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is not whole", v.Name))
+		case v.Standby != nil:
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is a standby, or superseded; see `blockrepl status %[1]s`", v.Name))
+		case errors.Is(err, errNoRecord) && !ownVolume(v.Name):
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: %v", v.Name, err))
+		case err != nil:
+			problems = append(problems, fmt.Errorf("volume %s with the label %q is left out: %w; write its objects as in existing.yaml, with volumeHandle %s", v.Name, v.Label, err, v.UUID))
+		case r.bound():
+			holders[r.claimName()] = append(holders[r.claimName()], v.Name)
+			fallthrough
+		default:
+			chosen = append(chosen, rebuilt{r, v})
+		}
+	}
+	for _, pattern := range unmatched {
+		problems = append(problems, fmt.Errorf("%q matches no volume and no claim; see `blockrepl volume list`", pattern))
+	}
+	chosen = slices.DeleteFunc(chosen, func(x rebuilt) bool {
+		rivals := holders[x.claimName()]
+		contested := x.bound() && len(rivals) > 1
+		if contested && rivals[0] == x.volume.Name {
+			problems = append(problems, fmt.Errorf("claim %s is left out: the volumes %s have had it; to choose one: blockrepl-csi claims VOLUME", x.claimName(), strings.Join(rivals, " and ")))
+		}
+		return contested
+	})
+	return chosen, remarks, errors.Join(problems...)
+}
+
+func matchesName(pattern, name string) bool {
+	ok, _ := path.Match(pattern, name) // a malformed pattern matches nothing, which is reported
+	return ok
+}
+
+// needs returns what the operator must know or create before a pod can use x.
+func (x rebuilt) needs() (remarks []string) {
+	if x.Released {
+		remarks = append(remarks, fmt.Sprintf("volume %s gets only a released PersistentVolume: its claim %s was deleted", x.volume.Name, x.claimName()))
+	}
+	if x.bound() && x.SecretName != "" {
+		remarks = append(remarks, fmt.Sprintf("claim %s needs its passphrase in the Secret %s/%s", x.claimName(), x.SecretNamespace, x.SecretName))
+	}
+	return remarks
+}
+
+// objects renders a volume's objects. Each names the other, so the claim cannot get an empty volume, and no other claim this
+// one. The uid of a deleted claim keeps a PersistentVolume released.
+var objects = template.Must(template.New("").Funcs(template.FuncMap{
+	"quote": func(value any) (string, error) {
+		text, err := json.Marshal(value)
+		return string(text), err
+	},
+	"split": func(list string) []string { return strings.Split(list, ",") },
+}).Parse(`---
+apiVersion: v1
+kind: PersistentVolume
+metadata:
+  name: {{quote .R.PV}}
+  {{- if .Deletes}}
+  annotations: { ` + provisionedBy + `: ` + driverName + ` }
+  {{- end}}
+spec:
+  {{- template "common" .}}
+  accessModes: {{quote (split .R.Modes)}}
+  capacity: {storage: {{quote .Size}}}
+  persistentVolumeReclaimPolicy: {{if .Deletes}}Delete{{else}}Retain{{end}}
+  {{- if .R.Claim}}
+  claimRef: {namespace: {{quote .R.Namespace}}, name: {{quote .R.Claim}}{{if .R.Released}}, uid: deleted{{end}}}
+  {{- end}}
+  {{- with .R.MountOptions}}
+  mountOptions: {{quote (split .)}}
+  {{- end}}
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: ` + clusterKey + `, operator: In, values: [{{quote .Cluster}}]}]}]}}
+  csi:
+    driver: ` + driverName + `
+    volumeHandle: {{quote .UUID}}
+    {{- with .R.FS}}
+    fsType: {{quote .}}
+    {{- end}}
+    {{- if .R.ReadOnly}}
+    readOnly: true
+    {{- end}}
+    {{- with .R.Encryption}}
+    volumeAttributes: { ` + encryptionKey + `: {{quote .}} }
+    {{- end}}
+    {{- if .R.SecretName}}
+    nodeStageSecretRef: {namespace: {{quote .R.SecretNamespace}}, name: {{quote .R.SecretName}}}
+    {{- end}}
+{{- if .Bound}}
+{{- if .NewNamespace}}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: {{quote .R.Namespace}}}
+{{- end}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {namespace: {{quote .R.Namespace}}, name: {{quote .R.Claim}}}
+spec:
+  {{- template "common" .}}
+  accessModes: {{quote (split (or .R.ClaimModes .R.Modes))}}
+  resources: {requests: {storage: {{quote (or .R.Request .Size)}}}}
+  volumeName: {{quote .R.PV}}
+{{- end}}
+{{define "common"}}
+  storageClassName: {{quote .R.Class}}
+  {{- with .R.AttributesClass}}
+  volumeAttributesClassName: {{quote .}}
+  {{- end}}
+  volumeMode: {{if .R.Block}}Block{{else}}Filesystem{{end}}
+{{- end}}`))
+
+// printObjects writes the PersistentVolumes, namespaces and claims as YAML.
+func printObjects(w io.Writer, cluster string, list []rebuilt) error {
+	printed := map[string]bool{}
+	for _, x := range list {
+		size := strconv.FormatInt(x.volume.SizeBytes, 10)
+		if x.volume.SizeBytes%mib == 0 {
+			size = fmt.Sprint(x.volume.SizeBytes/mib, "Mi")
+		}
+		// Kubernetes would delete a released volume at once.
+		err := objects.Execute(w, map[string]any{"R": x.record, "UUID": x.volume.UUID, "Size": size, "Cluster": label(cluster),
+			"Bound": x.bound(), "Deletes": x.Deletes && !x.Released, "NewNamespace": !printed[x.Namespace]})
+		if err != nil {
+			return err
+		}
+		printed[x.Namespace] = printed[x.Namespace] || x.bound()
+	}
+	return nil
+}

@@ -1,0 +1,144 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Comes from: a PersistentVolume and its claim. Does: condenses them into the note that their volume carries into the
+// archive. Goes to: recorder.go, which stores it, and manifests.go, which prints the objects again.
+//
+// The note is a URL query with the keys of record.fields, and v=1. Empty values are left out, and unknown keys are
+// ignored. It names a Secret, and never holds one.
+
+const recordVersion = "1"
+
+// record is what Kubernetes knows about a volume, and the servers do not.
+type record struct {
+	PV string
+	// Volume is the volume's name, or "" if that follows from PV. A copy under another name inherits the note, but not the claim.
+	Volume           string
+	Namespace, Claim string // "" if the PersistentVolume was never claimed
+	// Released is set if that claim is gone.
+	Released                    bool
+	Class, AttributesClass      string
+	Request                     string // the claim's size, as its owner spells it
+	Modes                       string // separated by commas, like MountOptions
+	ClaimModes                  string // "": the same as Modes
+	Block, ReadOnly             bool
+	FS, MountOptions            string
+	Encryption                  string
+	SecretNamespace, SecretName string // of the passphrase
+	// Deletes is set if the volume is deleted with its claim.
+	Deletes bool
+}
+
+func (r *record) fields() (texts map[string]*string, flags map[string]*bool) {
+	texts = map[string]*string{"pv": &r.PV, "volume": &r.Volume, "ns": &r.Namespace, "claim": &r.Claim, "class": &r.Class, "attrs": &r.AttributesClass,
+		"size": &r.Request, "modes": &r.Modes, "cmodes": &r.ClaimModes, "fs": &r.FS, "mount": &r.MountOptions, "enc": &r.Encryption, "sns": &r.SecretNamespace, "secret": &r.SecretName}
+	return texts, map[string]*bool{"released": &r.Released, "block": &r.Block, "ro": &r.ReadOnly, "delete": &r.Deletes}
+}
+
+// String returns the note.
+func (r *record) String() string {
+	q := url.Values{"v": {recordVersion}}
+	texts, flags := r.fields()
+	for key, text := range texts {
+		q.Set(key, *text)
+	}
+	for key, flag := range flags {
+		q.Set(key, map[bool]string{true: "1"}[*flag])
+	}
+	maps.DeleteFunc(q, func(_ string, values []string) bool { return values[0] == "" })
+	return q.Encode()
+}
+
+var errNoRecord = errors.New("it has no record of a claim")
+
+// parseRecord reads the note of the volume with a name. It returns errNoRecord if there is none, or only another volume's.
+func parseRecord(note, volume string) (*record, error) {
+	q, err := url.ParseQuery(note)
+	switch {
+	case note == "":
+		return nil, errNoRecord
+	case q.Get("v") != recordVersion:
+		return nil, fmt.Errorf("the record of its claim has version %.8q, and this program reads %s: use a newer image", q.Get("v"), recordVersion)
+	case err != nil || q.Get("pv") == "" || q.Get("modes") == "":
+		return nil, fmt.Errorf("the record of its claim is malformed: %q", note)
+	}
+	r := new(record)
+	texts, flags := r.fields()
+	for key, text := range texts {
+		*text = q.Get(key)
+	}
+	for key, flag := range flags {
+		*flag = q.Has(key)
+	}
+	if owner := cmp.Or(r.Volume, volumeName(r.PV)); owner != volume {
+		return nil, fmt.Errorf("%w, except that of volume %q", errNoRecord, owner)
+	}
+	return r, nil
+}
+
+// bound reports whether the volume had a claim.
+func (r *record) bound() bool { return r.Claim != "" && !r.Released }
+
+// claimName returns NAMESPACE/NAME.
+func (r *record) claimName() string { return r.Namespace + "/" + r.Claim }
+
+const provisionedBy = "pv.kubernetes.io/provisioned-by"
+
+// persistentVolume and volumeClaim are the parts of those objects that the driver reads.
+type (
+	persistentVolume struct {
+		Metadata struct {
+			Name        string
+			Annotations map[string]string
+		}
+		Spec struct {
+			ClaimRef                                    reference
+			StorageClassName, VolumeAttributesClassName string
+			AccessModes, MountOptions                   []string
+			VolumeMode, PersistentVolumeReclaimPolicy   string
+			CSI                                         struct {
+				Driver, VolumeHandle, FSType string
+				ReadOnly                     bool
+				VolumeAttributes             map[string]string
+				NodeStageSecretRef           reference
+			}
+		}
+	}
+	volumeClaim struct {
+		Metadata reference
+		Spec     struct {
+			AccessModes []string
+			Resources   struct{ Requests struct{ Storage string } }
+		}
+	}
+	reference struct{ Namespace, Name, UID string }
+)
+
+// recordOf returns the record of the volume with a name. claim is nil if none has the uid in pv's claimRef.
+func recordOf(volume string, pv *persistentVolume, claim *volumeClaim) *record {
+	s := &pv.Spec
+	r := &record{PV: pv.Metadata.Name, Namespace: s.ClaimRef.Namespace, Claim: s.ClaimRef.Name, Released: s.ClaimRef.UID != "" && claim == nil,
+		Class: s.StorageClassName, AttributesClass: s.VolumeAttributesClassName, Modes: strings.Join(s.AccessModes, ","),
+		Block: s.VolumeMode == "Block", ReadOnly: s.CSI.ReadOnly, FS: s.CSI.FSType, MountOptions: strings.Join(s.MountOptions, ","),
+		Encryption: s.CSI.VolumeAttributes[encryptionKey], SecretNamespace: s.CSI.NodeStageSecretRef.Namespace, SecretName: s.CSI.NodeStageSecretRef.Name,
+		Deletes: s.PersistentVolumeReclaimPolicy == "Delete" && pv.Metadata.Annotations[provisionedBy] == driverName}
+	if volume != volumeName(r.PV) {
+		r.Volume = volume
+	}
+	if claim != nil {
+		r.Request = claim.Spec.Resources.Requests.Storage
+		if !slices.Equal(claim.Spec.AccessModes, s.AccessModes) { // a claim's modes cannot change, so its manifest must find them again
+			r.ClaimModes = strings.Join(claim.Spec.AccessModes, ",")
+		}
+	}
+	return r
+}

@@ -1,0 +1,130 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
+)
+
+// Comes from: the PersistentVolumes and claims of Kubernetes. Does: keeps the record of each in its volume. Goes to: the
+// archive and standbys, through the servers.
+//
+// CreateVolume cannot do this: the provisioner tells it neither the class nor the Secret, and a volume may be older than
+// this driver, or get another claim. A record is never removed, because an empty Kubernetes is when it is needed.
+
+type recorder struct {
+	cluster
+	api  *kubeapi.Client
+	log  *slog.Logger
+	news chan struct{} // holds at most one request for an early round
+}
+
+// wake asks for a round soon. r may be nil.
+func (r *recorder) wake() {
+	if r != nil {
+		select {
+		case r.news <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// run records the claims until ctx ends.
+func (r *recorder) run(ctx context.Context) {
+	for failures, said := 0, ""; ; {
+		pause := recordEvery
+		if err := r.round(ctx); err == nil {
+			failures, said = 0, ""
+		} else if ctx.Err() == nil {
+			failures++
+			pause = backoff.Between(recordGap, recordEvery).After(failures)
+			if said != err.Error() {
+				r.log.Warn("claims are not recorded, so a restore would not bring them back", "err", err)
+			}
+			said = err.Error()
+		}
+		if !clock.Sleep(ctx, recordGap) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-r.news:
+		case <-time.After(pause - recordGap):
+		}
+	}
+}
+
+// round stores the records that have changed. One that fails stops no other.
+func (r *recorder) round(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	changed, err := r.outdated(ctx)
+	if err != nil || len(changed) == 0 {
+		return err
+	}
+	s, err := r.readState(ctx)
+	if err != nil {
+		return err
+	}
+	var failed []string
+	for _, line := range changed {
+		v := s.byID(line.UUID)
+		if v == nil || v.Standby != nil || v.State == client.StateUnreachable { // a standby has its source's record
+			continue
+		}
+		if _, refused := r.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Claim: &line.Claim}); refused != nil {
+			failed, err = append(failed, v.Name), cmp.Or(err, refused)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("volume %s and %d more: %w", failed[0], len(failed)-1, err)
+	}
+	return nil
+}
+
+// outdated returns the volumes whose record differs from Kubernetes, each with its new one.
+func (r *recorder) outdated(ctx context.Context) ([]client.VolumeLine, error) {
+	// The claims come second: a claim is older than a reference to it, so one that is missing then was deleted.
+	pvs, err := kubeapi.List[persistentVolume](ctx, r.api, "/api/v1/persistentvolumes")
+	if err != nil {
+		return nil, err
+	}
+	claims, err := kubeapi.List[volumeClaim](ctx, r.api, "/api/v1/persistentvolumeclaims")
+	if err != nil {
+		return nil, err
+	}
+	list, err := r.admin.Volumes(ctx)
+	return changedRecords(list.Volumes, pvs, claims), err
+}
+
+// changedRecords is the decision of outdated. Of several PersistentVolumes of one volume, the first with a claim counts.
+func changedRecords(volumes []client.VolumeLine, pvs []persistentVolume, claims []volumeClaim) (changed []client.VolumeLine) {
+	claimOf, pvOf := map[string]*volumeClaim{}, map[string]*persistentVolume{}
+	for i := range claims {
+		claimOf[claims[i].Metadata.UID] = &claims[i]
+	}
+	claimed := func(pv *persistentVolume) bool { return pv != nil && claimOf[pv.Spec.ClaimRef.UID] != nil }
+	for i := range slices.Backward(pvs) {
+		if pv, id := &pvs[i], pvs[i].Spec.CSI.VolumeHandle; pv.Spec.CSI.Driver == driverName && (claimed(pv) || !claimed(pvOf[id])) {
+			pvOf[id] = pv
+		}
+	}
+	for _, v := range volumes {
+		if pv := pvOf[v.UUID]; pv != nil {
+			if note := recordOf(v.Name, pv, claimOf[pv.Spec.ClaimRef.UID]).String(); note != v.Claim {
+				v.Claim = note
+				changed = append(changed, v)
+			}
+		}
+	}
+	return changed
+}
