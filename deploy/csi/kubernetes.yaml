@@ -2,7 +2,7 @@
 # This is the output of deploy/csi/chart. Do not edit: `make chart WRITE=write` rewrites it.
 ---
 # Source: blockrepl-csi/templates/rbac.yaml
-# Only the sidecars use the API. None of them may read secrets: kubelet hands the passphrase to the node.
+# The sidecars use the API, and the driver lists volumes and claims. None of them may read secrets: kubelet hands the passphrase to the node.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -198,9 +198,11 @@ spec:
           image: blockrepl-csi:0.4.0-dev
           args:
             - --endpoint=unix:///csi/csi.sock
-            - --admin=unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811
+            - --record-claims
             - --probes=127.0.0.1:10813
             - --purge=false
+          # Commands that are typed with `kubectl exec` need it too.
+          env: [{name: BLOCKREPL_CSI_ADMIN, value: "unix:/host/run/blockrepl/admin.sock,127.0.0.1:10811"}]
           startupProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
           livenessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /healthz}, periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 5}
           readinessProbe: {httpGet: {host: 127.0.0.1, port: 10813, path: /readyz}, periodSeconds: 5, timeoutSeconds: 5}

@@ -18,9 +18,21 @@ servers:
   # On each node's address, for the other servers.
   port: 10810
   logLevel: info
+  # Backups; see docs/kubernetes-backups.md.
+  archive:
+    # Such as s3://backups/kubernetes?endpoint=https://s3.example.com. Without one there are no backups.
+    url: ""
+    # The Secret, in this namespace, with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for S3, and with the archive's key.
+    secret: blockrepl-archive
+    # false needs no key in the Secret. It cannot be changed for an archive that is in use.
+    encrypt: true
+    # Older moments are deleted, such as 720h. By default nothing is.
+    keep: ""
+    # More keys of the table [archive], such as {bases: 6h}.
+    settings: {}
   # More keys and tables for each server's configuration, as TOML text.
   settings: ""
-  # What the settings need: disks, the key of an archive, credentials. The server's user has the id 65532.
+  # What the settings need, such as disks, or the directory of a file:// archive. The server's user has the id 65532.
   volumes: []
   volumeMounts: []
   env: []

@@ -45,7 +45,7 @@ spec:
           image: {{ .Values.image }}
           args:
             - --endpoint=unix:///csi/csi.sock
-            - --admin={{ include "admin" . }}
+            - --record-claims
             - --probes=127.0.0.1:{{ $port }}
             {{- if .Values.volumeHealth }}
             - --volume-condition
@@ -55,6 +55,8 @@ spec:
             # The servers join one by one, and an early claim must not get fewer copies.
             - --copies=3
             {{- end }}
+          # Commands that are typed with `kubectl exec` need it too.
+          env: [{name: BLOCKREPL_CSI_ADMIN, value: {{ include "admin" . | quote }}}]
           {{- include "probes" $port | nindent 10 }}
           {{- if $socket }}
           # The socket belongs to the server's user.

@@ -1,4 +1,4 @@
-# Only the sidecars use the API. None of them may read secrets: kubelet hands the passphrase to the node.
+# The sidecars use the API, and the driver lists volumes and claims. None of them may read secrets: kubelet hands the passphrase to the node.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

@@ -1,3 +1,6 @@
+{{- if and ((.Values.servers).archive).url (not (include "runsServers" .)) }}
+{{- fail "servers.archive has no effect, because the servers are from packages: give them an [archive] table, and remove the value" }}
+{{- end }}
 {{- if include "runsServers" . }}
 {{- $servers := .Values.servers }}
 {{- if not (hasKey $servers "dataPath") }}
@@ -18,6 +21,36 @@
 {{- fail (printf "the servers' data belongs to the cluster %s, whose name cannot change: set servers.cluster=%[1]s" $named) }}
 {{- end }}
 {{- $probe := (.Values.probePorts).server | default 10815 }}
+{{- $settings := $servers.settings | default "" }}
+{{- $archive := $servers.archive | default dict }}
+{{- $secret := $archive.secret | default "blockrepl-archive" }}
+{{- $encrypts := and $archive.url (ne (toString $archive.encrypt) "false") }}
+{{- $credentials := list }}
+{{- with $archive.url }}
+{{- if regexMatch `(?m)^\s*(\[\s*archive\s*\]|archive\s*[.=])` $settings }}
+{{- fail "servers.archive.url is set, and servers.settings has [archive] too: remove that table" }}
+{{- end }}
+{{- if not (regexMatch "^(s3://[^/]|file:///)" .) }}
+{{- fail (printf "servers.archive.url=%s: want s3://BUCKET/PREFIX or file:///PATH" .) }}
+{{- end }}
+{{- if and (hasPrefix "s3:" .) (not (regexMatch "[?&]credentials=" .)) }}
+{{- $credentials = list "AWS_ACCESS_KEY_ID" "AWS_SECRET_ACCESS_KEY" }}
+{{- end }}
+{{- /* A Secret that is missing may come with this release. Until then the pods' events name it. */}}
+{{- with lookup "v1" "Secret" $.Release.Namespace $secret }}
+{{- $data := .data | default dict }}
+{{- range ternary (append $credentials "key") $credentials (not (empty $encrypts)) }}
+{{- if not (get $data .) }}
+{{- fail (printf "the Secret %s lacks %q, without which the servers cannot start: add it, as docs/kubernetes-backups.md shows" $secret .) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $settings = printf "%s\n[archive]" $settings }}
+{{- $table := dict "url" . "keep" $archive.keep "key" (ternary "/etc/blockrepl-archive/key" "" (not (empty $encrypts))) }}
+{{- range $key, $value := merge $table ($archive.settings | default dict) }}
+{{- if $value }}{{ $settings = printf "%s\n%s = %s" $settings $key (toRawJson $value) }}{{ end }}
+{{- end }}
+{{- end }}
 {{- $labels := list }}
 {{- range $key, $value := $servers.storageNodes }}
 {{- $labels = append $labels (printf "%s=%v" $key $value) }}
@@ -100,7 +133,7 @@ spec:
             {{- with $labels }}
             - {{ printf "--storage-nodes=%s" (join "," .) | quote }}
             {{- end }}
-            {{- with $servers.settings }}
+            {{- with $settings }}
             - {{ printf "--settings=%s" . | quote }}
             {{- end }}
           env:
@@ -109,6 +142,9 @@ spec:
             # For commands that are typed with `kubectl exec`.
             - {name: BLOCKREPL_CONFIG, value: /var/lib/blockrepl/kubernetes/blockrepl.toml}
             - {name: BLOCKREPL_LOG_LEVEL, value: {{ quote $servers.logLevel }}}
+            {{- range $credentials }}
+            - {name: {{ . }}, valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: {{ . }}}}}
+            {{- end }}
             {{- range $servers.env }}
             - {{ toJson . }}
             {{- end }}
@@ -120,6 +156,9 @@ spec:
             - {name: data, mountPath: /var/lib/blockrepl}
             - {name: run, mountPath: /run/blockrepl}
             - {name: tmp, mountPath: /tmp}
+            {{- if $encrypts }}
+            - {name: archive-key, mountPath: /etc/blockrepl-archive, readOnly: true}
+            {{- end }}
             {{- range $servers.volumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -127,6 +166,9 @@ spec:
         - {name: data, hostPath: {path: {{ quote $path }}, type: DirectoryOrCreate}}
         - {name: run, hostPath: {path: /run/blockrepl, type: DirectoryOrCreate}}
         - {name: tmp, emptyDir: {medium: Memory, sizeLimit: 256Mi}}
+        {{- if $encrypts }}
+        - {name: archive-key, secret: {secretName: {{ quote $secret }}, items: [{key: key, path: key}]}}
+        {{- end }}
         {{- range $servers.volumes }}
         - {{ toJson . }}
         {{- end }}
