@@ -55,6 +55,9 @@ sidecars() {
 	install -D -m 644 -t crd "$(go list -m -f '{{.Dir}}' github.com/kubernetes-csi/external-snapshotter/client/v8)"/config/crd/*_*.yaml
 }
 
+s3_server() { awk '$1 == "S3SERVER" { print $3 }' "$repo/Makefile"; }
+s3() { GOBIN=$cache/bin go install "$(s3_server)"; }
+
 root() {
 	debian "$cache/root" systemd-sysv,dbus,udev,kmod,mount,iproute2,procps,openssh-server,containerd,runc,containernetworking-plugins,busybox-static
 	rm -f "$cache/disk"
@@ -145,12 +148,13 @@ inputs() {
 	sidecars) cat sidecars.mod ;;
 	images) cat sidecars.mod && sidecar_names ;;
 	bases) base . ;;
+	s3) s3_server ;;
 	esac
 }
 
 steps=$*
 if [ -z "$steps" ]; then
-	for step in kube kernel sidecars root bases images busybox; do
+	for step in kube kernel sidecars s3 root bases images busybox; do
 		[ -e "$cache/$step.done" ] && [ "$(inputs $step)" = "$(<"$cache/$step.done")" ] || steps+=" $step"
 	done
 	steps+=" driver disk"

@@ -1,5 +1,5 @@
 # cluster.sh - starts and stops the parts of the lab. All of them run in the namespaces that run.sh has made.
-#	10.77.0.1        control plane, and the service `kubernetes`
+#	10.77.0.1        control plane, the service `kubernetes`, and S3
 #	10.77.0.11-13    with SERVERS=hosts, the blockrepl servers a, b, c
 #	10.77.0.101-109  node1 to node9: User-mode Linux with kubelet and containerd
 
@@ -173,14 +173,40 @@ together() {
 }
 
 up() {
-	local first=(node1 node2 node3)
 	network
+	kubernetes
+}
+
+kubernetes() {
+	local first=(node1 node2 node3)
 	api_server
 	[ "$servers" = chart ] || { first=(node1 node2) && host_servers "${first[@]}"; }
 	together new_node "${first[@]}" &
 	local booting=$!
 	controllers
 	wait $booting
+}
+
+# lose_cluster: with SERVERS=chart, destroys the nodes, their disks and the control plane, and starts empty ones. S3 stays.
+lose_cluster() {
+	local name
+	for name in $(nodes); do
+		power_off "$name"
+		ip link delete "to-$name"
+		rm "$state/$name".{off,disk}
+	done
+	for name in snapshot-controller scheduler controller-manager apiserver etcd; do
+		signal KILL $name
+		await 60 ended $name
+	done
+	rm -r "$state"/{etcd,tokens}
+	kubernetes
+}
+
+# start_s3: unless it runs. It has the bucket backups.
+start_s3() {
+	mkdir -p "$state/s3/backups"
+	[ -e "$state/s3.pid" ] || daemon s3 versitygw --quiet --access lab --secret lab-secret --port 10.77.0.1:9000 posix "$state/s3"
 }
 
 # marked down|cut|off: where a scenario has left that fault.

@@ -108,6 +108,7 @@ whole() { ask 'all(.servers[]; .answers) and all(.cluster_volumes[]?; .state == 
 install_chart() {
 	local values=image=$image,snapshots=true,groupSnapshots=true
 	[ "$servers" = chart ] || values+=,servers.enabled=false
+	[ ! -e "$state/name" ] || values+=,servers.cluster=$(<"$state/name")
 	helm upgrade --install blockrepl-csi "$repo/deploy/csi/chart" --namespace kube-system --set "$values" "$@" &>"$logs/helm.log" ||
 		fail "helm: $(<"$logs/helm.log")"
 }
@@ -194,3 +195,69 @@ snapshot() {
 
 # from SNAPSHOT: for a claim.
 from() { echo "dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: $1}"; }
+
+# archived_chart [URL]: installs the chart with that archive, or a new one, and leaves its address in $archive.
+archived_chart() {
+	start_s3
+	[ -e "$state/archive.key" ] || openssl rand -hex 32 >"$state/archive.key"
+	kubectl -n kube-system create secret generic blockrepl-archive --from-file key="$state/archive.key" \
+		--from-literal AWS_ACCESS_KEY_ID=lab --from-literal AWS_SECRET_ACCESS_KEY=lab-secret --dry-run=client -o yaml | command kubectl apply -f - >/dev/null
+	archive=${1:-s3://backups/$NAMESPACE-$(date +%s)?endpoint=http://10.77.0.1:9000}
+	chart --set "servers.archive.url=$archive"
+	await 300 whole
+}
+
+# archived CLAIM...: waits until the archive has their data and their records.
+archived() {
+	local name
+	recorded() { driver claims "$NAMESPACE/$1"; }
+	for name; do
+		await 120 recorded "$name"
+		admin backup wait "$(volume "$name")" --timeout 5m
+	done
+}
+
+# driver ARGUMENTS: blockrepl-csi, in the controller.
+driver() { kubectl -n kube-system exec deploy/blockrepl-csi-controller -c driver -- blockrepl-csi "$@"; }
+
+# bring_back ARGUMENTS: the same, and applies what it prints.
+bring_back() {
+	local objects
+	objects=$(driver "$@")
+	command kubectl apply --server-side --field-manager blockrepl -f - <<<"$objects"
+}
+
+passphrase() { kubectl create secret generic blockrepl-luks --from-literal passphrase=lab >/dev/null; }
+
+# before_disaster: fills a plain, an encrypted and a raw claim, and waits for the archive. after_disaster checks them.
+before_disaster() {
+	example encrypted
+	passphrase
+	claim plain 100M
+	class=blockrepl-encrypted claim secret 100Mi
+	access=ReadWriteMany claim raw 16Mi 'volumeMode: Block'
+	disaster_pods
+	for name in plain secret; do inside $name "echo $name >/data/file; sync"; done
+	inside raw 'echo raw | dd of=/dev/v bs=4k conv=sync,fsync status=none'
+	archived plain secret raw
+	claims_before=$(claim_specs)
+}
+
+after_disaster() {
+	is "$claims_before" claim_specs
+	passphrase
+	await 120 kubectl get serviceaccount default
+	disaster_pods
+	for name in plain secret; do is $name inside $name 'cat /data/file; echo more >>/data/file; sync'; done
+	is raw inside raw 'head -n 1 /dev/v'
+	for name in plain secret raw; do is 3 of $name '.in_sync | length'; done
+}
+
+claim_specs() { kubectl get pvc -o json | jq -cS '.items[] | [.metadata.name, .spec]'; }
+
+disaster_pods() {
+	pod plain plain
+	pod secret secret
+	use='volumeDevices: [{name: v, devicePath: /dev/v}]' pod raw raw
+	ready plain secret raw
+}

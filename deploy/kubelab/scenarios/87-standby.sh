@@ -1,0 +1,12 @@
+# Only with SERVERS=chart.
+# A cluster of another name follows the archive, and takes the claims over. The lab has room for one cluster, so the
+# first is lost before the second begins to follow.
+archived_chart
+before_disaster
+timed "the second site is up" lose_cluster
+echo "site-$(date +%s)" >"$state/name"
+archived_chart "$archive"
+admin backup follow "$archive" $(jq -r '"csi-" + .[1].volumeName' <<<"$claims_before")
+await 300 ask '[.cluster_volumes[] | select(.standby.time and .standby.lag_seconds == 0 and .state == "healthy")] | length == 3'
+timed "the activation" bring_back activate --all
+after_disaster
