@@ -14,6 +14,7 @@
 //	create.go, jobs.go   creating and cloning, in the background
 //	identify.go          a volume's claim, and the request that created it
 //	record.go, recorder.go  the record of a claim in its volume, which the archive keeps; reading it from Kubernetes
+//	guard.go, chores.go  pods that hold up the drain of a needed node; the loop of that and of the recorder
 //	commands.go, manifests.go  restore, activate and claims; the objects that they print
 //	health.go, condition.go  the health of volumes, in both forms that CSI has had
 //	controller.go        the other calls for volumes; locks.go allows one per volume at a time

@@ -40,9 +40,11 @@ const (
 	// noteWait bounds the attempts to store a volume's label, and notePause separates them.
 	noteWait  = 5 * time.Second
 	notePause = 200 * time.Millisecond
-	// The claims are recorded every recordEvery, and when a volume is published, but with recordGap between two rounds.
+	// The claims are recorded every recordEvery, and when a volume is published. The guards are checked every guardEvery.
+	// At least choreGap separates two rounds of either.
 	recordEvery = time.Minute
-	recordGap   = 5 * time.Second
+	guardEvery  = 15 * time.Second
+	choreGap    = 5 * time.Second
 	// infoWait is how long a registering node waits for its server. Kubelet gives up after two minutes.
 	infoWait = 100 * time.Second
 

@@ -39,6 +39,8 @@ OPTIONS:
                              servers (default: 3, or as many as the cluster has servers)
    --purge                   free a deleted volume's space at once (default: after 7 days)
    --record-claims           in Kubernetes, note each claim in its volume, and so in the archive
+   --guards NAMESPACE        in Kubernetes, keep a pod there that holds up the drain of a needed node
+   --guard-image IMAGE       the image of those pods
    --probes HOST:PORT        answer HTTP there: /healthz, and /readyz while the server answers
    --volume-condition        also report health as before CSI 1.13, which Kubernetes 1.34 needs
    --version                 print the version
@@ -54,16 +56,18 @@ EXIT STATUS:
 `
 
 type options struct {
-	socket    string // path
-	node      string // "": no node service
-	admin     []client.Addr
-	nbd       client.Addr
-	probes    string // "": none
-	condition bool   // see condition.go
-	copies    int    // 0: the servers' default
-	purge     bool
-	record    bool
-	version   bool
+	socket     string // path
+	node       string // "": no node service
+	admin      []client.Addr
+	nbd        client.Addr
+	probes     string // "": none
+	condition  bool   // see condition.go
+	copies     int    // 0: the servers' default
+	purge      bool
+	record     bool
+	guards     string // a namespace; "": none
+	guardImage string
+	version    bool
 }
 
 func main() {
@@ -104,6 +108,8 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 	flags.IntVar(&o.copies, "copies", 0, "")
 	flags.BoolVar(&o.purge, "purge", false, "")
 	flags.BoolVar(&o.record, "record-claims", false, "")
+	flags.StringVar(&o.guards, "guards", "", "")
+	flags.StringVar(&o.guardImage, "guard-image", "", "")
 	flags.VisitAll(func(f *flag.Flag) {
 		name := "BLOCKREPL_CSI_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
 		if value := getenv(name); value != "" && f.Value.Set(value) != nil {
@@ -127,6 +133,8 @@ func parseOptions(args []string, getenv func(string) string) (o options, err err
 		return o, fmt.Errorf("--endpoint %q: want unix:///PATH", *endpoint)
 	case o.copies < 0 || o.copies > option.CopiesMax:
 		return o, fmt.Errorf("--copies %d: want 1 to %d", o.copies, option.CopiesMax)
+	case o.guards != "" && o.guardImage == "":
+		return o, errors.New("--guards needs --guard-image")
 	case !o.nbd.Local(): // see attach.Local
 		return o, fmt.Errorf("--nbd %q: want the server on this host, at unix:/PATH or on loopback", o.nbd)
 	}

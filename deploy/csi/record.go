@@ -96,11 +96,8 @@ const provisionedBy = "pv.kubernetes.io/provisioned-by"
 // persistentVolume and volumeClaim are the parts of those objects that the driver reads.
 type (
 	persistentVolume struct {
-		Metadata struct {
-			Name        string
-			Annotations map[string]string
-		}
-		Spec struct {
+		Metadata metadata
+		Spec     struct {
 			ClaimRef                                    reference
 			StorageClassName, VolumeAttributesClassName string
 			AccessModes, MountOptions                   []string
@@ -119,6 +116,10 @@ type (
 			AccessModes []string
 			Resources   struct{ Requests struct{ Storage string } }
 		}
+	}
+	metadata struct {
+		Name        string
+		Annotations map[string]string
 	}
 	reference struct{ Namespace, Name, UID string }
 )

@@ -4,12 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"slices"
-	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
@@ -23,7 +19,6 @@ import (
 type recorder struct {
 	cluster
 	api  *kubeapi.Client
-	log  *slog.Logger
 	news chan struct{} // holds at most one request for an early round
 }
 
@@ -37,36 +32,8 @@ func (r *recorder) wake() {
 	}
 }
 
-// run records the claims until ctx ends.
-func (r *recorder) run(ctx context.Context) {
-	for failures, said := 0, ""; ; {
-		pause := recordEvery
-		if err := r.round(ctx); err == nil {
-			failures, said = 0, ""
-		} else if ctx.Err() == nil {
-			failures++
-			pause = backoff.Between(recordGap, recordEvery).After(failures)
-			if said != err.Error() {
-				r.log.Warn("claims are not recorded, so a restore would not bring them back", "err", err)
-			}
-			said = err.Error()
-		}
-		if !clock.Sleep(ctx, recordGap) {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-r.news:
-		case <-time.After(pause - recordGap):
-		}
-	}
-}
-
 // round stores the records that have changed. One that fails stops no other.
 func (r *recorder) round(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
 	changed, err := r.outdated(ctx)
 	if err != nil || len(changed) == 0 {
 		return err

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
@@ -38,16 +37,8 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 		defer probes.Close()
 		go func() { failed <- probes.Serve(at) }()
 	}
-	var claims *recorder
-	if o.record {
-		api, err := kubeapi.InCluster()
-		if err != nil {
-			return fmt.Errorf("--record-claims: %w", err)
-		}
-		claims = &recorder{cluster: admin, api: api, log: log, news: make(chan struct{}, 1)}
-	}
 	ctx, cancel := context.WithCancel(ctx)
-	c := &controller{cluster: admin, log: log, copies: o.copies, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log), recorder: claims}
+	c := &controller{cluster: admin, log: log, copies: o.copies, purge: o.purge, condition: o.condition, jobs: newJobs(ctx, log)}
 	server := grpc.NewServer(grpc.UnaryInterceptor(intercept(log)))
 	csi.RegisterIdentityServer(server, &identity{cluster: admin})
 	csi.RegisterControllerServer(server, c)
@@ -57,13 +48,13 @@ func serve(ctx context.Context, o options, log *slog.Logger) error {
 		defer n.devices.wait()
 		csi.RegisterNodeServer(server, n)
 	}
-	if claims != nil {
-		var recording sync.WaitGroup
-		recording.Go(func() { claims.run(ctx) })
-		defer recording.Wait()
-	}
+	var chores sync.WaitGroup
+	defer chores.Wait()
 	defer c.jobs.wait()
 	defer cancel()
+	if err := c.startChores(ctx, o, &chores); err != nil {
+		return err
+	}
 
 	log.Info("serving", "version", version, "endpoint", o.socket, "node", o.node)
 	go func() { failed <- server.Serve(ln) }()

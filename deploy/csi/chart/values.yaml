@@ -62,6 +62,14 @@ controller:
   # Free a deleted volume's space at once. Otherwise it can be restored for seven days.
   purge: false
 
+# `kubectl drain` and autoscalers wait while a volume cannot do without the node; see docs/kubernetes-servers.md.
+drainGuard:
+  enabled: false
+  # The chart creates it, for one idle pod on each node with copies. The controller may create unprivileged pods there.
+  namespace: blockrepl-guards
+  # Any image with `sleep` that needs no pull secret. The default is the one above, which each node has.
+  image: ""
+
 # These need the CRDs and the snapshot controller of kubernetes-csi/external-snapshotter.
 # For group snapshots, that controller needs --feature-gates=CSIVolumeGroupSnapshot=true.
 snapshots: false

@@ -1,4 +1,4 @@
-// Package kubeapi reads and patches objects of Kubernetes with a pod's service account. The agent and the driver need
+// Package kubeapi reads and changes objects of Kubernetes with a pod's service account. The agent and the driver need
 // only a few calls, for which client-go would double the image.
 package kubeapi
 
@@ -77,14 +77,21 @@ func HasCode(err error, code int) bool {
 	return ok && e.Code == code
 }
 
-// Call sends a request, with patch as its body unless that is nil, and decodes the answer into out.
+// Call gets an object, or patches it unless patch is nil, and decodes the answer into out.
 func (k *Client) Call(ctx context.Context, path string, patch, out any) error {
+	if patch != nil {
+		return k.Do(ctx, http.MethodPatch, path, patch, out)
+	}
+	return k.Do(ctx, http.MethodGet, path, nil, out)
+}
+
+// Do sends a request, with in as its body unless that is nil, and decodes the answer into out.
+func (k *Client) Do(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, apiWait)
 	defer cancel()
-	method, body := http.MethodGet, new(bytes.Buffer)
-	if patch != nil {
-		method = http.MethodPatch
-		if err := json.NewEncoder(body).Encode(patch); err != nil {
+	body := new(bytes.Buffer)
+	if in != nil {
+		if err := json.NewEncoder(body).Encode(in); err != nil {
 			return err
 		}
 	}
@@ -97,14 +104,17 @@ func (k *Client) Call(ctx context.Context, path string, patch, out any) error {
 		return err
 	}
 	req.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
-	req.Header.Set("Content-Type", "application/merge-patch+json")
+	req.Header.Set("Content-Type", "application/json")
+	if method == http.MethodPatch {
+		req.Header.Set("Content-Type", "application/merge-patch+json")
+	}
 	resp, err := k.HTTP.Do(req)
 	if err != nil {
 		return fmt.Errorf("ask Kubernetes: %w", err)
 	}
 	defer resp.Body.Close()
 	answer := json.NewDecoder(io.LimitReader(resp.Body, answerMax))
-	if resp.StatusCode != http.StatusOK {
+	if resp.StatusCode/100 != 2 {
 		e := &Error{Code: resp.StatusCode, Message: resp.Status}
 		_ = answer.Decode(e) // a proxy's answer is no JSON, and its status says enough
 		return e

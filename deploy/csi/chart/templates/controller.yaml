@@ -46,6 +46,10 @@ spec:
           args:
             - --endpoint=unix:///csi/csi.sock
             - --record-claims
+            {{- if (.Values.drainGuard).enabled }}
+            - --guards={{ .Values.drainGuard.namespace | default "blockrepl-guards" }}
+            - --guard-image={{ .Values.drainGuard.image | default .Values.image }}
+            {{- end }}
             - --probes=127.0.0.1:{{ $port }}
             {{- if .Values.volumeHealth }}
             - --volume-condition

@@ -1,0 +1,65 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
+)
+
+// startChores starts the work that needs Kubernetes' API, which ends with ctx. Both controllers do it: each round reads
+// the state anew, and corrects what differs.
+func (c *controller) startChores(ctx context.Context, o options, running *sync.WaitGroup) error {
+	if !o.record && o.guards == "" {
+		return nil
+	}
+	api, err := kubeapi.InCluster()
+	if err != nil {
+		return fmt.Errorf("--record-claims and --guards need Kubernetes: %w", err)
+	}
+	if o.record {
+		r := &recorder{cluster: c.cluster, api: api, news: make(chan struct{}, 1)}
+		c.recorder = r
+		running.Go(func() {
+			repeat(ctx, r.round, recordEvery, r.news, c.log, "claims are not recorded, so a restore would not bring them back")
+		})
+	}
+	if o.guards != "" {
+		g := &guards{cluster: c.cluster, api: api, log: c.log, namespace: o.guards, image: o.guardImage}
+		running.Go(func() { repeat(ctx, g.round, guardEvery, nil, c.log, "the guards of the nodes are not up to date") })
+	}
+	return nil
+}
+
+// repeat runs rounds until ctx ends, sooner after news or an error. It logs each new error with a message.
+func repeat(ctx context.Context, round func(context.Context) error, every time.Duration, news <-chan struct{}, log *slog.Logger, message string) {
+	for failures, said := 0, ""; ; {
+		bounded, cancel := context.WithTimeout(ctx, callTimeout)
+		pause, err := every, round(bounded)
+		cancel()
+		if err == nil {
+			failures, said = 0, ""
+		} else if ctx.Err() == nil {
+			failures++
+			pause = backoff.Between(choreGap, every).After(failures)
+			if said != err.Error() {
+				log.Warn(message, "err", err)
+			}
+			said = err.Error()
+		}
+		if !clock.Sleep(ctx, choreGap) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-news:
+		case <-time.After(pause - choreGap):
+		}
+	}
+}
