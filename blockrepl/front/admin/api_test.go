@@ -118,6 +118,12 @@ func TestMetricsAndEvents(t *testing.T) {
 			t.Errorf("metrics lack %s", want)
 		}
 	}
+	rec = httptest.NewRecorder()
+	servertest.APIOf(c.Servers[0]).ServeHTTP(rec, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics?brief", nil))
+	text := rec.Body.String()
+	if n := strings.Count(text, `volume="vol0"`); n < 10 || n > 30 || !strings.Contains(text, `blockrepl_volume_request_seconds_count{cluster="lab",kind="write"} 1`) {
+		t.Errorf("the brief metrics have %d series of the volume, or lack its write:\n%s", n, text)
+	}
 	events, _ := servertest.Ask[[]client.StateChange](t, c.Servers[0], "GET", "/v1/events", "")
 	if len(events) == 0 || events[0].Volume != "vol0" || events[0].Text == "" {
 		t.Errorf("events: %+v", events)

@@ -13,6 +13,7 @@
 //	trouble.go          adds the problems of this server's disks and clients to the status
 //	records.go          records and quarantines, also for a stopped server's journal
 //	metrics.go          the status as numbers
+//	metrics_brief.go    the same for many volumes
 //	guard.go            the HTTP servers: access checks and limits
 //
 // # A new command

@@ -19,7 +19,23 @@ func (d *API) metrics() http.Handler {
 	// One Prometheus watches several clusters, whose volumes may have the same names.
 	prometheus.WrapRegistererWith(prometheus.Labels{"cluster": d.server.Cluster()}, reg).MustRegister(metrics{d},
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return promhttp.HandlerFor(reg, promhttp.HandlerOpts{})
+	full := promhttp.HandlerFor(reg, promhttp.HandlerOpts{})
+	short := promhttp.HandlerFor(newBrief(reg, d.volumeUUIDs), promhttp.HandlerOpts{})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("brief") {
+			short.ServeHTTP(w, r)
+		} else {
+			full.ServeHTTP(w, r)
+		}
+	})
+}
+
+func (d *API) volumeUUIDs() map[string]string {
+	uuids := map[string]string{}
+	for _, v := range d.server.Volumes() {
+		uuids[v.Name()] = v.UUID().String()
+	}
+	return uuids
 }
 
 // metrics is a collector that derives its values from one Status per scrape.
@@ -116,13 +132,16 @@ func (d *API) exportVolumes(e exporter, st *client.Status) {
 	}
 	for _, v := range d.server.Volumes() {
 		v.CollectTimings(e.ch)
-		e := e.with("volume", v.Name())
 		read, written, resynced := v.Traffic()
-		e.counter("volume_read_bytes_total", float64(read), "Bytes that clients here have read.")
-		e.counter("volume_written_bytes_total", float64(written), "Bytes that clients here have written.")
-		e.counter("volume_resync_sent_bytes_total", float64(resynced), "Bytes of this server's image that were sent to servers in resync.")
-		e.counter("volume_cloned_bytes_total", float64(v.Reflinked()), "Bytes that the image took from the journal without writing them again.")
+		e.with("volume", v.Name()).traffic(read, written, resynced, v.Reflinked())
 	}
+}
+
+func (e exporter) traffic(read, written, resynced, reflinked uint64) {
+	e.counter("volume_read_bytes_total", float64(read), "Bytes that clients here have read.")
+	e.counter("volume_written_bytes_total", float64(written), "Bytes that clients here have written.")
+	e.counter("volume_resync_sent_bytes_total", float64(resynced), "Bytes of this server's image that were sent to servers in resync.")
+	e.counter("volume_cloned_bytes_total", float64(reflinked), "Bytes that the image took from the journal without writing them again.")
 }
 
 var volumeStates = []client.VolumeState{client.StateHealthy, client.StateDegraded, client.StateCatchingUp, client.StateResyncing,

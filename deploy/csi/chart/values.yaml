@@ -87,6 +87,8 @@ metrics:
   port: 10812
   # Add a ServiceMonitor and a PrometheusRule with the alerts. Both get the labels, by which a Prometheus selects them.
   prometheusOperator: false
+  # Scrape all of a volume's 250 series, and not only the 30 that the alerts and the dashboard need.
+  full: false
   labels: {}
 
 # By name. The parameters are a volume's options (docs/options.md), and encryption; see docs/kubernetes.md.

@@ -26,6 +26,9 @@ spec:
     matchLabels: {{ include "labels" "metrics" }}
   endpoints:
     - port: metrics
+      {{- if not $metrics.full }}
+      params: {brief: ["1"]}
+      {{- end }}
       # The alerts and the dashboard expect this job.
       relabelings: [{action: replace, targetLabel: job, replacement: blockrepl}]
 ---
