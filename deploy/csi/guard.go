@@ -94,7 +94,8 @@ func whyNeeded(s *clusterState, server string, gone map[string]bool) (why string
 				votes++
 			}
 		}
-		switch member = member || own != nil; {
+		member = member || own != nil
+		switch {
 		case own == nil:
 		case own.InSync && own.Role == client.RoleCopy && copies == 0:
 			return fmt.Sprintf("it has the last copy in sync of volume %s", v.Name), true

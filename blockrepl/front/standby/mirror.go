@@ -271,7 +271,8 @@ func (x *session) mirror(ctx context.Context) (notes []string, err error) {
 		return notes, nil
 	}
 	more, err := x.followOptions(ctx)
-	if notes = append(notes, more...); err != nil {
+	notes = append(notes, more...)
+	if err != nil {
 		return notes, err
 	}
 	more, err = x.followName(ctx)

@@ -157,7 +157,8 @@ func (a *Archiver) storeDescription(ctx context.Context, own archive.Description
 	var unannounced error
 	stored, err := a.archive().Describe(ctx, func(stored *archive.Description) *archive.Description {
 		if stored == nil && !own.LeftOut() {
-			if unannounced = a.host.Service.announce(ctx, a.o.Store, a.v.UUID(), own.Written); unannounced != nil {
+			unannounced = a.host.Service.announce(ctx, a.o.Store, a.v.UUID(), own.Written)
+			if unannounced != nil {
 				return nil
 			}
 			own.Created = a.created()

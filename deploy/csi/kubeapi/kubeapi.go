@@ -133,7 +133,8 @@ func List[T any](ctx context.Context, k *Client, path string) (all []T, err erro
 		if err := k.Call(ctx, path+"?"+query.Encode(), nil, &page); err != nil {
 			return nil, err
 		}
-		if all = append(all, page.Items...); page.Metadata.Continue == "" {
+		all = append(all, page.Items...)
+		if page.Metadata.Continue == "" {
 			return all, nil
 		}
 		query.Set("continue", page.Metadata.Continue)
