@@ -190,25 +190,36 @@ func (c *command) restoreOne(ctx context.Context) error {
 		return fmt.Errorf("%w: restore needs --all, or first the new claim as NAMESPACE/NAME; see blockrepl-csi restore --help", errUsage)
 	}
 	claim, rest := rest[0], rest[1:]
-	source, snapshot, named := strings.Cut(cmp.Or(source, claim), "@")
-	var place client.ArchivePlace
-	place.URL, _ = cutFlag(rest, "archive")
-	place.Key, _ = cutFlag(rest, "key")
-	list, err := c.admin.Archives(ctx, place, "")
+	source = cmp.Or(source, claim)
+	pv := "restored-" + digest(claim+" "+source+" "+flagValue(rest, "at", "to"), digestLength)
+	name := volumeName(pv)
+	switch holders, err := c.holdersOf(ctx, claim); {
+	case err != nil:
+		return err
+	case slices.Contains(holders, name): // a pod may use it by now
+		return c.print(ctx, name)
+	case len(holders) > 0:
+		return fmt.Errorf("claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
+	}
+	list, err := c.admin.Archives(ctx, client.ArchivePlace{URL: flagValue(rest, "archive", "from"), Key: flagValue(rest, "key")}, "")
 	if err != nil {
 		return err
 	}
-	from, r, err := chooseSource(list.Volumes, source)
+	source, snapshot, named := strings.Cut(source, "@")
+	unfinished := func(v client.ArchiveVolume) bool { // of an earlier run
+		_, err := parseRecord(v.Claim, v.Volume)
+		return v.Volume == name && err != nil
+	}
+	from, r, err := chooseSource(slices.DeleteFunc(list.Volumes, unfinished), source)
 	if err != nil {
 		return err
 	}
 	if named {
 		from += "@" + snapshot
 	}
-	at, _ := cutFlag(rest, "at")
-	r.PV, r.Volume, r.Released, r.Request = "restored-"+digest(claim+" "+from+" "+at, digestLength), "", false, ""
+	r.PV, r.Volume, r.Released, r.Request = pv, "", false, ""
 	r.Namespace, r.Claim, _ = strings.Cut(claim, "/")
-	name, own := volumeName(r.PV), claimLabel(map[string]string{claimNamespaceKey: r.Namespace, claimNameKey: r.Claim})
+	own := claimLabel(map[string]string{claimNamespaceKey: r.Namespace, claimNameKey: r.Claim})
 	if given, _ := cutFlag(rest, "label"); given == "" {
 		rest = append(rest, "--label", own)
 	}
@@ -219,6 +230,29 @@ func (c *command) restoreOne(ctx context.Context) error {
 		return fmt.Errorf("volume %s is restored, but has no record of its claim; repeat the command: %w", name, err)
 	}
 	return c.print(ctx, name)
+}
+
+// holdersOf returns the volumes that are recorded as bound to a claim.
+func (c *command) holdersOf(ctx context.Context, claim string) (names []string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, stateWait)
+	defer cancel()
+	list, err := c.admin.Volumes(ctx)
+	for _, v := range list.Volumes {
+		if r, _ := parseRecord(v.Claim, v.Name); r != nil && r.bound() && r.claimName() == claim {
+			names = append(names, v.Name)
+		}
+	}
+	return names, err
+}
+
+// flagValue returns the value of a flag with several spellings, or "".
+func flagValue(args []string, names ...string) string {
+	for _, name := range names {
+		if value, _ := cutFlag(args, name); value != "" {
+			return value
+		}
+	}
+	return ""
 }
 
 // chooseSource returns the uuid and the record of the archived volume that has a claim, a name or an id. Volumes that were

@@ -157,14 +157,23 @@ spec:
   volumeMode: {{if .R.Block}}Block{{else}}Filesystem{{end}}
 {{- end}}`))
 
+// quantity spells a size as Kubernetes does. Another spelling would conflict with a living object's.
+func quantity(bytes int64) string {
+	unit := ""
+	for _, larger := range []string{"Ki", "Mi", "Gi", "Ti", "Pi"} {
+		if bytes == 0 || bytes%1024 != 0 {
+			break
+		}
+		bytes, unit = bytes/1024, larger
+	}
+	return strconv.FormatInt(bytes, 10) + unit
+}
+
 // printObjects writes the PersistentVolumes, namespaces and claims as YAML.
 func printObjects(w io.Writer, cluster string, list []rebuilt) error {
 	printed := map[string]bool{}
 	for _, x := range list {
-		size := strconv.FormatInt(x.volume.SizeBytes, 10)
-		if x.volume.SizeBytes%mib == 0 {
-			size = fmt.Sprint(x.volume.SizeBytes/mib, "Mi")
-		}
+		size := quantity(x.volume.SizeBytes)
 		// Kubernetes would delete a released volume at once.
 		err := objects.Execute(w, map[string]any{"R": x.record, "UUID": x.volume.UUID, "Size": size, "Cluster": label(cluster),
 			"Bound": x.bound(), "Deletes": x.Deletes && !x.Released, "NewNamespace": !printed[x.Namespace]})

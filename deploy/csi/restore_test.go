@@ -284,6 +284,16 @@ func TestOneClaimIsRestoredBesideTheLivingOne(t *testing.T) {
 	check(t, write("living"))
 	r.wantData(db, []byte("living"))
 
+	// A repeated command leaves its volume alone although the source has changed, and a living claim gets no rival.
+	r.awaitArchived()
+	out, _ := r.run(0, "restore", "lab/sunday", "--source", db.VolumeId)
+	v, _, err := cluster{r.admin}.find(t.Context(), handleIn(out))
+	check(t, err)
+	r.wantData(&claim{name: strings.TrimPrefix(v.Name, ownPrefix)}, []byte("sunday"))
+	if out, _ := r.run(1, "restore", "shop/db", "--at", midday); out != "" {
+		t.Errorf("a restore to a living claim prints %s", out)
+	}
+
 	// A copy that blockrepl itself makes is no rival for the claim.
 	if out, err := exec.Command(r.path("blockrepl"), "backup", "restore", "old", "--source", db.VolumeId, "--admin", "unix:"+r.path("a.admin")).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -294,6 +304,14 @@ func TestOneClaimIsRestoredBesideTheLivingOne(t *testing.T) {
 	for status, args := range map[int][]string{1: {"restore", "lab/x", "--source", "shop/none"}, 2: {"restore", "Lab/x"}} {
 		if out, _ := r.run(status, args...); out != "" {
 			t.Errorf("%q prints %s", args, out)
+		}
+	}
+}
+
+func TestSizesAreSpelledAsInKubernetes(t *testing.T) {
+	for bytes, want := range map[int64]string{512: "512", 100 << 20: "100Mi", 1 << 30: "1Gi", 1536 << 20: "1536Mi", 2 << 40: "2Ti"} {
+		if got := quantity(bytes); got != want {
+			t.Errorf("%d bytes are %s, want %s", bytes, got, want)
 		}
 	}
 }
