@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -173,16 +174,17 @@ func TestQueueStartsOnlyWhatIsStillDue(t *testing.T) {
 		due := func(key string, cause int, after time.Duration, err error) Due {
 			return Due{Key: key, Volume: key, Cause: cause, After: after, Step: func(ctx context.Context, _ *Job) error { return l.step(key, 0, err)(ctx) }}
 		}
-		list := []Due{due("a", 1, 0, errDisk), due("b", 1, time.Minute, nil)}
-		look := l.Queue(Kind{Name: "look", Routine: true}, Kind{Name: "k", Retry: backoff.Policy{Min: time.Second, Max: time.Hour}}, func() []Due { return list })
+		var list atomic.Value
+		list.Store([]Due{due("a", 1, 0, errDisk), due("b", 1, time.Minute, nil)})
+		look := l.Queue(Kind{Name: "look", Routine: true}, Kind{Name: "k", Retry: backoff.Policy{Min: time.Second, Max: time.Hour}}, func() []Due { return list.Load().([]Due) })
 		look.Wake()
 		l.want(4*time.Second, "a0 a1 a3")
 		l.wantList(false, client.Job{Kind: "k", Volume: "a", State: client.JobWaiting, Obstacle: "disk fails", Failures: 3, NextTrySeconds: 3},
 			client.Job{Kind: "k", Volume: "b", State: client.JobWaiting, NextTrySeconds: 56})
-		list = []Due{due("a", 2, 0, errDisk)}
+		list.Store([]Due{due("a", 2, 0, errDisk)})
 		look.Wake()
 		l.want(2*time.Second, "a4 a5")
-		list = nil // without a wake-up
+		list.Store([]Due{}) // without a wake-up
 		l.want(time.Hour, "")
 		l.wantList(true)
 	})

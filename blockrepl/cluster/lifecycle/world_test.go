@@ -382,7 +382,11 @@ func (r *run) Call(e *datadir.Entry) {
 	}
 }
 
-func (r *run) Had(id record.VolumeID) bool { return r.n.records[id] }
+func (r *run) Had(id record.VolumeID) bool {
+	r.n.w.mu.Lock()
+	defer r.n.w.mu.Unlock()
+	return r.n.records[id]
+}
 
 func (r *run) DropRecords(id record.VolumeID) error {
 	return r.op(func() error {
