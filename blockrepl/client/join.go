@@ -130,6 +130,8 @@ type JoinReport struct {
 	Servers       []ServerAddress `json:"servers"` // the peers to list in its configuration
 	Keys          string          `json:"keys"`    // as in InviteRequest
 	PeerTimeoutMS int64           `json:"peer_timeout_ms"`
+	// FixedTimeout: that time is configured, even if it equals the default.
+	FixedTimeout bool `json:"fixed_timeout,omitempty"`
 	// Shared holds the other cluster-wide settings as TOML, which the blockrepl command writes and reads. It
 	// has file names but no secrets.
 	Shared string `json:"shared,omitempty"`

@@ -19,6 +19,9 @@ func (s *Server) DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, 
 	return s.host.Links.DialTunnel(ctx, to)
 }
 
+// Silent returns a channel that is closed once a peer's host has fallen silent.
+func (s *Server) Silent(id record.ServerID) <-chan struct{} { return s.host.Links.Silent(id) }
+
 // Exports returns the names of the volumes that this server has a copy of.
 func (s *Server) Exports() (names []string) {
 	for _, v := range s.host.All() {

@@ -31,6 +31,7 @@ import (
 // Defaults of Options.
 const (
 	DefaultPeerTimeout = 2 * time.Second
+	DefaultSilence     = 500 * time.Millisecond // for a configuration without peer_timeout
 	DefaultIOTimeout   = 60 * time.Second
 	// ringBytes is the budget of recent records in memory for all volumes together; those that are not applied yet
 	// may take as many again. Older ones are read from the journal.
@@ -63,8 +64,11 @@ type Options struct {
 	Unlisted []volume.Options
 
 	PeerTimeout time.Duration // silence after which a peer is down; 0: DefaultPeerTimeout
-	IOTimeout   time.Duration // how long a client's request may wait; 0: DefaultIOTimeout
-	RingBytes   int64         // memory for recent records of all volumes; 0: 32 MiB
+	// Silence is the shorter time after which a peer is down if its whole host is silent, and a majority agrees. It
+	// grows with the delays of each link. 0: PeerTimeout.
+	Silence   time.Duration
+	IOTimeout time.Duration // how long a client's request may wait; 0: DefaultIOTimeout
+	RingBytes int64         // memory for recent records of all volumes; 0: 32 MiB
 
 	TLS      *tls.Config // between servers, mutual; nil: plain TCP
 	Insecure bool        // plain TCP is allowed off loopback

@@ -330,7 +330,7 @@ func (s *Server) Follower() *follow.Follower { return s.follower }
 func (s *Server) newLinks() *peer.Links {
 	return peer.New(peer.Config{
 		Cluster: s.opt.Cluster, Self: s.opt.ID, Incarnation: s.host.Data.Identity.Incarnation, Software: "blockrepl " + s.opt.Version,
-		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, TLS: s.opt.TLS,
+		Listen: s.opt.Peers, Servers: s.membership.Addresses(), Timeout: s.opt.PeerTimeout, Silence: s.opt.Silence, TLS: s.opt.TLS,
 		Net: s.opt.Net, Clock: s.opt.Clock, Rand: s.opt.Rand, Logger: s.opt.Logger,
 		Guest: s.opt.Guest, Tunnel: s.opt.Tunnel, Relay: s.Receive, Unknown: s.greeted,
 		Trust: s.trust, Up: func() { s.directory.LinkUp(); s.trust.LinkUp(); s.clocks.Recheck() },

@@ -315,7 +315,7 @@ func (s *Sim) done() bool {
 	if !s.calm || s.now < s.calmAt+int64(s.prof.wind) {
 		return false
 	}
-	if s.events%64 == 0 && s.healthy() {
+	if (s.events%64 == 0 || len(s.nodes) == 1 && s.nodes[0].up && s.nodes[0].rep.Resting()) && s.healthy() { // one at rest makes no events
 		if s.wellAt == 0 {
 			s.wellAt = s.now
 		}

@@ -27,7 +27,9 @@ const (
 	// One seed in absentEvery creates the volume without some members. Those up to absentFrom keep the schedules
 	// that the mutants name.
 	absentEvery = 7
-	absentFrom  = 1 << 40
+	// One of those in restfulEvery lets the volume rest. Such a schedule is several times as long.
+	restfulEvery = 11
+	absentFrom   = 1 << 40
 	// progressEvery is how often a campaign with -failures reports progress.
 	progressEvery = 5 * time.Minute
 )
@@ -53,6 +55,7 @@ func TestSchedules(t *testing.T) {
 		opt.Restless = opt.Restless || (c.first+uint64(c.played))%restlessEvery == 0
 		opt.Coverage = c.coverage
 		opt.Absent = opt.Absent || hasAbsent(c.first+uint64(c.played))
+		opt.Restful = opt.Restful || isRestful(c.first+uint64(c.played))
 		s := New(c.first+uint64(c.played), opt)
 		f := s.Run()
 		if f == nil && s.Seed%judgeEvery == 0 {
@@ -77,6 +80,7 @@ func TestSchedules(t *testing.T) {
 }
 
 func hasAbsent(seed uint64) bool { return seed > absentFrom && seed%absentEvery == 0 }
+func isRestful(seed uint64) bool { return seed > absentFrom && seed%restfulEvery == 0 }
 
 // campaign holds the totals of TestSchedules.
 type campaign struct {
@@ -146,6 +150,9 @@ func report(f *Failure, opt Options) string {
 		}
 		if opt.Restless {
 			line += " -restless"
+		}
+		if opt.Restful {
+			line += " -restful"
 		}
 		if opt.Absent {
 			line += " -absent"

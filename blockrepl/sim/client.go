@@ -97,6 +97,7 @@ func (c *client) act() {
 		c.connect()
 	case len(c.pending) > 0 && s.now-max(c.since, c.pending[0].inv) > c.patience:
 		c.leave("waited too long")
+	case s.inLull():
 	case !s.calm && chance(r, s.prof.move):
 		c.leave("moves")
 	case len(c.pending) < s.prof.depth && (!s.calm || s.now <= s.calmAt+int64(s.prof.wind)):

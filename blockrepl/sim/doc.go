@@ -16,6 +16,7 @@
 //	frames    real encoding of some frames, and bit flips (bits.go)
 //	link      ordered sessions in which some frames may be lost, duplicated or
 //	          reordered (net.go); the sender's cursors (stream.go)
+//	silence   a link's own heartbeat, and the clients' pauses (silence.go)
 //	copying   the extents of a resync (resync.go)
 //	client    writes, reads, fails over and resends (client.go)
 //	profile   the parameters that a seed picks for a schedule (profile.go)

@@ -22,6 +22,9 @@ type link struct {
 	received [2]int64
 	held     [2][]wire.Message // sent by this end, waiting for the network
 	stuck    [2]bool           // nothing more that this end sends arrives
+	watched  bool              // it has a heartbeat of its own
+	beat     [2]int64          // when this end last heard that
+	silent   [2]bool           // this end has reported its absence
 }
 
 func (l *link) end(i int8) int {
@@ -42,7 +45,8 @@ func (s *Sim) dial(n, m *node) {
 	if l := s.linkOf[n.i][m.i]; l != nil {
 		k := l.end(n.i)
 		dumb := s.blocked[m.i][n.i] || l.stuck[1-k] || l.closed[1-k] || m.run != l.runs[1-k] || !m.up // otherwise the shell's own frames keep it alive
-		if dumb && s.now-l.received[k] > 4*int64(peerTimeout) {
+		s.listen(n, m, l, dumb)
+		if dumb && s.now-max(l.received[k], l.beat[k]) > 4*int64(peerTimeout) {
 			s.closeSession(n, l.session)
 			n.post(replica.LinkDown{Peer: m.id, Session: l.session, Reason: "silent"})
 		}
@@ -72,6 +76,7 @@ func (s *Sim) connect(n, m *node) {
 	}
 	s.session++
 	l := &link{session: s.session, ends: [2]int8{n.i, m.i}, runs: [2]uint32{n.run, m.run}}
+	l.watched = s.prof.restAfter != 0 && !chance(s.dice.rest, s.prof.old)
 	s.links, s.opening[n.i][m.i], s.opening[m.i][n.i] = append(s.links, l), l, l
 	for _, e := range []*node{n, m} {
 		e.after(s.latency(), event{what: evLinkUp, a: l.session})
@@ -93,7 +98,7 @@ func (s *Sim) linkUp(n *node, ev *event) {
 	}
 	l.up[k], l.received[k] = true, s.now
 	s.linkOf[n.i][m.i] = l
-	n.post(replica.LinkUp{Peer: m.id, Session: l.session, Incarnation: m.incarnation})
+	n.post(replica.LinkUp{Peer: m.id, Session: l.session, Incarnation: m.incarnation, Watched: l.watched})
 	if !s.blocked[m.i][n.i] {
 		s.release(n, l, k)
 	}

@@ -278,7 +278,7 @@ func (n *node) round() {
 
 // armTick schedules the next tick.
 func (n *node) armTick() {
-	if !n.up {
+	if !n.up || n.rep.Resting() {
 		return
 	}
 	at := max(n.clock.until(n.nextTick), n.s.now+1)
@@ -300,7 +300,11 @@ func (n *node) step(now replica.Time, ev replica.Event) {
 		return
 	}
 	stores := len(n.eff.Stores)
+	rested := n.rep.Resting()
 	n.rep.Step(now, ev, &n.eff)
+	if _, silent := ev.(replica.Silent); silent && rested {
+		n.s.coverage.note(ntRestEnded)
+	}
 	if err := n.rep.CheckInvariants(); err != nil {
 		n.s.fail("the invariants hold", "%v, after %T: %v", n.id, ev, err)
 	}

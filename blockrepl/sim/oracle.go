@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/saved"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -273,7 +274,11 @@ func (s *Sim) goesOver(n *node, next *wire.State) {
 	if len(next.Forks) <= len(own.Forks) || !m.Votes || !next.Overruled.Less(own.Epoch) || next.Master() == n.id {
 		return
 	}
-	forced := next.Forks[len(own.Forks)].Server
+	fork := next.Forks[len(own.Forks)]
+	if own.Compare(&roster.Roster{Epoch: fork.Epoch, Number: fork.Number}) < 0 {
+		return // its roster is older than the one in which the forced server was in sync again
+	}
+	forced := fork.Server
 	l, to := s.truth.of[own.Epoch], s.nodes[index(next.Master())]
 	if l == nil || l.epoch != own.Epoch || own.HasInSync(n.id) || own.HasInSync(forced.ID) || s.common(to, l) >= l.last() {
 		return

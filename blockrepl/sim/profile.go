@@ -14,6 +14,7 @@ type Options struct {
 	Length   time.Duration // of the time of faults; 0: drawn
 	Restless bool          // masterships change hands all the time
 	Absent   bool          // the volume is created without a minority of its members
+	Restful  bool          // links report silence, and the volume rests between bursts of requests
 	Coverage *Coverage     // counts fault × state; may be nil
 
 	// Prompt turns replica.Config.Linger off, as it was when the saved seeds were found.
@@ -59,6 +60,12 @@ type profile struct {
 	differ float64       // of starts: the configuration differs from the others'
 	linger time.Duration // replica.Config.Linger
 	blunt  bool          // servers stop gracefully but without handing over
+
+	// Drawn by drawRestful.
+	restAfter time.Duration // replica.Config.RestAfter; 0: links have no heartbeat either
+	silence   time.Duration // after which a link reports its peer
+	alarms    float64       // of a link's looks: it reports a peer that is alive
+	old       float64       // of links: they speak the previous release's protocol
 }
 
 func (o *Options) off(f fault) bool { return slices.Contains(o.Off, f.String()) }

@@ -71,7 +71,7 @@ type event struct {
 // dice are the streams of random numbers, one for each part, so that a fault
 // switched off changes the others as little as possible.
 type dice struct {
-	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent *rand.Rand
+	net, disk, client, fault, oper, node, bits, time, rot, sick, swap, conf, full, here, member, absent, rest *rand.Rand
 }
 
 // Sim is one schedule under way.
@@ -107,6 +107,8 @@ type Sim struct {
 	unwellAt  int64 // when a server last reported a state other than healthy
 	wellAt    int64 // when all servers were first healthy after that
 	quiet     int64 // no fault strikes before
+	lullEnd   int64 // the clients pause until then
+	lullNext  int64 // and again from then
 	failure   *Failure
 	trace     [traceMax]trace
 	traced    int
@@ -176,7 +178,7 @@ func New(seed uint64, opt Options) *Sim {
 		s.coverage = &Coverage{}
 	}
 	stream := func(i uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, i)) }
-	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60)}
+	s.dice = dice{net: stream(1), disk: stream(2), client: stream(3), fault: stream(4), oper: stream(5), node: stream(6), bits: stream(8), time: stream(11), rot: stream(12), sick: stream(13), swap: stream(14), conf: stream(15), full: stream(18), here: stream(19), member: stream(40), absent: stream(60), rest: stream(70)}
 	s.prof = drawProfile(stream(7), opt)
 	s.prof.drawHarsh(stream(9), opt)
 	if opt.Restless {
@@ -189,6 +191,7 @@ func New(seed uint64, opt Options) *Sim {
 	if !opt.Prompt {
 		s.prof.linger = pick(stream(50), 0, peerTimeout/80, peerTimeout/8)
 	}
+	s.drawRestful(opt)
 	s.drawMembers(opt)
 	s.reqs = append(s.reqs, nil) // request 0 is none
 	s.conns = append(s.conns, nil)

@@ -101,6 +101,16 @@ func (v *Volume) Confirm(ctx context.Context) (writers.Basis, error) {
 	return v.confirm(ctx, replica.Confirm{Wait: v.confirmWait(), Master: true, Apply: v.host.PeerTimeout})
 }
 
+// RenewLease has a master whose lease has lapsed in a rest get a new one, which takes a round trip. State shows
+// whether it has.
+func (v *Volume) RenewLease(ctx context.Context) {
+	if st := v.State(); st.Serving && !st.Leased && v.published.rested.Load() {
+		ctx, cancel := context.WithTimeout(ctx, v.host.PeerTimeout/4) // the loop may hang
+		defer cancel()
+		_, _ = v.confirm(ctx, replica.Confirm{Wait: v.host.PeerTimeout / 4, Master: true})
+	}
+}
+
 // CommitChecked commits a snapshot record, unless the state that the command has checked has changed.
 func (v *Volume) CommitChecked(ctx context.Context, b writers.Snapshot, basis *writers.Basis) error {
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Snapshot{ID: id, Snapshot: b, Basis: basis} })

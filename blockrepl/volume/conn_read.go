@@ -116,6 +116,9 @@ func (c *Conn) wasCurrent(imageGen uint64, now replica.Time) bool {
 	if c.info.StaleOK {
 		return v.published.consistent.Load() && v.imageGen.Load() == imageGen
 	}
+	if !v.published.read.Load() { // the cache line stays shared
+		v.published.read.Store(true)
+	}
 	return int64(now) < v.published.lease.Load()
 }
 

@@ -23,6 +23,8 @@ const (
 	holeCheckMax = 50 * time.Millisecond
 	// applyLinger is how long writes gather while nobody reads (replica/linger.go).
 	applyLinger = 25 * time.Millisecond
+	// restTimeouts is how long a volume must be unused before it rests, in peer timeouts (replica/rest.go).
+	restTimeouts = 2
 	// inboxBytesMax bounds a volume's unprocessed peer messages, in bytes. Beyond it the link is not read; if
 	// the loop stalls for inboxPatience, streamed records are dropped instead.
 	inboxBytesMax = 64 << 20

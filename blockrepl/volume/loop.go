@@ -37,7 +37,10 @@ func (v *Volume) runLoop() {
 		if v.in.drained() {
 			return
 		}
-		if armed != v.nextTick { // a Reset may wake another thread
+		if v.rep.Resting() {
+			timer.Stop()
+			armed = 0
+		} else if armed != v.nextTick { // a Reset may wake another thread
 			armed = v.nextTick
 			timer.Reset(max(0, armed.Sub(v.host.Clock())))
 		}
@@ -81,7 +84,7 @@ func (v *Volume) round() {
 	}
 	if now >= v.nextTick {
 		v.nextTick = now.Add(v.tickAfter(now))
-		v.step(now, replica.Tick{})
+		v.step(now, replica.Tick{Read: v.published.read.Swap(false)})
 	}
 	for _, f := range t.calls {
 		f()

@@ -27,7 +27,7 @@ type State struct {
 
 	Leads   bool // this server appears to be the master
 	Serving bool // it has also begun to serve, and has not failed
-	Leased  bool // and no other master can exist now
+	Leased  bool // and no other master can exist now. The lease of an unused volume lapses; see RenewLease
 
 	Witness    bool // the volume was opened without an image
 	HasCopy    bool // clients may open it here; witnesses and removed members have no copy
@@ -71,6 +71,8 @@ type published struct {
 	alone      atomic.Bool   // no other server could serve a read
 	split      atomic.Bool   // this server knows of a split brain
 	hasAsync   atomic.Bool   // the volume has an asynchronous copy
+	rested     atomic.Bool   // replica.Rested
+	read       atomic.Bool   // a client has read under the lease; the loop resets it
 	epoch      atomic.Pointer[record.Epoch]
 	vow        atomic.Pointer[record.Epoch]     // sent to peers at a graceful stop
 	rollback   atomic.Pointer[writers.Rollback] // the pending rollback, or nil
@@ -110,6 +112,7 @@ func (p *published) update(rep *replica.Replica) {
 	}
 	p.consistent.Store(rep.StaleReadable())
 	p.alone.Store(rep.Alone())
+	p.rested.Store(rep.Rested())
 	p.split.Store(rep.Split())
 	p.hasAsync.Store(rep.HasAsync())
 	p.stranded.Store(rep.Stranded())

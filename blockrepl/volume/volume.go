@@ -182,7 +182,7 @@ func (v *Volume) assemble(saved saved.Start) {
 	saved.Free, saved.Image.Bytes = now.Free, now.Image.Bytes
 	cfg := replica.Config{
 		Self: h.ID, Incarnation: h.Data.Identity.Incarnation, PeerTimeout: h.PeerTimeout,
-		First: opt.Servers[0], Absent: opt.Absent, Drafted: opt.Drafted, OpBase: h.Rand() >> 16, Linger: applyLinger, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
+		First: opt.Servers[0], Absent: opt.Absent, Drafted: opt.Drafted, OpBase: h.Rand() >> 16, Linger: applyLinger, RestAfter: restTimeouts * h.PeerTimeout, Imageless: v.witness, KeepsSnapshots: true, Say: explain.Detail,
 		Create: wire.State{
 			Roster: roster.Roster{
 				Members: opt.members(),

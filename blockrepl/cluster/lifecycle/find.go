@@ -156,6 +156,7 @@ func (l *Volumes) improve(ctx context.Context, servers []record.ServerID, name s
 // locationHere returns this server's knowledge of a running volume. It asks the volume's loop, which may hang,
 // whether it is usable only with life, or if the master is mute: that one answers no call.
 func (l *Volumes) locationHere(ctx context.Context, v Volume, life bool) Location {
+	v.RenewLease(ctx)
 	st := v.State()
 	l.publish(v, &st)
 	at := Location{Name: v.Name(), ID: v.ID(), Members: st.Roster.MemberIDs(), Master: st.Roster.Master(), Epoch: st.Roster.Epoch,

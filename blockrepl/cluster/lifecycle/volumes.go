@@ -98,6 +98,8 @@ type Volume interface {
 	MayLeave(ctx context.Context) error
 	// State does not block. The server calls Wake when its Roster, Size or Serving changes.
 	State() volume.State
+	// RenewLease ends a rest that has cost the master its lease.
+	RenewLease(ctx context.Context)
 	StatusSoon(context.Context) (replica.Status, error)
 	// SetSettings changes the roster on the master, and returns when that is in force.
 	SetSettings(ctx context.Context, changes roster.Settings) error

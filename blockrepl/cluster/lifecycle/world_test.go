@@ -519,6 +519,8 @@ type noLinks struct{}
 func (noLinks) Linked(string) bool   { return false }
 func (noLinks) Discard(string) error { return nil }
 
+func (v *fakeVolume) RenewLease(context.Context) {}
+
 func (v *fakeVolume) StatusSoon(context.Context) (replica.Status, error) {
 	return replica.Status{}, errors.ErrUnsupported
 }

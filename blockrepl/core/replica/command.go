@@ -62,7 +62,7 @@ func (r *Replica) offer(id uint64, rec *record.Record) {
 // follows reports whether this server is the slave of a master that answers.
 func (r *Replica) follows() bool {
 	p := r.peer(r.slave.master)
-	return r.role() == wire.RoleSlave && r.slave.joined && p != nil && r.now.Sub(p.lastHeard) <= r.cfg.PeerTimeout
+	return r.role() == wire.RoleSlave && r.slave.joined && p != nil && !r.unheard(p)
 }
 
 // masterless explains why a server that neither leads nor follows has no master.

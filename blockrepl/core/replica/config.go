@@ -38,6 +38,8 @@ type Config struct {
 	// Linger is how long committed writes may gather before they are applied, and their commit number before
 	// it is sent, while nothing waits for either (linger.go). 0 applies them at once.
 	Linger time.Duration
+	// RestAfter is how long a volume must be unused before it rests (rest.go). 0: it never does.
+	RestAfter time.Duration
 	// Imageless: this server opened no image of the volume, since it is a witness.
 	Imageless bool
 	// KeepsSnapshots: the shell sends Carried and Spare, and answers a Lookup with Borrow (snapshots.go).

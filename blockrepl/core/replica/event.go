@@ -23,8 +23,10 @@ func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 // Event is an input to Step. The end of this file maps each event type to its handler.
 type Event interface{ take(r *Replica) }
 
-// Tick: time passed. Due at Effects.Wake, and at least every Config.PeerTimeout/8.
-type Tick struct{}
+// Tick: time passed. Due at Effects.Wake, and at least every Config.PeerTimeout/8, unless the replica is Resting.
+type Tick struct {
+	Read bool // a client has read under the lease since the last one
+}
 
 // LinkUp: a link to Peer is open, both Hellos agreed. Session is never used
 // again and differs from every other session, of any peer.
@@ -32,6 +34,7 @@ type LinkUp struct {
 	Peer        record.ServerID
 	Session     uint64
 	Incarnation record.Incarnation
+	Watched     bool // the link has a heartbeat of its own, and reports Silent
 }
 
 // LinkDown: the link is closed; nothing of Session arrives after it.

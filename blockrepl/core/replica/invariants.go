@@ -83,6 +83,7 @@ func (r *Replica) checkSaved(c *checker) {
 	if n := len(h.Epochs); n > 1 {
 		c.that(h.Epochs[n-2].Epoch.Less(h.Epochs[n-1].Epoch), "the epochs ascend")
 	}
+	c.that(!r.rest.resting || r.idle(), "only an idle volume rests")
 	c.that(r.lease.granting <= r.stable.Lease, "no lease is longer than a restart would wait")
 	c.that(!r.imageMismatch || r.distrustReason != "", "a server with the wrong image is distrusted")
 }

@@ -96,9 +96,9 @@ func (r *Replica) tickMaster() {
 	for _, p := range r.peers {
 		silent := r.silent(p)
 		if p.session != 0 && silent && p.state != health.Down {
-			r.setState(p, health.Down, health.Fact(health.WhyNoAnswer, r.cfg.PeerTimeout))
+			r.setState(p, health.Down, health.Fact(health.WhyNoAnswer, r.unheardFor(p)))
 			if inSync(r.state(), p.id) { // the link is still up, so nothing else logs this
-				r.warn(NoteSilent, "peer", p.id.String(), "for", r.cfg.PeerTimeout.String())
+				r.warn(NoteSilent, "peer", p.id.String(), "for", r.unheardFor(p).String())
 			}
 		}
 		if p.role == roster.Witness && !silent && !p.split && p.session != 0 && p.greeting != nil {
@@ -160,10 +160,10 @@ func (r *Replica) cancelHandover() {
 	}
 }
 
-// silent reports whether the peer has sent nothing for peer_timeout during this mastership. Earlier silence
-// does not count, because a candidate sends no heartbeats and may have waited long.
+// silent reports whether the peer is mute, or has sent nothing for peer_timeout during this mastership. Earlier
+// silence does not count, because a candidate sends no heartbeats and may have waited long.
 func (r *Replica) silent(p *peer) bool {
-	return r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
+	return r.mute(p) || r.now.Sub(max(p.lastHeard, r.master.since)) > r.cfg.PeerTimeout
 }
 
 // greetedMaster handles a greeting on the master. It joins the peer, unless the greeting ends this

@@ -29,6 +29,7 @@ type peer struct {
 	role        roster.Role
 	incarnation record.Incarnation // as last announced
 	lastHeard   Time
+	mutedAt     Time // when its link reported Silent; 0: it was heard since
 	lastRefusal Time // rate-limits the greetings that fence an old epoch
 	// remembered is our memory of the peer when the link opened, or zero. Greetings are checked against it rather
 	// than the current memory, because a greeting may be older than an acknowledgement on the same link.
@@ -74,6 +75,8 @@ type peer struct {
 // Invariant: without a session there is no greeting, join or lease.
 type linkState struct {
 	session  uint64
+	watched  bool           // LinkUp.Watched
+	restsOn  Time           // the offer of a rest that it has agreed to
 	greeting *wire.Greeting // the newest; nil before the first
 	// borrows: it follows from before the start of our journal. borrowFailed: no other server had those records.
 	borrows, borrowFailed bool
@@ -158,7 +161,7 @@ func (r *Replica) setPeers(members []roster.Member) {
 			continue
 		}
 		if p.session != 0 { // it may be added again
-			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation}, since: r.now})
+			r.strangers = append(r.strangers, stranger{LinkUp: LinkUp{p.id, p.session, p.incarnation, p.watched}, since: r.now})
 		}
 	}
 	r.peers = peers
@@ -195,8 +198,8 @@ func (r *Replica) linkUp(ev LinkUp) {
 	if p.session != 0 {
 		r.unlink(p, health.Fact(health.WhyNewerLink))
 	}
-	p.linkState = linkState{session: ev.Session}
-	p.incarnation, p.lastHeard, p.remembered = ev.Incarnation, r.now, r.memory.Of(p.id)
+	p.linkState = linkState{session: ev.Session, watched: ev.Watched}
+	p.incarnation, p.lastHeard, p.mutedAt, p.remembered = ev.Incarnation, r.now, 0, r.memory.Of(p.id)
 	p.vowed, p.progressAt, p.probation.Stops = false, r.now, false
 	if r.now.Sub(p.since) > r.cfg.PeerTimeout {
 		p.stalledSince = 0

@@ -79,7 +79,7 @@ func (r *Replica) beginSurvey(s survey) {
 func (r *Replica) onQuery(p *peer) {
 	st := &r.stable.State
 	if r.role() == wire.RoleSlave && !st.IsZero() && st.Epoch == r.hard.Promised && st.Master() != p.id && r.takeover.lastBeat != 0 && r.takeover.endedAt == 0 &&
-		r.now.Sub(r.takeover.lastBeat) <= r.cfg.PeerTimeout/vouchParts {
+		r.now.Sub(r.takeover.lastBeat) <= r.cfg.PeerTimeout/vouchParts && !r.mute(r.peer(st.Master())) {
 		r.send(p, &wire.StateAck{Epoch: st.Epoch, Number: st.Number})
 	}
 	r.send(p, r.greeting())
@@ -126,7 +126,8 @@ func (r *Replica) mayTakeOver(rep *promotion.Report) bool {
 	case r.takeover.askedAt == 0 || r.promisedAt >= r.takeover.askedAt:
 		return false
 	case r.survey.masterHeard && r.takeover.endedAt == 0: // retry soon: the master may have just died, or may exclude us
-		r.takeover.tries, r.takeover.retryAt = r.takeover.tries-1, r.now.Add(r.cfg.PeerTimeout/4)
+		r.takeover.tries, r.takeover.retryAt = r.takeover.tries-1, r.now.Add(r.askAgainIn())
+		r.wakeToRetry()
 		return false
 	case rep.Graceful:
 		r.takeover.hasLed(r.now)

@@ -129,6 +129,7 @@ type Replica struct {
 	redo     redo
 	resync   resync
 	takeover takeover
+	rest     rest
 	maxEpoch record.Epoch // the highest epoch in any peer's roster or promise
 	// givenUp lists the in-sync servers that the operator allows the next epoch to begin without.
 	givenUp []record.ServerID

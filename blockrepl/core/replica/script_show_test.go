@@ -334,3 +334,14 @@ func (s *script) journal(n *node) {
 		s.say("%v set aside: %s", n.id, list(n.aside))
 	}
 }
+
+// resting prints the running servers that need no tick.
+func (s *script) resting() {
+	var ids []record.ServerID
+	for _, n := range s.c.nodes {
+		if n.up && n.r.Resting() {
+			ids = append(ids, n.id)
+		}
+	}
+	s.say("resting: %v", ids)
+}

@@ -31,6 +31,9 @@ import (
 //	start a b [without c]     they start, with links to all that run, or not to c
 //	kill a b                  their processes end, one after the other
 //	ended a b                 b finds that nobody listens at a's address any more
+//	watched a b               their links have a heartbeat, and they rest after 4 s; before the start
+//	silent a b, heard a b     b's link has carried nothing of a for half a second; it does again
+//	resting                   the servers that need no tick
 //	sleep a, wake a           nothing runs there, its links stay
 //	cut a b, link a b         the link between two servers
 //	vanish a                  its links are gone: the others notice, and a only by its clock
@@ -244,6 +247,18 @@ func (s *script) command(line string) {
 		s.node(arg(0)).step(Read{s.ids})
 	case "ended":
 		s.node(arg(1)).step(Ended{Peer: s.node(arg(0)).id})
+	case "watched":
+		for _, id := range args {
+			s.node(id).cfg.RestAfter = 4 * time.Second
+		}
+	case "silent", "heard":
+		ev := Silent{Peer: s.node(arg(0)).id, Session: s.node(arg(1)).links[s.node(arg(0)).id]}
+		if words[0] == "silent" {
+			ev.For = time.Second / 2
+		}
+		s.node(arg(1)).step(ev)
+	case "resting":
+		s.resting()
 	case "forge":
 		s.forge(s.node(arg(0)), s.node(arg(1)), args[2:])
 	case "status":

@@ -52,7 +52,7 @@ func (r *Replica) tickSlave() {
 		return
 	}
 	for _, p := range r.peers { // a former master that was marked down may be responsive again
-		if p.id != r.slave.master && p.state == health.Down && p.session != 0 && p.greeting != nil && !p.split && r.now.Sub(p.lastHeard) <= r.cfg.PeerTimeout {
+		if p.id != r.slave.master && p.state == health.Down && p.session != 0 && p.greeting != nil && !p.split && !r.unheard(p) {
 			r.setState(p, health.Live, health.Reason{})
 		}
 	}
@@ -62,9 +62,9 @@ func (r *Replica) tickSlave() {
 	}
 	r.askMissing(p)
 	r.resume(p)
-	if r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout && p.state != health.Down {
-		r.setState(p, health.Down, health.Fact(health.WhyMasterQuiet, r.cfg.PeerTimeout))
-	} else if p.state == health.Down && r.now.Sub(p.lastHeard) <= r.cfg.PeerTimeout {
+	if r.unheard(p) && p.state != health.Down {
+		r.setState(p, health.Down, health.Fact(health.WhyMasterQuiet, r.unheardFor(p)))
+	} else if p.state == health.Down && !r.unheard(p) {
 		r.setState(p, health.Live, health.Reason{})
 	}
 	r.reads.Late(time.Duration(r.now), roundAgain)

@@ -146,6 +146,9 @@ func (r *Replica) Rollback() *writers.Rollback {
 // Status returns the volume's status on this server.
 func (r *Replica) Status(now Time) Status {
 	r.now = max(r.now, now)
+	if r.rest.resting {
+		r.hearThroughLinks()
+	}
 	v := Status{
 		Name: r.cfg.Create.Name, Self: r.cfg.Self, Role: r.role(), Blank: r.blank(), Config: *r.state(), Epoch: r.hard.Following,
 		Size: r.tables.Applied.Size, Holder: r.Holder(), Serving: r.role() == wire.RoleMaster && r.master.serving,

@@ -14,10 +14,15 @@ import (
 // Step handles one event and appends its effects to out.
 func (r *Replica) Step(now Time, ev Event, out *Effects) {
 	r.now, r.out = max(now, r.now), out
-	if r.steppedAt != 0 && r.now.Sub(r.steppedAt) > r.cfg.PeerTimeout/2 {
+	if r.rest.resting {
+		r.hearThroughLinks()
+	} else if r.steppedAt != 0 && r.now.Sub(r.steppedAt) > r.cfg.PeerTimeout/2 {
 		r.afterPause()
 	}
 	r.steppedAt = r.now
+	if !isRoutine(ev) {
+		r.stir()
+	}
 	if r.role() != wire.RoleFailed {
 		if r.distrustReason != r.hard.DistrustReason && !r.imageMismatch {
 			r.hard.DistrustReason = r.distrustReason
@@ -30,6 +35,9 @@ func (r *Replica) Step(now Time, ev Event, out *Effects) {
 		r.stepFailed(ev)
 	}
 	r.flush()
+	if r.rest.resting && !r.idle() {
+		r.stir()
+	}
 	r.out = nil
 }
 
@@ -47,7 +55,7 @@ func (r *Replica) received(ev Received) {
 	if p.session != ev.Session {
 		return
 	}
-	p.lastHeard = r.now
+	p.lastHeard, p.mutedAt = r.now, 0
 	r.keepSettings(ev.Msg)
 	switch m := ev.Msg.(type) {
 	case *wire.Append:
@@ -60,6 +68,8 @@ func (r *Replica) received(ev Received) {
 		r.onHeartbeat(p, m)
 	case *wire.HeartbeatAck:
 		r.onHeartbeatAck(p, m)
+	case *wire.Rest:
+		r.onRest(p, m)
 	case *wire.ReadIndex:
 		r.onReadIndex(p, m)
 	case *wire.ReadIndexOK:

@@ -14,7 +14,7 @@ import (
 // its peers before it requests promises, so a healthy master is not fenced, and servers take turns, so they
 // do not all stand at once. A promotion that needs a flag is left to the operator.
 //
-// Comes from: the clock, and Ended. Does: decides when to promote this server. Goes to: promote.go.
+// Comes from: the clock, Silent and Ended. Does: decides when to promote this server. Goes to: promote.go.
 
 // takeover is the state of the master failure detector.
 type takeover struct {
@@ -74,7 +74,11 @@ func (r *Replica) detectStepDown(p *peer, g *wire.Greeting) {
 // takeOver starts an automatic promotion once this server's turn has come.
 func (r *Replica) takeOver() {
 	a := &r.takeover
-	if r.newest().OnDegraded != roster.Majority || r.now < a.retryAt || !r.intact() ||
+	if r.now < a.retryAt {
+		r.wakeToRetry()
+		return
+	}
+	if r.newest().OnDegraded != roster.Majority || !r.intact() ||
 		r.survey.open || r.stopID != 0 || r.departure.command != 0 || r.vowCommand != 0 {
 		return
 	}
@@ -83,11 +87,14 @@ func (r *Replica) takeOver() {
 	}
 	turn := time.Duration(r.turn()) * r.cfg.PeerTimeout / 4
 	due := a.ledAt.Add(takeOverParts*r.cfg.PeerTimeout/4 + turn)
+	old := r.peer(r.hard.State.Master())
 	switch used := r.hard.Promised == r.hard.State.Epoch; {
 	case !used && r.hard.Promised.Server != r.cfg.Self && r.now < r.promisedAt.Add(2*r.cfg.PeerTimeout+turn):
 		return // the candidate that holds our promise may be about to lead
 	case used && a.endedAt != 0:
 		due = min(due, a.endedAt.Add(time.Duration(max(r.turn(), 1)-1)*r.cfg.PeerTimeout/endedParts))
+	case used && r.mute(old):
+		due = min(due, old.mutedAt.Add(max(0, turn-r.cfg.PeerTimeout/4)))
 	}
 	if r.candidate != nil { // give our own restart time to finish
 		due = max(due, r.candidate.promiseUntil.Add(r.cfg.PeerTimeout/4))
@@ -102,6 +109,23 @@ func (r *Replica) takeOver() {
 	a.askedAt, a.tries = r.now, min(a.tries+1, triesMost)
 	a.retryAt = r.now.Add(backoff.Between(2*r.cfg.PeerTimeout, r.cfg.PeerTimeout<<triesMost).After(a.tries) + turn)
 	r.promote(Promote{automatic: true})
+}
+
+// askAgainIn returns the pause before the next survey, if a peer has vouched for the master. The peer's link may be
+// about to report the silence that ours has, so the first pauses are short.
+func (r *Replica) askAgainIn() time.Duration {
+	most := r.cfg.PeerTimeout / 4
+	if old := r.peer(r.hard.State.Master()); r.mute(old) {
+		return min(max(r.now.Sub(old.mutedAt)/2, most/8), most)
+	}
+	return most
+}
+
+// wakeToRetry keeps a pause of askAgainIn, which may be shorter than a tick.
+func (r *Replica) wakeToRetry() {
+	if r.mute(r.peer(r.hard.State.Master())) {
+		r.wake(r.takeover.retryAt)
+	}
 }
 
 // turn returns this server's rank in a takeover: the old master first, then the in-sync servers by ID. A

@@ -11,6 +11,9 @@ import (
 
 // tick runs the timers of all roles.
 func (r *Replica) tick() {
+	if r.rest.resting {
+		return
+	}
 	r.adoptStrangers()
 	r.seekAbsent()
 	r.pollOtherSide()
@@ -27,6 +30,9 @@ func (r *Replica) tick() {
 	r.takeOver()
 	if r.memory.Due(time.Duration(r.now), r.cfg.PeerTimeout) {
 		r.store(saved.Store{Memory: r.memory.ToStore()}, nil)
+	}
+	if r.master != nil {
+		r.offerRest()
 	}
 }
 

@@ -357,3 +357,11 @@ func (m *Quiet) fields(c *coder) {
 	c.u32("writes", &m.Writes)
 	c.u32("busy", &m.Busy)
 }
+
+func (m *Beat) fields(c *coder) { c.clock("every", &m.Every) }
+
+func (m *Rest) fields(c *coder) {
+	c.epoch("epoch", &m.Epoch)
+	c.clock("offer", &m.Offer)
+	c.seq("last", &m.Last)
+}

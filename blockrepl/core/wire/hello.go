@@ -18,8 +18,10 @@ const (
 )
 
 // PlainCallsSince is the first protocol version whose servers exchange the directory over a link without TLS.
-// Its messages are those of version 5.
 const PlainCallsSince = 6
+
+// BeatsSince is the first protocol version with the messages Beat and Rest.
+const BeatsSince = 6
 
 // bridge is the release that speaks OldestVersion and the versions before it.
 const bridge = "0.3.0"

@@ -49,6 +49,8 @@ var makers = [1 << 8]func() coded{
 	TypeScrub:         empty[Scrub],
 	TypeAllowance:     empty[Allowance],
 	TypeQuiet:         empty[Quiet],
+	TypeBeat:          empty[Beat],
+	TypeRest:          empty[Rest],
 }
 
 func empty[M any]() coded { return any(new(M)).(coded) }

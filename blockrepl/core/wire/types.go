@@ -41,6 +41,8 @@ const (
 	TypeScrub         Type = 34
 	TypeAllowance     Type = 35
 	TypeQuiet         Type = 36
+	TypeBeat          Type = 37
+	TypeRest          Type = 38
 )
 
 func (*Greeting) messageType() Type      { return TypeGreeting }
@@ -79,3 +81,5 @@ func (*Clients) messageType() Type       { return TypeClients }
 func (*Scrub) messageType() Type         { return TypeScrub }
 func (*Allowance) messageType() Type     { return TypeAllowance }
 func (*Quiet) messageType() Type         { return TypeQuiet }
+func (*Beat) messageType() Type          { return TypeBeat }
+func (*Rest) messageType() Type          { return TypeRest }

@@ -108,6 +108,8 @@ type Answer struct {
 type Peers interface {
 	CheckTunnel(to record.ServerID) error
 	DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, error)
+	// Silent returns a channel that is closed once the server's host has fallen silent, or nil if nothing watches it.
+	Silent(record.ServerID) <-chan struct{}
 }
 
 // Config connects a Door to its server.

@@ -76,6 +76,8 @@ func (w *world) locked(f func()) {
 
 func (w *world) CheckTunnel(record.ServerID) error { return nil }
 
+func (w *world) Silent(record.ServerID) <-chan struct{} { return nil }
+
 func (w *world) DialTunnel(_ context.Context, to record.ServerID) (net.Conn, error) {
 	near, far := net.Pipe()
 	go w.newDoor(to).Serve(w.t.Context(), far, idDoor, false)

@@ -6,10 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a ticker for each Disk. Does: notices a member that is frozen, cut off or being resynced, none of
+// Comes from: a ticker for each Disk, and a link that falls silent. Does: notices a member that is frozen, cut off or being resynced, none of
 // which closes an upstream, and a volume that has moved. Goes to: failover.go, by ending the route.
 
 // progress decides when unanswered requests justify a probe. It has no clock and no I/O.
@@ -60,24 +61,25 @@ func (d *Disk) watch() {
 	var p progress
 	last := d.calm.Load()
 	for refreshed := time.Now(); ; {
+		falls := d.door.cfg.Peers.Silent(d.upstream.Load().route.member)
+		if clock.IsClosed(falls) {
+			falls = nil
+		}
 		select {
 		case <-d.ctx.Done():
 			return
+		case <-falls:
 		case <-tick.C:
+			last = d.noteCalm(last)
 		}
 		l := d.upstream.Load()
-		now := &moment{time.Now(), l.Position().Seq}
-		if now.follows(last) && !d.hasParked() {
-			d.calm.Store(last)
-		}
-		last = now
+		mute := clock.IsClosed(d.door.cfg.Peers.Silent(l.route.member))
 		switch stalled, probe := p.observe(time.Now(), d.finished.Load(), d.busy()); {
 		case stalled > d.door.cfg.IOTimeout && !d.patient:
 			d.cancel(fmt.Errorf("a request has waited for %v", stalled.Round(time.Second)))
 		case l.ctx.Err() != nil:
-		case probe:
-			_, layout := d.group.current()
-			if to := d.probe(l, layout.order(l.route.member, record.ServerID{})); d.finished.Load() == p.finished {
+		case probe || mute && stalled > 0:
+			if to := d.probe(l, d.alternatives(l, mute)); d.finished.Load() == p.finished {
 				d.move(l, to, "does not answer")
 			}
 		case time.Since(refreshed) >= refreshEvery:
@@ -85,6 +87,25 @@ func (d *Disk) watch() {
 			refreshed = time.Now()
 		}
 	}
+}
+
+// noteCalm advances Disk.calm at a tick, and returns the tick's moment.
+func (d *Disk) noteCalm(last *moment) *moment {
+	now := &moment{time.Now(), d.upstream.Load().Position().Seq}
+	if now.follows(last) && !d.hasParked() {
+		d.calm.Store(last)
+	}
+	return now
+}
+
+// alternatives returns the members to probe when l stalls. Its own comes first, unless the whole host is silent.
+func (d *Disk) alternatives(l *upstream, mute bool) []record.ServerID {
+	_, layout := d.group.current()
+	members := layout.order(l.route.member, record.ServerID{})
+	if mute && len(members) > 1 {
+		return slices.DeleteFunc(members, func(id record.ServerID) bool { return id == l.route.member })
+	}
+	return members
 }
 
 // refresh updates the list of members, and moves the client to a nearer one.

@@ -149,6 +149,7 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 
 // settled succeeds if this server leads the volume, and has applied every snapshot that an earlier freeze led to.
 func settled(ctx context.Context, v *volume.Volume) error {
+	v.RenewLease(ctx)
 	_, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, DryRun: true} })
 	return err
 }
@@ -164,6 +165,7 @@ func (a *Attempt) find(list client.BookmarkList) *client.Bookmark {
 }
 
 func (a *Attempt) freeze(ctx context.Context, v *volume.Volume) (Outcome, error) {
+	v.RenewLease(ctx)
 	if _, err := v.Command(ctx, func(id uint64) replica.Event { return replica.Freeze{ID: id, Group: a.Time} }); err != nil {
 		return Outcome{}, err
 	}

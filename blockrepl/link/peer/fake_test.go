@@ -107,7 +107,8 @@ func (deafNet) Dial(context.Context, string) (net.Conn, error) { return nil, err
 // fakeVolume is a Volume that records its events and messages.
 type fakeVolume struct {
 	tag   uint64
-	aloof atomic.Bool // no server concerns it
+	aloof atomic.Bool  // no server concerns it
+	slow  atomic.Int64 // how long Receive takes, as a time.Duration
 	frame func(dst []*record.Record, epoch record.Epoch, from, to record.Seq) (*wire.Append, error)
 
 	mu       sync.Mutex
@@ -134,6 +135,7 @@ func (v *fakeVolume) Post(ev replica.Event) {
 }
 
 func (v *fakeVolume) Receive(_ *Link, m wire.Message) {
+	time.Sleep(time.Duration(v.slow.Load()))
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.messages = append(v.messages, m)

@@ -78,7 +78,16 @@ const (
 	leaveTimeout = 500 * time.Millisecond
 	// aloneEvery is how often a stopping server checks whether any link is left.
 	aloneEvery = 50 * time.Millisecond
-	// deadAfter is the number of silent timeouts after which a link is closed. An idle link carries a
-	// heartbeat every two timeouts.
+	// deadAfter is the number of silent timeouts after which a link is closed.
 	deadAfter = 4
+	// silentBeats is the least number of heartbeats that a silent peer has missed. beatLeast and beatMost bound the
+	// period that a peer can announce.
+	silentBeats = 4
+	beatLeast   = 10 * time.Millisecond
+	beatMost    = time.Hour
+	// A gap lengthens a peer's limit for gapKept. One that was reported as silence does so for alarmKept, which
+	// doubles with each further false alarm up to alarmsForgotten.
+	gapKept         = time.Minute
+	alarmKept       = 10 * time.Minute
+	alarmsForgotten = 24 * time.Hour
 )

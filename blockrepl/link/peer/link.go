@@ -37,6 +37,9 @@ type Link struct {
 	done    chan struct{} // closed when the link has fully shut down
 	written chan struct{} // closed when the writer has ended
 
+	writing chan struct{} // capacity 1; held during a write
+	repace  chan struct{} // capacity 1: the period of the heartbeats may have changed
+
 	pulse pulse
 	users users
 	out   outbox
@@ -142,7 +145,9 @@ func (l *Link) run() {
 
 // Read reads from the connection for wire.Reader and notes that data has arrived.
 func (l *Link) Read(p []byte) (int, error) {
+	l.pulse.reading.Store(true)
 	n, err := l.conn.Read(p)
+	l.pulse.reading.Store(false)
 	if n > 0 {
 		l.pulse.heard.Store(true)
 	}
@@ -178,7 +183,10 @@ func (l *Link) broke(err error) string {
 }
 
 func (l *Link) dispatch(f wire.Frame) {
-	switch f.Message.(type) {
+	switch m := f.Message.(type) {
+	case *wire.Beat:
+		l.onBeat(m)
+		return
 	case *wire.Ask, *wire.Answer:
 		l.links.cfg.Relay(l, f.Message)
 		return

@@ -8,13 +8,15 @@
 //	trust.go             certificates that the cluster no longer accepts
 //	tunnel.go            further connections to a peer, for the clients of a door
 //	server.go            peer state that outlasts a link
-//	link.go              a running link: its reader and its watchdog
+//	link.go              a running link, and its reader
+//	watch.go, pulse.go   its heartbeat, and the silence of the peer
 //	users.go             which volumes use a link
 //	outbox.go, writer.go the send queue and its writer
 //	trouble.go           log and status for links that fail or flap
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/binary"
@@ -42,7 +44,8 @@ type Config struct {
 	Listen      string             // address
 	Servers     []ServerAddr       // this server may be among them
 
-	Timeout time.Duration // also the period at which links are checked
+	Timeout time.Duration // also the period at which unused links are checked
+	Silence time.Duration // the least after which a peer counts as silent; it grows up to Timeout. 0: Timeout
 	TLS     *tls.Config   // nil: plain TCP
 	Trust   Trust         // nil: every certificate that TLS verifies is accepted
 	Net     Net
@@ -120,7 +123,7 @@ type Links struct {
 
 // New returns Links that stay idle until Start.
 func New(cfg Config) *Links {
-	cfg.TLS = trusting(cfg.TLS, cfg.Trust)
+	cfg.TLS, cfg.Silence = trusting(cfg.TLS, cfg.Trust), cmp.Or(cfg.Silence, cfg.Timeout)
 	ls := &Links{cfg: cfg, began: cfg.Clock(), expired: loglimit.Lines{Burst: 1, Every: expiredEvery}}
 	binary.LittleEndian.PutUint64(ls.nonce[:8], cfg.Rand())
 	binary.LittleEndian.PutUint64(ls.nonce[8:], cfg.Rand())
@@ -309,7 +312,7 @@ func (ls *Links) Forget(v Volume) {
 	for _, p := range ls.others() {
 		p.forget(v)
 		if l := p.link.Load(); l != nil {
-			l.users.forget(v)
+			l.forget(v)
 		}
 	}
 }

@@ -27,6 +27,9 @@ type server struct {
 	lasted  atomic.Int64 // how long its previous link was up, as a time.Duration; 0: there was none
 	stalled atomic.Bool  // the last handshake that this server started timed out
 
+	tunnels  atomic.Int32 // open ones, in either direction
+	patience patience     // owned by the watchdog of the current link
+
 	installing sync.Mutex // serializes replacing the link
 
 	swaps  loglimit.Lines // limits warnings about a changed data directory: duplicate ids may alternate
@@ -37,6 +40,7 @@ type server struct {
 	flaps    flaps
 	inc      record.Incarnation // the data directory that answered last
 	closings map[Volume]closings
+	silent   chan struct{} // see Links.Silent
 }
 
 func newServer(id record.ServerID, at []string) *server {
@@ -45,6 +49,7 @@ func newServer(id record.ServerID, at []string) *server {
 		swaps: loglimit.Lines{Burst: 1, Every: swapEvery}, lacked: loglimit.Lines{Burst: 1, Every: loglimit.Forever, Kinds: lackedMax},
 	}
 	p.addrs.Store(&at)
+	p.silent = make(chan struct{})
 	p.gone, p.leave = context.WithCancel(context.Background())
 	return p
 }
@@ -143,7 +148,9 @@ func (p *server) install(ls *Links, l *Link) (*Link, error) {
 	l.links, l.server, l.session = ls, p, ls.sessions.Add(1)
 	l.up = now
 	l.done, l.written = make(chan struct{}), make(chan struct{})
+	l.writing, l.repace = make(chan struct{}, 1), make(chan struct{}, 1)
 	l.pulse.heard.Store(true) // the handshake
+	p.setSilent(false)
 	l.out.init(l.Close)
 	p.link.Store(l)
 	p.mu.Lock()

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -33,8 +34,13 @@ type tunnel struct {
 }
 
 // newTunnel returns a tunnel that closes when the peer's certificate is refused.
-func (ls *Links) newTunnel(raw, conn net.Conn) *tunnel {
-	return &tunnel{conn, raw, ls.track(conn, func(error) { raw.Close() })}
+func (ls *Links) newTunnel(p *server, raw, conn net.Conn) *tunnel {
+	untrack := ls.track(conn, func(error) { raw.Close() })
+	p.countTunnel(1)
+	return &tunnel{conn, raw, sync.OnceFunc(func() {
+		untrack()
+		p.countTunnel(-1)
+	})}
 }
 
 func (t *tunnel) Write(p []byte) (int, error) { return writeBatched(t.Conn, p) }
@@ -79,7 +85,7 @@ func (ls *Links) DialTunnel(ctx context.Context, to record.ServerID) (_ net.Conn
 		raw.Close()
 		return nil, err
 	}
-	return ls.newTunnel(raw, conn), nil
+	return ls.newTunnel(p, raw, conn), nil
 }
 
 // divertTunnel serves an accepted connection to its end if it is a tunnel, and then returns errGuest. Otherwise
@@ -111,7 +117,7 @@ func (ls *Links) divertTunnel(raw, conn net.Conn) (io.ReadWriter, error) {
 		return nil, fmt.Errorf("accept a tunnel: %w", err)
 	}
 	ls.handshakes.leave(raw)
-	t := ls.newTunnel(raw, conn)
+	t := ls.newTunnel(p, raw, conn)
 	defer t.Close()
 	defer context.AfterFunc(p.gone, func() { raw.Close() })()
 	_, secure := conn.(*tls.Conn)

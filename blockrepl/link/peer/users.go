@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 )
@@ -62,6 +63,9 @@ func (l *Link) admitLocked(v Volume) {
 		return
 	}
 	u.have[tag] = v
+	if len(u.have) == 1 {
+		clock.Signal(l.repace)
+	}
 	d := l.server.holdBack(v, cfg.Clock())
 	if d == 0 || len(cfg.Volumes()) == 1 { // the only volume disturbs no other
 		v.Post(l.upEvent())
@@ -80,7 +84,7 @@ func (l *Link) admitLocked(v Volume) {
 }
 
 func (l *Link) upEvent() replica.LinkUp {
-	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc}
+	return replica.LinkUp{Peer: l.Peer(), Session: l.session, Incarnation: l.inc, Watched: l.watched()}
 }
 
 func (u *users) noteGreeting(tag uint64) {
@@ -102,11 +106,23 @@ func (u *users) list() (list []Volume) {
 	return list
 }
 
-func (u *users) forget(v Volume) {
+func (u *users) any() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.have[v.Tag()] == v {
+	return len(u.have) > 0
+}
+
+// forget drops a stopped volume. The peer's may be resting, and would take the link's heartbeat for v's.
+func (l *Link) forget(v Volume) {
+	u := &l.users
+	u.mu.Lock()
+	used := u.have[v.Tag()] == v
+	if used {
 		delete(u.have, v.Tag())
+	}
+	u.mu.Unlock()
+	if used && l.watched() {
+		l.Send(v.Tag(), &wire.Rest{})
 	}
 }
 

@@ -1,66 +1,152 @@
 package peer
 
 import (
-	"fmt"
-	"sync/atomic"
+	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// pulse decides from a link's traffic whether it is dead or idle. It counts beats instead of measuring time.
-// So reads and writes need no clock, and a pause of this process does not count against the peer.
-type pulse struct {
-	heard  atomic.Bool   // bytes have arrived since the last beat
-	writes atomic.Uint64 // incremented before and after each write, so it is odd during one
+// Comes from: a timer for each link. Does: sends the one heartbeat that all volumes share, and watches for the
+// peer's. Goes to: the volumes as replica.Silent, and the doors.
+//
+// No disk can delay this heartbeat, so its absence means that the host or the network has failed.
 
-	// Owned by the caller of beat.
-	seen   uint64 // writes at the last beat
-	silent int    // beats in a row without bytes from the peer
-	still  int    // beats in a row at which writes had not changed
+// watched reports whether the peer sends wire.Beat.
+func (l *Link) watched() bool { return l.version >= wire.BeatsSince }
+
+// period returns the interval of this server's heartbeats. They are frequent only while a volume or a door depends
+// on the peer.
+func (l *Link) period() time.Duration {
+	if l.watched() && (l.users.any() || l.server.tunnels.Load() > 0) {
+		return l.links.cfg.Silence / silentBeats
+	}
+	return l.links.cfg.Timeout
 }
 
-// beat is called once in every period. It returns the reason to close the link, or whether a heartbeat is due.
-func (p *pulse) beat(period time.Duration) (dead string, idle bool) {
-	p.silent++
-	if p.heard.Swap(false) {
-		p.silent = 0
-	}
-	p.still++
-	if n := p.writes.Load(); n != p.seen {
-		p.seen, p.still = n, 0
-	}
-	writing := p.seen%2 == 1
-	switch {
-	case p.silent >= deadAfter:
-		return "nothing was heard for too long", false
-	case writing && time.Duration(p.still)*period >= writeTimeout:
-		return fmt.Sprintf("a write to the peer has hung for %v", writeTimeout), false
-	}
-	return "", !writing && p.still > 0
-}
-
-// watch closes a dead link, and sends heartbeats on an idle one so that the peer does not consider it dead.
+// watch sends heartbeats, reports a silent peer, and closes a dead link.
 func (l *Link) watch(quit chan struct{}) {
 	cfg := &l.links.cfg
+	var sending sync.WaitGroup
+	defer sending.Wait()
 	t := time.NewTimer(cfg.Timeout)
 	defer t.Stop()
-	for {
-		t.Reset(clock.UntilBeat(cfg.Clock().Sub(l.links.began), cfg.Timeout))
+	var own, theirs time.Duration // the periods, as last announced
+	for silent := false; ; {
+		period := l.period()
+		l.sendBeat(&sending, period, period != own)
+		own = period
+		if every := time.Duration(l.pulse.every.Load()); every != theirs {
+			theirs, l.pulse.quiet = every, 0 // the gap of a slow period says nothing about the link
+		}
+		if theirs > 0 {
+			period = min(period, max(theirs, beatLeast))
+		}
+		t.Reset(clock.UntilBeat(cfg.Clock().Sub(l.links.began), period))
 		select {
 		case <-quit:
 			return
+		case <-l.repace:
+			continue
 		case <-t.C:
 		}
-		dead, idle := l.pulse.beat(cfg.Timeout)
+		dead, gap := l.pulse.beat(period, cfg.Timeout)
 		if dead != "" {
 			l.Close(dead)
 			return
 		}
-		if idle {
-			l.out.control(0, &wire.Heartbeat{})
-		}
+		silent = l.judgeSilence(gap, theirs, silent)
 		l.checkStable(cfg.Clock())
+	}
+}
+
+// sendBeat writes a heartbeat. It bypasses the writer, which may be reading a slow journal. During a write none is
+// needed, unless it announces a new period.
+func (l *Link) sendBeat(sending *sync.WaitGroup, period time.Duration, news bool) {
+	var m wire.Message = &wire.Heartbeat{}
+	if l.watched() {
+		m = &wire.Beat{Every: int64(period)}
+	}
+	select {
+	case l.writing <- struct{}{}:
+	default:
+		if news {
+			l.Send(0, m)
+		}
+		return
+	}
+	sending.Go(func() {
+		defer func() { <-l.writing }()
+		var w wire.Writer
+		_ = w.Add(0, m) // it exceeds no limit
+		if _, err := l.write(&w, nil); err != nil {
+			l.Close(l.broke(err))
+		}
+	})
+}
+
+// onBeat notes the period of the peer's heartbeats.
+func (l *Link) onBeat(m *wire.Beat) {
+	every := min(max(0, m.Every), int64(beatMost))
+	if l.pulse.every.Swap(every) != every {
+		clock.Signal(l.repace)
+	}
+}
+
+// judgeSilence returns whether the peer is silent, and reports a change. gap is a silence that has just ended.
+func (l *Link) judgeSilence(gap, every time.Duration, was bool) bool {
+	cfg, p := &l.links.cfg, l.server
+	now := time.Duration(cfg.Clock())
+	if every == 0 {
+		return false
+	}
+	p.patience.learn(now, gap, every, cfg.Timeout, was)
+	limit := p.patience.limit(now, every, cfg.Silence)
+	is := l.pulse.quiet >= limit || was && l.pulse.quiet > 0
+	if is == was {
+		return is
+	}
+	if was && gap < cfg.Timeout {
+		l.log(slog.LevelInfo, "peer was only slow; it may be silent for longer from now on", "silent_for", gap, "limit", limit)
+	}
+	p.setSilent(is)
+	for _, v := range l.users.list() {
+		v.Post(replica.Silent{Peer: p.id, Session: l.session, For: l.pulse.quiet})
+	}
+	return is
+}
+
+// Silent returns a channel that is closed once a peer's host has fallen silent. After it is heard again, Silent
+// returns a new one. The channel of an unknown server is nil.
+func (ls *Links) Silent(id record.ServerID) <-chan struct{} {
+	p := ls.others()[id]
+	if p == nil {
+		return nil
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.silent
+}
+
+func (p *server) setSilent(is bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch was := clock.IsClosed(p.silent); {
+	case is && !was:
+		close(p.silent)
+	case was && !is:
+		p.silent = make(chan struct{})
+	}
+}
+
+// countTunnel adds n to the tunnels from and to p.
+func (p *server) countTunnel(n int32) {
+	first := p.tunnels.Add(n) == n
+	if l := p.link.Load(); l != nil && first {
+		clock.Signal(l.repace)
 	}
 }

@@ -49,7 +49,10 @@ func (l *Link) runWriter() {
 			continue
 		}
 		var err error
-		if flat, err = l.write(&w, flat); err != nil {
+		l.writing <- struct{}{}
+		flat, err = l.write(&w, flat)
+		<-l.writing
+		if err != nil {
 			l.Close(l.broke(err))
 			return
 		}
@@ -85,7 +88,8 @@ func (l *Link) addFrame(w *wire.Writer, c *cursor, at cursor, dst []*record.Reco
 	return m.Records, own, nil
 }
 
-// write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer.
+// write sends the contents of w in one system call. Connections without writev use flat as a scratch buffer. The
+// caller holds l.writing.
 func (l *Link) write(w *wire.Writer, flat []byte) ([]byte, error) {
 	l.pulse.writes.Add(1)
 	defer l.pulse.writes.Add(1)

@@ -143,7 +143,7 @@ func (p *plan) joined(r *client.JoinReport, door bool) (text string, shared conf
 	for _, o := range append(r.Servers, client.ServerAddress{Server: r.Server, Addr: r.Addr}) {
 		s.Servers = append(s.Servers, config.Server{ID: o.Server, Addr: o.Addr})
 	}
-	if t := term.Duration(time.Duration(r.PeerTimeoutMS) * time.Millisecond); t != config.Default().PeerTimeout {
+	if t := term.Duration(time.Duration(r.PeerTimeoutMS) * time.Millisecond); t != config.Default().PeerTimeout || r.FixedTimeout {
 		s.PeerTimeout = t.String()
 	}
 	text, err = s.text()

@@ -36,7 +36,9 @@ type Config struct {
 
 	Balance     string        `toml:"balance"` // off, auto: masters are spread after a server has returned
 	PeerTimeout term.Duration `toml:"peer_timeout"`
-	IOTimeout   term.Duration `toml:"io_timeout"`
+	// FixedTimeout: the operator has set peer_timeout, so a silent host gets all of it too.
+	FixedTimeout bool          `toml:"-"`
+	IOTimeout    term.Duration `toml:"io_timeout"`
 
 	// These guide the placement and healing of volumes; see heal.Settings.
 	Place           map[string]string `toml:"place"`

@@ -44,7 +44,7 @@ func Flags() []cli.Flag {
 		&cli.StringFlag{Name: "overcommit", EnvVars: Env("OVERCOMMIT"), Usage: "promise volumes at most `N` times the size of a disk (default: no limit)"},
 		&cli.StringFlag{Name: "log", EnvVars: Env("LOG"), Usage: "log as `text` or json (default: text)"},
 		&cli.StringFlag{Name: "log-level", EnvVars: Env("LOG_LEVEL"), Usage: "`debug`, info, warn or error (default: info)"},
-		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "peer-timeout", EnvVars: Env("PEER_TIMEOUT"), Usage: "`TIME` after which a silent server counts as down (default: 2s)"}},
+		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "peer-timeout", EnvVars: Env("PEER_TIMEOUT"), Usage: "`TIME` after which a silent server counts as down (default: 2s, and from 0.5s if its whole host is silent)"}},
 		&term.DurationFlag{DurationFlag: cli.DurationFlag{Name: "io-timeout", EnvVars: Env("IO_TIMEOUT"), Usage: "`TIME` a request waits for a master before its connection is closed (default: 1m)"}},
 		&cli.StringFlag{Name: "nbd-tls", EnvVars: Env("NBD_TLS"), Usage: "TLS for NBD clients: `off`, allow or require (default: off)"},
 		&cli.StringFlag{Name: "nbd-tls-certificates", EnvVars: Env("NBD_TLS_CERTIFICATES"), Usage: "`DIR` with ca-cert.pem, server-cert.pem, server-key.pem"},
@@ -72,6 +72,7 @@ func (c *Config) override(ctx *cli.Context) error {
 			*field = term.Duration(ctx.Duration(name))
 		}
 	}
+	c.FixedTimeout = c.FixedTimeout || ctx.IsSet("peer-timeout")
 	for name, field := range map[string]*bool{"insecure": &c.Insecure, "door": &c.Door, "pprof": &c.Pprof, "write-once": &c.WriteOnce} {
 		if ctx.IsSet(name) {
 			*field = ctx.Bool(name)

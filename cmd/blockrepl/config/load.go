@@ -150,6 +150,7 @@ func (c *Config) Parse(text string) error {
 		}
 		return term.Usagef("%s: %w", where, err)
 	}
+	c.FixedTimeout = c.FixedTimeout || meta.IsDefined("peer_timeout")
 	var tables map[string]any
 	_, _ = toml.Decode(text, &tables) // it was decoded above
 	for key := range tables {

@@ -32,6 +32,9 @@ func (c *Config) ServerOptions(peers *tls.Config, log *slog.Logger) server.Optio
 		Logger:      log,
 		Fleet:       c.Fleet(),
 	}
+	if !c.FixedTimeout && c.PeerTimeout == Default().PeerTimeout {
+		o.Silence = server.DefaultSilence
+	}
 	o.Servers = ServerAddrs(c.Servers)
 	for _, s := range c.Servers {
 		if s.Door {

@@ -199,7 +199,7 @@ func (r *reloader) join(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	cfg := r.cfg.Load()
-	out := client.JoinReport{Cluster: cfg.Cluster, PeerTimeoutMS: time.Duration(cfg.PeerTimeout).Milliseconds()}
+	out := client.JoinReport{Cluster: cfg.Cluster, PeerTimeoutMS: time.Duration(cfg.PeerTimeout).Milliseconds(), FixedTimeout: cfg.FixedTimeout}
 	out.LocalNBD = !slices.ContainsFunc(cfg.NBD, func(a client.Addr) bool { return !a.Local() })
 	shared, err := cfg.Shared()
 	if err != nil {

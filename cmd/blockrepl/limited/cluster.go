@@ -156,6 +156,9 @@ func (c *Cluster) CheckTunnel(to record.ServerID) error {
 	return nil
 }
 
+// Silent implements door.Peers. Without links, only a stalled request shows that a server is silent.
+func (c *Cluster) Silent(record.ServerID) <-chan struct{} { return nil }
+
 // DialTunnel implements door.Peers.
 func (c *Cluster) DialTunnel(ctx context.Context, to record.ServerID) (net.Conn, error) {
 	return c.dial(ctx, to, &question{Ask: askTunnel})

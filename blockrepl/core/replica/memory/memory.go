@@ -57,6 +57,9 @@ func (l *List) Due(now, every time.Duration) bool {
 	return true
 }
 
+// Dirty reports whether the list has changed since ToStore.
+func (l *List) Dirty() bool { return l.dirty != 0 }
+
 // ToStore copies the list for a Store.
 func (l *List) ToStore() []wire.Memory {
 	l.dirty = 0

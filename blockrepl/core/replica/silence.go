@@ -1,0 +1,53 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: a link that has carried nothing, not even its own heartbeat. Does: tells a silent host from a slow
+// volume, which gets peer_timeout (rule M14). Goes to: exclude.go on the master, takeover.go on a slave.
+
+// Silent: nothing has arrived on the link for a time that is unusual for it. For is 0 when bytes arrive again. Only
+// a link that is LinkUp.Watched reports it.
+type Silent struct {
+	Peer    record.ServerID
+	Session uint64
+	For     time.Duration
+}
+
+func (ev Silent) take(r *Replica) {
+	p := r.peer(ev.Peer)
+	if p == nil || p.session != ev.Session {
+		return
+	}
+	if ev.For == 0 {
+		p.mutedAt = 0
+		return
+	}
+	since := max(1, r.now.Add(-ev.For)) // a resting volume has counted it as heard meanwhile
+	p.mutedAt, p.lastHeard = r.now, min(p.lastHeard, since)
+	if a := &r.takeover; r.role() != wire.RoleMaster && p.id == r.hard.State.Master() {
+		a.ledAt, a.lastBeat = min(a.ledAt, since), min(a.lastBeat, since)
+	}
+	r.wake(r.now)
+}
+
+// mute reports whether p counts as gone before peer_timeout. That needs a majority's consent: under
+// on_degraded = continue, a false alarm would begin a split brain.
+func (r *Replica) mute(p *peer) bool {
+	return p != nil && p.mutedAt != 0 && r.hard.State.OnDegraded == roster.Majority && r.state().OnDegraded == roster.Majority
+}
+
+// unheard reports whether p's host is silent, or its volume has sent nothing for peer_timeout.
+func (r *Replica) unheard(p *peer) bool {
+	return r.mute(p) || r.now.Sub(p.lastHeard) > r.cfg.PeerTimeout
+}
+
+// unheardFor returns the silence to name in a message about p.
+func (r *Replica) unheardFor(p *peer) time.Duration {
+	return min(r.now.Sub(p.lastHeard).Round(100*time.Millisecond), r.cfg.PeerTimeout)
+}
