@@ -87,8 +87,8 @@ func New(s *server.Server, o Options) *API {
 	command(d, "drop", d.drop)
 	command(d, "fence", unlessStandby(d.fence))
 
-	d.mux.HandleFunc("GET /v1/volumes/{name}/bookmarks", d.snapshots)
-	d.mux.HandleFunc("GET /v1/volumes/{name}/diff", d.diff)
+	d.query("bookmarks", serveSnapshots)
+	d.query("diff", serveDiff)
 	d.mux.HandleFunc("GET /v1/volumes/{name}/presence", d.presence)
 	d.query("journal", streamJournal)
 	d.query("journal/info", d.journalInfo)
@@ -130,9 +130,9 @@ func (d *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // Handle adds a route of the program's own, which peers can reach too.
 func (d *API) Handle(pattern string, h http.HandlerFunc) { d.mux.Handle(pattern, h) }
 
-// anywhere lists the commands that any server accepts, even without the volume. The others act on the server
+// anywhere lists the commands and queries that any server accepts, even without the volume. The others act on the server
 // that receives them.
-var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence"}
+var anywhere = []string{"forget", "member", "resolve", "resize", "set", "bookmark", "rollback", "drill", "fence", "bookmarks", "diff"}
 
 // command registers do as the handler of POST /v1/volumes/{name}/{what}.
 func command[Request, Report any](d *API, what string, do func(context.Context, *volume.Volume, Request) (Report, error)) {
@@ -182,6 +182,9 @@ func command[Request, Report any](d *API, what string, do func(context.Context, 
 // query serves GET /v1/volumes/{name}/{what}.
 func (d *API) query(what string, do func(http.ResponseWriter, *http.Request, *volume.Volume) error) {
 	d.mux.HandleFunc("GET /v1/volumes/{name}/"+what, func(w http.ResponseWriter, r *http.Request) {
+		if slices.Contains(anywhere, what) && d.seek(w, r, relay.Passed, nil) {
+			return
+		}
 		v := d.find(w, r)
 		if v == nil {
 			return

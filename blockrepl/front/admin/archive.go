@@ -12,7 +12,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
-	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -20,12 +19,7 @@ import (
 // Goes to: JSON.
 
 func (d *API) archiveCommands() {
-	command(d, "from-archive", func(ctx context.Context, v *volume.Volume, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
-		if err := v.CheckNoStandby(); err != nil {
-			return client.FromArchiveReport{}, err
-		}
-		return d.refill.FromArchive(ctx, v, q)
-	})
+	command(d, "from-archive", unlessStandby(d.refill.FromArchive))
 	command(d, "drill", d.refill.Drill)
 	cluster(d, "plan-restore", func(ctx context.Context, t target, q client.FromArchiveRequest) (client.FromArchiveReport, error) {
 		return d.refill.PlanRestore(ctx, t.name, &q)

@@ -2,14 +2,12 @@ package admin
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/report/overview"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Comes from: a server's call, which passes no HTTP router. Does: finds its volume. Goes to: the functions that also
@@ -36,9 +34,9 @@ func (d *API) serveRoutes() {
 		return report, nil
 	})
 	farReportRoute.Serve(r, func(ctx context.Context, q relay.None) (overview.Report, error) {
-		id, err := record.ParseServerID(relay.CallOf(ctx).Volume.Name)
+		id, err := parseServer(relay.CallOf(ctx).Volume.Name)
 		if err != nil {
-			return overview.Report{}, fmt.Errorf("%w: %w", server.ErrBadRequest, err)
+			return overview.Report{}, err
 		}
 		return reportRoute.Call(ctx, r, id, q)
 	})

@@ -75,3 +75,11 @@ func (d *API) clone(w http.ResponseWriter, r *http.Request) {
 	}
 	answer(w, last)
 }
+
+func serveRestored(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+	has, err := refill.Restored(r.Context(), v)
+	if err == nil {
+		answer(w, has)
+	}
+	return err
+}

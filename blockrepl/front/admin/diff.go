@@ -6,28 +6,13 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 )
 
 // Comes from: api.go. Does: parses the two moments to compare. Goes to: the volume.
 
-// diff serves a diff, or forwards the request if this server lacks the volume.
-func (d *API) diff(w http.ResponseWriter, r *http.Request) {
-	if d.seek(w, r, relay.Passed, nil) {
-		return
-	}
-	v := d.find(w, r)
-	if v == nil {
-		return
-	}
-	if err := diffHere(w, r, v); err != nil {
-		d.refuseWithAdvice(r.Context(), w, v, err)
-	}
-}
-
-func diffHere(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+func serveDiff(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	q := r.URL.Query()
 	off, err := strconv.ParseInt(cmp.Or(q.Get("off"), "0"), 10, 64)
 	if err != nil || q.Get("from") == "" {

@@ -104,7 +104,7 @@ func (d *API) fullDisks(volumes []*volume.Volume) (why, next string) {
 	for i, f := range full {
 		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
 	}
-	return strings.Join(whys, "; "), spaceAdviceAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
+	return strings.Join(whys, "; "), spaceAdvice(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
 }
 
 // snapshotRisk warns that a server's disk will soon have no space for its named snapshots.

@@ -11,7 +11,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
 	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -138,19 +137,7 @@ func checkSnapshot(q client.BookmarkRequest) error {
 // keepMax bounds the time that a snapshot is kept.
 const keepMax = 100 * 365 * 24 * time.Hour
 
-// snapshots serves the snapshot list.
-func (d *API) snapshots(w http.ResponseWriter, r *http.Request) {
-	if d.seek(w, r, relay.Passed, nil) {
-		return
-	}
-	if v := d.find(w, r); v != nil {
-		if err := d.listSnapshots(w, r, v); err != nil {
-			d.refuseWithAdvice(r.Context(), w, v, err)
-		}
-	}
-}
-
-func (d *API) listSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+func serveSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	at, err := v.Timeline().ParseMoment(r.URL.Query().Get("at"))
 	if err != nil {
 		return err

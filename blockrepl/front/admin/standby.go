@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"net/http"
 	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -14,24 +13,8 @@ import (
 // to: package standby.
 
 func (d *API) standbyCommands() {
-	serveAnywhere(d, client.FollowPath, "backup follow", d.standby.Follow)
-	serveAnywhere(d, client.ActivatePath, "backup activate", d.standby.Activate)
-}
-
-// serveAnywhere serves a command that concerns no single volume.
-func serveAnywhere[Request, Report any](d *API, path, what string, do func(context.Context, Request) (Report, error)) {
-	d.mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
-		var q Request
-		var report Report
-		err := readBody(http.MaxBytesReader(w, r.Body, bodyMax), &q)
-		if err == nil {
-			report, err = do(r.Context(), q)
-		}
-		if err != nil {
-			d.opt.Logger.Warn("command refused", "command", what, "err", err)
-		}
-		answerOrRefuse(w, report, err)
-	})
+	d.mux.HandleFunc("POST "+client.FollowPath, commandHere(d, "backup follow", d.standby.Follow))
+	d.mux.HandleFunc("POST "+client.ActivatePath, commandHere(d, "backup activate", d.standby.Activate))
 }
 
 // unlessStandby refuses an operator's command for a standby.

@@ -49,16 +49,16 @@ func diagnose(st *client.VolumeStatus, here *volume.Local, status *replica.Statu
 	t.move(st.Move)
 	fine := st.State == client.StateHealthy || st.State == client.StateDegraded || st.State == client.StateResyncing // other states already carry advice
 	if fine && here.JournalFull {
-		t.instead(client.StateSuspended, say.Text(journalFull), t.spaceAdvice(here, here.DataDir))
+		t.instead(client.StateSuspended, say.Text(journalFull), spaceAdvice(say, here, here.DataDir))
 	}
 	// A new master reports only that it is waiting for its disk.
 	waits := slices.ContainsFunc(status.Reasons, func(r health.Reason) bool { return r.Why == health.WhyAwaitsDisk })
 	switch {
 	case !here.ImageFull || !fine && !waits:
 	case here.GoesBack:
-		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep what it held before"), t.spaceAdvice(here, here.DataDir))
+		t.instead(client.StateSuspended, say.Text("{at}the volume is going back to a snapshot, and finds no space to keep what it held before"), spaceAdvice(say, here, here.DataDir))
 	default:
-		t.instead(client.StateSuspended, say.Text("the image finds no space for what is committed; reads here wait for it"), t.spaceAdvice(here, here.ImagePlace))
+		t.instead(client.StateSuspended, say.Text("the image finds no space for what is committed; reads here wait for it"), spaceAdvice(say, here, here.ImagePlace))
 	}
 	if fine && t.leads() && here.GoesBack {
 		t.rollback(here.RollbackStall)
@@ -139,11 +139,7 @@ func (t *diagnosis) rollback(lost *volume.RollbackStall) {
 }
 
 // spaceAdvice returns advice on freeing space at path. A removed volume occupies its space for days.
-func (t *diagnosis) spaceAdvice(here *volume.Local, path string) string {
-	return spaceAdviceAt(t.say, here, path)
-}
-
-func spaceAdviceAt(say explain.Speaker, here *volume.Local, path string) string {
+func spaceAdvice(say explain.Speaker, here *volume.Local, path string) string {
 	next := say.Text(makeSpace, path)
 	if pool, ok := strings.CutPrefix(path, lvm.Prefix); ok {
 		next = say.Text("{on}free some space in thin pool %s, for example with lvextend", pool)

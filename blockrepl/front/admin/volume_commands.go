@@ -61,10 +61,8 @@ func clusterHandler[Request, Report any](d *API, what string, do func(context.Co
 		}
 		if err != nil {
 			d.opt.Logger.Warn("command refused", "command", "volume "+what, "volume", t.name, "err", err)
-			refuse(w, err)
-			return
 		}
-		answer(w, report)
+		answerOrRefuse(w, report, err)
 	}
 }
 
@@ -246,4 +244,11 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 	}
 	list.Removed = mergeRemoved(list.Removed, living)
 	sortVolumes(list)
+}
+
+// presence serves GET /v1/volumes/{name}/presence?uuid=.
+func (d *API) presence(w http.ResponseWriter, r *http.Request) {
+	t := targetOf(r)
+	p := d.server.Lifecycle().Presence(r.Context(), t.name, t.id)
+	answer(w, client.Presence{Gone: p.Gone, Silent: names(p.Silent)})
 }
