@@ -62,9 +62,7 @@ func (h *Host) serveCondition(ctx context.Context, q StatusQuery) (c client.Volu
 	for _, m := range c.Roster {
 		c.Members = append(c.Members, m.Server)
 	}
-	for _, s := range r.InSync {
-		c.InSync = append(c.InSync, s.ID.String())
-	}
+	c.InSync = roster.Strings(roster.IDs(r.InSync))
 	if status.Role == wire.RoleMaster {
 		c.Role = "master"
 	}

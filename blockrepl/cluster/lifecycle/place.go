@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
@@ -26,7 +25,7 @@ func (l *Volumes) Place(ctx context.Context, e *datadir.Entry, copies int, force
 // PlaceNear is like Place, but keeps as many of e's servers and witnesses as it can.
 func (l *Volumes) PlaceNear(ctx context.Context, e *datadir.Entry, force bool, servers []placement.Server, rng *rand.Rand) error {
 	servers = slices.DeleteFunc(servers, func(s placement.Server) bool { return slices.Contains(e.Async, record.MustServerID(s.ID)) })
-	q := placement.Request{NearCopies: strings.Fields(roster.Names(e.Servers)), NearWitnesses: strings.Fields(roster.Names(e.Witnesses))}
+	q := placement.Request{NearCopies: roster.Strings(e.Servers), NearWitnesses: roster.Strings(e.Witnesses)}
 	return l.place(ctx, e, q, len(e.Servers), len(e.Witnesses), force, servers, rng)
 }
 

@@ -35,14 +35,17 @@ func KeptOut(payload []byte, most int) (list []record.ServerID, ok bool) {
 	return list, true
 }
 
-// Names joins server IDs with spaces.
-func Names(list []record.ServerID) string {
+// Strings returns server IDs as text. The result is never nil, so JSON shows an empty list as [].
+func Strings(list []record.ServerID) []string {
 	words := make([]string, len(list))
 	for i, id := range list {
 		words[i] = id.String()
 	}
-	return strings.Join(words, " ")
+	return words
 }
+
+// Names joins server IDs with spaces.
+func Names(list []record.ServerID) string { return strings.Join(Strings(list), " ") }
 
 // Listed names servers for a message, as "a, b, c".
 func Listed(list []record.ServerID) string {

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -106,7 +106,7 @@ func (d *API) checkGone(ctx context.Context, e *archive.Entry, cluster string) e
 		return fmt.Errorf("%w: the standby %s follows the backups of %s; if nobody needs it, remove it first: blockrepl volume remove %[2]s", replica.ErrRefused, volumes[standby].Name, e.Name)
 	case ours && !p.Gone && e.LeftOut():
 	case !p.Gone && len(p.Silent) > 0:
-		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, strings.Join(names(p.Silent), " "))
+		return fmt.Errorf("%w: volume %s may still exist, since no answer came from %s; start those servers", replica.ErrRefused, e.Name, roster.Names(p.Silent))
 	case !p.Gone:
 		return fmt.Errorf("%w: volume %s still exists, and keeps its backups; keep in [archive] says for how long", replica.ErrRefused, e.Name)
 	case e.Cluster != cluster && e.Cluster != "": // a rebuilt head may name none

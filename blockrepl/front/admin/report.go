@@ -214,10 +214,7 @@ func copyStatus(st *client.VolumeStatus, status *replica.Status) {
 	st.Last, st.Durable = uint64(status.Last), uint64(status.Durable)
 	st.Committed, st.Applied = uint64(status.Committed), uint64(status.Applied)
 	st.Checkpoint, st.FirstKept = uint64(status.Checkpoint), uint64(status.First)
-	for _, m := range c.InSync {
-		st.InSync = append(st.InSync, m.ID.String())
-	}
-	st.Members = append(st.Members, names(c.MemberIDs())...)
+	st.InSync, st.Members = roster.Strings(roster.IDs(c.InSync)), roster.Strings(c.MemberIDs())
 	st.Roster = volume.Members(&c.Roster)
 	st.Votes = client.VoteStatus{Answer: status.Votes, Of: len(c.Voters()), Needed: status.Needed}
 	st.Master = c.Master().String()
@@ -249,14 +246,6 @@ func waitStatus(w pace.Waits) *client.WaitStatus {
 }
 
 func milli(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-
-func names(ids []record.ServerID) []string {
-	list := make([]string, len(ids))
-	for i, id := range ids {
-		list[i] = id.String()
-	}
-	return list
-}
 
 func roleName(r wire.Role) string {
 	switch r {
@@ -304,7 +293,7 @@ func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.Promot
 	if !r.Epoch.IsZero() {
 		out.Epoch = r.Epoch.String()
 	}
-	out.InSync = append(out.InSync, names(r.InSync)...)
+	out.InSync = roster.Strings(r.InSync)
 	if r.Already && here.JournalFull {
 		out.Already, out.Allowed = false, false
 		out.Reason += ", and the volume is suspended: " + say.Text(journalFull) + "; " + say.Text(makeSpace, here.DataDir)

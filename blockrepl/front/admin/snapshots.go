@@ -10,6 +10,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
@@ -53,9 +54,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 	if q.DryRun {
 		status, err := d.servingStatus(ctx, v)
 		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
-		for _, s := range status.Config.InSync {
-			b.Servers = append(b.Servers, s.ID.String())
-		}
+		b.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 		if q.Remove {
 			b = list.Bookmarks[there]
 		}

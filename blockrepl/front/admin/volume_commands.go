@@ -87,8 +87,8 @@ func (d *API) create(ctx context.Context, t target, q client.CreateRequest) (out
 	}
 	return client.CreateReport{
 		Volume: name, UUID: o.UUID.String(), SizeBytes: o.Size, OnDegraded: o.OnDegraded.String(),
-		Servers: names(o.Servers), Witnesses: names(o.Witnesses), Async: names(o.Async), Placement: option.PlacementOf(o.Placement),
-		Warning: o.Warning, Degraded: client.DegradedBy(names(roster.IDs(o.Absent))),
+		Servers: roster.Strings(o.Servers), Witnesses: roster.Strings(o.Witnesses), Async: roster.Strings(o.Async), Placement: option.PlacementOf(o.Placement),
+		Warning: o.Warning, Degraded: client.DegradedBy(roster.Strings(roster.IDs(o.Absent))),
 		Shortfall: d.shortfall(name, &q, len(o.Servers)+len(o.Witnesses)),
 	}, nil
 }
@@ -173,24 +173,22 @@ func (d *API) volumeList(ctx context.Context) client.VolumeList {
 	all.Wait()
 	for _, u := range d.server.Storage().Unserved() {
 		list.Volumes = append(list.Volumes, client.VolumeLine{Name: u.Name, UUID: u.State.UUID.String(), State: client.StateFailed, SizeBytes: u.State.Size,
-			InSync: []string{}, Members: names(u.State.MemberIDs())})
+			InSync: []string{}, Members: roster.Strings(u.State.MemberIDs())})
 	}
 	sortVolumes(&list)
 	return list
 }
 
 func volumeLine(ctx context.Context, v *volume.Volume) client.VolumeLine {
-	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.State().Size, InSync: []string{}, Members: names(v.Options().All())}
+	l := client.VolumeLine{Name: v.Name(), State: client.StateFailed, SizeBytes: v.State().Size, InSync: []string{}, Members: roster.Strings(v.Options().All())}
 	status, err := v.StatusSoon(ctx)
 	if err != nil {
 		return l
 	}
 	c := &status.Config
-	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), names(c.MemberIDs())
+	l.UUID, l.State, l.SizeBytes, l.Master, l.Members = c.UUID.String(), client.VolumeState(status.State), status.Size, c.Master().String(), roster.Strings(c.MemberIDs())
 	l.Label, l.Claim = c.Settings.Text(roster.KeyLabel), c.Settings.Get(roster.KeyClaim)
-	for _, m := range c.InSync {
-		l.InSync = append(l.InSync, m.ID.String())
-	}
+	l.InSync = roster.Strings(roster.IDs(c.InSync))
 	return l
 }
 
@@ -250,5 +248,5 @@ func (d *API) addOthers(ctx context.Context, list *client.VolumeList) {
 func (d *API) presence(w http.ResponseWriter, r *http.Request) {
 	t := targetOf(r)
 	p := d.server.Lifecycle().Presence(r.Context(), t.name, t.id)
-	answer(w, client.Presence{Gone: p.Gone, Silent: names(p.Silent)})
+	answer(w, client.Presence{Gone: p.Gone, Silent: roster.Strings(p.Silent)})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -141,9 +142,7 @@ func (a *Attempt) check(ctx context.Context, v *volume.Volume) (Outcome, error) 
 	}
 	status, err := v.StatusSoon(ctx)
 	plan := &client.Bookmark{Name: a.Name, Seq: uint64(v.State().Committed), Time: time.Unix(0, a.Time).UTC(), SizeBytes: status.Size, LeftSeconds: a.KeepSeconds, Held: a.Hold}
-	for _, s := range status.Config.InSync {
-		plan.Servers = append(plan.Servers, s.ID.String())
-	}
+	plan.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 	return Outcome{Snapshot: a.find(timeline.WithMissing(list)), Plan: plan}, err
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/disks"
@@ -141,9 +142,7 @@ func (s *Service) recoverHere(ctx context.Context, p plan) (r client.RecoverRepo
 		return r, fmt.Errorf("%w: image %s: %w", lifecycle.ErrBadRequest, p.Image.Path, err)
 	}
 	r = client.RecoverReport{Volume: q.Volume, Image: p.Image.FoundImage, Warnings: p.Warnings}
-	for _, id := range o.All() {
-		r.Members = append(r.Members, id.String())
-	}
+	r.Members = roster.Strings(o.All())
 	if holders := s.server.Directory().Table().Holders(q.Volume); len(holders) > 0 && holders[0].ID != p.GiveUp {
 		return r, fmt.Errorf("%w; give the image another name: blockrepl volume recover NAME --from %s", lifecycle.ErrExists, p.Image.Path)
 	}

@@ -240,10 +240,7 @@ func (s *Service) create(ctx context.Context, order *directory.Follow, p *pairin
 	if order.Copies > 0 {
 		given[option.Copies] = strconv.Itoa(order.Copies)
 	}
-	var servers []string
-	for _, id := range s.server.Directory().View().Where(func(x directory.Seen) bool { return !x.Door }) {
-		servers = append(servers, id.String())
-	}
+	servers := roster.Strings(s.server.Directory().View().Where(func(x directory.Seen) bool { return !x.Door }))
 	fit, unmet, err := option.Fit(p.source.Options, given, servers, func(values option.Values) error {
 		o, err := options(values)
 		if err == nil {
