@@ -62,6 +62,16 @@ func queryAction(args arguments, do func(context.Context, *cli.Context, *client.
 	})
 }
 
+// untilTimeout returns a context that ends at an interrupt, or after --timeout.
+func untilTimeout(c *cli.Context) (context.Context, context.CancelFunc) {
+	ctx, stop := interruptible(c)
+	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	return ctx, func() {
+		cancel()
+		stop()
+	}
+}
+
 // output prints a report as JSON or with show.
 func output(c *cli.Context, report any, show func(io.Writer)) error {
 	if c.Bool("json") {

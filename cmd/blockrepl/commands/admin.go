@@ -87,9 +87,7 @@ func refusal(e *client.CommandError) *term.Failure {
 // command calls ask, a method of client.Client, for a volume and prints the report as JSON or with show.
 // Ctrl-C cancels the request.
 func command[Request, Report any](c *cli.Context, ask func(context.Context, string, Request) (Report, error), volume string, q Request, r *Report, show func(io.Writer)) (err error) {
-	ctx, stop := interruptible(c)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	if *r, err = ask(ctx, volume, q); err != nil {
 		printOutcome(c, err)

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"errors"
 	"path/filepath"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -26,4 +27,15 @@ func placeOf(c *cli.Context) (p client.ArchivePlace, err error) {
 		return p, term.Usagef("--key %q: want an absolute path on the server's host", p.Key)
 	}
 	return p, nil
+}
+
+// refusedVolumes returns the failure of a command whose report has named n volumes that it could not handle, or nil.
+func refusedVolumes(c *cli.Context, n int, done string) error {
+	switch {
+	case n == 0:
+		return nil
+	case c.Bool("json"):
+		return term.QuietExit(term.ExitRefused)
+	}
+	return &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(n), "volume") + " cannot be " + done), Next: "remove the cause, and repeat the command"}
 }

@@ -2,11 +2,11 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
@@ -55,12 +55,10 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 	q := client.ActivateRequest{Volumes: c.Args().Slice(), All: c.Bool("all"), IgnoreArchive: c.Bool("ignore-archive"), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}
 	activate := func(ctx context.Context, _ string, q client.ActivateRequest) (client.ActivateReport, error) {
 		watching, stop := context.WithCancel(ctx)
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			showCatchUp(watching, c, a)
-		}()
-		defer func() { stop(); <-done }()
+		var watcher sync.WaitGroup
+		watcher.Go(func() { showCatchUp(watching, c, a) })
+		defer watcher.Wait()
+		defer stop()
 		return a.Activate(ctx, q)
 	}
 	var r client.ActivateReport
@@ -68,13 +66,7 @@ func backupActivate(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	failed := slices.DeleteFunc(r.Volumes, func(v client.Activation) bool { return v.Failure == "" })
-	switch {
-	case len(failed) == 0:
-		return nil
-	case c.Bool("json"):
-		return term.QuietExit(term.ExitRefused)
-	}
-	return &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(len(failed)), "volume") + " cannot be activated"), Next: "remove the cause, and repeat the command"}
+	return refusedVolumes(c, len(failed), "activated")
 }
 
 // catchUpEvery separates two lines of progress of an activation.

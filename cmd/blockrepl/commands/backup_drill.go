@@ -35,18 +35,11 @@ EXIT STATUS:
 		Flags: withTimeout(adminFlags(
 			ignoreSpaceFlag(), noMajorityFlag(), dryRunFlag(),
 		), 7*24*time.Hour),
-		Action: archiveDrill,
+		Action: adminAction(oneVolume, archiveDrill),
 	}
 }
 
-func archiveDrill(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func archiveDrill(c *cli.Context, a *client.Client) error {
 	ctx, cancel := context.WithTimeout(c.Context, min(findWait, c.Duration("timeout")))
 	defer cancel()
 	v, err := masterStatus(ctx, a, c.Args().First())

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -62,13 +61,7 @@ func backupFollow(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	failed := slices.DeleteFunc(r.Volumes, func(v client.FollowedVolume) bool { return v.Failure == "" })
-	switch {
-	case len(failed) == 0:
-		return nil
-	case c.Bool("json"):
-		return term.QuietExit(term.ExitRefused)
-	}
-	return &term.Failure{Code: term.ExitRefused, Err: errors.New(term.Count(uint64(len(failed)), "volume") + " cannot be followed"), Next: "remove the cause, and repeat the command"}
+	return refusedVolumes(c, len(failed), "followed")
 }
 
 func printFollow(c *cli.Context, w io.Writer, r *client.FollowReport) {

@@ -32,18 +32,11 @@ EXAMPLES:
 		Flags: withTimeout(adminFlags(yesFlag(), dryRunFlag(),
 			&cli.StringFlag{Name: "cluster", Usage: "the backups were made by the cluster `NAME` (default: the server's)"},
 		), 24*time.Hour),
-		Action: backupRemove,
+		Action: adminAction(exactly("NAME"), backupRemove),
 	}
 }
 
-func backupRemove(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "NAME"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
+func backupRemove(c *cli.Context, a *client.Client) error {
 	q := client.RemoveBackupRequest{Volume: c.Args().First(), Cluster: c.String("cluster"), DryRun: true}
 	if !c.Bool("dry-run") {
 		plan, err := askOnce(c, a.RemoveBackup, q)

@@ -238,9 +238,7 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 // createRestored creates a volume of the archived size, provided that the archive has the requested state, and
 // returns the plan and the volume's options. Except in a dry run it binds a to the new volume, and q to the archived one.
 func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest, given option.Values) (r restoreReport, options option.Values, err error) {
-	ctx, stop := interruptible(c)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	if r.FromArchiveReport, err = a.PlanRestore(ctx, volume, *q); err != nil {
 		return r, nil, err

@@ -66,9 +66,7 @@ func runRestoreAll(c *cli.Context, a *client.Client, q client.FromArchiveRequest
 	}
 	q.DryRun = false
 	r := &restoreAll{At: q.To, c: c, a: a, q: q, given: given, flags: archiveFlags(c), creating: make(chan struct{}, 1)}
-	ctx, stop := interruptible(c)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	if err := r.survey(ctx); err != nil {
 		return err

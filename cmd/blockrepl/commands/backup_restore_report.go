@@ -8,10 +8,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/base/units"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
@@ -98,32 +96,18 @@ func (r *restoreAll) restoreAndPrint(ctx context.Context, it *restoreItem) error
 
 // showProgress shows the progress of all pending items on one line of stderr, if that is a terminal.
 func (r *restoreAll) showProgress(ctx context.Context) (stop func()) {
-	w, pending, began := r.c.App.ErrWriter, r.pending(), time.Now()
-	if !term.IsTerminal(w) {
-		return func() {}
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	var poller sync.WaitGroup
-	poller.Go(func() {
-		for clock.Sleep(ctx, progressEvery) {
-			s := r.progress(ctx, pending)
-			s.LeftSeconds = time.Since(began).Seconds() / float64(max(1, s.DoneBytes)) * float64(s.TotalBytes-s.DoneBytes)
-			r.mu.Lock()
-			fmt.Fprint(w, eraseLine+workText(&s))
-			r.mu.Unlock()
-		}
-		fmt.Fprint(w, eraseLine)
+	pending, began := r.pending(), time.Now()
+	return pollProgress(ctx, r.c.App.ErrWriter, func(ctx context.Context) {
+		s := r.progress(ctx, pending)
+		s.LeftSeconds = time.Since(began).Seconds() / float64(max(1, s.DoneBytes)) * float64(s.TotalBytes-s.DoneBytes)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		fmt.Fprint(r.c.App.ErrWriter, eraseLine+workText(&s))
 	})
-	return func() {
-		cancel()
-		poller.Wait()
-	}
 }
 
 // progress adds up the work of the servers that are filling volumes.
 func (r *restoreAll) progress(ctx context.Context, items []*restoreItem) client.WorkStatus {
-	ctx, cancel := context.WithTimeout(ctx, progressWait)
-	defer cancel()
 	r.mu.Lock()
 	sum, fills := client.WorkStatus{What: "restore", DoneBytes: r.finished}, map[string][]string{}
 	for _, it := range items {

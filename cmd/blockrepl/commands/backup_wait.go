@@ -26,24 +26,15 @@ EXAMPLES:
    blockrepl backup wait vol0 --timeout 10m
 ` + backupExits,
 		Flags:  withTimeout(adminFlags(), 24*time.Hour),
-		Action: archiveWait,
+		Action: adminAction(oneVolume, archiveWait),
 	}
 }
 
 // archiveAsk is the polling interval.
 const archivePoll = time.Second
 
-func archiveWait(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
-	ctx, stop := interruptible(c)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+func archiveWait(c *cli.Context, a *client.Client) error {
+	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	volume := c.Args().First()
 	leader, err := masterStatus(ctx, a, volume)

@@ -25,14 +25,7 @@ EXAMPLES:
    blockrepl disk discard /srv/blockrepl/nvme1/blockrepl-5c0ffee15bad/vol1-1a2b3c4d5e6f.img
 ` + volumeExits,
 		Flags: adminFlags(&cli.BoolFlag{Name: "accept-loss", Usage: "delete it although no other image may have its data"}, dryRunFlag()),
-		Action: func(c *cli.Context) error {
-			if err := term.CheckArgs(c, 1, 1, "FILE"); err != nil {
-				return err
-			}
-			a, err := newAdmin(c)
-			if err != nil {
-				return err
-			}
+		Action: adminAction(exactly("FILE"), func(c *cli.Context, a *client.Client) error {
 			var f client.FoundImage
 			ask := func(ctx context.Context, _ string, q client.DiscardRequest) (client.FoundImage, error) {
 				return a.DiscardImage(ctx, q)
@@ -40,7 +33,7 @@ EXAMPLES:
 			return command(c, ask, "", client.DiscardRequest{Path: c.Args().First(), AcceptLoss: c.Bool("accept-loss"), DryRun: c.Bool("dry-run")}, &f, func(w io.Writer) {
 				fmt.Fprintf(w, "%s %s, which frees up to %s on %s/%s\n", f.Path, would(c, "is deleted", "would be deleted"), units.BytesInText(f.UsedBytes), f.Server, f.Disk)
 			})
-		},
+		}),
 	}
 }
 

@@ -23,15 +23,21 @@ const (
 // showProgress shows the progress of the volume's long-running operation on one line of stderr, if that is a
 // terminal, until stop is called. stop is idempotent.
 func showProgress(c *cli.Context, a *client.Client, volume string) (stop func()) {
-	w := c.App.ErrWriter
+	return pollProgress(c.Context, c.App.ErrWriter, func(ctx context.Context) { printProgress(ctx, c.App.ErrWriter, a, volume) })
+}
+
+// pollProgress calls show again and again until stop, if w is a terminal. Then it erases the line.
+func pollProgress(ctx context.Context, w io.Writer, show func(context.Context)) (stop func()) {
 	if !term.IsTerminal(w) {
 		return func() {}
 	}
-	ctx, cancel := context.WithCancel(c.Context)
+	ctx, cancel := context.WithCancel(ctx)
 	var polls sync.WaitGroup
 	polls.Go(func() {
 		for clock.Sleep(ctx, progressEvery) {
-			printProgress(ctx, w, a, volume)
+			poll, cancel := context.WithTimeout(ctx, progressWait)
+			show(poll)
+			cancel()
 		}
 		fmt.Fprint(w, eraseLine)
 	})
@@ -42,8 +48,6 @@ func showProgress(c *cli.Context, a *client.Client, volume string) (stop func())
 }
 
 func printProgress(ctx context.Context, w io.Writer, a *client.Client, volume string) {
-	ctx, cancel := context.WithTimeout(ctx, progressWait)
-	defer cancel()
 	s, err := a.Status(ctx)
 	if err != nil {
 		return // the command itself reports errors

@@ -114,9 +114,7 @@ func cordonServers(c *cli.Context, a *client.Client) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := interruptible(c)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	st, err := a.ClusterStatus(ctx, "")
 	switch {
