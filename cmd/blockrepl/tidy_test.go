@@ -31,7 +31,7 @@ var layers = map[string][]string{
 	"blockrepl/core/replica":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                                         // wire: the messages, which are plain structs
 	"blockrepl/report/explain":   {"journal/record", "blockrepl/base/units", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
 	"blockrepl/core/roster":      {"journal/record"},
-	"blockrepl/store/image":      {"journal/record", "blockrepl/core/repair", "blockrepl/store/sums"},
+	"blockrepl/store/image":      {"journal/record", "blockrepl/base/atomicfile", "blockrepl/core/repair", "blockrepl/store/sums"},
 	"blockrepl/store/relocate":   {"journal/record", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/book"},
 	"blockrepl/store/draft":      {"journal/record", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
 	"blockrepl/store/sums":       {"journal/record", "blockrepl/base/atomicfile"},

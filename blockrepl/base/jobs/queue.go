@@ -11,10 +11,9 @@ type Due struct {
 	Key            string // identifies the subject, which has one step at a time; of equal keys the last counts
 	Volume, Detail string // for the list
 	// Cause is any comparable value. When it changes, the job begins anew, without its failures.
-	Cause   any
-	After   time.Duration // how long it must be due before its first step
-	Urgency int           // see Job.Offer
-	Step    func(context.Context, *Job) error
+	Cause any
+	After time.Duration // how long it must be due before its first step
+	Step  func(context.Context, *Job) error
 }
 
 // queue is the state of Runner.Queue. It belongs to the steps of kind.Then.
@@ -61,7 +60,7 @@ func (q *queue) keep(list []Due) {
 			q.items[d.Key] = it
 		}
 		it.About(d.Volume, d.Detail)
-		it.Offer(d.Urgency, func(ctx context.Context) error { return d.Step(ctx, it.Job) })
+		it.Offer(0, func(ctx context.Context) error { return d.Step(ctx, it.Job) })
 	}
 	maps.DeleteFunc(q.items, func(key string, it item) bool { return wanted[key] == nil && it.endIfIdle() })
 }

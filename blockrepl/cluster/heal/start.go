@@ -206,13 +206,10 @@ func (h *Healer) cancel(ctx context.Context, l *ledVolume) error {
 	return nil
 }
 
-func (h *Healer) handOver(ctx context.Context, l *ledVolume) error {
-	return h.handOverTo(ctx, l, l.decision.Successors)
-}
-
-// handOverTo promotes one of the servers. It begins at a random one, so that a server's masterships spread, and
+// handOver promotes one of the successors. It begins at a random one, so that a server's masterships spread, and
 // skips those that refuse, as one with a suspect image does. Those that were repaired lately go last.
-func (h *Healer) handOverTo(ctx context.Context, l *ledVolume, servers []record.ServerID) error {
+func (h *Healer) handOver(ctx context.Context, l *ledVolume) error {
+	servers := l.decision.Successors
 	var refusal error
 	first, last := h.rng().IntN(len(servers)), l.RepairedLately(ctx, servers)
 	order := slices.DeleteFunc(slices.Concat(servers[first:], servers[:first]), func(id record.ServerID) bool { return slices.Contains(last, id) })

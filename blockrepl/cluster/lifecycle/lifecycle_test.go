@@ -295,8 +295,8 @@ func TestImagePathAfterRename(t *testing.T) {
 	before := e.Path("/d")
 	e.Rename("b")
 	e.Rename("c")
-	if got := e.Path("/d"); got != before || filepath.Base(got) != "a.img" || e.First() != "a" {
-		t.Errorf("the image of %s, first %s, is at %s, was at %s", e.Name, e.First(), got, before)
+	if got := e.Path("/d"); got != before || filepath.Base(got) != "a.img" || e.Names()[0] != "a" {
+		t.Errorf("the image of %s, first %s, is at %s, was at %s", e.Name, e.Names()[0], got, before)
 	}
 }
 

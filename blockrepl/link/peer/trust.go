@@ -5,8 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
-
-	"github.com/blockrepl/blockrepl/journal/record"
 )
 
 // Trust decides which certificates the cluster still accepts, among those that TLS has verified.
@@ -62,9 +60,6 @@ func (ls *Links) track(conn net.Conn, abort func(error)) (done func()) {
 
 // Certificate returns the one with which the peer opened the link, or nil without TLS.
 func (l *Link) Certificate() *x509.Certificate { return certificateOf(l.conn) }
-
-// Incarnation identifies the peer's data directory.
-func (l *Link) Incarnation() record.Incarnation { return l.inc }
 
 func certificateOf(conn net.Conn) *x509.Certificate {
 	if t, ok := conn.(*tls.Conn); ok {

@@ -150,14 +150,6 @@ func (e *Entry) Rename(to string) {
 // Names returns the volume's former and current names. A table may use any of them.
 func (e *Entry) Names() []string { return append(slices.Clone(e.Former), e.Name) }
 
-// First returns the name that the volume was created with.
-func (e *Entry) First() string {
-	if len(e.Former) > 0 {
-		return e.Former[0]
-	}
-	return e.Name
-}
-
 func (e *Entry) sum() string {
 	plain := *e
 	plain.Sum = ""

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 )
 
 // Comes from: the server's regular look at each image. Does: finds out whether the open file is still the one at its
@@ -180,7 +182,7 @@ func takePath(path string) (aside string, moved bool, err error) {
 	if err := os.Rename(twinOf(path), path); err != nil {
 		return aside, false, err
 	}
-	return aside, true, syncDir(filepath.Dir(path))
+	return aside, true, atomicfile.Host{}.SyncDir(filepath.Dir(path))
 }
 
 // SetAside renames a file that has taken the place of an image, and returns its new name, or "" if there is none.
@@ -221,5 +223,5 @@ func makeDirs(dir string) error {
 	if err := os.Mkdir(dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return syncDir(filepath.Dir(dir))
+	return atomicfile.Host{}.SyncDir(filepath.Dir(dir))
 }

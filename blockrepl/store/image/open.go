@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/atomicfile"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -222,7 +223,7 @@ func (im *Image) useNew(f *os.File, o *Options) error {
 	if err := f.Truncate(o.Size); err != nil {
 		return fmt.Errorf("make it %d bytes long: %w", o.Size, err)
 	}
-	if err := o.durable(f, syncDir); err != nil {
+	if err := o.durable(f, atomicfile.Host{}.SyncDir); err != nil {
 		return err
 	}
 	d := &file{f: f, fd: int(f.Fd()), size: o.Size, block: 1}
@@ -360,13 +361,4 @@ func deviceSize(fd int) (int64, error) {
 		return 0, fmt.Errorf("ask for the device's size: %w", err)
 	}
 	return int64(min(n, record.MaxSize)), nil
-}
-
-// syncDir makes a new file's name durable.
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }

@@ -2,7 +2,6 @@ package past
 
 import (
 	"iter"
-	"math"
 
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -54,12 +53,8 @@ func (v *View) ChangesFrom(lo int64, until *Snapshot, limit int) (list []record.
 	return list, next, v.checkGone() // an ended view may have missed changes
 }
 
-// Changed yields the extents written since the view's state, in ascending order. Their data may be unchanged.
-func (v *View) Changed() iter.Seq2[record.Extent, error] {
-	return v.ChangedWithin(record.Extent{Hi: math.MaxInt64})
-}
-
-// ChangedWithin is Changed for the bytes of x. It includes every change that had reached the image before the call.
+// ChangedWithin yields the extents of x that were written since the view's state, in ascending order. Their data may be
+// unchanged. It includes every change that had reached the image before the call.
 func (v *View) ChangedWithin(x record.Extent) iter.Seq2[record.Extent, error] {
 	return func(yield func(record.Extent, error) bool) {
 		var run record.Extent

@@ -266,7 +266,7 @@ func TestTrimOfAHugeVolumeKeepsItsData(t *testing.T) {
 	if !bytes.Equal(got, want) {
 		t.Error("the data is not as it was")
 	}
-	for x, err := range v.Changed() {
+	for x, err := range v.ChangedWithin(record.Extent{Hi: 1 << 62}) {
 		if err != nil || x.Len() != size {
 			t.Errorf("changed is %v, %v", x, err)
 		}
