@@ -317,8 +317,7 @@ type cursor struct {
 // because a damaged block hides its neighbours from an iterator even after they were replaced.
 func (c *cursor) run(r keyRange) error {
 	err := c.iterate(r)
-	var corrupt *CorruptError
-	if !errors.As(err, &corrupt) {
+	if _, ok := errors.AsType[*CorruptError](err); !ok {
 		return err
 	}
 	// Damage after r.Last belongs to another range.

@@ -73,8 +73,7 @@ func (l *Log) holds(r keyRange, pos record.Pos) (bool, error) {
 		return false, nil
 	}
 	rec, _, err := l.j.getRecord(l.v, r.Segment, pos.Seq)
-	var c *CorruptError
-	if errors.As(err, &c) {
+	if _, ok := errors.AsType[*CorruptError](err); ok {
 		return false, nil
 	}
 	return err == nil && rec.Pos() == pos, err
@@ -91,8 +90,7 @@ func (l *Log) wholeOf(r keyRange, last bool) (*location, error) {
 		if err == nil {
 			return &location{rec.Pos(), rec.Prev, offset, uint64(len(rec.Raw))}, nil
 		}
-		var c *CorruptError
-		if !errors.As(err, &c) {
+		if _, ok := errors.AsType[*CorruptError](err); !ok {
 			return nil, err
 		}
 	}

@@ -127,8 +127,7 @@ func (j *Journal) lastKey(prefix []byte) (segment uint32, seq record.Seq, err er
 func (l *Log) probeEnd(g segment) (record.Seq, error) {
 	there := func(seq record.Seq) (bool, error) {
 		_, _, err := l.j.getRecord(l.v, g.ID, seq)
-		var c *CorruptError
-		if err != nil && !errors.As(err, &c) {
+		if _, ok := errors.AsType[*CorruptError](err); err != nil && !ok {
 			return false, err
 		}
 		return !errors.Is(err, ErrMissing), nil
@@ -188,8 +187,7 @@ func (l *Log) checkEnds() error {
 // position before it. A damaged record is noted; the chain then restarts.
 func (l *Log) checkOne(seq record.Seq, want *record.Pos) (bytes int, err error) {
 	r, _, err := l.get(seq)
-	var c *CorruptError
-	if errors.As(err, &c) {
+	if c, ok := errors.AsType[*CorruptError](err); ok {
 		l.note(c)
 		*want = record.Pos{}
 		return record.HeaderSize, nil

@@ -82,8 +82,7 @@ func (l *Log) lastWhole(bad record.Seq) (record.Pos, uint64, error) {
 		if err == nil {
 			return r.Pos(), offset, nil
 		}
-		var c *CorruptError
-		if !errors.As(err, &c) {
+		if _, ok := errors.AsType[*CorruptError](err); !ok {
 			return record.Pos{}, 0, err
 		}
 	}

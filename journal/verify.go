@@ -95,8 +95,7 @@ func (l *Log) verifyQuarantines(ctx context.Context, rep *Report) error {
 			r.Free()
 			return ctx.Err()
 		})
-		var c *CorruptError
-		if errors.As(err, &c) {
+		if c, ok := errors.AsType[*CorruptError](err); ok {
 			rep.note(c)
 		} else if err != nil && !errors.Is(err, ErrNoQuarantine) {
 			return err

@@ -90,8 +90,7 @@ func (s *session) appendReadError(b []byte, h *header, err error) []byte {
 // errorOffset returns the offset of err if the disk reported one within the request, or else the request's
 // start.
 func errorOffset(h *header, err error) uint64 {
-	var oe *OffsetError
-	if errors.As(err, &oe) && oe.Off >= 0 && uint64(oe.Off) >= h.off && uint64(oe.Off)-h.off < uint64(h.length) {
+	if oe, ok := errors.AsType[*OffsetError](err); ok && oe.Off >= 0 && uint64(oe.Off) >= h.off && uint64(oe.Off)-h.off < uint64(h.length) {
 		return uint64(oe.Off)
 	}
 	return h.off

@@ -120,8 +120,7 @@ func (s *session) attach(h *nbdclient.Handshake) (*nbdclient.Conn, error) {
 
 // oldToken returns the OldTokenError in a server's refusal, or nil for any other error.
 func oldToken(err error) *OldTokenError {
-	var no *nbdclient.Refusal
-	if errors.As(err, &no) && no.Kind == nbdclient.NotPermitted {
+	if no, ok := errors.AsType[*nbdclient.Refusal](err); ok && no.Kind == nbdclient.NotPermitted {
 		return ReadOldToken(no.Text)
 	}
 	return nil

@@ -140,8 +140,8 @@ func dialRemote(ctx context.Context, addr Addr, conf *tls.Config) (net.Conn, err
 // isAlert reports whether the other side rejected the handshake. With TLS 1.3 the alert may arrive only with
 // the first read.
 func isAlert(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "remote error"
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
 }
 
 // explainRemote adds advice to a failed remote request, or returns nil if it has none.

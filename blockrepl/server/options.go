@@ -115,15 +115,9 @@ func (tcpNet) Dial(ctx context.Context, addr string) (net.Conn, error) {
 
 // setDefaults replaces zero fields with their defaults.
 func (o *Options) setDefaults() {
-	if o.PeerTimeout == 0 {
-		o.PeerTimeout = DefaultPeerTimeout
-	}
-	if o.IOTimeout == 0 {
-		o.IOTimeout = DefaultIOTimeout
-	}
-	if o.RingBytes == 0 {
-		o.RingBytes = ringBytes
-	}
+	o.PeerTimeout = cmp.Or(o.PeerTimeout, DefaultPeerTimeout)
+	o.IOTimeout = cmp.Or(o.IOTimeout, DefaultIOTimeout)
+	o.RingBytes = cmp.Or(o.RingBytes, ringBytes)
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}

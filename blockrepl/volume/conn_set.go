@@ -72,12 +72,7 @@ func (cs *clients) remove(c *Conn) {
 func (cs *clients) list() []*Conn {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	all := make([]*Conn, 0, len(cs.conns))
-	for _, c := range cs.conns {
-		all = append(all, c)
-	}
-	slices.SortFunc(all, func(a, b *Conn) int { return cmp.Compare(a.id, b.id) })
-	return all
+	return slices.SortedFunc(maps.Values(cs.conns), func(a, b *Conn) int { return cmp.Compare(a.id, b.id) })
 }
 
 // names returns the distinct identities of the connected clients, excluding the server itself.

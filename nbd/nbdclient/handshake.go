@@ -117,8 +117,7 @@ func (h *Handshake) StartTLS(ctx context.Context, conf *tls.Config) error {
 // them continues with simple ones.
 func (h *Handshake) StructuredReplies() error {
 	err := h.option(proto.OptStructuredReply, nil, nothing)
-	var no *Refusal
-	if errors.As(err, &no) && no.Kind == Unsupported {
+	if no, ok := errors.AsType[*Refusal](err); ok && no.Kind == Unsupported {
 		return nil
 	}
 	h.structured = err == nil

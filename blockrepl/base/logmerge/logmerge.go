@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -121,10 +122,7 @@ func (a *Merger) write(key string) {
 func (a *Merger) End() {
 	a.mu.Lock()
 	a.ended = true
-	var keys []string
-	for key := range a.lines {
-		keys = append(keys, key)
-	}
+	keys := slices.Collect(maps.Keys(a.lines))
 	a.mu.Unlock()
 	for _, key := range keys {
 		a.write(key)

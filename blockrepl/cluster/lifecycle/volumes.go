@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -210,9 +211,7 @@ func (l *Volumes) lockNames(ctx context.Context, names ...string) (done func(), 
 		l.mu.Lock()
 		var busy chan struct{}
 		for _, name := range names {
-			if busy == nil {
-				busy = l.busy[name]
-			}
+			busy = cmp.Or(busy, l.busy[name])
 		}
 		if busy == nil {
 			break

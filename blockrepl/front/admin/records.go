@@ -83,8 +83,7 @@ func firstEpoch(l *journal.Log, q journal.Quarantine) (epoch string, err error) 
 		epoch = rec.Epoch.String()
 		return errEnough
 	})
-	var c *journal.CorruptError
-	if errors.Is(err, errEnough) || errors.As(err, &c) {
+	if _, ok := errors.AsType[*journal.CorruptError](err); errors.Is(err, errEnough) || ok {
 		err = nil
 	}
 	return epoch, err

@@ -1,6 +1,7 @@
 package throttle
 
 import (
+	"maps"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -109,11 +110,7 @@ func (g *Gate) Hurry(route uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := g.now()
-	for old, until := range g.hurried {
-		if until <= now {
-			delete(g.hurried, old)
-		}
-	}
+	maps.DeleteFunc(g.hurried, func(_ uint64, until time.Duration) bool { return until <= now })
 	if route == 0 || !g.limited.Load() {
 		return
 	}

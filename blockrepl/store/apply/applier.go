@@ -246,8 +246,7 @@ type failure struct {
 // repair fetches a damaged record from the peers and reports whether to retry. It clears busy meanwhile, so
 // that a Reset does not wait for unresponsive peers. After a Reset the record no longer matters.
 func (a *Applier) repair(resets uint64, err error) bool {
-	var c *journal.CorruptError
-	if !errors.As(err, &c) {
+	if _, ok := errors.AsType[*journal.CorruptError](err); !ok {
 		return false
 	}
 	a.mu.Lock()
@@ -393,13 +392,15 @@ func (a *Applier) flush() *failure {
 	return nil
 }
 
+func (a *Applier) wakeAll() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.wake.Broadcast()
+}
+
 // Wait blocks until the applier has no more work. It returns false if ctx ends or the applier closes first.
 func (a *Applier) Wait(ctx context.Context) bool {
-	stop := context.AfterFunc(ctx, func() {
-		a.mu.Lock()
-		a.wake.Broadcast()
-		a.mu.Unlock()
-	})
+	stop := context.AfterFunc(ctx, a.wakeAll)
 	defer stop()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -452,11 +453,7 @@ func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
 	if a.Applied() < seq {
 		a.v.Awaited()
 	}
-	stop := context.AfterFunc(ctx, func() {
-		a.mu.Lock()
-		a.wake.Broadcast()
-		a.mu.Unlock()
-	})
+	stop := context.AfterFunc(ctx, a.wakeAll)
 	defer stop()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // Comes from: the uploader, with a new head. Does: compares and replaces a file under flock, which also works
@@ -43,11 +45,7 @@ func (f *files) Swap(ctx context.Context, name string, b []byte, tag string) (st
 		if !errors.Is(err, errHeld) || time.Now().After(end) {
 			return tagOf(b), f.failed("store", name, err)
 		}
-		again := time.NewTimer(swapAgain)
-		select {
-		case <-again.C:
-		case <-ctx.Done():
-			again.Stop()
+		if !clock.Sleep(ctx, swapAgain) {
 			return "", ctx.Err()
 		}
 	}

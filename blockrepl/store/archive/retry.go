@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 )
 
 // Comes from: failed store calls. Does: retries transient errors with backoff, honoring Retry-After. Goes to:
@@ -97,11 +98,7 @@ func (p *retrying) retryResumable(ctx context.Context, do func(context.Context) 
 		}
 		failed = true
 		p.notify(err)
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
+		if !clock.Sleep(ctx, wait) {
 			return err
 		}
 	}

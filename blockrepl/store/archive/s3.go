@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,9 +58,7 @@ func openS3(u *url.URL) (Store, error) {
 		return nil, err
 	}
 	endpoint, region := q.Get("endpoint"), q.Get("region")
-	if endpoint == "" {
-		endpoint = amazon
-	}
+	endpoint = cmp.Or(endpoint, amazon)
 	if region == "" {
 		region = "us-east-1" // avoids a location request
 	}

@@ -239,11 +239,7 @@ func (m *HighWaterFile) evictLocked() (gone []record.VolumeID) {
 func (m *HighWaterFile) close() error { return m.file.Close() }
 
 func encodeHighWater(gen uint64, byVol map[record.VolumeID]HighWaterMark) []byte {
-	vols := make([]record.VolumeID, 0, len(byVol))
-	for v := range byVol {
-		vols = append(vols, v)
-	}
-	slices.SortFunc(vols, func(a, b record.VolumeID) int { return cmp.Compare(string(a[:]), string(b[:])) })
+	vols := slices.SortedFunc(maps.Keys(byVol), func(a, b record.VolumeID) int { return cmp.Compare(string(a[:]), string(b[:])) })
 	le := binary.LittleEndian
 	b := make([]byte, 0, highWaterHead+len(vols)*highWaterSize+8)
 	b = le.AppendUint32(b, highWaterMagic)

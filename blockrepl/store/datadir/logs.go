@@ -82,8 +82,7 @@ func NamedLogs(j *journal.Journal) ([]NamedLog, error) {
 	var logs []NamedLog
 	for _, id := range ids {
 		l, err := j.Log(id)
-		var damage *journal.CorruptError
-		if err != nil && !errors.As(err, &damage) {
+		if _, ok := errors.AsType[*journal.CorruptError](err); err != nil && !ok {
 			return nil, fmt.Errorf("open journal of volume %s: %w", id, err)
 		}
 		h, _, metaErr := LoadHard(l)

@@ -1,6 +1,7 @@
 package past
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -212,9 +213,7 @@ func (p *Past) putRecords(a Arrival, recs []*record.Record, next int64) (Arrival
 		err = ErrNoSpace
 	}
 	a.Last = log.Last().Seq
-	if a.First == 0 {
-		a.First = last.Seq + 1
-	}
+	a.First = cmp.Or(a.First, last.Seq+1)
 	return a, w, err
 }
 

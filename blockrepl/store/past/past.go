@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -390,13 +391,10 @@ func (p *Past) forget() {
 	})
 }
 
-func (p *Past) watchers() (list []*View) {
+func (p *Past) watchers() []*View {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for v := range p.views {
-		list = append(list, v)
-	}
-	return list
+	return slices.Collect(maps.Keys(p.views))
 }
 
 // store writes recs to the journal or, if recs is nil, the snapshots. Call settle to make them durable.

@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,8 +133,6 @@ func (a *attachment) dial(ctx context.Context, server client.Addr) (*nbdConn, er
 	if !a.admitted { // best effort; Follow asks again
 		_ = greetNBD(ctx, server, func(_ net.Conn, h *nbdclient.Handshake) error { a.known.Ask(h, a.Volume); return nil })
 	}
-	if a.size == 0 {
-		a.size = conn.info.Size
-	}
+	a.size = cmp.Or(a.size, conn.info.Size)
 	return conn, nil
 }

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -132,9 +133,7 @@ func (r *restoreAll) progress(ctx context.Context, items []*restoreItem) client.
 func (r *restoreAll) conclude(ctx context.Context) error {
 	by := map[string][]*restoreItem{}
 	for _, it := range r.Volumes {
-		if it.Outcome == "" {
-			it.Outcome = outcomeStopped
-		}
+		it.Outcome = cmp.Or(it.Outcome, outcomeStopped)
 		by[it.Outcome] = append(by[it.Outcome], it)
 	}
 	w, counts := r.text(), []string{fmt.Sprint(len(by[outcomeRestored])+len(by[outcomePlanned]), would(r.c, " restored", " would be restored"))}

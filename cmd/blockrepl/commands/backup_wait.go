@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -42,8 +43,6 @@ func archiveWait(c *cli.Context, a *client.Client) error {
 		return err
 	}
 	upto, master := leader.Last, leader.Master // covers every acknowledged write
-	tick := time.NewTicker(archivePoll)
-	defer tick.Stop()
 	var seen *client.ArchiveStatus
 	for {
 		s, err := a.Status(ctx)
@@ -66,10 +65,8 @@ func archiveWait(c *cli.Context, a *client.Client) error {
 				return showWaited(c, volume, seen)
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, archivePoll) {
 			return stillLacks(volume, seen)
-		case <-tick.C:
 		}
 	}
 }

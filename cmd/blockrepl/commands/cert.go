@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -152,9 +153,7 @@ func certRequests(c *cli.Context) (cluster string, requests []cert.Request, err 
 		if err := cfg.ReadFile(path); err != nil {
 			return "", nil, err
 		}
-		if cluster == "" {
-			cluster = cfg.Cluster
-		}
+		cluster = cmp.Or(cluster, cfg.Cluster)
 		for _, s := range cfg.Servers {
 			if err := s.Addr.Check(); err != nil {
 				return "", nil, term.Usagef("cert create: %s: server %q: %w", path, s.ID, err)

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,9 +98,7 @@ func (r *runningJournal) records(ctx context.Context, q recordQuery, f func(*cli
 			return err
 		}
 		q.From = last + 1
-		if q.To == 0 {
-			q.To = ^uint64(0)
-		}
+		q.To = cmp.Or(q.To, ^uint64(0))
 	}
 }
 

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"sync"
@@ -101,9 +102,7 @@ func (d *dirty) marks(ctx context.Context, name string, off, n int64, limit int)
 		add(x.Lo, 0)
 		add(x.Hi, 1)
 	}
-	if next == 0 {
-		next = end
-	}
+	next = cmp.Or(next, end)
 	add(next, 0)
 	return marks, nil
 }

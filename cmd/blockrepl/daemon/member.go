@@ -202,8 +202,7 @@ func clientError(err error) error {
 	if unreachable || silent || errors.Is(err, volume.ErrAborted) || errors.Is(err, volume.ErrStopped) {
 		return fmt.Errorf("%w: %w", nbd.ErrHang, err)
 	}
-	var old *volume.OldTokenError
-	if errors.As(err, &old) {
+	if old, ok := errors.AsType[*volume.OldTokenError](err); ok {
 		return fmt.Errorf("%w: %w", nbd.ErrNotPermitted, oldTokenRefusal(old))
 	}
 	return err
