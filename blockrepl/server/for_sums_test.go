@@ -20,7 +20,7 @@ import (
 func (c *cluster) wantSums(i int, without int64) {
 	c.T.Helper()
 	img := c.Vol(i).Image
-	found, err := img.Check(0, img.Size())
+	found, err := img.Inspect(make([]byte, img.Size()), 0, true)
 	got := int64(0)
 	for _, x := range found.Unsummed {
 		got += x.Len()

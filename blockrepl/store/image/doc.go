@@ -34,7 +34,7 @@
 // A partial write to a block checks the rest of the block first. If that is damaged, the block becomes known bad, Apply
 // continues, and Options.OnDamage is called. The other calls are for scrubbing, repairs and clones:
 //
-//	Check             reads past the page cache; finds damage, and blocks without a sum
+//	Inspect           can read past the page cache; finds damage, and blocks without a sum
 //	Sums, Digest      the stored sums, to compare copies that have applied the same changes
 //	Repair            replaces whole blocks and their sums
 //	Adopt             gives blocks without a sum the sums of their present bytes

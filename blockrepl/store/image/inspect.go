@@ -31,6 +31,12 @@ func (im *Image) mending(read func() error) error {
 	}
 }
 
+// Findings is the result of Inspect.
+type Findings struct {
+	Damage   *DamageError    // nil if there is none
+	Unsummed []record.Extent // blocks without a sum, ascending
+}
+
 // Inspect reads whole blocks into p, and checks them against their sums atomically. Wrong blocks are returned as they
 // are, and unreadable ones as zeroes. With fromDisk it reads past the page cache, and tries the blocks again whose
 // reads have failed lately.
@@ -50,7 +56,7 @@ func (im *Image) Inspect(p []byte, off int64, fromDisk bool) (found Findings, er
 		if x != im.extentOf(blocksOf(off, x.Len())) {
 			return ErrRange
 		}
-		found.Unsummed, found.ReadBytes = im.unsummed(x), x.Len()
+		found.Unsummed = im.unsummed(x)
 		if im.sums == nil {
 			return im.disk.readAt(buf, off)
 		}

@@ -88,7 +88,7 @@ func TestMoveKeepsHoles(t *testing.T) {
 	if u, err := im.Usage(); err != nil || u.Allocated > 1<<20 || steps > 20 {
 		t.Errorf("%d bytes are allocated after %d steps (%v)", u.Allocated, steps, err)
 	}
-	found, err := im.Check(0, size)
+	found, err := im.Inspect(make([]byte, size), 0, true)
 	if succeed(t, err); found.Damage != nil {
 		t.Error(found.Damage)
 	}

@@ -100,8 +100,8 @@ func TestSumsFollowEveryChangeAndResize(t *testing.T) {
 				t.Fatalf("ReadNow of %v is wrong (%v)", c.extent(), err)
 			}
 		}
-		if found, err := im.Check(0, im.Size()); err != nil || found.Damage != nil || found.Unsummed != nil {
-			t.Fatalf("Check: %+v, %v", found, err)
+		if found, err := im.Inspect(make([]byte, im.Size()), 0, true); err != nil || found.Damage != nil || found.Unsummed != nil {
+			t.Fatalf("Inspect: %+v, %v", found, err)
 		}
 	})
 }
@@ -132,7 +132,7 @@ func TestEveryReadFindsRot(t *testing.T) {
 		if wantDamage(t, err, want...); len(hashes) != len(good) || hashes[1] != good[1] {
 			t.Errorf("HashBlocks did not continue past the damage")
 		}
-		found, err := im.Check(0, size)
+		found, err := im.Inspect(make([]byte, size), 0, true)
 		succeed(t, err, im.ReadAt(p[:block], 0), im.ReadUnchecked(p, 0))
 		wantDamage(t, found.Damage, want...)
 
@@ -152,10 +152,9 @@ func TestMisplacedAndLostWritesShow(t *testing.T) {
 	if hole, err := im.IsHole(1<<28, 1<<29); hole || err != nil {
 		t.Errorf("a lost block passes as a hole (%v)", err)
 	}
-	found, err := im.Check(0, 1<<30)
-	if wantDamage(t, found.Damage, blocks(1<<17, 1<<17+1)); err != nil || found.ReadBytes > 2<<20 {
-		t.Errorf("Check read %d bytes: %v", found.ReadBytes, err)
-	}
+	found, err := im.Inspect(make([]byte, 4*block), 1<<29-2*block, true)
+	succeed(t, err)
+	wantDamage(t, found.Damage, blocks(1<<17, 1<<17+1))
 }
 
 // badSector is a File with a block that cannot be read until all of it is written.
@@ -230,9 +229,12 @@ func TestBlocksWithoutASumPassUntilTheyAreAdopted(t *testing.T) {
 	succeed(t, im.Forget(0, size))
 	rot(t, im, 5*block)
 	applyAll(t, im, write(size/2, fill(block, 3)))
-	found, err := im.Check(0, size)
-	if want := []record.Extent{{Hi: size / 2}, {Lo: size/2 + block, Hi: size}}; err != nil || found.Damage != nil || !slices.Equal(found.Unsummed, want) {
-		t.Fatalf("Check: %+v, %v", found, err)
+	unsummed, err := im.Unsummed(0, size, 8)
+	if want := []record.Extent{{Hi: size / 2}, {Lo: size/2 + block, Hi: size}}; err != nil || !slices.Equal(unsummed, want) {
+		t.Fatalf("Unsummed: %v, %v", unsummed, err)
+	}
+	if found, err := im.Inspect(make([]byte, 16*block), 0, true); err != nil || found.Damage != nil {
+		t.Fatalf("Inspect: %+v, %v", found, err)
 	}
 	succeed(t, im.Adopt(0, size))
 	got, _ := im.Digest(0, size)

@@ -123,33 +123,6 @@ func (im *Image) Digest(off, n int64) (d sums.Digest, err error) {
 	return d, err
 }
 
-// Findings is the result of Check.
-type Findings struct {
-	Damage    *DamageError    // nil if there is none
-	Unsummed  []record.Extent // blocks without a sum, ascending
-	ReadBytes int64           // holes are not read
-}
-
-// Check compares the n bytes at off with their sums. It reads past the page cache where it can. Changes may be
-// applied between its pieces. It reports damage in the Findings, not as an error. During a redo it returns ErrRedo.
-func (im *Image) Check(off, n int64) (found Findings, err error) {
-	err = im.walk("check", off, n, im.looking, func(x record.Extent, p []byte, disk *uncached) error {
-		for _, r := range im.unsummed(x) {
-			found.Unsummed = joined(found.Unsummed, r)
-		}
-		found.ReadBytes += int64(len(p))
-		if p == nil {
-			return nil
-		}
-		if im.sums == nil {
-			return disk.readAt(p, x.Lo)
-		}
-		found.Damage = found.Damage.with(im.readBlocks(p, x.Lo, disk.fetch))
-		return nil
-	})
-	return found, err
-}
-
 // Adopt computes the missing sums in the n bytes at off from the blocks' current content. That is durable
 // with the next Sync. Unreadable blocks stay without a sum, and are returned as a DamageError at the end. During a
 // redo it returns ErrRedo.
