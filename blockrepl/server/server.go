@@ -206,12 +206,6 @@ func (s *Server) ID() record.ServerID { return s.opt.ID }
 func (s *Server) Cluster() string { return s.opt.Cluster }
 func (s *Server) Version() string { return s.opt.Version }
 
-// Go runs f in a goroutine that Stop cancels and waits for. It returns false if the server is stopping.
-func (s *Server) Go(f func(context.Context)) bool { return s.host.Jobs.Go(f) }
-
-// Addresses returns where a peer may listen for other servers. The slice is read-only.
-func (s *Server) Addresses(id record.ServerID) []string { return s.host.Links.Addresses(id) }
-
 // Linked returns the peers that have an open link.
 func (s *Server) Linked() (ids []record.ServerID) {
 	for _, l := range s.host.Links.Up() {

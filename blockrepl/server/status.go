@@ -39,14 +39,6 @@ func (s *Server) Links() []client.LinkStatus {
 	return list
 }
 
-// Link returns the reason why the link to a peer is down, or "", and the number of short-lived links.
-func (s *Server) Link(id record.ServerID) (trouble string, flaps uint64) {
-	return s.host.Links.Status(id)
-}
-
-// LinkAdvice returns the remedy if this server and a peer refuse to link, or "".
-func (s *Server) LinkAdvice(id record.ServerID) string { return s.host.Links.Advice(id) }
-
 // Usage is the resource usage of all volumes of a server.
 type Usage struct {
 	Up          time.Duration // since the server's start

@@ -169,7 +169,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	}
 	for i := range status.Peers {
 		p := &status.Peers[i]
-		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Link(p.Server)
+		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Host().Links.Status(p.Server)
 		st.Peers[i].LagSeconds = v.Lag(p, &status).Seconds()
 	}
 	st.History, st.LogicalVolume = v.Timeline().History(), v.LogicalVolume()
@@ -201,7 +201,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 
 // refused implements explain.Speaker.Refused.
 func (d *API) refused(id record.ServerID) bool {
-	return d.server.LinkAdvice(id) != "" || d.server.Trust().ShutsOut(id)
+	return d.server.Host().Links.Advice(id) != "" || d.server.Trust().ShutsOut(id)
 }
 
 // copyStatus copies the state machine's status into st.

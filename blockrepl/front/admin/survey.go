@@ -164,8 +164,8 @@ func (d *API) absent(id record.ServerID, err error) client.ServerStatus {
 		st.Reason = fmt.Sprintf("it no longer admits server %s, which is retired: stop blockrepl on this host", self)
 	} else if e, ok := errors.AsType[*relay.UnreachableError](err); ok {
 		st.Reason, st.Next, st.Linked = e.Why, e.Next, e.Linked
-		if trouble, _ := d.server.Link(id); trouble != "" {
-			st.Reason, st.Next = trouble, cmp.Or(d.server.LinkAdvice(id), st.Next)
+		if trouble, _ := d.server.Host().Links.Status(id); trouble != "" {
+			st.Reason, st.Next = trouble, cmp.Or(d.server.Host().Links.Advice(id), st.Next)
 		}
 	} else if errors.Is(err, context.DeadlineExceeded) {
 		st.Reason, st.Next = fmt.Sprintf("server %s has a link, but did not answer within %v", id, surveyWait), "see whether its host is overloaded, or a disk there hangs"

@@ -30,7 +30,7 @@ func (s *Service) watch(a Attempt) error {
 	ended, ids := make(chan struct{}), map[string]record.VolumeID{}
 	maps.Copy(ids, a.IDs) // the watcher adds to it
 	a.IDs = ids
-	if !s.server.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), ended) }) {
+	if !s.server.Host().Jobs.Go(func(ctx context.Context) { s.runWatch(ctx, s.newRound(a), ended) }) {
 		return volume.ErrStopped
 	}
 	s.watches[a.Time] = ended

@@ -42,7 +42,7 @@ func (d *process) guest(conn net.Conn) {
 	}
 	select {
 	case <-d.serving:
-		if d.server.Go(func(ctx context.Context) { d.doors.Serve(ctx, t) }) {
+		if d.server.Host().Jobs.Go(func(ctx context.Context) { d.doors.Serve(ctx, t) }) {
 			return
 		}
 	default: // the door asks another server
@@ -75,7 +75,7 @@ func (h limitedHost) Servers() limited.Addresses {
 	s := h.d.server
 	all := limited.Addresses{s.ID(): {string(ownAddr(h.d.reloads.cfg.Load()))}}
 	for _, id := range s.Others() {
-		all[id] = s.Addresses(id)
+		all[id] = s.Host().Links.Addresses(id)
 	}
 	return all
 }

@@ -193,7 +193,7 @@ func unreached(to record.ServerID, err error) error {
 // dial tries each address of a server.
 func (n *renewals) dial(ctx context.Context, to record.ServerID) (conn net.Conn, err error) {
 	err = fmt.Errorf("server %s has no address", to)
-	addrs := n.server.Addresses(to)
+	addrs := n.server.Host().Links.Addresses(to)
 	if addr := n.limitedDoor(to); addr != "" {
 		addrs = []string{addr}
 	}
