@@ -10,8 +10,9 @@
 //	calls.go                the commands that a server sends by itself
 //	status.go, events.go    reports to the operator; also jobs.go
 //	exports.go              the volumes that clients can open
-//	for_X.go                the server as package X sees it, without decisions; for_directory.go also
-//	                        serves trust and membership
+//	directory.go            the directory, trust and membership
+//	lifecycle.go            the running volumes, for the commands that create, rename and remove them
+//	sources.go              the archives and snapshots that a restore or a clone reads
 //
 // The comment of Server lists its goroutines, and that of volume.Volume those of each volume.
 package server

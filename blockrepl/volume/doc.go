@@ -37,7 +37,9 @@
 //	sweep.go, missing.go, full.go        timeouts, deleted files and full disks
 //	command.go, resize.go, verify.go     the operator's commands; also init.go and rollback.go
 //	status.go, reporter.go               reports to the operator
-//	for_X.go                             the volume as package X, further down, sees it
+//	pipeline.go, messages.go, pace.go    a write's way to the disks and to the peers, and its pace
+//	transfers.go, scrub.go               resyncs, and the repair of records and blocks
+//	snapshots.go, archive.go             the volume's past, here and in the archive
 //
 // # Locks
 //

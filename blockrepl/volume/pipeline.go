@@ -9,6 +9,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
+// Comes from: the volume's startup. Does: builds the goroutines that write its journal and its image (package apply).
+// Goes to: the loop, which receives their results as events.
+
 // applyAdapter adapts a Volume to package apply.
 type applyAdapter struct{ v *Volume }
 

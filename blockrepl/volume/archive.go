@@ -20,6 +20,9 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
+// Comes from: the volume's startup, and the sweep. Does: starts its archiver, and reports whether and how far it is
+// archived. Goes to: package archiver.
+
 // Archived returns this server's view of the volume's archive, or nil if the server neither sends nor stands
 // by.
 func (v *Volume) Archived() *client.ArchiveStatus {
