@@ -52,7 +52,7 @@ func (v *Volume) adviseRestore(found []travel.Finding) {
 	}
 }
 
-// newArchiver returns nil if the volume has no image. It needs the applier.
+// newArchiver returns nil if the volume has no image. It needs the applier and the timeline.
 func (v *Volume) newArchiver() *archiver.Switch {
 	if v.Image == nil {
 		return nil
@@ -60,7 +60,7 @@ func (v *Volume) newArchiver() *archiver.Switch {
 	h := v.host
 	return archiver.NewSwitch(archiverAdapter{v}, archiver.Host{
 		Cluster: h.Cluster, Self: h.ID, Service: h.Archiving, Jobs: v.jobs, Disk: h.Journal, Image: v.Image, Applier: v.Applier,
-		KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
+		Past: v.Past, Timeline: v.timeline, KeepBytes: v.opt.Keep, Wall: h.Wall, Logger: v.logr, Gate: h.Pacer.NewGate(pacer.Drain),
 	})
 }
 
@@ -108,10 +108,6 @@ func (v archiverAdapter) Borrow(ctx context.Context, peer record.ServerID, from,
 	return travelAdapter(v).Borrow(ctx, peer, from, to, bytesMax)
 }
 
-func (v archiverAdapter) History() int64 {
-	return cmp.Or(v.timeline.History(), &client.HistoryStatus{}).WantedSeconds
-}
-
 func (v archiverAdapter) Roster() *roster.Roster { return v.published.roster.Load() }
 
 func (v archiverAdapter) settings() roster.Settings {
@@ -140,62 +136,4 @@ func (v archiverAdapter) isScratch() bool {
 	uuid, ok := strings.CutPrefix(v.Name(), client.DrillName(""))
 	var id record.VolumeID
 	return ok && id.UnmarshalText([]byte(uuid)) == nil && slices.ContainsFunc(v.host.All(), func(source *Volume) bool { return source.UUID() == id })
-}
-
-func (v archiverAdapter) NamedSnapshots() (list []archiver.Snapshot) {
-	if v.Past == nil {
-		return nil
-	}
-	own := v.Past.Inventory()
-	for _, b := range slices.Concat(own.Have, own.Missing) {
-		s := archive.Snapshot{Name: b.Name, Number: b.Seq, Time: time.Unix(0, b.Time).UTC(), Size: b.Size, Held: b.Held()}
-		if b.Left > 0 {
-			s.Expires = v.host.Wall().Add(b.Left).UTC().Truncate(time.Second)
-		}
-		if !slices.ContainsFunc(list, func(o archiver.Snapshot) bool { return o.Name == s.Name }) {
-			list = append(list, archiver.Snapshot{Snapshot: s, Lost: b.Lost})
-		}
-	}
-	slices.SortFunc(list, func(a, b archiver.Snapshot) int { return cmp.Compare(a.Number, b.Number) })
-	return list
-}
-
-func (v archiverAdapter) Remaining(ctx context.Context, list []archive.Snapshot) []archive.Snapshot {
-	all := v.timeline.AllSnapshots(ctx)
-	if v.timeline.IsStale(ctx, &all) {
-		return list
-	}
-	known := slices.Concat(all.Bookmarks, all.Missing)
-	return slices.DeleteFunc(list, func(s archive.Snapshot) bool { return !slices.ContainsFunc(known, isSnapshot(s)) })
-}
-
-func isSnapshot(s archive.Snapshot) func(client.Bookmark) bool {
-	return func(b client.Bookmark) bool { return b.Seq == uint64(s.Number) && b.Time.Equal(s.Time) }
-}
-
-func (v archiverAdapter) OpenSnapshot(ctx context.Context, s archive.Snapshot) (archiver.SnapshotReader, error) {
-	all := v.timeline.AllSnapshots(ctx).Bookmarks
-	i := slices.IndexFunc(all, isSnapshot(s))
-	if i < 0 {
-		return nil, errors.New("no server that answers has its content")
-	}
-	return v.timeline.OpenSnapshot(ctx, all[i])
-}
-
-// changesPage is the number of extents that Changes asks for at a time.
-const changesPage = 1 << 15
-
-func (v archiverAdapter) Changes(ctx context.Context, from, to archive.Snapshot, visit func(record.Extent)) error {
-	c, err := v.timeline.Changes(ctx, from.Name, to.Name)
-	if err == nil && (!isSnapshot(from)(c.From) || !isSnapshot(to)(c.To)) {
-		return fmt.Errorf("snapshot %s or %s was replaced", from.Name, to.Name)
-	}
-	for next, more := int64(0), true; more && err == nil; more = next != 0 {
-		var list []record.Extent
-		list, next, err = c.Extents(ctx, next, changesPage)
-		for _, x := range list {
-			visit(x)
-		}
-	}
-	return err
 }

@@ -55,10 +55,11 @@ func (a *Archiver) own(ctx context.Context) (d archive.Description, ok bool) {
 		listed && (entry.State == directory.Removed || entry.State == directory.Gone) {
 		return d, false
 	}
-	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, a.v.History(), a.shared.Load()),
+	history := cmp.Or(a.host.Timeline.History(), &client.HistoryStatus{}).WantedSeconds
+	d = archive.Description{Cluster: a.host.Cluster, Name: a.v.Name(), Size: state.Size, Options: optionsOf(r, history, a.shared.Load()),
 		Claim: r.Settings.Get(roster.KeyClaim), Unwritten: !used, Continues: a.v.Origin(), Server: a.host.Self.String(), Written: a.host.Wall().UTC(), Number: number,
 		Order: archive.Order{Naming: entry.Change, Epoch: r.Epoch, Roster: r.Number}}
-	for _, s := range a.v.NamedSnapshots() {
+	for _, s := range a.namedSnapshots() {
 		d.Snapshots = append(d.Snapshots, s.Snapshot)
 	}
 	return d, true
@@ -228,7 +229,7 @@ func (a *Archiver) withOthers(ctx context.Context, own archive.Description, stor
 		return slices.ContainsFunc(own.Snapshots, func(o archive.Snapshot) bool { return o.Name == s.Name })
 	})
 	if len(unknown) > 0 {
-		own.Snapshots = append(a.v.Remaining(ctx, unknown), own.Snapshots...)
+		own.Snapshots = append(a.remaining(ctx, unknown), own.Snapshots...)
 		slices.SortFunc(own.Snapshots, func(a, b archive.Snapshot) int { return cmp.Compare(a.Number, b.Number) })
 	}
 	return own
@@ -251,7 +252,7 @@ func (a *Archiver) described(ctx context.Context, now time.Time) *client.Descrip
 	if current {
 		st.Number = min(uint64(own.Number), a.pulsed.Load())
 	}
-	list := a.v.NamedSnapshots()
+	list := a.namedSnapshots()
 	line, _ := a.up.Line()
 	a.mu.Lock()
 	defer a.mu.Unlock()

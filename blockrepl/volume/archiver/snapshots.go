@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,9 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
+	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
@@ -69,7 +72,7 @@ func (a *Archiver) tendSnapshots(ctx context.Context, now time.Time, rank int) e
 		a.dropSnapshot() // the volume's own base comes first
 		return nil
 	}
-	list := a.v.NamedSnapshots()
+	list := a.namedSnapshots()
 	if usable != w.against || now.Sub(w.checked) >= a.o.Bases {
 		if err := a.checkSnapshots(ctx, selected(list, func(Snapshot) bool { return true }), true); err != nil {
 			return err
@@ -177,14 +180,14 @@ func (a *Archiver) beginSnapshot(ctx context.Context, s archive.Snapshot, list [
 }
 
 func (a *Archiver) copySnapshot(ctx context.Context, c archive.SnapshotCopy) error {
-	src, err := a.v.OpenSnapshot(ctx, c.Snapshot)
+	src, err := a.openSnapshot(ctx, c.Snapshot)
 	if err != nil {
 		return err
 	}
 	defer src.Close()
 	if c.Earlier != nil {
 		changed := make([]bool, (c.Size+archive.ChunkBytes-1)/archive.ChunkBytes)
-		err := a.v.Changes(ctx, *c.Earlier, c.Snapshot, func(x record.Extent) {
+		err := a.changes(ctx, *c.Earlier, c.Snapshot, func(x record.Extent) {
 			for i := x.Lo / archive.ChunkBytes; i*archive.ChunkBytes < min(x.Hi, c.Size); i++ {
 				changed[i] = true
 			}
@@ -249,7 +252,7 @@ func (a *Archiver) retention(ctx context.Context) archive.Keep {
 	if !ok || stored == nil { // this server may not know all snapshots
 		return archive.Keep{}
 	}
-	hopeless := selected(a.v.NamedSnapshots(), func(s Snapshot) bool {
+	hopeless := selected(a.namedSnapshots(), func(s Snapshot) bool {
 		cover, checked := a.covers[idOf(s.Snapshot)]
 		return s.Lost && checked && cover == archive.Uncovered
 	})
@@ -262,7 +265,7 @@ func (a *Archiver) retention(ctx context.Context) archive.Keep {
 
 // snapshotSource adapts a snapshot to archive.Source.
 type snapshotSource struct {
-	SnapshotReader
+	*timeline.LookBack
 	size int64
 }
 
@@ -279,4 +282,66 @@ func (s *snapshotSource) Read(ctx context.Context, p []byte, off int64) (zero bo
 		off += int64(len(piece))
 	}
 	return false, nil
+}
+
+// namedSnapshots returns those that this server knows of, oldest first.
+func (a *Archiver) namedSnapshots() (list []Snapshot) {
+	if a.host.Past == nil {
+		return nil
+	}
+	own := a.host.Past.Inventory()
+	for _, b := range slices.Concat(own.Have, own.Missing) {
+		s := archive.Snapshot{Name: b.Name, Number: b.Seq, Time: time.Unix(0, b.Time).UTC(), Size: b.Size, Held: b.Held()}
+		if b.Left > 0 {
+			s.Expires = a.host.Wall().Add(b.Left).UTC().Truncate(time.Second)
+		}
+		if !slices.ContainsFunc(list, func(o Snapshot) bool { return o.Name == s.Name }) {
+			list = append(list, Snapshot{Snapshot: s, Lost: b.Lost})
+		}
+	}
+	slices.SortFunc(list, func(a, b Snapshot) int { return cmp.Compare(a.Number, b.Number) })
+	return list
+}
+
+// remaining returns the snapshots of list that any server has, or may have.
+func (a *Archiver) remaining(ctx context.Context, list []archive.Snapshot) []archive.Snapshot {
+	all := a.host.Timeline.AllSnapshots(ctx)
+	if a.host.Timeline.IsStale(ctx, &all) {
+		return list
+	}
+	known := slices.Concat(all.Bookmarks, all.Missing)
+	return slices.DeleteFunc(list, func(s archive.Snapshot) bool { return !slices.ContainsFunc(known, isSnapshot(s)) })
+}
+
+func isSnapshot(s archive.Snapshot) func(client.Bookmark) bool {
+	return func(b client.Bookmark) bool { return b.Seq == uint64(s.Number) && b.Time.Equal(s.Time) }
+}
+
+// openSnapshot reads a snapshot, here or on another server.
+func (a *Archiver) openSnapshot(ctx context.Context, s archive.Snapshot) (*timeline.LookBack, error) {
+	all := a.host.Timeline.AllSnapshots(ctx).Bookmarks
+	i := slices.IndexFunc(all, isSnapshot(s))
+	if i < 0 {
+		return nil, errors.New("no server that answers has its content")
+	}
+	return a.host.Timeline.OpenSnapshot(ctx, all[i])
+}
+
+// changesPage is the number of extents that changes asks for at a time.
+const changesPage = 1 << 15
+
+// changes calls visit for each extent in which two snapshots may differ.
+func (a *Archiver) changes(ctx context.Context, from, to archive.Snapshot, visit func(record.Extent)) error {
+	c, err := a.host.Timeline.Changes(ctx, from.Name, to.Name)
+	if err == nil && (!isSnapshot(from)(c.From) || !isSnapshot(to)(c.To)) {
+		return fmt.Errorf("snapshot %s or %s was replaced", from.Name, to.Name)
+	}
+	for next, more := int64(0), true; more && err == nil; more = next != 0 {
+		var list []record.Extent
+		list, next, err = c.Extents(ctx, next, changesPage)
+		for _, x := range list {
+			visit(x)
+		}
+	}
+	return err
 }

@@ -31,6 +31,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/store/apply"
 	"github.com/blockrepl/blockrepl/blockrepl/store/archive"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
+	"github.com/blockrepl/blockrepl/blockrepl/store/past"
+	"github.com/blockrepl/blockrepl/blockrepl/volume/timeline"
 	"github.com/blockrepl/blockrepl/journal"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -48,20 +50,10 @@ type Volume interface {
 	Writers(context.Context) (map[string]record.Seq, error)
 	// Suspect reports whether verify found that the local image may be damaged.
 	Suspect() bool
-	// History returns the length of the volume's history, in seconds.
-	History() int64
 	// LeftOut says why the volume must not be archived, or is "".
 	LeftOut() string
 	// Origin returns the archived state from which the volume began, or nil.
 	Origin() *archive.Origin
-
-	// NamedSnapshots returns those that this server knows of, oldest first.
-	NamedSnapshots() []Snapshot
-	// Remaining returns the snapshots of list that any server has, or may have.
-	Remaining(ctx context.Context, list []archive.Snapshot) []archive.Snapshot
-	OpenSnapshot(context.Context, archive.Snapshot) (SnapshotReader, error)
-	// Changes calls visit for each extent in which two snapshots may differ.
-	Changes(ctx context.Context, from, to archive.Snapshot, visit func(record.Extent)) error
 
 	// Journal returns the volume's log. It is not nil once State.Created is set.
 	Journal() *journal.Log
@@ -88,14 +80,6 @@ type Snapshot struct {
 	Lost bool // no server has its content
 }
 
-// SnapshotReader reads a snapshot, here or on another server.
-type SnapshotReader interface {
-	ReadAt(ctx context.Context, p []byte, off int64) error
-	// Zeroes returns how many bytes at the start of [off, end) are known to be zero.
-	Zeroes(ctx context.Context, off, end int64) (int64, error)
-	Close()
-}
-
 // State is a volume's position on this server.
 type State struct {
 	Created      bool   // the volume has a uuid
@@ -116,6 +100,8 @@ type Host struct {
 	Disk      *journal.Journal
 	Image     *image.Image
 	Applier   *apply.Applier
+	Past      *past.Past // nil if it could not be opened
+	Timeline  *timeline.Timeline
 	Gate      *pacer.Gate // paces bases; may be nil
 	KeepBytes int64       // limits the retained records until the first round reads the roster
 	Wall      func() time.Time
