@@ -8,7 +8,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/storage"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
-	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -37,8 +36,6 @@ type lifecycleServer struct {
 	*volume.Host
 	*storage.Storage
 }
-
-func (h lifecycleServer) Start(e *datadir.Entry) error { return h.Storage.Add(e) }
 
 func (h lifecycleServer) End(id record.VolumeID, then func(volume.Life)) bool {
 	return h.Host.End(func() *volume.Volume { return h.Host.ByID(id) }, then)

@@ -17,7 +17,7 @@
 //
 //	1  absence.go  every member counts how long the others have been out of sync
 //	2  decide.go   heal_after has run out, and the master decides to replace one
-//	3  slots.go    it waits for a slot, since only a few moves run at a time
+//	3  start.go    it waits for a slot, since only a few moves run at a time
 //	4  start.go    it asks all servers for their load, and chooses one
 //	5  reserve.go  that server tests its disks and reserves space, and then adds the volume, empty
 //	6  start.go    the master proposes a roster with the new member
@@ -35,6 +35,7 @@
 // # Beside the walk
 //
 //	progress.go   spares a member that is on its way back
+//	slots.go      the arbiter, which grants the slots
 //	outage.go     pauses healing if too many servers left at once
 //	findings.go   pauses moves while a finding of verify stands
 //	peers.go      the other servers: links, and the operator's orders
@@ -45,5 +46,4 @@
 //	commands.go   drain, heal, balance, and the list of moves
 //	toward.go     a move to the server of a volume's writer
 //	disk_commands.go  the drain of a disk
-//	host.go           the parts of the server that a Healer uses
 package heal

@@ -13,14 +13,82 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/backoff"
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/store/relocate"
+	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
+
+// Options are the parts of its server that a Healer uses.
+type Options struct {
+	*volume.Host
+	Servers   Servers
+	Storage   Storage
+	Lifecycle *lifecycle.Volumes
+}
+
+// Settings are the options that can change while the server runs.
+type Settings struct {
+	Place map[string]string
+	Tags  []string
+	// MovesPerServer limits the moves that this server sends, and likewise those that it receives.
+	// MovesPerCluster applies while this server is the arbiter. Zero selects the default.
+	MovesPerServer, MovesPerCluster int
+	// Overcommit is the limit of each disk that sets none; see placement.Disk.
+	Overcommit float64
+}
+
+// Check validates the settings.
+func (s Settings) Check() error {
+	if s.MovesPerServer < 0 || s.MovesPerCluster < 0 {
+		return fmt.Errorf("moves_per_server %d, moves_per_cluster %d: neither may be negative", s.MovesPerServer, s.MovesPerCluster)
+	}
+	if err := placement.CheckOvercommit(s.Overcommit); err != nil {
+		return err
+	}
+	if err := placement.CheckPlace(s.Place); err != nil {
+		return err
+	}
+	return placement.CheckTags(s.Tags)
+}
+
+// Servers is the part of membership.Servers that a Healer uses. No method blocks.
+type Servers interface {
+	View() directory.View
+	Entry(record.ServerID) directory.Server
+	Reconsider()
+	Remembered(record.ServerID, directory.Profile)
+}
+
+// Volume is the part of volume.Volume that a Healer uses, and that its tests replace.
+type Volume interface {
+	lifecycle.Volume
+	DataBytes() int64
+	Resyncing() *client.ResyncStatus
+	UnreadableFor() record.ServerID
+	Pinned() string
+	MoveWaits() (why, next string)
+	Findings(context.Context, *roster.Roster) (map[record.ServerID]*client.VerifyFinding, error)
+	RepairedLately(context.Context, []record.ServerID) []record.ServerID
+	Rotting() []record.ServerID
+	Vetted() bool
+	CommandOnce(context.Context, func(id uint64) replica.Event) (replica.Result, error)
+}
+
+// running returns the volumes of the Host.
+func (o *Options) running() (list []Volume) {
+	for _, v := range o.All() {
+		list = append(list, v)
+	}
+	return list
+}
 
 // Healer is one server's part in healing. It is safe for concurrent use.
 type Healer struct {
@@ -353,3 +421,17 @@ func (o *observed) describe() *placement.Volume {
 }
 
 func (h *Healer) rng() *rand.Rand { return rand.New(rand.NewPCG(h.Rand(), 0)) }
+
+func route[Request, Answer any](verb, in, out string) relay.Route[Request, Answer] {
+	return relay.Route[Request, Answer]{Path: Path, Envelope: relay.Envelope[Request]{Verb: verb, In: in, Out: out, Signed: true}}
+}
+
+// ask calls a route on a server, which may be this one.
+func ask[Request, Answer any](ctx context.Context, h *Healer, rt relay.Route[Request, Answer], to record.ServerID, q Request) (Answer, error) {
+	return rt.Within(askTimeouts*h.PeerTimeout).Call(ctx, h.Relay, to, q)
+}
+
+// askAll is ask for several servers.
+func askAll[Request, Answer any](ctx context.Context, h *Healer, rt relay.Route[Request, Answer], to []record.ServerID, q Request) relay.Replies[Answer] {
+	return rt.Within(askTimeouts*h.PeerTimeout).All(ctx, h.Relay, to, q)
+}

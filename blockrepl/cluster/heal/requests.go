@@ -27,10 +27,6 @@ var (
 	relocateRoute  = route[DiskRequest, DiskReport]("relocate", "disk", "disk")
 )
 
-func route[Request, Answer any](verb, in, out string) relay.Route[Request, Answer] {
-	return relay.Route[Request, Answer]{Path: Path, Envelope: relay.Envelope[Request]{Verb: verb, In: in, Out: out, Signed: true}}
-}
-
 func (h *Healer) serveRoutes() {
 	announceRoute.Serve(h.Relay, h.hear)
 	loadRoute.Serve(h.Relay, h.load)
@@ -57,16 +53,6 @@ func locked[Request any](h *Healer, f func(Request)) func(context.Context, Reque
 		f(q)
 		return relay.None{}, nil
 	}
-}
-
-// ask calls a route on a server, which may be this one.
-func ask[Request, Answer any](ctx context.Context, h *Healer, rt relay.Route[Request, Answer], to record.ServerID, q Request) (Answer, error) {
-	return rt.Within(askTimeouts*h.PeerTimeout).Call(ctx, h.Relay, to, q)
-}
-
-// askAll is ask for several servers.
-func askAll[Request, Answer any](ctx context.Context, h *Healer, rt relay.Route[Request, Answer], to []record.ServerID, q Request) relay.Replies[Answer] {
-	return rt.Within(askTimeouts*h.PeerTimeout).All(ctx, h.Relay, to, q)
 }
 
 // announcement is what a server sends over each new link, and after a change.

@@ -1,19 +1,16 @@
 package heal
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Step 3 of a heal: the master waits for a slot, so that few copies run at a time and the most urgent go first.
+// Beside step 3 of a heal: the arbiter grants the slots, so that few copies run at a time and the most urgent go first.
 
 // slots limits the moves of the whole cluster. The acting server (directory.View) is the arbiter.
 //
@@ -74,59 +71,6 @@ func (s *slots) request(now time.Duration, from record.ServerID, c SlotRequest, 
 	c.Running = slices.Concat(c.Running, granted)
 	s.requests[from] = standingRequest{c, s.lasts}
 	return granted
-}
-
-// slotRequestLocked returns this server's demand for slots. A move that keeps failing is retried at its rank, but holds
-// back no other.
-func (h *Healer) slotRequestLocked() (c SlotRequest) {
-	var ready []*ledVolume
-	for id, l := range h.led {
-		d := &l.decision
-		// A stalled move copies nothing, and must not keep other volumes from healing.
-		stalled := d.Action == Continue && d.Next != "" && l.caughtUp(d.Move.To)
-		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.tasks.Busy || !l.filling.IsZero() {
-			c.Running = append(c.Running, id)
-		}
-		if d.Action != Start || l.status.Changing || l.blocked() && l.tasks.Pausing() {
-			continue
-		}
-		if !l.failing() {
-			c.Rank = max(c.Rank, d.Rank)
-		}
-		if !l.tasks.Busy && !l.tasks.Pausing() {
-			ready = append(ready, l)
-		}
-	}
-	slices.SortFunc(ready, func(a, b *ledVolume) int {
-		return cmp.Or(a.tasks.Next.Compare(b.tasks.Next), cmp.Compare(a.Name(), b.Name()))
-	})
-	for _, l := range ready {
-		if rank := l.decision.Rank; rank >= c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
-			c.Wanted, c.Lowest = append(c.Wanted, l.ID()), min(rank, cmp.Or(c.Lowest, rank))
-		}
-	}
-	return c
-}
-
-func (o *observed) caughtUp(id record.ServerID) bool {
-	return slices.ContainsFunc(o.status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State == health.Live })
-}
-
-// startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not
-// answer, the next round retries; a frozen one loses its links, and with them its office.
-func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
-	granted, err := ask(ctx, h, slotsRoute, h.Servers.View().Acting().ID, c)
-	if err != nil {
-		h.Logger.Debug("no slots for moves", "err", err)
-		return
-	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, id := range c.Wanted {
-		if slices.Contains(granted, id) {
-			h.goLocked(h.led[id], h.start)
-		}
-	}
 }
 
 // grant is the arbiter's side of startGranted.

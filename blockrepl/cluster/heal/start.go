@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,13 +12,67 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/placement"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Steps 4 to 6 of a heal: the master chooses a server, has it add the volume, and proposes the move. It also cancels
-// moves and hands volumes over here.
+// Steps 3 to 6 of a heal: the master waits for a slot, chooses a server, has it add the volume, and proposes the move.
+// It also cancels moves and hands volumes over here.
+
+// slotRequestLocked returns this server's demand for slots. A move that keeps failing is retried at its rank, but holds
+// back no other.
+func (h *Healer) slotRequestLocked() (c SlotRequest) {
+	var ready []*ledVolume
+	for id, l := range h.led {
+		d := &l.decision
+		// A stalled move copies nothing, and must not keep other volumes from healing.
+		stalled := d.Action == Continue && d.Next != "" && l.caughtUp(d.Move.To)
+		if !d.Move.To.IsZero() && !stalled || d.Action == Start && l.tasks.Busy || !l.filling.IsZero() {
+			c.Running = append(c.Running, id)
+		}
+		if d.Action != Start || l.status.Changing || l.blocked() && l.tasks.Pausing() {
+			continue
+		}
+		if !l.failing() {
+			c.Rank = max(c.Rank, d.Rank)
+		}
+		if !l.tasks.Busy && !l.tasks.Pausing() {
+			ready = append(ready, l)
+		}
+	}
+	slices.SortFunc(ready, func(a, b *ledVolume) int {
+		return cmp.Or(a.tasks.Next.Compare(b.tasks.Next), cmp.Compare(a.Name(), b.Name()))
+	})
+	for _, l := range ready {
+		if rank := l.decision.Rank; rank >= c.Rank && len(c.Running)+len(c.Wanted) < h.settings.MovesPerServer {
+			c.Wanted, c.Lowest = append(c.Wanted, l.ID()), min(rank, cmp.Or(c.Lowest, rank))
+		}
+	}
+	return c
+}
+
+func (o *observed) caughtUp(id record.ServerID) bool {
+	return slices.ContainsFunc(o.status.Peers, func(p replica.PeerStatus) bool { return p.Server == id && p.State == health.Live })
+}
+
+// startGranted sends the request to the arbiter and starts the moves that it grants. If the arbiter does not
+// answer, the next round retries; a frozen one loses its links, and with them its office.
+func (h *Healer) startGranted(ctx context.Context, c SlotRequest) {
+	granted, err := ask(ctx, h, slotsRoute, h.Servers.View().Acting().ID, c)
+	if err != nil {
+		h.Logger.Debug("no slots for moves", "err", err)
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, id := range c.Wanted {
+		if slices.Contains(granted, id) {
+			h.goLocked(h.led[id], h.start)
+		}
+	}
+}
 
 // blocked reports whether the last attempt failed for a reason that waiting for a turn does not cure.
 func (l *ledVolume) blocked() bool {

@@ -57,7 +57,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if err := l.Keep(e); err != nil {
 		return err
 	}
-	if err := l.Server.Start(&e); err != nil {
+	if err := l.Server.StartVolume(&e); err != nil {
 		l.setYoung(e.UUID, false)
 		l.Server.End(e.UUID, func(volume.Life) { err = errors.Join(err, l.purge(&e)) }) // if End does not run, the next start cleans up
 		return err
@@ -238,7 +238,7 @@ func (l *Volumes) undoCreate(e *datadir.Entry, may func(volume.Life) bool) (gone
 	if gone {
 		return true, err
 	}
-	return false, l.Server.Start(e)
+	return false, l.Server.StartVolume(e)
 }
 
 // orphaned reports whether a creation can no longer commit: it needs all founders, and one has withdrawn. Once

@@ -161,7 +161,7 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 			return err
 		}
 	}
-	if err = l.Server.Start(e); err == nil {
+	if err = l.Server.StartVolume(e); err == nil {
 		l.Logger.Info("volume restored", "volume", e.Name, "uuid", e.UUID.String())
 	}
 	return err

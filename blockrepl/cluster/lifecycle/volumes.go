@@ -66,9 +66,9 @@ type Server interface {
 	// must have no content. Calls do not overlap.
 	TryImage(e *datadir.Entry, overwrite bool) error
 
-	// Start starts a volume. After any error but ErrStopped the volume is still registered, and shows as
+	// StartVolume starts a volume. After any error but ErrStopped the volume is still registered, and shows as
 	// failed.
-	Start(e *datadir.Entry) error
+	StartVolume(e *datadir.Entry) error
 	// End stops a volume even if it is in use, and calls then before the server can shut down. It does
 	// nothing and returns false if the server is already stopping.
 	End(id record.VolumeID, then func(volume.Life)) bool

@@ -74,8 +74,8 @@ func (s *Storage) HasPlace(o *volume.Options) error {
 	return nil
 }
 
-// Add starts the volume of an entry, with its draft as the image if there is one.
-func (s *Storage) Add(e *datadir.Entry) error {
+// StartVolume starts the volume of an entry, with its draft as the image if there is one.
+func (s *Storage) StartVolume(e *datadir.Entry) error {
 	o, err := s.host.OptionsOf(e)
 	if err != nil {
 		return err
