@@ -154,35 +154,6 @@ func (l *Volumes) command(ctx context.Context, id record.VolumeID) (done func(),
 	return l.lockNames(ctx, id.String()+"~") // no volume has that name
 }
 
-// latest returns a volume's entry as the base of a change. For a volume that the directory does not list yet, it
-// makes one from what this server has.
-func (l *Volumes) latest(id record.VolumeID) directory.Volume {
-	d, listed := l.listing(id)
-	own, known := l.own(id)
-	if known && (!listed || own.Change > d.Change && !own.IsFormerCopy()) {
-		d.ID, d.Naming, d.Size = id, namingOf(&own), max(d.Size, own.Size)
-	}
-	if v := l.Server.ByID(id); v != nil {
-		if r := v.State().Roster; d.CompareRoster(r.Epoch, r.Number) < 0 && (!listed || d.Epoch.IsZero()) {
-			d.Seats = directory.SeatsOf(&r)
-		}
-	}
-	if len(d.Members) == 0 {
-		if len(own.Members) == 0 {
-			own.Members = serversOf(&own)
-		}
-		d.Seats = directory.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, own.Members...)})
-	}
-	return d
-}
-
-func namingOf(e *datadir.Entry) directory.Naming {
-	if e.IsRemoved() {
-		return directory.Naming{Change: e.Change, Name: e.Name, State: directory.Removed}
-	}
-	return directory.Naming{Change: e.Change, Name: e.Name, Also: e.Also, State: directory.Living}
-}
-
 // own returns this server's entry of a volume, also of one that a table made.
 func (l *Volumes) own(id record.VolumeID) (e datadir.Entry, known bool) {
 	e, known = l.Entry(id)

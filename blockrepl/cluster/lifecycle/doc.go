@@ -9,7 +9,7 @@
 //
 // The directory owns the names. The names in a server's catalog only record how far its copy has followed: they locate
 // the image and the journal before any link is up, and release 0.3.0 reads them after a downgrade. They flow back
-// (keeper.go) only if the directory lacks a change, after a crash or in the data of 0.2.0.
+// (inherit.go) only if the directory lacks a change, after a crash or in the data of 0.2.0.
 //
 // Each server keeps a catalog entry (datadir.Entry) for each such volume. The entry is written before the
 // change is carried out, so a restart can finish an interrupted change. A creation needs no coordinator
@@ -32,6 +32,7 @@
 //	namesakes.go which of several removed volumes had a name last
 //	keeper.go   lists volumes in the directory, and notices where this server lags behind it
 //	follow.go   applies the directory to this server's copy
+//	inherit.go  changes that only the catalog has
 //	unlisted.go volumes that the directory lacks
 //	invite.go   a server that is to become a member
 //	rejoin.go   a server that lost its disk, or has missed that

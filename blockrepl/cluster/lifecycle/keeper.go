@@ -9,7 +9,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
-	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -36,8 +35,7 @@ func (l *Volumes) publish(v Volume, st *volume.State) {
 		return // perhaps only this copy, which is about to stop
 	}
 	d := was
-	// The catalog is ahead if the volume was renamed before its servers had a directory.
-	if !known && st.Serving || known && own.Change > d.Change && d.Has(l.ID) {
+	if !known && st.Serving || known && l.isAhead(&own, &d) {
 		d.ID, d.Naming = id, namingOf(&own)
 	}
 	if st.Serving && d.State != directory.New {
@@ -188,25 +186,12 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 		look(v.ID(), own, v, st)
 	}
 	for _, own := range append(l.in(datadir.EntryRemoved), l.in(datadir.EntryGone)...) {
-		if d, known := l.Directory.Table().Volume(own.UUID); known && own.Change > d.Change && l.removedAsMember(&own, &d) {
-			d.Naming = namingOf(&own) // a crash has cost the directory the removal, or a server of 0.2.0 made it
-			l.put(d)
-		}
-		if _, known := l.Directory.Table().Volume(own.UUID); !known && len(own.Unacked) > 0 {
-			l.put(l.latest(own.UUID)) // 0.2.0 has removed it, and a member does not know that yet
-		}
+		l.inheritRemoval(&own)
 		if own.State == datadir.EntryRemoved {
 			look(own.UUID, own, nil, volume.State{})
 		}
 	}
 	return due
-}
-
-// removedAsMember reports whether a removal in this server's catalog concerns the volume's present members. With
-// 0.2.0 a former member could remove its copy by a stale roster, and the volume may have come back to it since.
-func (l *Volumes) removedAsMember(own *datadir.Entry, d *directory.Volume) bool {
-	others := roster.Without(own.Members, l.ID)
-	return d.Has(l.ID) && slices.Contains(own.Members, l.ID) && (len(d.Members) == 1 || slices.ContainsFunc(others, d.Has))
 }
 
 func (l *Volumes) doChore(ctx context.Context, c choreCause, users *oldNameUsers) error {

@@ -1,0 +1,68 @@
+package lifecycle
+
+import (
+	"slices"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/directory"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
+	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: the keeper, and commands. Does: enters in the directory what only this server's catalog has. Goes to: the
+// directory.
+//
+// Names otherwise flow one way, from the directory to the catalog (follow.go). The directory lacks a name or a change
+// only if a table has just created the volume, if a crash has cost it its last changes, or in the data of 0.2.0.
+
+// isAhead reports whether a member's catalog has a change that the directory lacks.
+func (l *Volumes) isAhead(own *datadir.Entry, d *directory.Volume) bool {
+	return own.Change > d.Change && d.Has(l.ID)
+}
+
+// inheritRemoval lists a removal that the directory lacks.
+func (l *Volumes) inheritRemoval(own *datadir.Entry) {
+	if d, known := l.Directory.Table().Volume(own.UUID); known && l.isAhead(own, &d) && l.removedAsMember(own, &d) {
+		d.Naming = namingOf(own) // a crash has cost the directory the removal, or a server of 0.2.0 made it
+		l.put(d)
+	}
+	if _, known := l.Directory.Table().Volume(own.UUID); !known && len(own.Unacked) > 0 {
+		l.put(l.latest(own.UUID)) // 0.2.0 has removed it, and a member does not know that yet
+	}
+}
+
+// removedAsMember reports whether a removal in this server's catalog concerns the volume's present members. With
+// 0.2.0 a former member could remove its copy by a stale roster, and the volume may have come back to it since.
+func (l *Volumes) removedAsMember(own *datadir.Entry, d *directory.Volume) bool {
+	others := roster.Without(own.Members, l.ID)
+	return slices.Contains(own.Members, l.ID) && (len(d.Members) == 1 || slices.ContainsFunc(others, d.Has))
+}
+
+// latest returns a volume's entry as the base of a change. For a volume that the directory does not list yet, it
+// makes one from what this server has.
+func (l *Volumes) latest(id record.VolumeID) directory.Volume {
+	d, listed := l.listing(id)
+	own, known := l.own(id)
+	if known && (!listed || own.Change > d.Change && !own.IsFormerCopy()) {
+		d.ID, d.Naming, d.Size = id, namingOf(&own), max(d.Size, own.Size)
+	}
+	if v := l.Server.ByID(id); v != nil {
+		if r := v.State().Roster; d.CompareRoster(r.Epoch, r.Number) < 0 && (!listed || d.Epoch.IsZero()) {
+			d.Seats = directory.SeatsOf(&r)
+		}
+	}
+	if len(d.Members) == 0 {
+		if len(own.Members) == 0 {
+			own.Members = serversOf(&own)
+		}
+		d.Seats = directory.SeatsOf(&roster.Roster{Members: roster.Members(roster.Copy, own.Members...)})
+	}
+	return d
+}
+
+func namingOf(e *datadir.Entry) directory.Naming {
+	if e.IsRemoved() {
+		return directory.Naming{Change: e.Change, Name: e.Name, State: directory.Removed}
+	}
+	return directory.Naming{Change: e.Change, Name: e.Name, Also: e.Also, State: directory.Living}
+}
