@@ -50,7 +50,7 @@ func (b *rebuilt) take(l *Log, r keyRange) error {
 		}
 		end = last.pos
 		b.last, b.offset = last.pos, last.offset
-	} else if there, err := l.holds(r, end); err != nil || !there {
+	} else if there, err := l.hasRecord(r, end); err != nil || !there {
 		b.leave(r)
 		return err
 	}
@@ -67,8 +67,8 @@ func (b *rebuilt) leave(r keyRange) {
 	}
 }
 
-// holds reports whether the run has an intact record at pos.
-func (l *Log) holds(r keyRange, pos record.Pos) (bool, error) {
+// hasRecord reports whether the run has an intact record at pos.
+func (l *Log) hasRecord(r keyRange, pos record.Pos) (bool, error) {
 	if pos.Seq < r.First || pos.Seq > r.Last {
 		return false, nil
 	}

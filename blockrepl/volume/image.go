@@ -66,7 +66,7 @@ func (h *Host) OpenImage(o image.Options) (img *image.Image, pool lvm.Name, err 
 	if h.Disks.Linked(o.Path) {
 		return h.Disks.Open(o)
 	}
-	if h.LVM.Holds(o.Path) {
+	if h.LVM.Manages(o.Path) {
 		return h.LVM.Open(o)
 	}
 	img, err = h.OpenFile(o)

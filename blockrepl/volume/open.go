@@ -52,7 +52,7 @@ func (v opener) open(logs *datadir.FoundLogs) (saved.Start, *failure) {
 	if err != nil {
 		return saved.Start{}, &failure{"journal", fmt.Errorf("%w; put the data directory back, or start with an empty one", err)}
 	}
-	if v.holdsNothing(&start) {
+	if v.isBareWitness(&start) {
 		v.witness = true
 		return start, nil
 	}
@@ -247,8 +247,8 @@ func (v opener) findLog(logs *datadir.FoundLogs) (*journal.Log, error) {
 	return log, nil
 }
 
-// holdsNothing reports whether this server is a witness without data. A former copy keeps its data.
-func (v opener) holdsNothing(saved *saved.Start) bool {
+// isBareWitness reports whether this server is a witness without data. A former copy keeps its data.
+func (v opener) isBareWitness(saved *saved.Start) bool {
 	if v.wantsImage || saved.Last.Seq != 0 {
 		return false
 	}

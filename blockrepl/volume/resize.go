@@ -142,7 +142,7 @@ func (v *Volume) CanGrow(size int64) wire.SizeAnswer {
 	if v.Image == nil {
 		return wire.SizeAnswer{Force: true, Reason: v.closed().Error()}
 	}
-	missing, err := v.Image.Holds(size)
+	missing, err := v.Image.TryResize(size)
 	switch {
 	case err != nil:
 		return wire.SizeAnswer{Force: !errors.Is(err, image.ErrSize), Reason: err.Error()}

@@ -117,7 +117,7 @@ func (d *Directory) Claim(ctx context.Context, force bool, c directory.Claim) (r
 	if err := d.CheckMajority(); err != nil && !force {
 		return nil, err
 	}
-	q, voters := &Request{Claims: []directory.Claim{c}, Hold: true}, d.Voters()
+	q, voters := &Request{Claims: []directory.Claim{c}, Lasting: true}, d.Voters()
 	if taken := d.apply(d.opt.ID, q); taken != nil {
 		return nil, taken
 	}
@@ -147,7 +147,7 @@ func (d *Directory) ClaimRetirement(ctx context.Context, force bool, id record.S
 // *directory.TakenError.
 func (d *Directory) Admit(volume record.VolumeID, id record.ServerID) (release func(), err error) {
 	claims := []directory.Claim{directory.Admission(volume, id)}
-	if taken := d.apply(d.opt.ID, &Request{Claims: claims, Hold: true}); taken != nil {
+	if taken := d.apply(d.opt.ID, &Request{Claims: claims, Lasting: true}); taken != nil {
 		return nil, taken
 	}
 	return func() { d.apply(d.opt.ID, &Request{Release: claims}) }, nil
@@ -227,7 +227,7 @@ func (d *Directory) askMajority(parent context.Context, voters []record.ServerID
 			default:
 				again, unmerged[a.From] = append(again, a.From), true
 			}
-			if lacking() == 0 && !q.Hold {
+			if lacking() == 0 && !q.Lasting {
 				return nil
 			} else if lacking() == 0 && grace == nil {
 				grace = time.AfterFunc(d.opt.PeerTimeout/8, cancel)

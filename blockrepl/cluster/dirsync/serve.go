@@ -18,9 +18,9 @@ var Route = relay.Route[*Request, Reply]{Path: "/peer/directory", Plain: true}
 // Request is a message to another Directory. Its parts are optional, and are carried out in this order.
 type Request struct {
 	Release []directory.Claim `json:"release,omitempty"`
-	// Claims must all be granted, or the rest is refused. With Hold they last until they are released.
+	// Claims must all be granted, or the rest is refused. With Lasting they last until they are released.
 	Claims  []directory.Claim `json:"claims,omitempty"`
-	Hold    bool              `json:"hold,omitempty"`
+	Lasting bool              `json:"hold,omitempty"`
 	Entries []directory.Entry `json:"entries,omitempty"` // to merge
 	Durable bool              `json:"durable,omitempty"` // answer when they are on disk, with any that supersede them
 	Urgent  bool              `json:"urgent,omitempty"`  // answer at once, but begin to write them
@@ -108,7 +108,7 @@ func wanted(t *directory.Table, q *Request) (list []directory.Volume) {
 // apply grants the claims and merges the entries of q in one step, so that no other request comes between.
 func (d *Directory) apply(from record.ServerID, q *Request) *directory.TakenError {
 	for _, c := range q.Claims {
-		if q.Hold && d.opt.Unlisted != nil && d.opt.Unlisted(c) {
+		if q.Lasting && d.opt.Unlisted != nil && d.opt.Unlisted(c) {
 			return &directory.TakenError{Name: c.Name, By: d.opt.ID, Unlisted: true}
 		}
 	}
@@ -123,7 +123,7 @@ func (d *Directory) apply(from record.ServerID, q *Request) *directory.TakenErro
 	}
 	for _, c := range q.Claims {
 		taken := d.grants.Check(d.Table(), c, d.opt.Clock())
-		if q.Hold {
+		if q.Lasting {
 			taken = d.grants.Grant(d.Table(), c, directory.Claimant{Server: from, Session: d.opt.Host.Link(from).Session}, d.opt.Clock())
 		}
 		if taken != nil {

@@ -126,14 +126,14 @@ func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 	if err := l.Directory.CheckStays(l.ID); err != nil && !again { // so that a placement chooses another server
 		return fmt.Errorf("%w: %w", ErrInUse, err)
 	}
-	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.holder(path) != "" {
+	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.imageOwner(path) != "" {
 		e.Image = filepath.Base(e.Aside(path))
 	}
 	return l.Server.MayAdd(e, again)
 }
 
-// holder returns the name of the live volume whose image is at path, or "".
-func (l *Volumes) holder(path string) string {
+// imageOwner returns the name of the live volume whose image is at path, or "".
+func (l *Volumes) imageOwner(path string) string {
 	l.mu.Lock()
 	for _, e := range l.entries {
 		if !e.IsRemoved() && e.Path(l.Data) == path {

@@ -170,7 +170,7 @@ func (l *Volumes) restoreHere(e *datadir.Entry) error {
 // placeOfRestored returns the Image and the path that a removed volume gets back.
 func (l *Volumes) placeOfRestored(e datadir.Entry) (image, path string, err error) {
 	path = e.Path(l.Data)
-	aside, other := e.Aside(path), l.holder(path)
+	aside, other := e.Aside(path), l.imageOwner(path)
 	switch taken := l.IsThere(path) && l.IsThere(aside); {
 	case !filepath.IsAbs(e.Image) && (taken || other != ""): // keep the image under its set-aside name
 		return filepath.Base(aside), aside, nil

@@ -153,7 +153,7 @@ func (n *node) start() {
 			r.set[e.UUID] = &fakeVolume{run: r, e: e, clients: map[string]bool{}}
 			n.w.mu.Unlock()
 		}
-		if e.State != datadir.EntryGone && (!e.IsRemoved() || manager.holder(path) == "") && manager.IsThere(from) && !manager.IsThere(to) {
+		if e.State != datadir.EntryGone && (!e.IsRemoved() || manager.imageOwner(path) == "") && manager.IsThere(from) && !manager.IsThere(to) {
 			if err := manager.MoveImage(from, to); err != nil && !errors.Is(err, errDead) {
 				n.w.t.Error(err)
 			}

@@ -56,7 +56,7 @@ func (s *Storage) MayAdd(e *datadir.Entry, again bool) error {
 	if again || filepath.IsAbs(e.Image) || !s.Lifecycle.IsThere(o.Image) || s.host.Had(e.UUID) {
 		return nil
 	}
-	if !s.holdsNothing(o.Image) {
+	if !s.isBlankFile(o.Image) {
 		return fmt.Errorf("the image of %s cannot be made, since there is a file %s; move it away, or name another place with --image", o.Name, o.Image)
 	}
 	e.Image = filepath.Base(e.Aside(o.Image))
@@ -113,7 +113,7 @@ func (s *Storage) checkDisk(e *datadir.Entry, path string) (err error) {
 	case slices.Contains(e.Witnesses, s.host.ID):
 	case s.host.NeedsDisk(path):
 		_, err = s.diskSpace(e, 0)
-	case !s.host.Pool.IsZero() && s.host.LVM.Holds(path):
+	case !s.host.Pool.IsZero() && s.host.LVM.Manages(path):
 		err = s.host.LVM.CheckPool()
 	}
 	return err
@@ -139,11 +139,11 @@ func (s *Storage) FreeSpace(e *datadir.Entry) (free int64, err error) {
 	if filepath.Dir(path) == s.host.ImageDir() {
 		booked = s.host.Book.Sheet(e.UUID).Coming(disks.Data)
 	}
-	if s.host.LVM.Holds(path) && !s.host.Pool.IsZero() {
+	if s.host.LVM.Manages(path) && !s.host.Pool.IsZero() {
 		return s.poolSpace(need, booked)
 	}
 	free = max(0, free-booked)
-	if err := image.CanHold(path, e.Size); err != nil {
+	if err := image.CheckFileSize(path, e.Size); err != nil {
 		return free, lifecycle.Errorf("server %s: %w", s.host.ID, err)
 	}
 	if missing := min(need, image.SpaceNeedOf(path, e.Size).Left) - free; missing > 0 {
@@ -180,9 +180,9 @@ func (s *Storage) poolSpace(size, booked int64) (free int64, err error) {
 	return free, err
 }
 
-// holdsNothing reports whether a file has a size but no data. A table that is removed before its volume is
+// isBlankFile reports whether a file has a size but no data. A table that is removed before its volume is
 // created leaves such a file.
-func (s *Storage) holdsNothing(path string) bool {
+func (s *Storage) isBlankFile(path string) bool {
 	img, _, err := s.host.OpenImage(image.Options{Path: path})
 	if err != nil {
 		return false

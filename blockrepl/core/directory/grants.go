@@ -90,7 +90,7 @@ type grant struct {
 	until time.Duration
 }
 
-func (g *Grants) holds(o grant, now time.Duration) bool { return now < o.until && g.Alive(o.by) }
+func (g *Grants) inForce(o grant, now time.Duration) bool { return now < o.until && g.Alive(o.by) }
 
 // Check returns why a volume may not have a name, or nil (rule N2). An entry of its own is no reason to agree: the
 // table may have merged it.
@@ -100,7 +100,7 @@ func (g *Grants) Check(t *Table, c Claim, now time.Duration) *TakenError {
 			return &TakenError{Name: c.Name, Holder: &v}
 		}
 	}
-	if o, ok := g.byName[c.Name]; ok && o.Volume != c.Volume && g.holds(o, now) {
+	if o, ok := g.byName[c.Name]; ok && o.Volume != c.Volume && g.inForce(o, now) {
 		return &TakenError{Name: c.Name, By: o.by.Server, Leaving: o.Retire}
 	}
 	return g.checkServers(t, c, now)
@@ -115,7 +115,7 @@ func (g *Grants) checkServers(t *Table, c Claim, now time.Duration) (taken *Take
 	}
 	for _, o := range g.byName {
 		switch {
-		case !g.holds(o, now):
+		case !g.inForce(o, now):
 		case slices.Contains(c.Members, o.Retire):
 			return &TakenError{Name: c.Name, By: o.by.Server, Leaving: o.Retire}
 		case slices.Contains(o.Members, c.Retire) && (taken == nil || o.local):
@@ -130,7 +130,7 @@ func (g *Grants) Grant(t *Table, c Claim, by Claimant, now time.Duration) *Taken
 	if err := g.Check(t, c, now); err != nil {
 		return err
 	}
-	maps.DeleteFunc(g.byName, func(_ string, o grant) bool { return !g.holds(o, now) })
+	maps.DeleteFunc(g.byName, func(_ string, o grant) bool { return !g.inForce(o, now) })
 	if len(g.byName) >= claimsMax {
 		return &TakenError{Name: c.Name, By: by.Server}
 	}

@@ -231,12 +231,12 @@ func (d *Disk) run() {
 		d.upstream.Store(next)
 		close(l.replaced)
 		l = next
-		d.keepHolding()
+		d.stayAttached()
 	}
 }
 
-// keepHolding attaches on a new upstream if the client has written, even though it is idle now.
-func (d *Disk) keepHolding() {
+// stayAttached attaches on a new upstream if the client has written, even though it is idle now.
+func (d *Disk) stayAttached() {
 	if trail, _ := d.group.current(); trail.Gen != 0 && !d.request.Export.ReadOnly {
 		clock.Signal(d.wake)
 	}

@@ -70,6 +70,6 @@ func (d *Door) Resume(ctx context.Context, s *State, c Client) (*Disk, error) {
 		return nil, err
 	}
 	disk.start(l)
-	disk.keepHolding()
+	disk.stayAttached()
 	return disk, nil
 }

@@ -34,7 +34,7 @@ import (
 )
 
 var (
-	lookRoute     = relay.Route[query, holdings]{Path: "/v1/found"}
+	lookRoute     = relay.Route[query, inventory]{Path: "/v1/found"}
 	recoverRoute  = relay.Route[plan, client.RecoverReport]{Path: "/v1/found/recover", Long: true}
 	bequeathRoute = relay.Route[bequest, relay.None]{Path: "/v1/found/bequeath"}
 	discardRoute  = relay.Route[client.DiscardRequest, client.FoundImage]{Path: "/v1/found/discard"}
@@ -47,8 +47,8 @@ type query struct {
 	Volume record.VolumeID `json:"volume,omitzero"`
 }
 
-// holdings is a server's answer to a query. The flags describe its copy of query.Volume.
-type holdings struct {
+// inventory is a server's answer to a query. The flags describe its copy of query.Volume.
+type inventory struct {
 	Images  []storage.Found `json:"images,omitempty"`
 	Journal bool            `json:"journal,omitempty"`
 	Serving bool            `json:"serving,omitempty"`
@@ -76,7 +76,7 @@ func New(srv *server.Server) *Service {
 	return s
 }
 
-func (s *Service) look(_ context.Context, q query) (h holdings, err error) {
+func (s *Service) look(_ context.Context, q query) (h inventory, err error) {
 	h.Images = slices.DeleteFunc(s.server.Storage().Found(), func(f storage.Found) bool {
 		return f.Path != q.Path && (q.Name == "" || f.Volume != q.Name || f.Cluster != "") && (q.Volume.IsZero() || f.Owner != q.Volume)
 	})
@@ -87,7 +87,7 @@ func (s *Service) look(_ context.Context, q query) (h holdings, err error) {
 	return h, nil
 }
 
-// ask collects the holdings of all servers that may have disks.
+// ask collects the inventories of all servers that may have disks.
 func (s *Service) ask(ctx context.Context, q query) (f facts) {
 	servers := s.server.Directory().View().Where(func(o directory.Seen) bool { return !o.Door })
 	for _, r := range lookRoute.Within(2*s.server.Host().PeerTimeout).All(ctx, s.server.Relay, servers, q) {

@@ -18,7 +18,7 @@ type Flow struct {
 
 	// Guarded by gate.mu.
 	account bucket.Account
-	held    bool // a request has reached a limit
+	limited bool // a request has reached a limit
 }
 
 // NewFlow returns the flow of a new connection. route is its door's, or 0. Flows with the same client get
@@ -83,8 +83,8 @@ func (f *Flow) wait(ctx context.Context, bytes int, maybeProbe bool) error {
 	if f.takeLocked(bytes) {
 		return nil
 	}
-	began, probe := g.now(), maybeProbe && !f.held
-	f.held = true
+	began, probe := g.now(), maybeProbe && !f.limited
+	f.limited = true
 	if probe || began < g.hurried[f.route] {
 		return nil
 	}

@@ -9,7 +9,7 @@ var names = area{"blockrepl", []mutation{
 		{` + KeyLabel + "= "`, ""},
 	}},
 	{"grant a claimed name again", test("TestNameIsGrantedOnce"), edits{
-		{"ok && o.Volume != c.Volume && g.holds(o, now) {", "ok && o.Volume != c.Volume && false {"},
+		{"ok && o.Volume != c.Volume && g.inForce(o, now) {", "ok && o.Volume != c.Volume && false {"},
 	}},
 	{"take half of the servers for a majority", test("TestHalfIsNoMajority"), edits{
 		{"return e.Voters/2 + 1 - (e.Voters - len(e.Missing))", "return (e.Voters+1)/2 - (e.Voters - len(e.Missing))"},

@@ -43,7 +43,7 @@ type Applier struct {
 	wake   sync.Cond // target, closed or busy changed
 	target record.Seq
 	busy   bool // between taking records and Applied
-	pauses int  // number of active Holds
+	pauses int  // calls of Pause that Resume has not ended
 	resets int  // incremented at the start and at the end of each Reset
 	stuck  bool // at a damaged record, until reset
 	closed bool
@@ -123,7 +123,7 @@ func (a *Applier) To(seq record.Seq) {
 }
 
 // Reset restarts the applier after seq, once the journal was dropped. It waits for the current batch and for
-// all Holds to end.
+// all pauses to end.
 func (a *Applier) Reset(seq record.Seq) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -71,7 +71,7 @@ func (c *Copy) prepare(ctx context.Context) error {
 	if c.present, err = u.Archive.stored(ctx); err != nil {
 		return err
 	}
-	if c.partial, err = u.Archive.unfinished(ctx, newest.From.Seq, u.About().Size, u.holds); err != nil {
+	if c.partial, err = u.Archive.unfinished(ctx, newest.From.Seq, u.About().Size, u.isOnLine); err != nil {
 		return err
 	}
 	if c.partial != nil {
@@ -80,8 +80,8 @@ func (c *Copy) prepare(ctx context.Context) error {
 	return nil
 }
 
-// holds reports whether a position lies on the newest line and in the journal's history.
-func (u *Uploader) holds(at record.Pos) (bool, error) {
+// isOnLine reports whether a position lies on the newest line and in the journal's history.
+func (u *Uploader) isOnLine(at record.Pos) (bool, error) {
 	if at.Seq < u.head.Lines[len(u.head.Lines)-1].From.Seq {
 		return false, nil
 	}

@@ -72,7 +72,7 @@ func (l *Lock) take(ctx context.Context) error {
 	}
 	own := times[l.name]
 	for name, at := range times {
-		holds, err := l.a.lockHolds(ctx, name, own.Sub(at))
+		holds, err := l.a.lockIsValid(ctx, name, own.Sub(at))
 		if server, _, _ := strings.Cut(name, "."); err == nil && server != l.server && holds {
 			return fmt.Errorf("%w: %s", ErrLocked, server)
 		}
@@ -87,9 +87,9 @@ func (l *Lock) take(ctx context.Context) error {
 	return nil
 }
 
-// lockHolds reports whether a lock of the given age is valid. It reads the lock only if the age does not
+// lockIsValid reports whether a lock of the given age is valid. It reads the lock only if the age does not
 // decide.
-func (a *Archive) lockHolds(ctx context.Context, name string, age time.Duration) (bool, error) {
+func (a *Archive) lockIsValid(ctx context.Context, name string, age time.Duration) (bool, error) {
 	if age < lockFor || age >= lockLong {
 		return age < lockFor, nil
 	}

@@ -379,7 +379,7 @@ func TestADeviceDoesNotGrow(t *testing.T) {
 	if im.Size() != 4<<20 || im.Blank() || im.Created() || !im.Device() {
 		t.Errorf("size %d, blank %t, created %t, device %t", im.Size(), im.Blank(), im.Created(), im.Device())
 	}
-	if _, err := im.Holds(5 << 20); !errors.Is(err, ErrSize) {
+	if _, err := im.TryResize(5 << 20); !errors.Is(err, ErrSize) {
 		t.Errorf("holds: %v", err)
 	}
 	if err := im.Resize(5<<20, nil); !errors.Is(err, ErrSize) || errors.Is(err, ErrFailed) {
@@ -394,12 +394,12 @@ func TestHoldsDoesNotModifyTheImage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "image")
 	im := at(t, Options{Path: path, Size: 1 << 20, Create: true})
 	for _, n := range []int64{1 << 20, 2 << 20} {
-		if missing, err := im.Holds(n); missing != 0 || err != nil {
+		if missing, err := im.TryResize(n); missing != 0 || err != nil {
 			t.Errorf("%d bytes: %d missing, %v", n, missing, err)
 		}
 	}
 	// This is more than any test file system holds, and some do not support files this large.
-	if missing, err := im.Holds(record.MaxSize); missing == 0 && !errors.Is(err, ErrSize) {
+	if missing, err := im.TryResize(record.MaxSize); missing == 0 && !errors.Is(err, ErrSize) {
 		t.Errorf("%d bytes: %d missing, %v", int64(record.MaxSize), missing, err)
 	}
 	if st, err := os.Stat(path); err != nil || st.Size() != 1<<20 || im.Size() != 1<<20 {

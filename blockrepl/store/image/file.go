@@ -204,7 +204,7 @@ func (d *file) prepare(size int64, progress func(done, total int64)) (wrote bool
 		}
 		return true, d.truncate(d.size)
 	}
-	if err := d.deviceHolds(size); err != nil || size <= d.size {
+	if err := d.checkDeviceSize(size); err != nil || size <= d.size {
 		return false, err
 	}
 	for done, total := int64(0), size-d.size; done < total; {
@@ -232,7 +232,7 @@ func (d *file) resize(size int64) error {
 	return nil
 }
 
-func (d *file) deviceHolds(size int64) error {
+func (d *file) checkDeviceSize(size int64) error {
 	have, err := deviceSize(d.fd)
 	if err != nil {
 		return err
@@ -243,11 +243,11 @@ func (d *file) deviceHolds(size int64) error {
 	return nil
 }
 
-// holds extends the file for a moment, which is the only way to test the file system's size limit. A crash may leave it
+// tryResize extends the file for a moment, which is the only way to test the file system's size limit. A crash may leave it
 // longer than its volume, which is allowed.
-func (d *file) holds(size int64) (missing int64, err error) {
+func (d *file) tryResize(size int64) (missing int64, err error) {
 	if d.device {
-		return 0, d.deviceHolds(size)
+		return 0, d.checkDeviceSize(size)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(d.fd, &st); err != nil {

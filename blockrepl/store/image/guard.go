@@ -211,8 +211,8 @@ func (d *guarded) resize(size int64) error {
 	return d.im.await(func() error { return d.bare.resize(size) })
 }
 
-func (d *guarded) holds(size int64) (int64, error) {
-	return ask(d.im, func() (int64, error) { return d.bare.holds(size) })
+func (d *guarded) tryResize(size int64) (int64, error) {
+	return ask(d.im, func() (int64, error) { return d.bare.tryResize(size) })
 }
 
 func (d *guarded) sync() error {

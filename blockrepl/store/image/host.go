@@ -41,10 +41,10 @@ func IdentityOf(path string) Identity {
 	return Identity{path: filepath.Clean(path)}
 }
 
-// CanHold returns an error if the file system at path does not support files of size bytes, regardless of
+// CheckFileSize returns an error if the file system at path does not support files of size bytes, regardless of
 // free space. It tests that with an unnamed temporary file. It returns nil for devices and if the test is
 // impossible; Open reports other problems.
-func CanHold(path string, size int64) error {
+func CheckFileSize(path string, size int64) error {
 	if st, err := os.Stat(path); err == nil && (!st.Mode().IsRegular() || st.Size() >= size) || errors.Is(MayCreate(path), fs.ErrNotExist) {
 		return nil
 	}

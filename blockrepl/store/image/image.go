@@ -101,9 +101,9 @@ type disk interface {
 	// reads and syncs, and calls progress at each step. If wrote is true, a sync must precede resize.
 	prepare(size int64, progress func(done, total int64)) (wrote bool, err error)
 	resize(size int64) error
-	// holds is a dry run of resize. It also returns how many bytes the file system lacks to allocate all of
+	// tryResize is a dry run of resize. It also returns how many bytes the file system lacks to allocate all of
 	// size, if that is known.
-	holds(size int64) (missing int64, err error)
+	tryResize(size int64) (missing int64, err error)
 	sync() error
 	usage() (Usage, error)
 	spaceNeed() (SpaceNeed, error)
@@ -241,9 +241,9 @@ func (im *Image) resizeSums(old, size int64) {
 	clear(im.summer.edges)
 }
 
-// Holds is a dry run of Resize. It returns ErrSize if the device or file system cannot support the size.
+// TryResize is a dry run of Resize. It returns ErrSize if the device or file system cannot support the size.
 // missing is the free space that a sparse file would lack to be fully allocated.
-func (im *Image) Holds(size int64) (missing int64, err error) {
+func (im *Image) TryResize(size int64) (missing int64, err error) {
 	im.changing.Lock()
 	defer im.changing.Unlock()
 	im.locks.lock(^stripeSet(0))
@@ -251,7 +251,7 @@ func (im *Image) Holds(size int64) (missing int64, err error) {
 	if h := im.halt.Load(); h != nil {
 		return 0, h.err
 	}
-	missing, err = im.disk.holds(size)
+	missing, err = im.disk.tryResize(size)
 	if err != nil {
 		return 0, im.wrap("resize", record.Extent{}, err)
 	}

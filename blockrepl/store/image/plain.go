@@ -98,7 +98,7 @@ func (d *plain) resize(size int64) error {
 	return nil
 }
 
-func (d *plain) holds(int64) (int64, error) { return 0, nil }
+func (d *plain) tryResize(int64) (int64, error) { return 0, nil }
 
 func (d *plain) sync() error {
 	if f, ok := d.f.(interface{ SyncData() error }); ok {

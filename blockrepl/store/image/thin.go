@@ -186,7 +186,7 @@ func (t *thin) segment(off, end int64) (int64, bool, error) {
 	return end, true, nil
 }
 
-func (t *thin) holds(size int64) (missing int64, err error) {
+func (t *thin) tryResize(size int64) (missing int64, err error) {
 	u, err := t.usage()
 	return max(0, u.Missing(size)), err
 }

@@ -154,7 +154,7 @@ func TestThinImageWaitsIfItCannotGrow(t *testing.T) {
 	if err := im.Resize(4*testChunk, nil); err != nil || p.allocated() != 0 {
 		t.Fatalf("%d bytes are allocated, %v", p.allocated(), err)
 	}
-	if missing, err := im.Holds(9 * testChunk); missing != testChunk || err != nil {
+	if missing, err := im.TryResize(9 * testChunk); missing != testChunk || err != nil {
 		t.Errorf("%d bytes are missing, %v; want one chunk", missing, err)
 	}
 }

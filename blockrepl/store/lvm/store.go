@@ -38,8 +38,8 @@ func New(pool Name, dir, cluster, server string) *Store {
 	return &Store{pool: pool, dir: dir, tag: tagFor(cluster, server), run: runLVM, mapper: askMapper, open: image.Open, listings: map[string]listing{}}
 }
 
-// Holds reports whether the image at path is a logical volume, or would be created as one.
-func (s *Store) Holds(path string) bool {
+// Manages reports whether the image at path is a logical volume, or would be created as one.
+func (s *Store) Manages(path string) bool {
 	if _, linked := Linked(path); linked {
 		return true
 	}

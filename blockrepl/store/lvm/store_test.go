@@ -97,7 +97,7 @@ func (h *host) options() image.Options {
 
 func (h *host) open(s *Store, o image.Options) *volume {
 	h.t.Helper()
-	if !s.Holds(o.Path) {
+	if !s.Manages(o.Path) {
 		h.t.Fatalf("%s is not held", o.Path)
 	}
 	if _, pool, err := s.Open(o); err != nil || pool != thinPool {
@@ -135,7 +135,7 @@ func TestImageIsCreatedActivatedGrownAndRemoved(t *testing.T) {
 	s := h.start(Name{}) // the setting is gone, the link stays
 	h.open(s, o)
 	h.wantChanges("lvchange", "lvextend")
-	if s.Holds(filepath.Join(h.dir, "new.img")) {
+	if s.Manages(filepath.Join(h.dir, "new.img")) {
 		t.Error("a new image would go to a pool")
 	}
 	for range 2 {
@@ -183,8 +183,8 @@ func TestForeignLogicalVolumesAreLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, path := range []string{own, file, filepath.Join(h.dir, "elsewhere", "db.img")} {
-		if err := s.Discard(path); s.Holds(path) || err != nil {
-			t.Errorf("%s: held %v, %v", path, s.Holds(path), err)
+		if err := s.Discard(path); s.Manages(path) || err != nil {
+			t.Errorf("%s: held %v, %v", path, s.Manages(path), err)
 		}
 	}
 	h.wantChanges()
@@ -231,7 +231,7 @@ func TestUnsuitablePoolsAreRefused(t *testing.T) {
 		_, _, err := h.start(thinPool).Open(h.options())
 		wantError(t, err, text)
 		wantError(t, h.start(thinPool).CheckPool(), text)
-		if h.wantChanges(); !h.start(thinPool).Holds(h.options().Path) {
+		if h.wantChanges(); !h.start(thinPool).Manages(h.options().Path) {
 			t.Error("a file was made instead")
 		}
 	}

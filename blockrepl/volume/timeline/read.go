@@ -291,7 +291,7 @@ func zeroesIn(view *past.View, off, end int64) (int64, error) {
 }
 
 func (t *Timeline) cachedView(ctx context.Context, seq record.Seq) (*past.View, error) {
-	h := &t.held
+	h := &t.views
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if there := h.list[seq]; there != nil && there.Gone() {

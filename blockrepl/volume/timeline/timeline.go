@@ -86,9 +86,9 @@ type Options struct {
 // Timeline is the past of one volume, as seen from this server. It is safe for concurrent use, except for
 // Sweep and NoteInSync, which have one caller each.
 type Timeline struct {
-	v    Volume
-	o    Options
-	held viewCache
+	v     Volume
+	o     Options
+	views viewCache
 
 	scheduler    scheduler
 	tidying      job
@@ -133,7 +133,7 @@ func (t *Timeline) Sweep() {
 	t.autoSnapshot()
 	t.sweepSchedule()
 	now := t.o.Clock()
-	t.held.release(now)
+	t.views.release(now)
 	passed := now.Sub(t.tidying.at)
 	if t.o.Store == nil || t.o.Store.Idle() && t.v.PendingRollback() == nil || t.tidying.at == 0 {
 		t.tidying.at = now

@@ -37,16 +37,16 @@ type restoreAll struct {
 	Volumes []*restoreItem `json:"volumes"`
 	Damaged string         `json:"damaged,omitempty"` // errors of volumes whose names cannot be read
 
-	c      *cli.Context
-	a      *client.Client
-	q      client.FromArchiveRequest
-	given  option.Values
-	flags  string               // those that name the archive, for advice
-	status client.ClusterStatus // before the first change
-	holds  map[string]held      // by the uuids of its volumes
-	listed []client.ArchiveVolume
-	lost   error            // why no volume can be created; only a dry run continues
-	blind  map[string]error // the servers that cannot read the archive
+	c        *cli.Context
+	a        *client.Client
+	q        client.FromArchiveRequest
+	given    option.Values
+	flags    string               // those that name the archive, for advice
+	status   client.ClusterStatus // before the first change
+	contents map[string]content   // by the uuids of its volumes
+	listed   []client.ArchiveVolume
+	lost     error            // why no volume can be created; only a dry run continues
+	blind    map[string]error // the servers that cannot read the archive
 
 	creating chan struct{} // a lock: volumes that are placed at once would all choose the same servers
 	mu       sync.Mutex    // guards the items' fillers, finished and the output
@@ -101,7 +101,7 @@ func (r *restoreAll) survey(ctx context.Context) (err error) {
 	}
 	r.examine(ctx)
 	m, _ := client.ParseMoment(r.q.To, time.Now()) // zero for the newest state and for a snapshot
-	ch := choice{at: m.Time, patterns: r.c.Args().Slice(), cluster: r.c.String("cluster"), own: &r.status, holds: r.holds, flags: r.flags}
+	ch := choice{at: m.Time, patterns: r.c.Args().Slice(), cluster: r.c.String("cluster"), own: &r.status, contents: r.contents, flags: r.flags}
 	if r.Volumes, r.Cluster, err = ch.choose(list.Volumes); err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (r *restoreAll) survey(ctx context.Context) (err error) {
 
 // examine asks every volume of the cluster what it holds.
 func (r *restoreAll) examine(ctx context.Context) {
-	list := make([]held, len(r.status.ClusterVolumes))
+	list := make([]content, len(r.status.ClusterVolumes))
 	var all errgroup.Group
 	all.SetLimit(lookupsMax)
 	for i := range list {
@@ -131,9 +131,9 @@ func (r *restoreAll) examine(ctx context.Context) {
 		})
 	}
 	_ = all.Wait() // list has the errors
-	r.holds = map[string]held{}
+	r.contents = map[string]content{}
 	for i, has := range list {
-		r.holds[r.status.ClusterVolumes[i].UUID] = has
+		r.contents[r.status.ClusterVolumes[i].UUID] = has
 	}
 }
 
@@ -150,7 +150,7 @@ func (r *restoreAll) checkFresh() error {
 	used := ""
 	for i := range r.status.ClusterVolumes {
 		v := &r.status.ClusterVolumes[i]
-		has := r.holds[v.UUID]
+		has := r.contents[v.UUID]
 		if r.isArchived(has.SourceUUID) {
 			return nil
 		}

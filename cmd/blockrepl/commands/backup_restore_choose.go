@@ -25,8 +25,8 @@ const (
 	outcomeStopped  = "unfinished" // the command was interrupted
 )
 
-// held is what a volume of the cluster holds, or why that is unknown.
-type held struct {
+// content is what a volume of the cluster holds, or why that is unknown.
+type content struct {
 	client.Restored
 	err error
 }
@@ -37,8 +37,8 @@ type choice struct {
 	cluster  string    // from --cluster, or ""
 	at       time.Time // the requested time, or zero
 	own      *client.ClusterStatus
-	holds    map[string]held // by the uuids of the own volumes
-	flags    string          // those that name the archive, for advice
+	contents map[string]content // by the uuids of the own volumes
+	flags    string             // those that name the archive, for advice
 }
 
 // choose returns an item for each volume that the patterns select, and the name of the cluster that is restored. The
@@ -111,7 +111,7 @@ func (ch *choice) wantsRemoved(it *restoreItem, list []client.ArchiveVolume) boo
 		return o.Volume == it.Volume && o.Removed.IsZero() && o.ReplacedBy == ""
 	})
 	partial := ch.own.ClusterVolume(it.partialName())
-	return !living && (slices.Contains(ch.patterns, it.Volume) || partial != nil && ch.holds[partial.UUID].SourceUUID == it.SourceUUID)
+	return !living && (slices.Contains(ch.patterns, it.Volume) || partial != nil && ch.contents[partial.UUID].SourceUUID == it.SourceUUID)
 }
 
 func startsID(pattern, uuid string) bool {
@@ -187,7 +187,7 @@ func (ch *choice) settleNamesakes(items []*restoreItem) {
 	for _, ownFirst := range []bool{true, false} {
 		for _, it := range items {
 			own := ch.isOwn(it.archived)
-			if it.Outcome == "" && own == ownFirst && (ch.holds[it.SourceUUID].Unused || !own && it.archived.Unwritten) && len(namesakes(it)) > 0 {
+			if it.Outcome == "" && own == ownFirst && (ch.contents[it.SourceUUID].Unused || !own && it.archived.Unwritten) && len(namesakes(it)) > 0 {
 				ch.leaveOut(it, "it is empty, and another volume has its name")
 			}
 		}

@@ -139,7 +139,7 @@ func TestRestoreAllTakesNoWitnessForTheVolume(t *testing.T) {
 	suspended := errors.New("it is suspended")
 	for copies, want := range []error{suspended, nil} {
 		v := client.ClusterVolume{Name: "db", UUID: "1", State: client.StateSuspended, Served: make([]client.ServedStatus, copies)}
-		r := restoreAll{status: client.ClusterStatus{ClusterVolumes: []client.ClusterVolume{v}}, holds: map[string]held{"1": {err: suspended}}}
+		r := restoreAll{status: client.ClusterStatus{ClusterVolumes: []client.ClusterVolume{v}}, contents: map[string]content{"1": {err: suspended}}}
 		if err := r.prepare(t.Context(), &restoreItem{Volume: "db", SourceUUID: "1"}); err != want {
 			t.Errorf("with %d copies that answer: got %v, want %v", copies, err, want)
 		}

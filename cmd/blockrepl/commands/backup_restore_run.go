@@ -77,12 +77,12 @@ func (r *restoreAll) prepare(ctx context.Context, it *restoreItem) (err error) {
 	it.q.Volume = it.SourceUUID
 	own := ownVolume(&r.status, it.SourceUUID)
 	there := cmp.Or(own, r.status.ClusterVolume(it.Volume))
-	var has held
+	var has content
 	givenUp := there != nil && r.givesUp(there)
 	if givenUp {
 		own = nil
 	} else if there != nil {
-		has = r.holds[there.UUID]
+		has = r.contents[there.UUID]
 	}
 	if has.err != nil && (own == nil || len(own.Served) == 0 || it.q.To != "") {
 		return has.err
@@ -137,7 +137,7 @@ func (r *restoreAll) prepareNew(ctx context.Context, it *restoreItem, old *clien
 	}
 	free := it.into
 	if partial := r.status.ClusterVolume(it.into); partial != nil {
-		has := r.holds[partial.UUID]
+		has := r.contents[partial.UUID]
 		if r.givesUp(partial) {
 			has.Unused = true
 		} else if has.err != nil {

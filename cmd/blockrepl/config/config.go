@@ -56,9 +56,9 @@ type Config struct {
 	Volumes   []Volume `toml:"volume"`
 
 	Path string // the source file; "" if there is none
-	// Held marks the volumes of which this server is a member, even if the file omits it. It is nil until
-	// MarkHeld is called.
-	Held map[string]bool
+	// MemberOf marks the volumes of which this server is a member, even if the file omits it. It is nil until
+	// MarkMemberships is called.
+	MemberOf map[string]bool
 
 	slips []string
 }
@@ -202,7 +202,7 @@ func (c *Config) Source() string { return cmp.Or(c.Path, "configuration") }
 func (c *Config) LocalVolumes() []Volume {
 	var own []Volume
 	for _, v := range c.Volumes {
-		if slices.Contains(v.all(), c.ID) || c.Held[v.Name] {
+		if slices.Contains(v.all(), c.ID) || c.MemberOf[v.Name] {
 			own = append(own, v)
 		}
 	}

@@ -17,12 +17,12 @@ import (
 // images returns the volumes whose images need checking: all of them if no server is running.
 // findLogicalVolumes checks those in a thin pool.
 func (s *checker) images() []Volume {
-	if s.holds == nil && !s.dataUsable() {
+	if s.usesImage == nil && !s.dataUsable() {
 		return nil // the process that holds the data directory also holds the images
 	}
 	var list []Volume
 	for _, v := range s.declaredVolumes() {
-		if path := v.ImagePath(s.Data); !s.onDisk(path) && (s.holds == nil || !s.holds(path)) && !s.lvm().Holds(path) {
+		if path := v.ImagePath(s.Data); !s.onDisk(path) && (s.usesImage == nil || !s.usesImage(path)) && !s.lvm().Manages(path) {
 			list = append(list, v)
 		}
 	}
@@ -56,7 +56,7 @@ func findSharedImages(s *checker, p *problems) {
 			continue
 		}
 		at := other.ImagePath(s.Data)
-		if s.holds == nil || !s.holds(path) || !s.holds(at) {
+		if s.usesImage == nil || !s.usesImage(path) || !s.usesImage(at) {
 			p.addf("volumes %q and %q have the same image: %s is %s", other.Name, v.Name, path, at)
 		}
 	}
@@ -65,7 +65,7 @@ func findSharedImages(s *checker, p *problems) {
 // findLongImages reports images that exceed their file system's maximum file size.
 func findLongImages(s *checker, p *problems) {
 	for _, v := range s.images() {
-		if err := image.CanHold(v.ImagePath(s.Data), int64(v.Size)); err != nil {
+		if err := image.CheckFileSize(v.ImagePath(s.Data), int64(v.Size)); err != nil {
 			p.addf("volume %q: image: %w", v.Name, err)
 		}
 	}

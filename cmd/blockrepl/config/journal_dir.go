@@ -82,7 +82,7 @@ func (c *Config) WriteOnceNotes() (lines []string) {
 }
 
 func (c *Config) writesOnce(path string) string {
-	if c.lvm().Holds(path) {
+	if c.lvm().Manages(path) {
 		return "large writes go to the disk twice, because the image is a logical volume"
 	}
 	if err := image.CanReflink(path, c.recordsDir()); err != nil {

@@ -13,11 +13,11 @@ import (
 // Comes from: a volume's current members. Does: compares them with the file, which applies only at creation
 // and is outdated by `blockrepl volume member`. Goes to: check, startup and reload, which print the correction.
 
-// MarkHeld records in c.Held the volumes of which this server is actually a member.
-func (c *Config) MarkHeld(takesPart func(volume string) bool) {
-	c.Held = map[string]bool{}
+// MarkMemberships records in c.MemberOf the volumes of which this server is actually a member.
+func (c *Config) MarkMemberships(takesPart func(volume string) bool) {
+	c.MemberOf = map[string]bool{}
 	for _, v := range c.Volumes {
-		c.Held[v.Name] = takesPart(v.Name)
+		c.MemberOf[v.Name] = takesPart(v.Name)
 	}
 }
 
@@ -25,7 +25,7 @@ func (c *Config) MarkHeld(takesPart func(volume string) bool) {
 // members differ.
 func (s *checker) savedMembers() (lines []string) {
 	logs, _ := s.saved() // findSaved reports the error
-	s.MarkHeld(func(name string) bool {
+	s.MarkMemberships(func(name string) bool {
 		state := server.SavedState(logs, name)
 		return state != nil && slices.ContainsFunc(volume.Members(&state.Roster), func(m client.MemberStatus) bool { return m.Server == s.ID })
 	})

@@ -84,9 +84,9 @@ func inText(check func(*Config, *problems)) func(*checker, *problems) {
 // checker holds the configuration and the host state that rules share.
 type checker struct {
 	*Config
-	// holds is set during a reload, and reports whether an image already belongs to the running server.
+	// usesImage is set during a reload, and reports whether an image already belongs to the running server.
 	// Problems with such an image must not block the reload.
-	holds func(image string) bool
+	usesImage func(image string) bool
 
 	journal *journal.Journal // a stopped server's journal, opened on first use
 	logs    []datadir.NamedLog
@@ -130,7 +130,7 @@ func (c *Config) Check() []error {
 func (c *Config) CheckHost() (wrong []error, outdated []string) {
 	s := &checker{Config: c}
 	defer s.close()
-	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredTables()))...) // first, because it sets Held
+	outdated = append(s.savedMembers(), slices.Sorted(maps.Values(c.IgnoredTables()))...) // first, because it sets MemberOf
 	wrong = s.find(hostRules, func(*rule) bool { return true })
 	return wrong, slices.Concat(outdated, s.notes, c.slips)
 }
@@ -146,6 +146,6 @@ func (c *Config) CheckStart() (stops, warnings []error) {
 
 // CheckReload is CheckHost for a running server. It skips the images for which holds returns true.
 func (c *Config) CheckReload(holds func(image string) bool) []error {
-	s := &checker{Config: c, holds: holds}
+	s := &checker{Config: c, usesImage: holds}
 	return s.find(hostRules, func(r *rule) bool { return r.reload })
 }

@@ -62,7 +62,7 @@ func findPeerIdentity(s *checker, p *problems) {
 	}
 	switch {
 	case expiredCert(err) != nil:
-	case otherCA(err) && s.holds != nil: // expected during a CA rotation, so it must not block a reload; startup logs it
+	case otherCA(err) && s.usesImage != nil: // expected during a CA rotation, so it must not block a reload; startup logs it
 	case err != nil:
 		p.addf("peer_tls: cert %s: %w; %s", c.CertFile, err, advice)
 	case id != s.ID:

@@ -165,7 +165,7 @@ func (d *process) run(ctx context.Context, signals <-chan os.Signal) error {
 	if err := d.server.Start(ctx); err != nil {
 		return err
 	}
-	d.cfg.MarkHeld(func(volume string) bool { return d.server.Volume(volume) != nil })
+	d.cfg.MarkMemberships(func(volume string) bool { return d.server.Volume(volume) != nil })
 	if err := d.startServing(ctx, open); err != nil {
 		return errors.Join(err, d.stop(false))
 	}

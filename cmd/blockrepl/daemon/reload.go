@@ -127,8 +127,8 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.MarkHeld(func(volume string) bool { return r.server.Volume(volume) != nil })
-	if problems := cfg.CheckReload(r.holds); len(problems) > 0 {
+	cfg.MarkMemberships(func(volume string) bool { return r.server.Volume(volume) != nil })
+	if problems := cfg.CheckReload(r.usesImage); len(problems) > 0 {
 		return nil, cfg.JoinErrors(problems)
 	}
 	next := &candidate{Config: cfg}
@@ -145,9 +145,9 @@ func (r *reloader) read(ctx context.Context) (*candidate, error) {
 	return next, nil
 }
 
-// holds reports whether image belongs to a volume of the active configuration. Problems with such an image
+// usesImage reports whether image belongs to a volume of the active configuration. Problems with such an image
 // must not block a reload.
-func (r *reloader) holds(image string) bool {
+func (r *reloader) usesImage(image string) bool {
 	st, statErr := os.Stat(image)
 	for _, v := range r.cfg.Load().LocalVolumes() {
 		path := v.ImagePath(r.cfg.Load().Data)
@@ -234,7 +234,7 @@ func (r *reloader) changeVolumes(now, next *config.Config) (changed []string) {
 		r.log.Warn("a volume of the configuration cannot be added", "err", err)
 	}
 	warnOfSlips(r.log, next)
-	now.Volumes, now.Held = slices.Clone(now.Volumes), next.Held
+	now.Volumes, now.MemberOf = slices.Clone(now.Volumes), next.MemberOf
 	for _, v := range next.Volumes {
 		if indexOf(now.Volumes, v.Name) < 0 {
 			now.Volumes = append(now.Volumes, v)

@@ -56,7 +56,7 @@ func PreviewReload(ctx context.Context, c *config.Config) []string {
 		return []string{"the running server has another version; its log will say what the reload did not change"}
 	}
 	for _, cfg := range []*config.Config{running, c} {
-		cfg.MarkHeld(func(volume string) bool { return st.Volume(volume) != nil })
+		cfg.MarkMemberships(func(volume string) bool { return st.Volume(volume) != nil })
 	}
 	left := findUnapplied(ctx, running, c, func(_ context.Context, name string) *client.VolumeStatus { return st.Volume(name) })
 	return left.lines()

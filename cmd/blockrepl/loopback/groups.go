@@ -40,8 +40,8 @@ func inNameService(ctx context.Context, uid, gid int) bool {
 	return err == nil && slices.Contains(strings.Fields(string(groups)), strconv.Itoa(gid))
 }
 
-// holds reports whether a process of the socket's owner has both the socket and the group.
-func holds(o owner, gid int) bool {
+// hasGroup reports whether a process of the socket's owner has both the socket and the group.
+func hasGroup(o owner, gid int) bool {
 	processes, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	socket := fmt.Sprintf("socket:[%d]", o.inode)
 	return slices.ContainsFunc(processes, func(dir string) bool {

@@ -107,7 +107,7 @@ func (r Rule) glance(conn net.Conn) (o owner, admitted bool, err error) {
 
 // examine decides with all sources of a user's groups.
 func (r Rule) examine(ctx context.Context, o owner) error {
-	if r.admits(o.uid, func() bool { return listed(o.uid, r.GID) || holds(o, r.GID) || inNameService(ctx, o.uid, r.GID) }) {
+	if r.admits(o.uid, func() bool { return listed(o.uid, r.GID) || hasGroup(o, r.GID) || inNameService(ctx, o.uid, r.GID) }) {
 		return nil
 	}
 	return &DeniedError{userName(o.uid), r}
