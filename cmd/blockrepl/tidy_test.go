@@ -31,7 +31,7 @@ var layers = map[string][]string{
 	"blockrepl/core/replica":     {"journal/record", "blockrepl/core/replica/", "blockrepl/core/roster", "blockrepl/core/wire"},                                                         // wire: the messages, which are plain structs
 	"blockrepl/report/explain":   {"journal/record", "blockrepl/base/units", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/core/wire"}, // replica's findings in English
 	"blockrepl/core/roster":      {"journal/record"},
-	"blockrepl/store/image":      {"journal/record", "blockrepl/core/repair", "blockrepl/store/sums"},
+	"blockrepl/store/image":      {"journal/record", "blockrepl/base/atomicfile", "blockrepl/core/repair", "blockrepl/store/sums"},
 	"blockrepl/store/relocate":   {"journal/record", "blockrepl/client", "blockrepl/core/placement", "blockrepl/store/image", "blockrepl/store/book"},
 	"blockrepl/store/draft":      {"journal/record", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/store/sums"},
 	"blockrepl/store/sums":       {"journal/record", "blockrepl/base/atomicfile"},
@@ -98,7 +98,7 @@ var layers = map[string][]string{
 	"blockrepl/cluster/follow":            {"blockrepl/volume", "blockrepl/cluster/heal", "blockrepl/link/relay", "journal/record", "blockrepl/core/"},
 	"blockrepl/cluster/heal":              {"blockrepl/volume", "blockrepl/core/directory", "blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/store/datadir", "blockrepl/store/relocate", "blockrepl/cluster/lifecycle", "blockrepl/core/placement", "blockrepl/core/replica", "blockrepl/core/replica/health", "blockrepl/core/roster", "blockrepl/store/book"},
 	"blockrepl/cluster/lifecycle":         {"blockrepl/client", "blockrepl/core/wire", "blockrepl/volume", "blockrepl/link/relay", "blockrepl/core/replica", "blockrepl/store/leftover", "journal/record", "blockrepl/core/placement", "blockrepl/store/datadir", "blockrepl/store/disks", "blockrepl/store/lvm", "blockrepl/core/roster", "blockrepl/core/directory", "blockrepl/cluster/dirsync"},
-	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image"},
+	"blockrepl/volume/archiver":           {"journal", "journal/record", "blockrepl/base/option", "blockrepl/client", "blockrepl/core/", "blockrepl/link/resync", "blockrepl/store/apply", "blockrepl/store/archive", "blockrepl/store/image", "blockrepl/store/past", "blockrepl/volume/timeline"},
 	"blockrepl/cluster/trust":             {"blockrepl/link/relay", "journal/record", "blockrepl/client", "blockrepl/base/serial", "blockrepl/core/directory"},
 	"blockrepl/report/capacity":           {"blockrepl/core/sizes", "blockrepl/client", "blockrepl/base/units", "blockrepl/core/placement"}, // the CSI driver imports it
 	"blockrepl/report/usage":              {"journal/record", "blockrepl/client", "blockrepl/base/atomicfile", "blockrepl/report/capacity", "blockrepl/store/datadir"},

@@ -57,7 +57,7 @@ func (l *Volumes) add(ctx context.Context, e datadir.Entry, again bool) error {
 	if err := l.Keep(e); err != nil {
 		return err
 	}
-	if err := l.Server.Start(&e); err != nil {
+	if err := l.Server.StartVolume(&e); err != nil {
 		l.setYoung(e.UUID, false)
 		l.Server.End(e.UUID, func(volume.Life) { err = errors.Join(err, l.purge(&e)) }) // if End does not run, the next start cleans up
 		return err
@@ -126,14 +126,14 @@ func (l *Volumes) mayAdd(e *datadir.Entry, again bool) error {
 	if err := l.Directory.CheckStays(l.ID); err != nil && !again { // so that a placement chooses another server
 		return fmt.Errorf("%w: %w", ErrInUse, err)
 	}
-	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.holder(path) != "" {
+	if path := e.Path(l.Data); !filepath.IsAbs(e.Image) && l.imageOwner(path) != "" {
 		e.Image = filepath.Base(e.Aside(path))
 	}
 	return l.Server.MayAdd(e, again)
 }
 
-// holder returns the name of the live volume whose image is at path, or "".
-func (l *Volumes) holder(path string) string {
+// imageOwner returns the name of the live volume whose image is at path, or "".
+func (l *Volumes) imageOwner(path string) string {
 	l.mu.Lock()
 	for _, e := range l.entries {
 		if !e.IsRemoved() && e.Path(l.Data) == path {
@@ -238,7 +238,7 @@ func (l *Volumes) undoCreate(e *datadir.Entry, may func(volume.Life) bool) (gone
 	if gone {
 		return true, err
 	}
-	return false, l.Server.Start(e)
+	return false, l.Server.StartVolume(e)
 }
 
 // orphaned reports whether a creation can no longer commit: it needs all founders, and one has withdrawn. Once

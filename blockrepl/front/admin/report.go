@@ -104,7 +104,7 @@ func (d *API) fullDisks(volumes []*volume.Volume) (why, next string) {
 	for i, f := range full {
 		whys[i] = fmt.Sprintf("the disk of %s is full: %s are free, and writes need %s", f.Path, units.BytesInText(f.Free), units.BytesInText(f.Need))
 	}
-	return strings.Join(whys, "; "), spaceAdviceAt(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
+	return strings.Join(whys, "; "), spaceAdvice(explain.Speaker{Self: d.server.ID(), Away: true}, &here, full[0].Path)
 }
 
 // snapshotRisk warns that a server's disk will soon have no space for its named snapshots.
@@ -169,7 +169,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 	}
 	for i := range status.Peers {
 		p := &status.Peers[i]
-		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Link(p.Server)
+		st.Peers[i].Link, st.Peers[i].LinkFlaps = d.server.Host().Links.Status(p.Server)
 		st.Peers[i].LagSeconds = v.Lag(p, &status).Seconds()
 	}
 	st.History, st.LogicalVolume = v.Timeline().History(), v.LogicalVolume()
@@ -201,7 +201,7 @@ func (d *API) inspect(ctx context.Context, v *volume.Volume) (client.VolumeStatu
 
 // refused implements explain.Speaker.Refused.
 func (d *API) refused(id record.ServerID) bool {
-	return d.server.LinkAdvice(id) != "" || d.server.Trust().ShutsOut(id)
+	return d.server.Host().Links.Advice(id) != "" || d.server.Trust().ShutsOut(id)
 }
 
 // copyStatus copies the state machine's status into st.
@@ -214,10 +214,7 @@ func copyStatus(st *client.VolumeStatus, status *replica.Status) {
 	st.Last, st.Durable = uint64(status.Last), uint64(status.Durable)
 	st.Committed, st.Applied = uint64(status.Committed), uint64(status.Applied)
 	st.Checkpoint, st.FirstKept = uint64(status.Checkpoint), uint64(status.First)
-	for _, m := range c.InSync {
-		st.InSync = append(st.InSync, m.ID.String())
-	}
-	st.Members = append(st.Members, names(c.MemberIDs())...)
+	st.InSync, st.Members = roster.Strings(roster.IDs(c.InSync)), roster.Strings(c.MemberIDs())
 	st.Roster = volume.Members(&c.Roster)
 	st.Votes = client.VoteStatus{Answer: status.Votes, Of: len(c.Voters()), Needed: status.Needed}
 	st.Master = c.Master().String()
@@ -249,14 +246,6 @@ func waitStatus(w pace.Waits) *client.WaitStatus {
 }
 
 func milli(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-
-func names(ids []record.ServerID) []string {
-	list := make([]string, len(ids))
-	for i, id := range ids {
-		list[i] = id.String()
-	}
-	return list
-}
 
 func roleName(r wire.Role) string {
 	switch r {
@@ -304,7 +293,7 @@ func (d *API) promoteReport(v *volume.Volume, res *replica.Result) client.Promot
 	if !r.Epoch.IsZero() {
 		out.Epoch = r.Epoch.String()
 	}
-	out.InSync = append(out.InSync, names(r.InSync)...)
+	out.InSync = roster.Strings(r.InSync)
 	if r.Already && here.JournalFull {
 		out.Already, out.Allowed = false, false
 		out.Reason += ", and the volume is suspended: " + say.Text(journalFull) + "; " + say.Text(makeSpace, here.DataDir)

@@ -10,8 +10,8 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/writers"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/front/standby"
-	"github.com/blockrepl/blockrepl/blockrepl/link/relay"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/past"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -54,9 +54,7 @@ func (d *API) snapshot(ctx context.Context, v *volume.Volume, q client.BookmarkR
 	if q.DryRun {
 		status, err := d.servingStatus(ctx, v)
 		b := client.Bookmark{Name: q.Name, Seq: uint64(v.State().Committed), Time: d.server.Wall().UTC(), SizeBytes: status.Size, LeftSeconds: q.KeepSeconds, Held: q.Hold}
-		for _, s := range status.Config.InSync {
-			b.Servers = append(b.Servers, s.ID.String())
-		}
+		b.Servers = roster.Strings(roster.IDs(status.Config.InSync))
 		if q.Remove {
 			b = list.Bookmarks[there]
 		}
@@ -138,19 +136,7 @@ func checkSnapshot(q client.BookmarkRequest) error {
 // keepMax bounds the time that a snapshot is kept.
 const keepMax = 100 * 365 * 24 * time.Hour
 
-// snapshots serves the snapshot list.
-func (d *API) snapshots(w http.ResponseWriter, r *http.Request) {
-	if d.seek(w, r, relay.Passed, nil) {
-		return
-	}
-	if v := d.find(w, r); v != nil {
-		if err := d.listSnapshots(w, r, v); err != nil {
-			d.refuseWithAdvice(r.Context(), w, v, err)
-		}
-	}
-}
-
-func (d *API) listSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
+func serveSnapshots(w http.ResponseWriter, r *http.Request, v *volume.Volume) error {
 	at, err := v.Timeline().ParseMoment(r.URL.Query().Get("at"))
 	if err != nil {
 		return err

@@ -43,7 +43,7 @@ type Applier struct {
 	wake   sync.Cond // target, closed or busy changed
 	target record.Seq
 	busy   bool // between taking records and Applied
-	pauses int  // number of active Holds
+	pauses int  // calls of Pause that Resume has not ended
 	resets int  // incremented at the start and at the end of each Reset
 	stuck  bool // at a damaged record, until reset
 	closed bool
@@ -123,7 +123,7 @@ func (a *Applier) To(seq record.Seq) {
 }
 
 // Reset restarts the applier after seq, once the journal was dropped. It waits for the current batch and for
-// all Holds to end.
+// all pauses to end.
 func (a *Applier) Reset(seq record.Seq) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -246,8 +246,7 @@ type failure struct {
 // repair fetches a damaged record from the peers and reports whether to retry. It clears busy meanwhile, so
 // that a Reset does not wait for unresponsive peers. After a Reset the record no longer matters.
 func (a *Applier) repair(resets uint64, err error) bool {
-	var c *journal.CorruptError
-	if !errors.As(err, &c) {
+	if _, ok := errors.AsType[*journal.CorruptError](err); !ok {
 		return false
 	}
 	a.mu.Lock()
@@ -393,13 +392,15 @@ func (a *Applier) flush() *failure {
 	return nil
 }
 
+func (a *Applier) wakeAll() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.wake.Broadcast()
+}
+
 // Wait blocks until the applier has no more work. It returns false if ctx ends or the applier closes first.
 func (a *Applier) Wait(ctx context.Context) bool {
-	stop := context.AfterFunc(ctx, func() {
-		a.mu.Lock()
-		a.wake.Broadcast()
-		a.mu.Unlock()
-	})
+	stop := context.AfterFunc(ctx, a.wakeAll)
 	defer stop()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -452,11 +453,7 @@ func (a *Applier) Reach(ctx context.Context, seq record.Seq) error {
 	if a.Applied() < seq {
 		a.v.Awaited()
 	}
-	stop := context.AfterFunc(ctx, func() {
-		a.mu.Lock()
-		a.wake.Broadcast()
-		a.mu.Unlock()
-	})
+	stop := context.AfterFunc(ctx, a.wakeAll)
 	defer stop()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
 	"github.com/urfave/cli/v2"
@@ -26,24 +27,15 @@ EXAMPLES:
    blockrepl backup wait vol0 --timeout 10m
 ` + backupExits,
 		Flags:  withTimeout(adminFlags(), 24*time.Hour),
-		Action: archiveWait,
+		Action: adminAction(oneVolume, archiveWait),
 	}
 }
 
 // archiveAsk is the polling interval.
 const archivePoll = time.Second
 
-func archiveWait(c *cli.Context) error {
-	if err := term.CheckArgs(c, 1, 1, "VOLUME"); err != nil {
-		return err
-	}
-	a, err := newAdmin(c)
-	if err != nil {
-		return err
-	}
-	ctx, stop := interruptible(c)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, c.Duration("timeout"))
+func archiveWait(c *cli.Context, a *client.Client) error {
+	ctx, cancel := untilTimeout(c)
 	defer cancel()
 	volume := c.Args().First()
 	leader, err := masterStatus(ctx, a, volume)
@@ -51,8 +43,6 @@ func archiveWait(c *cli.Context) error {
 		return err
 	}
 	upto, master := leader.Last, leader.Master // covers every acknowledged write
-	tick := time.NewTicker(archivePoll)
-	defer tick.Stop()
 	var seen *client.ArchiveStatus
 	for {
 		s, err := a.Status(ctx)
@@ -75,10 +65,8 @@ func archiveWait(c *cli.Context) error {
 				return showWaited(c, volume, seen)
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, archivePoll) {
 			return stillLacks(volume, seen)
-		case <-tick.C:
 		}
 	}
 }
