@@ -27,7 +27,8 @@
 // the rest of the server:
 //
 //	no client, no higher rank   nothing: the copier runs as fast as the hardware
-//	clients read or write       it keeps one window in flight, and rests for the time that they need, at most half
+//	clients make few requests   it keeps one window in flight, which ends well before their next request
+//	clients make many           it also rests for the time that they need, at most half
 //	a higher rank is at work    it gets an eighth of the time that it would otherwise have
 //
 // Copiers of one rank share that time. Together they never get less than a sixteenth of it. No copier waits for

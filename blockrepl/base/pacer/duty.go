@@ -73,17 +73,26 @@ func (d *duty) done(now time.Duration, k ticket, n Neighbours) {
 	if limit == 0 || worked >= stalledAfter { // a rest would only prolong the pause of a failover
 		return
 	}
-	d.learn(k.filled, took)
+	d.learn(k.filled, took, stepGoal(n))
 	if k.cost > limit { // it had many reads and writes, and a client waited for only some of them
 		took = time.Duration(float64(took) * float64(limit) / float64(k.cost))
 	}
 	d.owed = min(d.owed+time.Duration(float64(worked)*restRatio(took, n)), owedMax)
 }
 
+// stepGoal returns how long a step should take: as long as it earns no rest, within bounds.
+func stepGoal(n Neighbours) time.Duration {
+	free := time.Duration(lightPerStep * float64(time.Second) / max(1, n.requests()))
+	return min(max(free, turnGoal), lightGoal)
+}
+
+// requests returns those of all clients, per second.
+func (n *Neighbours) requests() float64 { return float64(max(n.Writes, n.batches+n.reads)) }
+
 // learn adapts the window to a step.
-func (d *duty) learn(filled int64, took time.Duration) {
+func (d *duty) learn(filled int64, took, goal time.Duration) {
 	was := d.window.doublings
-	d.window.learn(filled, took)
+	d.window.learn(filled, took, goal)
 	switch {
 	case d.window.turns == 0:
 		d.settled = false
@@ -96,12 +105,11 @@ func (d *duty) learn(filled int64, took time.Duration) {
 
 // restRatio returns how long a copier rests for each unit of work, if its steps take that long.
 //
-// A client's request waits in the same queues as a step. So a client that sends one request after the other makes
-// at least one per step, and more in each rest. Its rests therefore grow until it has half of its own rate, on any
-// hardware. A client that makes far fewer has time to spare, and needs almost no rest.
+// A client's request waits in the same queues as a step, and no longer. Clients that make one request in two steps
+// thus lose at most half of their time, and need no rest. A client that loses more makes more requests, and more again
+// in each rest. Its rests therefore grow until it has half of its own rate, on any hardware.
 func restRatio(took time.Duration, n Neighbours) float64 {
-	requests := max(n.Writes, n.batches+n.reads)
-	use := min(1, float64(requests)*took.Seconds()/requestsPerStep)
+	use := min(1, max(0, n.requests()*took.Seconds()-lightPerStep)/(steadyPerStep-lightPerStep))
 	equals := float64(1 + n.equals)
 	if n.outranked {
 		return outrankedParts*equals*(1+use) - 1

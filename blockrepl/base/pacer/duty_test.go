@@ -24,6 +24,7 @@ var machines = map[string]hardware{
 	"three stages":    {3, 300 * time.Microsecond, 2 * ms, 0},
 	"a fast disk":     {1, ms / 2, ms / 2, 0},
 	"a slow fsync":    {2, ms, 3 * ms, 0},
+	"a round trip":    {2, 300 * time.Microsecond, 3 * ms / 2, ms},
 }
 
 // lab runs loads on hardware, in a bubble.
@@ -119,8 +120,8 @@ func TestCopierTakesWhatClientsLeave(t *testing.T) {
 		clientKeeps, copierKeeps float64
 	}{
 		"no client":           {func(*lab) *atomic.Int64 { return new(atomic.Int64) }, 0, .97},
-		"100 writes a second": {func(l *lab) *atomic.Int64 { return l.writer(10*ms, 4096) }, .99, .7},
-		"a steady writer":     {func(l *lab) *atomic.Int64 { return l.writer(0, 4096) }, .5, .3},
+		"100 writes a second": {func(l *lab) *atomic.Int64 { return l.writer(10*ms, 4096) }, .99, .8},
+		"a steady writer":     {func(l *lab) *atomic.Int64 { return l.writer(0, 4096) }, .5, .35},
 		"a steady reader":     {func(l *lab) *atomic.Int64 { return l.client(0, 4096, l.Read) }, .5, .3},
 		"large writes":        {func(l *lab) *atomic.Int64 { return l.writer(0, 1<<20) }, .4, .3},
 	} {
@@ -222,4 +223,22 @@ func TestCatchUpYieldsButOutpacesItsOwnClients(t *testing.T) {
 			t.Errorf("clients wrote 2 frames; %d went out at once, want twice as many and a window", sent)
 		}
 	})
+}
+
+func TestLightClientCostsNoRestAndNoWindow(t *testing.T) {
+	var d duty
+	var now time.Duration
+	for range 20 { // each step is a whole window, at 1 ms for a MiB
+		n := Neighbours{Writes: 100}
+		cost := d.limit(n)
+		if again := d.admit(now, cost, n); again != 0 {
+			t.Fatalf("a rest of %v", again-now)
+		}
+		k := d.start(now, cost, n)
+		now += ms * time.Duration(cost>>20)
+		d.done(now, k, n)
+	}
+	if got := d.window.size(); got != 4<<20 {
+		t.Errorf("the window has %d MiB, want 4: the most that ends within half of the client's pause", got>>20)
+	}
 }

@@ -30,13 +30,16 @@ const (
 	// be the cure, such as a trim on a full disk.
 	stalledAfter = time.Second
 
-	// requestsPerStep is how many requests clients must make in the time of one step to get half of the time. Up
-	// to 4, a client that sends one request after the other keeps half of its rate.
-	requestsPerStep = 3
+	// A copier's rests follow the number of requests that clients make in the time of one step. There are none up
+	// to lightPerStep, and they take half of the time from steadyPerStep on; see restRatio.
+	lightPerStep, steadyPerStep = 0.5, 2.5
+	// lightGoal is how long a step should take at most beside clients whose requests are rare.
+	lightGoal = 10 * time.Millisecond
 	// outrankedParts: beside a higher rank, a rank gets one of that many parts of the time that clients leave.
 	outrankedParts = 8
-	// restMin is a copier's shortest rest; it works on until it owes that much. owedMax is its longest.
-	restMin = turnGoal
+	// restMin is a copier's shortest rest; it works on until it owes that much. Each rest empties its pipeline,
+	// so several steps must fit between two. owedMax is its longest.
+	restMin = 4 * turnGoal
 	owedMax = time.Second
 	// wideWindows is how many windows a copier has in flight if no neighbour is quiet. Busy ones have several too.
 	wideWindows = 4

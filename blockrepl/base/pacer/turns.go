@@ -90,7 +90,7 @@ func (t *turns) done(now time.Duration, k ticket, n Neighbours) {
 	}
 	t.took = now - t.began
 	if t.took < stalledAfter { // otherwise a rest would only prolong the pause of a failover or a freeze
-		t.window.learn(t.spent, t.took)
+		t.window.learn(t.spent, t.took, turnGoal)
 		d := rest(t.took, n)
 		t.restUntil, t.latest = now+d, now+d+min(max(d, t.took), restMax)
 	}
@@ -114,8 +114,8 @@ type window struct {
 
 func (w *window) size() int64 { return windowMin << w.doublings }
 
-// learn adapts the window to a turn.
-func (w *window) learn(spent int64, took time.Duration) {
+// learn adapts the window to a turn, which should take no longer than goal.
+func (w *window) learn(spent int64, took, goal time.Duration) {
 	if spent <= w.size()/2 {
 		return
 	}
@@ -127,11 +127,11 @@ func (w *window) learn(spent int64, took time.Duration) {
 	switch {
 	case w.turns == relearnAfter:
 		*w = window{}
-	case took <= turnGoal/2, far && took <= w.fastest*5/4:
+	case took <= goal/2, far && took <= w.fastest*5/4:
 		if w.size() < windowMax {
 			w.doublings++
 		}
-	case took > turnGoal && (!far || took > w.fastest*3/2):
+	case took > goal && (!far || took > w.fastest*3/2):
 		w.doublings = max(0, w.doublings-1)
 	}
 }

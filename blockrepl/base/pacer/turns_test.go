@@ -118,7 +118,7 @@ func TestWindowGrowsOnlyWhileThatIsFree(t *testing.T) {
 		var largest int64
 		for range 3 * relearnAfter {
 			largest = max(largest, w.size())
-			w.learn(w.size(), c.latency+c.perMiB*time.Duration(w.size()>>20))
+			w.learn(w.size(), c.latency+c.perMiB*time.Duration(w.size()>>20), turnGoal)
 		}
 		if largest != c.want {
 			t.Errorf("%s: the window reaches %d, want %d", name, largest, c.want)

@@ -241,7 +241,8 @@ func TestCopyTakesTurnsWithQuietVolumes(t *testing.T) {
 		v := newTarget(openImage(t, size))
 		var next int64
 		o := v.order(size, func(q *wire.HashQuery) {
-			if at := time.Since(began); q.Offset != next || q.Length != 256<<10 || at != 2*took*time.Duration(next>>20) {
+			mib := time.Duration(next >> 20) // three windows earn the shortest rest
+			if at := time.Since(began); q.Offset != next || q.Length != 256<<10 || at != took*(mib+mib/3*3) {
 				t.Errorf("asked for %d bytes at %d after %v", q.Length, q.Offset, at)
 			}
 			next += q.Length

@@ -29,7 +29,13 @@ var pacing = area{"blockrepl/base/pacer", []mutation{
 		{"return min(use*(2*rivals+1), 2*outrankedParts*equals-1)", "return 0"},
 	}},
 	{"rest as long for a light client as for a steady one", test("TestCopierTakesWhatClientsLeave"), edits{
-		{"took.Seconds()/requestsPerStep)", "1e9)"},
+		{"n.requests()*took.Seconds()-lightPerStep", "n.requests()*1e9"},
+	}},
+	{"rest for a client that has time to spare", test("TestLightClientCostsNoRestAndNoWindow"), edits{
+		{"took.Seconds()-lightPerStep)", "took.Seconds())"},
+	}},
+	{"keep the smallest window beside a light client", test("TestLightClientCostsNoRestAndNoWindow"), edits{
+		{"return min(max(free, turnGoal), lightGoal)", "return min(max(free, turnGoal), turnGoal)"},
 	}},
 	{"ignore a copier of a higher rank", test("TestLowerRankGetsOnlyItsShare"), edits{
 		{"n.outranked = true", ""},
