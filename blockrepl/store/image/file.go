@@ -183,6 +183,8 @@ func (d *file) seek(off, end int64) (int64, bool, error) {
 		return 0, false, fmt.Errorf("seek data: %w", err)
 	case data > off:
 		return min(data, end), true, nil
+	case end == off+1:
+		return end, false, nil
 	}
 	hole, err := unix.Seek(d.fd, off, unix.SEEK_HOLE)
 	if err != nil {

@@ -48,7 +48,26 @@ func (im *Image) Extents(off, n int64, countMax int) ([]Segment, error) {
 
 // IsHole reports whether all of the extent is a hole. It stops at the first byte of data.
 func (im *Image) IsHole(off, n int64) (bool, error) {
-	to, hole, err := im.segmentLocked(off, off+n)
+	s := stripesOf(off, n)
+	im.locks.rlock(s)
+	defer im.locks.runlock(s)
+	if err := im.readable("map", off, n); err != nil {
+		return false, err
+	}
+	hole, err := im.isHole(off, n)
+	if err != nil {
+		return false, im.wrap("map", record.Extent{Lo: off, Hi: off + n}, err)
+	}
+	return hole, nil
+}
+
+// isHole maps one byte first. SEEK_HOLE walks to the end of the data, however far beyond the extent, so a pass over a
+// full image would take quadratic time.
+func (im *Image) isHole(off, n int64) (bool, error) {
+	if _, hole, err := im.segment(off, off+min(n, 1)); !hole || err != nil {
+		return false, err
+	}
+	to, hole, err := im.segment(off, off+n)
 	return hole && to == off+n, err
 }
 
@@ -176,8 +195,8 @@ func (im *Image) readPiece(op string, p []byte, off int64) (hole bool, err error
 	if err := im.readable(op, off, n); err != nil {
 		return false, err
 	}
-	to, hole, err := im.segment(off, off+n)
-	if err == nil && hole && to == off+n {
+	hole, err = im.isHole(off, n)
+	if err == nil && hole {
 		return true, nil
 	}
 	if err == nil {
