@@ -98,6 +98,12 @@ func (r resyncAdapter) Leads(epoch record.Epoch) bool {
 	return r.v.Image != nil && epoch.Server == r.v.host.ID && *r.v.published.epoch.Load() == epoch && r.v.published.consistent.Load()
 }
 
+func (r resyncAdapter) Helps(epoch record.Epoch) bool {
+	p, self := &r.v.published, r.v.host.ID
+	return r.v.Image != nil && epoch.Server != self && *p.epoch.Load() == epoch && p.consistent.Load() &&
+		p.roster.Load().HasInSync(self) && r.v.Scrubber.Finding() == nil
+}
+
 func (r resyncAdapter) Gone(damaged repair.Set) bool      { return r.v.Scrubber.Lost(damaged) }
 func (r resyncAdapter) Doubts(x record.Extent) repair.Set { return r.v.Scrubber.Doubts(x) }
 
@@ -136,6 +142,7 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 		ResyncOrder: *o,
 		Gate:        v.Share.NewGate(rankOf(v.rep.Roster(), v.host.ID)),
 		Ask:         func(q *wire.HashQuery) { v.host.Links.Send(o.To, o.Session, v.tag, q) },
+		Helpers:     v.helpers(o.To),
 		Report:      func(p replica.ResyncProgress) { v.in.postIf(resets, p) },
 		Failed: func(err error) {
 			if e := (*image.Error)(nil); errors.As(err, &e) {
@@ -146,6 +153,16 @@ func (v *Volume) order(o *replica.ResyncOrder) {
 			v.host.Links.Close(peerAdapter{v}, o.To, o.Session, "resync: "+err.Error())
 		},
 	})
+}
+
+// helpers returns the linked copies in sync, other than the master. It belongs to the loop.
+func (v *Volume) helpers(master record.ServerID) (list []resync.Helper) {
+	for _, m := range v.rep.Roster().InSync {
+		if l := v.host.Links.To(m.ID); l != nil && m.ID != master {
+			list = append(list, func(q *wire.HashQuery) { l.Send(v.tag, q) })
+		}
+	}
+	return list
 }
 
 // Resyncing returns the progress of the local resync, or nil.

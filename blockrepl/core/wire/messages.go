@@ -262,6 +262,8 @@ type Query struct{ ID uint64 }
 //
 // With Block 0 and no hashes it asks for the master's holes instead, in a range of any length. The
 // answer lists them as ascending Zero chunks, and its Length may be less than asked.
+//
+// Since version 6 a slave in sync answers too, with Length 0 if it supplies nothing; see package resync.
 type HashQuery struct {
 	Epoch  record.Epoch
 	ID     uint64

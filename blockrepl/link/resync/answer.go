@@ -19,7 +19,9 @@ import (
 type Source interface {
 	// Leads reports whether this server is the master of the epoch, and its image is consistent.
 	Leads(record.Epoch) bool
-	// AwaitCommitted waits until the image holds all that is committed now.
+	// Helps reports whether this server is a slave in sync in the epoch, and its image is consistent and undisputed.
+	Helps(record.Epoch) bool
+	// AwaitCommitted waits until the image holds all that this server knows to be committed.
 	AwaitCommitted(context.Context) error
 	// Applying returns an upper bound on the number of any data in the image. It is raised before the image
 	// changes.
@@ -30,14 +32,14 @@ type Source interface {
 	Doubts(record.Extent) repair.Set
 }
 
-// Answerer serves the hash queries of peers that resync from this image. It handles one at a
-// time, in a goroutine that the first query starts.
+// Answerer serves the hash queries of peers that resync from this image. It handles a few at a
+// time, in goroutines that the first query starts.
 //
 // Comes from: a peer's HashQuery. Does: compares the hashes with
 // its own image and reads the blocks that differ. Goes to: the peer, as ExtentData.
 //
 // The image keeps changing meanwhile. Each byte of a response is at least as new as the query, and no newer than the
-// response's Applied, which is sampled after the last read.
+// response's Applied, which is sampled after the last read. A slave's bytes may be older; see helpers.go.
 type Answerer struct {
 	v     Source
 	img   *image.Image
@@ -75,7 +77,11 @@ func NewAnswerer(v Source, img *image.Image, tag uint64, gate *pacer.Gate, runne
 
 // Ask queues a query from a link's reader without blocking.
 func (a *Answerer) Ask(l Transport, m *wire.HashQuery) {
-	a.start.Do(func() { a.jobs.Go(a.run) })
+	a.start.Do(func() {
+		for range answerers {
+			a.jobs.Go(a.run)
+		}
+	})
 	select {
 	case a.queue <- queuedQuery{l, m}:
 	default:
@@ -102,7 +108,8 @@ func (a *Answerer) run(ctx context.Context) {
 }
 
 func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
-	if !a.v.Leads(m.Epoch) {
+	leads := a.v.Leads(m.Epoch)
+	if !leads && !a.v.Helps(m.Epoch) {
 		return nil // the peer retries
 	}
 	holes := m.Block == 0 && len(m.Hashes) == 0
@@ -115,10 +122,15 @@ func (a *Answerer) answer(l Transport, m *wire.HashQuery) error {
 	if err := a.v.AwaitCommitted(a.ctx); err != nil {
 		return err
 	}
+	if !leads {
+		a.help(l, m, holes)
+		return nil
+	}
 	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset, Length: m.Length}
 	if holes {
 		a.listHoles(m, out)
-		a.remark(out, nil, extentsOf(out.Chunks)...)
+		doubts := a.v.Doubts(record.Extent{Lo: out.Offset, Hi: out.Offset + out.Length}) // one keeps the peer from its helpers
+		a.remark(out, nil, append(extentsOf(out.Chunks), doubts[:min(1, len(doubts))]...)...)
 		out.Applied = a.v.Applying()
 		a.send(l, out)
 		return nil

@@ -39,6 +39,8 @@ type Order struct {
 	Gate   *pacer.Gate           // may be nil
 	Ask    func(*wire.HashQuery) // sends a query to the source
 	Report func(replica.ResyncProgress)
+	// Helpers are the other copies in sync.
+	Helpers []Helper
 	// Failed is called if the copy fails, but not if it is cancelled. An *image.Error concerns the local
 	// image, and any other error the source's responses.
 	Failed func(error)

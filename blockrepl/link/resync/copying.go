@@ -39,6 +39,8 @@ type copying struct {
 	sent   atomic.Int64 // bytes that differed
 	effort effort
 
+	sources sources
+
 	slots chan struct{} // semaphore: one slot per window, from hashing to completion
 	saves chan synced   // closed after the last window
 
@@ -46,6 +48,7 @@ type copying struct {
 	windows []*window  // under way, ascending by offset
 	high    record.Seq // upper bound on the number of any data copied so far
 	unsaved int64      // bytes copied since the last fsync was ordered
+	flawed  bool       // the master has remarked on the current plan, and answers all of it
 	plain   []byte     // scratch: the data of one chunk, decompressed
 }
 
@@ -57,6 +60,7 @@ type window struct {
 	done     bool
 	endStep  func()
 	askedAt  replica.Time
+	source   *supplier // that was asked last
 }
 
 // synced is the progress that an fsync makes durable.
@@ -78,6 +82,8 @@ func (c *copying) run() error {
 		}
 	}
 	c.slots, c.saves = make(chan struct{}, inFlight), make(chan synced)
+	c.sources.list = []*supplier{{ask: c.order.Ask}}
+	defer c.enlistAll()()
 	g, ctx := errgroup.WithContext(c.ctx)
 	g.Go(func() error { return c.copyAll(ctx) })
 	g.Go(func() error { return c.save(ctx) })
@@ -110,6 +116,7 @@ func (c *copying) copyAll(ctx context.Context) error {
 // there too, because zeroing it may take longer and allocate it.
 func (c *copying) plan(ctx context.Context, off int64) (p plan, err error) {
 	theirs, flaws, err := c.askHoles(ctx, off)
+	c.flawed = len(flaws) > 0
 	for i := 0; err == nil && c.img.FastZero() && i < len(theirs.holes); i++ {
 		err = c.clear(ctx, theirs.holes[i])
 	}
@@ -222,14 +229,14 @@ func (c *copying) portions(p plan) iter.Seq[record.Extent] {
 	}
 }
 
-// walk asks the master and writes its answers.
+// walk asks the sources and writes their answers.
 func (c *copying) walk(ctx context.Context, hashed <-chan *window) error {
 	defer func() {
 		for _, w := range c.windows {
 			c.answers.Drop(w.id)
 		}
 	}()
-	again := time.NewTicker(askAgain / 4)
+	again := time.NewTicker(helperWait / 2)
 	defer again.Stop()
 	for hashed != nil || len(c.windows) > 0 {
 		select {
@@ -240,7 +247,7 @@ func (c *copying) walk(ctx context.Context, hashed <-chan *window) error {
 			}
 			w.id = c.answers.AskInto(c.responses)
 			c.windows = append(c.windows, w)
-			c.send(w)
+			c.send(w, c.sources.choose(c.flawed))
 		case m := <-c.responses:
 			if err := c.take(m); err != nil {
 				return err
@@ -257,17 +264,22 @@ func (c *copying) walk(ctx context.Context, hashed <-chan *window) error {
 	return nil
 }
 
-func (c *copying) send(w *window) {
-	w.askedAt = c.now()
-	c.order.Ask(&wire.HashQuery{Epoch: c.order.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
+func (c *copying) send(w *window, to *supplier) {
+	if w.source != nil {
+		w.source.asked--
+	}
+	w.askedAt, w.source = c.now(), to
+	to.asked++
+	to.ask(&wire.HashQuery{Epoch: c.order.Epoch, ID: w.id, Offset: w.off, Block: Block, Length: w.len, Hashes: w.hashes})
 }
 
-// repeat resends overdue queries, since an overloaded master drops them.
+// repeat resends overdue queries, since an overloaded master drops them. A helper's go to the master.
 func (c *copying) repeat() {
 	now := c.now()
 	for _, w := range c.windows {
-		if !w.done && now.Sub(w.askedAt) >= askAgain {
-			c.send(w)
+		if waited := now.Sub(w.askedAt); !w.done && (waited >= askAgain || w.source.helps && waited >= helperWait) {
+			c.sources.dismiss(w.source)
+			c.send(w, c.sources.choose(true))
 		}
 	}
 }
@@ -275,7 +287,12 @@ func (c *copying) repeat() {
 // take writes a response's data to the image.
 func (c *copying) take(m *wire.ExtentData) error {
 	i := slices.IndexFunc(c.windows, func(w *window) bool { return w.id == m.ID })
-	w := c.windows[i] // Answers delivers only pending ids, and each once
+	w := c.windows[i]                              // Answers delivers only pending ids, and each once
+	if m.Length == 0 && len(c.order.Helpers) > 0 { // a helper declines
+		w.id = c.answers.AskInto(c.responses)
+		c.send(w, c.sources.choose(true))
+		return nil
+	}
 	if m.Epoch != c.order.Epoch || m.Offset != w.off || m.Length != w.len {
 		return fmt.Errorf("answer %d covers %d bytes at %d in epoch %v, asked were %d at %d in epoch %v", m.ID, m.Length, m.Offset, m.Epoch, w.len, w.off, c.order.Epoch)
 	}
@@ -294,6 +311,7 @@ func (c *copying) take(m *wire.ExtentData) error {
 		return err
 	}
 	w.done, w.hashes = true, nil
+	w.source.asked, w.source.took = w.source.asked-1, c.now().Sub(w.askedAt)
 	w.endStep()
 	c.high = max(c.high, m.Applied)
 	for len(c.windows) > 0 && c.windows[0].done {

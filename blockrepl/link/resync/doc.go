@@ -1,7 +1,7 @@
 // Package resync repairs one server's copy of a volume from its peers.
 //
 //	Copier    replaces the image by the master's, window by window, when it is ordered
-//	Answerer  the master's side of that
+//	Answerer  the master's side of that, and the side of the other copies in sync, which help (helpers.go)
 //	Mender    fetches damaged journal records from any server
 //
 // Images are compared by block hashes, so only differing blocks are transferred. Holes that both images

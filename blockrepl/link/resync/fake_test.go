@@ -139,6 +139,7 @@ type source struct {
 var masters = record.Epoch{Counter: 5, Server: record.MustServerID("a")}
 
 func (s *source) Leads(e record.Epoch) bool       { return e == masters && !s.over.Load() }
+func (s *source) Helps(record.Epoch) bool         { return false }
 func (s *source) Gone(repair.Set) bool            { return false }
 func (s *source) Doubts(record.Extent) repair.Set { return nil }
 func (s *source) Applying() record.Seq            { return 42 }

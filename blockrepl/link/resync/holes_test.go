@@ -139,11 +139,11 @@ func TestTimeLeftCountsData(t *testing.T) {
 			if m.Length > windowBytes {
 				return
 			}
+			time.Sleep(time.Second)
 			if m.Offset == 9<<40 {
 				synctest.Wait()
 				got, _ = c.Progress()
 			}
-			time.Sleep(time.Second)
 		})
 		if got.Left != 3*time.Second || got.Done != 8<<40+Block || got.Total != thinSize {
 			t.Errorf("after one of four seconds the progress is %+v", got)

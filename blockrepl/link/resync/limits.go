@@ -40,6 +40,14 @@ const (
 	// answersMax bounds the HashQueries queued at the master. Further ones are dropped, and the peer resends
 	// them.
 	answersMax = 16
+	// answerers is the number of queries that a volume answers at once, so that its disk has several reads queued.
+	answerers = 3
+
+	// helperWait is how long a helper may take for an answer. The master is then asked, and the helper no more.
+	helperWait = 2 * time.Second
+	// A helper is asked enlistTries times, enlistPause apart, whether its image is new enough.
+	enlistTries = 10
+	enlistPause = 100 * time.Millisecond
 
 	// blankStep is the number of bytes that LookBlank reads at a time.
 	blankStep = 4 << 20

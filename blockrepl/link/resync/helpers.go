@@ -1,0 +1,127 @@
+package resync
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
+	"github.com/blockrepl/blockrepl/journal/record"
+)
+
+// Comes from: copying.go, and a slave's Answerer. Does: spreads the windows of a copy over the master and the other
+// copies in sync, its helpers. Goes to: the same two.
+//
+// After the copy, the records above its base S0 are replayed up to S1. That gives the state at S1 if each byte was
+// copied from a state between the two, in the history of the order's epoch. A helper keeps all three bounds:
+//
+//	the history   It answers only while it follows that epoch with a consistent image, before and after it reads.
+//	S1            Like the master it reports Applied, and S1 is the highest of all reports.
+//	S0            A slave may lag. So it gets no window before it has reported a number from S0 on. That number was
+//	              committed, and before each later read it waits until it has applied all that is.
+//
+// Only the master reports flaws. A helper declines a window in which it has any, and is not asked at all while the
+// master reports some. A slave of 0.3.0 ignores the queries, and so never gets a window.
+
+// Helper sends a query to a slave, over one link.
+type Helper func(*wire.HashQuery)
+
+// supplier is the master or a helper. Its counts belong to copying.walk.
+type supplier struct {
+	ask   func(*wire.HashQuery)
+	helps bool
+	asked int           // windows that it has yet to answer
+	took  time.Duration // its last answer
+}
+
+// sources holds the suppliers of a copy.
+type sources struct {
+	mu   sync.Mutex
+	list []*supplier // the master first
+}
+
+// choose returns the supplier that will probably answer first. A slow one is tried again after a while.
+func (s *sources) choose(masterOnly bool) *supplier {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	best := s.list[0]
+	if masterOnly {
+		return best
+	}
+	due := func(o *supplier) time.Duration { return time.Duration(o.asked+1) * max(o.took, time.Millisecond) }
+	for _, o := range s.list {
+		if o.took -= o.took / 64; due(o) < due(best) {
+			best = o
+		}
+	}
+	return best
+}
+
+func (s *sources) add(h Helper) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.list = append(s.list, &supplier{ask: h, helps: true})
+}
+
+// dismiss drops a helper. The master stays.
+func (s *sources) dismiss(late *supplier) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.list = slices.DeleteFunc(s.list, func(o *supplier) bool { return o == late && o.helps })
+}
+
+// enlistAll adds the order's helpers to the sources as they turn out to be fit, until stop is called.
+func (c *copying) enlistAll() (stop func()) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	var all sync.WaitGroup
+	for _, h := range c.order.Helpers {
+		all.Go(func() {
+			for range enlistTries {
+				if c.probe(ctx, h) >= max(1, c.order.High) { // High is S0 or more
+					c.sources.add(h)
+					return
+				}
+				if !clock.Sleep(ctx, enlistPause) {
+					return
+				}
+			}
+		})
+	}
+	return func() { cancel(); all.Wait() }
+}
+
+// probe returns the number that a helper has reached, or 0.
+func (c *copying) probe(ctx context.Context, h Helper) record.Seq {
+	ctx, cancel := context.WithTimeout(ctx, helperWait)
+	defer cancel()
+	id, answer := c.answers.Ask()
+	defer c.answers.Drop(id)
+	h(holeQuery(c.order.Epoch, id, 0, c.order.Size))
+	select {
+	case m := <-answer:
+		return m.Applied
+	case <-ctx.Done():
+		return 0
+	}
+}
+
+// help answers a query as a slave. The answer to a probe, and to a window that it declines, covers no bytes.
+func (a *Answerer) help(l Transport, m *wire.HashQuery, probe bool) {
+	out := &wire.ExtentData{Epoch: m.Epoch, ID: m.ID, Offset: m.Offset}
+	if !probe {
+		c := comparing{Answerer: a}
+		err := a.gate.Serve(a.ctx, m.Length, func() error { return c.compare(m, out) })
+		a.remark(out, c.lost, record.Extent{Lo: m.Offset, Hi: m.Offset + m.Length})
+		if _, flaws := splitFlaws(out.Chunks); err == nil && len(flaws) == 0 {
+			out.Length = m.Length
+		} else {
+			out.Chunks = nil
+		}
+	}
+	out.Applied = a.v.Applying()
+	if a.v.Helps(m.Epoch) {
+		l.Send(a.tag, out)
+	}
+}
