@@ -195,6 +195,12 @@ type FromArchiveRequest struct {
 	DryRun bool   `json:"dry_run,omitempty"`
 	// AcceptLoss restores a volume whose description is damaged, without options. Servers of 0.3.0 reject it.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
+	// As is the final name of a volume whose name ends in PartialSuffix. If its servers can, they fill their images
+	// directly, and a new volume of that name and another uuid replaces it; the report's Volume is then As. Options are
+	// those that the new volume gets beyond the partial one's: history, snapshots, scrubs, limits and label. Both
+	// need FromArchiveReport.Direct.
+	As      string            `json:"as,omitempty"`
+	Options map[string]string `json:"options,omitempty"`
 }
 
 // FromArchiveReport is the answer to a FromArchiveRequest.
@@ -218,6 +224,8 @@ type FromArchiveReport struct {
 	// Reached is set if the newest state was requested, and the volume's description knows of this higher number.
 	Reached uint64 `json:"reached,omitempty"`
 	Done    bool   `json:"done"`
+	// Direct is set in a plan if all servers that answer accept FromArchiveRequest.As.
+	Direct bool `json:"direct,omitempty"`
 	// VolumeBytes is the size of the target volume, existing or planned.
 	VolumeBytes int64 `json:"volume_bytes,omitempty"`
 	// The remaining fields are set only if Done is. State is the target's state, and Servers lists its

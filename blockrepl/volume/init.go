@@ -56,6 +56,22 @@ func (v *Volume) AttachSelf(ctx context.Context, identity string, token uint64, 
 // isRefill reports whether an identity is that of an init, a clone or a restore.
 func isRefill(identity string) bool { return strings.HasPrefix(identity, InitIdentity) }
 
+// Restoring reports whether the newest job that fills the volume is an unfinished restore, and no client has
+// written. Package refill has the format of a job's identity.
+func (v *Volume) Restoring(ctx context.Context) (restoring bool) {
+	table, _ := v.Writers(ctx) // without it, nothing is known of a restore
+	var newest record.Seq
+	for identity, gen := range table {
+		if !isRefill(identity) {
+			return false
+		}
+		if identity != InitIdentity && gen > newest {
+			newest, restoring = gen, strings.HasPrefix(identity, InitIdentity+" 1 restore ") && strings.HasSuffix(identity, " done false")
+		}
+	}
+	return restoring
+}
+
 // releasePoll is the interval at which AwaitRelease checks the holder.
 const releasePoll = 10 * time.Millisecond
 

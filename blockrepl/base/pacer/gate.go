@@ -169,6 +169,9 @@ func (g *Gate) Serve(ctx context.Context, n int64, work func() error) error {
 	return work()
 }
 
+// Served notes this server's part of a step that a peer drives and that must not wait, since later ones may wait for it.
+func (g *Gate) Served() { g.v.works(&g.load, 0) }
+
 // Rest waits until the next step could start, or ctx ends.
 func (g *Gate) Rest(ctx context.Context) {
 	p, _ := g.enter(ctx, 1) // the caller's next step sees the error

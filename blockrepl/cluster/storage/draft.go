@@ -66,6 +66,9 @@ func (s *Storage) AdvanceDraft(ctx context.Context, o draft.Order, seq record.Se
 	return done, err
 }
 
+// Drafts returns the server's drafts, for a restore to fill.
+func (s *Storage) Drafts() *draft.Drafts { return s.drafts }
+
 // DropDraft deletes this server's draft for a partial volume.
 func (s *Storage) DropDraft(ctx context.Context, partial record.VolumeID) error {
 	return s.drafts.Drop(ctx, partial)
@@ -216,6 +219,21 @@ func (h draftServer) Open(path string, size int64, from *image.Image) (img *imag
 	return img, thin, err
 }
 
+func (h draftServer) OpenEmpty(path string, partial record.VolumeID, size, dataBytes int64) (img *image.Image, err error) {
+	s, v := h.s, h.s.host.ByID(partial)
+	if v == nil {
+		return nil, fmt.Errorf("%w: server %s has no copy of the partial volume", lifecycle.ErrNotFound, s.host.ID)
+	}
+	c := s.host.ClaimOf(partial, size, cmp.Or(v.State().Roster.Tags, v.Options().Placement.Tags), record.VolumeID{})
+	if err = s.bookDraft(path, c, s.host.Disks.Of(v.Path()), dataBytes); err == nil {
+		img, _, err = s.host.OpenImage(image.Options{Path: path, Size: size, Create: true})
+	}
+	if err != nil {
+		s.host.Book.Return(draftKey(path))
+	}
+	return img, err
+}
+
 // placeDraft chooses the disk of a draft. It stays with a source whose blocks it can share, unless that disk lacks one
 // of the clone's tags or would pass its overcommit limit. Otherwise it goes where its partial volume is, and books the
 // data that it will copy, if that fits.
@@ -226,19 +244,24 @@ func (s *Storage) placeDraft(path string, size int64, source *volume.Volume) err
 		like, near, id = partial, s.host.Disks.Of(partial.Path()), partial.ID()
 	}
 	c := s.host.ClaimOf(id, size, cmp.Or(like.State().Roster.Tags, like.Options().Placement.Tags), record.VolumeID{})
-	list := s.host.Book.Sheet(id).Disks()
-	sharing := placement.FindDisk(list, s.sharingDisk(source))
-	switch {
+	switch sharing := placement.FindDisk(s.host.Book.Sheet(id).Disks(), s.sharingDisk(source)); {
 	case !s.host.Disks.Several() && sharing != nil:
 		return nil
-	case !s.host.Disks.Several():
-		c.On = disks.Data
 	case hasTags(sharing, s.ownTags(), c.Tags) && (sharing.Name == near || sharing.Excess(size) == 0):
 		return s.host.Disks.Place(path, sharing.Name)
-	case slices.ContainsFunc(list, func(d placement.Disk) bool { return d.Overcommit > 0 }):
-		c.BookedDisk = near // the clone takes over the promise to its partial volume
 	}
-	c.NearDisk, c.Bytes, c.Arrived = near, source.DataBytes(), func() int64 { return s.allocatedAt(path, size) }
+	return s.bookDraft(path, c, near, source.DataBytes())
+}
+
+// bookDraft books the data of a draft, if it fits, preferably on the disk of its partial volume.
+func (s *Storage) bookDraft(path string, c book.Claim, near string, dataBytes int64) error {
+	switch {
+	case !s.host.Disks.Several():
+		c.On = disks.Data
+	case slices.ContainsFunc(s.host.Book.Sheet(c.Volume).Disks(), func(d placement.Disk) bool { return d.Overcommit > 0 }):
+		c.BookedDisk = near // the new volume takes over the promise to its partial volume
+	}
+	c.NearDisk, c.Bytes, c.Arrived = near, dataBytes, func() int64 { return s.allocatedAt(path, c.SizeBytes) }
 	c.Accept = func(g book.Grant) error {
 		if g.Cramped(c.Bytes) {
 			return fmt.Errorf("%w: disk %s lacks %d MiB", image.ErrNoSpace, g.Name, (c.Bytes-g.FreeBytes)>>20+1)

@@ -29,6 +29,7 @@ const (
 	KeyBackup     = "backup"        // "no" leaves the volume out of the archive
 	KeyContinues  = "continues"     // the archive.Origin of a restored volume
 	KeyRestoring  = "restoring"     // how far a restore has come; see package refill
+	KeyRestoredAt = "restored_at"   // the moment as its request spelled it, escaped, if the volume was made from drafts
 )
 
 // DefaultScrubEvery applies to a volume without the key scrub_every.
@@ -68,7 +69,7 @@ func (s Settings) Apply(changes Settings) Settings {
 
 // Chosen returns the settings that the operator chooses.
 func (s Settings) Chosen() Settings {
-	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "=")
+	return s.Apply(KeyNames + "= " + KeyHistory + "= " + KeyStandby + "= " + KeyPromoted + "= " + KeyFetched + "= " + KeyLabel + "= " + KeyOrigin + "= " + KeyClaim + "= " + KeyContinues + "= " + KeyRestoring + "= " + KeyRestoredAt + "=")
 }
 
 // Limits returns the requests and the bytes per second that all clients may use together. 0 is no limit.

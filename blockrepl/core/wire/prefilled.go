@@ -2,7 +2,7 @@ package wire
 
 import "github.com/blockrepl/blockrepl/journal/record"
 
-// A prefilled volume has content before its first record: it is a clone that its founders copied locally. A server
+// A prefilled volume has content before its first record: its founders have cloned or restored it. A server
 // without that content cannot catch up from record 1. The suffix is in the uuid, because that is the only field
 // which every version stores and passes on, and which no command changes. An older uuid that has the suffix by chance
 // costs at most a needless resync.

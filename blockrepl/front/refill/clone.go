@@ -55,6 +55,9 @@ func (s *Service) Serve() {
 	serveStep(s, createCloneStep, s.CreateClone)
 	serveStep(s, fillStep, s.Fill)
 	serveStep(s, noteStep, serveNote)
+	serveStep(s, progressStep, s.serveProgress)
+	serveStep(s, beginStep, s.serveBegin)
+	serveStep(s, batchStep, s.serveBatch)
 	runsRoute.Serve(s.server.Relay, func(ctx context.Context, _ relay.None) (bool, error) {
 		return s.Runs(relay.CallOf(ctx).Volume.Name), nil
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/cluster/lifecycle"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
@@ -19,7 +20,6 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/datadir"
-	"github.com/blockrepl/blockrepl/blockrepl/store/draft"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
 	"github.com/blockrepl/blockrepl/journal/record"
@@ -57,6 +57,10 @@ type CreateCloneRequest struct {
 
 	HistorySeconds int64 `json:"history_seconds,omitempty"`
 	NoMajority     bool  `json:"no_majority,omitempty"`
+
+	// Settings and Options are those of a restore. Servers of 0.3.0 would ignore them.
+	Settings roster.Settings `json:"settings,omitempty"`
+	Options  option.Values   `json:"options,omitempty"`
 }
 
 // CreateCloneReport is the answer to a CreateCloneRequest.
@@ -89,22 +93,29 @@ func (c *clone) fromDrafts(ctx context.Context, force bool, progress func(done i
 		c.dropDrafts(ctx)
 		return false, nil
 	}
+	err = c.create(ctx, CreateCloneRequest{Founders: founders, HistorySeconds: c.HistorySeconds, NoMajority: c.noMajority})
+	return err == nil, err
+}
+
+// create has the first of the founders create the volume from the drafts.
+func (c *clone) create(ctx context.Context, q CreateCloneRequest) error {
 	id, first := cloneID(c.partialID, c.job), ""
 	for _, server := range c.Servers {
-		if slices.Contains(founders, record.MustServerID(server)) {
+		if slices.Contains(q.Founders, record.MustServerID(server)) {
 			first = cmp.Or(first, server)
 		}
 	}
-	r, err := call(ctx, c, createCloneStep, first, CreateCloneRequest{Job: c.job, Name: c.Volume, Founders: founders, HistorySeconds: c.HistorySeconds, NoMajority: c.noMajority})
+	q.Job, q.Name = c.job, c.Volume
+	r, err := call(ctx, c, createCloneStep, first, q)
 	if err != nil {
 		if !c.awaitOutcome(ctx, id) {
-			return false, notCreated{err}
+			return notCreated{err}
 		}
 		r.Servers = c.Servers // only the answer was lost
 	}
 	c.UUID, c.Servers, c.Degraded = id.String(), r.Servers, client.DegradedBy(r.Absent)
 	c.Partial, c.partialID = "", id
-	return true, nil
+	return nil
 }
 
 // lacksSpace reports whether DraftStep has failed for lack of space, which is its only refusal that a flag overrides.
@@ -283,8 +294,7 @@ func (s *Service) Draft(ctx context.Context, v *volume.Volume, q DraftRequest) (
 	if q.Drop {
 		return r, s.server.Storage().DropDraft(ctx, v.UUID())
 	}
-	o := draft.Order{Key: v.UUID(), Volume: cloneID(v.UUID(), job.ID), Name: q.Name, Source: job.Source}
-	r.Next, err = s.server.Storage().AdvanceDraft(ctx, o, record.Seq(job.Seq), partTime)
+	r.Next, err = s.server.Storage().AdvanceDraft(ctx, orderOf(v, job, q.Name), record.Seq(job.Seq), partTime)
 	if errors.Is(err, image.ErrNoSpace) {
 		err = fmt.Errorf("%w: server %s: %w; free some space there; or add --ignore-space, although the writes to its other volumes may then wait",
 			replica.ErrNeedsFlag, s.server.ID(), err)
@@ -310,7 +320,10 @@ func (s *Service) CreateClone(ctx context.Context, v *volume.Volume, q CreateClo
 		Shared: st.Shared, Placement: st.Placement, Template: datadir.Template{Source: job.Source, Settings: st.Settings.Chosen()}}
 	o.History = time.Duration(q.HistorySeconds) * time.Second
 	o.Template.Settings = o.Template.Settings.Apply(roster.Settings("").With(roster.KeyLabel, st.Settings.Get(roster.KeyLabel)))
-	o.NoMajority = q.NoMajority
+	o.Template.Settings, o.NoMajority = o.Template.Settings.Apply(q.Settings), q.NoMajority
+	if err := o.Use(q.Options); err != nil {
+		return r, err
+	}
 	o.TakeMembers(&st.Roster)
 	for _, id := range slices.Concat(o.Servers, o.Witnesses, o.Async) {
 		if !slices.Contains(q.Founders, id) {

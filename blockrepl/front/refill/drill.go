@@ -126,7 +126,7 @@ func (d *drill) snapshot(ctx context.Context, q client.BookmarkRequest) (client.
 	return r.Bookmark, err
 }
 
-// restore takes the same steps as the restore command, so that its duration predicts a real restore.
+// restore takes the steps of a restore into an existing volume, which is the slower kind.
 func (d *drill) restore(ctx context.Context, number uint64) (*volume.Volume, error) {
 	began := time.Now()
 	q := client.FromArchiveRequest{Volume: d.v.UUID().String(), To: strconv.FormatUint(number, 10)}

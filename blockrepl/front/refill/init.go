@@ -12,7 +12,6 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
-	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
 	"github.com/blockrepl/blockrepl/blockrepl/server"
 	"github.com/blockrepl/blockrepl/blockrepl/store/image"
 	"github.com/blockrepl/blockrepl/blockrepl/volume"
@@ -70,7 +69,7 @@ func planInit(ctx context.Context, v *volume.Volume, q client.InitRequest) (clie
 
 // checkNoJob refuses an init of a volume that a clone or a restore fills.
 func checkNoJob(v *volume.Volume, table writerTable) error {
-	if owner := table.owner(); wire.Prefilled(v.UUID()) || owner != nil && (owner.Kind != kindRestore || !owner.done) {
+	if owner := table.owner(); isClone(v, table) || owner != nil && (owner.Kind != kindRestore || !owner.done) {
 		return refuseOverwrite("it holds a clone or an unfinished restore")
 	}
 	return nil
@@ -203,7 +202,7 @@ func checkOverwrite(ctx context.Context, v *volume.Volume) (table writerTable, e
 	if name := table.client(); name != "" {
 		return nil, refuseOverwrite(fmt.Sprintf("client %q has written to it", name))
 	}
-	if len(table) > 0 {
+	if len(table) > 0 || isRestoredFromDrafts(v, table) {
 		return table, nil
 	}
 	empty, err := conn.IsZero(ctx)

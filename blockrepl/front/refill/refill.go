@@ -3,8 +3,9 @@
 //
 // It connects to the volume as an ordinary client (writer.go), so its writes are numbered,
 // replicated, fenced and paced like any others. The exception is a volume that has not been created
-// yet: init and restore write its image directly, and the servers of a clone's source copy it
-// locally (clone_local.go). Old content is read through
+// yet: init and restore write its image directly, the servers of a clone's source copy it
+// locally (clone_local.go), and a restore under a new name fills each server's image (restore_local.go).
+// Old content is read through
 // [timeline.LookBack], on whichever server has it.
 //
 // A volume records which clone or restore fills it (job.go, reserve.go), so that two commands never

@@ -61,7 +61,7 @@ func (s *Service) runsAt(ctx context.Context, at record.ServerID, id string) boo
 // admit returns why j may not take v over, or nil.
 func (s *Service) admit(ctx context.Context, v *volume.Volume, table writerTable, j *Job) error {
 	switch owner := table.owner(); {
-	case wire.Prefilled(v.UUID()) && table.client() == "":
+	case table.client() == "" && (isClone(v, table) || j.Kind == kindClone && wire.Prefilled(v.UUID())):
 		return fmt.Errorf("%w: volume %s holds a complete clone; choose another name; or, if nobody needs it: blockrepl volume remove %[2]s",
 			replica.ErrRefused, v.Name())
 	case owner == nil || owner.ID == j.ID || table.client() != "":

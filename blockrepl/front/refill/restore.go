@@ -17,13 +17,13 @@ import (
 )
 
 // Comes from: the restore command, with a plan from restore_plan.go. Does: replays an archive into an unused volume.
-// Goes to: the loader of init.go, and restore_note.go.
+// Goes to: restore_local.go if a new volume may replace that; otherwise the loader of init.go, and restore_note.go.
 
 // restore is one run of FromArchive.
 type restore struct {
 	*Service
 	content
-	v      *volume.Volume
+	v      *volume.Volume // after a restore from drafts the new volume, or nil if this server has yet to add it
 	plan   *archive.Plan
 	job    Job
 	report *client.FromArchiveReport
@@ -47,6 +47,11 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err := writerTable(table).checkUnused(v.Name()); err != nil {
 		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
+	if q.As != "" {
+		if err := s.checkFinal(ctx, v, &q); err != nil {
+			return r, err
+		}
+	}
 	plan, r, err := s.planRestore(ctx, v.Name(), v.UUID(), &q)
 	if err != nil {
 		return r, err
@@ -61,21 +66,43 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 		return r, err
 	}
 	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
-	run.content = content{from: r.From, copy: run.replay}
-	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &run.content, nil }, run.begin}); err != nil {
+	var made bool
+	if q.As != "" && run.mayDraft(table, q.As) {
+		made, err = run.fromDrafts(ctx, &q)
+	}
+	if !made && err == nil {
+		err = run.throughJournal(ctx)
+	}
+	if err != nil {
 		return r, err
 	}
-	origin := archive.Origin{Volume: job.Source, Number: record.Seq(r.Number), Time: s.server.Wall(),
-		SameName: isNamedAfter(v.Name(), r.Source)}
-	if err := s.mustNote(ctx, v, roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.Claim)); err != nil {
-		return r, fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
-	}
 	r.Done, r.Seconds = true, time.Since(began).Seconds()
-	if status, err := v.StatusSoon(ctx); err == nil { // the restore has succeeded either way
-		r.UUID, r.State, r.Servers = status.Config.UUID.String(), client.VolumeState(status.State), copiesOf(&status)
+	if run.v != nil {
+		run.v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", r.Time}})
 	}
-	v.PostNote(&replica.Note{Text: replica.NoteRestored, Args: []any{"archive", r.From, "number", r.Number, "time", r.Time}})
 	return r, nil
+}
+
+// throughJournal writes the content to the volume as a client.
+func (r *restore) throughJournal(ctx context.Context) error {
+	v := r.v
+	r.content = content{from: r.report.From, copy: r.replay}
+	if _, err := v.Init(ctx, client.InitCopy, loader{v, func() (*content, error) { return &r.content, nil }, r.begin}); err != nil {
+		return err
+	}
+	if err := r.mustNote(ctx, v, r.finalNote(v.Name())); err != nil {
+		return fmt.Errorf("%w: volume %s has its content, but no record of its origin; type the command again: %w", replica.ErrIncomplete, v.Name(), err)
+	}
+	if status, err := v.StatusSoon(ctx); err == nil { // the restore has succeeded either way
+		r.report.UUID, r.report.State, r.report.Servers = status.Config.UUID.String(), client.VolumeState(status.State), copiesOf(&status)
+	}
+	return nil
+}
+
+// finalNote returns the settings that a whole volume of that name gets.
+func (r *restore) finalNote(name string) roster.Settings {
+	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.report.Source)}
+	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.report.Claim)
 }
 
 // isNamedAfter reports whether a volume has the name of its source, or will when it is no longer partial.
@@ -83,13 +110,19 @@ func isNamedAfter(name, source string) bool {
 	return strings.TrimSuffix(name, client.PartialSuffix) == source
 }
 
-// begin reserves the volume, decides whether to resume the job before, and returns the id of this one.
-func (r *restore) begin(ctx context.Context) (string, error) {
-	var earlier *Job
-	err := recordJob(ctx, r.v, func(table writerTable) (*Job, error) {
+// reserveFor makes the job the owner of the volume, and returns the one before. The journal may follow the drafts, so it
+// may be called twice.
+func (r *restore) reserveFor(ctx context.Context) (earlier *Job, err error) {
+	err = recordJob(ctx, r.v, func(table writerTable) (*Job, error) {
 		earlier = table.owner()
 		return &r.job, r.admit(ctx, r.v, table, &r.job)
 	})
+	return earlier, err
+}
+
+// begin reserves the volume, decides whether to resume the job before, and returns the id of this one.
+func (r *restore) begin(ctx context.Context) (string, error) {
+	earlier, err := r.reserveFor(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -104,28 +137,35 @@ func (r *restore) begin(ctx context.Context) (string, error) {
 
 // replay implements content.copy.
 func (r *restore) replay(ctx context.Context, put func(image.Change) error, flush func() error) error {
-	work := r.v.BeginWork("restore", r.report.ReadBytes)
-	defer work.End()
-	r.plan.Waits = func(err error) {
-		work.Wait(err)
-		if err != nil {
-			r.v.Warn("the restore waits for the archive", "archive", r.from, "err", err)
-		}
-	}
 	to, notes := &restored{put: put, size: r.report.VolumeBytes}, flush != nil && (r.resumes || resumable(r.v))
 	if !notes {
 		to.front = make([]byte, min(frontBytes, r.report.SizeBytes))
 	}
 	began, noted := time.Now(), time.Now()
-	end, err := r.plan.Restore(ctx, to, func(steps int) {
-		work.Reach(int64(steps) * archive.ChunkBytes)
+	return r.read(ctx, to, func() {
 		if notes && time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
 			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan)) // the note before stays true
 			noted = time.Now()
 		}
 	})
+}
+
+// read carries out the plan, and calls stepped after each of its steps.
+func (r *restore) read(ctx context.Context, to *restored, stepped func()) error {
+	work, from := r.v.BeginWork("restore", r.report.ReadBytes), r.report.From
+	defer work.End()
+	r.plan.Waits = func(err error) {
+		work.Wait(err)
+		if err != nil {
+			r.v.Warn("the restore waits for the archive", "archive", from, "err", err)
+		}
+	}
+	end, err := r.plan.Restore(ctx, to, func(steps int) {
+		work.Reach(int64(steps) * archive.ChunkBytes)
+		stepped()
+	})
 	if err != nil {
-		return fmt.Errorf("restore from %s: %w", r.from, err)
+		return fmt.Errorf("restore from %s: %w", from, err)
 	}
 	r.report.Number, r.report.Time, r.report.SizeBytes = uint64(end.Seq), time.Unix(0, end.Time).UTC(), to.had
 	err = to.end()

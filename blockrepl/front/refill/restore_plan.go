@@ -26,6 +26,7 @@ const ancestorsMax = 64
 // PlanRestore is a dry run of FromArchive for a volume that does not exist yet.
 func (s *Service) PlanRestore(ctx context.Context, volume string, q *client.FromArchiveRequest) (client.FromArchiveReport, error) {
 	_, r, err := s.planRestore(ctx, volume, record.VolumeID{}, q)
+	r.Direct = s.allDraft()
 	return r, err
 }
 

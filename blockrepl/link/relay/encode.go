@@ -31,7 +31,7 @@ type Envelope[Request any] struct {
 	Name func(Request) string
 }
 
-// Bytes is the type of an answer that is not JSON.
+// Bytes is the type of a request or an answer that is not JSON.
 type Bytes []byte
 
 // Flag is a field of a query whose parameter has no value. Its tag needs omitzero.
@@ -72,11 +72,15 @@ func (rt *Route[Request, Answer]) encodeRequest(from record.ServerID, q Request)
 	if !rt.volume.ID.IsZero() {
 		parameters.Set(client.UUIDParameter, rt.volume.ID.String())
 	}
-	body, err := json.Marshal(q)
+	var err error
+	body, raw := any(q).(Bytes)
+	if !raw {
+		body, err = json.Marshal(q)
+	}
 	switch values, asIs := any(q).(url.Values); {
-	case err != nil:
+	case err != nil, raw:
 	case method == http.MethodPost:
-		body, err = rt.wrap(from, body)
+		body, err = rt.wrap(from, json.RawMessage(body))
 	case asIs:
 		for key, list := range values {
 			parameters[key] = list
@@ -119,6 +123,10 @@ func (e *Envelope[Request]) wrap(from record.ServerID, request json.RawMessage) 
 }
 
 func (rt *Route[Request, Answer]) decodeRequest(in *inbound, q *Request) error {
+	if raw, ok := any(q).(*Bytes); ok {
+		*raw = in.Body
+		return nil
+	}
 	switch values, asIs := any(q).(*url.Values); {
 	case in.Method == http.MethodPost:
 		return unwrap(in.Body, rt.In, q)

@@ -97,7 +97,11 @@ func (r *Relay) carry(ctx context.Context, to record.ServerID, q *wire.Ask, long
 func (r *Relay) ask(ctx context.Context, to record.ServerID, q *wire.Ask, plain bool) (*wire.Answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if _, err := wire.Encode(nil, q); err != nil { // an unencodable message would close the link
+	probe := *q
+	if len(q.Body) <= answerMax { // it fits, and is not worth a copy
+		probe.Body = nil
+	}
+	if _, err := wire.Encode(nil, &probe); err != nil { // an unencodable message would close the link
 		return nil, fmt.Errorf("pass a command on to server %s: %w", to, err)
 	}
 	l, err := r.linkTo(to, plain)

@@ -46,6 +46,8 @@ var profiles = []profile{
 		commands: "drain", faults: "freeze isolate crash", motifs: []func(*dealer){troubledDoor, troubledDoor, troubledDoor, missedMove}},
 	{name: "refills", quick: 1, cluster: func(d *dealer) { d.large = true; d.size(3, 0, 0).slow().create("3") },
 		commands: "clone rollback", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitRefill, twoAtOnce}},
+	{name: "restores", quick: 1, cluster: func(d *dealer) { d.large, d.archive = true, true; d.size(3+d.IntN(2), 0, 0).slow().create("3") },
+		commands: "backup-restore", faults: "crash stop crash-in blackout isolate reset noise", motifs: []func(*dealer){hitMidway, hitRefill, twoAtOnce}},
 }
 
 // dealer draws a plan.

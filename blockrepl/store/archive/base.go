@@ -90,6 +90,26 @@ func (a *Archive) chunk(ctx context.Context, sum Sum) ([]byte, error) {
 	return b, nil
 }
 
+// chunkOnce is like chunk, but hashes an intact chunk only once: the sum in its name vouches for the content, whatever
+// the object's own checksum says.
+func (a *Archive) chunkOnce(ctx context.Context, sum Sum) ([]byte, error) {
+	name := a.chunkName(sum)
+	b, err := a.Store.Get(ctx, name, ChunkBytes+1024)
+	if err != nil {
+		return nil, err
+	}
+	err = a.decoding.Do(ctx, ChunkBytes, func() (err error) {
+		if b, err = a.Key.unseal(kindChunk, name, b, ChunkBytes, false); err == nil && a.Key.sum(b) != sum {
+			return ErrCorrupt
+		}
+		return err
+	})
+	if err != nil {
+		return a.chunk(ctx, sum) // it finds the cause
+	}
+	return b, nil
+}
+
 // PutBase publishes b. Its chunks and the records up to b.At must already be stored.
 func (a *Archive) PutBase(ctx context.Context, b *Base) error {
 	content, err := encodeChunks(b, b.chunks)

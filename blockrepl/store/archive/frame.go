@@ -116,7 +116,11 @@ func (a *Archive) read(ctx context.Context, is kind, name string, lengthMax int)
 		if b, err = a.Store.Get(ctx, name, lengthMax+1024); err != nil {
 			return nil, err
 		}
-		if content, err = a.Key.open(is, name, b, lengthMax); !errors.Is(err, ErrCorrupt) {
+		err = a.decoding.Do(ctx, int64(len(b)), func() (err error) {
+			content, err = a.Key.open(is, name, b, lengthMax)
+			return err
+		})
+		if !errors.Is(err, ErrCorrupt) {
 			return content, err
 		}
 	}
@@ -125,6 +129,11 @@ func (a *Archive) read(ctx context.Context, is kind, name string, lengthMax int)
 
 // open verifies and decodes an object whose content has at most lengthMax bytes.
 func (k Key) open(is kind, name string, b []byte, lengthMax int) ([]byte, error) {
+	return k.unseal(is, name, b, lengthMax, true)
+}
+
+// unseal is open. Unless check is set, the caller must verify the content.
+func (k Key) unseal(is kind, name string, b []byte, lengthMax int, check bool) ([]byte, error) {
 	if len(b) < frameHeader+sha256.Size {
 		return nil, fmt.Errorf("%s: %w: it has %d bytes", name, ErrCorrupt, len(b))
 	}
@@ -133,7 +142,7 @@ func (k Key) open(is kind, name string, b []byte, lengthMax int) ([]byte, error)
 	if magic&0xffffff == frameMagic&0xffffff && magic != frameMagic {
 		return nil, fmt.Errorf("%s has format version %d, this program knows %d: use a newer one", name, magic>>24, frameVersion)
 	}
-	if sum := sha256.Sum256(b[:end]); magic != frameMagic || !bytes.Equal(sum[:], b[end:]) {
+	if magic != frameMagic || check && sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
 		return nil, fmt.Errorf("%s: %w: its checksum is wrong", name, ErrCorrupt)
 	}
 	length := binary.LittleEndian.Uint64(header[8:])

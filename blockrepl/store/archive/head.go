@@ -123,6 +123,8 @@ type Archive struct {
 	Key    Key
 	Volume record.VolumeID
 	Gate   *pacer.Gate // paces the copying of bases; may be nil
+
+	decoding *pacer.Gate // paces the opening of objects; may be nil
 }
 
 const (

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/blockrepl/blockrepl/blockrepl/base/pacer"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/journal/record"
 )
@@ -30,6 +31,8 @@ type Plan struct {
 	Line int // in Head.Lines
 	// Waits, if set, receives each store error that Restore retries, and nil when the store recovers.
 	Waits func(error)
+	// Gate, if set, paces the checking and decoding of objects.
+	Gate  *pacer.Gate
 	parts []Part
 	bases []BaseName // all bases in the store
 	until Until
@@ -256,7 +259,7 @@ func (p *Plan) Steps() int { return len(p.Base.chunks) + len(p.parts) }
 // Restore writes the volume to a sink, which must be zeroed unless Resume has succeeded, and returns the moment
 // restored. progress receives the number of steps done.
 func (p *Plan) Restore(ctx context.Context, to Sink, progress func(steps int)) (at TimedPos, err error) {
-	p.a.Store = WithRetries(p.a.Store, workPatience, p.Waits)
+	p.a.Store, p.a.decoding = WithRetries(p.a.Store, workPatience, p.Waits), p.Gate
 	size := max(p.Base.Size, p.reached.size)
 	if err := to.Resize(size); err != nil {
 		return at, err
@@ -326,7 +329,7 @@ func (p *Plan) records(ctx context.Context, part Part) ([]*record.Record, error)
 }
 
 func (p *Plan) chunk(ctx context.Context, c chunk) ([]byte, error) {
-	b, err := p.a.chunk(ctx, c.sum)
+	b, err := p.a.chunkOnce(ctx, c.sum)
 	if errors.Is(err, ErrCorrupt) && p.a.noteDamage(ctx, c.sum) == nil {
 		return nil, fmt.Errorf("%w: start the restore again, and it takes another base", err)
 	}

@@ -29,17 +29,30 @@ func (p *Plan) Mark() string {
 // Resume makes Restore skip the steps of an earlier plan's mark, and reports whether it can. The sink must still hold
 // all that the earlier plan wrote, and p must not end at an earlier record.
 func (p *Plan) Resume(mark string) bool {
-	var at reached
+	at := p.parseMark(mark)
+	if at.steps > 0 {
+		p.reached = at
+	}
+	return at.steps > 0
+}
+
+// Rewind undoes Resume.
+func (p *Plan) Rewind() { p.reached = reached{} }
+
+// StepsOf returns the number of steps that Resume would skip.
+func (p *Plan) StepsOf(mark string) int { return p.parseMark(mark).steps }
+
+// parseMark returns zero unless the plan can continue at the mark.
+func (p *Plan) parseMark(mark string) (at reached) {
 	var parts int
 	var sum uint64
 	if _, err := fmt.Sscanf(mark, markFormat, &at.steps, &at.size, &parts, &sum); err != nil {
-		return false
+		return reached{}
 	}
 	if parts < 0 || parts > len(p.parts) || sum != p.fingerprint(parts) || at.steps <= 0 || at.steps > len(p.Base.chunks)+parts {
-		return false
+		return reached{}
 	}
-	p.reached = at
-	return true
+	return at
 }
 
 // fingerprint identifies the base and the first n parts.

@@ -1,4 +1,5 @@
-// Package draft makes the image of a clone from the same server's copy of its source, without network and journal.
+// Package draft makes the image of a clone from the same server's copy of its source, without network and journal. It also
+// takes the image of a restored volume from the server that reads the archive.
 //
 // # Promise
 //
@@ -16,10 +17,11 @@
 //	thin LVM     one snapshot, before the first range
 //	otherwise    a copy of the blocks that are not zero
 //
-// A draft advances only during [Drafts.Advance]. The package has no goroutines.
+// A draft advances only during [Drafts.Advance] or [Drafts.Put]. The package has no goroutines.
 //
 //	draft.go  Drafts: the drafts of one server, and their files
 //	copy.go   one range after the other
+//	fill.go   the batches of a restore
 package draft
 
 import (
@@ -51,6 +53,8 @@ var errTooLate = errors.New("the clone was created without this copy, or the ser
 type Server interface {
 	// Open creates and opens an empty image, or an LVM snapshot of from.
 	Open(path string, size int64, from *image.Image) (img *image.Image, thin bool, err error)
+	// OpenEmpty creates and opens the image of a restore, and books dataBytes for it. key is that of the Order.
+	OpenEmpty(path string, key record.VolumeID, size, dataBytes int64) (*image.Image, error)
 	// List returns the names in a directory. Move and Remove durably change a closed image.
 	List(dir string) ([]string, error)
 	Move(from, to string) error
@@ -99,6 +103,11 @@ type draft struct {
 	thin  bool
 	done  int64 // all bytes below are final
 
+	// Of a restore.
+	next  uint64 // the number of the next batch
+	note  string
+	moved chan struct{} // closed when a waiting batch should look again
+
 	// Guarded by Drafts.mu.
 	volumes [2]record.VolumeID // whose files of sums it may be using: the order's, and the next order's
 	whole   bool
@@ -141,7 +150,11 @@ func (ds *Drafts) Advance(ctx context.Context, o Order, from Source, limit time.
 		return 0, cmp.Or(err, errTooLate)
 	}
 	defer ds.unlock(d)
-	if err = ds.prepare(d, o, from); err == nil {
+	err = ds.prepare(d, o, from.View.Seq, from.View.Size, func() (err error) {
+		d.img, d.thin, err = ds.server.Open(d.path, from.View.Size, from.Image)
+		return err
+	})
+	if err == nil {
 		err = ds.copy(ctx, d, from, limit)
 	}
 	if err == nil && d.done == from.View.Size {
@@ -192,8 +205,9 @@ func (ds *Drafts) unlock(d *draft) {
 }
 
 // prepare makes d a draft for o. It keeps the content of an earlier order if that is the same.
-func (ds *Drafts) prepare(d *draft, o Order, from Source) (err error) {
-	if d.img != nil && d.order == o && d.seq == from.View.Seq {
+// Otherwise it calls open, which sets d.img.
+func (ds *Drafts) prepare(d *draft, o Order, seq record.Seq, size int64, open func() error) error {
+	if d.img != nil && d.order == o && d.seq == seq {
 		return nil
 	}
 	ds.mu.Lock()
@@ -202,18 +216,17 @@ func (ds *Drafts) prepare(d *draft, o Order, from Source) (err error) {
 	if ds.server.Has(o.Volume) { // otherwise its Take is still to come, and waits for d
 		return errTooLate
 	}
-	if d.order.Source != o.Source || d.seq != from.View.Seq || d.order.Volume == o.Volume {
+	if d.order.Source != o.Source || d.seq != seq || d.order.Volume == o.Volume {
 		if err := ds.discard(d); err != nil {
 			return err
 		}
 	}
-	size := from.View.Size
 	if d.img == nil {
-		d.path, d.seq, d.done = filepath.Join(ds.dir, o.Name+".img"+ending(o.Key)), from.View.Seq, 0
+		d.path, d.seq, d.done = filepath.Join(ds.dir, o.Name+".img"+ending(o.Key)), seq, 0
 		if err := ds.server.Remove(d.path); err != nil { // Tidy may have failed
 			return err
 		}
-		if d.img, d.thin, err = ds.server.Open(d.path, size, from.Image); err != nil {
+		if err := open(); err != nil {
 			return err
 		}
 	}
@@ -240,7 +253,8 @@ func (ds *Drafts) discard(d *draft) (err error) {
 	if d.path != "" {
 		err = errors.Join(err, ds.server.Remove(d.path))
 	}
-	d.img, d.table, d.path = nil, nil, ""
+	d.img, d.table, d.path, d.note = nil, nil, "", ""
+	d.wake()
 	return err
 }
 

@@ -186,6 +186,9 @@ func (a *Archiver) round(ctx context.Context, now time.Time) error {
 	}
 	rank, ok := senderRank(&status, a.v.Suspect())
 	ok = ok && a.v.LeftOut() == ""
+	if end, _ := a.up.End(); ok && end.Seq == 0 { // the archive begins after a restore, with a base
+		ok = !a.v.Restoring(ctx)
+	}
 	a.keeps.Store(ok)
 	a.keep.Store(status.Config.Keep)
 	if !ok || !a.v.State().Consistent {

@@ -46,6 +46,8 @@ type Volume interface {
 	StatusSoon(context.Context) (replica.Status, error)
 	// Writers returns the identities that have attached to the volume, each with its newest generation.
 	Writers(context.Context) (map[string]record.Seq, error)
+	// Restoring reports whether the volume holds only an unfinished restore.
+	Restoring(context.Context) bool
 	// Suspect reports whether verify found that the local image may be damaged.
 	Suspect() bool
 	// History returns the length of the volume's history, in seconds.

@@ -24,15 +24,16 @@ func backupRestoreCommand() *cli.Command {
 		Usage:     "make one volume or all from the backups in an archive",
 		UsageText: "blockrepl backup restore VOLUME [--source NAME[@SNAPSHOT]] [--at TIME|SNAPSHOT|NUMBER] [options]\n   blockrepl backup restore --all [PATTERN …] [--at TIME|SNAPSHOT] [options]",
 		Description: `Fills VOLUME with what a volume held, as an archive has it: the newest state, or that of --at.
-TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created first.
+TIME is such as -15m or 2026-01-31T15:04. If the cluster has no VOLUME, it is created: that is
+much faster than filling an existing one. It is called VOLUME.partial until it is whole.
 The backup supplies the options that no flag gives. Those that cannot hold in this cluster are
 named and left out, and so is the label under another name. Snapshots stay in the archive.
 --from and --to are other spellings of --archive and --at.
 
 It is refused once a client has written to the volume, if it is a clone, or while another restore
 fills it. To go back on a volume in use, see "blockrepl snapshot rollback"; to look at an old
-state, restore it under another name. The beginning of the volume is written last: after an
-interruption it does not look whole. Run the command again then.
+state, restore it under another name. The beginning of an existing volume is written last:
+after an interruption it does not look whole. Run the command again then.
 
 --all restores every volume of the archive, or those whose name, label or id matches a PATTERN.
 It leaves out those whose place a later one has taken, and removed ones unless a PATTERN is their
@@ -136,18 +137,21 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 	var r restoreReport
 	var options option.Values // nil if the volume was there
 	var notes []string
+	into := volume
 	if !there {
 		if r, options, err = createRestored(c, a, volume, &q, given); err != nil {
 			return err
 		}
-		notes = r.Notes
+		if notes = r.Notes; q.As != "" {
+			into += client.PartialSuffix
+		}
 	}
-	stop := showProgress(c, a, volume)
+	stop := showProgress(c, a, into)
 	defer stop()
 	fill := func(ctx context.Context, volume string, q client.FromArchiveRequest) (_ restoreReport, err error) {
 		done := r.FromArchiveReport
 		if there || !q.DryRun {
-			if done, err = a.FromArchive(ctx, volume, q); err != nil {
+			if done, err = a.FromArchive(ctx, into, q); err != nil {
 				return restoreReport{}, err
 			}
 		}
@@ -158,7 +162,11 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			notes = append(notes, unmet...)
 		}
 		if !q.DryRun {
-			err = setLate(c, atServer(a, "", a.UUID), volume, late)
+			if q.As != "" {
+				a.UUID = cmp.Or(done.UUID, a.UUID)
+				into, done.Volume = done.Volume, volume
+			}
+			err = finishRestored(c, atServer(a, "", a.UUID), into, volume, late)
 		}
 		return restoreReport{done, append(notes, missingWrites(&done)...)}, err
 	}
@@ -168,7 +176,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 	})
 	if lost := (*client.NoAnswerError)(nil); !q.DryRun && errors.As(err, &lost) && (errors.Is(lost.Err, context.Canceled) || errors.Is(lost.Err, context.DeadlineExceeded)) {
 		return &term.Failure{Code: term.ExitError, Err: fmt.Errorf("backup restore: interrupted, and %s is not whole", volume),
-			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", volume)}
+			Next: fmt.Sprintf("type the same command again, or give it up: blockrepl volume remove %s", into)}
 	}
 	return err
 }
@@ -237,6 +245,7 @@ func findVolume(c *cli.Context, a *client.Client, volume string) (bool, error) {
 
 // createRestored creates a volume of the archived size, provided that the archive has the requested state, and
 // returns the plan and the volume's options. Except in a dry run it binds a to the new volume, and q to the archived one.
+// If it sets q.As, that volume is the partial one, which an earlier run may have left.
 func createRestored(c *cli.Context, a *client.Client, volume string, q *client.FromArchiveRequest, given option.Values) (r restoreReport, options option.Values, err error) {
 	ctx, stop := interruptible(c)
 	defer stop()
@@ -249,7 +258,12 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil {
 		return r, nil, err
 	}
-	create, options := createRequest(c, r.VolumeBytes), given
+	create, options, name := createRequest(c, r.VolumeBytes), given, volume
+	if r.Direct && given[option.Image] == "" && client.ValidName(volume+client.PartialSuffix) {
+		name += client.PartialSuffix
+	}
+	earlier := name != volume && s.ClusterVolume(name) != nil
+	create.IgnoreSpace = create.IgnoreSpace || earlier // it holds the space
 	if archived, notes := archivedOptions(&r.FromArchiveReport, given); len(archived) > 0 && checkLosses(&s, volume) == nil {
 		options, r.Notes, err = fitOptions(ctx, a, &s, volume, create, archived, given)
 		r.Notes = append(r.Notes, notes...)
@@ -257,14 +271,24 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil || q.DryRun {
 		return r, nil, err
 	}
+	if q.Volume = cmp.Or(r.SourceUUID, q.Volume); name != volume {
+		q.As, q.Options = volume, options.Only(option.IsLate).Changed()
+	}
+	if earlier {
+		if _, fixed := given.Split(option.IsLate); len(fixed) > 0 {
+			fmt.Fprintf(c.App.ErrWriter, "warning: %s exists, so these options have no effect now: %v\n", name, fixed)
+		}
+		_, err = findVolume(c, a, name)
+		return r, options, err
+	}
 	option.Fill(&create, options.Only(option.IsEarly))
-	made, err := a.Create(ctx, volume, create)
+	made, err := a.Create(ctx, name, create)
 	if err != nil {
 		return r, nil, err
 	}
-	a.UUID, q.Volume = made.UUID, cmp.Or(r.SourceUUID, q.Volume)
-	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", volume, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
+	a.UUID = made.UUID
+	fmt.Fprintf(term.Remarks(c.App.ErrWriter), "%s was created with %s on %s\n", name, units.Bytes(made.SizeBytes), strings.Join(made.Servers, " "))
 	warnDegraded(term.Remarks(c.App.ErrWriter), volume, made.Degraded, false)
-	_, err = findVolume(c, a, volume)
+	_, err = findVolume(c, a, name)
 	return r, options, err
 }

@@ -79,17 +79,25 @@ func (o operator) burnDown(n int, name string) (operator, *dataReads) {
 	return next, reads
 }
 
+// withCopy returns the first server that is no witness of a volume.
+func (o operator) withCopy(volume string) int {
+	if v := o.Servers[0].Volume(volume); v != nil && v.State().Witness {
+		return 1
+	}
+	return 0
+}
+
 func (o operator) put(volume string, off int64, text string) {
-	conn := o.ConnectTo(0, volume)
+	conn := o.ConnectTo(o.withCopy(volume), volume)
 	conn.Write(off, []byte(text))
 	conn.Leave()
 	conn.Close()
 }
 
-// want reads a volume through server a, without becoming its writer.
+// want reads a volume through the first server that has a copy, without becoming its writer.
 func (o operator) want(volume string, off int64, text string) {
 	o.T.Helper()
-	conn := o.ConnectTo(0, volume)
+	conn := o.ConnectTo(o.withCopy(volume), volume)
 	defer conn.Close()
 	conn.WantRead(off, []byte(text))
 }

@@ -13,10 +13,11 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/base/option"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/term"
+	"github.com/urfave/cli/v2"
 )
 
 // Comes from: backup_restore_all.go, for each volume. Does: plans its restore; then creates NAME.partial, has one of
-// its members fill it, sets its options and renames it. Goes to: the admin API.
+// its members fill it, sets its options and renames it, unless that member has replaced it by NAME. Goes to: the admin API.
 //
 // A client could take a half-filled volume for an empty one and format it, so the name comes last. The cluster holds
 // all progress: the next run finds out from Client.Restored where this one stopped.
@@ -53,6 +54,7 @@ type restoreItem struct {
 	options  option.Values
 	way      restoreWay
 	into     string                  // the volume that is filled: Volume, or its partial volume
+	became   string                  // its name once it is filled
 	replaces []*client.ClusterVolume // blank or unreachable, and in the way
 	filler   string                  // the server that is filling it, or ""; guarded by restoreAll.mu
 }
@@ -195,6 +197,9 @@ func (r *restoreAll) restore(ctx context.Context, it *restoreItem) error {
 	if err := r.create(ctx, it); err != nil {
 		return err
 	}
+	if it.plan.Direct && it.options != nil {
+		it.q.As, it.q.Options = it.Volume, it.options.Only(option.IsLate).Changed()
+	}
 	if it.way != wayKeep {
 		if err := r.fill(ctx, it); err != nil {
 			return err
@@ -207,12 +212,17 @@ func (r *restoreAll) restore(ctx context.Context, it *restoreItem) error {
 		it.Notes = append(it.Notes, unmet...)
 		return setLate(r.c, a, it.into, it.options)
 	}
-	if err := setLate(r.c, a, it.into, it.options.Only(option.IsLate).Changed()); err != nil {
+	return finishRestored(r.c, a, cmp.Or(it.became, it.into), it.Volume, it.options.Only(option.IsLate).Changed())
+}
+
+// finishRestored sets the late options of the whole volume that is called now, and gives it its name.
+func finishRestored(c *cli.Context, a *client.Client, now, name string, late option.Values) error {
+	if err := setLate(c, a, now, late); err != nil || now == name {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), findWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), findWait)
 	defer cancel()
-	_, err := a.Rename(ctx, it.into, client.RenameRequest{To: it.Volume})
+	_, err := a.Rename(ctx, now, client.RenameRequest{To: name})
 	return err
 }
 
@@ -230,7 +240,9 @@ func (r *restoreAll) create(ctx context.Context, it *restoreItem) error {
 	}
 	q := createRequest(r.c, it.plan.VolumeBytes)
 	option.Fill(&q, it.options.Only(option.IsEarly))
-	q.Image = it.Volume + ".img" // the rename does not move the file
+	if !it.plan.Direct {
+		q.Image = it.Volume + ".img" // the rename does not move the file
+	}
 	made, err := r.a.Create(ctx, it.into, q)
 	it.UUID, it.Servers = made.UUID, slices.DeleteFunc(made.Servers, func(id string) bool { return slices.Contains(made.Absent, id) })
 	if len(made.Absent) > 0 {
@@ -275,6 +287,7 @@ func (r *restoreAll) fill(ctx context.Context, it *restoreItem) (first error) {
 		done, err := atServer(r.a, server, it.UUID).FromArchive(ctx, it.into, it.q)
 		if err == nil {
 			it.Number, it.Time, it.Resumed = done.Number, done.Time, done.Resumed
+			it.became, it.UUID = done.Volume, cmp.Or(done.UUID, it.UUID)
 			return nil
 		}
 		first = cmp.Or(first, err)
