@@ -141,3 +141,13 @@ cycles/second=1000
 		t.Errorf("got %v, want half a second in prepare", got)
 	}
 }
+
+func TestRecoveryTableJudgesAndInventsNothing(t *testing.T) {
+	r := &result{Samples: []sample{{"recovery", newCopy, "", figures{ofNbdcopy: 2.6, besideLight: 0.9}}}}
+	got := strings.Join(strings.Fields(r.block("recovery")), " ")
+	for _, want := range []string{"| ≤ 2.5 | 2.6 | missed |", "| ≥ 0.8 | 0.9 | met |", "| ≤ 7 | not measured | |"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the table lacks %q: %s", want, got)
+		}
+	}
+}

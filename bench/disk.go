@@ -19,12 +19,16 @@ var diskLoads = []load{writeLone, writeDeep, writeLarge, mixedDeep, readDeep}
 
 // diskSite returns the site on a real disk.
 func (b *bench) diskSite() *site {
+	checkOnDisk()
+	return b.sharedSite(onDisk(), diskTimes*sizeBytes())
+}
+
+func checkOnDisk() {
 	var st unix.Statfs_t
 	check(unix.Statfs(onDisk(), &st))
 	if st.Type == unix.TMPFS_MAGIC {
 		failf("%s is in memory; set BENCH_DIR to a directory on a disk", onDisk())
 	}
-	return b.sharedSite(onDisk(), diskTimes*sizeBytes())
 }
 
 // disk measures a large volume with three copies on one disk, beside a file that is written synchronously.

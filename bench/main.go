@@ -10,7 +10,7 @@
 //
 // `make deps` installs fio and the peers. The exit status is 1 if a measurement or a check has failed.
 //
-// The manual's parts (paths.go, neighbours.go, scale.go, disk.go, postgres.go) compare ways to a site (site.go), and
+// The manual's parts (recovery.go, idle.go, paths.go, neighbours.go, scale.go, disk.go, postgres.go) use a site (site.go).
 // publish.go writes their tables. The part others runs jobs (jobs.go) on peers (peers.go). A scenario (away.go, pairs.go,
 // memory.go, sums.go, fleet.go) has its own cluster (cluster.go). All end in samples (result.go), which report.go
 // compares with each other and with targets.go.
@@ -44,6 +44,7 @@ var (
 	rounds       = flag.Int("rounds", 3, "how often each job runs")
 	seconds      = flag.Float64("seconds", 1, "seconds of one load")
 	sizeMiB      = flag.Int64("size", 256, "MiB of the volume")
+	idleVolumes  = flag.Int("idle", 500, "volumes of the part idle; the manual's table needs the default")
 	outDir       = flag.String("out", "bench/out", "write results.json and RESULTS.md into `DIR`")
 	fromFile     = flag.String("from", "", "read the samples of `FILE` instead of measuring")
 	binary       = flag.String("binary", "", "measure this blockrepl `PROGRAM` (default: build ./cmd/blockrepl)")
@@ -79,6 +80,8 @@ type part struct {
 
 // parts run in this order.
 var parts = []part{
+	{"recovery", (*bench).recovery, (*result).recoveryTable}, // before the parts whose servers stay
+	{"idle", (*bench).idle, (*result).idleTable},
 	{"paths", (*bench).paths, (*result).pathTables},
 	{"neighbours", (*bench).neighbours, (*result).neighbourTable},
 	{"scale", (*bench).scale, (*result).scaleTables},
@@ -119,7 +122,7 @@ func main() {
 	for _, k := range kinds {
 		peerNames += " " + k.name
 	}
-	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first five):"+partNames)
+	flag.StringVar(&onlyParts, "parts", "", "run these `PARTS`, with commas (default: the first seven):"+partNames)
 	flag.TextVar(&onlyJobs, "jobs", regexp.MustCompile(""), "of the part others, only jobs that match `REGEX`:"+jobNames)
 	flag.TextVar(&onlyPeers, "peers", regexp.MustCompile(""), "of the part others, only peers that match `REGEX`:"+peerNames)
 	flag.Parse()

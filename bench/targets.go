@@ -28,6 +28,27 @@ var neighbourAims = []aim{
 	{"the busy one keeps", target{"", busyBeside, iops, "≥", 0.25, busyAlone}},
 }
 
+var recoveryAims = []aim{
+	{"a new copy, in times that `nbdcopy` needs for the same bytes", target{newCopy, "", ofNbdcopy, "≤", 2.5, ""}},
+	{"its speed beside 100 small writes a second to another volume, of its own alone", target{newCopy, "", besideLight, "≥", 0.8, ""}},
+	{"the same beside a steady writer", target{newCopy, "", besideSteady, "≥", 0.4, ""}},
+	{"that writer keeps, of its rate", target{newCopy, "", writerKeeps, "≥", 0.5, ""}},
+	{"a restore of three copies, in times that `nbdcopy` needs", target{restoreOfThree, "", ofNbdcopy, "≤", 7, ""}},
+	{"its speed beside 100 small writes a second", target{restoreOfThree, "", besideLight, "≥", 0.8, ""}},
+	{"the same beside a steady writer", target{restoreOfThree, "", besideSteady, "≥", 0.4, ""}},
+	{"that writer keeps", target{restoreOfThree, "", writerKeeps, "≥", 0.5, ""}},
+	{"a new copy of ten times the size on a disk, in times `nbdcopy`", target{newCopy + largeOnDisk, "", ofNbdcopy, "≤", 2.5, ""}},
+	{"a restore of three such copies, the same", target{restoreOfThree + largeOnDisk, "", ofNbdcopy, "≤", 7, ""}},
+}
+
+var idleAims = []aim{
+	{"a client's pause when its master hangs, in seconds", target{oneVolume, "", pause, "≤", 1, ""}},
+	{"the same among 500 volumes", target{manyVolumes, "", pause, "≤", 1, ""}},
+	{"the same for a file system on `attach` without a door", target{kernelClient, "", pause, "≤", 2, ""}},
+	{"CPU of a server with 500 idle volumes, in times that with one", target{manyVolumes, "", cpuOfOne, "≤", 2, ""}},
+	{"packets, the same", target{manyVolumes, "", packetsOfOne, "≤", 3, ""}},
+}
+
 // targets are those of the other parts.
 var targets = []target{
 	{"randwrite-4k-qd32", "blockrepl-3", iops, "≥", 0.45, "nbdkit"},

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// The jobs and units of the part idle.
+const (
+	oneVolume, manyVolumes, kernelClient = "one idle volume", "many idle volumes", "a file system on attach"
+
+	pause                  = "s of pause when the master hangs"
+	cpuOfOne, packetsOfOne = "× the CPU with one", "× the packets with one"
+)
+
+// idle measures the cost of idle volumes, and a client's pause when its master hangs, with the default timers.
+func (b *bench) idle() {
+	b.use(inMemory)
+	s := b.newSite(3, true)
+	defer s.all().remove()
+	s.all().useTLS()
+	s.start()
+	s.create("vol0", 16<<20)
+	s.door.probe("vol0?client=bench", writeBlock)
+	cpu, packets := s.idleCost()
+	s.hangs(oneVolume)
+	for i := 1; i < *idleVolumes; i++ {
+		must(s.servers[0].api.Create(b.brief(), volumeName(i), client.CreateRequest{SizeBytes: 16 << 20, Servers: []string{"a", "b", "c"}, IgnoreSpace: true}))
+		s.servers[0].probe(volumeName(i), func(c conn) { c.write(0, slices.Repeat([]byte{1}, blockSize)) })
+	}
+	moreCPU, morePackets := s.idleCost()
+	b.record(manyVolumes, figures{"volumes": float64(*idleVolumes), cpuOfOne: moreCPU / cpu, packetsOfOne: morePackets / packets})
+	s.hangs(manyVolumes)
+	s.all().kill()
+	b.kernelPause()
+}
+
+// idleCost lets the site come to rest, and returns the CPU seconds and the packets of its servers in a fixed time.
+func (s *site) idleCost() (cpu, packets float64) {
+	var procs []*process
+	for _, server := range s.servers {
+		procs = append(procs, server.proc)
+	}
+	rest := time.Duration(20 * *seconds * float64(time.Second))
+	time.Sleep(rest)
+	cpu, packets = cpuSeconds(procs...), s.packets()
+	time.Sleep(rest)
+	return max(cpuSeconds(procs...)-cpu, 0.01), max(s.packets()-packets, 1) // at least one tick of each counter
+}
+
+var socketPackets = regexp.MustCompile(`\bsegs_(?:out|in):(\d+)`)
+
+// packets is like peerBytes.
+func (s *site) packets() (sum float64) {
+	for _, server := range s.all() {
+		for _, m := range socketPackets.FindAllStringSubmatch(s.exec("ss", "-tinH", "src", server.peer), -1) {
+			sum += must(strconv.ParseFloat(m[1], 64))
+		}
+	}
+	return sum
+}
+
+// hangs times a write at the door while the master of vol0 is stopped.
+func (s *site) hangs(job string) {
+	for range *rounds {
+		for _, server := range s.servers {
+			server.await("healthy", healthy)
+		}
+		status := must(s.servers[0].api.Status(s.brief()))
+		master := s.servers[slices.IndexFunc(s.servers, func(m *server) bool { return m.id == status.Volume("vol0").Master })]
+		c := s.door.open("vol0?client=bench")
+		c.write(0, slices.Repeat([]byte{1}, blockSize))
+		check(master.proc.Signal(syscall.SIGSTOP))
+		s.record(job, figures{pause: timed(func() { c.write(0, slices.Repeat([]byte{2}, blockSize)) })})
+		check(master.proc.Signal(syscall.SIGCONT))
+		c.Conn.Close()
+		time.Sleep(time.Second) // until it has noticed
+	}
+}
+
+var kernelPauses = regexp.MustCompile(`stop of \w+: (\S+)`)
+
+// kernelPause takes its figures from the test that mounts a volume in a real kernel.
+func (b *bench) kernelPause() {
+	root := filepath.Dir(must(output(context.Background(), "go", "env", "GOMOD")))
+	if _, err := os.Stat(root + "/bin/kernel/new"); err != nil {
+		fmt.Fprintln(os.Stderr, "the pause of a file system is left out; `make uml` fetches its kernel")
+		return
+	}
+	out := b.exec("env", fmt.Sprint("BLOCKREPL_FAILOVERS=", *rounds), "go", "test", "-count=1", "-v", root+"/cmd/blockrepl/e2e", "-run", "TestKernelClientPauses/stop")
+	for _, m := range kernelPauses.FindAllStringSubmatch(out, -1) {
+		b.record(kernelClient, figures{pause: must(time.ParseDuration(m[1])).Seconds()})
+	}
+}
+
+func (r *result) idleTable() string { return r.verdicts(idleAims) }

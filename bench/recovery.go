@@ -1,0 +1,157 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/blockrepl/blockrepl/blockrepl/client"
+)
+
+// The jobs and units of the part recovery.
+const (
+	newCopy, restoreOfThree = "a new copy", "a restore of three copies"
+	largeOnDisk             = ", ten times the size on a disk"
+
+	ofNbdcopy    = "× the time of nbdcopy"
+	besideLight  = "of its own speed beside 100 writes a second"
+	besideSteady = "of its own speed beside a steady writer"
+	writerKeeps  = "of the steady writer's rate"
+)
+
+// recovery times a new copy and a restore, beside nbdcopy of the same bytes.
+func (b *bench) recovery() {
+	b.recoverAt(inMemory, sizeBytes(), func(r *recoverySite) {
+		for range *rounds {
+			plain, rate := r.nbdcopy(), r.fio(r.servers[0].engine("small"), writeLone.plain()+lasting(2))[iops]
+			for _, a := range r.acts() {
+				alone, _ := r.timeBeside(a, "")
+				light, _ := r.timeBeside(a, writeLone.plain()+"--rate_iops=100")
+				steady, kept := r.timeBeside(a, writeLone.plain())
+				b.record(a.name, figures{"s": alone, ofNbdcopy: alone / plain, besideLight: alone / light, besideSteady: alone / steady, writerKeeps: kept / rate})
+			}
+		}
+	})
+	checkOnDisk()
+	b.recoverAt(onDisk(), diskTimes*sizeBytes(), func(r *recoverySite) {
+		plain := r.nbdcopy()
+		for _, a := range r.acts() {
+			alone, _ := r.timeBeside(a, "")
+			b.record(a.name+largeOnDisk, figures{"s": alone, ofNbdcopy: alone / plain})
+		}
+	})
+}
+
+// recoverySite has a full, archived vol0 and a small volume on its servers, and a spare server.
+type recoverySite struct {
+	*site
+	spare *server
+}
+
+func (b *bench) recoverAt(parent string, size int64, measure func(*recoverySite)) {
+	b.use(parent)
+	defer os.RemoveAll(b.dir)
+	s, archive := b.newSite(4, false), subdir(b.dir)
+	defer s.all().remove()
+	for _, server := range s.servers {
+		server.keys += fmt.Sprintf("\narchive = {url = %q}", "file://"+archive)
+	}
+	s.all().useTLS()
+	s.start()
+	r := &recoverySite{s, s.servers[3]}
+	s.servers = s.servers[:3]
+	s.create("vol0", size)
+	s.create("small", 32<<20)
+	s.fill(s.servers[0].engine("vol0"))
+	s.command("backup", "wait", "vol0", "--timeout", "30m")
+	measure(r)
+}
+
+// nbdcopy returns the seconds in which vol0 is copied to a file and synced: the better of two, since a disturbed one
+// would flatter the servers.
+func (r *recoverySite) nbdcopy() float64 {
+	once := func() float64 {
+		path := subdir(r.dir) + "/plain"
+		defer os.Remove(path)
+		return timed(func() { r.exec("nbdcopy", "--flush", r.servers[0].export("vol0"), path) })
+	}
+	return min(once(), once())
+}
+
+// act is a recovery, and the steps that remove its result.
+type act struct {
+	name     string
+	do, undo func()
+}
+
+func (r *recoverySite) acts() []act {
+	master, spare := r.servers[0], r.spare.id
+	return []act{{newCopy, func() {
+		r.command("volume", "member", "add", "vol0", spare)
+		for end := time.Now().Add(time.Hour); !slices.Contains(r.status("vol0").InSync, spare); time.Sleep(20 * time.Millisecond) {
+			if r.spare.proc.checkRunning(); time.Now().After(end) {
+				failf("server %s is not in sync after an hour", spare)
+			}
+		}
+	}, func() {
+		r.command("volume", "member", "remove", "vol0", spare, "--yes")
+		r.retry(master.proc, func() {
+			_ = catch(func() { r.command("volume", "remove", "vol0", "--copy", spare, "--yes") }) // it may have set it aside by itself
+			r.purge("vol0")
+		})
+	}}, {restoreOfThree, func() {
+		r.command("backup", "restore", "back", "--source", "vol0", "--servers", "a,b,c")
+	}, func() {
+		r.command("volume", "remove", "back", "--yes")
+		r.retry(master.proc, func() { r.purge("back") })
+	}}}
+}
+
+// purge deletes what is kept of a volume, since a former copy would spare the next round its work.
+func (r *recoverySite) purge(name string) {
+	kept := regexp.MustCompile(name + `~\w+`).FindString(r.exec(*binary, "volume", "list", "--all", "--admin", r.servers[0].admin))
+	if kept == "" {
+		failf("nothing of %s is set aside", name)
+	}
+	r.command("volume", "remove", kept, "--yes")
+}
+
+func (r *recoverySite) status(name string) client.VolumeStatus {
+	s := must(r.servers[0].api.Status(r.brief()))
+	return *s.Volume(name)
+}
+
+// timeBeside returns the seconds of an act beside a load of the small volume, and that load's rate meanwhile.
+func (r *recoverySite) timeBeside(a act, load string) (took, rate float64) {
+	defer time.Sleep(2 * time.Second) // in which the servers free the space
+	defer a.undo()
+	r.exec("sync", "-f", r.dir)
+	if load != "" {
+		fio := r.spawn("fio", slices.Concat([]string{"fio", "--name=bench", "--thread", "--time_based=1", "--runtime=1h", "--norandommap=1", "--refill_buffers=1"},
+			strings.Fields(load), r.servers[0].engine("small"))...)
+		defer fio.kill()
+		defer fio.checkRunning()
+		time.Sleep(time.Second)
+	}
+	before := r.status("small").Last
+	took = timed(a.do)
+	return took, float64(r.status("small").Last-before) / took
+}
+
+func (r *result) recoveryTable() string { return r.verdicts(recoveryAims) }
+
+// verdicts returns a table of aims. One without a figure says so.
+func (r *result) verdicts(aims []aim) string {
+	var rows [][]string
+	for _, a := range aims {
+		goal, got, verdict := r.judge(a.target)
+		if verdict == "" {
+			got = "not measured"
+		}
+		rows = append(rows, []string{a.text, goal, got, verdict})
+	}
+	return table([]string{"", "goal", "measured", ""}, rows)
+}
