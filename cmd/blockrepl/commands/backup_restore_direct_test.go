@@ -97,7 +97,7 @@ func TestRestoreFillsTheImagesAndIsArchivedByABase(t *testing.T) {
 			o.T.Errorf("%d bytes were uploaded as records", n)
 		}
 		o.do("backup restore --all db", 0, "")
-		wantAll(t, o.do("backup restore again --source "+o.Servers[0].Volume("db").UUID().String(), 0, "again holds"), "iops=500", "history=1h")
+		wantAll(t, o.do("backup restore again --source "+o.Servers[0].Volume("db").UUID().String(), 0, "again holds"), "iops 500", "history 1h")
 		o.wantImages("again", content)
 
 		o.do("backup restore again --source db@half", 0, "again holds") // no client has written to it
