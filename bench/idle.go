@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
@@ -80,6 +82,9 @@ func (s *site) hangs(job string) {
 		c := s.door.open("vol0?client=bench")
 		c.write(0, slices.Repeat([]byte{1}, blockSize))
 		check(master.proc.Signal(syscall.SIGSTOP))
+		for must(must(procfs.NewProc(master.proc.Pid)).Stat()).State != "T" { // until then it may still answer
+			master.proc.checkRunning()
+		}
 		s.record(job, figures{pause: timed(func() { c.write(0, slices.Repeat([]byte{2}, blockSize)) })})
 		check(master.proc.Signal(syscall.SIGCONT))
 		c.Conn.Close()
