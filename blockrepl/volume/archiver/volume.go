@@ -48,6 +48,8 @@ type Volume interface {
 	StatusSoon(context.Context) (replica.Status, error)
 	// Writers returns the identities that have attached to the volume, each with its newest generation.
 	Writers(context.Context) (map[string]record.Seq, error)
+	// Restoring reports whether the volume holds only an unfinished restore.
+	Restoring(context.Context) bool
 	// Suspect reports whether verify found that the local image may be damaged.
 	Suspect() bool
 	// LeftOut says why the volume must not be archived, or is "".
