@@ -135,7 +135,7 @@ func (r *Replica) peer(id record.ServerID) *peer {
 	return nil
 }
 
-// setPeers makes the peer list match members.
+// setPeers makes the peer list match members. The other side of a split brain stays: removing it resolves nothing.
 func (r *Replica) setPeers(members []roster.Member) {
 	var peers []*peer
 	for _, m := range members {
@@ -151,6 +151,11 @@ func (r *Replica) setPeers(members []roster.Member) {
 			p.probation.At = probation.Behind
 		}
 		peers = append(peers, p)
+	}
+	for _, p := range r.peers {
+		if p.split && !slices.Contains(peers, p) {
+			peers = append(peers, p)
+		}
 	}
 	slices.SortFunc(peers, func(a, b *peer) int { return a.id.Compare(b.id) })
 	for _, p := range r.peers {

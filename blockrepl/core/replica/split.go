@@ -94,7 +94,8 @@ func (r *Replica) pollOtherSide() {
 		if !p.split {
 			continue
 		}
-		if p.greeting != nil && !p.greeting.SplitBrain { // our last greeting may predate our side's first durable record
+		// Our last greeting may predate our side's first durable record, and a side that has removed us ignores a Query.
+		if g := p.greeting; g != nil && (!g.SplitBrain || !contains(g.State.MemberIDs(), r.cfg.Self)) {
 			r.send(p, r.greeting())
 		}
 		r.send(p, &wire.Query{})

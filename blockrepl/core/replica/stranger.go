@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 
+	"github.com/blockrepl/blockrepl/blockrepl/core/replica/epochs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
 	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/blockrepl/core/wire"
@@ -27,9 +28,18 @@ func (r *Replica) onStranger(id record.ServerID, session uint64, g *wire.Greetin
 		return
 	}
 	r.strangers[i].greeting = g
+	if m, belongs := g.State.Member(id); belongs && r.peer(id) == nil && r.forkedOff(id, g) {
+		r.setPeers(append(r.known(), m)) // the operator can keep this side only if it reports the split brain too
+	}
 	if st, ok := r.InForce(); ok && g.UUID == st.UUID && newer(st, &g.State) && contains(g.State.MemberIDs(), id) {
 		r.out.Sends = append(r.out.Sends, Send{id, session, &wire.StateUpdate{State: *st}}) // it was removed
 	}
+}
+
+// forkedOff reports whether a non-member is on a forced side of a split brain.
+func (r *Replica) forkedOff(id record.ServerID, g *wire.Greeting) bool {
+	return len(g.State.Forks) > 0 && g.UUID == r.hard.State.UUID && r.volumeMismatch(g).Why == "" && !r.blank() && !r.removed() &&
+		epochs.Parted(r.side(), epochs.SideOf(id, g))
 }
 
 // fromStranger handles other messages from a non-member. A Join is refused explicitly, because its sender
@@ -59,11 +69,15 @@ func (r *Replica) learnMembers(g *wire.Greeting) {
 	if _, ok := st.Member(r.cfg.Self); !ok && !r.blank() || g.UUID.IsZero() || r.volumeMismatch(g).Why != "" || !newer(st, &r.hard.State) {
 		return
 	}
-	var known []roster.Member
+	r.setPeers(roster.Everyone(r.known(), st.Members))
+}
+
+// known returns the peers as members.
+func (r *Replica) known() (list []roster.Member) {
 	for _, p := range r.peers {
-		known = append(known, roster.Member{Server: p.server(), Role: p.role})
+		list = append(list, roster.Member{Server: p.server(), Role: p.role})
 	}
-	r.setPeers(roster.Everyone(known, st.Members))
+	return list
 }
 
 // unconfirmed returns the servers of Config.Outside that have not yet denied having the volume. An empty
