@@ -9,6 +9,7 @@ import (
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica/health"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/nbd/nbdclient"
 )
 
@@ -27,12 +28,31 @@ type split struct {
 	v             *ledger
 	name          string
 	winner, loser *machine
+	fork          uint64 // of the loser's promotion; 0: that was refused
 }
 
 func (z *split) has(v *ledger) bool { return z != nil && z.v == v }
 
-func (z *split) resolution() string {
+// resolution returns the command that keeps the rightful side, whose master may have changed since the split.
+func (t *trial) resolution(z *split) string {
+	var newest roster.Roster
+	for _, m := range t.awake() {
+		if r := rosterAt(m, z.v); newest.Compare(&r) < 0 && !slices.ContainsFunc(r.Forks, func(f roster.Fork) bool { return f.ID == z.fork }) {
+			newest, z.winner = r, t.machineOf(r.Master())
+		}
+	}
 	return "volume resolve " + z.name + " --winner " + z.winner.name + " --disconnect"
+}
+
+// rosterAt returns the roster that a running server has accepted, or the zero one.
+func rosterAt(m *machine, v *ledger) (r roster.Roster) {
+	p := m.process()
+	p.use(func(context.Context) {
+		if own := p.srv.VolumeByID(v.volumeID()); own != nil {
+			r = *own.State().Accepted
+		}
+	})
+	return r
 }
 
 func (t *trial) splitBrain(s *scene) func() {
@@ -51,6 +71,9 @@ func (t *trial) splitBrain(s *scene) func() {
 	reconnect := t.cut(s)
 	time.Sleep(4 * peerTimeout)
 	t.typeLine(z.loser, "volume promote "+z.name+" --old-master-dead --accept-loss", patienceMax)
+	if r := rosterAt(z.loser, z.v); r.Master() == z.loser.id && len(r.Forks) > 0 {
+		z.fork = r.Forks[len(r.Forks)-1].ID
+	}
 	t.writeAstray(z)
 	reconnect()
 	calming := t.calming
@@ -79,7 +102,8 @@ func (t *trial) writeAstray(z *split) {
 // endSplit resolves until all servers of the volume have one master, and then drops the records that were set aside.
 func (t *trial) endSplit(z *split) {
 	for began := time.Now(); !t.isUnited(z); time.Sleep(2 * peerTimeout) {
-		if a, _ := t.typeLine(z.winner, z.resolution(), patienceMax); time.Since(began) > fleetSettleMax {
+		line := t.resolution(z)
+		if a, _ := t.typeLine(z.winner, line, patienceMax); time.Since(began) > fleetSettleMax {
 			t.errorf("the split brain of %s cannot be resolved: %s", z.name, a.stderr)
 			return
 		}
@@ -114,8 +138,9 @@ func (t *trial) isUnited(z *split) bool {
 // resolve ends the split brain. Without one it must do no harm.
 func (t *trial) resolve(s *scene) *order {
 	if z := t.split; z != nil {
+		line := t.resolution(z)
 		s.m, s.v = z.winner, z.v
-		return &order{line: z.resolution()}
+		return &order{line: line}
 	}
 	return ofVolume(func(t *trial, s *scene, name string) *order {
 		if m := t.member(s, true); m != nil {
