@@ -223,12 +223,18 @@ func (f *facts) unfitness(p *replica.PeerStatus) string {
 }
 
 // slow also suspects a server that the master has not declared slow yet, because that takes longer than MasterAfter.
+//
+// The only slave is never slow. Its wait includes the network and the master's does not, so distance alone would bar it,
+// and writes wait for both disks whichever leads.
 func (f *facts) slow(p *replica.PeerStatus) bool {
-	others := f.status.Waits.Mean
+	others, alone := f.status.Waits.Mean, true
 	for i := range f.status.Peers {
-		if o := &f.status.Peers[i]; o != p {
-			others = max(others, o.Waits.Mean)
+		if o := &f.status.Peers[i]; o != p && o.Role == roster.Copy && o.InSync {
+			others, alone = max(others, o.Waits.Mean), false
 		}
+	}
+	if alone {
+		return false
 	}
 	return f.status.Slow.Server == p.Server || pace.Slow{Wait: p.Waits.Mean, Others: others}.Severe()
 }

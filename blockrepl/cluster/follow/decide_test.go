@@ -88,6 +88,10 @@ func TestMasterGoesOnlyToAFitServerWithTheOnlyWriter(t *testing.T) {
 		"slow":              {func(s *scene) { s.status.Slow.Server = b }, stays + "it is slow"},
 		"newly slow":        {func(s *scene) { s.status.Peers[0].Waits.Mean = 30 * time.Millisecond }, stays + "it is slow"},
 		"all are far apart": {func(s *scene) { s.status.Peers[0].Waits.Mean, s.status.Peers[1].Waits.Mean = time.Second, time.Second }, moves},
+		"the only slave is far": {func(s *scene) {
+			s.status.Peers[1].Role, s.status.Peers[1].InSync = roster.Witness, false
+			s.status.Slow.Server, s.status.Peers[0].Waits.Mean = b, 30*time.Millisecond
+		}, moves},
 		"moving":            {func(s *scene) { s.status.Config.Move.Cause = roster.Heal }, stays + "the volume's members are changing"},
 		"suspended":         {func(s *scene) { s.status.State = health.Suspended }, stays + "the volume is suspended"},
 		"another resyncs":   {func(s *scene) { s.status.Peers[1].State = health.Resync }, stays + "c is being resynced"},
