@@ -107,7 +107,11 @@ func (d *dealer) preparePairs(fault string, commands []string) {
 	d.Shuffle(len(commands), func(i, j int) { commands[i], commands[j] = commands[j], commands[i] })
 	slices.SortStableFunc(commands, func(a, b string) int { return slices.Index(last, a) - slices.Index(last, b) })
 	d.add(action{do: "calm"})
+	first := len(d.actions)
 	d.prepare()
+	// A snapshot from before the archive's first base may take a minute to get there, and `backup wait` would give up.
+	isSnapshot := func(a action) int { return map[bool]int{true: 1}[a.do == "snapshot"] }
+	slices.SortStableFunc(d.actions[first:], func(a, b action) int { return isSnapshot(a) - isSnapshot(b) })
 	d.volume = 0
 	if slices.Contains(commands, "look") {
 		for _, variant := range kinds["look"].variants {
