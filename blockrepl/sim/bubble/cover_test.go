@@ -5,37 +5,78 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
+	"testing"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
 
-// cover counts which fault met a server in which state, so that a run shows what it
+// tally counts which fault of the profile `writers` met a server in which state, so that a run shows what it
 // tried, and not only that it passed.
-type cover map[string]map[string]int
-
-func (c cover) add(fault, state string, n int) {
-	if c[fault] == nil {
-		c[fault] = map[string]int{}
-	}
-	c[fault][state] += n
+type tally struct {
+	mu    sync.Mutex
+	hits  map[string]int
+	cover map[string]map[string]int // by fault and state
 }
 
-// missing are the faults that never struck.
-func (c cover) missing() (names []string) {
+// Keys of hits.
+const (
+	plansPlayed = "plans"
+	undecided   = "undecided sectors"
+)
+
+// A plan in which many clients send much again and again has a dozen sectors that
+// nobody can decide about. More of them than undecidedMost for each plan, over
+// undecidedLeast plans or more, would mean that plans pass unjudged.
+const (
+	undecidedMost  = 1
+	undecidedLeast = 30
+)
+
+func (c *tally) hit(what string, n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.hits[what] += n
+}
+
+func (c *tally) struck(fault, state string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.cover[fault] == nil {
+		c.cover[fault] = map[string]int{}
+	}
+	c.cover[fault][state]++
+}
+
+// missing are the faults that never struck. Like the methods below, it runs between plans.
+func (c *tally) missing() (names []string) {
 	for _, name := range append(slices.Clone(allFaults), stranded) {
-		if len(c[name]) == 0 && !slices.Contains(names, name) {
+		if len(c.cover[name]) == 0 && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-func (c cover) String() string {
+// check logs the counts. With whole set, each fault must have struck: one that never does proves nothing.
+func (c *tally) check(t *testing.T, whole bool) {
+	t.Log(c)
+	played := c.hits[plansPlayed]
+	if n := c.hits[undecided]; played >= undecidedLeast && n > undecidedMost*played {
+		t.Errorf("%d sectors of %d plans cannot be decided within %d steps each", n, played, stepsMost)
+	}
+	if missing := c.missing(); whole && len(missing) > 0 {
+		t.Errorf("never tried in %d plans: %q", played, missing)
+	}
+}
+
+func (c *tally) String() string {
 	var b strings.Builder
-	for _, fault := range slices.Sorted(maps.Keys(c)) {
+	fmt.Fprint(&b, c.hits)
+	for _, fault := range slices.Sorted(maps.Keys(c.cover)) {
 		fmt.Fprintf(&b, "\n%-16s", fault)
-		for _, state := range slices.Sorted(maps.Keys(c[fault])) {
-			fmt.Fprintf(&b, "  %s %d", state, c[fault][state])
+		for _, state := range slices.Sorted(maps.Keys(c.cover[fault])) {
+			fmt.Fprintf(&b, "  %s %d", state, c.cover[fault][state])
 		}
 	}
 	return b.String()

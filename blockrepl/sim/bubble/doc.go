@@ -19,20 +19,20 @@
 //	client    writes, moves elsewhere, sends again          client_test.go
 //	operator  commands by the rules that status states      operator_test.go
 //	history   what clients saw; is it one disk?             history_test.go
-//	schedule  which faults come when                        schedule_test.go
+//	schedule  the plans of the profile writers              schedule_test.go
 //	fault     what each of them does                        fault_test.go
 //	pause     a server that sleeps and wakes up             pause_test.go
 //	upset     one disk loses what it had called durable     upset_test.go
 //	careless  an operator who does not look                 careless_test.go
 //	cover     which fault met which state                   cover_test.go
 //	replay    seeds, traces, and the proof that they repeat replay_test.go
-//	shorten   what a failing schedule needs                 shorten_test.go
+//	shorten   what a failing plan needs                     shorten_test.go
 //	fleet     many volumes that heal, and their oracle      fleet*_test.go
 //	rows      one test for each fault in the manual         row_*_test.go
 //
-// TestSchedules fights over one volume with several writers, whose history must be that of one disk, and replays the
-// journals at the end. A fleet's ledger knows one writer for each volume, so the two share the machines, disks and network,
-// but not their clients and operators. TestFleet plays everything else at once:
+// TestFleet plays the plans of all profiles. In `writers`, several clients fight over one volume, whose history must be that
+// of one disk, and the journals are replayed at the end; it has the clients, operator and faults above. The other profiles
+// have one writer for each of many volumes, and play everything else at once:
 //
 //	profile   draws a plan from a seed                      profile_test.go, motif_test.go
 //	plan      the cluster and its actions, also as a script plan_test.go, testdata/*.plan
@@ -52,7 +52,7 @@
 //	audit     compares the cluster with the ledger          audit_test.go
 //	stores    where copies lie, and what snapshots take     stores_test.go
 //	meetings  which command met which fault                 meetings_test.go, pairs_test.go
-//	random    the tests, and the shrinking of a plan        fleet_random_test.go
+//	random    the tests                                     fleet_random_test.go
 //
 // # Rules that make a bubble work
 //

@@ -62,18 +62,7 @@ func (s *schedule) pause(m *machine, least time.Duration) {
 }
 
 // met counts a fault by the server's state.
-func (s *schedule) met(name string, m *machine) {
-	state := m.doing()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.cover.add(name, state, 1)
-}
-
-func (s *schedule) hit(what string, n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.hits[what] += n
-}
+func (s *schedule) met(name string, m *machine) { s.struck(name, m.doing()) }
 
 func (s *schedule) has(name string) bool { return slices.Contains(s.names, name) }
 

@@ -1,25 +1,28 @@
 package bubble
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
 var (
-	fleets   = flag.Int("fleets", 0, "how many plans of each profile TestFleet plays; 0: a few, or as many as -length allows")
-	script   = flag.String("script", "", "a file with the only plan that TestFleetScripts plays")
-	keepOn   = flag.Bool("keep-going", false, "TestFleet goes on after a failure")
-	allPairs = flag.Bool("pairs", false, "the profile pairs plays until each command has met each fault, and fails otherwise")
-	showMeet = flag.Bool("meetings", false, "TestFleet prints how often each command has met each fault")
+	length    = flag.Duration("length", 0, "TestFleet plays each profile for so long; 0: see -fleets")
+	shortenIt = flag.Bool("shorten", true, "look which actions a failing plan needs, for 2 minutes")
+	fleets    = flag.Int("fleets", 0, "how many plans of each profile TestFleet plays; 0: a few, or as many as -length allows")
+	script    = flag.String("script", "", "a file with the only plan that TestFleetScripts plays")
+	keepOn    = flag.Bool("keep-going", false, "TestFleet goes on after a failure")
+	allPairs  = flag.Bool("pairs", false, "the profile pairs plays until each command has met each fault, and fails otherwise")
+	showMeet  = flag.Bool("meetings", false, "TestFleet prints how often each command has met each fault")
 )
+
+// coverSeeds is the most plans in which each fault of the profile `writers` must strike.
+const coverSeeds = 250
 
 // TestFleet plays random plans of each profile.
 func TestFleet(t *testing.T) {
@@ -30,8 +33,9 @@ func TestFleet(t *testing.T) {
 			if closing { // from the start of a round in which the faults come first
 				first += 2*pairSeeds() - first%(2*pairSeeds())
 			}
+			covering := pr.name == "writers" && *length == 0 && *fleets == 0 && *oneSeed == 0 && !testing.Short()
 			began, seed, played := time.Now(), first, 0
-			for ; pr.goesOn(int(seed-first), began) && (*keepOn || !t.Failed()); seed++ {
+			for ; (pr.goesOn(int(seed-first), began) || covering && played < coverSeeds && len(met.tally.missing()) > 0) && (*keepOn || !t.Failed()); seed++ {
 				if _, gaps := met.gapsOf(seed); closing && len(gaps) == 0 {
 					continue
 				}
@@ -41,10 +45,13 @@ func TestFleet(t *testing.T) {
 					t.Logf("seed %d needs no more than this script; keep it in testdata, or play it with -run TestFleetScripts -script FILE:\n%v", seed, shrink(t, p))
 				}
 				if fault, gaps := met.gapsOf(seed); pr.name == "pairs" && len(gaps) > 0 {
-					t.Logf("after seed %d, %s has not met %v", seed, fault, gaps)
+					t.Logf("after seed %d, %s has not met %v; later seeds try again", seed, fault, gaps)
 				}
 			}
 			t.Logf("played %d seeds from %d", played, first)
+			if pr.name == "writers" {
+				met.tally.check(t, covering && !t.Failed())
+			}
 			if closing && (*keepOn || !t.Failed()) {
 				met.wantNoGaps(t)
 			}
@@ -103,53 +110,4 @@ func playWatched(t *testing.T, p *plan, met *meetings) {
 	})
 	defer stuck.Stop()
 	play(t, p, met)
-}
-
-// complaint is complaintOf for a plan.
-func complaint(ctx context.Context, t *testing.T, p *plan) string {
-	name := filepath.Join(t.TempDir(), "candidate.plan")
-	if err := os.WriteFile(name, []byte(p.String()), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	return complaintOf(ctx, "-test.run=^TestFleetScripts$", "-script="+name)
-}
-
-// shrink returns a part of a failing plan that fails in the same way.
-func shrink(t *testing.T, p *plan) *plan {
-	ctx, cancel := context.WithTimeout(t.Context(), shortenMax)
-	defer cancel()
-	want := complaint(ctx, t, p)
-	return smallest(p, func(less *plan) bool { return want != "" && ctx.Err() == nil && complaint(ctx, t, less) == want })
-}
-
-// smallest leaves out ever smaller runs of actions, from the end, and then the extras of the cluster.
-func smallest(p *plan, fails func(*plan) bool) *plan {
-	for run := max(1, len(p.actions)/3); run > 0; run /= 2 {
-		for end := len(p.actions); end > 0; end -= run {
-			if less := (&plan{p.setup, slices.Delete(slices.Clone(p.actions), max(0, end-run), end)}); fails(less) {
-				p = less
-			}
-		}
-	}
-	for _, simplify := range []func(*setup){func(s *setup) { s.archive = false }, func(s *setup) { s.balance = false }, func(s *setup) { s.doors = 0 }, func(s *setup) { s.drives = 0 }} {
-		less := *p
-		simplify(&less.setup)
-		if less.setup != p.setup && fails(&less) {
-			p = &less
-		}
-	}
-	return p
-}
-
-func TestShrinkingKeepsWhatAFailureNeeds(t *testing.T) {
-	p := profiles[0].draw(seedOf())
-	p.archive, p.drives = true, 2
-	needed := []action{{do: "crash", n: -1}, {do: "rename", n: -1}}
-	p.actions = slices.Insert(append(p.actions, needed[1]), 2, needed[0])
-	got := smallest(p, func(p *plan) bool {
-		return p.drives > 0 && slices.Contains(p.actions, needed[0]) && slices.Contains(p.actions, needed[1])
-	})
-	if !slices.Equal(got.actions, needed) || got.archive || got.drives == 0 {
-		t.Errorf("got %v", got)
-	}
 }

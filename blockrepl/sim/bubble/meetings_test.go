@@ -13,10 +13,11 @@ type meetings struct {
 	mu     sync.Mutex
 	counts map[[2]string]int // by command and column; the command "" counts the faults themselves
 	worked map[string]bool   // the commands of the program, such as "volume create", that have succeeded
+	tally  tally
 }
 
 func newMeetings() *meetings {
-	return &meetings{counts: map[[2]string]int{}, worked: map[string]bool{}}
+	return &meetings{counts: map[[2]string]int{}, worked: map[string]bool{}, tally: tally{hits: map[string]int{}, cover: map[string]map[string]int{}}}
 }
 
 func (m *meetings) struck(fault string) { m.typed("", []string{fault}, "") }

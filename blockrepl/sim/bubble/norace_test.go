@@ -3,11 +3,9 @@
 package bubble
 
 import (
-	"math"
 	"os"
 	"runtime"
 	"testing"
-	"time"
 )
 
 // TestMain runs the bubbles on one thread. Their goroutines mostly hand work to each other, so a second
@@ -18,10 +16,3 @@ func TestMain(m *testing.M) {
 	}
 	m.Run()
 }
-
-const (
-	// coverSeeds is the most seeds that TestCoverage plays.
-	coverSeeds = 250
-
-	schedulesMax time.Duration = math.MaxInt64
-)

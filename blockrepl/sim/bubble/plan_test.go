@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -39,6 +40,9 @@ type setup struct {
 	certs   bool // the servers have certificates, although their links stay plain
 	mib     int  // the size of a new volume; 0: the least. Clients verify only its beginning
 	lone    bool // there is one volume and no snapshot, so a journal can hang; see fleet.mayHang
+
+	writers   bool // several clients share one volume, and the actions are mishaps; see schedule_test.go
+	snapshots bool // of that volume are taken throughout
 }
 
 // action is a fault, a command or a wait.
@@ -64,7 +68,7 @@ const (
 
 var manners = []string{"", "", "", "", "", interrupted, interrupted, repeated, repeated, dry, overriding}
 
-// kind is one sort of action. It has one of the three functions.
+// kind is one sort of action. All but mishap have one of the three functions.
 type kind struct {
 	fault    func(*trial, *scene) (undo func()) // nil: it was skipped
 	command  func(*trial, *scene) *order        // likewise
@@ -92,6 +96,8 @@ func (s *setup) fields() *flag.FlagSet {
 	f.BoolVar(&s.certs, "certs", false, "")
 	f.IntVar(&s.mib, "mib", 0, "")
 	f.BoolVar(&s.lone, "lone", false, "")
+	f.BoolVar(&s.writers, "writers", false, "")
+	f.BoolVar(&s.snapshots, "snapshots", false, "")
 	return f
 }
 
@@ -161,8 +167,15 @@ func (p *plan) add(word string, fields []string) error {
 	if _, ok := kinds[word]; !ok {
 		return fmt.Errorf("there is no action %q", word)
 	}
-	p.actions = append(p.actions, action{do: word})
-	return setFields(p.actions[len(p.actions)-1].fields(), fields)
+	a := action{do: word}
+	if err := setFields(a.fields(), fields); err != nil {
+		return err
+	}
+	if name := strings.ReplaceAll(a.with, "-", " "); p.writers && word != "wait" && (word != "mishap" || name != stranded && !slices.Contains(allFaults, name)) {
+		return fmt.Errorf("a cluster with writers=true has no action %q", a)
+	}
+	p.actions = append(p.actions, a)
+	return nil
 }
 
 func setFields(f *flag.FlagSet, fields []string) error {
@@ -183,7 +196,8 @@ func TestPlanSurvivesItsScript(t *testing.T) {
 			t.Errorf("%s: got %v, %v; want %v", pr.name, got, err, want)
 		}
 	}
-	for _, script := range []string{"", "cluster servers=3\ndance", "cluster servers=3\ncrash for=long", "cluster servers=3 colour=red"} {
+	for _, script := range []string{"", "cluster servers=3\ndance", "cluster servers=3\ncrash for=long", "cluster servers=3 colour=red",
+		"cluster servers=3 writers=true\ncrash", "cluster servers=3 writers=true\nmishap with=dance"} {
 		if _, err := parsePlan(script); err == nil {
 			t.Errorf("%q is accepted", script)
 		}

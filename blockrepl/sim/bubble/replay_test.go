@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"hash/fnv"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -18,10 +19,12 @@ import (
 )
 
 var (
-	oneSeed  = flag.Uint64("seed", 0, "the seed to play first; TestSchedules plays no other")
+	oneSeed  = flag.Uint64("seed", 0, "the seed to play first")
 	fresh    = flag.Bool("fresh", false, "draw the first seed, instead of starting at 1")
 	tracesTo = flag.String("traces", "", "write the whole trace of each run, with its traffic, to this directory, as TEST.SEED")
-	replays  = flag.Int("replays", 50, "how many schedules TestSeedsReplay plays twice")
+	replays  = flag.Int("replays", 50, "how many plans of the profile writers TestSeedsReplay plays twice")
+	live     = flag.Bool("live", false, "print what happens when it happens, for a plan that hangs")
+	showAll  = flag.Bool("whole", false, "a failure shows all that happened")
 )
 
 // seedOf returns a test's first seed. It is fixed by default, so that a test which begins to fail points at a change.
@@ -44,9 +47,6 @@ func generator(seed uint64, name string) *rand.Rand {
 
 // replayCommand returns the command that plays a test again from a seed.
 func replayCommand(test string, seed uint64) string {
-	if top, _, _ := strings.Cut(test, "/"); top == "TestSchedules" || top == "TestSaved" || top == "TestCoverage" {
-		test = "TestSchedules" // all three play its schedules
-	}
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(test), "/", "$/^") + "$"
 	return fmt.Sprintf("go run ./blockrepl/sim/replay -run '%s' -seed %d", pattern, seed)
 }
@@ -90,10 +90,15 @@ func TestSeedsReplay(t *testing.T) {
 		t.Skip("needs the edited runtime: go run ./blockrepl/sim/replay")
 	}
 	const plans = 3
-	args := []string{"-test.run=^TestSchedules$|^TestFleet$/^all$", fmt.Sprint("-from=", firstSchedule()), fmt.Sprint("-schedules=", *replays),
-		fmt.Sprint("-fleets=", plans), "-shorten=false"}
-	first := traces(t, "GOGC=400", args...)
-	second := traces(t, "GOGC=250", append(args, "-test.shuffle=on")...)
+	seed := fmt.Sprint("-seed=", seedOf()+coverSeeds) // TestFleet has played the earlier ones
+	first, second := map[string][]string{}, map[string][]string{}
+	for profile, n := range map[string]int{"writers": *replays, "all": plans} {
+		args := []string{"-test.run=^TestFleet$/^" + profile + "$", seed, fmt.Sprint("-fleets=", n), "-shorten=false"}
+		maps.Copy(first, traces(t, "GOGC=400", args...))
+		args[0] = "-test.run=^TestCutOffServerCannotKnowASnapshot$|" + strings.TrimPrefix(args[0], "-test.run=")
+		maps.Copy(second, traces(t, "GOGC=250", args...))
+	}
+	maps.DeleteFunc(second, func(name string, _ []string) bool { return !strings.HasPrefix(name, "TestFleet") })
 	if want := *replays + plans; len(first) != want || len(second) != want {
 		t.Fatalf("got %d and %d traces, want %d", len(first), len(second), want)
 	}

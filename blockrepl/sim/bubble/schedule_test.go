@@ -1,9 +1,7 @@
 package bubble
 
 import (
-	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -18,150 +16,129 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-var (
-	schedules = flag.Int("schedules", 60, "how many random schedules run")
-	length    = flag.Duration("length", 0, "run random schedules for so long, however many; 0: -schedules of them")
-	fromFlag  = flag.Uint64("from", 0, "the first of the schedules; 0: see -seed and -fresh")
-	shortenIt = flag.Bool("shorten", true, "look which faults a failing seed needs, for 2 minutes")
-	live      = flag.Bool("live", false, "print what happens when it happens, for a schedule that hangs")
-	offFlag   = flag.String("off", "", "faults that never strike, by name, separated by commas")
-	faultsFor = flag.Duration("faults-for", 0, "how long faults strike; 0: drawn from the seed")
-	showAll   = flag.Bool("whole", false, "a failure shows all that happened")
-)
+// In the profile `writers`, several clients fight over one volume while servers, disks and links fail. Then all heals,
+// and every server must hold one disk's worth of bytes. The ledger of the other profiles knows one writer for each
+// volume, so these plans have actions and oracles of their own.
+
+func init() {
+	kinds["mishap"] = kind{needs: func(s *setup) bool { return s.writers }}
+}
+
+// contest is the part of such a plan's setup that follows from its seed.
+type contest struct {
+	shared, reflinks, witness bool
+	onDegraded                roster.OnDegraded
+	slow, delay               time.Duration
+	memTable                  uint64
+	large, ring, keep         int64
+	careless                  bool     // the operator
+	patient                   bool     // clients stay at their server as long as it lets them
+	names                     []string // of the faults that the plan draws from
+}
+
+// drawContest also returns the generator for the further choices.
+func drawContest(p *setup) (c contest, r *rand.Rand) {
+	r = randOf(p.seed, 's')
+	r.IntN(5) // the number of servers
+	c = contest{shared: r.IntN(2) == 0, onDegraded: roster.Suspend, memTable: 128 << 10, ring: 1 << 20}
+	if r.IntN(5) == 0 {
+		c.onDegraded = roster.Continue
+	}
+	if r.IntN(2) == 0 {
+		c.slow, c.memTable = time.Duration(r.Int64N(int64(40*time.Millisecond))), 4<<20
+	} else if randOf(p.seed, 'p').IntN(2) == 0 { // most writes go into payload files
+		c.large, c.reflinks = 300, randOf(p.seed, 'o').IntN(3) > 0
+	}
+	if r.IntN(2) == 0 {
+		c.ring = 64 << 10
+	}
+	if r.IntN(3) == 0 {
+		c.keep = 64 << 10 // absent servers need a resync
+	}
+	c.delay = []time.Duration{100 * time.Microsecond, 2 * time.Millisecond, 50 * time.Millisecond}[r.IntN(3)]
+	c.careless = p.servers > 1 && r.IntN(4) == 0
+	for _, name := range allFaults {
+		n := 2
+		if slices.Contains(carelessFaults, name) {
+			n = 1
+		}
+		if r.IntN(n) == 0 && (c.careless || !slices.Contains(carelessFaults, name)) {
+			c.names = append(c.names, name)
+		}
+	}
+	c.patient = r.IntN(3) == 0
+	if p.servers > 2 && !c.careless && c.onDegraded != roster.Continue && randOf(p.seed, 'm').IntN(2) == 0 {
+		c.onDegraded = roster.Majority
+		c.without("old copy") // it needs an operator to choose the new master
+	}
+	c.witness = p.servers > 2 && !c.careless && randOf(p.seed, 'w').IntN(3) == 0
+	if p.servers > 1 && !c.careless && randOf(p.seed, 'h').IntN(3) == 0 {
+		c.names = append(c.names, stranded, stranded)
+	}
+	if p.snapshots {
+		c.slow = 0
+		c.without(notWithSnapshots...)
+	}
+	return c, r
+}
+
+func (c *contest) without(names ...string) {
+	c.names = slices.DeleteFunc(c.names, func(name string) bool { return slices.Contains(names, name) })
+}
+
+// contestedVolume deals a plan of the profile.
+func contestedVolume(d *dealer) {
+	d.setup = setup{seed: d.seed, servers: 1 + min(2, randOf(d.seed, 's').IntN(5)), writers: true, snapshots: randOf(d.seed, 'b').IntN(3) == 0}
+	d.dealMishaps()
+}
+
+func (d *dealer) dealMishaps() {
+	c, _ := drawContest(&d.setup)
+	r := randOf(d.seed, 'f')
+	after := time.Duration(r.Int64N(int64(3 * time.Second)))
+	for range r.IntN(12) {
+		a := action{do: "wait", after: after, n: int(r.Uint64())}
+		if len(c.names) > 0 {
+			a.do, a.with = "mishap", strings.ReplaceAll(c.names[r.IntN(len(c.names))], " ", "-")
+		}
+		d.actions = append(d.actions, a)
+		after = time.Duration(r.ExpFloat64() * float64(1500*time.Millisecond))
+	}
+	d.actions = append(d.actions, action{do: "wait", after: after})
+}
 
 // refuse fails the test for an error reply to a change. Even a full disk must not cause one, since it would
 // abort a file system's journal.
 func (w *world) refuse(err error) { w.errorf("a client got an error: %v", err) }
 
-// TestSchedules: clients write, read and move while servers, disks and links fail;
-// then everything heals, and every server must hold one disk's worth of bytes.
-func TestSchedules(t *testing.T) {
-	c := &campaign{t: t, began: time.Now(), hits: map[string]int{}, cover: cover{}}
-	if testing.Short() {
-		*schedules = min(*schedules, 3)
-	}
-	first := cmp.Or(*fromFlag, firstSchedule())
-	if *oneSeed != 0 {
-		c.play(*oneSeed)
-	} else {
-		t.Logf("first seed %d", first)
-	}
-	for *oneSeed == 0 && !t.Failed() && (*length != 0 && time.Since(c.began) < *length || *length == 0 && c.played < *schedules && time.Since(c.began) < schedulesMax) {
-		c.play(first + uint64(c.played))
-	}
-	c.end()
-}
-
-// firstSchedule is seedOf, but above the seeds that TestSaved and TestCoverage play, which have no snapshots.
-func firstSchedule() uint64 { return max(seedOf(), slices.Max(always)+1) }
-
-// TestSaved plays the seeds that are kept.
-func TestSaved(t *testing.T) {
-	c := &campaign{t: t, began: time.Now(), hits: map[string]int{}, cover: cover{}}
-	for _, seed := range always {
-		c.play(seed)
-	}
-	c.end()
-}
-
-// TestCoverage plays fixed seeds and checks their coverage: a fault that never strikes
-// proves nothing.
-func TestCoverage(t *testing.T) {
-	if testing.Short() {
-		t.Skip("checks the simulator itself; `make test-all` runs it")
-	}
-	if coverSeeds == 0 {
-		t.Skip("the race detector plays too few")
-	}
-	c := &campaign{t: t, began: time.Now(), hits: map[string]int{}, cover: cover{}}
-	for seed := uint64(1); seed <= coverSeeds && !t.Failed(); seed++ {
-		c.play(seed)
-		if seed >= coverSeeds/3 && len(c.cover.missing()) == 0 {
-			break // further seeds are the job of TestSchedules
-		}
-	}
-	c.end()
-	for _, name := range c.cover.missing() {
-		t.Errorf("never tried in %d schedules: %s", c.played, name)
-	}
-}
-
-// campaign counts the schedules that a test played.
-type campaign struct {
-	t      *testing.T
-	began  time.Time
-	played int
-	hits   map[string]int
-	cover  cover
-}
-
-// A schedule in which many clients send much again and again has a dozen sectors that
-// nobody can decide about. More of them than undecidedMost for each schedule, over
-// undecidedLeast schedules or more, would mean that schedules pass unjudged.
-const (
-	undecidedMost  = 1
-	undecidedLeast = 30
-)
-
-// end logs the campaign's statistics.
-func (c *campaign) end() {
-	c.t.Log(c)
-	if n := c.hits["undecided sectors"]; c.played >= undecidedLeast && n > undecidedMost*c.played {
-		c.t.Errorf("%d sectors of %d schedules cannot be decided within %d steps each", n, c.played, stepsMost)
-	}
-}
-
-func (c *campaign) String() string {
-	return fmt.Sprintf("%d schedules: %v%v", c.played, c.hits, c.cover)
-}
-
-// play plays one seed. When it fails it is printed how to repeat it, and what is left
-// of it when it is shortened.
-func (c *campaign) play(seed uint64) {
-	s := &schedule{hits: map[string]int{}, cover: cover{}}
-	ok := c.t.Run(fmt.Sprint(seed), func(t *testing.T) {
-		rng := rand.New(rand.NewPCG(seed, 's'))
-		inBubble(t, seed, 1+min(2, rng.IntN(5)), func(w *world) { s.run(w, rng) })
-		s.hit("undecided sectors", s.w.history.undecided)
-		s.hit("replays of a whole journal", s.w.replayed)
-		if s.w.reflinks != nil {
-			s.hit("reflinked payloads", int(s.w.reflinks.Load()))
-		}
-	})
-	c.played++
-	for k, v := range s.hits {
-		c.hits[k] += v
-	}
-	for fault, states := range s.cover {
-		for state, n := range states {
-			c.cover.add(fault, state, n)
-		}
-	}
-	if !ok && *shortenIt {
-		c.t.Log(shorten(seed, s.cover))
+// playContest is play for these plans.
+func playContest(t *testing.T, p *plan, met *meetings) {
+	c, rng := drawContest(&p.setup)
+	s := &schedule{contest: c, snapshots: p.snapshots, tally: &met.tally}
+	inBubble(t, p.seed, p.servers, func(w *world) { s.run(w, rng, p.actions) })
+	s.hit(plansPlayed, 1)
+	s.hit(undecided, s.w.history.undecided)
+	s.hit("replays of a whole journal", s.w.replayed)
+	if s.w.reflinks != nil {
+		s.hit("reflinked payloads", int(s.w.reflinks.Load()))
 	}
 }
 
 // schedule is the course of one run.
 type schedule struct {
-	w     *world
-	rng   *rand.Rand
-	op    *operator
-	mu    sync.Mutex
-	hits  map[string]int // guarded by mu
-	cover cover          // guarded by mu
-	names []string       // of the faults that this schedule draws from
-	later sync.WaitGroup
-
-	patient   bool // clients stay at their server as long as it lets them
+	contest
+	*tally
+	w         *world
+	rng       *rand.Rand // of the present fault
+	op        *operator
+	later     sync.WaitGroup
 	snapshots bool // snapshots are taken
 }
 
 // run goes through the phases: faults, calm, perhaps a power cut of all, the end.
-func (s *schedule) run(w *world, rng *rand.Rand) {
-	s.w, s.rng = w, rng
-	s.op = newOperator(w)
-	s.profile()
+func (s *schedule) run(w *world, rng *rand.Rand, actions []action) {
+	s.w, s.op = w, newOperator(w)
+	s.equip()
 	w.bootAll()
 	stop := make(chan struct{})
 	ctx, cancel := context.WithCancel(context.Background())
@@ -188,7 +165,12 @@ func (s *schedule) run(w *world, rng *rand.Rand) {
 	}
 	stopSnapshots := make(chan struct{})
 	clients.Go(func() { s.takeSnapshots(stopSnapshots) })
-	s.faults()
+	for _, a := range actions {
+		if time.Sleep(a.after); a.do == "mishap" {
+			s.rng = w.rand(uint64(a.n))
+			s.fault(strings.ReplaceAll(a.with, "-", " "))
+		}
+	}
 	close(stopSnapshots)
 	s.later.Wait()
 	s.calm()
@@ -221,77 +203,20 @@ func (s *schedule) run(w *world, rng *rand.Rand) {
 	w.equal()
 }
 
-// profile draws the kind of cluster.
-func (s *schedule) profile() {
-	w, r := s.w, s.rng
-	w.volume.Shared = r.IntN(2) == 0
-	if r.IntN(5) == 0 {
-		w.volume.OnDegraded = roster.Continue
+// equip prepares the world before its first start.
+func (s *schedule) equip() {
+	w := s.w
+	w.volume.Shared, w.volume.OnDegraded, w.volume.Keep = s.shared, s.onDegraded, s.keep
+	w.slow, w.memTable, w.large, w.ring, w.net.delay = s.slow, s.memTable, s.large, s.ring, s.delay
+	s.op.careless, s.op.majority = s.careless, s.onDegraded == roster.Majority
+	if s.reflinks {
+		w.reflinks = new(atomic.Int64)
 	}
-	if r.IntN(2) == 0 {
-		w.slow = time.Duration(r.Int64N(int64(40 * time.Millisecond)))
-		w.memTable = 4 << 20
-	} else {
-		w.memTable = 128 << 10
-		if w.rand('p').IntN(2) == 0 {
-			w.large = 300 // most writes go into payload files
-			if w.rand('o').IntN(3) > 0 {
-				w.reflinks = new(atomic.Int64)
-			}
-		}
-	}
-	if r.IntN(2) == 0 {
-		w.ring = 64 << 10
-	}
-	if r.IntN(3) == 0 {
-		w.volume.Keep = 64 << 10 // absent servers need a resync
-	}
-	w.net.delay = []time.Duration{100 * time.Microsecond, 2 * time.Millisecond, 50 * time.Millisecond}[r.IntN(3)]
-	s.op.careless = len(w.machines) > 1 && r.IntN(4) == 0
-	for _, name := range allFaults {
-		n := 2
-		if slices.Contains(carelessFaults, name) {
-			n = 1
-		}
-		if r.IntN(n) == 0 && (s.op.careless || !slices.Contains(carelessFaults, name)) {
-			s.names = append(s.names, name)
-		}
-	}
-	s.patient = r.IntN(3) == 0
-	if len(w.machines) > 2 && !s.op.careless && w.volume.OnDegraded != roster.Continue && w.rand('m').IntN(2) == 0 {
-		w.volume.OnDegraded, s.op.majority = roster.Majority, true
-		s.names = slices.DeleteFunc(s.names, func(name string) bool { return name == "old copy" }) // it needs an operator to choose the new master
-	}
-	if len(w.machines) > 2 && !s.op.careless && w.rand('w').IntN(3) == 0 {
+	if s.witness {
 		w.witness = w.machines[2]
-		s.hit("schedules with a witness", 1)
+		s.hit("plans with a witness", 1)
 	}
-	if len(w.machines) > 1 && !s.op.careless && w.rand('h').IntN(3) == 0 {
-		s.names = append(s.names, stranded, stranded)
-	}
-	s.planSnapshots()
-	w.tracef("witness %t, snapshots %t, servers %d, shared %v, %v, slow %v, memtable %d, large %d, keep %d, delay %v, patient %v, careless %v, faults %q", w.witness != nil, s.snapshots, len(w.machines), w.volume.Shared,
-		w.volume.OnDegraded, w.slow, w.memTable, w.large, w.volume.Keep, w.net.delay, s.patient, s.op.careless, s.names)
-}
-
-func (s *schedule) faults() {
-	// Each fault has a generator of its own: one that is switched off leaves the others
-	// as they were.
-	r := s.w.rand('f')
-	time.Sleep(time.Duration(r.Int64N(int64(3 * time.Second))))
-	began, off := time.Now(), strings.Split(*offFlag, ",")
-	for range r.IntN(12) {
-		if *faultsFor > 0 && time.Since(began) >= *faultsFor {
-			return
-		}
-		s.rng = s.w.rand(r.Uint64())
-		if len(s.names) > 0 {
-			if name := s.names[r.IntN(len(s.names))]; !slices.Contains(off, name) {
-				s.fault(name)
-			}
-		}
-		time.Sleep(time.Duration(r.ExpFloat64() * float64(1500*time.Millisecond)))
-	}
+	w.tracef("%+v", s.contest)
 }
 
 // calm ends the faults and has the operator do what status says until all are healthy.

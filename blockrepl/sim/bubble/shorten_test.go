@@ -2,70 +2,17 @@ package bubble
 
 import (
 	"context"
-	"fmt"
-	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"testing"
 	"time"
 )
 
-const (
-	shortenMax = 2 * time.Minute // of real time
-	childMax   = 40 * time.Second
-)
-
-// shortFlags returns the flags that leave faults out of a schedule.
-func shortFlags(off string, faultsFor time.Duration) string {
-	line := ""
-	if faultsFor > 0 {
-		line += fmt.Sprintf(" -faults-for %v", faultsFor)
-	}
-	if off != "" {
-		line += fmt.Sprintf(" -off '%s'", off)
-	}
-	return line
-}
-
-// shorten looks which faults a failing seed needs to fail in the same way, and for how long.
-func shorten(seed uint64, met cover) string {
-	ctx, cancel := context.WithTimeout(context.Background(), shortenMax)
-	defer cancel()
-	var off []string
-	if *offFlag != "" {
-		off = strings.Split(*offFlag, ",")
-	}
-	want := scheduleComplaint(ctx, seed, off, *faultsFor)
-	if want == "" {
-		return fmt.Sprintf("seed %d does not fail again when it is repeated", seed)
-	}
-	left := false
-	for _, name := range slices.Sorted(maps.Keys(met)) {
-		if more := append(slices.Clone(off), name); !slices.Contains(off, name) && scheduleComplaint(ctx, seed, more, *faultsFor) == want {
-			off, left = more, true
-		}
-	}
-	ends := *faultsFor
-	for d := time.Second; d <= 16*time.Second; d *= 2 {
-		if (ends == 0 || d < ends) && scheduleComplaint(ctx, seed, off, d) == want {
-			ends, left = d, true
-			break
-		}
-	}
-	if !left {
-		return "nothing of it can be left out"
-	}
-	return "shortened: " + replayCommand("TestSchedules", seed) + shortFlags(strings.Join(off, ","), ends)
-}
-
-// scheduleComplaint is complaintOf for a seed with some faults switched off.
-func scheduleComplaint(ctx context.Context, seed uint64, off []string, faultsFor time.Duration) string {
-	ctx, cancel := context.WithTimeout(ctx, childMax)
-	defer cancel()
-	return complaintOf(ctx, "-test.run=^TestSchedules$", fmt.Sprint("-seed=", seed), "-off="+strings.Join(off, ","), fmt.Sprint("-faults-for=", faultsFor))
-}
+const shortenMax = 2 * time.Minute // of real time
 
 var (
 	// failure matches the first complaint of an oracle, and particulars the parts of it that vary with the run.
@@ -82,4 +29,53 @@ func complaintOf(ctx context.Context, args ...string) string {
 	}
 	words := strings.Fields(particulars.ReplaceAllString(string(found[1])+string(found[2]), ""))
 	return strings.Join(words[:min(len(words), 5)], " ")
+}
+
+// complaint is complaintOf for a plan.
+func complaint(ctx context.Context, t *testing.T, p *plan) string {
+	name := filepath.Join(t.TempDir(), "candidate.plan")
+	if err := os.WriteFile(name, []byte(p.String()), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return complaintOf(ctx, "-test.run=^TestFleetScripts$", "-script="+name)
+}
+
+// shrink returns a part of a failing plan that fails in the same way.
+func shrink(t *testing.T, p *plan) *plan {
+	ctx, cancel := context.WithTimeout(t.Context(), shortenMax)
+	defer cancel()
+	want := complaint(ctx, t, p)
+	return smallest(p, func(less *plan) bool { return want != "" && ctx.Err() == nil && complaint(ctx, t, less) == want })
+}
+
+// smallest leaves out ever smaller runs of actions, from the end, and then the extras of the cluster.
+func smallest(p *plan, fails func(*plan) bool) *plan {
+	for run := max(1, len(p.actions)/3); run > 0; run /= 2 {
+		for end := len(p.actions); end > 0; end -= run {
+			if less := (&plan{p.setup, slices.Delete(slices.Clone(p.actions), max(0, end-run), end)}); fails(less) {
+				p = less
+			}
+		}
+	}
+	for _, simplify := range []func(*setup){func(s *setup) { s.archive = false }, func(s *setup) { s.balance = false }, func(s *setup) { s.doors = 0 }, func(s *setup) { s.drives = 0 }, func(s *setup) { s.snapshots = false }} {
+		less := *p
+		simplify(&less.setup)
+		if less.setup != p.setup && fails(&less) {
+			p = &less
+		}
+	}
+	return p
+}
+
+func TestShrinkingKeepsWhatAFailureNeeds(t *testing.T) {
+	p := profiles[0].draw(seedOf())
+	p.archive, p.drives = true, 2
+	needed := []action{{do: "crash", n: -1}, {do: "rename", n: -1}}
+	p.actions = slices.Insert(append(p.actions, needed[1]), 2, needed[0])
+	got := smallest(p, func(p *plan) bool {
+		return p.drives > 0 && slices.Contains(p.actions, needed[0]) && slices.Contains(p.actions, needed[1])
+	})
+	if !slices.Equal(got.actions, needed) || got.archive || got.drives == 0 {
+		t.Errorf("got %v", got)
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
@@ -20,16 +19,6 @@ import (
 // is; the others make fsyncs take time. Old contents are a second writer of a journal, which waits for a
 // mutex while pebble ends a WAL: a bubble's time would stand still.
 var notWithSnapshots = []string{"image rot", "hang", "pause", "usurp", stranded}
-
-// planSnapshots decides whether there are snapshots. Seeds that are played for their coverage have none.
-func (s *schedule) planSnapshots() {
-	w := s.w
-	if w.seed <= max(coverSeeds, slices.Max(always)) || w.rand('b').IntN(3) > 0 {
-		return
-	}
-	s.snapshots, w.slow = true, 0
-	s.names = slices.DeleteFunc(s.names, func(name string) bool { return slices.Contains(notWithSnapshots, name) })
-}
 
 // takeSnapshots takes some until stop is closed. Many are refused: there may be no master.
 func (s *schedule) takeSnapshots(stop <-chan struct{}) {

@@ -117,6 +117,10 @@ func (t *trial) holders() []*machine { return t.machines[:t.servers] }
 
 // play runs a plan, and fails the test if an oracle objects.
 func play(test *testing.T, p *plan, met *meetings) {
+	if p.writers {
+		playContest(test, p, met)
+		return
+	}
 	t := &trial{servers: p.servers, doors: p.doors, drives: p.drives, large: p.large, balances: p.balance, certs: p.certs, mib: p.mib, met: met, draining: map[string]*fact{}, busy: map[*machine]bool{},
 		cordons: map[string]*fact{}, revoked: map[string]*fact{}, oldest: map[string]string{}, squeezed: map[*machine]bool{}, watching: map[*[]string]bool{}}
 	dir := test.TempDir()

@@ -141,8 +141,8 @@ func (w *world) report(t *testing.T) {
 	if !*showAll {
 		shown = shown[max(0, len(shown)-150):]
 	}
-	t.Errorf("seed %d:\n%s\n--- what happened last\n%s\n--- repeat with\n%s%s", w.seed, strings.Join(w.failed, "\n"), strings.Join(shown, "\n"),
-		replayCommand(t.Name(), w.seed), shortFlags(*offFlag, *faultsFor))
+	t.Errorf("seed %d:\n%s\n--- what happened last\n%s\n--- repeat with\n%s", w.seed, strings.Join(w.failed, "\n"), strings.Join(shown, "\n"),
+		replayCommand(t.Name(), w.seed))
 }
 
 // tracef adds a line to the trace.
@@ -205,7 +205,9 @@ func (w *world) logged(name, text string) int {
 }
 
 // rand gives a generator of the run for one purpose.
-func (w *world) rand(what uint64) *rand.Rand { return rand.New(rand.NewPCG(w.seed, what)) }
+func (w *world) rand(what uint64) *rand.Rand { return randOf(w.seed, what) }
+
+func randOf(seed, what uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, what)) }
 
 func (w *world) bootAll() {
 	for _, m := range w.machines {

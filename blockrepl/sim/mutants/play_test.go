@@ -73,20 +73,21 @@ func (ps *programs) find(ctx context.Context, m *mutation) (string, error) {
 		}
 		return "", fmt.Errorf("%s passes", f.test)
 	}
-	schedules := func(args ...string) (string, error) {
-		if f.in == model(0).in {
-			args = append(args, "-prompt") // keeps the schedules of the saved seeds
+	schedules := func(from uint64, n int) (string, error) {
+		args := []string{"-test.run", exactly("TestFleet/writers"), fmt.Sprint("-seed=", from), fmt.Sprint("-fleets=", n)}
+		if f.in == model(0).in { // -prompt keeps the schedules of the saved seeds
+			args = []string{"-test.run", exactly("TestSchedules"), fmt.Sprint("-from=", from), fmt.Sprint("-schedules=", n), "-prompt"}
 		}
-		said, _, err := ps.run(ctx, f.in, environment(m.rule, 0), schedulesTime, append(args, "-test.run", exactly("TestSchedules"), "-shorten=false")...)
+		said, _, err := ps.run(ctx, f.in, environment(m.rule, 0), schedulesTime, append(args, "-shorten=false")...)
 		return said, err
 	}
 	if f.seed != 0 {
-		said, err := schedules("-from", fmt.Sprint(f.seed), "-schedules", "1")
+		said, err := schedules(f.seed, 1)
 		if said != "" || err != nil {
 			return fmt.Sprintf("seed %d: %s", f.seed, said), err
 		}
 	}
-	said, err := schedules("-from", "1", "-schedules", fmt.Sprint(f.schedules))
+	said, err := schedules(1, f.schedules)
 	if said == "" && err == nil {
 		err = fmt.Errorf("survives %d schedules of %s", f.schedules, f.in)
 	}
@@ -99,7 +100,7 @@ var (
 	// before is logged before anything can fail.
 	before = regexp.MustCompile(`^((first )?seed \d+$|time=)`)
 	// failedSeed is the part of a test that played one schedule.
-	failedSeed = regexp.MustCompile(`--- FAIL: TestSchedules/(\d+)`)
+	failedSeed = regexp.MustCompile(`--- FAIL: (?:TestSchedules|TestFleet/writers)/(\d+)`)
 )
 
 // environment breaks a rule, unless that is "". Each try after the first gives the random tests other seeds.

@@ -1,7 +1,7 @@
 // Replay runs the tests of package bubble on a Go runtime that makes the same choices in each run, so that a seed
 // replays exactly. Its arguments are those of `go test`:
 //
-//	go run ./blockrepl/sim/replay -run TestSchedules -seed 7 -whole
+//	go run ./blockrepl/sim/replay -run TestFleet/writers -seed 7 -whole
 //
 // An -overlay, such as that of the mutants, must come first.
 //
