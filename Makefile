@@ -125,7 +125,7 @@ mutants-fleet:
 ## schedules: fresh random schedules against the state machines alone (SIMTIME) and against whole servers (BUBBLETIME)
 schedules:
 	GOGC=400 go test -count=1 -timeout 0 ./blockrepl/sim -run '^TestSchedules$$' -fresh -length $(SIMTIME)
-	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestSchedules$$|^TestFleet$$/^all$$' -fresh -length $(BUBBLETIME)
+	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestFleet$$/^(writers|all)$$' -fresh -length $(BUBBLETIME)
 
 ## e2e: only the tests with real processes and real clients
 e2e: deps
@@ -205,9 +205,9 @@ packages: build cross
 release: build cross
 	deploy/packages/release.sh bin bin/release $(VERSION)
 
-## race: all tests but those with real processes, with the race detector
-race: deps
-	CGO_ENABLED=1 go test -race -p $(TESTPACKAGES) -timeout $(TESTTIME) $$(go list ./... | grep -v /e2e$$)
+## race: the concurrent code under the race detector, in about 20 minutes; .ci/race says what that leaves out
+race: deps s3
+	.ci/race
 
 ## bench: measures the figures of docs/performance.md and writes them there; PARTS=paths,disk selects some
 bench: deps build
