@@ -96,7 +96,7 @@ test-all: deps $(if $(CI),s3 uml)
 ci: export CI := true
 ci: deps fmt vet lint api cross build alerts s3 uml
 	.ci/try
-	$(MAKE) test
+	$(MAKE) test TESTFLAGS='-run=^TestDevStartsACluster' # test-all has all its other tests, with more rounds
 	$(MAKE) test-all
 
 ## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability

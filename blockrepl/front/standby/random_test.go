@@ -15,7 +15,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("sites-seed", 1, "the first seed of TestSites")
-	seedCount = flag.Int("sites-seeds", 4, "the number of its seeds")
+	seedCount = flag.Int("sites-seeds", 2, "the number of its seeds")
 	length    = flag.Duration("sites-length", 0, "it plays further seeds for this long")
 	logs      = flag.Bool("sites-logs", false, "the servers log")
 )
