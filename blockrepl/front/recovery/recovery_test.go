@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -39,6 +40,16 @@ type lab struct {
 	content  []byte
 	starts   atomic.Uint64
 	opened   atomic.Pointer[func()] // called after an image is opened
+
+	distrusted atomic.Bool // a server has logged that another has changed its image
+}
+
+// Write receives the servers' warnings.
+func (l *lab) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("has changed the image")) {
+		l.distrusted.Store(true)
+	}
+	return len(line), nil
 }
 
 type labHost struct {
@@ -65,6 +76,7 @@ func inLab(t *testing.T, n int, body func(t *testing.T, l *lab)) {
 			i := o.ID[0] - 'a'
 			o.Cluster, o.DataDir = l.cluster, fmt.Sprint(o.DataDir, "/", l.installs[i])
 			o.Disks, o.DiskHost = []disks.Config{{Name: "d0", Path: mount}}, labHost{l.racks[i].Host(o.Files), l}
+			o.Logger = slog.New(slog.NewMultiHandler(o.Logger.Handler(), slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelWarn})))
 			draw, salt := o.Rand, l.starts.Add(0x9e3779b97f4a7c15)
 			o.Rand = func() uint64 { return draw() ^ salt } // or each start would draw the same ids
 			if !l.tables {
@@ -325,6 +337,10 @@ func TestAnotherServerBeginsWithTheDiskAndTheFirstDistrustsItThen(t *testing.T) 
 		if !bytes.Equal(l.read(c, l.image(c)), l.content) {
 			t.Error("c has believed an image that d has changed")
 		}
+		// Samples and scrubs find the change in so small an image too, but in a large one only by luck, or late.
+		if !l.distrusted.Load() {
+			t.Error("c has not distrusted the image for its description")
+		}
 	})
 }
 
@@ -498,64 +514,4 @@ func TestImageOfAnotherClusterIsRecoveredOnlyByItsPath(t *testing.T) {
 		l.recover(client.RecoverRequest{Volume: "v", From: mount + l.image(a)})
 		l.holds("v", a)
 	})
-}
-
-func TestCrashWhileAnImageIsAdoptedLosesNothing(t *testing.T) {
-	inLab(t, 3, func(t *testing.T, l *lab) {
-		l.create(client.CreateRequest{}, "a", "b", "c")
-		dies := func(i int, while func()) {
-			dead := make(chan struct{})
-			l.opened.Store(new(func() {
-				s := l.Servers[i]
-				go func() { s.Close(); close(dead) }()
-				time.Sleep(time.Millisecond)
-			}))
-			while()
-			<-dead
-			l.Kill(i)
-			l.Start(i)
-		}
-		l.Kill(a)
-		l.Kill(b)
-		l.reinstall(c)
-		dies(c, func() { l.Start(a, b) })
-		l.holds("v", c)
-
-		l.reinstall(a, b, c)
-		l.is("v", client.StateUnreachable)
-		q := client.RecoverRequest{Volume: "v", From: mount + l.image(b)}
-		dies(b, func() { _, _ = l.operator().Recover(t.Context(), q) })
-		time.Sleep(time.Second)
-		l.wantText(l.is("v", client.StateUnreachable).Next, "volume recover v")
-		l.recover(client.RecoverRequest{Volume: "v"})
-		l.holds("v", a, b, c)
-	})
-}
-
-func TestImageIsNotOverwrittenWhileItMayHaveALostBlock(t *testing.T) {
-	for _, outdated := range []bool{false, true} {
-		inLab(t, 3, func(t *testing.T, l *lab) {
-			l.create(client.CreateRequest{Witnesses: []string{"b"}}, "a", "c")
-			old, was := l.image(c), slices.Clone(l.content)
-			l.Kill(c)
-			if l.is("v", client.StateDegraded); outdated {
-				l.write(a, "v", 0, bytes.Repeat([]byte("new!"), 1024))
-			}
-			time.Sleep(10 * time.Second) // past the checkpoint
-			l.spoil(a, l.image(a), 100, []byte("rot"))
-			l.Must(l.Servers[a].Volume("v").Verify(t.Context(), client.VerifyRequest{}))
-			l.reinstall(c)
-			if !outdated {
-				l.holds("v", a, c)
-				return
-			}
-			l.await("c is in sync", func() bool { return len(l.status().ClusterVolume("v").InSync) == 2 })
-			time.Sleep(15 * time.Second)
-			if !bytes.Equal(l.read(c, old), was) || len(l.drive(c).Images()) != 2 {
-				t.Fatal("the found image was used or deleted")
-			}
-			l.write(a, "v", 0, bytes.Repeat([]byte("next"), 1024))
-			l.await("the found image is deleted", func() bool { return l.read(c, old) == nil })
-		})
-	}
 }

@@ -14,7 +14,7 @@ var foundImages = area{"blockrepl", []mutation{
 	{"delete the last image of a volume that was given up", test("TestImageOfARemovedVolumeGoesWithItUnlessThatWasGivenUp"), edits{
 		{"return client.FateGivenUp", "return client.FateRemoved"},
 	}},
-	{"delete a found image with the copy that has adopted it", test("TestCrashWhileAnImageIsAdoptedLosesNothing"), edits{
+	{"delete a found image with the copy that has adopted it", test("TestFoundImageOutlastsACopyThatIsUndone"), edits{
 		{"isHandle(path) || isFound(path)", "isHandle(path)"},
 		{"if spared, err := s.spares(note); spared || err != nil {", "if _, err := s.o.Host.Readlink(note); err != nil {"},
 	}},
