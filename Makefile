@@ -118,7 +118,8 @@ campaign-kube: chart
 mutants:
 	go test -count=1 -v -timeout $(TESTTIME) ./blockrepl/sim/mutants -run "TestMutants/$(RULE)" -play
 
-## mutants-fleet: the faults that 0.3.0 had between its features, which the fleet must find within ten minutes each
+## mutants-fleet: the faults that 0.3.0 had between its features, which the fleet must find within ten minutes each;
+## some of them: make mutants-fleet RULE=held
 mutants-fleet:
 	go test -count=1 -v -timeout 0 ./blockrepl/sim/mutants -run "TestFleetFindsFormerFaults/$(RULE)" -fleet 10m
 

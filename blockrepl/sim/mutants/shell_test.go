@@ -29,14 +29,14 @@ var shell = area{"blockrepl", []mutation{
 	}},
 
 	// Durability.
-	{"call a batch durable before its fsync", bubble(8), edits{
+	{"call a batch durable before its fsync", bubble(41), edits{
 		{"if err := s.pending.Wait(); err != nil {", "c.v.Stored(s.id); if err := s.pending.Wait(); err != nil {"},
 		{"c.v.Stored(s.id)", ""},
 	}},
 	{"answer a write that is not committed", bubble(0), edits{
 		{"dst = append(dst, &o.Op)", "dst = append(dst, &o.Op); cs.finish(o, nil)"},
 	}},
-	{"checkpoint without an fsync of the image", bubble(22), edits{
+	{"checkpoint without an fsync of the image", bubble(9), edits{
 		{"seq := c.app.Applied()\n\tif err := c.img.Sync(); err != nil {", "seq := c.app.Applied()\n\tif err := error(nil); err != nil {"},
 	}},
 	{"note extents as copied without an fsync", test("TestCopiedExtentsOutliveAPowerCut"), edits{
