@@ -96,7 +96,7 @@ test-all: deps $(if $(CI),s3 uml)
 ci: export CI := true
 ci: deps fmt vet lint api cross build alerts s3 uml
 	.ci/try
-	$(MAKE) test
+	$(MAKE) test TESTFLAGS='-run=^TestDevStartsACluster' # test-all has all its other tests, with more rounds
 	$(MAKE) test-all
 
 ## campaign: searches for rare faults with fresh seeds. Run it before a release, and after a change to elections, durability
@@ -118,14 +118,15 @@ campaign-kube: chart
 mutants:
 	go test -count=1 -v -timeout $(TESTTIME) ./blockrepl/sim/mutants -run "TestMutants/$(RULE)" -play
 
-## mutants-fleet: the faults that 0.3.0 had between its features, which the fleet must find within ten minutes each
+## mutants-fleet: the faults that 0.3.0 had between its features, which the fleet must find within ten minutes each;
+## some of them: make mutants-fleet RULE=held
 mutants-fleet:
 	go test -count=1 -v -timeout 0 ./blockrepl/sim/mutants -run "TestFleetFindsFormerFaults/$(RULE)" -fleet 10m
 
 ## schedules: fresh random schedules against the state machines alone (SIMTIME) and against whole servers (BUBBLETIME)
 schedules:
 	GOGC=400 go test -count=1 -timeout 0 ./blockrepl/sim -run '^TestSchedules$$' -fresh -length $(SIMTIME)
-	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestSchedules$$|^TestFleet$$/^all$$' -fresh -length $(BUBBLETIME)
+	GOGC=400 go run ./blockrepl/sim/replay -count=1 -timeout 0 -run '^TestFleet$$/^(writers|all)$$' -fresh -length $(BUBBLETIME)
 
 ## e2e: only the tests with real processes and real clients
 e2e: deps
@@ -205,9 +206,9 @@ packages: build cross
 release: build cross
 	deploy/packages/release.sh bin bin/release $(VERSION)
 
-## race: all tests but those with real processes, with the race detector
-race: deps
-	CGO_ENABLED=1 go test -race -p $(TESTPACKAGES) -timeout $(TESTTIME) $$(go list ./... | grep -v /e2e$$)
+## race: the concurrent code under the race detector, in about 20 minutes; .ci/race says what that leaves out
+race: deps s3
+	.ci/race
 
 ## bench: measures the figures of docs/performance.md and writes them there; PARTS=paths,disk selects some
 bench: deps build
