@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/cmd/blockrepl/cert"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 // Comes from: the Secret, which the first agent fills. Does: issues the server's certificate at each start, when the CA
@@ -39,7 +40,7 @@ type issued struct {
 // ensureKeys reports whether it has issued a certificate. A new one at each start also admits a disk that returns after
 // its server has run without it, which revoked the certificate on that disk.
 func (a *agent) ensureKeys(ctx context.Context) (changed bool, err error) {
-	ca, err := update(ctx, a.api, "secrets", caName, func(data map[string][]byte) (map[string]any, error) {
+	ca, err := kubeapi.Update(ctx, a.api.Client, a.api.path("secrets", caName), func(data map[string][]byte) (map[string]any, error) {
 		if len(data[caFile]) > 0 || len(data[caKeyFile]) > 0 {
 			return nil, nil
 		}

@@ -5,7 +5,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/http"
 	"net/url"
 	"os"
@@ -28,11 +27,13 @@ const (
 // ownServerKey is a key of the registry's ConfigMap, too long for an id. It names one node with a server from a package.
 const ownServerKey = "node-with-own-server"
 
-// updateTries bounds the attempts of an update, which fails when another agent was faster.
-const updateTries = 8
-
 // kube adds the agent's calls to the API.
 type kube struct{ *kubeapi.Client }
+
+// path returns that of an object in the pod's namespace.
+func (k *kube) path(kind, name string) string {
+	return "/api/v1/namespaces/" + k.Namespace + "/" + kind + "/" + name
+}
 
 // node returns a Node, or nil if the API server itself says that there is none.
 func (k *kube) node(ctx context.Context, name string) (*node, error) {
@@ -96,37 +97,10 @@ func (k *kube) tokenEnded() bool {
 	return err == nil && json.Unmarshal(text, &claims) == nil && claims.Exp != 0 && time.Until(time.Unix(claims.Exp, 0)) < time.Minute
 }
 
-// update reads the data of a ConfigMap or Secret, and stores the changes that edit returns, in which nil deletes a
-// key. It repeats both if somebody else has changed the object meanwhile, and returns the resulting data.
-func update[V string | []byte](ctx context.Context, k *kube, kind, name string, edit func(map[string]V) (map[string]any, error)) (map[string]V, error) {
-	path := "/api/v1/namespaces/" + k.Namespace + "/" + kind + "/" + name
-	for try := 1; ; try++ {
-		var was, now struct {
-			Metadata struct {
-				ResourceVersion string `json:"resourceVersion"`
-			}
-			Data map[string]V
-		}
-		if err := k.Call(ctx, path, nil, &was); kubeapi.HasCode(err, http.StatusNotFound) {
-			return nil, fmt.Errorf("%w; `helm upgrade` creates it again", err)
-		} else if err != nil {
-			return nil, err
-		}
-		changes, err := edit(was.Data)
-		if err != nil || len(changes) == 0 {
-			return was.Data, err
-		}
-		err = k.Call(ctx, path, map[string]any{"metadata": was.Metadata, "data": changes}, &now)
-		if !kubeapi.HasCode(err, http.StatusConflict) || try == updateTries {
-			return now.Data, err
-		}
-	}
-}
-
 // editRegistry applies edit to the registry, and returns the result.
 func (k *kube) editRegistry(ctx context.Context, edit func(registry) error) (registry, error) {
 	var r registry
-	_, err := update(ctx, k, "configmaps", registryName, func(data map[string]string) (map[string]any, error) {
+	_, err := kubeapi.Update(ctx, k.Client, k.path("configmaps", registryName), func(data map[string]string) (map[string]any, error) {
 		r = parseRegistry(data)
 		err := edit(r)
 		return r.changesTo(data), err
@@ -138,7 +112,7 @@ func (k *kube) editRegistry(ctx context.Context, edit func(registry) error) (reg
 // is "" or the recorded node still exists.
 func (k *kube) ownServerNode(ctx context.Context, name string) (string, error) {
 	var found string
-	_, err := update(ctx, k, "configmaps", registryName, func(data map[string]string) (map[string]any, error) {
+	_, err := kubeapi.Update(ctx, k.Client, k.path("configmaps", registryName), func(data map[string]string) (map[string]any, error) {
 		found = data[ownServerKey]
 		if found != "" {
 			if n, err := k.node(ctx, found); err != nil || n != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 )
 
 // Comes from: the signal that ends a pod. Does: keeps the server running until its volumes can do without it, and no
@@ -104,7 +105,7 @@ func (a *agent) takeTurn(ctx context.Context, d *departure) error {
 			obstacle = hasLeft(&s)
 		}
 	}
-	_, err := update(ctx, a.api, "configmaps", registryName, func(data map[string]string) (map[string]any, error) {
+	_, err := kubeapi.Update(ctx, a.api.Client, a.api.path("configmaps", registryName), func(data map[string]string) (map[string]any, error) {
 		look()
 		if obstacle == nil {
 			obstacle = d.mayFollow(data[turnKey], &s, time.Now(), turnPolls*a.poll)
@@ -169,7 +170,7 @@ func hasLeft(s *client.ClusterStatus) error {
 
 // endTurn frees a turn that this node's last pod took.
 func (a *agent) endTurn(ctx context.Context) error {
-	_, err := update(ctx, a.api, "configmaps", registryName, func(data map[string]string) (map[string]any, error) {
+	_, err := kubeapi.Update(ctx, a.api.Client, a.api.path("configmaps", registryName), func(data map[string]string) (map[string]any, error) {
 		if data[turnKey] != a.state.ID {
 			return nil, nil
 		}

@@ -32,6 +32,8 @@ const (
 	answerMax      = 32 << 20 // bytes; etcd stores objects of at most 1.5 MiB
 	// A list is read in pages of pageItems, and fails after pagesMax.
 	pageItems, pagesMax = 500, 1000
+	// updateTries bounds the attempts of an update, which fails when another pod was faster.
+	updateTries = 8
 )
 
 // Client calls the API server.
@@ -120,6 +122,32 @@ func (k *Client) Do(ctx context.Context, method, path string, in, out any) error
 		return e
 	}
 	return answer.Decode(out)
+}
+
+// Update reads the data of a ConfigMap or Secret, and stores the changes that edit returns, in which nil deletes a
+// key. It repeats both if somebody else has changed the object meanwhile, and returns the resulting data.
+func Update[V string | []byte](ctx context.Context, k *Client, path string, edit func(map[string]V) (map[string]any, error)) (map[string]V, error) {
+	for try := 1; ; try++ {
+		var was, now struct {
+			Metadata struct {
+				ResourceVersion string `json:"resourceVersion"`
+			}
+			Data map[string]V
+		}
+		if err := k.Call(ctx, path, nil, &was); HasCode(err, http.StatusNotFound) {
+			return nil, fmt.Errorf("%w; `helm upgrade` creates it again", err)
+		} else if err != nil {
+			return nil, err
+		}
+		changes, err := edit(was.Data)
+		if err != nil || len(changes) == 0 {
+			return was.Data, err
+		}
+		err = k.Call(ctx, path, map[string]any{"metadata": was.Metadata, "data": changes}, &now)
+		if !HasCode(err, http.StatusConflict) || try == updateTries {
+			return now.Data, err
+		}
+	}
 }
 
 // List returns all objects at a path.
