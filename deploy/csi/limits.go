@@ -45,6 +45,8 @@ const (
 	recordEvery = time.Minute
 	guardEvery  = 15 * time.Second
 	choreGap    = 5 * time.Second
+	// guardStart is how long a guard may be pending before its node gets a warning.
+	guardStart = time.Minute
 	// infoWait is how long a registering node waits for its server. Kubelet gives up after two minutes.
 	infoWait = 100 * time.Second
 

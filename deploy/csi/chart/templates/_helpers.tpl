@@ -43,6 +43,11 @@ readinessProbe: {httpGet: {host: 127.0.0.1, port: {{ . }}, path: /readyz}, perio
 {{- end }}
 {{- end }}
 
+{{/* The guards' namespace, or nothing. With --reuse-values, a release of 0.3.0 lacks these values. */}}
+{{- define "guards" -}}
+{{- if ne (toString (.Values.drainGuard).enabled) "false" }}{{ (.Values.drainGuard).namespace | default "blockrepl-guards" }}{{ end }}
+{{- end }}
+
 {{- define "unprivileged" -}}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
 {{- end }}

@@ -46,9 +46,9 @@ spec:
           args:
             - --endpoint=unix:///csi/csi.sock
             - --record-claims
-            {{- if (.Values.drainGuard).enabled }}
-            - --guards={{ .Values.drainGuard.namespace | default "blockrepl-guards" }}
-            - --guard-image={{ .Values.drainGuard.image | default .Values.image }}
+            {{- if include "guards" . }}
+            - --guards={{ include "guards" . }}
+            - --guard-image={{ (.Values.drainGuard).image | default .Values.image }}
             {{- end }}
             - --probes=127.0.0.1:{{ $port }}
             {{- if .Values.volumeHealth }}

@@ -1,5 +1,5 @@
-{{- if (.Values.drainGuard).enabled }}
-{{- $namespace := .Values.drainGuard.namespace | default "blockrepl-guards" }}
+{{- $namespace := include "guards" . }}
+{{- if $namespace }}
 {{- if eq $namespace .Release.Namespace }}
 {{- fail "drainGuard.namespace must be a namespace of its own, because the controller may create pods there" }}
 {{- end -}}
@@ -8,6 +8,26 @@ kind: Namespace
 metadata:
   name: {{ $namespace }}
   labels: {pod-security.kubernetes.io/enforce: restricted}
+  # An install would fail while the namespace is being deleted.
+  annotations: {helm.sh/resource-policy: keep}
+---
+# The controllers note here which servers they have released for a drain.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: blockrepl-guard
+  namespace: {{ $namespace }}
+---
+# Some providers allow critical pods outside kube-system only with a quota.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: blockrepl-guard
+  namespace: {{ $namespace }}
+spec:
+  hard: {pods: 100k}
+  scopeSelector:
+    matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]
 ---
 # No guard is ever evicted. The controller deletes one when its node may go.
 apiVersion: policy/v1
@@ -28,6 +48,7 @@ metadata:
   namespace: {{ $namespace }}
 rules:
   - {apiGroups: [""], resources: [pods], verbs: [list, create, delete]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-guard], verbs: [get, patch]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
