@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
 )
@@ -153,23 +154,53 @@ func (c *command) claims(ctx context.Context) error {
 	return c.print(ctx, c.args...)
 }
 
-// print prints the objects of the volumes that the patterns select, or of all.
-func (c *command) print(ctx context.Context, patterns ...string) error {
+// readNotes returns the cluster's state, and the volumes' records by uuid.
+func (c *command) readNotes(ctx context.Context) (*clusterState, map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, stateWait)
 	defer cancel()
 	s, err := c.admin.ClusterStatus(ctx, "")
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	list, err := c.admin.Volumes(ctx)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	notes := map[string]string{}
 	for _, v := range list.Volumes {
 		notes[v.UUID] = v.Claim
 	}
-	chosen, remarks, err := chooseClaims(&clusterState{ClusterStatus: s}, notes, patterns)
+	state := &clusterState{ClusterStatus: s}
+	addArchivedNotes(state, notes, sync.OnceValue(func() []client.ArchiveVolume {
+		list, _ := c.admin.Archives(ctx, c.archive(), "") // there may be none; chooseClaims reports what stays unknown
+		return list.Volumes
+	}))
+	return state, notes, nil
+}
+
+// addArchivedNotes adds the records of volumes that cannot show theirs: they are unreachable, or are still being restored.
+func addArchivedNotes(s *clusterState, notes map[string]string, archived func() []client.ArchiveVolume) {
+	for i := range s.ClusterVolumes {
+		if v := &s.ClusterVolumes[i]; notes[v.UUID] == "" && (v.State == client.StateUnreachable || !claimable(v)) {
+			if _, r, _ := chooseSource(archived(), wholeName(v)); r != nil {
+				notes[v.UUID] = r.String()
+			}
+		}
+	}
+}
+
+// archive returns the archive that the arguments name, which is empty for the servers' own.
+func (c *command) archive() client.ArchivePlace {
+	return client.ArchivePlace{URL: flagValue(c.args, "archive", "from"), Key: flagValue(c.args, "key")}
+}
+
+// print prints the objects of the volumes that the patterns select, or of all.
+func (c *command) print(ctx context.Context, patterns ...string) error {
+	s, notes, err := c.readNotes(ctx)
+	if err != nil {
+		return err
+	}
+	chosen, remarks, err := chooseClaims(s, notes, patterns)
 	for _, x := range chosen {
 		remarks = append(remarks, x.needs()...)
 	}
@@ -193,7 +224,7 @@ func (c *command) restoreOne(ctx context.Context) error {
 	source = cmp.Or(source, claim)
 	pv := "restored-" + digest(claim+" "+source+" "+flagValue(rest, "at", "to"), digestLength)
 	name := volumeName(pv)
-	switch holders, err := c.holdersOf(ctx, claim); {
+	switch holders, err := c.holdersOf(ctx, claim, name+client.PartialSuffix); {
 	case err != nil:
 		return err
 	case slices.Contains(holders, name): // a pod may use it by now
@@ -201,7 +232,7 @@ func (c *command) restoreOne(ctx context.Context) error {
 	case len(holders) > 0:
 		return fmt.Errorf("claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
 	}
-	list, err := c.admin.Archives(ctx, client.ArchivePlace{URL: flagValue(rest, "archive", "from"), Key: flagValue(rest, "key")}, "")
+	list, err := c.admin.Archives(ctx, c.archive(), "")
 	if err != nil {
 		return err
 	}
@@ -214,10 +245,13 @@ func (c *command) restoreOne(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.Cut {
+		return fmt.Errorf("%s: %w; use `blockrepl backup restore`, and write its objects as in existing.yaml", source, errCut)
+	}
 	if named {
 		from += "@" + snapshot
 	}
-	r.PV, r.Volume, r.Released, r.Request = pv, "", false, ""
+	r.PV, r.Volume, r.Released, r.Ephemeral, r.Request = pv, "", false, false, ""
 	r.Namespace, r.Claim, _ = strings.Cut(claim, "/")
 	own := claimLabel(map[string]string{claimNamespaceKey: r.Namespace, claimNameKey: r.Claim})
 	if given, _ := cutFlag(rest, "label"); given == "" {
@@ -226,23 +260,25 @@ func (c *command) restoreOne(ctx context.Context) error {
 	if err := c.backup(ctx, "restore", append([]string{name, "--source", from}, rest...)...); err != nil || c.dryRun() {
 		return err
 	}
-	if err := c.setSoon(ctx, "", name, client.SetRequest{Claim: new(r.String())}); err != nil {
+	if err := c.setSoon(ctx, "", name, client.SetRequest{Claim: new(r.fitted().String())}); err != nil {
 		return fmt.Errorf("volume %s is restored, but has no record of its claim; repeat the command: %w", name, err)
 	}
 	return c.print(ctx, name)
 }
 
-// holdersOf returns the volumes that are recorded as bound to a claim.
-func (c *command) holdersOf(ctx context.Context, claim string) (names []string, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, stateWait)
-	defer cancel()
-	list, err := c.admin.Volumes(ctx)
-	for _, v := range list.Volumes {
-		if r, _ := parseRecord(v.Claim, v.Name); r != nil && r.bound() && r.claimName() == claim {
+// holdersOf returns the volumes, except one, that are recorded as bound to a claim.
+func (c *command) holdersOf(ctx context.Context, claim, except string) (names []string, _ error) {
+	s, notes, err := c.readNotes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i := range s.ClusterVolumes {
+		v := &s.ClusterVolumes[i]
+		if r, _ := parseRecord(notes[v.UUID], wholeName(v)); r != nil && r.bound() && r.claimName() == claim && v.Name != except {
 			names = append(names, v.Name)
 		}
 	}
-	return names, err
+	return names, nil
 }
 
 // flagValue returns the value of a flag with several spellings, or "".

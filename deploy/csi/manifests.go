@@ -33,14 +33,23 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 	holders, unmatched := map[string][]string{}, slices.Clone(patterns)
 	for i := range s.ClusterVolumes {
 		v := &s.ClusterVolumes[i]
-		r, err := parseRecord(notes[v.UUID], v.Name)
+		r, err := parseRecord(notes[v.UUID], wholeName(v))
+		if r != nil && r.Cut {
+			err = errCut
+		}
 		matches := func(pattern string) bool {
 			return matchesName(pattern, v.Name) || r != nil && matchesName(pattern, r.claimName())
 		}
 		if len(patterns) > 0 && !slices.ContainsFunc(patterns, matches) {
+			if r == nil && v.State == client.StateUnreachable && slices.ContainsFunc(patterns, func(p string) bool { return strings.Contains(p, "/") }) {
+				problems = append(problems, fmt.Errorf("%s; it may have had a claim that matches", stateText(v)))
+			}
 			continue
 		}
 		unmatched = slices.DeleteFunc(unmatched, matches)
+		if r != nil && r.bound() && v.Standby == nil { // even if it cannot be printed, it may be the one with the data
+			holders[r.claimName()] = append(holders[r.claimName()], v.Name)
+		}
 		switch {
 		case v.State == client.StateUnreachable:
 			problems = append(problems, errors.New(stateText(v)))
@@ -48,13 +57,12 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is not whole", v.Name))
 		case v.Standby != nil:
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: it is a standby, or superseded; see `blockrepl status %[1]s`", v.Name))
+		case r != nil && r.Ephemeral:
+			remarks = append(remarks, fmt.Sprintf("volume %s is left out: its claim %s was an ephemeral volume of a pod; once that pod is gone: blockrepl volume remove %[1]s", v.Name, r.claimName()))
 		case errors.Is(err, errNoRecord) && !ownVolume(v.Name):
 			remarks = append(remarks, fmt.Sprintf("volume %s is left out: %v", v.Name, err))
 		case err != nil:
 			problems = append(problems, fmt.Errorf("volume %s with the label %q is left out: %w; write its objects as in existing.yaml, with volumeHandle %s", v.Name, v.Label, err, v.UUID))
-		case r.bound():
-			holders[r.claimName()] = append(holders[r.claimName()], v.Name)
-			fallthrough
 		default:
 			chosen = append(chosen, rebuilt{r, v})
 		}
@@ -62,15 +70,22 @@ func chooseClaims(s *clusterState, notes map[string]string, patterns []string) (
 	for _, pattern := range unmatched {
 		problems = append(problems, fmt.Errorf("%q matches no volume and no claim; see `blockrepl volume list`", pattern))
 	}
+	reported := map[string]bool{}
 	chosen = slices.DeleteFunc(chosen, func(x rebuilt) bool {
 		rivals := holders[x.claimName()]
 		contested := x.bound() && len(rivals) > 1
-		if contested && rivals[0] == x.volume.Name {
+		if contested && !reported[x.claimName()] {
+			reported[x.claimName()] = true
 			problems = append(problems, fmt.Errorf("claim %s is left out: the volumes %s have had it; to choose one: blockrepl-csi claims VOLUME", x.claimName(), strings.Join(rivals, " and ")))
 		}
 		return contested
 	})
 	return chosen, remarks, errors.Join(problems...)
+}
+
+// wholeName returns the name that a volume has once it is restored or cloned.
+func wholeName(v *client.ClusterVolume) string {
+	return strings.TrimSuffix(v.Name, client.PartialSuffix)
 }
 
 func matchesName(pattern, name string) bool {

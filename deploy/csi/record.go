@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 )
 
 // Comes from: a PersistentVolume and its claim. Does: condenses them into the note that their volume carries into the
@@ -25,7 +27,11 @@ type record struct {
 	Volume           string
 	Namespace, Claim string // "" if the PersistentVolume was never claimed
 	// Released is set if that claim is gone.
-	Released                    bool
+	Released bool
+	// Ephemeral is set if the claim was made for a pod, and ends with it.
+	Ephemeral bool
+	// Cut is set if the record did not fit into a note. Only PV and Volume are kept then, and the claim's name if it fits.
+	Cut                         bool
 	Class, AttributesClass      string
 	Request                     string // the claim's size, as its owner spells it
 	Modes                       string // separated by commas, like MountOptions
@@ -41,7 +47,7 @@ type record struct {
 func (r *record) fields() (texts map[string]*string, flags map[string]*bool) {
 	texts = map[string]*string{"pv": &r.PV, "volume": &r.Volume, "ns": &r.Namespace, "claim": &r.Claim, "class": &r.Class, "attrs": &r.AttributesClass,
 		"size": &r.Request, "modes": &r.Modes, "cmodes": &r.ClaimModes, "fs": &r.FS, "mount": &r.MountOptions, "enc": &r.Encryption, "sns": &r.SecretNamespace, "secret": &r.SecretName}
-	return texts, map[string]*bool{"released": &r.Released, "block": &r.Block, "ro": &r.ReadOnly, "delete": &r.Deletes}
+	return texts, map[string]*bool{"released": &r.Released, "pod": &r.Ephemeral, "cut": &r.Cut, "block": &r.Block, "ro": &r.ReadOnly, "delete": &r.Deletes}
 }
 
 // String returns the note.
@@ -58,6 +64,18 @@ func (r *record) String() string {
 	return q.Encode()
 }
 
+// fitted returns r, or a record that says that r is too long. The older note must not stay, since it may name another claim.
+func (r *record) fitted() *record {
+	for _, shorter := range []*record{r, {Cut: true, PV: r.PV, Volume: r.Volume, Namespace: r.Namespace, Claim: r.Claim, Released: r.Released, Ephemeral: r.Ephemeral}} {
+		if len(shorter.String()) <= roster.ClaimMax {
+			return shorter
+		}
+	}
+	return &record{Cut: true, PV: r.PV, Volume: r.Volume}
+}
+
+var errCut = fmt.Errorf("the record of its claim would exceed %d bytes, because of long names or mount options", roster.ClaimMax)
+
 var errNoRecord = errors.New("it has no record of a claim")
 
 // parseRecord reads the note of the volume with a name. It returns errNoRecord if there is none, or only another volume's.
@@ -68,7 +86,7 @@ func parseRecord(note, volume string) (*record, error) {
 		return nil, errNoRecord
 	case q.Get("v") != recordVersion:
 		return nil, fmt.Errorf("the record of its claim has version %.8q, and this program reads %s: use a newer image", q.Get("v"), recordVersion)
-	case err != nil || q.Get("pv") == "" || q.Get("modes") == "":
+	case err != nil || q.Get("pv") == "" || q.Get("modes") == "" && !q.Has("cut"):
 		return nil, fmt.Errorf("the record of its claim is malformed: %q", note)
 	}
 	r := new(record)
@@ -85,8 +103,8 @@ func parseRecord(note, volume string) (*record, error) {
 	return r, nil
 }
 
-// bound reports whether the volume had a claim.
-func (r *record) bound() bool { return r.Claim != "" && !r.Released }
+// bound reports whether the volume had a claim that should come back.
+func (r *record) bound() bool { return r.Claim != "" && !r.Released && !r.Ephemeral }
 
 // claimName returns NAMESPACE/NAME.
 func (r *record) claimName() string { return r.Namespace + "/" + r.Claim }
@@ -111,8 +129,11 @@ type (
 		}
 	}
 	volumeClaim struct {
-		Metadata reference
-		Spec     struct {
+		Metadata struct {
+			reference
+			OwnerReferences []reference
+		}
+		Spec struct {
 			AccessModes []string
 			Resources   struct{ Requests struct{ Storage string } }
 		}
@@ -121,7 +142,7 @@ type (
 		Name        string
 		Annotations map[string]string
 	}
-	reference struct{ Namespace, Name, UID string }
+	reference struct{ Kind, Namespace, Name, UID string }
 )
 
 // recordOf returns the record of the volume with a name. claim is nil if none has the uid in pv's claimRef.
@@ -136,6 +157,8 @@ func recordOf(volume string, pv *persistentVolume, claim *volumeClaim) *record {
 		r.Volume = volume
 	}
 	if claim != nil {
+		// A StatefulSet also makes a pod the owner, while it scales down. Its claims' names end with the pod's.
+		r.Ephemeral = slices.ContainsFunc(claim.Metadata.OwnerReferences, func(o reference) bool { return o.Kind == "Pod" && strings.HasPrefix(r.Claim, o.Name+"-") })
 		r.Request = claim.Spec.Resources.Requests.Storage
 		if !slices.Equal(claim.Spec.AccessModes, s.AccessModes) { // a claim's modes cannot change, so its manifest must find them again
 			r.ClaimModes = strings.Join(claim.Spec.AccessModes, ",")

@@ -48,7 +48,11 @@ func (r *recorder) round(ctx context.Context) error {
 		if v == nil || v.Standby != nil || v.State == client.StateUnreachable { // a standby has its source's record
 			continue
 		}
-		if _, refused := r.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Claim: &line.Claim}); refused != nil {
+		_, refused := r.admin.ByID(v.UUID).Set(ctx, v.Name, client.SetRequest{Claim: &line.Claim})
+		if stored, _ := parseRecord(line.Claim, v.Name); refused == nil && stored != nil && stored.Cut {
+			refused = errCut
+		}
+		if refused != nil {
 			failed, err = append(failed, v.Name), cmp.Or(err, refused)
 		}
 	}
@@ -87,7 +91,7 @@ func changedRecords(volumes []client.VolumeLine, pvs []persistentVolume, claims 
 	}
 	for _, v := range volumes {
 		if pv := pvOf[v.UUID]; pv != nil {
-			if note := recordOf(v.Name, pv, claimOf[pv.Spec.ClaimRef.UID]).String(); note != v.Claim {
+			if note := recordOf(v.Name, pv, claimOf[pv.Spec.ClaimRef.UID]).fitted().String(); note != v.Claim {
 				v.Claim = note
 				changed = append(changed, v)
 			}

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"encoding/json"
 	"encoding/pem"
 	"flag"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/client"
+	"github.com/blockrepl/blockrepl/blockrepl/core/roster"
 	"github.com/blockrepl/blockrepl/deploy/csi/kubeapi"
 	"github.com/container-storage-interface/spec/lib/go/csi"
 )
@@ -356,6 +358,64 @@ func TestClaimsThatCannotBePrintedAreErrors(t *testing.T) {
 		}
 		if chosen != c.chosen || !regexp.MustCompile(c.problems).MatchString(fmt.Sprint(err)) {
 			t.Errorf("%s: got %q and %v, want %q and %s", c.pattern, chosen, err, c.chosen, c.problems)
+		}
+	}
+}
+
+func TestVolumeThatCannotBePrintedIsStillARival(t *testing.T) {
+	note := func(pv string) string {
+		return (&record{PV: pv, Namespace: "shop", Claim: "db", Modes: "ReadWriteOnce"}).String()
+	}
+	for _, c := range []struct {
+		name, archived  string
+		state           client.VolumeState
+		chosen, problem string
+	}{
+		{"csi-old.partial", "old", client.StateHealthy, "", "csi-old.partial and csi-new have had it"},
+		{"csi-old", "old", client.StateUnreachable, "", "csi-old and csi-new have had it"},
+		{"csi-old", "other", client.StateUnreachable, "new", "may have had a claim that matches"},
+	} {
+		s := new(clusterState)
+		s.ClusterVolumes = []client.ClusterVolume{{Name: c.name, UUID: "00000000" + uuidTail, State: c.state}, {Name: "csi-new", UUID: "00000001" + uuidTail, State: client.StateHealthy}}
+		notes := map[string]string{"00000001" + uuidTail: note("new")}
+		addArchivedNotes(s, notes, func() []client.ArchiveVolume {
+			return []client.ArchiveVolume{{Volume: volumeName(c.archived), Claim: note(c.archived)}}
+		})
+		list, _, err := chooseClaims(s, notes, []string{"shop/db"})
+		chosen := ""
+		for _, x := range list {
+			chosen += x.PV
+		}
+		if chosen != c.chosen || !strings.Contains(fmt.Sprint(err), c.problem) {
+			t.Errorf("%+v: got %q and %v", c, chosen, err)
+		}
+	}
+}
+
+const uuidTail = "-0000-0000-0000-000000000000"
+
+func TestEphemeralAndOverlongClaimsAreLeftOut(t *testing.T) {
+	long := strings.Repeat("x", 253)
+	for _, c := range []struct{ pv, claim, owner, mount, remark, problem string }{
+		{pv: "pv", claim: "data-db-0", owner: "db-0"},
+		{pv: "pv", claim: "job-scratch", owner: "job", remark: "ephemeral volume of a pod"},
+		{pv: "pv", claim: "db", mount: long + long, problem: "would exceed 512 bytes"},
+		{pv: long, claim: long, problem: "would exceed 512 bytes"},
+	} {
+		v := client.ClusterVolume{Name: volumeName(c.pv), UUID: "00000000" + uuidTail, State: client.StateHealthy}
+		pvs, claims := make([]persistentVolume, 1), make([]volumeClaim, 1)
+		check(t, json.Unmarshal(fmt.Appendf(nil, `{"metadata": {"name": %q}, "spec": {"claimRef": {"namespace": "shop", "name": %q, "uid": "u"}, "mountOptions": [%q], %s,
+			"csi": {"driver": %q, "volumeHandle": %q}}}`, c.pv, c.claim, c.mount, plainSpec, driverName, v.UUID), &pvs[0]))
+		check(t, json.Unmarshal(fmt.Appendf(nil, `{"metadata": {"uid": "u", "ownerReferences": [{"kind": "Pod", "name": %q}]}}`, c.owner), &claims[0]))
+		note := changedRecords([]client.VolumeLine{{Name: v.Name, UUID: v.UUID}}, pvs, claims)[0].Claim
+		if !roster.ValidClaim(note) {
+			t.Errorf("%.20s: the servers would refuse the note, and keep the older one", c.claim)
+		}
+		s := new(clusterState)
+		s.ClusterVolumes = []client.ClusterVolume{v}
+		list, remarks, err := chooseClaims(s, map[string]string{v.UUID: note}, nil)
+		if (len(list) == 1) != (c.remark+c.problem == "") || !strings.Contains(fmt.Sprint(remarks), c.remark) || !strings.Contains(fmt.Sprint(err), cmp.Or(c.problem, "<nil>")) {
+			t.Errorf("%.20s: got %d claims, %q and %v", c.claim, len(list), remarks, err)
 		}
 	}
 }
