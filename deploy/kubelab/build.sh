@@ -10,6 +10,7 @@ needs go buildah mmdebstrap mkfs.ext4
 # mmdebstrap and buildah mount things.
 [ -n "${KUBELAB_INSIDE:-}" ] || KUBELAB_INSIDE=1 exec flock -o "$cache/build.lock" nice unshare --mount ./build.sh "$@"
 containerfile=$repo/deploy/csi/Containerfile
+release=af01a069 # 0.3.0
 export CGO_ENABLED=0
 mkdir -p "$cache/images"
 
@@ -120,6 +121,21 @@ driver() {
 	[ "$servers" = chart ] || go build -C "$repo" -trimpath -ldflags '-s -w' -o "$cache/bin/blockrepl" ./cmd/blockrepl
 }
 
+# previous is the last release: its chart, and its programs in the present image.
+previous() {
+	local c dir=$cache/previous
+	rm -rf "$dir"
+	mkdir -p "$dir/out"
+	git -C "$repo" archive "$release" | tar -x -C "$dir"
+	go build -C "$dir" -buildvcs=false -trimpath -ldflags '-s -w -X main.version=0.3.0-dev' -o out/blockrepl ./cmd/blockrepl
+	go build -C "$dir/deploy/csi" -buildvcs=false -trimpath -ldflags '-s -w' -o "$dir/out/blockrepl-csi" .
+	go build -C "$dir/deploy/csi" -buildvcs=false -trimpath -ldflags '-s -w' -o "$dir/out/blockrepl-agent" ./agent
+	c=$(buildah from --pull-never "$image")
+	buildah add -q "$c" "$dir/out" /usr/local/bin
+	buildah commit -q --rm "$c" localhost/previous:lab >/dev/null
+	save localhost/previous:lab
+}
+
 # disk is that of a new node: Debian with systemd and udev, containerd with the images, and kubelet.
 disk() {
 	local file new=()
@@ -149,15 +165,15 @@ inputs() {
 	images) cat sidecars.mod && sidecar_names ;;
 	bases) base . ;;
 	s3) s3_server ;;
+	previous) echo "$release" ;;
 	esac
 }
 
 steps=$*
 if [ -z "$steps" ]; then
-	for step in kube kernel sidecars s3 root bases images busybox; do
-		[ -e "$cache/$step.done" ] && [ "$(inputs $step)" = "$(<"$cache/$step.done")" ] || steps+=" $step"
+	for step in kube kernel sidecars s3 root bases images busybox driver previous disk; do
+		[[ ! $step =~ ^(driver|disk)$ ]] && [ -e "$cache/$step.done" ] && [ "$(inputs $step)" = "$(<"$cache/$step.done")" ] || steps+=" $step"
 	done
-	steps+=" driver disk"
 fi
 for step in $steps; do
 	echo "$(date +%T) building $step"

@@ -139,6 +139,13 @@ power_off() {
 	await 60 ended "$1"
 }
 
+# destroy NODE: with its disk, so that new_node can use the name again.
+destroy() {
+	power_off "$1"
+	ip link delete "to-$1"
+	rm "$state/$1".{off,disk}
+}
+
 # load NODE FILE: an image.
 load() {
 	local name=$1-${2##*/}
@@ -190,16 +197,12 @@ kubernetes() {
 # lose_cluster: with SERVERS=chart, destroys the nodes, their disks and the control plane, and starts empty ones. S3 stays.
 lose_cluster() {
 	local name
-	for name in $(nodes); do
-		power_off "$name"
-		ip link delete "to-$name"
-		rm "$state/$name".{off,disk}
-	done
+	for name in $(nodes); do destroy "$name"; done
 	for name in snapshot-controller scheduler controller-manager apiserver etcd; do
 		signal KILL $name
 		await 60 ended $name
 	done
-	rm -r "$state"/{etcd,tokens}
+	rm -rf "$state"/{etcd,tokens,name}
 	kubernetes
 }
 

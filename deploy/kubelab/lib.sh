@@ -118,6 +118,10 @@ rolled_out() { kubectl -n kube-system rollout status --timeout 10m $(kubectl -n 
 # chart [OPTIONS]: also waits for its pods.
 chart() { install_chart "$@" && rolled_out; }
 
+# upgrade [OPTIONS]: as in the manual, keeping the values. rollback undoes the last one. Neither waits for the pods.
+upgrade() { helm upgrade blockrepl-csi "$repo/deploy/csi/chart" --namespace kube-system --reset-then-reuse-values "$@" >/dev/null; }
+rollback() { helm rollback blockrepl-csi --namespace kube-system; }
+
 # example NAME: applies one of the project's, with the lab's image.
 example() { sed 's#image: busybox#image: localhost/busybox:lab#' "$repo/deploy/csi/examples/$1.yaml" | kubectl apply -f - >/dev/null; }
 

@@ -8,7 +8,11 @@ inside living 'echo monday >/data/file; sync'
 snapshot monday data
 inside living 'echo tuesday >/data/file; sync'
 archived data
-tuesday=$(date -u +%FT%T.%NZ)
+# Each node has a clock of its own, and any may date a write.
+clocks() { for name in $(nodes); do on "$name" date -u +%FT%TZ -d "'$1'"; done | sort; }
+tuesday=$(clocks '1 second' | tail -n 1)
+passed() { [[ $(clocks now | sed -n 1p) > $tuesday ]]; }
+await 60 passed
 inside living 'echo wednesday >/data/file; sync'
 archived data
 

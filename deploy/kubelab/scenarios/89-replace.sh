@@ -20,8 +20,7 @@ await 120 whole
 seen=1 writes guest
 
 say "$old dies and is deleted"
-power_off "$old"
-rm "$state/$old".{off,disk}
+destroy "$old"
 kubectl delete node "$old" >/dev/null
 members() { of "$1" '.in_sync | sort | join(" ")'; }
 id=$(ask ".servers[] | select(.place.host == \"$new\" and .answers) | .server")
