@@ -1,6 +1,40 @@
 # The servers and the CSI driver, for a cluster without Helm.
 # This is the output of deploy/csi/chart. Do not edit: `make chart WRITE=write` rewrites it.
 ---
+# Source: blockrepl-csi/templates/guard.yaml
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: blockrepl-guards
+  labels: {pod-security.kubernetes.io/enforce: restricted}
+  # An install would fail while the namespace is being deleted.
+  annotations: {helm.sh/resource-policy: keep}
+---
+# Source: blockrepl-csi/templates/guard.yaml
+# Some providers allow critical pods outside kube-system only with a quota.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: blockrepl-guard
+  namespace: blockrepl-guards
+spec:
+  hard: {pods: 100k}
+  scopeSelector:
+    matchExpressions: [{scopeName: PriorityClass, operator: In, values: [system-node-critical]}]
+---
+# Source: blockrepl-csi/templates/guard.yaml
+# No guard is ever evicted. The controller deletes one when its node may go.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: blockrepl-guard
+  namespace: blockrepl-guards
+spec:
+  # Only a number works for pods without a workload.
+  minAvailable: 100000
+  selector:
+    matchLabels: {app.kubernetes.io/name: blockrepl-guard}
+---
 # Source: blockrepl-csi/templates/rbac.yaml
 # The sidecars use the API, and the driver lists volumes and claims. None of them may read secrets: kubelet hands the passphrase to the node.
 apiVersion: v1
@@ -23,6 +57,14 @@ metadata:
   name: blockrepl-ca
   namespace: kube-system
   annotations: {helm.sh/resource-policy: keep}
+---
+# Source: blockrepl-csi/templates/guard.yaml
+# The controllers note here which servers they have released for a drain.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: blockrepl-guard
+  namespace: blockrepl-guards
 ---
 # Source: blockrepl-csi/templates/servers.yaml
 # The agents fill this and the next object. `helm uninstall` keeps both, like the data.
@@ -102,6 +144,17 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: blockrep
 subjects:
   - {kind: ServiceAccount, name: blockrepl-server, namespace: kube-system}
 ---
+# Source: blockrepl-csi/templates/guard.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: blockrepl-guard
+  namespace: blockrepl-guards
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [list, create, delete]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-guard], verbs: [get, patch]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get]}
+---
 # Source: blockrepl-csi/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -121,6 +174,17 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [blockrepl-servers], verbs: [get, patch]}
   - {apiGroups: [""], resources: [secrets], resourceNames: [blockrepl-ca], verbs: [get, patch]}
   - {apiGroups: [apps], resources: [daemonsets], resourceNames: [blockrepl-server], verbs: [get]}
+---
+# Source: blockrepl-csi/templates/guard.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: blockrepl-guard
+  namespace: blockrepl-guards
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: blockrepl-guard}
+subjects:
+  - {kind: ServiceAccount, name: blockrepl-csi-controller, namespace: kube-system}
+
 ---
 # Source: blockrepl-csi/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -337,6 +401,8 @@ spec:
           args:
             - --endpoint=unix:///csi/csi.sock
             - --record-claims
+            - --guards=blockrepl-guards
+            - --guard-image=blockrepl-csi:0.4.0-dev
             - --probes=127.0.0.1:10813
             - --purge=false
             # The servers join one by one, and an early claim must not get fewer copies.
