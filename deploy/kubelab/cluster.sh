@@ -123,9 +123,17 @@ start_server() {
 cut_off() { touch "$state/$1.cut" && ip link set "to-$1" nomaster; }
 reconnect() { ip link set "to-$1" master br0 && rm "$state/$1.cut"; }
 
+# processor NODE: a node's processes wait for each other at each system call, which is slow across busy processors.
+# node1 runs most pods, so it shares its processor with no other node.
+processor() {
+	local range all=() n=${1#node}
+	for range in $(awk '/^Cpus_allowed_list/ { gsub(",", " ", $2); print $2 }' /proc/self/status); do all+=($(seq "${range%-*}" "${range#*-}")); done
+	echo "${all[n == 1 || ${#all[@]} == 1 ? 0 : 1 + n % (${#all[@]} - 1)]}"
+}
+
 # power_on NODE: the kernel finds its loader from the folder where it starts; see .ci/kernel.
 power_on() {
-	daemon "$1" env -C "$cache/kernel/new" LD_LIBRARY_PATH=lib/x86_64-linux-gnu bin/linux.uml seccomp=on mem=1600M \
+	daemon "$1" taskset -c "$(processor "$1")" env -C "$cache/kernel/new" LD_LIBRARY_PATH=lib/x86_64-linux-gnu bin/linux.uml seccomp=on mem=1600M \
 		uml_dir="$state" umid="uml${1#node}" con=null con0=null,fd:1 "vec0:transport=tap,ifname=to-$1,depth=64,gro=1,mac=02:00:00:00:01:0${1#node}" \
 		"ubd0=$state/$1.disk" root=/dev/ubda rw systemd.show_status=no "node=${1#node}" "state=$state"
 	await 300 on "$1" true
