@@ -97,6 +97,17 @@ var replica = area{"blockrepl/core/replica", []mutation{
 		{"max(cfg.PeerTimeout, r.hard.Lease)", "cfg.PeerTimeout"},
 	}},
 
+	// Rest and silence.
+	{"keep the lease through a rest", test("replica.TestScripts/rule13_rest"), edits{
+		{"p.lastHeard = r.now - 1\n", "p.lastHeard = r.now - 1\nif p.joined { p.leaseUntil = r.now.Add(r.cfg.PeerTimeout) }\n"},
+	}},
+	{"wake without the other members", test("replica.TestScripts/rule13_rest"), edits{
+		{"asleep := r.rest.resting || r.rest.offer != 0", "asleep := false"},
+	}},
+	{"fork on a short silence", test("replica.TestScripts/rule14_silence"), edits{
+		{" && r.hard.State.OnDegraded == roster.Majority && r.state().OnDegraded == roster.Majority", " && roster.Majority != 0"},
+	}},
+
 	// Writes that pass through a slave, or come late.
 	{"drop the generation check", model(1139), edits{
 		{"if !r.tables.Numbered.Live(rec.Attachment) ||", "if false ||"},
