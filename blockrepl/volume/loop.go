@@ -199,7 +199,20 @@ func (v *Volume) sizeKnown() bool {
 	return v.rep.StaleReadable() || v.rep.Status(v.host.Clock()).Resync != nil
 }
 
+// wakeMembers sends the end of a rest ahead of the Stores, and carryOut repeats it in its turn. A journal that hangs
+// would otherwise keep the members resting, and none would take over.
+func (v *Volume) wakeMembers(sends []replica.Send) {
+	for i := range sends {
+		if m, ok := sends[i].Msg.(*wire.Rest); ok && m.Offer == 0 {
+			v.host.Links.Send(sends[i].To, sends[i].Session, v.tag, m)
+		}
+	}
+}
+
 func (v *Volume) carryOut(e *replica.Effects) {
+	if len(e.Stores) > 0 {
+		v.wakeMembers(e.Sends)
+	}
 	for i := range e.Stores {
 		v.store(&e.Stores[i])
 	}

@@ -300,9 +300,10 @@ func (r *Replica) onGreeting(p *peer, g *wire.Greeting) {
 	r.observeEpoch(g)
 	r.checkOwnPast(p, g)
 	r.rememberGreeting(p, g)
+	wasApart := p.split
 	apart := r.split(p, g)
 	r.surveyed(p)
-	if apart {
+	if apart || wasApart && r.dismiss(p, g) {
 		return
 	}
 	switch r.role() {

@@ -42,6 +42,19 @@ func (r *Replica) forkedOff(id record.ServerID, g *wire.Greeting) bool {
 		epochs.Parted(r.side(), epochs.SideOf(id, g))
 }
 
+// dismiss makes p a stranger again if only a split brain has kept it a peer. The master would readmit it otherwise.
+func (r *Replica) dismiss(p *peer, g *wire.Greeting) bool {
+	if r.master == nil {
+		return false
+	}
+	r.setPeers(roster.Everyone(r.hard.State.Members, r.master.state.Members))
+	if r.peer(p.id) != nil {
+		return false
+	}
+	r.onStranger(p.id, p.session, g)
+	return true
+}
+
 // fromStranger handles other messages from a non-member. A Join is refused explicitly, because its sender
 // retries only after a reply.
 func (r *Replica) fromStranger(ev Received) {
