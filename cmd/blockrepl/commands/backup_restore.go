@@ -199,6 +199,9 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	} else {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
+	if r.State == client.StateDegraded {
+		fmt.Fprintln(w, "not all of its copies are in sync yet; see: blockrepl status", r.Volume)
+	}
 	if changed := option.Values(r.Options).Changed(); len(changed) > 0 {
 		fmt.Fprintln(w, "the backup has these options:", changed)
 	}
@@ -273,6 +276,9 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 		q.As, q.Options = volume, options.Only(option.IsLate).Changed()
 	}
 	if earlier {
+		if err := checkSameSource(ctx, a, s.ClusterVolume(name), r.SourceUUID); err != nil {
+			return r, nil, err
+		}
 		if _, fixed := given.Split(option.IsLate); len(fixed) > 0 {
 			fmt.Fprintf(c.App.ErrWriter, "warning: %s exists, so these options have no effect now: %v\n", name, fixed)
 		}
@@ -289,4 +295,15 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	warnDegraded(term.Remarks(c.App.ErrWriter), volume, made.Degraded, false)
 	_, err = findVolume(c, a, name)
 	return r, options, err
+}
+
+// checkSameSource refuses to continue in the partial volume of another backup, whose size and options it has. A volume
+// that cannot answer is left to the restore, which names the reason.
+func checkSameSource(ctx context.Context, a *client.Client, partial *client.ClusterVolume, source string) error {
+	has, err := atServer(a, partial.Master, partial.UUID).Restored(ctx, partial.Name)
+	if other := err == nil && has.SourceUUID != "" && has.SourceUUID != source; !other {
+		return nil
+	}
+	return &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("%s belongs to a restore of another backup, %s", partial.Name, shortID(has.SourceUUID)),
+		Next: "if nobody needs it: blockrepl volume remove " + partial.Name}
 }

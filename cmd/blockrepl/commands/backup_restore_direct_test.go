@@ -154,6 +154,19 @@ func TestInterruptedRestoreContinuesOnlyWithTheSameMomentAndEnoughImages(t *test
 	}
 }
 
+func TestRestoreRefusesThePartialVolumeOfAnotherBackup(t *testing.T) {
+	afterLoss(t, func(o operator, reads *dataReads, _ string) {
+		o.do("backup restore other --source db", 0, "other holds")
+		o.do("backup wait other --timeout 5m", 0, "can be restored")
+		if code, out := o.during(reads, "backup restore db", func(interrupt func()) { interrupt() }); code == 0 {
+			o.T.Fatalf("it was not interrupted:\n%s", out)
+		}
+		o.settle()
+		o.do("backup restore db --source other", term.ExitRefused, "blockrepl volume remove db.partial")
+		o.do("backup restore db", 0, "db holds")
+	})
+}
+
 func TestRestoreFailsWithoutAMajorityOfImages(t *testing.T) {
 	afterLoss(t, func(o operator, reads *dataReads, content string) {
 		code, out := o.during(reads, "backup restore db --servers a,b,c", func(func()) {
