@@ -229,8 +229,11 @@ func (f *facts) unfitness(p *replica.PeerStatus) string {
 func (f *facts) slow(p *replica.PeerStatus) bool {
 	others, alone := f.status.Waits.Mean, true
 	for i := range f.status.Peers {
-		if o := &f.status.Peers[i]; o != p && o.Role == roster.Copy && o.InSync {
-			others, alone = max(others, o.Waits.Mean), false
+		if o := &f.status.Peers[i]; o != p && o.Role == roster.Copy {
+			alone = false
+			if o.InSync {
+				others = max(others, o.Waits.Mean)
+			}
 		}
 	}
 	if alone {
