@@ -55,6 +55,7 @@ type command struct {
 	addr         client.Addr
 	args         []string // without its name and --admin
 	out, remarks io.Writer
+	archiveErr   error // why readNotes could not read the archive
 }
 
 // runCommand runs one of commands, and returns the exit status.
@@ -172,7 +173,8 @@ func (c *command) readNotes(ctx context.Context) (*clusterState, map[string]stri
 	}
 	state := &clusterState{ClusterStatus: s}
 	addArchivedNotes(state, notes, sync.OnceValue(func() []client.ArchiveVolume {
-		list, _ := c.admin.Archives(ctx, c.archive(), "") // there may be none; chooseClaims reports what stays unknown
+		var list client.ArchiveList
+		list, c.archiveErr = c.admin.Archives(ctx, c.archive(), "") // there may be none; chooseClaims reports what stays unknown
 		return list.Volumes
 	}))
 	return state, notes, nil
@@ -229,6 +231,10 @@ func (c *command) restoreOne(ctx context.Context) error {
 		return err
 	case slices.Contains(holders, name): // a pod may use it by now
 		return c.print(ctx, name)
+	case len(holders) > 0 && strings.HasSuffix(holders[0], client.PartialSuffix):
+		return fmt.Errorf("claim %s is being restored into the volume %s; finish that restore, or remove the volume", claim, holders[0])
+	case len(holders) == 0 && c.archiveErr != nil: // an unreachable volume may hold the claim
+		return c.archiveErr
 	case len(holders) > 0:
 		return fmt.Errorf("claim %s has the volume %s; restore to a claim with another name, or print this one: blockrepl-csi claims %[2]s", claim, holders[0])
 	}

@@ -217,7 +217,10 @@ func (g *guards) warn(ctx context.Context, warnings map[string]string) (err erro
 			// `kubectl describe node` looks for the name as the uid.
 			event := object{"metadata": object{"generateName": guardName + "-"}, "involvedObject": object{"kind": "Node", "name": node, "uid": node},
 				"type": "Warning", "reason": "DrainGuard", "message": text, "source": object{"component": driverName}, "firstTimestamp": time.Now().UTC().Format(time.RFC3339)}
-			err = cmp.Or(err, g.api.Do(ctx, http.MethodPost, "/api/v1/namespaces/default/events", event, new(struct{})))
+			if failed := g.api.Do(ctx, http.MethodPost, "/api/v1/namespaces/default/events", event, new(struct{})); failed != nil {
+				err = cmp.Or(err, failed)
+				delete(warnings, node) // the next round repeats it
+			}
 		}
 	}
 	g.warned = warnings
