@@ -79,6 +79,11 @@ func TestCoverage(t *testing.T) {
 			t.Fatal(report(f, Options{}))
 		}
 	}
+	for seed := uint64(5000); seed < 5100; seed++ {
+		if f := New(seed, Options{Coverage: coverage, Restful: true}).Run(); f != nil {
+			t.Fatal(report(f, Options{Restful: true}))
+		}
+	}
 	t.Logf("%d schedules\n%v", coverSeeds, coverage)
 	if coverSeeds < 1000 {
 		return

@@ -159,7 +159,12 @@ var storeGone = archivetest.Faults{Refuse: 100}
 // leader returns a volume on its master, or nil.
 func (s *site) leader(name string) *volume.Volume {
 	for _, srv := range s.running() {
-		if v := srv.Volume(name); v != nil && v.State().Leased && v.State().Leads {
+		v := srv.Volume(name)
+		if v == nil {
+			continue
+		}
+		v.RenewLease(context.Background())
+		if v.State().Leased && v.State().Leads {
 			return v
 		}
 	}
