@@ -92,7 +92,8 @@ func (r *recoverySite) acts() []act {
 	return []act{{newCopy, func() {
 		r.command("volume", "member", "add", "vol0", spare)
 		for end := time.Now().Add(time.Hour); !slices.Contains(r.status("vol0").InSync, spare); time.Sleep(20 * time.Millisecond) {
-			if r.spare.proc.checkRunning(); time.Now().After(end) {
+			r.spare.proc.checkRunning()
+			if time.Now().After(end) {
 				failf("server %s is not in sync after an hour", spare)
 			}
 		}

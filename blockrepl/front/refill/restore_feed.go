@@ -120,7 +120,8 @@ func (f *feed) add(c image.Change) error {
 		f.open = appendChange(f.open, piece)
 		f.hull = record.Extent{Lo: min(f.hull.Lo, piece.Off), Hi: max(f.hull.Hi, c.Off)}
 		blocks := max(1, (int64(len(piece.Data))+image.BlockBytes-1)/image.BlockBytes)
-		if f.room -= blocks * image.BlockBytes; f.room == 0 {
+		f.room -= blocks * image.BlockBytes
+		if f.room == 0 {
 			if err := f.flush("", false); err != nil {
 				return err
 			}

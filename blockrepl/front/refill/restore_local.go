@@ -159,7 +159,8 @@ func (r *restore) newFeed(ctx context.Context, c *clone) *feed {
 	f := &feed{ctx: ctx, order: orderOf(r.v, &r.job, c.Volume), gate: &r.v.Share.Refill, self: r.server.ID()}
 	var all []record.ServerID
 	for _, m := range c.roster {
-		if all = append(all, m.ID); m.Role == roster.Copy {
+		all = append(all, m.ID)
+		if m.Role == roster.Copy {
 			f.servers = append(f.servers, m.ID)
 		}
 	}
@@ -185,7 +186,8 @@ func (r *restore) beginDrafts(ctx context.Context, c *clone, f *feed) error {
 	}
 	kept, mark := r.job.resumption(f.servers, found, r.plan.StepsOf)
 	start := draft.Start{SizeBytes: r.report.VolumeBytes, DataBytes: min(r.report.VolumeBytes, r.plan.Base.Bytes())}
-	if r.report.Resumed = f.enough(kept) && r.plan.Resume(mark); r.report.Resumed {
+	r.report.Resumed = f.enough(kept) && r.plan.Resume(mark)
+	if r.report.Resumed {
 		f.servers, start.Note = kept, r.draftNote()
 	} else {
 		f.holds = func(p []byte, off int64) bool { return r.server.Storage().Drafts().Holds(ctx, f.order, p, off) }
@@ -222,7 +224,8 @@ func (j *Job) resumption(servers []record.ServerID, found map[record.ServerID]dr
 		if json.Unmarshal([]byte(found[id].Note), &n) != nil || n.At != j.At || n.Seq > j.Seq || stepsOf(n.Mark) == 0 {
 			continue
 		}
-		if kept = append(kept, id); mark == "" || stepsOf(n.Mark) < stepsOf(mark) {
+		kept = append(kept, id)
+		if mark == "" || stepsOf(n.Mark) < stepsOf(mark) {
 			mark = n.Mark
 		}
 	}

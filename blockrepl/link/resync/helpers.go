@@ -52,7 +52,8 @@ func (s *sources) choose(masterOnly bool) *supplier {
 	}
 	due := func(o *supplier) time.Duration { return time.Duration(o.asked+1) * max(o.took, time.Millisecond) }
 	for _, o := range s.list {
-		if o.took -= o.took / 64; due(o) < due(best) {
+		o.took -= o.took / 64
+		if due(o) < due(best) {
 			best = o
 		}
 	}

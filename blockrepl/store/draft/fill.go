@@ -96,7 +96,8 @@ func (ds *Drafts) Put(ctx context.Context, b *Batch) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("write the restored image: %w", err), ds.drop(b.Key, d))
 	}
-	if d.next++; b.Note != "" {
+	d.next++
+	if b.Note != "" {
 		d.note = b.Note
 	}
 	d.wake()

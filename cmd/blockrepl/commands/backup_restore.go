@@ -142,7 +142,8 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 		if r, options, err = createRestored(c, a, volume, &q, given); err != nil {
 			return err
 		}
-		if notes = r.Notes; q.As != "" {
+		notes = r.Notes
+		if q.As != "" {
 			into += client.PartialSuffix
 		}
 	}
@@ -272,7 +273,8 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil || q.DryRun {
 		return r, nil, err
 	}
-	if q.Volume = cmp.Or(r.SourceUUID, q.Volume); name != volume {
+	q.Volume = cmp.Or(r.SourceUUID, q.Volume)
+	if name != volume {
 		q.As, q.Options = volume, options.Only(option.IsLate).Changed()
 	}
 	if earlier {

@@ -209,7 +209,7 @@ func knownKeys(t reflect.Type, path toml.Key) []string {
 	var keys []string
 	for f := range t.Fields() {
 		name, _, _ := strings.Cut(f.Tag.Get("toml"), ",")
-		if name == "" {
+		if name == "" || name == "-" {
 			continue
 		}
 		if len(path) > 0 && name == path[0] {
