@@ -8,7 +8,7 @@ import (
 	"github.com/blockrepl/blockrepl/journal/record"
 )
 
-// Comes from: a link that has carried nothing, not even its own heartbeat. Does: tells a silent host from a slow
+// Comes from: a link that has carried nothing, not even its own heartbeat. Does: distinguishes a silent host from a slow
 // volume, which gets peer_timeout (rule M14). Goes to: exclude.go on the master, takeover.go on a slave.
 
 // Silent: nothing has arrived on the link for a time that is unusual for it. For is 0 when bytes arrive again. Only
