@@ -195,11 +195,15 @@ type FromArchiveRequest struct {
 	DryRun bool   `json:"dry_run,omitempty"`
 	// AcceptLoss restores a volume whose description is damaged, without options. Servers of 0.3.0 reject it.
 	AcceptLoss bool `json:"accept_loss,omitempty"`
-	// As is the final name of a volume whose name ends in PartialSuffix. If its servers can, they fill their images
-	// directly, and a new volume of that name and another uuid replaces it; the report's Volume is then As. Options are
-	// those that the new volume gets beyond the partial one's: history, snapshots, scrubs, limits and label. Both
-	// need FromArchiveReport.Direct.
-	As      string            `json:"as,omitempty"`
+	// As is for a volume whose name ends in PartialSuffix, and needs FromArchiveReport.Direct. If its servers can, they
+	// fill their images directly, and a new volume with another uuid replaces it; the report then names that volume.
+	As *FinalVolume `json:"as,omitempty"`
+}
+
+// FinalVolume describes the volume that replaces a partial one at the end of a restore.
+type FinalVolume struct {
+	Name string `json:"name"`
+	// Options are added to those of the partial volume: history, snapshots, scrubs, limits and label.
 	Options map[string]string `json:"options,omitempty"`
 }
 

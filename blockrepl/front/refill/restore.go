@@ -47,8 +47,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	if err := writerTable(table).checkUnused(v.Name()); err != nil {
 		return r, fmt.Errorf("%w, and an archive replaces nothing; restore it under another name: blockrepl backup restore NEW --source %s; or roll it back: blockrepl snapshot rollback %s@NAME|TIME", err, cmp.Or(q.Volume, v.Name()), v.Name())
 	}
-	if q.As != "" {
-		if err := s.checkFinal(ctx, v, &q); err != nil {
+	if q.As != nil {
+		if err := s.checkFinal(ctx, v, q.As); err != nil {
 			return r, err
 		}
 	}
@@ -67,8 +67,8 @@ func (s *Service) FromArchive(ctx context.Context, v *volume.Volume, q client.Fr
 	}
 	run := &restore{Service: s, v: v, plan: plan, job: job, report: &r}
 	var made bool
-	if q.As != "" && run.mayDraft(table, q.As) {
-		made, err = run.fromDrafts(ctx, &q)
+	if q.As != nil && run.mayDraft(table, q.As.Name) {
+		made, err = run.fromDrafts(ctx, q.As)
 	}
 	if !made && err == nil {
 		err = run.throughJournal(ctx)

@@ -86,14 +86,14 @@ func (s *Service) allDraft() bool {
 }
 
 // checkFinal validates the part of a request that concerns the volume which replaces v.
-func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, q *client.FromArchiveRequest) error {
-	if !client.ValidName(q.As) || !resumable(v) {
-		return fmt.Errorf("%w: %q cannot replace %s: that needs a valid name, and a volume whose name ends in %s", server.ErrBadRequest, q.As, v.Name(), client.PartialSuffix)
+func (s *Service) checkFinal(ctx context.Context, v *volume.Volume, final *client.FinalVolume) error {
+	if !client.ValidName(final.Name) || !resumable(v) {
+		return fmt.Errorf("%w: %q cannot replace %s: that needs a valid name, and a volume whose name ends in %s", server.ErrBadRequest, final.Name, v.Name(), client.PartialSuffix)
 	}
-	if err := option.Values(q.Options).Only(option.IsLate).Check(); err != nil {
+	if err := option.Values(final.Options).Only(option.IsLate).Check(); err != nil {
 		return fmt.Errorf("%w: %w", server.ErrBadRequest, err)
 	}
-	return s.server.Lifecycle().Available(ctx, q.As)
+	return s.server.Lifecycle().Available(ctx, final.Name)
 }
 
 // mayDraft reports whether the partial volume can be replaced: it holds nothing, and not the image of its successor.
@@ -103,9 +103,9 @@ func (r *restore) mayDraft(table writerTable, name string) bool {
 		filepath.Base(r.v.Local().Image) != filepath.Base(datadir.ImageFile("", name))
 }
 
-// fromDrafts restores into drafts, and creates the volume q.As. It returns false and no error if too few members can
+// fromDrafts restores into drafts, and creates the final volume. It returns false and no error if too few members can
 // begin one, and the partial volume must be filled instead.
-func (r *restore) fromDrafts(ctx context.Context, q *client.FromArchiveRequest) (made bool, err error) {
+func (r *restore) fromDrafts(ctx context.Context, final *client.FinalVolume) (made bool, err error) {
 	if _, err := checkOverwrite(ctx, r.v); err != nil {
 		return false, err
 	}
@@ -117,11 +117,11 @@ func (r *restore) fromDrafts(ctx context.Context, q *client.FromArchiveRequest) 
 		return false, err
 	}
 	c := &clone{s: r.Service, partialID: r.v.UUID(), roster: status.Config.Members, job: r.job.ID}
-	c.Volume, c.Partial, c.Servers = q.As, r.v.Name(), copiesOf(&status)
+	c.Volume, c.Partial, c.Servers = final.Name, r.v.Name(), copiesOf(&status)
 	f := r.newFeed(ctx, c)
 	if err := r.beginDrafts(ctx, c, f); err != nil {
 		if ctx.Err() == nil {
-			r.server.Logger().Info("a restore is written through the journal", "volume", q.As, "reason", err)
+			r.server.Logger().Info("a restore is written through the journal", "volume", final.Name, "reason", err)
 			c.dropDrafts(ctx)
 		}
 		r.plan.Rewind()
@@ -131,12 +131,12 @@ func (r *restore) fromDrafts(ctx context.Context, q *client.FromArchiveRequest) 
 	if err != nil {
 		return false, loader{v: r.v}.incomplete(err)
 	}
-	settings := r.finalNote(q.As).With(roster.KeyRestoredAt, url.QueryEscape(r.job.At))
-	create := CreateCloneRequest{Founders: c.withWitnesses(founders), Settings: settings, Options: option.Values(q.Options).Only(option.IsLate)}
+	settings := r.finalNote(final.Name).With(roster.KeyRestoredAt, url.QueryEscape(r.job.At))
+	create := CreateCloneRequest{Founders: c.withWitnesses(founders), Settings: settings, Options: option.Values(final.Options).Only(option.IsLate)}
 	if err := c.create(ctx, create); err != nil {
 		return false, err
 	}
-	r.report.Volume, r.report.UUID, r.report.Servers, r.report.State = q.As, c.UUID, c.Servers, client.StateHealthy
+	r.report.Volume, r.report.UUID, r.report.Servers, r.report.State = final.Name, c.UUID, c.Servers, client.StateHealthy
 	if len(c.Absent) > 0 {
 		r.report.State = client.StateDegraded
 	}

@@ -143,7 +143,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			return err
 		}
 		notes = r.Notes
-		if q.As != "" {
+		if q.As != nil {
 			into += client.PartialSuffix
 		}
 	}
@@ -163,7 +163,7 @@ func restoreOne(c *cli.Context, a *client.Client, volume string, q client.FromAr
 			notes = append(notes, unmet...)
 		}
 		if !q.DryRun {
-			if q.As != "" {
+			if q.As != nil {
 				a.UUID = cmp.Or(done.UUID, a.UUID)
 				into, done.Volume = done.Volume, volume
 			}
@@ -275,7 +275,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	}
 	q.Volume = cmp.Or(r.SourceUUID, q.Volume)
 	if name != volume {
-		q.As, q.Options = volume, options.Only(option.IsLate).Changed()
+		q.As = &client.FinalVolume{Name: volume, Options: options.Only(option.IsLate).Changed()}
 	}
 	if earlier {
 		if err := checkSameSource(ctx, a, s.ClusterVolume(name), r.SourceUUID); err != nil {

@@ -198,7 +198,7 @@ func (r *restoreAll) restore(ctx context.Context, it *restoreItem) error {
 		return err
 	}
 	if it.plan.Direct && it.options != nil {
-		it.q.As, it.q.Options = it.Volume, it.options.Only(option.IsLate).Changed()
+		it.q.As = &client.FinalVolume{Name: it.Volume, Options: it.options.Only(option.IsLate).Changed()}
 	}
 	if it.way != wayKeep {
 		if err := r.fill(ctx, it); err != nil {
