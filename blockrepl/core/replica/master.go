@@ -87,7 +87,7 @@ func (r *Replica) tickMaster() {
 	r.adjustThrottle()
 	r.master.pendingChecked = 0
 	every := r.beatEvery()
-	if r.now.Sub(r.master.beatAt) >= every {
+	if r.now.Sub(r.master.beatAt) >= every || slices.ContainsFunc(r.peers, r.awaitsBeat) {
 		r.heartbeat()
 	}
 	if every < r.cfg.PeerTimeout/4 { // sooner than the usual tick

@@ -104,6 +104,15 @@ func (r *Replica) updateProbation(p *peer) {
 	if p.probation.Try(r.probationFacts(p), fit) {
 		r.note(NoteFallsBehind, "peer", p.id.String(), "seq", uint64(p.durable))
 	}
+	if r.awaitsBeat(p) {
+		r.wake(r.now.Add(beatLeast))
+	}
+}
+
+// awaitsBeat reports whether the probation of p has begun after the last heartbeat. The next one is then sent early, so
+// that a copy of an idle volume is in sync at once.
+func (r *Replica) awaitsBeat(p *peer) bool {
+	return p.probation.AwaitsBeat(time.Duration(r.master.beatAt))
 }
 
 // probationFacts collects the input for package probation.

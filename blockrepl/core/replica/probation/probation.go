@@ -40,8 +40,8 @@ type Account struct {
 
 // Probation times, as fractions and multiples of peer_timeout.
 const (
-	// Parts: the shortest probation lasts peer_timeout/Parts. A server that lacks a record for longer starts
-	// over, which bounds the delay that a readmission adds to writes.
+	// Parts: a server that lacks a record for longer than peer_timeout/Parts starts over, which bounds
+	// the delay that a readmission adds to writes.
 	Parts = 4
 	// nearFor: a server that has stayed near the end for this many timeouts, because clients write as fast as
 	// its disk, may lack a record for most of peer_timeout. Otherwise the volume would be a copy short for as
@@ -67,6 +67,9 @@ type Seen struct {
 
 // Lasts returns the length of the next probation.
 func (a *Account) Lasts(timeout time.Duration) time.Duration { return max(a.term, timeout/Parts) }
+
+// AwaitsBeat reports whether the probation needs a heartbeat that is later than the one sent at beat.
+func (a *Account) AwaitsBeat(beat time.Duration) bool { return a.At == OnProbation && beat <= a.since }
 
 // First returns the number that the server must reach, or 0 before probation begins.
 func (a *Account) First() record.Seq {
@@ -151,12 +154,13 @@ func (a *Account) Lags(d, timeout time.Duration) { a.late += max(0, d-timeout/la
 // during the probation, since it may have promised another epoch after earlier ones. Its image must also be
 // applying committed records.
 //
-// A server without a penalty passes as soon as it stores one record numbered during the probation. Until
-// clients wait for it they may write faster than its link, and it would fall behind again.
+// A server without a penalty does not wait if it lacks nothing. It also passes as soon as it stores one record numbered
+// during the probation. Until clients wait for it they may write faster than its link, and it would fall behind again.
 func (a *Account) Passed(s *Seen) bool {
-	if a.At == Awaited || s.Durable > a.first && a.term == 0 && !a.KeptOut {
+	clean := a.term == 0 && !a.KeptOut
+	if a.At == Awaited || clean && s.Durable > a.first {
 		return true
 	}
-	return s.Now-a.since >= a.Lasts(s.Timeout) && s.Answered > a.since &&
-		s.Durable >= a.first && s.Applied >= min(a.first, s.Committed)
+	lasted := clean && s.Durable >= s.Last || s.Now-a.since >= a.Lasts(s.Timeout)
+	return lasted && s.Answered > a.since && s.Durable >= a.first && s.Applied >= min(a.first, s.Committed)
 }

@@ -26,7 +26,7 @@ func keepUp(t *testing.T, a *Account, now time.Duration) time.Duration {
 // A link that comes and goes stops writes less and less.
 func TestProbationGrowsForAFlappingServer(t *testing.T) {
 	var a Account
-	now, last := time.Hour, keepUp(t, &a, time.Hour)
+	now, last := time.Hour, max(keepUp(t, &a, time.Hour), timeout/Parts)
 	for range 3 {
 		a.Returned(now + last)
 		now += last + timeout
@@ -67,5 +67,18 @@ func TestAwaitedServerFailsProbationIfItStalls(t *testing.T) {
 	}
 	if s.Now += timeout; !a.Try(&s, true) || a.At != OnProbation {
 		t.Errorf("it has lacked a record for %v, and stands at %d", timeout, a.At)
+	}
+}
+
+func TestServerWithoutPenaltyPassesWithItsFirstHeartbeat(t *testing.T) {
+	var a Account
+	s := Seen{Now: time.Hour, Timeout: timeout, Answered: time.Hour, Durable: 10, Applied: 10, Last: 10, Committed: 10}
+	a.Try(&s, true)
+	if a.Passed(&s) || !a.AwaitsBeat(s.Answered) {
+		t.Fatal("a heartbeat from before the probation counts")
+	}
+	s.Now, s.Answered = s.Now+2, s.Now+1
+	if !a.Passed(&s) || a.AwaitsBeat(s.Answered) {
+		t.Error("it has answered a new heartbeat, and still waits")
 	}
 }
