@@ -19,7 +19,7 @@ import (
 const (
 	// silenceFirst is how long requests may go without any reply before the server is probed. The second
 	// probe follows after silenceAgain, and the interval then doubles up to silenceMost.
-	silenceFirst = time.Second
+	silenceFirst = 250 * time.Millisecond
 	silenceAgain = 2 * time.Second
 	silenceMost  = 30 * time.Second
 	// silenceHere is how long a probe may go unanswered before the other servers are probed.

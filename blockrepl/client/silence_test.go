@@ -8,24 +8,24 @@ import (
 // A probe costs a connection, so there are none while requests are answered, and ever fewer while a live
 // server keeps them waiting for hours.
 func TestSilentServerIsProbedWithBackoff(t *testing.T) {
-	const look = 250 * time.Millisecond
+	const look = 125 * time.Millisecond
 	begin := time.Unix(1000, 0)
 	for _, tt := range []struct {
 		name     string
 		wait     bool
 		answered time.Duration // every; 0: never
-		want     []time.Duration
+		want     []time.Duration // seconds after silenceFirst
 	}{
 		{"idle", false, 0, nil},
-		{"slow, but answers", true, 750 * time.Millisecond, nil},
-		{"silent", true, 0, []time.Duration{1, 3, 7, 15, 31, 61, 91}},
-		{"answers every ten seconds", true, 10 * time.Second, []time.Duration{1, 3, 7, 11, 13, 17, 21, 23, 27}},
+		{"slow, but answers", true, 2 * look, nil},
+		{"silent", true, 0, []time.Duration{0, 2, 6, 14, 30, 60, 90}},
+		{"answers every ten seconds", true, 10 * time.Second, []time.Duration{0, 2, 6, 10, 12, 16, 20, 22, 26}},
 	} {
 		var s silence
 		var got []time.Duration
 		for at := time.Duration(0); at < 100*time.Second && len(got) < max(1, len(tt.want)); at += look {
 			if s.look(begin.Add(at), tt.wait, tt.answered > 0 && at > 0 && at%tt.answered == 0) {
-				got = append(got, at)
+				got = append(got, at-silenceFirst)
 			}
 		}
 		for i, at := range got {

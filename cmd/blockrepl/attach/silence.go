@@ -21,7 +21,7 @@ import (
 // that connection ends. A device with several connections always is (connections.go), and a Local never.
 
 const (
-	silencePoll = 250 * time.Millisecond
+	silencePoll = 125 * time.Millisecond
 	// cutAfter is the minimum timeout of this process's own connection in the first mode, and so the time that a
 	// slow server has for a request.
 	cutAfter        = 10 * time.Second
