@@ -91,7 +91,7 @@ func NewServer(o Options) (*Server, error) {
 	s.host = volume.NewHost(volume.Config{
 		Cluster: o.Cluster, ID: o.ID, DataDir: o.DataDir, JournalDir: o.JournalDir, WriteTwice: o.WriteTwice, Door: o.Door, Pool: o.Pool,
 		PeerTimeout: o.PeerTimeout, IOTimeout: o.IOTimeout, Archive: o.Archive, Logger: o.Logger, Jobs: runner,
-		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep,
+		Clock: o.Clock, Wall: s.clocks.Now, Rand: o.Rand, Files: o.Files, OpenFile: o.OpenImage, AfterStep: o.AfterStep, SweptAtRest: o.SweptAtRest,
 	}, s.Relay)
 	s.host.Ring = apply.NewBudget(o.RingBytes, len(o.Volumes))
 	s.host.Tables = func() []datadir.Volume { return named(s.tables.Load().all()) }

@@ -49,6 +49,7 @@ type Config struct {
 	Rand                   func() uint64
 	Files                  datadir.Files
 	OpenFile               func(image.Options) (*image.Image, error)
+	SweptAtRest            int
 	AfterStep              func(*replica.Replica)
 }
 
@@ -90,13 +91,15 @@ type Host struct {
 	rollback atomic.Pointer[RollbackFunc] // nil until OnRollback
 	full     fullDisks
 	files    fileWatch
-	suspects []string // the files that the last look has missed; owned by lookAtFiles
+	looker   *jobs.Job // runs lookAtFiles
+	suspects []string  // the files that the last look has missed; owned by lookAtFiles
 	warnings logmerge.Merger
 
 	// The volumes take turns at these.
 	snapshotTransfers travel.Transfers
 	scrubSlots        *scrub.Slots
 
+	awake   awake
 	lasting *jobs.Runner // for the jobs that outlast the volumes; nil before Start
 }
 

@@ -38,6 +38,9 @@ const (
 	clashApart = time.Second
 	// sweepEvery is the interval of the sweep.
 	sweepEvery = time.Second
+	// sweptAtRest is how many resting volumes a server sweeps in each interval, on average. A sweep takes about 50 µs,
+	// most of it to look for the image's file.
+	sweptAtRest = 20
 	// commandTimeout bounds a command of the operator.
 	commandTimeout = 60 * time.Second
 	// transientRetry is how long a command is retried while another change of the volume blocks it.

@@ -27,6 +27,7 @@ import (
 func (v *Volume) runLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	defer v.setAwake(false)
 	for armed := replica.Time(0); ; {
 		select {
 		case <-v.in.wake:
@@ -37,6 +38,7 @@ func (v *Volume) runLoop() {
 		if v.in.drained() {
 			return
 		}
+		v.setAwake(!v.rep.Resting())
 		if v.rep.Resting() {
 			timer.Stop()
 			armed = 0

@@ -260,6 +260,9 @@ func (h *Host) lookAtFiles(context.Context) error {
 	before := h.suspects
 	h.suspects = slices.Concat(state, sums)
 	slices.Sort(h.suspects)
+	if len(h.suspects) == 0 {
+		h.looker.Doze()
+	}
 	isNew := func(path string) bool {
 		_, known := slices.BinarySearch(before, path)
 		return !known

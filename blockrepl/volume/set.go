@@ -109,13 +109,17 @@ func (h *Host) Start(ctx context.Context) error {
 	marks := h.lasting.Add(jobs.Kind{Name: "save high-water marks", Routine: true, Gap: datadir.HighWaterEvery, Retry: jobs.Steady(datadir.HighWaterEvery), Warn: marksUnwritten},
 		func(context.Context) error { return h.Data.HighWater.Write() })
 	h.Data.HighWater.Watch(marks.Wake)
-	h.lasting.Add(jobs.Kind{Name: "watch space", Routine: true, Every: space.Every}, func(context.Context) error {
+	var check *jobs.Job
+	check = h.lasting.Add(jobs.Kind{Name: "watch space", Routine: true, Every: space.Every}, func(context.Context) error {
 		h.Space.Check()
+		check.Doze()
 		return nil
-	}).Wake() // the shares that were computed during the start did not count all volumes
+	})
+	check.Wake() // the shares that were computed during the start did not count all volumes
 	h.lasting.Start()
 	if h.hasRealFiles() {
-		h.Jobs.Add(jobs.Kind{Name: "watch files", Routine: true, Every: lookEvery}, h.lookAtFiles).Wake()
+		h.looker = h.Jobs.Add(jobs.Kind{Name: "watch files", Routine: true, Every: lookEvery}, h.lookAtFiles)
+		h.looker.Wake()
 	}
 	for _, v := range h.All() {
 		v.start()

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+	"github.com/blockrepl/blockrepl/blockrepl/base/jobs"
 	"github.com/blockrepl/blockrepl/blockrepl/core/replica"
 )
 
-// Comes from: a timer, once a second. Does: disconnects clients whose requests wait too long, looks for clients
-// that clash, and drives the volume's housekeeping. Goes to: the connections, the log and the status.
+// Comes from: a timer, once a second, or less often during a rest (lull.go). Does: disconnects clients whose requests
+// wait too long, looks for clients that clash, and drives the volume's housekeeping. Goes to: the connections, the log
+// and the status.
 
 // runSweep enforces the I/O timeout and runs periodic housekeeping. It has its own goroutine because a hung
 // journal fsync blocks the loop.
@@ -20,10 +22,15 @@ func (v *Volume) runSweep(ctx context.Context) {
 	t := time.NewTimer(sweepEvery)
 	defer t.Stop()
 	for {
-		t.Reset(clock.UntilBeat(v.host.Clock().Sub(v.host.Began), sweepEvery))
+		every, woken := sweepEvery, chan struct{}(nil)
+		if stride := v.host.stride(); stride > 1 && !v.awake.Load() && v.file.missing.Load() == nil {
+			every, woken = jobs.Lengthen(sweepEvery, stride), v.woken
+		}
+		t.Reset(clock.UntilBeat(v.host.Clock().Sub(v.host.Began), every))
 		select {
 		case <-ctx.Done():
 			return
+		case <-woken:
 		case <-t.C:
 			v.clients.sweep(v.host.Clock())
 			v.clients.detectClash()

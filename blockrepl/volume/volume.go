@@ -115,6 +115,8 @@ type Volume struct {
 	readErrors    unreadable
 	rollbackStall atomic.Pointer[RollbackStall] // nil unless a rollback is stuck
 
+	awake    atomic.Bool   // the loop runs, and the volume does not rest
+	woken    chan struct{} // capacity 1: a rest has ended
 	jobs     *jobs.Runner  // has all goroutines but the loop
 	created  chan struct{} // closed by the loop once the volume exists and its size is known
 	loopDone chan struct{}
@@ -151,7 +153,7 @@ func (v *Volume) openWith(o opener, logs *datadir.FoundLogs) error {
 func bareVolume(h *Host, opt Options) *Volume {
 	v := &Volume{
 		host: h, tag: opt.Tag(), opt: opt, in: newInbox(), began: time.Now(), loopDone: make(chan struct{}), created: make(chan struct{}),
-		fault: fault{happened: make(chan struct{})},
+		fault: fault{happened: make(chan struct{})}, woken: make(chan struct{}, 1),
 	}
 	v.times, v.throttle = timing.New(), v.newThrottle()
 	v.Share = h.Pacer.NewVolume(v.reportQuiet)

@@ -92,7 +92,10 @@ func (j *Job) Wake() { j.WakeIn(0) }
 func (j *Job) WakeIn(d time.Duration) {
 	j.r.mu.Lock()
 	defer j.r.mu.Unlock()
-	at := time.Now().Add(d)
+	j.wakeLocked(time.Now().Add(d))
+}
+
+func (j *Job) wakeLocked(at time.Time) {
 	if at.Before(j.retryAt) {
 		j.retryAt = at
 	}

@@ -292,7 +292,7 @@ func observe(ctx context.Context, volumes []Volume) []observed {
 }
 
 func (h *Healer) pauseLocked(volumes []observed) time.Duration {
-	pause := restTimeouts * h.PeerTimeout
+	pause := h.Jobs.InLull(restTimeouts * h.PeerTimeout)
 	if len(h.evicted)+len(h.absent) > 0 || slices.ContainsFunc(volumes, func(o observed) bool { return h.stored.Draining || o.status.State != health.Healthy }) {
 		pause = h.PeerTimeout
 	}

@@ -191,6 +191,9 @@ func (l *Volumes) dueChores() (due []jobs.Due) {
 			look(own.UUID, own, nil, volume.State{})
 		}
 	}
+	if len(due) == 0 {
+		l.keeper.Doze()
+	}
 	return due
 }
 

@@ -88,6 +88,9 @@ func inFleetOf(t *testing.T, seed uint64, n, limit int, equip func(*machine), bo
 			if w.seed > 1<<32 && w.seed%3 == 1 { // the seeds that mutants name are lower
 				o.Silence = peerTimeout / 4
 			}
+			if w.seed > 1<<32 && w.seed%5 == 1 {
+				o.SweptAtRest = 2
+			}
 			o.OpenImage = reportingCreation(o.OpenImage, o.Files)
 			if m.i < fleetSSDs {
 				o.Fleet.Tags = []string{"ssd"}

@@ -1,0 +1,43 @@
+package volume
+
+import (
+	"cmp"
+	"sync"
+
+	"github.com/blockrepl/blockrepl/blockrepl/base/clock"
+)
+
+// Comes from: each volume's loop, when a rest begins or ends (replica/rest.go). Does: spreads the housekeeping of
+// resting volumes over more time, the more volumes there are. Goes to: sweep.go, and the jobs that doze.
+
+// awake counts the volumes of a server whose loops run and do not rest.
+type awake struct {
+	mu sync.Mutex // also orders the calls of Runner.Lull
+	n  int
+}
+
+// stride returns the factor by which a rest lengthens the pauses of housekeeping. It is 1 for a few volumes.
+func (h *Host) stride() int {
+	return 1 + max(0, len(h.All())-1)/cmp.Or(h.SweptAtRest, sweptAtRest)
+}
+
+// setAwake notes that the volume has work, or has none. Only its loop calls it.
+func (v *Volume) setAwake(awake bool) {
+	if v.awake.Load() == awake {
+		return
+	}
+	v.awake.Store(awake)
+	h := v.host
+	h.awake.mu.Lock()
+	defer h.awake.mu.Unlock()
+	if awake {
+		h.awake.n++
+		h.Jobs.Lull(1)
+		clock.Signal(v.woken)
+		return
+	}
+	h.awake.n--
+	if h.awake.n == 0 {
+		h.Jobs.Lull(h.stride())
+	}
+}
