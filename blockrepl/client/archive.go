@@ -227,7 +227,10 @@ type FromArchiveReport struct {
 	Lost bool `json:"lost,omitempty"`
 	// Reached is set if the newest state was requested, and the volume's description knows of this higher number.
 	Reached uint64 `json:"reached,omitempty"`
-	Done    bool   `json:"done"`
+	// Baseless is the uuid of the requested volume if that has no base. The restore then yields the state from which it
+	// began, that of SourceUUID, and lacks all that was written to it.
+	Baseless string `json:"baseless,omitempty"`
+	Done     bool   `json:"done"`
 	// Direct is set in a plan if all servers that answer accept FromArchiveRequest.As.
 	Direct bool `json:"direct,omitempty"`
 	// VolumeBytes is the size of the target volume, existing or planned.

@@ -24,7 +24,7 @@ type restore struct {
 	*Service
 	content
 	v      *volume.Volume // after a restore from drafts the new volume, or nil if this server has yet to add it
-	plan   *archive.Plan
+	plan   *planned
 	job    Job
 	report *client.FromArchiveReport
 }
@@ -101,7 +101,7 @@ func (r *restore) throughJournal(ctx context.Context) error {
 
 // finalNote returns the settings that a whole volume of that name gets.
 func (r *restore) finalNote(name string) roster.Settings {
-	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.report.Source)}
+	origin := archive.Origin{Volume: r.job.Source, Number: record.Seq(r.report.Number), Time: r.server.Wall(), SameName: isNamedAfter(name, r.plan.from.Name)}
 	return roster.Settings("").With(roster.KeyContinues, origin.String()).With(roster.KeyRestoring, "").WithClaim(r.report.Claim)
 }
 
@@ -132,7 +132,7 @@ func (r *restore) begin(ctx context.Context) (string, error) {
 	if !r.resumes && settings.Get(roster.KeyContinues) == "" {
 		return r.job.ID, nil
 	}
-	return r.job.ID, r.mustNote(ctx, r.v, progressNote(&r.job, r.plan).With(roster.KeyContinues, ""))
+	return r.job.ID, r.mustNote(ctx, r.v, progressNote(&r.job, r.plan.Plan).With(roster.KeyContinues, ""))
 }
 
 // replay implements content.copy.
@@ -144,7 +144,7 @@ func (r *restore) replay(ctx context.Context, put func(image.Change) error, flus
 	began, noted := time.Now(), time.Now()
 	return r.read(ctx, to, func() {
 		if notes && time.Since(noted) >= min(max(time.Since(began)/10, noteEveryMin), noteEveryMax) && flush() == nil {
-			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan)) // the note before stays true
+			_ = r.note(ctx, r.v, progressNote(&r.job, r.plan.Plan)) // the note before stays true
 			noted = time.Now()
 		}
 	})

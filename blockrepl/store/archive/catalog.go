@@ -155,16 +155,20 @@ func (e *Entry) Matches(name string) bool {
 }
 
 // Replaces reports whether e has taken the place of old: as its successor, or as a restore under its name after which
-// old gave no sign of life.
+// old gave no sign of life. Such a restore has read old, or the state from which old began.
+//
+// e needs no base for that: until it has one, a restore of e reads the volume that it continues.
 func (e *Entry) Replaces(old *Entry) bool {
 	o := e.Continues
-	if o == nil || e.Head == nil && !e.Unwritten {
+	if o == nil || e.Volume == old.Volume {
 		return false
 	}
 	if o.Successor {
 		return (o.Volume == old.Volume || o.Family == old.Family()) && o.Generation > old.Generation()
 	}
-	return o.Volume == old.Volume && (o.SameName || e.Name == old.Name) && e.Removed.IsZero() && old.Written.Before(o.Time) && old.Seen.Before(o.Time)
+	heir := o.Volume == old.Volume && (o.SameName || e.Name == old.Name)
+	twin := old.Continues != nil && old.Continues.Volume == o.Volume && old.Continues.Number == o.Number && e.Name == old.Name
+	return (heir || twin) && e.Removed.IsZero() && old.Written.Before(o.Time) && old.Seen.Before(o.Time)
 }
 
 // ReplacedBy returns the volume that has taken the place of old, or nil.
@@ -182,8 +186,10 @@ var ErrSeveral = errors.New("several volumes of the archive have this name")
 // prefers one with data, since a rebuilt cluster describes its own empty vol0; then one that was not removed, and
 // then one that was not replaced.
 func (c *Catalog) Find(name string, skip func(*Entry) bool) (*Entry, error) {
-	return c.find(name, skip, func(e *Entry) bool { return e.Head == nil }, func(e *Entry) bool { return !e.Removed.IsZero() },
-		func(e *Entry) bool { return c.ReplacedBy(e) != nil })
+	empty := func(e *Entry) bool {
+		return e.Head == nil && (e.Unwritten || !slices.ContainsFunc(c.Entries, e.Replaces))
+	}
+	return c.find(name, skip, empty, func(e *Entry) bool { return !e.Removed.IsZero() }, func(e *Entry) bool { return c.ReplacedBy(e) != nil })
 }
 
 // FindOnly is like Find, but chooses among namesakes only if all others are empty volumes that still exist.

@@ -45,6 +45,9 @@ type Plan struct {
 // ErrNoPoint means that no base precedes the requested moment.
 var ErrNoPoint = errors.New("the archive does not reach back so far")
 
+// ErrNoBase is the ErrNoPoint of a volume that has no base at all.
+var ErrNoBase = fmt.Errorf("%w", ErrNoPoint)
+
 // ErrGap means that records were trimmed before they were archived.
 var ErrGap = errors.New("the archive has a gap")
 
@@ -95,7 +98,7 @@ func (a *Archive) plan(ctx context.Context, inv *Inventory, until Until) (_ *Pla
 	}
 	bases := inv.Bases
 	if len(bases) == 0 {
-		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoPoint, head.Name)
+		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoBase, head.Name)
 	}
 	oldest := slices.MinFunc(bases, func(a, b BaseName) int { return cmp.Compare(a.Time, b.Time) })
 	return nil, fmt.Errorf("%w: it has volume %s from %s on, number %d", ErrNoPoint, head.Name, moment(oldest.Time), oldest.At.Seq)

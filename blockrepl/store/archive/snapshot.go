@@ -70,7 +70,7 @@ func (a *Archive) planUnwritten(ctx context.Context, why error) (*Plan, error) {
 		return nil, err
 	}
 	if !d.Unwritten {
-		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoPoint, d.Name)
+		return nil, fmt.Errorf("%w: volume %s has no base yet", ErrNoBase, d.Name)
 	}
 	return a.planWhole(&Base{Name: d.Name, Size: d.Size}, TimedPos{record.Pos{Seq: d.Number}, d.Written.UnixNano()}), nil
 }

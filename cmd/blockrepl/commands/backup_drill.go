@@ -79,10 +79,14 @@ func drillRequest(c *cli.Context) client.DrillRequest {
 func planDrill(c *cli.Context, master *client.Client, v *client.VolumeStatus) error {
 	master = master.ByID("")
 	plan := func(ctx context.Context, scratch string, q client.CreateRequest) (client.DrillReport, error) {
+		none := &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s has no backup", v.Name), Next: "blockrepl backup status"}
 		if v.Archive == nil || v.Archive.Unused {
-			return client.DrillReport{}, &term.Failure{Code: term.ExitRefused, Err: fmt.Errorf("backup drill: %s has no backup", v.Name), Next: "blockrepl backup status"}
+			return client.DrillReport{}, none
 		}
 		r, err := master.PlanRestore(ctx, scratch, client.FromArchiveRequest{Volume: v.UUID})
+		if r.Baseless != "" {
+			return client.DrillReport{}, none
+		}
 		if err == nil {
 			_, err = master.Create(ctx, scratch, q)
 		}

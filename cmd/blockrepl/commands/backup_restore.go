@@ -273,7 +273,7 @@ func createRestored(c *cli.Context, a *client.Client, volume string, q *client.F
 	if err != nil || q.DryRun {
 		return r, nil, err
 	}
-	q.Volume = cmp.Or(r.SourceUUID, q.Volume)
+	q.Volume = cmp.Or(r.Baseless, r.SourceUUID, q.Volume)
 	if name != volume {
 		q.As = &client.FinalVolume{Name: volume, Options: options.Only(option.IsLate).Changed()}
 	}

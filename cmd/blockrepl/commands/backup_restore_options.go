@@ -64,6 +64,9 @@ func optionsOfExisting(c *cli.Context, a *client.Client, volume string, archived
 
 // missingWrites returns a sentence for each sign that the volume had newer writes than the plan restores.
 func missingWrites(r *client.FromArchiveReport) (notes []string) {
+	if r.Baseless != "" {
+		return []string{fmt.Sprintf("%.8s has no base in the archive, so this is the state from which it began: that of %.8s; all that was written to it since is missing", r.Baseless, r.SourceUUID)}
+	}
 	if r.Lost {
 		return []string{"newer records are in the archive, but after a gap, and no base makes them useful"}
 	}

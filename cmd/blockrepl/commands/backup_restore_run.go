@@ -92,12 +92,12 @@ func (r *restoreAll) prepare(ctx context.Context, it *restoreItem) (err error) {
 	// The volume of an earlier run may be archived by now. Its source then decides, until a client has written.
 	again := own != nil && r.isArchived(has.SourceUUID) && (has.Client == "" || it.q.To != "")
 	if again {
-		it.q.Volume = has.SourceUUID
+		it.q.Volume = r.sourceOf(own.UUID, has.SourceUUID)
 	} else if own != nil && it.q.To == "" {
 		it.Outcome, it.UUID = outcomePresent, own.UUID
 		return nil
 	}
-	if it.plan, err = r.a.PlanRestore(ctx, it.Volume, it.q); err != nil && it.archived.Unlisted {
+	if it.plan, err = r.a.PlanRestore(ctx, it.Volume, it.q); (err != nil || it.plan.Baseless != "") && it.archived.Unlisted {
 		return &term.Failure{Code: term.ExitError, Err: errors.New(listsLag), Next: "wait until they do"}
 	} else if err != nil {
 		return err
@@ -126,6 +126,17 @@ func (r *restoreAll) prepare(ctx context.Context, it *restoreItem) (err error) {
 	}
 	it.Number, it.Time = 0, time.Time{}
 	return nil
+}
+
+// sourceOf returns the archived volume that an earlier run has restored as own, by reading the volume read. That is read
+// itself, unless it stood in for one without a base.
+func (r *restoreAll) sourceOf(own, read string) string {
+	for i := range r.listed {
+		if v := &r.listed[i]; v.ReplacedBy == own && len(v.Spans) == 0 && v.Continues != nil && v.Continues.UUID == read {
+			return v.UUID
+		}
+	}
+	return read
 }
 
 // prepareNew prepares the way through a partial volume. old, if not nil, is a blank or unreachable volume that it replaces.
