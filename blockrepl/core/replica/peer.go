@@ -237,6 +237,9 @@ func (r *Replica) adoptStrangers() {
 		if p := r.peer(s.Peer); p != nil {
 			r.linkUp(s.LinkUp)
 			r.send(p, &wire.Query{})
+			if g := s.greeting; g != nil && r.forkedOff(s.Peer, g) { // it ignores the Query if it has removed us too
+				r.onGreeting(p, g)
+			}
 		}
 	}
 }
