@@ -71,6 +71,7 @@ type Archiver struct {
 
 	jobs      *jobs.Runner
 	job       *jobs.Job    // runs the rounds
+	describer *jobs.Job    // runs describeStep
 	recorded  atomic.Int64 // State.WrittenBytes at the last round; negative before the first
 	audited   auditState
 	base      baseWork
@@ -100,7 +101,7 @@ func newArchiver(v Volume, host Host, o Options) *Archiver {
 	a.job = a.jobs.Add(jobs.Kind{Name: "backup", Routine: true, Every: max(o.Every, tickEvery), Describe: a.describe,
 		Retry: backoff.Between(max(2*o.Every, tickEvery), roundRetry)}, a.step)
 	every := min(max(o.Every, tickEvery), describeEvery)
-	a.jobs.Add(jobs.Kind{Name: "describe in the archive", Routine: true, Every: every, Retry: backoff.Between(every, describeRetry)}, a.describeStep)
+	a.describer = a.jobs.Add(jobs.Kind{Name: "describe in the archive", Routine: true, Every: every, Retry: backoff.Between(every, describeRetry)}, a.describeStep)
 	return a
 }
 

@@ -107,14 +107,17 @@ func (a *Archiver) beginBase(ctx context.Context, now time.Time) error {
 	done := make(chan error, 1)
 	b.copy, b.copied, b.cancel = c, done, cancel
 	a.copying()
+	a.describer.Wake() // a restore from the first base needs the options too
 	src := newBaseSource(a)
 	steady := b.known && b.imageGen == src.imageGen
 	if !c.Resumes() {
 		b.began = src.imageGen
 	}
 	copyAll := func(context.Context) { // ends with run
-		defer func() { <-a.host.Service.bases }()
-		done <- a.copyImage(run, c, src, steady)
+		err := a.copyImage(run, c, src, steady)
+		<-a.host.Service.bases
+		done <- err
+		a.job.Wake() // nothing is restorable until a round has published the first base
 	}
 	if !a.jobs.Go(copyAll) {
 		copyAll(run) // the volume stops, so it fails at once

@@ -127,6 +127,24 @@ func TestVolumeIsLeftOutOfTheArchive(t *testing.T) {
 	})
 }
 
+// The volume's base is published when its copy ends, and that of the snapshot follows. Neither waits for the next round.
+func TestSnapshotBeforeTheFirstBaseIsArchivedAtOnce(t *testing.T) {
+	store := archivetest.NewRemoteStore(t)
+	servertest.InBubble(t, 1, func(o *server.Options) { o.PeerTimeout = historyPeerTimeout }, func(t *testing.T, c *servertest.Cluster) {
+		c.Start(0)
+		conn := c.Connect(0, "db")
+		defer conn.Close()
+		conn.Write(0, []byte("before"))
+		c.Must(c.Operator(0).Bookmark(t.Context(), "vol0", client.BookmarkRequest{Name: "early"}))
+		conn.Write(0, []byte("after"))
+		c.Servers[0].Host().Archiving.Use(&archiver.Options{Store: store, Every: time.Hour})
+		time.Sleep(time.Minute) // virtual time
+		if st := c.Vol(0).Archived(); !st.HasAll(uint64(c.Vol(0).State().Committed)) {
+			t.Errorf("after the first round: %+v, %+v", st, st.Description)
+		}
+	})
+}
+
 // The archive is set up after the first snapshot, and keeps less than the age of the others.
 func TestSnapshotsOutliveTheRecords(t *testing.T) {
 	store := archivetest.NewRemoteStore(t)
