@@ -201,7 +201,7 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 		fmt.Fprintf(w, "%s would hold what it held at %s; at most %s are to be read from %s\n", r.Volume, moment, units.Bytes(r.ReadBytes), r.From)
 	}
 	if r.State == client.StateDegraded {
-		fmt.Fprintln(w, "not all of its copies are in sync yet; see: blockrepl status", r.Volume)
+		fmt.Fprintln(w, notAllInSync(r.Volume))
 	}
 	if changed := option.Values(r.Options).Changed(); len(changed) > 0 {
 		fmt.Fprintln(w, "the backup has these options:", changed)
@@ -212,6 +212,10 @@ func printRestore(c *cli.Context, w io.Writer, r *restoreReport) {
 	if len(r.Snapshots) > 0 {
 		fmt.Fprintln(w, snapshotsStay(cmp.Or(strings.Split(c.String("source"), "@")[0], r.Source), r.Snapshots, archiveFlags(c)))
 	}
+}
+
+func notAllInSync(volume string) string {
+	return "not all of its copies are in sync yet; see: blockrepl status " + volume
 }
 
 // findWait bounds the search for a volume.

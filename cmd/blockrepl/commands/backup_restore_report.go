@@ -72,6 +72,9 @@ func (it *restoreItem) print(w io.Writer) {
 	if it.Resumed {
 		fmt.Fprintln(w, "   it was resumed where an earlier attempt had stopped")
 	}
+	if it.State == client.StateDegraded {
+		fmt.Fprintln(w, "   "+notAllInSync(it.Volume))
+	}
 	for _, note := range it.Notes {
 		fmt.Fprintln(w, "   "+note)
 	}

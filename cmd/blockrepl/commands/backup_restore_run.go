@@ -46,6 +46,8 @@ type restoreItem struct {
 	Resumed    bool      `json:"resumed,omitempty"`
 	Snapshots  []string  `json:"snapshots,omitempty"` // these stay in the archive
 	Notes      []string  `json:"notes,omitempty"`     // options that cannot hold, and writes that are missing
+	// State is that of a restored volume when it became whole.
+	State client.VolumeState `json:"state,omitempty"`
 
 	archived *client.ArchiveVolume
 	exit     int // of a failure
@@ -297,7 +299,7 @@ func (r *restoreAll) fill(ctx context.Context, it *restoreItem) (first error) {
 		server := r.assign(it, members)
 		done, err := atServer(r.a, server, it.UUID).FromArchive(ctx, it.into, it.q)
 		if err == nil {
-			it.Number, it.Time, it.Resumed = done.Number, done.Time, done.Resumed
+			it.Number, it.Time, it.Resumed, it.State = done.Number, done.Time, done.Resumed, done.State
 			it.became, it.UUID = done.Volume, cmp.Or(done.UUID, it.UUID)
 			return nil
 		}
